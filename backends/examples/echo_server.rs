@@ -105,7 +105,7 @@ impl Machine for EchoServer {
         }
     }
 
-    fn end_turn(&mut self, now: Now, _out: &mut Outbox) {
+    fn end_iteration(&mut self, now: Now, _out: &mut Outbox) {
         if now.monotonic >= self.tick_ends {
             self.tick_ends = now.monotonic.plus(Micros::from_millis(10));
             self.tick += 1;

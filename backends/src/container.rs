@@ -38,17 +38,16 @@ impl Allowance {
     /// Reads the limits from the files of the kernel below `root`.
     fn read(root: &Path) -> Self {
         let text = |path: &str| fs::read_to_string(root.join(path)).unwrap_or_default();
-        let (groups, mounts) = (text("proc/self/cgroup"), text("proc/self/mountinfo"));
+        let groups = text("proc/self/cgroup");
+        let mounts = text("proc/self/mountinfo");
         let least = |hierarchy, limit: fn(&Path) -> Option<u64>| {
             let folders = folders(root, &groups, &mounts, hierarchy);
             // Take the lowest limit: the limit of a parent cgroup also applies to its children.
             folders.iter().filter_map(|folder| limit(folder)).min()
         };
-        let (unified, memory, cpu) = (
-            Hierarchy::Unified,
-            Hierarchy::Of("memory"),
-            Hierarchy::Of("cpu"),
-        );
+        let unified = Hierarchy::Unified;
+        let memory = Hierarchy::Of("memory");
+        let cpu = Hierarchy::Of("cpu");
         let by_time = least(unified, cpu_max).or_else(|| least(cpu, cpu_quota));
         let by_number = allowed_cores(&text("proc/self/status")).map(|cores| cores * 100);
         Self {
@@ -74,7 +73,8 @@ fn free_below(root: &Path) -> Option<u64> {
         let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
         rest.split_whitespace().next()?.parse::<u64>().ok()
     };
-    let (groups, mounts) = (text("proc/self/cgroup"), text("proc/self/mountinfo"));
+    let groups = text("proc/self/cgroup");
+    let mounts = text("proc/self/mountinfo");
     // The cache of files does not count as used: the kernel gives it up.
     let left = |hierarchy, limit: fn(&Path) -> Option<u64>, used: &str| {
         let left_in = |folder: &PathBuf| {
@@ -120,7 +120,8 @@ fn mounted(line: &str, hierarchy: Hierarchy) -> Option<(&str, &str)> {
     let (place, system) = line.split_once(" - ")?;
     let mut place = place.split(' ').skip(3);
     let mut system = system.split(' ');
-    let (kind, options) = (system.next()?, system.nth(1)?);
+    let kind = system.next()?;
+    let options = system.nth(1)?;
     let is_wanted = match hierarchy {
         Hierarchy::Unified => kind == "cgroup2",
         Hierarchy::Of(wanted) => kind == "cgroup" && options.split(',').any(|name| name == wanted),

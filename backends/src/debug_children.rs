@@ -134,7 +134,7 @@ impl DebugChildren {
 
     /// Ends the child of `client`, if there is one.
     pub fn end(&mut self, client: ConnId) {
-        if let Some(index) = (self.running.iter()).position(|child| child.client == client) {
+        if let Some(index) = self.running.iter().position(|child| child.client == client) {
             kill_and_reap(self.running.swap_remove(index).pid);
         }
     }

@@ -103,7 +103,9 @@ impl Resolver {
     }
 
     fn start(&self, name: String) {
-        let (rows, wake, resolve) = (Arc::clone(&self.rows), Arc::clone(&self.wake), self.resolve);
+        let rows = Arc::clone(&self.rows);
+        let wake = Arc::clone(&self.wake);
+        let resolve = self.resolve;
         let failed_name = name.clone();
         let work = move || {
             let address = resolve(&name);
@@ -122,7 +124,8 @@ fn find<'r>(rows: &'r mut [(String, Row)], name: &str) -> Option<&'r mut Row> {
 
 /// Stores the result of a lookup. The row of `name` exists, because a pending row never expires.
 fn answer(rows: &Rows, name: &str, address: Option<IpAddr>) {
-    let (at, is_read) = (clock::monotonic(), false);
+    let at = clock::monotonic();
+    let is_read = false;
     if let Some(row) = find(&mut lock(rows), name) {
         *row = Row::Answered {
             address,

@@ -43,7 +43,9 @@ pub(crate) fn words(names: &[String]) -> Result<()> {
     for name in names {
         for question in plan::questions(plan::named(name)?, &Words::new())? {
             let subject = question.subject;
-            let (title, rounds, text) = (subject.title, subject.rounds, subject.text);
+            let title = subject.title;
+            let rounds = subject.rounds;
+            let text = subject.text;
             let name = subject.name;
             print_text(&format!("{name}: {title}; rounds: {rounds}\n{text}\n"));
             for word in subject.words {

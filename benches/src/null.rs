@@ -141,7 +141,7 @@ impl Machine for NullResponder {
         }
     }
 
-    fn end_turn(&mut self, _now: Now, _out: &mut Outbox) {}
+    fn end_iteration(&mut self, _now: Now, _out: &mut Outbox) {}
 
     fn drain_replies(&mut self, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize) {
         for conn in self.ready.drain(..) {
@@ -190,7 +190,8 @@ fn answer_one(
     let Some((args, mut at)) = header(bytes, b'*', ARGS_MAX)? else {
         return Ok(None);
     };
-    let (mut name, mut last) = (&bytes[..0], 0);
+    let mut name = &bytes[..0];
+    let mut last = 0;
     let mut ends = [&bytes[..0]; 2];
     for index in 0..args {
         let Some((length, head)) = header(&bytes[at..], b'$', ARG_BYTES_MAX)? else {
@@ -310,7 +311,8 @@ mod tests {
     use super::*;
 
     fn answer_text(bytes: &[u8]) -> (Result<usize, MalformedRequest>, String) {
-        let (mut bulk, mut out) = (bulk(3), Vec::new());
+        let mut bulk = bulk(3);
+        let mut out = Vec::new();
         let used = answer_all(bytes, &mut bulk, &mut out);
         (used, String::from_utf8(out).unwrap())
     }
@@ -333,7 +335,8 @@ mod tests {
     #[test]
     fn incomplete_request_is_answered_when_the_rest_arrives() {
         for cut in 0..REQUESTS.len() {
-            let (mut bulk, mut out) = (bulk(3), Vec::new());
+            let mut bulk = bulk(3);
+            let mut out = Vec::new();
             let used = answer_all(&REQUESTS[..cut], &mut bulk, &mut out).unwrap();
             answer_all(&REQUESTS[used..], &mut bulk, &mut out).unwrap();
             assert_eq!(String::from_utf8(out).unwrap(), REPLIES, "cut at {cut}");

@@ -338,7 +338,8 @@ mod tests {
 
     #[test]
     fn odd_rounds_reverse_the_order_of_the_previous_round() {
-        let (there, mut back) = (order(5, 0, 1), order(5, 1, 1));
+        let there = order(5, 0, 1);
+        let mut back = order(5, 1, 1);
         back.reverse();
         assert_eq!(there, back);
         let mut sorted = there;

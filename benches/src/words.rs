@@ -233,7 +233,8 @@ impl Word {
             number(text).and_then(|value| if is_whole { whole(value) } else { Some(value) });
         let Some(value) = value.filter(|value| (least..=most).contains(value)) else {
             let kind = if is_whole { "whole number" } else { "number" };
-            let (least, most) = (with_unit(least), with_unit(most));
+            let least = with_unit(least);
+            let most = with_unit(most);
             bail!("{word}={text} is not a {kind} from {least} to {most}");
         };
         Ok(with_unit(value))

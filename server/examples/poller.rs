@@ -95,7 +95,7 @@ impl Poller for InMemory {
         Ok(())
     }
 
-    /// Required: one event for each call, and `None` when this turn has no more. Lend the received bytes;
+    /// Required: one event for each call, and `None` when this iteration has no more. Lend the received bytes;
     /// do not copy them.
     fn next(&mut self) -> Option<Event<'_>> {
         match self.step {
@@ -194,7 +194,7 @@ fn reply_to(request: &str) -> Result<String, Box<dyn std::error::Error>> {
         InMemory::NAME,
     );
     while poller.reply.is_empty() {
-        event_loop.turn(&mut poller, &mut engine, &mut Frozen)?;
+        event_loop.tick(&mut poller, &mut engine, &mut Frozen)?;
     }
     Ok(String::from_utf8(poller.reply)?)
 }

@@ -72,7 +72,8 @@ impl Assembly {
         title: Option<Title>,
         backends: Backends,
     ) -> Result<Self> {
-        let (mut config, log) = (settings.config, settings.log);
+        let mut config = settings.config;
+        let log = settings.log;
         backends.register(&mut config)?;
         let resources = Resources::now();
         resources.choose(&mut config);
@@ -179,7 +180,7 @@ fn engine(
         ack_policies: backends.ack_policies(),
         replication_links,
         cluster,
-        stopwatch: clock::stopwatch,
+        clock_ns: clock::clock_ns,
         open_debugger: Some(open_for_debugger),
     };
     Engine::new(options).map_err(|reason| anyhow!(reason))

@@ -98,7 +98,8 @@ impl NodeHost {
             self.journal.on_present(present);
         }
         let path = self.path.display();
-        (done.result).map_err(|error| HostError(format!("{path}: {}", reason(&error))))
+        done.result
+            .map_err(|error| HostError(format!("{path}: {}", reason(&error))))
     }
 
     /// Starts a background job that writes the journal's latest version to `nodes.conf`. If that file is already up
@@ -107,7 +108,8 @@ impl NodeHost {
         if self.is_failing {
             return;
         }
-        let (files, results) = (Arc::clone(&self.files), self.results.0.clone());
+        let files = Arc::clone(&self.files);
+        let results = self.results.0.clone();
         if let Some(version) = self.journal.next_replacement() {
             self.node_disk.start_job(Box::new(move || {
                 clock::sleep_for(REPLACEMENT_DELAY);
@@ -135,7 +137,8 @@ impl ClusterHost for NodeHost {
         self.node_disk.finish_jobs();
         // Discard the results of the background saves: the version that is saved now supersedes them.
         let _ignored = self.finished_save();
-        (self.is_saving, self.failure) = (false, None);
+        self.is_saving = false;
+        self.failure = None;
         let version = self.journal.next(text);
         let done = self.files.save(&version, true);
         self.on_saved(version, done)
@@ -143,7 +146,8 @@ impl ClusterHost for NodeHost {
 
     fn start_save(&mut self, text: &str) -> Option<Result<(), HostError>> {
         let version = self.journal.next(text);
-        let (files, results) = (Arc::clone(&self.files), self.results.0.clone());
+        let files = Arc::clone(&self.files);
+        let results = self.results.0.clone();
         let is_complete = self.is_failing;
         self.is_saving = true;
         self.journal_disk.start_job(Box::new(move || {

@@ -73,7 +73,8 @@ pub(crate) fn report(config: &Tiered) -> Vec<(LogEvent, String)> {
 fn drawback(mounts: &str, folder: &Path) -> Option<String> {
     let around = mounts.lines().filter_map(|line| {
         let mut words = line.split(' ').skip(1);
-        let (place, kind) = (words.next()?.replace("\\040", " "), words.next()?);
+        let place = words.next()?.replace("\\040", " ");
+        let kind = words.next()?;
         folder.starts_with(&place).then_some((place.len(), kind))
     });
     // Of several mounts at one place, this takes the last, which hides the others.

@@ -70,7 +70,8 @@ mod tests {
             ),
         ] {
             let (program, rest) = started.split_once(' ').unwrap_or((started, ""));
-            let (arguments, rest) = (words(given), words(rest));
+            let arguments = words(given);
+            let rest = words(rest);
             assert_eq!(wanted(&arguments), Some((program, &rest[..])), "{given}");
         }
     }

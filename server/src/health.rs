@@ -78,7 +78,8 @@ fn first_process() -> Option<Invocation> {
 /// Asks the server over TCP, or else over TLS, or else over its unix socket.
 fn ask(config: &Config) -> Result<Answer> {
     let unix = &config.network.unixsocket;
-    let (port, tls_port) = (config.network.port, config.tls.tls_port);
+    let port = config.network.port;
+    let tls_port = config.tls.tls_port;
     if port == 0 && tls_port == 0 && !unix.is_empty() {
         let path = unix.to_text();
         let socket = UnixStream::connect(&path).with_context(|| path.clone())?;

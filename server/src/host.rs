@@ -120,7 +120,8 @@ impl ServerHost {
     }
 
     fn has_new_oom_score(&self, config: &Config) -> bool {
-        let (new, old) = (&config.process, &self.applied.process);
+        let new = &config.process;
+        let old = &self.applied.process;
         new.oom_score_adj != old.oom_score_adj
             || new.oom_score_adj_values != old.oom_score_adj_values
     }
@@ -287,7 +288,8 @@ impl Host for ServerHost {
     fn update_listeners(&mut self, config: &Config) -> Result<Vec<ListenerId>, HostError> {
         let updated = self.listeners.borrow_mut().update_tcp(config, &self.log);
         let Ok(closed) = updated else {
-            let (new, old) = (&config.network, &self.applied.network);
+            let new = &config.network;
+            let old = &self.applied.network;
             let is_port = new.port != old.port
                 || new.metrics_port != old.metrics_port
                 || config.tls.tls_port != self.applied.tls.tls_port;
@@ -334,7 +336,8 @@ impl Host for ServerHost {
         let network = std::mem::take(&mut self.applied.network);
         let tls = std::mem::take(&mut self.applied.tls);
         self.applied = config.clone();
-        (self.applied.network, self.applied.tls) = (network, tls);
+        self.applied.network = network;
+        self.applied.tls = tls;
         Ok(())
     }
 
@@ -408,7 +411,8 @@ impl Host for ServerHost {
     }
 
     fn on_loading(&mut self, loaded: u64, total: u64) {
-        let (reports, now) = (&mut self.loading_reports, clock::monotonic());
+        let reports = &mut self.loading_reports;
+        let now = clock::monotonic();
         // Ignore a failure: if the supervisor is unreachable, the later readiness notification logs that.
         let _ignored = reports.report(&self.supervisor, now, (loaded, total));
     }
@@ -427,7 +431,8 @@ impl Host for ServerHost {
     }
 
     fn fork(&mut self, job: &mut Job<'_>, output: Output) -> Result<(u64, u32), HostError> {
-        let (score, config) = (self.oom_score, &self.applied);
+        let score = self.oom_score;
+        let config = &self.applied;
         let mut job = |disk: &mut dyn Disk, reporter: &mut dyn ProgressReporter| {
             score.apply_to_child(config);
             cpus::enter(Part::Save);

@@ -164,7 +164,8 @@ impl Listeners {
     }
 
     fn open_unix(&mut self, config: &Config, path: &str) -> Result<(), SystemError> {
-        let (perm, backlog) = (config.network.unixsocketperm, config.network.tcp_backlog);
+        let perm = config.network.unixsocketperm;
+        let backlog = config.network.tcp_backlog;
         let listen_socket = socket::listen_unix(path, perm, backlog)?;
         let file = SocketFile::at(path);
         let listen_socket = duplicate(&listen_socket)?;
@@ -229,7 +230,9 @@ impl Listeners {
         let change = self.open_missing(config, log);
         self.set_sharing(Sharing::Exclusive);
         let ListenerChange { kept, opened } = change?;
-        let closed = (self.tcp).extract_if(.., |old| !kept.contains(&(old.addr, old.id.purpose)));
+        let closed = self
+            .tcp
+            .extract_if(.., |old| !kept.contains(&(old.addr, old.id.purpose)));
         let closed: Vec<ListenerId> = closed.map(|old| old.id).collect();
         self.new_sockets.retain(|(id, _)| !closed.contains(id));
         for new in opened {
@@ -281,7 +284,8 @@ impl Listeners {
         log: &Log,
         change: &mut ListenerChange,
     ) -> Result<()> {
-        let (purpose, addresses) = (port.purpose, &port.bind.0);
+        let purpose = port.purpose;
+        let addresses = &port.bind.0;
         let port = port.number;
         for word in addresses {
             let bind = Bind::parse(&word.to_text());
@@ -357,7 +361,8 @@ impl Listeners {
 /// When cluster mode is on, and `config` gives no valid port for the cluster bus.
 fn ports_of(config: &Config) -> Result<[Port<'_>; 4], &'static str> {
     use ListenerPurpose::{Clients, ClusterBus, Monitoring, TlsClients, TlsClusterBus};
-    let (network, tls) = (&config.network, &config.tls);
+    let network = &config.network;
+    let tls = &config.tls;
     let port = |directive, number, purpose, bind| Port {
         directive,
         number,
@@ -374,7 +379,8 @@ fn ports_of(config: &Config) -> Result<[Port<'_>; 4], &'static str> {
     } else {
         ClusterBus
     };
-    let (bind, metrics_bind) = (&network.bind, &network.metrics_bind);
+    let bind = &network.bind;
+    let metrics_bind = &network.metrics_bind;
     Ok([
         port("port", network.port, Clients, bind),
         port("tls-port", tls.tls_port, TlsClients, bind),

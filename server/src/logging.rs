@@ -248,8 +248,12 @@ pub(crate) fn open_for_append(path: &Path) -> io::Result<File> {
 
 fn render(entry: &Entry<'_>, format: LogFormat, timestamp: LogTimestamp) -> String {
     let time = time_text(entry, timestamp);
-    let (pid, role, event, text) = (entry.pid, entry.role, entry.event, entry.text);
-    let (name, level) = (event.name, event.level.name());
+    let pid = entry.pid;
+    let role = entry.role;
+    let event = entry.event;
+    let text = entry.text;
+    let name = event.name;
+    let level = event.level.name();
     match format {
         LogFormat::Legacy => {
             let symbol = level_symbol(event.level);

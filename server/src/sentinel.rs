@@ -85,7 +85,8 @@ pub(crate) fn assemble(
     sentinel_config: SentinelConfig,
     pollers: &'static [PollerEntry],
 ) -> Result<(Sentinel, EventLoop)> {
-    let (config, log) = (settings.config, settings.log);
+    let config = settings.config;
+    let log = settings.log;
     let no_file = "Sentinel needs config file on disk to save state. Exiting...";
     let file = settings.config_file.context(no_file)?;
     let event_loop = EventLoop::new(&config, &log, pollers, OutgoingFailures::LoggedHere)?;

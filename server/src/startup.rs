@@ -95,7 +95,8 @@ fn serve(
 fn prepare(loaded: Loaded) -> Result<(Settings, Launcher)> {
     let Loaded { config, file } = loaded;
     let log = Log::open(&config).map_err(|error| {
-        let (name, why) = (&config.logging.logfile, reason(&error));
+        let name = &config.logging.logfile;
+        let why = reason(&error);
         anyhow!(
             "{}\nCan't open the log file: {why}\n\
              Create the folder of '{name}' and let the server write there, or change logfile",
@@ -125,7 +126,8 @@ fn prepare(loaded: Loaded) -> Result<(Settings, Launcher)> {
 }
 
 fn log_start(sources: &Sources, config: &Config, log: &Log) {
-    let (pid, redis_version) = (std::process::id(), config.process.redis_version);
+    let pid = std::process::id();
+    let redis_version = config.process.redis_version;
     let line = "oO0OoO0OoO0Oo Dovetail is starting oO0OoO0OoO0Oo";
     log.line(log_event::STARTING, line);
     let line = format!(
@@ -154,7 +156,8 @@ fn run(
     settings.log.set_role(Role::Primary);
     let title = Title::take(&settings.config);
     process::reserve_descriptors(&mut settings.config, &settings.log)?;
-    let (config, log) = (&settings.config, &settings.log);
+    let config = &settings.config;
+    let log = &settings.log;
     process::apply_kernel_settings(config);
     process::assign_cpus(config, log);
     let stop_source = StopSource::Signals { interrupted: false };
@@ -188,7 +191,8 @@ fn run_sentinel(
     sentinel_config: SentinelConfig,
     backends: &Backends,
 ) -> Result<()> {
-    let (config, log) = (&mut settings.config, &settings.log);
+    let config = &mut settings.config;
+    let log = &settings.log;
     log.set_role(Role::Sentinel);
     if let Some(mut title) = Title::take(config) {
         title.show(config, settings.config_file.as_deref(), "[sentinel]");
@@ -215,7 +219,8 @@ fn run_sentinel(
 
 /// Logs the version, the process id and the port, and warnings about the configuration.
 fn introduce(config: &Config, mode: &str, log: &Log) {
-    let (pid, port) = (std::process::id(), config.network.port);
+    let pid = std::process::id();
+    let port = config.network.port;
     let is_watched = log.path().is_none() && io::stdout().is_terminal();
     if log.is_classic() && (is_watched || config.logging.always_show_logo) {
         log.raw(&logo(mode, port, pid));

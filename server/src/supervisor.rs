@@ -55,7 +55,8 @@ impl Supervisor {
     /// # Errors
     /// A line for the log, when the environment lacks the variable of that supervisor.
     pub(crate) fn find(wanted: Supervision, here: Environment) -> Result<Self, &'static str> {
-        let (notify_socket, upstart_job) = (here.notify_socket, here.upstart_job);
+        let notify_socket = here.notify_socket;
+        let upstart_job = here.upstart_job;
         match wanted {
             Supervision::No => Ok(Self::Unsupervised),
             Supervision::Systemd => notify_socket

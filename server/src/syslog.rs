@@ -47,8 +47,11 @@ impl Syslog {
     /// looked up for each line.
     pub(crate) fn send(&self, level: LogLevel, time: &LocalTime, text: &str) {
         let priority = facility_number(self.facility) * 8 + severity(level);
-        let (month, day, time) = (month_name(time), time.day, time.time_of_day());
-        let (ident, pid) = (&self.ident, std::process::id());
+        let month = month_name(time);
+        let day = time.day;
+        let time = time.time_of_day();
+        let ident = &self.ident;
+        let pid = std::process::id();
         let line = format!("<{priority}>{month} {day:2} {time} {ident}[{pid}]: {text}");
         let _missed = self.socket.send_to(line.as_bytes(), &self.path);
     }

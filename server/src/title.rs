@@ -35,7 +35,8 @@ impl Title {
 /// Replaces the variables of the template, which was checked when it was configured.
 fn render(config: &Config, program: &str, file: Option<&Path>, mode: &str) -> String {
     let template = config.process.proc_title_template.to_text();
-    let (network, tls_port) = (&config.network, config.tls.tls_port);
+    let network = &config.network;
+    let tls_port = config.tls.tls_port;
     let value_of = |name: &str| match name {
         "title" => program.to_owned(),
         "listen-addr" => address(config),
@@ -46,7 +47,8 @@ fn render(config: &Config, program: &str, file: Option<&Path>, mode: &str) -> St
         "config-file" => file.map_or_else(String::new, |path| path.display().to_string()),
         _ => String::new(),
     };
-    let (mut title, mut rest) = (String::new(), template.as_str());
+    let mut title = String::new();
+    let mut rest = template.as_str();
     while let Some((text, variable)) = rest.split_once('{') {
         title.push_str(text);
         if let Some(after) = variable.strip_prefix('{') {

@@ -146,7 +146,7 @@ impl TlsHost for ServerTls {
         lock(&self.0).credentials.clone()
     }
 
-    fn on_turn(&self, now: Micros) {
+    fn tick(&self, now: Micros) {
         let mut state = lock(&self.0);
         state.now = now;
         if now < state.next_check {

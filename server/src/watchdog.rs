@@ -58,12 +58,14 @@ impl Watchdog {
         if period_ms == self.period_ms {
             return Ok(());
         }
-        (self.thread, self.period_ms) = (None, 0);
+        self.thread = None;
+        self.period_ms = 0;
         if period_ms == 0 {
             return Ok(());
         }
         let (thread, end) = channel();
-        let (heartbeat, log) = (self.heartbeat.clone(), log.clone());
+        let heartbeat = self.heartbeat.clone();
+        let log = log.clone();
         let waker = Arc::clone(&self.waker);
         std::thread::Builder::new()
             .name("watchdog".to_owned())
@@ -71,7 +73,8 @@ impl Watchdog {
                 cpus::enter(Part::Background);
                 watch(period_ms, &heartbeat, &waker, &log, &end);
             })?;
-        (self.thread, self.period_ms) = (Some(thread), period_ms);
+        self.thread = Some(thread);
+        self.period_ms = period_ms;
         Ok(())
     }
 }

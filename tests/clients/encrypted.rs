@@ -10,7 +10,8 @@ use dovetail_tests::{Server, Setup, each_poller};
 use std::process::Command;
 
 fn start(setup: &Setup) -> Result<(Server, Certificates, String)> {
-    let (certificates, port) = (Certificates::new()?, free_port()?);
+    let certificates = Certificates::new()?;
+    let port = free_port()?;
     let server = certificates.serve(setup.launch(), port).start()?;
     Ok((server, certificates, port.to_string()))
 }

@@ -38,8 +38,10 @@ const UNORDERED: &[&str] = &[
 /// Gives `write` the command for each document. No two have the same distance among the nearest seven.
 fn fill(mut write: impl FnMut(&[&str]) -> Result<Value>) -> Result<()> {
     for n in 0..DOCUMENTS {
-        let (t, v) = (["even", "odd"][n % 2], ('!'..='~').nth(n).unwrap_or('~'));
-        let (g, m) = (n % 7, n % 5);
+        let t = ["even", "odd"][n % 2];
+        let v = ('!'..='~').nth(n).unwrap_or('~');
+        let g = n % 7;
+        let m = n % 5;
         let line = format!("HSET d{n} n {n} m {m}.50 g g{g} t {t} v {v}! pad {n:0200}");
         write(&line.split(' ').collect::<Vec<_>>())?;
     }
@@ -50,7 +52,8 @@ fn fill(mut write: impl FnMut(&[&str]) -> Result<Value>) -> Result<()> {
 fn rows(client: &mut Client, text: &str) -> Result<Vec<String>> {
     let line = format!("FT.AGGREGATE i {text}");
     let words: Vec<_> = line.split(' ').map(|it| it.replace('\t', " ")).collect();
-    let (mut reply, mut rows) = (client.call(&words)?, Vec::new());
+    let mut reply = client.call(&words)?;
+    let mut rows = Vec::new();
     loop {
         let parts = reply.items().with_context(|| format!("{text}: {reply}"))?;
         let (page, id) = if text.contains("WITHCURSOR") {
@@ -77,12 +80,15 @@ fn three_shards() -> Result<Cluster> {
 
 #[test]
 fn aggregations_give_the_rows_of_a_single_server() -> Result<()> {
-    let (cluster, single) = (three_shards()?, dovetail()?.start()?);
-    let (one, node) = (&mut single.client()?, &mut cluster.members[1].client()?);
+    let cluster = three_shards()?;
+    let single = dovetail()?.start()?;
+    let one = &mut single.client()?;
+    let node = &mut cluster.members[1].client()?;
     one.expect(CREATE, "+OK\r\n")?;
     fill(|words| one.call(words))?;
     for text in ORDERED.iter().chain(UNORDERED) {
-        let (mut expected, mut found) = (rows(one, text)?, rows(node, text)?);
+        let mut expected = rows(one, text)?;
+        let mut found = rows(node, text)?;
         if UNORDERED.contains(text) {
             expected.sort();
             found.sort();
@@ -105,7 +111,8 @@ fn a_cursor_ends_with_an_error_when_slots_change() -> Result<()> {
         let id = reply.items().and_then(|it| it[1].integer());
         id.context("no cursor")
     };
-    let (deleted, id) = (open()?, open()?);
+    let deleted = open()?;
+    let id = open()?;
     node.expect(&format!("FT.CURSOR DEL i {deleted}"), "+OK\r\n")?;
     let read = format!("FT.CURSOR READ i {id} COUNT {DOCUMENTS}");
     // The last primary gives a slot without keys to the first one.

@@ -38,7 +38,8 @@ fn go_through_life(cluster: &mut Cluster, launch: &Launch) -> Result<()> {
 /// Clients of three libraries write all the time, and find every acknowledged write in the end.
 fn serve_clients(launch: &Launch) -> Result<()> {
     let mut cluster = Cluster::create(&vec![launch.clone(); 6], 1)?;
-    let (logs, port) = (TempDir::new()?, cluster.members[1].port);
+    let logs = TempDir::new()?;
+    let port = cluster.members[1].port;
     let writers = [
         start(python()?, "writer.py", port, &logs)?,
         start(node()?, "writer.js", port, &logs)?,

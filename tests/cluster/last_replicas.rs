@@ -38,7 +38,8 @@ fn a_replica_takes_over_from_a_successor_that_it_has_never_reached() -> Result<(
     let launch = dovetail()?;
     let mut cluster = Cluster::create(&vec![launch.clone(); 3], 0)?;
     let owner = Some(cluster.owner_of(slot_of(b"a"))?);
-    let (successor, last) = (cluster.add(&launch, owner)?, cluster.add(&launch, owner)?);
+    let successor = cluster.add(&launch, owner)?;
+    let last = cluster.add(&launch, owner)?;
     cluster.await_health()?;
     let (slot, primary) = write_key(&cluster, 2)?;
     cluster.members[successor].say("ACL SETUSER default -psync -sync")?;

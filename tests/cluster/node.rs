@@ -146,7 +146,7 @@ impl Machine for TaskMachine {
         self.bus.on_connect_started(ticket, result);
     }
 
-    fn end_turn(&mut self, now: Now, out: &mut Outbox) {
+    fn end_iteration(&mut self, now: Now, out: &mut Outbox) {
         loop {
             match self.tasks.try_recv() {
                 Ok(task) => task(&mut self.bus),
@@ -157,7 +157,7 @@ impl Machine for TaskMachine {
                 }
             }
         }
-        self.bus.end_turn(now, out);
+        self.bus.end_iteration(now, out);
         self.bus.check();
     }
 

@@ -21,7 +21,9 @@ fn cut_off(first: &Launch, second: &Launch) -> Result<()> {
     let lonely = lonely.option("cluster-announce-ip", &ip);
     // Redis takes only 127.0.0.1 for this machine.
     let open = |launch: &Launch| launch.clone().option("protected-mode", "no");
-    let (first, second, lonely) = (open(first), open(second), open(&lonely));
+    let first = open(first);
+    let second = open(second);
+    let lonely = open(&lonely);
     let mut cluster = Cluster::create(&[first, second.clone(), lonely], 0)?;
     let replica = cluster.add(&second, Some(LONELY))?;
     cluster.client().call(&["SET", "a", "before"])?;

@@ -23,7 +23,8 @@ fn set_passwords(cluster: &Cluster) -> Result<()> {
 
 /// Answers the first request with its last argument, and returns all requests that arrive until the connection ends.
 fn echo_first_request(mut socket: TcpStream) -> Result<Vec<Value>> {
-    let (mut bytes, mut piece) = (Vec::new(), [0; 1024]);
+    let mut bytes = Vec::new();
+    let mut piece = [0; 1024];
     let first = loop {
         let count = socket.read(&mut piece)?;
         ensure!(count > 0, "the connection has ended");
@@ -42,11 +43,14 @@ fn echo_first_request(mut socket: TcpStream) -> Result<Vec<Value>> {
 
 /// Lets `member` announce the port of a server that lacks the password. The receiver gets the requests of each connection.
 fn redirect(member: &Member) -> Result<Receiver<Vec<Value>>> {
-    let (listener, (sender, receiver)) = (TcpListener::bind("127.0.0.1:0")?, channel());
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let (sender, receiver) = channel();
     let port = listener.local_addr()?.port();
     std::thread::spawn(move || {
         let sockets = listener.incoming().flatten();
-        (sockets.flat_map(echo_first_request)).try_for_each(|requests| sender.send(requests))
+        sockets
+            .flat_map(echo_first_request)
+            .try_for_each(|requests| sender.send(requests))
     });
     member.say(&format!("CONFIG SET cluster-announce-port {port}"))?;
     Ok(receiver)
@@ -75,7 +79,8 @@ fn a_query_or_a_move_of_slots_goes_only_to_a_node_that_proves_itself() -> Result
     let cluster = three_shards()?;
     set_passwords(&cluster)?;
     await_all(&cluster)?;
-    let (first, second) = (&cluster.members[0], &cluster.members[1]);
+    let first = &cluster.members[0];
+    let second = &cluster.members[1];
     let stranger = redirect(second)?;
     until("the query meets the stranger", || {
         let reply = first.client()?.say("FT.SEARCH idx *")?.to_string();
@@ -100,7 +105,8 @@ fn a_replica_follows_only_a_proven_primary_and_a_relayed_challenge_gets_no_answe
     let mut cluster = Cluster::create(&vec![dovetail()?; 3], 0)?;
     let replica = cluster.add(&dovetail()?, Some(0))?;
     set_passwords(&cluster)?;
-    let (primary, replica) = (&cluster.members[0], &cluster.members[replica]);
+    let primary = &cluster.members[0];
+    let replica = &cluster.members[replica];
     let stranger = redirect(primary)?;
     let challenge = Value::Array(only_challenge(&stranger)?).encode();
     await_log(replica, UNPROVEN)?;

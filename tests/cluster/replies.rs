@@ -261,14 +261,16 @@ fn without_times(nodes: &str) -> Result<String> {
 }
 
 fn compare(other: &Launch, tables: &[&str]) -> Result<()> {
-    let (ours, theirs) = (Trio::start(&Launch::new(&subject()?))?, Trio::start(other)?);
+    let ours = Trio::start(&Launch::new(&subject()?))?;
+    let theirs = Trio::start(other)?;
     let mut differences = String::new();
     for line in tables.iter().flat_map(|table| table.lines()) {
         let line = line.trim();
         if line.is_empty() {
             continue;
         }
-        let (ours, theirs) = (ours.ask(line)?, theirs.ask(line)?);
+        let ours = ours.ask(line)?;
+        let theirs = theirs.ask(line)?;
         if ours != theirs {
             writeln!(differences, "{line}\n  ours   {ours}\n  theirs {theirs}")?;
         }

@@ -175,7 +175,8 @@ impl Cluster {
     /// empty primary. Returns its index.
     pub(crate) fn add(&mut self, launch: &Launch, primary: Option<usize>) -> Result<usize> {
         let member = Member::start(launch)?;
-        let (new, old) = (address(member.port), address(self.members[0].port));
+        let new = address(member.port);
+        let old = address(self.members[0].port);
         let mut words = vec!["add-node", &new, &old];
         let id = primary.map(|it| self.members[it].id()).transpose()?;
         if let Some(id) = &id {
@@ -197,9 +198,12 @@ impl Cluster {
     /// Moves slots with `redis-cli --cluster reshard`, which needs nodes that agree.
     pub(crate) fn reshard(&self, slots: u16, from: usize, to: usize) -> Result<()> {
         self.await_agreement()?;
-        let (from, to) = (&self.members[from], &self.members[to]);
-        let (seed, slots) = (address(to.port), slots.to_string());
-        let (from, to) = (from.id()?, to.id()?);
+        let from = &self.members[from];
+        let to = &self.members[to];
+        let seed = address(to.port);
+        let slots = slots.to_string();
+        let from = from.id()?;
+        let to = to.id()?;
         let options = ["--cluster-from", &from, "--cluster-to", &to];
         let more = ["--cluster-slots", &slots, "--cluster-yes"];
         self.tool(&[&["reshard", &seed], &options[..], &more].concat())?;

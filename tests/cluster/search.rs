@@ -43,7 +43,9 @@ fn name_of(number: usize) -> String {
 /// Gives `write` the command for each document.
 pub(crate) fn fill(mut write: impl FnMut(&[&str]) -> Result<Value>) -> Result<()> {
     for (number, letter) in (0..DOCUMENTS).zip('!'..) {
-        let (name, n, v) = (name_of(number), number.to_string(), format!("{letter}!"));
+        let name = name_of(number);
+        let n = number.to_string();
+        let v = format!("{letter}!");
         let colour = ["red", "green", "blue", "white"][number % 4];
         let words = ["even number", "odd number"][number % 2];
         let fields = ["colour", colour, "n", &n, "words", words, "v", &v];
@@ -107,7 +109,8 @@ fn each_node_answers_as_a_single_server_does() -> Result<()> {
         let resp3 = (single.client_resp3()?, member.server()?.client_resp3()?);
         for (mut one, mut node) in [(single.client()?, member.client()?), resp3] {
             for (place, text) in QUERIES.iter().enumerate() {
-                let (expected, found) = (query(&mut one, text)?, query(&mut node, text)?);
+                let expected = query(&mut one, text)?;
+                let found = query(&mut node, text)?;
                 let is_last = place + 1 == QUERIES.len();
                 ensure!(expected.is_error() == is_last, "{text}: {expected}");
                 ensure!(found == expected, "{text}:\n{found}\nand not\n{expected}");
@@ -120,7 +123,8 @@ fn each_node_answers_as_a_single_server_does() -> Result<()> {
 #[test]
 fn all_shards_search_the_index_that_a_name_means_on_the_coordinator() -> Result<()> {
     let cluster = three_shards()?;
-    let (first, second) = (&cluster.members[0], &cluster.members[1]);
+    let first = &cluster.members[0];
+    let second = &cluster.members[1];
     let count = "FT.SEARCH nick * LIMIT 0 0";
     first.say("FT.CREATE other PREFIX 1 other: SCHEMA t TEXT")?;
     first.say("FT.ALIASADD nick idx")?;
@@ -200,7 +204,8 @@ fn a_shard_that_has_loaded_its_data_answers_only_when_all_are_indexed() -> Resul
 fn a_search_fails_when_the_bus_gives_up_on_a_silent_shard() -> Result<()> {
     let mut cluster = three_shards()?;
     cluster.members[1].freeze()?;
-    let (mut waiting, mut killed) = (cluster.members[0].client()?, cluster.members[0].client()?);
+    let mut waiting = cluster.members[0].client()?;
+    let mut killed = cluster.members[0].client()?;
     let id = killed.say("CLIENT ID")?.integer().unwrap_or_default();
     for client in [&mut killed, &mut waiting] {
         client.send_raw(format!("{ALL}\r\n").as_bytes())?;
@@ -237,8 +242,10 @@ fn each_document_is_found_once_while_whole_slots_move_to_a_new_node() -> Result<
 fn each_document_is_found_once_while_slots_move_key_by_key_to_a_new_node() -> Result<()> {
     let mut cluster = three_shards()?;
     let new = cluster.add(&dovetail()?, None)?;
-    let (source, target) = (&cluster.members[SOURCE], &cluster.members[new]);
-    let (from, to) = (source.id()?, target.id()?);
+    let source = &cluster.members[SOURCE];
+    let target = &cluster.members[new];
+    let from = source.id()?;
+    let to = target.id()?;
     let mut others = (0..DOCUMENTS).map(|number| slot_of(name_of(number).as_bytes()));
     let first = others.find(|slot| *slot > 11_000 && *slot != SLOT);
     for (slot, is_shard) in [(first.unwrap_or_default(), false), (SLOT, true)] {
@@ -250,7 +257,8 @@ fn each_document_is_found_once_while_slots_move_key_by_key_to_a_new_node() -> Re
         let mut client = source.client()?;
         let list = format!("CLUSTER GETKEYSINSLOT {slot} 1000");
         for key in client.say(&list)?.items().unwrap_or_default() {
-            let (port, key) = (target.port, key.text());
+            let port = target.port;
+            let key = key.text();
             source.say(&format!("MIGRATE 127.0.0.1 {port} {key} 0 20000"))?;
             // The coordinator asks only nodes with slots, so the source refuses the search until the target has one.
             ensure!(finds_all(&cluster.members[0])? == is_shard);

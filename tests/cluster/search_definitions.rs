@@ -49,7 +49,8 @@ const COMMANDS: &[&str] = &[
 
 #[test]
 fn definitions_change_as_on_a_single_server() -> Result<()> {
-    let (cluster, single) = (three_shards()?, dovetail()?.start()?);
+    let cluster = three_shards()?;
+    let single = dovetail()?.start()?;
     let mut one = single.client_resp3()?;
     one.expect(CREATE, OK)?;
     fill(|words| one.call(words))?;
@@ -79,7 +80,8 @@ fn a_drop_with_documents_takes_several_slices_on_the_coordinator() -> Result<()>
 #[test]
 fn a_change_that_a_shard_has_refused_is_completed_later() -> Result<()> {
     let cluster = three_shards()?;
-    let (mut client, full) = (cluster.members[0].client()?, &cluster.members[1]);
+    let mut client = cluster.members[0].client()?;
+    let full = &cluster.members[1];
     let alter = "FT.ALTER idx SCHEMA ADD n AS twin NUMERIC";
     full.say("CONFIG SET maxmemory 1")?;
     for command in [alter, "FT.CREATE new SCHEMA t TEXT", "FT.ALIASADD nick idx"] {
@@ -216,7 +218,8 @@ fn each_shard_checks_the_rules_of_the_client_against_its_own_definition() -> Res
     // Only the rules on the node of the client count.
     second.say("ACL SETUSER guest on nopass ~* +@all")?;
     first.say("ACL SETUSER guest on nopass ~own:* +@search +acl")?;
-    let (guest, keys) = (&mut first.client()?, second.client()?.say("DBSIZE")?);
+    let guest = &mut first.client()?;
+    let keys = second.client()?.say("DBSIZE")?;
     guest.expect("AUTH guest any", OK)?;
     for command in [
         "FT.SEARCH two *",
@@ -247,7 +250,8 @@ fn each_shard_checks_the_rules_of_the_client_against_its_own_definition() -> Res
 #[test]
 fn shards_with_different_definitions_give_an_error_until_they_agree() -> Result<()> {
     let cluster = three_shards()?;
-    let (client, second) = (&mut cluster.members[0].client()?, &cluster.members[1]);
+    let client = &mut cluster.members[0].client()?;
+    let second = &cluster.members[1];
     let other = "another definition";
     ensure_refuses(client, "FT._SHARDADD FT.CREATE idx SCHEMA t TAG", other)?;
     second.say("FT._SHARDADD FT.SYNUPDATE idx group odd uneven")?;

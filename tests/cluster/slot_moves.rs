@@ -32,7 +32,8 @@ fn cluster() -> Result<Cluster> {
 fn fill(cluster: &Cluster) -> Result<()> {
     let mut client = cluster.client();
     for number in 0..KEYS {
-        let (key, value) = (format!("{{a}}{number}"), number.to_string());
+        let key = format!("{{a}}{number}");
+        let value = number.to_string();
         client.call(&["SET", &key, &value])?;
     }
     Ok(())
@@ -139,7 +140,8 @@ fn values_of_modules_move_with_their_slot() -> Result<()> {
     source.expect("TS.ADD {a}from 1 5", ":1\r\n")?;
     let digest = source.say("DEBUG DIGEST")?.text();
     move_again(&cluster)?;
-    let (target, replica) = (&cluster.members[TARGET], &cluster.members[REPLICA]);
+    let target = &cluster.members[TARGET];
+    let replica = &cluster.members[REPLICA];
     await_same_offset(&[target.server()?, replica.server()?])?;
     for member in [target, replica] {
         ensure!(member.say("DEBUG DIGEST")? == digest, "the values differ");
@@ -160,7 +162,7 @@ fn rules_of_time_series_miss_no_sample_while_their_slot_moves() -> Result<()> {
         (0..PAIRS).map(line_of).collect()
     };
     let mut source = cluster.members[SOURCE].client()?;
-    // Large chunks make the copy take many turns.
+    // Large chunks make the copy take many iterations.
     source.pipeline(&for_each_pair("TS.CREATE {a}from# CHUNK_SIZE 16384"))?;
     source.pipeline(&for_each_pair("TS.CREATE {a}to# CHUNK_SIZE 16384"))?;
     source.pipeline(&for_each_pair(
@@ -267,7 +269,8 @@ fn setslot_succeeds_when_the_replicas_know_of_the_change() -> Result<()> {
     let cluster = cluster()?;
     let source = cluster.members[SOURCE].id()?;
     let request = format!("CLUSTER SETSLOT {SLOT} IMPORTING {source} TIMEOUT");
-    let (replica, mut client) = (&cluster.members[REPLICA], cluster.members[TARGET].client()?);
+    let replica = &cluster.members[REPLICA];
+    let mut client = cluster.members[TARGET].client()?;
     replica.server()?.signal("STOP")?;
     let refusal = "-NOREPLICAS Not enough good replicas to write.\r\n";
     client.expect(&format!("{request} 1"), refusal)?;
@@ -296,7 +299,8 @@ fn setslot_succeeds_when_the_replicas_know_of_the_change() -> Result<()> {
 fn a_slot_that_another_client_closes_is_not_taken() -> Result<()> {
     let cluster = cluster()?;
     let [source, own] = [SOURCE, TARGET].map(|member| cluster.members[member].id());
-    let (source, own) = (source?, own?);
+    let source = source?;
+    let own = own?;
     let target = &cluster.members[TARGET];
     let [mut client, mut other] = [target.client()?, target.client()?];
     let say = |client: &mut Client, words: &str| {

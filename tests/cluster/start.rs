@@ -106,7 +106,8 @@ fn other_servers_can_start_with_the_file_of_a_killed_node() -> Result<()> {
         let text = fs::read_to_string(&file)?;
         Ok(text.contains("connected 7\n").then_some(()))
     })?;
-    let (folder, port) = (server.into_dir(), free_port()?);
+    let folder = server.into_dir();
+    let port = free_port()?;
     let redis = as_node(&launch_redis7()?, free_port()?);
     let mut server = redis.spawn_in(folder, port)?;
     server.wait_ready()?;
@@ -198,7 +199,8 @@ fn a_node_goes_on_without_its_file_if_the_operator_wants_that() -> Result<()> {
 
 #[test]
 fn other_nodes_learn_at_once_what_config_set_announces() -> Result<()> {
-    let (first, second) = (start(&dovetail()?)?, start(&dovetail()?)?);
+    let first = start(&dovetail()?)?;
+    let second = start(&dovetail()?)?;
     let id = meet(&first, &second.0, first.0.port())?;
     let mut client = first.0.client()?;
     client.expect(

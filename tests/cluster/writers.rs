@@ -26,7 +26,8 @@ impl Writers {
     pub(crate) fn on(cluster: &Cluster) -> Self {
         let end = Arc::new(AtomicBool::new(false));
         let threads = (0..WRITERS).map(|writer| {
-            let (client, end) = (cluster.client(), Arc::clone(&end));
+            let client = cluster.client();
+            let end = Arc::clone(&end);
             thread::spawn(move || write(client, writer, &end))
         });
         let threads = threads.collect();
@@ -51,7 +52,8 @@ fn write(mut client: ClusterClient, writer: usize, end: &AtomicBool) -> Result<W
         if round >= KEYS && end.load(Ordering::Relaxed) {
             break;
         }
-        let (key, value) = (format!("{writer}:{}", round % KEYS), round.to_string());
+        let key = format!("{writer}:{}", round % KEYS);
+        let value = round.to_string();
         // After an error it is sent again, so a lost reply makes no difference.
         client.call(&["SET", &key, &value])?;
         written.insert(key, value);

@@ -66,7 +66,8 @@ pub fn only_writes_that_enough_copies_have_are_released(row: AckPolicyEntry, pro
         let mut random = SmallRng::seed_from_u64(promised as u64);
         let mut heard = BTreeMap::new();
         for _ in 0..2000 {
-            let (slot, before) = (random.random_range(0..COPIES_MAX), policy.released_offset());
+            let slot = random.random_range(0..COPIES_MAX);
+            let before = policy.released_offset();
             if random.random_ratio(1, 10) {
                 policy.on_replica_gone(replica(slot));
                 heard.remove(&slot);

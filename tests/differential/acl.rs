@@ -126,7 +126,8 @@ fn compare_permission(
     let question = [words("ACL DRYRUN u"), request.to_vec()].concat();
     let (ours, theirs) = pair.both(&question)?;
     let is_unknown = |reply: &Value| reply.is_error() && reply.text().ends_with("' not found");
-    let (got, want) = (normal(&ours), normal(&theirs));
+    let got = normal(&ours);
+    let want = normal(&theirs);
     if got != want && !is_unknown(&ours) && !is_unknown(&theirs) {
         faults.push(format!("{}:\n got {got}\nwant {want}", shown(request)));
     }
@@ -249,7 +250,8 @@ fn rules_of(reply: &Value, is_whole: bool) -> String {
     let fields = reply.items().unwrap_or_default();
     let mut all = String::new();
     for pair in fields.chunks_exact(2) {
-        let (name, value) = (pair[0].text(), &pair[1]);
+        let name = pair[0].text();
+        let value = &pair[1];
         let items = value.items().unwrap_or_default();
         let mut words: Vec<String> = match name.as_str() {
             "selectors" => items.iter().map(|one| rules_of(one, is_whole)).collect(),
@@ -279,7 +281,8 @@ fn compare_random_rules(pair: &mut ClientPair, is_whole: bool) -> Result<()> {
         pair.expect_same(&request)
             .with_context(|| format!("round {round}"))?;
         let (ours, theirs) = pair.both(&words("ACL GETUSER u"))?;
-        let (got, want) = (rules_of(&ours, is_whole), rules_of(&theirs, is_whole));
+        let got = rules_of(&ours, is_whole);
+        let want = rules_of(&theirs, is_whole);
         if got != want {
             bail!(
                 "round {round}: {}\n got {got}\nwant {want}",

@@ -147,7 +147,8 @@ fn compare(ours: &Value, theirs: &Value, faults: &mut Vec<String>) -> Result<()>
         return Ok(());
     };
     for (at, field) in FIELDS.iter().enumerate() {
-        let (mut got, want) = (plain(field, &ours[at]), wanted(&name, field, &theirs[at]));
+        let mut got = plain(field, &ours[at]);
+        let want = wanted(&name, field, &theirs[at]);
         if *field == "flags" {
             got.retain(|flag| want.contains(flag) || !is_newer(&name, flag));
         }

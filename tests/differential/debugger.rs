@@ -138,17 +138,21 @@ fn all_keys(client: &mut Client) -> Result<String> {
 }
 
 fn the_debugger_answers_like_redis(setup: &Setup) -> Result<()> {
-    let (ours, theirs) = (setup.start()?, redis7()?);
+    let ours = setup.start()?;
+    let theirs = redis7()?;
     for session in SESSIONS {
         for mode in ["YES", "SYNC"] {
-            let (got, want) = (play(&ours, mode, session)?, play(&theirs, mode, session)?);
+            let got = play(&ours, mode, session)?;
+            let want = play(&theirs, mode, session)?;
             ensure!(
                 got == want,
                 "{mode} {:?}\ngot:\n{got}\nwant:\n{want}",
                 session.script
             );
-            let (mut ours, mut theirs) = (ours.client()?, theirs.client()?);
-            let (got, want) = (all_keys(&mut ours)?, all_keys(&mut theirs)?);
+            let mut ours = ours.client()?;
+            let mut theirs = theirs.client()?;
+            let got = all_keys(&mut ours)?;
+            let want = all_keys(&mut theirs)?;
             ensure!(
                 got == want,
                 "{mode} {:?}: keys {got}, want {want}",

@@ -20,8 +20,10 @@ fn libraries(client: &mut Client) -> Result<Vec<Value>> {
 
 /// Restores the libraries of `from` on an empty server, and calls one of their functions.
 fn check_payload(from: &Launch, to: &Launch) -> Result<()> {
-    let (from, to) = (from.start()?, to.start()?);
-    let (mut from, mut to) = (from.client()?, to.client()?);
+    let from = from.start()?;
+    let to = to.start()?;
+    let mut from = from.client()?;
+    let mut to = to.client()?;
     // One is compressed, the other is too short for that.
     let short = "#!lua name=s\nredis.register_function('s',redis.log)";
     for code in [&library("lib"), short] {
@@ -38,7 +40,8 @@ fn check_payload(from: &Launch, to: &Launch) -> Result<()> {
 }
 
 fn libraries_can_be_exchanged_with_redis(setup: &Setup) -> Result<()> {
-    let (ours, theirs) = (setup.launch(), launch_redis7()?);
+    let ours = setup.launch();
+    let theirs = launch_redis7()?;
     check_payload(&ours, &theirs).context("to redis")?;
     check_payload(&theirs, &ours).context("from redis")
 }
@@ -50,7 +53,8 @@ one_poller!(libraries_can_be_exchanged_with_redis);
 fn with_peers_libraries_can_be_exchanged_with_newer_servers() -> Result<(), ShortError> {
     setup::run("epoll", |setup| {
         for newer in [NewerServer::Redis8, NewerServer::Valkey9] {
-            let (ours, theirs) = (setup.launch(), newer.launch()?);
+            let ours = setup.launch();
+            let theirs = newer.launch()?;
             check_payload(&ours, &theirs).with_context(|| format!("to {newer:?}"))?;
             check_payload(&theirs, &ours).with_context(|| format!("from {newer:?}"))?;
         }

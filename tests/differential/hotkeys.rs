@@ -125,7 +125,8 @@ fn with_peers_sessions_count_the_same_bytes_as_redis_8_10() -> Result<(), ShortE
             pair.both(&words(protocol))?;
             for request in REQUESTS.lines().map(str::trim) {
                 let (ours, theirs) = pair.both(&words(request))?;
-                let (ours, theirs) = (without_times(ours), without_times(theirs));
+                let ours = without_times(ours);
+                let theirs = without_times(theirs);
                 ensure!(ours == theirs, "{request}\n got {ours}\nwant {theirs}");
             }
         }

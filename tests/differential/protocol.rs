@@ -22,7 +22,8 @@ fn answer(client: &mut Client, bytes: &[u8]) -> Result<Vec<u8>> {
 }
 
 fn same_bytes(pair: ClientPair, bytes: &[u8]) -> Result<Vec<u8>> {
-    let (mut subject, mut oracle) = (pair.subject, pair.oracle);
+    let mut subject = pair.subject;
+    let mut oracle = pair.oracle;
     let theirs = answer(&mut oracle, bytes).context("the oracle")?;
     let ours = answer(&mut subject, bytes).with_context(|| escape(bytes))?;
     let ours = without_suggestions(&ours);
@@ -148,7 +149,8 @@ fn a_protocol_error_closes_without_waiting_for_the_client(setup: &Setup) -> Resu
         let mut pair = servers.pair()?;
         pair.subject.send_raw(case.as_bytes())?;
         pair.oracle.send_raw(case.as_bytes())?;
-        let (ours, theirs) = (pair.subject.read_to_close()?, pair.oracle.read_to_close()?);
+        let ours = pair.subject.read_to_close()?;
+        let theirs = pair.oracle.read_to_close()?;
         if ours != theirs {
             bail!("{case:?}\n got {}\nwant {}", escape(&ours), escape(&theirs));
         }

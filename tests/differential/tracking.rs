@@ -174,7 +174,8 @@ fn compare_messages(pair: &mut ClientPair, token: &str) -> Result<()> {
 
 /// Connects a client in RESP2 whose messages go to a subscriber, and this subscriber.
 fn redirected(servers: &ServerPair) -> Result<[ClientPair; 2]> {
-    let (mut client, mut subscriber) = (servers.pair()?, servers.pair()?);
+    let mut client = servers.pair()?;
+    let mut subscriber = servers.pair()?;
     let ends = [
         (&mut client.subject, &mut subscriber.subject),
         (&mut client.oracle, &mut subscriber.oracle),

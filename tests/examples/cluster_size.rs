@@ -126,7 +126,9 @@ fn measure(count: usize) -> Result<Row> {
     });
     ensure!(is_ready, "the nodes do not find each other");
     cluster.run_for(SETTLING);
-    let (before, begun, cpu_before) = (totals(&programs), Instant::now(), thread_time());
+    let before = totals(&programs);
+    let begun = Instant::now();
+    let cpu_before = thread_time();
     cluster.run_for(MEASURED);
     let after = totals(&programs);
     // The nodes measure real time. Other programs on this machine have a part of it.

@@ -218,7 +218,8 @@ fn start(program: &Path) -> Result<[Server; 2]> {
         let range = if words == "1" { "0 8191" } else { "8192 16383" };
         client.expect(&format!("CLUSTER ADDSLOTSRANGE {range}"), "+OK\r\n")?;
     }
-    let (port, bus_port) = (nodes[1].port(), bus_ports[1]);
+    let port = nodes[1].port();
+    let bus_port = bus_ports[1];
     let meet = format!("CLUSTER MEET 127.0.0.1 {port} {bus_port}");
     nodes[0].client()?.expect(&meet, "+OK\r\n")?;
     for node in &nodes {
@@ -274,7 +275,8 @@ fn main() -> Result<()> {
         .next()
         .context("the program of the server is missing")?;
     let mut number = |default| words.next().map_or(Ok(default), |word| word.parse::<u32>());
-    let (keys, rate) = (number(1_000_000)?, number(50_000)?);
+    let keys = number(1_000_000)?;
+    let rate = number(50_000)?;
     // Each server runs in a folder of its own.
     let nodes = start(&std::path::absolute(program)?)?;
     let names = names(usize::try_from(keys)?);

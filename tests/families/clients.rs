@@ -161,7 +161,8 @@ fn client_list_flags_show_the_state_of_a_client(setup: &Setup) -> Result<()> {
 
 fn a_modified_watched_key_sets_the_dirty_flag(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
-    let (mut observer, mut client) = (server.client()?, server.client()?);
+    let mut observer = server.client()?;
+    let mut client = server.client()?;
     let id = id_of(&mut client)?;
     client.expect("WATCH k", "+OK\r\n")?;
     client.expect("MULTI", "+OK\r\n")?;
@@ -181,10 +182,12 @@ fn listed(observer: &mut Client, filters: &str) -> Result<Vec<i64>> {
 
 fn client_list_filters_by_client_properties(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
-    let (mut observer, mut named, mut listener) =
-        (server.client()?, server.client()?, server.client()?);
+    let mut observer = server.client()?;
+    let mut named = server.client()?;
+    let mut listener = server.client()?;
     let me = id_of(&mut observer)?;
-    let (a, b) = (id_of(&mut named)?, id_of(&mut listener)?);
+    let a = id_of(&mut named)?;
+    let b = id_of(&mut listener)?;
     named.expect("CLIENT SETNAME one", "+OK\r\n")?;
     named.expect("CLIENT SETINFO LIB-NAME lib", "+OK\r\n")?;
     named.expect("SELECT 7", "+OK\r\n")?;
@@ -242,7 +245,8 @@ fn client_kill_closes_only_matching_clients(setup: &Setup) -> Result<()> {
         let mut victim = server.client()?;
         let id = id_of(&mut victim)?;
         let address = victim.local_address()?;
-        let (me, other) = (id_of(&mut observer)?, id_of(&mut bystander)?);
+        let me = id_of(&mut observer)?;
+        let other = id_of(&mut bystander)?;
         let (command, reply) = match kind {
             "ID" => (format!("CLIENT KILL ID {id}"), ":1\r\n"),
             "ADDR" => (format!("CLIENT KILL ADDR {address} SKIPME yes"), ":1\r\n"),
@@ -322,7 +326,8 @@ fn micros(reply: &Value) -> Result<i64> {
 
 fn client_pause_all_delays_every_command(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
-    let (mut pauser, mut other) = (server.client()?, server.client()?);
+    let mut pauser = server.client()?;
+    let mut other = server.client()?;
     let start = micros(&pauser.say("TIME")?)?;
     pauser.expect("CLIENT PAUSE 150 ALL", "+OK\r\n")?;
     let held = micros(&other.say("TIME")?)?;
@@ -336,7 +341,8 @@ fn client_pause_all_delays_every_command(setup: &Setup) -> Result<()> {
 
 fn a_paused_pipeline_keeps_its_order(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
-    let (mut pauser, mut other) = (server.client()?, server.client()?);
+    let mut pauser = server.client()?;
+    let mut other = server.client()?;
     pauser.expect("CLIENT PAUSE 100000 WRITE", "+OK\r\n")?;
     let commands = ["PING", "SET k 1", "GET k", "INCR k", "ECHO end"];
     let commands: Vec<Vec<&str>> = commands.iter().map(|c| c.split(' ').collect()).collect();
@@ -358,7 +364,8 @@ fn a_paused_pipeline_keeps_its_order(setup: &Setup) -> Result<()> {
 
 fn monitor_shows_the_commands_of_other_clients(setup: &Setup) -> Result<()> {
     let server: Server = setup.start()?;
-    let (mut monitor, mut client) = (server.client()?, server.client()?);
+    let mut monitor = server.client()?;
+    let mut client = server.client()?;
     monitor.expect("MONITOR", "+OK\r\n")?;
     client.say("SET k v")?;
     client.say("AUTH nosuch secret")?;

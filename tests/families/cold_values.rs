@@ -41,10 +41,8 @@ fn sort_waits_for_the_keys_of_its_patterns(setup: &Setup) -> Result<()> {
         "HSET ha f A",
         "HSET hb f B",
     ];
-    let (sort, sorted) = (
-        "SORT l BY w* GET h*->f",
-        "*3\r\n$1\r\nB\r\n$-1\r\n$1\r\nA\r\n",
-    );
+    let sort = "SORT l BY w* GET h*->f";
+    let sorted = "*3\r\n$1\r\nB\r\n$-1\r\n$1\r\nA\r\n";
     fill(&mut client, &data, 6)?;
     client.expect(sort, sorted)?;
     ensure!(figure(&mut client, "tiered_blocking_reads")? == 0);
@@ -59,7 +57,8 @@ fn sort_waits_for_the_keys_of_its_patterns(setup: &Setup) -> Result<()> {
 }
 
 fn migrate_sends_cold_values_without_stopping_other_clients(setup: &Setup) -> Result<()> {
-    let ((_source, mut client), target) = (start(setup)?, setup.start()?);
+    let (_source, mut client) = start(setup)?;
+    let target = setup.start()?;
     let members: String = (0..20_000).map(|number| format!(" m{number}")).collect();
     fill(
         &mut client,
@@ -89,7 +88,8 @@ fn a_scan_finds_all_members_although_the_set_is_spilled_between_its_steps(
     let (_server, mut client) = start(setup)?;
     let members: String = (0..1000).map(|number| format!(" m{number}")).collect();
     client.say(&format!("SADD s{members}"))?;
-    let (mut cursor, mut found) = ("0".to_owned(), BTreeSet::new());
+    let mut cursor = "0".to_owned();
+    let mut found = BTreeSet::new();
     loop {
         fill(&mut client, &[], 1)?;
         let reply = client.say(&format!("SSCAN s {cursor} COUNT 100"))?;

@@ -297,7 +297,8 @@ fn the_server_starts_on_a_file_with_all_directives(setup: &Setup) -> Result<()> 
 fn debug_replicate_reaches_the_replicas_only(setup: &Setup) -> Result<()> {
     let primary = setup.start()?;
     let replica = setup.start()?;
-    let (mut here, mut there) = (primary.client()?, replica.client()?);
+    let mut here = primary.client()?;
+    let mut there = replica.client()?;
     there.expect(
         &format!("REPLICAOF 127.0.0.1 {}", primary.port()),
         "+OK\r\n",

@@ -83,7 +83,8 @@ fn operators_can_connect_when_maxclients_is_reached(setup: &Setup) -> Result<()>
 
 fn timeout_closes_idle_clients_but_not_subscribers(setup: &Setup) -> Result<()> {
     let server = setup.launch().option("timeout", "1").start()?;
-    let (mut idle, mut listener) = (server.client()?, server.client()?);
+    let mut idle = server.client()?;
+    let mut listener = server.client()?;
     idle.expect("PING", "+PONG\r\n")?;
     listener.say("SUBSCRIBE a")?;
     let rest = idle.read_to_close()?;
@@ -176,7 +177,7 @@ fn a_client_over_its_soft_output_limit_is_closed_after_the_set_time(setup: &Setu
     flood(&server, 300)
 }
 
-fn output_of_a_single_turn_counts_for_the_output_limit(setup: &Setup) -> Result<()> {
+fn output_of_a_single_iteration_counts_for_the_output_limit(setup: &Setup) -> Result<()> {
     let server = setup
         .launch()
         .option("client-output-buffer-limit", "normal 100mb 1mb 1")
@@ -231,7 +232,8 @@ fn renamed_commands_exist_only_under_their_new_name(setup: &Setup) -> Result<()>
 
 fn requirepass_can_be_set_and_removed_at_runtime(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
-    let (mut known, mut stranger) = (server.client()?, server.client()?);
+    let mut known = server.client()?;
+    let mut stranger = server.client()?;
     known.expect("CONFIG SET requirepass secret", "+OK\r\n")?;
     known.expect("PING", "+PONG\r\n")?;
     let mut newcomer = server.client()?;
@@ -359,7 +361,7 @@ each_poller!(
     bulks_beyond_proto_max_bulk_len_are_protocol_errors,
     a_client_over_its_hard_output_limit_is_closed,
     a_client_over_its_soft_output_limit_is_closed_after_the_set_time,
-    output_of_a_single_turn_counts_for_the_output_limit,
+    output_of_a_single_iteration_counts_for_the_output_limit,
     a_subscriber_that_never_reads_is_closed,
     renamed_commands_exist_only_under_their_new_name,
     requirepass_can_be_set_and_removed_at_runtime,

@@ -256,7 +256,8 @@ fn info_is_verbatim_text_in_resp3(setup: &Setup) -> Result<()> {
 
 fn info_counts_connected_clients(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
-    let (mut watcher, mut blocked) = (server.client()?, server.client()?);
+    let mut watcher = server.client()?;
+    let mut blocked = server.client()?;
     blocked.send(&["WAIT", "1", "0"])?;
     until("one blocked client of two", || {
         let fields = info(&mut watcher, "clients")?;

@@ -130,7 +130,8 @@ pub fn streams() -> Vec<Words> {
     .map(|words| command(&words.split(' ').collect::<Vec<_>>()))
     .collect();
     for n in 0..250_u32 {
-        let (id, value) = (format!("{}-1", 1000 + n * n), (n * 7919).to_string());
+        let id = format!("{}-1", 1000 + n * n);
+        let value = (n * 7919).to_string();
         all.push(command(&[
             "XADD",
             "long stream",

@@ -575,7 +575,8 @@ pub fn has_other_messages(args: &[Vec<u8>]) -> bool {
 
 /// Whether both refuse a request because of the rules of the user, and for the same reason.
 fn is_same_denial(subject: &Value, oracle: &Value) -> bool {
-    let (ours, theirs) = (subject.text(), oracle.text());
+    let ours = subject.text();
+    let theirs = oracle.text();
     let about = |name| {
         theirs
             == format!(

@@ -624,7 +624,9 @@ pub fn records(commands: &[&str]) -> Vec<u8> {
 /// # Errors
 /// When the log contains anything but records and annotations.
 pub fn boundaries(log: &[u8]) -> Result<Vec<usize>> {
-    let (mut at, mut open, mut found) = (0, false, vec![0]);
+    let mut at = 0;
+    let mut open = false;
+    let mut found = vec![0];
     while at < log.len() {
         if log[at] == b'#' {
             let line = log[at..].iter().position(|byte| *byte == b'\n');

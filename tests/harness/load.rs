@@ -25,7 +25,8 @@ impl Load {
     pub fn on(server: &Server) -> Self {
         let end = Arc::new(AtomicBool::new(false));
         let writers = (0..WRITERS).map(|writer| {
-            let (address, end) = (server.address(), Arc::clone(&end));
+            let address = server.address();
+            let end = Arc::clone(&end);
             thread::spawn(move || write(&address, writer, &end))
         });
         let writers = writers.collect();

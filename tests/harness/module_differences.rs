@@ -88,7 +88,8 @@ pub fn is_uncompared_event(push: &Value) -> bool {
     let [.., channel, message] = parts.as_slice() else {
         return false;
     };
-    let (channel, message) = (channel.text(), message.text());
+    let channel = channel.text();
+    let message = message.text();
     let is_named = |event: &&str| message == *event || channel.ends_with(&format!("__:{event}"));
     EVENTS_WITHOUT_CHANGE.iter().any(is_named)
 }
@@ -179,7 +180,8 @@ fn with_sorted_names(reply: Value) -> Value {
 fn sorted_text(text: &[u8]) -> Option<Vec<u8>> {
     // For each open object or array: its finished members, and the text of the current one.
     let mut open = vec![(Vec::new(), Vec::new())];
-    let (mut in_string, mut is_escaped) = (false, false);
+    let mut in_string = false;
+    let mut is_escaped = false;
     for &byte in text {
         let (members, current) = open.last_mut()?;
         match (in_string, byte) {

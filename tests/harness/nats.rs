@@ -233,7 +233,8 @@ impl NatsClient {
     /// When nobody answers.
     pub fn request(&mut self, subject: &str, payload: &str) -> Result<String> {
         self.requests += 1;
-        let (id, len) = (self.requests, payload.len());
+        let id = self.requests;
+        let len = payload.len();
         let inbox = format!(
             "_INBOX.{}.{}.{id}",
             std::process::id(),

@@ -198,7 +198,8 @@ impl Shared {
         mut to: &TcpStream,
     ) -> std::io::Result<()> {
         let mut piece = vec![0; PIECE_BYTES];
-        let (mut carried, mut is_silenced) = (0, false);
+        let mut carried = 0;
+        let mut is_silenced = false;
         loop {
             let len = uninterrupted(|| from.read(&mut piece))?;
             if len == 0 {
@@ -247,7 +248,7 @@ impl Shared {
         let is_silent = |conditions: &mut [ProxyConditions; 2]| {
             conditions[direction as usize].silent && !self.is_over.load(Ordering::SeqCst)
         };
-        let conditions = (self.changed).wait_while(lock(&self.conditions), is_silent);
+        let conditions = self.changed.wait_while(lock(&self.conditions), is_silent);
         conditions.unwrap_or_else(PoisonError::into_inner)[direction as usize]
     }
 }

@@ -420,7 +420,8 @@ impl ClientPair {
     ) -> Result<Vec<Mismatch>> {
         let ours = scan_all(&mut self.subject, head, options)?;
         let theirs = scan_all(&mut self.oracle, head, options).context("the oracle")?;
-        let (ours, mut theirs) = (short_pairs(head, ours), short_pairs(head, theirs));
+        let ours = short_pairs(head, ours);
+        let mut theirs = short_pairs(head, theirs);
         if let (Some(subject), Some(oracle)) = (ours.first(), theirs.first())
             && oracle.is_error()
         {
@@ -615,7 +616,8 @@ fn in_order(values: Vec<Value>) -> Vec<Value> {
 }
 
 fn one_run(a: &Value, b: &Value) -> bool {
-    let (a, b) = (a.items().unwrap_or_default(), b.items().unwrap_or_default());
+    let a = a.items().unwrap_or_default();
+    let b = b.items().unwrap_or_default();
     match (a.as_slice(), b.as_slice()) {
         ([kind, _, _], [other, _, _]) => kind == other && kind.text().ends_with("unsubscribe"),
         ([kind, _, channel, data], [other, _, expect_same, bytes]) => {

@@ -39,7 +39,9 @@ pub fn options() -> Vec<(&'static str, String)> {
 pub fn apply(mut parts: EngineOptions) -> EngineOptions {
     if is_on() && parts.cold.is_none() {
         let tiered = &mut parts.config.tiered;
-        (tiered.store, tiered.spill_all, tiered.min_value_size) = ("memory".into(), true, 0);
+        tiered.store = "memory".into();
+        tiered.spill_all = true;
+        tiered.min_value_size = 0;
         parts.cold = Some(Box::new(InMemory::default()));
     }
     parts

@@ -219,7 +219,8 @@ pub fn escape(bytes: &[u8]) -> String {
     if bytes.len() <= SHOWN {
         return format!("\"{}\"", escaped(bytes));
     }
-    let (head, tail) = (&bytes[..SHOWN / 2], &bytes[bytes.len() - SHOWN / 4..]);
+    let head = &bytes[..SHOWN / 2];
+    let tail = &bytes[bytes.len() - SHOWN / 4..];
     format!(
         "\"{}\" ... \"{}\" ({} bytes)",
         escaped(head),

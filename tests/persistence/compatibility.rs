@@ -146,7 +146,8 @@ fn redis_and_dovetail_load_each_others_logs_with_a_snapshot(setup: &Setup) -> Re
 #[ignore = "needs the servers of `cargo x peers`"]
 fn with_peers_redis_8_10_and_dovetail_load_each_others_files() -> Result<(), ShortError> {
     setup::run("epoll", |setup| {
-        let (ours, theirs) = (setup.launch(), NewerServer::Redis810.launch()?);
+        let ours = setup.launch();
+        let theirs = NewerServer::Redis810.launch()?;
         for storage in STORAGES {
             check_exchange(storage, &ours, &theirs).with_context(|| format!("{storage:?} to"))?;
             check_exchange(storage, &theirs, &ours).with_context(|| format!("{storage:?} from"))?;

@@ -246,7 +246,8 @@ fn a_damaged_snapshot_without_a_checksum_causes_no_crash(setup: &Setup) -> Resul
 fn damaged_log(launch: &Launch, file: &str, coverage: ChecksumCoverage, count: u32) -> Result<()> {
     let launch = launch.clone().option("appendonly", "yes");
     let written = truncated_log::write(&launch)?;
-    let (folder, name) = (written.dir.path(), written.name.as_str());
+    let folder = written.dir.path();
+    let name = written.name.as_str();
     let server = match start_in(&launch, copy_with(folder, "note", b"")?)? {
         Start::Up(server) => server,
         Start::Refused(refusal) => anyhow::bail!("{}", refusal.log),

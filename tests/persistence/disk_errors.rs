@@ -190,7 +190,8 @@ fn check_full_log(setup: &Setup, fsync: &str, shortage: &Shortage) -> Result<()>
         .option("dir", &shortage.dir().to_string_lossy());
     let mut server = start_in_dir(&launch, dir)?;
     shortage.begin(&server)?;
-    let (mut writer, mut observer) = (server.client()?, server.client()?);
+    let mut writer = server.client()?;
+    let mut observer = server.client()?;
     let answered = fill(&mut writer, shortage)?;
     ensure!(answered > 10, "only {answered} fit");
     let own = writer.call(&["GET", &format!("key:{answered}")])?;

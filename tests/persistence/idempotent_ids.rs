@@ -74,7 +74,8 @@ fn a_snapshot_with_idempotent_ids_is_a_file_for_redis_7(setup: &Setup) -> Result
 #[ignore = "needs the servers of `cargo x peers`"]
 fn with_peers_idempotent_ids_cross_between_dovetail_and_redis_8_10() -> Result<(), ShortError> {
     setup::run("epoll", |setup| {
-        let (ours, theirs) = (setup.launch(), NewerServer::Redis810.launch()?);
+        let ours = setup.launch();
+        let theirs = NewerServer::Redis810.launch()?;
         // When Redis rewrites its log as commands, it leaves out the ids of deleted entries.
         for storage in [STORAGES[0], STORAGES[1], STORAGES[3]] {
             retry(&theirs, &ours, storage, 0)

@@ -229,7 +229,8 @@ impl KillTest {
         writer_logs: &mut [WriterLog],
         rng: &mut SmallRng,
     ) -> Result<()> {
-        let (address, end) = (server.address(), AtomicBool::new(false));
+        let address = server.address();
+        let end = AtomicBool::new(false);
         let until =
             Instant::now() + Duration::from_millis(rng.random_range(self.run_time_ms.clone()));
         let mut background_commands = server.client()?;
@@ -238,7 +239,8 @@ impl KillTest {
             let mut threads = Vec::new();
             for (writer, writer_log) in (0..).zip(writer_logs.iter_mut()) {
                 let mut own = SmallRng::seed_from_u64(rng.random());
-                let (address, end) = (&address, &end);
+                let address = &address;
+                let end = &end;
                 threads
                     .push(scope.spawn(move || write(address, writer, writer_log, &mut own, end)));
             }
@@ -444,14 +446,12 @@ fn snapshots() -> Result<()> {
         background_commands: &["BGSAVE"],
         run_time_ms: 50..700,
     };
-    let (seed, restarts) = (
-        seed()?,
-        if is_long() {
-            RESTARTS_LONG
-        } else {
-            2 * RESTARTS
-        },
-    );
+    let seed = seed()?;
+    let restarts = if is_long() {
+        RESTARTS_LONG
+    } else {
+        2 * RESTARTS
+    };
     let mut rng = SmallRng::seed_from_u64(seed);
     let mut dir = TempDir::new()?;
     let mut writer_logs = vec![WriterLog::default(); usize::try_from(WRITERS)?];

@@ -43,7 +43,8 @@ fn write(
     loop {
         let at = rng.random_range(0..keys.len());
         keys[at].sent += 1;
-        let (key, value) = (format!("k{}", first + at), value(first + at, keys[at].sent));
+        let key = format!("k{}", first + at);
+        let value = value(first + at, keys[at].sent);
         let reply = if rng.random_bool(0.8) {
             client.call(&["SETRANGE", &key, "0", &value[..8]])
         } else {
@@ -93,10 +94,12 @@ fn check(server: &Server, keys: &mut [Versions]) -> Result<()> {
         .map(|key| vec!["GET".to_owned(), format!("k{key}")])
         .collect();
     for (key, (reply, versions)) in client.pipeline(&gets)?.iter().zip(keys).enumerate() {
-        let (text, mut allowed) = (reply.text(), versions.acknowledged..=versions.sent);
+        let text = reply.text();
+        let mut allowed = versions.acknowledged..=versions.sent;
         let found = allowed.find(|version| text == value(key, *version));
         let found = found.with_context(|| format!("k{key} is '{text:.80}' after {versions:?}"))?;
-        (versions.acknowledged, versions.sent) = (found, found);
+        versions.acknowledged = found;
+        versions.sent = found;
     }
     let info = client.say("INFO tiered")?.text();
     ensure!(
@@ -107,7 +110,8 @@ fn check(server: &Server, keys: &mut [Versions]) -> Result<()> {
 }
 
 fn kill_again_and_again() -> Result<()> {
-    let (seed, mut dir) = (seed()?, TempDir::new()?);
+    let seed = seed()?;
+    let mut dir = TempDir::new()?;
     let mut rng = SmallRng::seed_from_u64(seed);
     let mut keys = [Versions::default(); KEYS];
     let launch = (setup(0)?.launch())

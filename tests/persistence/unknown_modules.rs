@@ -194,7 +194,8 @@ fn a_change_of_a_carried_value_is_not_skipped(setup: &Setup) -> Result<()> {
         ("GRAPH.DELETE v", graph),
     ] {
         let dir = TempDir::new()?;
-        let (base, changes) = (snapshot_of(&[FUTURE]), records(&[command]));
+        let base = snapshot_of(&[FUTURE]);
+        let changes = records(&[command]);
         let listed = "file b.rdb seq 1 type b\nfile i.aof seq 1 type i\n";
         write_log(dir.path(), listed, &[("b.rdb", &base), ("i.aof", &changes)])?;
         let refusal = refused(&setup.launch().option("appendonly", "yes"), dir)?;

@@ -28,7 +28,8 @@ struct Encrypted {
 
 impl Encrypted {
     fn start(setup: &Setup, change: impl FnOnce(Launch) -> Launch) -> Result<Self> {
-        let (certificates, port) = (Certificates::new()?, free_port()?);
+        let certificates = Certificates::new()?;
+        let port = free_port()?;
         let launch = certificates.serve(setup.launch(), port);
         let server = change(launch).start()?;
         Ok(Self {
@@ -215,7 +216,8 @@ fn a_client_that_closes_unannounced_gets_its_replies_and_no_announcement(
 
 fn tls_can_be_turned_on_and_off_while_clients_are_connected(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
-    let (certificates, port) = (Certificates::new()?, free_port()?);
+    let certificates = Certificates::new()?;
+    let port = free_port()?;
     let mut tls = Encrypted {
         server,
         port,

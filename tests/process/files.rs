@@ -53,7 +53,8 @@ fn a_log_file_is_appended_to(setup: &Setup) -> Result<()> {
 
 fn a_renamed_log_file_is_continued_in_a_new_one(setup: &Setup) -> Result<()> {
     let dir = TempDir::new()?;
-    let (file, old) = (dir.path().join("own.log"), dir.path().join("own.log.1"));
+    let file = dir.path().join("own.log");
+    let old = dir.path().join("own.log.1");
     let launch = setup.launch().option("logfile", "own.log");
     let mut server = launch.spawn_in(dir, free_port()?)?;
     until("the log file", || {

@@ -19,10 +19,10 @@ fn a_half_closed_client_gets_replies_that_wait_for_the_log(setup: &Setup) -> Res
     };
     for policy in ["always", "everysec"] {
         let server = options(policy)?;
-        for turn in 1..=100 {
+        for round in 1..=100 {
             let replies = ask(&server, "SET a 1\r\nINCR n\r\nGET a\r\n")?;
-            let expected = format!("+OK\r\n:{turn}\r\n$1\r\n1\r\n");
-            ensure!(replies == expected, "{policy}, {turn}: {replies:?}");
+            let expected = format!("+OK\r\n:{round}\r\n$1\r\n1\r\n");
+            ensure!(replies == expected, "{policy}, {round}: {replies:?}");
         }
         // Several clients at once; some of their commands do not wait for the log.
         let mut clients = (0..20)

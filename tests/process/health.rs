@@ -79,7 +79,8 @@ fn server_that_only_encrypts_is_asked_with_its_own_certificate(setup: &Setup) ->
     if !setup.is_dovetail() {
         return Ok(());
     }
-    let (certificates, port) = (Certificates::new()?, free_port()?);
+    let certificates = Certificates::new()?;
+    let port = free_port()?;
     let server = certificates.serve(setup.launch(), port).start()?;
     server.client()?.expect("CONFIG SET port 0", "+OK\r\n")?;
     let port = port.to_string();

@@ -133,7 +133,8 @@ fn without_free_descriptors_the_server_stays_idle_and_serves_connected_clients(
     }
     leave_spare_descriptors(&server, 0)?;
     let mut waiting: Vec<Client> = (0..5).map(|_| server.client()).collect::<Result<_>>()?;
-    let (before, lines) = (server.cpu_micros()?, server.log().lines().count());
+    let before = server.cpu_micros()?;
+    let lines = server.log().lines().count();
     let start = Instant::now();
     // A busy loop would use CPU time during this whole second.
     while start.elapsed() < Duration::from_secs(1) {

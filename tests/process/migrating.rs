@@ -39,7 +39,8 @@ fn fill(client: &mut Client) -> Result<String> {
 
 /// Migrates all keys in one request and checks that they arrive.
 fn cross(from: &Server, to: &Server) -> Result<()> {
-    let (mut here, mut there) = (from.client()?, to.client()?);
+    let mut here = from.client()?;
+    let mut there = to.client()?;
     let port = to.port();
     let keys = fill(&mut here)?;
     let expected = contents(&mut here)?;
@@ -84,8 +85,10 @@ fn migrate_moves_keys_to_redis(setup: &Setup) -> Result<()> {
 }
 
 fn migrate_moves_keys_from_redis(setup: &Setup) -> Result<()> {
-    let (from, to) = (redis7()?, setup.start()?);
-    let (mut here, mut there) = (from.client()?, to.client()?);
+    let from = redis7()?;
+    let to = setup.start()?;
+    let mut here = from.client()?;
+    let mut there = to.client()?;
     let keys = fill(&mut here)?;
     let expected = contents(&mut here)?;
     let request = format!("MIGRATE 127.0.0.1 {}  0 10000 KEYS {keys}", to.port());
@@ -213,8 +216,9 @@ fn migrate_gives_up_on_misbehaving_targets(setup: &Setup) -> Result<()> {
 
 fn writes_of_other_clients_wait_for_migrate(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
-    let (mut client, mut writer, mut reader) =
-        (server.client()?, server.client()?, server.client()?);
+    let mut client = server.client()?;
+    let mut writer = server.client()?;
+    let mut reader = server.client()?;
     client.expect("MSET a 1 b 2", "+OK\r\n")?;
     let (tell, told) = std::sync::mpsc::channel::<()>();
     let (port, player) = listener(move |mut line| {
@@ -244,7 +248,8 @@ fn writes_of_other_clients_wait_for_migrate(setup: &Setup) -> Result<()> {
 /// Switches through all pollers while the target has not answered yet.
 fn migrate_survives_a_switch_of_the_poller(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
-    let (mut client, mut operator) = (server.client()?, server.client()?);
+    let mut client = server.client()?;
+    let mut operator = server.client()?;
     let mut players = Vec::new();
     for poller in usable_pollers() {
         client.expect("SET a 1", "+OK\r\n")?;
@@ -277,7 +282,8 @@ fn migrated_keys_are_deleted_in_the_log(setup: &Setup) -> Result<()> {
         .launch()
         .option("appendonly", "yes")
         .option("appendfsync", "always");
-    let (from, to) = (launch.start()?, setup.start()?);
+    let from = launch.start()?;
+    let to = setup.start()?;
     let mut client = from.client()?;
     client.expect("MSET a 1 b 2 c 3", "+OK\r\n")?;
     let request = format!("MIGRATE 127.0.0.1 {}  0 5000 KEYS a b", to.port());

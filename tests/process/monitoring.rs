@@ -149,7 +149,8 @@ fn clients_are_served_while_visitors_misbehave(setup: &Setup) -> Result<()> {
     let (server, port) = start(&setup.launch())?;
     let mut client = server.client()?;
     let request = b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n";
-    let (mut useless, mut busy) = (Vec::new(), Vec::new());
+    let mut useless = Vec::new();
+    let mut busy = Vec::new();
     for round in 0..100 {
         let mut silent = Visitor::connect(port)?;
         silent.send_all(&request[..round % request.len()]);
@@ -211,7 +212,8 @@ fn readiness_tells_loading_from_ready(setup: &Setup) -> Result<()> {
 fn a_server_is_not_ready_until_its_loaded_indexes_are_built(setup: &Setup) -> Result<()> {
     const FILL: &str = "for n = 1, 1000 do redis.call('HSET', n, 'n', n) end";
     let (server, port) = start(&setup.launch())?;
-    let (mut client, mut visitor) = (server.client()?, Visitor::connect(port)?);
+    let mut client = server.client()?;
+    let mut visitor = Visitor::connect(port)?;
     client.call(&["EVAL", FILL, "0"])?;
     client.expect("FT.CREATE i SCHEMA n TAG", "+OK\r\n")?;
     ensure!(visitor.get("/readyz")?.1 == "ready\n");

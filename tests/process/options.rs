@@ -421,7 +421,8 @@ fn the_title_of_the_process_shows_where_it_listens(setup: &Setup) -> Result<()> 
         let words = std::fs::read(format!("/proc/{}/cmdline", server.pid()))?;
         Ok::<_, anyhow::Error>(String::from_utf8_lossy(&words).into_owned())
     };
-    let (port, now) = (server.port(), title()?);
+    let port = server.port();
+    let now = title()?;
     ensure!(now.contains(&format!(" 127.0.0.1:{port}\0")), "{now}");
     let mut client = server.client()?;
     let set = client.call(&["CONFIG", "SET", "proc-title-template", "{title}: {port}!"])?;

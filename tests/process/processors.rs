@@ -19,10 +19,8 @@ fn each_part_uses_its_processors(setup: &Setup) -> Result<()> {
         return Ok(());
     }
     let all = allowed("/proc/self")?;
-    let (first, last) = (
-        all.split([',', '-']).next().unwrap_or(&all),
-        all.rsplit([',', '-']).next().unwrap_or(&all),
-    );
+    let first = all.split([',', '-']).next().unwrap_or(&all);
+    let last = all.rsplit([',', '-']).next().unwrap_or(&all);
     let launch = setup.launch().option("server-cpulist", first);
     let launch = launch
         .option("bio-cpulist", last)

@@ -11,7 +11,8 @@ const ENDLESS_WRITER: &str = "redis.call('SET','written','1') while true do end"
 /// Starts a server on which the first client runs `source`, and waits until the script counts as slow.
 fn with_slow_script(setup: &Setup, source: &str) -> Result<(Server, Client, Client)> {
     let server = setup.start()?;
-    let (mut runner, mut other) = (server.client()?, server.client()?);
+    let mut runner = server.client()?;
+    let mut other = server.client()?;
     other.expect("CONFIG SET busy-reply-threshold 20", "+OK\r\n")?;
     runner.send(&["EVAL", source, "0"])?;
     runner.send(&["PING"])?;
@@ -87,7 +88,8 @@ fn a_script_continues_after_its_client_has_disconnected(setup: &Setup) -> Result
 fn a_slow_function_is_shown_and_only_function_kill_ends_it(setup: &Setup) -> Result<()> {
     let busy = BUSY.replace("SCRIPT KILL", "FUNCTION KILL");
     let server = setup.start()?;
-    let (mut runner, mut other) = (server.client()?, server.client()?);
+    let mut runner = server.client()?;
+    let mut other = server.client()?;
     other.expect("CONFIG SET busy-reply-threshold 20", "+OK\r\n")?;
     let library =
         format!("#!lua name=lib\nredis.register_function('Endless', function() {ENDLESS} end)");
@@ -284,7 +286,8 @@ fn a_transaction_respects_the_flags_of_its_scripts(setup: &Setup) -> Result<()> 
 
 fn client_pause_write_does_not_delay_scripts_without_writes(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
-    let (mut client, mut other) = (server.client()?, server.client()?);
+    let mut client = server.client()?;
+    let mut other = server.client()?;
     let declared = format!("#!lua flags=no-writes\n{READ}");
     for (command, source, waits) in [
         ("EVAL", READ, true),

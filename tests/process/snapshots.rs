@@ -141,7 +141,8 @@ fn save(keyspace: &Keyspace, compression: Compression) -> Result<Vec<u8>> {
     writer.aux(b"redis-ver", b"7.0.15")?;
     for (index, db) in keyspace.iter().enumerate().filter(|(_, db)| !db.is_empty()) {
         writer.select(index as u64, db.len() as u64, db.with_ttl() as u64)?;
-        let (mut cursor, mut written) = (0, Ok(()));
+        let mut cursor = 0;
+        let mut written = Ok(());
         loop {
             cursor = db.scan(cursor, &mut |entry| {
                 written = written.and_then(|()| writer.key(entry, None));
@@ -260,9 +261,12 @@ fn move_key(from: &mut Client, to: &mut Client, key: &[u8]) -> Result<()> {
 
 fn redis_and_dovetail_restore_each_others_dump_payloads(setup: &Setup) -> Result<()> {
     let launch = launch_redis7()?;
-    let (first, subject, last) = (launch.start()?, setup.start()?, launch.start()?);
+    let first = launch.start()?;
+    let subject = setup.start()?;
+    let last = launch.start()?;
     let mut from = fill(&first)?;
-    let (mut here, mut to) = (subject.client()?, last.client()?);
+    let mut here = subject.client()?;
+    let mut to = last.client()?;
     let keys = from.say("KEYS *")?.items().context("keys")?;
     ensure!(keys.len() > 20, "{} keys", keys.len());
     for key in &keys {

@@ -156,7 +156,8 @@ fn shutdown_closes_the_connection_without_a_reply(setup: &Setup) -> Result<()> {
         "shutdown nosave now force",
     ] {
         let mut server = setup.start()?;
-        let (mut client, mut other) = (server.client()?, server.client()?);
+        let mut client = server.client()?;
+        let mut other = server.client()?;
         client.expect("SET k v", "+OK\r\n")?;
         client.send(&command.split(' ').collect::<Vec<_>>())?;
         ensure!(
@@ -184,7 +185,8 @@ fn new_connections_are_refused_as_soon_as_the_old_ones_are_closed(setup: &Setup)
     let kills = setup.poller != Some("io_uring");
     for round in 0..20 {
         let server = setup.start()?;
-        let (mut client, mut other) = (server.client()?, server.client()?);
+        let mut client = server.client()?;
+        let mut other = server.client()?;
         if kills && round % 2 == 1 {
             server.signal("KILL")?;
         } else {

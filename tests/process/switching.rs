@@ -42,7 +42,8 @@ fn pipeline(load: &Load, worker: usize) -> Result<()> {
     let mut client = Client::connect(&load.address)?;
     let mut round = 0_u64;
     while load.goes_on() {
-        let (mut bytes, mut want) = (Vec::new(), Vec::new());
+        let mut bytes = Vec::new();
+        let mut want = Vec::new();
         for at in 0..20 {
             let key = format!("key:{worker}:{at}");
             let value = format!("{round}:{at}:{}", "v".repeat((at * 37) % 300));
@@ -86,7 +87,8 @@ fn large_values(load: &Load, worker: usize) -> Result<()> {
             value.extend(LINE.iter().cycle().take(size));
             value
         });
-        let (mut bytes, mut want) = (Vec::new(), Vec::new());
+        let mut bytes = Vec::new();
+        let mut want = Vec::new();
         for (key, value) in keys.iter().zip(&values) {
             bytes.extend(request(&[b"SET".as_slice(), key.as_bytes(), value]));
             want.push(Value::ok());
@@ -110,10 +112,8 @@ fn large_values(load: &Load, worker: usize) -> Result<()> {
 
 /// Publishes messages, which a subscriber must get once and in order.
 fn messages(load: &Load, worker: usize) -> Result<()> {
-    let (mut speaker, mut listener) = (
-        Client::connect(&load.address)?,
-        Client::connect_resp3(&load.address)?,
-    );
+    let mut speaker = Client::connect(&load.address)?;
+    let mut listener = Client::connect_resp3(&load.address)?;
     let channel = format!("channel:{worker}");
     listener.call(&["SUBSCRIBE", &channel])?;
     let mut number = 0_u64;
@@ -182,7 +182,8 @@ pub(crate) fn under_load(address: &Address, act: impl FnOnce(&Load) -> Result<()
     thread::scope(|scope| {
         let threads: Vec<_> = (0..workers)
             .map(|worker| {
-                let (load, kind) = (&load, kinds[worker % kinds.len()]);
+                let load = &load;
+                let kind = kinds[worker % kinds.len()];
                 scope.spawn(move || kind(load, worker))
             })
             .collect();
@@ -393,7 +394,7 @@ fn a_failed_switch_changes_nothing(setup: &Setup) -> Result<()> {
 }
 
 /// Sends several switches at once. The last one wins, even if it names the current poller.
-fn the_last_of_several_switches_in_one_turn_counts(setup: &Setup) -> Result<()> {
+fn the_last_of_several_switches_in_one_iteration_counts(setup: &Setup) -> Result<()> {
     let Some(poller) = setup.poller else {
         return Ok(());
     };
@@ -419,5 +420,5 @@ dovetail_tests::each_poller!(
     threads_start_under_load_and_end_after_it,
     every_poller_can_be_replaced_by_every_other,
     a_failed_switch_changes_nothing,
-    the_last_of_several_switches_in_one_turn_counts,
+    the_last_of_several_switches_in_one_iteration_counts,
 );

@@ -161,7 +161,7 @@ fn a_late_reply_names_its_wait_for_the_disk(setup: &Setup) -> Result<()> {
     let client = &mut server.client()?;
     overfill(client)?;
     client.expect("CONFIG SET slowlog-log-slower-than 0", "+OK\r\n")?;
-    // A read may end within the turn in which it has begun, and then no time is counted.
+    // A read may end within the iteration in which it has begun, and then no time is counted.
     let mut keys = (0..VALUES).cycle();
     until("a GET with disk time", || {
         client.say(&format!("GET key:{}", keys.next().unwrap_or(0)))?;
@@ -199,7 +199,8 @@ fn the_documents_have_what_the_dashboard_and_the_page_need(setup: &Setup) -> Res
             "{name}"
         );
     }
-    let (overview, script) = (visitor.get("/overview.json")?.1, visitor.get("/page.js")?.1);
+    let overview = visitor.get("/overview.json")?.1;
+    let script = visitor.get("/page.js")?.1;
     ensure!(
         overview.contains(&format!("\"cold_values\":{cold},")),
         "{overview}"

@@ -82,7 +82,9 @@ fn users_are_loaded_from_a_file_and_saved_to_it(setup: &Setup) -> Result<()> {
     let mut server = with_file(setup, "user bob on >pw +@all ~*\n\nuser eve on >pw +ping\n")?;
     server.wait_ready()?;
     let path = server.dir().join("users.acl");
-    let (mut admin, mut bob, mut eve) = (server.client()?, server.client()?, server.client()?);
+    let mut admin = server.client()?;
+    let mut bob = server.client()?;
+    let mut eve = server.client()?;
     bob.expect("AUTH bob pw", "+OK\r\n")?;
     eve.expect("AUTH eve pw", "+OK\r\n")?;
     admin.expect("ACL SETUSER new on nopass +get", "+OK\r\n")?;

@@ -77,7 +77,8 @@ fn rq_runs_jobs_at_their_time(setup: &Setup) -> Result<()> {
     ];
     let scheduler = start("scheduler.log", &[&scheduler[..], &[&address]].concat())?;
     check(python("rq_scheduler")?, "scheduled_jobs.py", &[server], &[]).with_context(|| {
-        let (worker, scheduler) = (worker.output(), scheduler.output());
+        let worker = worker.output();
+        let scheduler = scheduler.output();
         format!("the worker said:\n{worker}\nthe scheduler said:\n{scheduler}")
     })
 }

@@ -32,9 +32,11 @@ impl Copies {
             .option("replication-mode", mode)
             .option("repl-ack-timeout-ms", timeout);
         let primary = launch.start()?;
-        let (mut replicas, mut proxies) = (Vec::new(), Vec::new());
+        let mut replicas = Vec::new();
+        let mut proxies = Vec::new();
         for _ in 0..2 {
-            let (replica, proxy) = (setup.start()?, Proxy::to(primary.port())?);
+            let replica = setup.start()?;
+            let proxy = Proxy::to(primary.port())?;
             replicate_from(&replica, proxy.port())?;
             replicas.push(replica);
             proxies.push(proxy);
@@ -97,7 +99,9 @@ fn send_lines(client: &mut Client, lines: &str) -> Result<()> {
 
 fn read_as(client: &mut Client, lines: &str, replies: &str) -> Result<()> {
     let count = lines.split('\n').count();
-    let got: Vec<u8> = (client.read_many(count)?.iter())
+    let got: Vec<u8> = client
+        .read_many(count)?
+        .iter()
         .flat_map(Value::encode)
         .collect();
     ensure!(
@@ -161,7 +165,8 @@ fn a_write_that_waits_too_long_fails_and_reads_continue(setup: &Setup) -> Result
 
 fn the_mode_changes_while_clients_wait(setup: &Setup) -> Result<()> {
     let copies = Copies::start(setup, "async", "100000")?;
-    let (mut client, mut ruler) = (copies.primary.client()?, copies.primary.client()?);
+    let mut client = copies.primary.client()?;
+    let mut ruler = copies.primary.client()?;
     for (round, mode) in (1..).zip(["quorum", "all"]) {
         ruler.expect(&format!("CONFIG SET replication-mode {mode}"), "+OK\r\n")?;
         copies.reach(&[false, false]);

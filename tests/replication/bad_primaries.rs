@@ -210,7 +210,8 @@ fn the_primary_disconnects_a_replica_that_does_not_read(setup: &Setup) -> Result
     let primary = quick_replication(setup.launch())
         .option("client-output-buffer-limit", "replica 2mb 0 0")
         .option("repl-backlog-size", "16384");
-    let (mut primary, replica) = (primary.start()?, setup.start()?);
+    let mut primary = primary.start()?;
+    let replica = setup.start()?;
     replicate_from(&replica, primary.port())?;
     await_replication(&replica)?;
     replica.signal("STOP")?;

@@ -25,10 +25,8 @@ one_poller! {
 /// Breaks the link at random offsets under writes.
 fn break_link_often(primary: &Launch, replica: &Launch) -> Result<()> {
     let primary = quick_replication(primary.clone()).option("repl-backlog-size", "64mb");
-    let (primary, replica) = (
-        primary.start()?,
-        quick_replication(replica.clone()).start()?,
-    );
+    let primary = primary.start()?;
+    let replica = quick_replication(replica.clone()).start()?;
     let proxy = Proxy::to(primary.port())?;
     replicate_from(&replica, proxy.port())?;
     await_replication(&replica)?;
@@ -51,10 +49,8 @@ fn break_link_often(primary: &Launch, replica: &Launch) -> Result<()> {
     load.stop()?;
     ensure_same_data(&[&primary, &replica])?;
     let mut client = primary.client()?;
-    let (full, partial) = (
-        field(&mut client, "sync_full")?,
-        field(&mut client, "sync_partial_ok")?,
-    );
+    let full = field(&mut client, "sync_full")?;
+    let partial = field(&mut client, "sync_partial_ok")?;
     ensure!(full == "1", "{full} full resyncs, {partial} partial ones");
     ensure!(partial.parse::<u32>()? >= cuts, "{partial} partial resyncs");
     Ok(())
@@ -91,14 +87,13 @@ fn break_at_every_step(primary: &Launch, replica: &Launch, faults: &[ProxyFault]
     let first = replica.start()?;
     replicate_from(&first, clean.port())?;
     await_replication(&first)?;
-    let (there, back) = (
-        clean.carried(Direction::ToServer),
-        clean.carried(Direction::FromServer),
-    );
+    let there = clean.carried(Direction::ToServer);
+    let back = clean.carried(Direction::FromServer);
     let mut all: Vec<(String, Direction, Proxy, Server)> = Vec::new();
     for (direction, offset) in break_points(there, back) {
         for fault in faults {
-            let (proxy, server) = (Proxy::to(primary.port())?, replica.start()?);
+            let proxy = Proxy::to(primary.port())?;
+            let server = replica.start()?;
             proxy.set(direction, ProxyConditions::with(*fault, offset));
             replicate_from(&server, proxy.port())?;
             let about = format!("{fault:?} {direction:?} at {offset} of {there} and {back}");
@@ -121,15 +116,11 @@ fn break_at_every_step(primary: &Launch, replica: &Launch, faults: &[ProxyFault]
 fn a_replica_reconnects_if_the_link_breaks_or_hangs_during_the_first_sync(
     setup: &Setup,
 ) -> Result<()> {
-    let (ours, theirs) = (
-        quick_replication(setup.launch()),
-        quick_replication(launch_redis7()?),
-    );
+    let ours = quick_replication(setup.launch());
+    let theirs = quick_replication(launch_redis7()?);
     let files = ours.clone().option("repl-diskless-sync", "no");
-    let (cut, both) = (
-        &[ProxyFault::Cut][..],
-        &[ProxyFault::Cut, ProxyFault::Silence][..],
-    );
+    let cut = &[ProxyFault::Cut][..];
+    let both = &[ProxyFault::Cut, ProxyFault::Silence][..];
     let mut findings = Findings::default();
     findings.row("ours of ours", break_at_every_step(&ours, &ours, both));
     findings.row(

@@ -21,10 +21,8 @@ one_poller! {
 
 /// Runs a case with a Dovetail replica of Dovetail, a Dovetail replica of redis-server, and the reverse.
 fn in_pairs(setup: &Setup, case: fn(&Server, &Server) -> Result<()>) -> Result<()> {
-    let (ours, theirs) = (
-        quick_replication(setup.launch()),
-        quick_replication(launch_redis7()?),
-    );
+    let ours = quick_replication(setup.launch());
+    let theirs = quick_replication(launch_redis7()?);
     let mut findings = Findings::default();
     for (name, launches) in [
         ("ours of ours", [&ours, &ours]),
@@ -43,7 +41,8 @@ fn in_pairs(setup: &Setup, case: fn(&Server, &Server) -> Result<()>) -> Result<(
 
 fn a_replica_hides_expired_keys_until_the_primary_deletes_them(setup: &Setup) -> Result<()> {
     in_pairs(setup, |primary, replica| {
-        let (mut client, mut there) = (primary.client()?, replica.client()?);
+        let mut client = primary.client()?;
+        let mut there = replica.client()?;
         client.expect("DEBUG SET-ACTIVE-EXPIRE 0", "+OK\r\n")?;
         client.expect("SET passing value PX 30", "+OK\r\n")?;
         client.expect("RPUSH passing-list a b", ":2\r\n")?;
@@ -89,7 +88,8 @@ fn read_until_equal(client: &mut Client, keys: &str, last: &str) -> Result<()> {
 
 fn a_replica_never_shows_half_a_transaction_or_script(setup: &Setup) -> Result<()> {
     in_pairs(setup, |primary, replica| {
-        let (mut client, mut there) = (primary.client()?, replica.client()?);
+        let mut client = primary.client()?;
+        let mut there = replica.client()?;
         let line = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
         let script = "for _, key in ipairs(KEYS) do redis.call('INCR', key) end";
         let eval = ["EVAL", script, "2", "sa", "sb"]
@@ -108,7 +108,8 @@ fn a_replica_never_shows_half_a_transaction_or_script(setup: &Setup) -> Result<(
             .take(500 * batch.len())
             .cloned()
             .collect();
-        let bytes: Vec<u8> = (batches.iter())
+        let bytes: Vec<u8> = batches
+            .iter()
             .flat_map(|words| dovetail_tests::value::request(words))
             .collect();
         // Send the commands in pieces of any length, so that the replication stream is split anywhere, too.
@@ -123,7 +124,8 @@ fn a_replica_never_shows_half_a_transaction_or_script(setup: &Setup) -> Result<(
 
 fn flushdb_swapdb_large_values_and_publish_are_replicated(setup: &Setup) -> Result<()> {
     in_pairs(setup, |primary, replica| {
-        let (mut client, mut there) = (primary.client()?, replica.client()?);
+        let mut client = primary.client()?;
+        let mut there = replica.client()?;
         there.say("SUBSCRIBE news")?;
         let large: Vec<u8> = (0..=255).cycle().take(3_000_000).collect();
         client.call(&[b"SET".as_slice(), b"large", &large])?;
@@ -160,7 +162,8 @@ fn a_script_decides_who_gets_its_changes(setup: &Setup) -> Result<()> {
         let launch = quick_replication(launch).option("appendfsync", "always");
         let verdict = (|| {
             let servers = start_chain(&[launch.clone().option("appendonly", "yes"), launch])?;
-            let (mut client, mut there) = (servers[0].client()?, servers[1].client()?);
+            let mut client = servers[0].client()?;
+            let mut there = servers[1].client()?;
             client.call(&["EVAL", SET_REPL, "0"])?;
             client.expect("SET after 1", "+OK\r\n")?;
             until("the write after the script", || {

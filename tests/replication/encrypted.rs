@@ -20,14 +20,16 @@ each_poller! {
 
 fn replicas_follow_over_tls(setup: &Setup) -> Result<()> {
     let certificates = Certificates::new()?;
-    let (ours, theirs) = (setup.launch(), launch_redis7()?);
+    let ours = setup.launch();
+    let theirs = launch_redis7()?;
     let pairs: [(&str, &Launch, &Launch); 3] = [
         ("ours", &ours, &ours),
         ("Redis follows", &ours, &theirs),
         ("Redis leads", &theirs, &ours),
     ];
     for (name, primary, replica) in pairs {
-        let (port, own_port) = (free_port()?, free_port()?);
+        let port = free_port()?;
+        let own_port = free_port()?;
         let launch = |launch: &Launch, port| {
             quick_replication(certificates.serve(launch.clone(), port))
                 .option("tls-replication", "yes")
@@ -49,7 +51,8 @@ fn replicas_follow_over_tls(setup: &Setup) -> Result<()> {
 }
 
 fn a_certificate_for_another_host_is_refused_if_names_are_checked(setup: &Setup) -> Result<()> {
-    let (certificates, port) = (Certificates::new()?, free_port()?);
+    let certificates = Certificates::new()?;
+    let port = free_port()?;
     let valid = dovetail_tests::certificates::Validity::Valid;
     certificates.issue("server", &["db.example"], valid)?;
     let primary = certificates.serve(setup.launch(), port).start()?;

@@ -17,7 +17,8 @@ each_poller! {
 fn full_resync_partial_resync_and_promotion_work(setup: &Setup) -> Result<()> {
     // The writes while the replica is away must fit into the backlog, so make it larger than by default.
     let primary = quick_replication(setup.launch()).option("repl-backlog-size", "16mb");
-    let (primary, replica) = (primary.start()?, setup.start()?);
+    let primary = primary.start()?;
+    let replica = setup.start()?;
     fill(&mut primary.client()?)?;
     let proxy = Proxy::to(primary.port())?;
     replicate_from(&replica, proxy.port())?;

@@ -80,7 +80,8 @@ fn compare(requests: &[&str], expected: &Dataset, found: &Dataset) -> Result<()>
     let mut wrong = BTreeMap::new();
     let keys = expected.0.keys().chain(found.0.keys());
     for place in keys {
-        let (one, two) = (expected.0.get(place), found.0.get(place));
+        let one = expected.0.get(place);
+        let two = found.0.get(place);
         let details = [expected, found].map(|(_, more)| more.get(place));
         if one != two {
             let shown = |it: Option<&KeyContent>| it.map(|it| format!("{} {}", it.kind, it.value));

@@ -45,7 +45,8 @@ fn filters_do_not_depend_on_the_directives_of_a_replica_or_a_restarted_server(
             .option("bf-format", "valkey")
             .option("cf-max-expansions", "1")
     };
-    let (primary, replica) = (logging().start()?, other().start()?);
+    let primary = logging().start()?;
+    let replica = other().start()?;
     replicate_from(&replica, primary.port())?;
     await_replication(&replica)?;
     let mut client = primary.client()?;

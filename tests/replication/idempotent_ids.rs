@@ -19,7 +19,8 @@ fn fail_over(primary: &Launch, replica: &Launch) -> Result<()> {
     // A slow machine must not let the ids expire.
     let launch =
         |launch: &Launch| quick_replication(launch.clone()).option("stream-idmp-duration", "86400");
-    let (primary, replica) = (launch(primary).start()?, launch(replica).start()?);
+    let primary = launch(primary).start()?;
+    let replica = launch(replica).start()?;
     let mut client = primary.client()?;
     let by_snapshot = send_entries(&mut client)?;
     replicate_from(&replica, primary.port())?;

@@ -28,7 +28,8 @@ one_poller! {
 fn compare(replicas: [&Server; 2], lines: &[&str], findings: &mut Findings) -> Result<()> {
     let [mut ours, mut theirs] = [replicas[0].client()?, replicas[1].client()?];
     for line in lines {
-        let (got, want) = (ours.say(line)?, theirs.say(line)?);
+        let got = ours.say(line)?;
+        let want = theirs.say(line)?;
         let same = (|| {
             ensure!(got == want, "{got}, not {want}");
             Ok(())
@@ -41,7 +42,8 @@ fn compare(replicas: [&Server; 2], lines: &[&str], findings: &mut Findings) -> R
 fn a_replica_refuses_writes_with_the_errors_of_redis(setup: &Setup) -> Result<()> {
     let primary = quick_replication(setup.launch()).start()?;
     primary.client()?.expect("SET key value", "+OK\r\n")?;
-    let (ours, theirs) = (setup.start()?, launch_redis7()?.start()?);
+    let ours = setup.start()?;
+    let theirs = launch_redis7()?.start()?;
     let proxy = Proxy::to(primary.port())?;
     for replica in [&ours, &theirs] {
         replicate_from(replica, proxy.port())?;
@@ -113,7 +115,8 @@ fn names(server: &Server) -> Result<Vec<String>> {
 
 /// Checks that Dovetail has all fields of Redis in the same order. It may have further ones.
 fn ensure_fields(ours: &Server, theirs: &Server) -> Result<()> {
-    let (got, want) = (names(ours)?, names(theirs)?);
+    let got = names(ours)?;
+    let want = names(theirs)?;
     let common: Vec<_> = got.iter().filter(|name| want.contains(name)).collect();
     let want: Vec<_> = want.iter().collect();
     ensure!(common == want, "{got:?} lacks something of {want:?}");
@@ -132,12 +135,11 @@ fn role(server: &Server) -> Result<Value> {
 }
 
 fn role_and_info_have_the_fields_of_redis_in_the_same_order(setup: &Setup) -> Result<()> {
-    let (ours, theirs) = (
-        quick_replication(setup.launch()),
-        quick_replication(launch_redis7()?),
-    );
+    let ours = quick_replication(setup.launch());
+    let theirs = quick_replication(launch_redis7()?);
     let mut findings = Findings::default();
-    let (mine, other) = (ours.start()?, theirs.start()?);
+    let mine = ours.start()?;
+    let other = theirs.start()?;
     findings.row("alone", ensure_fields(&mine, &other));
     let mut rows = Vec::new();
     for launch in [&ours, &theirs] {
@@ -166,7 +168,8 @@ fn role_and_info_have_the_fields_of_redis_in_the_same_order(setup: &Setup) -> Re
             let items = value.items().context("ROLE")?;
             Ok(items.iter().map(std::mem::discriminant).collect())
         };
-        let (got, want) = (role(ours)?, role(theirs)?);
+        let got = role(ours)?;
+        let want = role(theirs)?;
         ensure!(
             kinds(got.clone())? == kinds(want.clone())?,
             "{got}, not {want}"
@@ -183,7 +186,8 @@ fn role_and_info_have_the_fields_of_redis_in_the_same_order(setup: &Setup) -> Re
 fn wait_and_waitaof_count_replicas_as_redis_does(setup: &Setup) -> Result<()> {
     let logs = |launch: Launch| launch.option("appendonly", "yes");
     let primary = logs(quick_replication(setup.launch())).start()?;
-    let (first, second) = (logs(setup.launch()).start()?, launch_redis7()?.start()?);
+    let first = logs(setup.launch()).start()?;
+    let second = launch_redis7()?.start()?;
     let mut client = primary.client()?;
     client.expect("SET key value", "+OK\r\n")?;
     client.expect("WAIT 1 10", ":0\r\n")?;
@@ -219,10 +223,8 @@ fn min_replicas_to_write_refuses_writes_without_enough_replicas(setup: &Setup) -
             .option("min-replicas-to-write", "1")
             .option("min-replicas-max-lag", "2")
     };
-    let (ours, theirs) = (
-        limits(setup.launch()).start()?,
-        limits(launch_redis7()?).start()?,
-    );
+    let ours = limits(setup.launch()).start()?;
+    let theirs = limits(launch_redis7()?).start()?;
     let lines = [
         "SET key value",
         "GET key",
@@ -273,7 +275,8 @@ fn the_log_names_each_request_for_a_sync_and_each_error_for_a_replica(setup: &Se
 }
 
 fn a_replica_connects_from_bind_source_addr(setup: &Setup) -> Result<()> {
-    let (primary, replica) = (quick_replication(setup.launch()).start()?, setup.start()?);
+    let primary = quick_replication(setup.launch()).start()?;
+    let replica = setup.start()?;
     let mut client = replica.client()?;
     let refusal = client.say("CONFIG SET bind-source-addr nonsense")?;
     ensure!(

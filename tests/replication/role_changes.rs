@@ -66,7 +66,9 @@ fn without_pings(launch: Launch) -> Launch {
 
 /// Promotes one of the replicas; the others must continue with a partial resync.
 fn promote(old: &Launch, new: &Launch, other: &Launch) -> Result<()> {
-    let (old, new, other) = (old.start()?, new.start()?, other.start()?);
+    let old = old.start()?;
+    let new = new.start()?;
+    let other = other.start()?;
     fill(&mut old.client()?)?;
     for replica in [&new, &other] {
         replicate_from(replica, old.port())?;
@@ -87,10 +89,8 @@ fn promote(old: &Launch, new: &Launch, other: &Launch) -> Result<()> {
 fn after_a_promotion_all_other_replicas_continue_with_a_partial_resync(
     setup: &Setup,
 ) -> Result<()> {
-    let (ours, theirs) = (
-        without_pings(setup.launch()),
-        without_pings(launch_redis7()?),
-    );
+    let ours = without_pings(setup.launch());
+    let theirs = without_pings(launch_redis7()?);
     let mut findings = Findings::default();
     findings.row("ours", promote(&ours, &ours, &ours));
     findings.row("ours takes over", promote(&theirs, &ours, &theirs));
@@ -100,7 +100,8 @@ fn after_a_promotion_all_other_replicas_continue_with_a_partial_resync(
 
 /// Runs FAILOVER while a client increments a counter.
 fn fail_over(old: &Launch, new: &Launch) -> Result<()> {
-    let (old, new) = (old.start()?, new.start()?);
+    let old = old.start()?;
+    let new = new.start()?;
     fill(&mut old.client()?)?;
     replicate_from(&new, old.port())?;
     await_replication(&new)?;
@@ -130,10 +131,8 @@ fn fail_over(old: &Launch, new: &Launch) -> Result<()> {
 }
 
 fn failover_between_dovetail_and_redis_loses_no_acknowledged_write(setup: &Setup) -> Result<()> {
-    let (ours, theirs) = (
-        without_pings(setup.launch()),
-        without_pings(launch_redis7()?),
-    );
+    let ours = without_pings(setup.launch());
+    let theirs = without_pings(launch_redis7()?);
     let mut findings = Findings::default();
     findings.row("ours to ours", fail_over(&ours, &ours));
     findings.row("ours to theirs", fail_over(&ours, &theirs));
@@ -142,7 +141,8 @@ fn failover_between_dovetail_and_redis_loses_no_acknowledged_write(setup: &Setup
 }
 
 fn restart_replica(primary: &Launch, replica: &Launch) -> Result<()> {
-    let (primary, first) = (primary.start()?, replica.start()?);
+    let primary = primary.start()?;
+    let first = replica.start()?;
     fill(&mut primary.client()?)?;
     replicate_from(&first, primary.port())?;
     await_same_offset(&[&primary, &first])?;
@@ -155,10 +155,8 @@ fn restart_replica(primary: &Launch, replica: &Launch) -> Result<()> {
 }
 
 fn a_restarted_replica_continues_with_a_partial_resync(setup: &Setup) -> Result<()> {
-    let (ours, theirs) = (
-        quick_replication(setup.launch()),
-        quick_replication(launch_redis7()?),
-    );
+    let ours = quick_replication(setup.launch());
+    let theirs = quick_replication(launch_redis7()?);
     let mut findings = Findings::default();
     findings.row("ours of ours", restart_replica(&ours, &ours));
     findings.row("ours of theirs", restart_replica(&theirs, &ours));
@@ -203,7 +201,8 @@ fn replicas_copy_everything_from_a_restarted_primary_whose_log_lacks_a_change(
     setup: &Setup,
 ) -> Result<()> {
     let launch = quick_replication(setup.launch()).option("appendonly", "yes");
-    let (primary, replica) = (launch.start()?, launch.start()?);
+    let primary = launch.start()?;
+    let replica = launch.start()?;
     fill(&mut primary.client()?)?;
     replicate_from(&replica, primary.port())?;
     await_same_offset(&[&primary, &replica])?;
@@ -219,7 +218,8 @@ fn replicas_copy_everything_from_a_restarted_primary_whose_log_lacks_a_change(
 fn a_replica_that_has_missed_several_restarts_follows_its_primary(setup: &Setup) -> Result<()> {
     for (has_log, crashes) in [("no", false), ("yes", false), ("yes", true)] {
         let launch = quick_replication(setup.launch()).option("appendonly", has_log);
-        let (mut primary, replica) = (launch.start()?, launch.start()?);
+        let mut primary = launch.start()?;
+        let replica = launch.start()?;
         fill(&mut primary.client()?)?;
         replicate_from(&replica, primary.port())?;
         await_same_offset(&[&primary, &replica])?;
@@ -243,7 +243,8 @@ fn a_replica_that_has_missed_several_restarts_follows_its_primary(setup: &Setup)
 /// After a crash, its AOF tells the replica no replication ID. It must not save the random one that it has instead.
 fn a_replica_that_stops_before_its_resync_still_follows_its_primary(setup: &Setup) -> Result<()> {
     let launch = quick_replication(setup.launch()).option("appendonly", "yes");
-    let (primary, replica) = (launch.start()?, launch.start()?);
+    let primary = launch.start()?;
+    let replica = launch.start()?;
     fill(&mut primary.client()?)?;
     replicate_from(&replica, primary.port())?;
     ensure_same_data(&[&primary, &replica])?;
@@ -260,7 +261,8 @@ fn a_replica_that_stops_before_its_resync_still_follows_its_primary(setup: &Setu
 }
 
 fn restart_primary(primary: &Launch, replica: &Launch) -> Result<()> {
-    let (first, replica) = (primary.start()?, replica.start()?);
+    let first = primary.start()?;
+    let replica = replica.start()?;
     fill(&mut first.client()?)?;
     replicate_from(&replica, first.port())?;
     await_same_offset(&[&first, &replica])?;
@@ -272,10 +274,8 @@ fn restart_primary(primary: &Launch, replica: &Launch) -> Result<()> {
 }
 
 fn replicas_continue_with_a_primary_that_restarted_from_its_snapshot(setup: &Setup) -> Result<()> {
-    let (ours, theirs) = (
-        quick_replication(setup.launch()),
-        quick_replication(launch_redis7()?),
-    );
+    let ours = quick_replication(setup.launch());
+    let theirs = quick_replication(launch_redis7()?);
     let mut findings = Findings::default();
     findings.row("ours of ours", restart_primary(&ours, &ours));
     findings.row("ours of theirs", restart_primary(&theirs, &ours));
@@ -307,7 +307,8 @@ fn the_log_of_a_replica_is_complete_after_a_full_resync_and_a_kill(setup: &Setup
 
 fn a_paused_replica_executes_what_it_has_received_when_it_is_promoted(setup: &Setup) -> Result<()> {
     let launch = without_pings(setup.launch());
-    let (primary, replica) = (launch.start()?, launch.start()?);
+    let primary = launch.start()?;
+    let replica = launch.start()?;
     replicate_from(&replica, primary.port())?;
     await_same_offset(&[&primary, &replica])?;
     let mut client = replica.client()?;
@@ -328,7 +329,8 @@ fn a_primary_that_waits_for_a_replica_before_it_ends_has_saved_already(
 ) -> Result<()> {
     let launch = without_pings(setup.launch()).option("save", "3600 1");
     let launch = launch.option("shutdown-timeout", "100000");
-    let (mut primary, replica) = (launch.start()?, launch.start()?);
+    let mut primary = launch.start()?;
+    let replica = launch.start()?;
     replicate_from(&replica, primary.port())?;
     await_replication(&replica)?;
     replica.signal("STOP")?;
@@ -341,7 +343,8 @@ fn a_primary_that_waits_for_a_replica_before_it_ends_has_saved_already(
 
 fn the_offset_in_a_snapshot_includes_the_writes_just_before_save(setup: &Setup) -> Result<()> {
     let launch = quick_replication(setup.launch());
-    let (primary, replica) = (launch.start()?, launch.start()?);
+    let primary = launch.start()?;
+    let replica = launch.start()?;
     replicate_from(&replica, primary.port())?;
     let client = &mut primary.client()?;
     await_replication(&replica)?;

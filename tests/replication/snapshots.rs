@@ -43,10 +43,8 @@ fn write_during_full_resync(primary: &Launch, replica: &Launch, diskless: &str) 
         .option("repl-backlog-size", "16384")
         .option("repl-diskless-sync", diskless)
         .option("rdb-key-save-delay", "300");
-    let (primary, replica) = (
-        primary.start()?,
-        quick_replication(replica.clone()).start()?,
-    );
+    let primary = primary.start()?;
+    let replica = quick_replication(replica.clone()).start()?;
     fill_with_large_dataset(&primary)?;
     let load = Load::on(&primary);
     replicate_from(&replica, primary.port())?;
@@ -60,7 +58,8 @@ fn write_during_full_resync(primary: &Launch, replica: &Launch, diskless: &str) 
 }
 
 fn a_slow_snapshot_with_a_small_backlog_costs_only_one_full_resync(setup: &Setup) -> Result<()> {
-    let (ours, theirs) = (setup.launch(), launch_redis7()?);
+    let ours = setup.launch();
+    let theirs = launch_redis7()?;
     let mut findings = Findings::default();
     findings.row(
         "ours of ours",
@@ -87,10 +86,8 @@ fn a_slow_snapshot_with_a_small_backlog_costs_only_one_full_resync(setup: &Setup
 
 /// Flips one bit of the first snapshot on its way to the replica.
 fn damage(primary: &Launch, replica: &Launch) -> Result<()> {
-    let (primary, replica) = (
-        quick_replication(primary.clone()).start()?,
-        replica.start()?,
-    );
+    let primary = quick_replication(primary.clone()).start()?;
+    let replica = replica.start()?;
     fill(&mut primary.client()?)?;
     let mut client = replica.client()?;
     client.expect("SET old value", "+OK\r\n")?;
@@ -122,7 +119,8 @@ fn damage(primary: &Launch, replica: &Launch) -> Result<()> {
 fn a_replica_refuses_a_damaged_snapshot_and_serves_the_old_dataset_until_the_next_one(
     setup: &Setup,
 ) -> Result<()> {
-    let (ours, theirs) = (setup.launch(), launch_redis7()?);
+    let ours = setup.launch();
+    let theirs = launch_redis7()?;
     let mut findings = Findings::default();
     for (sent, loaded) in [("yes", "disabled"), ("no", "disabled"), ("yes", "swapdb")] {
         let replica = ours.clone().option("repl-diskless-load", loaded);
@@ -140,13 +138,16 @@ fn a_replica_asks_again_if_the_child_that_writes_the_snapshot_dies(setup: &Setup
         let primary = quick_replication(setup.launch())
             .option("repl-diskless-sync", diskless)
             .option("rdb-key-save-delay", "5000");
-        let (primary, replica) = (primary.start()?, setup.start()?);
+        let primary = primary.start()?;
+        let replica = setup.start()?;
         fill_with_large_dataset(&primary)?;
         let mut client = replica.client()?;
         client.expect("SET old value", "+OK\r\n")?;
         replicate_from(&replica, primary.port())?;
         dovetail_tests::durable::await_child(&primary)?.kill()?;
-        (primary.client()?).expect("CONFIG SET rdb-key-save-delay 0", "+OK\r\n")?;
+        primary
+            .client()?
+            .expect("CONFIG SET rdb-key-save-delay 0", "+OK\r\n")?;
         ensure_same_data(&[&primary, &replica]).with_context(|| format!("diskless {diskless}"))?;
         let full = field(&mut primary.client()?, "sync_full")?;
         ensure!(full == "2", "{full} full resyncs");
@@ -228,7 +229,8 @@ fn redis_cli_gets_snapshots_and_changes_with_plain_sync(setup: &Setup) -> Result
         })?;
         client.expect("SET seen by-tools", "+OK\r\n")?;
         let mut output = tool.stdout.take().context("its output")?;
-        let (mut text, mut piece) = (String::new(), [0; 4096]);
+        let mut text = String::new();
+        let mut piece = [0; 4096];
         while !text.contains("by-tools") {
             let len = uninterrupted(|| output.read(&mut piece))?;
             ensure!(len > 0, "it ends with {text}");

@@ -70,7 +70,8 @@ fn a_restarted_primary_continues_the_log_and_a_restarted_follower_continues_to_r
     let copy = follower(&log)?.start()?;
     dataset::fill(&mut primary.client()?)?;
     await_same_offset(&[&primary, &copy])?;
-    let (port, other_port) = (primary.port(), copy.port());
+    let port = primary.port();
+    let other_port = copy.port();
     let mut primary = launch(&log)?
         .option("appendonly", "yes")
         .spawn_in(primary.into_dir(), port)?;

@@ -46,7 +46,8 @@ impl Journal {
         let mut writers = Vec::new();
         for writer in 0..WRITERS {
             client.say(&format!("DEL {}", list(writer)))?;
-            let (client, end) = (primary.client()?, Arc::clone(&end));
+            let client = primary.client()?;
+            let end = Arc::clone(&end);
             let confirmed = Arc::<AtomicU64>::default();
             let count = Arc::clone(&confirmed);
             let thread = thread::spawn(move || write(client, &list(writer), &count, &end));
@@ -84,7 +85,8 @@ impl Journal {
 
     fn join(self) -> (Vec<u64>, Result<()>) {
         self.end.store(true, Ordering::Relaxed);
-        let (mut confirmed, mut all_ended) = (Vec::new(), Ok(()));
+        let mut confirmed = Vec::new();
+        let mut all_ended = Ok(());
         for writer in self.writers {
             let ended = writer.thread.join();
             all_ended = all_ended.and(ended.unwrap_or_else(|_| Err(anyhow!("a writer panicked"))));
@@ -124,7 +126,8 @@ pub(crate) fn ensure_complete(server: &Server, confirmed: &[u64]) -> Result<()> 
         let list = list(writer);
         let mut entries: Vec<u64> = Vec::new();
         loop {
-            let (from, to) = (entries.len(), entries.len() + PAGE - 1);
+            let from = entries.len();
+            let to = entries.len() + PAGE - 1;
             let page = client.say(&format!("LRANGE {list} {from} {to}"))?;
             let page = page.items().context("a list was expected")?;
             if page.is_empty() {

@@ -188,7 +188,8 @@ fn launch_of(index: usize, log: &Cluster, network: &Network) -> Result<Launch> {
 #[test]
 fn no_change_is_lost_doubled_or_reordered_by_random_failures() -> Result<()> {
     let mut group = Group::start()?;
-    let (begun, seed) = (Instant::now(), seed()?);
+    let begun = Instant::now();
+    let seed = seed()?;
     let minutes = std::env::var("DOVETAIL_MINUTES").ok();
     let minutes = minutes.map_or(Ok(MINUTES_LONG), |text| text.parse())?;
     let span = Duration::from_secs(if is_long() { 60 * minutes } else { 0 });

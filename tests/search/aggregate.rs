@@ -161,7 +161,8 @@ fn replies_have_the_shape_of_each_protocol(setup: &Setup) -> Result<()> {
 
 fn a_cursor_shows_the_documents_as_they_were_and_ends_with_its_index(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
-    let (client, other) = (&mut server.client()?, &mut server.client()?);
+    let client = &mut server.client()?;
+    let other = &mut server.client()?;
     fill(client)?;
     let start = "FT.AGGREGATE i -bye LOAD 1 n WITHCURSOR COUNT 1";
     let read = format!("FT.CURSOR READ i {}", page(client, start, "[1 [n 10]]")?);
@@ -270,7 +271,8 @@ fn cursors_are_limited_and_expire(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
     let client = &mut server.client()?;
     fill(client)?;
-    let (start, mut id) = ("FT.AGGREGATE i * WITHCURSOR COUNT 1", 0);
+    let start = "FT.AGGREGATE i * WITHCURSOR COUNT 1";
+    let mut id = 0;
     for _ in 0..128 {
         id = page(client, start, "[1 []]")?;
     }
@@ -351,7 +353,10 @@ fn the_rows_of_queries_are_limited_and_evict_no_keys(setup: &Setup) -> Result<()
     for _ in 0..8 {
         readers.push(server.client()?);
         let request = "FT.SEARCH i * LIMIT 0 500\r\n".repeat(8);
-        (readers.last_mut().context("a reader")?).send_raw(request.as_bytes())?;
+        readers
+            .last_mut()
+            .context("a reader")?
+            .send_raw(request.as_bytes())?;
     }
     for reader in &mut readers {
         check(client, "SET written 1", "OK")?;

@@ -110,7 +110,8 @@ fn a_row_cannot_multiply_its_document(setup: &Setup) -> Result<()> {
 
 fn the_start_of_a_query_has_a_budget(setup: &Setup) -> Result<()> {
     let (_server, mut client) = limited(setup)?;
-    let (client, long) = (&mut client, "x".repeat(2000));
+    let client = &mut client;
+    let long = "x".repeat(2000);
     is_limited(client, 200, |n| {
         format!(
             "FT.SEARCH i go{} PARAMS 2 p {long} DIALECT 2",

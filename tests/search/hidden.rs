@@ -21,10 +21,13 @@ fn two_nodes(setup: &Setup) -> Result<[Server; 2]> {
         let bus = free_port()?.to_string();
         let launch = setup.launch().option("cluster-enabled", "yes");
         let server = launch.option("cluster-port", &bus).start()?;
-        (server.client()?).expect(&format!("CLUSTER ADDSLOTSRANGE {slots}"), OK)?;
+        server
+            .client()?
+            .expect(&format!("CLUSTER ADDSLOTSRANGE {slots}"), OK)?;
         Ok((server, bus))
     };
-    let ((first, _), (second, bus)) = (start("0 8191")?, start("8192 16383")?);
+    let (first, _) = start("0 8191")?;
+    let (second, bus) = start("8192 16383")?;
     let meet = format!("CLUSTER MEET 127.0.0.1 {} {bus}", second.port());
     first.client()?.expect(&meet, OK)?;
     for server in [&first, &second] {
@@ -63,7 +66,8 @@ fn ensure_found(client: &mut Client, strays: i64) -> Result<()> {
 
 fn documents_in_a_slot_that_is_not_served_are_left_out_of_everything(setup: &Setup) -> Result<()> {
     let [first, second] = two_nodes(setup)?;
-    let (mut client, mut holder) = (first.client()?, second.client()?);
+    let mut client = first.client()?;
+    let mut holder = second.client()?;
     let create = "FT.CREATE i SCHEMA color TAG title TEXT n NUMERIC INDEXMISSING \
         v VECTOR HNSW 6 TYPE INT8 DIM 2 DISTANCE_METRIC L2";
     client.expect(create, OK)?;

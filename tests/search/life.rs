@@ -134,7 +134,8 @@ fn ensure_defined(server: &Server, red: usize) -> Result<()> {
 }
 
 fn each_way_to_change_a_key_reaches_the_index(setup: &Setup) -> Result<()> {
-    let (server, other) = (setup.start()?, setup.start()?);
+    let server = setup.start()?;
+    let other = setup.start()?;
     let mut client = indexed(&server)?;
     let migrate = format!("MIGRATE 127.0.0.1 {} doc:18 0 20000", other.port());
     for (command, red) in [
@@ -312,7 +313,8 @@ fn definitions_outlast_a_kill_with_any_log(setup: &Setup) -> Result<()> {
 
 fn a_replica_has_the_indexes_and_keeps_them_when_it_is_promoted(setup: &Setup) -> Result<()> {
     let launch = quick_replication(setup.launch());
-    let (primary, replica) = (launch.start()?, launch.start()?);
+    let primary = launch.start()?;
+    let replica = launch.start()?;
     let mut client = indexed(&primary)?;
     replicate_from(&replica, primary.port())?;
     await_replication(&replica)?;
@@ -355,7 +357,8 @@ fn a_full_resync_replaces_the_indexes(setup: &Setup) -> Result<()> {
 
 fn a_temporary_index_ends_on_replicas_and_in_the_log_too(setup: &Setup) -> Result<()> {
     let launch = quick_replication(setup.launch()).option("appendonly", "yes");
-    let (primary, replica) = (launch.start()?, launch.start()?);
+    let primary = launch.start()?;
+    let replica = launch.start()?;
     replicate_from(&replica, primary.port())?;
     await_replication(&replica)?;
     let mut client = primary.client()?;
@@ -376,7 +379,9 @@ fn a_temporary_index_ends_on_replicas_and_in_the_log_too(setup: &Setup) -> Resul
 }
 
 fn cold_values_are_indexed_and_returned(setup: &Setup) -> Result<()> {
-    let launch = (setup.launch().option("tiered-store", "log"))
+    let launch = setup
+        .launch()
+        .option("tiered-store", "log")
         .option("tiered-spill-all", "yes")
         .option("tiered-min-value-size", "0")
         .option("appendonly", "yes");
@@ -442,7 +447,8 @@ fn dropping_an_unfinished_index_deletes_all_its_documents(setup: &Setup) -> Resu
 fn a_user_cannot_hide_the_alias_of_a_foreign_index(setup: &Setup) -> Result<()> {
     const HIDE: &str = "FT.CREATE a PREFIX 1 mine: SCHEMA title TEXT";
     let server = setup.start()?;
-    let (mut admin, mut client) = (indexed(&server)?, server.client()?);
+    let mut admin = indexed(&server)?;
+    let mut client = server.client()?;
     admin.expect("FT.ALIASADD a i", OK)?;
     admin.expect("ACL SETUSER u on nopass +@search ~mine:*", OK)?;
     client.expect("AUTH u any", OK)?;

@@ -86,7 +86,8 @@ fn keys_are_evicted_for_a_scan(setup: &Setup) -> Result<()> {
 
 fn a_replica_that_ignores_maxmemory_does_not_wait(setup: &Setup) -> Result<()> {
     let launch = quick_replication(setup.launch());
-    let (primary, replica) = (launch.start()?, launch.start()?);
+    let primary = launch.start()?;
+    let replica = launch.start()?;
     let mut client = primary.client()?;
     fill(&mut client, 0..1000)?;
     client.expect(CREATE, OK)?;
@@ -102,7 +103,8 @@ fn a_replica_that_ignores_maxmemory_does_not_wait(setup: &Setup) -> Result<()> {
 
 fn documents_are_deleted_in_slices_on_replicas_and_in_the_log_too(setup: &Setup) -> Result<()> {
     let launch = quick_replication(setup.launch()).option("appendonly", "yes");
-    let (primary, replica) = (launch.start()?, launch.start()?);
+    let primary = launch.start()?;
+    let replica = launch.start()?;
     replicate_from(&replica, primary.port())?;
     await_replication(&replica)?;
     let mut client = primary.client()?;

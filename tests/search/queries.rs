@@ -23,7 +23,7 @@ fn searches_reply_as_written(setup: &Setup) -> Result<()> {
     run_cases(setup, &(lines.collect::<String>() + BOTH_PROTOCOLS))
 }
 
-/// Enough documents for each search to take many turns.
+/// Enough documents for each search to take many iterations.
 const DOCUMENTS: usize = 30_000;
 
 /// Writes a document in its `version`. Those named `yes` match all queries below, and those named `no` none.
@@ -33,11 +33,10 @@ fn document(name: &str, number: usize, version: usize) -> Vec<String> {
     } else {
         ("blue", "-")
     };
-    let (key, value) = (format!("{name}:{number}"), number + version + 1);
-    let (text, value) = (
-        format!("{word} {word}{} end", value % 50),
-        format!("{sign}{value}"),
-    );
+    let key = format!("{name}:{number}");
+    let value = number + version + 1;
+    let text = format!("{word} {word}{} end", value % 50);
+    let value = format!("{sign}{value}");
     let vector = if name == "yes" { "\0\0\0\0" } else { "AAAA" };
     [
         "HSET", &key, "t", &text, "g", word, "n", &value, "v", vector,
@@ -49,10 +48,8 @@ fn document(name: &str, number: usize, version: usize) -> Vec<String> {
 /// Updates hits, and gives the numbers of removed hits to documents that do not match, and the other way round.
 fn write(mut client: Client, is_over: &AtomicBool) -> Result<()> {
     for round in (1..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
-        let (lasting, passing) = (
-            round * 7919 % DOCUMENTS,
-            DOCUMENTS + round / 64 % 2 * 32 + round % 32,
-        );
+        let lasting = round * 7919 % DOCUMENTS;
+        let passing = DOCUMENTS + round / 64 % 2 * 32 + round % 32;
         let (old, new) = if round / 32 % 2 == 0 {
             ("yes", "no")
         } else {
@@ -95,7 +92,8 @@ fn check_search(client: &mut Client, query: &str, options: &str) -> Result<()> {
 
 fn long_searches_find_each_lasting_hit_once_beside_a_writer(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
-    let (mut client, writer) = (server.client()?, server.client()?);
+    let mut client = server.client()?;
+    let writer = server.client()?;
     let schema = "t TEXT g TAG n NUMERIC v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2";
     client.expect(&format!("FT.CREATE i SCHEMA {schema}"), "+OK\r\n")?;
     for first in (0..DOCUMENTS).step_by(1000) {

@@ -115,11 +115,13 @@ fn compare(
     documents: &'static str,
 ) -> Result<()> {
     for connect in [Server::client, Server::client_resp3] {
-        let (mut ours, mut theirs) = (connect(ours)?, connect(theirs)?);
+        let mut ours = connect(ours)?;
+        let mut theirs = connect(theirs)?;
         for dialect in ["d1", "d2", "d2", "d3"].repeat(30) {
             generator.modes[2..].copy_from_slice(&[documents, dialect]);
             let command = generator.command("read", 0);
-            let (got, want) = (ours.call(&command)?, theirs.call(&command)?);
+            let got = ours.call(&command)?;
+            let want = theirs.call(&command)?;
             ensure!(
                 is_alike(&got, &want),
                 "{documents}: {}\n got {got}\nwant {want}",

@@ -26,7 +26,8 @@ fn with_replies(cases: &str) -> String {
             return format!("{line}\n");
         };
         let (keys, fields) = found.split_once(": ").unwrap_or((found, ""));
-        let (mut flat, mut maps) = (String::new(), Vec::new());
+        let mut flat = String::new();
+        let mut maps = Vec::new();
         for key in keys.split_whitespace() {
             let mut map = format!("{{+id => \"{key}\", ");
             flat += &format!(", \"{key}\"");
@@ -36,7 +37,8 @@ fn with_replies(cases: &str) -> String {
             }
             maps.push(map + "+values => []}");
         }
-        let (count, maps) = (maps.len(), maps.join(", "));
+        let count = maps.len();
+        let maps = maps.join(", ");
         format!(
             "2| [:{count}{flat}]\n3| {{+attributes => [], +total_results => :{count}, +format => +STRING, \
              +results => [{maps}], +warning => []}}\n"

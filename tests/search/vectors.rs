@@ -228,7 +228,8 @@ fn the_nearest_vector_of_a_json_document_counts(setup: &Setup) -> Result<()> {
 /// It holds whether the vectors are linked already, or still wait for that.
 fn a_graph_finds_what_comparing_all_finds(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
-    let (client, mut rng) = (&mut server.client()?, SmallRng::seed_from_u64(1));
+    let client = &mut server.client()?;
+    let mut rng = SmallRng::seed_from_u64(1);
     let mut vector = || [(); 8].map(|()| rng.random::<f32>() - 0.5);
     let attributes = "TYPE FLOAT32 DIM 8 DISTANCE_METRIC COSINE";
     create(client, "flat", "SCHEMA n NUMERIC v VECTOR FLAT", attributes)?;
@@ -278,8 +279,10 @@ fn a_graph_outlasts_a_restart_and_a_full_resync(setup: &Setup) -> Result<()> {
     for way in ["fork", "slices"] {
         let launch = quick_replication(setup.launch()).option("rdbcompression", "no");
         let launch = launch.option("snapshot-method", way);
-        let (server, replica) = (launch.start()?, launch.start()?);
-        let (client, mut rng) = (&mut server.client()?, SmallRng::seed_from_u64(1));
+        let server = launch.start()?;
+        let replica = launch.start()?;
+        let client = &mut server.client()?;
+        let mut rng = SmallRng::seed_from_u64(1);
         let mut vector = || [(); 8].map(|()| rng.random::<f32>());
         let writes = (0..100).map(|n| with_vector(&format!("HSET {n} v"), &vector()));
         client.pipeline(&writes.collect::<Vec<_>>())?;

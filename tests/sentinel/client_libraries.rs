@@ -21,7 +21,8 @@ fn run_client(mut command: Command, script: &str, group: &Group) -> Result<()> {
 #[test]
 fn redis_py_and_ioredis_continue_after_a_failover() -> Result<()> {
     let group = Group::start(Plan::new(Make::Dovetail, OURS)?)?;
-    let (python, node) = (python()?, node()?);
+    let python = python()?;
+    let node = node()?;
     thread::scope(|scope| {
         let scripts = [
             scope.spawn(|| run_client(python, "failover.py", &group)),

@@ -66,7 +66,8 @@ fn a_bad_line_in_the_file_stops_the_start_with_its_number_and_the_reason() -> Re
         for make in [Make::Dovetail, Make::Redis] {
             let launch = Launch::bare(&make.program()?).config(text).flag("sentinel");
             let mut sentinel = launch.spawn(free_port()?)?;
-            let (code, log) = (sentinel.wait_exit()?, sentinel.log());
+            let code = sentinel.wait_exit()?;
+            let log = sentinel.log();
             ensure!(code == 1, "{make:?}, {text:?}: exit code {code}");
             let wanted = [
                 "*** FATAL CONFIG FILE ERROR (Redis ",
@@ -191,7 +192,8 @@ fn the_log_level_can_be_changed_and_survives_a_restart() -> Result<()> {
 #[test]
 fn the_notification_script_runs_for_every_event() -> Result<()> {
     let sentinel = start_sentinel(Make::Dovetail, "sentinel deny-scripts-reconfig no\n")?;
-    let (script, events) = (sentinel.dir().join("tell.sh"), sentinel.dir().join("told"));
+    let script = sentinel.dir().join("tell.sh");
+    let events = sentinel.dir().join("told");
     write_script(&script, &format!("echo \"$@\" >> {}", events.display()))?;
     let mut client = sentinel.client()?;
     let port = free_port()?;

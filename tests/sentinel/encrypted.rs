@@ -27,7 +27,8 @@ fn replace_over_tls(servers: [Make; 2]) -> Result<()> {
         let launch = certificates.serve(make.launch()?, port);
         Ok((launch.option("tls-replication", "yes").start()?, port))
     };
-    let ((primary, port), (replica, next_port)) = (start(servers[0])?, start(servers[1])?);
+    let (primary, port) = start(servers[0])?;
+    let (replica, next_port) = start(servers[1])?;
     replicate_from(&replica, port)?;
     await_replication(&replica)?;
     let sentinel = |make| {

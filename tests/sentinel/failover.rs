@@ -90,7 +90,7 @@ fn clients_find_a_promoted_replica_before_the_other_replicas_follow_it() -> Resu
     let mut client = group.sentinels[0].client()?;
     client.expect(&format!("SENTINEL FAILOVER {NAME}"), "+OK\r\n")?;
     until("a new address", || {
-        // Both are answered in one turn, so nothing changes between them.
+        // Both are answered in one iteration, so nothing changes between them.
         let both = client.pipeline(&[
             vec!["SENTINEL", "GET-MASTER-ADDR-BY-NAME", NAME],
             vec!["SENTINEL", "MASTER", NAME],
@@ -176,7 +176,8 @@ fn dovetail_sentinels_watch_dovetail_servers() -> Result<()> {
 fn a_restarted_sentinel_knows_its_state() -> Result<()> {
     let mut group = group()?;
     let sentinel = group.sentinels.remove(0);
-    let (port, id) = (sentinel.port(), sentinel.client()?.say("SENTINEL MYID")?);
+    let port = sentinel.port();
+    let id = sentinel.client()?.say("SENTINEL MYID")?;
     sentinel.signal("KILL")?;
     let sentinel = restart_sentinel(Make::Dovetail, sentinel.into_dir(), port)?;
     ensure!(

@@ -82,7 +82,8 @@ impl Member {
         let server = launch.start()?;
         let access = access(server.port())?;
         let member = Self { server, access };
-        let (ip, port) = (member.at().ip(), member.at().port());
+        let ip = member.at().ip();
+        let port = member.at().port();
         let announce = format!("CONFIG SET replica-announce-ip {ip} replica-announce-port {port}");
         member.server.client()?.expect(&announce, "+OK\r\n")?;
         Ok(member)
@@ -145,7 +146,8 @@ impl Group {
     pub(crate) fn start(plan: Plan) -> Result<Self> {
         let mut members = vec![Member::start(&plan.server, plan.access)?];
         let at = members[0].at();
-        let (ip, port) = (at.ip(), at.port());
+        let ip = at.ip();
+        let port = at.port();
         for _ in 0..2 {
             let replica = Member::start(&plan.server, |_| Ok(Access::Open))?;
             let follow = format!("REPLICAOF {ip} {port}");
@@ -226,7 +228,8 @@ impl Group {
             let Some(at) = self.agreed()? else {
                 return Ok(None);
             };
-            let (ip, port) = (at.ip(), at.port());
+            let ip = at.ip();
+            let port = at.port();
             let wanted =
                 format!("master_host:{ip}\r\nmaster_port:{port}\r\nmaster_link_status:up\r\n");
             let follows = |member: &Member| {

@@ -101,7 +101,8 @@ pub(crate) fn ensure_kept(keys: &[String], member: &Member) -> Result<()> {
         .zip(&replies)
         .filter(|it| is_lost(it.1))
         .collect();
-    let (count, all) = (lost.len(), keys.len());
+    let count = lost.len();
+    let all = keys.len();
     let first = lost.first().map(|it| it.0);
     ensure!(
         count == 0,
@@ -113,7 +114,8 @@ pub(crate) fn ensure_kept(keys: &[String], member: &Member) -> Result<()> {
 /// Writes until the test stops the clients; returns the keys of the acknowledged writes.
 fn write(name: &str, target: &Target, shared: &Shared) -> Vec<String> {
     let is_over = || shared.is_over.load(Ordering::Relaxed);
-    let (mut kept, mut next) = (Vec::new(), 0);
+    let mut kept = Vec::new();
+    let mut next = 0;
     for attempt in 0.. {
         if let Ok(mut client) = target.connect(attempt) {
             while !is_over() && write_batch(&mut client, name, next, &mut kept).is_ok() {

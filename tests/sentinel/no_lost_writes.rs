@@ -65,7 +65,8 @@ fn no_acknowledged_write_is_lost_if_the_primary_is_cut_off_with_its_clients() ->
 fn commands_without_writes_do_not_wait_for_replicas() -> Result<()> {
     let launch = Launch::new(&Make::Dovetail.program()?).option("replication-mode", "quorum");
     let server = launch.option("repl-ack-timeout-ms", "1000000000").start()?;
-    let (mut writer, mut asker) = (server.client()?, server.client()?);
+    let mut writer = server.client()?;
+    let mut asker = server.client()?;
     writer.send(&["SET", "k", "v"])?;
     until("the write", || {
         let info = asker.say("INFO keyspace")?.text();

@@ -117,10 +117,12 @@ fn replies_equal_those_of_redis_sentinel() -> Result<()> {
     let file = "sentinel monitor m 127.0.0.1 1 2\n";
     let ours = start_sentinel(Make::Dovetail, file)?;
     let theirs = start_sentinel(Make::Redis, file)?;
-    let (mut ours, mut theirs) = (ours.client()?, theirs.client()?);
+    let mut ours = ours.client()?;
+    let mut theirs = theirs.client()?;
     let mut different = Vec::new();
     for request in SAME {
-        let (got, wanted) = (ours.say(request)?.encode(), theirs.say(request)?.encode());
+        let got = ours.say(request)?.encode();
+        let wanted = theirs.say(request)?.encode();
         if got != wanted {
             different.push(format!(
                 "{request}\n  got  {}\n  want {}",
@@ -131,7 +133,8 @@ fn replies_equal_those_of_redis_sentinel() -> Result<()> {
     }
     ensure!(different.is_empty(), "{}", different.join("\n"));
     // The categories of modules follow, so that a sentinel accepts the same ACL file as its servers.
-    let (got, wanted) = (ours.say("ACL CAT")?.items(), theirs.say("ACL CAT")?.items());
+    let got = ours.say("ACL CAT")?.items();
+    let wanted = theirs.say("ACL CAT")?.items();
     let begins_alike = got.as_ref().zip(wanted);
     let begins_alike = begins_alike.is_some_and(|(got, wanted)| got.starts_with(&wanted));
     ensure!(begins_alike, "{got:?}");
@@ -160,7 +163,8 @@ fn hello_and_info_show_a_sentinel_as_redis_does() -> Result<()> {
         }
         Ok(facts)
     };
-    let (got, wanted) = (describe(Make::Dovetail)?, describe(Make::Redis)?);
+    let got = describe(Make::Dovetail)?;
+    let wanted = describe(Make::Redis)?;
     ensure!(got == wanted, "{got:?}\n{wanted:?}");
     Ok(())
 }
@@ -172,7 +176,8 @@ fn dovetail_and_redis_sentinels_describe_a_group_alike() -> Result<()> {
     let mut ours = group.sentinels[0].client()?;
     let mut theirs = group.sentinels[1].client()?;
     let request = format!("SENTINEL MASTER {NAME}");
-    let (got, wanted) = (ours.say(&request)?, theirs.say(&request)?);
+    let got = ours.say(&request)?;
+    let wanted = theirs.say(&request)?;
     ensure!(names(&got) == names(&wanted), "{got}\n{wanted}");
     for name in [
         "ip",
@@ -191,7 +196,8 @@ fn dovetail_and_redis_sentinels_describe_a_group_alike() -> Result<()> {
     for list in ["REPLICAS", "SENTINELS"] {
         let request = format!("SENTINEL {list} {NAME}");
         let first = |reply: Value| reply.items().and_then(|items| items.into_iter().next());
-        let (got, wanted) = (first(ours.say(&request)?), first(theirs.say(&request)?));
+        let got = first(ours.say(&request)?);
+        let wanted = first(theirs.say(&request)?);
         ensure!(
             got.as_ref().map(names) == wanted.as_ref().map(names),
             "{got:?}\n{wanted:?}"

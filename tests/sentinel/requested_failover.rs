@@ -113,7 +113,8 @@ fn only_a_coordinated_failover_needs_the_help_of_the_primary() -> Result<()> {
     primary
         .client()?
         .expect("ACL SETUSER default -failover", "+OK\r\n")?;
-    let (mut client, mut listener) = (sentinel.client()?, sentinel.client()?);
+    let mut client = sentinel.client()?;
+    let mut listener = sentinel.client()?;
     listener.say("SUBSCRIBE -failover-abort-no-handover")?;
     client.expect(&format!("SENTINEL FAILOVER {NAME} COORDINATED"), "+OK\r\n")?;
     listener.read()?;

@@ -96,7 +96,8 @@ fn new_rules_apply_at_once_and_survive_a_restart() -> Result<()> {
     listener.read_to_close()?;
     let rules = admin.say("ACL LIST")?;
 
-    let (path, port) = (sentinel.dir().join("server.conf"), sentinel.port());
+    let path = sentinel.dir().join("server.conf");
+    let port = sentinel.port();
     let file = fs::read_to_string(path)?;
     ensure!(
         file.contains("\nuser app on ") && !file.contains("secret"),

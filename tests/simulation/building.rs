@@ -5,7 +5,7 @@ use dovetail_config::{Config, Permission, SavePoints};
 use dovetail_tests::Value;
 use dovetail_tests::sim::SimDisk;
 
-/// So many that a scan takes several turns.
+/// So many that a scan takes several iterations.
 const DOCUMENTS: i64 = 700;
 const MAXMEMORY: u64 = 1 << 30;
 const CREATE: &str = "FT.CREATE i SCHEMA n TAG title TEXT";
@@ -25,7 +25,8 @@ impl Rig {
         config.persistence.save = SavePoints(Vec::new());
         config.security.enable_debug_command = Permission::Yes;
         config.memory.maxmemory.bytes = MAXMEMORY;
-        let (disk, us) = (SimDisk::new(1), 1_000_000);
+        let disk = SimDisk::new(1);
+        let us = 1_000_000;
         let mut server = SimServer::begin(&disk, config, 100, at(us));
         server.load(at(us));
         let mut rig = Self { disk, server, us };
@@ -36,29 +37,28 @@ impl Rig {
 
     /// Sends inline commands on a new connection.
     fn send(&mut self, commands: &[&str]) -> usize {
-        let (conn, lines) = (
-            self.server.connect(at(self.us)),
-            commands.join("\r\n") + "\r\n",
-        );
+        let conn = self.server.connect(at(self.us));
+        let lines = commands.join("\r\n") + "\r\n";
         self.server.deliver(at(self.us), conn, lines.as_bytes());
         conn
     }
 
-    /// Lets time pass, and runs a turn. Returns the replies that `conn` gets in it.
-    fn turn(&mut self, conn: usize, us: u64) -> Vec<Value> {
+    /// Lets time pass, and runs an iteration. Returns the replies that `conn` gets in it.
+    fn tick(&mut self, conn: usize, us: u64) -> Vec<Value> {
         self.us += us;
         self.disk.tick();
-        let replies = self.server.turn(at(self.us)).into_iter();
+        let replies = self.server.tick(at(self.us)).into_iter();
         let own = replies.filter(|it| it.0 == conn);
         own.flat_map(|it| Value::decode_all(&it.1).expect("replies"))
             .collect()
     }
 
-    /// Sends commands together, so that no turn ends between them. Returns the last reply.
+    /// Sends commands together, so that no iteration ends between them. Returns the last reply.
     fn last(&mut self, commands: &[&str]) -> Value {
-        let (conn, mut replies) = (self.send(commands), Vec::new());
-        for _ in 0..crate::TURNS_MAX {
-            replies.extend(self.turn(conn, 0));
+        let conn = self.send(commands);
+        let mut replies = Vec::new();
+        for _ in 0..crate::ITERATIONS_MAX {
+            replies.extend(self.tick(conn, 0));
             if replies.len() == commands.len() {
                 return replies.remove(commands.len() - 1);
             }
@@ -71,7 +71,7 @@ impl Rig {
         self.last(&[CREATE]);
         self.server.process.set_used_memory(2 * MAXMEMORY);
         let conn = self.send(&[query]);
-        assert_eq!(self.turn(conn, 0), []);
+        assert_eq!(self.tick(conn, 0), []);
         conn
     }
 }
@@ -146,8 +146,8 @@ fn a_wait_ends_at_its_timeout_or_when_memory_stays_full() {
     ] {
         let mut rig = Rig::new();
         let conn = rig.wait_for_memory(query);
-        assert_eq!(rig.turn(conn, us / 2), [], "{query}");
-        assert!(is_error(&rig.turn(conn, us / 2), error), "{query}");
+        assert_eq!(rig.tick(conn, us / 2), [], "{query}");
+        assert!(is_error(&rig.tick(conn, us / 2), error), "{query}");
         rig.server.process.set_used_memory(0);
         assert_eq!(rig.last(&[COUNT]), all_documents());
     }
@@ -158,7 +158,7 @@ fn a_wait_ends_when_the_index_is_dropped() {
     let mut rig = Rig::new();
     let conn = rig.wait_for_memory(COUNT);
     rig.send(&["FT.DROPINDEX i"]);
-    let replies = [rig.turn(conn, 0), rig.turn(conn, 0)].concat();
+    let replies = [rig.tick(conn, 0), rig.tick(conn, 0)].concat();
     assert!(is_error(&replies, "i: no such index"), "{replies:?}");
 }
 
@@ -167,7 +167,7 @@ fn a_temporary_index_ends_after_its_scan_and_leaves_no_document() {
     let mut rig = Rig::new();
     let conn = rig.send(&["FT.CREATE i TEMPORARY 1 SCHEMA n TAG"]);
     for _ in 0..30 {
-        rig.turn(conn, 1_000_000);
+        rig.tick(conn, 1_000_000);
     }
     assert_eq!(rig.last(&["DBSIZE"]), Value::Integer(0));
 }

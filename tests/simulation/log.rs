@@ -49,8 +49,10 @@ impl LogRun {
     /// Reads the whole log. The numbers must be consecutive, from 0 on.
     fn read(&mut self) -> Found {
         let file = self.disk.open(&self.path, Open::Read).unwrap();
-        let (mut reader, mut at) = (Reader::new(0), 0);
-        let (mut next, mut in_transaction) = (0, Vec::new());
+        let mut reader = Reader::new(0);
+        let mut at = 0;
+        let mut next = 0;
+        let mut in_transaction = Vec::new();
         let verdict = loop {
             match reader.next_item() {
                 Ok(Some(LogItem::Command { args, .. })) => match args.get(0) {

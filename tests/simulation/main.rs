@@ -27,8 +27,8 @@ use dovetail_tests::sim::{SimListenSocket, SimNetwork, SimPeer, SimPoller, SimSo
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// A run with more turns counts as hanging.
-const TURNS_MAX: u64 = 200_000;
+/// A run with more iterations counts as hanging.
+const ITERATIONS_MAX: u64 = 200_000;
 
 /// A scripted client.
 struct Client {
@@ -47,7 +47,7 @@ struct ScriptedHost {
     clients: Vec<Client>,
     /// The client that sends SHUTDOWN when all scripts have their replies.
     closer: Option<SimPeer>,
-    turns: u64,
+    iterations: u64,
 }
 
 impl ScriptedHost {
@@ -55,7 +55,8 @@ impl ScriptedHost {
     fn new(seed: u64, scripts: Vec<(Vec<u8>, usize)>) -> Self {
         let net = SimNetwork::new(seed);
         let (listen_socket, address) = net.listen();
-        let (clients, closer) = (Vec::new(), None);
+        let clients = Vec::new();
+        let closer = None;
         Self {
             net,
             listen_socket: Some(listen_socket),
@@ -63,7 +64,7 @@ impl ScriptedHost {
             scripts,
             clients,
             closer,
-            turns: 0,
+            iterations: 0,
         }
     }
 
@@ -97,12 +98,12 @@ impl ScriptedHost {
 
 impl LoopHost<SimListenSocket> for ScriptedHost {
     fn now(&mut self) -> Now {
-        self.turns += 1;
-        assert!(self.turns < TURNS_MAX, "the run hangs");
+        self.iterations += 1;
+        assert!(self.iterations < ITERATIONS_MAX, "the run hangs");
         if self.listen_socket.is_none() {
             self.play();
         }
-        let monotonic = Micros(self.turns * 10);
+        let monotonic = Micros(self.iterations * 10);
         Now {
             monotonic,
             unix_us: 1_700_000_000_000_000 + monotonic.0,
@@ -131,7 +132,8 @@ fn run(seed: u64, scripts: &[(Vec<u8>, Vec<u8>)]) -> Vec<Vec<u8>> {
     let mut host = ScriptedHost::new(seed, lens);
     let parts = dovetail_tests::tiered::apply(options(seed));
     let mut engine = Engine::new(parts).expect("the default configuration is valid");
-    let (sockets, counters) = (SimSockets::over(&host.net), LoopCounters::default());
+    let sockets = SimSockets::over(&host.net);
+    let counters = LoopCounters::default();
     let ended = run_event_loop::<SimPoller>(
         SimPoller::NAME,
         sockets,
@@ -197,7 +199,8 @@ fn every_ping_is_answered_in_order() {
 #[test]
 fn every_client_reads_its_own_writes() {
     let script = |client: u32| {
-        let (mut requests, mut expected) = (Vec::new(), Vec::new());
+        let mut requests = Vec::new();
+        let mut expected = Vec::new();
         for n in 0..60_usize {
             let key = format!("key:{client}:{n}");
             // Some values are large enough to be received into a buffer of their own.

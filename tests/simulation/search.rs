@@ -1,6 +1,6 @@
 //! An index of search while clients change, move, expire and reload its keys: each search finds what the keys say.
 //!
-//! Every run follows from a seed. After each turn the engine lets the catalog check itself.
+//! Every run follows from a seed. After each iteration the engine lets the catalog check itself.
 
 use crate::recovery::server::{SimServer, at};
 use crate::seeds;
@@ -12,7 +12,7 @@ use dovetail_tests::sim::SimDisk;
 /// The number of seeds, and how many times as many a long run uses.
 const RUNS: u64 = 3;
 const LONG: u64 = 100;
-/// The limit on the memory, which some turns exceed.
+/// The limit on the memory, which some iterations exceed.
 const MAXMEMORY: u64 = 1 << 30;
 
 const CREATE: &str = "FT.CREATE i PREFIX 1 doc: SCHEMA color TAG n NUMERIC SORTABLE title TEXT \
@@ -76,10 +76,12 @@ impl SearchRun {
         config.security.enable_debug_command = Permission::Yes;
         config.memory.maxmemory.bytes = MAXMEMORY;
         config.memory.maxmemory_policy = "allkeys-random".into();
-        let (disk, us) = (SimDisk::new(seed), 1_000_000);
+        let disk = SimDisk::new(seed);
+        let us = 1_000_000;
         let mut server = SimServer::begin(&disk, config, 100, at(us));
         server.load(at(us));
-        let (rng, conn) = (Rng::new(seed), server.connect(at(us)));
+        let rng = Rng::new(seed);
+        let conn = server.connect(at(us));
         Self {
             rng,
             disk,
@@ -94,9 +96,9 @@ impl SearchRun {
         let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
         self.server
             .deliver(at(self.us), self.conn, &crate::request(&words));
-        for _ in 0..crate::TURNS_MAX {
+        for _ in 0..crate::ITERATIONS_MAX {
             self.disk.tick();
-            if let Some((_, reply)) = self.server.turn(at(self.us)).pop() {
+            if let Some((_, reply)) = self.server.tick(at(self.us)).pop() {
                 return Value::decode_all(&reply).expect("a reply").remove(0);
             }
         }
@@ -127,7 +129,7 @@ impl SearchRun {
             // The command fails while the index exists.
             self.say_one_of(&[CREATE]);
             while self.server.engine.is_busy() {
-                self.server.turn(at(self.us));
+                self.server.tick(at(self.us));
             }
             let reply = self.call(&["EVAL", COMPARE, "0"]);
             found += reply.integer().ok_or_else(|| reply.text())?;

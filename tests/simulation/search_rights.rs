@@ -14,7 +14,7 @@ fn send(server: &mut SimServer, conn: usize, line: &str) {
 
 /// Runs turns until `conn` gets a reply.
 fn reply(server: &mut SimServer, conn: usize) -> String {
-    let mut replies = (0..crate::TURNS_MAX).flat_map(|_| server.turn(at(NOW)));
+    let mut replies = (0..crate::ITERATIONS_MAX).flat_map(|_| server.tick(at(NOW)));
     let (_, reply) = replies.find(|it| it.0 == conn).expect("a reply");
     String::from_utf8_lossy(&reply).into_owned()
 }

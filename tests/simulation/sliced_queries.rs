@@ -15,8 +15,8 @@ use dovetail_tests::sim::SimDisk;
 /// The number of seeds, and how many times as many a long run uses.
 const RUNS: u64 = 2;
 const LONG: u64 = 100;
-/// A query must end within so many turns, although each of them brings writes.
-const TURNS_MAX: usize = 2000;
+/// A query must end within so many iterations, although each of them brings writes.
+const ITERATIONS_MAX: usize = 2000;
 
 static SEARCH: Module = search::module(|seed| search::state_with_slice(seed, Steps(30)));
 static WITH_SHORT_SLICES: [&Module; 2] = [MODULES[0], &SEARCH];
@@ -82,7 +82,7 @@ struct Run {
     reader: usize,
     writer: usize,
     us: u64,
-    /// How many turns have brought writes while a query ran.
+    /// How many iterations have brought writes while a query ran.
     disturbed: usize,
 }
 
@@ -96,7 +96,8 @@ impl Run {
             options.modules = &WITH_SHORT_SLICES;
             if seed % 2 == 1 {
                 let tiered = &mut options.config.tiered;
-                (tiered.store, tiered.spill_all) = ("memory".into(), true);
+                tiered.store = "memory".into();
+                tiered.spill_all = true;
                 tiered.min_value_size = 0;
                 options.cold = Some(Box::new(InMemory::default()));
             }
@@ -121,7 +122,9 @@ impl Run {
             _ => letter.to_string(),
         };
         let words = line.split(' ');
-        (words.map(|word| word.chars().map(&mut letter).collect())).collect()
+        words
+            .map(|word| word.chars().map(&mut letter).collect())
+            .collect()
     }
 
     fn send(&mut self, conn: usize, requests: &[&[String]]) {
@@ -138,12 +141,12 @@ impl Run {
         self.send(self.writer, &[&words]);
     }
 
-    /// Sends requests of the reader, and returns their replies. Time passes and keys change after each turn.
+    /// Sends requests of the reader, and returns their replies. Time passes and keys change after each iteration.
     fn ask(&mut self, requests: &[&[String]]) -> Vec<Value> {
         self.send(self.reader, requests);
         let mut received = Vec::new();
-        for _ in 0..TURNS_MAX {
-            for (conn, bytes) in self.server.turn(at(self.us)) {
+        for _ in 0..ITERATIONS_MAX {
+            for (conn, bytes) in self.server.tick(at(self.us)) {
                 received.extend(bytes.iter().filter(|_| conn == self.reader));
             }
             self.us += self.rng.below(1_000);
@@ -162,8 +165,8 @@ impl Run {
     }
 
     fn settle(&mut self) {
-        for _ in 0..TURNS_MAX {
-            self.server.turn(at(self.us));
+        for _ in 0..ITERATIONS_MAX {
+            self.server.tick(at(self.us));
             if !self.server.engine.is_busy() && !self.server.has_waiting_request() {
                 return;
             }
@@ -175,7 +178,8 @@ impl Run {
     fn compare(&mut self, line: &str) -> Result<(), String> {
         let query = self.fill(line);
         let plain = query.split(|it| it == "WITHCURSOR").next().expect("words");
-        let (multi, exec) = (["MULTI".to_owned()], ["EXEC".to_owned()]);
+        let multi = ["MULTI".to_owned()];
+        let exec = ["EXEC".to_owned()];
         self.settle();
         let replies = self.ask(&[&multi, plain, plain, &exec, &query]);
         let [first, wanted] = &items(&replies[3])[..] else {
@@ -209,8 +213,11 @@ impl Run {
     fn run(&mut self) -> Result<(), String> {
         CREATE.iter().for_each(|line| self.write_one_of(&[line]));
         (0..150).for_each(|_| self.write_one_of(DOCUMENTS));
-        (QUERIES.repeat(3).iter()).try_for_each(|line| self.compare(line))?;
-        // The check of this turn fails if an old version is left.
+        QUERIES
+            .repeat(3)
+            .iter()
+            .try_for_each(|line| self.compare(line))?;
+        // The check of this iteration fails if an old version is left.
         self.settle();
         if self.disturbed > 3 * QUERIES.len() {
             Ok(())

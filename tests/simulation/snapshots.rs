@@ -167,14 +167,14 @@ impl SnapshotRun {
         }
     }
 
-    /// Runs a turn with these requests. Returns the replies to the administrator.
-    fn turn(&mut self, conn: usize, bytes: &[u8]) -> Result<Vec<u8>, String> {
+    /// Runs an iteration with these requests. Returns the replies to the administrator.
+    fn tick(&mut self, conn: usize, bytes: &[u8]) -> Result<Vec<u8>, String> {
         self.us += 1 + self.rng.below(1_000);
         let now = at(self.us);
         if !bytes.is_empty() {
             self.server.deliver(now, conn, bytes);
         }
-        let received = self.server.turn(now).into_iter();
+        let received = self.server.tick(now).into_iter();
         let replies = received.filter(|(conn, _)| *conn == self.admin);
         let replies = replies.flat_map(|(_, bytes)| bytes).collect();
         self.disk.tick();
@@ -193,15 +193,15 @@ impl SnapshotRun {
     /// Lets the next command evict some keys.
     fn evict_some(&mut self) -> Result<(), String> {
         self.server.process.set_used_memory(MAXMEMORY + 1000);
-        self.turn(self.admin, &wire(&["SET", "some", "value"]))?;
+        self.tick(self.admin, &wire(&["SET", "some", "value"]))?;
         self.server.process.set_used_memory(0);
         Ok(())
     }
 
-    /// Notes the digest of the dataset, and begins a snapshot in the same turn.
+    /// Notes the digest of the dataset, and begins a snapshot in the same iteration.
     fn begin(&mut self) -> Result<(), String> {
         let requests = [wire(&["DEBUG", "DIGEST"]), wire(&["BGSAVE"])].concat();
-        let replies = self.turn(self.admin, &requests)?;
+        let replies = self.tick(self.admin, &requests)?;
         let Some((digest, rest)) = replies.split_at_checked(43) else {
             return Err(format!("{} is no digest", replies.escape_ascii()));
         };
@@ -217,7 +217,7 @@ impl SnapshotRun {
     /// Loads the finished file into another server, at the time at which it was begun.
     fn compare(&mut self) -> Result<(), String> {
         let Some(begun) = self.begun.take() else {
-            // It was complete in the turn in which it began, so nothing has changed meanwhile.
+            // It was complete in the iteration in which it began, so nothing has changed meanwhile.
             return Ok(());
         };
         let path = Path::new(SimDisk::HOME).join("dump.rdb");
@@ -232,7 +232,7 @@ impl SnapshotRun {
         }
         let conn = other.connect(now);
         other.deliver(now, conn, &wire(&["DEBUG", "DIGEST"]));
-        let replies = other.turn(now).into_iter();
+        let replies = other.tick(now).into_iter();
         let digest: Vec<u8> = replies.flat_map(|(_, bytes)| bytes).collect();
         if digest != begun.digest {
             return Err(format!(
@@ -254,23 +254,23 @@ impl SnapshotRun {
             listeners: 0,
         };
         let conns: Vec<_> = (0..4).map(|_| self.server.connect(at(self.us))).collect();
-        self.turn(conns[2], &wire(&["SELECT", OTHER_DB]))?;
+        self.tick(conns[2], &wire(&["SELECT", OTHER_DB]))?;
         for step in plan.stream() {
             let Step::Send { conn, commands } = step else {
                 continue;
             };
             let requests: Vec<u8> = commands.iter().flat_map(|words| wire(words)).collect();
-            self.turn(conns[conn % conns.len()], &requests)?;
+            self.tick(conns[conn % conns.len()], &requests)?;
             self.changes += 1;
             if self.rng.below(30) == 0 {
                 let at = self.rng.below(LARGE_CHANGES.len() as u64);
                 let change = LARGE_CHANGES[usize::try_from(at).expect("a small number")];
                 let words: Vec<_> = change.split(' ').collect();
-                self.turn(conns[3], &wire(&words))?;
+                self.tick(conns[3], &wire(&words))?;
             }
             if self.rng.below(8) == 0 {
                 let requests = change_long_value(&mut self.rng);
-                self.turn(conns[3], &requests)?;
+                self.tick(conns[3], &requests)?;
             }
             if self.rng.below(50) == 0 {
                 self.evict_some()?;
@@ -280,7 +280,7 @@ impl SnapshotRun {
             }
         }
         while self.begun.is_some() {
-            self.turn(self.admin, b"")?;
+            self.tick(self.admin, b"")?;
         }
         match self.compared {
             0 => Err("no snapshot was written during changes".to_owned()),

@@ -87,9 +87,8 @@ impl Observers {
             return Ok(());
         }
         for (_, key) in changed {
-            let (name, has) = (key.escape_ascii(), |kind: &str| {
-                pushes.contains(&(kind.to_owned(), key.clone()))
-            });
+            let name = key.escape_ascii();
+            let has = |kind: &str| pushes.contains(&(kind.to_owned(), key.clone()));
             ensure!(is_aborted, "{name} has changed, but WATCH does not notice");
             ensure!(
                 has("invalidate"),
@@ -130,7 +129,8 @@ impl Observers {
 fn observe_all(setup: &Setup, seed: u64, wrap: fn(&Command) -> Command) -> Result<()> {
     let mut servers = start_chain(&[launch(setup), launch(setup)])?;
     let mut observers = Observers::connect(&servers[0], &servers[1])?;
-    let (mut findings, mut failed) = (Findings::default(), BTreeSet::new());
+    let mut findings = Findings::default();
+    let mut failed = BTreeSet::new();
     let commands = (0..rounds())
         .flat_map(|round| plan(seed + round, 1_000, &[ModuleExtras, BadArguments]).commands());
     for command in commands.filter(|command| !is_one_of(command, LEFT_OUT)) {

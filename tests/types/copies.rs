@@ -70,7 +70,8 @@ fn evict(server: &Server) -> Result<()> {
 
 /// A snapshot that is written while commands run has the dataset of the instant at which it began.
 fn check_snapshot(setup: &Setup, server: &Server, seed: &mut u64) -> Result<()> {
-    let (expected, mut client) = (settled(server)?, server.client()?);
+    let expected = settled(server)?;
+    let mut client = server.client()?;
     client.expect("BGSAVE", "+Background saving started\r\n")?;
     work(server, seed)?;
     await_no_child(&mut client)?;
@@ -132,8 +133,10 @@ fn a_log_that_is_rewritten_as_commands_agrees(setup: &Setup) -> Result<()> {
 }
 
 fn migrated_keys_agree(setup: &Setup) -> Result<()> {
-    let (source, target) = (launch(setup).start()?, launch(setup).start()?);
-    let (mut seed, mut client) = (seed()? + 3_000, source.client()?);
+    let source = launch(setup).start()?;
+    let target = launch(setup).start()?;
+    let mut seed = seed()? + 3_000;
+    let mut client = source.client()?;
     for _ in 0..3 * rounds() {
         work(&source, &mut seed)?;
         // MIGRATE sends the time that a key has left, so its expiry time would differ by some milliseconds.
@@ -167,7 +170,8 @@ fn migrated_keys_agree(setup: &Setup) -> Result<()> {
 
 /// Redis refuses COPY for a Bloom filter, so its replicas and its readers of the log would lose the copy.
 fn a_copied_filter_reaches_the_replica_without_copy(setup: &Setup) -> Result<()> {
-    let (primary, replica) = (launch(setup).start()?, launch(setup).start()?);
+    let primary = launch(setup).start()?;
+    let replica = launch(setup).start()?;
     replicate_from(&replica, primary.port())?;
     await_replication(&replica)?;
     let mut client = primary.client()?;

@@ -82,10 +82,8 @@ fn cross(transfer: Transfer) -> Result<(), ShortError> {
     setup::run("epoll", |setup| {
         let mut findings = Findings::default();
         for real in [RedisWithModules, RedisStack] {
-            let (ours, theirs) = (
-                quick_replication(setup.launch()),
-                quick_replication(real.launch()?),
-            );
+            let ours = quick_replication(setup.launch());
+            let theirs = quick_replication(real.launch()?);
             let to = transfer(real, &ours, &theirs)
                 .and_then(|[ours, theirs]| ensure_alike(real, &ours, &theirs));
             findings.row(&format!("to {real:?}"), to);
@@ -146,7 +144,8 @@ fn removal_before(command: &Command) -> Option<Command> {
 fn by_payloads(real: NewerServer, writer: &Launch, reader: &Launch) -> Result<[Server; 2]> {
     let servers = [writer.start()?, reader.start()?];
     work(real, &servers[0], 0)?;
-    let (mut from, mut to) = (servers[0].client()?, servers[1].client()?);
+    let mut from = servers[0].client()?;
+    let mut to = servers[1].client()?;
     // A payload has no rules of time series.
     from.say("TS.DELETERULE {a}source {a}rollup")?;
     for key in from.say("KEYS *")?.items().context("keys")? {
@@ -205,7 +204,8 @@ fn load_commands(setup: &Setup) -> Result<()> {
 
 /// The replica gets a snapshot and later commands, and then becomes a primary.
 fn by_replication(real: NewerServer, writer: &Launch, reader: &Launch) -> Result<[Server; 2]> {
-    let (primary, replica) = (writer.start()?, reader.start()?);
+    let primary = writer.start()?;
+    let replica = reader.start()?;
     work(real, &primary, 4)?;
     replicate_from(&replica, primary.port())?;
     await_replication(&replica)?;

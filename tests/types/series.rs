@@ -11,7 +11,8 @@ one_poller! {
 fn the_directives_of_a_replica_do_not_change_its_series(setup: &Setup) -> Result<()> {
     let launch = quick_replication(setup.launch());
     let servers = start_chain(&[launch.clone(), launch])?;
-    let (mut primary, mut replica) = (servers[0].client()?, servers[1].client()?);
+    let mut primary = servers[0].client()?;
+    let mut replica = servers[1].client()?;
     replica.expect(
         "CONFIG SET ts-duplicate-policy last ts-retention-policy 5 ts-compaction-policy min:7m:0m \
          ts-ignore-max-time-diff 99 ts-ignore-max-val-diff 99",

@@ -78,7 +78,8 @@ fn the_log_gets_no_option_that_is_about_threads(setup: &Setup) -> Result<()> {
 
 fn random_elements_are_distinct_and_any_can_come_first(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
-    let (mut client, mut first) = (server.client()?, BTreeSet::new());
+    let mut client = server.client()?;
+    let mut first = BTreeSet::new();
     client.pipeline(&[0, 1, 2, 3, 4].map(|it| words(&format!("VADD k VALUES 1 1 {it}"))))?;
     for reply in client.pipeline(&vec![words("VRANDMEMBER k 4"); 200])? {
         let names = reply.items().context("names")?;
@@ -146,13 +147,14 @@ pub(crate) fn cross_large_sets(setup: &Setup) -> Result<()> {
     ];
     let rng = &mut SmallRng::seed_from_u64(1);
     for options in ["Q8", "NOQUANT M 6", "M 200"] {
-        let (mut from, mut to) = (servers[0].client()?, servers[1].client()?);
+        let mut from = servers[0].client()?;
+        let mut to = servers[1].client()?;
         from.say("DEL k")?;
-        for turn in 0..3 {
+        for round in 0..3 {
             change(&mut from, rng, options)?;
             restore(&mut to, from.say("DUMP k")?.bytes().context("a payload")?)?;
             ensure!(from.say("VCARD k")? == to.say("VCARD k")?);
-            ensure_searchable(&mut to, rng).with_context(|| format!("{options}, turn {turn}"))?;
+            ensure_searchable(&mut to, rng).with_context(|| format!("{options}, round {round}"))?;
             std::mem::swap(&mut from, &mut to);
         }
     }

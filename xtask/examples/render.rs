@@ -83,7 +83,8 @@ fn manual(command: Command) -> String {
 
 /// The script with which a shell completes the arguments of a program.
 fn completion(mut command: Command, shell: Shell) -> String {
-    let (name, mut script) = (command.get_name().to_owned(), Vec::new());
+    let name = command.get_name().to_owned();
+    let mut script = Vec::new();
     clap_complete::generate(shell, &mut command, name, &mut script);
     text_of(script)
 }

@@ -119,7 +119,8 @@ fn first_difference(old: &str, new: &str) -> String {
     match lines.find(|(_, (old, new))| old != new) {
         Some((index, (old, new))) => format!("line {}: `{old}` should be `{new}`", index + 1),
         None => {
-            let (old, new) = (old.lines().count(), new.lines().count());
+            let old = old.lines().count();
+            let new = new.lines().count();
             format!("{old} lines instead of {new}")
         }
     }

@@ -89,7 +89,8 @@ const PACKAGES: &str = "adduser,dbus,logrotate,redis-tools,systemd-sysv";
 /// A copy of a minimal Debian of the same release as this machine's, because the package needs its libraries.
 fn new_debian(workspace: &Workspace) -> Result<PathBuf> {
     let folder = workspace.target.join("x/debian");
-    let (base, root) = (folder.join("base"), folder.join("root"));
+    let base = folder.join("base");
+    let root = folder.join("root");
     let complete = base.join("complete");
     if fs::read_to_string(&complete).is_ok_and(|found| found == PACKAGES) {
         println!("there is a Debian from an earlier run");

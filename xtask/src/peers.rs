@@ -48,7 +48,8 @@ pub(crate) fn install(dir: Option<PathBuf>) -> Result<()> {
         fs::create_dir_all(&folder)?;
         for part in PROGRAMS.split(' ') {
             let name = format!("{prefix}-{part}");
-            let (from, to) = (root.join("usr/bin").join(&name), folder.join(&name));
+            let from = root.join("usr/bin").join(&name);
+            let to = folder.join(&name);
             place(&from, &to, &libraries, &loader)?;
         }
         let server = folder.join(format!("{prefix}-server"));

@@ -47,7 +47,8 @@ pub(crate) fn run(workspace: &Workspace) -> Result<()> {
     read_tests(&workspace.root.join("tests/families"), &mut texts)?;
     let words = words(&texts);
     let untested: Vec<&str> = names().filter(|name| !is_named(name, &words)).collect();
-    let (count, untested) = (untested.len(), untested.join(" "));
+    let count = untested.len();
+    let untested = untested.join(" ");
     println!("without a case in tests/families ({count}): {untested}");
     let ignored = render(workspace, "ignored-directives")?;
     let count = ignored.lines().count();

@@ -49,7 +49,9 @@ pub(crate) fn run(workspace: &Workspace, args: &TestArgs) -> Result<()> {
     let progress = Progress::default();
     thread::scope(|scope| {
         for waits in [false, true] {
-            let (runner, chosen, progress) = (&runner, &chosen, &progress);
+            let runner = &runner;
+            let chosen = &chosen;
+            let progress = &progress;
             scope.spawn(move || {
                 let own = chosen.iter().filter(|suite| suite.waits == waits);
                 own.for_each(|suite| progress.run(runner, suite));

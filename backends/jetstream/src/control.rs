@@ -88,7 +88,8 @@ impl Control {
         let mut reports = self.lock();
         let status = &mut reports.status;
         let is_new = status.problem != problem;
-        (status.state, status.problem) = (state, problem.clone());
+        status.state = state;
+        status.problem = problem.clone();
         if is_new {
             drop(reports);
             self.notify(true, problem);

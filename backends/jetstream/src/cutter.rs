@@ -107,7 +107,9 @@ impl Cutter {
             .reader
             .push(&self.pending[self.place(search.fed)..self.place(end)]);
         search.fed = end;
-        while let Some(item) = (search.reader.next_item())
+        while let Some(item) = search
+            .reader
+            .next_item()
             .context("the server has sent something that is no change")?
         {
             if let LogItem::Command { args, .. } = item
@@ -118,7 +120,8 @@ impl Cutter {
                 search.db = db.map_or(search.db, DbIndex);
             }
             if search.reader.open_multi_offset().is_none() {
-                let (offset, db) = (search.reader.offset(), search.db);
+                let offset = search.reader.offset();
+                let db = search.db;
                 self.add_boundary(Boundary { offset, db }, out);
             }
         }
@@ -142,7 +145,8 @@ impl Cutter {
         };
         let Boundary { offset, db } = self.complete;
         self.take(offset, part, db, out);
-        (self.is_inside_change, self.db) = (false, db);
+        self.is_inside_change = false;
+        self.db = db;
     }
 
     /// Cuts messages off the front of a long change, until less than two messages' worth remains before offset
@@ -223,7 +227,8 @@ mod tests {
 
     /// Checks that the messages are the stream, and begin and end with a change unless they say otherwise.
     fn check(messages: &[Changes]) {
-        let (mut ends, mut at) = (vec![(START, DbIndex(0))], START);
+        let mut ends = vec![(START, DbIndex(0))];
+        let mut at = START;
         let changes = changes();
         for (bytes, db) in &changes {
             at += bytes.len() as u64;
@@ -253,7 +258,8 @@ mod tests {
 
     #[test]
     fn changes_whose_ends_are_known_are_joined_to_messages() {
-        let (mut cutter, mut messages) = (cutter(), Vec::new());
+        let mut cutter = cutter();
+        let mut messages = Vec::new();
         let mut received = Received::default();
         let mut offset = START;
         for (bytes, db) in changes() {
@@ -269,7 +275,8 @@ mod tests {
     fn ends_of_changes_are_found_if_much_has_changed_at_once() {
         let whole: Vec<u8> = changes().into_iter().flat_map(|(bytes, _)| bytes).collect();
         for step in [1000, 70_000, whole.len()] {
-            let (mut cutter, mut messages) = (cutter(), Vec::new());
+            let mut cutter = cutter();
+            let mut messages = Vec::new();
             let mut offset = START;
             for piece in whole.chunks(step) {
                 offset += piece.len() as u64;

@@ -70,7 +70,8 @@ impl JetStream {
         let runtime = runtime.context("cannot start the thread for replication-log")?;
         let control = Arc::new(Control::new(waker));
         let (followers, requests) = unbounded_channel();
-        let (shared, name) = (Arc::clone(&control), name.to_owned());
+        let shared = Arc::clone(&control);
+        let name = name.to_owned();
         let thread = std::thread::Builder::new().name("replication-log".to_owned());
         let work = move || runtime.block_on(run(shared, servers, name, requests));
         let thread = thread.spawn(work);

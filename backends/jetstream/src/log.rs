@@ -204,7 +204,8 @@ impl Log {
             return Ok(Some(Start { sequence, id }));
         }
         // Binary search for the last message that begins before `position`: it has the follower's last change.
-        let (mut low, mut high) = (known.begin.max(extent.first), extent.last + 1);
+        let mut low = known.begin.max(extent.first);
+        let mut high = extent.last + 1;
         let mut found = None;
         while low < high {
             let middle = low + (high - low) / 2;

@@ -276,9 +276,10 @@ impl<'a> Publisher<'a> {
     }
 
     async fn run(mut self) -> Result<()> {
-        let (mut acks, mut alive) = (ticks(ACK_INTERVAL), ticks(ALIVE_INTERVAL));
-        let (mut received, mut next_read) =
-            (std::mem::take(&mut self.source.unread), Instant::now());
+        let mut acks = ticks(ACK_INTERVAL);
+        let mut alive = ticks(ALIVE_INTERVAL);
+        let mut received = std::mem::take(&mut self.source.unread);
+        let mut next_read = Instant::now();
         let mut acknowledged = self.confirmed.offset;
         loop {
             if !received.bytes.is_empty() {
@@ -457,7 +458,8 @@ impl<'a> Publisher<'a> {
             return Ok(());
         }
         self.since_snapshot = 0;
-        let (control, log) = (Arc::clone(self.control), self.log.clone());
+        let control = Arc::clone(self.control);
+        let log = self.log.clone();
         self.running_snapshot = Some(tokio::spawn(async move {
             let mut source = ask(&control, None, true).await?;
             let Answer::Snapshot(position, end) = source.answer else {
@@ -498,7 +500,8 @@ impl<'a> Publisher<'a> {
         self.control.report_sequence(sequence);
         self.snapshot_bytes = stored.object.size as u64;
         if let Some(former) = self.last_snapshot.replace(known.clone()) {
-            let (control, log) = (Arc::clone(self.control), self.log.clone());
+            let control = Arc::clone(self.control);
+            let log = self.log.clone();
             self.removal.spawn(async move {
                 if let Err(error) = remove_before(&log, &former, &known).await {
                     // The removal is tried again after the next snapshot.

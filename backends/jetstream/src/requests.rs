@@ -53,7 +53,8 @@ impl Requests {
     pub(crate) async fn answer(log: &Log) -> Result<Self> {
         let mut questions = log.client.subscribe(log.publisher_subject()).await?;
         let shared = Arc::<Shared>::default();
-        let (client, state) = (log.client.clone(), Arc::clone(&shared));
+        let client = log.client.clone();
+        let state = Arc::clone(&shared);
         let task = tokio::spawn(async move {
             while let Some(question) = questions.next().await {
                 if question.payload.as_ref() == b"snapshot" {

@@ -54,14 +54,16 @@ pub(crate) async fn ask(
     wants_snapshot_only: bool,
 ) -> Result<Source> {
     let pipe = control.connect_to_engine();
-    let (mut handshake, mut request) = (Handshake::default(), Vec::new());
+    let mut handshake = Handshake::default();
+    let mut request = Vec::new();
     let introduction = ReplicaInfo {
         version: READABLE_VERSION,
         wants_snapshot_only,
         ..ReplicaInfo::default()
     };
     handshake.start(&introduction, &mut request);
-    let (mut unread, mut announced) = (Received::default(), None);
+    let mut unread = Received::default();
+    let mut announced = None;
     loop {
         pipe.send(std::mem::take(&mut request)).await?;
         let mut rest = unread.bytes.as_slice();
@@ -115,7 +117,8 @@ pub(crate) async fn refusal(
     position: Position,
 ) -> Result<Option<String>> {
     let pipe = control.connect_to_engine();
-    let (mut handshake, mut request) = (Handshake::default(), Vec::new());
+    let mut handshake = Handshake::default();
+    let mut request = Vec::new();
     handshake.start(&ReplicaInfo::default(), &mut request);
     read_reply(&pipe, &mut handshake, &mut request).await?;
     let report = handshake
@@ -202,7 +205,8 @@ impl Source {
     async fn feed(&mut self, mut writer: tokio::io::DuplexStream, end: SnapshotEnd) -> Result<()> {
         let mut receiver = SnapshotReceiver::new(end);
         loop {
-            let (mut rest, mut part) = (self.unread.bytes.as_slice(), Vec::new());
+            let mut rest = self.unread.bytes.as_slice();
+            let mut part = Vec::new();
             let state = receiver.receive(&mut rest, &mut |bytes| {
                 part.extend_from_slice(bytes);
                 Ok::<(), std::convert::Infallible>(())

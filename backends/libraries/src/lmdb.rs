@@ -90,7 +90,8 @@ impl Library for Lmdb {
         let mut transaction = self.env.write_txn()?;
         for (key, record) in records {
             // With this flag, LMDB fills each page completely instead of splitting it in the middle.
-            (self.records).put_with_flags(&mut transaction, PutFlags::APPEND, &key, record)?;
+            self.records
+                .put_with_flags(&mut transaction, PutFlags::APPEND, &key, record)?;
         }
         Ok(transaction.commit()?)
     }

@@ -54,7 +54,9 @@ fn space(len: u64) -> u64 {
 fn create(path: &Path) -> Outcome<Box<dyn Library>> {
     let file = PatientFile::create(path)?;
     let mut builder = Database::builder();
-    let database = (builder.set_cache_size(CACHE_BYTES)).create_with_backend(file.clone())?;
+    let database = builder
+        .set_cache_size(CACHE_BYTES)
+        .create_with_backend(file.clone())?;
     let library = Redb { database, file };
     // This creates the table.
     library.change(|_| Ok(()))?;

@@ -50,7 +50,8 @@ pub(crate) fn show<'a>(
     table: &Table,
     visit: &mut dyn FnMut(Handle, &[u8]),
 ) -> Result<(u64, u64), Handle> {
-    let (mut bytes, mut shown) = (0, 0);
+    let mut bytes = 0;
+    let mut shown = 0;
     for (key, record) in records.take_while(|(key, _)| *key < keys.end) {
         if bytes >= STEP_BYTES {
             return Ok((key, shown));

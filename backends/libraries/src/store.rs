@@ -94,7 +94,8 @@ impl Store {
     }
 
     fn damaged(&self, handle: Handle) -> ColdError {
-        let (file, number) = (self.file(), handle.0);
+        let file = self.file();
+        let number = handle.0;
         ColdError(format!("value {number} in {} is damaged", file.display()))
     }
 
@@ -157,7 +158,8 @@ impl Store {
                 Done::Value(handle, read) => self.ready.push((handle, read)),
                 Done::Chunk(number, chunk) => {
                     if let Some(scan) = self.scan.as_mut().filter(|_| number == self.scan_number) {
-                        (scan.next, scan.is_reading) = (Some(chunk), false);
+                        scan.next = Some(chunk);
+                        scan.is_reading = false;
                     }
                 }
                 Done::Write {
@@ -298,7 +300,7 @@ impl ColdStore for Store {
         result
     }
 
-    fn turn(&mut self, now: Micros) -> Micros {
+    fn tick(&mut self, now: Micros) -> Micros {
         self.collect();
         if let Some(threads) = self.threads.as_ref().filter(|_| !self.wanted.is_empty()) {
             let _entered = self.account.enter();

@@ -140,7 +140,8 @@ impl Shared {
     }
 
     fn read_chunk(&self, keys: Range<u64>) -> ColdResult<Chunk> {
-        let (mut records, mut end) = (Records::default(), keys.end);
+        let mut records = Records::default();
+        let mut end = keys.end;
         let read = self.library.range(keys, &mut |key, record| {
             if record.len() <= VALUE_BYTES_MAX + TRAILER_BYTES {
                 records.push(key, record);
@@ -183,7 +184,8 @@ impl Shared {
 
     fn run_writer(&self) {
         while let Some(write) = self.writes.pop() {
-            let (before, least) = (bytes_written_by_thread(), write.batch.size() as u64);
+            let before = bytes_written_by_thread();
+            let least = write.batch.size() as u64;
             let result = self.write(write).map_err(|why| self.error("write", &*why));
             let measured = bytes_written_by_thread().zip(before);
             self.done.push([Done::Write {

@@ -119,13 +119,17 @@ impl Writes {
             return None;
         }
         let filling = &mut self.filling;
-        let batch = (self.sealed).get_or_insert_with(|| Arc::new(std::mem::take(filling)));
+        let batch = self
+            .sealed
+            .get_or_insert_with(|| Arc::new(std::mem::take(filling)));
         let mut most = REMOVALS_PER_WRITE + 2 * batch.count();
         if self.failure.is_some() {
             // The disk may be full, so the batch may need the space of all removed values. The removals come before
             // the batch: those of values in the batch must wait, and go to the end of the queue.
             most = usize::MAX;
-            (self.removed.make_contiguous()).sort_by_key(|place| place.key >= self.written_end);
+            self.removed
+                .make_contiguous()
+                .sort_by_key(|place| place.key >= self.written_end);
         }
         let written = self.removed.iter().map(|place| place.key);
         let written = written.take_while(|&key| key < self.written_end);
@@ -161,8 +165,11 @@ mod tests {
     fn write_after_a_failure_removes_all_that_the_library_has() {
         const WRITTEN: u64 = 3 * REMOVALS_PER_WRITE as u64;
         let mut writes = Writes::new();
-        (writes.written_end, writes.next_key) = (WRITTEN, WRITTEN + 1);
-        (writes.filling).push_value(WRITTEN, TRAILER_BYTES + 1, Handle(0), &[b"x"]);
+        writes.written_end = WRITTEN;
+        writes.next_key = WRITTEN + 1;
+        writes
+            .filling
+            .push_value(WRITTEN, TRAILER_BYTES + 1, Handle(0), &[b"x"]);
         writes.start().unwrap();
         writes.finish(Err(ColdError("the disk is full".to_owned())), |_| {});
         // The value in the failed batch is removed first.

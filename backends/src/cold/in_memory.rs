@@ -83,7 +83,7 @@ impl ColdStore for InMemory {
         self.get(handle).map(|value| value.clone_into(into))
     }
 
-    fn turn(&mut self, now: Micros) -> Micros {
+    fn tick(&mut self, now: Micros) -> Micros {
         if self.reads.is_empty() {
             Micros::NEVER
         } else {

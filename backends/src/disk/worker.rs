@@ -212,7 +212,8 @@ impl Worker {
     }
 
     fn start(&mut self) -> bool {
-        let (queue, finished_syncs) = (Arc::clone(&self.queue), self.finished_syncs.clone());
+        let queue = Arc::clone(&self.queue);
+        let finished_syncs = self.finished_syncs.clone();
         let work = move || run_jobs(&queue, &finished_syncs);
         self.thread = spawn_background(self.name, Box::new(work)).ok();
         self.process = std::process::id();

@@ -79,7 +79,9 @@ pub(super) fn open(settings: PolicySettings, score: Score) -> Box<dyn EvictionPo
 impl Sampled {
     /// Samples keys, and keeps those with the highest scores in the pool.
     fn fill(&mut self, keys: &mut dyn Candidates, steps: &mut u32) {
-        let (now, settings, pool) = (keys.now(), &self.settings, &mut self.pool);
+        let now = keys.now();
+        let settings = &self.settings;
+        let pool = &mut self.pool;
         *steps = steps.saturating_sub(settings.samples);
         keys.sample_run(settings.samples, &mut |candidate| {
             let since = now.saturating_sub(candidate.clock);

@@ -206,7 +206,8 @@ impl Folder {
         if base.is_none_or(|base| base.name != self.prefix) {
             return Ok(None);
         }
-        let (old, new) = (self.dir.join(&self.prefix), self.at(&self.prefix));
+        let old = self.dir.join(&self.prefix);
+        let new = self.at(&self.prefix);
         if self.files.len_of(&new)?.is_some() || self.files.len_of(&old)?.is_none() {
             return Ok(None);
         }
@@ -274,7 +275,10 @@ impl Folder {
 
     /// The file names for writing a new base. These files are in the parent directory.
     pub(super) fn base_save(&self, settings: &Settings) -> Save {
-        let (dir, folder, log, pid) = (&self.dir, &self.name, &self.prefix, settings.pid);
+        let dir = &self.dir;
+        let folder = &self.name;
+        let log = &self.prefix;
+        let pid = settings.pid;
         Save {
             purpose: SaveKind::Base,
             format: settings.base_format,
@@ -342,7 +346,8 @@ impl Folder {
             return Ok((self.commit(manifest)?, None));
         }
         let incr = self.next_incr()?;
-        let (from, to) = (self.temporary_increment(), self.at(&incr.name));
+        let from = self.temporary_increment();
+        let to = self.at(&incr.name);
         self.files.rename(&from, &to)?;
         manifest.incrs.push(incr);
         let committed = self.sync_names().and_then(|()| self.commit(manifest));

@@ -104,7 +104,8 @@ pub fn run_machine(
     machine: &mut dyn Machine,
     host: &mut dyn LoopHost<ListenSocket>,
 ) -> Result<(), SystemError> {
-    let (mut entry, mut before) = (first, None);
+    let mut entry = first;
+    let mut before = None;
     let mut counters = LoopCounters::default();
     loop {
         let encrypts = host.needs_encryption() || sockets.are_encrypted();

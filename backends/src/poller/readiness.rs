@@ -157,7 +157,9 @@ impl<S: ReadySource> Readiness<S> {
         if was != Interest::NONE {
             self.calls.syscalls += 1;
             // An error means that the socket was not registered.
-            let _ = (self.source).change(conn.fd.as_fd(), id.to_bits(), was, Interest::NONE);
+            let _ = self
+                .source
+                .change(conn.fd.as_fd(), id.to_bits(), was, Interest::NONE);
         }
         self.calls.syscalls += 1;
         socket::shut_down(&conn.fd);

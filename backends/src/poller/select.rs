@@ -54,7 +54,8 @@ impl ReadySource for Source {
     }
 
     fn wait(&mut self, timeout: Option<Micros>, ready: &mut Vec<Ready>) -> Result<(), SystemError> {
-        let (mut read, mut write) = (self.read, self.write);
+        let mut read = self.read;
+        let mut write = self.write;
         let count = crate::sys::select::wait(self.below, &mut read, &mut write, timeout)?;
         if count == 0 {
             return Ok(());

@@ -579,7 +579,8 @@ impl Conn {
 
     /// Builds the last event of an ended connection: `Connected` if it was never established, else `Closed`.
     pub(super) fn last_event(&self, was_connecting: bool) -> Event<'static> {
-        let (conn, result) = (self.id, self.fault.map_or(Ok(()), Err));
+        let conn = self.id;
+        let result = self.fault.map_or(Ok(()), Err);
         if was_connecting {
             Event::Connected { conn, result }
         } else {

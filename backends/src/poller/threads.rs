@@ -441,7 +441,8 @@ impl<P: SystemPoller> Poller for Threads<P> {
             }
             place.fill = Some(Box::new(fill));
         } else {
-            let (conn, buffer) = (id, fill.buffer);
+            let conn = id;
+            let buffer = fill.buffer;
             self.pool.pending.push_back(Event::Filled { conn, buffer });
         }
     }

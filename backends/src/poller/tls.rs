@@ -223,7 +223,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
     }
 
     fn set_options(&mut self, options: SocketOptions) {
-        self.state.handshakes_per_turn = options.handshakes_per_turn.max(1);
+        self.state.handshakes_per_iteration = options.handshakes_per_iteration.max(1);
         self.state.connections_max = options.connections_max;
         self.below.set_options(options);
     }
@@ -248,7 +248,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
                 self.state.report(event);
             }
         }
-        let timeout = self.state.begin_turn(options.timeout, &mut self.plain);
+        let timeout = self.state.begin_iteration(options.timeout, &mut self.plain);
         for conn in std::mem::take(&mut self.state.to_flush) {
             self.flush(conn);
         }

@@ -463,7 +463,8 @@ mod tests {
 
     #[test]
     fn accounts_are_separate_and_the_process_account_has_their_sum() {
-        let (one, other) = (Account::open(), Account::open());
+        let one = Account::open();
+        let other = Account::open();
         let in_one = one.enter();
         let first = take(1 << 20, 8);
         let in_other = other.enter();

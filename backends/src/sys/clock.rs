@@ -152,7 +152,7 @@ pub fn sleep_for(span: Micros) {
 /// Nanoseconds since an unknown point, for measuring differences. Cheap.
 #[must_use]
 #[inline]
-pub fn stopwatch() -> u64 {
+pub fn clock_ns() -> u64 {
     let scale = *SCALE.get_or_init(calibrate);
     if scale == 0 {
         read(libc::CLOCK_MONOTONIC)
@@ -175,7 +175,8 @@ fn calibrate() -> u64 {
     if !is_counter_constant() {
         return 0;
     }
-    let (clock, counter) = (read(libc::CLOCK_MONOTONIC), ticks());
+    let clock = read(libc::CLOCK_MONOTONIC);
+    let counter = ticks();
     let mut passed = 0;
     while passed < CALIBRATION {
         passed = read(libc::CLOCK_MONOTONIC) - clock;
@@ -215,10 +216,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_stopwatch_agrees_with_the_clock() {
-        let (before, clock) = (stopwatch(), monotonic());
+    fn the_cheap_clock_agrees_with_the_system_clock() {
+        let before = clock_ns();
+        let clock = monotonic();
         while monotonic().0 < clock.0 + 20_000 {}
-        let passed = stopwatch() - before;
+        let passed = clock_ns() - before;
         assert!(passed > 19_000_000, "{passed} ns for 20 ms");
     }
 

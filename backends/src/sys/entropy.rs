@@ -11,7 +11,8 @@ pub fn fill(bytes: &mut [u8]) -> Result<(), SystemError> {
     let mut done = 0;
     while done < bytes.len() {
         let rest = &mut bytes[done..];
-        let (at, len) = (rest.as_mut_ptr().cast(), rest.len());
+        let at = rest.as_mut_ptr().cast();
+        let len = rest.len();
         // SAFETY: pointer and length describe `rest`, which outlives the call.
         done +=
             retry_interrupted(|| checked_len("getrandom", unsafe { libc::getrandom(at, len, 0) }))?;

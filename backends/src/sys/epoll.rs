@@ -157,7 +157,8 @@ impl Epoll {
     /// Lets the kernel write events into the spare capacity of `events`, and returns their number.
     fn wait_for_events(&mut self, timeout: Option<Micros>) -> Result<usize, SystemError> {
         let batch = libc::c_int::try_from(self.events.capacity()).unwrap_or(libc::c_int::MAX);
-        let (epoll, at) = (self.fd.as_raw_fd(), self.events.as_mut_ptr());
+        let epoll = self.fd.as_raw_fd();
+        let at = self.events.as_mut_ptr();
         if self.has_fine_timeouts {
             let limit = timeout.map(timespec);
             let until = limit.as_ref().map_or(std::ptr::null(), std::ptr::from_ref);

@@ -61,7 +61,8 @@ pub(crate) fn open(path: &Path, purpose: Purpose) -> Result<File, SystemError> {
 
 /// Appends `bytes`, or as many of them as the system accepts, and returns how many.
 pub(crate) fn write(fd: BorrowedFd<'_>, bytes: &[u8]) -> Result<usize, SystemError> {
-    let (at, len) = (bytes.as_ptr().cast(), bytes.len());
+    let at = bytes.as_ptr().cast();
+    let len = bytes.len();
     // SAFETY: pointer and length describe `bytes`, which outlives the call.
     checked_len("write", unsafe { libc::write(fd.as_raw_fd(), at, len) })
 }
@@ -76,7 +77,8 @@ pub(crate) fn write_all(fd: BorrowedFd<'_>, mut bytes: &[u8]) -> Result<(), Syst
 
 /// Reads the next bytes, from a pipe.
 pub(crate) fn read(fd: BorrowedFd<'_>, into: &mut [u8]) -> Result<usize, SystemError> {
-    let (at, len) = (into.as_mut_ptr().cast(), into.len());
+    let at = into.as_mut_ptr().cast();
+    let len = into.len();
     // SAFETY: pointer and length describe `into`, which outlives the call.
     checked_len("read", unsafe { libc::read(fd.as_raw_fd(), at, len) })
 }
@@ -190,7 +192,8 @@ mod tests {
         let folder = std::env::temp_dir().join(format!("dovetail-file-{}", std::process::id()));
         make_folder(&folder).unwrap();
         assert_eq!(make_folder(&folder).unwrap_err().errno, libc::EEXIST);
-        let (first, second) = (folder.join("a"), folder.join("b"));
+        let first = folder.join("a");
+        let second = folder.join("b");
         let fd = open(&first, Purpose::CreateNew).unwrap();
         assert_eq!(write(fd.as_fd(), b"hello").unwrap(), 5);
         truncate(&fd, 2).unwrap();

@@ -43,12 +43,12 @@ impl<J: Transferable> FileRing<J> {
     /// When the kernel has no io_uring, forbids it, or is older than 5.6.
     pub fn open(entries: u32) -> Result<Self, SystemError> {
         // With cooperative task work, a completion does not interrupt the thread while it computes.
-        let ring = (IoUring::builder()
+        let ring = IoUring::builder()
             .dontfork()
             .setup_coop_taskrun()
-            .build(entries))
-        .or_else(|_| IoUring::builder().dontfork().build(entries))
-        .map_err(|error| system_error("io_uring_setup", &error))?;
+            .build(entries)
+            .or_else(|_| IoUring::builder().dontfork().build(entries))
+            .map_err(|error| system_error("io_uring_setup", &error))?;
         // This feature came together with the operations `Read` and `Write`.
         if !ring.params().is_feature_rw_cur_pos() {
             return Err(SystemError::new("io_uring_setup", libc::ENOSYS));

@@ -61,7 +61,8 @@ fn check(errno: c_int) -> Result<(), SystemError> {
 }
 
 fn read(name: &CStr) -> Result<i64, SystemError> {
-    let (mut value, mut len) = (0_i64, size_of::<i64>());
+    let mut value = 0_i64;
+    let mut len = size_of::<i64>();
     let at = (&raw mut value).cast();
     // SAFETY: the name is terminated, and the allocator writes at most `len` bytes of `value`.
     check(unsafe { mallctl(name.as_ptr(), at, &raw mut len, null_mut(), 0) })?;
@@ -76,7 +77,8 @@ fn write(name: &CStr, mut value: i64) -> Result<(), SystemError> {
 
 /// Reads one of [`TEXTS`].
 fn read_text(name: &CStr) -> Result<String, SystemError> {
-    let (mut text, mut len) = (null_mut::<c_char>(), size_of::<*mut c_char>());
+    let mut text = null_mut::<c_char>();
+    let mut len = size_of::<*mut c_char>();
     let at = (&raw mut text).cast();
     // SAFETY: the name is terminated, and the allocator writes the address of a text.
     check(unsafe { mallctl(name.as_ptr(), at, &raw mut len, null_mut(), 0) })?;

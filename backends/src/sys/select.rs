@@ -33,7 +33,8 @@ impl Set {
             fd < LIMIT,
             "descriptors too high for the set are refused earlier"
         );
-        let (word, bit) = (&mut self.0[fd / WORD], 1 << (fd % WORD));
+        let word = &mut self.0[fd / WORD];
+        let bit = 1 << (fd % WORD);
         *word = if is_member { *word | bit } else { *word & !bit };
     }
 
@@ -60,11 +61,10 @@ pub(crate) fn wait(
     let below = libc::c_int::try_from(below)
         .unwrap_or(libc::c_int::MAX)
         .min(FD_COUNT);
-    let (read, write) = (
-        std::ptr::from_mut(readable).cast(),
-        std::ptr::from_mut(writable).cast(),
-    );
-    let (none, mask) = (std::ptr::null_mut(), std::ptr::null());
+    let read = std::ptr::from_mut(readable).cast();
+    let write = std::ptr::from_mut(writable).cast();
+    let none = std::ptr::null_mut();
+    let mask = std::ptr::null();
     // SAFETY: the sets have the size and layout of `fd_set`; `until` is null or outlives the call.
     let ready = unsafe { libc::pselect(below, read, write, none, until, mask) };
     checked_count("select", ready)

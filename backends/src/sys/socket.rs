@@ -189,7 +189,8 @@ pub fn listen_tcp_with(
 /// # Errors
 /// When the socket cannot be bound to the path, or its permissions cannot be set.
 pub fn listen_unix(path: &str, perm: u32, backlog: u32) -> Result<Fd, SystemError> {
-    let (endpoint, path) = (Endpoint::Unix(path.to_owned()), Path::new(path));
+    let endpoint = Endpoint::Unix(path.to_owned());
+    let path = Path::new(path);
     let fd = open_for(&endpoint)?;
     Address::new(&endpoint)?;
     file::unlink_if_present(path)?;
@@ -294,7 +295,8 @@ pub fn peer(fd: BorrowedFd<'_>) -> Result<Endpoint, SystemError> {
 /// `EAGAIN` when no bytes are available; any other error means that the connection has failed.
 #[inline]
 pub fn recv(fd: BorrowedFd<'_>, into: &mut [u8]) -> Result<usize, SystemError> {
-    let (at, len) = (into.as_mut_ptr().cast(), into.len());
+    let at = into.as_mut_ptr().cast();
+    let len = into.len();
     // SAFETY: pointer and length describe `into`, which outlives the call.
     checked_len("recv", unsafe { libc::recv(fd.as_raw_fd(), at, len, 0) })
 }
@@ -327,7 +329,8 @@ pub(crate) fn recv_behind(
 /// `EAGAIN` when the kernel accepts none; any other error means that the connection has failed.
 #[inline]
 pub fn send(fd: BorrowedFd<'_>, bytes: &[u8]) -> Result<usize, SystemError> {
-    let (at, len) = (bytes.as_ptr().cast(), bytes.len());
+    let at = bytes.as_ptr().cast();
+    let len = bytes.len();
     // SAFETY: pointer and length describe `bytes`, which outlives the call.
     checked_len("send", unsafe {
         libc::send(fd.as_raw_fd(), at, len, libc::MSG_NOSIGNAL)
@@ -433,7 +436,8 @@ pub(crate) fn get_option(
 ) -> Result<libc::c_int, SystemError> {
     let mut value: libc::c_int = 0;
     let mut len = socklen::<libc::c_int>();
-    let (at, fd) = ((&raw mut value).cast(), fd.as_raw_fd());
+    let at = (&raw mut value).cast();
+    let fd = fd.as_raw_fd();
     // SAFETY: the pointers refer to an integer of `len` bytes and to `len`; both outlive the call.
     let done = unsafe { libc::getsockopt(fd, level, name, at, &raw mut len) };
     checked("getsockopt", done)?;
@@ -447,7 +451,8 @@ fn set_option<T: Copy>(
     name: libc::c_int,
     value: T,
 ) -> Result<(), SystemError> {
-    let (at, len) = ((&raw const value).cast(), socklen::<T>());
+    let at = (&raw const value).cast();
+    let len = socklen::<T>();
     // SAFETY: pointer and length describe `value`, which outlives the call.
     let done = unsafe { libc::setsockopt(fd.as_raw_fd(), level, name, at, len) };
     checked("setsockopt", done).map(drop)

@@ -119,7 +119,8 @@ fn choose(
     list: &str,
     known: &[(&str, SupportedCipherSuite)],
 ) -> Result<Vec<SupportedCipherSuite>, String> {
-    let (mut chosen, mut excluded) = (Vec::new(), Vec::new());
+    let mut chosen = Vec::new();
+    let mut excluded = Vec::new();
     let list = match list.trim() {
         "" => "DEFAULT",
         list => list,

@@ -216,7 +216,8 @@ impl Codec {
                 Err(error) => {
                     if let Some(server) = self.try_with_p384(&error) {
                         // Rewind the input, so that the new rustls connection reads the `ClientHello` again.
-                        (*self.side, used) = (Side::Server(server), began);
+                        *self.side = Side::Server(server);
+                        used = began;
                         continue;
                     }
                     self.has_failed = true;
@@ -251,7 +252,8 @@ impl Codec {
 
     /// Writes the alert after a failure. Rustls must not see any input again: it would fail in its own assertions.
     fn write_alert(&mut self, outgoing: &mut Vec<u8>) {
-        let (plain, task) = (&mut Vec::new(), &mut Task::Nothing);
+        let plain = &mut Vec::new();
+        let task = &mut Task::Nothing;
         loop {
             let (_, done) = match &mut *self.side {
                 Side::Server(server) if server.wants_write() => {

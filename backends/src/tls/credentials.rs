@@ -66,7 +66,9 @@ impl Credentials {
             );
         }
         let mut without_p384 = CryptoProvider::clone(&provider);
-        (without_p384.kx_groups).retain(|group| group.name() != NamedGroup::secp384r1);
+        without_p384
+            .kx_groups
+            .retain(|group| group.name() != NamedGroup::secp384r1);
         let without_p384 = if without_p384.kx_groups.is_empty() {
             Arc::clone(&provider)
         } else {
@@ -192,7 +194,8 @@ pub(super) fn client_of_itself(tls: &Tls) -> Result<Arc<ClientConfig>, String> {
 
 /// The certificate of this server.
 fn own_identity(tls: &Tls, files: &mut Files) -> Result<Option<Identity>, String> {
-    let (certificate, key) = (&tls.tls_cert_file, &tls.tls_key_file);
+    let certificate = &tls.tls_cert_file;
+    let key = &tls.tls_key_file;
     let names = ["tls-cert-file", "tls-key-file"];
     let password = tls.tls_key_file_pass.expose();
     read_identity(names, [certificate, key], password, files)
@@ -200,7 +203,8 @@ fn own_identity(tls: &Tls, files: &mut Files) -> Result<Option<Identity>, String
 
 /// The certificate that this server presents to other servers, if it is not its usual one.
 fn outgoing_identity(tls: &Tls, files: &mut Files) -> Result<Option<Identity>, String> {
-    let (certificate, key) = (&tls.tls_client_cert_file, &tls.tls_client_key_file);
+    let certificate = &tls.tls_client_cert_file;
+    let key = &tls.tls_client_key_file;
     let names = ["tls-client-cert-file", "tls-client-key-file"];
     let password = tls.tls_client_key_file_pass.expose();
     read_identity(names, [certificate, key], password, files)
@@ -256,7 +260,8 @@ fn read_trust(
     provider: &CryptoProvider,
     files: &mut Files,
 ) -> Result<Option<Trust>, String> {
-    let (file, folder) = (&tls.tls_ca_cert_file, &tls.tls_ca_cert_dir);
+    let file = &tls.tls_ca_cert_file;
+    let folder = &tls.tls_ca_cert_dir;
     let mut certificates = Vec::new();
     if !file.is_empty() {
         let refuse = |why: &str| format!("tls-ca-cert-file {file}: {why}");

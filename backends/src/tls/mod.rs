@@ -41,7 +41,7 @@ pub trait TlsHost: Send + Sync {
     /// The certificates and rules for new connections; `None` if TLS is off.
     fn credentials(&self) -> Option<Arc<Credentials>>;
     /// Called once in each iteration of the event loop: the host may look for new certificates.
-    fn on_turn(&self, _now: Micros) {}
+    fn tick(&self, _now: Micros) {}
     /// A connection has ended because of an error of TLS. The engine never learns of a client whose handshake
     /// failed.
     fn on_failed(&self, _peer: &Peer, _error: SystemError) {}

@@ -167,7 +167,8 @@ fn pair(change: impl FnOnce(&mut Tls)) -> (Codec, Codec) {
 
 /// Exchanges messages until both ends are silent. Returns what each has received.
 fn exchange(client: &mut Codec, server: &mut Codec) -> Result<(Vec<u8>, Vec<u8>), Error> {
-    let (mut by_client, mut by_server) = (Vec::new(), Vec::new());
+    let mut by_client = Vec::new();
+    let mut by_server = Vec::new();
     client.receive(&mut [], &mut by_client)?;
     while !client.outgoing.is_empty() || !server.outgoing.is_empty() {
         let mut sent = std::mem::take(&mut client.outgoing);
@@ -257,7 +258,8 @@ fn one_self_signed_certificate_serves_both_ends() {
         };
         assert_eq!(end, expected);
         // The other direction is still open.
-        let (mut reply, mut received) = (Vec::new(), Vec::new());
+        let mut reply = Vec::new();
+        let mut received = Vec::new();
         server.send(b"reply", &mut reply).unwrap();
         client.receive(&mut reply, &mut received).unwrap();
         assert_eq!(received, b"reply");

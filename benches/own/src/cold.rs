@@ -57,7 +57,8 @@ impl Index {
 }
 
 fn create(path: &Path) -> Outcome<Box<dyn Library>> {
-    let (file, index) = (File::create_new(path)?, Mutex::default());
+    let file = File::create_new(path)?;
+    let index = Mutex::default();
     Ok(Box::new(Slots { file, index }))
 }
 

@@ -54,7 +54,9 @@ impl FieldIndex for Signs {
         found: &mut Vec<(DocId, f64)>,
     ) -> Progress {
         let wanted = signs_of(search.vector);
-        let mut candidates: Vec<_> = (self.0.iter())
+        let mut candidates: Vec<_> = self
+            .0
+            .iter()
             .filter(|(doc, _)| search.among.is_none_or(|among| among.contains(**doc)))
             .map(|(&doc, (signs, vector))| ((signs ^ wanted).count_ones(), doc, vector))
             .collect();

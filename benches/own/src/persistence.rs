@@ -142,7 +142,7 @@ impl Persistence for OneFile {
         Ok(self.sync()?)
     }
 
-    /// Appends the changes of one turn to the log.
+    /// Appends the changes of one iteration to the log.
     fn append(&mut self, _now: Now, records: &[u8], end: u64) {
         if let Some(since_base) = &mut self.since_base {
             since_base.extend(records);

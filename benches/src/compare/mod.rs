@@ -172,7 +172,8 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
 
 /// Creates the section of the report that will hold the results of `question`.
 fn section(args: &CompareArgs, question: &Question) -> Section {
-    let (subject, entry) = (question.subject, &question.entry);
+    let subject = question.subject;
+    let entry = &question.entry;
     let options = args.machine_options();
     let mut line = vec!["dovetail-bench".to_owned(), subject.name.to_owned()];
     line.extend(texts_of(&question.given));
@@ -227,7 +228,8 @@ impl Job {
     ) -> Result<Result<()>> {
         let subject = self.question.subject;
         let parent = args.dir.clone().unwrap_or_else(std::env::temp_dir);
-        let (stage, mut systems) = (Stage::new(self.pinning, parent), self.systems.clone());
+        let stage = Stage::new(self.pinning, parent);
+        let mut systems = self.systems.clone();
         if !subject.has_servers {
             let version = concat!("dovetail ", env!("CARGO_PKG_VERSION"));
             stage.note_version("dovetail-bench", version, Some(Process::own()));
@@ -244,7 +246,8 @@ impl Job {
             failed: std::mem::take(&mut self.failed),
             found: Section::default(),
         };
-        let (begin, measure) = (Instant::now(), || (subject.measure)(&mut round));
+        let begin = Instant::now();
+        let measure = || (subject.measure)(&mut round);
         let ended = self.pinning.on_client_core(measure)?;
         let error = ended.as_ref().err().map(|error| format!("{error:#}"));
         round.found.remarks.extend(error);

@@ -172,7 +172,8 @@ impl Question {
 
     /// The given parameters that list what is compared, such as `poller=epoll,io_uring`.
     pub(crate) fn rival_words(&self) -> Words {
-        let (mut words, is_list) = (self.given.clone(), |own: &Word| own.role == Role::List);
+        let mut words = self.given.clone();
+        let is_list = |own: &Word| own.role == Role::List;
         words.retain(|(word, _)| own_word(self.subject, word).is_none_or(is_list));
         words
     }
@@ -205,7 +206,8 @@ fn understands(subject: &Subject, word: &str) -> bool {
 /// The error message for a parameter that the subject does not accept. It lists the valid ones.
 fn unknown_word(subject: &Subject, word: &str) -> String {
     let own: Vec<&str> = subject.words.iter().map(|word| word.name).collect();
-    let (title, own) = (subject.title, own.join(", "));
+    let title = subject.title;
+    let own = own.join(", ");
     let mut text = format!("'{word}' does not belong to '{title}'. Its words are {own}.");
     if subject.has_servers {
         text += &format!(" {}", variants::help());

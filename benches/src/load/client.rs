@@ -150,7 +150,8 @@ impl Client {
 
     /// Makes the server a replica of the server at `primary`. Does not wait for the resync.
     pub(crate) fn follow(&mut self, primary: SocketAddr) -> Result<()> {
-        let (host, port) = (primary.ip().to_string(), primary.port().to_string());
+        let host = primary.ip().to_string();
+        let port = primary.port().to_string();
         self.call(&["REPLICAOF", &host, &port]).map(drop)
     }
 

@@ -2,7 +2,7 @@
 //! the previous one is answered.
 //!
 //! Replies are counted as they arrive. All connections that are ready send their next batches
-//! together at the end of a turn. Nothing is allocated per request.
+//! together at the end of an iteration. Nothing is allocated per request.
 //! The load is a closed loop: it measures cost and capacity. Its latencies are those of clients
 //! that wait for the server, not those of clients that send at a fixed rate.
 
@@ -100,7 +100,8 @@ impl Generator {
         let own_before = thread_cpu_ns();
         let begin = Instant::now();
         self.last_reply = begin;
-        let (mut issued, mut waiting) = (0, 0);
+        let mut issued = 0;
+        let mut waiting = 0;
         self.ready.clear();
         self.ready.extend(0..self.pending.len());
         loop {

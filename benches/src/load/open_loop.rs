@@ -49,7 +49,9 @@ impl OpenLoop {
         let mut connections = Connections::open(addr, self.connections)?;
         Ok(Worker::start(move |stop| {
             let begin = Instant::now();
-            let (mut batches, mut sent, mut last_reply) = (0, 0, begin);
+            let mut batches = 0;
+            let mut sent = 0;
+            let mut last_reply = begin;
             let mut counts = ReplyCounts::default();
             loop {
                 if !stop.load(Ordering::Relaxed) {

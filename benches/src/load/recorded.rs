@@ -67,7 +67,8 @@ pub(crate) fn read(path: &str) -> Result<Recording> {
 
 /// Parses lines such as `1339518083.107412 [0 127.0.0.1:60866] "SET" "name" "value"`.
 fn monitor(path: &str, bytes: &[u8]) -> Result<Recording> {
-    let (mut requests, mut left_out) = (Vec::new(), Vec::new());
+    let mut requests = Vec::new();
+    let mut left_out = Vec::new();
     for (line, number) in bytes.split(|&byte| byte == b'\n').zip(1..) {
         // The output of redis-cli has an OK before the first request.
         if line.trim_ascii().is_empty() || line.trim_ascii() == b"OK" {

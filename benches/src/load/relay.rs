@@ -106,7 +106,8 @@ impl LinkState {
         for (from, to) in [(incoming, &outgoing), (&outgoing, incoming)] {
             to.set_nodelay(true)?;
             sockets.push(to.try_clone()?);
-            let (from, to) = (from.try_clone()?, to.try_clone()?);
+            let from = from.try_clone()?;
+            let to = to.try_clone()?;
             let state = self.clone();
             thread::spawn(move || state.forward(from, to, delay));
         }

@@ -46,7 +46,8 @@ impl Request {
     pub(crate) fn parse(text: &str, value_bytes: usize) -> Result<Self> {
         let words = words(text)?;
         ensure!(!words.is_empty(), "an empty command");
-        let (data, mut request) = (value(value_bytes), Self::default());
+        let data = value(value_bytes);
+        let mut request = Self::default();
         request.add_text(&format!("*{}\r\n", words.len()));
         for word in words {
             let arg = Self::of_word(&word.replace("__rand__", "__key__"), &data)?;
@@ -59,7 +60,8 @@ impl Request {
 
     /// The bytes of one argument: `word` with zeros for its placeholders, and `data` for `__data__`.
     fn of_word(word: &str, data: &str) -> Result<Self> {
-        let (mut arg, mut rest) = (Self::default(), word);
+        let mut arg = Self::default();
+        let mut rest = word;
         while let Some((before, after)) = rest.split_once("__") {
             arg.add_text(before);
             let Some((name, tail)) = after.split_once("__") else {
@@ -247,7 +249,8 @@ pub(crate) fn value(bytes: usize) -> String {
 
 /// The indices of the requests in the mix, each repeated according to its weight.
 fn weighted_indices(mix: &[(Request, u32)]) -> Vec<usize> {
-    let (mut weights, mut bytes) = (0, 0);
+    let mut weights = 0;
+    let mut bytes = 0;
     for (request, weight) in mix {
         weights += *weight as usize;
         bytes += *weight as usize * request.bytes.len();
@@ -339,7 +342,8 @@ mod tests {
     #[test]
     fn next_counts_up_across_batches() {
         let request = Request::parse("ECHO __next__", 0).unwrap();
-        let (mut ring, mut out) = (ring(&[(request, 1)], 1, MixOrder::AsGiven), Vec::new());
+        let mut ring = ring(&[(request, 1)], 1, MixOrder::AsGiven);
+        let mut out = Vec::new();
         for number in [b"01\r\n", b"02\r\n"] {
             ring.write_batch(&mut out);
             assert!(out.ends_with(number));
@@ -378,7 +382,8 @@ mod tests {
     fn ring_has_the_exact_shares_of_the_mix() {
         for depth in [1, 3, 16, 64] {
             let ring = ring(&[(get(), 80), (ping(), 20)], depth, MixOrder::Shuffled);
-            let (mut gets, mut all) = (0, 0);
+            let mut gets = 0;
+            let mut all = 0;
             for batch in &ring.batches {
                 let requests = batch.bytes.split(|&byte| byte == b'*').count() - 1;
                 assert_eq!((requests, ring.depth), (depth, depth as u64));

@@ -110,7 +110,8 @@ impl Writers {
             last: vec![0; self.writers.len()],
             ..Written::default()
         };
-        let (mut last_event, mut waiting) = (begin, 0);
+        let mut last_event = begin;
+        let mut waiting = 0;
         let mut ready: Vec<usize> = (0..self.writers.len()).collect();
         loop {
             if written.closed_connections == 0 && !is_over() {

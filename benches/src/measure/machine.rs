@@ -81,7 +81,8 @@ impl Machine {
         let is_leap = |year: u64| {
             year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400))
         };
-        let (mut year, mut day) = (1970, self.unix_secs / 86_400);
+        let mut year = 1970;
+        let mut day = self.unix_secs / 86_400;
         while day >= 365 + u64::from(is_leap(year)) {
             day -= 365 + u64::from(is_leap(year));
             year += 1;

@@ -48,7 +48,8 @@ pub(crate) fn is_noise(one: &[f64], other: &[f64]) -> bool {
     // Counts how often a value of one system is above a value of the other. Equal values count as half, rounded
     // towards the middle.
     let pairs = one.iter().flat_map(|a| other.iter().map(move |b| (a, b)));
-    let (mut above, mut below) = (0, 0);
+    let mut above = 0;
+    let mut below = 0;
     for (a, b) in pairs {
         above += usize::from(a > b);
         below += usize::from(a < b);

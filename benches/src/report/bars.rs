@@ -69,7 +69,9 @@ impl Group {
 
     /// An SVG element for a page.
     pub(super) fn svg(&self) -> String {
-        let (height, label, bars) = (self.height(), escape(&self.title), self.draw());
+        let height = self.height();
+        let label = escape(&self.title);
+        let bars = self.draw();
         format!(
             "<svg class=\"bars\" width=\"100%\" height=\"{height}\" role=\"img\" \
              aria-label=\"{label}\">\n{bars}</svg>\n"
@@ -77,7 +79,8 @@ impl Group {
     }
 
     fn draw(&self) -> String {
-        let (title, note) = (escape(&self.title), escape(&self.note));
+        let title = escape(&self.title);
+        let note = escape(&self.note);
         let mut out = format!(
             "<text class=\"title\" y=\"15\">{title}</text>\
              <text class=\"note\" x=\"100%\" y=\"15\" text-anchor=\"end\">{note}</text>\n"
@@ -95,13 +98,16 @@ impl Group {
             }
         };
         for (bar, index) in self.bars.iter().zip(0..) {
-            let (top, (low, high)) = (TITLE + BAR * index, range_of(bar));
+            let top = TITLE + BAR * index;
+            let (low, high) = range_of(bar);
             let [share, low, high] = [bar.value, low, high].map(percent);
             let range = bar.range.map_or_else(String::new, |_| {
                 format!("<line class=\"range\" stroke=\"#000\" x1=\"{low:.1}%\" x2=\"{high:.1}%\" y1=\"7\" y2=\"7\"/>")
             });
             let class = if bar.is_own { "own" } else { "other" };
-            let (y, name, value) = (top + 11, escape(&bar.name), thousands(&number(bar.value)));
+            let y = top + 11;
+            let name = escape(&bar.name);
+            let value = thousands(&number(bar.value));
             // The value is written to the right of the range.
             out += &format!(
                 "<text y=\"{y}\">{name}</text><g transform=\"translate({names} {top})\">\
@@ -135,7 +141,8 @@ pub(super) fn file(title: &str, about: &str, groups: &[Group], theme: Theme) -> 
     let heights = groups.iter().map(|group| group.height() + GAP);
     let height = HEAD + heights.sum::<usize>();
     let [ink, soft, own, other] = theme;
-    let (title, about) = (escape(title), escape(about));
+    let title = escape(title);
+    let about = escape(about);
     let mut out = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{WIDTH}\" height=\"{height}\" \
          viewBox=\"0 0 {WIDTH} {height}\" role=\"img\" aria-label=\"{title}\">\n<style>\
@@ -146,7 +153,8 @@ pub(super) fn file(title: &str, about: &str, groups: &[Group], theme: Theme) -> 
     );
     let mut top = HEAD;
     for group in groups {
-        let (height, bars) = (group.height(), group.draw());
+        let height = group.height();
+        let bars = group.draw();
         out += &format!("<svg y=\"{top}\" width=\"{PLOT}\" height=\"{height}\">\n{bars}</svg>\n");
         top += height + GAP;
     }

@@ -116,15 +116,18 @@ impl Chart {
         let legend = self.legend_rows();
         let top = TOP + LEGEND_ROW * legend.len() as f64;
         let height = top + self.height + BOTTOM;
-        let (width, title) = (self.width, escape(&self.title));
+        let width = self.width;
+        let title = escape(&self.title);
         let mut out = format!(
             "<svg class=\"chart\" viewBox=\"0 0 {width} {height}\" role=\"img\" aria-label=\"{title}\">\n"
         );
         for (row, names) in legend.iter().enumerate() {
             let middle = 12.0 + LEGEND_ROW * row as f64;
             for &(series, x) in names {
-                let (class, name) = (series.class(), escape(&series.name));
-                let (text_x, text_y) = (x + 24.0, middle + 4.0);
+                let class = series.class();
+                let name = escape(&series.name);
+                let text_x = x + 24.0;
+                let text_y = middle + 4.0;
                 out += &format!(
                     "<path class=\"{class}\" d=\"M{x} {middle}h18\"/><text x=\"{text_x}\" y=\"{text_y}\">{name}</text>\n"
                 );
@@ -134,8 +137,10 @@ impl Chart {
         if let Some(goal) = self.goal
             && let Some(place @ 0.0..=1.0) = self.y.place(goal)
         {
-            let (y, end) = (top + self.height * (1.0 - place), width - RIGHT);
-            let (text_y, label) = (y - 5.0, escape(&(self.y.label)(goal)));
+            let y = top + self.height * (1.0 - place);
+            let end = width - RIGHT;
+            let text_y = y - 5.0;
+            let label = escape(&(self.y.label)(goal));
             out += &format!(
                 "<path class=\"mark\" d=\"M{LEFT} {y:.1}H{end}\"/>\
                  <text class=\"end note\" x=\"{end}\" y=\"{text_y:.1}\">goal: {label}</text>\n"
@@ -150,7 +155,9 @@ impl Chart {
     /// Draws the line of a series, and each point with its range. The shape of the points differs from series to
     /// series, so that the lines can be told apart in print.
     fn draw_series(&self, series: &Series, top: f64, out: &mut String) {
-        let (class, name, path) = (series.class(), escape(&series.name), self.path(series, top));
+        let class = series.class();
+        let name = escape(&series.name);
+        let path = self.path(series, top);
         if !path.is_empty() {
             *out += &format!("<path class=\"{class}\" d=\"{path}\"><title>{name}</title></path>\n");
         }
@@ -182,24 +189,29 @@ impl Chart {
     }
 
     fn draw_grid(&self, top: f64, out: &mut String) {
-        let (bottom, right) = (top + self.height, self.width - RIGHT);
+        let bottom = top + self.height;
+        let right = self.width - RIGHT;
         for (place, label) in self.y.labels() {
             let y = bottom - self.height * place;
-            let (text_x, text_y) = (LEFT - 8.0, y + 4.0);
+            let text_x = LEFT - 8.0;
+            let text_y = y + 4.0;
             *out += &format!(
                 "<path class=\"grid\" d=\"M{LEFT} {y:.1}H{right}\"/>\
                  <text class=\"end\" x=\"{text_x}\" y=\"{text_y:.1}\">{label}</text>\n"
             );
         }
         for (place, label) in self.x.labels() {
-            let (x, text_y) = (LEFT + (right - LEFT) * place, bottom + 17.0);
+            let x = LEFT + (right - LEFT) * place;
+            let text_y = bottom + 17.0;
             *out += &format!(
                 "<path class=\"grid\" d=\"M{x:.1} {top}V{bottom}\"/>\
                  <text class=\"middle\" x=\"{x:.1}\" y=\"{text_y}\">{label}</text>\n"
             );
         }
-        let (below, middle) = (bottom + 34.0, top + self.height / 2.0);
-        let (x_title, y_title) = (escape(&self.x.title), escape(&self.y.title));
+        let below = bottom + 34.0;
+        let middle = top + self.height / 2.0;
+        let x_title = escape(&self.x.title);
+        let y_title = escape(&self.y.title);
         *out += &format!(
             "<path class=\"axis\" d=\"M{LEFT} {top}V{bottom}H{right}\"/>\
              <text class=\"end note\" x=\"{right}\" y=\"{below}\">{x_title}</text>\
@@ -209,7 +221,8 @@ impl Chart {
 
     /// The path of a line. It is interrupted at points that cannot be drawn, and stays within the plot.
     fn path(&self, series: &Series, top: f64) -> String {
-        let (mut path, mut letter) = (String::new(), 'M');
+        let mut path = String::new();
+        let mut letter = 'M';
         for &(x, y) in &series.points {
             let position = self.position(x, y, top);
             path.extend(position.map(|(x, y)| format!("{letter}{x:.1} {y:.1}")));
@@ -246,7 +259,8 @@ pub(crate) fn decades(values: impl IntoIterator<Item = f64>) -> Option<(f64, f64
     if to <= 0.0 {
         return None;
     }
-    let (from, to) = (from.log10().floor(), to.log10().ceil());
+    let from = from.log10().floor();
+    let to = to.log10().ceil();
     Some((10_f64.powf(from), 10_f64.powf(to.max(from + 1.0))))
 }
 

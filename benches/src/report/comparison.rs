@@ -51,7 +51,8 @@ pub(super) fn comparisons(rows: &[Row]) -> Vec<Comparison> {
         };
         let line = |&load: &&Load| {
             let rows = rows.iter().filter(|row| row.load == *load);
-            let (load, scores) = (load.clone(), Vec::from_iter(rows.filter_map(score)));
+            let load = load.clone();
+            let scores = Vec::from_iter(rows.filter_map(score));
             (!scores.is_empty()).then_some(Line { load, scores })
         };
         Comparison {
@@ -95,7 +96,8 @@ impl Comparison {
     /// How many times better Dovetail is than the best other server. Of several Dovetail variants, the first is
     /// used.
     pub(super) fn advantage(&self, line: &Line) -> Option<f64> {
-        let (mut scores, ranking) = (line.scores.iter(), self.ranking(line));
+        let mut scores = line.scores.iter();
+        let ranking = self.ranking(line);
         let own = scores.find(|score| matches!(score.kind, Kind::Dovetail(_)))?;
         let peer = ranking.iter().find(|score| score.kind == Kind::Peer)?;
         self.times_better(own, peer)
@@ -190,7 +192,8 @@ mod tests {
 
     #[test]
     fn best_system_is_named_only_if_it_is_not_noise() {
-        let (two, four) = ([2.0, 2.1, 1.9, 2.0], [4.0; 4]);
+        let two = [2.0, 2.1, 1.9, 2.0];
+        let four = [4.0; 4];
         let verdict = |all: &[&[f64]]| {
             let rows = all
                 .iter()

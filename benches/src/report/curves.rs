@@ -27,7 +27,8 @@ pub(super) fn of_comparison(comparison: &Comparison) -> Option<Vec<Chart>> {
     let numbers = words.filter_map(|(word, _)| Some((word, values(word)?)));
     let most = numbers.max_by_key(|(_, values)| values.len());
     let (word, values) = most.filter(|(_, values)| values.len() >= POINTS)?;
-    let (first, last) = (values[0], values[values.len() - 1]);
+    let first = values[0];
+    let last = values[values.len() - 1];
     let x = Axis {
         title: match word.as_str() {
             "cache" => "cache, % of the size of all keys".to_owned(),
@@ -156,7 +157,8 @@ fn charts(plot: &Plot, lines: Vec<Series>) -> Vec<Chart> {
         y.range = decades(points().map(|point| point.1.max(1.0))).unwrap_or((1.0, 10.0));
     }
     if let Some(title) = plot.y.strip_suffix(", us") {
-        (y.title, y.label) = (title.to_owned(), micros);
+        y.title = title.to_owned();
+        y.label = micros;
     }
     let chart = |title: &str, height, series: &[Series]| Chart {
         title: title.to_owned(),

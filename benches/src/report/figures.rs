@@ -176,7 +176,8 @@ impl Recorded {
         }
         let figure = self.figure(name)?;
         let rows = [std::slice::from_ref(&figure.columns), &figure.rows].concat();
-        let (table, Figure { date, machine, .. }) = (markdown(&Table { rows }), figure);
+        let table = markdown(&Table { rows });
+        let Figure { date, machine, .. } = figure;
         Ok(format!("{table}\nMeasured on {date}: {machine}."))
     }
 
@@ -204,7 +205,8 @@ impl Recorded {
         let mut header = vec![""];
         header.extend(selection.systems.iter().map(String::as_str));
         header.push("times better");
-        let (mut table, mut dates) = (Table::new(&header), Vec::new());
+        let mut table = Table::new(&header);
+        let mut dates = Vec::new();
         for pick in &selection.rows {
             let cells = self.cells(pick)?;
             let mut row = vec![pick.title.clone()];
@@ -216,7 +218,8 @@ impl Recorded {
         }
         dates.sort_unstable();
         dates.dedup();
-        let (table, dates) = (markdown(&table), dates.join(", "));
+        let table = markdown(&table);
+        let dates = dates.join(", ");
         Ok(format!("{table}\nMeasured on {dates}."))
     }
 
@@ -277,7 +280,9 @@ fn measured_on(record: &Record) -> String {
 fn run_text(record: &Record) -> String {
     let mut text = measured_on(record);
     for section in record.sections.iter().filter(|section| section.runs > 0) {
-        let (title, about, command) = (&section.title, &section.text, &section.command);
+        let title = &section.title;
+        let about = &section.text;
+        let command = &section.command;
         text += &format!("\n### {title}\n\n{about}\n\n    {command}\n");
         for comparison in comparisons(&shortened(section).0) {
             let table = markdown(&comparison.to_table());

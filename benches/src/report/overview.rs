@@ -19,9 +19,13 @@ const X_PEER: &str = "\"x peer\" says how many times better Dovetail is than the
 
 /// A description of the machine, and warnings about it.
 pub(crate) fn about(machine: &Machine) -> Vec<String> {
-    let (date, commit) = (machine.date(), machine.short_commit());
-    let (cpu, cores, kernel) = (&machine.cpu, machine.cores, &machine.kernel);
-    let (memory, load) = (machine.memory as f64 / 1e9, machine.load_average);
+    let date = machine.date();
+    let commit = machine.short_commit();
+    let cpu = &machine.cpu;
+    let cores = machine.cores;
+    let kernel = &machine.kernel;
+    let memory = machine.memory as f64 / 1e9;
+    let load = machine.load_average;
     let mut lines = vec![format!(
         "{date}: {cpu}, {cores} cores, {memory:.0} GB of memory, Linux {kernel}, commit {commit}."
     )];
@@ -45,7 +49,8 @@ fn versions(record: &Record) -> String {
 
 /// The remarks that a reader needs to understand the tables of a section.
 fn remarks(section: &Section) -> Vec<String> {
-    let (common, mut lines) = (shortened(section).1, Vec::new());
+    let common = shortened(section).1;
+    let mut lines = Vec::new();
     lines.extend((!common.0.is_empty()).then(|| format!("The same in all rows: {common}.")));
     let notice = section.traces.iter().find_map(|it| attribution(&it.trace));
     lines.extend(notice.map(str::to_owned));

@@ -133,7 +133,8 @@ impl Page {
     }
 
     pub(crate) fn render(&self) -> String {
-        let (title, body) = (&self.title, &self.body);
+        let title = &self.title;
+        let body = &self.body;
         format!(
             "<!DOCTYPE html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
              <meta name=\"viewport\" content=\"width=device-width\">\n<title>{title}</title>\n\

@@ -38,14 +38,17 @@ pub(super) fn table(section: &Section) -> Table {
 /// Draws the figures that several systems have as bars, and the curves as lines. Returns the HTML that shows them in
 /// a document in `docs`, and adds their paths and texts to `files`. The names of the files begin with `name`.
 pub(super) fn charts(name: &str, section: &Section, files: &mut Vec<(String, String)>) -> String {
-    let (rows, mut html, mut groups) = (shortened(section).0, String::new(), Vec::new());
+    let rows = shortened(section).0;
+    let mut html = String::new();
+    let mut groups = Vec::new();
     for comparison in comparisons(&rows) {
         for mut group in bars::groups(&comparison) {
             let title = match comparison.lines.len() {
                 1 => capital(&comparison.what),
                 _ => format!("{}: {}", capital(&group.title), comparison.what),
             };
-            (group.title, group.note) = (title, String::new());
+            group.title = title;
+            group.note = String::new();
             groups.extend((group.bars.len() > 1).then_some(group));
         }
     }

@@ -46,8 +46,10 @@ impl Certificate {
         let names = ["127.0.0.1", "localhost"].map(str::to_owned);
         let signing_key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let cert = CertificateParams::new(names)?.self_signed(&signing_key)?;
-        let (file, key_file) = (directory.join("tls.crt"), directory.join("tls.key"));
-        let (text, key_text) = (cert.pem(), signing_key.serialize_pem());
+        let file = directory.join("tls.crt");
+        let key_file = directory.join("tls.key");
+        let text = cert.pem();
+        let key_text = signing_key.serialize_pem();
         for (path, text) in [(&file, text), (&key_file, key_text)] {
             fs::write(path, text).with_context(|| format!("writing {}", path.display()))?;
         }

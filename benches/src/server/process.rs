@@ -86,7 +86,8 @@ impl Server {
             let mut command = silent(&words);
             command.current_dir(&directory.path);
             command.stdout(log.try_clone()?).stderr(log);
-            let (begin, child) = (Instant::now(), command.spawn());
+            let begin = Instant::now();
+            let child = command.spawn();
             let child = child.with_context(|| format!("starting {}", words.join(" ")))?;
             let mut server = Self {
                 addr,

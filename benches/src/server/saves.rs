@@ -40,7 +40,8 @@ pub(crate) fn saves_since(client: &mut Client, earlier: Option<u64>) -> Result<O
 }
 
 fn await_saves(client: &mut Client, least: Option<u64>) -> Result<Fields> {
-    let (mut info, otherwise) = (Fields::default(), "the snapshot or rewrite has not ended");
+    let mut info = Fields::default();
+    let otherwise = "the snapshot or rewrite has not ended";
     wait_until(SAVE_TIMEOUT, otherwise, || {
         thread::sleep(PAUSE);
         info = client.info("persistence")?;

@@ -104,7 +104,8 @@ impl Programs {
     /// poller yet.
     pub(crate) fn find_systems(&self) -> Result<Vec<System>> {
         let lab = std::env::current_exe().context("finding this program")?;
-        let (beside, lab) = (lab.with_file_name("dovetail-server"), lab.to_string_lossy());
+        let beside = lab.with_file_name("dovetail-server");
+        let lab = lab.to_string_lossy();
         let kind = || Kind::Dovetail("epoll".to_owned());
         let dovetail = |words: &[&str]| System::new("dovetail", kind(), words.iter().copied());
         let mut systems = Vec::new();

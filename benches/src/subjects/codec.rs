@@ -108,9 +108,11 @@ fn read_file(file: &[u8], row: &mut Row) -> Result<()> {
     decoded?;
     let mut keyspace = new_keyspace(DATABASES);
     let (keys, load_ns) = timed(|| load(file, &mut keyspace));
-    let (keys, decoded) = (keys?, counts.values().sum::<u64>());
+    let keys = keys?;
+    let decoded = counts.values().sum::<u64>();
     ensure!(keys == decoded, "loaded {keys} of {decoded} keys");
-    let (keys, bytes) = (keys as f64, file.len() as f64);
+    let keys = keys as f64;
+    let bytes = file.len() as f64;
     row.less(
         "CPU time to decode a key and add it to a keyspace, ns",
         load_ns / keys,
@@ -134,7 +136,8 @@ fn new_keyspace(databases: u32) -> Keyspace {
 fn filled(keys: u32, value: Value) -> Keyspace {
     let mut keyspace = new_keyspace(1);
     for n in 0..keys {
-        let (key, value) = (key_name(n), value(n));
+        let key = key_name(n);
+        let value = value(n);
         let key = keyspace.key(key.as_bytes());
         let db = keyspace.db(DB);
         db.put(&key, TAG_STRING, body_of(&value), ExpireTime::Clear);
@@ -183,7 +186,8 @@ fn decode(file: &[u8], see: &mut dyn FnMut(&Batch)) -> Result<()> {
 /// Loads a snapshot into a keyspace. Returns the number of keys loaded.
 fn load(file: &[u8], keyspace: &mut Keyspace) -> Result<u64> {
     let mut reader = Reader::new(file, read_options(keyspace));
-    let (mut db, mut loaded) = (DB, 0);
+    let mut db = DB;
+    let mut loaded = 0;
     loop {
         match reader.next().map_err(|error| anyhow!("{error:?}"))? {
             Event::Select(index) => {

@@ -75,17 +75,20 @@ pub(super) fn workload(trial: Trial<'_>) -> Result<Workload> {
 
 /// The requests of a workload, configured by the parameters `pipeline`, `keys` and `distribution`.
 pub(super) fn requests_of(trial: Trial<'_>, workload: &Workload) -> Result<Requests> {
-    let (load, seed) = (trial.load, trial.seed);
+    let load = trial.load;
+    let seed = trial.seed;
     let given = load.given("distribution").unwrap_or("uniform").parse()?;
     let distribution = workload.distribution.unwrap_or(given);
     let keys = KeyStream::new(distribution, load.whole_of("keys"), seed);
-    let (mix, depth) = (&workload.mix, load.size_of("pipeline"));
+    let mix = &workload.mix;
+    let depth = load.size_of("pipeline");
     Ok(Requests::new(mix, workload.order, depth, keys, seed))
 }
 
 /// Writes data that a workload needs before its load starts.
 pub(super) fn preload(load: &Load, server: &Server, data: &(String, Times)) -> Result<()> {
-    let ((command, times), mut client) = (data, server.client()?);
+    let (command, times) = data;
+    let mut client = server.client()?;
     let times = times.with_keys(load.whole_of("keys"));
     client.repeat_command(times, command, load.size_of("bytes"))
 }
@@ -113,7 +116,8 @@ pub(super) fn warm_generator(
 /// Adds the details of a closed-loop run to the row. `usage` is what the server used during the run. Returns the
 /// server's CPU time per request in microseconds.
 pub(super) fn put_outcome(trial: Trial<'_>, row: &mut Row, outcome: &Outcome, usage: Usage) -> f64 {
-    let (requests, seconds) = (outcome.requests as f64, outcome.elapsed.as_secs_f64());
+    let requests = outcome.requests as f64;
+    let seconds = outcome.elapsed.as_secs_f64();
     let cpu_us = 1e6 * usage.cpu / requests;
     let generator_s = outcome.generator_cpu_ns as f64 / 1e9;
     row.latency_details("", outcome.latencies.percentiles());

@@ -64,18 +64,21 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let kind = kinds.find(|row| row.0 == trial.load.text_of("parts"));
     let &(_, part_bytes, document, path) = kind.context("the kind of document is unknown")?;
     let parts = (trial.load.whole_of("bytes") / part_bytes).max(1);
-    let (mut writer, mut prober) = (server.client()?, server.client()?);
+    let mut writer = server.client()?;
+    let mut prober = server.client()?;
     let text = document(parts);
     writer.send_each(1, |_, out| encode(&["JSON.SET", "large", "$", &text], out))?;
     thread::sleep(SETTLING);
     let clock = server.process.busiest_thread()?;
-    let (mut cpu, mut wall) = (Latencies::default(), Latencies::default());
+    let mut cpu = Latencies::default();
+    let mut wall = Latencies::default();
     let mut rng = SmallRng::seed_from_u64(trial.seed);
     let mut last = clock.times()?.run_ns;
     for _ in 0..trial.load.whole_of("changes") {
         // The numbers have 1 to 19 digits, so that most changes alter the size of the document.
         let value = (rng.random::<u64>() >> rng.random_range(1..64)).to_string();
-        let (path, mut request) = (path(rng.random_range(0..parts)), Vec::new());
+        let path = path(rng.random_range(0..parts));
+        let mut request = Vec::new();
         encode(&["JSON.SET", "large", &path, &value], &mut request);
         let sent = Instant::now();
         writer.send_requests(&request)?;

@@ -23,7 +23,7 @@ pub(super) static SUBJECT: Subject = Subject {
     name: "engine",
     title: "The engine alone",
     text: "Chunks of requests are passed to the engine in the process of the lab, as a poller would pass them. Each client \
-        has one chunk in every turn.",
+        has one chunk in every iteration.",
     words: &[
         WORKLOAD
             .usually("ping,get,set,incr,mset10,mget10,mixed80:20")
@@ -50,7 +50,8 @@ fn measure(trial: Trial<'_>, bench: &mut Bench, row: &mut Row) -> Result<()> {
     let mut requests = common::requests_of(trial, &common::workload(trial)?)?;
     let mut chunks = vec![Vec::new(); REQUESTS / trial.load.size_of("pipeline")];
     let batches = chunks.iter_mut().map(|chunk| requests.write_batch(chunk));
-    let (count, passes) = (batches.sum::<u64>() as f64, trial.load.whole_of("passes"));
+    let count = batches.sum::<u64>() as f64;
+    let passes = trial.load.whole_of("passes");
     let nanos = Stats::of((0..passes).map(|_| bench.timed_pass(&chunks) / count));
     row.less("time per request in the fastest pass, ns", nanos.low);
     row.detail("median ns", nanos.median);
@@ -80,7 +81,8 @@ const fn conn(slot: u32) -> ConnId {
 impl Bench {
     fn filled(trial: Trial<'_>) -> Result<Self> {
         let mut engine = Engine::new(options(trial.seed)).map_err(|why| anyhow!(why))?;
-        let (mut out, connections) = (Outbox::default(), trial.load.whole_of("clients"));
+        let mut out = Outbox::default();
+        let connections = trial.load.whole_of("clients");
         engine.start(NOW, "none", &mut out);
         for slot in 0..connections {
             let here = Endpoint::Unix(String::new());
@@ -107,20 +109,20 @@ impl Bench {
             for number in 0..times.with_keys(trial.load.whole_of("keys")) {
                 let mut chunk = Vec::new();
                 request.write_numbered(number, &mut chunk);
-                bench.run_turn(&mut [chunk]);
+                bench.run_iteration(&mut [chunk]);
             }
         }
         Ok(bench)
     }
 
     /// Passes a chunk from each connection to the engine, and drops the replies.
-    fn run_turn(&mut self, chunks: &mut [Vec<u8>]) {
+    fn run_iteration(&mut self, chunks: &mut [Vec<u8>]) {
         for (slot, bytes) in (0..).zip(chunks) {
             let conn = conn(slot);
             let event = Event::Received { conn, bytes };
             self.engine.on_event(NOW, event, &mut self.out);
         }
-        self.engine.end_turn(NOW, &mut self.out);
+        self.engine.end_iteration(NOW, &mut self.out);
         self.engine.drain_replies(&mut |_, reply| {
             reply.clear(usize::MAX);
             0
@@ -133,8 +135,8 @@ impl Bench {
         // The engine may modify a chunk while it parses it.
         let mut chunks = chunks.to_vec();
         let began = Instant::now();
-        for turn in chunks.chunks_mut(self.connections as usize) {
-            self.run_turn(turn);
+        for iteration in chunks.chunks_mut(self.connections as usize) {
+            self.run_iteration(iteration);
         }
         began.elapsed().as_nanos() as f64
     }

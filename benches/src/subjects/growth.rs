@@ -42,17 +42,22 @@ const BEFORE: u32 = 10_000;
 const PROBE: &[u8] = b"*2\r\n$3\r\nGET\r\n$16\r\nkey:000000000007\r\n";
 
 fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
-    let (all_keys, batch) = (trial.load.whole_of("keys"), trial.load.whole_of("batch"));
+    let all_keys = trial.load.whole_of("keys");
+    let batch = trial.load.whole_of("batch");
     ensure!(all_keys > BEFORE, "the probes begin after {BEFORE} keys");
     let set = Request::parse(SET, trial.load.size_of("bytes"))?;
-    let (mut loader, mut prober) = (fill_strings(trial, server, BEFORE)?, server.client()?);
+    let mut loader = fill_strings(trial, server, BEFORE)?;
+    let mut prober = server.client()?;
     let clock = server.process.busiest_thread()?;
-    let (mut cpu, mut wall) = (Latencies::default(), Latencies::default());
-    let (mut counts, mut requests) = (ReplyCounts::default(), Vec::new());
+    let mut cpu = Latencies::default();
+    let mut wall = Latencies::default();
+    let mut counts = ReplyCounts::default();
+    let mut requests = Vec::new();
     // The longest pauses: the CPU time of each, and the number of keys at that moment.
     let mut longest: Vec<(u64, u32)> = Vec::new();
     let begin = clock.times()?.run_ns;
-    let (mut last, mut keys) = (begin, BEFORE);
+    let mut last = begin;
+    let mut keys = BEFORE;
     while keys < all_keys {
         let batch = batch.min(all_keys - keys);
         requests.clear();

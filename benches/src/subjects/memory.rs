@@ -111,11 +111,13 @@ fn keys(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
         }));
         encode(&words, out);
     };
-    let (mut client, process) = (server.client()?, server.process);
+    let mut client = server.client()?;
+    let process = server.process;
     // Warm up: the first keys also allocate buffers and tables, which must not count as memory per key.
     client.send_each((WARM_KEYS / divisor).max(1), write)?;
     client.call(&["FLUSHALL"])?;
-    let (resident, used) = (stable_resident_bytes(process)?, client.used_memory()?);
+    let resident = stable_resident_bytes(process)?;
+    let used = client.used_memory()?;
     let ((), usage) = process.usage_during(|| client.send_each(keys, write))?;
     let per_key = growth_of_each(resident, stable_resident_bytes(process)?, keys);
     let peak = process.peak_resident_bytes()?;
@@ -136,8 +138,10 @@ fn keys(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
 /// Measures the memory for `CLIENT TRACKING ON`: one client after the other reads all keys. Each first reads them
 /// without tracking, so that buffers and access data do not count.
 fn tracking(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
-    let (keys, count) = (trial.load.whole_of("keys"), trial.load.whole_of("clients"));
-    let (mut control, mut receiver) = (server.client()?, server.client()?);
+    let keys = trial.load.whole_of("keys");
+    let count = trial.load.whole_of("clients");
+    let mut control = server.client()?;
+    let mut receiver = server.client()?;
     // By default, servers track at most a million keys.
     control.configure("tracking-table-max-keys", "0")?;
     control.repeat_command(keys, SET, 16)?;
@@ -169,12 +173,14 @@ fn tracking(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
 /// Waits until the resident set stops changing, because a server may free or allocate memory after a load.
 fn stable_resident_bytes(process: Process) -> Result<u64> {
     let begin = Instant::now();
-    let (mut last, mut since) = (process.resident_bytes()?, begin);
+    let mut last = process.resident_bytes()?;
+    let mut since = begin;
     while since.elapsed() < STABLE_FOR && begin.elapsed() < STABLE_TIMEOUT {
         thread::sleep(Duration::from_millis(20));
         let now = process.resident_bytes()?;
         if now.abs_diff(last) > STABLE_TOLERANCE_BYTES {
-            (last, since) = (now, Instant::now());
+            last = now;
+            since = Instant::now();
         }
     }
     process.resident_bytes()

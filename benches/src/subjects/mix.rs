@@ -131,7 +131,8 @@ fn start(trial: Trial<'_>) -> Result<Server> {
         LONG.as_millis()
     );
     let server = trial.start_server(&options.split(' ').collect::<Vec<_>>())?;
-    let (mut client, mut mix) = (server.client()?, requests(trial, MIX, 0)?);
+    let mut client = server.client()?;
+    let mut mix = requests(trial, MIX, 0)?;
     let otherwise = "the server has not reached its maxmemory";
     wait_until(FILL_TIMEOUT, otherwise, || {
         client.send_each(FILL_COMMANDS, |_, out| _ = mix.write_batch(out))?;
@@ -147,7 +148,8 @@ fn evicted_keys(client: &mut Client) -> Result<u64> {
 }
 
 fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
-    let (mut client, process) = (server.client()?, server.process);
+    let mut client = server.client()?;
+    let process = server.process;
     client.configure("save", "20 10000")?;
     client.configure("auto-aof-rewrite-min-size", "64mb")?;
     client.configure("auto-aof-rewrite-percentage", "100")?;
@@ -155,7 +157,9 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let evicted = evicted_keys(&mut client)?;
     let saves = saves_in(&client.info("persistence")?);
     let clock = process.busiest_thread()?;
-    let (before, times, begin) = (process.usage()?, clock.times()?, Instant::now());
+    let before = process.usage()?;
+    let times = clock.times()?;
+    let begin = Instant::now();
     let (mut counts, classes) = run_load(trial, server, &mut client)?;
     let seconds = begin.elapsed().as_secs_f64();
     let without_core = clock.times()?.since(times).wait_ns as f64 / 1e9 / seconds;
@@ -174,7 +178,8 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
         row.latency_details(&format!("{class} "), us);
         counts.add(waits.counts);
     }
-    let (requests, evicted) = (counts.replies as f64, evicted_keys(&mut client)? - evicted);
+    let requests = counts.replies as f64;
+    let evicted = evicted_keys(&mut client)? - evicted;
     row.total("10 ms+", long as f64);
     row.detail("CPU us", 1e6 * cpu / requests);
     let children = process.usage()?.since(before).children;
@@ -214,7 +219,8 @@ fn run_load(
     };
     let mix = mix.send_to(server.addr, requests(trial, MIX, 1)?)?;
     let interval = Duration::from_secs(1) / load.whole_of("client-rate");
-    let (commands, mut classes) = (MEASURED.as_flattened(), [Vec::new(), Vec::new()]);
+    let commands = MEASURED.as_flattened();
+    let mut classes = [Vec::new(), Vec::new()];
     for (place, &command) in (0..).zip(commands) {
         // Stagger the clients' first requests, so that they do not all send at the same time.
         let first = interval * place / u32::try_from(commands.len())?;
@@ -222,7 +228,8 @@ fn run_load(
         let pace = Pace::queuing(interval, first);
         classes[place as usize % 2].push(pace.send_to(server.addr, requests)?);
     }
-    let (begin, length) = (Instant::now(), load.time_of("seconds"));
+    let begin = Instant::now();
+    let length = load.time_of("seconds");
     let mut saves = 0;
     while begin.elapsed() < length && !mix.is_finished() {
         thread::sleep(PAUSE.min(length.saturating_sub(begin.elapsed())));

@@ -115,7 +115,8 @@ fn write(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let mut generator = common::set_generator(trial, server.addr)?;
     generator.run_until(Limit::Time(WARM_UP))?;
     let saves = saves_in(&await_idle(&mut client)?);
-    let (before, io) = (process.usage()?, process.fields_of("io")?);
+    let before = process.usage()?;
+    let io = process.fields_of("io")?;
     match setting {
         "rdb" => client.configure("save", "1 1")?,
         "hybrid" => drop(client.call(&["BGREWRITEAOF"])?),
@@ -127,7 +128,8 @@ fn write(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
         client.configure("save", "")?;
     }
     let made = saves_since(&mut client, saves)?;
-    let (requests, io_after) = (outcome.requests as f64, process.fields_of("io")?);
+    let requests = outcome.requests as f64;
+    let io_after = process.fields_of("io")?;
     let cpu_us = common::put_outcome(trial, row, &outcome, usage);
     row.less(CPU, cpu_us);
     row.more("thousand SETs per second", outcome.per_second() / 1e3);
@@ -169,7 +171,8 @@ fn count_calls(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
 
 /// Measures a restart: a server writes its files, and is started again from them.
 fn restart(trial: Trial<'_>, row: &mut Row) -> Result<()> {
-    let (load, stage) = (trial.load, trial.stage);
+    let load = trial.load;
+    let stage = trial.stage;
     let (kind, keys, command) = match load.text_of("source") {
         "rdb" => ("none", load.whole_of("keys"), Some("BGSAVE")),
         "aof" => ("aof-everysec", load.whole_of("commands"), None),
@@ -186,7 +189,8 @@ fn restart(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     stage.flush_page_cache();
     let system = trial.system.with_options(log_options(kind));
     let server = stage.start_in(&system, directory, stage.pinning.server)?;
-    let (cpu, wall) = (server.process.usage()?.cpu, server.ready_after);
+    let cpu = server.process.usage()?.cpu;
+    let wall = server.ready_after;
     row.less("server CPU time of a start with data, s", cpu);
     row.less("time until the first PONG, s", wall.as_secs_f64());
     row.detail("keys", f64::from(keys));

@@ -61,7 +61,8 @@ struct Filled {
 
 fn round(round: &mut Round) -> Result<()> {
     round.measure_prepared(&mut prepare, &mut |trial, filled, row| {
-        let (server, workload) = (&mut filled.server, &filled.workload);
+        let server = &mut filled.server;
+        let workload = &filled.workload;
         let mut names = workload.mix.iter().map(|share| share.0.command_name());
         if trial.system.kind.is_null() && (workload.has_subscribers || !names.all(can_answer)) {
             return Ok(());
@@ -101,7 +102,8 @@ fn prepare(trial: Trial<'_>, earlier: Option<Filled>) -> Result<Filled> {
 }
 
 fn measure(trial: Trial<'_>, server: &Server, workload: &Workload, row: &mut Row) -> Result<()> {
-    let (load, clients) = (trial.load, trial.load.size_of("clients"));
+    let load = trial.load;
+    let clients = trial.load.size_of("clients");
     let limit = match load.whole_of("requests") {
         0 => Limit::Time(load.time_of("seconds")),
         requests => Limit::Requests(requests.into()),

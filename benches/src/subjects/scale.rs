@@ -93,7 +93,8 @@ fn round(round: &mut Round) -> Result<()> {
         numbers.sort_unstable();
         numbers
     };
-    let (clients, all_threads) = (sorted("clients"), sorted("threads"));
+    let clients = sorted("clients");
+    let all_threads = sorted("threads");
     round.measure_each(|trial, row| {
         let best = best_step(trial, &clients)?;
         put_step(trial, row, best, &all_threads);
@@ -109,7 +110,8 @@ fn best_step(trial: Trial<'_>, clients: &[u32]) -> Result<Step> {
         // Without this option, the I/O threads would not start on a machine with too few cores.
         options.extend(["--io-threads-always-active", "yes"]);
     }
-    let (mut server, workload) = (trial.start_server(&options)?, common::workload(trial)?);
+    let mut server = trial.start_server(&options)?;
+    let workload = common::workload(trial)?;
     for preload in &workload.preloads {
         common::preload(trial.load, &server, preload)?;
     }
@@ -126,8 +128,10 @@ fn best_step(trial: Trial<'_>, clients: &[u32]) -> Result<Step> {
 
 fn step(trial: Trial<'_>, server: &Server, workload: &Workload, clients: u32) -> Result<Step> {
     let mut generator = common::warm_generator(trial, server.addr, workload, clients as usize)?;
-    let (process, own) = (server.process, ThreadClock::of_this_thread()?);
-    let (before, own_before) = (process.threads()?, own.times()?);
+    let process = server.process;
+    let own = ThreadClock::of_this_thread()?;
+    let before = process.threads()?;
+    let own_before = own.times()?;
     let outcome = generator.run_until(Limit::Time(trial.load.time_of("seconds")))?;
     let mut threads = process.threads()?;
     for (id, times) in &mut threads {
@@ -227,7 +231,8 @@ mod tests {
     #[test]
     fn limit_is_the_part_that_is_full() {
         let used = |run_ns, wait_ns| ThreadTimes { run_ns, wait_ns };
-        let (idle, full) = (used(50, 1), used(95, 1));
+        let idle = used(50, 1);
+        let full = used(95, 1);
         for (executor, other, generator, expected) in [
             (full, idle, idle, "executor"),
             (idle, full, full, "threads"),

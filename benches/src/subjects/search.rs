@@ -136,7 +136,8 @@ fn info(client: &mut Client, name: &str) -> Result<i64> {
 
 /// Starts a server, writes the documents, and then builds the index.
 fn index(trial: Trial<'_>) -> Result<(Server, Built)> {
-    let (mut server, keys) = (trial.start_server(&[])?, trial.load.whole_of("keys"));
+    let mut server = trial.start_server(&[])?;
+    let keys = trial.load.whole_of("keys");
     let built = server.watched(|server| {
         let mut client = server.client()?;
         let empty = client.used_memory()?;
@@ -172,7 +173,8 @@ fn put_waits(row: &mut Row, waits: Percentiles) {
 }
 
 fn measure(trial: Trial<'_>, server: &Server, built: &Built, row: &mut Row) -> Result<()> {
-    let (process, mut client) = (server.process, server.client()?);
+    let process = server.process;
+    let mut client = server.client()?;
     match trial.load.text_of("part") {
         "create" => {
             put_waits(row, built.waits);
@@ -197,7 +199,8 @@ fn measure(trial: Trial<'_>, server: &Server, built: &Built, row: &mut Row) -> R
             if let [Reply::Number(hits), ..] = client.call(&words_of(&query(0)))?.elements() {
                 row.detail("hits", *hits as f64);
             }
-            let (end, mut sent) = (Instant::now() + trial.load.time_of("seconds"), 0);
+            let end = Instant::now() + trial.load.time_of("seconds");
+            let mut sent = 0;
             let ((), usage) = process.usage_during(|| {
                 while sent == 0 || Instant::now() < end {
                     let ask = |n, out: &mut _| encode(&words_of(&query((sent + n) % TAGS)), out);

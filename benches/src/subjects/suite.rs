@@ -46,7 +46,8 @@ fn round(round: &mut Round) -> Result<()> {
 }
 
 fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
-    let (load, test) = (trial.load, trial.load.text_of("test"));
+    let load = trial.load;
+    let test = trial.load.text_of("test");
     let test = match test.strip_prefix("LRANGE_") {
         // Pass LRANGE as an explicit command: with `-t`, redis-benchmark would fill the list during the measurement.
         Some(count) => {
@@ -58,7 +59,8 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
         None if test == "XADD" => "XADD stream * myfield VXK".to_owned(),
         None => format!("-t {}", test.to_lowercase()),
     };
-    let (requests, depth) = (load.whole_of("requests"), load.whole_of("pipeline"));
+    let requests = load.whole_of("requests");
+    let depth = load.whole_of("pipeline");
     let options = format!("-p {} -n {requests} -P {depth} {test}", server.addr.port());
     let run = || redis_benchmark(trial, &[], &options);
     let ([rate, p50_ms, p99_ms], usage) = server.process.usage_during(run)?;

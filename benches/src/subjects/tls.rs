@@ -87,10 +87,12 @@ fn measure(
     certificate: &Certificate,
     row: &mut Row,
 ) -> Result<()> {
-    let (load, process) = (trial.load, server.process);
+    let load = trial.load;
+    let process = server.process;
     match *chosen(trial, "test", &TESTS)? {
         Test::Idle => {
-            let (before, count) = (process.resident_bytes()?, load.whole_of("idle"));
+            let before = process.resident_bytes()?;
+            let count = load.whole_of("idle");
             let client = certificate.client_config(Handshake::Full, KeyExchange::X25519)?;
             let connections = (0..count).map(|_| ping(port, &client));
             let connections = connections.collect::<Result<Vec<_>>>()?;

@@ -123,9 +123,11 @@ impl Data {
 }
 
 fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
-    let (keys, index) = (trial.load.whole_of("keys"), trial.load.text_of("index"));
+    let keys = trial.load.whole_of("keys");
+    let index = trial.load.text_of("index");
     let data = Data::of(trial);
-    let (process, mut client) = (server.process, server.client()?);
+    let process = server.process;
+    let mut client = server.client()?;
     let empty = client.used_memory()?;
     let ((), usage) = process.usage_during(|| {
         fill(&mut client, index, &data.vectors)?;
@@ -183,7 +185,8 @@ fn generate(trial: Trial<'_>, count: usize) -> Vec<Vec<f32>> {
 
 fn product(left: &[f32], right: &[f32]) -> f32 {
     let mut sums = [0.0; 4];
-    let ((left, left_rest), (right, right_rest)) = (left.as_chunks::<4>(), right.as_chunks::<4>());
+    let (left, left_rest) = left.as_chunks::<4>();
+    let (right, right_rest) = right.as_chunks::<4>();
     for (left, right) in left.iter().zip(right) {
         sums = std::array::from_fn(|lane| sums[lane] + left[lane] * right[lane]);
     }

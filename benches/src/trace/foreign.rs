@@ -73,9 +73,11 @@ impl Numbering {
 
 /// Reads little-endian records: time (4 bytes), key (8), size (4), and the position of the key's next request (8).
 pub(super) fn oracle_general(reader: &mut dyn BufRead) -> Result<Trace> {
-    let (mut all, mut record) = (Numbering::default(), [0; RECORD]);
+    let mut all = Numbering::default();
+    let mut record = [0; RECORD];
     loop {
-        let (length, index) = (fill(reader, &mut record)?, all.trace.keys.len());
+        let length = fill(reader, &mut record)?;
+        let index = all.trace.keys.len();
         if length == 0 {
             return Ok(all.trace);
         }
@@ -96,7 +98,8 @@ pub(super) fn oracle_general(reader: &mut dyn BufRead) -> Result<Trace> {
 
 /// Reads a request from each line. The first line is a header if it has one of the usual names of keys or sizes.
 pub(super) fn csv(reader: &mut dyn BufRead, given: Option<Columns>) -> Result<Trace> {
-    let (mut all, mut layout) = (Numbering::default(), None);
+    let mut all = Numbering::default();
+    let mut layout = None;
     for (line, number) in reader.split(b'\n').zip(1_u64..) {
         let line = line?;
         // Skip the UTF-8 byte order mark with which spreadsheets begin their files.
@@ -135,7 +138,8 @@ fn first_line(cells: Vec<&[u8]>, given: Option<Columns>) -> Result<(Columns, boo
         let position = |name: &&str| cells.iter().position(|cell| is(cell, name));
         names.iter().find_map(position)
     };
-    let (key, size) = (find(KEY_NAMES), find(SIZE_NAMES));
+    let key = find(KEY_NAMES);
+    let size = find(SIZE_NAMES);
     let columns = match (given, key, cells.len()) {
         (Some(given), ..) => given,
         (None, Some(key), _) => Columns { key, size },

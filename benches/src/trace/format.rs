@@ -42,7 +42,8 @@ pub(crate) fn parse(name: &str, reader: &mut dyn Read) -> Result<Trace> {
         keys: Vec::with_capacity(usize::try_from(requests.min(MAX_RESERVED))?),
         sizes: Vec::new(),
     };
-    let (mut record, mut time) = ([0; RECORD], 0);
+    let mut record = [0; RECORD];
+    let mut time = 0;
     for index in 0..requests {
         ensure!(
             fill(reader, &mut record)? == RECORD,
@@ -59,7 +60,8 @@ pub(crate) fn parse(name: &str, reader: &mut dyn Read) -> Result<Trace> {
         fill(reader, &mut [0])? == 0,
         "has more data than the {requests} records of its header"
     );
-    let (found_keys, found_bytes) = (trace.distinct() as u64, trace.footprint());
+    let found_keys = trace.distinct() as u64;
+    let found_bytes = trace.footprint();
     ensure!(
         (keys, bytes) == (found_keys, found_bytes),
         "has {keys} keys of {bytes} bytes in its header, but its records have {found_keys} keys of {found_bytes} bytes"
@@ -69,7 +71,8 @@ pub(crate) fn parse(name: &str, reader: &mut dyn Read) -> Result<Trace> {
 
 /// Checks a record and adds it to the trace.
 fn add_record(trace: &mut Trace, record: u64, bytes: &[u8; RECORD]) -> Result<()> {
-    let (key, next) = (field(bytes, 0), trace.sizes.len() as u64);
+    let key = field(bytes, 0);
+    let next = trace.sizes.len() as u64;
     ensure!(
         key <= next,
         "record {record} has the new key {key}, but the next new key must be {next}"
@@ -162,7 +165,8 @@ mod tests {
     fn each_kind_of_damage_gets_its_own_error() {
         let good = encode(&trace());
         let with = |at: usize, byte: u8| [&good[..at], &[byte], &good[at + 1..]].concat();
-        let (second, end) = (HEADER + RECORD, good.len());
+        let second = HEADER + RECORD;
+        let end = good.len();
         for (bytes, part) in [
             (good[..31].to_vec(), "has only 31 bytes"),
             (with(0, 0), "it begins with '\\x00VTRACE1'"),

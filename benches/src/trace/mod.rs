@@ -56,7 +56,9 @@ impl Trace {
 
     #[cfg(test)]
     pub(crate) fn of(name: &str, keys: &[u32], sizes: &[u32]) -> Self {
-        let (name, keys, sizes) = (name.to_owned(), keys.to_vec(), sizes.to_vec());
+        let name = name.to_owned();
+        let keys = keys.to_vec();
+        let sizes = sizes.to_vec();
         Self { name, keys, sizes }
     }
 

@@ -85,7 +85,8 @@ impl Synthetic {
         // The number of other requests between two scans, so that scans keep their share.
         let between = length as usize * (SCAN_SHARE - 1);
         let popular = self.zipf(self.requests - self.requests / SCAN_SHARE);
-        let (mut keys, mut next) = (Vec::with_capacity(self.requests), 0);
+        let mut keys = Vec::with_capacity(self.requests);
+        let mut next = 0;
         for piece in popular.chunks(between) {
             keys.extend_from_slice(piece);
             for _ in 0..length {

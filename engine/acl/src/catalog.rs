@@ -140,7 +140,8 @@ impl Catalog {
             return Ok(Target::Missing);
         }
         let mut parts = name.splitn(2, |byte| *byte == b'|');
-        let (name, argument) = (parts.next().unwrap_or(name), parts.next());
+        let name = parts.next().unwrap_or(name);
+        let argument = parts.next();
         let Some((command, argument)) = self.command(name).zip(argument) else {
             let is_subcommand =
                 !name.starts_with(b"@") && argument.is_some_and(|it| !it.is_empty());

@@ -120,7 +120,8 @@ mod tests {
         ];
         for pattern in texts {
             for name in texts.iter().chain(&["abc", "b", "aa"]) {
-                let (pattern, name) = (pattern.as_bytes(), name.as_bytes());
+                let pattern = pattern.as_bytes();
+                let name = name.as_bytes();
                 assert_eq!(
                     Pattern::new(pattern).matches(name, Beginning::of(name)),
                     glob::matches(pattern, name, CaseFold::Sensitive),

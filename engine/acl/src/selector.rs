@@ -211,7 +211,8 @@ impl Selector {
     pub fn allows_prefix(&self, prefix: &[u8], access: KeyAccess) -> bool {
         match &self.keys {
             Names::All => true,
-            Names::Matching(rules) => (rules.iter())
+            Names::Matching(rules) => rules
+                .iter()
                 .any(|rule| rule.access.covers(access) && rule.pattern.matches_all_with(prefix)),
         }
     }

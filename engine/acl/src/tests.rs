@@ -448,7 +448,8 @@ fn a_proof_is_answered_only_for_a_password_of_a_user_who_is_on() {
 fn a_proof_is_bound_to_its_role_its_password_and_each_field() {
     let mut acl = acl();
     set(&mut acl, "on >pw").unwrap();
-    let (user, proof) = (acl.find(b"u").map(Rc::as_ref), CHALLENGE.prove(b"pw"));
+    let user = acl.find(b"u").map(Rc::as_ref);
+    let proof = CHALLENGE.prove(b"pw");
     let response = CHALLENGE.respond(&proof, user, b"").unwrap();
     assert!(!CHALLENGE.is_answered_by(&proof, b"pw"));
     assert!(!CHALLENGE.is_answered_by(&response, b"new"));

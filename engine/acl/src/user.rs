@@ -47,7 +47,8 @@ impl User {
     pub(super) fn open(catalog: &Catalog, password: &[u8]) -> Self {
         let mut user = Self::new(DEFAULT_USER, catalog, PubsubDefault::AllChannels);
         user.selectors = vec![Selector::unrestricted(catalog)];
-        (user.is_on, user.is_unrestricted) = (true, true);
+        user.is_on = true;
+        user.is_unrestricted = true;
         user.set_only_password(password);
         user
     }

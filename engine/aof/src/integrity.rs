@@ -296,7 +296,8 @@ mod tests {
     #[test]
     fn lines_that_no_server_writes_are_not_parsed() {
         let good = b"#DT:crc=0123456789abcdef len=10".as_slice();
-        let (crc, len) = (0x0123_4567_89ab_cdef, 10);
+        let crc = 0x0123_4567_89ab_cdef;
+        let len = 10;
         assert_eq!(Line::parse(good), Some(Line::Seal { crc, len }));
         let open = b"#DT:open crc=0123456789abcdef";
         assert_eq!(Line::parse(open), Some(Line::Open { crc }));

@@ -271,7 +271,8 @@ fn parse_line(line: &[u8]) -> Result<(ManifestEntry, Kind), ManifestErrorKind> {
     if words.len() < WORDS_MIN || !rest.is_empty() || REQUIRED_KEYS.into_iter().any(is_repeated) {
         return Err(Format);
     }
-    let (mut listed, mut kind) = (ManifestEntry::new(String::new(), 0), None);
+    let mut listed = ManifestEntry::new(String::new(), 0);
+    let mut kind = None;
     for [key, value] in pairs {
         match (key.to_ascii_lowercase().as_slice(), value.as_slice()) {
             (b"file", _) => listed.name = file_name(value)?,

@@ -173,7 +173,8 @@ mod tests {
 
     #[test]
     fn a_file_of_a_rewrite_belongs_to_one_log() {
-        let (folder, log) = ("logs", "a.aof");
+        let folder = "logs";
+        let log = "a.aof";
         let names = [
             rewrite_temporary(folder, log, 42),
             rewrite_done(folder, log, 42),

@@ -390,7 +390,8 @@ impl Reader {
             self.large.clear();
             self.longest = 0;
         }
-        let (from, start) = (self.start, self.offset());
+        let from = self.start;
+        let start = self.offset();
         let found = match self.advance() {
             Ok(found) => found,
             Err(Stop::NeedsBytes) => return Ok(None),
@@ -428,7 +429,8 @@ impl Reader {
     pub fn peek_commands(&self, mut words: usize, visit: &mut dyn FnMut(&Args<'_>) -> bool) -> u64 {
         let bytes = &self.buf[self.start..self.filled];
         let bytes = &bytes[..bytes.len().min(BUFFER_BYTES)];
-        let (mut at, mut spans) = (0, Vec::new());
+        let mut at = 0;
+        let mut spans = Vec::new();
         while let Some(end) = peek_record(bytes, at, words, &mut spans) {
             at = end;
             words -= spans.len();
@@ -537,7 +539,8 @@ impl Reader {
         if self.buf[at] != 0 {
             return Stop::Failed(error);
         }
-        (self.at, self.stage) = (at, Stage::Zeros(error));
+        self.at = at;
+        self.stage = Stage::Zeros(error);
         self.skip_zeros(error)
     }
 
@@ -617,12 +620,14 @@ impl Reader {
             from <= self.filled,
             "bytes of an earlier record would be read"
         );
-        let (mut at, mut value) = (from, 0);
+        let mut at = from;
+        let mut value = 0;
         while let digit @ b'0'..=b'9' = self.byte(at)? {
             if at - from == DIGITS_MAX {
                 return Err(self.out_of_range(from));
             }
-            (at, value) = (at + 1, value * 10 + u64::from(digit - b'0'));
+            at = at + 1;
+            value = value * 10 + u64::from(digit - b'0');
         }
         if at == from {
             return Err(self.invalid_byte(at, FormatError::Number));
@@ -654,7 +659,8 @@ impl Reader {
     fn command(&mut self) -> Result<Found, Stop> {
         debug_assert!(!self.spans.is_empty(), "a command has a name");
         if self.has_seals {
-            let (bytes, at) = (&self.buf[self.start..self.at], self.offset());
+            let bytes = &self.buf[self.start..self.at];
+            let at = self.offset();
             if self.longest >= SEAL_BYTES_MIN && self.checker.contains_seal(bytes, at) {
                 return Err(Stop::Failed(self.swallowed_seal(at + bytes.len() as u64)));
             }
@@ -674,7 +680,8 @@ impl Reader {
         };
         self.expect(end, b'\n', FormatError::Annotation)?;
         self.at = end + 1;
-        let (line, at) = (&self.buf[self.start..self.at], self.offset());
+        let line = &self.buf[self.start..self.at];
+        let at = self.offset();
         if line.starts_with(SEAL_PREFIX) {
             let text = line.strip_suffix(b"\r\n").ok_or(SealError::Line);
             let covered = text.and_then(|text| self.checker.line(text, at, at + line.len() as u64));

@@ -311,7 +311,8 @@ fn seals_written_after_a_truncation_continue_the_chain() {
             let result = read(&log.bytes[..len]);
             let cut = result.end.unwrap().cut().unwrap_or(len as u64);
             let mut bytes = log.bytes[..usize::try_from(cut).unwrap()].to_vec();
-            let (from, mut sealer) = (bytes.len(), result.reader.sealer());
+            let from = bytes.len();
+            let mut sealer = result.reader.sealer();
             write::command(&mut bytes, ["DEL", "x"]);
             sealer.seal(&mut bytes, from);
             let result = read(&bytes);
@@ -582,7 +583,8 @@ proptest! {
         pieces in proptest::collection::vec(1_usize..30, 1..4),
     ) {
         let log = log.concat();
-        let (whole, parts) = (read(&log), read_in(&log, &pieces));
+        let whole = read(&log);
+        let parts = read_in(&log, &pieces);
         prop_assert_eq!(whole.items, parts.items);
         // With larger chunks the reader may detect an error earlier, but it is the same error.
         prop_assert_eq!(whole.end, parts.end);
@@ -649,7 +651,8 @@ fn an_optional_command_is_read_as_the_command_itself() {
 fn peeking_shows_the_complete_commands_and_takes_none() {
     let log = b"*2\r\n$3\r\nGET\r\n$1\r\na\r\n#TS:1\r\n*1\r\n$4\r\nPING\r\n";
     let peek = |bytes: &[u8], words: usize| {
-        let (mut reader, mut last_words) = (Reader::for_stream(100), Vec::new());
+        let mut reader = Reader::for_stream(100);
+        let mut last_words = Vec::new();
         reader.push(bytes);
         let end = reader.peek_commands(words, &mut |args| {
             last_words.extend_from_slice(args.get(args.len() - 1));

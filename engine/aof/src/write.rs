@@ -118,7 +118,9 @@ mod tests {
             word_bytes_max: 1 << 20,
             authenticated: true,
         };
-        let (mut buffer, mut parser, mut out) = (bytes.to_vec(), Parser::default(), Vec::new());
+        let mut buffer = bytes.to_vec();
+        let mut parser = Parser::default();
+        let mut out = Vec::new();
         assert_eq!(parser.advance(&mut buffer, &limits), Stop::Request);
         let range = parser.finish();
         let (spans, large) = parser.words();

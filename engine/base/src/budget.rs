@@ -207,7 +207,8 @@ impl Budget {
 
     /// The bytes that are left for a reservation of `wanted` bytes.
     fn memory_left_for(&self, wanted: u64) -> u64 {
-        let (limit, own) = (self.limits.get().memory, self.memory.get());
+        let limit = self.limits.get().memory;
+        let own = self.memory.get();
         let own_left = limit.saturating_sub(own);
         let Some(pool) = &self.pool else {
             return own_left;
@@ -329,7 +330,9 @@ mod tests {
     fn pooled_commands_share_one_limit_which_small_ones_may_overdraw() {
         let pool = Pool::default();
         let open = || Budget::pooled(memory_only(2 * MIB), &pool);
-        let (large, small, late) = (open(), open(), open());
+        let large = open();
+        let small = open();
+        let late = open();
         assert_eq!(large.reserve(2 * MIB), Ok(()));
         assert_eq!(small.reserve(MIB + 1), Err(OverBudget::Memory));
         assert_eq!(small.reserve(MIB), Ok(()));

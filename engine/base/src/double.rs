@@ -273,7 +273,8 @@ fn parse_simple(text: &[u8]) -> Option<f64> {
     if text.len() > EXACT_DIGITS + 1 {
         return None;
     }
-    let (mut digits, mut point) = (0_i64, None);
+    let mut digits = 0_i64;
+    let mut point = None;
     for (at, &byte) in text.iter().enumerate() {
         match byte {
             b'0'..=b'9' => digits = digits * 10 + i64::from(byte - b'0'),
@@ -312,7 +313,9 @@ fn parse_any(text: &[u8]) -> Option<f64> {
 fn hexadecimal(text: &[u8]) -> Option<f64> {
     let (mantissa, power) = split_exponent(text, b'p', 1 << 40)?;
     // Keep as many digits as fit. Of the remaining digits, note only whether any is not zero.
-    let (mut bits, mut exponent, mut count) = (0_u64, 0_i64, 0);
+    let mut bits = 0_u64;
+    let mut exponent = 0_i64;
+    let mut count = 0;
     let mut behind_point = false;
     for &byte in mantissa {
         if byte == b'.' && !behind_point {

@@ -81,7 +81,8 @@ fn matches_paying<E>(
         // As in Redis, even `*` does not match an empty text.
         return Ok(pattern.is_empty());
     }
-    let (mut p, mut t) = (0, 0);
+    let mut p = 0;
+    let mut t = 0;
     // After a mismatch, matching resumes at these offsets: in the pattern after the last `*`, and in the text.
     let mut retry: Option<(usize, usize)> = None;
     loop {
@@ -114,7 +115,8 @@ fn matches_paying<E>(
             t += 1;
         } else if let Some((behind_star, tried)) = retry {
             retry = Some((behind_star, tried + 1));
-            (p, t) = (behind_star, tried + 1);
+            p = behind_star;
+            t = tried + 1;
         } else {
             return Ok(false);
         }
@@ -187,7 +189,8 @@ fn match_class(class: &[u8], byte: u8, fold: CaseFold) -> (bool, usize) {
             }
             [] => break,
             [from, b'-', to, ..] => {
-                let (low, high) = (*from.min(to), *from.max(to));
+                let low = *from.min(to);
+                let high = *from.max(to);
                 found |= (fold.fold(low)..=fold.fold(high)).contains(&byte);
                 at += 3;
             }

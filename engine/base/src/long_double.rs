@@ -116,10 +116,8 @@ impl LongDouble {
         // Shift both mantissas up as far as possible, leaving room for a carry. The smaller number may then lose low
         // bits; it matters only whether any of them is set.
         let room = 62;
-        let (mut a, mut b) = (
-            u128::from(high.mantissa) << room,
-            u128::from(low.mantissa) << room,
-        );
+        let mut a = u128::from(high.mantissa) << room;
+        let mut b = u128::from(low.mantissa) << room;
         let distance = high.exponent.abs_diff(low.exponent);
         let kept = b.checked_shr(distance).unwrap_or(0);
         let has_rest = kept.checked_shl(distance).unwrap_or(0) != b;
@@ -160,7 +158,8 @@ impl LongDouble {
             (0, exponent) if exponent != Self::INFINITE => (i32::MIN, 0),
             (mantissa, exponent) => (exponent, mantissa),
         };
-        let (mine, others) = (size(self), size(other));
+        let mine = size(self);
+        let others = size(other);
         match (self.is_negative, other.is_negative) {
             _ if mine == others && mine.0 == i32::MIN => Ordering::Equal,
             (false, false) => mine.cmp(&others),
@@ -371,7 +370,8 @@ fn small_decimal(digits: &Digits<'_>, scale: i32) -> Option<Exact> {
     // Shift the dividend until its top bit is set. The divisor has at most 64 bits, so the quotient, extended by two
     // bits, has at least 66.
     let up = value.leading_zeros() + 64;
-    let (dividend, divisor) = (u128::from(value) << up, u128::from(power));
+    let dividend = u128::from(value) << up;
+    let divisor = u128::from(power);
     let rest = (dividend % divisor) * 4;
     let bits = (dividend / divisor) * 4 + rest / divisor;
     debug_assert!(bits >> 65 != 0, "the quotient has at least 66 bits");

@@ -75,7 +75,8 @@ impl Compressor {
 
     fn run(&mut self, input: &[u8], base: u32, room: usize, out: &mut Vec<u8>) -> bool {
         // The start of the literals that are not written yet, and the present position.
-        let (mut literals, mut at) = (0, 0);
+        let mut literals = 0;
+        let mut at = 0;
         while let Some(&[a, b, c]) = input.get(at..).and_then(<[u8]>::first_chunk) {
             // Plus one, because 0 in the table means no position. `append` has checked that the length fits.
             let position = base + u32::try_from(at).unwrap_or(0) + 1;
@@ -123,7 +124,8 @@ fn match_length(input: &[u8], from: usize, at: usize) -> usize {
         "the first three bytes are equal"
     );
     let most = MATCH_MAX.min(input.len() - at);
-    let (here, there) = (&input[at..at + most], &input[from..from + most]);
+    let here = &input[at..at + most];
+    let there = &input[from..from + most];
     let mut len = 3;
     while let (Some(left), Some(right)) = (
         here[len..].first_chunk::<8>(),
@@ -159,8 +161,10 @@ fn push_copy(out: &mut Vec<u8>, distance: usize, len: usize) {
         "the distance has 13 bits"
     );
     debug_assert!((3..=MATCH_MAX).contains(&len), "the length fits into a run");
-    let (distance, len) = (distance - 1, len - 2);
-    let (high, low) = ((distance >> 8) as u8, distance as u8);
+    let distance = distance - 1;
+    let len = len - 2;
+    let high = (distance >> 8) as u8;
+    let low = distance as u8;
     if len < 7 {
         out.extend_from_slice(&[(len as u8) << 5 | high, low]);
     } else {
@@ -279,7 +283,8 @@ mod tests {
             let mut compressor = Compressor::new();
             // As if the compressor had processed almost 4 GiB already.
             compressor.base = u32::MAX - 500;
-            let (mut packed, mut plain) = (b"before".to_vec(), b"before".to_vec());
+            let mut packed = b"before".to_vec();
+            let mut plain = b"before".to_vec();
             for input in &inputs {
                 let start = packed.len();
                 if compressor.append(input, input.len(), &mut packed) {

@@ -86,14 +86,16 @@ impl SlotSet {
     /// The slots of this set that are not in `other`.
     #[must_use]
     pub fn without(&self, other: &Self) -> Self {
-        let (bits, others) = (self.bits(), other.bits());
+        let bits = self.bits();
+        let others = other.bits();
         Self::from_bits(&std::array::from_fn(|at| bits[at] & !others[at]))
     }
 
     /// The slots that are in both this set and `other`.
     #[must_use]
     pub fn common(&self, other: &Self) -> Self {
-        let (bits, others) = (self.bits(), other.bits());
+        let bits = self.bits();
+        let others = other.bits();
         Self::from_bits(&std::array::from_fn(|at| bits[at] & others[at]))
     }
 
@@ -115,7 +117,9 @@ impl SlotSet {
     /// The slots as ranges, each with its first and its last slot.
     #[must_use]
     pub fn ranges(&self) -> Vec<(u16, u16)> {
-        let (mut ranges, mut rest, mut end) = (Vec::new(), self.len, 0);
+        let mut ranges = Vec::new();
+        let mut rest = self.len;
+        let mut end = 0;
         while rest > 0 {
             let first = self.next_from(end, true);
             end = self.next_from(first, false);

@@ -46,7 +46,10 @@ impl Availability {
         }
         let is_cut_off = reachable < state.table.majority();
         if is_cut_off && state.table.voters() > 0 {
-            let pause = (state.settings.node_timeout).clamp(REJOIN_PAUSE[0], REJOIN_PAUSE[1]);
+            let pause = state
+                .settings
+                .node_timeout
+                .clamp(REJOIN_PAUSE[0], REJOIN_PAUSE[1]);
             self.pause_until = self.pause_until.max(now.plus(pause));
         }
         let must_wait = now < self.pause_until || state.replication.may_lack_data;
@@ -72,7 +75,10 @@ impl Availability {
 
 /// Marks the node `key` as suspected (PFAIL), because it does not answer.
 pub(crate) fn suspect(state: &mut NodeState, key: NodeKey) {
-    let Some(node) = (state.table.get(key)).filter(|node| node.is_member() && !node.is_down())
+    let Some(node) = state
+        .table
+        .get(key)
+        .filter(|node| node.is_member() && !node.is_down())
     else {
         return;
     };
@@ -92,10 +98,14 @@ pub(crate) fn suspect(state: &mut NodeState, key: NodeKey) {
 
 /// Marks a suspected node as failed and tells all nodes, if a majority of the primaries with slots agrees.
 fn fail_if_agreed(state: &mut NodeState, key: NodeKey) {
-    let (now, majority) = (state.time(), state.table.majority());
+    let now = state.time();
+    let majority = state.table.majority();
     let valid_for = state.settings.report_lifetime();
     let own_vote = usize::from(state.table.me().has_slots());
-    let Some(node) = (state.table.get_mut(key)).filter(|node| node.has(NodeFlags::SUSPECTED))
+    let Some(node) = state
+        .table
+        .get_mut(key)
+        .filter(|node| node.has(NodeFlags::SUSPECTED))
     else {
         return;
     };
@@ -160,7 +170,8 @@ pub(crate) fn on_report(
     key: NodeKey,
     entry: &GossipEntry,
 ) {
-    let (now, unix_ms) = (state.time(), state.now.unix_ms());
+    let now = state.time();
+    let unix_ms = state.now.unix_ms();
     let Some(node) = state.table.get_mut(key) else {
         return;
     };

@@ -90,7 +90,8 @@ impl Failover {
 
     /// Ends the election and the manual failover, because this node gets another role.
     pub(crate) fn cancel(&mut self) {
-        (self.election, self.manual) = (None, None);
+        self.election = None;
+        self.manual = None;
     }
 
     /// Ends the election, because `nodes.conf` could not be saved and so the request for votes was never sent.
@@ -107,7 +108,12 @@ pub(crate) fn advance_election(state: &mut NodeState) {
         return;
     }
     let now = state.time();
-    match (state.failover.election.as_ref()).filter(|election| now < election.ends_at) {
+    match state
+        .failover
+        .election
+        .as_ref()
+        .filter(|election| now < election.ends_at)
+    {
         None => schedule_election(state, is_manual),
         Some(election) if election.epoch.is_some() => {}
         Some(_) => update_rank(state, is_manual),
@@ -118,7 +124,9 @@ pub(crate) fn advance_election(state: &mut NodeState) {
 }
 
 fn schedule_election(state: &mut NodeState, is_manual: bool) {
-    let (now, rank, unit) = (state.time(), rank(state), delay_unit(state));
+    let now = state.time();
+    let rank = rank(state);
+    let unit = delay_unit(state);
     let mut delay = Micros(0);
     if !is_manual {
         let random = Micros(state.rng.below(unit.0));
@@ -148,7 +156,9 @@ fn schedule_election(state: &mut NodeState, is_manual: bool) {
 /// Delays the election if another replica has more data. Starts it at once if all other replicas have reported,
 /// and none has more.
 fn update_rank(state: &mut NodeState, is_manual: bool) {
-    let (now, rank, unit) = (state.time(), rank(state), delay_unit(state));
+    let now = state.time();
+    let rank = rank(state);
+    let unit = delay_unit(state);
     let has_told = |node: &Node| node.is_down() || node.has(NodeFlags::PRIMARY_FAILED);
     let is_first = is_manual || (rank == 0 && siblings(state).all(has_told));
     if let Some(election) = &mut state.failover.election {
@@ -183,7 +193,11 @@ fn request_votes(state: &mut NodeState, is_manual: bool) {
 /// Counts the vote of a primary for this node. Returns whether this node has won the election, and must take over.
 pub(crate) fn on_vote(state: &mut NodeState, sender: NodeKey, header: &Header<'_>) -> bool {
     let epoch = header.current_epoch;
-    let Some(election) = (state.failover.election.as_mut()).filter(|it| it.epoch == Some(epoch))
+    let Some(election) = state
+        .failover
+        .election
+        .as_mut()
+        .filter(|it| it.epoch == Some(epoch))
     else {
         return false;
     };
@@ -380,7 +394,10 @@ pub(crate) fn on_vote_request(state: &mut NodeState, sender: NodeKey, header: &H
 }
 
 fn why_no_vote(state: &NodeState, sender: NodeKey, header: &Header<'_>) -> Option<&'static str> {
-    let primary = (state.table.primary_of(sender)).and_then(|key| state.table.get(key));
+    let primary = state
+        .table
+        .primary_of(sender)
+        .and_then(|key| state.table.get(key));
     let is_forced = header.message_flags.intersects(MessageFlags::FORCED_VOTE);
     let is_outdated = |slot| {
         let owner = state.table.owner(slot).and_then(|key| state.table.get(key));

@@ -60,7 +60,9 @@ impl HeldMessages {
     }
 
     pub(crate) fn has_votes(&self) -> bool {
-        (self.messages.iter()).any(|message| message.kind == MessageKind::Vote)
+        self.messages
+            .iter()
+            .any(|message| message.kind == MessageKind::Vote)
     }
 
     /// Drops the messages of a connection that was closed.

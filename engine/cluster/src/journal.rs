@@ -69,7 +69,8 @@ impl Version {
     /// versions, and the text.
     #[must_use]
     pub fn record(&self) -> Vec<u8> {
-        let (number, text) = (self.id.number, &self.text);
+        let number = self.id.number;
+        let text = &self.text;
         let [a, b, c] = self.former;
         let rest = format!("{number} {} {a:x} {b:x} {c:x}\n{text}", text.len());
         format!("{:016x} {rest}", checksum(rest.as_bytes())).into_bytes()
@@ -317,7 +318,8 @@ mod tests {
                 ..Files::default()
             };
             let (mut journal, _) = files.read();
-            let (mut recording, mut replacing) = (None::<Arc<Version>>, None::<Arc<Version>>);
+            let mut recording = None::<Arc<Version>>;
+            let mut replacing = None::<Arc<Version>>;
             let mut latest = files.file.clone();
             for _ in 0..60 {
                 // Texts return, as when a slot moves to and fro.

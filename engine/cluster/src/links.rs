@@ -128,7 +128,10 @@ impl Links {
     /// Finds the bus connection with the poller's id `conn`.
     pub(crate) fn find(&self, conn: ConnId) -> Option<LinkId> {
         let accepted = || self.inbound.get(&conn).map(|_| LinkId::Inbound(conn));
-        (self.outbound.ticket_of(conn).map(LinkId::Outbound)).or_else(accepted)
+        self.outbound
+            .ticket_of(conn)
+            .map(LinkId::Outbound)
+            .or_else(accepted)
     }
 
     pub(crate) fn is_open(&self, link: LinkId) -> bool {
@@ -192,7 +195,8 @@ impl Links {
 
     /// The remote and the local IP address of an accepted connection.
     pub(crate) fn addresses(&self, link: LinkId) -> (Option<IpAddr>, Option<IpAddr>) {
-        (self.accepted(link)).map_or((None, None), |link| (link.peer_ip, link.own_ip))
+        self.accepted(link)
+            .map_or((None, None), |link| (link.peer_ip, link.own_ip))
     }
 
     /// Takes the frame reader out of a connection, to process newly arrived bytes. `put_reader` puts it back.
@@ -255,7 +259,10 @@ impl Links {
 
     /// The accepted connections that have been silent since `before`.
     pub(crate) fn silent_since(&self, before: Micros) -> Vec<LinkId> {
-        let silent = (self.inbound.iter()).filter(|(_, link)| link.received_at < before);
+        let silent = self
+            .inbound
+            .iter()
+            .filter(|(_, link)| link.received_at < before);
         silent.map(|(conn, _)| LinkId::Inbound(*conn)).collect()
     }
 

@@ -140,7 +140,9 @@ impl Node {
 
     /// The connection that this process has opened to the node, and the one that the node has opened.
     pub(crate) fn links(&self) -> impl Iterator<Item = LinkId> + use<> {
-        (self.link.into_iter()).chain(self.inbound.map(LinkId::Inbound))
+        self.link
+            .into_iter()
+            .chain(self.inbound.map(LinkId::Inbound))
     }
 
     pub(crate) fn has_failed(&self) -> bool {

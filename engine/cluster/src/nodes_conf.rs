@@ -129,7 +129,9 @@ impl NodeRecord {
         }
         let names = self.flags.names().collect::<Vec<_>>().join(",");
         let names = if names.is_empty() { "noflags" } else { &names };
-        let primary = (self.primary).map_or_else(|| "-".to_owned(), |id| id.to_string());
+        let primary = self
+            .primary
+            .map_or_else(|| "-".to_owned(), |id| id.to_string());
         let state = if self.is_connected {
             "connected"
         } else {
@@ -262,7 +264,8 @@ fn read_address(text: &str) -> Result<(NodeAddress, String, Option<NodeId>), Str
         secondary_port: 0,
         bus_port,
     };
-    let (hostname, mut shard) = (parts.next().unwrap_or_default().to_owned(), None);
+    let hostname = parts.next().unwrap_or_default().to_owned();
+    let mut shard = None;
     for part in parts {
         match part.split_once('=') {
             Some(("shard-id", id)) => shard = Some(read_id(id)?),
@@ -283,7 +286,8 @@ impl ClusterRecord {
         for node in &self.nodes {
             node.write(&mut text, true);
         }
-        let (current, voted) = (self.current_epoch, self.last_vote_epoch);
+        let current = self.current_epoch;
+        let voted = self.last_vote_epoch;
         text += &format!("vars currentEpoch {current} lastVoteEpoch {voted}");
         // This variable is Dovetail's own. That is safe, because Redis and Valkey skip unknown variables.
         let mut separator = " copiedSlots ";
@@ -300,7 +304,9 @@ impl ClusterRecord {
     pub(crate) fn lasting_text(&self) -> String {
         let mut lasting = self.clone();
         for node in &mut lasting.nodes {
-            (node.ping_sent_ms, node.pong_received_ms, node.is_connected) = (0, 0, true);
+            node.ping_sent_ms = 0;
+            node.pong_received_ms = 0;
+            node.is_connected = true;
         }
         lasting.write()
     }
@@ -310,8 +316,10 @@ impl ClusterRecord {
     /// # Errors
     /// When a line is damaged, or contradicts another one.
     pub fn read(text: &[u8]) -> Result<Self, DamagedFile> {
-        let (mut record, mut has_vars) = (Self::default(), false);
-        let (mut assigned, mut names) = (SlotSet::default(), BTreeSet::new());
+        let mut record = Self::default();
+        let mut has_vars = false;
+        let mut assigned = SlotSet::default();
+        let mut names = BTreeSet::new();
         let mut last = 0;
         for (number, line) in (1..).zip(text.split(|byte| *byte == b'\n')) {
             let refuse = |why: String| DamagedFile { line: number, why };

@@ -53,7 +53,9 @@ impl Pings {
     pub(crate) fn maintain_links(&mut self, state: &mut NodeState, members: &mut Members) -> bool {
         self.next_tick_at = state.time().plus(TICK);
         self.ticks += 1;
-        let (now, pause, parts) = (state.time(), ping_pause(state), tick_parts(state));
+        let now = state.time();
+        let pause = ping_pause(state);
+        let parts = tick_parts(state);
         let part = self.ticks % parts;
         let needs_care = |(key, node): &(NodeKey, &Node)| {
             u64::from(key.0) % parts == part && node.needs_care(now, pause)
@@ -90,7 +92,8 @@ fn ping_pause(state: &NodeState) -> Micros {
 
 /// Opens and replaces the connection to a node, sends PING if it is due, and notices that there is no answer.
 fn maintain_link(state: &mut NodeState, members: &mut Members, key: NodeKey) {
-    let (now, timeout) = (state.time(), state.settings.node_timeout);
+    let now = state.time();
+    let timeout = state.settings.node_timeout;
     let half = Micros(timeout.0 / 2);
     let Some(node) = state.table.get(key) else {
         return;

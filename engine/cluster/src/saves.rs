@@ -144,7 +144,8 @@ impl Saves {
         state: &mut NodeState,
         ownership: &Ownership,
     ) -> Option<(String, RunningSave)> {
-        (state.is_unsaved, self.save_announced_at) = (false, None);
+        state.is_unsaved = false;
+        self.save_announced_at = None;
         let record = describe::make_record(state, ownership);
         let lasting = record.lasting_text();
         if lasting == self.lasting {
@@ -175,13 +176,15 @@ impl Saves {
 
     /// Ends the iteration: begins to write `nodes.conf` if it is outdated, and releases the messages and the view that do
     /// not wait for it. `has_news`: the view may have changed.
-    pub(crate) fn end_turn(
+    pub(crate) fn end_iteration(
         &mut self,
         state: &mut NodeState,
         ownership: &Ownership,
         has_news: bool,
     ) {
-        state.is_unsaved |= (self.save_announced_at).is_some_and(|due| due <= state.time());
+        state.is_unsaved |= self
+            .save_announced_at
+            .is_some_and(|due| due <= state.time());
         if has_news {
             self.pending_view = Some(Rc::new(describe::make_view(state, ownership)));
         }

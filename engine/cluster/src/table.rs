@@ -262,7 +262,10 @@ impl NodeTable {
 
     /// Takes all slots from a node; returns them.
     pub(crate) fn take_slots(&mut self, key: NodeKey) -> SlotSet {
-        let slots = (self.get(key).map(|node| node.slots.clone())).unwrap_or_default();
+        let slots = self
+            .get(key)
+            .map(|node| node.slots.clone())
+            .unwrap_or_default();
         for slot in slots.iter() {
             self.set_owner(slot, None);
         }

@@ -177,14 +177,18 @@ impl ClusterView {
         if self.nodes.is_empty() || other.nodes.is_empty() {
             return false;
         }
-        let (me, before) = (self.me(), other.me());
+        let me = self.me();
+        let before = other.me();
         let still_migrating = other.migrating.iter();
         let still_migrating = still_migrating.filter(|(slot, _)| self.is_mine(**slot));
         me.id == before.id
             && (me.primary == before.primary || before.primary.is_none())
             && self.mine.without(&other.mine).is_empty()
             && self.migrating.iter().eq(still_migrating)
-            && (self.importing.iter()).all(|(slot, from)| other.importing.get(slot) == Some(from))
+            && self
+                .importing
+                .iter()
+                .all(|(slot, from)| other.importing.get(slot) == Some(from))
     }
 
     /// A copy of this view without the slots that this node has lost in `newer`. `None` if it has lost none.

@@ -80,7 +80,8 @@ impl Request<'_> {
     /// command itself refuses such a request.
     #[inline]
     fn forbidden_key(&self, selector: &Selector) -> Option<usize> {
-        let (spec, args) = (self.row.spec, self.args);
+        let spec = self.row.spec;
+        let args = self.args;
         let is_forbidden = |key: KeyArg| {
             let flags = resolved_flags(spec, key.flags, args);
             !flags.intersects(KeyFlags::NOT_KEY)

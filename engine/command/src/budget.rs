@@ -167,7 +167,9 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
     #[must_use]
     pub fn input(&self, args: &Args<'_>) -> u64 {
         let spec = self.commands.row(self.command).spec;
-        let mut keys: Vec<_> = (keys_of(spec, args).unwrap_or_default().iter())
+        let mut keys: Vec<_> = keys_of(spec, args)
+            .unwrap_or_default()
+            .iter()
             .map(|key| args.get(key.index))
             .collect();
         keys.sort_unstable();
@@ -185,7 +187,10 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
         if names_all {
             return self.input(args);
         }
-        let data = (self.host.used_memory()).saturating_sub(self.transient_memory());
+        let data = self
+            .host
+            .used_memory()
+            .saturating_sub(self.transient_memory());
         self.input(args).max(data)
     }
 

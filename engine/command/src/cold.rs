@@ -69,8 +69,13 @@ pub fn await_values(ctx: &mut Ctx<'_>, names: impl Iterator<Item = Vec<u8>>) -> 
     }
     let db = ctx.keyspace.peek_db(ctx.db);
     let handles = names.filter_map(|name| db.cold_handle(&ctx.keyspace.key(&name)));
-    let (mut share, mut last, mut has_started) = (Share::default(), None, false);
-    for handle in (handles.take(READS_MAX)).take_while(|handle| share.take(&tier, *handle)) {
+    let mut share = Share::default();
+    let mut last = None;
+    let mut has_started = false;
+    for handle in handles
+        .take(READS_MAX)
+        .take_while(|handle| share.take(&tier, *handle))
+    {
         has_started |= tier.start_fetch(ctx.db, handle);
         last = Some(handle);
     }

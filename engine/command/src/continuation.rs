@@ -66,10 +66,18 @@ impl Continuations {
     /// when it runs again does not take its progress.
     #[inline]
     pub fn drop_ended(&mut self, conn: ConnId, ended: u64) {
-        if (self.progress.get(&conn)).is_some_and(|it| it.request <= ended) {
+        if self
+            .progress
+            .get(&conn)
+            .is_some_and(|it| it.request <= ended)
+        {
             self.progress.remove(&conn);
         }
-        if (self.answers.get(&conn)).is_some_and(|(request, _)| *request <= ended) {
+        if self
+            .answers
+            .get(&conn)
+            .is_some_and(|(request, _)| *request <= ended)
+        {
             self.answers.remove(&conn);
         }
     }

@@ -160,7 +160,7 @@ pub enum Wait {
 
 /// Reads a monotonic counter of nanoseconds, for statistics and to limit slices of work. In simulations it always returns
 /// the same value.
-pub type Stopwatch = fn() -> u64;
+pub type MonotonicClock = fn() -> u64;
 
 /// Everything that a handler may read or change.
 ///
@@ -197,7 +197,7 @@ pub struct Ctx<'a, S: ?Sized = dyn Server + 'a> {
     /// twice.
     pub first_key_hash: Option<(*const u8, u64)>,
     /// The clock that measures how long commands take.
-    pub stopwatch: Stopwatch,
+    pub clock_ns: MonotonicClock,
     /// The monotonic time at the end of the last command. The next command is timed from there, so each command
     /// needs only one reading.
     pub measured_ns: u64,

@@ -168,7 +168,8 @@ impl<O: CommandOutput> CommandSink for CommandBatch<'_, O> {
     }
 
     fn element(&mut self, words: &[Word<'_>]) {
-        let (out, command) = (self.out.buffer(), &mut self.command);
+        let out = self.out.buffer();
+        let command = &mut self.command;
         if self.room == 0 {
             self.room = command.elements.min(ITEMS_PER_COMMAND);
             log::header(out, 2 + self.room * words.len());
@@ -209,7 +210,8 @@ impl<O: CommandOutput> CommandSink for CommandBatch<'_, O> {
     }
 
     fn expire_time(&mut self, command: ExpireTimeCommand, at: u64, element: Item<'_>) {
-        let (name, keyword) = (command.name.as_bytes(), command.keyword.as_bytes());
+        let name = command.name.as_bytes();
+        let keyword = command.keyword.as_bytes();
         let at = Digits::of_u64(at);
         with_text(element, |element| {
             let words = [name, self.key, at.as_bytes(), keyword, b"1", element];

@@ -319,7 +319,8 @@ fn span_of(keys: &Keys, begin: usize, args: &Args<'_>) -> Result<Span, KeysError
             if count == 0 {
                 return Ok(NO_WORDS);
             }
-            let (first, step) = (begin + usize::from(first), usize::from(step));
+            let first = begin + usize::from(first);
+            let step = usize::from(step);
             let span = (count - 1).checked_mul(step).ok_or(KeysError::Invalid)?;
             let last = first.checked_add(span).ok_or(KeysError::Invalid)?;
             (first, last, step)

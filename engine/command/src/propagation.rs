@@ -197,7 +197,8 @@ impl Propagation {
         if self.log_edits.is_empty() {
             return Cow::Borrowed(complete);
         }
-        let (mut edited, mut from) = (Vec::new(), 0);
+        let mut edited = Vec::new();
+        let mut from = 0;
         let edits = self.log_edits.iter();
         for edit in edits.take_while(|edit| edit.range.end <= complete.len()) {
             edited.extend_from_slice(&complete[from..edit.range.start]);

@@ -124,7 +124,8 @@ impl<'r> Sampler<'_, 'r> {
         mut one: impl FnMut(&mut Reply<'r>, &mut Rng),
         several: impl FnOnce(usize, &mut Reply<'r>, &mut Rng),
     ) {
-        let (reply, rng) = (self.reply, self.rng);
+        let reply = self.reply;
+        let rng = self.rng;
         debug_assert!(
             !self.wanted.is_paired || self.wanted.count.is_some(),
             "values are only returned with a count"

@@ -119,7 +119,8 @@ pub fn add_members<'m>(
         longest_bytes: longest.max().unwrap_or(0),
     };
     let rules = rules(ctx);
-    let (mut tally, mut stored) = (Tally::default(), Stored::Replaced);
+    let mut tally = Tally::default();
+    let mut stored = Stored::Replaced;
     let db = ctx.keyspace.db(ctx.db);
     match db.entry(key) {
         Lookup::Occupied(mut entry) => {
@@ -138,7 +139,9 @@ pub fn add_members<'m>(
         Lookup::Vacant(place) => {
             let first = member(0);
             let mut entry = zset::create(place, first, expected, &rules);
-            (tally.added, tally.score, stored) = (1, Some(first.1), Stored::Created);
+            tally.added = 1;
+            tally.score = Some(first.1);
+            stored = Stored::Created;
             for index in 1..count {
                 add_one(&mut entry, member(index), add_options, &rules, &mut tally)?;
             }

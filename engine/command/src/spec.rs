@@ -274,7 +274,8 @@ impl Keys {
     /// keyword starts at argument `from`.
     #[must_use]
     pub const fn all_after(keyword: &'static str, from: i16, limit: u16, flags: KeyFlags) -> Self {
-        let (last, step) = (-1, 1);
+        let last = -1;
+        let step = 1;
         let find = Find::Range { last, step, limit };
         Self::new(Begin::Keyword(keyword, from), find, flags)
     }
@@ -640,7 +641,8 @@ impl CommandInfo {
     #[must_use]
     #[inline]
     pub fn accepts(&self, args: &Args<'_>) -> bool {
-        let (words, wanted) = (args.len(), self.arity.unsigned_abs() as usize);
+        let words = args.len();
+        let wanted = self.arity.unsigned_abs() as usize;
         if self.arity < 0 {
             words >= wanted && (self.last_word.is_empty() || self.ends_well(args, wanted))
         } else {

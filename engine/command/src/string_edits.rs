@@ -96,7 +96,8 @@ pub fn create_padded(ctx: &mut Ctx<'_>, key: &Key<'_>, offset: usize, value: &[u
 pub fn clip(start: i64, end: i64, len: usize) -> Range<usize> {
     let signed_len = i64::try_from(len).unwrap_or(i64::MAX);
     let from_start = |at: i64| if at < 0 { (at + signed_len).max(0) } else { at };
-    let (start, end) = (from_start(start), from_start(end).min(signed_len - 1));
+    let start = from_start(start);
+    let end = from_start(end).min(signed_len - 1);
     if start > end {
         return 0..0;
     }

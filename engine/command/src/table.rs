@@ -192,7 +192,8 @@ impl CommandTable {
                 "two commands are called {}",
                 row.current_name
             );
-            let (folded, len) = (fold(row.current_name.as_bytes()), row.current_name.len());
+            let folded = fold(row.current_name.as_bytes());
+            let len = row.current_name.len();
             let mut at = self.start_of(folded, len);
             while self.index[at].row != FREE {
                 at = (at + 1) & (size - 1);
@@ -399,7 +400,9 @@ fn fold(name: &[u8]) -> u64 {
     let word = match name.len() {
         0 => 0,
         len @ 1..=3 => {
-            let (first, middle, last) = (name[0], name[len / 2], name[len - 1]);
+            let first = name[0];
+            let middle = name[len / 2];
+            let last = name[len - 1];
             u64::from(first) | u64::from(middle) << 8 | u64::from(last) << 16
         }
         len @ 4..=8 => half(0) | half(len - 4) << 32,

@@ -22,7 +22,8 @@ pub(crate) fn propagate_zadd(
     if !ctx.propagation.is_recording() {
         return;
     }
-    let scores: Vec<DoubleText> = (members.iter())
+    let scores: Vec<DoubleText> = members
+        .iter()
         .map(|(_, score)| DoubleText::of(*score))
         .collect();
     let mut argv: Vec<&[u8]> = vec![b"ZADD", key];

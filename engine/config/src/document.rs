@@ -190,7 +190,8 @@ fn markdown_row(row: &Directive, default: &Config) -> String {
     let value = value.as_deref().unwrap_or("none");
     let doc = row.doc.iter().map(|line| line.trim());
     let doc: Vec<_> = doc.chain(advice.as_deref()).collect();
-    let (names, doc) = (names.join(", "), doc.join(" ").replace('|', "\\|"));
+    let names = names.join(", ");
+    let doc = doc.join(" ").replace('|', "\\|");
     format!(
         "| {names} | {} | {value} | {set} | {effect} | {doc} |\n",
         row.syntax(default)

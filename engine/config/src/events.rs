@@ -60,7 +60,8 @@ bit_set! {
 }
 
 const _: () = {
-    let (mut named, mut index) = (0_u32, 0);
+    let mut named = 0_u32;
+    let mut index = 0;
     while index < EventClasses::NAMES.len() {
         let class = EventClasses::NAMES[index].0.0;
         assert!(named & class == 0, "a class has one letter");

@@ -159,7 +159,8 @@ impl Setting for OutputLimits {
 
     fn render(&self, _: &Kind) -> Vec<u8> {
         let text = |(class, limit): (&str, &OutputLimit)| {
-            let (hard, soft) = (limit.hard_bytes, limit.soft_bytes);
+            let hard = limit.hard_bytes;
+            let soft = limit.soft_bytes;
             format!("{class} {hard} {soft} {}", limit.soft_secs)
         };
         let classes = ["normal", "slave", "pubsub"].into_iter().zip(self);

@@ -113,7 +113,8 @@ pub fn with_options(file: &[u8], arguments: &[Vec<u8>]) -> Vec<u8> {
 /// Whether two texts are equal, for assertions at compile time.
 #[must_use]
 pub const fn is_same(one: &str, other: &str) -> bool {
-    let (one, other) = (one.as_bytes(), other.as_bytes());
+    let one = one.as_bytes();
+    let other = other.as_bytes();
     let mut at = 0;
     while at < one.len() && at < other.len() && one[at] == other[at] {
         at += 1;

@@ -10,7 +10,7 @@ use crate::blocking::{
     retry_due_clients, unblock_satisfied_waits,
 };
 use crate::client::{WritePause, close_marked_connections, limit_clients};
-use crate::cluster::next_bus_turn;
+use crate::cluster::next_bus_tick;
 use crate::evict::{check_memory_limit, evict_in_background, has_eviction_work};
 use crate::memory::{free_memory, has_memory_to_free};
 use crate::modules::{next_module_work, work_for_modules};
@@ -49,7 +49,7 @@ const HOOKS: &[Hook] = &[
         run: |engine| {
             if engine.signals.due(&engine.server) == AT_ONCE {
                 execute_received(&mut engine.server);
-                engine.signals.turn(&mut engine.server);
+                engine.signals.tick(&mut engine.server);
             }
         },
         due: |engine| engine.signals.due(&engine.server),
@@ -67,13 +67,13 @@ const HOOKS: &[Hook] = &[
     },
     Hook {
         when: BETWEEN_SCRIPTS,
-        run: |engine| engine.migrator.turn(&mut engine.server),
+        run: |engine| engine.migrator.tick(&mut engine.server),
         due: |engine| engine.migrator.due(&engine.server),
     },
     Hook {
         when: BETWEEN_SCRIPTS | IN_CLUSTER,
-        run: |engine| engine.node.prepare_moves(&mut engine.server),
-        due: |engine| engine.node.next_move(&engine.server),
+        run: |engine| engine.node.prepare_migrations(&mut engine.server),
+        due: |engine| engine.node.next_migration_step(&engine.server),
     },
     Hook {
         when: ALWAYS,
@@ -87,12 +87,12 @@ const HOOKS: &[Hook] = &[
     },
     Hook {
         when: BETWEEN_SCRIPTS | IN_CLUSTER,
-        run: |engine| engine.fanouts.turn(&mut engine.server),
+        run: |engine| engine.fanouts.tick(&mut engine.server),
         due: |engine| engine.fanouts.due(&engine.server),
     },
     Hook {
         when: BETWEEN_SCRIPTS,
-        run: |engine| engine.requests.resume_unfinished(&mut engine.server),
+        run: |engine| engine.requests.resume_yielded(&mut engine.server),
         due: |engine| at_once_if(engine.server.clients.postponed.wants_slice()),
     },
     Hook {
@@ -102,7 +102,7 @@ const HOOKS: &[Hook] = &[
     },
     Hook {
         when: BETWEEN_SCRIPTS,
-        run: |engine| engine.expiry.turn(&mut engine.server),
+        run: |engine| engine.expiry.tick(&mut engine.server),
         due: |engine| at_once_if(engine.expiry.has_work()),
     },
     Hook {
@@ -117,7 +117,7 @@ const HOOKS: &[Hook] = &[
     },
     Hook {
         when: BETWEEN_SCRIPTS,
-        run: |engine| engine.defrag.turn(&mut engine.server),
+        run: |engine| engine.defrag.tick(&mut engine.server),
         due: |engine| engine.defrag.due(),
     },
     Hook {
@@ -167,7 +167,7 @@ const HOOKS: &[Hook] = &[
     // The target of a slot migration must see the dataset after all changes of this iteration.
     Hook {
         when: BETWEEN_SCRIPTS | IN_CLUSTER,
-        run: |engine| engine.node.continue_moves(&mut engine.server),
+        run: |engine| engine.node.continue_migrations(&mut engine.server),
         due: |_| NEVER,
     },
     Hook {
@@ -179,7 +179,7 @@ const HOOKS: &[Hook] = &[
     Hook {
         when: IN_CLUSTER,
         run: |engine| engine.node.run_bus(&mut engine.server),
-        due: |engine| next_bus_turn(&engine.server),
+        due: |engine| next_bus_tick(&engine.server),
     },
     Hook {
         when: BETWEEN_SCRIPTS | IN_CLUSTER,
@@ -195,12 +195,12 @@ const HOOKS: &[Hook] = &[
     // The store for cold values comes after all hooks that run commands, so that it starts their reads in this iteration.
     Hook {
         when: ALWAYS,
-        run: |engine| engine.store_turns.turn(&mut engine.server),
-        due: |engine| engine.store_turns.due(&engine.server),
+        run: |engine| engine.store_driver.tick(&mut engine.server),
+        due: |engine| engine.store_driver.due(&engine.server),
     },
     Hook {
         when: ALWAYS,
-        run: |engine| engine.http_clients.turn(&mut engine.server),
+        run: |engine| engine.http_clients.tick(&mut engine.server),
         due: |engine| engine.http_clients.due(),
     },
     Hook {
@@ -231,13 +231,13 @@ const HOOKS: &[Hook] = &[
 
 impl Engine {
     /// Ends an iteration after all its events were handled.
-    pub(crate) fn finish_turn(&mut self, out: &Outbox) {
+    pub(crate) fn before_sleep(&mut self, out: &Outbox) {
         if !self.server.replication.links().is_empty() {
             self.serve_links();
         }
         let server = &mut self.server;
         self.replicator.detect_stall(server);
-        self.requests.run_coalesced(server);
+        self.requests.run_cross_client_batch(server);
         if server.is_shutting_down() {
             server.pending.shutdown = Shutdown::Done;
             if let Some(bus) = &mut server.cluster {
@@ -253,12 +253,12 @@ impl Engine {
         if server.scripts.busy.is_none() {
             server.keyspace.set_now(server.now);
             let stats = &mut server.stats.counters;
-            stats.turns += 1;
+            stats.iterations += 1;
             stats.counters = out.counters;
             if out.wants_threads {
                 stats.thread_loads.clone_from(&out.thread_loads);
             }
-            self.requests.count_turn(server.now.monotonic);
+            self.requests.count_iteration(server.now.monotonic);
         }
         server.budget.renew();
         for hook in HOOKS {
@@ -270,7 +270,7 @@ impl Engine {
     }
 
     /// When the first hook is due, if there is no event before.
-    pub(crate) fn next_duty(&self) -> Micros {
+    pub(crate) fn next_hook_due(&self) -> Micros {
         let unmet = self.unmet_conditions();
         let hooks = HOOKS.iter().filter(|hook| hook.when & unmet == 0);
         hooks.map(|hook| (hook.due)(self)).min().unwrap_or(NEVER)
@@ -323,8 +323,8 @@ impl Engine {
         if !self.cron.begin_cycle(server) {
             return;
         }
-        let begun = (server.stopwatch)();
-        self.cron.look_after_server(server);
+        let begun = (server.clock_ns)();
+        self.cron.update_stats_and_check_clients(server);
         self.expiry.on_cron(server);
         self.defrag.on_cron(server);
         if !server.is_loading() {
@@ -334,14 +334,14 @@ impl Engine {
             }
             begin_due_save(&mut server.ctx());
         }
-        server.stats.counters.cron_nanos += (server.stopwatch)().saturating_sub(begun);
+        server.stats.counters.cron_nanos += (server.clock_ns)().saturating_sub(begun);
     }
 
     /// Loads some more of the dataset, or all of it again for DEBUG RELOAD.
     fn continue_loading(&mut self) {
         let server = &mut self.server;
         self.replicator.load_received_file(server, &mut self.loader);
-        if let Some(loaded) = self.loader.turn(server) {
+        if let Some(loaded) = self.loader.tick(server) {
             self.replicator.on_loaded(server, loaded);
         }
         self.replicator.pace_snapshot(server, &self.loader);
@@ -359,7 +359,7 @@ impl Engine {
         self.replicator.maintain_role(server, &mut self.links);
         continue_shutdown(server, &mut self.requests);
         if self.replicator.answer_replicas(server) {
-            self.node.announce_moves_again(server);
+            self.node.announce_migrations_again(server);
         }
         self.replicator.send_to_replicas(server);
         begin_last_save(server);

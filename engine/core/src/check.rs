@@ -14,7 +14,7 @@ use dovetail_seam::replication::ChangeTargets;
 
 /// Asserts all invariants of the world except those of the stored keys and values. Cost: a pass over all connections and
 /// tables.
-pub(crate) fn check_world(server: &ServerState) {
+pub(crate) fn check_server(server: &ServerState) {
     server.clients.check();
     if server.scripts.busy.is_none() {
         // Skip this while a script is suspended: the MULTI queue around it still counts as memory of its client.
@@ -214,7 +214,7 @@ fn check_recording(server: &ServerState) {
     );
     assert!(
         !has_reader || server.propagation.complete_units().is_empty(),
-        "changes of this turn are neither in the log nor in the replication stream"
+        "changes of this iteration are neither in the log nor in the replication stream"
     );
 }
 

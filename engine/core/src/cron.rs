@@ -45,7 +45,7 @@ impl Cron {
     }
 
     /// Runs one cycle of this module's periodic work, such as statistics and the checks of clients.
-    pub(crate) fn look_after_server(&mut self, server: &mut ServerState) {
+    pub(crate) fn update_stats_and_check_clients(&mut self, server: &mut ServerState) {
         let used = server.used_memory();
         server.stats.counters.peak_memory = server.stats.counters.peak_memory.max(used);
         if server.stats.conditions.is_due(server.now.monotonic) {
@@ -72,10 +72,13 @@ impl Cron {
         stats.out_rate.sample(stats.bytes_out, now);
         stats.repl_in_rate.sample(stats.repl_bytes_in, now);
         stats.repl_out_rate.sample(stats.repl_bytes_out, now);
-        stats.turn_rate.sample(stats.turns, now);
-        (stats.turn_time_rate).sample_against(stats.turn_us, stats.turns, 1);
+        stats.iteration_rate.sample(stats.iterations, now);
+        stats
+            .iteration_time_rate
+            .sample_against(stats.iteration_us, stats.iterations, 1);
         if self.cycles % 64 == 1 {
-            (stats.recent_max_input, stats.recent_max_output) = (0, 0);
+            stats.recent_max_input = 0;
+            stats.recent_max_output = 0;
         }
     }
 

@@ -124,7 +124,7 @@ pub(crate) fn nested<'b>(
         propagation: ctx.propagation,
         now: ctx.now,
         command: ctx.command,
-        stopwatch: ctx.stopwatch,
+        clock_ns: ctx.clock_ns,
         measured_ns: ctx.measured_ns,
         server: Subsystems {
             clients: server.clients,

@@ -94,7 +94,7 @@ impl EngineOptions {
             ack_policies: &[],
             replication_links: Vec::new(),
             cluster: None,
-            stopwatch: || 0,
+            clock_ns: || 0,
             open_debugger: None,
         }
     }
@@ -206,7 +206,7 @@ impl Embedded {
         let mut answer = Vec::new();
         self.receive(now, wire);
         loop {
-            self.engine.end_turn(now, &mut self.out);
+            self.engine.end_iteration(now, &mut self.out);
             self.refuse_to_connect();
             if !self.engine.is_busy() {
                 break;

@@ -66,7 +66,7 @@ impl Engine {
                 Origin::Other => self.pass_on(&Event::Received { conn, bytes }),
             };
         }
-        self.requests.run_coalesced(server);
+        self.requests.run_cross_client_batch(server);
         match event {
             Event::Filled { conn, buffer } => return self.requests.on_filled(server, conn, buffer),
             Event::Accepted {
@@ -165,13 +165,13 @@ impl Engine {
                 .replicator
                 .on_event(server, &mut self.loader, ticket, event),
             Purpose::Fanout => self.fanouts.on_event(server, ticket, &event),
-            Purpose::SlotMove => self.node.on_event(server, ticket, event),
+            Purpose::SlotMigration => self.node.on_event(server, ticket, event),
         }
     }
 
     /// Handles the events of all links, before the other work at the end of an iteration.
     pub(crate) fn serve_links(&mut self) {
-        if !self.links.begin_turn(&mut self.server) {
+        if !self.links.begin_iteration(&mut self.server) {
             return;
         }
         for conn in self.links.close_requested() {

@@ -39,7 +39,7 @@ const STEPS_PER_SLICE: u32 = 2048;
 /// The steps per cron cycle in which eviction policies may discard their entries for deleted keys.
 const TIDY_PER_CYCLE: u32 = 4096;
 /// How many existing keys are registered with a new policy per iteration.
-const ANNOUNCED_PER_TURN: u32 = 1024;
+const ANNOUNCED_PER_ITERATION: u32 = 1024;
 /// Memory may always exceed `maxmemory` by this many bytes before commands ignore their limit on eviction steps.
 const TOLERANCE_MIN: u64 = 1 << 20;
 /// The tolerated excess over `maxmemory` is `maxmemory` divided by this, but at least [`TOLERANCE_MIN`].
@@ -149,7 +149,7 @@ impl Eviction {
     pub(crate) fn spill_some(&mut self, ctx: &mut ServerCtx<'_>) {
         let excess = ctx.excess_memory();
         if excess > 0 {
-            let begun = (ctx.stopwatch)();
+            let begun = (ctx.clock_ns)();
             self.evict_keys(ctx, STEPS_PER_SLICE, excess, Means::Spilling);
             note_time(ctx, Job::Spilling, "tiered-spill", begun);
         }
@@ -166,7 +166,7 @@ impl Eviction {
             && let Some(tier) = ctx.keyspace.tier()
             && !tier.waits_for_snapshot()
         {
-            let begun = (ctx.stopwatch)();
+            let begun = (ctx.clock_ns)();
             tier.store().wait_until_ready();
             note_time(ctx, Job::Spilling, "tiered-blocking-write", begun);
         }
@@ -206,9 +206,9 @@ impl Eviction {
         if ctx.server.stats.latency.threshold_ms() == 0 {
             return self.evict_keys(ctx, steps, excess, Means::Any);
         }
-        let begun = (ctx.stopwatch)();
+        let begun = (ctx.clock_ns)();
         let room = self.evict_keys(ctx, steps, excess, Means::Any);
-        let taken = (ctx.stopwatch)().saturating_sub(begun);
+        let taken = (ctx.clock_ns)().saturating_sub(begun);
         let now = ctx.now.unix_secs();
         let latency = &mut ctx.server.stats.latency;
         latency.note("eviction-cycle", taken / 1000, now);
@@ -370,7 +370,7 @@ fn free_one(
 /// Adds the time since the monotonic clock showed `begun` to that of `job`, and reports it to the latency monitor as `event`.
 /// Returns that time in nanoseconds.
 pub(super) fn note_time(ctx: &mut ServerCtx<'_>, job: Job, event: &'static str, begun: u64) -> u64 {
-    let nanos = (ctx.stopwatch)().saturating_sub(begun);
+    let nanos = (ctx.clock_ns)().saturating_sub(begun);
     ctx.server.stats.counters.jobs.add(job, nanos);
     let now = ctx.now.unix_secs();
     ctx.server.stats.latency.note(event, nanos / 1000, now);
@@ -414,13 +414,14 @@ pub(crate) fn evict_in_background(server: &mut ServerState) {
             .eviction
             .apply_new_limit(&mut dispatcher.ctx, limit);
     }
-    server.keyspace.register_keys(ANNOUNCED_PER_TURN);
+    server.keyspace.register_keys(ANNOUNCED_PER_ITERATION);
     if !server.eviction.is_pending || server.is_loading() {
         return;
     }
     let mut slice = TimeSlice::begin(server, Job::Eviction);
     let dispatcher = server.own_dispatcher();
-    let (eviction, mut ctx) = (dispatcher.eviction, dispatcher.ctx);
+    let eviction = dispatcher.eviction;
+    let mut ctx = dispatcher.ctx;
     let excess = ctx.excess_memory();
     let room = eviction.evict_and_measure(&mut ctx, slice.share_of(STEPS_PER_SLICE), excess);
     if room == Room::Pending && !ctx.server.clients.is_paused() {
@@ -447,7 +448,8 @@ pub(crate) fn check_memory_limit(server: &mut ServerState) {
         return;
     }
     let dispatcher = server.own_dispatcher();
-    let (eviction, mut ctx) = (dispatcher.eviction, dispatcher.ctx);
+    let eviction = dispatcher.eviction;
+    let mut ctx = dispatcher.ctx;
     let excess = ctx.excess_memory();
     if excess == 0 {
         eviction.note_below_limit(&mut ctx);

@@ -64,7 +64,7 @@ impl Expiry {
     /// Removes some expired keys at the end of an iteration, if `expiry-cycle` is `ordered`. A writable replica removes
     /// only keys that its own clients have written.
     #[inline]
-    pub(crate) fn turn(&mut self, server: &mut ServerState) {
+    pub(crate) fn tick(&mut self, server: &mut ServerState) {
         let now_ms = server.now.unix_ms();
         if now_ms == self.checked_ms && !self.has_more_due {
             return;
@@ -180,12 +180,14 @@ impl Expiry {
         // Expired elements get at most half of the time; the rest is for expired keys.
         self.expire_elements_in_order(server, begun + budget_ns / 2);
         let ends = begun + budget_ns;
-        let (mut looked, mut stale) = (0, 0);
+        let mut looked = 0;
+        let mut stale = 0;
         for index in self.in_turn(server) {
             loop {
                 let drawn = draw_keys(server, index);
-                (looked, stale) = (looked + drawn.0, stale + drawn.1);
-                if (server.stopwatch)() >= ends && drawn.1 > 0 {
+                looked = looked + drawn.0;
+                stale = stale + drawn.1;
+                if (server.clock_ns)() >= ends && drawn.1 > 0 {
                     server.stats.counters.expire_cut_short += 1;
                     self.from = index.index() + 1;
                     end_sampling(server, looked, stale);
@@ -210,7 +212,7 @@ impl Expiry {
                 if steps > 0 {
                     break;
                 }
-                if (server.stopwatch)() >= ends {
+                if (server.clock_ns)() >= ends {
                     // Begin with the next database next time, so that this one does not starve the others.
                     self.from = index.index() + 1;
                     server.stats.counters.expire_cut_short += 1;
@@ -232,8 +234,8 @@ fn tell_modules(server: &mut ServerState) {
 /// the last cycle. While the monitor is off, nothing is measured.
 fn report_slow_removals(server: &mut ServerState) {
     let latency = &mut server.stats.latency;
-    let stopwatch = (latency.threshold_ms() > 0).then_some(server.stopwatch);
-    let slowest = server.keyspace.time_removals(stopwatch);
+    let clock_ns = (latency.threshold_ms() > 0).then_some(server.clock_ns);
+    let slowest = server.keyspace.time_removals(clock_ns);
     let seconds = server.now.unix_secs();
     latency.note("expire-del", slowest.expired_ns / 1000, seconds);
     latency.note("eviction-del", slowest.evicted_ns / 1000, seconds);
@@ -260,7 +262,8 @@ fn is_any_due(server: &ServerState) -> bool {
 
 /// Checks some random keys of a database. Returns how many it has checked, and how many had expired.
 fn draw_keys(server: &mut ServerState, index: DbIndex) -> (u32, u32) {
-    let (mut looked, mut stale) = (0, 0);
+    let mut looked = 0;
+    let mut stale = 0;
     while looked < DRAWN_KEYS {
         let random = server.rng.bits();
         match server.keyspace.expire_sampled(index, random) {

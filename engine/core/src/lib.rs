@@ -44,7 +44,7 @@ mod transaction;
 pub use crate::persistence::SnapshotCheck;
 pub use ctx::{ServerCtx, ServerHandler, ServerSpec, Subsystems, server_spec};
 pub use dispatch::effects::Publication;
-pub use dovetail_command::ctx::Stopwatch;
+pub use dovetail_command::ctx::MonotonicClock;
 pub use http::endpoint::HttpEndpoint;
 pub use http::status::HTTP_ENDPOINTS;
 pub use pubsub::subscriptions::Topic;
@@ -65,9 +65,9 @@ use crate::persistence::Loader;
 use crate::pubsub::deliver;
 use crate::replication::Links;
 use crate::scripting::is_script_ready;
-use crate::stats::log_late_replies;
-use crate::tiering::StoreTurns;
-use check::check_world;
+use crate::stats::log_slow_replies;
+use crate::tiering::StoreDriver;
+use check::check_server;
 use cluster::Node;
 use cron::Cron;
 use dovetail_base::{ConnId, Micros, Now};
@@ -134,7 +134,7 @@ pub struct EngineOptions {
     /// The bus, if this server is a node of a cluster.
     pub cluster: Option<Box<ClusterBus>>,
     /// The clock that measures how long commands take.
-    pub stopwatch: Stopwatch,
+    pub clock_ns: MonotonicClock,
     /// Opens the Lua states of the script debugger. `None`: scripts cannot be debugged.
     pub open_debugger: Option<OpenLua>,
 }
@@ -155,7 +155,7 @@ pub struct Engine {
     cron: Cron,
     expiry: Expiry,
     defrag: Defrag,
-    store_turns: StoreTurns,
+    store_driver: StoreDriver,
     loader: Loader,
     replicator: Replicator,
     links: Links,
@@ -192,7 +192,7 @@ impl Engine {
             cron: Cron::default(),
             expiry: Expiry::default(),
             defrag: Defrag::default(),
-            store_turns: StoreTurns::default(),
+            store_driver: StoreDriver::default(),
             loader: Loader::default(),
             replicator: Replicator::default(),
             links: Links::default(),
@@ -298,9 +298,9 @@ impl Machine for Engine {
         }
     }
 
-    fn end_turn(&mut self, now: Now, out: &mut Outbox) {
+    fn end_iteration(&mut self, now: Now, out: &mut Outbox) {
         self.server.now = now;
-        self.finish_turn(out);
+        self.before_sleep(out);
         self.hand_over_actions(out);
         out.switch_to = self.server.out.switch_to.take();
         out.listeners_changed |= std::mem::take(&mut self.server.out.listeners_changed);
@@ -322,23 +322,23 @@ impl Machine for Engine {
 
     fn wait_options(&mut self, now: Now) -> WaitOptions {
         let server = &mut self.server;
-        if server.stats.counters.turns > 0 && server.scripts.busy.is_none() {
+        if server.stats.counters.iterations > 0 && server.scripts.busy.is_none() {
             server
                 .stats
                 .counters
-                .end_turn(now.monotonic.minus(server.now.monotonic));
+                .end_iteration(now.monotonic.minus(server.now.monotonic));
             if server.stats.late.is_watching() {
-                log_late_replies(server, now);
+                log_slow_replies(server, now);
             }
         }
         let sleep = if is_script_ready(server) || server.is_shutting_down() {
             Micros(0)
         } else {
-            self.next_duty().minus(now.monotonic)
+            self.next_hook_due().minus(now.monotonic)
         };
         self.replicator
             .expect_wakeup_at(&self.server, now.monotonic.plus(sleep));
-        let (min_events, max_delay) = self.requests.gather_options(&self.server.config);
+        let (min_events, max_delay) = self.requests.batch_options(&self.server.config);
         WaitOptions {
             timeout: Some(sleep),
             min_events,
@@ -371,7 +371,7 @@ impl Machine for Engine {
     fn check_without_data(&self) {
         // The last iteration before the process ends may leave work undone.
         if self.server.pending.shutdown == Shutdown::Running {
-            check_world(&self.server);
+            check_server(&self.server);
             self.requests.check();
             self.loader.check(&self.server);
             self.migrator.check(&self.server);

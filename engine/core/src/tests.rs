@@ -6,8 +6,8 @@ mod budget;
 mod clients;
 mod cluster_commands;
 mod cluster_replicas;
-mod coalesce;
 mod computations;
+mod cross_client_batch;
 mod defrag;
 mod delayed_replies;
 mod directives;
@@ -16,7 +16,6 @@ mod evict;
 mod expiry;
 mod framing;
 mod http_clients;
-mod late;
 mod links;
 mod migrate;
 mod modules;
@@ -27,6 +26,7 @@ mod received_files;
 mod replication;
 mod reply_limits;
 mod slices;
+mod slow_replies;
 mod snapshot_loading;
 mod stream_claims;
 mod stream_copies;
@@ -202,9 +202,9 @@ impl Rig {
     }
 
     /// Ends the iteration. Then the connections are gone that the engine has closed.
-    fn end_turn(&mut self) {
+    fn end_iteration(&mut self) {
         let before: Vec<bool> = self.peers.iter().map(|p| p.closed.is_some()).collect();
-        self.engine.end_turn(self.now(), &mut self.out);
+        self.engine.end_iteration(self.now(), &mut self.out);
         let peers = &mut self.peers;
         self.engine
             .drain_replies(&mut |conn, reply: &mut ReplyBuf| {
@@ -243,7 +243,7 @@ impl Rig {
     fn run(&mut self, peer: usize, lines: &[&str]) -> String {
         let wire: String = lines.iter().map(|line| format!("{line}\r\n")).collect();
         self.send(peer, wire.as_bytes());
-        self.end_turn();
+        self.end_iteration();
         self.received(peer)
     }
 
@@ -251,12 +251,12 @@ impl Rig {
     fn finish(&mut self, peer: usize) {
         let conn = self.peers[peer].id;
         self.event(Event::EndOfInput { conn });
-        self.end_turn();
+        self.end_iteration();
     }
 
     fn advance_ms(&mut self, millis: u64) {
         self.millis += millis;
-        self.end_turn();
+        self.end_iteration();
     }
 
     fn is_closed(&self, peer: usize) -> bool {

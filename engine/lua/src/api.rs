@@ -143,7 +143,9 @@ impl<'a> Api<'a> {
         on_error: OnError,
     ) -> mlua::Result<Value> {
         self.remove_memory_limit(lua)?;
-        let answer = (self.store_words(lua, args)).and_then(|()| self.ask(lua, on_error));
+        let answer = self
+            .store_words(lua, args)
+            .and_then(|()| self.ask(lua, on_error));
         lua.set_memory_limit(self.link.memory_limit())?;
         settle(lua, answer, on_error)
     }
@@ -162,7 +164,8 @@ impl<'a> Api<'a> {
             None => &reply.to_vec(),
         };
         if let [b'-', line @ .., b'\r', b'\n'] = bytes {
-            let (line, counted) = (line.to_vec(), true);
+            let line = line.to_vec();
+            let counted = true;
             let raised = ScriptError::Reply { line, counted };
             return settle(lua, Err(raised.into()), on_error);
         }

@@ -42,7 +42,9 @@ impl<'c> Call<'c> {
     /// An argument that is a number, or a string with a number.
     pub(super) fn number(&self, index: usize) -> mlua::Result<f64> {
         let given = self.args.get(index);
-        (given.and_then(to_number)).ok_or_else(|| self.wrong_type(index, "number", given))
+        given
+            .and_then(to_number)
+            .ok_or_else(|| self.wrong_type(index, "number", given))
     }
 
     /// Like [`Self::number`], but the argument may be missing or nil.

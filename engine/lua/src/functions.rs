@@ -374,7 +374,8 @@ impl Functions {
 }
 
 fn already_exists(what: &str, name: &[u8], after: &str) -> Vec<u8> {
-    let (what, after) = (what.as_bytes(), after.as_bytes());
+    let what = what.as_bytes();
+    let after = after.as_bytes();
     [b"ERR ", what, name, after, b" already exists"].concat()
 }
 
@@ -392,7 +393,8 @@ fn run_library(
     } else {
         LOAD_TICKS_MAX
     };
-    let (mut with, mut ticks) = (Resume::Load { first_id }, 0);
+    let mut with = Resume::Load { first_id };
+    let mut ticks = 0;
     let before = loop {
         with = match vm.resume(with).ok_or(NO_VM)? {
             Yield::Tick => {

@@ -335,7 +335,9 @@ fn run_vm(
     let debugger = debugger.map(|(it, getlocal)| Debugger::new(&lua, &api, getlocal, &it.source));
     let debugger = debugger.transpose()?;
     lua.scope(|scope| {
-        let (link, api, compiled) = (&link, &api, &compiled);
+        let link = &link;
+        let api = &api;
+        let compiled = &compiled;
         let globals = globals(&lua, scope, api, environment)?;
         if let Some(debugger) = &debugger {
             debugger.install(&lua, scope, &globals.raw_get("redis")?)?;
@@ -442,7 +444,8 @@ impl<'a> CompiledScripts<'a> {
     fn finish_and_wait(&self, lua: &Lua, ok: bool, value: Value) -> mlua::Result<NextScript> {
         lua.set_memory_limit(0)?;
         let link = self.api.link;
-        let (was_library, was_running) = (self.loading.take().is_some(), self.running.take());
+        let was_library = self.loading.take().is_some();
+        let was_running = self.running.take();
         if link.killed.take() {
             link.tick_every(lua, pace::INSTRUCTIONS_MAX)?;
             let line = format!("ERR {}", link.kill_reason.get().text());
@@ -462,7 +465,8 @@ impl<'a> CompiledScripts<'a> {
 
     /// Writes the result of a script to the shared buffers.
     fn store_result(&self, lua: &Lua, ok: bool, value: &Value) -> ScriptOutcome {
-        let (api, link) = (self.api, self.api.link);
+        let api = self.api;
+        let link = self.api.link;
         if ok {
             let mut result = link.buffers.result.borrow_mut();
             // A table can hold one string many times.
@@ -500,7 +504,8 @@ impl<'a> CompiledScripts<'a> {
     /// Yields `step`, then does the work that the executor asks for, until it asks to run a script or
     /// to end.
     fn wait_for_run(&self, lua: &Lua, mut step: Yield) -> mlua::Result<NextScript> {
-        let (api, link) = (self.api, self.api.link);
+        let api = self.api;
+        let link = self.api.link;
         debug_assert!(
             !self.running.get(),
             "the next script begins before the last one has ended"

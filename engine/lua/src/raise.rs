@@ -56,7 +56,8 @@ pub(super) fn reply(line: &str) -> mlua::Error {
         line.starts_with("ERR "),
         "the error statistics need a code: {line}"
     );
-    let (line, counted) = (line.into(), false);
+    let line = line.into();
+    let counted = false;
     ScriptError::Reply { line, counted }.into()
 }
 

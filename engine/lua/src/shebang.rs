@@ -117,7 +117,8 @@ pub(super) fn read_library(source: &[u8]) -> Result<(Vec<u8>, usize), Vec<u8>> {
     };
     // The first word is `#!` followed by the name of the engine, which may be empty.
     let engine = words.first().and_then(|first| first.strip_prefix(b"#!"));
-    let (engine, mut name) = (engine.unwrap_or_default(), None);
+    let engine = engine.unwrap_or_default();
+    let mut name = None;
     for option in words.iter().skip(1) {
         let parts = option.split_at_checked(b"name=".len());
         let Some((_, value)) = parts.filter(|it| it.0.eq_ignore_ascii_case(b"name=")) else {

@@ -120,9 +120,11 @@ fn a_suspended_script_continues_where_it_stopped() {
 
 #[test]
 fn two_vms_can_run_in_turns() {
-    let (mut one, mut two) = (Scripts::new(1), Scripts::new(2));
+    let mut one = Scripts::new(1);
+    let mut two = Scripts::new(2);
     let source = "local n = 0 while n < 20000 do n = n + 1 end return n";
-    let (mut first, mut second) = (begin(&mut one, source), begin(&mut two, source));
+    let mut first = begin(&mut one, source);
+    let mut second = begin(&mut two, source);
     while first == Yield::Tick || second == Yield::Tick {
         for (scripts, step) in [(&mut one, &mut first), (&mut two, &mut second)] {
             if *step == Yield::Tick {

@@ -227,7 +227,8 @@ fn change_fields(fields: &mut PackedTable, probes: &[[u8; 13]], value: &[u8]) {
             fields.insert(hash(member), member, value, &hash);
         }
     });
-    let (size, start) = (fields.len(), cpu_ns());
+    let size = fields.len();
+    let start = cpu_ns();
     while !fields.is_empty() {
         fields.drain(&mut 1000);
     }
@@ -286,10 +287,10 @@ fn change_ranked(ranked: &mut RankTree, probes: &[[u8; 13]], scores: &[f64]) {
             ranked.insert(hash_of, member, old + 1.0, &hash);
         }
     });
-    let mut turn = 0;
+    let mut round = 0;
     let rescore = best(PROBES, || {
-        turn += 1;
-        for (member, score) in probes.iter().zip(scores.iter().cycle().skip(turn)) {
+        round += 1;
+        for (member, score) in probes.iter().zip(scores.iter().cycle().skip(round)) {
             ranked.insert(hash(member), member, *score, &hash);
         }
     });
@@ -300,10 +301,12 @@ fn change_ranked(ranked: &mut RankTree, probes: &[[u8; 13]], scores: &[f64]) {
         }
     });
     let after = ranked.memory() as f64 / size as f64;
-    let (ranks, start) = (size / 4..size / 2, cpu_ns());
+    let ranks = size / 4..size / 2;
+    let start = cpu_ns();
     ranked.remove_range(ranks.clone(), &hash, &mut |_, _| {});
     let cut = (cpu_ns() - start) as f64 / ranks.len() as f64;
-    let (left, start) = (ranked.len(), cpu_ns());
+    let left = ranked.len();
+    let start = cpu_ns();
     while !ranked.is_empty() {
         ranked.drain(&mut 1000);
     }
@@ -315,7 +318,8 @@ fn change_ranked(ranked: &mut RankTree, probes: &[[u8; 13]], scores: &[f64]) {
 }
 
 fn main() {
-    let (mut sizes, mut names) = (Vec::new(), Vec::new());
+    let mut sizes = Vec::new();
+    let mut names = Vec::new();
     for argument in std::env::args().skip(1) {
         match argument.parse::<usize>() {
             Ok(size) => sizes.push(size),

@@ -79,7 +79,8 @@ impl<T> Arena<T> {
 
     /// Removes and returns the item with this index.
     pub(crate) fn remove(&mut self, index: u32) -> T {
-        let (next, prev) = (self.free, NONE);
+        let next = self.free;
+        let prev = NONE;
         let cell = self.cells.at_mut(index as usize);
         let Cell::Held(item) = std::mem::replace(cell, Cell::Free { next, prev }) else {
             unreachable!("an index in use has an item");
@@ -154,13 +155,17 @@ impl<T> Arena<T> {
     /// Asserts the invariants.
     pub(crate) fn check(&self) {
         self.cells.check();
-        let (mut free, mut next, mut before) = (0, self.free, NONE);
+        let mut free = 0;
+        let mut next = self.free;
+        let mut before = NONE;
         while next != NONE {
             let Cell::Free { next: after, prev } = *self.cells.at(next as usize) else {
                 panic!("the list has free cells only");
             };
             assert_eq!(prev, before, "the list is linked in both directions");
-            (before, next, free) = (next, after, free + 1);
+            before = next;
+            next = after;
+            free = free + 1;
         }
         assert_eq!(self.iter().count(), self.held, "number of items");
         assert_eq!(free + self.held, self.cells.len(), "cells are held or free");

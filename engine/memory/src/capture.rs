@@ -106,7 +106,8 @@ impl<T> Capturing<T> {
         changing: Option<Locator>,
     ) {
         segment.each_of_home(home, |place| {
-            let (entry, locator) = (table.entry_ref(segment, place), segment.locator(place));
+            let entry = table.entry_ref(segment, place);
+            let locator = segment.locator(place);
             let may_wait = changing != Some(locator) && self.to.is_long(entry);
             if may_wait && is_only_one(segment, home, locator) {
                 self.long.borrow_mut().waiting.insert(locator);
@@ -123,7 +124,8 @@ impl<T> Capturing<T> {
         let Some(segment) = table.directory().segment(probe) else {
             return;
         };
-        let (home, locator) = (probe.home(), probe.locator());
+        let home = probe.home();
+        let locator = probe.locator();
         if !self.has_shown(segment, home) {
             prefetch_home(table, segment, home);
             self.show_home(table, segment, home, Some(locator));

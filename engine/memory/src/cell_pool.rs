@@ -126,7 +126,8 @@ impl CellPool {
             .source
             .acquire(bytes, self.kind)
             .unwrap_or_else(|| std::alloc::handle_alloc_error(HeapPages::layout(bytes)));
-        let (age, address) = (self.acquired, base.addr().get());
+        let age = self.acquired;
+        let address = base.addr().get();
         debug_assert!(
             address.is_multiple_of(PAGE_BYTES),
             "a chunk starts at a page"
@@ -175,7 +176,8 @@ impl CellPool {
         chunk.free.push(number);
         chunk.used -= 1;
         self.used -= 1;
-        let (is_leaving, is_empty) = (chunk.is_leaving, chunk.used == 0);
+        let is_leaving = chunk.is_leaving;
+        let is_empty = chunk.used == 0;
         if !is_leaving {
             self.open.insert((chunk.age, address));
         }

@@ -160,7 +160,9 @@ impl Directory {
     pub(crate) fn begin(&mut self, segment: SegmentPtr) {
         debug_assert!(self.root.is_empty(), "the directory is empty");
         self.root = vec![Node::new(vec![segment], 64)];
-        (self.shift, self.mask, self.segments) = (64, 0, 1);
+        self.shift = 64;
+        self.mask = 0;
+        self.segments = 1;
     }
 
     /// Records that the segment of `probe` was split: `buddy` is its new upper half. Both segments have depth
@@ -283,7 +285,8 @@ impl Directory {
         if buddy.root_depth() != node.root_depth() || !is_small {
             return false;
         }
-        let (low, high) = (first.min(other), first.max(other));
+        let low = first.min(other);
+        let high = first.max(other);
         let shift = node.shift.min(buddy.shift);
         let spread = |at: usize| {
             let times = 1_usize << (self.root[at].shift - shift);
@@ -340,7 +343,9 @@ impl Directory {
     pub(crate) fn clear(&mut self) {
         let nodes: Vec<(usize, Node)> = self.nodes().collect();
         self.root = Vec::new();
-        (self.shift, self.mask, self.segments) = (64, 0, 0);
+        self.shift = 64;
+        self.mask = 0;
+        self.segments = 0;
         for (_, node) in nodes {
             // SAFETY: each node is in the list once, and the root that pointed to it is freed.
             unsafe { free_node(node) }

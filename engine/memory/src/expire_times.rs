@@ -145,7 +145,8 @@ impl ExpireTimes {
         let Some(word) = record.expire_time_word() else {
             return;
         };
-        let (plan, expire_time) = (record.plan(), word & !EXPIRE_TIME_MARK);
+        let plan = record.plan();
+        let expire_time = word & !EXPIRE_TIME_MARK;
         if word != self.word(expire_time) {
             table
                 .record_mut(id)

@@ -150,7 +150,8 @@ impl Groups {
 
     /// Adds a new entry.
     pub(crate) fn insert(&mut self, probe: Probe, key: &[u8]) {
-        let (group, trace) = (probe.group(), Trace::new(probe.locator()));
+        let group = probe.group();
+        let trace = Trace::new(probe.locator());
         debug_assert_eq!(
             group,
             (self.group_of)(key),
@@ -283,7 +284,8 @@ impl Groups {
 
     /// Asserts that the index has all entries. Cost: a pass over all of them.
     pub(crate) fn check<T>(&self, table: &Table<T>) {
-        let (mut expected, mut found) = (Vec::new(), Vec::new());
+        let mut expected = Vec::new();
+        let mut found = Vec::new();
         table.each_place(|segment, place| {
             let key = table.record(segment.slot(place).id()).key();
             expected.push(((self.group_of)(key), Trace::new(segment.locator(place))));

@@ -252,7 +252,8 @@ pub(crate) fn share(from: u32, to: u32) -> u64 {
 /// The inverse of [`spread`]: the smallest upper 32 bits of a hash that map to `prefix` or above.
 fn unspread(prefix: u32) -> u64 {
     let wanted = u64::from(prefix) << 4;
-    let (mut low, mut high) = (0_u64, 1 << 32);
+    let mut low = 0_u64;
+    let mut high = 1 << 32;
     while low < high {
         let middle = (low + high) / 2;
         if spread(middle << 32) >> 32 < wanted {

@@ -74,7 +74,8 @@ impl<'a> Intset<'a> {
     /// # Errors
     /// If `value` is not in the set: the index at which to insert it.
     pub fn search(self, value: i64) -> Result<usize, usize> {
-        let (mut low, mut high) = (0, self.len());
+        let mut low = 0;
+        let mut high = self.len();
         // Check the end first: most sets are filled in ascending order, so new values usually belong there.
         if high > 0 && self.get(high - 1) < value {
             return Err(high);
@@ -190,7 +191,8 @@ pub fn remove_at(buffer: &mut impl Splice, index: usize) {
 /// Rewrites all integers with `width` bytes.
 fn widen(buffer: &mut impl Splice, width: usize) {
     let old = Intset::new(buffer.bytes());
-    let (len, old_width) = (old.len(), old.width());
+    let len = old.len();
+    let old_width = old.width();
     let end = HEAD_BYTES + len * old_width;
     buffer.splice(end, 0, len * (width - old_width));
     // From the last to the first, so that no integer is overwritten before it has moved.
@@ -250,7 +252,8 @@ mod tests {
         fn intset_behaves_like_an_ordered_set(
             steps in proptest::collection::vec((any::<bool>(), 0u8..4, any::<i64>()), 1..200)
         ) {
-            let (mut set, mut model) = (EMPTY.to_vec(), BTreeSet::new());
+            let mut set = EMPTY.to_vec();
+            let mut model = BTreeSet::new();
             for (adds, range, value) in steps {
                 let value = match range {
                     0 => value % 50,

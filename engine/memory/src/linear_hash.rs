@@ -226,7 +226,8 @@ impl<B: Default> LinearHash<B> {
         }
         if self.sweep >= self.buckets.len() {
             self.bound = self.swept;
-            (self.sweep, self.swept) = (0, 0);
+            self.sweep = 0;
+            self.swept = 0;
         }
     }
 

@@ -179,7 +179,8 @@ impl RadixQueue {
     pub fn insert(&mut self, number: u64, locator: Locator) {
         if self.len == 0 {
             debug_assert_eq!(self.blocks, 0, "an empty queue has no blocks");
-            (self.base, self.redistributing) = (number, None);
+            self.base = number;
+            self.redistributing = None;
         } else if number < self.base {
             self.lower_base(number);
         }
@@ -396,7 +397,8 @@ impl RadixQueue {
                     return;
                 }
                 let bucket = index(u64::from(level.occupied.trailing_zeros()));
-                let (bits, bucket) = (1_u64 << bucket, &mut level.buckets[bucket]);
+                let bits = 1_u64 << bucket;
+                let bucket = &mut level.buckets[bucket];
                 while *budget > 0
                     && let Some(block) = bucket.blocks.pop()
                 {
@@ -442,7 +444,8 @@ impl RadixQueue {
     /// # Panics
     /// When one is broken.
     pub fn check(&self) {
-        let (mut len, mut blocks) = (0, 0);
+        let mut len = 0;
+        let mut blocks = 0;
         for (depth, level) in self.levels.iter().enumerate() {
             let shift = low_u32(depth as u64) * DIGIT_BITS;
             let own = self.base >> shift & DIGIT_MASK;
@@ -590,7 +593,8 @@ mod tests {
                     prop_assert!(model.iter().any(|item| item.1 == drawn.0));
                 }
             }
-            let (blocks, mut slices) = (queue.blocks, 0);
+            let blocks = queue.blocks;
+            let mut slices = 0;
             while queue.memory() > 0 {
                 queue.drain(&mut 3);
                 slices += 1;
@@ -607,7 +611,8 @@ mod tests {
         for n in 1..100_000 {
             queue.insert(5_000_000, Locator(n));
         }
-        let (mut taken, mut calls) = (0, 0);
+        let mut taken = 0;
+        let mut calls = 0;
         while taken < 100_000 {
             let mut steps = 64;
             while queue.next(5_000_000, &mut steps).is_some() {

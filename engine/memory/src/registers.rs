@@ -67,7 +67,8 @@ mod avx2 {
         let (targets, _) = registers.as_chunks_mut::<32>();
         let (blocks, _) = packed.as_chunks::<24>();
         for (target, block) in targets.iter_mut().zip(blocks) {
-            let (first, second) = (block.as_ptr(), block[8..].as_ptr());
+            let first = block.as_ptr();
+            let second = block[8..].as_ptr();
             // SAFETY: the block has 24 bytes: 16 from the first one on, and 16 from byte 8 on.
             let bytes = unsafe { _mm256_loadu2_m128i(second.cast(), first.cast()) };
             let words = _mm256_shuffle_epi8(bytes, distribute);

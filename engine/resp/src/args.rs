@@ -125,7 +125,8 @@ impl<'a> Args<'a> {
     #[must_use]
     #[inline]
     pub fn framed(&self) -> Option<&'a [u8]> {
-        let (count, name) = (self.spans.len() as u64, self.spans[0]);
+        let count = self.spans.len() as u64;
+        let name = self.spans[0];
         let from = name.start as usize;
         // Read the 8 bytes before the command name. The `?` returns early if the name is in a separate buffer.
         let head = self.bytes.get(from.checked_sub(8)?..from)?.first_chunk()?;

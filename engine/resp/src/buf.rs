@@ -315,10 +315,12 @@ impl ReplyBuf {
             ranges.is_sorted_by(|one, next| one.end <= next.start),
             "the ranges are in order"
         );
-        let (all, mut from) = (self.to_vec(), 0);
+        let all = self.to_vec();
+        let mut from = 0;
         let mut other = Self::new();
         for range in ranges {
-            let (start, end) = (range.start.min(all.len()), range.end.min(all.len()));
+            let start = range.start.min(all.len());
+            let end = range.end.min(all.len());
             other.bytes.extend_from_slice(&all[from..start.max(from)]);
             other.bytes.extend_from_slice(text);
             from = end.max(from);
@@ -393,7 +395,8 @@ mod tests {
 
     #[test]
     fn append_moves_all_pieces_in_order() {
-        let (mut a, mut b) = (sample(), sample());
+        let mut a = sample();
+        let mut b = sample();
         a.append(&mut b);
         assert!(b.is_empty());
         assert_eq!(a.to_vec(), b"abCDEfgHabCDEfgH");

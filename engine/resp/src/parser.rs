@@ -222,7 +222,9 @@ impl Parser {
 
     /// Forgets everything. Must be called when the buffer was emptied.
     pub fn reset(&mut self) {
-        (self.missing, self.awaiting, self.pos) = (0, None, 0);
+        self.missing = 0;
+        self.awaiting = None;
+        self.pos = 0;
         self.first = self.spans.len();
         self.forget();
     }
@@ -240,7 +242,10 @@ impl Parser {
         for span in &mut self.spans {
             *span = span.shifted_back(start);
         }
-        (self.missing, self.awaiting, self.first, self.pos) = (0, None, 0, end - start);
+        self.missing = 0;
+        self.awaiting = None;
+        self.first = 0;
+        self.pos = end - start;
     }
 
     /// Adds the large argument that was received into its own buffer.
@@ -323,16 +328,19 @@ impl Parser {
     /// complete.
     #[inline]
     fn short_words(&mut self, bytes: &[u8]) -> bool {
-        let (mut pos, mut missing) = (self.pos, self.missing);
+        let mut pos = self.pos;
+        let mut missing = self.missing;
         while missing > 0
             && let Some((len, start)) = short_line(bytes, pos)
             && bytes[pos] == b'$'
             && start + len + 2 <= bytes.len()
         {
             self.spans.push(Span::inline(start, len));
-            (pos, missing) = (start + len + 2, missing - 1);
+            pos = start + len + 2;
+            missing = missing - 1;
         }
-        (self.pos, self.missing) = (pos, missing);
+        self.pos = pos;
+        self.missing = missing;
         missing == 0
     }
 
@@ -427,7 +435,8 @@ fn incomplete<T>(line: &[u8], error: ProtocolError) -> Result<Option<T>, Protoco
 #[inline]
 fn short_line(bytes: &[u8], pos: usize) -> Option<(usize, usize)> {
     let line: &[u8; 5] = bytes.get(pos..pos + 5)?.try_into().ok()?;
-    let (ones, tens) = (line[1].wrapping_sub(b'0'), line[2].wrapping_sub(b'0'));
+    let ones = line[1].wrapping_sub(b'0');
+    let tens = line[2].wrapping_sub(b'0');
     if line[2] == b'\r' && ones <= 9 {
         return Some((usize::from(ones), pos + 4));
     }

@@ -29,7 +29,8 @@ const fn headers() -> [[u8; 5]; 100] {
     let mut table = [[0; 5]; 100];
     let mut n = 0;
     while n < 100 {
-        let (tens, ones) = (b'0' + (n / 10) as u8, b'0' + (n % 10) as u8);
+        let tens = b'0' + (n / 10) as u8;
+        let ones = b'0' + (n % 10) as u8;
         table[n] = if n < 10 {
             [b'$', ones, b'\r', b'\n', 0]
         } else {
@@ -65,7 +66,8 @@ fn copy_ends<const N: usize>(from: &[u8], to: &mut [u8]) -> bool {
     let (Some(first), Some(last)) = (from.first_chunk::<N>(), from.last_chunk::<N>()) else {
         return false;
     };
-    let (first, last) = (*first, *last);
+    let first = *first;
+    let last = *last;
     if let Some(to) = to.first_chunk_mut::<N>() {
         *to = first;
     }

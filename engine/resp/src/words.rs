@@ -54,7 +54,8 @@ const fn is_space(byte: u8) -> bool {
 /// Removes quotes and escapes from the argument at `start`, in place. Returns the position after it, and the
 /// length of the result.
 fn one_word(line: &mut [u8], start: usize) -> Result<(usize, usize), UnbalancedQuotes> {
-    let (mut read, mut write) = (start, start);
+    let mut read = start;
+    let mut write = start;
     // The quote that is open at `read`.
     let mut quote = None;
     loop {
@@ -64,7 +65,8 @@ fn one_word(line: &mut [u8], start: usize) -> Result<(usize, usize), UnbalancedQ
             (Some(_), []) => return Err(UnbalancedQuotes),
             (None, [byte, ..]) if is_space(*byte) => return Ok((read, write - start)),
             (None, [byte @ (b'"' | b'\''), ..]) => {
-                (quote, read) = (Some(*byte), read + 1);
+                quote = Some(*byte);
+                read = read + 1;
                 continue;
             }
             (Some(quote), [byte, after @ ..]) if *byte == quote => {

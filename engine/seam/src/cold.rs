@@ -130,7 +130,7 @@ pub trait ColdStore: fmt::Debug {
     /// disk. The engine limits the memory for reads with it.
     fn value_bytes(&self, handle: Handle) -> u64;
 
-    /// Asks for a value. The read begins in one of the next calls of [`Self::turn`], and many run at the same time.
+    /// Asks for a value. The read begins in one of the next calls of [`Self::tick`], and many run at the same time.
     /// The engine has one read at most for each value.
     fn start_read(&mut self, handle: Handle);
 
@@ -147,7 +147,7 @@ pub trait ColdStore: fmt::Debug {
     /// Runs at the end of each iteration of the event loop: starts reads and writes, and does a short step of reclaiming
     /// space. `now` is monotonic. Returns when it must run again if nothing wakes the loop: `now` if
     /// [`Self::take_reads`] has results, [`Micros::NEVER`] if there is nothing to do.
-    fn turn(&mut self, now: Micros) -> Micros;
+    fn tick(&mut self, now: Micros) -> Micros;
 
     /// The reason why [`Self::put`] would refuse a short value now, if there is one.
     fn refusal(&self) -> Option<Refusal>;

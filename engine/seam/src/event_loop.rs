@@ -33,7 +33,7 @@ pub enum LoopEnd<Sockets> {
 
 /// What the event loop does after an iteration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TurnOutcome {
+pub enum IterationOutcome {
     /// The loop runs another iteration.
     Again,
     /// The loop ends, because the machine is finished.
@@ -69,14 +69,14 @@ pub fn run_event_loop<P: Poller>(
     poller.adopt(sockets)?;
     let mut event_loop = EventLoop::begin(counters, machine, host, name);
     loop {
-        match event_loop.turn(&mut poller, machine, host)? {
-            TurnOutcome::Again => {}
-            TurnOutcome::Finished => {
+        match event_loop.tick(&mut poller, machine, host)? {
+            IterationOutcome::Again => {}
+            IterationOutcome::Finished => {
                 // The connections are closed when the poller is dropped.
                 host.on_finished();
                 return Ok(LoopEnd::Finished);
             }
-            TurnOutcome::Switch(to) => {
+            IterationOutcome::Switch(to) => {
                 let counters = event_loop.end(&mut poller, machine);
                 return Ok(LoopEnd::Switch {
                     to,
@@ -118,20 +118,21 @@ impl EventLoop {
     ///
     /// # Errors
     /// When the poller can no longer wait.
-    pub fn turn<P: Poller>(
+    pub fn tick<P: Poller>(
         &mut self,
         poller: &mut P,
         machine: &mut dyn Machine,
         host: &mut dyn LoopHost<P::ListenSocket>,
-    ) -> Result<TurnOutcome, SystemError> {
-        let (out, counters) = (&mut self.out, &mut self.counters);
+    ) -> Result<IterationOutcome, SystemError> {
+        let out = &mut self.out;
+        let counters = &mut self.counters;
         apply_actions(poller, machine, out);
         if std::mem::take(&mut out.listeners_changed) {
             let lacks_encryption = !P::ENCRYPTS && host.needs_encryption();
             if lacks_encryption || P::HAS_THREADS != out.wants_threads {
                 // Restart the same poller, to add TLS or to add or remove I/O threads. The next loop takes the new
                 // listeners.
-                return Ok(TurnOutcome::Switch(self.poller_name));
+                return Ok(IterationOutcome::Switch(self.poller_name));
             }
             take_listeners(poller, host);
         }
@@ -171,7 +172,7 @@ impl EventLoop {
             }
         }
         out.counters.events = counters.events;
-        machine.end_turn(now, out);
+        machine.end_iteration(now, out);
         machine.drain_replies(&mut |conn, reply| {
             poller.send(conn, reply);
             debug_assert!(
@@ -185,9 +186,9 @@ impl EventLoop {
     }
 
     /// Decides at the end of an iteration whether the loop goes on.
-    fn outcome(&mut self, machine: &mut dyn Machine) -> TurnOutcome {
+    fn outcome(&mut self, machine: &mut dyn Machine) -> IterationOutcome {
         if machine.is_finished() {
-            return TurnOutcome::Finished;
+            return IterationOutcome::Finished;
         }
         let to = self.out.switch_to.take();
         debug_assert_ne!(
@@ -195,7 +196,7 @@ impl EventLoop {
             Some(self.poller_name),
             "all sockets would move to the same poller"
         );
-        to.map_or(TurnOutcome::Again, TurnOutcome::Switch)
+        to.map_or(IterationOutcome::Again, IterationOutcome::Switch)
     }
 
     /// Applies the machine's last actions before the poller releases its sockets, and returns the counters. New

@@ -451,7 +451,8 @@ pub trait Host {
     }
     /// Logs a warning if `io-threads` allows more threads than can work at the same time.
     fn check_io_threads(&mut self, config: &Config) {
-        let (wanted, processors) = (config.network.io_threads.0.unwrap_or(1), self.processors());
+        let wanted = config.network.io_threads.0.unwrap_or(1);
+        let processors = self.processors();
         if wanted > processors {
             let line = format!(
                 "WARNING: io-threads is {wanted}, but the server may use only {processors} processors. More threads \
@@ -465,8 +466,8 @@ pub trait Host {
         let io_threads = config.network.io_threads.0;
         SocketOptions {
             keepalive_secs: config.network.tcp_keepalive_secs,
-            accepts_per_turn: config.network.max_new_connections_per_cycle,
-            handshakes_per_turn: config.network.max_new_tls_connections_per_cycle,
+            accepts_per_iteration: config.network.max_new_connections_per_cycle,
+            handshakes_per_iteration: config.network.max_new_tls_connections_per_cycle,
             connections_max: config.limits.maxclients as usize,
             source: config.network.bind_source_addr.0,
             io_threads: io_threads.unwrap_or_else(|| self.processors().min(AUTO_IO_THREADS_MAX)),

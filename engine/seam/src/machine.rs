@@ -88,7 +88,7 @@ pub trait Machine {
     fn on_connect_started(&mut self, _ticket: ConnectTicket, _result: Result<ConnId, SystemError>) {
     }
     /// Called after the last event of each wait.
-    fn end_turn(&mut self, now: Now, out: &mut Outbox);
+    fn end_iteration(&mut self, now: Now, out: &mut Outbox);
     /// Gives every finished reply to `send`, which takes the whole buffer and returns how many bytes of
     /// this connection are still unsent.
     fn drain_replies(&mut self, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize);

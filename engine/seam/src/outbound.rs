@@ -250,7 +250,7 @@ impl<T> OutboundConnections<T> {
         let (ticket, error) = self.failed.pop_front()?;
         debug_assert!(
             self.connections.contains_key(&ticket),
-            "further failures would not be reported in this turn"
+            "further failures would not be reported in this iteration"
         );
         let connection = self.connections.remove(&ticket)?;
         Some((ticket, connection.data, error))
@@ -462,7 +462,8 @@ mod tests {
     #[test]
     fn output_is_sent_once_in_the_order_of_writing() {
         let mut rig = Rig::default();
-        let (a, b) = (rig.open("a", conn(1)), rig.open("b", conn(2)));
+        let a = rig.open("a", conn(1));
+        let b = rig.open("b", conn(2));
         for (ticket, text) in [(b, "1"), (a, "2"), (b, "3")] {
             rig.write(ticket, text);
         }
@@ -512,7 +513,8 @@ mod tests {
     #[test]
     fn an_attempt_that_fails_at_once_is_reported_unless_it_was_closed() {
         let mut rig = Rig::default();
-        let (a, b) = (rig.request("a"), rig.request("b"));
+        let a = rig.request("a");
+        let b = rig.request("b");
         rig.outbound.on_connect_started(a, Err(ERROR));
         rig.outbound.on_connect_started(b, Err(ERROR));
         rig.outbound.close(a, Close::Now, &mut rig.actions);
@@ -524,7 +526,8 @@ mod tests {
     #[test]
     fn the_last_output_is_sent_before_the_connection_closes() {
         let mut rig = Rig::default();
-        let (a, b) = (rig.open("a", conn(1)), rig.open("b", conn(2)));
+        let a = rig.open("a", conn(1));
+        let b = rig.open("b", conn(2));
         rig.write(a, "bye");
         for ticket in [a, b] {
             let actions = &mut rig.actions;

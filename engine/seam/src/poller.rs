@@ -225,9 +225,9 @@ pub struct SocketOptions {
     /// Idle time before the first TCP keep-alive probe, in seconds; 0 disables the probes.
     pub keepalive_secs: u32,
     /// How many connections each listener accepts in one iteration, if the poller can limit it.
-    pub accepts_per_turn: u32,
+    pub accepts_per_iteration: u32,
     /// How many TLS handshakes the poller begins in one iteration. Each one costs much more time than a request.
-    pub handshakes_per_turn: u32,
+    pub handshakes_per_iteration: u32,
     /// The maximum number of open connections. Beyond it, the TLS layer closes the oldest client that has not
     /// finished its handshake. The machine itself refuses other surplus clients.
     pub connections_max: usize,
@@ -244,8 +244,8 @@ impl Default for SocketOptions {
     fn default() -> Self {
         Self {
             keepalive_secs: 300,
-            accepts_per_turn: 10,
-            handshakes_per_turn: 1,
+            accepts_per_iteration: 10,
+            handshakes_per_iteration: 1,
             connections_max: usize::MAX,
             source: None,
             io_threads: 1,

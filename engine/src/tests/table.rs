@@ -55,7 +55,8 @@ fn rules_may_name_all_commands_of_redis_and_valkey() {
     let lines = public.chain(later).filter(|line| !line.starts_with('#'));
     let names = lines.map(|line| line.split(' ').next().unwrap());
     let is_accepted = |name: &&str| {
-        let (allow, deny) = (format!("+{name}"), format!("-{name}"));
+        let allow = format!("+{name}");
+        let deny = format!("-{name}");
         let words = ["user", &allow, &deny].map(str::as_bytes);
         dovetail_acl::check_user(&words, &catalog).is_ok()
     };
@@ -94,7 +95,8 @@ fn missing_commands_can_be_forbidden_and_mistyped_ones_cannot() {
 fn every_row_is_complete() {
     let table = CommandTable::new(SERVER_FAMILIES, FAMILIES, &[]);
     for (_, row) in table.rows() {
-        let (name, spec) = (&row.full_name, row.spec);
+        let name = &row.full_name;
+        let spec = row.spec;
         assert_eq!(spec.name, spec.name.to_lowercase(), "{name}");
         assert!(!spec.summary.is_empty(), "{name} has no summary");
         assert!(!spec.since.is_empty(), "{name} has no version");
@@ -165,7 +167,8 @@ fn facts_of(row: &Row) -> String {
     let flags = sorted(row.flags.without(NOT_COMPARED).names().collect());
     let categories = sorted(row.spec.all_categories().names().collect());
     let tips = sorted(row.spec.tips.to_vec());
-    let (name, arity) = (&row.full_name, row.spec.arity);
+    let name = &row.full_name;
+    let arity = row.spec.arity;
     format!("{name};{arity};{flags};{first},{last},{step};{categories};{tips}")
 }
 

@@ -72,7 +72,9 @@ impl ModuleValue for Stats {
 
 /// Reads the items that `save` has written. Any client can send items with RESTORE, so they must be checked.
 fn load(_version: u16, items: &mut ItemReader) -> Result<Box<dyn ModuleValue>, Damaged> {
-    let (count, sum, max) = (items.unsigned()?, items.double()?, items.double()?);
+    let count = items.unsigned()?;
+    let sum = items.double()?;
+    let max = items.double()?;
     if count == 0 || !sum.is_finite() || !max.is_finite() {
         return Err(Damaged("a number is out of range"));
     }
@@ -94,7 +96,8 @@ const COMMANDS: &[Spec] = &[
 
 /// Checks everything first, and then changes the value. The log and the replicas get the command as it was sent.
 fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (key, number) = (ctx.key(args.get(1)), double(args.get(2))?);
+    let key = ctx.key(args.get(1));
+    let number = double(args.get(2))?;
     let finite = |sum: f64| {
         sum.is_finite()
             .then_some(sum)
@@ -108,7 +111,9 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         stats.count = stats.count.saturating_add(1);
         module::changed(ctx, &key, "stats.add");
     } else {
-        let (count, sum, max) = (1, finite(number)?, number);
+        let count = 1;
+        let sum = finite(number)?;
+        let max = number;
         let stored = db.put_module(&key, Box::new(Stats { count, sum, max }), ExpireTime::Clear);
         notify_write(ctx, &key, stored, EventClasses::MODULE, "stats.add");
     }

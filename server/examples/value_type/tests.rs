@@ -114,7 +114,8 @@ fn a_replica_gets_the_snapshot_and_then_the_changes() {
 #[test]
 fn both_operators_are_told_if_a_replica_lacks_the_module() {
     let [own, plain] = [Folder::new("own"), Folder::new("plain")];
-    let (primary, replica) = (own.start(backends()), plain.start(Backends::default()));
+    let primary = own.start(backends());
+    let replica = plain.start(Backends::default());
     await_reply(&primary, "STATS.ADD k 1.5", "+OK");
     follow(&replica, &primary);
     await_reply(&replica, "TYPE k", "+stats-run");

@@ -117,7 +117,8 @@ mod tests {
     #[test]
     fn a_hostname_equals_the_ip_address_it_last_resolved_to() {
         let mut names = HostCache::default();
-        let (name, ip) = (address("db", 7), address("10.0.0.1", 7));
+        let name = address("db", 7);
+        let ip = address("10.0.0.1", 7);
         assert!(!names.are_same(&name, &ip));
         names.remember("db", Some([10, 0, 0, 1].into()));
         assert!(names.are_same(&name, &ip));

@@ -158,7 +158,7 @@ impl NodeConnections {
         true
     }
 
-    /// Closes a connection after sending the output of this turn. That output may contain a REPLICAOF for a node
+    /// Closes a connection after sending the output of this iteration. That output may contain a REPLICAOF for a node
     /// whose role is about to change.
     pub(crate) fn close_after_sending(&mut self, ticket: Option<ConnectTicket>) {
         if let Some(ticket) = ticket {

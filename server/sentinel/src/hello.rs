@@ -58,9 +58,11 @@ pub(crate) fn read_epoch(arg: &[u8]) -> Option<u64> {
 
 impl fmt::Display for Hello<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Address { host, port }, primary) = (&self.address, &self.primary);
+        let Address { host, port } = &self.address;
+        let primary = &self.primary;
         write!(out, "{host},{port},{},{},", self.run_id, self.epoch)?;
-        let (name, Address { host, port }) = (primary.name, &primary.address);
+        let name = primary.name;
+        let Address { host, port } = &primary.address;
         write!(out, "{name},{host},{port},{}", primary.config_epoch)
     }
 }

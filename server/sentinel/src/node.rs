@@ -264,7 +264,8 @@ impl Node {
 
     /// Changes the node's address. Closes the command connection, so that it reconnects to `address` without delay.
     pub(crate) fn move_to(&mut self, address: Address, state: &mut SentinelState) {
-        (self.address, self.connect_attempted_at) = (address, None);
+        self.address = address;
+        self.connect_attempted_at = None;
         self.hang_up(state);
     }
 
@@ -288,7 +289,8 @@ impl Node {
         words: &[&str],
         state: &mut SentinelState,
     ) -> bool {
-        let (ticket, name) = (self.command_connection, self.name_of(words[0]));
+        let ticket = self.command_connection;
+        let name = self.name_of(words[0]);
         let rest: Vec<&[u8]> = words[1..].iter().map(|word| word.as_bytes()).collect();
         state.connections.send(ticket, request, name, &rest)
     }
@@ -352,7 +354,8 @@ impl Node {
         self.last_reply_at = state.time();
         self.is_login_refused = is_error(b"NOAUTH");
         if is_pong || is_error(b"LOADING") || is_error(b"MASTERDOWN") {
-            (self.last_valid_reply_at, self.unanswered_since) = (state.time(), None);
+            self.last_valid_reply_at = state.time();
+            self.unanswered_since = None;
         }
         if is_error(b"BUSY") && !self.is_up() && !self.is_script_kill_sent {
             self.is_script_kill_sent = true;
@@ -368,19 +371,23 @@ impl Node {
             return None;
         };
         let new = ServerInfo::read(&String::from_utf8_lossy(&text));
-        let (old, role) = (&self.server_info, new.role.unwrap_or(self.role));
+        let old = &self.server_info;
+        let role = new.role.unwrap_or(self.role);
         let changes = InfoChanges {
             has_rebooted: !old.run_id.is_empty() && old.run_id != new.run_id,
             has_new_role: role != self.role,
         };
         if changes.has_new_role {
-            (self.role, self.role_since) = (role, now);
+            self.role = role;
+            self.role_since = now;
         }
         if (&new.primary_address, new.fenced_epoch) != (&old.primary_address, old.fenced_epoch) {
             self.unchanged_since = now;
         }
         self.was_primary |= new.role == Some(Role::Primary);
-        (self.server_info, self.info_text, self.info_received_at) = (new, text, Some(now));
+        self.server_info = new;
+        self.info_text = text;
+        self.info_received_at = Some(now);
         Some(changes)
     }
 
@@ -391,7 +398,8 @@ impl Node {
             value => Some(value),
         };
         if let Some(Value::Error(why)) = first {
-            let (address, why) = (&self.address, String::from_utf8_lossy(why));
+            let address = &self.address;
+            let why = String::from_utf8_lossy(why);
             let line = format!("The instance at {address} has refused a command: {why}");
             state.host.log(log_event::INSTANCE_REFUSES, &line);
         }

@@ -81,7 +81,8 @@ impl Sentinel {
 }
 
 fn network(server: &ServerConfig) -> Network {
-    let (port, tls) = (server.network.port, &server.tls);
+    let port = server.network.port;
+    let tls = &server.tls;
     let prefers_tls = tls.tls_port != 0 && (tls.tls_replication || port == 0);
     Network {
         port: if prefers_tls { tls.tls_port } else { port },
@@ -95,8 +96,10 @@ fn network(server: &ServerConfig) -> Network {
 fn for_clients(server: ServerConfig) -> ServerConfig {
     let mut config = ServerConfig::default();
     let io_threads = config.network.io_threads;
-    (config.network, config.tls) = (server.network, server.tls);
-    (config.limits, config.security) = (server.limits, server.security);
+    config.network = server.network;
+    config.tls = server.tls;
+    config.limits = server.limits;
+    config.security = server.security;
     config.network.io_threads = io_threads;
     // Ignore `rename-command`: the file may rename commands that a sentinel does not have.
     config.security.rename_command.0.clear();
@@ -127,12 +130,12 @@ impl Machine for Sentinel {
         connections.outbound.on_connect_started(ticket, result);
     }
 
-    fn end_turn(&mut self, now: Now, out: &mut Outbox) {
+    fn end_iteration(&mut self, now: Now, out: &mut Outbox) {
         self.watcher.borrow_mut().state.set_time(now);
         // The engine goes first, because it may still run commands. The watcher then saves their changes before any
         // reply is sent.
-        self.engine.end_turn(now, out);
-        self.watcher.borrow_mut().finish_turn();
+        self.engine.end_iteration(now, out);
+        self.watcher.borrow_mut().before_sleep();
         self.pass_on(out);
     }
 

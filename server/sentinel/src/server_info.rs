@@ -93,8 +93,10 @@ impl ServerInfo {
     /// Parses the text of INFO. Ignores unknown and malformed fields; missing ones get the defaults of Redis.
     pub(crate) fn read(text: &str) -> Self {
         let mut info = Self::default();
-        let (mut host, mut port) = ("", "");
-        let (mut mode, mut copies) = ("", 0);
+        let mut host = "";
+        let mut port = "";
+        let mut mode = "";
+        let mut copies = 0;
         let mut acks = 0;
         for (field, value) in text.lines().filter_map(|line| line.split_once(':')) {
             let id = || value.chars().take(64).collect();

@@ -89,7 +89,7 @@ impl SentinelState {
         }
     }
 
-    /// The monotonic time of this turn.
+    /// The monotonic time of this iteration.
     pub(crate) const fn time(&self) -> Micros {
         self.now
     }

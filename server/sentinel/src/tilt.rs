@@ -8,7 +8,7 @@ use crate::timers::Timers;
 use dovetail_base::{Micros, Now};
 use dovetail_seam::log_event::{self, LogEvent};
 
-/// Detects clock jumps between turns, and tracks TILT mode, in which the sentinel starts no failover.
+/// Detects clock jumps between iterations, and tracks TILT mode, in which the sentinel starts no failover.
 #[derive(Debug, Default)]
 pub(crate) struct Tilt {
     last_time: Option<Now>,

@@ -39,7 +39,7 @@ timers! {
     down_after: "DEFAULT-DOWN-AFTER", 30_000;
     /// `failover-timeout` of a new primary.
     failover_timeout: "DEFAULT-FAILOVER-TIMEOUT", 180_000;
-    /// TILT begins when the clock jumps by more than this between two turns.
+    /// TILT begins when the clock jumps by more than this between two iterations.
     tilt_trigger: "TILT-TRIGGER", 2_000;
     /// Duration of TILT after the last jump.
     tilt_period: "TILT-PERIOD", 30_000;

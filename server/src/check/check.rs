@@ -231,7 +231,11 @@ fn check_log(
     args: &Arguments,
 ) -> Result<Verdict, Unreadable> {
     let outcome = log::read(source, from, args).map_err(Unreadable::reading)?;
-    let of_module = (outcome.log.names.rows()).find_map(|(name, _)| verdict_on_command(name));
+    let of_module = outcome
+        .log
+        .names
+        .rows()
+        .find_map(|(name, _)| verdict_on_command(name));
     report.log = Some(outcome.log);
     let tail = match outcome.end {
         Ok(tail) => tail,
@@ -241,7 +245,8 @@ fn check_log(
         Tail::Complete => of_module.unwrap_or(Verdict::Whole),
         _ if !is_last => Verdict::Damaged(Damage::TornInMiddle(tail)),
         Tail::Record { .. } => {
-            let (at, word_bytes) = (outcome.unfinished, args.proto_max_bulk_len);
+            let at = outcome.unfinished;
+            let word_bytes = args.proto_max_bulk_len;
             let found = log::find_enclosed_commands(&report.path, at, report.bytes, word_bytes);
             let enclosed = found.map_err(Unreadable::reading)?;
             Verdict::Torn { tail, enclosed }

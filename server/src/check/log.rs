@@ -111,7 +111,8 @@ pub(crate) fn read(mut source: SourceFile, from: u64, args: &Arguments) -> io::R
     counter.leave_database();
     let mut log = counter.log;
     log.seals.number = reader.seals();
-    (log.from, log.whole_to) = (from, reader.cut_at());
+    log.from = from;
+    log.whole_to = reader.cut_at();
     Ok(Outcome {
         log,
         end,
@@ -207,7 +208,8 @@ pub(crate) fn find_enclosed_commands(
 ) -> io::Result<Option<EnclosedCommands>> {
     let file = File::open(path)?;
     let mut buffer = vec![0; WINDOW_BYTES];
-    let (mut at, mut tried) = (record, 0);
+    let mut at = record;
+    let mut tried = 0;
     while at < len {
         let got = file.read_at(&mut buffer, at)?;
         if got == 0 {
@@ -254,7 +256,8 @@ fn beginnings(bytes: &[u8]) -> impl Iterator<Item = usize> {
 /// record may be torn.
 fn whole_commands(file: &File, from: u64, word_bytes: u64) -> io::Result<Option<u64>> {
     let mut reader = Reader::new(from).with_word_limit(word_bytes);
-    let (mut at, mut commands) = (from, 0);
+    let mut at = from;
+    let mut commands = 0;
     loop {
         match reader.next_item() {
             Ok(Some(LogItem::Command { .. })) => commands += 1,

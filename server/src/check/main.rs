@@ -136,7 +136,8 @@ fn check_path(path: &Path, args: &Arguments) -> (Entry, Status) {
 }
 
 fn cut_if_allowed(checked: Checked, request: CutRequest, args: &Arguments) -> (Entry, Status) {
-    let (mut out, mut err) = (io::stdout(), io::stderr());
+    let mut out = io::stdout();
+    let mut err = io::stderr();
     let talk: &mut dyn Write = if args.json { &mut err } else { &mut out };
     let outcome = repair::repair(&checked, request, args.yes, talk);
     let mut entry = Entry::new(checked);

@@ -15,7 +15,8 @@ const OTHER_BYTES: usize = 32;
 
 /// One line for each of the first records from offset `at` on.
 pub(crate) fn first_words(path: &Path, at: u64) -> io::Result<Vec<String>> {
-    let (mut file, mut bytes) = (File::open(path)?, Vec::new());
+    let mut file = File::open(path)?;
+    let mut bytes = Vec::new();
     file.seek(SeekFrom::Start(at))?;
     file.take(LOOKED_AT as u64).read_to_end(&mut bytes)?;
     Ok(lines_of(&bytes))

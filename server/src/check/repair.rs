@@ -80,12 +80,14 @@ pub(crate) fn repair(
 }
 
 fn damage(file: &FileReport) -> Error {
-    let (path, verdict) = (file.path.display(), &file.verdict);
+    let path = file.path.display();
+    let verdict = &file.verdict;
     anyhow!("{path} has other damage than a torn tail: {verdict}")
 }
 
 fn not_last(path: &Path, manifest: &Path) -> Error {
-    let (path, manifest) = (path.display(), manifest.display());
+    let path = path.display();
+    let manifest = manifest.display();
     anyhow!(
         "{path} is not the last file that {manifest} lists, and the files after it depend on all of its commands"
     )
@@ -157,7 +159,8 @@ fn time_plan(checked: &Checked, until: i64) -> Result<Option<Plan<'_>>> {
             .as_ref()
             .and_then(|it| seconds_of(it.aux("ctime")?));
         if let Some(written) = written.filter(|written| *written > until) {
-            let (path, time) = (file.path.display(), time_text(written));
+            let path = file.path.display();
+            let time = time_text(written);
             bail!("the snapshot in {path} was written after the requested time: {time}");
         }
     }
@@ -198,7 +201,8 @@ fn refuse_before_others(path: &Path) -> Result<()> {
 
 /// Prints what will be removed.
 fn explain(plan: &Plan<'_>, talk: &mut dyn Write) -> io::Result<()> {
-    let (path, len) = (plan.file.path.display(), plan.file.bytes);
+    let path = plan.file.path.display();
+    let len = plan.file.bytes;
     let removed = plural(len - plan.to, "byte");
     writeln!(talk, "{path}: {}", plan.why)?;
     if let Some(doubt) = &plan.doubt {
@@ -208,7 +212,8 @@ fn explain(plan: &Plan<'_>, talk: &mut dyn Write) -> io::Result<()> {
     for line in first_words(&plan.file.path, plan.to)? {
         writeln!(talk, "  {line}")?;
     }
-    let (new, old) = (grouped(plan.to), grouped(len));
+    let new = grouped(plan.to);
+    let old = grouped(len);
     writeln!(talk, "{path} will have {new} bytes instead of {old}.")
 }
 

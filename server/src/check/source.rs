@@ -63,7 +63,8 @@ impl SourceFile {
             self.taken == self.back.len(),
             "earlier bytes were read first"
         );
-        (self.back, self.taken) = (bytes, 0);
+        self.back = bytes;
+        self.taken = 0;
     }
 
     /// Returns the next byte without consuming it; `None` at the end of the file.

@@ -94,7 +94,8 @@ fn notes(out: &mut String, file: &FileReport) {
         return;
     };
     if let Some(cut) = tail.cut() {
-        let (left, gone) = (grouped(cut), grouped(file.bytes - cut));
+        let left = grouped(cut);
+        let gone = grouped(file.bytes - cut);
         put!(out, "  --fix cuts it to {left} bytes and removes {gone}");
     }
     if let Some(enclosed) = enclosed {
@@ -130,7 +131,8 @@ fn describe_snapshot(out: &mut String, snapshot: &Snapshot, bytes: u64) {
     let aux = snapshot.aux.iter().map(|(name, value)| {
         let date = (*name.text == *b"ctime").then(|| seconds_of(&value.text));
         let date = date.flatten().map(|at| format!(" ({})", date_text(at)));
-        let (name, value) = (shown(name), shown(value));
+        let name = shown(name);
+        let value = shown(value);
         format!("{name} {value}{}", date.unwrap_or_default())
     });
     let aux: Vec<String> = aux.collect();
@@ -140,7 +142,8 @@ fn describe_snapshot(out: &mut String, snapshot: &Snapshot, bytes: u64) {
     if snapshot.functions.number > 0 {
         let names = listed(snapshot.libraries.iter().map(shown));
         let Count { number, bytes } = snapshot.functions;
-        let (libraries, bytes) = (plural(number, "library"), grouped(bytes));
+        let libraries = plural(number, "library");
+        let bytes = grouped(bytes);
         put!(out, "  functions: {libraries} with {bytes} bytes: {names}");
     }
     if snapshot.skipped > 0 {
@@ -180,7 +183,8 @@ fn modules_table(snapshot: &Snapshot) -> Table {
             Some(version) => format!("no: version {version} is kept as it is"),
             None => "yes".to_owned(),
         };
-        let (name, module) = (data.of.name.to_string(), data.module().unwrap_or("unknown"));
+        let name = data.of.name.to_string();
+        let module = data.module().unwrap_or("unknown");
         let place = data.place_name().replace('_', " ");
         table.row(
             &[&name, module, &place, &checked],
@@ -209,16 +213,19 @@ fn keys_table(snapshot: &Snapshot) -> Table {
         ">at byte",
     ]);
     for (bytes, at, key) in snapshot.biggest.iter() {
-        let (name, db) = (shown(&key.name), key.db.to_string());
+        let name = shown(&key.name);
+        let db = key.db.to_string();
         let elements = key.elements.map_or("-".to_owned(), |it| grouped(it as u64));
-        let (bytes, at) = (grouped(bytes), at.to_string());
+        let bytes = grouped(bytes);
+        let at = at.to_string();
         table.row(&[&name, &db, key.type_name(), &bytes, &elements, &at], &[]);
     }
     table
 }
 
 fn describe_log(out: &mut String, log: &Log, bytes: u64) {
-    let (number, len) = (log.commands.number, grouped(bytes - log.from));
+    let number = log.commands.number;
+    let len = grouped(bytes - log.from);
     let mut head = format!("  log, {len} bytes, {}", plural(number, "command"));
     if log.transactions > 0 {
         head.push_str(", ");
@@ -249,7 +256,8 @@ fn describe_log(out: &mut String, log: &Log, bytes: u64) {
     }
     let largest = &log.largest;
     let name = String::from_utf8_lossy(&quote_if_needed(&largest.name)).into_owned();
-    let (bytes, at) = (grouped(largest.bytes), largest.at);
+    let bytes = grouped(largest.bytes);
+    let at = largest.at;
     put!(out, "  largest: {name} of {bytes} bytes at byte {at}");
     out.push_str(&commands_table(&log.names).print());
     let mut table = Table::new(&["database", ">commands", ">bytes"]);

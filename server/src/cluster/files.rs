@@ -95,7 +95,8 @@ impl NodeFile {
     /// When another process has locked it, or the system refuses it.
     pub(super) fn open(name: &Path) -> Result<Self> {
         let refuse = |error: io::Error| {
-            let (name, why) = (name.display(), reason(&error));
+            let name = name.display();
+            let why = reason(&error);
             anyhow!(
                 "Can't open the cluster configuration file '{name}': {why}. Let the server read and write it, or \
                  change cluster-config-file"
@@ -169,7 +170,8 @@ impl NodeFile {
             let _ignored = file.try_lock();
         });
         if let Some(file) = file {
-            (self.locked, self.present) = (file, version.id());
+            self.locked = file;
+            self.present = version.id();
         }
         done
     }

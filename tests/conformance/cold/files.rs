@@ -27,10 +27,11 @@ pub fn memory_is_bounded_however_fast_values_come(member: ColdStoreEntry) {
     rig.fill(10_000, 10);
     let index = rig.store.sizes().index_memory;
     assert!((1..=32 * 10_000 + MB as u64).contains(&index), "{index}");
-    // There is no turn until the store is busy.
+    // There is no iteration until the store is busy.
     for _ in 0..BUFFERS_MAX * 3 / 2 / (100 * KB) {
         rig.put(100 * KB);
-        let (waiting, buffers) = (rig.store.sizes().waiting_bytes, rig.store.buffer_memory());
+        let waiting = rig.store.sizes().waiting_bytes;
+        let buffers = rig.store.buffer_memory();
         assert!(waiting <= BUFFERS_MAX as u64, "{waiting} bytes wait");
         assert!(buffers <= BUFFERS_MAX, "{buffers} bytes in buffers");
     }
@@ -82,7 +83,7 @@ pub fn the_files_stay_near_the_limit(member: ColdStoreEntry) {
             rig.remove(handle);
         }
         if round % 10 == 0 {
-            rig.turn();
+            rig.tick();
             let most = rig.folder.bytes().max(rig.store.sizes().disk_bytes);
             assert!(
                 most <= LIMIT as u64 * 5 / 4,
@@ -179,7 +180,7 @@ pub fn dropping_the_store_removes_its_files_and_no_others(member: ColdStoreEntry
     rig.scan(&mut scan, Scanner::Slices);
     let handle = rig.any();
     rig.start_read(handle);
-    rig.turn();
+    rig.tick();
     let (folder, _) = rig.stop();
     // An empty file for the lock may stay.
     let mut left = folder.files();
@@ -230,7 +231,7 @@ pub fn failed_writes_lose_nothing_and_are_tried_again(member: ColdStoreEntry) {
         limit_files(limit);
         let error = (0..1000).find_map(|_| {
             let value = rig.noise(100 * KB);
-            rig.turn();
+            rig.tick();
             rig.offer_patiently(value).err()
         });
         let Some(Refusal::Failed(error)) = error else {
@@ -248,7 +249,7 @@ pub fn failed_writes_lose_nothing_and_are_tried_again(member: ColdStoreEntry) {
         // Several attempts fail. Between them, the store is due within a second.
         let end = rig.now.plus(Micros::from_secs(3));
         rig.until("three seconds have passed", |rig| {
-            let due = rig.turn();
+            let due = rig.tick();
             assert!(due == Micros::NEVER || due <= rig.now.plus(Micros::from_secs(1)));
             rig.now >= end
         });

@@ -43,14 +43,14 @@ macro_rules! cold_store {
         values::handles_stay_small,
         values::a_full_store_takes_values_as_soon_as_others_are_removed,
         values::a_new_limit_applies_at_once_and_removes_nothing,
-        values::waiting_until_ready_needs_no_turns,
+        values::waiting_until_ready_needs_no_iterations,
         values::sizes_follow_the_values,
         values::random_calls_agree_with_a_model,
     ); };
     (@scans $row:expr) => { $crate::cold_store!(@together $row =>
         scans::a_scan_of_an_empty_store_ends,
         scans::a_scan_in_slices_shows_each_value_once,
-        scans::a_blocking_scan_needs_no_turns,
+        scans::a_blocking_scan_needs_no_iterations,
         scans::puts_and_reads_work_during_a_scan,
         scans::a_scan_can_be_ended_early,
     ); };

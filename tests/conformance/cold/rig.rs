@@ -190,14 +190,14 @@ impl Rig {
         *self.model.range(Handle(from)..).next().unwrap().0
     }
 
-    pub(super) fn turn(&mut self) -> Micros {
+    pub(super) fn tick(&mut self) -> Micros {
         self.now = self.now.plus(Micros(100));
-        self.store.turn(self.now)
+        self.store.tick(self.now)
     }
 
-    /// Ends a turn, and sleeps as the event loop does: until the store is due, or wakes it.
+    /// Ends an iteration, and sleeps as the event loop does: until the store is due, or wakes it.
     pub(super) fn sleep(&mut self, what: &str) {
-        let due = self.turn();
+        let due = self.tick();
         self.sleep_until(due, what);
     }
 
@@ -214,7 +214,7 @@ impl Rig {
         let deadline = Instant::now() + TIMEOUT;
         while !is_done(self) {
             assert!(Instant::now() < deadline, "timeout: {what}");
-            let due = self.turn();
+            let due = self.tick();
             if is_done(self) {
                 return;
             }
@@ -253,18 +253,18 @@ impl Rig {
         self.offer_patiently(value).unwrap()
     }
 
-    /// Puts `count` random values, and ends a turn now and then.
+    /// Puts `count` random values, and ends an iteration now and then.
     pub(super) fn fill(&mut self, count: usize, len: usize) -> Vec<Handle> {
         let put = |index| {
             if index % 16 == 15 {
-                self.turn();
+                self.tick();
             }
             self.put(len)
         };
         (0..count).map(put).collect()
     }
 
-    /// Leaves about 4 MB of values of mixed lengths, with gaps between them. The last ones were put in this turn.
+    /// Leaves about 4 MB of values of mixed lengths, with gaps between them. The last ones were put in this iteration.
     pub(super) fn fill_mixed(&mut self) {
         for (count, len) in [
             (300, 20),
@@ -291,7 +291,7 @@ impl Rig {
             self.remove(handle);
             self.put(len);
             if index % 16 == 15 {
-                self.turn();
+                self.tick();
             }
         }
     }
@@ -349,7 +349,8 @@ impl Rig {
 
     /// Does one step of a scan.
     pub(super) fn scan(&mut self, scan: &mut Scan, by: Scanner) -> Scanned {
-        let (mut bytes, mut longest) = (0, 0);
+        let mut bytes = 0;
+        let mut longest = 0;
         let scanned = self.store.scan(by, &mut |handle, value| {
             assert!(scan.shown.insert(handle), "{handle:?} is shown twice");
             assert!(

@@ -26,7 +26,7 @@ pub fn a_scan_in_slices_shows_each_value_once(member: ColdStoreEntry) {
     rig.scan_all(Scanner::Slices);
 }
 
-pub fn a_blocking_scan_needs_no_turns(member: ColdStoreEntry) {
+pub fn a_blocking_scan_needs_no_iterations(member: ColdStoreEntry) {
     let mut rig = Rig::new(member);
     rig.fill_mixed();
     // Reads that run at the beginning of the scan end afterwards.
@@ -34,14 +34,14 @@ pub fn a_blocking_scan_needs_no_turns(member: ColdStoreEntry) {
         let handle = rig.any();
         rig.start_read(handle);
     }
-    rig.turn();
+    rig.tick();
     rig.fill(10, KB);
     rig.scan_all(Scanner::Blocking);
     rig.finish_reads();
     // A scan that began in slices may be finished at once, for example at a shutdown.
     let mut scan = rig.begin_scan();
     rig.scan(&mut scan, Scanner::Slices);
-    rig.turn();
+    rig.tick();
     rig.finish_scan(&mut scan, Scanner::Blocking);
     rig.store.end_scan();
 }
@@ -57,7 +57,8 @@ pub fn puts_and_reads_work_during_a_scan(member: ColdStoreEntry) {
             break;
         }
         rig.put(20 * KB);
-        let (first, second) = (rig.any(), rig.any());
+        let first = rig.any();
+        let second = rig.any();
         rig.start_read(first);
         rig.read_now(second);
         rig.finish_reads();
@@ -79,7 +80,7 @@ pub fn a_scan_can_be_ended_early(member: ColdStoreEntry) {
         let mut scan = rig.begin_scan();
         for _ in 0..steps {
             rig.scan(&mut scan, Scanner::Slices);
-            rig.turn();
+            rig.tick();
         }
         rig.store.end_scan();
         // What the store has read ahead for the ended scan is out of date now.
@@ -117,7 +118,7 @@ pub fn a_child_scans_while_its_parent_goes_on(member: ColdStoreEntry) {
         let value = rig.noise(20 * KB);
         let offered = rig.offer(value);
         assert!(!matches!(offered, Err(Refusal::Failed(_))), "{offered:?}");
-        rig.turn();
+        rig.tick();
     }
     rig.until_written();
     rig.check();

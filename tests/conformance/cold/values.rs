@@ -15,10 +15,10 @@ pub fn a_new_store_is_empty_and_has_nothing_to_do(member: ColdStoreEntry) {
     assert_eq!(rig.store.refusal(), None);
     rig.store.wait_until_ready();
     rig.take_reads();
-    rig.until("it is idle", |rig| rig.turn() == Micros::NEVER);
+    rig.until("it is idle", |rig| rig.tick() == Micros::NEVER);
     rig.fill_mixed();
     rig.check();
-    rig.until("it is idle again", |rig| rig.turn() == Micros::NEVER);
+    rig.until("it is idle again", |rig| rig.tick() == Micros::NEVER);
 }
 
 pub fn values_of_any_length_are_read_exactly(member: ColdStoreEntry) {
@@ -60,7 +60,7 @@ pub fn many_reads_end_once_each(member: ColdStoreEntry) {
     rig.until_written();
     handles.iter().for_each(|&handle| rig.start_read(handle));
     // A read that waits must not take the results of the others, or their wake.
-    rig.turn();
+    rig.tick();
     rig.read_now(handles[0]);
     rig.finish_reads();
     // With one read at a time, no other read causes the wake that this one forgets.
@@ -68,7 +68,7 @@ pub fn many_reads_end_once_each(member: ColdStoreEntry) {
         rig.start_read(handle);
         rig.finish_reads();
     }
-    rig.turn();
+    rig.tick();
     rig.take_reads();
 }
 
@@ -79,7 +79,7 @@ pub fn a_reused_handle_gives_the_new_value(member: ColdStoreEntry) {
         let old = rig.put(if round % 10 == 2 { 2 * MB } else { 40 * KB });
         match round % 3 {
             0 => {}
-            1 => _ = rig.turn(),
+            1 => _ = rig.tick(),
             _ => rig.until_written(),
         }
         rig.remove(old);
@@ -150,7 +150,7 @@ pub fn a_new_limit_applies_at_once_and_removes_nothing(member: ColdStoreEntry) {
 }
 
 /// This is how the engine loads a snapshot that is larger than memory.
-pub fn waiting_until_ready_needs_no_turns(member: ColdStoreEntry) {
+pub fn waiting_until_ready_needs_no_iterations(member: ColdStoreEntry) {
     let mut rig = Rig::new(member);
     for _ in 0..400 {
         rig.store.wait_until_ready();
@@ -236,6 +236,6 @@ fn random_call(rig: &mut Rig, scan: &mut Option<Scan>, is_growing: bool) {
         (90, _) => rig.finish_reads(),
         (91, None) if rig.below(8) == 0 => *scan = Some(rig.begin_scan()),
         (92, None) => rig.store.wait_until_ready(),
-        _ => _ = rig.turn(),
+        _ => _ = rig.tick(),
     }
 }

@@ -131,7 +131,8 @@ pub(super) fn file_ids_are_never_reused<P: TestFolder>(rig: &mut Rig<P>) {
 pub(super) fn renaming_replaces_an_existing_file<P: TestFolder>(rig: &mut Rig<P>) {
     rig.create("old", b"old");
     rig.create("new", b"new");
-    let (from, to) = (rig.path("new"), rig.path("old"));
+    let from = rig.path("new");
+    let to = rig.path("old");
     rig.disk().rename(&from, &to).unwrap();
     assert_eq!(rig.names(), ["old"]);
     assert_eq!(rig.contents("old"), b"new");
@@ -142,7 +143,8 @@ pub(super) fn renaming_replaces_an_existing_file<P: TestFolder>(rig: &mut Rig<P>
 
 pub(super) fn an_open_file_stays_valid_after_a_rename<P: TestFolder>(rig: &mut Rig<P>) {
     let file = rig.create("a", b"1");
-    let (from, to) = (rig.path("a"), rig.path("b"));
+    let from = rig.path("a");
+    let to = rig.path("b");
     rig.disk().rename(&from, &to).unwrap();
     let other = rig.create("a", b"x");
     rig.write(file, b"2");
@@ -331,7 +333,8 @@ pub(super) fn jobs_run_in_order_and_wake_the_loop<P: TestFolder>(rig: &mut Rig<P
 }
 
 pub(super) fn a_job_uses_the_same_files<P: TestFolder>(rig: &mut Rig<P>) {
-    let (first, second) = (rig.path("a"), rig.path("b"));
+    let first = rig.path("a");
+    let second = rig.path("b");
     rig.create("a", b"abc");
     let mut disk = rig.disk().new_handle();
     rig.disk().start_job(Box::new(move || {

@@ -163,7 +163,8 @@ impl<P: TestFolder> Rig<P> {
 
     /// Reads a whole file in small pieces.
     fn read(&mut self, file: FileId) -> Vec<u8> {
-        let (mut all, mut piece) = (Vec::new(), [0; 7]);
+        let mut all = Vec::new();
+        let mut piece = [0; 7];
         loop {
             let got = self
                 .disk()

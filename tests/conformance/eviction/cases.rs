@@ -70,7 +70,8 @@ pub fn steps_per_eviction_are_limited_if_hot_keys_stay_hot(row: PolicyEntry) {
     const KEYS: u64 = 1000;
     let mut rig = filled(row, KEYS);
     let mut random = SmallRng::seed_from_u64(3);
-    let (mut hits, mut next) = (0, KEYS);
+    let mut hits = 0;
+    let mut next = KEYS;
     for _ in 0..3 * KEYS {
         for _ in 0..10 {
             hits += u64::from(rig.hit(random.random_range(0..next)));
@@ -188,17 +189,17 @@ pub fn memory_stays_limited_while_the_same_keys_return(row: PolicyEntry) {
     const ALIVE: u64 = 1000;
     let mut rig = filled(row, ALIVE);
     let mut random = SmallRng::seed_from_u64(5);
-    for turn in 0..300_000 {
+    for iteration in 0..300_000 {
         let id = random.random_range(0..ALIVE);
         // The policy visits some of the hot keys and keeps them.
         rig.hit(random.random_range(0..ALIVE));
         rig.delete(id);
         rig.insert(id);
-        if turn % 100 == 0 {
+        if iteration % 100 == 0 {
             let gone = rig.evict().unwrap();
             rig.insert(gone);
         }
-        if turn % 5000 == 0 {
+        if iteration % 5000 == 0 {
             assert_small(&rig);
         }
     }

@@ -76,7 +76,8 @@ fn with_ttl(keyspace: &Keyspace) -> usize {
 
 /// Evicts at most this many keys; returns how many were evicted.
 fn evict(keyspace: &mut Keyspace, most: usize) -> usize {
-    let (mut gone, mut calls) = (0, 0);
+    let mut gone = 0;
+    let mut calls = 0;
     while gone < most {
         match keyspace.evict(&mut 64) {
             Evicted::Key(_) => gone += 1,
@@ -101,7 +102,8 @@ fn all() -> impl Iterator<Item = Policy> {
 
 /// Checks that the policy evicts all keys in its scope and no others.
 fn assert_drains(keyspace: &mut Keyspace, policy: Policy) {
-    let (before, volatile) = (len(keyspace), with_ttl(keyspace));
+    let before = len(keyspace);
+    let volatile = with_ttl(keyspace);
     let expected = match policy.scope {
         Scope::AllKeys => before,
         Scope::Volatile => volatile,
@@ -162,11 +164,11 @@ fn the_cache_works_while_the_policy_changes() {
     let mut keyspace = keyspace();
     let capacity = usize::try_from(KEYS / 3).unwrap();
     let mut state = 9_u64;
-    for (turn, policy) in (0..).zip(all()) {
+    for (iteration, policy) in (0..).zip(all()) {
         keyspace.set_policy(Some(policy));
         while keyspace.register_keys(100) {}
         for nth in 0..2 * KEYS {
-            tick(&mut keyspace, turn * 2 * KEYS + nth);
+            tick(&mut keyspace, iteration * 2 * KEYS + nth);
             state = state
                 .wrapping_mul(6_364_136_223_846_793_005)
                 .wrapping_add(1);

@@ -5,7 +5,8 @@ use super::traces::skewed;
 use std::collections::VecDeque;
 
 fn lru(capacity: usize, trace: &[u64]) -> usize {
-    let (mut queue, mut hits) = (VecDeque::new(), 0);
+    let mut queue = VecDeque::new();
+    let mut hits = 0;
     for &key in trace {
         if let Some(at) = queue.iter().position(|&known| known == key) {
             queue.remove(at);
@@ -20,7 +21,9 @@ fn lru(capacity: usize, trace: &[u64]) -> usize {
 
 fn sieve(capacity: usize, trace: &[u64]) -> usize {
     // The keys from the oldest on, each with its visited bit. The hand is an index.
-    let (mut queue, mut hand, mut hits) = (Vec::<(u64, bool)>::new(), 0, 0);
+    let mut queue = Vec::<(u64, bool)>::new();
+    let mut hand = 0;
+    let mut hits = 0;
     for &key in trace {
         if let Some(known) = queue.iter_mut().find(|known| known.0 == key) {
             known.1 = true;

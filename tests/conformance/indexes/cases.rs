@@ -32,12 +32,14 @@ pub fn each_change_is_visible_to_the_next_call(member: Member) {
 }
 
 pub fn searches_find_what_the_model_finds(member: Member) {
-    let (mut rig, mut recall) = (Rig::new(member, 0), Recall::default());
+    let mut rig = Rig::new(member, 0);
+    let mut recall = Recall::default();
     // The index grows, becomes almost empty, and grows again.
     for (rounds, removals) in [(40, 0), (60, 100), (20, 20)] {
         for _ in 0..rounds {
             let condition = rig.condition();
-            let (found, expected) = (rig.find(false, &condition), rig.expected(&condition));
+            let found = rig.find(false, &condition);
+            let expected = rig.expected(&condition);
             assert!(found.is_subset(&expected), "{condition:?}");
             recall.count(member, found.len(), expected.len());
             for _ in 0..200 {
@@ -50,7 +52,8 @@ pub fn searches_find_what_the_model_finds(member: Member) {
 }
 
 pub fn a_search_finds_all_that_has_not_changed_since_it_began(member: Member) {
-    let (mut rig, mut recall) = (Rig::after(member, 2 * DOCS), Recall::default());
+    let mut rig = Rig::after(member, 2 * DOCS);
+    let mut recall = Recall::default();
     for _ in 0..80 {
         let condition = rig.condition();
         let found = rig.find(true, &condition) - &rig.changed;
@@ -83,7 +86,8 @@ pub fn few_steps_do_a_small_part_of_a_search_or_of_freeing(member: Member) {
             epsilon,
         },
     };
-    let (mut found, mut steps) = (DocSet::new(), Steps(50));
+    let mut found = DocSet::new();
+    let mut steps = Steps(50);
     let progress = rig
         .index
         .find(&nearly_all, &mut None, &mut steps, &mut found);
@@ -98,10 +102,12 @@ pub fn few_steps_do_a_small_part_of_a_search_or_of_freeing(member: Member) {
 
 pub fn the_seed_changes_no_result(member: Member) {
     let [one, other] = [1, 2].map(|seed| {
-        let (mut rig, mut results) = (Rig::new(member, seed), Vec::new());
+        let mut rig = Rig::new(member, seed);
+        let mut results = Vec::new();
         for _ in 0..40 {
             (0..50).for_each(|_| _ = rig.change(20));
-            let (condition, pattern) = (rig.condition(), rig.dice.pattern());
+            let condition = rig.condition();
+            let pattern = rig.dice.pattern();
             let found: Vec<DocId> = rig.find(true, &condition).iter().collect();
             results.push((
                 found,
@@ -116,10 +122,8 @@ pub fn the_seed_changes_no_result(member: Member) {
 
 pub fn values_and_conditions_of_other_kinds_are_ignored(member: Member) {
     let mut rig = Rig::after(member, 500);
-    let (own, records) = (
-        std::mem::discriminant(&rig.condition()),
-        rig.index.sizes().records,
-    );
+    let own = std::mem::discriminant(&rig.condition());
+    let records = rig.index.sizes().records;
     let kinds = [
         Kind::Text,
         Kind::Tag,
@@ -234,7 +238,8 @@ pub fn occurrences_are_those_of_the_document(member: Member) {
     for (&doc, values) in &rig.docs {
         let other = &all[doc as usize % all.len()].0[..];
         for word in values.iter().filter_map(Owned::word).chain([other]) {
-            let (mut expected, mut expected_positions) = (None, vec![0]);
+            let mut expected = None;
+            let mut expected_positions = vec![0];
             for value in values.iter().filter(|value| value.word() == Some(word)) {
                 let sum = expected.get_or_insert(Occurrences {
                     frequency: 0,
@@ -245,7 +250,8 @@ pub fn occurrences_are_those_of_the_document(member: Member) {
                     sum.fields |= 1 << field;
                     expected_positions.push(position);
                 } else {
-                    (sum.frequency, sum.fields) = (1, TextFields::MAX);
+                    sum.frequency = 1;
+                    sum.fields = TextFields::MAX;
                 }
             }
             let mut positions = vec![0];
@@ -257,21 +263,21 @@ pub fn occurrences_are_those_of_the_document(member: Member) {
 }
 
 pub fn the_nearest_documents_come_first(member: Member) {
-    let (mut rig, mut recall) = (Rig::after(member, DOCS), Recall::default());
+    let mut rig = Rig::after(member, DOCS);
+    let mut recall = Recall::default();
     for has_changes in (0..100).map(|round| round % 4 == 0) {
-        let (vector, count) = (&rig.dice.vector(), rig.dice.pick(&[0, 1, 10, 50]));
+        let vector = &rig.dice.vector();
+        let count = rig.dice.pick(&[0, 1, 10, 50]);
         let allowed = rig.dice.pick(&[0, 0, 20, 3000]);
         let among: DocSet = (0..allowed).map(|_| rig.any_doc()).collect();
         let among = Some(&among).filter(|_| allowed > 0);
-        let (search, mut found) = (
-            Nearest {
-                vector,
-                count,
-                effort: None,
-                among,
-            },
-            Vec::new(),
-        );
+        let search = Nearest {
+            vector,
+            count,
+            effort: None,
+            among,
+        };
+        let mut found = Vec::new();
         rig.search(has_changes, |index, from, steps| {
             index.nearest(search, from, steps, &mut found)
         });

@@ -72,7 +72,8 @@ impl Owned {
 /// The metres between two places, from the straight line through the earth.
 fn arc(from: Point, to: Point) -> f64 {
     let [from, to] = [from, to].map(|place| {
-        let (x, y) = (place.x.to_radians(), place.y.to_radians());
+        let x = place.x.to_radians();
+        let y = place.y.to_radians();
         [y.cos() * x.cos(), y.cos() * x.sin(), y.sin()]
     });
     let squares = from.iter().zip(to).map(|(from, to)| (from - to).powi(2));
@@ -85,7 +86,8 @@ fn lies(own: &Shape, relation: Relation, given: &Shape) -> bool {
         Shape::Point(point) => (*point, *point),
         Shape::Polygon(rings) => (rings[0][0], rings[0][2]),
     };
-    let ((low, high), (given_low, given_high)) = (corners(own), corners(given));
+    let (low, high) = corners(own);
+    let (given_low, given_high) = corners(given);
     let up_to = |a: Point, b: Point| a.x <= b.x && a.y <= b.y;
     let below = |a: Point, b: Point| a.x < b.x && a.y < b.y;
     match relation {
@@ -193,7 +195,8 @@ impl Dice {
         if width == 0.0 || height == 0.0 {
             return Shape::Point(Point { x, y });
         }
-        let (east, north) = (x + width, y + height);
+        let east = x + width;
+        let north = y + height;
         let corners = [(x, y), (east, y), (east, north), (x, north), (x, y)];
         Shape::Polygon(vec![corners.map(|(x, y)| Point { x, y }).to_vec()])
     }
@@ -212,11 +215,13 @@ impl Dice {
         } else {
             self.pick(&[1, 1, 5])
         };
-        let (count, mut position) = (1 + self.below(most), 0);
+        let count = 1 + self.below(most);
+        let mut position = 0;
         let value = |_| match kind {
             Kind::Text => {
                 position += self.pick(&[1, 1, 1, 200, 100_000]);
-                let (field, weight) = (self.pick(&[0, 0, 1, 127]), self.pick(&[0, 1, 1, 70_000]));
+                let field = self.pick(&[0, 0, 1, 127]);
+                let weight = self.pick(&[0, 1, 1, 70_000]);
                 Owned::Word(self.word(), field, position, weight)
             }
             Kind::Tag => Owned::Tag(self.word()),

@@ -116,7 +116,8 @@ impl Rig {
         has_changes: bool,
         mut call: impl FnMut(&dyn FieldIndex, &mut Resume, &mut Steps) -> Progress,
     ) {
-        let (mut from, steps) = (None, Steps(self.dice.pick(&[0, 1, 30, 1000, u64::MAX])));
+        let mut from = None;
+        let steps = Steps(self.dice.pick(&[0, 1, 30, 1000, u64::MAX]));
         self.changed.clear();
         for _ in 0..1_000_000 {
             if call(&*self.index, &mut from, &mut { steps }) == Progress::Done {

@@ -153,7 +153,8 @@ impl CrashTest {
 
     /// Crashes the process and checks the stored files. Returns whether the next process can use them.
     fn crash(&mut self, crash: Crash, integrity: Integrity) -> bool {
-        let (least_expected, most) = (self.least_expected(crash), self.rig.number.max(self.kept));
+        let least_expected = self.least_expected(crash);
+        let most = self.rig.number.max(self.kept);
         match crash {
             Crash::Process => self.rig.sim().crash_process(),
             Crash::Power => self.rig.sim().crash_power(),

@@ -223,7 +223,8 @@ fn records_after_a_failed_sync_are_released_only_with_a_new_base() {
         }
         rig.sim().finish();
         rig.advance();
-        let (number, progress) = (rig.number, rig.advance());
+        let number = rig.number;
+        let progress = rig.advance();
         assert_eq!((progress.failure, progress.needs_base), (None, false));
         assert_eq!(rig.reached().0, number);
         rig.append(1);
@@ -355,7 +356,8 @@ fn changes_between_aborted_rewrites_reach_the_right_files() {
             rig.append(2);
             rig.abort_save(aborted);
         }
-        let (save, number) = (rig.begin_save(SaveKind::Base).unwrap(), rig.number);
+        let save = rig.begin_save(SaveKind::Base).unwrap();
+        let number = rig.number;
         rig.append(1);
         rig.write_save(&save, number).unwrap();
         rig.finish_save(save).unwrap();
@@ -455,7 +457,8 @@ fn a_save_that_cannot_be_prepared_changes_nothing() {
             (Call::Write, 1),
             (Call::Rename, 1),
         ];
-        let (names, manifest) = (rig.log_names(), rig.manifest());
+        let names = rig.log_names();
+        let manifest = rig.manifest();
         for (call, nth) in calls {
             rig.sim().fail_nth(call, nth, libc::EIO);
             let refused = rig.begin_save(SaveKind::Base);
@@ -476,7 +479,8 @@ fn durability_waits_until_the_new_manifest_is_synced() {
     started("doubt", |rig, _| {
         rig.sim().fail_nth(Call::SyncFolder, 2, libc::EIO);
         let save = rig.begin_save(SaveKind::Base).unwrap();
-        let (number, durable) = (rig.number, rig.reached().1);
+        let number = rig.number;
+        let durable = rig.reached().1;
         rig.append(2);
         rig.advance_time(2000);
         rig.advance();

@@ -142,7 +142,8 @@ pub(super) fn a_new_base_replaces_the_older_files<P: TestFolder>(rig: &mut Rig<P
     assert_eq!((&save.temporary, &save.target), (&temporary, &target));
     let number = rig.number;
     rig.append(2);
-    let (first, second) = (rig.base(1), rig.base(2));
+    let first = rig.base(1);
+    let second = rig.base(2);
     let len = rig
         .contents(&rig.log_path(&format!("{LOG}.1.incr.aof")))
         .len();
@@ -159,7 +160,8 @@ pub(super) fn a_new_base_replaces_the_older_files<P: TestFolder>(rig: &mut Rig<P
     let after = format!("file {second} seq 2 type b\nfile {LOG}.2.incr.aof seq 2 type i\n");
     assert_eq!(rig.manifest(), after);
     assert_eq!(rig.look().number, 9);
-    let (incr, manifest) = (format!("{LOG}.2.incr.aof"), format!("{LOG}.manifest"));
+    let incr = format!("{LOG}.2.incr.aof");
+    let manifest = format!("{LOG}.manifest");
     rig.until_names(&[&incr, &second, &manifest]);
     rig.settle();
     assert_eq!(rig.restart(), 9);

@@ -156,7 +156,8 @@ impl<P: TestFolder> Rig<P> {
     pub(super) fn begin_feed(&mut self, number: u64) {
         self.number = number;
         self.ends = vec![FEED_BEGIN; usize::try_from(number).unwrap() + 1];
-        (self.released, self.durable) = (FEED_BEGIN, FEED_BEGIN);
+        self.released = FEED_BEGIN;
+        self.durable = FEED_BEGIN;
     }
 
     /// Begins to log with a dataset that is only in memory.

@@ -30,7 +30,8 @@ fn isolated(name: &str, case: fn()) {
         .env(CHILD, "1")
         .output()
         .unwrap();
-    let (out, err) = (&output.stdout, &output.stderr);
+    let out = &output.stdout;
+    let err = &output.stderr;
     let written = [out.as_slice(), err.as_slice()].concat();
     assert!(
         output.status.success() && String::from_utf8_lossy(out).contains(" 1 passed"),
@@ -77,12 +78,12 @@ isolated! {
 fn accepting_resumes_when_descriptors_are_free_again<P: SocketPoller>() {
     const WAITING: usize = 12;
     const ROOM: usize = 4;
-    const TURNS: usize = 300;
+    const ITERATIONS: usize = 300;
     let (_, most) = process::descriptor_limit().unwrap();
     // Lower the limit before the poller accepts, because io_uring uses the limit at the time of the request.
     process::set_descriptor_limit(100, most).unwrap();
     let (mut rig, at) = Rig::<KernelSockets<P>>::new();
-    rig.run_idle_turns();
+    rig.run_idle_iterations();
     let mut peers: Vec<SocketPeer> = (0..WAITING)
         .map(|_| rig.environment.connect(&at).unwrap())
         .collect();
@@ -93,12 +94,13 @@ fn accepting_resumes_when_descriptors_are_free_again<P: SocketPoller>() {
     }
     hoard.truncate(hoard.len() - ROOM);
     rig.until("accepting fails", |rig| !rig.refusals.is_empty());
-    let (accepted, refused) = (rig.order.len(), rig.refusals.len());
+    let accepted = rig.order.len();
+    let refused = rig.refusals.len();
     assert!(accepted < WAITING, "descriptors have run out");
     assert_eq!(rig.refusals[0].errno, libc::EMFILE);
-    (0..TURNS).for_each(|_| rig.turn(&mut |_, _, _| {}));
+    (0..ITERATIONS).for_each(|_| rig.tick(&mut |_, _, _| {}));
     assert!(
-        rig.refusals.len() - refused < TURNS / 10,
+        rig.refusals.len() - refused < ITERATIONS / 10,
         "the listener rests in between"
     );
     // Connected clients are still served, and free a descriptor when they disconnect.
@@ -127,7 +129,7 @@ fn thousands_of_clients_are_served_or_refused<P: SocketPoller>() {
                 .with_high_descriptor(ABOVE)
         });
         peers.extend(batch);
-        (0..15).for_each(|_| rig.turn(&mut |_, _, _| {}));
+        (0..15).for_each(|_| rig.tick(&mut |_, _, _| {}));
     }
     let is_limited = P::NAME == "select";
     rig.until("all clients are accepted or refused", |rig| {
@@ -166,7 +168,7 @@ fn a_forked_child_does_not_keep_connections_open<P: SocketPoller>() {
     let (mut rig, at) = Rig::<KernelSockets<P>>::new();
     let (mut peer, conn) = rig.client(&at);
     let (mut other, other_id) = rig.client(&at);
-    rig.run_idle_turns();
+    rig.run_idle_iterations();
     let child = match process::fork().unwrap() {
         Forked::Parent(child) => child,
         Forked::Child => {
@@ -192,7 +194,7 @@ fn a_forked_child_does_not_keep_connections_open<P: SocketPoller>() {
     });
     rig.peer_sends(&mut other, b"still here");
     rig.until_received(other_id, b"still here");
-    rig.run_idle_turns();
+    rig.run_idle_iterations();
     process::kill(child, libc::SIGKILL).unwrap();
     rig.until("the child has ended", |_| {
         process::reap(child).unwrap().is_some()

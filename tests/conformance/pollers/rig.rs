@@ -116,9 +116,9 @@ impl<S: Environment> Rig<S> {
         (peer, self.order[before])
     }
 
-    /// One turn: waits a moment and handles all events. `each` gets received bytes and filled values, and may
+    /// One iteration: waits a moment and handles all events. `each` gets received bytes and filled values, and may
     /// use the poller at once.
-    pub(crate) fn turn(&mut self, each: &mut dyn FnMut(&mut S::P, ConnId, Arrived<'_>)) {
+    pub(crate) fn tick(&mut self, each: &mut dyn FnMut(&mut S::P, ConnId, Arrived<'_>)) {
         let sleep = Some(Micros::from_millis(1));
         let patience = WaitOptions {
             timeout: sleep,
@@ -149,13 +149,13 @@ impl<S: Environment> Rig<S> {
         self.repeat_until(what, |rig| {
             let is_done = is_so(rig);
             if !is_done {
-                rig.turn(&mut |_, _, _| {});
+                rig.tick(&mut |_, _, _| {});
             }
             is_done
         });
     }
 
-    /// Repeats `step` until it returns true. `step` runs the turns itself.
+    /// Repeats `step` until it returns true. `step` runs the iterations itself.
     pub(crate) fn repeat_until(&mut self, what: &str, mut step: impl FnMut(&mut Self) -> bool) {
         let began = Instant::now();
         while !step(self) {
@@ -167,10 +167,10 @@ impl<S: Environment> Rig<S> {
         }
     }
 
-    /// One turn that sends all received bytes back, in one reply per connection. Returns these connections.
+    /// One iteration that sends all received bytes back, in one reply per connection. Returns these connections.
     pub(crate) fn echo(&mut self) -> Vec<ConnId> {
         let mut replies: BTreeMap<ConnId, Vec<u8>> = BTreeMap::new();
-        self.turn(&mut |_, conn, seen| {
+        self.tick(&mut |_, conn, seen| {
             if let Arrived::Bytes(bytes) = seen {
                 replies.entry(conn).or_default().extend_from_slice(bytes);
             }
@@ -190,7 +190,8 @@ impl<S: Environment> Rig<S> {
                 connected,
                 ..
             } = known;
-            let (received, filled) = (known.received.len(), known.filled.len());
+            let received = known.received.len();
+            let filled = known.filled.len();
             let unsent = self.poller.unsent(*conn);
             format!(
                 "{}/{}: received {received}, filled {filled}, drained {drained}, unsent {unsent}, \
@@ -201,10 +202,10 @@ impl<S: Environment> Rig<S> {
         self.connections.iter().map(of).collect()
     }
 
-    /// Runs some turns without expecting any event.
-    pub(crate) fn run_idle_turns(&mut self) {
+    /// Runs some iterations without expecting any event.
+    pub(crate) fn run_idle_iterations(&mut self) {
         for _ in 0..20 {
-            self.turn(&mut |_, _, _| {});
+            self.tick(&mut |_, _, _| {});
         }
     }
 
@@ -323,7 +324,7 @@ pub(crate) fn pattern(seed: u8, len: usize) -> Vec<u8> {
     bytes
 }
 
-/// Something that a connection has received in a turn.
+/// Something that a connection has received in an iteration.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Arrived<'a> {
     /// These bytes.
@@ -357,7 +358,8 @@ fn note(
             socket_info,
             certificate_users: _,
         } => {
-            let (socket_info, listener) = (Some(*socket_info), Some(listener));
+            let socket_info = Some(*socket_info);
+            let listener = Some(listener);
             let is_new = known
                 .insert(
                     conn,

@@ -66,13 +66,19 @@ struct Peers<P> {
 
 type Client<P> = (P, ConnId);
 
-/// Creates a connection in every state. The last changes happen after the last turn of the old poller.
+/// Creates a connection in every state. The last changes happen after the last iteration of the old poller.
 fn prepare<S: Switchable>() -> (Rig<S>, Peers<S::Peer>) {
     let (mut rig, at) = Rig::<S>::new();
     let mut next = || rig.client(&at);
-    let (idle, mut talking, mut paused, stalled, leaving) =
-        (next(), next(), next(), next(), next());
-    let (mut small, mut large, mut finished, closed) = (next(), next(), next(), next());
+    let idle = next();
+    let mut talking = next();
+    let mut paused = next();
+    let stalled = next();
+    let leaving = next();
+    let mut small = next();
+    let mut large = next();
+    let mut finished = next();
+    let closed = next();
     let mut listening = next();
     let waker = rig.poller.waker();
     rig.lingers = true;
@@ -81,16 +87,17 @@ fn prepare<S: Switchable>() -> (Rig<S>, Peers<S::Peer>) {
         rig.connections[&listening.1].finished
     });
     rig.pause(paused.1, Reading::Off);
-    rig.run_idle_turns();
+    rig.run_idle_iterations();
     let mut sent = rig.fill_output(stalled.1);
     let farewell = rig.fill_output(leaving.1);
     rig.close(leaving.1, Close::Graceful);
-    let (little, much) = (pattern(1, 2000), pattern(2, 3 << 20));
+    let little = pattern(1, 2000);
+    let much = pattern(2, 3 << 20);
     rig.poller.fill(small.1, Vec::new(), little.len());
     rig.poller.fill(large.1, Vec::new(), much.len());
     small.0.write(&little[..500]);
     let mut written = large.0.write(&much[..1 << 16]);
-    rig.run_idle_turns();
+    rig.run_idle_iterations();
     // The old poller does not see what happens from here on.
     talking.0.write(b"while switching");
     paused.0.write(b"while paused");
@@ -275,7 +282,7 @@ fn speak_and_read<S: Switchable>(rig: &mut Rig<S>, traffic: &mut Traffic<S::Peer
     for _ in 0..4 {
         traffic.speak();
         traffic.pause_some(rig);
-        traffic.turn(rig);
+        traffic.tick(rig);
     }
     traffic.speak();
     let patience = WaitOptions {
@@ -300,7 +307,7 @@ fn refused<A: Switchable, B: Switchable>() {
         rig.connections[&out].connected.is_some()
     });
     assert!(rig.connections[&out].connected.unwrap().is_err());
-    rig.run_idle_turns();
+    rig.run_idle_iterations();
 }
 
 macro_rules! pairs {

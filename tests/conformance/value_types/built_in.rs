@@ -167,7 +167,8 @@ fn json() -> Sample {
 
 fn long_json() -> Sample {
     let elements = repeated(&format!(r#"{{"n":#,"s":"{}"}},"#, wide()), 1_200);
-    let (names, text) = (repeated(r#""name#":#.5,"#, 2_000), "t".repeat(100_000));
+    let names = repeated(r#""name#":#.5,"#, 2_000);
+    let text = "t".repeat(100_000);
     json().long(&format!(
         r#"JSON.SET k $ {{"n":1,"s":"{text}","b":true,"l":[{elements}0],"o":{{{names}"n":2}}}}"#
     ))

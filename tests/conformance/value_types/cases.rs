@@ -36,7 +36,8 @@ fn assert_equal_from_now_on(sample: &Sample, one: &mut Rig, other: &mut Rig) {
 }
 
 pub fn a_restored_value_equals_the_dumped_one(sample: &Sample) {
-    let (mut rig, mut other) = (Rig::with(sample), Rig::empty(sample, 2));
+    let mut rig = Rig::with(sample);
+    let mut other = Rig::empty(sample, 2);
     other.must(&restore(rig.dump()));
     assert_equal_from_now_on(sample, &mut rig, &mut other);
     rig.must(&restore(other.dump()));
@@ -48,7 +49,8 @@ pub fn saving_in_parts_equals_saving_at_once(sample: &Sample) {
     let entry = rig.entry(KEY).unwrap();
     let is_long = matches!(entry.body(), Body::Object(value) if value.is_long());
     assert_eq!(is_long, sample.is_long);
-    let (mut partial, mut steps) = (PartialDump::new(Compression::Off), 1);
+    let mut partial = PartialDump::new(Compression::Off);
+    let mut steps = 1;
     while !partial.advance(entry) {
         steps += 1;
     }
@@ -104,8 +106,10 @@ impl CommandSink for Commands {
 }
 
 pub fn its_commands_rebuild_the_value(sample: &Sample) {
-    let (mut rig, mut other) = (Rig::with(sample), Rig::empty(sample, 2));
-    let (mut commands, mut from) = (Commands::default(), Some(PartStart::BEGINNING));
+    let mut rig = Rig::with(sample);
+    let mut other = Rig::empty(sample, 2);
+    let mut commands = Commands::default();
+    let mut from = Some(PartStart::BEGINNING);
     while let Some(start) = from {
         from = commands_from(rig.entry(KEY).unwrap(), start, &mut commands);
     }

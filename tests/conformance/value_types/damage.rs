@@ -62,10 +62,8 @@ fn damage_items(items: &mut Vec<ModuleItem>, rng: &mut SmallRng) {
     if items.is_empty() {
         return;
     }
-    let (at, other) = (
-        rng.random_range(0..items.len()),
-        rng.random_range(0..items.len()),
-    );
+    let at = rng.random_range(0..items.len());
+    let other = rng.random_range(0..items.len());
     match (rng.random_range(0..20), &mut items[at]) {
         (0, _) => drop(items.remove(at)),
         (1, _) => items.insert(at, items[other].clone()),
@@ -107,7 +105,8 @@ fn damaged_payload(rig: &Rig, rng: &mut SmallRng) -> Vec<u8> {
 fn assert_sound(rig: &mut Rig) {
     if rig.entry(KEY).is_some() {
         rig.check(KEY);
-        let (digest, payload) = (rig.digest(KEY), rig.dump());
+        let digest = rig.digest(KEY);
+        let payload = rig.dump();
         rig.must(&restore(payload));
         assert_eq!(
             rig.digest(KEY),
@@ -118,7 +117,8 @@ fn assert_sound(rig: &mut Rig) {
 }
 
 pub fn a_damaged_payload_is_refused_or_gives_a_usable_value(sample: &Sample) {
-    let (source, mut rig) = (Rig::with(sample), Rig::empty(sample, 2));
+    let source = Rig::with(sample);
+    let mut rig = Rig::empty(sample, 2);
     // A damaged growth factor must not make the changes allocate much.
     rig.say("CONFIG SET proto-max-bulk-len 4mb");
     let rounds = if sample.is_long { 2 } else { 300 } * if is_long() { 10 } else { 1 };

@@ -162,7 +162,8 @@ fn start(scale: Scale) -> Result<Server> {
 #[expect(clippy::print_stderr, reason = "the figures of a run")]
 fn report(costs: &mut [Cost]) {
     let show = |cost: &Cost| {
-        let (millis, megabytes) = (cost.wait.as_millis(), cost.peak >> 20);
+        let millis = cost.wait.as_millis();
+        let megabytes = cost.peak >> 20;
         eprintln!(
             "{millis:5} ms {megabytes:4} MB  {} -> {}",
             cost.request, cost.reply

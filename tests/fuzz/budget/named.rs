@@ -457,8 +457,10 @@ fn a_costly_pattern_is_not_stored() -> Result<()> {
 
 #[test]
 fn a_replica_gets_exactly_the_items_that_the_budget_has_paid_for() -> Result<()> {
-    let (primary, replica) = (start(SCALE)?, start(SCALE)?);
-    let (mut writer, mut reader) = (primary.client()?, replica.client()?);
+    let primary = start(SCALE)?;
+    let replica = start(SCALE)?;
+    let mut writer = primary.client()?;
+    let mut reader = replica.client()?;
     // The replica could pay for nothing, if its limits applied.
     reader.say("CONFIG SET command-max-steps 1 command-max-memory 1")?;
     writer.say("CONFIG SET repl-diskless-sync-delay 0")?;

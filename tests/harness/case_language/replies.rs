@@ -80,7 +80,8 @@ impl<'a> Reader<'a> {
 
     /// Reads the elements up to `end`. `mark` is the type in RESP3.
     fn aggregate(&mut self, mark: char, end: &str) -> Result<Vec<String>> {
-        let (mut lines, mut count) = (Vec::new(), 0);
+        let mut lines = Vec::new();
+        let mut count = 0;
         while !self.skip(end) {
             ensure!(count == 0 || self.skip(", "), "no comma at {}", self.rest);
             lines.extend(self.value()?);
@@ -137,7 +138,8 @@ impl<'a> Reader<'a> {
 
 /// The two lines of a string. If the text has a wildcard, any length matches.
 fn with_length(mark: char, text: String) -> Vec<String> {
-    let (mut rest, mut len) = (text.as_bytes(), 0);
+    let mut rest = text.as_bytes();
+    let mut len = 0;
     loop {
         rest = match rest {
             [] => return vec![format!("{mark}{len}"), text],

@@ -100,7 +100,8 @@ pub(super) fn library(rng: &mut SmallRng) -> Vec<u8> {
     let count = rng.random_range(1..=2);
     let first = rng.random_range(0..NAMES.len());
     for name in NAMES.iter().cycle().skip(first).take(count) {
-        let (body, flags) = (pick(&BODIES, rng), pick(&FLAGS, rng));
+        let body = pick(&BODIES, rng);
+        let flags = pick(&FLAGS, rng);
         code.push_str(&format!(
             "register{{function_name='{name}', callback=function(keys, args) {body} end, flags={{{flags}}}}}\n"
         ));

@@ -256,15 +256,18 @@ impl State {
             start.is_multiple_of(BLOCK_BYTES) && bytes.len().is_multiple_of(BLOCK_BYTES),
             "a write consists of whole blocks"
         );
-        let (mut len, mut result) = (bytes.len(), Ok(()));
+        let mut len = bytes.len();
+        let mut result = Ok(());
         if self.happens(self.faults.failed_writes) {
-            (len, result) = (below(&mut self.rng, len), fault("write", libc::EIO));
+            len = below(&mut self.rng, len);
+            result = fault("write", libc::EIO);
         }
         let free = self.free();
         let file = self.files.get_mut(&id).expect("the file was created");
-        let room = index((file.len().saturating_add(free)).saturating_sub(offset));
+        let room = index(file.len().saturating_add(free).saturating_sub(offset));
         if len > room {
-            (len, result) = (room, fault("write", libc::ENOSPC));
+            len = room;
+            result = fault("write", libc::ENOSPC);
         }
         if len > 0 {
             let gap = (start + len).saturating_sub(file.bytes.len());
@@ -317,7 +320,9 @@ impl BlockIo for SimBlocks {
         let state = &mut *self.0.borrow_mut();
         let delay = Micros(1 + state.rng.below(state.delay_us_max + 1));
         state.started += 1;
-        (state.running).insert((state.now.plus(delay), state.started), request);
+        state
+            .running
+            .insert((state.now.plus(delay), state.started), request);
     }
 
     fn submit(&mut self) {

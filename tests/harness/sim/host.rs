@@ -140,7 +140,8 @@ impl SimProcess {
     /// Cancels the planned faults of the next child.
     pub fn clear_faults(&self) {
         let mut state = self.0.borrow_mut();
-        (state.kill_after, state.refuses_fork) = (None, false);
+        state.kill_after = None;
+        state.refuses_fork = false;
     }
 
     /// Lets the child take one step.
@@ -276,7 +277,8 @@ impl Host for SimHost {
         let Some(child) = &mut state.child else {
             return (ChildProgress::default(), None);
         };
-        let (facts, end) = (child.facts(), child.take_end());
+        let facts = child.facts();
+        let end = child.take_end();
         if end.is_some() {
             state.child = None;
         }

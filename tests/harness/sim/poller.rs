@@ -61,7 +61,7 @@ struct Slot {
     conn: Option<SimConn>,
 }
 
-/// An event that could happen this turn.
+/// An event that could happen this iteration.
 #[derive(Clone, Copy, Debug)]
 enum PossibleEvent {
     Accept(ListenerId, usize),
@@ -243,7 +243,8 @@ impl SimPoller {
         conn.phase = Phase::Gone;
         conn.fill = None;
         conn.output.clear();
-        let (line, side) = (conn.line, conn.side);
+        let line = conn.line;
+        let side = conn.side;
         let result = conn.fault.map_or(Ok(()), Err);
         self.sockets.net.state.borrow_mut().close_end(line, side);
         self.sockets.pending_events.push_back(if was_connecting {
@@ -410,7 +411,8 @@ impl SimPoller {
         if conn.phase != Phase::Open || conn.reading == Reading::Off {
             return false;
         }
-        let (line, side) = (conn.line, conn.side);
+        let line = conn.line;
+        let side = conn.side;
         let missing = conn
             .fill
             .as_ref()

@@ -22,7 +22,8 @@ fn names(client: &mut Client) -> Result<Vec<String>> {
 fn info_persistence_has_all_fields_of_the_oracle(setup: &Setup) -> Result<()> {
     for option in ["no", "yes"] {
         let start = |launch: Launch| launch.option("appendonly", option).start();
-        let (subject, oracle) = (start(setup.launch())?, start(launch_redis7()?)?);
+        let subject = start(setup.launch())?;
+        let oracle = start(launch_redis7()?)?;
         let theirs = names(&mut oracle.client()?)?;
         let mut ours = names(&mut subject.client()?)?;
         ours.retain(|name| theirs.contains(name));

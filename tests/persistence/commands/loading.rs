@@ -216,7 +216,8 @@ fn a_loading_server_refuses_to_store_its_dataset_elsewhere(setup: &Setup) -> Res
 fn expired_keys_of_a_snapshot_are_counted_and_not_loaded(setup: &Setup) -> Result<()> {
     let primary = setup.start()?;
     let replica = setup.start()?;
-    let (mut client, mut follower) = (primary.client()?, replica.client()?);
+    let mut client = primary.client()?;
+    let mut follower = replica.client()?;
     follower.expect(
         &format!("REPLICAOF 127.0.0.1 {}", primary.port()),
         "+OK\r\n",
@@ -231,7 +232,8 @@ fn expired_keys_of_a_snapshot_are_counted_and_not_loaded(setup: &Setup) -> Resul
         client.expect(&format!("SET kept:{n} {value}"), "+OK\r\n")?;
     }
     client.expect("SAVE", "+OK\r\n")?;
-    let (port, dir) = (primary.port(), primary.into_dir());
+    let port = primary.port();
+    let dir = primary.into_dir();
     let mut server = setup.launch().spawn_in(dir, port)?;
     server.wait_ready()?;
     let mut client = server.client()?;

@@ -281,7 +281,8 @@ fn flushall_aborts_a_running_snapshot(setup: &Setup) -> Result<()> {
 
 fn snapshots_have_the_usage_of_keys(setup: &Setup) -> Result<()> {
     for by in ["fork", "slices"] {
-        let launch = (setup.launch())
+        let launch = setup
+            .launch()
             .option("snapshot-method", by)
             .option("maxmemory", "100mb")
             .option("maxmemory-policy", "allkeys-lfu");

@@ -84,7 +84,8 @@ fn links_to_files_are_followed(setup: &Setup) -> Result<()> {
     client.expect("SET a 1", "+OK\r\n")?;
     client.expect("SAVE", "+OK\r\n")?;
     let dir = stop(server)?;
-    let (name, other) = (dir.path().join("dump.rdb"), dir.path().join("other.rdb"));
+    let name = dir.path().join("dump.rdb");
+    let other = dir.path().join("other.rdb");
     fs::rename(&name, &other)?;
     symlink(&other, &name)?;
     let server = start_in_dir(&setup.launch(), dir)?;

@@ -57,7 +57,8 @@ fn add_expired_fields(client: &mut Client) -> Result<()> {
         ],
     )?;
     until("expired fields", || {
-        let (halved, hollow) = (client.say("HLEN halved")?, client.say("EXISTS hollow")?);
+        let halved = client.say("HLEN halved")?;
+        let hollow = client.say("EXISTS hollow")?;
         let has_expired = halved == Value::Integer(1) && hollow == Value::Integer(0);
         Ok(has_expired.then_some(()))
     })
@@ -76,8 +77,10 @@ fn a_snapshot_with_fading_fields_is_converted_for_redis_7_when_the_user_agrees()
     send(&mut client, &["SADD guests x y", &member])?;
     let expected = contents(&mut client)?;
     client.expect("SAVE", "+OK\r\n")?;
-    let (ours, dir) = (stop(server)?, TempDir::new()?);
-    let (from, to) = (ours.path().join("dump.rdb"), dir.path().join("dump.rdb"));
+    let ours = stop(server)?;
+    let dir = TempDir::new()?;
+    let from = ours.path().join("dump.rdb");
+    let to = dir.path().join("dump.rdb");
     let before = fs::read(&from).context("the input")?;
     ensure_same_magic(&before, "REDIS0017")?;
     let fields = "the expiry times of 2 hash fields, which will never expire; in 1 key: fading\n";
@@ -115,8 +118,10 @@ fn a_file_for_redis_6_has_all_data_but_no_functions() -> Result<(), ShortError> 
     client.call(&["FUNCTION", "LOAD", library])?;
     let mut expected = contents(&mut client)?;
     client.expect("SAVE", "+OK\r\n")?;
-    let (theirs, dir) = (stop(server)?, TempDir::new()?);
-    let (from, to) = (theirs.path().join("dump.rdb"), dir.path().join("dump.rdb"));
+    let theirs = stop(server)?;
+    let dir = TempDir::new()?;
+    let from = theirs.path().join("dump.rdb");
+    let to = dir.path().join("dump.rdb");
     let answer = convert("redis6", &from, &to, &[])?;
     ensure_refused(&answer, 3, "3 function libraries: ", &to)?;
     convert("redis6", &from, &to, &["--allow-loss"])?.expect(0, &["REDIS0009"])?;
@@ -142,7 +147,8 @@ fn a_log_is_converted_with_its_functions_and_all_changes() -> Result<(), ShortEr
     await_no_child(&mut client)?;
     change(&server)?;
     let expected = contents(&mut client)?;
-    let (theirs, dir) = (stop(server)?, TempDir::new()?);
+    let theirs = stop(server)?;
+    let dir = TempDir::new()?;
     let from = theirs.path().join("appendonlydir");
     let to = dir.path().join("appendonlydir");
     convert("redis7", &from, &to, &[])?.expect(0, &["3 libraries of functions"])?;
@@ -156,7 +162,8 @@ fn a_log_is_converted_with_its_functions_and_all_changes() -> Result<(), ShortEr
 #[test]
 #[ignore = "needs Redis 7.0"]
 fn a_torn_log_is_converted_only_when_the_user_agrees() -> Result<(), ShortError> {
-    let (source, dir) = (TempDir::new()?, TempDir::new()?);
+    let source = TempDir::new()?;
+    let dir = TempDir::new()?;
     let manifest = "file appendonly.aof.1.incr.aof seq 1 type i\n";
     let mut log = records(&["SELECT 0", "SET a 1", "SET b 2"]);
     log.truncate(log.len() - 3);
@@ -182,8 +189,10 @@ fn a_torn_log_is_converted_only_when_the_user_agrees() -> Result<(), ShortError>
 
 #[test]
 fn a_damaged_or_unknown_file_is_not_converted() -> Result<(), ShortError> {
-    let (source, dir) = (TempDir::new()?, TempDir::new()?);
-    let (from, to) = (source.path().join("dump.rdb"), dir.path().join("dump.rdb"));
+    let source = TempDir::new()?;
+    let dir = TempDir::new()?;
+    let from = source.path().join("dump.rdb");
+    let to = dir.path().join("dump.rdb");
     let cases: [(&[u8], i32, &str); 4] = [
         (b"REDIS0010\x00\x03foo\x03ba", 1, "the file is truncated"),
         (b"REDIS0010\x00\x03foo\x03bar\xff12345678", 1, "CRC error"),
@@ -221,7 +230,8 @@ fn convert_for_all(from: &Launch, targets: &[(&str, &str, Launch)]) -> Result<()
     let source = stop(server)?;
     for (name, format, launch) in targets {
         let dir = TempDir::new()?;
-        let (file, to) = (source.path().join("dump.rdb"), dir.path().join("dump.rdb"));
+        let file = source.path().join("dump.rdb");
+        let to = dir.path().join("dump.rdb");
         let consent: &[&str] = match *format {
             "redis7" => &["--allow-loss"],
             _ => &[],

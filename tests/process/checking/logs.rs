@@ -110,7 +110,8 @@ fn damage_in_the_middle_is_reported_and_never_truncated() -> Result<(), ShortErr
 
 /// A log with a seal after every command.
 fn sealed() -> Vec<u8> {
-    let (mut out, mut sealer) = (Vec::new(), Sealer::new());
+    let mut out = Vec::new();
+    let mut sealer = Sealer::new();
     for value in ["one", "two", "three"] {
         let from = out.len();
         write::command(&mut out, ["SET", "key", value]);

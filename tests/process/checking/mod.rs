@@ -84,10 +84,8 @@ fn run_redis_checker(name: &str, args: &[&str], path: &Path, input: &str) -> Res
 
 /// Checks that `dovetail-check` and redis-check-aof agree on whether a log is valid; returns whether it is.
 fn agrees_on_log(path: &Path) -> Result<bool> {
-    let (ours, theirs) = (
-        check(&[], path)?,
-        run_redis_checker("redis-check-aof", &[], path, "")?,
-    );
+    let ours = check(&[], path)?;
+    let theirs = run_redis_checker("redis-check-aof", &[], path, "")?;
     ensure!(
         (ours.code == 0) == (theirs.code == 0),
         "{}: {}\nredis-check-aof: {}",
@@ -101,10 +99,8 @@ fn agrees_on_log(path: &Path) -> Result<bool> {
 /// Checks that `dovetail-check` and redis-check-rdb agree on whether a snapshot is valid; returns whether it
 /// is.
 fn agrees_on_snapshot(path: &Path) -> Result<bool> {
-    let (ours, theirs) = (
-        check(&[], path)?,
-        run_redis_checker("redis-check-rdb", &[], path, "")?,
-    );
+    let ours = check(&[], path)?;
+    let theirs = run_redis_checker("redis-check-rdb", &[], path, "")?;
     ensure!(
         (ours.code == 0) == (theirs.code == 0),
         "{}: {}\nredis-check-rdb: {}",

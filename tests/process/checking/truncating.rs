@@ -23,7 +23,8 @@ fn a_torn_tail_is_truncated_where_redis_check_aof_truncates_it() -> Result<(), S
     let (_server, folder) = with_log()?;
     let whole = read(&file_in(&folder, ".incr.aof")?)?;
     let dir = TempDir::new()?;
-    let (ours, theirs) = (dir.path().join("ours.aof"), dir.path().join("theirs.aof"));
+    let ours = dir.path().join("ours.aof");
+    let theirs = dir.path().join("theirs.aof");
     let ends = (0..whole.len()).step_by(5).map(|end| whole[..end].to_vec());
     let zeros = [1, 100, 5000].map(|zeros| [whole.clone(), vec![0; zeros]].concat());
     for torn in ends.chain(zeros) {
@@ -283,7 +284,8 @@ fn truncating_at_a_timestamp_changes_only_the_last_file_of_a_manifest() -> Resul
             answer.expect(0, &["To be removed"])?;
         }
         for name in ["a.1.incr.aof", "a.2.incr.aof"] {
-            let (ours, theirs) = (dir.path().join(name), run_redis_checker.path().join(name));
+            let ours = dir.path().join(name);
+            let theirs = run_redis_checker.path().join(name);
             assert_eq!(read(&ours)?, read(&theirs)?, "{name} until {until}");
         }
     }

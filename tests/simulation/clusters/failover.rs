@@ -40,7 +40,8 @@ fn a_sentinel_that_cannot_save_says_so_once_and_leaves_the_failover_to_others() 
 fn after_a_manual_failover_the_old_primary_follows_its_only_replica_at_once() {
     run(4, &|cluster| {
         let monitored = MonitoredGroup::without_clients(cluster, 2, &SOON);
-        let (sentinel, new) = (monitored.sentinels[0], monitored.group.servers[1]);
+        let sentinel = monitored.sentinels[0];
+        let new = monitored.group.servers[1];
         let reply = cluster.ask(sentinel, &["SENTINEL", "FAILOVER", NAME]);
         assert_eq!(reply, Some(Value::ok()));
         let address = Some(cluster.address(new).to_string());
@@ -58,7 +59,8 @@ fn after_a_manual_failover_the_old_primary_follows_its_only_replica_at_once() {
 fn a_primary_that_only_a_minority_cannot_reach_stays() {
     run(4, &|cluster| {
         let monitored = MonitoredGroup::without_clients(cluster, 3, &SOON);
-        let (primary, cut_off) = (monitored.group.servers[0], monitored.sentinels[0]);
+        let primary = monitored.group.servers[0];
+        let cut_off = monitored.sentinels[0];
         let others = cluster.nodes().filter(|node| *node != cut_off);
         let others: Vec<NodeId> = others.collect();
         cluster.partition(&[cut_off], &others, Traffic::Held);
@@ -107,11 +109,9 @@ fn ask_for_vote(
     epoch: u64,
 ) -> Option<(String, i64)> {
     let address = cluster.address(monitored.group.servers[0]);
-    let (ip, port, epoch) = (
-        address.ip().to_string(),
-        address.port().to_string(),
-        epoch.to_string(),
-    );
+    let ip = address.ip().to_string();
+    let port = address.port().to_string();
+    let epoch = epoch.to_string();
     let words = [
         "SENTINEL",
         "IS-MASTER-DOWN-BY-ADDR",
@@ -171,7 +171,8 @@ fn a_primary_that_was_removed_and_added_again_gets_no_second_vote_in_an_epoch() 
     let sentinel = monitored.sentinels[0];
     let address = cluster.address(monitored.group.servers[0]);
     assert_eq!(ask_for_vote(&mut cluster, &monitored, "a", 5), vote("a", 5));
-    let (ip, port) = (address.ip().to_string(), address.port().to_string());
+    let ip = address.ip().to_string();
+    let port = address.port().to_string();
     let commands = [
         vec!["SENTINEL", "REMOVE", NAME],
         vec!["SENTINEL", "MONITOR", NAME, &ip, &port, "2"],

@@ -50,7 +50,8 @@ impl Group {
         shape: Topology,
         lines: &[&str],
     ) -> Self {
-        let (mut servers, mut disks) = (Vec::<NodeId>::new(), Vec::new());
+        let mut servers = Vec::<NodeId>::new();
+        let mut disks = Vec::new();
         for number in 0..count {
             let mut lines: Vec<String> = lines.iter().map(|line| (*line).to_owned()).collect();
             let primary = match shape {

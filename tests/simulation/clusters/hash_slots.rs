@@ -32,7 +32,8 @@ fn move_slot(cluster: &mut Cluster, group: &SlotGroup) {
 /// Moves a slot. The operator gives up as soon as a node does not answer.
 fn reassign(cluster: &mut Cluster, group: &SlotGroup, slot: u16, [from, to]: [usize; 2]) {
     cluster.log_event(&format!("slot {slot} moves from n{from} to n{to}"));
-    let (source, target) = (&group.programs[from], &group.programs[to]);
+    let source = &group.programs[from];
+    let target = &group.programs[to];
     let [from_id, to_id] = [source.id(), target.id()];
     let steps = [
         (to, SlotChange::Importing(from_id)),
@@ -73,7 +74,8 @@ fn is_saved(cluster: &mut Cluster, group: &SlotGroup, node: usize) -> bool {
 
 fn disturb(cluster: &mut Cluster, group: &SlotGroup) {
     let index = draw(cluster, group.nodes.len());
-    let (node, program) = (group.nodes[index], &group.programs[index]);
+    let node = group.nodes[index];
+    let program = &group.programs[index];
     match cluster.rng().below(13) {
         0 => cluster.kill(node, CrashKind::Process),
         1 | 2 => cluster.kill(node, CrashKind::Power),
@@ -141,7 +143,8 @@ fn live(cluster: &mut Cluster, group: &SlotGroup, faults: usize) -> Result<(), S
 #[test]
 fn small_clusters_agree_again_after_any_faults() {
     run(6, &|cluster| {
-        let (primaries, replicas) = (3 + draw(cluster, 2), draw(cluster, 6));
+        let primaries = 3 + draw(cluster, 2);
+        let replicas = draw(cluster, 6);
         let group = SlotGroup::new(cluster, primaries, replicas, &SlotGroup::settings());
         live(cluster, &group, 8)
     });
@@ -228,7 +231,8 @@ fn a_manual_failover_stops_writes_for_less_than_20_ms() {
     run(3, &|cluster| {
         let group = SlotGroup::new(cluster, 3, 3, &SlotGroup::settings());
         group.programs.iter().for_each(BusProgram::use_quick_disk);
-        let (primary, replica) = (&group.programs[0], &group.programs[3]);
+        let primary = &group.programs[0];
+        let replica = &group.programs[3];
         let answer = replica.with(|bus| bus.failover(FailoverMode::Complete));
         answer.map_err(|why| why.to_string())?;
         let limit = Micros::from_millis(200);

@@ -103,7 +103,9 @@ impl Operator<'_> {
             if keys.is_empty() {
                 return Ok(());
             }
-            let (ip, port, keys) = (address.ip(), address.port(), keys.join(" "));
+            let ip = address.ip();
+            let port = address.port();
+            let keys = keys.join(" ");
             let words = format!("MIGRATE {ip} {port}  0 2000 {option}KEYS {keys}");
             self.say(cluster, from, &words)?;
         }

@@ -76,7 +76,8 @@ impl Writers {
         } else {
             (format!("w{}", self.0.len()), DATABASES)
         };
-        let (seed, burst) = (cluster.rng().bits(), 1 + cluster.rng().below(6));
+        let seed = cluster.rng().bits();
+        let burst = 1 + cluster.rng().below(6);
         let writer = Rc::new(RefCell::new(Writer::new(&name, databases, seed, burst)));
         self.0.push(Rc::clone(&writer));
         let client = ClientProgram {

@@ -66,7 +66,8 @@ fn a_demoted_primary_does_not_acknowledge_writes_that_only_it_has() {
     let mut group = group(&mut cluster, 3, Topology::Star, "replication-mode quorum");
     group.add_writers(&mut cluster, 3, Micros::from_millis(10));
     cluster.run_for(SECOND);
-    let (old, others) = (group.servers[0], &group.servers[1..]);
+    let old = group.servers[0];
+    let others = &group.servers[1..];
     cluster.partition(&[old], others, Traffic::Held);
     let before = group.writers.acknowledged();
     assert!(before > 0, "writes are acknowledged");
@@ -211,7 +212,8 @@ fn sentinels_that_were_told_a_replica_watch_its_primary() {
     let servers = &monitored.group.servers;
     for (sentinel, server) in monitored.sentinels.iter().zip(servers) {
         let address = cluster.address(*server);
-        let (ip, port) = (address.ip().to_string(), address.port().to_string());
+        let ip = address.ip().to_string();
+        let port = address.port().to_string();
         cluster.ask(*sentinel, &["SENTINEL", "REMOVE", NAME]);
         cluster.ask(*sentinel, &["SENTINEL", "MONITOR", NAME, &ip, &port, "2"]);
     }
@@ -224,7 +226,8 @@ fn sentinels_that_were_told_a_replica_watch_its_primary() {
 fn a_sentinel_gives_up_an_attempt_to_connect_to_a_silent_address() {
     let mut cluster = Cluster::new(1);
     let monitored = MonitoredGroup::without_clients(&mut cluster, 2, &SOON);
-    let (sentinel, replica) = (monitored.sentinels[0], monitored.group.servers[1]);
+    let sentinel = monitored.sentinels[0];
+    let replica = monitored.group.servers[1];
     cluster.kill(replica, CrashKind::Process);
     cluster.run_for(SECOND);
     cluster.set_traffic(sentinel, replica, Traffic::Held);

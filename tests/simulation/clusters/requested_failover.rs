@@ -29,7 +29,8 @@ fn fail_over(
     let is_known = cluster.run_until(limit, LOOK, &mut |cluster| {
         MonitoredGroup::named(cluster, sentinel) == old
     });
-    let (mut new, mut has_begun) = (None, false);
+    let mut new = None;
+    let mut has_begun = false;
     let ends = cluster.run_until(limit, LOOK, &mut |cluster| {
         let flags = MonitoredGroup::field(cluster, sentinel, "flags").unwrap_or_default();
         // After the flags: a failover that has ended has named the new primary by now.

@@ -55,7 +55,8 @@ fn a_search_is_whole_or_fails_whatever_happens_to_slots_and_nodes() {
         cluster.run_for(SECOND);
         for _ in 0..4 {
             await_all(cluster, &group.nodes);
-            let (from, to) = (draw(cluster, 6), draw(cluster, 6));
+            let from = draw(cluster, 6);
+            let to = draw(cluster, 6);
             begin(cluster, &group, from, to);
             let fault_at = draw(cluster, 30);
             for step in 0..20 {

@@ -97,7 +97,8 @@ fn disturb(cluster: &mut Cluster, monitored: &MonitoredGroup) {
         }
         7 => {
             let node = any(cluster, &[server, sentinel]);
-            let (ahead, fast) = (cluster.rng().below(6_000_000), cluster.rng().below(2_000));
+            let ahead = cluster.rng().below(6_000_000);
+            let fast = cluster.rng().below(2_000);
             let signed = |value: u64, middle: i64| i64::try_from(value).expect("small") - middle;
             cluster.set_clock(node, signed(ahead, 3_000_000), signed(fast, 1_000));
         }

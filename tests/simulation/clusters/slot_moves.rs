@@ -160,7 +160,8 @@ fn large_collections_move_in_parts_while_clients_change_them() {
     run(2, &|cluster| {
         let mut group = SlotServers::new(cluster, 3, 0, &[]);
         // The last node has the slot of the tag.
-        let (source, target) = (group.nodes[2], group.nodes[0]);
+        let source = group.nodes[2];
+        let target = group.nodes[0];
         add_numbers(cluster, source);
         group.add_writers(cluster, 3);
         let counts = COLLECTIONS.map(|(add, count)| [count.to_owned(), format!("{{a}}{add}")]);
@@ -236,7 +237,8 @@ fn add_string_and_stream(cluster: &mut Cluster, node: NodeId) {
 fn long_strings_and_streams_move_in_parts() {
     run(2, &|cluster| {
         let mut group = SlotServers::new(cluster, 3, 0, &[]);
-        let (source, target) = (group.nodes[2], group.nodes[0]);
+        let source = group.nodes[2];
+        let target = group.nodes[0];
         add_string_and_stream(cluster, source);
         group.add_writers(cluster, 3);
         let questions = QUESTIONS.map(words_of);
@@ -254,7 +256,8 @@ fn long_strings_and_streams_move_in_parts() {
 fn large_collections_that_have_expired_do_not_come_back_by_a_move() {
     run(1, &|cluster| {
         let group = SlotServers::new(cluster, 3, 0, &[]);
-        let (source, target) = (group.nodes[2], group.nodes[0]);
+        let source = group.nodes[2];
+        let target = group.nodes[0];
         // So expired keys stay, as while other slots arrive.
         cluster.ask(source, &["CONFIG", "SET", "import-mode", "yes"]);
         add_numbers(cluster, source);
@@ -303,7 +306,8 @@ fn no_acknowledged_write_is_lost_whatever_fails_during_a_move() {
         fill(cluster, &group.nodes);
         group.add_writers(cluster, 5);
         for _ in 0..4 {
-            let (from, to) = (draw(cluster, 3), draw(cluster, 3));
+            let from = draw(cluster, 3);
+            let to = draw(cluster, 3);
             begin(cluster, &group, from, to);
             let span = Micros(cluster.rng().below(20_000));
             cluster.run_for(span);

@@ -39,7 +39,8 @@ impl SlotServers {
         };
         let history = SlotHistory::default();
         let lines = [&SOON, lines].concat();
-        let (mut nodes, mut disks) = (Vec::new(), Vec::new());
+        let mut nodes = Vec::new();
+        let mut disks = Vec::new();
         for number in 0..primaries + replicas {
             let server = ServerProgram::new(cluster.rng().bits(), &lines);
             disks.push(server.disk());
@@ -64,11 +65,13 @@ impl SlotServers {
             if index < primaries {
                 let first = index * per_node;
                 let last = (first + per_node).min(usize::from(SLOTS)) - 1;
-                let (first, last) = (first.to_string(), last.to_string());
+                let first = first.to_string();
+                let last = last.to_string();
                 order(cluster, *node, &["ADDSLOTSRANGE", &first, &last]);
             }
             let first = cluster.address(self.nodes[0]);
-            let (ip, port) = (first.ip().to_string(), first.port().to_string());
+            let ip = first.ip().to_string();
+            let port = first.port().to_string();
             if index > 0 {
                 order(cluster, *node, &["MEET", &ip, &port]);
             }

@@ -72,7 +72,8 @@ fn count_stored(cluster: &mut Cluster, node: NodeId) -> usize {
 
 /// What moves have left on the nodes: jobs, open slots, and keys of other nodes.
 fn remains(cluster: &mut Cluster, group: &SlotServers) -> Vec<String> {
-    let (mut found, mut keys) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut keys = 0;
     for (index, node) in group.nodes.iter().enumerate() {
         let line = own_line(cluster, *node);
         if line.contains('[') {
@@ -83,7 +84,8 @@ fn remains(cluster: &mut Cluster, group: &SlotServers) -> Vec<String> {
                 found.push(format!("n{index} has a job: {state}"));
             }
         }
-        let (stored, shown) = (count_stored(cluster, *node), count(cluster, &[*node]));
+        let stored = count_stored(cluster, *node);
+        let shown = count(cluster, &[*node]);
         if stored != shown {
             found.push(format!("n{index} has {stored} keys, and shows {shown}"));
         }

@@ -94,7 +94,8 @@ impl Writer {
     }
 
     fn command(&mut self, request: &mut Request) {
-        let (list, name) = (self.list(), self.name.clone());
+        let list = self.list();
+        let name = self.name.clone();
         let first = self.sent.len() as u64;
         let mut numbers = 1;
         match self.rng.below(16) {
@@ -130,8 +131,10 @@ impl Writer {
 
     /// Adds a random write to another key, which replicas must have, too.
     fn distract(&mut self, request: &mut Request) {
-        let (what, some) = (self.rng.below(11), self.rng.below(8));
-        let (name, bits) = (&self.name, self.rng.bits());
+        let what = self.rng.below(11);
+        let some = self.rng.below(8);
+        let name = &self.name;
+        let bits = self.rng.bits();
         let key = |kind: &str| format!("{kind}:{name}:{some}");
         let number = (bits % 1_000).to_string();
         match what {
@@ -202,7 +205,8 @@ impl Writer {
             if is_there {
                 last = Some((sent.connection, number));
             } else if sent.fate == Fate::Acknowledged {
-                let (secs, us) = (sent.received.as_secs(), sent.received.0 % 1_000_000);
+                let secs = sent.received.as_secs();
+                let us = sent.received.0 % 1_000_000;
                 let list = self.list();
                 lost.push(format!(
                     "{number} of {list}, acknowledged at {secs}.{us:06}"
@@ -244,7 +248,8 @@ impl Workload for Writer {
             };
             for number in pending.numbers {
                 let at = usize::try_from(number).expect("numbers are counted in memory");
-                (self.sent[at].fate, self.sent[at].received) = (fate, now);
+                self.sent[at].fate = fate;
+                self.sent[at].received = now;
             }
         }
     }

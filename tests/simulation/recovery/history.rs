@@ -345,7 +345,9 @@ impl StorageModel {
         } else if crash == Crash::Power {
             self.snapshot = vec![self.timeline.head.clone()];
         }
-        (self.live, self.saving, self.rewriting) = (None, None, None);
+        self.live = None;
+        self.saving = None;
+        self.rewriting = None;
         Ok(told)
     }
 
@@ -381,7 +383,8 @@ impl StorageModel {
     fn describe_mismatch(&self, expected: &Expected, seen: &Model, now_ms: u64) -> String {
         let timeline = &self.timeline;
         let earlier = timeline.find(0, seen, now_ms);
-        let (acked, durable) = (timeline.acked, timeline.durable);
+        let acked = timeline.acked;
+        let durable = timeline.durable;
         let latest = match (expected.since, expected.others.last()) {
             (None, Some(state)) => state,
             _ => &timeline.head,

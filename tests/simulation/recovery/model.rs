@@ -226,7 +226,8 @@ impl Model {
             Change::Append(key, more) => {
                 let mut text = self.text(db, key);
                 text.extend_from_slice(more);
-                let (len, deadline) = (text.len(), self.deadline(db, key));
+                let len = text.len();
+                let deadline = self.deadline(db, key);
                 self.set(db, key, text, deadline);
                 (integer(len), true)
             }

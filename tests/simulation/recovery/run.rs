@@ -1,7 +1,7 @@
 //! One run: starts the server, lets clients work and faults happen, and checks the dataset after every
 //! restart.
 
-mod turns;
+mod iterations;
 
 use super::Kind;
 use super::history::{Crash, StorageModel};
@@ -13,8 +13,8 @@ use dovetail_tests::sim::{Call, ChildPace, SimDisk, TornWrite};
 use std::collections::VecDeque;
 use std::fmt::Write as _;
 
-/// The longest duration of a turn.
-const TURN_US_MAX: u64 = 40_000;
+/// The longest duration of an iteration.
+const ITERATION_US_MAX: u64 = 40_000;
 /// The number of events that a failed run prints.
 const SHOWN_EVENTS: usize = 400;
 /// After the last fault, writes must work again within this time. When four rewrites in a row have failed, the next one
@@ -86,15 +86,15 @@ pub(crate) struct RecoveryRun {
     is_spoiled: bool,
     /// The log may contain damage after a power loss, because a sync had failed or the disk leaves garbage.
     is_damaged: bool,
-    /// The server's log has the beginning of a rewrite, and not its end. That comes some turns after the child's exit.
+    /// The server's log has the beginning of a rewrite, and not its end. That comes some iterations after the child's exit.
     is_rewriting: bool,
     event_log: Vec<String>,
     words: u64,
-    /// The writes of this turn.
+    /// The writes of this iteration.
     sent: Option<Sent>,
 }
 
-/// The operations of a turn by client, and whether they were executed, if that is known already.
+/// The operations of an iteration by client, and whether they were executed, if that is known already.
 type Sent = (Vec<(usize, Op)>, Option<bool>);
 
 /// A random number below `bound`.
@@ -189,7 +189,8 @@ impl RecoveryRun {
         };
         let this = &mut config.persistence;
         let points = if has_points {
-            let (seconds, changes) = (1, 1);
+            let seconds = 1;
+            let changes = 1;
             vec![SavePoint { seconds, changes }]
         } else {
             Vec::new()
@@ -292,7 +293,8 @@ impl RecoveryRun {
         self.crash = Crash::Process;
         // If the log was read, it is valid. Otherwise it may still be damaged.
         self.is_damaged &= !self.config.persistence.appendonly;
-        (self.weak_us, self.loose_us) = (self.us, self.us);
+        self.weak_us = self.us;
+        self.loose_us = self.us;
         Ok(())
     }
 
@@ -415,7 +417,7 @@ impl RecoveryRun {
         self.disk.set_sync_steps(1..=steps);
         let job_steps = if self.chance(128) { 0 } else { 4 };
         self.disk.set_job_steps(0..=job_steps);
-        self.sync_us = (steps + job_steps) * TURN_US_MAX;
+        self.sync_us = (steps + job_steps) * ITERATION_US_MAX;
         let short_writes = if self.chance(80) { 60 } else { 0 };
         self.disk.set_short_writes(short_writes);
         let pace = if self.chance(100) {
@@ -428,7 +430,8 @@ impl RecoveryRun {
         server.process.set_pace(pace);
         for number in 0..6 {
             let now = at(self.us);
-            let (conn, db) = (server.connect(now), u32::from(number == 2));
+            let conn = server.connect(now);
+            let db = u32::from(number == 2);
             server.deliver(now, conn, &text_request(&["SELECT", &db.to_string()]));
             let mut client = Client {
                 conn,

@@ -14,10 +14,10 @@ use dovetail_tests::sim::{SimDisk, SimProcess};
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// Loading with more turns counts as hanging.
-const LOADING_TURNS_MAX: u32 = 10_000;
-/// A request without a reply after this many turns counts as hanging.
-const ANSWER_TURNS_MAX: u32 = 1_000;
+/// Loading with more iterations counts as hanging.
+const LOADING_ITERATIONS_MAX: u32 = 10_000;
+/// A request without a reply after this many iterations counts as hanging.
+const ANSWER_ITERATIONS_MAX: u32 = 1_000;
 
 /// The readings of both clocks at this time.
 pub(crate) fn at(us: u64) -> Now {
@@ -36,7 +36,7 @@ pub(crate) struct SimServer {
     conns: u32,
 }
 
-/// A connection, and the bytes that it has received in a turn.
+/// A connection, and the bytes that it has received in an iteration.
 pub(crate) type ReplyBytes = (usize, Vec<u8>);
 
 impl SimServer {
@@ -82,12 +82,12 @@ impl SimServer {
 
     /// Runs turns until the dataset is loaded, or the simulated machine has crashed.
     pub(crate) fn load(&mut self, now: Now) {
-        let mut turns = 0;
+        let mut iterations = 0;
         while !self.process.is_ready() && self.engine.failure().is_none() && !self.disk.is_dead() {
-            self.turn(now);
+            self.tick(now);
             self.disk.tick();
-            turns += 1;
-            assert!(turns < LOADING_TURNS_MAX, "loading hangs");
+            iterations += 1;
+            assert!(iterations < LOADING_ITERATIONS_MAX, "loading hangs");
         }
     }
 
@@ -147,9 +147,9 @@ impl SimServer {
         self.engine.propagation().end_offset()
     }
 
-    /// Ends a turn; returns the replies.
-    pub(crate) fn turn(&mut self, now: Now) -> Vec<ReplyBytes> {
-        self.engine.end_turn(now, &mut self.out);
+    /// Ends an iteration; returns the replies.
+    pub(crate) fn tick(&mut self, now: Now) -> Vec<ReplyBytes> {
+        self.engine.end_iteration(now, &mut self.out);
         let mut received = Vec::new();
         self.engine
             .drain_replies(&mut |conn, reply: &mut ReplyBuf| {
@@ -173,8 +173,8 @@ impl SimServer {
     fn ask(&mut self, now: Now, conn: usize, words: &[&str]) -> Vec<u8> {
         let mut mine = Vec::new();
         self.deliver(now, conn, &text_request(words));
-        for _ in 0..ANSWER_TURNS_MAX {
-            for (who, bytes) in self.turn(now) {
+        for _ in 0..ANSWER_ITERATIONS_MAX {
+            for (who, bytes) in self.tick(now) {
                 if who == conn {
                     mine.extend(bytes);
                 }
@@ -232,7 +232,8 @@ fn items(reply: &[u8]) -> Vec<Vec<u8>> {
     if reply[0] == b'$' {
         return vec![reply[line..reply.len() - 2].to_vec()];
     }
-    let (mut all, mut rest) = (Vec::new(), &reply[line..]);
+    let mut all = Vec::new();
+    let mut rest = &reply[line..];
     while let Some(len) = reply_len(rest) {
         all.extend(items(&rest[..len]));
         rest = &rest[len..];

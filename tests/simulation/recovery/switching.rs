@@ -6,8 +6,8 @@ use dovetail_config::{AppendFsync, Config};
 use dovetail_tests::sim::{Call, SimDisk};
 
 const NOW_US: u64 = 1_000_000;
-/// The number of turns in which all possible replies arrive.
-const TURNS: u32 = 50;
+/// The number of iterations in which all possible replies arrive.
+const ITERATIONS: u32 = 50;
 
 fn begin(disk: &SimDisk, pid: u32) -> SimServer {
     let mut config = Config::default();
@@ -23,8 +23,8 @@ fn begin(disk: &SimDisk, pid: u32) -> SimServer {
 fn request(server: &mut SimServer, disk: &SimDisk, conn: usize, words: &[&str]) -> Vec<ReplyBytes> {
     server.deliver(at(NOW_US), conn, &text_request(words));
     let mut received = Vec::new();
-    for _ in 0..TURNS {
-        received.extend(server.turn(at(NOW_US)));
+    for _ in 0..ITERATIONS {
+        received.extend(server.tick(at(NOW_US)));
         disk.tick();
     }
     received
@@ -39,7 +39,8 @@ fn ok(conn: usize) -> ReplyBytes {
 fn switch_off(call: Call, errno: i32) -> Vec<u8> {
     let disk = SimDisk::new(5);
     let mut server = begin(&disk, 100);
-    let (writer, admin) = (server.connect(at(NOW_US)), server.connect(at(NOW_US)));
+    let writer = server.connect(at(NOW_US));
+    let admin = server.connect(at(NOW_US));
     let answer = request(&mut server, &disk, writer, &["SET", "a", "1"]);
     assert_eq!(answer, [ok(writer)]);
 

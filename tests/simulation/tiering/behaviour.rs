@@ -32,7 +32,8 @@ impl Rig {
     pub(super) fn restarted(mut self, lines: &str) -> Self {
         let node = &mut self.node;
         node.until("the server exits", |node| node.engine.is_finished());
-        let (disks, now) = (node.disks.clone(), node.now);
+        let disks = node.disks.clone();
+        let now = node.now;
         self.node.kill();
         Self::start(disks, lines, now)
     }
@@ -119,7 +120,7 @@ impl Rig {
     pub(super) fn send(&mut self, commands: &[&str]) -> ConnId {
         let conn = self.node.connect();
         self.node.send(conn, commands);
-        self.node.turn();
+        self.node.tick();
         conn
     }
 
@@ -289,8 +290,10 @@ fn at_the_limit_of_the_disk_a_policy_evicts_about_as_much_as_is_written() {
 
 #[test]
 fn a_failed_or_full_disk_refuses_writes_and_evicts_nothing() {
-    let (mut failed, mut full) = (BlockFaults::default(), BlockFaults::default());
-    (failed.failed_writes, full.capacity) = (256, Some(200_000));
+    let mut failed = BlockFaults::default();
+    let mut full = BlockFaults::default();
+    failed.failed_writes = 256;
+    full.capacity = Some(200_000);
     for faults in [failed, full] {
         let mut rig = Rig::new("maxmemory-policy allkeys-lru");
         rig.cold.set_faults(faults);

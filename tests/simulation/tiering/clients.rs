@@ -113,7 +113,8 @@ impl Clients {
         }
         for message in server.take_replies(self.observer) {
             let message = message.items().expect("a message");
-            let (channel, key) = (message[2].text(), message[3].text());
+            let channel = message[2].text();
+            let key = message[3].text();
             let number = |prefix| key.strip_prefix(prefix)?.parse::<usize>().ok();
             self.notices.extend(match channel.split_once("__:") {
                 Some((db, "evicted")) => Some(Notice::Evicted(u32::from(db.ends_with('1')), key)),
@@ -147,7 +148,7 @@ impl Clients {
                 let client = &mut self.all[client];
                 let (command, _) = client.units[0][0].rsplit_once(' ').expect("a timeout");
                 self.twin.send(client.twin_conn, &[format!("{command} 0")]);
-                self.twin.turn();
+                self.twin.tick();
                 client.has_popped = true;
                 self.follow()
             }
@@ -175,7 +176,8 @@ impl Clients {
         unit: Vec<String>,
         replies: &[Value],
     ) -> Result<Outcome, String> {
-        let (conn, reply) = (self.all[client].twin_conn, &replies[unit.len() - 1]);
+        let conn = self.all[client].twin_conn;
+        let reply = &replies[unit.len() - 1];
         let info = replies[unit.len() + 1].text();
         if let Some(error) = replies.iter().find_map(refusal) {
             if unit.len() > 1 {

@@ -15,12 +15,15 @@ pub(super) type Contents = BTreeMap<(u32, String), Vec<Value>>;
 /// Reads all keys. No client may write meanwhile. Keys that expire meanwhile are left out, and the many fixed documents
 /// are only counted.
 pub(super) fn contents(node: &mut Node) -> Contents {
-    let (conn, mut all) = (node.connect(), Contents::new());
+    let conn = node.connect();
+    let mut all = Contents::new();
     for db in 0..2 {
         node.ask(conn, &format!("SELECT {db}"));
         let keys = node.ask(conn, "KEYS *").items().expect("a list of keys");
-        let (fixed, keys): (Vec<_>, Vec<_>) =
-            (keys.iter().map(Value::text)).partition(|key| key.starts_with(FIXED));
+        let (fixed, keys): (Vec<_>, Vec<_>) = keys
+            .iter()
+            .map(Value::text)
+            .partition(|key| key.starts_with(FIXED));
         let count = Value::bulk(&fixed.len().to_string());
         all.insert((db, FIXED.to_owned()), vec![count]);
         let asked: Vec<_> = keys.iter().map(|key| format!("TYPE {key}")).collect();
@@ -70,7 +73,8 @@ pub(super) fn compare(
     counts: impl Fn(&str) -> bool,
 ) -> Result<(), String> {
     for key in found.keys().chain(expected.keys()) {
-        let (found, expected) = (found.get(key), expected.get(key));
+        let found = found.get(key);
+        let expected = expected.get(key);
         if found != expected && counts(&key.1) {
             let [found, expected] = [found, expected].map(|it| match it {
                 Some(values) => shortened(&Value::Array(values.clone()).to_string()),
@@ -93,7 +97,8 @@ pub(super) fn shortened(text: &str) -> String {
 
 /// A new disk with the snapshot and the log that `disk` has now.
 pub(super) fn copy_files(disk: &SimDisk) -> SimDisk {
-    let (mut from, mut copy) = (disk.clone(), SimDisk::new(1));
+    let mut from = disk.clone();
+    let mut copy = SimDisk::new(1);
     let home = Path::new(SimDisk::HOME);
     let log = home.join("appendonlydir");
     copy.make_folder(&log).expect("the disk works");

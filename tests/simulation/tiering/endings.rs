@@ -14,7 +14,7 @@ use dovetail_tests::value::request;
 
 const CONFIG: &str = "appendonly yes\nbusy-reply-threshold 1\nrepl-timeout 2\n";
 const KEYS: usize = 8;
-/// A string that is so long that BITOP and BITCOUNT take several turns.
+/// A string that is so long that BITOP and BITCOUNT take several iterations.
 const LONG: &str = "SETBIT long 2400000 1";
 
 /// What holds the writes back, besides their cold values.
@@ -38,7 +38,8 @@ struct Writes {
 
 impl Writes {
     fn draw(rng: &mut Rng) -> Self {
-        let (mut bytes, mut lengths) = (Vec::new(), [100; KEYS]);
+        let mut bytes = Vec::new();
+        let mut lengths = [100; KEYS];
         let mut ends = vec![(0, lengths)];
         for _ in 0..12 {
             let key = pick(rng, &[0, 1, 2, 3, 4, 5, 6, 7]);
@@ -103,12 +104,13 @@ impl Run {
     /// Makes the server a replica that continues at its offset, 0. Returns the connection of its primary.
     fn follow(&mut self) -> ConnId {
         self.node.ask(self.admin, "REPLICAOF 127.0.0.1 6379");
-        (self.node).until("the replica connects", |node| !node.dialled.is_empty());
+        self.node
+            .until("the replica connects", |node| !node.dialled.is_empty());
         let ticket = self.node.dialled.remove(0);
         let conn = self.node.complete(ticket);
         let mut is_accepted = false;
         while !is_accepted {
-            self.node.turn();
+            self.node.tick();
             let requests = self.node.take_bytes(conn).expect("the replica stays");
             assert!(!requests.is_empty(), "the handshake hangs");
             for word in String::from_utf8_lossy(&requests).split("\r\n") {
@@ -123,11 +125,11 @@ impl Run {
                 self.node.deliver(conn, &mut reply.as_bytes().to_vec());
             }
         }
-        self.node.turn();
+        self.node.tick();
         conn
     }
 
-    /// Begins the waits, and sends the writes in two pieces. The last turn may not be over.
+    /// Begins the waits, and sends the writes in two pieces. The last iteration may not be over.
     fn send_writes(&mut self, conn: ConnId) {
         for wait in [
             Wait::StalledDisk,
@@ -145,7 +147,7 @@ impl Run {
         for piece in [&mut first, &mut second] {
             self.node.deliver(conn, piece);
             for _ in 0..self.rng.below(3) {
-                self.node.turn();
+                self.node.tick();
             }
         }
     }
@@ -163,20 +165,21 @@ impl Run {
         };
         let other = self.node.connect();
         self.node.deliver(other, &mut request(words));
-        self.node.turn();
+        self.node.tick();
     }
 
     fn end_script(&mut self) {
         if self.waits.contains(&Wait::Script) {
             self.node.ask(self.admin, "SCRIPT KILL");
-            self.node.turn();
+            self.node.tick();
         }
     }
 
     /// Lets time pass until all waits are over.
     fn settle(&mut self) {
         let end = self.node.now.plus(Micros::from_secs(5));
-        (self.node).until("all waits end", |node| node.now >= end && node.is_idle());
+        self.node
+            .until("all waits end", |node| node.now >= end && node.is_idle());
     }
 
     fn expect_writes(&mut self, ending: &str) {
@@ -226,7 +229,8 @@ fn end_link_to_primary(seed: u64) {
                 0 => run.node.send(run.admin, order),
                 _ => run.node.terminate(),
             }
-            (run.node).until("the server ends", |node| node.engine.is_finished());
+            run.node
+                .until("the server ends", |node| node.engine.is_finished());
             let disks = Disks::untiered(run.node.disks.files.clone());
             run.node = Node::start(&disks, CONFIG, seed, run.node.now);
             run.admin = run.node.connect();

@@ -74,7 +74,8 @@ impl Life {
         let lines = [lines, NOTIFICATIONS].concat();
         let mut server = Node::launch(&run.disks, &lines, run.rng.bits(), run.now);
         let searcher = Searcher::during_load(&mut server, run.has_index())?;
-        let (conn, meter) = (server.connect(), server.meter.clone());
+        let conn = server.connect();
+        let meter = server.meter.clone();
         let maxmemory = server.engine.config().memory.maxmemory.bytes;
         // The memory of Lua does not count. No value may be spilled while it is left out.
         server.ask(conn, "CONFIG SET maxmemory 1gb");
@@ -82,7 +83,8 @@ impl Life {
         server.ask(conn, &format!("CONFIG SET maxmemory {maxmemory}"));
         let clients = Clients::connect(&mut server, twin);
         run.now = server.now;
-        let (has_index, mut replica) = (run.has_index(), run.replica.take());
+        let has_index = run.has_index();
+        let mut replica = run.replica.take();
         if replica.is_none() && (has_index || run.rng.below(3) == 0) {
             replica = Some(Replica::start(&mut run.rng, run.now, has_index)?);
         }
@@ -167,13 +169,16 @@ impl Life {
 
     fn search_again(&mut self) {
         self.searcher.search_again();
-        (self.replica.iter_mut()).for_each(|it| it.searcher.search_again());
+        self.replica
+            .iter_mut()
+            .for_each(|it| it.searcher.search_again());
     }
 
     fn restart_replica(&mut self, run: &mut Run) -> Result<(), String> {
         if let Some(replica) = self.replica.take() {
             let shutdowns = [None, Some("NOSAVE FORCE"), Some("SAVE FORCE")];
-            let (shutdown, seed) = (pick(&mut run.rng, &shutdowns), run.rng.bits());
+            let shutdown = pick(&mut run.rng, &shutdowns);
+            let seed = run.rng.bits();
             run.note(&format!("the replica restarts: {shutdown:?}"));
             let restarted = replica.restart(&mut self.server, shutdown, seed, run.has_index());
             self.replica = Some(restarted.map_err(|why| format!("on the replica, {why}"))?);
@@ -214,16 +219,16 @@ impl Life {
 
     /// Begins or ends a fault.
     fn disturb(&mut self, run: &mut Run) {
-        let (rng, mut cold, mut who) = (&mut run.rng, self.cold.clone(), "the server");
+        let rng = &mut run.rng;
+        let mut cold = self.cold.clone();
+        let mut who = "the server";
         if let Some(replica) = self.replica.as_mut().filter(|_| rng.below(3) == 0) {
             if rng.below(3) == 0 {
                 replica.disconnect(&mut self.server);
                 return run.note("the replica is disconnected");
             }
-            (cold, who) = (
-                replica.node.disks.cold.clone().expect("it is tiered"),
-                "the replica",
-            );
+            cold = replica.node.disks.cold.clone().expect("it is tiered");
+            who = "the replica";
         }
         let chance = pick(rng, &[8, 40, 256]);
         let mut faults = BlockFaults::default();
@@ -257,7 +262,7 @@ impl Life {
         );
         self.server.advance(run.now);
         if run.disks.files.is_dead() {
-            // The process has died within this turn, so it has sent nothing.
+            // The process has died within this iteration, so it has sent nothing.
             return Ok(());
         }
         self.read_log(run);
@@ -313,9 +318,13 @@ impl Life {
     fn judge(&mut self, run: &mut Run, outcome: Outcome) -> Result<(), String> {
         match outcome {
             Outcome::Ran(unit, reply) => {
-                let (command, text) = (&unit[0], reply.to_string());
+                let command = &unit[0];
+                let text = reply.to_string();
                 run.note(&shortened(&format!("ran: {command:.40} -> {text:.200}")));
-                if (unit.iter()).any(|it| it.starts_with("SWAPDB") || it == "DEBUG RELOAD") {
+                if unit
+                    .iter()
+                    .any(|it| it.starts_with("SWAPDB") || it == "DEBUG RELOAD")
+                {
                     self.search_again();
                 } else if let Some(policy) = command.strip_prefix("CONFIG SET maxmemory-policy ") {
                     policy.clone_into(&mut self.policy);
@@ -464,7 +473,8 @@ impl Life {
         });
         searched.map_err(|why| format!("on the promoted replica, {why}"))?;
         let found = contents(node);
-        (run.now, twin.now) = (node.now, node.now);
+        run.now = node.now;
+        twin.now = node.now;
         let both = (&found, &contents(twin));
         compare("in the promoted replica", both, |key| {
             !uncertain.includes(key)
@@ -490,7 +500,7 @@ impl Life {
         self.repair(run);
         let words = self.clients.unanswered().flat_map(|it| it.split(' '));
         let mut uncertain = Uncertain(words.map(str::to_owned).collect());
-        // A request of the last turn may have evicted keys, and the process exits before it sends the notifications.
+        // A request of the last iteration may have evicted keys, and the process exits before it sends the notifications.
         if ending != Ending::Shutdown || !uncertain.0.is_empty() {
             let policy = &self.server.engine.config().memory.maxmemory_policy;
             uncertain
@@ -552,13 +562,13 @@ impl Life {
             self.until(run, "the replica catches up", |life| {
                 let replica = &mut life.replica.as_mut().expect("it has started").node;
                 replica.send(conn, &["EXISTS last"]);
-                replica.turn();
+                replica.tick();
                 replica.take_replies(conn) == [Value::Integer(1)]
             })?;
         }
         self.search_again();
         self.until(run, "both servers answer searches", |life| {
-            life.searcher.is_content() && (life.replica.iter()).all(|it| it.searcher.is_content())
+            life.searcher.is_content() && life.replica.iter().all(|it| it.searcher.is_content())
         })?;
         self.clients.twin.now = run.now;
         let expected = contents(&mut self.clients.twin);

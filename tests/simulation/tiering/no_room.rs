@@ -63,7 +63,8 @@ impl Pair {
 
     /// Lets time pass, in which the replica must neither exceed its memory nor run without a pause.
     fn pass(&mut self, span: Micros) {
-        let (primary, replica) = (&mut self.primary.node, &mut self.replica);
+        let primary = &mut self.primary.node;
+        let replica = &mut self.replica;
         let end = primary.now.max(replica.node.now).plus(span);
         for _ in 0..20_000 {
             let next = primary.next_event().min(replica.node.next_event());

@@ -25,18 +25,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 const CONFIG: &str = "dir /data\nsave \"\"\ndatabases 2\nprotected-mode no\nenable-debug-command yes\n\
     latency-tracking no\nrdbcompression no\nauto-aof-rewrite-percentage 0\nhash-max-listpack-entries 8\n\
     set-max-listpack-entries 8\nset-max-intset-entries 8\nzset-max-listpack-entries 8\n";
-/// The shortest time between two turns.
-const TURN: Micros = Micros(20);
+/// The shortest time between two iterations.
+const ITERATION: Micros = Micros(20);
 /// The time between two steps of the disk for snapshots and logs, and of a child.
 const TICK: Micros = Micros(1_000);
 /// An engine that sleeps for longer is idle. Shorter sleeps are those before a sync of the log.
 const IDLE_SLEEP: Micros = Micros(10_000);
-/// A command such as DEBUG RELOAD gets this many further turns before time passes.
-const TURNS_AT_ONCE_MAX: u32 = 16;
-/// A wait of a test that takes more turns counts as hanging.
-const TURNS_MAX: u32 = 20_000;
-/// All data are checked after one of this many turns. Everything else is checked after each turn.
-const TURNS_PER_DATA_CHECK: u64 = 32;
+/// A command such as DEBUG RELOAD gets this many further iterations before time passes.
+const ITERATIONS_AT_ONCE_MAX: u32 = 16;
+/// A wait of a test that takes more iterations counts as hanging.
+const ITERATIONS_MAX: u32 = 20_000;
+/// All data are checked after one of this many iterations. Everything else is checked after each iteration.
+const ITERATIONS_PER_DATA_CHECK: u64 = 32;
 
 /// Remembers that the disk for snapshots and logs has woken the event loop.
 #[derive(Debug, Default)]
@@ -70,7 +70,7 @@ impl Disks {
     }
 }
 
-/// A running server. Like the event loop, it runs a turn only after an event or when the engine is due.
+/// A running server. Like the event loop, it runs an iteration only after an event or when the engine is due.
 pub(super) struct Node {
     pub(super) engine: Engine,
     pub(super) process: SimProcess,
@@ -83,12 +83,12 @@ pub(super) struct Node {
     pub(super) paused: Vec<ConnId>,
     out: Outbox,
     bell: Arc<Bell>,
-    /// When the engine wants its next turn.
+    /// When the engine wants its next iteration.
     due: Micros,
     /// The bytes that each open connection has received and the test has not taken.
     received: BTreeMap<ConnId, Vec<u8>>,
     opened: u32,
-    turns: u64,
+    iterations: u64,
 }
 
 impl Node {
@@ -101,7 +101,8 @@ impl Node {
 
     /// Starts a server, which has not loaded its files yet.
     pub(super) fn launch(disks: &Disks, lines: &str, seed: u64, now: Micros) -> Self {
-        let (meter, bell) = (Rc::<Meter>::default(), Arc::<Bell>::default());
+        let meter = Rc::<Meter>::default();
+        let bell = Arc::<Bell>::default();
         let process = SimProcess::new(disks.files.clone(), seed);
         process.set_meter(Rc::clone(&meter));
         process.set_pace(ChildPace::AtOnce {
@@ -135,35 +136,35 @@ impl Node {
             due: now,
             received: BTreeMap::new(),
             opened: 0,
-            turns: 0,
+            iterations: 0,
         };
         let meter = Rc::clone(&node.meter);
         meter.ignore(|| node.call(|engine, out| engine.start(at(now.0), "none", out)));
         node
     }
 
-    /// Lets the server load its files, and calls `between` before each turn and at the end.
+    /// Lets the server load its files, and calls `between` before each iteration and at the end.
     pub(super) fn load(
         &mut self,
         mut between: impl FnMut(&mut Self) -> Result<(), String>,
     ) -> Result<(), String> {
-        for _ in 0..TURNS_MAX {
+        for _ in 0..ITERATIONS_MAX {
             between(self)?;
             if self.process.is_ready() {
                 return Ok(());
             }
-            self.turn_at_once();
+            self.tick_at_once();
         }
         panic!("loading hangs");
     }
 
-    /// Lets the disks work, and runs a turn. The clock of the engine stands still, so that no key expires.
-    pub(super) fn turn_at_once(&mut self) {
+    /// Lets the disks work, and runs an iteration. The clock of the engine stands still, so that no key expires.
+    pub(super) fn tick_at_once(&mut self) {
         if let Some(cold) = &self.disks.cold {
             let _wakes = cold.advance(cold.next_end().unwrap_or(self.now));
         }
         self.disks.files.tick();
-        self.turn();
+        self.tick();
         assert_eq!(self.engine.failure(), None, "the files cannot be loaded");
     }
 
@@ -172,8 +173,8 @@ impl Node {
         if let Some(arguments) = arguments {
             let conn = self.connect();
             self.send(conn, &[format!("SHUTDOWN {arguments}")]);
-            let has_exited = (0..TURNS_MAX).any(|_| {
-                self.turn_at_once();
+            let has_exited = (0..ITERATIONS_MAX).any(|_| {
+                self.tick_at_once();
                 self.engine.is_finished()
             });
             assert!(has_exited, "SHUTDOWN gives {:?}", self.take_replies(conn));
@@ -216,7 +217,8 @@ impl Node {
 
     /// Opens the connection of a client.
     pub(super) fn connect(&mut self) -> ConnId {
-        let (conn, here) = (self.open(), Endpoint::Ip(([127, 0, 0, 1], 6379).into()));
+        let conn = self.open();
+        let here = Endpoint::Ip(([127, 0, 0, 1], 6379).into());
         let socket_info = self.meter.measure(|| {
             Box::new(SocketInfo {
                 peer: here.clone(),
@@ -303,33 +305,34 @@ impl Node {
         let cold = self.disks.cold.as_ref().and_then(SimBlocks::next_end);
         let tick = self.has_background_work().then_some(self.now.plus(TICK));
         let next = cold.into_iter().chain(tick).fold(self.due, Micros::min);
-        next.max(self.now.plus(TURN))
+        next.max(self.now.plus(ITERATION))
     }
 
-    /// Moves the clock, and runs a turn if there is a reason for one.
+    /// Moves the clock, and runs an iteration if there is a reason for one.
     pub(super) fn advance(&mut self, now: Micros) {
-        // Only an event tells the engine that the clock has moved within a turn. Without one, collected requests would
+        // Only an event tells the engine that the clock has moved within an iteration. Without one, collected requests would
         // expire keys by the old time while TIME shows the new one.
-        let is_within_turn = self.due <= self.now;
+        let is_within_iteration = self.due <= self.now;
         self.now = now;
         if self.has_background_work() {
             self.meter.measure(|| self.disks.files.tick());
             self.process.tick();
         }
         let has_ended = self.disks.cold.as_ref().is_some_and(|it| it.advance(now));
-        if self.bell.0.swap(false, Ordering::Relaxed) || has_ended || is_within_turn {
+        if self.bell.0.swap(false, Ordering::Relaxed) || has_ended || is_within_iteration {
             self.event(Event::Woken);
         }
         if self.due <= now && !self.engine.is_finished() {
-            self.turn();
+            self.tick();
         }
     }
 
-    /// Ends a turn without moving the clock.
-    pub(super) fn turn(&mut self) {
-        let (now, mut received) = (at(self.now.0), std::mem::take(&mut self.received));
+    /// Ends an iteration without moving the clock.
+    pub(super) fn tick(&mut self) {
+        let now = at(self.now.0);
+        let mut received = std::mem::take(&mut self.received);
         self.meter.measure(|| {
-            self.engine.end_turn(now, &mut self.out);
+            self.engine.end_iteration(now, &mut self.out);
             self.engine
                 .drain_replies(&mut |conn, reply: &mut ReplyBuf| {
                     if let Some(bytes) = received.get_mut(&conn) {
@@ -341,8 +344,8 @@ impl Node {
                 });
         });
         self.received = received;
-        self.turns += 1;
-        if self.turns.is_multiple_of(TURNS_PER_DATA_CHECK) {
+        self.iterations += 1;
+        if self.iterations.is_multiple_of(ITERATIONS_PER_DATA_CHECK) {
             self.engine.check()
         } else {
             self.engine.check_without_data()
@@ -354,7 +357,7 @@ impl Node {
 
     /// Lets time pass until `is_done` returns true.
     pub(super) fn until(&mut self, what: &str, mut is_done: impl FnMut(&mut Self) -> bool) {
-        for _ in 0..TURNS_MAX {
+        for _ in 0..ITERATIONS_MAX {
             if is_done(self) {
                 return;
             }
@@ -363,14 +366,14 @@ impl Node {
         panic!("this never happens: {what}");
     }
 
-    /// Sends commands, and returns their replies. Time passes only if the engine sleeps, or needs many turns.
+    /// Sends commands, and returns their replies. Time passes only if the engine sleeps, or needs many iterations.
     pub(super) fn ask_all(&mut self, conn: ConnId, commands: &[impl AsRef<str>]) -> Vec<Value> {
         self.send(conn, commands);
-        self.turn();
+        self.tick();
         let mut replies = self.take_replies(conn);
-        for _ in 0..TURNS_AT_ONCE_MAX {
+        for _ in 0..ITERATIONS_AT_ONCE_MAX {
             if replies.len() < commands.len() && self.due <= self.now {
-                self.turn();
+                self.tick();
                 replies.append(&mut self.take_replies(conn));
             }
         }
@@ -392,7 +395,8 @@ impl Node {
         } else {
             "INFO memory stats persistence"
         };
-        let (info, start) = (self.ask(conn, sections).text(), format!("{name}:"));
+        let info = self.ask(conn, sections).text();
+        let start = format!("{name}:");
         let text = info.lines().find_map(|line| line.strip_prefix(&start));
         let number = text.and_then(|it| it.parse().ok());
         number.unwrap_or_else(|| panic!("INFO has no number {name}"))

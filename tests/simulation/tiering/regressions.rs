@@ -88,7 +88,8 @@ fn the_buffers_of_a_save_in_slices_evict_no_key() {
 fn compaction_ends_although_the_values_fit_badly_into_its_buffers() {
     let mut rig = Rig::new("tiered-max-disk 400kb\ntiered-spill-all yes");
     for number in 0..40 {
-        let (short, long) = ("s".repeat(100), "l".repeat(4_200));
+        let short = "s".repeat(100);
+        let long = "l".repeat(4_200);
         rig.ask(&format!("SET short{number} {short}"));
         rig.ask(&format!("SET long{number} {long}"));
     }

@@ -7,7 +7,7 @@ use dovetail_base::rng::Rng;
 use dovetail_base::{ConnId, Micros};
 use dovetail_tests::sim::BlockFaults;
 
-/// The replica reads at most this many bytes in a turn.
+/// The replica reads at most this many bytes in an iteration.
 const READ_BYTES: usize = 64 << 10;
 
 /// A replica with less memory than data.
@@ -56,8 +56,12 @@ impl Replica {
         seed: u64,
         has_index: bool,
     ) -> Result<Self, String> {
-        let (disks, now) = (self.node.disks.clone(), self.node.now);
-        (disks.cold.iter()).for_each(|cold| cold.set_faults(BlockFaults::default()));
+        let disks = self.node.disks.clone();
+        let now = self.node.now;
+        disks
+            .cold
+            .iter()
+            .for_each(|cold| cold.set_faults(BlockFaults::default()));
         if let Some((theirs, _)) = self.link.take() {
             primary.close(theirs);
         }
@@ -76,7 +80,7 @@ impl Replica {
     pub(super) fn has_received_all(&mut self) -> bool {
         let conn = self.node.connect();
         self.node.send(conn, &["INFO replication"]);
-        self.node.turn();
+        self.node.tick();
         let info = self.node.take_replies(conn).pop();
         self.node.close(conn);
         let is_up = info.is_some_and(|it| it.text().contains("master_link_status:up"));
@@ -111,7 +115,7 @@ impl Replica {
             let mut read = std::mem::replace(&mut self.unread, rest);
             self.node.deliver(ours, &mut read);
             if !self.unread.is_empty() {
-                self.node.turn();
+                self.node.tick();
             }
         }
         primary.deliver(theirs, &mut requests);

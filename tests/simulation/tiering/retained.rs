@@ -31,7 +31,7 @@ fn ask_for_full_resync(rig: &mut Rig) -> ConnId {
     let conn = rig.node.connect();
     rig.node.ask(conn, "REPLCONF capa eof");
     rig.node.send(conn, &["PSYNC ? -1"]);
-    rig.node.turn();
+    rig.node.tick();
     conn
 }
 

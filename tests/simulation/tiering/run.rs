@@ -178,7 +178,7 @@ impl Run {
         if self.rng.below(2) == 0 {
             node.load(|_| Ok(())).expect("nothing is checked");
         }
-        (0..self.rng.below(6)).for_each(|_| node.turn_at_once());
+        (0..self.rng.below(6)).for_each(|_| node.tick_at_once());
         let shutdown = pick(&mut self.rng, &[None, Some("NOSAVE NOW"), Some("SAVE NOW")]);
         self.note(&format!("the start is interrupted: {shutdown:?}"));
         node.stop(shutdown);

@@ -43,7 +43,8 @@ fn fixed_documents() -> impl Iterator<Item = Document> {
 /// memory that the index takes.
 pub(super) fn store_fixed_documents(files: &SimDisk, lines: &str, now: Micros) -> u64 {
     let mut node = Node::start(&Disks::untiered(files.clone()), lines, 1, now);
-    let (conn, mut commands) = (node.connect(), Vec::new());
+    let conn = node.connect();
+    let mut commands = Vec::new();
     for db in [1, 0] {
         commands.push(format!("SELECT {db}"));
         commands.extend(fixed_documents().map(|it| {
@@ -235,7 +236,8 @@ impl Searcher {
     /// Makes each client search again, until it gets an answer.
     pub(super) fn search_again(&mut self) {
         for asker in &mut self.0 {
-            (asker.is_curious, asker.was_refused) = (true, false);
+            asker.is_curious = true;
+            asker.was_refused = false;
         }
     }
 
@@ -244,7 +246,7 @@ impl Searcher {
         self.0.iter().all(|it| !it.is_curious && it.sent == 0)
     }
 
-    /// Checks the answers that have arrived, and sends the next queries. Call it after each turn.
+    /// Checks the answers that have arrived, and sends the next queries. Call it after each iteration.
     pub(super) fn exchange(&mut self, node: &mut Node) -> Result<(), String> {
         let is_idle = node.is_idle();
         for asker in &mut self.0 {

@@ -26,7 +26,9 @@ pub(super) fn check(tree: &Tree, findings: &mut Vec<Finding>) {
 /// The constant in a row of the table: `CONSTANT Level "name" "meaning";`.
 fn event_of(line: &str) -> Option<&str> {
     let mut words = line.split_whitespace();
-    let (constant, _level, name) = (words.next()?, words.next()?, words.next()?);
+    let constant = words.next()?;
+    let _level = words.next()?;
+    let name = words.next()?;
     let is_constant = |word: &str| word.bytes().all(|b| b.is_ascii_uppercase() || b == b'_');
     (is_constant(constant) && name.starts_with('"')).then_some(constant)
 }

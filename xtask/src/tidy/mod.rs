@@ -87,7 +87,8 @@ pub(crate) fn run(workspace: &Workspace) -> Result<()> {
     read_folder(&workspace.root, "", &mut files)?;
     files.sort_by(|a, b| a.path.cmp(&b.path));
     let tree = Tree { files };
-    let (findings, files) = (check(&tree), tree.files.len());
+    let findings = check(&tree);
+    let files = tree.files.len();
     for finding in &findings {
         println!("{}", finding.text());
     }

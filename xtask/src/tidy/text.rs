@@ -35,7 +35,8 @@ const UNSAFE: &[&str] = &[
 pub(super) fn check(file: &SourceFile, findings: &mut Vec<Finding>) {
     let mut report =
         |line, rule, what: String| findings.push(Finding::new(&file.path, line, rule, what));
-    let (is_rust, is_code) = (file.is_rust(), has_extension(&file.path, CODE));
+    let is_rust = file.is_rust();
+    let is_code = has_extension(&file.path, CODE);
     let may_be_unsafe = UNSAFE.iter().any(|place| file.path.starts_with(place));
     let lines: Vec<&str> = file.text.lines().collect();
     if is_rust && lines.len() > LINES_MAX {

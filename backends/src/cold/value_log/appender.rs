@@ -141,9 +141,12 @@ impl Appender {
         if open.is_some_and(|open| open.len() + size > open.capacity()) {
             self.seal(stream, files);
         }
-        let (head, usual) = (&mut self.heads[stream as usize], self.sizes.buffer_bytes);
+        let head = &mut self.heads[stream as usize];
+        let usual = self.sizes.buffer_bytes;
         let file = *head.file.get_or_insert_with(|| files.add());
-        let open = (head.open).get_or_insert_with(|| device.pool.empty(size.max(usual)));
+        let open = head
+            .open
+            .get_or_insert_with(|| device.pool.empty(size.max(usual)));
         write(open);
         let place = files.add_record(file, size);
         self.waiting_bytes += size as u64;
@@ -218,7 +221,8 @@ impl Appender {
 
     /// The bytes from `place` to the end of its buffer, if the record is not on the disk yet.
     pub(super) fn unwritten(&self, place: Place, files: &Files) -> Option<&[u8]> {
-        let (file, offset) = (place.file(), place.offset());
+        let file = place.file();
+        let offset = place.offset();
         if offset < files[file].written() {
             return None;
         }
@@ -250,7 +254,8 @@ impl Appender {
                 continue;
             }
             if file.is_obsolete() {
-                (sealed.progress, sealed.failure) = (Progress::Done, None);
+                sealed.progress = Progress::Done;
+                sealed.failure = None;
             } else if is_paused {
                 continue;
             } else if file.creation == Creation::Needed {
@@ -295,13 +300,17 @@ impl Appender {
 
     pub(super) fn on_written(&mut self, file: FileId, at: u64, result: IoResult, device: &Device) {
         self.writes_in_flight -= 1;
-        let index = (self.queue.iter()).position(|it| it.file == file && it.offset as u64 == at);
+        let index = self
+            .queue
+            .iter()
+            .position(|it| it.file == file && it.offset as u64 == at);
         let index = index.expect("a buffer stays in the queue while it is being written");
         if let Err(fault) = result {
             return self.fail(index, device.error(file, fault), device.now);
         }
         let sealed = &mut self.queue[index];
-        (sealed.progress, sealed.failure) = (Progress::Done, None);
+        sealed.progress = Progress::Done;
+        sealed.failure = None;
         self.written_bytes += sealed.buffer.len() as u64;
     }
 

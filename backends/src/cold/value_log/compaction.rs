@@ -118,9 +118,11 @@ impl Compaction {
         let Some((id, walk)) = &mut self.running else {
             return false;
         };
-        let (id, begun) = (*id, walk.walked());
+        let id = *id;
+        let begun = walk.walked();
         walk.read_ahead(contents, device);
-        let (mut has_moved, mut is_over) = (false, false);
+        let mut has_moved = false;
+        let mut is_over = false;
         while walk.walked() - begun < STEP_BYTES && !is_over {
             if contents.files[id].values == 0 || contents.files.count() == FILES_MAX {
                 is_over = true;
@@ -135,7 +137,8 @@ impl Compaction {
                         to.push(record.bytes);
                         to.pad_to(ALIGNMENT);
                     };
-                    let (appender, files) = (&mut contents.appender, &mut contents.files);
+                    let appender = &mut contents.appender;
+                    let files = &mut contents.files;
                     let new = appender.append(Stream::Copies, record.size(), files, device, copy);
                     contents.places.set(record.handle, new);
                     contents.files.remove_record(old);

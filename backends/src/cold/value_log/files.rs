@@ -153,7 +153,8 @@ impl Files {
     /// Counts a record of `size` bytes at the end of a file, and returns its location.
     pub(super) fn add_record(&mut self, id: FileId, size: usize) -> Place {
         let file = &mut self[id];
-        let (place, before) = (Place::new(id, file.len, size), file.live_bytes());
+        let place = Place::new(id, file.len, size);
+        let before = file.live_bytes();
         file.values += 1;
         file.record_bytes += size as u64;
         file.rounded_bytes += place.rounded_size() as u64;

@@ -59,7 +59,9 @@ struct Output<'d> {
 
 impl Output<'_> {
     fn write_numbers(&mut self, numbers: impl IntoIterator<Item = u64>) -> ColdResult<()> {
-        (numbers.into_iter()).try_for_each(|number| self.write(&number.to_le_bytes()))
+        numbers
+            .into_iter()
+            .try_for_each(|number| self.write(&number.to_le_bytes()))
     }
 
     fn write(&mut self, mut bytes: &[u8]) -> ColdResult<()> {
@@ -82,7 +84,8 @@ impl Output<'_> {
         full.pad_to(BLOCK_BYTES);
         let offset = self.offset;
         self.offset += full.len() as u64;
-        (self.device).run(FileId::INDEX, Operation::Write(offset, Arc::new(full)))
+        self.device
+            .run(FileId::INDEX, Operation::Write(offset, Arc::new(full)))
     }
 }
 
@@ -104,7 +107,8 @@ pub(super) fn load(
     if input.take()? != MAGIC || input.number()? != stamp {
         return None;
     }
-    let (file_count, handles) = (input.number()?, u32::try_from(input.number()?).ok()?);
+    let file_count = input.number()?;
+    let handles = u32::try_from(input.number()?).ok()?;
     let mut loaded: Vec<Option<DataFile>> = Vec::new();
     for _ in 0..file_count {
         let id = FileId(u16::try_from(input.number()?).ok()?);
@@ -204,8 +208,12 @@ impl Input<'_> {
             return None;
         }
         self.buffer.set_len(len);
-        let read = (self.device.io).read_now(FileId::INDEX, self.offset, &mut self.buffer);
-        (self.offset, self.at) = (self.offset + len as u64, 0);
+        let read = self
+            .device
+            .io
+            .read_now(FileId::INDEX, self.offset, &mut self.buffer);
+        self.offset = self.offset + len as u64;
+        self.at = 0;
         read.ok()
     }
 

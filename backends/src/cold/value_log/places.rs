@@ -158,7 +158,9 @@ impl Places {
     /// The entries of all handles that were used so far, chunk by chunk.
     pub(super) fn entries(&self) -> impl Iterator<Item = &[Entry]> {
         let starts = (0..self.end as usize).step_by(CHUNK_ENTRIES);
-        (self.chunks.iter().zip(starts))
+        self.chunks
+            .iter()
+            .zip(starts)
             .map(|(chunk, start)| &chunk[..CHUNK_ENTRIES.min(self.end as usize - start)])
     }
 
@@ -183,7 +185,8 @@ mod tests {
     fn place_keeps_file_and_offset_and_rounds_the_size_up_a_little() {
         let large = (10..=27).flat_map(|bits| [(1 << bits) - 13, (1 << bits) - 12, 1 << bits]);
         for value_len in (1..5000).chain(large).chain([VALUE_BYTES_MAX]) {
-            let (size, offset) = (size_for(value_len), (64 << 20) - ALIGNMENT);
+            let size = size_for(value_len);
+            let offset = (64 << 20) - ALIGNMENT;
             let place = Place::new(FileId(0xFFFD), offset, size);
             assert_eq!(Place::from_entry(entry_of(place.0)), Some(place));
             assert_eq!((place.file(), place.offset()), (FileId(0xFFFD), offset));
@@ -193,7 +196,8 @@ mod tests {
 
     #[test]
     fn freed_handles_are_used_before_new_ones() {
-        let (mut places, place) = (Places::default(), Place::new(FileId(1), 8, 16));
+        let mut places = Places::default();
+        let place = Place::new(FileId(1), 8, 16);
         (0..10_000).for_each(|_| places.add(place));
         for handle in [3, 9000] {
             assert_eq!(places.remove(Handle(handle)), Some(place));

@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 const READS_MAX: usize = 256;
 /// One iteration of the event loop starts at most this many reads, and takes at most as many results. Each costs some
 /// microseconds, and requests for values in memory wait meanwhile.
-const READS_PER_TURN: usize = 32;
+const READS_PER_ITERATION: usize = 32;
 /// Marks the token of the read of a single value. Bits 32 to 47 of such a token have the start of the record in the
 /// buffer, and the lowest 32 bits have the handle.
 const VALUE_TOKEN: u64 = 1 << 63;
@@ -47,7 +47,9 @@ impl Window {
         device: &mut Device,
     ) -> ColdResult<(Self, bool)> {
         let place = place.ok_or_else(|| ColdError(format!("there is no value {}", handle.0)))?;
-        let (file, at, size) = (place.file(), place.offset(), place.rounded_size());
+        let file = place.file();
+        let at = place.offset();
+        let size = place.rounded_size();
         let unwritten = contents.appender.unwritten(place, &contents.files);
         let (offset, buffer) = if let Some(bytes) = unwritten {
             let bytes = &bytes[..size.min(bytes.len())];
@@ -88,7 +90,9 @@ pub(super) fn read_now(
     let place = contents.places.get(handle);
     let (mut window, is_filled) = Window::of(handle, place, contents, device)?;
     if !is_filled {
-        let read = (device.io).read_now(window.file, window.offset as u64, &mut window.buffer);
+        let read = device
+            .io
+            .read_now(window.file, window.offset as u64, &mut window.buffer);
         read.map_err(|fault| device.error(window.file, fault))?;
     }
     window.value(handle, device)?.clone_into(into);
@@ -136,7 +140,7 @@ impl Reads {
     /// Starts the queued reads of one iteration, as far as the limits allow.
     pub(super) fn start_queued(&mut self, contents: &mut Contents, device: &mut Device) {
         // All locations are looked up first, so that their CPU cache misses overlap.
-        let mut places = [None; READS_PER_TURN];
+        let mut places = [None; READS_PER_ITERATION];
         for (place, handle) in places.iter_mut().zip(&self.queued) {
             *place = contents.places.get(*handle);
         }
@@ -182,7 +186,7 @@ impl Reads {
 
     /// Calls `visit` for the oldest reads that have ended.
     pub(super) fn take(&mut self, visit: &mut ReadVisitor<'_>, device: &mut Device) {
-        let count = self.ended.len().min(READS_PER_TURN);
+        let count = self.ended.len().min(READS_PER_ITERATION);
         for (handle, window) in self.ended.drain(..count) {
             match window {
                 Ok(window) => {

@@ -37,7 +37,9 @@ impl Scan {
 
     /// Reads ahead in a forked child, which cannot use the parent's requests, and waits for the next chunk.
     pub(super) fn read_in_child(&mut self, contents: &Contents, device: &mut Device) {
-        let reader = (self.child_reader).get_or_insert_with(|| device.io.reader_for_child());
+        let reader = self
+            .child_reader
+            .get_or_insert_with(|| device.io.reader_for_child());
         while let Some(mut request) = self.walk.next_read(contents, device) {
             if let Some(reader) = reader {
                 reader.start(request);
@@ -77,7 +79,8 @@ impl Scan {
                     let expected = self.expected.pop_front().unwrap_or(0);
                     let expected = expected.min(contents.files[file].values);
                     let checked =
-                        (self.walk).check_file(file, expected.saturating_sub(found), device);
+                        self.walk
+                            .check_file(file, expected.saturating_sub(found), device);
                     self.failure = self.failure.take().or(checked.err());
                 }
                 Step::Waiting => break,

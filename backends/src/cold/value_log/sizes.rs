@@ -35,7 +35,7 @@ impl LogSizes {
 
     /// The nearest sizes with which the log can work.
     pub(super) fn corrected(self) -> Self {
-        let file_bytes = (self.file_bytes).clamp(BLOCK_BYTES, Self::DEFAULT.file_bytes);
+        let file_bytes = self.file_bytes.clamp(BLOCK_BYTES, Self::DEFAULT.file_bytes);
         let buffer_bytes = self.buffer_bytes.clamp(1, file_bytes);
         let buffer_bytes = buffer_bytes.next_multiple_of(BLOCK_BYTES);
         Self {

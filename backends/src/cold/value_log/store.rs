@@ -84,7 +84,8 @@ impl LogStore {
 
     /// Adapts the length of new files to the live bytes and to the limit.
     fn adapt_file_bytes(&mut self) {
-        let (files, appender) = (&mut self.contents.files, &mut self.contents.appender);
+        let files = &mut self.contents.files;
+        let appender = &mut self.contents.appender;
         let most = self.sizes.file_bytes as u64;
         let bytes = (files.live_bytes() / FILES_IN_LIVE_BYTES).clamp(most / 16, most);
         let bytes = usize::try_from(bytes.min(self.limit / FILES_IN_LIMIT));
@@ -107,7 +108,8 @@ impl LogStore {
 
     fn wants_compaction(&self) -> bool {
         let files = &self.contents.files;
-        let (live, file_bytes) = (files.live_bytes(), self.file_bytes());
+        let live = files.live_bytes();
+        let file_bytes = self.file_bytes();
         let disk = self.disk_bytes() - files.obsolete_bytes();
         let dead = files.bytes() - files.obsolete_bytes() - live;
         // In a small store, the reserve and the open files alone would exceed the percentage.
@@ -144,8 +146,10 @@ impl LogStore {
     }
 
     fn on_completion(&mut self, Completion { request, result }: Completion) {
-        let (files, appender) = (&mut self.contents.files, &mut self.contents.appender);
-        let (file, device) = (request.file, &self.device);
+        let files = &mut self.contents.files;
+        let appender = &mut self.contents.appender;
+        let file = request.file;
+        let device = &self.device;
         match &request.operation {
             Operation::Read(..) => {
                 files[file].users -= 1;
@@ -186,7 +190,8 @@ impl LogStore {
     /// Starts all requests that can run now. Returns when to call this again if no request ends before.
     fn start_requests(&mut self) -> Micros {
         self.adapt_file_bytes();
-        let (contents, device) = (&mut self.contents, &mut self.device);
+        let contents = &mut self.contents;
+        let device = &mut self.device;
         let mut due = contents.appender.start_writes(&mut contents.files, device);
         if self.scan.is_none() {
             due = due.min(contents.files.start_removal(device));
@@ -207,7 +212,8 @@ impl LogStore {
             return Micros::NEVER;
         }
         self.next_token += 1;
-        (self.compaction).begin(self.next_token, &mut self.contents, self.device.now)
+        self.compaction
+            .begin(self.next_token, &mut self.contents, self.device.now)
     }
 
     /// Takes the requests that have ended, starts new ones, and does a step of compaction if one is due. Returns whether
@@ -228,13 +234,15 @@ impl LogStore {
 
     /// Writes all buffers, and waits until no request is in flight.
     fn flush(&mut self) -> ColdResult<()> {
-        let (files, appender) = (&mut self.contents.files, &mut self.contents.appender);
+        let files = &mut self.contents.files;
+        let appender = &mut self.contents.appender;
         self.scan = None;
         self.compaction.end(files, self.device.now);
         appender.seal_all(files);
         appender.end_pause();
         loop {
-            let (files, appender) = (&mut self.contents.files, &mut self.contents.appender);
+            let files = &mut self.contents.files;
+            let appender = &mut self.contents.appender;
             appender.start_writes(files, &mut self.device);
             files.start_removal(&mut self.device);
             self.reserve.adjust(0, false, &mut self.device);
@@ -255,7 +263,8 @@ impl ColdStore for LogStore {
     fn start(&mut self, stamp: Option<u64>) -> ColdResult<bool> {
         let mut found = BTreeMap::new();
         found.extend(self.device.io.open()?);
-        let (buffer_bytes, device) = (self.sizes.buffer_bytes, &mut self.device);
+        let buffer_bytes = self.sizes.buffer_bytes;
+        let device = &mut self.device;
         let loaded = stamp.and_then(|stamp| index::load(stamp, &found, buffer_bytes, device));
         if found.remove(&FileId::INDEX).is_some() {
             // The removal of the index must be durable before a data file changes.
@@ -292,7 +301,8 @@ impl ColdStore for LogStore {
             let why = format!("a value of {len} bytes cannot be stored");
             return Err(Refusal::Failed(ColdError(why)));
         };
-        let (files, appender) = (&mut self.contents.files, &mut self.contents.appender);
+        let files = &mut self.contents.files;
+        let appender = &mut self.contents.appender;
         let size = record::size_for(len);
         if files.live_bytes() + size as u64 > self.limit {
             return Err(Refusal::Full);
@@ -336,12 +346,13 @@ impl ColdStore for LogStore {
         reads::read_now(handle, into, &self.contents, &mut self.device)
     }
 
-    fn turn(&mut self, now: Micros) -> Micros {
+    fn tick(&mut self, now: Micros) -> Micros {
         self.device.now = now;
         self.reads
             .start_queued(&mut self.contents, &mut self.device);
         let (has_moved, mut due) = self.work();
-        let (files, appender) = (&mut self.contents.files, &mut self.contents.appender);
+        let files = &mut self.contents.files;
+        let appender = &mut self.contents.appender;
         let queued = appender.queued();
         due = due.min(appender.seal_old(files, now));
         if appender.queued() > queued {
@@ -355,7 +366,8 @@ impl ColdStore for LogStore {
     }
 
     fn refusal(&self) -> Option<Refusal> {
-        let (files, appender) = (&self.contents.files, &self.contents.appender);
+        let files = &self.contents.files;
+        let appender = &self.contents.appender;
         if let Some(failure) = appender.failure().or(self.reserve.shortage()) {
             return Some(Refusal::Failed(failure.clone()));
         }

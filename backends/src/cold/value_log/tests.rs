@@ -34,7 +34,8 @@ impl Disk {
             .capacity
             .is_some_and(|it| used + len - bytes.len() > it)
         {
-            let (op, errno) = ("write", libc::ENOSPC);
+            let op = "write";
+            let errno = libc::ENOSPC;
             return Err(SystemError { op, errno });
         }
         bytes.resize(len, 0);
@@ -125,7 +126,7 @@ impl Rig {
     }
 
     fn put(&mut self) -> Result<(), Refusal> {
-        self.store.turn(self.now);
+        self.store.tick(self.now);
         self.store.wait_until_ready();
         let number = self.rng.below(u64::MAX);
         self.values
@@ -141,12 +142,12 @@ impl Rig {
     /// Runs the event loop for some time, and returns the number of its turns.
     fn run_for(&mut self, time: Micros) -> usize {
         let end = self.now.plus(time);
-        for turns in 1..100_000 {
-            let due = self.store.turn(self.now);
+        for iterations in 1..100_000 {
+            let due = self.store.tick(self.now);
             if self.disk.borrow().ended.is_empty() {
                 self.now = due.clamp(self.now, end);
                 if due > end {
-                    return turns;
+                    return iterations;
                 }
             }
         }
@@ -155,7 +156,8 @@ impl Rig {
 
     /// Checks that each value is read correctly, with one request at most.
     fn check(&mut self) {
-        let (mut value, reads) = (Vec::new(), self.disk.borrow().reads);
+        let mut value = Vec::new();
+        let reads = self.disk.borrow().reads;
         for &(handle, number) in &self.values {
             self.store.read_now(handle, &mut value).unwrap();
             assert_eq!(value, value_of(number));
@@ -165,7 +167,8 @@ impl Rig {
 
     /// Scans the store, and returns the number of its values.
     fn scan(&mut self) -> ColdResult<usize> {
-        let (mut count, mut scanned) = (0, Ok(Scanned::More));
+        let mut count = 0;
+        let mut scanned = Ok(Scanned::More);
         self.store.begin_scan();
         while scanned == Ok(Scanned::More) {
             scanned = self.store.scan(Scanner::Child, &mut |_, _| count += 1);
@@ -197,10 +200,8 @@ fn random_replacement_keeps_space_and_writes_within_their_bounds() {
         ..LogSizes::DEFAULT
     };
     let mut rig = Rig::with_values(sizes, COUNT);
-    let (bytes, written) = (
-        (COUNT * VALUE_BYTES) as u64,
-        rig.store.sizes().written_bytes,
-    );
+    let bytes = (COUNT * VALUE_BYTES) as u64;
+    let written = rig.store.sizes().written_bytes;
     for _ in 0..COUNT {
         rig.remove_any();
         rig.put().unwrap();
@@ -289,13 +290,13 @@ fn damaged_index_or_missing_data_gives_an_empty_store() {
 }
 
 #[test]
-fn many_reads_are_spread_over_turns_so_that_other_requests_do_not_wait_long() {
+fn many_reads_are_spread_over_iterations_so_that_other_requests_do_not_wait_long() {
     let mut rig = Rig::with_values(LogSizes::DEFAULT, 100);
     for &(handle, _) in &rig.values {
         rig.store.start_read(handle);
     }
     let mut taken = Vec::new();
-    while rig.store.turn(rig.now) == rig.now {
+    while rig.store.tick(rig.now) == rig.now {
         let mut count = 0;
         rig.store.take_reads(&mut |_, _| count += 1);
         taken.push(count);
@@ -322,14 +323,14 @@ fn ended_read_makes_the_eventfd_of_the_loop_readable() {
         waker.reset();
     };
     let handle = store.put(&[&vec![7; 1 << 20]]).unwrap();
-    while (store.turn(Micros(0)), store.sizes().waiting_bytes).1 > 0 {
+    while (store.tick(Micros(0)), store.sizes().waiting_bytes).1 > 0 {
         sleep();
     }
     for _ in 0..20 {
         let mut len = None;
         store.start_read(handle);
         while len.is_none() {
-            if store.turn(Micros(0)) > Micros(0) {
+            if store.tick(Micros(0)) > Micros(0) {
                 sleep();
             }
             store.take_reads(&mut |_, value| len = Some(value.unwrap().len()));
@@ -357,11 +358,11 @@ fn compaction_rests_between_its_steps_unless_space_is_short() {
     }
     let copies_at_once = |rig: &mut Rig| {
         let before = rig.store.sizes().copied_bytes;
-        (0..20).for_each(|_| _ = rig.store.turn(rig.now));
+        (0..20).for_each(|_| _ = rig.store.tick(rig.now));
         rig.store.sizes().copied_bytes - before
     };
     assert!((1..40_000).contains(&copies_at_once(&mut rig)));
-    let due = rig.store.turn(rig.now);
+    let due = rig.store.tick(rig.now);
     assert_eq!(due, rig.now.plus(Micros::from_millis(4)));
     rig.now = due;
     assert!((1..40_000).contains(&copies_at_once(&mut rig)));

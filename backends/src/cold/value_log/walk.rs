@@ -190,7 +190,8 @@ impl Walk {
     }
 
     fn step_in_chunk(&mut self, contents: &Contents) -> Step<'_> {
-        let (chunk, cursor) = (&self.chunks[0], &mut self.cursor);
+        let chunk = &self.chunks[0];
+        let cursor = &mut self.cursor;
         let Some(Ok(bytes)) = &chunk.bytes else {
             return Step::Waiting;
         };
@@ -221,7 +222,8 @@ impl Walk {
             Some(Err(error)) => self.trouble = Some(Trouble::Unreadable(error)),
             None => {}
         }
-        (self.cursor.at, self.cursor.is_searching) = (0, false);
+        self.cursor.at = 0;
+        self.cursor.is_searching = false;
         if chunk.is_last_of_file {
             Step::FileEnd(chunk.file, std::mem::take(&mut self.cursor.found))
         } else {

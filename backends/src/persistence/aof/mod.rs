@@ -86,7 +86,8 @@ impl Persistence for Log {
 
     fn find_files(&mut self) -> PersistResult<StoredFiles> {
         if let Some(open) = &mut self.open {
-            let (files, notes) = (open.stored_files()?, Vec::new());
+            let files = open.stored_files()?;
+            let notes = Vec::new();
             return Ok(StoredFiles { files, notes });
         }
         let stored = self.opener().find_stored()?;

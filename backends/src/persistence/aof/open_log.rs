@@ -292,7 +292,8 @@ impl OpenLog {
                 self.writer.write_now(now);
             }
             if self.next_sync().is_some_and(|start| start <= now) {
-                let (file, offset) = (self.writer.increment().file, self.writer.written());
+                let file = self.writer.increment().file;
+                let offset = self.writer.written();
                 self.syncs.start(now, &self.files, file, offset);
             }
             if !self.writer.is_due(now) {
@@ -372,7 +373,8 @@ impl OpenLog {
             Listing::Listed => KeptIncrement::Last,
             Listing::NewLog | Listing::AfterFailedSync(_) => KeptIncrement::Temporary,
         };
-        let (rotation, keeps_history) = (self.last_rotation.clone(), self.settings.keeps_history);
+        let rotation = self.last_rotation.clone();
+        let keeps_history = self.settings.keeps_history;
         self.change_folder(move |folder| {
             let rotation = rotation.inspect_err(|_| folder.discard_base(&base));
             let installed = rotation.and_then(|_| folder.install_base(&base, kept, keeps_history));
@@ -414,7 +416,8 @@ impl OpenLog {
 
     /// Records the result of the oldest switch to a new file, and gives the changes held back for it to the writer.
     fn end_rotation(&mut self, result: PersistResult<u64>) {
-        (self.is_rotating, self.last_rotation) = (false, result);
+        self.is_rotating = false;
+        self.last_rotation = result;
         if let Some(held) = self.rotations.pop_front()
             && let Some((since, end)) = held.since_and_end
         {

@@ -47,7 +47,9 @@ pub(super) struct NextIncrement {
 impl Rotation {
     pub(super) fn run(self, folder: &mut Folder) -> FolderChange {
         // Sync first: only the last file of an AOF may have a torn tail.
-        let synced = (self.is_intact).then(|| self.files.sync(self.file, Sync::All));
+        let synced = self
+            .is_intact
+            .then(|| self.files.sync(self.file, Sync::All));
         let next = match synced {
             Some(Ok(())) => self.list_next(folder),
             // The old file may have lost its end. Leave the new file unlisted: no restart may load past a gap.

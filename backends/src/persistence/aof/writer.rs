@@ -205,7 +205,9 @@ impl Writer {
         (self.write_at, self.job_bytes) = (None, self.waiting_bytes());
         self.job_memory = self.batch.bytes.capacity();
         let mut batch = std::mem::take(&mut self.batch);
-        let (files, file, len) = (self.files.clone(), self.increment.file, self.increment.len);
+        let files = self.files.clone();
+        let file = self.increment.file;
+        let len = self.increment.len;
         self.jobs.start(move || {
             let result = batch.write(&files, file, len);
             (batch, result)
@@ -215,7 +217,8 @@ impl Writer {
     /// Takes the result of the job, if it has ended.
     pub(super) fn poll_job(&mut self, now: Micros) {
         if let Some((batch, result)) = self.jobs.take_result() {
-            (self.job_bytes, self.job_memory) = (0, 0);
+            self.job_bytes = 0;
+            self.job_memory = 0;
             self.end_write(now, batch, result);
         }
     }

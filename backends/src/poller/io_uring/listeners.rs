@@ -51,7 +51,7 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
     /// Accepts the other waiting clients. Needed without multishot accept, where one completion brings only one
     /// client.
     fn accept_waiting(&mut self, at: usize, listener: ListenerId) {
-        for _ in 1..self.sockets.options.accepts_per_turn {
+        for _ in 1..self.sockets.options.accepts_per_iteration {
             self.ring.count_call();
             match socket::accept(self.sockets.listeners[at].fd.as_fd()) {
                 Ok((fd, _)) => self.add_accepted(listener, fd),

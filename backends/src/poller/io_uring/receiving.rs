@@ -25,7 +25,8 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         match &mut conn.fill {
             Some(fill) if fill.missing() >= DIRECT_BYTES => {
                 conn.requests.is_filling = true;
-                let (buffer, missing) = (std::mem::take(&mut fill.buffer), fill.missing());
+                let buffer = std::mem::take(&mut fill.buffer);
+                let missing = fill.missing();
                 self.ring
                     .fill(conn.fd.as_fd(), id.to_bits(), buffer, missing);
             }

@@ -31,7 +31,8 @@ pub(super) fn unregister(
     calls: &mut CallCounts,
 ) {
     calls.syscalls += 1;
-    let (fd, token) = (listener.fd.as_fd(), listener_token(listener.id));
+    let fd = listener.fd.as_fd();
+    let token = listener_token(listener.id);
     let _ = source.change(fd, token, Interest::READ, Interest::NONE);
 }
 
@@ -41,7 +42,7 @@ impl<S: ReadySource> Readiness<S> {
         let (at, listener) = self.sockets.find_listener(number)?;
         let left = self
             .accepts_left
-            .unwrap_or(self.sockets.options.accepts_per_turn.max(1));
+            .unwrap_or(self.sockets.options.accepts_per_iteration.max(1));
         self.accepts_left = Some(left.checked_sub(1)?);
         let fault = loop {
             self.calls.syscalls += 1;
@@ -87,7 +88,8 @@ impl<S: ReadySource> Readiness<S> {
         let listen_socket = &mut self.sockets.listeners[at];
         Self::lower_descriptor(&self.source, &mut listen_socket.fd)?;
         self.calls.syscalls += 1;
-        let (fd, token) = (listen_socket.fd.as_fd(), listener_token(listen_socket.id));
+        let fd = listen_socket.fd.as_fd();
+        let token = listener_token(listen_socket.id);
         self.source
             .change(fd, token, Interest::NONE, Interest::READ)?;
         listen_socket.is_paused = false;

@@ -115,7 +115,8 @@ impl Balance {
         // Scale to the length of a window: an idle window may have lasted longer.
         let received = (load.received - self.at_beginning.received) * WINDOW.0 / time;
         let idle_percent = load.slept_since(&self.at_beginning, time) * 100 / time;
-        (self.began, self.at_beginning) = (now, load);
+        self.began = now;
+        self.at_beginning = load;
         self.windows += 1;
         if self.windows > SETTLING_WINDOWS {
             self.sum += received;
@@ -127,7 +128,9 @@ impl Balance {
                 if self.mean() < self.alone * LITTLE_PERCENT / 100 =>
             {
                 // The load is low: stop the I/O threads, but allow a new trial as soon as the load returns.
-                (self.best, self.pause, self.next_trial) = (Server::EventLoop, FIRST_PAUSE, now);
+                self.best = Server::EventLoop;
+                self.pause = FIRST_PAUSE;
+                self.next_trial = now;
                 self.restart();
             }
             (Stage::Settled, _) if now < self.next_trial => self.restart(),
@@ -165,18 +168,22 @@ impl Balance {
         } else {
             FIRST_PAUSE
         };
-        (self.stage, self.best, self.alone) = (Stage::Settled, better, alone);
+        self.stage = Stage::Settled;
+        self.best = better;
+        self.alone = alone;
     }
 
     /// Postpones the next trial, because threads cannot be started now. The event loop works alone until then.
     pub(super) fn postpone(&mut self, now: Micros) {
-        (self.stage, self.best) = (Stage::Settled, Server::EventLoop);
+        self.stage = Stage::Settled;
+        self.best = Server::EventLoop;
         self.next_trial = now.plus(self.pause);
         self.restart();
     }
 
     fn restart(&mut self) {
-        (self.windows, self.sum) = (0, 0);
+        self.windows = 0;
+        self.sum = 0;
     }
 }
 
@@ -187,7 +194,9 @@ mod tests {
     /// Runs for so many windows. `speed` is what each server receives in a window if it is busy, `wanted` what the
     /// clients send. Returns for how many windows the threads have worked.
     fn run(balance: &mut Balance, windows: u64, speed: [u64; 2], wanted: u64) -> u64 {
-        let (mut now, mut load, mut shared) = (balance.began, balance.at_beginning, 0);
+        let mut now = balance.began;
+        let mut load = balance.at_beginning;
+        let mut shared = 0;
         for _ in 0..windows {
             let is_shared = balance.server() == Server::Threads;
             let most = speed[usize::from(is_shared)];

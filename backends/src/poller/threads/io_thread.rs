@@ -148,7 +148,9 @@ impl IoThread {
             return true;
         }
         self.notes.clear();
-        (self.at, self.ahead, self.from) = (0, 0, 0);
+        self.at = 0;
+        self.ahead = 0;
+        self.from = 0;
         let has_some = if surely {
             self.queues.notes.take_surely(&mut self.notes)
         } else {
@@ -221,7 +223,8 @@ impl IoThread {
                 }
                 IoCompletion::Stalled(stalled) => served(places, stalled.conn).map(|place| {
                     place.unsent = place.unsent_after(stalled.unsent, stalled.taken);
-                    let (conn, unsent) = (stalled.conn, place.unsent);
+                    let conn = stalled.conn;
+                    let unsent = place.unsent;
                     Noted::Event(Event::Stalled { conn, unsent })
                 }),
                 IoCompletion::Event(event) => self.on_event(*event, places),

@@ -93,7 +93,8 @@ pub(super) fn start(
     tls: Option<Box<TlsState>>,
     queues: Arc<Queues>,
 ) -> Result<(Thread, Arc<Waker>), SystemError> {
-    let (account, shared) = (Account::current(), Arc::clone(&queues));
+    let account = Account::current();
+    let shared = Arc::clone(&queues);
     let work = move || {
         let _entered = account.enter();
         let _exit_guard = ExitGuard(Arc::clone(&shared));
@@ -123,7 +124,8 @@ pub(super) fn serve<P: SystemPoller>(
     let mut opened = open::<P>(setup, tls);
     let waker = opened.as_mut().map(|poller| poller.sockets().waker());
     let waker = queues.opened.get_or_init(|| waker.map_err(|error| *error));
-    let (poller, waker) = (opened?, waker.clone()?);
+    let poller = opened?;
+    let waker = waker.clone()?;
     Worker {
         poller,
         waker,
@@ -214,11 +216,13 @@ impl<P: SystemPoller> Worker<P> {
             reply,
             ..
         } = self;
-        let (mut copied, mut replies) = (orders.copied.as_slice(), orders.replies.iter_mut());
+        let mut copied = orders.copied.as_slice();
+        let mut replies = orders.replies.iter_mut();
         for order in orders.list.drain(..) {
             match order {
                 IoRequest::Serve(conn, session) => {
-                    let (machine_id, reading) = (conn.id, conn.reading);
+                    let machine_id = conn.id;
+                    let reading = conn.reading;
                     let id = poller.sockets().table.insert(*conn);
                     ids.add(machine_id, id, reading);
                     if let (Some(session), Some(tls)) = (session, poller.encryption()) {

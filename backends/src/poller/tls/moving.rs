@@ -50,7 +50,7 @@ impl TlsState {
     pub(in crate::poller) fn for_thread(&self) -> Self {
         let mut state = Self::new(Arc::clone(&self.host));
         state.credentials.clone_from(&self.credentials);
-        state.handshakes_per_turn = self.handshakes_per_turn;
+        state.handshakes_per_iteration = self.handshakes_per_iteration;
         state.tells_all_ends = true;
         state
     }

@@ -55,8 +55,8 @@ pub struct TlsState {
     deadlines: VecDeque<(Micros, ConnId)>,
     /// Clients whose handshake is put off to a later iteration, because only a few may begin in each iteration.
     pub(super) waiting: VecDeque<ConnId>,
-    begun_in_turn: u32,
-    pub(super) handshakes_per_turn: u32,
+    begun_in_iteration: u32,
+    pub(super) handshakes_per_iteration: u32,
     /// The connection limit. Beyond it, clients that are still in their handshake are disconnected.
     pub(super) connections_max: usize,
     /// The start time of the last wait. A handshake times out only if its deadline is before this time.
@@ -89,8 +89,8 @@ impl TlsState {
             refused: Vec::new(),
             deadlines: VecDeque::new(),
             waiting: VecDeque::new(),
-            begun_in_turn: 0,
-            handshakes_per_turn: 1,
+            begun_in_iteration: 0,
+            handshakes_per_iteration: 1,
             connections_max: usize::MAX,
             last_wait: Micros(0),
             gives_clients_away: false,
@@ -239,14 +239,14 @@ impl TlsState {
                 self.fail(conn, NOT_TLS);
                 return Step::Again;
             }
-            Phase::New if self.begun_in_turn >= self.handshakes_per_turn => {
+            Phase::New if self.begun_in_iteration >= self.handshakes_per_iteration => {
                 session.phase = Phase::Waiting(bytes.to_vec());
                 self.waiting.push_back(conn);
                 return Step::Again;
             }
             Phase::New => {
                 session.phase = Phase::Handshake;
-                self.begun_in_turn += 1;
+                self.begun_in_iteration += 1;
             }
             Phase::Waiting(first) if first.len() + bytes.len() <= WAITING_BYTES_MAX => {
                 first.extend_from_slice(bytes);
@@ -446,17 +446,17 @@ impl TlsState {
 
     /// Begins an iteration: ends handshakes that take too long, and begins some of the waiting ones. Returns how long
     /// the poller below may sleep.
-    pub(super) fn begin_turn(
+    pub(super) fn begin_iteration(
         &mut self,
         timeout: Option<Micros>,
         plain: &mut Vec<u8>,
     ) -> Option<Micros> {
         let now = clock::monotonic();
         if !self.tells_all_ends {
-            self.host.on_turn(now);
+            self.host.tick(now);
         }
-        self.begun_in_turn = 0;
-        while self.begun_in_turn < self.handshakes_per_turn
+        self.begun_in_iteration = 0;
+        while self.begun_in_iteration < self.handshakes_per_iteration
             && let Some(conn) = self.waiting.pop_front()
         {
             self.begin_waiting(conn, plain);
@@ -489,7 +489,7 @@ impl TlsState {
         };
         let mut first = std::mem::take(first);
         session.phase = Phase::Handshake;
-        self.begun_in_turn += 1;
+        self.begun_in_iteration += 1;
         let _nothing_for_the_machine = self.decrypt(conn, &mut first, plain);
     }
 

@@ -127,7 +127,9 @@ pub(super) struct InFlight {
 
 impl InFlight {
     pub(super) fn new(pool: Pool) -> Self {
-        let (try_sends, held, free) = (Vec::new(), Vec::new(), Vec::new());
+        let try_sends = Vec::new();
+        let held = Vec::new();
+        let free = Vec::new();
         Self {
             pool,
             try_sends,
@@ -165,7 +167,8 @@ impl InFlight {
         entry: &cqueue::Entry,
         sent: &mut Vec<FinishedSend>,
     ) -> Option<Completion> {
-        let (data, result) = (entry.user_data(), entry.result());
+        let data = entry.user_data();
+        let result = entry.result();
         let has_more = cqueue::more(entry.flags());
         if data == CANCELLATION {
             return None;

@@ -200,7 +200,8 @@ impl Ring {
     fn open_pool(ring: &IoUring, is_incremental: bool) -> Result<Pool, SystemError> {
         const INCREMENTAL: u16 = 2;
         let pool = Pool::new(is_incremental)?;
-        let (at, submitter) = (pool.address(), ring.submitter());
+        let at = pool.address();
+        let submitter = ring.submitter();
         let flags = if is_incremental { INCREMENTAL } else { 0 };
         // SAFETY: the pool starts with a ring of that many entries and outlives the ring that
         // it is registered with: `Ring` drops it last.
@@ -221,7 +222,9 @@ impl Ring {
             data,
         };
         let at = &raw mut argument;
-        let (call, op, count) = (libc::SYS_io_uring_register, REGISTER_RING_FDS, 1_u32);
+        let call = libc::SYS_io_uring_register;
+        let op = REGISTER_RING_FDS;
+        let count = 1_u32;
         // SAFETY: the argument is one entry of the layout that the operation reads and writes.
         if unsafe { libc::syscall(call, fd, op, at, count) } == 1 {
             self.registered = RawFd::try_from(argument.offset).ok();
@@ -496,8 +499,10 @@ impl Ring {
         if self.registered.is_some() {
             flags |= EnterFlags::REGISTERED_RING;
         }
-        let (call, at) = (libc::SYS_io_uring_enter, &raw const argument);
-        let (bits, bytes) = (flags.bits(), size_of::<WaitArgument>());
+        let call = libc::SYS_io_uring_enter;
+        let at = &raw const argument;
+        let bits = flags.bits();
+        let bytes = size_of::<WaitArgument>();
         // SAFETY: the argument and the time it points to outlive the call; entries that were
         // pushed point to memory that this ring owns.
         let done = unsafe { libc::syscall(call, fd, queued, min_completions, bits, at, bytes) };
@@ -555,7 +560,8 @@ impl Ring {
     fn cancel_and_wait(&mut self) -> Result<(), SystemError> {
         const ROUNDS: u32 = 1000;
         self.cancel_all()?;
-        let (mut done, mut sent) = (VecDeque::new(), Vec::new());
+        let mut done = VecDeque::new();
+        let mut sent = Vec::new();
         for _ in 0..ROUNDS {
             self.enter(1, Micros(0), Some(Micros::from_millis(10)))?;
             self.reap(&mut done, &mut sent)?;

@@ -47,11 +47,12 @@ fn pair() -> Result<(Fd, Fd), SystemError> {
 }
 
 /// Submits the queued requests, waits, and returns the completions.
-fn turn(
+fn tick(
     ring: &mut Ring,
     wait: WaitOptions,
 ) -> Result<(VecDeque<Completion>, Vec<FinishedSend>), SystemError> {
-    let (mut done, mut sent) = (VecDeque::new(), Vec::new());
+    let mut done = VecDeque::new();
+    let mut sent = Vec::new();
     ring.check()?;
     ring.wait(wait)?;
     ring.reap(&mut done, &mut sent)?;
@@ -63,14 +64,14 @@ fn has_multishot(ring: &mut Ring, near: &Fd, far: &Fd) -> Result<bool, SystemErr
     ring.receive(near.as_fd(), 1, Shots::Multi);
     crate::sys::socket::send(far.as_fd(), b"x")?;
     let mut has_more = false;
-    for done in turn(ring, SOON)?.0 {
+    for done in tick(ring, SOON)?.0 {
         has_more = done.has_more;
         if let Outcome::Bytes(lease) = done.outcome {
             ring.give_back(lease);
         }
     }
     ring.cancel(1);
-    turn(ring, SOON)?;
+    tick(ring, SOON)?;
     Ok(has_more)
 }
 
@@ -79,14 +80,14 @@ fn has_try_sends(ring: &mut Ring, near: &Fd, far: &Fd) -> Result<bool, SystemErr
     let mut reply = ReplyBuf::new();
     reply.tail().extend_from_slice(b"whole");
     ring.try_send(near.as_fd(), 2, &mut reply);
-    let is_silent = turn(ring, WaitOptions::AT_ONCE)?.1.is_empty();
+    let is_silent = tick(ring, WaitOptions::AT_ONCE)?.1.is_empty();
     let mut arrived = [0; 8];
     let arrived = crate::sys::socket::recv(far.as_fd(), &mut arrived).is_ok_and(|got| got == 5);
     let mut sends = |token| {
         reply.clear(0);
         reply.tail().resize(LARGE, b'x');
         ring.try_send(near.as_fd(), token, &mut reply);
-        let (_, mut unfinished) = turn(ring, WaitOptions::AT_ONCE)?;
+        let (_, mut unfinished) = tick(ring, WaitOptions::AT_ONCE)?;
         Ok(unfinished.pop().map(|send| send.sent))
     };
     let is_short = sends(3)?.is_some_and(|sent| sent > 0 && sent < LARGE);
@@ -116,10 +117,10 @@ mod tests {
             ring.watch_readable(waker.as_fd(), 1);
             for _ in 0..3 {
                 waker.nudge();
-                let (done, _) = turn(&mut ring, SOON).unwrap();
+                let (done, _) = tick(&mut ring, SOON).unwrap();
                 assert_eq!(done.len(), 1);
                 assert!(done[0].has_more, "the request stays active");
-                assert!(turn(&mut ring, WaitOptions::AT_ONCE).unwrap().0.is_empty());
+                assert!(tick(&mut ring, WaitOptions::AT_ONCE).unwrap().0.is_empty());
             }
         }
     }
@@ -130,9 +131,9 @@ mod tests {
         let mut ring = features().and_then(Ring::open).unwrap();
         let listener = crate::sys::socket::listen_tcp(([127, 0, 0, 1], 0).into(), 1).unwrap();
         ring.accept(listener.as_fd(), 1);
-        turn(&mut ring, WaitOptions::AT_ONCE).unwrap();
+        tick(&mut ring, WaitOptions::AT_ONCE).unwrap();
         ring.cancel_accept(1);
-        let ended = (0..100).find_map(|_| turn(&mut ring, SOON).unwrap().0.pop_front());
+        let ended = (0..100).find_map(|_| tick(&mut ring, SOON).unwrap().0.pop_front());
         assert_eq!(ended.map(|it| (it.token, it.has_more)), Some((1, false)));
     }
 
@@ -143,7 +144,7 @@ mod tests {
         let (near, _far) = pair().unwrap();
         ring.receive(near.as_fd(), 1, Shots::Multi);
         ring.fill(near.as_fd(), 2, Vec::with_capacity(100), 100);
-        turn(&mut ring, WaitOptions::AT_ONCE).unwrap();
+        tick(&mut ring, WaitOptions::AT_ONCE).unwrap();
         assert_eq!(ring.requests_in_flight(), 2);
     }
 }

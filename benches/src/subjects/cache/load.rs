@@ -39,11 +39,14 @@ pub(super) struct Answered {
 impl CacheLoad<'_> {
     pub(super) fn send_all(&self, client: &mut Client) -> Result<Answered> {
         let mut answered = Answered::default();
-        let (mut at, mut missed, mut requests) = (0, Vec::new(), Vec::new());
+        let mut at = 0;
+        let mut missed = Vec::new();
+        let mut requests = Vec::new();
         let begin = Instant::now();
         while at < self.keys.len() || !missed.is_empty() {
             requests.clear();
-            let (sets, from) = (missed.len(), at);
+            let sets = missed.len();
+            let from = at;
             for key in missed.drain(..) {
                 encode(&["SET", &key_name(key), &self.value], &mut requests);
             }
@@ -103,7 +106,8 @@ mod tests {
             while let Some(count) = lines.next() {
                 let words: usize = count[1..].parse().unwrap();
                 let mut word = || lines.by_ref().nth(1).unwrap();
-                let (command, key) = (word(), word());
+                let command = word();
+                let key = word();
                 if words == 3 {
                     word();
                 }

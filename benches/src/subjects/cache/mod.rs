@@ -107,7 +107,8 @@ fn round(round: &mut Round) -> Result<()> {
         return Ok(());
     }
     round.measure_each(|trial, row| {
-        let (trace, maxmemory) = (trace_of(trial, &traces)?, maxmemory(trial, &sizes)?);
+        let trace = trace_of(trial, &traces)?;
+        let maxmemory = maxmemory(trial, &sizes)?;
         if trial.load.given("rate").is_some() {
             return Ok(());
         }
@@ -129,7 +130,8 @@ fn round(round: &mut Round) -> Result<()> {
         let slowest = values_beside(row, &speeds, SPEED, |_| true).reduce(f64::min);
         let rate = number(trial.load.text_of("rate")).or(slowest.map(|it| RATE_SHARE * it));
         let rate = rate.context("no server has any of the policies")?;
-        let (trace, maxmemory) = (trace_of(trial, &traces)?, maxmemory(trial, &sizes)?);
+        let trace = trace_of(trial, &traces)?;
+        let maxmemory = maxmemory(trial, &sizes)?;
         with_cache(trial, |client, process| {
             limit(client, maxmemory, &trial.system.variant)?;
             measure(trial, client, process, trace, rate, row)
@@ -198,7 +200,8 @@ fn with_cache(
     let id = client.info("server")?.integer("process_id").ok();
     let id = id.filter(|_| addr.ip().is_loopback());
     let process = id.map(u32::try_from).transpose()?.map(Process);
-    let (name, version) = (&trial.system.name, client.product_version());
+    let name = &trial.system.name;
+    let version = client.product_version();
     trial.stage.note_version(name, &version, process);
     let mut settings = Vec::new();
     for name in ["maxmemory", "maxmemory-policy"] {
@@ -271,9 +274,11 @@ fn measure(
 ) -> Result<()> {
     let evicted = |client: &mut Client| client.info("stats")?.integer("evicted_keys");
     let usage = || process.map(Process::usage).transpose();
-    let (evicted_before, before) = (evicted(client)?, usage()?);
+    let evicted_before = evicted(client)?;
+    let before = usage()?;
     let answered = cache_load(trial, &trace.keys, rate).send_all(client)?;
-    let (requests, both) = (trace.keys.len() as f64, usage()?.zip(before));
+    let requests = trace.keys.len() as f64;
+    let both = usage()?.zip(before);
     row.more(HITS, 100.0 * answered.hits as f64 / requests);
     row.less(
         "server CPU time per GET with the SETs of missing keys, us",
@@ -304,7 +309,9 @@ mod tests {
     use crate::words::Load;
 
     fn error_with(text: &str) -> String {
-        let (system, load, stage) = (&running_server(text), &Load::default(), &Stage::default());
+        let system = &running_server(text);
+        let load = &Load::default();
+        let stage = &Stage::default();
         let trial = Trial {
             system,
             load,

@@ -97,7 +97,8 @@ mod tests {
     use crate::record::row::row;
 
     fn assert_known_hits(name: &str) {
-        let (trace, mut row) = (Trace::named(name).unwrap(), row("", "", "", &[]));
+        let trace = Trace::named(name).unwrap();
+        let mut row = row("", "", "", &[]);
         for policy in EXACT.into_iter().chain(["s3fifo"]) {
             compare(&trace, policy, &mut row).expect(policy);
         }

@@ -120,7 +120,8 @@ fn system_of(policy: &str) -> System {
 
 /// Loads the traces that the round's parameters choose, and sets the parameter `trace` to their names.
 pub(super) fn load_traces(round: &mut Round) -> Result<Vec<Trace>> {
-    let (load, usual) = (round.loads().remove(0), Synthetic::default());
+    let load = round.loads().remove(0);
+    let usual = Synthetic::default();
     let whole = |word| load.given(word).map(|_| load.whole_of(word));
     let selection = TraceSelection {
         folder: load.given("traces").map(Into::into),
@@ -211,7 +212,8 @@ fn round(round: &mut Round) -> Result<()> {
 }
 
 fn measure(trial: Trial<'_>, trace: &Trace, row: &mut Row) -> Result<()> {
-    let (load, policy) = (trial.load, trial.system.name.as_str());
+    let load = trial.load;
+    let policy = trial.system.name.as_str();
     let Some(capacity) = trace.capacity(millionths(load)) else {
         return Ok(());
     };

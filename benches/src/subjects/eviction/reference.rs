@@ -34,7 +34,8 @@ trait EvictionOrder {
 }
 
 fn replay<O: EvictionOrder>(trace: &Trace, capacity: u64) -> Outcome {
-    let (mut order, mut is_there) = (O::of(trace), vec![false; trace.distinct()]);
+    let mut order = O::of(trace);
+    let mut is_there = vec![false; trace.distinct()];
     let mut outcome = Outcome::default();
     let mut used = 0;
     for (at, &key) in trace.keys.iter().enumerate() {
@@ -208,7 +209,8 @@ mod tests {
         let mut hits = 0;
         for (at, &key) in keys.iter().enumerate() {
             if let Some(known) = cached.iter_mut().find(|known| known.2 == key) {
-                (known.0, known.1) = (known.0 + 1, at);
+                known.0 = known.0 + 1;
+                known.1 = at;
                 hits += 1;
                 continue;
             }

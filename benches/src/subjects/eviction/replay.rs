@@ -126,7 +126,10 @@ thread_local! {
 impl Run<'_> {
     fn go(&mut self, trace: &Trace, settings: &Settings) -> Result<Outcome> {
         let rate = u64::from(settings.rate.max(1));
-        let (mut hits, mut hit_bytes, mut index, mut peak) = (0, 0, 0, 0);
+        let mut hits = 0;
+        let mut hit_bytes = 0;
+        let mut index = 0;
+        let mut peak = 0;
         let began = thread_cpu_ns();
         let part_length = (trace.keys.len() / MEMORY_READINGS).max(1);
         for part in trace.keys.chunks(part_length) {
@@ -238,7 +241,8 @@ mod tests {
         for row in (0..50).flat_map(|_| rows()) {
             let outcome = replay(row, &trace, 2_000, &SETTINGS, 1).unwrap();
             let misses = trace.keys.len() as u64 - outcome.hits;
-            let (name, left) = (row.name, outcome.evictions + outcome.residents);
+            let name = row.name;
+            let left = outcome.evictions + outcome.residents;
             assert_eq!(misses, left, "{name}");
             assert!(outcome.hit_bytes > outcome.hits, "{}", row.name);
             let cost = outcome.cost.unwrap();

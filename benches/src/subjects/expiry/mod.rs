@@ -76,7 +76,8 @@ fn round(round: &mut Round) -> Result<()> {
 }
 
 fn baseline(trial: Trial<'_>) -> Result<Baseline> {
-    let (server, keys) = (trial.start_server(&[])?, trial.load.whole_of("keys"));
+    let server = trial.start_server(&[])?;
+    let keys = trial.load.whole_of("keys");
     let mut client = server.client()?;
     let used = client.used_memory()?;
     let resident = server.process.resident_bytes()?;
@@ -108,10 +109,13 @@ fn write_items(trial: Trial<'_>, client: &mut Client, schedule: Option<Schedule>
 }
 
 fn measure(trial: Trial<'_>, server: &Server, baseline: Baseline, row: &mut Row) -> Result<()> {
-    let (keys, process) = (trial.load.whole_of("keys"), server.process);
-    let (mut monitor, prober) = (server.client()?, server.client()?);
+    let keys = trial.load.whole_of("keys");
+    let process = server.process;
+    let mut monitor = server.client()?;
+    let prober = server.client()?;
     monitor.call(&["SET", PERMANENT_KEY, &value(trial.load.size_of("bytes"))])?;
-    let (used, resident) = (monitor.used_memory()?, process.resident_bytes()?);
+    let used = monitor.used_memory()?;
+    let resident = process.resident_bytes()?;
     let lead = BEFORE + Duration::from_secs_f64(MARGIN_S) + baseline.fill.mul_f64(FILL_FACTOR);
     let schedule = Schedule {
         first_ms: unix_ms()? + u64::try_from(lead.as_millis())?,
@@ -119,7 +123,8 @@ fn measure(trial: Trial<'_>, server: &Server, baseline: Baseline, row: &mut Row)
     };
     let clock = Clock::of(&schedule)?;
     write_items(trial, &mut monitor, Some(schedule))?;
-    let (full_used, full_resident) = (monitor.used_memory()?, process.resident_bytes()?);
+    let full_used = monitor.used_memory()?;
+    let full_resident = process.resident_bytes()?;
     let ahead = clock.first.saturating_duration_since(Instant::now());
     let ahead = ahead.checked_sub(BEFORE);
     thread::sleep(ahead.context("writing the keys took too long: the first deadline has passed")?);

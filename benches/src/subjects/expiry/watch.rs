@@ -109,7 +109,8 @@ impl Watch {
         when_free: Option<f64>,
         row: &mut Row,
     ) -> Result<()> {
-        let (process, spread_s) = (self.process, self.schedule.spread_ms as f64 / 1e3);
+        let process = self.process;
+        let spread_s = self.schedule.spread_ms as f64 / 1e3;
         let (before, usual) = process.usage_during(|| {
             let mut probes = Probes::new(self.read_clocks()?);
             while self.clock.at(Instant::now()) < 0.0 {
@@ -117,7 +118,10 @@ impl Watch {
             }
             Ok(probes.finished_at(self.read_clocks()?))
         })?;
-        let (mut most_gone, mut left, mut overdue, mut at) = (None, self.items, 0.0_f64, 0.0);
+        let mut most_gone = None;
+        let mut left = self.items;
+        let mut overdue = 0.0_f64;
+        let mut at = 0.0;
         let timeout = spread_s + EXPIRY_TIMEOUT_S + EXPIRY_TIMEOUT_PER_KEY_S * self.items;
         let (during, used) = process.usage_during(|| {
             let mut probes = Probes::new(self.read_clocks()?);
@@ -133,7 +137,8 @@ impl Watch {
         let mut after = Probes::new(self.read_clocks()?);
         let back = self.watch_memory(&mut after, when_free)?;
         let since_last = |at: f64| (at - spread_s).max(0.0);
-        let (cpu, mut wall) = (during.cpu.percentiles(), during.wall.percentiles());
+        let cpu = during.cpu.percentiles();
+        let mut wall = during.wall.percentiles();
         row.less(
             "longest CPU time between two replies while keys expire, ms",
             cpu.max.max(after.cpu.percentiles().max) / 1e3,
@@ -188,7 +193,8 @@ impl Watch {
     /// Returns the time at which the memory was free.
     fn watch_memory(&mut self, probes: &mut Probes, when_free: Option<f64>) -> Result<Option<f64>> {
         let begin = self.clock.at(Instant::now());
-        let (mut asked, mut back) = (f64::NEG_INFINITY, None);
+        let mut asked = f64::NEG_INFINITY;
+        let mut back = None;
         // Later GETs are recorded separately: a server that is measured for longer must not get worse results.
         let mut beyond = Probes::new(0);
         loop {

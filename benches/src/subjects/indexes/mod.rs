@@ -147,7 +147,9 @@ fn search(index: &dyn FieldIndex, vector: &[u8], ef: u32) -> Vec<usize> {
         effort: Some(ef as usize),
         among: None,
     };
-    let (mut from, mut steps, mut found) = (None, Steps::ALL, Vec::new());
+    let mut from = None;
+    let mut steps = Steps::ALL;
+    let mut found = Vec::new();
     while index.nearest(search, &mut from, &mut steps, &mut found) == Progress::More {}
     // An index that returns more than it was asked for must not get a better recall.
     found.iter().take(NEAREST).map(|it| it.0 as usize).collect()

@@ -135,7 +135,8 @@ fn latency(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     };
     write(WARM_UP)?;
     let written = write(trial.load.time_of("seconds"))?;
-    let (refused, closed) = (written.refused, written.closed_connections);
+    let refused = written.refused;
+    let closed = written.closed_connections;
     ensure!(closed == 0, "the server closed a connection");
     if let Some(refusal) = written.first_refusal {
         bail!("{refused} writes were not acknowledged: {refusal}");
@@ -155,7 +156,8 @@ fn loss(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     let mut group = start_primary(trial)?;
     let proxy = Relay::open(group.primary.addr, trial.load.time_of("delay") / 1000)?;
     group.add_replicas(trial, REPLICAS, Some(&proxy))?;
-    let (mut writers, is_dead) = (connect_writers(trial, &group)?, proxy.is_cut());
+    let mut writers = connect_writers(trial, &group)?;
+    let is_dead = proxy.is_cut();
     let writing = Worker::start(move |_| writers.write_until(&|| is_dead.load(Ordering::SeqCst)));
     thread::sleep(trial.load.time_of("seconds"));
     proxy.cut();

@@ -75,7 +75,8 @@ const BEFORE_CUT: Duration = Duration::from_millis(200);
 fn sync(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     let group = Group::of_primary(trial, &[])?;
     let replica = group.start_follower(trial)?;
-    let (mut client, mut source) = (replica.client()?, group.primary.client()?);
+    let mut client = replica.client()?;
+    let mut source = group.primary.client()?;
     let resync = || {
         let begin = Instant::now();
         follow(trial, &mut client, group.primary.addr)?;
@@ -113,7 +114,8 @@ fn steady(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     let mut generator = common::set_generator(trial, group.primary.addr)?;
     generator.run_until(Limit::Time(WARM_UP))?;
     await_all(&group)?;
-    let (sampler, begin) = (sample_lag(&group)?, Instant::now());
+    let sampler = sample_lag(&group)?;
+    let begin = Instant::now();
     let bursts = || write_bursts(trial, &mut generator);
     let (written, usage) = group.primary.process.usage_during(bursts)?;
     row.less(CPU, 1e6 * usage.cpu / written);
@@ -138,7 +140,8 @@ fn steady(trial: Trial<'_>, row: &mut Row) -> Result<()> {
 
 /// Sends SETs in bursts at the rate of the load. Returns their number.
 fn write_bursts(trial: Trial<'_>, generator: &mut Generator) -> Result<f64> {
-    let (load, begin) = (trial.load, Instant::now());
+    let load = trial.load;
+    let begin = Instant::now();
     let mut written = 0.0;
     while begin.elapsed() < load.time_of("seconds") {
         // A limit of one request makes every client send exactly one batch.
@@ -171,7 +174,8 @@ fn sample_lag(group: &Group) -> Result<Worker<Vec<[f64; 2]>>> {
     Ok(Worker::start(move |stop| {
         let mut lags = Vec::new();
         while !stop.load(Ordering::Relaxed) {
-            let (target, begin) = (offset(&mut primary)?, Instant::now());
+            let target = offset(&mut primary)?;
+            let begin = Instant::now();
             if let Some(replica) = &mut replica {
                 let first = offset(replica)?;
                 let mut applied = first;
@@ -194,12 +198,14 @@ fn cut(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     let mut group = Group::of_primary(trial, &[])?;
     let proxy = Relay::open(group.primary.addr, Duration::ZERO)?;
     group.add_replicas(trial, 1, Some(&proxy))?;
-    let (mut primary, mut replica) = (group.primary.client()?, group.replicas[0].client()?);
+    let mut primary = group.primary.client()?;
+    let mut replica = group.replicas[0].client()?;
     let sets = common::sets(trial, trial.load.whole_of("keys"), 1)?;
     let writer =
         OpenLoop::of_one_writer(trial.load.whole_of("rate")).send_to(group.primary.addr, sets)?;
     thread::sleep(BEFORE_CUT);
-    let (before, from) = (resyncs(&mut primary)?, offset(&mut primary)?);
+    let before = resyncs(&mut primary)?;
+    let from = offset(&mut primary)?;
     proxy.cut();
     thread::sleep(trial.load.time_of("cut"));
     let until = offset(&mut primary)?;

@@ -75,7 +75,9 @@ fn measure(trial: Trial<'_>, row: &mut Row) -> Result<()> {
 
 /// Starts a sentinel that watches the primary at `addr`.
 fn start(trial: Trial<'_>, addr: SocketAddr) -> Result<Server> {
-    let (host, port, down_after) = (addr.ip(), addr.port(), trial.load.whole_of("down-after"));
+    let host = addr.ip();
+    let port = addr.port();
+    let down_after = trial.load.whole_of("down-after");
     let directory = trial.stage.scratch()?;
     let text = format!(
         "sentinel monitor {NAME} {host} {port} {QUORUM}\nsentinel down-after-milliseconds {NAME} {down_after}\n"

@@ -41,7 +41,8 @@ impl Group {
 
     /// Starts a server that is to become a replica.
     pub(super) fn start_follower(&self, trial: Trial<'_>) -> Result<Server> {
-        let (system, stage) = (trial.system.with_options(&self.options), trial.stage);
+        let system = trial.system.with_options(&self.options);
+        let stage = trial.stage;
         stage.start_in(&system, stage.scratch()?, stage.pinning.client)
     }
 

@@ -49,12 +49,15 @@ impl Filled {
     /// Starts a server, and writes version 0 of each key.
     pub(super) fn start(trial: Trial<'_>) -> Result<Self> {
         let mut server = trial.stage.start_empty(&system(trial))?;
-        let (keys, bytes) = (trial.load.whole_of("keys"), trial.load.size_of("bytes"));
+        let keys = trial.load.whole_of("keys");
+        let bytes = trial.load.size_of("bytes");
         let fill = server.watched(|server| {
             let mut client = server.client()?;
-            let (empty, begin) = (memory_without_buffers(&mut client), Instant::now());
+            let empty = memory_without_buffers(&mut client);
+            let begin = Instant::now();
             client.send_each(keys, |key, out| write_set(key, 0, bytes, out))?;
-            let (took, peak) = (begin.elapsed(), server.process.peak_resident_bytes()?);
+            let took = begin.elapsed();
+            let peak = server.process.peak_resident_bytes()?;
             Ok(Fill { took, peak, empty })
         })?;
         server.sync_files(FOLDER);
@@ -162,7 +165,8 @@ pub(super) fn ensure_reply(key: u32, reply: &Reply, expected: &Reply) -> Result<
 
 /// Checks the number of keys, and the values of some of them.
 pub(super) fn check(trial: Trial<'_>, server: &Server) -> Result<()> {
-    let (keys, bytes) = (trial.load.whole_of("keys"), trial.load.size_of("bytes"));
+    let keys = trial.load.whole_of("keys");
+    let bytes = trial.load.size_of("bytes");
     let mut client = server.client()?;
     client.ensure_keys(keys)?;
     for key in (0..keys).step_by(keys.div_ceil(CHECKED_KEYS) as usize) {

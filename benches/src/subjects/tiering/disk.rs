@@ -97,9 +97,11 @@ impl Disk {
 
     /// Reads the file from front to end, and then copies it. Removes it afterwards.
     pub(super) fn speeds(&mut self, trial: Trial<'_>) -> Result<Speeds> {
-        let (plain, mut memory) = (self.file(trial)?, Vec::new());
+        let plain = self.file(trial)?;
+        let mut memory = Vec::new();
         let mut pass = |copy: Option<File>| {
-            let (buffer, begin) = (aligned(&mut memory, BLOCK), Instant::now());
+            let buffer = aligned(&mut memory, BLOCK);
+            let begin = Instant::now();
             for offset in (0..plain.bytes).step_by(BLOCK) {
                 plain.file.read_exact_at(buffer, offset)?;
                 if let Some(copy) = &copy {
@@ -126,7 +128,8 @@ impl Disk {
         let file = create(&directory.path.join("plain"))?;
         let bytes =
             u64::from(trial.load.whole_of("keys")) * u64::from(trial.load.whole_of("bytes"));
-        let (mut rng, mut memory) = (SmallRng::seed_from_u64(trial.seed), Vec::new());
+        let mut rng = SmallRng::seed_from_u64(trial.seed);
+        let mut memory = Vec::new();
         let buffer = aligned(&mut memory, BLOCK);
         let bytes = bytes.next_multiple_of(BLOCK as u64);
         for offset in (0..bytes).step_by(BLOCK) {

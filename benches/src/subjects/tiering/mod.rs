@@ -116,7 +116,8 @@ fn measure_part(
     if part == "restart" && filled.has_store {
         return transfers::restart(trial, filled, row);
     }
-    let (has_store, fill) = (filled.has_store, filled.fill);
+    let has_store = filled.has_store;
+    let fill = filled.fill;
     let server = filled.server.as_mut();
     let server = server.context("the server is not running")?;
     server.watched(|server| match part {

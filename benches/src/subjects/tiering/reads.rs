@@ -46,7 +46,8 @@ const PAUSE: Duration = Duration::from_micros(50);
 
 /// Measures the CPU time of GETs of hot values.
 pub(super) fn hot(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
-    let (keys, mut client) = (trial.load.whole_of("keys") / HOT_PART, server.client()?);
+    let keys = trial.load.whole_of("keys") / HOT_PART;
+    let mut client = server.client()?;
     make_hot(&mut client, keys)?;
     let gets = gets(keys, HOT_PIPELINE, trial.seed)?;
     let run = read(trial, server, gets, HOT_CLIENTS)?;
@@ -63,7 +64,8 @@ pub(super) fn cold(
     disk: &mut Disk,
     row: &mut Row,
 ) -> Result<()> {
-    let (keys, depth) = (trial.load.whole_of("keys"), trial.load.size_of("depth"));
+    let keys = trial.load.whole_of("keys");
+    let depth = trial.load.size_of("depth");
     let mut seeds = SmallRng::seed_from_u64(trial.seed);
     let mut gets = |pipeline| gets(keys, pipeline, seeds.next_u64());
     let half = disk.reads_per_second(trial)? / 2.0;
@@ -176,7 +178,8 @@ struct Run {
 
 /// Sends GETs as fast as the server answers them.
 fn read(trial: Trial<'_>, server: &Server, gets: Requests, clients: usize) -> Result<Run> {
-    let (process, mut client) = (server.process, server.client()?);
+    let process = server.process;
+    let mut client = server.client()?;
     let read_bytes = || process.fields_of("io")?.integer("read_bytes");
     let mut generator = Generator::connect(server.addr, clients, gets)?;
     let before = (fetches(&mut client), read_bytes()?);

@@ -48,7 +48,8 @@ pub(super) fn run(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()
     let probe = Server::start(&null, trial.stage.scratch()?, trial.stage.pinning.server)?;
     make_hot(&mut server.client()?, WATCHED_KEYS)?;
     let mixes = (0..CONNECTIONS).map(|index| Mix::start(trial, server.addr, index));
-    let (mixes, begin) = (mixes.collect::<Result<Vec<_>>>()?, Instant::now());
+    let mixes = mixes.collect::<Result<Vec<_>>>()?;
+    let begin = Instant::now();
     let watched = watch(trial, server, &probe, &mixes, row);
     mixes.iter().for_each(Worker::ask_to_stop);
     let checked = mixes.into_iter().map(Worker::finish).sum::<Result<u64>>()?;
@@ -66,13 +67,16 @@ fn watch(
     mixes: &[Worker<u64>],
     row: &mut Row,
 ) -> Result<()> {
-    let (process, period) = (server.process, trial.load.time_of("duration") / PERIODS);
+    let process = server.process;
+    let period = trial.load.time_of("duration") / PERIODS;
     let start_readers = || {
         let reader = start_hot_reader(server.addr, trial.seed)?;
         anyhow::Ok([reader, start_hot_reader(probe.addr, trial.seed)?])
     };
-    let (mut readers, begin) = (start_readers()?, Instant::now());
-    let (mut all, mut points) = ([Latencies::default(), Latencies::default()], Vec::new());
+    let mut readers = start_readers()?;
+    let begin = Instant::now();
+    let mut all = [Latencies::default(), Latencies::default()];
+    let mut points = Vec::new();
     for end in (1..=PERIODS).map(|number| period * number) {
         process.reset_peak()?;
         thread::sleep(end.saturating_sub(begin.elapsed()));
@@ -150,7 +154,9 @@ impl Mix {
     }
 
     fn run(mut self, mut client: Client, interval: Duration, stop: &AtomicBool) -> Result<u64> {
-        let (mut due, mut checked, mut requests) = (Instant::now(), 0, Vec::new());
+        let mut due = Instant::now();
+        let mut checked = 0;
+        let mut requests = Vec::new();
         while !stop.load(Ordering::Relaxed) {
             requests.clear();
             let expected = (0..PIPELINE).map(|_| self.write_request(&mut requests));
@@ -184,7 +190,8 @@ impl Mix {
                 }
             }
             60..95 => {
-                (*version, *exists) = (version.wrapping_add(1), true);
+                *version = version.wrapping_add(1);
+                *exists = true;
                 write_set(key, *version, self.bytes, out);
                 Reply::Text(Some(b"OK".to_vec()))
             }

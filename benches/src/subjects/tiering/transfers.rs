@@ -19,7 +19,8 @@ pub(super) fn copy(trial: Trial<'_>, primary: &Server, row: &mut Row) -> Result<
     let stage = trial.stage;
     let mut replica = stage.start_in(&system(trial), stage.scratch()?, stage.pinning.client)?;
     replica.watched(|replica| {
-        let (mut client, begin) = (replica.client()?, Instant::now());
+        let mut client = replica.client()?;
+        let begin = Instant::now();
         let ((), peak) = peak_during(primary.process, || {
             client.follow(primary.addr)?;
             let otherwise = "the replica does not have all keys";
@@ -41,7 +42,8 @@ pub(super) fn snapshot(
     disk: &mut Disk,
     row: &mut Row,
 ) -> Result<()> {
-    let (plain, mut client) = (disk.speeds(trial)?, server.client()?);
+    let plain = disk.speeds(trial)?;
+    let mut client = server.client()?;
     let begin = Instant::now();
     server.client()?.discard_snapshot()?;
     let speed = value_bytes(trial) / begin.elapsed().as_secs_f64();

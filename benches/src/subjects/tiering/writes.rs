@@ -22,7 +22,8 @@ const READINGS: u32 = 20;
 
 /// Reports how the server was filled. Then makes all values cold, and measures the memory that is still in use.
 pub(super) fn fill(trial: Trial<'_>, server: &Server, fill: Fill, row: &mut Row) -> Result<()> {
-    let (keys, mut client) = (trial.load.whole_of("keys"), server.client()?);
+    let keys = trial.load.whole_of("keys");
+    let mut client = server.client()?;
     put_peak(trial, row, "while filling", fill.peak);
     row.detail("fill SETs/s", f64::from(keys) / fill.took.as_secs_f64());
     client.configure("maxmemory", "1")?;
@@ -38,9 +39,11 @@ pub(super) fn fill(trial: Trial<'_>, server: &Server, fill: Fill, row: &mut Row)
 
 /// Replaces random values. The first half of the SETs brings the store into a steady state, and the second is measured.
 pub(super) fn replace(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
-    let (keys, bytes) = (trial.load.whole_of("keys"), trial.load.size_of("bytes"));
+    let keys = trial.load.whole_of("keys");
+    let bytes = trial.load.size_of("bytes");
     let half = trial.load.whole_of("replacements") * READINGS / 2;
-    let (process, mut client) = (server.process, server.client()?);
+    let process = server.process;
+    let mut client = server.client()?;
     let mut stream = KeyStream::new(Distribution::Uniform, keys, trial.seed);
     let mut space = Vec::new();
     // The bytes that the kernel has written, and those that were spilled.
@@ -65,7 +68,8 @@ pub(super) fn replace(trial: Trial<'_>, server: &Server, row: &mut Row) -> Resul
         }
         totals(client)
     };
-    let (before, begin) = (run_half(&mut client)?, Instant::now());
+    let before = run_half(&mut client)?;
+    let begin = Instant::now();
     let (after, peak) = peak_during(process, || run_half(&mut client))?;
     let sets = f64::from(half) * f64::from(keys / READINGS);
     row.detail("replace SETs/s", sets / begin.elapsed().as_secs_f64());
@@ -77,7 +81,8 @@ pub(super) fn replace(trial: Trial<'_>, server: &Server, row: &mut Row) -> Resul
         row.less("bytes written for each byte spilled", written);
         row.detail("written in the first half", per_byte(start, before));
         row.less("most bytes on disk for each live byte", most);
-        let (x, y) = ("SETs for each key", "bytes on disk for each live byte");
+        let x = "SETs for each key";
+        let y = "bytes on disk for each live byte";
         let mut plot = Plot::new("space under random replacement", x, y);
         plot.goal = Some(1.5);
         row.draw_curve(&plot, false, space);

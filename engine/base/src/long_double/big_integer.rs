@@ -38,7 +38,8 @@ impl BigInteger {
         if self.0.is_empty() {
             return self.clone();
         }
-        let (limbs, bits) = ((by / 64) as usize, by % 64);
+        let limbs = (by / 64) as usize;
+        let bits = by % 64;
         let mut shifted = vec![0; limbs];
         let mut carry = 0;
         for limb in &self.0 {
@@ -72,7 +73,8 @@ impl BigInteger {
             let limb = |at: usize| u128::from(self.0.get(at).copied().unwrap_or(0));
             return Exact::new(limb(1) << 64 | limb(0), 0, false);
         };
-        let (limbs, shift) = ((below / 64) as usize, below % 64);
+        let limbs = (below / 64) as usize;
+        let shift = below % 64;
         let limb = |at: usize| u128::from(self.0.get(limbs + at).copied().unwrap_or(0));
         let low = limb(1) << 64 | limb(0);
         let top = if shift == 0 {
@@ -127,7 +129,8 @@ impl BigInteger {
         for (at, limb) in self.0.iter_mut().enumerate() {
             let (once, under) = limb.overflowing_sub(other.0.get(at).copied().unwrap_or(0));
             let (twice, under_again) = once.overflowing_sub(u64::from(borrow));
-            (*limb, borrow) = (twice, under || under_again);
+            *limb = twice;
+            borrow = under || under_again;
         }
         assert!(!borrow, "the subtrahend is not larger");
         self.trim();
@@ -141,7 +144,8 @@ pub(super) fn quotient(dividend: BigInteger, divisor: BigInteger) -> Exact {
         !dividend.0.is_empty() && !divisor.0.is_empty(),
         "both integers are positive"
     );
-    let (above, below) = (dividend.bit_count(), divisor.bit_count());
+    let above = dividend.bit_count();
+    let below = divisor.bit_count();
     let mut rest = dividend.shifted_left(below.saturating_sub(above));
     let divisor = divisor.shifted_left(above.saturating_sub(below));
     let mut bits = 0_u128;

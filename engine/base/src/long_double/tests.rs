@@ -204,7 +204,8 @@ proptest! {
         let make = |mantissa, exponent| {
             LongDouble::rounded(false, Exact { bits: mantissa, exponent, has_rest: false }).unwrap()
         };
-        let (x, y) = (make(u128::from(a), at), make(u128::from(b), at + by));
+        let x = make(u128::from(a), at);
+        let y = make(u128::from(b), at + by);
         let minus = |n: LongDouble| LongDouble { is_negative: !n.is_negative, ..n };
         prop_assert_eq!(x.plus(y), y.plus(x));
         prop_assert_eq!(x.plus(minus(y)), y.plus(minus(x)).map(minus).map(|n| {
@@ -217,7 +218,8 @@ proptest! {
             let wide = |n: u64, e: i32| u128::from(n) << (e - low).unsigned_abs();
             let exact = wide(a, at) + wide(b, at + by);
             prop_assert_eq!(x.plus(y), Some(make(exact, low)));
-            let (p, q) = (wide(a, at), wide(b, at + by));
+            let p = wide(a, at);
+            let q = wide(b, at + by);
             let gap = LongDouble { is_negative: p < q, ..make(p.abs_diff(q), low) };
             let gap = if p == q { LongDouble::ZERO } else { gap };
             prop_assert_eq!(x.plus(minus(y)), Some(gap));
@@ -234,7 +236,8 @@ fn numbers_are_compared_by_their_value() {
     let numbers = sorted.map(|text| parsed(text).unwrap());
     for (at, one) in numbers.iter().enumerate() {
         for (other_at, other) in numbers.iter().enumerate() {
-            let (one_text, other_text) = (sorted[at], sorted[other_at]);
+            let one_text = sorted[at];
+            let other_text = sorted[other_at];
             assert_eq!(
                 one.compare(*other),
                 at.cmp(&other_at),

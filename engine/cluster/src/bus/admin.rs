@@ -97,8 +97,10 @@ impl ClusterBus {
             let [id, shard] = [(); 2].map(|()| NodeId::random(&mut self.state.rng));
             self.state.table.rename(ME, id);
             let me = self.state.table.me_mut();
-            (me.config_epoch, me.shard) = (0, Some(shard));
-            (self.state.current_epoch, self.state.last_vote_epoch) = (0, 0);
+            me.config_epoch = 0;
+            me.shard = Some(shard);
+            self.state.current_epoch = 0;
+            self.state.last_vote_epoch = 0;
         }
         self.state.note_change();
         Ok(was_replica)
@@ -336,7 +338,8 @@ impl ClusterBus {
     /// Applies a CLUSTER SETSLOT that this replica got from its primary, so that the migration can go on after a
     /// failover. The change is not checked against the known owners, because the owner's own claim may arrive later.
     pub fn follow_slot_change(&mut self, slot: u16, change: SlotChange) {
-        (self.ownership).copy_slot_change(&mut self.state, slot, change);
+        self.ownership
+            .copy_slot_change(&mut self.state, slot, change);
     }
 
     /// Replaces this replica's list of open (migrating or importing) slots by the list of its primary.

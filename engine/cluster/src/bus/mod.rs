@@ -1,6 +1,6 @@
 //! A node of a cluster: the `Machine` that owns the parts of the bus and calls them.
 //!
-//! Shape: events update the state. A timer maintains the connections and sends the messages that are due. `end_turn`
+//! Shape: events update the state. A timer maintains the connections and sends the messages that are due. `end_iteration`
 //! evaluates the changes. Then [`saves`](crate::saves) writes `nodes.conf`. Only after that are messages sent, and
 //! the server gets the new view.
 
@@ -93,7 +93,8 @@ impl ClusterBus {
     pub fn new(parts: Parts, now: Now) -> Self {
         let mut rng = Rng::new(parts.seed);
         let table = build_table(&parts, &mut rng, now.monotonic);
-        let (record, links) = (parts.record, Links::new(parts.tls));
+        let record = parts.record;
+        let links = Links::new(parts.tls);
         let mut bus = Self {
             state: NodeState::new(parts.host, rng, parts.settings, table, links, now),
             members: Members::default(),
@@ -138,7 +139,8 @@ impl ClusterBus {
     }
 
     fn apply_own_settings(&mut self) {
-        let (settings, me) = (&self.state.settings, self.state.table.me_mut());
+        let settings = &self.state.settings;
+        let me = self.state.table.me_mut();
         me.address.ip = settings.announced_ip.or(me.address.ip);
         me.announced = settings.announced.clone();
         me.set(NodeFlags::NO_FAILOVER, settings.never_fails_over);
@@ -190,7 +192,7 @@ impl ClusterBus {
 
     /// The time at which the bus needs its next iteration, if no event arrives earlier.
     #[must_use]
-    pub fn next_turn(&self) -> Micros {
+    pub fn next_tick(&self) -> Micros {
         // Ask for an iteration at once if a command has left a change to evaluate or save, or a message to send.
         let may_save = self.state.is_unsaved && self.saves.is_idle();
         let election_due = self.state.failover.election_due();
@@ -279,7 +281,9 @@ impl ClusterBus {
 
     /// Does the periodic work, ten times a second: PINGs, replica migration and failovers.
     fn tick(&mut self) {
-        let is_slow_tick = (self.pings).maintain_links(&mut self.state, &mut self.members);
+        let is_slow_tick = self
+            .pings
+            .maintain_links(&mut self.state, &mut self.members);
         if is_slow_tick {
             self.members.expire_notes(&self.state);
             if let Some(orphan) = self.replica_migration.choose_orphan(&self.state) {
@@ -353,7 +357,8 @@ impl Machine for ClusterBus {
             Event::Accepted {
                 conn, socket_info, ..
             } => {
-                let (links, nodes) = (&mut self.state.links, self.state.table.len());
+                let links = &mut self.state.links;
+                let nodes = self.state.table.len();
                 links.accept(conn, &socket_info, now.monotonic, nodes);
             }
             Event::Connected { conn, result } => match result {
@@ -386,7 +391,7 @@ impl Machine for ClusterBus {
         self.state.links.on_connect_started(ticket, result);
     }
 
-    fn end_turn(&mut self, now: Now, out: &mut Outbox) {
+    fn end_iteration(&mut self, now: Now, out: &mut Outbox) {
         self.state.now = now;
         self.saves.take_finished_save(&mut self.state);
         while let Some(key) = self.state.links.next_failed() {
@@ -403,7 +408,8 @@ impl Machine for ClusterBus {
             self.availability.judge(&mut self.state);
             self.maintain_failover();
         }
-        (self.saves).end_turn(&mut self.state, &self.ownership, has_news);
+        self.saves
+            .end_iteration(&mut self.state, &self.ownership, has_news);
         self.state.links.move_actions(&mut out.actions);
     }
 
@@ -416,7 +422,7 @@ impl Machine for ClusterBus {
 
     fn wait_options(&mut self, now: Now) -> WaitOptions {
         WaitOptions {
-            timeout: Some(self.next_turn().minus(now.monotonic)),
+            timeout: Some(self.next_tick().minus(now.monotonic)),
             min_events: 0,
             max_delay: Micros(0),
         }

@@ -141,7 +141,9 @@ impl ClusterBus {
                 config_epoch,
                 owner,
                 slots,
-            } => (self.ownership).on_update(&mut self.state, *owner, *config_epoch, slots),
+            } => self
+                .ownership
+                .on_update(&mut self.state, *owner, *config_epoch, slots),
             Body::StartManualFailover => {
                 failover::on_manual_failover_request(&mut self.state, sender)
             }
@@ -169,7 +171,8 @@ impl ClusterBus {
     fn on_header(&mut self, link: LinkId, sender: NodeKey, header: &Header<'_>) {
         let now = self.state.time();
         self.identify(link, sender);
-        (self.state).learn_epoch(header.current_epoch.max(header.config_epoch));
+        self.state
+            .learn_epoch(header.current_epoch.max(header.config_epoch));
         let Some(node) = self.state.table.get_mut(sender) else {
             return;
         };
@@ -223,7 +226,8 @@ impl ClusterBus {
         let Some(node) = self.state.table.get(sender) else {
             return;
         };
-        let (mut announced, mut shard) = (Announced::default(), node.shard);
+        let mut announced = Announced::default();
+        let mut shard = node.shard;
         let mut removed = None;
         for extension in extensions.known() {
             match extension {
@@ -244,7 +248,8 @@ impl ClusterBus {
             && (node.announced != announced || node.shard != shard)
         {
             self.state.is_changed |= node.announced != announced;
-            (node.announced, node.shard) = (announced, shard);
+            node.announced = announced;
+            node.shard = shard;
             self.saves.save_soon(&self.state);
         }
         if let Some((id, secs)) = removed {

@@ -148,7 +148,8 @@ impl ClusterBus {
             ..ClusterFigures::default()
         };
         for (_, node) in self.state.table.iter() {
-            let (slots, votes) = (node.slots.len(), node.has_slots());
+            let slots = node.slots.len();
+            let votes = node.has_slots();
             if node.has_failed() {
                 figures.nodes_failed += 1;
                 figures.slots_failed += usize::from(slots);

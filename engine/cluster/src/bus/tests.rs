@@ -164,9 +164,9 @@ impl Rig {
         }
     }
 
-    fn end_turn(&mut self) {
+    fn end_iteration(&mut self) {
         let mut out = Outbox::default();
-        self.bus.end_turn(self.now, &mut out);
+        self.bus.end_iteration(self.now, &mut out);
         let output = &mut self.output;
         output.clear();
         self.bus.drain_replies(&mut |conn, bytes| {
@@ -181,7 +181,7 @@ impl Rig {
     /// Opens the connections to all other nodes, and lets their first messages leave.
     fn connect(&mut self) {
         for _ in 0..2 {
-            self.end_turn();
+            self.end_iteration();
         }
     }
 
@@ -189,7 +189,8 @@ impl Rig {
     fn sent(&self) -> Vec<String> {
         let mut kinds = Vec::new();
         for (_, output) in &self.output {
-            let (mut reader, mut rest) = (FrameReader::default(), &output[..]);
+            let mut reader = FrameReader::default();
+            let mut rest = &output[..];
             while let Some(frame) = reader.next_frame(&mut rest, usize::MAX).expect("the bus") {
                 if let Ok(Message::Full(_, body)) = message::decode(frame) {
                     let kind = format!("{body:?}");
@@ -235,7 +236,8 @@ impl Rig {
             is_cluster_ok: true,
             message_flags: MessageFlags(self.rng.bits().to_le_bytes()[0] | 4),
         };
-        let (mut entries, mut facts) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut facts = Vec::new();
         for _ in 0..self.below(4) {
             let entry = GossipEntry {
                 node: id(self.below(9)),
@@ -309,7 +311,7 @@ fn stranger_ping() -> Vec<u8> {
 fn answers(rig: &mut Rig) -> bool {
     let conn = rig.accept();
     rig.send(conn, &mut stranger_ping());
-    rig.end_turn();
+    rig.end_iteration();
     let answer = rig.output.iter().find(|(to, _)| *to == conn);
     let Some((_, answer)) = answer else {
         return false;
@@ -346,7 +348,7 @@ fn no_messages_of_others_break_a_node() {
                 let span = Micros(rig.below(1_000_000));
                 rig.now.monotonic = rig.now.monotonic.plus(span);
                 rig.now.unix_us += span.0;
-                rig.end_turn();
+                rig.end_iteration();
             }
         }
         assert!(answers(&mut rig), "seed {seed}");
@@ -394,7 +396,7 @@ fn a_vote_that_is_not_on_disk_is_not_given() {
     rig.bus.state.learn_epoch(5);
     let has_voted = |rig: &mut Rig| {
         failover::on_vote_request(&mut rig.bus.state, key, &header);
-        rig.end_turn();
+        rig.end_iteration();
         rig.sent().iter().any(|body| body.as_str() == "Vote")
     };
     assert!(!has_voted(&mut rig));
@@ -459,7 +461,7 @@ fn nothing_shows_a_change_before_it_is_on_disk() {
         let slots: SlotSet = std::iter::once(slot).collect();
         rig.bus.adopt_slots(&slots).expect("a primary");
         let version = rig.bus.next_version();
-        rig.end_turn();
+        rig.end_iteration();
         version
     };
     let first = change(&mut rig, 6_000);
@@ -469,14 +471,14 @@ fn nothing_shows_a_change_before_it_is_on_disk() {
     let later = [7_000, 8_000].map(|slot| change(&mut rig, slot));
     assert_eq!(host.0.borrow().begun, 1);
     host.end(Ok(()));
-    rig.end_turn();
+    rig.end_iteration();
     let view = rig.bus.view();
     assert!(view.is_mine(6_000) && !view.is_mine(7_000));
     assert_eq!(rig.sent(), ["Heartbeat"; 3], "to each node");
     assert_eq!(host.0.borrow().begun, 2);
     assert!((first..later[0]).contains(&rig.bus.saved_version()));
     host.end(Ok(()));
-    rig.end_turn();
+    rig.end_iteration();
     assert!([7_000, 8_000].map(|slot| rig.bus.view().is_mine(slot)) == [true; 2]);
     assert_eq!(rig.sent(), ["Heartbeat"; 6]);
     assert!(rig.bus.is_settled() && rig.bus.saved_version() >= later[1]);
@@ -486,13 +488,13 @@ fn nothing_shows_a_change_before_it_is_on_disk() {
 fn messages_do_not_wait_for_a_change_that_was_none() {
     let (mut rig, host) = slow_rig();
     rig.bus.state.take_new_epoch();
-    rig.end_turn();
+    rig.end_iteration();
     rig.bus.state.is_unsaved = true;
     rig.bus.state.announce();
-    rig.end_turn();
+    rig.end_iteration();
     assert!(rig.sent().is_empty() && rig.bus.links_memory() > 0);
     host.end(Ok(()));
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(host.0.borrow().begun, 1);
     assert_eq!(rig.sent(), ["Heartbeat"; 3]);
 }
@@ -503,7 +505,7 @@ fn lost_slots_are_not_served_while_the_file_is_written() {
     let key = rig.bus.state.table.find(id(2)).expect("a member");
     let lost: SlotSet = (4_000..=10_000).collect();
     rig.apply_claim(key, 50, &lost);
-    rig.end_turn();
+    rig.end_iteration();
     assert!(host.0.borrow().is_busy);
     assert!(rig.bus.view().is_mine(3_999) && !rig.bus.view().is_mine(4_000));
 }
@@ -513,11 +515,11 @@ fn lost_slots_are_not_served_while_a_new_one_waits_for_the_file() {
     let (mut rig, host) = slow_rig();
     let new: SlotSet = std::iter::once(6_000).collect();
     rig.bus.adopt_slots(&new).expect("a primary");
-    rig.end_turn();
+    rig.end_iteration();
     let key = rig.bus.state.table.find(id(3)).expect("a member");
     let lost: SlotSet = (4_000..=5_000).collect();
     rig.apply_claim(key, 50, &lost);
-    rig.end_turn();
+    rig.end_iteration();
     let is_mine = |rig: &Rig, slot| rig.bus.view().is_mine(slot);
     assert!(is_mine(&rig, 3_999) && !is_mine(&rig, 4_000) && !is_mine(&rig, 6_000));
     assert_eq!(
@@ -526,7 +528,7 @@ fn lost_slots_are_not_served_while_a_new_one_waits_for_the_file() {
     );
     for _ in 0..2 {
         host.end(Ok(()));
-        rig.end_turn();
+        rig.end_iteration();
         assert!(!is_mine(&rig, 4_000));
     }
     assert!(is_mine(&rig, 6_000));
@@ -547,15 +549,15 @@ fn slots_that_others_have_taken_are_not_served_while_the_file_is_written() {
     let (mut rig, host) = slow_rig();
     let mine: SlotSet = std::iter::once(6_000).collect();
     rig.bus.adopt_slots(&mine).expect("a primary");
-    rig.end_turn();
+    rig.end_iteration();
     let key = rig.bus.state.table.find(id(2)).expect("a member");
     let lost: SlotSet = (4_000..=10_000).collect();
     rig.apply_claim(key, 50, &lost);
-    rig.end_turn();
+    rig.end_iteration();
     let view = rig.bus.view();
     assert!(view.is_mine(3_999) && !view.is_mine(4_000) && !view.is_mine(6_000));
     host.end(Ok(()));
-    rig.end_turn();
+    rig.end_iteration();
     assert!(!rig.bus.view().is_mine(6_000), "an older view comes back");
 }
 
@@ -569,10 +571,10 @@ fn a_node_that_cannot_write_its_file_ends_in_silence_or_goes_on_without_votes() 
         rig.bus
             .state
             .broadcast(&Body::VoteRequest, MessageFlags::default());
-        rig.end_turn();
+        rig.end_iteration();
         assert!(rig.sent().is_empty());
         host.end(Err(HostError("No space left on device".to_owned())));
-        rig.end_turn();
+        rig.end_iteration();
         assert_eq!(rig.bus.is_finished(), ends);
         assert_eq!(rig.bus.failure().is_some(), ends);
         let heartbeats = if ends { 0 } else { 3 };
@@ -652,7 +654,7 @@ fn what_other_nodes_announce_is_written_once_a_second() {
     let conn = rig.accept();
     let announce = |rig: &mut Rig, name: &[u8]| {
         rig.send(conn, &mut ping(name));
-        rig.end_turn();
+        rig.end_iteration();
     };
     announce(&mut rig, b"first");
     assert!(rig.save());
@@ -663,7 +665,7 @@ fn what_other_nodes_announce_is_written_once_a_second() {
     }
     assert_eq!(saves.get(), 0);
     rig.now.monotonic = rig.now.monotonic.plus(ANNOUNCED_SAVE_PAUSE);
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(saves.get(), 1);
     let saved = rig.bus.saves.last_written();
     assert!(saved.contains("third-"), "{saved}");
@@ -677,7 +679,7 @@ fn a_connection_that_never_opens_is_replaced_although_its_node_is_heard() {
     for _ in 0..30 {
         rig.now.monotonic = rig.now.monotonic.plus(Micros::from_secs(1));
         rig.send(conn, &mut ping(b""));
-        rig.end_turn();
+        rig.end_iteration();
     }
     let node = Endpoint::Ip("10.0.0.2:16379".parse().expect("an address"));
     let attempts = rig.attempts.iter().filter(|peer| **peer == node);
@@ -740,7 +742,7 @@ fn a_node_that_had_failed_before_this_one_joined_can_be_forgotten() {
     for _ in 0..3 {
         let span = rig.bus.state.settings.node_timeout;
         rig.now.monotonic = rig.now.monotonic.plus(span);
-        rig.end_turn();
+        rig.end_iteration();
     }
     assert_eq!(rig.bus.forget(id(7)), Ok(()));
     let nodes = rig.bus.state.table.len();

@@ -89,7 +89,8 @@ impl GossipEntry {
         out.extend_from_slice(&self.node.digits());
         out.extend_from_slice(&self.ping_sent_secs.to_be_bytes());
         out.extend_from_slice(&self.pong_received_secs.to_be_bytes());
-        let (to, flags) = (self.address, self.flags.0);
+        let to = self.address;
+        let flags = self.flags.0;
         write_ip(out, to.ip);
         for number in [to.port, to.bus_port, flags, to.secondary_port, 0] {
             out.extend_from_slice(&number.to_be_bytes());

@@ -61,7 +61,8 @@ fn samples() -> Vec<Vec<u8>> {
         is_cluster_ok: true,
         ..header(&slots)
     };
-    let (mut entries, mut extensions) = (Vec::new(), Vec::new());
+    let mut entries = Vec::new();
+    let mut extensions = Vec::new();
     let entry = gossip_entry(header.sender);
     for _ in 0..3 {
         entry.write(&mut entries);
@@ -125,7 +126,8 @@ fn every_kind_of_message_keeps_what_it_says() {
 #[test]
 fn a_pong_has_the_same_bytes_as_that_of_valkey() {
     let slots: SlotSet = (10_922..=16_382).collect();
-    let (mut entries, mut extensions) = (Vec::new(), Vec::new());
+    let mut entries = Vec::new();
+    let mut extensions = Vec::new();
     let entry = GossipEntry {
         node: id("716d68d2ad5b0ec3ba4934040e1e4d6c44b53fd6"),
         ping_sent_secs: 0,
@@ -209,7 +211,8 @@ fn messages_of_real_servers_are_read_and_written_alike() {
         match message {
             Message::Full(header, Body::Heartbeat(kind, gossip, extensions)) => {
                 // Made anew from what was understood, and not copied.
-                let (mut entries, mut facts) = (Vec::new(), Vec::new());
+                let mut entries = Vec::new();
+                let mut facts = Vec::new();
                 gossip.entries().for_each(|it| it.write(&mut entries));
                 let is_redis_8 = !header.flags.intersects(NodeFlags::LIGHT_PUBLISH);
                 for extension in extensions.known() {
@@ -266,7 +269,8 @@ fn damage(rng: &mut Rng, bytes: &mut Vec<u8>) {
 #[test]
 fn damaged_messages_are_refused_or_read_without_harm() {
     let mut rng = Rng::new(5);
-    let (samples, mut refused) = (samples(), 0);
+    let samples = samples();
+    let mut refused = 0;
     for round in 0..20_000 {
         let mut bytes = samples[round % samples.len()].clone();
         damage(&mut rng, &mut bytes);
@@ -288,7 +292,9 @@ fn frames_arrive_whole_whatever_the_pieces_are() {
     let stream = samples.concat();
     let mut rng = Rng::new(6);
     for _ in 0..50 {
-        let (mut reader, mut frames, mut rest) = (FrameReader::default(), Vec::new(), &stream[..]);
+        let mut reader = FrameReader::default();
+        let mut frames = Vec::new();
+        let mut rest = &stream[..];
         while !rest.is_empty() {
             let most = [3, 100, 5_000][usize::try_from(rng.below(3)).expect("small")];
             let length = usize::try_from(1 + rng.below(most)).expect("small");

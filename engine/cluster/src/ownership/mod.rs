@@ -38,7 +38,10 @@ impl Ownership {
             copied_slots: record.copied_slots.clone(),
             ..Self::default()
         };
-        let own = (record.nodes.iter()).filter(|node| node.flags.intersects(NodeFlags::MYSELF));
+        let own = record
+            .nodes
+            .iter()
+            .filter(|node| node.flags.intersects(NodeFlags::MYSELF));
         for open in own.flat_map(|node| &node.open_slots) {
             let list = if open.is_importing {
                 &mut ownership.importing
@@ -165,7 +168,10 @@ impl Ownership {
         let Some(key) = state.table.find_member(owner).filter(|key| *key != ME) else {
             return;
         };
-        let Some(node) = (state.table.get_mut(key)).filter(|node| node.config_epoch < config_epoch)
+        let Some(node) = state
+            .table
+            .get_mut(key)
+            .filter(|node| node.config_epoch < config_epoch)
         else {
             return;
         };
@@ -186,8 +192,10 @@ impl Ownership {
         slots: &SlotBits,
     ) {
         let mine = state.table.shard_primary(ME);
-        let Some(node) =
-            (state.table.get_mut(claimant)).filter(|node| claimant != ME && node.is_primary())
+        let Some(node) = state
+            .table
+            .get_mut(claimant)
+            .filter(|node| claimant != ME && node.is_primary())
         else {
             return;
         };
@@ -195,7 +203,8 @@ impl Ownership {
             node.config_epoch = epoch;
             state.is_unsaved = true;
         }
-        let (mut taken, mut taken_from_mine) = (0, 0);
+        let mut taken = 0;
+        let mut taken_from_mine = 0;
         for slot in slots_in(slots) {
             let owner = state.table.owner(slot);
             let is_open = owner.is_none_or(|owner| {
@@ -248,7 +257,8 @@ impl Ownership {
         let is_failover = new.slots.len() == lost;
         // Choose the primary to replicate. Prefer a primary of this shard to `to`: after a failover, the last slot
         // may have moved to another shard.
-        let (new, shard) = (new.id, state.table.my_shard());
+        let new = new.id;
+        let shard = state.table.my_shard();
         let is_successor = |(_, node): &(NodeKey, &Node)| {
             node.is_primary() && node.has_slots() && shard.is_some() && node.shard == shard
         };
@@ -316,7 +326,8 @@ impl Ownership {
             self.unclaimed.remove(slot);
             self.importing.remove(&slot);
         }
-        (self.migrating).retain(|slot, _| state.table.owner(*slot) == Some(ME));
+        self.migrating
+            .retain(|slot, _| state.table.owner(*slot) == Some(ME));
         state.failover.cancel();
         state.note_change();
         let line = format!(
@@ -333,7 +344,8 @@ impl Ownership {
 /// epoch in an election, while this node took it without a vote. The replica has the latest writes, so its claim
 /// must win.
 fn yield_epoch(state: &mut NodeState, replica: NodeKey, header: &Header<'_>) {
-    let (me, node) = (state.table.me(), state.table.get(replica));
+    let me = state.table.me();
+    let node = state.table.get(replica);
     let is_replaced = header.primary.is_none()
         && node.is_some_and(|node| node.primary == Some(me.id))
         && slots_in(header.slots).next().is_some();
@@ -357,7 +369,9 @@ fn correct(state: &mut NodeState, sender: NodeKey, claimant: NodeKey, header: &H
         let Some(node) = state.table.get(owner) else {
             continue;
         };
-        let (config_epoch, id, slots) = (node.config_epoch, node.id, node.slots.clone());
+        let config_epoch = node.config_epoch;
+        let id = node.id;
+        let slots = node.slots.clone();
         let body = Body::Update {
             config_epoch,
             owner: id,
@@ -369,7 +383,8 @@ fn correct(state: &mut NodeState, sender: NodeKey, claimant: NodeKey, header: &H
 
 /// Resolves a tie between two primaries with the same config epoch: the one with the smaller name takes a new epoch.
 fn resolve_collision(state: &mut NodeState, sender: NodeKey, epoch: u64) {
-    let (me, node) = (state.table.me(), state.table.get(sender));
+    let me = state.table.me();
+    let node = state.table.get(sender);
     let is_mine = me.is_primary()
         && me.config_epoch == epoch
         && node.is_some_and(|node| node.is_primary() && me.id < node.id);

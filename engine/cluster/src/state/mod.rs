@@ -105,7 +105,8 @@ impl NodeState {
 
     /// Notes a change that both `nodes.conf` and the view must show.
     pub(crate) fn note_change(&mut self) {
-        (self.is_unsaved, self.is_changed) = (true, true);
+        self.is_unsaved = true;
+        self.is_changed = true;
     }
 
     /// Writes a line to the server's log: the ID and address of the node `key`, followed by `what`.
@@ -157,7 +158,8 @@ impl NodeState {
             self.close_link(link);
         }
         self.table.remove(key);
-        (self.is_unsaved, self.is_changed) = (self.is_unsaved || was_member, true);
+        self.is_unsaved = self.is_unsaved || was_member;
+        self.is_changed = true;
     }
 
     /// Asserts the invariants of the connections, the table and the epochs.

@@ -92,7 +92,10 @@ impl NodeState {
         message::write_light_publish(&mut light, published);
         for key in self.table.keys() {
             let is_wanted = !published.is_sharded || self.table.shard_primary(key) == shard;
-            if let Some(node) = (self.table.get(key)).filter(|node| is_wanted && node.is_member())
+            if let Some(node) = self
+                .table
+                .get(key)
+                .filter(|node| is_wanted && node.is_member())
                 && let Some(link) = node.link
             {
                 if node.has(NodeFlags::LIGHT_PUBLISH) {
@@ -113,8 +116,10 @@ impl NodeState {
 
     /// Sends a PING, PONG or MEET with gossip about other nodes.
     pub(crate) fn send_heartbeat(&mut self, link: LinkId, kind: Heartbeat) {
-        let (now, receiver) = (self.time(), self.links.node_of(link));
-        let (mut entries, mut facts) = (Vec::new(), Vec::new());
+        let now = self.time();
+        let receiver = self.links.node_of(link);
+        let mut entries = Vec::new();
+        let mut facts = Vec::new();
         self.write_gossip(receiver, &mut entries);
         let facts_count = self.write_extensions(receiver, &mut facts);
         let extensions = Extensions::new(facts_count, &facts);
@@ -180,7 +185,8 @@ impl NodeState {
         let for_all = [
             text(&own.hostname).map(Extension::Hostname),
             text(&own.human_name).map(Extension::HumanName),
-            (self.news_of_removal).map(|(id, span)| Extension::Forgotten(id, span.as_secs())),
+            self.news_of_removal
+                .map(|(id, span)| Extension::Forgotten(id, span.as_secs())),
             self.table.my_shard().map(Extension::Shard),
         ];
         // Send these only to Valkey and Dovetail nodes: Redis 8 uses type 4 for something else, and does not know
@@ -192,7 +198,9 @@ impl NodeState {
             port(own.client_port).map(Extension::ClientPort),
             port(own.client_tls_port).map(Extension::ClientTlsPort),
         ];
-        let for_valkey = (for_valkey.iter()).filter(|_| node.has(NodeFlags::LIGHT_PUBLISH));
+        let for_valkey = for_valkey
+            .iter()
+            .filter(|_| node.has(NodeFlags::LIGHT_PUBLISH));
         let mut count = 0;
         for extension in for_all.iter().chain(for_valkey).flatten() {
             extension.write(out);

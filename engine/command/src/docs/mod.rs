@@ -190,7 +190,8 @@ pub fn render_markdown(table: &CommandTable) -> String {
     rows.sort_by_key(|row| (row.spec.group.name(), &row.full_name));
     let mut text = MARKDOWN_HEAD.to_owned();
     for rows in rows.chunk_by(|one, next| one.spec.group == next.spec.group) {
-        let (group, count) = (rows[0].spec.group.name(), rows.len());
+        let group = rows[0].spec.group.name();
+        let count = rows.len();
         text += &format!("\n## {group} ({count})\n\n| command | what it does | since | cost |\n");
         text += "| --- | --- | --- | --- |\n";
         text.extend(rows.iter().map(|row| markdown_line(row)));

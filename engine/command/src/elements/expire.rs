@@ -41,7 +41,8 @@ pub fn expire(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family, unit: Unit) -
         return Ok(());
     }
 
-    let (mut changed, mut answers) = (ChangedElements::default(), Vec::new());
+    let mut changed = ChangedElements::default();
+    let mut answers = Vec::new();
     if ctx.keyspace.is_past(at) {
         changed.removed = remove_where(ctx, &key, elements, |entry, element| {
             let old = expire_time_of(entry, element);

@@ -57,7 +57,8 @@ impl WriteOptions {
             Kind::Hash => "ERR invalid number of fields",
             _ => "ERR invalid number of members",
         })?;
-        let (first, len) = (options.position(), count.saturating_mul(family.width));
+        let first = options.position();
+        let len = count.saturating_mul(family.width);
         // Redis 8.8 also propagates options behind the elements.
         if len > options.left() || (len < options.left() && !ctx.replays_records()) {
             return Err(too_few());

@@ -23,7 +23,7 @@ pub fn keep<T: Any>(ctx: &mut Ctx<'_>, progress: T) {
     debug_assert!(may_suspend(ctx), "the request would not run again");
     let progress = Progress {
         request: ctx.server.request_number(ctx.conn),
-        nanos: ctx.server.earlier_ns() + (ctx.stopwatch)().saturating_sub(ctx.measured_ns),
+        nanos: ctx.server.earlier_ns() + (ctx.clock_ns)().saturating_sub(ctx.measured_ns),
         value: Box::new(progress),
     };
     ctx.server.continuations_mut().keep(ctx.conn, progress);

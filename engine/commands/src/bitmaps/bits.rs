@@ -11,7 +11,8 @@ pub(super) fn count(bytes: &[u8], bits: Range<usize>) -> usize {
     if bits.is_empty() {
         return 0;
     }
-    let (first, last) = (bits.start / 8, (bits.end - 1) / 8);
+    let first = bits.start / 8;
+    let last = (bits.end - 1) / 8;
     // Count whole bytes, then subtract the bits of the first and the last byte that are not in the range.
     let before = bytes[first] & !(0xff_u8 >> (bits.start % 8));
     let behind = match bits.end % 8 {

@@ -347,7 +347,8 @@ impl Field {
         let part = &mut bytes[self.offset / 8..self.end()];
         let mut window = [0; 16];
         window[..part.len()].copy_from_slice(part);
-        let (shift, below) = (self.offset % 8, 128 - self.bits);
+        let shift = self.offset % 8;
+        let below = 128 - self.bits;
         let mask = u128::MAX << below >> shift;
         let moved = i128::from(value).cast_unsigned() << below >> shift;
         let window = (u128::from_be_bytes(window) & !mask) | moved;
@@ -380,7 +381,8 @@ mod tests {
                 let value = field.wrapped(rng.bits().into());
                 let mut expected = bytes;
                 for bit in 0..bits as usize {
-                    let (at, mask) = ((offset + bit) / 8, 0x80 >> ((offset + bit) % 8));
+                    let at = (offset + bit) / 8;
+                    let mask = 0x80 >> ((offset + bit) % 8);
                     let is_set = value >> (bits as usize - 1 - bit) & 1 == 1;
                     expected[at] = (expected[at] & !mask) | if is_set { mask } else { 0 };
                 }
@@ -402,8 +404,10 @@ mod tests {
     #[test]
     fn values_that_do_not_fit_wrap_saturate_or_fail() {
         use Action::{Increase, Set};
-        let (byte, signed) = (field(0, 8, false), field(0, 8, true));
-        let (wide, widest) = (field(0, 63, false), field(0, 64, true));
+        let byte = field(0, 8, false);
+        let signed = field(0, 8, true);
+        let wide = field(0, 63, false);
+        let widest = field(0, 64, true);
         for (field, old, action, wrapped, nearest) in [
             (byte, 0, Set(300), 44, 255),
             (byte, 0, Set(-1), 255, 255),

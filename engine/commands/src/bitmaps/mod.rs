@@ -51,7 +51,8 @@ fn setbit(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         b"1" => true,
         _ => return refuse("ERR bit is not an integer or out of range"),
     };
-    let (at, mask) = (offset / 8, 0x80_u8 >> (offset % 8));
+    let at = offset / 8;
+    let mask = 0x80_u8 >> (offset % 8);
     let new = if bit { mask } else { 0 };
     let key = ctx.key(args.get(1));
     afford_length(ctx, &key, at + 1)?;

@@ -154,7 +154,8 @@ fn bitop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Propagates a BITOP whose operator is new in Redis 8.2 as commands that older servers know. That avoids sending a
 /// long result to the AOF and the replicas. Returns false if it is impossible.
 fn propagate_with_old_operators(ctx: &mut Ctx<'_>, operator: Operator, args: &Args<'_>) -> bool {
-    let (target, first) = (args.get(2), args.get(3));
+    let target = args.get(2);
+    let first = args.get(3);
     if operator == Operator::One {
         let is_xor = args.len() <= 5;
         if is_xor {
@@ -351,7 +352,8 @@ mod tests {
 
     /// Whether a bit of the result is set, given the bits of the sources.
     fn expected(operator: Operator, bits: &[bool]) -> bool {
-        let (first, others) = (bits[0], &bits[1..]);
+        let first = bits[0];
+        let others = &bits[1..];
         let set = bits.iter().filter(|bit| **bit).count();
         let in_others = others.contains(&true);
         match operator {

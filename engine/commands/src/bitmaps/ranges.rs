@@ -42,7 +42,8 @@ fn bitcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let bits = match args.len() {
             2 => 0..len * 8,
             4 | 5 => {
-                let (start, end) = (integer(args.get(2))?, integer(args.get(3))?);
+                let start = integer(args.get(2))?;
+                let end = integer(args.get(3))?;
                 if is_reversed(start, end) {
                     reply.integer(0);
                     return Ok(());

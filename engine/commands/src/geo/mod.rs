@@ -66,7 +66,9 @@ pub(crate) const SPECS: &[Spec] = &[
 /// Replies: how many members are new; with CH how many are new or were moved.
 /// Effects: propagated as ZADD, so that rounding on other machines does not matter.
 fn geoadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (mut add_options, mut counts_changed, mut first) = (AddOptions::default(), false, 2);
+    let mut add_options = AddOptions::default();
+    let mut counts_changed = false;
+    let mut first = 2;
     while let Some(arg) = args.try_get(first) {
         let option = match arg {
             _ if is(arg, "nx") => &mut add_options.only_new,
@@ -157,7 +159,8 @@ fn meters_per_unit(arg: &[u8]) -> Result<f64, CmdError> {
 }
 
 fn point_at(longitude: &[u8], latitude: &[u8]) -> Result<Point, CmdError> {
-    let (longitude, latitude) = (double(longitude)?, double(latitude)?);
+    let longitude = double(longitude)?;
+    let latitude = double(latitude)?;
     let point = Point {
         longitude,
         latitude,
@@ -192,9 +195,12 @@ fn reply_distance(reply: &mut Reply<'_>, distance: f64) {
         reason = "a whole number within the limit"
     )]
     let units = units.round() as i64;
-    let (whole, decimals) = (units / DECIMALS, units % DECIMALS);
-    let (whole, decimals) = (Digits::of(whole), Digits::of(DECIMALS + decimals));
-    let (whole, decimals) = (whole.as_bytes(), &decimals.as_bytes()[1..]);
+    let whole = units / DECIMALS;
+    let decimals = units % DECIMALS;
+    let whole = Digits::of(whole);
+    let decimals = Digits::of(DECIMALS + decimals);
+    let whole = whole.as_bytes();
+    let decimals = &decimals.as_bytes()[1..];
     let mut text = [b'.'; 24];
     text[..whole.len()].copy_from_slice(whole);
     let len = whole.len() + 1 + decimals.len();

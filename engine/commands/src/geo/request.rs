@@ -191,7 +191,8 @@ impl<'a> Reader<'a, '_> {
     /// Reads an option about the area. Returns false if `arg` is not such an option, or contradicts an earlier one.
     fn read_area(&mut self, arg: &[u8]) -> Result<bool, CmdError> {
         let left = self.options.left();
-        let (origin, outline) = (self.origin, self.outline.as_ref());
+        let origin = self.origin;
+        let outline = self.outline.as_ref();
         // An option may be repeated, but not be mixed with another option of its kind. A polygon has no center.
         let is_polygon = matches!(outline, Some(Outline::Polygon(_)));
         let allows_member = !is_polygon && !matches!(origin, Some(Origin::Place(_)));

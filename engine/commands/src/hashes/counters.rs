@@ -76,7 +76,8 @@ fn has_value(ctx: &Ctx<'_>, key: &Key<'_>, field: &[u8], text: &[u8]) -> bool {
 
 fn hincrby(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let by = integer(args.get(3))?;
-    let (key, field) = (ctx.key(args.get(1)), args.get(2));
+    let key = ctx.key(args.get(1));
+    let field = args.get(2);
     let old = match field_of(ctx, &key, field)? {
         None => 0,
         Some(Item::Int(old)) => old,
@@ -95,7 +96,8 @@ fn hincrbyfloat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if LongDouble::ZERO.plus(by).is_none() {
         return refuse("ERR value is NaN or Infinity");
     }
-    let (key, field) = (ctx.key(args.get(1)), args.get(2));
+    let key = ctx.key(args.get(1));
+    let field = args.get(2);
     let old = match field_of(ctx, &key, field)? {
         None => LongDouble::ZERO,
         Some(value) => {

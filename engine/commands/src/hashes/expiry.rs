@@ -185,7 +185,8 @@ fn reply_values(ctx: &mut Ctx<'_>, args: &Args<'_>, at: usize, after: AfterRead)
     };
     let limits = super::limits(ctx);
     let mut changed = ChangedElements::default();
-    let (reply, db) = (&mut ctx.reply, ctx.keyspace.db(ctx.db));
+    let reply = &mut ctx.reply;
+    let db = ctx.keyspace.db(ctx.db);
     reply.array(fields.len());
     db.count_lookup(true);
     let mut entry = db.edit(&key).expect("the key was just looked up");

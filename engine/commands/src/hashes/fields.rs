@@ -192,7 +192,8 @@ fn reply_all(ctx: &mut Ctx<'_>, args: &Args<'_>, halves: Halves) -> Outcome {
     };
     let missing = |reply: &mut Reply<'_>| head(reply, 0);
     read(ctx, args, missing, |entry, reply| {
-        let (hash, mut shown) = (hash_of(entry)?, 0);
+        let hash = hash_of(entry)?;
+        let mut shown = 0;
         head(reply, hash.len());
         hash.for_each(|field, value| {
             shown += 1;

@@ -59,7 +59,8 @@ fn set_fields<'w>(
         words.len() > 0 && words.len().is_multiple_of(2),
         "a field has no value, or a new hash would be empty"
     );
-    let (limits, pairs) = (limits(ctx), words.len() / 2);
+    let limits = limits(ctx);
+    let pairs = words.len() / 2;
     let db = ctx.keyspace.db(ctx.db);
     let (added, stored) = match db.entry(key) {
         Lookup::Occupied(mut entry) => {

@@ -41,7 +41,8 @@ fn hscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let hash = hash_of(entry)?;
         let options = ScanOptions::read(args, 3, ScanCommand::Fields)?;
         let filter = options.filter(&budget);
-        let (start, mut shown) = (reply.position(), 0);
+        let start = reply.position();
+        let mut shown = 0;
         let mut show = |field: Item<'_>, value: Item<'_>| {
             if with_text(field, |field| filter.accepts(field)) {
                 reply_item(reply, field);

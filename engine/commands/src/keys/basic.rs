@@ -55,7 +55,8 @@ pub(crate) const SPECS: &[Spec] = &[
 
 /// Replies: how many keys were removed. Effects: notifies `del` for each.
 fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (mut removed, changes) = (0, ctx.keyspace.change_count());
+    let mut removed = 0;
+    let changes = ctx.keyspace.change_count();
     each_key(ctx, args, 1..args.len(), 1, |ctx, key, _| {
         removed += usize::from(delete(ctx, key));
     });

@@ -60,7 +60,8 @@ fn keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     );
     let mark = ctx.reply.buf.mark();
     let start = ctx.reply.position();
-    let (mut count, mut cursor) = (0, 0);
+    let mut count = 0;
+    let mut cursor = 0;
     loop {
         cursor = db.scan(cursor, &mut |entry| {
             if filter.accepts(entry.key()) && !ctx.keyspace.is_hidden(entry.key()) {
@@ -94,7 +95,8 @@ fn randomkey(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
             return Ok(());
         }
     }
-    let (mut found, mut cursor) = (false, 0);
+    let mut found = false;
+    let mut cursor = 0;
     loop {
         cursor = db.scan(cursor, &mut |entry| {
             if !found && !ctx.keyspace.is_hidden(entry.key()) {

@@ -426,7 +426,8 @@ fn found_for(
     }
     // Ask before copying, because the copies count as used memory.
     let growth_limit = ctx.growth_limit(u64::MAX);
-    let (mut found, mut bytes) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut bytes = 0;
     for element in wanted {
         for pattern in &request.gets {
             let text = look_up(ctx, budget, pattern, element)?.unwrap_or_default();

@@ -55,7 +55,8 @@ fn copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             return Err(CmdError::Syntax);
         }
     }
-    let (from, to) = (ctx.key(args.get(1)), ctx.key(args.get(2)));
+    let from = ctx.key(args.get(1));
+    let to = ctx.key(args.get(2));
     if to_db == ctx.db && from.bytes == to.bytes {
         return Err(CmdError::SameObject);
     }
@@ -171,7 +172,8 @@ fn move_key(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Propagates MOVE without the option REPLACE, which older servers do not know. If `is_there`, the key exists in the
 /// other database, and its removal is propagated first.
 fn propagate_move(ctx: &mut Ctx<'_>, args: &Args<'_>, is_there: bool) {
-    let (key, to_db) = (args.get(1), args.get(2));
+    let key = args.get(1);
+    let to_db = args.get(2);
     if is_there {
         let from_db = Digits::of_u64(ctx.db.0.into());
         ctx.propagate_as(&[b"SELECT", to_db]);
@@ -204,7 +206,8 @@ fn renamenx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Returns the source key and the target key of RENAME; an error if the source does not exist.
 fn source_and_target<'a>(ctx: &Ctx<'_>, args: &Args<'a>) -> Result<(Key<'a>, Key<'a>), CmdError> {
-    let (from, to) = (ctx.key(args.get(1)), ctx.key(args.get(2)));
+    let from = ctx.key(args.get(1));
+    let to = ctx.key(args.get(2));
     if ctx.keyspace.peek_db(ctx.db).find(&from).is_none() {
         return Err(CmdError::NoSuchKey);
     }

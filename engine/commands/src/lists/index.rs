@@ -94,12 +94,14 @@ fn lindex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn lrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (start, stop) = (integer(args.get(2))?, integer(args.get(3))?);
+    let start = integer(args.get(2))?;
+    let stop = integer(args.get(3))?;
     let missing = |reply: &mut Reply<'_>| reply.array(0);
     read(ctx, args, missing, |entry, reply| {
         let list = list_of(entry)?;
         let range = range_of(start, stop, list.len());
-        let (len, mut shown) = (range.len(), 0);
+        let len = range.len();
+        let mut shown = 0;
         reply.array(len);
         list.range(range, |item| {
             reply_item(reply, item);
@@ -127,7 +129,8 @@ fn lset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn ltrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (start, stop) = (integer(args.get(2))?, integer(args.get(3))?);
+    let start = integer(args.get(2))?;
+    let stop = integer(args.get(3))?;
     let limits = limits(ctx);
     let key = ctx.key(args.get(1));
     let db = ctx.keyspace.db(ctx.db);
@@ -196,7 +199,8 @@ fn linsert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let list = list_of(entry.as_ref())?;
     let len = list.len();
     let pivot = item_of(args.get(3));
-    let (mut at, mut found) = (0, false);
+    let mut at = 0;
+    let mut found = false;
     list.visit_from(End::Head, &mut |item| {
         found = item == pivot;
         at += usize::from(!found);
@@ -260,7 +264,9 @@ impl Search {
     /// Finds the indexes of the matches, in search order.
     fn run(&self, list: ListRef<'_>, wanted: &[u8]) -> Vec<usize> {
         let wanted = item_of(wanted);
-        let (mut found, mut matches, mut compared) = (Vec::new(), 0, 0);
+        let mut found = Vec::new();
+        let mut matches = 0;
+        let mut compared = 0;
         let places = match self.count {
             None => 1,
             Some(0) => usize::MAX,

@@ -69,7 +69,8 @@ struct BatchMove {
 impl BatchMove {
     /// Reads both ends, and the options from argument `at` on.
     fn read(args: &Args<'_>, at: usize) -> Result<Self, CmdError> {
-        let (from, to) = (End::named(args.get(3))?, End::named(args.get(4))?);
+        let from = End::named(args.get(3))?;
+        let to = End::named(args.get(4))?;
         let mut request = Self {
             from,
             to,
@@ -137,7 +138,8 @@ impl Batch {
 /// Replies: the elements in the order of the destination. Errors: the types of both keys are checked before
 /// anything changes.
 fn move_elements(ctx: &mut Ctx<'_>, args: &Args<'_>, request: BatchMove) -> Result<bool, CmdError> {
-    let (from, to) = (ctx.key(args.get(1)), ctx.key(args.get(2)));
+    let from = ctx.key(args.get(1));
+    let to = ctx.key(args.get(2));
     let db = ctx.keyspace.peek_db(ctx.db);
     let Some(source) = db.find(&from) else {
         return Ok(false);
@@ -169,11 +171,13 @@ fn move_elements(ctx: &mut Ctx<'_>, args: &Args<'_>, request: BatchMove) -> Resu
             End::Head => range.start + kept..range.end,
             End::Tail => range.start..range.end - kept,
         };
-        let (limits, is_emptied) = (limits(ctx), range.len() == len);
+        let limits = limits(ctx);
+        let is_emptied = range.len() == len;
         if let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(&from) {
             list::remove(&mut entry, range, limits);
         }
-        let (source, target) = ((&from, request.from), (&to, request.to));
+        let source = (&from, request.from);
+        let target = (&to, request.to);
         let elements = pushed(&batch, request).skip(kept);
         finish_move(ctx, source, target, elements, is_emptied)?;
         if is_within && count == len {

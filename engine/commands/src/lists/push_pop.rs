@@ -256,7 +256,8 @@ impl PopEnd for End {
         debug_assert!(edited.is_some(), "the reply announces elements of no list");
         let Some(mut entry) = edited else { return };
         let len = ListRef::of(entry.as_ref()).map_or(0, ListRef::len);
-        let (reply, mut shown) = (&mut ctx.reply, 0);
+        let reply = &mut ctx.reply;
+        let mut shown = 0;
         list::pop(&mut entry, self, count, limits, |item| {
             reply_item(reply, item);
             shown += 1;
@@ -268,12 +269,14 @@ impl PopEnd for End {
 }
 
 fn lmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (from, to) = (End::named(args.get(3))?, End::named(args.get(4))?);
+    let from = End::named(args.get(3))?;
+    let to = End::named(args.get(4))?;
     move_element(ctx, args, (from, to), None)
 }
 
 fn blmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (from, to) = (End::named(args.get(3))?, End::named(args.get(4))?);
+    let from = End::named(args.get(3))?;
+    let to = End::named(args.get(4))?;
     let deadline = wait_deadline(ctx, args.get(5))?;
     let [a, b, c, d] = [1, 2, 3, 4].map(|word| args.get(word));
     ctx.propagate_as(&[b"LMOVE", a, b, c, d]);
@@ -296,7 +299,8 @@ fn move_element(
     (from_end, to_end): (End, End),
     block: Option<Option<Micros>>,
 ) -> Outcome {
-    let (from, to) = (ctx.key(args.get(1)), ctx.key(args.get(2)));
+    let from = ctx.key(args.get(1));
+    let to = ctx.key(args.get(2));
     let db = ctx.keyspace.peek_db(ctx.db);
     let Some(source) = db.find(&from) else {
         let wake = WakeOn::Value(Kind::List);

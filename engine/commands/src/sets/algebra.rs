@@ -79,7 +79,8 @@ fn sinter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     notify_key_misses(ctx, args, 1..args.len());
     let sets = sets_at(ctx.keyspace, ctx.db, args, 1..args.len())?;
     let reply = &mut ctx.reply;
-    let (start, mut count) = (reply.position(), 0);
+    let start = reply.position();
+    let mut count = 0;
     intersect(&sets, |member| {
         reply_item(reply, member);
         count += 1;

@@ -65,7 +65,8 @@ fn add_to<'w>(
     members: impl ExactSizeIterator<Item = &'w [u8]>,
 ) -> Result<usize, CmdError> {
     debug_assert!(members.len() > 0, "a new set would be empty");
-    let (limits, most) = (limits(ctx), members.len());
+    let limits = limits(ctx);
+    let most = members.len();
     let db = ctx.keyspace.db(ctx.db);
     let (added, stored) = match db.entry(key) {
         Lookup::Occupied(mut entry) => {
@@ -97,7 +98,9 @@ fn srem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies: 1 when the source had the member. Errors: the types of both keys are checked before
 /// anything changes.
 fn smove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (from, to, member) = (ctx.key(args.get(1)), ctx.key(args.get(2)), args.get(3));
+    let from = ctx.key(args.get(1));
+    let to = ctx.key(args.get(2));
+    let member = args.get(3);
     let db = ctx.keyspace.peek_db(ctx.db);
     let Some(source) = db.find(&from) else {
         ctx.reply.integer(0);
@@ -110,7 +113,8 @@ fn smove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.integer(i64::from(is_there));
         return Ok(());
     }
-    let (len, is_new) = (source.len(), target.is_none_or(|set| !set.contains(member)));
+    let len = source.len();
+    let is_new = target.is_none_or(|set| !set.contains(member));
     let len_of_target = target.map_or(0, SetRef::len);
     if let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(&from) {
         set::remove(&mut entry, member);

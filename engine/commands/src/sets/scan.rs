@@ -51,7 +51,8 @@ fn sscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let set = set_of(entry)?;
         let options = ScanOptions::read(args, 3, ScanCommand::Members)?;
         let filter = options.filter(&budget);
-        let (start, mut shown) = (reply.position(), 0);
+        let start = reply.position();
+        let mut shown = 0;
         let mut show = |member: Item<'_>| {
             if with_text(member, |member| filter.accepts(member)) {
                 reply_item(reply, member);
@@ -148,7 +149,8 @@ fn pop_members(ctx: &mut Ctx<'_>, key: &Key<'_>, count: usize, len: usize) {
     let Some(set) = SetRef::of(entry.as_ref()) else {
         return;
     };
-    let (reply, rng) = (&mut ctx.reply, &mut *ctx.rng);
+    let reply = &mut ctx.reply;
+    let rng = &mut *ctx.rng;
     let (mut taken, mut shown): (Vec<Box<[u8]>>, _) = (Vec::new(), 0);
     set.sample_distinct(count, &mut || rng.bits(), |member| {
         reply_item(reply, member);

@@ -74,7 +74,8 @@ fn reply_count(
     if keys > args.len() - 2 {
         return refuse("ERR Number of keys can't be greater than number of args");
     }
-    let (mut counter, mut options) = (Counter::default(), Options::from(args, 2 + keys));
+    let mut counter = Counter::default();
+    let mut options = Options::from(args, 2 + keys);
     while let Some(arg) = options.next() {
         if is(arg, "limit") {
             counter.limit = count_limit(&mut options)?;

@@ -43,7 +43,8 @@ const XNACK_ERRORS: CountErrors = CountErrors {
 
 /// Replies: how many entries were pending.
 fn xack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (key, group) = (ctx.key(args.get(1)), args.get(2));
+    let key = ctx.key(args.get(1));
+    let group = args.get(2);
     if find_group(ctx, &key, group)?.is_none() {
         ctx.reply.integer(0);
         return Ok(());
@@ -64,7 +65,8 @@ fn xack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// acknowledged, but another group still needs it.
 fn xackdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (references, words) = references_and_ids(args, 3)?;
-    let (key, name) = (ctx.key(args.get(1)), args.get(2));
+    let key = ctx.key(args.get(1));
+    let name = args.get(2);
     let mut results = vec![MISSING; words.len()];
     let mut removed = Removed::default();
     if find_group(ctx, &key, name)?.is_some() {

@@ -116,7 +116,8 @@ fn record(
     trimmed: Option<&Trimmed>,
     origin: Option<&Origin<'_>>,
 ) {
-    let (key, id) = (args.get(1), id.text());
+    let key = args.get(1);
+    let id = id.text();
     let threshold = trimmed.and_then(Trimmed::threshold);
     let mut argv: Vec<&[u8]> = vec![b"XADD", key];
     if let Some((name, value)) = &threshold {
@@ -129,7 +130,8 @@ fn record(
         trimmed.removed.record(ctx, key);
     }
     if let Some(origin) = origin {
-        let (producer, id) = (origin.producer, id.as_bytes());
+        let producer = origin.producer;
+        let id = id.as_bytes();
         ctx.propagate_optional(&[b"XIDMPRECORD", key, producer, &origin.id, id]);
     }
 }
@@ -155,7 +157,8 @@ fn xadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let trim = options.trim(ctx)?;
     let origin = options.origin.map(|words| words.read(ctx, args, first));
     let key = ctx.key(args.get(1));
-    let (limits, now_ms) = (node_limits(ctx), ctx.now.unix_ms());
+    let limits = node_limits(ctx);
+    let now_ms = ctx.now.unix_ms();
     let db = ctx.keyspace.db(ctx.db);
     let (mut entry, stored) = match db.entry(&key) {
         Lookup::Occupied(entry) => (entry, Stored::Replaced),
@@ -253,7 +256,8 @@ pub(super) fn references_and_ids(
     from: usize,
 ) -> Result<(References, Range<usize>), CmdError> {
     let mut options = Options::from(args, from);
-    let (mut references, mut words) = (None, None);
+    let mut references = None;
+    let mut words = None;
     while let Some(arg) = options.next() {
         match References::parse(arg) {
             Some(policy) if references.is_none() => references = Some(policy),
@@ -322,7 +326,8 @@ fn xdelex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn xsetid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let last_id = id(args.get(2))?;
     let mut options = Options::from(args, 3);
-    let (mut added, mut deleted) = (None, None);
+    let mut added = None;
+    let mut deleted = None;
     while let Some(arg) = options.next() {
         if is(arg, "entriesadded") {
             let count = u64::try_from(options.integer()?).ok();

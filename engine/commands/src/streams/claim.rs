@@ -285,7 +285,8 @@ impl Claimer<'_> {
         keeps_time: bool,
     ) -> Result<Option<StreamId>, CmdError> {
         let mut options = Options::from(args, from);
-        let (mut last, mut count) = (None, None);
+        let mut last = None;
+        let mut count = None;
         while let Some(arg) = options.next() {
             let number = |options: &mut Options<'_>, name: &str| {
                 let invalid =
@@ -385,7 +386,9 @@ fn xautoclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let looked_at = count.saturating_mul(ATTEMPTS);
     let ids = pending.into_iter().flatten().map(|it| it.id);
     let ids: Vec<StreamId> = ids.take(looked_at.saturating_add(1)).collect();
-    let (mut taken, mut deleted, mut next) = (Vec::new(), Vec::new(), StreamId::MIN);
+    let mut taken = Vec::new();
+    let mut deleted = Vec::new();
+    let mut next = StreamId::MIN;
     for (at, id) in ids.into_iter().enumerate() {
         if at == looked_at || taken.len() + deleted.len() == count {
             next = id;

@@ -134,7 +134,8 @@ fn group_id(arg: &[u8], stream: Option<&Stream>) -> Result<StreamId, CmdError> {
 
 fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let options = GroupOptions::parse(ctx, args, true)?;
-    let (key, name) = (ctx.key(args.get(2)), args.get(3));
+    let key = ctx.key(args.get(2));
+    let name = args.get(3);
     let stream = find(ctx, &key)?;
     if stream.is_none() && !options.makes_stream {
         return Err(NEEDS_KEY);
@@ -162,7 +163,8 @@ fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 fn set_id(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let options = GroupOptions::parse(ctx, args, false)?;
-    let (key, name) = (ctx.key(args.get(2)), args.get(3));
+    let key = ctx.key(args.get(2));
+    let name = args.get(3);
     let stream = check_group(ctx, &key, name)?;
     check_words(ctx, args)?;
     let last = match args.get(4) {
@@ -173,7 +175,8 @@ fn set_id(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let added = stream.entries_added();
     let read = options.read_of(ctx, args, added);
     edit_group(ctx, (&key, name), |group| {
-        (group.last_delivered, group.entries_read) = (last, read);
+        group.last_delivered = last;
+        group.entries_read = read;
     });
     note_change(ctx, &key, "xgroup-setid");
     ctx.reply.ok();
@@ -182,7 +185,8 @@ fn set_id(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Replies: 1 if there was such a group, else 0. Effects: clients that are blocked on the group get an error.
 fn destroy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (key, name) = (ctx.key(args.get(2)), args.get(3));
+    let key = ctx.key(args.get(2));
+    let name = args.get(3);
     existing(ctx, &key)?;
     let is_removed = edit(ctx, &key, |stream| stream.groups_mut().remove(name)) == Some(true);
     if is_removed {
@@ -206,7 +210,8 @@ fn check_group<'c>(ctx: &'c Ctx<'_>, key: &Key<'_>, name: &[u8]) -> Result<&'c S
 
 /// Replies: 1 if the consumer is new, else 0.
 fn create_consumer(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (key, name) = (ctx.key(args.get(2)), args.get(3));
+    let key = ctx.key(args.get(2));
+    let name = args.get(3);
     check_group(ctx, &key, name)?;
     let now_ms = ctx.now.unix_ms();
     let consumer = edit_group(ctx, (&key, name), |group| {
@@ -222,7 +227,8 @@ fn create_consumer(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Replies: how many entries were pending for the consumer.
 fn delete_consumer(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (key, name) = (ctx.key(args.get(2)), args.get(3));
+    let key = ctx.key(args.get(2));
+    let name = args.get(3);
     check_group(ctx, &key, name)?;
     let removed = edit_group(ctx, (&key, name), |group| {
         group.remove_consumer(args.get(4))

@@ -100,7 +100,9 @@ pub(super) fn is_addition(ctx: &Ctx<'_>, is_auto: bool) -> Result<bool, CmdError
 /// Computes the idempotent id for IDMPAUTO: a hash of the fields and their values that ignores the order of the
 /// fields.
 fn derived_id<'a>(words: impl Iterator<Item = &'a [u8]>) -> [u8; 16] {
-    let (mut sum, mut words, mut pair) = (0_u128, words, Vec::new());
+    let mut sum = 0_u128;
+    let mut words = words;
+    let mut pair = Vec::new();
     while let (Some(name), Some(value)) = (words.next(), words.next()) {
         pair.clear();
         pair.extend_from_slice(&(name.len() as u64).to_le_bytes());
@@ -172,7 +174,8 @@ impl Setting {
         let value = u32::try_from(options.integer()?).ok();
         let value = value.filter(|value| range.contains(value));
         let out_of_range = || {
-            let (low, high) = (range.start(), range.end());
+            let low = range.start();
+            let high = range.end();
             CmdError::text(format!(
                 "ERR {name} must be between {low} and {high} {unit}"
             ))
@@ -187,7 +190,8 @@ fn xcfgset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let stream = find(ctx, &key)?.ok_or(CmdError::NoSuchKey)?;
     let known = stream.producers().map(Producers::retention);
     let mut options = Options::from(args, 2);
-    let (mut secs, mut ids) = (None, None);
+    let mut secs = None;
+    let mut ids = None;
     while let Some(arg) = options.next() {
         if is(arg, DURATION.name) {
             secs = DURATION.read(&mut options, secs)?;
@@ -226,7 +230,9 @@ fn xcfgset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn xidmprecord(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (key, producer, name) = (ctx.key(args.get(1)), args.get(2), args.get(3));
+    let key = ctx.key(args.get(1));
+    let producer = args.get(2);
+    let name = args.get(3);
     let entry = id(args.get(4))?;
     if producer.is_empty() {
         return refuse("ERR producer ID must be non-empty");
@@ -234,7 +240,8 @@ fn xidmprecord(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if name.is_empty() {
         return refuse("ERR idempotent ID must be non-empty");
     }
-    let (now_ms, retention) = (ctx.now.unix_ms(), retention(ctx));
+    let now_ms = ctx.now.unix_ms();
+    let retention = retention(ctx);
     // A command from the AOF or the primary may name a deleted entry: its idempotent id still matters, as the
     // producer may retry.
     let needs_entry = !ctx.replays_records();

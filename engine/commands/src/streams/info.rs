@@ -71,7 +71,8 @@ fn existing<'k>(db: &'k Db, key: &Key<'_>) -> Result<&'k Stream, CmdError> {
 }
 
 fn stream_info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (key, retention) = (ctx.key(args.get(2)), retention(ctx));
+    let key = ctx.key(args.get(2));
+    let retention = retention(ctx);
     let stream = existing(ctx.keyspace.peek_db(ctx.db), &key)?;
     let full = match args.len() {
         3 => None,
@@ -178,7 +179,8 @@ fn reply_full_group(
     count: usize,
     version: ClaimedVersion,
 ) {
-    let (pending, all) = (group.pending(), StreamId::MIN..=StreamId::MAX);
+    let pending = group.pending();
+    let all = StreamId::MIN..=StreamId::MAX;
     let has_released = version.has(8, 8);
     reply.map(7 + usize::from(has_released));
     reply.field("name").bulk(group_name);

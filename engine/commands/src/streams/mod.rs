@@ -126,8 +126,10 @@ fn record_progress(
     group: &[u8],
     (last, read): (StreamId, Option<u64>),
 ) {
-    let (last, read) = (last.text(), read.map_or(Digits::of(-1), Digits::of_u64));
-    let (last, read) = (last.as_bytes(), read.as_bytes());
+    let last = last.text();
+    let read = read.map_or(Digits::of(-1), Digits::of_u64);
+    let last = last.as_bytes();
+    let read = read.as_bytes();
     ctx.propagate_as(&[b"XGROUP", b"SETID", key, group, last, b"ENTRIESREAD", read]);
 }
 

@@ -23,7 +23,8 @@ fn xpending(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         6..=9 => Some(PendingRange::parse(args)?),
         _ => return Err(CmdError::Syntax),
     };
-    let (key, name) = (ctx.key(args.get(1)), args.get(2));
+    let key = ctx.key(args.get(1));
+    let name = args.get(2);
     let now_ms = ctx.now.unix_ms();
     let entry = ctx.keyspace.peek_db(ctx.db).read(&key);
     let stream = entry.map(stream_of).transpose()?;

@@ -57,14 +57,16 @@ fn xlen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn xrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (from, to) = (range_start(args.get(2))?, range_end(args.get(3))?);
+    let from = range_start(args.get(2))?;
+    let to = range_end(args.get(3))?;
     reply_range(ctx, args, |stream, reply, most| {
         reply_entries(reply, stream.range(from, to), most)
     })
 }
 
 fn xrevrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (from, to) = (range_start(args.get(3))?, range_end(args.get(2))?);
+    let from = range_start(args.get(3))?;
+    let to = range_end(args.get(2))?;
     reply_range(ctx, args, |stream, reply, most| {
         reply_entries(reply, stream.reverse_range(from, to), most)
     })
@@ -149,7 +151,8 @@ fn xread(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Ok(());
     }
     let start = ctx.reply.position();
-    let (mut room, mut count) = (request.room(start), 0);
+    let mut room = request.room(start);
+    let mut count = 0;
     for (word, first) in found {
         let key = ctx.key(word);
         let stream = peek(ctx.keyspace, ctx.db, &key).into_iter();

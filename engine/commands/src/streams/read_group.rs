@@ -122,7 +122,8 @@ fn xreadgroup(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.afford(args, 0, bytes.fold(0, u64::saturating_add))?;
     }
     let start = ctx.reply.position();
-    let (mut room, mut count) = (request.room(start), 0);
+    let mut room = request.room(start);
+    let mut count = 0;
     for (word, id) in request.streams(args) {
         if room.is_full(&mut ctx.reply) {
             break;
@@ -263,7 +264,8 @@ impl Reader<'_> {
         let Some(group) = stream.groups().get(self.group) else {
             return;
         };
-        let (mut at, mut read) = (group.last_delivered, group.entries_read);
+        let mut at = group.last_delivered;
+        let mut read = group.entries_read;
         let Some(next) = at.next().filter(|next| *next <= stream.last_id()) else {
             return;
         };
@@ -338,7 +340,7 @@ impl Reader<'_> {
         let retry_at_ms = match group.pending().oldest_ms() {
             Some(oldest_ms) => oldest_ms.saturating_add(min_idle_ms),
             // Nothing is pending. Check again after the idle time: another consumer may get an entry at any moment.
-            None => (self.now_ms).saturating_add(min_idle_ms.max(LOOK_AGAIN_MS)),
+            None => self.now_ms.saturating_add(min_idle_ms.max(LOOK_AGAIN_MS)),
         };
         self.retry_at_ms = self.retry_at_ms.min(retry_at_ms);
     }
@@ -410,7 +412,8 @@ pub(super) fn record_delivery(
         return;
     }
     let id = id.text();
-    let (time, count) = (Digits::of_u64(time_ms), Digits::of_u64(count));
+    let time = Digits::of_u64(time_ms);
+    let count = Digits::of_u64(count);
     let claim: [&[u8]; 10] = [
         b"XCLAIM",
         key,

@@ -117,7 +117,8 @@ impl<'a> ReadRequest<'a> {
         &self,
         args: &Args<'a>,
     ) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone + use<'a> {
-        let (args, distance) = (*args, self.keys.len());
+        let args = *args;
+        let distance = self.keys.len();
         let keys = self.keys.clone();
         keys.map(move |at| (args.get(at), args.get(at + distance)))
     }

@@ -231,7 +231,8 @@ impl Trim {
             Accuracy::Nodes { most: most @ 1.. } => usize::try_from(most).unwrap_or(usize::MAX),
             _ => usize::MAX,
         };
-        let (groups, surplus) = (stream.groups(), self.surplus(stream));
+        let groups = stream.groups();
+        let surplus = self.surplus(stream);
         // Keep all entries that some group has not read yet: stop at the last id that every group has read.
         let read = groups.read_by_all();
         let candidates = self.candidates(stream).take_while(|id| *id <= read);

@@ -120,7 +120,8 @@ fn setrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn getrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (start, end) = (integer(args.get(2))?, integer(args.get(3))?);
+    let start = integer(args.get(2))?;
+    let end = integer(args.get(3))?;
     let missing = |reply: &mut Reply<'_>| reply.bulk(b"");
     read(ctx, args, missing, |entry, reply| {
         let text = text_of(entry)?;

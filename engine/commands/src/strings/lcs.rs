@@ -213,9 +213,11 @@ fn masks_of(a: &[u8], b: &[u8]) -> Vec<Vec<u64>> {
 
 /// Collects the `found.len` bytes of the subsequence and their runs, starting at the end.
 fn walk_back(a: &[u8], b: &[u8], directions: &[u64], found: &mut Common) {
-    let (len, row_words) = (found.len, b.len().div_ceil(64));
+    let len = found.len;
+    let row_words = b.len().div_ceil(64);
     found.bytes.reserve_exact(len);
-    let (mut i, mut j) = (a.len(), b.len());
+    let mut i = a.len();
+    let mut j = b.len();
     let mut run: Option<Run> = None;
     while found.bytes.len() < len {
         if a[i - 1] == b[j - 1] {
@@ -226,7 +228,8 @@ fn walk_back(a: &[u8], b: &[u8], directions: &[u64], found: &mut Common) {
                 len: 0,
             });
             open.len += 1;
-            (i, j) = (i - 1, j - 1);
+            i = i - 1;
+            j = j - 1;
             continue;
         }
         found.runs.extend(run.take());

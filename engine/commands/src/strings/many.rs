@@ -124,7 +124,8 @@ fn pairs(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<Range<usize>, CmdError> {
 
 /// How many of the keys exist; every second argument is a key.
 fn count_existing(ctx: &mut Ctx<'_>, args: &Args<'_>, words: Range<usize>) -> usize {
-    let (mut found, pairs) = (0, words.len() / 2);
+    let mut found = 0;
+    let pairs = words.len() / 2;
     each_key(ctx, args, words, 2, |ctx, key, _| {
         found += usize::from(ctx.keyspace.peek_db(ctx.db).find(key).is_some());
     });
@@ -138,7 +139,8 @@ fn store_all(ctx: &mut Ctx<'_>, args: &Args<'_>, words: Range<usize>, expire_tim
         !words.is_empty() && words.len().is_multiple_of(2),
         "a key has no value"
     );
-    let (pairs, changes) = (words.len() / 2, ctx.keyspace.change_count());
+    let pairs = words.len() / 2;
+    let changes = ctx.keyspace.change_count();
     each_key(ctx, args, words, 2, |ctx, key, index| {
         store(ctx, key, args, index + 1, expire_time);
     });

@@ -92,7 +92,8 @@ pub(crate) const SPECS: &[Spec] = &[
 fn reply_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op) -> Outcome {
     let request = Combination::read(ctx, args, op, Form::Reply)?;
     let result = request.combine(ctx, args);
-    let (zset, with_scores) = (ZsetRef::Large(&result), request.with_scores);
+    let zset = ZsetRef::Large(&result);
+    let with_scores = request.with_scores;
     let all = (0..result.len(), Direction::Ascending);
     reply_ranks(&mut ctx.reply, zset, all, with_scores);
     Ok(())
@@ -285,7 +286,8 @@ impl Combination {
     /// The input sets, with `None` for a missing key. They are sorted by size, smallest first, except for a
     /// difference.
     fn inputs<'k>(&self, ctx: &'k Ctx<'_>, args: &Args<'_>) -> Vec<Option<Input<'k>>> {
-        let (keyspace, db) = (&*ctx.keyspace, ctx.db);
+        let keyspace = &*ctx.keyspace;
+        let db = ctx.db;
         let input = |(index, word)| {
             let entry = keyspace.peek_db(db).peek(&keyspace.key(args.get(word)))?;
             let members = ScoredMembers::of(entry);

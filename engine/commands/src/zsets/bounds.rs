@@ -42,7 +42,8 @@ pub(super) struct ScoreRange {
 
 impl ScoreRange {
     pub(super) fn read(min: &[u8], max: &[u8]) -> Result<Self, CmdError> {
-        let (min, max) = (ScoreBound::read(min)?, ScoreBound::read(max)?);
+        let min = ScoreBound::read(min)?;
+        let max = ScoreBound::read(max)?;
         Ok(Self { min, max })
     }
 
@@ -104,7 +105,8 @@ pub(super) struct LexRange<'a> {
 
 impl<'a> LexRange<'a> {
     pub(super) fn read(min: &'a [u8], max: &'a [u8]) -> Result<Self, CmdError> {
-        let (min, max) = (LexBound::read(min)?, LexBound::read(max)?);
+        let min = LexBound::read(min)?;
+        let max = LexBound::read(max)?;
         Ok(Self { min, max })
     }
 

@@ -172,7 +172,8 @@ fn zrem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn zremrangebyrank(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (start, stop) = (integer(args.get(2))?, integer(args.get(3))?);
+    let start = integer(args.get(2))?;
+    let stop = integer(args.get(3))?;
     remove_range(ctx, args, "zremrangebyrank", |zset| {
         range_of(start, stop, zset.len())
     })
@@ -199,7 +200,8 @@ fn remove_range(
     let mut removed = 0;
     if let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(&key) {
         let zset = zset_of(entry.as_ref())?;
-        let (ranks, len) = (ranks(zset), zset.len());
+        let ranks = ranks(zset);
+        let len = zset.len();
         debug_assert!(ranks.end <= len, "{event} removes more than all members");
         removed = ranks.len();
         // Remove members one by one only if some remain; otherwise the whole key is removed.

@@ -47,7 +47,8 @@ fn reply_ranks(
     (ranks, direction): (Range<usize>, Direction),
     with_scores: bool,
 ) {
-    let (count, mut shown) = (ranks.len(), 0);
+    let count = ranks.len();
+    let mut shown = 0;
     let is_flat = with_scores && !reply.is_resp3();
     reply.array(if is_flat { 2 * count } else { count });
     zset.range(ranks, direction, |member, score| {

@@ -138,7 +138,8 @@ impl PopEnd for Direction {
             Self::Ascending => 0..count,
             Self::Descending => len - count..len,
         };
-        let (reply, mut shown) = (&mut ctx.reply, 0);
+        let reply = &mut ctx.reply;
+        let mut shown = 0;
         zset.range(ranks.clone(), self, |member, score| {
             shown += 1;
             if nests {

@@ -89,7 +89,8 @@ pub(crate) const SPECS: &[Spec] = &[
 
 fn zrangestore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = RangeRequest::read(args, 2, None)?;
-    let (target, source) = (ctx.key(args.get(1)), ctx.key(args.get(2)));
+    let target = ctx.key(args.get(1));
+    let source = ctx.key(args.get(2));
     let mut result = Zset::new(ctx.keyspace.hasher().clone());
     if let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(&source) {
         let zset = zset_of(entry)?;
@@ -139,8 +140,10 @@ impl<'a> RangeRequest<'a> {
     fn read(args: &Args<'a>, key: usize, fixed: Option<(By, Direction)>) -> Result<Self, CmdError> {
         let (mut by, mut direction) = fixed.unzip();
         let stores = key == 2;
-        let (mut offset, mut count) = (0, -1);
-        let (mut with_scores, mut tells_missing) = (false, false);
+        let mut offset = 0;
+        let mut count = -1;
+        let mut with_scores = false;
+        let mut tells_missing = false;
         let mut options = Options::from(args, key + 3);
         while let Some(arg) = options.next() {
             if !stores && is(arg, "withscores") {
@@ -160,7 +163,8 @@ impl<'a> RangeRequest<'a> {
                 return Err(CmdError::Syntax);
             }
         }
-        let (by, direction) = (by.unwrap_or(By::Rank), direction.unwrap_or(Ascending));
+        let by = by.unwrap_or(By::Rank);
+        let direction = direction.unwrap_or(Ascending);
         if by == By::Rank && count != -1 {
             return refuse(
                 "ERR syntax error, LIMIT is only supported in combination with either BYSCORE \
@@ -170,7 +174,8 @@ impl<'a> RangeRequest<'a> {
         if by == By::Lex && with_scores {
             return refuse("ERR syntax error, WITHSCORES not supported in combination with BYLEX");
         }
-        let (first, second) = (args.get(key + 1), args.get(key + 2));
+        let first = args.get(key + 1);
+        let second = args.get(key + 2);
         let (min, max) = match direction {
             Ascending => (first, second),
             Descending => (second, first),

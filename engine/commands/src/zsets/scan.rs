@@ -103,7 +103,8 @@ fn zscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let zset = zset_of(entry)?;
         let options = ScanOptions::read(args, 3, ScanCommand::Scores)?;
         let filter = options.filter(&budget);
-        let (start, mut shown) = (reply.position(), 0);
+        let start = reply.position();
+        let mut shown = 0;
         let next = options.walk(cursor, 1, |cursor, seen| {
             zset.scan(cursor, &mut |member, score| {
                 *seen += 1;

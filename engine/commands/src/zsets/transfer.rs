@@ -58,7 +58,8 @@ enum Selection {
 fn zmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut options = Options::from(args, 3);
     let (selection, usual_count) = if options.take("byscore") {
-        let (min, max) = (options.value()?, options.value()?);
+        let min = options.value()?;
+        let max = options.value()?;
         (Selection::Scores(ScoreRange::read(min, max)?), usize::MAX)
     } else {
         (Selection::End(Direction::named(options.value()?)?), 1)
@@ -104,7 +105,8 @@ fn move_selected(
     selection: Selection,
     most: usize,
 ) -> Result<bool, CmdError> {
-    let (from, to) = (ctx.key(args.get(1)), ctx.key(args.get(2)));
+    let from = ctx.key(args.get(1));
+    let to = ctx.key(args.get(2));
     let Some((source, _)) = source_and_target(ctx, &from, &to)? else {
         return Ok(false);
     };
@@ -168,7 +170,8 @@ fn zmovemember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return refuse("ERR The `nummembers` parameter must match the number of arguments");
     }
     let names = args.iter_from(options.position());
-    let (from, to) = (ctx.key(args.get(1)), ctx.key(args.get(2)));
+    let from = ctx.key(args.get(1));
+    let to = ctx.key(args.get(2));
     let found = source_and_target(ctx, &from, &to)?;
     let Some((source, target)) = found.filter(|_| from.bytes != to.bytes) else {
         ctx.reply.null_array();

@@ -286,7 +286,8 @@ mod tests {
         let port_of = |port, tls_port, tls_cluster, cluster_port| {
             let mut config = Config::default();
             config.network.port = port;
-            (config.tls.tls_port, config.tls.tls_cluster) = (tls_port, tls_cluster);
+            config.tls.tls_port = tls_port;
+            config.tls.tls_cluster = tls_cluster;
             config.cluster.cluster_port = cluster_port;
             config.bus_port().ok()
         };

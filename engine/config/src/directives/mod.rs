@@ -57,7 +57,8 @@ pub fn all() -> impl Iterator<Item = &'static Directive> {
 #[must_use]
 pub fn find(name: &[u8]) -> Option<(&'static str, &'static Directive)> {
     let is_it = |known: &&str| match known.strip_suffix('*') {
-        Some(prefix) => (name.get(..prefix.len()))
+        Some(prefix) => name
+            .get(..prefix.len())
             .is_some_and(|start| start.eq_ignore_ascii_case(prefix.as_bytes())),
         None => known.as_bytes().eq_ignore_ascii_case(name),
     };

@@ -23,13 +23,15 @@ const TITLE_VARIABLES: [&[u8]; 7] = [
 
 /// Refuses a process title that uses an unknown `{name}`, or that has nothing but `{title}`.
 fn check_title(template: &[u8]) -> Result<(), ConfigError> {
-    let (mut rest, mut shows) = (template, false);
+    let mut rest = template;
+    let mut shows = false;
     while let Some((&byte, following)) = rest.split_first() {
         rest = following;
         if byte != b'{' {
             shows = true;
         } else if following.first() == Some(&b'{') {
-            (rest, shows) = (&following[1..], true);
+            rest = &following[1..];
+            shows = true;
         } else {
             let end = following.iter().position(|byte| *byte == b'}');
             let (name, after) = following.split_at(end.ok_or(WRONG_TITLE)?);

@@ -173,8 +173,11 @@ fn resetstat(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     }
     ctx.server.replication.reset_stats();
     let stats = &mut ctx.keyspace.stats;
-    (stats.hits, stats.misses) = (0, 0);
-    (stats.expired, stats.evicted, stats.lazily_freed) = (0, 0, 0);
+    stats.hits = 0;
+    stats.misses = 0;
+    stats.expired = 0;
+    stats.evicted = 0;
+    stats.lazily_freed = 0;
     ctx.reply.ok();
     Ok(())
 }
@@ -219,7 +222,8 @@ fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let pairs: Vec<(&[u8], &[u8])> = argv.chunks(2).map(|pair| (pair[0], pair[1])).collect();
     let needs_dataset = |name| REFUSED_WHILE_LOADING.iter().any(|it| is(name, it));
     debug_assert!(
-        (REFUSED_WHILE_LOADING.iter())
+        REFUSED_WHILE_LOADING
+            .iter()
             .all(|name| find(name.as_bytes()).is_some_and(|(_, row)| row.aliases.is_empty())),
         "a client could set the directive by its alias"
     );
@@ -237,7 +241,9 @@ fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         return Err(refused(SetError::refused(name, why)));
     }
     // Setting the name of a certificate file again asks the server to read the file again.
-    let sets_tls = (pairs.iter()).any(|(name, _)| name.to_ascii_lowercase().starts_with(b"tls-"));
+    let sets_tls = pairs
+        .iter()
+        .any(|(name, _)| name.to_ascii_lowercase().starts_with(b"tls-"));
     if changes.is_empty() && !sets_tls {
         ctx.reply.ok();
         return Ok(());
@@ -299,7 +305,8 @@ fn apply_to_process(
 ) -> Result<Option<&'static str>, (&'static str, HostError)> {
     let blame = |suspects: &[&str]| {
         debug_assert!(
-            (suspects.iter())
+            suspects
+                .iter()
                 .all(|name| find(name.as_bytes()).is_some_and(|(_, row)| row.name == *name)),
             "the error would name another directive, because one of these does not exist: {suspects:?}"
         );
@@ -337,7 +344,8 @@ fn concerns_cluster(name: &str) -> bool {
 /// Applies the changes to the engine, which cannot fail. Directives that are read from the
 /// configuration on each use need nothing here.
 fn apply_to_engine(ctx: &mut ServerCtx<'_>, changes: &Changes) {
-    (ctx.keyspace).set_notify(ctx.config.observe.notify_keyspace_events);
+    ctx.keyspace
+        .set_notify(ctx.config.observe.notify_keyspace_events);
     ctx.keyspace.configure(ctx.config);
     ctx.server.stats.apply(ctx.config);
     ctx.server.persistence.apply(ctx.config);

@@ -101,7 +101,8 @@ pub(super) fn of_value(entry: Entry<'_>) -> Digest {
 
 /// The digest of all keys of all databases.
 pub(super) fn of_all(keyspace: &Keyspace) -> Result<Digest, CmdError> {
-    let (mut sum, mut failure) = (Digest::default(), None);
+    let mut sum = Digest::default();
+    let mut failure = None;
     for index in db_indexes(keyspace) {
         let of_key = |entry: Entry<'_>| digest(&[&index.0.to_le_bytes(), entry.key()], entry);
         let mut cursor = 0;

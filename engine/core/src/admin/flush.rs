@@ -91,7 +91,8 @@ fn swapdb(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let first = parse_as(args.get(1)).ok_or("ERR invalid first DB index")?;
     let second = parse_as(args.get(2)).ok_or("ERR invalid second DB index")?;
     let known = |number: i32| existing_db(ctx, number.into()).ok_or(CmdError::DbOutOfRange);
-    let (first, second) = (known(first)?, known(second)?);
+    let first = known(first)?;
+    let second = known(second)?;
     let len = |keyspace: &Keyspace, db| keyspace.peek_db(db).len();
     let lens = (len(ctx.keyspace, first), len(ctx.keyspace, second));
     ctx.keyspace.swap(first, second);

@@ -89,7 +89,8 @@ mod tests {
 
     #[test]
     fn drawings_differ_and_have_the_right_size() {
-        let (one, other) = (drawing(&mut Rng::new(1)), drawing(&mut Rng::new(2)));
+        let one = drawing(&mut Rng::new(1));
+        let other = drawing(&mut Rng::new(2));
         assert_ne!(one, other);
         assert_eq!(
             one.lines().filter(|line| line.len() == WIDTH + 2).count(),

@@ -88,7 +88,8 @@ pub(crate) fn look(ctx: &mut ServerCtx<'_>, used_memory: u64) {
         .into_iter()
         .flat_map(|all| [all.server, all.client, all.authority]);
     let certificate = certificates.flatten().map(|it| it.expires_unix_secs).min();
-    let (now, replica_stop) = (read_counters(ctx), reason_to_stop_replica(ctx));
+    let now = read_counters(ctx);
+    let replica_stop = reason_to_stop_replica(ctx);
     let before = ctx.server.stats.conditions.begin_check(now);
     let view = Look {
         ctx,
@@ -117,11 +118,10 @@ fn read_counters(ctx: &mut ServerCtx<'_>) -> Counters {
     let stats = &ctx.server.stats.counters;
     let mut errors = stats.errors_by_prefix.iter();
     let out_of_memory = errors.find(|(prefix, _)| **prefix == *"OOM");
-    let (readers, writers) = (
-        &ctx.server.stats.tiered.readers,
-        &ctx.server.stats.tiered.writers,
-    );
-    let (tier, now) = (ctx.keyspace.tier(), ctx.now.monotonic);
+    let readers = &ctx.server.stats.tiered.readers;
+    let writers = &ctx.server.stats.tiered.writers;
+    let tier = ctx.keyspace.tier();
+    let now = ctx.now.monotonic;
     Counters {
         at: now,
         out_of_memory: out_of_memory.map_or(0, |(_, count)| *count),
@@ -129,7 +129,7 @@ fn read_counters(ctx: &mut ServerCtx<'_>) -> Counters {
         ack_timeouts: stats.ack_timeouts,
         ended_clients: stats.evicted_clients,
         delayed_writes: ctx.server.persistence.progress().delayed_fsyncs,
-        busy_us: stats.turn_us,
+        busy_us: stats.iteration_us,
         cold_read_errors: tier.map_or(0, |tier| tier.stats().read_errors),
         cold_write_failures: ctx.server.stats.tiered.write_failures,
         cold_waits: readers.begun + writers.begun,
@@ -208,7 +208,8 @@ fn memory_full(view: &Look<'_, '_>) -> Option<String> {
     if view.ctx.keyspace.cold_counts().movable > 0 {
         return None;
     }
-    let (used, most) = (view.used_memory, memory.maxmemory.bytes);
+    let used = view.used_memory;
+    let most = memory.maxmemory.bytes;
     let tier = view.ctx.keyspace.tier();
     let used = used.saturating_sub(tier.map_or(0, |it| it.buffer_memory() as u64));
     let is_near = view.ctx.keyspace.maxmemory_policy().is_none() && used > most / 20 * 19;
@@ -259,7 +260,8 @@ fn primary_lost(view: &Look<'_, '_>) -> Option<String> {
         return None;
     }
     let secs = primary.down_secs(view.ctx.now.monotonic)?;
-    let (host, port) = (primary.host.to_text(), primary.port);
+    let host = primary.host.to_text();
+    let port = primary.port;
     Some(format!(
         "No changes from the primary {host}:{port} for {secs} s, so the data may be old. The log says why"
     ))
@@ -316,7 +318,8 @@ fn clients_ended(view: &Look<'_, '_>) -> Option<String> {
 }
 
 fn replica_behind(view: &Look<'_, '_>) -> Option<String> {
-    let (ctx, now) = (view.ctx, view.ctx.now.monotonic);
+    let ctx = view.ctx;
+    let now = view.ctx.now.monotonic;
     let problems = ctx
         .server
         .replication
@@ -324,7 +327,8 @@ fn replica_behind(view: &Look<'_, '_>) -> Option<String> {
         .servers()
         .filter_map(|replica| {
             let address = replica_address(replica, ctx.server.clients).unwrap_or_default();
-            let (port, secs) = (replica.port, replica.lag_secs(now));
+            let port = replica.port;
+            let secs = replica.lag_secs(now);
             match replica.is_follower() {
                 false => Some(format!("{address}:{port} is receiving a full copy")),
                 true if secs > SILENCE_SECS => {

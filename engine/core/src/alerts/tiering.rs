@@ -54,7 +54,8 @@ pub(super) fn read_errors(view: &Look<'_, '_>) -> Option<String> {
 /// A full store is reported only if writes get errors. A cache that evicts keys at its limit works as intended.
 pub(super) fn full(view: &Look<'_, '_>) -> Option<String> {
     const REMEDY: &str = "Raise tiered-max-disk, delete keys, or choose another maxmemory-policy";
-    let (tier, config) = (view.ctx.keyspace.tier()?, &view.ctx.config);
+    let tier = view.ctx.keyspace.tier()?;
+    let config = &view.ctx.config;
     let refuses = view.ctx.keyspace.maxmemory_policy().is_none();
     if tier.refusal() == Some(Refusal::Full)
         && (refuses || view.growth(|it| it.out_of_memory).is_some())
@@ -116,7 +117,8 @@ pub(super) fn without_maxmemory(view: &Look<'_, '_>) -> Option<String> {
 
 /// Not reported if `maxmemory-policy` may evict keys: the operator of a cache accepts their loss.
 pub(super) fn unsaved(view: &Look<'_, '_>) -> Option<String> {
-    let (ctx, config) = (view.ctx, &view.ctx.config);
+    let ctx = view.ctx;
+    let config = &view.ctx.config;
     ctx.keyspace.tier()?;
     let is_saved = config.persistence.appendonly || !config.persistence.save.0.is_empty();
     let is_copied = ctx.server.replication.is_replica()

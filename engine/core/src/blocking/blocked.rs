@@ -126,7 +126,8 @@ impl Blocked {
             "the client would time out before it waits"
         );
         ctx.server.clients.block(ctx.conn, deadline.is_some());
-        let (db, args) = (ctx.db, OwnedArgs::copy_of(args));
+        let db = ctx.db;
+        let args = OwnedArgs::copy_of(args);
         let session = ctx.session();
         session.blocked_args_bytes = args.memory();
         let on = match on {
@@ -197,7 +198,7 @@ impl Blocked {
         self.deadlines
             .insert((waiting.deadline, waiting.ticket, conn));
         self.retry_at
-            .extend((waiting.retry_at()).map(|at| (at, waiting.ticket, conn)));
+            .extend(waiting.retry_at().map(|at| (at, waiting.ticket, conn)));
         self.ack_waits += usize::from(waiting.waits_for_acks());
         self.group_waits += usize::from(waiting.waits_for_group());
         let former = self.waiting.insert(conn, waiting);
@@ -263,7 +264,7 @@ impl Blocked {
         }
         waiting.on = on;
         self.retry_at
-            .extend((waiting.retry_at()).map(|at| (at, waiting.ticket, conn)));
+            .extend(waiting.retry_at().map(|at| (at, waiting.ticket, conn)));
     }
 
     /// Unblocks `conn` at the end of this iteration.
@@ -367,13 +368,19 @@ impl Blocked {
             retry_at.collect::<BTreeSet<_>>(),
             "the times when commands run again"
         );
-        let ack_waits = (self.waiting.values()).filter(|client| client.waits_for_acks());
+        let ack_waits = self
+            .waiting
+            .values()
+            .filter(|client| client.waits_for_acks());
         assert_eq!(
             self.ack_waits,
             ack_waits.count(),
             "the number of clients that wait until replicas or the disk have their writes"
         );
-        let group_waits = (self.waiting.values()).filter(|client| client.waits_for_group());
+        let group_waits = self
+            .waiting
+            .values()
+            .filter(|client| client.waits_for_group());
         assert_eq!(
             self.group_waits,
             group_waits.count(),

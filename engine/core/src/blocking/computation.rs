@@ -31,7 +31,7 @@ pub(crate) fn continue_computation(server: &mut ServerState) {
     let begun = slice.reading();
     if let Some(computation) = server.clients.continue_computation() {
         while !computation.advance() && slice.goes_on() {}
-        computation.nanos += (server.stopwatch)().saturating_sub(begun);
+        computation.nanos += (server.clock_ns)().saturating_sub(begun);
         let client = computation.client;
         if computation.is_complete && client != PRIMARY {
             server.clients.postponed.wake_first(client);

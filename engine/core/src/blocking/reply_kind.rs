@@ -86,9 +86,13 @@ fn classify_noted_reply(ctx: &mut ServerCtx<'_>, command: CommandId, start: Repl
 /// Whether the reply to EXEC shows no data: no queued command shows any, and no key is watched. Sentinel promotes a
 /// replica with such a transaction, so its reply must not be delayed.
 pub(crate) fn queue_shows_nothing(ctx: &ServerCtx<'_>) -> bool {
-    let watches = (ctx.server.clients.session(ctx.conn)).is_some_and(|it| !it.watched.is_empty());
+    let watches = ctx
+        .server
+        .clients
+        .session(ctx.conn)
+        .is_some_and(|it| !it.watched.is_empty());
     ctx.multi().filter(|_| !watches).is_some_and(|multi| {
-        let mut rows = (multi.queue.iter()).map(|it| ctx.commands.row(it.command));
+        let mut rows = multi.queue.iter().map(|it| ctx.commands.row(it.command));
         rows.all(shows_nothing)
     })
 }

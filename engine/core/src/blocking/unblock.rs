@@ -77,7 +77,8 @@ pub(crate) fn unblock_satisfied_waits(server: &mut ServerState) {
     if !server.blocked.has_ack_waits() {
         return;
     }
-    let (persistence, replication) = (&server.persistence, &server.replication);
+    let persistence = &server.persistence;
+    let replication = &server.replication;
     let replicas = replication.replicas();
     let has = |count: usize, wanted: u64| count as u64 >= wanted;
     let done = server.blocked.waiting_for(&|on| match *on {

@@ -32,7 +32,8 @@ impl Dispatcher<'_> {
         // The consumer groups that have turned out to have no entries left for their consumers.
         let mut idle_groups: Vec<u64> = Vec::new();
         loop {
-            let (key, keyspace) = (self.ctx.keyspace.key(key), &*self.ctx.keyspace);
+            let key = self.ctx.keyspace.key(key);
+            let keyspace = &*self.ctx.keyspace;
             let entry = keyspace.peek_db(db).peek(&key);
             let is_useful = entry.is_some_and(unblocks_clients);
             if !is_useful && !self.blocked.has_group_waits() {
@@ -77,7 +78,8 @@ impl Dispatcher<'_> {
             return false;
         };
         let mut output = std::mem::take(&mut other.output);
-        let (db, protocol) = (other.session.db, other.session.protocol);
+        let db = other.session.db;
+        let protocol = other.session.protocol;
         let mut nested = self.nested(
             conn,
             db,
@@ -100,7 +102,8 @@ impl Dispatcher<'_> {
 
     /// Runs the command of the blocked client that this runner belongs to.
     fn run_again(&mut self, command: CommandId, args: &Args<'_>) {
-        let (mark, reply_start) = (self.ctx.reply.buf.mark(), note_reply_start(&mut self.ctx));
+        let mark = self.ctx.reply.buf.mark();
+        let reply_start = note_reply_start(&mut self.ctx);
         let flow = self.run(Source::Blocked, command, args);
         let ctx = &mut self.ctx;
         if let Err(error) = &flow {

@@ -81,10 +81,8 @@ impl Acceptor {
             return;
         }
         self.next_warning = server.now.monotonic.plus(FULL_WARNING_INTERVAL);
-        let (clients, reserved) = (
-            server.clients.counted(),
-            server.config.limits.maxclients_reserved,
-        );
+        let clients = server.clients.counted();
+        let reserved = server.config.limits.maxclients_reserved;
         let line = format!(
             "{clients} clients are connected, as many as maxclients allows. New ones are refused, except for \
              {reserved} of this machine that may use commands such as INFO, CLIENT and CONFIG \

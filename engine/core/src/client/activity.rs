@@ -10,7 +10,7 @@ const ACTIVITY_TICK: Micros = Micros(2_000);
 #[derive(Debug, Default)]
 pub(super) struct Activity {
     /// The number of iterations of the event loop so far.
-    turns: u64,
+    iterations: u64,
     /// The number of the last iteration before the current counting period.
     tick_began: u64,
     ends: Micros,
@@ -21,31 +21,31 @@ pub(super) struct Activity {
 }
 
 impl Activity {
-    /// Counts a connection as active, at most once per period. `last_turn` is the connection's own record of the
+    /// Counts a connection as active, at most once per period. `last_iteration` is the connection's own record of the
     /// iteration in which it was last counted.
     #[inline]
-    pub(super) fn note_activity(&mut self, last_turn: &mut u64) {
+    pub(super) fn note_activity(&mut self, last_iteration: &mut u64) {
         debug_assert!(
-            *last_turn <= self.turns + 1,
-            "the connection was active in a later turn"
+            *last_iteration <= self.iterations + 1,
+            "the connection was active in a later iteration"
         );
-        self.count += u32::from(*last_turn <= self.tick_began);
-        *last_turn = self.turns + 1;
+        self.count += u32::from(*last_iteration <= self.tick_began);
+        *last_iteration = self.iterations + 1;
     }
 
     /// Counts an iteration, and begins a new period when the current one is over.
-    pub(super) fn end_turn(&mut self, now: Micros) {
-        self.turns += 1;
+    pub(super) fn end_iteration(&mut self, now: Micros) {
+        self.iterations += 1;
         if now >= self.ends {
             self.last = self.count;
             self.count = 0;
-            self.tick_began = self.turns;
+            self.tick_began = self.iterations;
             self.ends = now.plus(ACTIVITY_TICK);
         }
     }
 
     /// How many events the event loop should collect after the first one, and how long it may wait for them.
-    pub(super) fn gather_options(&self, config: &Config) -> (u32, Micros) {
+    pub(super) fn batch_options(&self, config: &Config) -> (u32, Micros) {
         let active = self.last.max(self.count);
         let least = config.network.io_batch_connections;
         if least == 0 || active < least {

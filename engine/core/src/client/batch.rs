@@ -171,7 +171,8 @@ pub(super) fn hash_keys(
 #[inline]
 pub(super) fn prefetch_records(server: &ServerState, id: ConnId, frames: &[Frame]) -> bool {
     let db = db_of(server, id);
-    let (mut last, mut repeats_key) = (None, false);
+    let mut last = None;
+    let mut repeats_key = false;
     for hash in frames.iter().filter_map(Frame::key_hash) {
         if last.replace(hash) == Some(hash) {
             repeats_key = true
@@ -209,7 +210,8 @@ fn prefetch_elements_of_one_key(
 ) {
     let elements = frames.iter().filter_map(|frame| {
         let row = server.commands.row(frame.command.ok()?);
-        let (first_key, element) = (usize::from(row.first_key), usize::from(row.element_arg));
+        let first_key = usize::from(row.first_key);
+        let element = usize::from(row.element_arg);
         let args = frame.args_in(parser, bytes);
         let names_one = element > 0 && element < args.len();
         names_one.then(|| (args.get(first_key), args.get(element)))
@@ -240,7 +242,8 @@ fn prefetch_elements_of_one_key(
 #[inline]
 pub(super) fn finish_frame(parser: &mut Parser, begun: &mut usize) -> Frame {
     let words = parser.finish();
-    let (start, end) = (*begun, parser.position());
+    let start = *begun;
+    let end = parser.position();
     debug_assert!(
         start < end,
         "a request has no bytes: it would run again and again"
@@ -280,7 +283,9 @@ pub(super) fn run_batch(
                         fetch_ahead(&mut dispatcher.ctx, command, &later.args_in(parser, bytes));
                     }
                 }
-                let (words, start, end) = (frame.words.clone(), frame.start, frame.end);
+                let words = frame.words.clone();
+                let start = frame.start;
+                let end = frame.end;
                 return Some(RunEnd::Postponed { words, start, end });
             }
             Flow::Blocked | Flow::Halt

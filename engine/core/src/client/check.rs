@@ -54,7 +54,7 @@ impl Clients {
             conn.input.check();
             conn.delayed.check();
         }
-        self.check_turn_and_ids();
+        self.check_iteration_and_ids();
     }
 
     /// All connections, including internal and closed ones, which have no slot in the poller.
@@ -112,7 +112,8 @@ impl Session {
 
     /// Asserts that flags which exclude each other are not both set.
     fn check_modes(&self) {
-        let (id, has) = (self.client_id, |flags| self.flags.intersects(flags));
+        let id = self.client_id;
+        let has = |flags| self.flags.intersects(flags);
         let of_unit = SessionFlags::MAY_WRITE | SessionFlags::DATA_IS_STALE;
         assert!(
             !has(of_unit) || has(SessionFlags::EXECUTING),

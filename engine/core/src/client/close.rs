@@ -20,7 +20,10 @@ use dovetail_seam::poller::Close;
 
 /// Removes a client that has disconnected, and returns its flags. `None` if it is no client, or cannot be removed yet.
 pub(crate) fn remove_client(server: &mut ServerState, id: ConnId) -> Option<SessionFlags> {
-    let runs_script = (server.suspended_script.as_ref()).is_some_and(|it| it.conn == id);
+    let runs_script = server
+        .suspended_script
+        .as_ref()
+        .is_some_and(|it| it.conn == id);
     let is_server = id.is_link() || server.clients.has_flag(id, SessionFlags::REPLICA);
     let goes_on = !is_server && !server.clients.is_closing(id) && has_requests_left(server, id);
     if runs_script || goes_on {

@@ -128,7 +128,8 @@ fn hello(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         Some(Some(3)) => Some(Protocol::Resp3),
         Some(Some(_)) => return refuse("NOPROTO unsupported protocol version"),
     };
-    let (mut login, mut name) = (None, None);
+    let mut login = None;
+    let mut name = None;
     let mut options = Options::from(args, 2);
     while let Some(arg) = options.next() {
         if is(arg, "auth") && options.left() >= 2 {
@@ -165,7 +166,8 @@ fn hello(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 
 fn describe_server(ctx: &mut ServerCtx<'_>) {
     let session = ctx.session();
-    let (id, next_protocol) = (session.client_id, session.protocol);
+    let id = session.client_id;
+    let next_protocol = session.protocol;
     debug_assert_eq!(
         ctx.reply.protocol, next_protocol,
         "the next reply would have another protocol"

@@ -152,7 +152,7 @@ impl CrossClientBatch {
                 prefetch_elements(server, first.conn, bytes, parser, frames);
             }
         }
-        let mut measured_ns = (server.stopwatch)();
+        let mut measured_ns = (server.clock_ns)();
         for chunk in &self.chunks {
             measured_ns = run_chunk(server, self, chunk, measured_ns);
         }

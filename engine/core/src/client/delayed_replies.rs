@@ -28,7 +28,7 @@ pub(crate) struct DelayedReplies {
     memory: usize,
     spliced: usize,
     /// Positions of replies to writes among the replies of the current iteration.
-    turn_write_replies: Vec<Range<usize>>,
+    iteration_write_replies: Vec<Range<usize>>,
     /// Bytes of this iteration's replies that do not depend on the dataset, such as the reply to
     /// REPLCONF.
     unrelated_bytes: usize,
@@ -70,12 +70,12 @@ impl DelayedReplies {
 
     /// Records that the byte range `place` of this iteration's output is the reply to a write command.
     pub(crate) fn note_write_reply(&mut self, place: Range<usize>) {
-        let before = self.turn_write_replies.last();
+        let before = self.iteration_write_replies.last();
         debug_assert!(
             before.is_none_or(|before| before.end <= place.start),
             "the reply at {place:?} begins inside the one at {before:?}"
         );
-        self.turn_write_replies.push(place);
+        self.iteration_write_replies.push(place);
     }
 
     /// Records that `bytes` of this iteration's output do not depend on the dataset.
@@ -107,20 +107,21 @@ impl DelayedReplies {
     /// Whether the connection has got a reply to a write command in the current iteration.
     #[must_use]
     pub(crate) fn has_new_write_replies(&self) -> bool {
-        !self.turn_write_replies.is_empty()
+        !self.iteration_write_replies.is_empty()
     }
 
     /// Whether a reply to a write command is still unsent: delayed, or written in the current iteration.
     #[must_use]
     pub(crate) fn has_changes(&self) -> bool {
         let mut batches = self.batches.iter();
-        !self.turn_write_replies.is_empty() || batches.any(|batch| !batch.write_replies.is_empty())
+        !self.iteration_write_replies.is_empty()
+            || batches.any(|batch| !batch.write_replies.is_empty())
     }
 
     /// Discards the notes about this iteration's output, because that output is sent without a delay.
     #[inline]
-    pub(crate) fn clear_turn(&mut self) {
-        self.turn_write_replies.clear();
+    pub(crate) fn clear_iteration(&mut self) {
+        self.iteration_write_replies.clear();
         self.unrelated_bytes = 0;
         self.cluster_version = 0;
     }
@@ -137,7 +138,7 @@ impl DelayedReplies {
     ) {
         self.bytes += replies.len();
         self.spliced += replies.spliced();
-        let write_replies = std::mem::take(&mut self.turn_write_replies);
+        let write_replies = std::mem::take(&mut self.iteration_write_replies);
         debug_assert!(
             write_replies
                 .last()
@@ -165,7 +166,8 @@ impl DelayedReplies {
                 self.memory -= last.replies.memory();
                 let before = last.replies.len();
                 let moved = write_replies.into_iter();
-                (last.write_replies).extend(moved.map(|at| at.start + before..at.end + before));
+                last.write_replies
+                    .extend(moved.map(|at| at.start + before..at.end + before));
                 last.replies.append(&mut replies);
                 self.memory += last.replies.memory();
             }
@@ -230,7 +232,8 @@ impl DelayedReplies {
                 self.memory += batch.replies.memory();
                 batch.write_replies.clear();
             }
-            (batch.until_offset, batch.own_offset) = (0, 0);
+            batch.until_offset = 0;
+            batch.own_offset = 0;
         }
     }
 

@@ -69,7 +69,8 @@ pub(super) fn pace_input(server: &mut ServerState, id: ConnId) {
         return;
     }
     let waits = conn.session.awaited == Some(Awaited::Store);
-    let (held, flags) = (conn.input.len(), &mut conn.session.flags);
+    let held = conn.input.len();
+    let flags = &mut conn.session.flags;
     let reading = match flags.intersects(SessionFlags::INPUT_STOPPED) {
         false if waits && held > WAITING_INPUT_BYTES_MAX => Reading::Off,
         true if !waits || held <= WAITING_INPUT_BYTES_MAX / 2 => Reading::On,

@@ -232,7 +232,10 @@ impl Clients {
     /// # Panics
     /// When a total is wrong.
     pub(crate) fn check_memory(&self, spare_bytes: usize) {
-        let (mut kept, mut shared, mut queued, mut closing) = (0, 0, 0, 0);
+        let mut kept = 0;
+        let mut shared = 0;
+        let mut queued = 0;
+        let mut closing = 0;
         let mut beyond_data = 0;
         for conn in self.all() {
             assert_eq!(

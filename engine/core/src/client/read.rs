@@ -90,9 +90,9 @@ impl Requests {
         let now = server.now;
         server.stats.counters.bytes_in += bytes.len() as u64;
         server.stats.counters.reads += 1;
-        let may_coalesce = self.coalesced.may_take(server, id, bytes);
-        if !may_coalesce {
-            self.run_coalesced(server);
+        let may_batch = self.coalesced.may_take(server, id, bytes);
+        if !may_batch {
+            self.run_cross_client_batch(server);
         }
         let Some(conn) = server.clients.get_mut(id) else {
             return Origin::Other;
@@ -100,7 +100,7 @@ impl Requests {
         let session = &mut conn.session;
         session.last_active = now.monotonic;
         session.bytes_in += bytes.len() as u64;
-        self.activity.note_activity(&mut session.last_turn);
+        self.activity.note_activity(&mut session.last_iteration);
         let sends_none = session.flags.intersects(SessionFlags::NO_REQUESTS) || conn.closing;
         if sends_none || matches!(server.pending.shutdown, Shutdown::Requested(_)) {
             let is_over = session.flags.intersects(SessionFlags::CLOSING) || conn.closing;
@@ -116,7 +116,7 @@ impl Requests {
                 keep_input(server, id, bytes);
                 check_input_limit(server, id);
             }
-            None if may_coalesce && self.coalesced.collect_chunk(server, id, bytes) => {}
+            None if may_batch && self.coalesced.collect_chunk(server, id, bytes) => {}
             None => {
                 let mut parser = std::mem::take(&mut self.parser);
                 debug_assert_eq!(parser.position(), 0, "a parser is kept between buffers");
@@ -144,18 +144,18 @@ impl Requests {
 
     /// Runs the collected requests of several connections.
     #[inline]
-    pub(crate) fn run_coalesced(&mut self, server: &mut ServerState) {
+    pub(crate) fn run_cross_client_batch(&mut self, server: &mut ServerState) {
         self.coalesced.run_all(server);
     }
 
-    /// Counts an iteration of the event loop, for [`Self::gather_options`].
-    pub(crate) fn count_turn(&mut self, now: Micros) {
-        self.activity.end_turn(now);
+    /// Counts an iteration of the event loop, for [`Self::batch_options`].
+    pub(crate) fn count_iteration(&mut self, now: Micros) {
+        self.activity.end_iteration(now);
     }
 
     /// How many events the event loop should collect after the first one, and how long it may wait for them.
-    pub(crate) fn gather_options(&self, config: &Config) -> (u32, Micros) {
-        self.activity.gather_options(config)
+    pub(crate) fn batch_options(&self, config: &Config) -> (u32, Micros) {
+        self.activity.batch_options(config)
     }
 
     /// Asserts that no request of this iteration is left for the next one.
@@ -223,7 +223,7 @@ impl Requests {
     }
 
     /// Runs the next slices of requests that do long work, one client after the other.
-    pub(crate) fn resume_unfinished(&mut self, server: &mut ServerState) {
+    pub(crate) fn resume_yielded(&mut self, server: &mut ServerState) {
         if !server.clients.postponed.wants_slice() {
             return;
         }
@@ -472,7 +472,8 @@ fn receive_large_word(
         buffer.len() < len + 2,
         "the word is complete: what follows it would become a part of it"
     );
-    let (kept, early) = (bytes[request..start].to_vec(), buffer.len());
+    let kept = bytes[request..start].to_vec();
+    let early = buffer.len();
     parser.cut(request);
     server.out.actions.push(Action::Fill {
         conn: id,

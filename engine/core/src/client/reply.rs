@@ -21,7 +21,8 @@ fn send_delayed_replies(
     send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize,
 ) {
     let progress = server.persistence.progress();
-    let (logged, has_trouble) = (progress.released, progress.failure.is_some());
+    let logged = progress.released;
+    let has_trouble = progress.failure.is_some();
     let released = logged.min(server.replication.released());
     let timeout = u64::from(server.config.replication.repl_ack_timeout_ms);
     let overdue = server.now.monotonic.minus(Micros::from_millis(timeout));
@@ -177,7 +178,7 @@ pub(crate) fn send_all_replies(
         if conn.session.flags.intersects(SessionFlags::CLOSE_ASAP) {
             continue;
         }
-        conn.delayed.clear_turn();
+        conn.delayed.clear_iteration();
         let output = std::mem::take(&mut conn.output);
         send_replies(server, id, output, send);
     }
@@ -209,7 +210,8 @@ fn send_replies(
     server.stats.counters.bytes_out += bytes as u64;
     server.stats.counters.writes += 1;
     server.stats.counters.recent_max_output = server.stats.counters.recent_max_output.max(bytes);
-    let (was_unsent, shared) = (conn.unsent, output.spliced());
+    let was_unsent = conn.unsent;
+    let shared = output.spliced();
     conn.unsent = send(id, &mut output);
     debug_assert!(
         conn.unsent <= was_unsent + bytes,

@@ -258,7 +258,7 @@ pub(crate) struct Session {
     /// Number of commands run.
     pub(crate) commands: u64,
     /// The last iteration in which the client sent something. Used to count active connections.
-    pub(super) last_turn: u64,
+    pub(super) last_iteration: u64,
     /// The transaction between MULTI and EXEC.
     pub(crate) multi: Option<Box<Multi>>,
     /// The offset in `dovetail_command::propagation` at which the client's last write ends.
@@ -307,7 +307,7 @@ impl Session {
             bytes_out: 0,
             commands: 0,
             cold_waits: (0, 0),
-            last_turn: 0,
+            last_iteration: 0,
             last_write_offset: 0,
             multi: None,
             watched: Vec::new(),

@@ -210,7 +210,8 @@ impl Clients {
         let flags = SessionFlags::GONE | SessionFlags::HALF_CLOSED | SessionFlags::ABANDONED;
         conn.session.flags.set(flags);
         (conn.output, conn.delayed) = Default::default();
-        (conn.has_replies, conn.unsent) = (false, 0);
+        conn.has_replies = false;
+        conn.unsent = 0;
         self.update_memory(id);
     }
 
@@ -451,10 +452,10 @@ impl Clients {
     }
 
     /// Asserts that no work of the iteration is left over, and that no CLIENT ID can be given out twice.
-    pub(super) fn check_turn_and_ids(&self) {
+    pub(super) fn check_iteration_and_ids(&self) {
         assert!(
             self.write_replies.is_empty(),
-            "replies to writes would be looked for in the output of the next turn"
+            "replies to writes would be looked for in the output of the next iteration"
         );
         for conn in self.all() {
             assert!(

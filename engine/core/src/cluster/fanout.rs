@@ -120,12 +120,16 @@ impl Call {
         server: &mut ServerState,
         ticket: ConnectTicket,
     ) -> Option<&'static str> {
-        if (self.asker).is_some_and(|(client, _)| {
+        if self.asker.is_some_and(|(client, _)| {
             !server.clients.awaits(client, crate::client::Awaited::Nodes)
         }) {
             return Some("the client has gone");
         }
-        if (server.cluster.as_deref()).is_none_or(|bus| bus.is_unreachable(self.node)) {
+        if server
+            .cluster
+            .as_deref()
+            .is_none_or(|bus| bus.is_unreachable(self.node))
+        {
             return Some("the node does not answer");
         }
         let patience = Micros::from_millis(server.config.cluster.cluster_node_timeout_ms);
@@ -165,7 +169,7 @@ pub(crate) struct Fanouts {
 
 impl Fanouts {
     /// Begins the fanouts of this iteration, gives up hopeless calls, and lets the clients go on that have all answers.
-    pub(crate) fn turn(&mut self, server: &mut ServerState) {
+    pub(crate) fn tick(&mut self, server: &mut ServerState) {
         let now = server.now.monotonic;
         for (client, request, fanout) in std::mem::take(&mut server.pending.fanouts) {
             self.begin_inquiry(server, client, request, *fanout);
@@ -191,14 +195,17 @@ impl Fanouts {
             let is_over = it.missing == 0 && it.not_before <= now;
             if is_over && server.clients.end_wait_for_nodes(*client) {
                 let answers = std::mem::take(&mut it.answers);
-                (server.clients.continuations).keep_answers(*client, it.request, answers);
+                server
+                    .clients
+                    .continuations
+                    .keep_answers(*client, it.request, answers);
             }
             !is_over
         });
         self.idle.close_overdue(server, IDLE_CONNECTIONS_MAX);
     }
 
-    /// When [`Self::turn`] must run next, if no event comes before.
+    /// When [`Self::tick`] must run next, if no event comes before.
     pub(crate) fn due(&self, server: &ServerState) -> Micros {
         if !server.pending.fanouts.is_empty() || !server.pending.migration_targets.is_empty() {
             return AT_ONCE;
@@ -220,7 +227,11 @@ impl Fanouts {
         let (room, _) = limit.output_room(client, &server.clients, &server.config);
         let collection = Collection {
             request,
-            answers: (asked.requests.iter().map(|it| (it.0, Ok(Value::Null)))).collect(),
+            answers: asked
+                .requests
+                .iter()
+                .map(|it| (it.0, Ok(Value::Null)))
+                .collect(),
             missing: asked.requests.len(),
             not_before: asked.not_before,
         };
@@ -262,7 +273,8 @@ impl Fanouts {
     }
 
     fn connect_call(&mut self, server: &mut ServerState, mut call: Call) {
-        (call.awaited, call.may_reconnect) = (Awaited::Connection, false);
+        call.awaited = Awaited::Connection;
+        call.may_reconnect = false;
         call.since = server.now.monotonic;
         let ticket = connect_to_node(server, Purpose::Fanout, call.node, call.setup.0.clone());
         self.calls.insert(ticket, call);

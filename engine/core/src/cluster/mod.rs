@@ -69,7 +69,9 @@ impl Node {
     /// When [`Self::delete_keys`] must run next.
     pub(crate) fn next_deletion(&self, server: &ServerState) -> Micros {
         let is_view_current = self.next_view(server) == NEVER;
-        (self.slot_cleanup.due(server, is_view_current)).min(next_slot_flush(server))
+        self.slot_cleanup
+            .due(server, is_view_current)
+            .min(next_slot_flush(server))
     }
 
     /// Lets the cluster bus do its work at the end of an iteration.
@@ -78,7 +80,7 @@ impl Node {
         if let Some(bus) = &mut server.cluster {
             bus.set_replication(status);
             let saved = bus.saved_version();
-            bus.end_turn(server.now, &mut server.out);
+            bus.end_iteration(server.now, &mut server.out);
             if bus.saved_version() != saved {
                 // Slot migrations may have been waiting for `nodes.conf` to be saved.
                 self.next_tick = AT_ONCE;
@@ -146,7 +148,9 @@ impl Node {
         let was_online = present.is_some_and(|present| present.was_online);
         let id = view.me().primary;
         let is_successor = before.is_some_and(|before| {
-            (before.nodes.iter())
+            before
+                .nodes
+                .iter()
                 .any(|node| Some(node.id) == id && node.primary == before.me().primary)
         });
         let contact = present.filter(|_| is_successor || self.primary == id);
@@ -206,8 +210,8 @@ fn new_shards(before: &ClusterView, view: &ClusterView) -> Vec<NodeId> {
 }
 
 /// When the cluster bus must run next.
-pub(crate) fn next_bus_turn(server: &ServerState) -> Micros {
-    server.cluster.as_ref().map_or(NEVER, |bus| bus.next_turn())
+pub(crate) fn next_bus_tick(server: &ServerState) -> Micros {
+    server.cluster.as_ref().map_or(NEVER, |bus| bus.next_tick())
 }
 
 /// Whether an event concerns a connection between nodes.

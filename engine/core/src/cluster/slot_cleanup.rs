@@ -15,7 +15,7 @@ use dovetail_command::ctx::BlockedOn;
 use dovetail_seam::log_event;
 
 /// The maximum number of keys that are deleted in one iteration.
-const KEYS_PER_TURN: u32 = 256;
+const KEYS_PER_ITERATION: u32 = 256;
 
 /// Deletes the keys that this node still stores in hash slots of other nodes.
 #[derive(Debug, Default)]
@@ -62,7 +62,7 @@ impl SlotCleanup {
         let is_new_primary = is_primary && former != Some(None);
         if is_new_primary {
             self.orphaned_since = server.now.monotonic;
-            note_interrupted_moves(server, view, before.is_none());
+            note_interrupted_migrations(server, view, before.is_none());
         }
         hide_arriving_keys(server);
         if is_new_primary {
@@ -83,7 +83,11 @@ impl SlotCleanup {
         };
         self.next_check = server.now.monotonic.plus(TICK);
         let claimed = bus.claimed_since(orphaned, self.orphaned_since);
-        if (server.migrations.slots).apply(SlotEvent::Superseded, claimed.iter()) {
+        if server
+            .migrations
+            .slots
+            .apply(SlotEvent::Superseded, claimed.iter())
+        {
             hide_arriving_keys(server);
         }
     }
@@ -156,12 +160,14 @@ pub(super) fn empty_slot_now(server: &mut ServerState, slot: u16) {
 /// After a start the copies are deleted, because this node would know if it had taken the slots over. A promoted
 /// replica may not know yet that its former primary took them over: then it has the only copies. So it keeps them
 /// (the slots are *orphaned*) until the owner shows that it has the keys.
-fn note_interrupted_moves(server: &mut ServerState, view: &ClusterView, is_start: bool) {
+fn note_interrupted_migrations(server: &mut ServerState, view: &ClusterView, is_start: bool) {
     let Some(bus) = server.cluster.as_deref() else {
         return;
     };
     // Leave out the slots whose keys already wait for deletion.
-    let copied = (bus.copied_slots()).without(server.migrations.slots.emptying());
+    let copied = bus
+        .copied_slots()
+        .without(server.migrations.slots.emptying());
     let copied = copied.iter();
     let copied = copied.filter(|slot| !view.is_mine(*slot) && view.owner(*slot).is_some());
     let copied: SlotSet = copied.filter(|slot| server.has_keys_in(*slot)).collect();
@@ -240,7 +246,7 @@ fn forget_emptied_slots(server: &mut ServerState) {
 
 /// Deletes some keys of slots that belong to other nodes: this node has given them away, or a migration to it has failed.
 fn delete_some_lost_keys(server: &mut ServerState, slice: &mut TimeSlice) {
-    let mut budget = slice.share_of(KEYS_PER_TURN) as usize;
+    let mut budget = slice.share_of(KEYS_PER_ITERATION) as usize;
     for slot in server
         .migrations
         .slots
@@ -277,7 +283,7 @@ pub(super) fn continue_slot_flush(server: &mut ServerState) {
     }
     if let Some(slot) = server.migrations.flushes.front().copied() {
         let mut slice = TimeSlice::begin(server, Job::SlotDeletion);
-        delete_slot(server, slot, slice.share_of(KEYS_PER_TURN) as usize);
+        delete_slot(server, slot, slice.share_of(KEYS_PER_ITERATION) as usize);
         let is_empty = !server.has_keys_in(slot);
         if !is_empty {
             slice.use_up();
@@ -296,7 +302,10 @@ pub(super) fn continue_slot_flush(server: &mut ServerState) {
 
 /// Whether the cluster says that this node is a replica.
 fn is_replica_node(server: &ServerState) -> bool {
-    let me = (server.cluster.as_deref()).and_then(|bus| bus.present_view().nodes.first());
+    let me = server
+        .cluster
+        .as_deref()
+        .and_then(|bus| bus.present_view().nodes.first());
     me.is_some_and(|me| me.primary.is_some())
 }
 

@@ -205,7 +205,7 @@ impl Dispatcher<'_> {
         let ctx = &mut self.ctx;
         if ctx.server.effects.any && ctx.server.effects.wait.is_some() {
             // A command that blocks is counted in the statistics only when it ends.
-            ctx.measured_ns = (ctx.stopwatch)();
+            ctx.measured_ns = (ctx.clock_ns)();
         } else {
             if ctx.server.effects.any {
                 start.began_ns = start

@@ -85,7 +85,8 @@ fn run_logged(
     args: &Args<'_>,
 ) -> Result<(), ReplayError> {
     let ctx = &mut dispatcher.ctx;
-    (ctx.command, ctx.first_key_hash) = (command, None);
+    ctx.command = command;
+    ctx.first_key_hash = None;
     admit(ctx, Source::Log, command, args).map_err(ReplayError::Refused)?;
     if ctx.keyspace.tier().is_some() {
         fetch_now(ctx, dispatcher.eviction, command, args).map_err(ReplayError::Refused)?;

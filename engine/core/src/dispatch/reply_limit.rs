@@ -39,7 +39,9 @@ fn run_again(ctx: &mut ServerCtx<'_>, run: Run, args: &Args<'_>, tried: u64) -> 
 fn attempt(ctx: &mut ServerCtx<'_>, run: Run, args: &Args<'_>, bytes: u64) -> Option<Outcome> {
     let start = ctx.reply.buf.mark();
     let client_limit = ctx.reply.buf.most();
-    let limit = (start.copied_bytes()).saturating_add(usize::try_from(bytes).unwrap_or(usize::MAX));
+    let limit = start
+        .copied_bytes()
+        .saturating_add(usize::try_from(bytes).unwrap_or(usize::MAX));
     let is_tighter = limit < client_limit;
     if is_tighter {
         ctx.reply.buf.limit(limit);

@@ -168,7 +168,8 @@ impl Dispatcher<'_> {
         args: &Args<'_>,
     ) -> Flow {
         let ctx = &mut self.ctx;
-        let (mark, before) = (ctx.reply.buf.mark(), ctx.reply.buf.len());
+        let mark = ctx.reply.buf.mark();
+        let before = ctx.reply.buf.len();
         if flags.intersects(SessionFlags::REPLY_SKIP_NEXT) {
             let session = ctx.session();
             session.flags.clear(SessionFlags::REPLY_SKIP_NEXT);

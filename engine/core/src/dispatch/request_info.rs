@@ -142,7 +142,8 @@ pub(crate) fn first_slot(
     command: CommandId,
     args: &Args<'_>,
 ) -> (Option<u16>, bool) {
-    let (mut first, mut crosses) = (None, false);
+    let mut first = None;
+    let mut crosses = false;
     each_key(ctx, command, args, &mut |key| {
         let slot = slot_of(key);
         crosses |= *first.get_or_insert(slot) != slot;

@@ -24,7 +24,8 @@ pub(crate) fn are_replies_whole(replies: &ReplyBuf, from: usize) -> bool {
         let Some(end) = rest.windows(2).position(|two| two == b"\r\n") else {
             return false;
         };
-        let (line, behind) = (&rest[..end], &rest[end + 2..]);
+        let line = &rest[..end];
+        let behind = &rest[end + 2..];
         let Some((kind, number)) = line.split_first() else {
             return false;
         };

@@ -42,7 +42,8 @@ impl HttpClients {
 
     /// Handles an event, if it concerns an HTTP client.
     pub(crate) fn on_event(&mut self, server: &mut ServerState, event: &Event<'_>) {
-        let (http, now) = (&mut self.http, server.now.monotonic);
+        let http = &mut self.http;
+        let now = server.now.monotonic;
         match *event {
             Event::Received { conn, ref bytes } if http.has(conn) => {
                 http.on_received(now, conn, bytes)
@@ -64,7 +65,7 @@ impl HttpClients {
         server.stats.counters.bytes_out += self.http.send_output(server.now.monotonic, send) as u64;
     }
 
-    /// When [`Self::turn`] must run next.
+    /// When [`Self::tick`] must run next.
     pub(crate) fn due(&self) -> Micros {
         self.http.due()
     }
@@ -75,7 +76,7 @@ impl HttpClients {
     }
 
     /// Responds to the next HTTP client, and disconnects those that take too long.
-    pub(crate) fn turn(&mut self, server: &mut ServerState) {
+    pub(crate) fn tick(&mut self, server: &mut ServerState) {
         let now = server.now;
 
         self.http
@@ -83,12 +84,12 @@ impl HttpClients {
         let Some((conn, request)) = self.http.next_request(now.monotonic) else {
             return;
         };
-        let begun = (server.stopwatch)();
+        let begun = (server.clock_ns)();
         let response = match &request {
             Ok(request) => self.make_document(server, request),
             Err(status) => Response::error(*status),
         };
-        let cost = Micros((server.stopwatch)().saturating_sub(begun) / 1000);
+        let cost = Micros((server.clock_ns)().saturating_sub(begun) / 1000);
         self.http.rest(now.monotonic, cost);
         self.http.respond(
             now.monotonic,

@@ -35,7 +35,7 @@ pub(crate) fn transient_bytes(
         + persistence.progress().buffer_memory
         + replication.backlog().memory();
     // With tiering, most values are on disk already, so spilling could not make room for the received changes.
-    let cold = (keyspace.tier()).map_or(0, |tier| {
+    let cold = keyspace.tier().map_or(0, |tier| {
         tier.buffer_memory() + replication.received().map_or(0, Stream::memory)
     });
     let snapshots = persistence.save_memory() + unsent_snapshot_bytes(clients, replication);
@@ -47,7 +47,10 @@ pub(crate) fn transient_bytes(
 fn unsent_snapshot_bytes(clients: &Clients, replication: &Replication) -> usize {
     // The output of an online replica is a part of the backlog, which is counted separately. All replicas that are not
     // online share the buffers of one snapshot, so only the largest amount counts.
-    let syncing = (replication.replicas().iter()).filter(|it| it.stage != Stage::Online);
+    let syncing = replication
+        .replicas()
+        .iter()
+        .filter(|it| it.stage != Stage::Online);
     let sent = syncing.map(|it| clients.shared_memory_of(it.conn)).max();
     sent.unwrap_or(0)
 }

@@ -97,7 +97,8 @@ impl Usage {
             ctx.server.scripts.vm_memory() + ctx.server.scripts.cache_memory() + functions;
         let changes = ctx.server.replication.backlog().memory() as u64;
         let backlog = changes.min(ctx.server.replication.backlog_bytes(ctx.config));
-        let (transient, tier) = (ctx.transient_memory(), ctx.keyspace.tier());
+        let transient = ctx.transient_memory();
+        let tier = ctx.keyspace.tier();
         debug_assert!(
             log as u64 + changes <= transient,
             "the log and the backlog are a part of the transient memory"
@@ -107,7 +108,11 @@ impl Usage {
             startup: stats.startup_memory,
             peak: stats.peak_memory.max(facts.used_memory),
             clients: ctx.server.clients.memory() as u64,
-            links: (ctx.server.cluster.as_deref()).map_or(0, |bus| bus.links_memory() as u64),
+            links: ctx
+                .server
+                .cluster
+                .as_deref()
+                .map_or(0, |bus| bus.links_memory() as u64),
             transient,
             log: log as u64,
             backlog,
@@ -201,7 +206,8 @@ fn where_values_are(ctx: &ServerCtx<'_>) -> String {
     };
     let cold = ctx.keyspace.cold_counts().cold;
     let keys: usize = ctx.keyspace.iter().map(Db::len).sum();
-    let (disk, memory) = (human(tier.sizes().disk_bytes), human(memory_of_keys(ctx)));
+    let disk = human(tier.sizes().disk_bytes);
+    let memory = human(memory_of_keys(ctx));
     format!(
         "The values of {cold} of {keys} keys are only on disk, where the files take {disk}. All keys and their tables \
          take about {memory} of memory. INFO tiered has more.\n"
@@ -312,8 +318,10 @@ impl<'r> Figures<'_, 'r> {
 
     /// Writes the bytes of a database's hash table and of its indexes. Only a cluster node has an index by hash slot.
     fn put_tables(&mut self, index: usize, db: &Db) {
-        let (reply, store) = (self.field(&format!("db.{index}")), db.store());
-        let (table, expire_times) = (store.table_memory(), store.expire_times_memory());
+        let reply = self.field(&format!("db.{index}"));
+        let store = db.store();
+        let table = store.table_memory();
+        let expire_times = store.expire_times_memory();
         let slots = store.groups_memory();
         reply.map(2 + usize::from(slots > 0));
         reply.field("overhead.hashtable.main").count(table);
@@ -330,7 +338,9 @@ impl<'r> Figures<'_, 'r> {
 fn stats(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     let facts = facts(ctx);
     let usage = Usage::of(ctx, &facts);
-    let (start, names, reply) = (ctx.reply.position(), Vec::new(), &mut ctx.reply);
+    let start = ctx.reply.position();
+    let names = Vec::new();
+    let reply = &mut ctx.reply;
     let mut out = Figures { reply, names };
     out.put("peak.allocated", usage.peak);
     out.put("total.allocated", usage.used);

@@ -75,14 +75,10 @@ impl Failure {
 /// The percentage of CPU time for defragmentation. It grows from `active-defrag-cycle-min` to `-max` as
 /// `idle_percent` goes from the lower threshold to the upper one.
 fn cpu_percent(config: &Memory, idle_percent: u64) -> u32 {
-    let (low, high) = (
-        u64::from(config.active_defrag_threshold_lower),
-        u64::from(config.active_defrag_threshold_upper),
-    );
-    let (least, most) = (
-        config.active_defrag_cycle_min,
-        config.active_defrag_cycle_max,
-    );
+    let low = u64::from(config.active_defrag_threshold_lower);
+    let high = u64::from(config.active_defrag_threshold_upper);
+    let least = config.active_defrag_cycle_min;
+    let most = config.active_defrag_cycle_max;
     let beyond = idle_percent.clamp(low, high.max(low)) - low;
     let span = u64::from(most.saturating_sub(least));
     let more = (beyond * span).checked_div(high.saturating_sub(low));
@@ -120,7 +116,8 @@ impl Defrag {
             return;
         }
         let percent = idle * 100 / server.used_memory().max(1);
-        let (config, is_tiered) = (&server.config.memory, is_tiered(server));
+        let config = &server.config.memory;
+        let is_tiered = is_tiered(server);
         let lower = config.active_defrag_threshold_lower;
         if percent
             < u64::from(if is_tiered {
@@ -143,7 +140,7 @@ impl Defrag {
     }
 
     /// Runs a slice of the current pass if it is due.
-    pub(crate) fn turn(&mut self, server: &mut ServerState) {
+    pub(crate) fn tick(&mut self, server: &mut ServerState) {
         let Some(mut pass) = self.pass else {
             return;
         };

@@ -50,7 +50,8 @@ fn scripts(view: &View<'_, '_>, out: &mut InfoFields) {
 }
 
 fn allocator(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
-    let (facts, memory) = (&view.facts, &view.ctx.config.memory);
+    let facts = &view.facts;
+    let memory = &view.ctx.config.memory;
     let [allocated, active, resident, muzzy] = usage.allocator;
 
     out.put_size("maxmemory", memory.maxmemory.bytes);
@@ -72,7 +73,8 @@ fn allocator(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
 }
 
 fn buffers(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
-    let (keyspace, stats) = (&view.ctx.keyspace, &view.ctx.server.stats.counters);
+    let keyspace = &view.ctx.keyspace;
+    let stats = &view.ctx.server.stats.counters;
     out.put("mem_not_counted_for_evict", usage.transient);
     out.put("mem_replication_backlog", usage.backlog);
     let changes = usage.backlog + usage.replicas;

@@ -7,16 +7,16 @@ use dovetail_seam::host::Host;
 /// A deleted value with more allocations than this is freed by a background thread, not by the event loop.
 const FREED_ON_LOOP_PIECES_MAX: usize = 4096;
 /// How many allocations of deleted values are freed in an iteration.
-const FREE_PER_TURN: u32 = 512;
+const FREE_PER_ITERATION: u32 = 512;
 /// Bytes of empty pages that are returned to the system in an iteration.
-const RETURNED_BYTES_PER_TURN: usize = 128 << 10;
+const RETURNED_BYTES_PER_ITERATION: usize = 128 << 10;
 
 /// Frees some deleted values, and returns some empty pages to the system.
 pub(crate) fn free_memory(server: &mut ServerState) {
     if server.keyspace.pending_free() > 0 {
-        free_discarded(&mut server.keyspace, &mut *server.host, FREE_PER_TURN);
+        free_discarded(&mut server.keyspace, &mut *server.host, FREE_PER_ITERATION);
     }
-    server.keyspace.return_pages(RETURNED_BYTES_PER_TURN);
+    server.keyspace.return_pages(RETURNED_BYTES_PER_ITERATION);
 }
 
 /// Whether [`free_memory`] has work.

@@ -129,7 +129,8 @@ impl Migrating {
     /// Sends AUTH and SELECT on the connection, which is open now.
     fn greet(&mut self, server: &mut ServerState) {
         self.is_open = true;
-        let (mut request, db) = (Vec::new(), Digits::of(self.asked.target_db));
+        let mut request = Vec::new();
+        let db = Digits::of(self.asked.target_db);
         let has_login = write_login(&mut request, &self.asked.auth_args);
         write::command(&mut request, [b"SELECT".as_slice(), db.as_bytes()]);
         self.missing_login_replies += 1 + usize::from(has_login);
@@ -321,7 +322,7 @@ impl Migrator {
         }
     }
 
-    /// When [`Self::turn`] must run next, if no event comes before.
+    /// When [`Self::tick`] must run next, if no event comes before.
     pub(crate) fn due(&self, server: &ServerState) -> Micros {
         if server.pending.migration.is_some() {
             return AT_ONCE;
@@ -336,7 +337,7 @@ impl Migrator {
     }
 
     /// Continues the migration, and closes connections that were idle for too long.
-    pub(crate) fn turn(&mut self, server: &mut ServerState) {
+    pub(crate) fn tick(&mut self, server: &mut ServerState) {
         self.begin_ordered(server);
         self.advance_migration(server);
         self.idle.close_overdue(server, IDLE_CONNECTIONS_MAX);
@@ -353,7 +354,9 @@ impl Migrator {
         if migrating.deadline.is_none() || migrating.value.is_awaited() {
             migrating.restart_timeout(server.now);
         }
-        let is_late = (migrating.deadline).is_some_and(|deadline| deadline <= server.now.monotonic);
+        let is_late = migrating
+            .deadline
+            .is_some_and(|deadline| deadline <= server.now.monotonic);
         if is_late && !migrating.is_over() {
             migrating.lost = Some(match migrating.is_open {
                 false => CANNOT_CONNECT,
@@ -371,7 +374,8 @@ impl Migrator {
             self.running = Some(migrating);
             return;
         }
-        let (conn, outcome) = (migrating.conn, migrating.outcome());
+        let conn = migrating.conn;
+        let outcome = migrating.outcome();
         let written_to = self.end_migration(server, &migrating);
         finish_blocked_command(server, conn, outcome, written_to);
     }
@@ -388,9 +392,11 @@ impl Migrator {
 
     /// Removes the keys that the target has accepted. Returns the offset at which the propagated removals end.
     fn end_migration(&mut self, server: &mut ServerState, migrating: &Migrating) -> Option<u64> {
-        let (ticket, asked) = (migrating.ticket, &migrating.asked);
+        let ticket = migrating.ticket;
+        let asked = &migrating.asked;
         if migrating.leaves_clean_connection() && server.outbound.is_open(ticket) {
-            (self.idle).put_aside(server.now.monotonic, ticket, setup(asked));
+            self.idle
+                .put_aside(server.now.monotonic, ticket, setup(asked));
         } else {
             let how = match migrating.lost {
                 None => Close::Graceful,
@@ -426,7 +432,8 @@ fn remove_migrated(server: &mut ServerState, migrating: &Migrating) -> Option<u6
         if !server.keyspace.db(db).remove(&key) {
             continue;
         }
-        let (class, event) = (EventClasses::GENERIC, "del");
+        let class = EventClasses::GENERIC;
+        let event = "del";
         server.keyspace.notify(class, event, db, key.bytes);
         if is_recorded {
             let by = RemovalCommand::Del;
@@ -485,7 +492,8 @@ fn dump_next(server: &mut ServerState, migrating: &mut Migrating) -> bool {
             Ok(true) => {}
             Ok(false) => return false,
             Err(error) => {
-                (migrating.unreadable, migrating.next) = (Some(error), asked.keys.len());
+                migrating.unreadable = Some(error);
+                migrating.next = asked.keys.len();
                 return false;
             }
         }
@@ -502,11 +510,16 @@ fn dump_next(server: &mut ServerState, migrating: &mut Migrating) -> bool {
             return false;
         }
         let now_ms = server.keyspace.now().unix_ms();
-        let ttl = (entry.expire_time()).map_or(0, |at| at.saturating_sub(now_ms).max(1));
+        let ttl = entry
+            .expire_time()
+            .map_or(0, |at| at.saturating_sub(now_ms).max(1));
         let request = restore_request(server, asked, name, ttl, dump.finish());
         migrating.outgoing.extend(request);
         debug_assert!(
-            (migrating.awaited.back()).is_none_or(|last| *last < migrating.next),
+            migrating
+                .awaited
+                .back()
+                .is_none_or(|last| *last < migrating.next),
             "a reply would count for another key"
         );
         migrating.awaited.push_back(migrating.next);

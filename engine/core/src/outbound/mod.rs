@@ -27,7 +27,7 @@ pub(crate) enum Purpose {
     /// Replication from this server's primary.
     Primary,
     /// A slot migration. The connection leads to the target, or to the owner that this node asks for its slots.
-    SlotMove,
+    SlotMigration,
     /// The requests of handlers to another node.
     Fanout,
 }
@@ -103,7 +103,9 @@ pub(crate) fn open_connection(
     purpose: Purpose,
     target: Target,
 ) -> ConnectTicket {
-    (server.outbound).open(purpose.into(), target, &mut server.out.actions)
+    server
+        .outbound
+        .open(purpose.into(), target, &mut server.out.actions)
 }
 
 /// Begins to connect to `node`, at the address that the bus has named.
@@ -121,7 +123,9 @@ pub(crate) fn connect_to_node(
         ))),
         _ => None,
     };
-    (server.outbound).open(Outgoing { purpose, proof }, target, &mut server.out.actions)
+    server
+        .outbound
+        .open(Outgoing { purpose, proof }, target, &mut server.out.actions)
 }
 
 pub(crate) fn close_connection(server: &mut ServerState, ticket: ConnectTicket, how: Close) {
@@ -172,7 +176,8 @@ pub(crate) fn write_login(out: &mut Vec<u8>, login: &[impl AsRef<[u8]>]) -> bool
 /// The arguments of AUTH for a primary or another node: `masteruser` and `masterauth`. Empty without a password.
 pub(crate) fn server_login(config: &Config) -> Vec<Vec<u8>> {
     let settings = &config.replication;
-    let (user, password) = (settings.masteruser.as_bytes(), settings.masterauth.expose());
+    let user = settings.masteruser.as_bytes();
+    let password = settings.masterauth.expose();
     let words = [user, password].map(<[u8]>::to_vec);
     if password.is_empty() {
         Vec::new()

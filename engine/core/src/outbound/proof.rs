@@ -91,7 +91,10 @@ impl Proof {
         server: &mut ServerState,
         ticket: ConnectTicket,
     ) -> Result<(), String> {
-        (server.host.draw_secret(&mut self.nonce)).map_err(|HostError(why)| why)?;
+        server
+            .host
+            .draw_secret(&mut self.nonce)
+            .map_err(|HostError(why)| why)?;
         let mut request = Vec::new();
         self.with_challenge(&server.config, |challenge, password| {
             let proof = challenge.prove(password);

@@ -32,7 +32,7 @@ pub(crate) fn write_log(server: &mut ServerState) {
     if server.persistence.flush_delay_us > 0 && !server.propagation.complete_units().is_empty() {
         server.host.sleep(server.persistence.flush_delay_us);
     }
-    let begun = (server.stopwatch)();
+    let begun = (server.clock_ns)();
     let was_syncing = server.persistence.progress().pending_syncs > 0;
     flush_units(
         &mut server.propagation,
@@ -41,7 +41,7 @@ pub(crate) fn write_log(server: &mut ServerState) {
         now,
     );
     let warning = server.persistence.advance(now, &server.config);
-    let taken = (server.stopwatch)().saturating_sub(begun);
+    let taken = (server.clock_ns)().saturating_sub(begun);
     server.stats.counters.log_nanos += taken;
     report_log_write(server, taken / 1000, was_syncing);
     note_disk_time(server, taken / 1000);
@@ -168,7 +168,8 @@ fn begin_backend(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
     // A running AOF rewrite belongs to the old AOF: it would become that AOF's base file.
     let (persistence, mut context) = save_context(ctx);
     persistence.kill_rewrite(&mut context);
-    let (now, end) = (ctx.now, ctx.propagation.end_offset());
+    let now = ctx.now;
+    let end = ctx.propagation.end_offset();
     match ctx.server.persistence.switch(now, end, ctx.config) {
         Ok(None) => {}
         Ok(Some(lost)) => {

@@ -38,7 +38,9 @@ pub(super) fn write(
     let Some((path, end)) = describe(log, config) else {
         return Ok(());
     };
-    let (id, offset, db) = (position.id, position.offset, position.db.0);
+    let id = position.id;
+    let offset = position.offset;
+    let db = position.db.0;
     let line = format!("{id} {offset} {db} {}{end}", position.ancestors);
     let file = disk.open(&path, Open::Create)?;
     // After a short write, the next start ignores the incomplete line.
@@ -63,7 +65,8 @@ pub(super) fn take(
     let line = str::from_utf8(&line[..len.ok()?]).ok()?;
     let mut words = line.strip_suffix(&end)?.split(' ');
     let id = ReplicationId::parse(words.next()?.as_bytes())?;
-    let (offset, db) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+    let offset = words.next()?.parse().ok()?;
+    let db = words.next()?.parse().ok()?;
     (offset < STORED_OFFSET_LIMIT && db < config.limits.databases).then_some(StreamPosition {
         id,
         offset,

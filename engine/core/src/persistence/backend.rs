@@ -154,7 +154,8 @@ pub(super) fn follow_backend(
     let keeps_log = (entry.open)(disk.clone(), &settings(config, 0)).keeps_log();
     let follow = |directive: &'static str, value: &mut bool, implied: bool| {
         if *value != implied && is_given(directive) {
-            let (backend, word) = (entry.name, if implied { "yes" } else { "no" });
+            let backend = entry.name;
+            let word = if implied { "yes" } else { "no" };
             let reason = format!(
                 "persistence-backend {backend} means {directive} {word}. Choose another backend, or auto"
             );

@@ -27,7 +27,8 @@ impl SaveContext<'_> {
     /// A reason not to fork: too little free memory, or no second CPU core. `None` if no reason is known.
     fn obstacle_to_fork(&mut self) -> Option<String> {
         let stats = self.host.process_stats();
-        let (needed, all) = (stats.used_memory, stats.available_memory);
+        let needed = stats.used_memory;
+        let all = stats.available_memory;
         let free = all.saturating_sub(stats.rss);
         if all > 0 && needed > free {
             return Some(format!(
@@ -194,7 +195,8 @@ impl PersistenceState {
             }
             None => (Writer::new(Pieces::default(), options.encoding), None),
         };
-        let (keyspace, functions) = (&mut *context.keyspace, context.functions);
+        let keyspace = &mut *context.keyspace;
+        let functions = context.functions;
         let slices = Slices::begin(purpose, keyspace, functions, options, target);
         Ok(self.track(SavedBy::Slices(Box::new(slices)), save, context, options))
     }
@@ -284,7 +286,8 @@ fn fork(
     context: &mut SaveContext<'_>,
     options: &SnapshotOptions,
 ) -> Result<(u64, u32), String> {
-    let (keyspace, functions) = (&mut *context.keyspace, context.functions);
+    let keyspace = &mut *context.keyspace;
+    let functions = context.functions;
     let mut job = |disk: &mut dyn Disk, reporter: &mut dyn ProgressReporter| {
         let Some(save) = save else {
             return send_snapshot(keyspace, functions, options, reporter);

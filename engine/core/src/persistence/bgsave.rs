@@ -38,7 +38,8 @@ pub(crate) fn report_fork(ctx: &mut ServerCtx<'_>) {
     if begun.is_none_or(RunningSave::is_in_slices) {
         return;
     }
-    let (micros, now) = (ctx.server.persistence.last_fork_us, ctx.now.unix_secs());
+    let micros = ctx.server.persistence.last_fork_us;
+    let now = ctx.now.unix_secs();
     ctx.server.stats.latency.note("fork", micros, now);
 }
 
@@ -124,8 +125,13 @@ pub(crate) fn check_save(server: &mut ServerState) -> Option<FinishedSave> {
     let mut ctx = server.ctx();
     let (persistence, mut context) = save_context(&mut ctx);
     let ended = persistence.poll_save(&mut context)?;
-    if (ended.save.as_ref()).is_some_and(|save| save.purpose == SaveKind::Base) {
-        let (micros, now) = (ended.taken_over_in.0, ctx.now.unix_secs());
+    if ended
+        .save
+        .as_ref()
+        .is_some_and(|save| save.purpose == SaveKind::Base)
+    {
+        let micros = ended.taken_over_in.0;
+        let now = ctx.now.unix_secs();
         ctx.server.stats.latency.note("aof-rename", micros, now);
     }
     Some(ended)
@@ -134,9 +140,13 @@ pub(crate) fn check_save(server: &mut ServerState) -> Option<FinishedSave> {
 /// Writes a slice of the running snapshot, unless a child process writes it. Returns the save if it has finished.
 #[must_use]
 pub(crate) fn write_snapshot_slice(server: &mut ServerState) -> Option<FinishedSave> {
-    (server.persistence.running_save()).filter(|save| save.is_in_slices())?;
+    server
+        .persistence
+        .running_save()
+        .filter(|save| save.is_in_slices())?;
     let mut slice = TimeSlice::begin(server, Job::Snapshot).limited(SLICE_NANOS, STEPS_MAX);
-    let (now, goes_on) = (server.now.monotonic, &mut || slice.goes_on());
+    let now = server.now.monotonic;
+    let goes_on = &mut || slice.goes_on();
     server
         .persistence
         .write_slice(now, &mut server.keyspace, goes_on);

@@ -53,7 +53,8 @@ pub(crate) fn keep_cold_values(server: &mut ServerState) {
     if server.keyspace.tier().is_none() || server.keyspace.cold_counts().cold == 0 {
         return;
     }
-    let (nonce, begun) = (server.rng.bits(), (server.stopwatch)());
+    let nonce = server.rng.bits();
+    let begun = (server.clock_ns)();
     let mut ctx = server.ctx();
     let is_stored = ctx.server.persistence.resuming.stored_at == Some(change_counters(&ctx));
     let (persistence, mut context) = save_context(&mut ctx);
@@ -62,7 +63,7 @@ pub(crate) fn keep_cold_values(server: &mut ServerState) {
     } else {
         Err("this shutdown has left no complete snapshot or append-only file".to_owned())
     };
-    let millis = (ctx.stopwatch)().saturating_sub(begun) / 1_000_000;
+    let millis = (ctx.clock_ns)().saturating_sub(begun) / 1_000_000;
     let line = match kept {
         Ok(()) => format!("The cold values are kept for the next start, which took {millis} ms"),
         Err(why) => format!("The cold values are not kept for the next start: {why}"),
@@ -73,10 +74,8 @@ pub(crate) fn keep_cold_values(server: &mut ServerState) {
 /// Numbers of which at least one changes with the dataset, or with its position in the replication stream.
 fn change_counters(ctx: &ServerCtx<'_>) -> [u64; 3] {
     let keys = ctx.keyspace.iter().map(|db| db.len() as u64).sum();
-    let (changes, offset) = (
-        ctx.keyspace.change_count(),
-        ctx.server.replication.backlog().end(),
-    );
+    let changes = ctx.keyspace.change_count();
+    let offset = ctx.server.replication.backlog().end();
     [changes, keys, offset]
 }
 

@@ -307,7 +307,13 @@ impl Slices {
     fn write_caches(&self, goes_on: &mut dyn FnMut() -> bool) -> bool {
         let write = |writer: &mut _| self.module_caches.write_next(writer) == Ok(true);
         loop {
-            let has_written = (self.encoder.0.borrow_mut().writer.as_mut()).is_some_and(write);
+            let has_written = self
+                .encoder
+                .0
+                .borrow_mut()
+                .writer
+                .as_mut()
+                .is_some_and(write);
             if !has_written || !goes_on() {
                 return has_written;
             }

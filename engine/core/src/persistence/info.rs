@@ -56,7 +56,8 @@ fn snapshots(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("rdb_current_bgsave_time_sec", running_secs(view, is_saving));
     out.put("rdb_saves", record.count);
     out.put("rdb_last_cow_size", record.cow_bytes);
-    let (keys, expired) = (persistence.last_load.loaded, persistence.last_load.expired);
+    let keys = persistence.last_load.loaded;
+    let expired = persistence.last_load.expired;
     out.put("rdb_last_load_keys_expired", expired);
     out.put("rdb_last_load_keys_loaded", keys);
 }
@@ -88,10 +89,8 @@ fn rewrites(view: &View<'_, '_>, out: &mut InfoFields) {
 }
 
 fn log(view: &View<'_, '_>, out: &mut InfoFields) {
-    let (persistence, progress) = (
-        &view.ctx.server.persistence,
-        view.ctx.server.persistence.progress(),
-    );
+    let persistence = &view.ctx.server.persistence;
+    let progress = view.ctx.server.persistence.progress();
     out.put("aof_current_size", progress.size);
     out.put("aof_base_size", progress.base_size);
     out.put(

@@ -103,7 +103,10 @@ impl PersistenceState {
                 return Err(ColdError(why.to_owned()));
             }
             Ok(_) => {}
-            Err(_) => (self.disk.borrow_mut()).start_removal(&resume_save(config).target),
+            Err(_) => self
+                .disk
+                .borrow_mut()
+                .start_removal(&resume_save(config).target),
         }
         self.resuming.found = Some(found);
         Ok(())
@@ -199,7 +202,8 @@ impl PersistenceState {
             handles.0.len() as u64,
         ];
         let head = [numbers.map(u64::to_le_bytes).as_flattened(), &handles.0].concat();
-        let (save, disk) = (resume_save(context.config), &mut *self.disk.borrow_mut());
+        let save = resume_save(context.config);
+        let disk = &mut *self.disk.borrow_mut();
         let written = SaveFile::create(disk, &save).and_then(|mut file| {
             let written = write_contents(FileSink(disk, &mut file), &head, context);
             file.complete(disk, &save, written)
@@ -274,7 +278,8 @@ fn write_database(
         return Ok(());
     }
     writer.select(index.0.into(), db.len() as u64, db.with_ttl() as u64)?;
-    let (usage_of, mut cold) = (keyspace.usage_reader(), Vec::new());
+    let usage_of = keyspace.usage_reader();
+    let mut cold = Vec::new();
     let mut write = |entry: Entry<'_>| {
         if !entry.is_cold() {
             return writer.key(entry, usage_of(entry));
@@ -302,7 +307,8 @@ fn numbers_of(head: &[u8]) -> Option<[u64; HEAD_NUMBERS]> {
 
 /// Reads the head of a resume file, and returns it with the length of the file. A damaged head may come back empty.
 fn head_of(disk: &mut dyn Disk, file: FileId) -> DiskResult<(Vec<u8>, u64)> {
-    let (mut head, len) = (vec![0; HEAD_NUMBERS * 8], disk.len(file)?);
+    let mut head = vec![0; HEAD_NUMBERS * 8];
+    let len = disk.len(file)?;
     disk.read(file, 0, &mut head)?;
     let set_bytes = numbers_of(&head).map(|[.., bytes]| bytes);
     let set_bytes = set_bytes.filter(|bytes| *bytes < len.min(HANDLE_SET_BYTES_MAX + 1));
@@ -318,7 +324,8 @@ fn head_of(disk: &mut dyn Disk, file: FileId) -> DiskResult<(Vec<u8>, u64)> {
 /// and its first and last bytes. The last bytes of a snapshot or AOF usually have a checksum of the whole file.
 fn fingerprint(disk: &mut dyn Disk, path: &Path) -> DiskResult<u64> {
     with_file(disk, path, |disk, file| {
-        let (len, mut samples) = (disk.len(file)?, vec![0; 2 * SAMPLE_BYTES]);
+        let len = disk.len(file)?;
+        let mut samples = vec![0; 2 * SAMPLE_BYTES];
         let (first, last) = samples.split_at_mut(SAMPLE_BYTES);
         disk.read(file, 0, first)?;
         disk.read(file, len.saturating_sub(SAMPLE_BYTES as u64), last)?;

@@ -85,7 +85,10 @@ impl SaveContext<'_> {
                 },
             },
             unix_secs: self.now.unix_secs(),
-            used_memory: (self.host.used_memory()).saturating_sub(self.keyspace.idle_memory()),
+            used_memory: self
+                .host
+                .used_memory()
+                .saturating_sub(self.keyspace.idle_memory()),
             timestamps: this.aof_timestamp_enabled,
             key_delay_us: self.config.test_aids.rdb_key_save_delay_us,
             position: self.position,
@@ -112,7 +115,8 @@ impl SaveContext<'_> {
 
     /// Logs the line `what: why` about a save that has failed.
     pub(super) fn log_failure(&mut self, what: &str, why: &str) {
-        let (line, fields) = (format!("{what}: {why}"), [("reason", LogValue::Text(why))]);
+        let line = format!("{what}: {why}");
+        let fields = [("reason", LogValue::Text(why))];
         self.host.log_with(log_event::SAVE_FAILED, &line, &fields);
     }
 }
@@ -174,7 +178,8 @@ impl PersistenceState {
         let mut reporter = BlockingReporter(context.host);
         let disk = self.disk();
         let disk = &mut *disk.borrow_mut();
-        let (keyspace, functions) = (&mut *context.keyspace, context.functions);
+        let keyspace = &mut *context.keyspace;
+        let functions = context.functions;
         let written = write_file(disk, &save, keyspace, functions, &options, &mut reporter);
         if let Err(error) = written {
             self.store.abort_save(context.now, save);
@@ -237,7 +242,8 @@ impl PersistenceState {
 
     /// Records and logs how the save of a file has ended.
     fn record_end(&mut self, running: &RunningSave, end: &ChildEnd, context: &mut SaveContext<'_>) {
-        let (purpose, cow_bytes) = (running.purpose(), running.facts.cow_bytes[1]);
+        let purpose = running.purpose();
+        let cow_bytes = running.facts.cow_bytes[1];
         let history = self.history_mut(purpose);
         history.last_secs = Some(context.now.monotonic.minus(running.since).as_secs());
         history.cow_bytes = cow_bytes;
@@ -353,7 +359,8 @@ impl PersistenceState {
         if !is_news || format == Format::from(configured) {
             return;
         }
-        let (magic, word) = (format.magic(), configured.word());
+        let magic = format.magic();
+        let word = configured.word();
         let line = format!(
             "The snapshot is written as {magic}, because the format {word} (rdb-format) cannot store the \
              expiry times of all hash fields and set members. To make a file without them for an older server, \

@@ -96,7 +96,9 @@ impl PersistenceState {
     fn needs_base(&self, now: Now) -> bool {
         let doublings = self.rewrites.failures_in_a_row.min(BASE_DOUBLINGS_MAX);
         let short = Micros(BASE_RETRY.0 << doublings);
-        let long = (self.delay_after_failures()).filter(|_| !self.is_base_urgent());
+        let long = self
+            .delay_after_failures()
+            .filter(|_| !self.is_base_urgent());
         let wait = long.unwrap_or(short);
         let rested = |last| now.monotonic.minus(last) >= wait;
         self.progress.needs_base && self.rewrites.last_try.is_none_or(rested)
@@ -111,7 +113,9 @@ impl PersistenceState {
         if self.snapshots.failure.is_some() && !self.may_retry_snapshot(now) {
             return None;
         }
-        let age = (now.unix_secs()).saturating_sub(self.snapshots.last_good_unix_secs);
+        let age = now
+            .unix_secs()
+            .saturating_sub(self.snapshots.last_good_unix_secs);
         let is_reached =
             |point: &&SavePoint| unsaved >= u64::from(point.changes) && age > point.seconds;
         points.iter().find(is_reached).cloned()

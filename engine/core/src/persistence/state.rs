@@ -323,7 +323,8 @@ impl PersistenceState {
     /// Whether a snapshot is being written in the background.
     #[must_use]
     pub(crate) fn is_saving_snapshot(&self) -> bool {
-        (self.running_save()).is_some_and(|running| running.purpose() == SaveKind::Snapshot)
+        self.running_save()
+            .is_some_and(|running| running.purpose() == SaveKind::Snapshot)
     }
 
     /// Whether the append-only file is being rewritten.
@@ -558,7 +559,9 @@ impl PersistenceState {
     #[must_use]
     pub(crate) fn restriction_error(&self) -> String {
         let text = |error: &DiskError, more: &str| {
-            let (reason, op, path) = (error.cause.reason(), error.cause.op, error.path.display());
+            let reason = error.cause.reason();
+            let op = error.cause.op;
+            let path = error.path.display();
             format!("MISCONF Errors writing to the AOF file: {reason} ({op} of {path}{more})")
         };
         match &self.progress.failure {

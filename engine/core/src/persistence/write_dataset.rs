@@ -117,7 +117,8 @@ pub(super) fn write_file(
     reporter: &mut dyn ProgressReporter,
 ) -> DiskResult<u64> {
     let mut file = SaveFile::create(disk, save)?;
-    let (sink, reporter) = (FileSink(disk, &mut file), RefCell::new(reporter));
+    let sink = FileSink(disk, &mut file);
+    let reporter = RefCell::new(reporter);
     let mut dataset = Dataset::new(keyspace, functions, options, &reporter);
     let written = match save.format {
         Format::Rdb => write_snapshot(sink, save.purpose, &mut dataset),
@@ -265,7 +266,8 @@ impl<'k, 't> Dataset<'k, 't> {
             AfterVisit::Free => Scanner::Child,
             AfterVisit::Keep => Scanner::Blocking,
         };
-        let (mut selected, mut result) = (None, Ok(()));
+        let mut selected = None;
+        let mut result = Ok(());
         loop {
             let scanned = cold.scan(by, &mut |db, entry| {
                 if result.is_ok() {

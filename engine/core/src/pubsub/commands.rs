@@ -185,7 +185,8 @@ fn send(ctx: &mut ServerCtx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
         .pubsub
         .receivers(topic, args.get(1), &ctx.budget(args))?;
     if receivers > 0 {
-        let (channel, message) = (args.keep(1), args.keep(2));
+        let channel = args.keep(1);
+        let message = args.keep(2);
         ctx.server.effects().publish.push(Publication {
             topic,
             channel,
@@ -228,7 +229,8 @@ fn confirm(ctx: &mut ServerCtx<'_>, topic: Topic, subscribes: bool, name: Option
         Topic::Pattern => ("psubscribe", "punsubscribe"),
         Topic::Shard => ("ssubscribe", "sunsubscribe"),
     };
-    let (word, total) = (if subscribes { added } else { removed }, total(ctx, topic));
+    let word = if subscribes { added } else { removed };
+    let total = total(ctx, topic);
     ctx.reply.push(3);
     ctx.reply.bulk(word.as_bytes());
     ctx.reply.bulk_or_null(name);
@@ -292,7 +294,9 @@ fn list(ctx: &mut ServerCtx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
     let found: Vec<&&Bytes> = names.iter().filter(|name| filter.accepts(name)).collect();
     filter.finish()?;
     debug_assert!(
-        (found.iter()).all(|name| !ctx.server.pubsub.subscribers(topic, name).is_empty()),
+        found
+            .iter()
+            .all(|name| !ctx.server.pubsub.subscribers(topic, name).is_empty()),
         "a channel without subscribers does not exist"
     );
     ctx.reply.bulks(found);

@@ -88,7 +88,8 @@ impl Pubsub {
             subscribers_of_name.conns.push(conn);
             return;
         }
-        let (place, conns) = (self.next_place, vec![conn]);
+        let place = self.next_place;
+        let conns = vec![conn];
         self.next_place += 1;
         if topic == Topic::Pattern {
             let other = self.order.insert(place, name.clone());

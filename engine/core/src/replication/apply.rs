@@ -96,7 +96,8 @@ impl Follower {
             return;
         }
         let Some(stream) = server.replication.received() else {
-            (self.ahead, self.lacks_room) = (ReadAhead::default(), false);
+            self.ahead = ReadAhead::default();
+            self.lacks_room = false;
             return;
         };
         if !stream.has_news() && !self.has_stopped() || self.ahead.is_waiting(&server.keyspace) {
@@ -175,7 +176,9 @@ fn return_stream(server: &mut ServerState, mut stream: Stream) {
     };
     let is_behind = stream.waits_for_store && stream.pending_bytes() > BEHIND_BYTES_MAX;
     if !is_behind && std::mem::take(&mut stream.is_paused) {
-        (server.outbound).read(*ticket, Reading::On, &mut server.out.actions);
+        server
+            .outbound
+            .read(*ticket, Reading::On, &mut server.out.actions);
     }
     **lender = stream;
 }
@@ -195,7 +198,8 @@ fn stop_following(server: &mut ServerState, error: StreamError) {
          address makes it ask at once"
     );
     if let Some(primary) = server.replication.primary.as_deref_mut() {
-        (primary.stop_reason, primary.leftover) = (Some(why), None);
+        primary.stop_reason = Some(why);
+        primary.leftover = None;
     }
     let lost = PrimaryLost {
         keeps_place,
@@ -222,8 +226,9 @@ fn apply_commands(
         return Ok(());
     }
     loop {
-        stream.waits_for_store =
-            (follower.as_mut()).is_some_and(|it| it.must_wait(&mut dispatcher.ctx, &stream.reader));
+        stream.waits_for_store = follower
+            .as_mut()
+            .is_some_and(|it| it.must_wait(&mut dispatcher.ctx, &stream.reader));
         if stream.waits_for_store {
             return Ok(());
         }
@@ -462,7 +467,10 @@ fn report_failed_command(
         "== CRITICAL == This replica is sending an error to its master: '{error}' after processing the \
              command '{name}'"
     );
-    (dispatcher.ctx.host).log(log_event::PRIMARY_COMMAND_FAILED, &line);
+    dispatcher
+        .ctx
+        .host
+        .log(log_event::PRIMARY_COMMAND_FAILED, &line);
     let behavior = dispatcher.ctx.config.replication.propagation_error_behavior;
     if behavior != PropagationError::Ignore {
         dispatcher.pending.shutdown = Shutdown::Failed(line);
@@ -490,5 +498,6 @@ fn sent_script<'a>(args: &Args<'a>) -> Option<&'a [u8]> {
 
 /// Whether the argument at `index` is `arg`, in upper or lower case.
 pub(crate) fn has_word(args: &Args<'_>, index: usize, arg: &[u8]) -> bool {
-    (args.try_get(index)).is_some_and(|it| it.eq_ignore_ascii_case(arg))
+    args.try_get(index)
+        .is_some_and(|it| it.eq_ignore_ascii_case(arg))
 }

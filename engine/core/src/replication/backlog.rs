@@ -198,7 +198,9 @@ mod tests {
         let all = sample(5 * BLOCK_BYTES + 3);
         let mut backlog = Backlog::new(0);
         backlog.append(&all);
-        let (mut at, mut received, mut reads) = (17, Vec::new(), 0);
+        let mut at = 17;
+        let mut received = Vec::new();
+        let mut reads = 0;
         while at < backlog.end() {
             let mut out = ReplyBuf::new();
             at = backlog.read(at, BLOCK_BYTES, &mut out);

@@ -82,7 +82,8 @@ mod tests {
 
     /// A sizer after seconds with the given rates, in bytes per second.
     fn at_rates(rates: &[u64]) -> BacklogSizer {
-        let (mut sizer, mut end) = (BacklogSizer::default(), 0);
+        let mut sizer = BacklogSizer::default();
+        let mut end = 0;
         sizer.sample(Micros::from_secs(1), 0, u64::MAX);
         for (secs, peak_rate) in (2..).zip(rates) {
             end += peak_rate;

@@ -89,7 +89,8 @@ fn replicaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.server.cluster.is_some() {
         return refuse("ERR REPLICAOF not allowed in cluster mode.");
     }
-    let (host, port) = (args.get(1), args.get(2));
+    let host = args.get(1);
+    let port = args.get(2);
     let client = ctx.session().peer_text();
     if ctx.server.replication.failover() != FailoverPhase::None {
         return refuse("ERR REPLICAOF not allowed while failing over.");
@@ -156,14 +157,19 @@ fn role(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
         return Ok(());
     }
     let describe = |replica: &Replica| {
-        let (port, offset) = (replica.port.to_string(), replica.acked_offset.to_string());
+        let port = replica.port.to_string();
+        let offset = replica.acked_offset.to_string();
         Some([
             roles::replica_address(replica, ctx.server.clients)?,
             port,
             offset,
         ])
     };
-    let online: Vec<_> = (ctx.server.replication.replicas.servers())
+    let online: Vec<_> = ctx
+        .server
+        .replication
+        .replicas
+        .servers()
         .filter(|replica| matches!(replica.stage, Stage::Loading | Stage::Online))
         .filter_map(describe)
         .collect();
@@ -183,9 +189,11 @@ fn replconf(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         return Err(CmdError::Syntax);
     }
     let argv: Vec<&[u8]> = args.iter_from(1).collect();
-    let (conn, now) = (ctx.conn, ctx.now.monotonic);
+    let conn = ctx.conn;
+    let now = ctx.now.monotonic;
     for pair in argv.chunks(2) {
-        let (option, value) = (pair[0], pair[1]);
+        let option = pair[0];
+        let value = pair[1];
         if is(option, "ack") {
             acknowledge(ctx, &argv);
             return Ok(());
@@ -235,7 +243,8 @@ fn snapshot_parts(names: &[u8]) -> Result<SnapshotParts, CmdError> {
         let text = "ERR Unsupported rdb-filter-only option: ";
         return Err(CmdError::quoting(text, name, ""));
     }
-    let (functions, keys) = (!names.is_empty(), false);
+    let functions = !names.is_empty();
+    let keys = false;
     Ok(SnapshotParts { functions, keys })
 }
 
@@ -254,9 +263,11 @@ fn take_offer(ctx: &mut ServerCtx<'_>, position: &[u8]) -> Outcome {
     if !ctx.may_run("replicaof") {
         return refuse("NOPERM Only a user who may run REPLICAOF can give data back");
     }
-    let (conn, now) = (ctx.conn, ctx.now.monotonic);
+    let conn = ctx.conn;
+    let now = ctx.now.monotonic;
     let row = ctx.server.replication.replicas.get_or_insert(conn, now);
-    let (address, port) = (roles::replica_address(row, ctx.server.clients), row.port);
+    let address = roles::replica_address(row, ctx.server.clients);
+    let port = row.port;
     let check = ctx.server.replication.restart_check.as_mut();
     let Some((check, address)) = check.zip(address) else {
         return refuse("ERR This server has served clients for too long to take over other data");
@@ -282,8 +293,11 @@ fn acknowledge(ctx: &mut ServerCtx<'_>, argv: &[&[u8]]) {
         pair.and_then(|pair| parse_u64(pair[1]))
     };
     if let Some(offset) = value("ack") {
-        let (conn, now) = (ctx.conn, ctx.now.monotonic);
-        (ctx.server.replication).acknowledge(conn, now, offset, value("fack"));
+        let conn = ctx.conn;
+        let now = ctx.now.monotonic;
+        ctx.server
+            .replication
+            .acknowledge(conn, now, offset, value("fack"));
         ctx.server.replication.update_restriction(now, ctx.config);
     }
 }
@@ -343,7 +357,8 @@ const FENCED: &str = "NOMASTERLINK Can't SYNC during a failover to another serve
 
 /// The client as a replica, for log lines: its address, and the port on which it listens.
 fn replica_name(ctx: &mut ServerCtx<'_>) -> String {
-    let (conn, now) = (ctx.conn, ctx.now.monotonic);
+    let conn = ctx.conn;
+    let now = ctx.now.monotonic;
     let row = ctx.server.replication.replicas.get_or_insert(conn, now);
     let address = roles::replica_address(row, ctx.server.clients).unwrap_or_default();
     match row.port {
@@ -357,7 +372,12 @@ fn start_sync(ctx: &mut ServerCtx<'_>, stage: Stage) -> Outcome {
         // Ignore a repeated SYNC or PSYNC: this client is already a replica.
         return Ok(());
     }
-    let port = (ctx.server.replication.replicas.get_mut(ctx.conn)).map_or(0, |row| row.port);
+    let port = ctx
+        .server
+        .replication
+        .replicas
+        .get_mut(ctx.conn)
+        .map_or(0, |row| row.port);
     let peer = ctx.session().socket_info.peer.clone();
     if let Some(primary) = ctx.server.replication.primary.as_deref()
         && !primary.is_online()
@@ -373,7 +393,8 @@ fn start_sync(ctx: &mut ServerCtx<'_>, stage: Stage) -> Outcome {
     if ctx.server.replication.fence.is_active {
         return refuse(FENCED);
     }
-    let (conn, now) = (ctx.conn, ctx.now.monotonic);
+    let conn = ctx.conn;
+    let now = ctx.now.monotonic;
     let row = ctx.server.replication.replicas.get_or_insert(conn, now);
     if row.parts != SnapshotParts::ALL && !row.supports_eof {
         // Only a diskless snapshot can be filtered, because an RDB file always has the whole dataset. The length of
@@ -387,7 +408,9 @@ fn start_sync(ctx: &mut ServerCtx<'_>, stage: Stage) -> Outcome {
         "the executor only answers requests"
     );
     let row = ctx.server.replication.replicas.get_or_insert(conn, now);
-    (row.stage, row.sync_since, row.last_heard) = (stage, now, now);
+    row.stage = stage;
+    row.sync_since = now;
+    row.last_heard = now;
     ctx.session().flags.set(SessionFlags::REPLICA);
     ctx.server.clients.update_memory(conn);
     Ok(())

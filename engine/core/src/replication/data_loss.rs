@@ -29,15 +29,20 @@ impl ServerReport {
     /// Parses the reply to INFO. `None` if it has no replication ID.
     #[must_use]
     pub fn read(info: &[u8]) -> Option<Self> {
-        let (mut run_id, mut is_primary, mut keys) = (Vec::new(), false, 0);
-        let (mut id, mut previous, mut first_own) = (None, None, None);
+        let mut run_id = Vec::new();
+        let mut is_primary = false;
+        let mut keys = 0;
+        let mut id = None;
+        let mut previous = None;
+        let mut first_own = None;
         let mut ancestors = Ancestors::default();
         for line in info.split(|byte| *byte == b'\n') {
             let line = line.strip_suffix(b"\r").unwrap_or(line);
             let Some(colon) = line.iter().position(|byte| *byte == b':') else {
                 continue;
             };
-            let (name, value) = (&line[..colon], &line[colon + 1..]);
+            let name = &line[..colon];
+            let value = &line[colon + 1..];
             match name {
                 b"run_id" => run_id = value.to_vec(),
                 b"role" => is_primary = value == b"master",
@@ -82,7 +87,10 @@ pub struct Ancestors([Option<(ReplicationId, u64)>; ANCESTORS_MAX]);
 impl Ancestors {
     /// Notes that the dataset has the changes of the stream `id` up to offset `end`.
     pub fn add(&mut self, id: ReplicationId, end: u64) {
-        let former = (self.0.iter()).position(|known| known.is_some_and(|known| known.0 == id));
+        let former = self
+            .0
+            .iter()
+            .position(|known| known.is_some_and(|known| known.0 == id));
         self.0[former.unwrap_or(0)..].rotate_left(1);
         self.0[ANCESTORS_MAX - 1] = Some((id, end));
     }

@@ -48,10 +48,8 @@ pub(super) fn disconnect_replicas(server: &mut ServerState) {
 
 /// Handles the loss of the connection to the primary: logs why, and plans the next attempt.
 pub(super) fn on_primary_lost(server: &mut ServerState, lost: &PrimaryLost) {
-    let (now, lacks_room) = (
-        server.now,
-        reason_to_stop_replica(&mut server.ctx()).is_some(),
-    );
+    let now = server.now;
+    let lacks_room = reason_to_stop_replica(&mut server.ctx()).is_some();
     let Some(primary) = server.replication.primary.as_deref_mut() else {
         return;
     };

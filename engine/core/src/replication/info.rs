@@ -8,7 +8,8 @@ use crate::admin::{InfoFields, View};
 
 /// Writes the `replication` section of INFO: the role, the primary, the replicas and their offsets.
 pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
-    let (replication, config) = (&view.ctx.server.replication, &view.ctx.config.replication);
+    let replication = &view.ctx.server.replication;
+    let config = &view.ctx.config.replication;
     match &replication.primary {
         Some(primary) => {
             out.put("role", "slave");
@@ -67,7 +68,8 @@ pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
 }
 
 fn replicas(view: &View<'_, '_>, out: &mut InfoFields) {
-    let (replication, config) = (&view.ctx.server.replication, &view.ctx.config.replication);
+    let replication = &view.ctx.server.replication;
+    let config = &view.ctx.config.replication;
     let now = view.ctx.now.monotonic;
     out.put("connected_slaves", replication.replicas.count());
     let lag = config.min_replicas_max_lag_secs;
@@ -93,10 +95,8 @@ fn replicas(view: &View<'_, '_>, out: &mut InfoFields) {
 
 fn primary_fields(view: &View<'_, '_>, primary: &Primary, out: &mut InfoFields) {
     let config = &view.ctx.config.replication;
-    let (now, offset) = (
-        view.ctx.now.monotonic,
-        view.ctx.server.replication.backlog.end(),
-    );
+    let now = view.ctx.now.monotonic;
+    let offset = view.ctx.server.replication.backlog.end();
     let is_up = primary.is_online();
     out.put("master_host", primary.host.to_text());
     out.put("master_port", primary.port);

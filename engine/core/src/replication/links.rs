@@ -17,7 +17,7 @@ use dovetail_seam::poller::{Close, Event, Reading};
 use dovetail_seam::replication::{Boundary, LINK_HOST, LinkConnection, LinkEvent, LinkRole};
 
 /// The maximum number of events of links per iteration. It limits how long clients wait for the end of the iteration.
-const EVENTS_PER_TURN: usize = 64;
+const EVENTS_PER_ITERATION: usize = 64;
 
 /// An open connection.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ impl Links {
     }
 
     /// Tells the links the role of this server. Returns false if they are not served yet, because the dataset is being loaded.
-    pub(crate) fn begin_turn(&mut self, server: &mut ServerState) -> bool {
+    pub(crate) fn begin_iteration(&mut self, server: &mut ServerState) -> bool {
         if server.is_loading() && self.role.is_none() {
             return false;
         }
@@ -117,7 +117,8 @@ impl Links {
             }
             // A link needs no password, because it is a part of the process.
             while let Some(connection) = link.accept() {
-                let (id, client_id) = (self.add(connection), server.clients.take_client_id());
+                let id = self.add(connection);
+                let client_id = server.clients.take_client_id();
                 let conn = Conn::new(id, client_id, no_socket(LINK_HOST), server.now.monotonic);
                 server.clients.add_detached(Box::new(conn));
             }
@@ -126,7 +127,7 @@ impl Links {
 
     /// The next input from a link, with its connection. An input without bytes is only a sign of life.
     pub(crate) fn next_input(&mut self) -> Option<(ConnId, Option<Vec<u8>>)> {
-        while self.handled < EVENTS_PER_TURN {
+        while self.handled < EVENTS_PER_ITERATION {
             let mut reading = self.open.iter_mut().filter(|it| it.reading == Reading::On);
             let (id, event) =
                 reading.find_map(|open| Some((open.id, open.connection.next_event()?)))?;
@@ -186,7 +187,7 @@ impl Links {
 
     /// When links must be served next: at once if events or actions are left over from this iteration, otherwise never.
     pub(crate) fn due(&self) -> Micros {
-        if self.handled == EVENTS_PER_TURN || !self.actions.is_empty() {
+        if self.handled == EVENTS_PER_ITERATION || !self.actions.is_empty() {
             AT_ONCE
         } else {
             NEVER
@@ -207,7 +208,9 @@ impl Links {
         for link in &mut server.replication.added_links {
             link.set_role(role);
         }
-        let links = (server.replication.replicas)
+        let links = server
+            .replication
+            .replicas
             .conns(&|row| row.conn.is_link() && role == LinkRole::Replica);
         for conn in links {
             server.clients.close_now(conn);

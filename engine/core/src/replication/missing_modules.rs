@@ -50,7 +50,10 @@ fn warning(replica: &mut Replica, modules: &[&Module], types: &[StoredType]) -> 
         }
         replica.checked_types.push(name);
         let is_announced = module_with_type(modules, name).is_some_and(|module| {
-            (replica.modules.iter()).any(|it| **it == *module.name.as_bytes())
+            replica
+                .modules
+                .iter()
+                .any(|it| **it == *module.name.as_bytes())
         });
         needed.extend((!is_announced).then(|| match module_name(modules, name) {
             Some(module) => format!("{name} (module '{module}')"),

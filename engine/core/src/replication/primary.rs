@@ -56,7 +56,10 @@ impl Sender {
         }
         self.append_replica_only_commands(server);
         let end = server.replication.backlog.end();
-        let lacking: Vec<_> = (server.replication.replicas.iter())
+        let lacking: Vec<_> = server
+            .replication
+            .replicas
+            .iter()
             .filter(|row| row.is_follower() && row.sent_offset < end)
             .map(|row| (row.conn, row.sent_offset))
             .collect();
@@ -67,7 +70,10 @@ impl Sender {
             let Some(conn) = server.clients.conn_to_write_to(id) else {
                 continue;
             };
-            let read = (server.replication.backlog).read(place, WINDOW_BYTES, &mut conn.output);
+            let read = server
+                .replication
+                .backlog
+                .read(place, WINDOW_BYTES, &mut conn.output);
             debug_assert!(
                 place < read && read <= end,
                 "{id:?} has the changes up to {place} and was sent those up to {read}"
@@ -100,7 +106,8 @@ impl Sender {
         let period = u64::from(server.config.replication.repl_ping_replica_period_secs);
         let since_ping = server.now.monotonic.minus(self.last_ping);
         if (self.needs_ping || since_ping >= Micros::from_secs(period)) && !is_last {
-            (self.last_ping, self.needs_ping) = (server.now.monotonic, false);
+            self.last_ping = server.now.monotonic;
+            self.needs_ping = false;
             command(&mut replica_only, [b"PING"]);
         }
         // Send no GETACK during a cluster failover: the replica waits for exactly the offset that it was told.
@@ -194,13 +201,17 @@ pub(super) fn check_replicas(server: &mut ServerState) {
 /// Ends the full resync of a replica that executes changes, and has been sent all of them.
 fn end_full_resync(server: &mut ServerState, row: &Replica) {
     let replication = &mut server.replication;
-    let is_loaded = (row.full_resync).is_some_and(|resync| row.acked_offset > resync.offset);
+    let is_loaded = row
+        .full_resync
+        .is_some_and(|resync| row.acked_offset > resync.offset);
     if is_loaded
         && row.sent_offset == replication.backlog.end()
         && let Some(known) = replication.replicas.get_mut(row.conn)
     {
         known.full_resync = None;
-        (replication.overruns).forget(&replica_name(row, &server.clients));
+        replication
+            .overruns
+            .forget(&replica_name(row, &server.clients));
     }
 }
 

@@ -266,8 +266,9 @@ impl Primary {
             return Ok(false);
         }
         self.run_id = report.map(|report| report.run_id.clone());
-        self.ancestors =
-            (report.map(|report| dataset_summary.ancestors_of(report))).unwrap_or_default();
+        self.ancestors = report
+            .map(|report| dataset_summary.ancestors_of(report))
+            .unwrap_or_default();
         if self.promotion == Promotion::Pending {
             self.promotion = Promotion::Requested;
         }
@@ -313,7 +314,7 @@ impl Primary {
     /// Whether this is the primary at `host` and `port`.
     #[must_use]
     pub(crate) fn is_at(&self, host: &Text, port: u16) -> bool {
-        self.port == port && (self.host.as_bytes()).eq_ignore_ascii_case(host.as_bytes())
+        self.port == port && self.host.as_bytes().eq_ignore_ascii_case(host.as_bytes())
     }
 
     /// Whether the primary has the IP address of `peer` and listens on `port`.
@@ -334,7 +335,9 @@ impl Primary {
         peer: Option<Endpoint>,
         now: Micros,
     ) {
-        (self.conn, self.peer, self.last_heard) = (PrimaryConn::Connecting(ticket), peer, now);
+        self.conn = PrimaryConn::Connecting(ticket);
+        self.peer = peer;
+        self.last_heard = now;
         // These changes follow a snapshot that was not loaded.
         self.unapplied = Vec::new();
     }
@@ -345,7 +348,8 @@ impl Primary {
         receiver: SnapshotReceiver,
         file: Option<ReceivedFile>,
     ) {
-        let (ticket, place) = (self.conn.ticket(), self.conn.snapshot_place());
+        let ticket = self.conn.ticket();
+        let place = self.conn.snapshot_place();
         debug_assert!(ticket.is_some(), "a snapshot arrives without a connection");
         if let Some(ticket) = ticket {
             let receiving = Receiving {
@@ -365,7 +369,8 @@ impl Primary {
             debug_assert!(false, "there is no snapshot to load");
             return None;
         };
-        (self.was_online, self.predecessor_contact) = (false, None);
+        self.was_online = false;
+        self.predecessor_contact = None;
         Some((ticket, receiving))
     }
 
@@ -381,14 +386,17 @@ impl Primary {
             "these changes belong to another connection"
         );
         self.conn = PrimaryConn::Online(ticket, self.take_early_changes(offset));
-        (self.was_online, self.stop_reason) = (true, None);
+        self.was_online = true;
+        self.stop_reason = None;
         self.data_loss_policy = DataLossPolicy::Nothing;
-        (self.online_since, self.last_heard) = (now, now);
+        self.online_since = now;
+        self.last_heard = now;
     }
 
     /// Notes that the snapshot at `offset` is loaded. The connection may have ended meanwhile.
     pub(crate) fn end_loading(&mut self, offset: u64, now: Micros) {
-        (self.stop_reason, self.awaits_first_change) = (None, true);
+        self.stop_reason = None;
+        self.awaits_first_change = true;
         self.next_ack = now.plus(FIRST_ACK_PERIOD);
         if !self.unapplied.is_empty() {
             self.leftover = Some(self.take_early_changes(offset));

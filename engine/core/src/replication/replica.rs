@@ -80,7 +80,8 @@ impl Follower {
     /// Sends something to the primary every second, and closes the connection if the primary was silent for
     /// `repl-timeout`.
     fn keep_connection_alive(&mut self, server: &mut ServerState) {
-        let (now, timeout) = (server.now.monotonic, server.repl_timeout());
+        let now = server.now.monotonic;
+        let timeout = server.repl_timeout();
         let Some(primary) = server.replication.primary.as_deref_mut() else {
             return;
         };
@@ -118,12 +119,12 @@ impl Follower {
         let Some(ticket) = conn.and_then(PrimaryConn::ticket) else {
             return;
         };
-        let (offset, durable) = (
-            offset.to_string(),
-            server.persistence.progress().durable_offset,
-        );
-        let durable =
-            (server.persistence.keeps_log()).then(|| self.logged.durable(durable).to_string());
+        let offset = offset.to_string();
+        let durable = server.persistence.progress().durable_offset;
+        let durable = server
+            .persistence
+            .keeps_log()
+            .then(|| self.logged.durable(durable).to_string());
         let mut words = vec!["REPLCONF", "ACK", &offset];
         if let Some(durable) = &durable {
             words.extend(["FACK", durable]);
@@ -246,7 +247,8 @@ fn connect_to_primary(server: &mut ServerState, links: &mut Links) {
         primary.conn = PrimaryConn::Down(server.now.monotonic.plus(ROOM_PERIOD));
         return;
     }
-    let (name, port) = (primary.host.to_text(), primary.port);
+    let name = primary.host.to_text();
+    let port = primary.port;
     if name == LINK_HOST {
         return follow_link(server, links);
     }

@@ -82,7 +82,11 @@ fn has_heard_replicas(server: &ServerState, check: &RestartCheck) -> bool {
 fn awaits_log(server: &ServerState, check: &RestartCheck) -> bool {
     let links = server.replication.added_links.iter();
     let mut states = links.filter_map(|link| Some(link.status()?.state));
-    let has_asked = (server.replication.replicas.iter()).any(|row| row.conn.is_link());
+    let has_asked = server
+        .replication
+        .replicas
+        .iter()
+        .any(|row| row.conn.is_link());
     server.replication.must_compare
         && !has_asked
         && !check.has_offer_of(LINK_HOST)

@@ -56,7 +56,10 @@ impl Snapshots {
             return false;
         }
         let mut has_continued = false;
-        let asking: Vec<_> = (server.replication.replicas.iter())
+        let asking: Vec<_> = server
+            .replication
+            .replicas
+            .iter()
             .map(|row| (row.conn, row.stage, row.supports_psync2))
             .filter(|row| matches!(row.1, Stage::PsyncRequested(_) | Stage::SyncRequested))
             .collect();
@@ -90,7 +93,9 @@ impl Snapshots {
                 ("replica", LogValue::Text(&replica)),
                 ("reason", LogValue::Text(&reason)),
             ];
-            (server.host).log_with(log_event::REPLICA_FULL_RESYNC, &line, &fields);
+            server
+                .host
+                .log_with(log_event::REPLICA_FULL_RESYNC, &line, &fields);
             server.replication.resyncs.full += 1;
             server.replication.resyncs.last_reason = reason;
             if let Some(row) = server.replication.replicas.get_mut(id) {
@@ -102,7 +107,10 @@ impl Snapshots {
 
     /// Begins a snapshot for the replicas that wait, unless it is better to wait for more replicas. Returns whether it has begun.
     fn begin_replica_snapshot(&mut self, server: &mut ServerState) -> bool {
-        let mut waiting: Vec<_> = (server.replication.replicas.iter())
+        let mut waiting: Vec<_> = server
+            .replication
+            .replicas
+            .iter()
             .filter(|row| matches!(row.stage, Stage::WaitingForSnapshot(_)))
             .filter(|row| {
                 retry_after_overrun(server, row).is_none_or(|at| at <= server.now.monotonic)
@@ -121,7 +129,11 @@ impl Snapshots {
         let enough = settings.repl_diskless_sync_max_replicas as usize;
         // Do not delay the snapshot for a restarted primary that copies its data back: it serves no client until
         // then.
-        let is_loan = (server.replication.primary.as_deref()).is_some_and(Primary::needs_data);
+        let is_loan = server
+            .replication
+            .primary
+            .as_deref()
+            .is_some_and(Primary::needs_data);
         let is_early = settings.repl_diskless_sync
             && !is_loan
             && parts == SnapshotParts::ALL
@@ -168,10 +180,8 @@ impl Snapshots {
 
     /// Tells a replica about the snapshot that has just begun. `is_sent` says that it is sent without a file.
     fn promise_snapshot(&self, server: &mut ServerState, row: &Replica, is_sent: bool) {
-        let (offset, child) = (
-            server.replication.backlog.end(),
-            server.persistence.saves_begun(),
-        );
+        let offset = server.replication.backlog.end();
+        let child = server.persistence.saves_begun();
         if row.stage == Stage::WaitingForSnapshot(SyncCommand::Psync) {
             let id = server.replication.history.id;
             let line = format!("+FULLRESYNC {id} {offset}\r\n");
@@ -232,7 +242,10 @@ impl Snapshots {
             self.forward_child_output(server);
             self.give_up_if_writes_wait(server);
         }
-        let copying: Vec<_> = (server.replication.replicas.iter())
+        let copying: Vec<_> = server
+            .replication
+            .replicas
+            .iter()
             .filter_map(|row| match row.stage {
                 Stage::ReceivingFile(copying) => Some((row.conn, copying)),
                 _ => None,
@@ -277,7 +290,12 @@ impl Snapshots {
             return;
         }
         let child = server.persistence.saves_begun();
-        if (server.replication.replicas.iter()).any(|row| row.stage.save_number() == Some(child)) {
+        if server
+            .replication
+            .replicas
+            .iter()
+            .any(|row| row.stage.save_number() == Some(child))
+        {
             return;
         }
         let was_for_replicas = self.file_child.take() == Some(child);
@@ -308,7 +326,10 @@ impl Snapshots {
             !receivers.is_empty(),
             "the snapshot is read although no replica wants it"
         );
-        while (receivers.iter()).all(|id| server.has_output_room(*id, WINDOW_BYTES)) {
+        while receivers
+            .iter()
+            .all(|id| server.has_output_room(*id, WINDOW_BYTES))
+        {
             let Some(piece) = server.persistence.take_replica_snapshot(&mut *server.host) else {
                 // The child may have finished: check now instead of waiting for the next cron cycle.
                 if let Some(ended) = check_save(server) {
@@ -357,7 +378,8 @@ impl Snapshots {
         for id in &receivers {
             server.append_output(*id, mark.as_bytes());
             if let Some(row) = server.replication.replicas.get_mut(*id) {
-                (row.stage, row.last_heard) = (Stage::Loading, server.now.monotonic);
+                row.stage = Stage::Loading;
+                row.last_heard = server.now.monotonic;
             }
             close_if_snapshot_only(server, *id);
         }
@@ -396,7 +418,9 @@ impl Snapshots {
         let replica = replica_name(server, id);
         let line = format!("Synchronization with replica {replica} succeeded");
         let fields = [("replica", LogValue::Text(&replica))];
-        (server.host).log_with(log_event::REPLICA_SYNCED, &line, &fields);
+        server
+            .host
+            .log_with(log_event::REPLICA_SYNCED, &line, &fields);
         close_if_snapshot_only(server, id);
     }
 }
@@ -404,7 +428,10 @@ impl Snapshots {
 /// Disconnects replicas whose snapshot was cancelled, for example by FLUSHALL. They already know its
 /// offset, so they must reconnect and ask again.
 fn drop_replicas_without_snapshot(server: &mut ServerState) {
-    let running = (server.persistence.running_save()).map(|_| server.persistence.saves_begun());
+    let running = server
+        .persistence
+        .running_save()
+        .map(|_| server.persistence.saves_begun());
     let abandoned = server.replication.replicas.conns(&|row| {
         let is_cancelled = |save| running != Some(save);
         row.stage.save_number().is_some_and(is_cancelled)
@@ -444,7 +471,8 @@ fn full_resync_reason(server: &ServerState, place: Option<(ReplicationId, u64)>)
     if replication.backlog.covers(offset) {
         return None;
     }
-    let (begin, end) = (replication.backlog.begin(), replication.backlog.end());
+    let begin = replication.backlog.begin();
+    let end = replication.backlog.end();
     Some(format!(
         "it needs the changes after offset {offset}, but the backlog has only {begin} to {end} (see \
              repl-backlog-size)"
@@ -468,8 +496,9 @@ fn accept_partial_resync(server: &mut ServerState, id: ConnId, offset: u64, supp
     server.replication.wants_acks |= server.replication.waits_for_acks();
     if let Some(row) = server.replication.replicas.get_mut(id) {
         row.stage = Stage::Online;
-        (row.sent_offset, row.acked_offset, row.last_heard) =
-            (offset, offset, server.now.monotonic);
+        row.sent_offset = offset;
+        row.acked_offset = offset;
+        row.last_heard = server.now.monotonic;
     }
 
     let replica = replica_name(server, id);
@@ -482,7 +511,9 @@ fn accept_partial_resync(server: &mut ServerState, id: ConnId, offset: u64, supp
         ("replica", LogValue::Text(&replica)),
         ("bytes", LogValue::Number(lacks)),
     ];
-    (server.host).log_with(log_event::REPLICA_PARTIAL_RESYNC, &line, &fields);
+    server
+        .host
+        .log_with(log_event::REPLICA_PARTIAL_RESYNC, &line, &fields);
     server.update_restriction();
 }
 

@@ -32,12 +32,16 @@ pub(crate) fn become_primary(ctx: &mut ServerCtx<'_>) {
     ctx.config.replication.replicaof = ReplicaOf(None);
     ctx.server.replication.must_compare = false;
     let Some(primary) = ctx.server.replication.primary.take() else {
-        return (ctx.server.replication).update_restriction(ctx.now.monotonic, ctx.config);
+        return ctx
+            .server
+            .replication
+            .update_restriction(ctx.now.monotonic, ctx.config);
     };
     if primary.host.as_bytes() == LINK_HOST.as_bytes() && primary.loan.is_none() {
         // This server followed a shared log instead of a primary, and that log may hold changes that it has not
         // read.
-        let (now, changes) = (ctx.now.monotonic, ctx.keyspace.change_count());
+        let now = ctx.now.monotonic;
+        let changes = ctx.keyspace.change_count();
         ctx.server.replication.restart_check = Some(RestartCheck::new(now, changes, true));
         ctx.server.replication.must_compare = true;
     }
@@ -85,10 +89,8 @@ pub(crate) fn become_replica_of(
     ctx.config.replication.replicaof = ReplicaOf(Some((host, port)));
     ctx.server.replication.fence.is_active = false;
     ctx.server.replication.restart_check = None;
-    (
-        ctx.server.replication.is_complete,
-        ctx.server.replication.must_compare,
-    ) = (false, false);
+    ctx.server.replication.is_complete = false;
+    ctx.server.replication.must_compare = false;
     let left = ctx.server.replication.primary.replace(Box::new(primary));
     finish_role_change(ctx, left);
 }

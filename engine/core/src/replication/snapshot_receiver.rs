@@ -157,8 +157,10 @@ mod tests {
     /// Receives `wire` in pieces of `len` bytes. Returns the snapshot, the bytes after it, and the final
     /// state.
     fn receive(ends: SnapshotEnd, wire: &[u8], len: usize) -> (Vec<u8>, Vec<u8>, ReceiveState) {
-        let (mut kept, mut left) = (Vec::new(), Vec::new());
-        let (mut receiver, mut end) = (SnapshotReceiver::new(ends), ReceiveState::Incomplete);
+        let mut kept = Vec::new();
+        let mut left = Vec::new();
+        let mut receiver = SnapshotReceiver::new(ends);
+        let mut end = ReceiveState::Incomplete;
         for mut piece in wire.chunks(len) {
             if end == ReceiveState::Incomplete {
                 let mut write = |part: &[u8]| {

@@ -251,7 +251,11 @@ impl Replication {
             // The directive takes only registered names, and `async`.
             self.ack_policy = (row.unwrap_or(&ASYNCHRONOUS).open)(self.copies);
             self.policy_waits = self.ack_policy.needs_acks();
-            for replica in (self.replicas.servers()).filter(|row| row.stage == Stage::Online) {
+            for replica in self
+                .replicas
+                .servers()
+                .filter(|row| row.stage == Stage::Online)
+            {
                 self.ack_policy.on_ack(replica.conn, replica.acked_offset);
             }
         }
@@ -493,7 +497,8 @@ impl Replication {
 
     fn lacks_replicas(&self, now: Micros, config: &Config) -> bool {
         let this = &config.replication;
-        let (wanted, lag) = (this.min_replicas_to_write, this.min_replicas_max_lag_secs);
+        let wanted = this.min_replicas_to_write;
+        let lag = this.min_replicas_max_lag_secs;
         wanted > 0 && lag > 0 && self.good_replicas(now, lag) < wanted as usize
     }
 
@@ -542,7 +547,8 @@ impl Replication {
     /// Notes how much of a snapshot file the replica `conn` has been sent. After the last byte, the replica is online.
     pub(crate) fn note_file_sent(&mut self, conn: ConnId, transfer: FileTransfer, now: Micros) {
         if let Some(row) = self.replicas.get_mut(conn) {
-            (row.stage, row.last_heard) = (Stage::ReceivingFile(transfer), now);
+            row.stage = Stage::ReceivingFile(transfer);
+            row.last_heard = now;
             if transfer.at == transfer.len {
                 row.stage = Stage::Online;
                 self.backlog_sizer.note_sync(now.minus(row.sync_since));
@@ -581,10 +587,14 @@ impl Replication {
     /// `None`, because its output may stop in the middle of a change.
     #[must_use]
     pub(crate) fn boundary_for(&self, conn: ConnId) -> Option<Boundary> {
-        let (offset, db) = (self.backlog.end(), self.db);
+        let offset = self.backlog.end();
+        let db = self.db;
         let has_all =
             |row: &Replica| row.conn == conn && row.is_follower() && row.sent_offset == offset;
-        (self.replicas.iter().any(has_all)).then_some(Boundary { offset, db })
+        self.replicas
+            .iter()
+            .any(has_all)
+            .then_some(Boundary { offset, db })
     }
 
     /// Converts an offset of the propagated changes to one of the replication stream. 0 if the stream began
@@ -618,7 +628,11 @@ impl Replication {
     /// false if the primary has not reported that position, and `id` is only a random one.
     pub(crate) fn adopt_snapshot(&mut self, id: ReplicationId, offset: u64, is_known: bool) {
         self.history = History::new(id);
-        self.ancestors = (self.primary.as_ref().map(|it| it.ancestors)).unwrap_or_default();
+        self.ancestors = self
+            .primary
+            .as_ref()
+            .map(|it| it.ancestors)
+            .unwrap_or_default();
         self.backlog = Backlog::new(offset);
         self.last_change = is_known.then_some(offset);
         self.is_streaming = true;
@@ -688,7 +702,10 @@ impl Replication {
 
     /// Trims the backlog to its configured size, but keeps everything that a connected replica still needs.
     pub(crate) fn trim(&mut self, config: &Config) {
-        let kept = (self.backlog.end()).saturating_sub(self.backlog_bytes(config));
+        let kept = self
+            .backlog
+            .end()
+            .saturating_sub(self.backlog_bytes(config));
         let needed = self.replicas.oldest_needed_offset().unwrap_or(u64::MAX);
         self.backlog.forget(kept.min(needed));
     }

@@ -23,7 +23,10 @@ pub(super) fn end_handshake(
     server: &mut ServerState,
     ticket: ConnectTicket,
 ) -> Result<(), PrimaryLost> {
-    let expected = (server.cluster.as_deref()).and_then(|bus| bus.present_view().me().primary);
+    let expected = server
+        .cluster
+        .as_deref()
+        .and_then(|bus| bus.present_view().me().primary);
     if let Some(PrimaryConn::Handshaking(_, handshake)) = server.replication.primary_conn()
         && let Some(id) = &handshake.node_id
         && expected.is_some_and(|expected| NodeId::parse(id) != Some(expected))
@@ -32,11 +35,10 @@ pub(super) fn end_handshake(
             "The node at the address of MASTER is another one: this replica keeps its own data";
         return Err(PrimaryLost::new(line));
     }
-    let (id, offset) = (
-        server.replication.history.id,
-        server.replication.backlog.end(),
-    );
-    let (dataset_summary, mut request) = (dataset_summary(server), Vec::new());
+    let id = server.replication.history.id;
+    let offset = server.replication.backlog.end();
+    let dataset_summary = dataset_summary(server);
+    let mut request = Vec::new();
     let Some(primary) = server.replication.primary.as_deref_mut() else {
         return Ok(());
     };
@@ -52,7 +54,8 @@ pub(super) fn end_handshake(
 
 /// The data that this replica would lose in a full resync.
 fn dataset_summary(server: &ServerState) -> DatasetSummary {
-    let (replication, settings) = (&server.replication, &server.config.replication);
+    let replication = &server.replication;
+    let settings = &server.config.replication;
     let primary = replication.primary.as_deref();
     let keys: usize = server.keyspace.iter().map(|db| db.len()).sum();
     // Leave out expired keys: a replica still stores them, because it does not delete them itself.

@@ -14,7 +14,7 @@ use dovetail_dataset::value::rebuild::ExpireTimeCommand;
 use dovetail_dataset::value::{Kind, kind_of};
 
 /// How many hash-table buckets, of keys or of elements, the search for expire times visits in an iteration.
-const STEPS_PER_TURN: u32 = 64;
+const STEPS_PER_ITERATION: u32 = 64;
 
 /// The position of the scan that sends replicas the expire times of hash fields and set members.
 #[derive(Debug, Default)]
@@ -63,7 +63,7 @@ impl Deadlines {
         if !has_deadline_stream(server) {
             return;
         }
-        for _ in 0..STEPS_PER_TURN {
+        for _ in 0..STEPS_PER_ITERATION {
             if must_deadlines_wait(server) {
                 break;
             }
@@ -110,7 +110,9 @@ fn must_deadlines_wait(server: &ServerState) -> bool {
 
 /// Propagates the expire times of some elements of a key. Returns the next cursor, 0 at the end.
 fn record_deadlines(server: &mut ServerState, found: &FoundKey) -> u64 {
-    let (db, key, cursor) = (found.db, &*found.key, found.cursor);
+    let db = found.db;
+    let key = &*found.key;
+    let cursor = found.cursor;
     let name = server.keyspace.key(key);
     let entry = server.keyspace.peek_db(db).peek(&name);
     let Some(entry) = entry.filter(|entry| is_expiring_tag(entry.tag())) else {
@@ -123,7 +125,8 @@ fn record_deadlines(server: &mut ServerState, found: &FoundKey) -> u64 {
     let propagation = &mut server.propagation;
     scan_expire_times(entry, cursor, &mut |element, at| {
         let at = Digits::of_u64(at);
-        let (name, keyword) = (command.name.as_bytes(), command.keyword.as_bytes());
+        let name = command.name.as_bytes();
+        let keyword = command.keyword.as_bytes();
         propagation.record_optional(db, &[name, key, at.as_bytes(), keyword, b"1", element]);
     })
 }

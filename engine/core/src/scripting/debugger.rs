@@ -107,7 +107,8 @@ pub(super) fn next_debugger_step(
         ctx.host.log(log_event::SCRIPT_BLOCKS, line);
     }
     debugging.is_detached |= step == Resume::Detach;
-    (debugging.is_stopped, debugging.ran) = (false, 0);
+    debugging.is_stopped = false;
+    debugging.ran = 0;
     Some(step)
 }
 

@@ -203,7 +203,7 @@ impl Dispatcher<'_> {
         // Discard the earlier replies in the child: the parent process sends them.
         self.ctx.reply.buf.clear(0);
         let start = CommandStart {
-            began_ns: (self.ctx.stopwatch)(),
+            began_ns: (self.ctx.clock_ns)(),
             reply_bytes: 0,
             db: self.ctx.db,
         };
@@ -365,7 +365,7 @@ impl Dispatcher<'_> {
                         command.map(|command| is_allowed_by_rules(&self.ctx, command, &args)),
                     )
                 }
-                Yield::Clock => Resume::Clock((self.ctx.stopwatch)()),
+                Yield::Clock => Resume::Clock((self.ctx.clock_ns)()),
                 Yield::Finished(end) => return VmEnd::Finished(end),
                 Yield::Stopped => return VmEnd::Stopped,
                 Yield::Ready | Yield::Compiled(_) => Resume::Continue,
@@ -376,7 +376,8 @@ impl Dispatcher<'_> {
     /// Runs one command that the script calls. The reply goes back to the script.
     fn run_script_command(&mut self, running: &mut RunningScript) {
         let buffers = running.vm.buffers();
-        let (words, mut buf) = (buffers.words.take(), buffers.reply.take());
+        let words = buffers.words.take();
+        let mut buf = buffers.reply.take();
         buf.clear(REPLY_KEPT_BYTES);
         buf.limit(self.ctx.reply.buf.most().max(REPLY_KEPT_BYTES));
         let reply = Reply {
@@ -395,7 +396,9 @@ impl Dispatcher<'_> {
         if called.is_ok() && nested.ctx.reply.buf.len() > REPLY_KEPT_BYTES {
             // The script may hold the largest value that it reads.
             let input = usize::try_from(nested.ctx.input(&words.args())).unwrap_or(usize::MAX);
-            (buffers.budget_bytes).update(|bytes| bytes.map(|bytes| bytes.max(input)));
+            buffers
+                .budget_bytes
+                .update(|bytes| bytes.map(|bytes| bytes.max(input)));
         }
         let ServerCtx {
             db,
@@ -406,7 +409,8 @@ impl Dispatcher<'_> {
             ..
         } = nested.ctx;
         let ctx = &mut self.ctx;
-        (ctx.db, ctx.measured_ns) = (db, measured_ns);
+        ctx.db = db;
+        ctx.measured_ns = measured_ns;
         if !own_messages.is_empty() {
             ctx.server.own_messages.append(&mut own_messages);
         }
@@ -457,7 +461,7 @@ impl Dispatcher<'_> {
             !self.ctx.replays_records(),
             "the changes after this script would overtake it"
         );
-        let millis = (self.ctx.stopwatch)().saturating_sub(running.begun) / 1_000_000;
+        let millis = (self.ctx.clock_ns)().saturating_sub(running.begun) / 1_000_000;
         let name = self.ctx.server.scripts.name_of(&running.run.callee);
         let (function, kill) = match &running.run.callee {
             Callee::Script(_) => (None, "SCRIPT KILL"),
@@ -562,7 +566,13 @@ impl Dispatcher<'_> {
             self.ctx.server.scripts.busy.is_some(),
             "other clients would not know that the server is busy"
         );
-        let is_killed = (self.ctx.server.scripts.busy.as_ref()).is_some_and(|busy| busy.is_killed);
+        let is_killed = self
+            .ctx
+            .server
+            .scripts
+            .busy
+            .as_ref()
+            .is_some_and(|busy| busy.is_killed);
         let with = match (is_killed, suspended.running.debugging.is_some()) {
             (true, _) => Resume::Kill(KillReason::ByUser),
             (false, false) => suspended.running.after_tick.clone(),
@@ -582,7 +592,8 @@ impl Dispatcher<'_> {
             busy.now = now;
         }
         let running = &mut suspended.running;
-        (running.since, running.ticks) = (self.ctx.measured_ns, 0);
+        running.since = self.ctx.measured_ns;
+        running.ticks = 0;
         let driven = self.run_vm(running, with, SLICE_NANOS);
         if matches!(driven, VmEnd::TimeUp | VmEnd::Stopped) {
             match driven {
@@ -656,7 +667,7 @@ impl Dispatcher<'_> {
 
 /// How long the script or its current slice has run, in nanoseconds.
 pub(super) fn time_of_slice(ctx: &ServerCtx<'_>, running: &RunningScript) -> u64 {
-    match (ctx.stopwatch)().saturating_sub(running.since) {
+    match (ctx.clock_ns)().saturating_sub(running.since) {
         0 => running.ticks.saturating_mul(TICK_NANOS),
         measured => measured,
     }
@@ -684,7 +695,8 @@ pub(crate) fn run_script_slice(server: &mut ServerState) -> Option<ConnId> {
 
 /// Tells `vm` the limits of the script that it runs next.
 fn give_budget(ctx: &mut ServerCtx<'_>, vm: &LuaVm, args: &Args<'_>) {
-    let (limits, buffers) = (ctx.limits(), vm.buffers());
+    let limits = ctx.limits();
+    let buffers = vm.buffers();
     let bytes = limits.memory.saturating_add(request_input(args));
     let most = limits
         .memory

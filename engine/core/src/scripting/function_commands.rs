@@ -138,7 +138,8 @@ fn flush(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn list(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    let (mut pattern, mut has_code) = (None, false);
+    let mut pattern = None;
+    let mut has_code = false;
     let mut words = args.iter_from(2);
     while let Some(arg) = words.next() {
         if is(arg, "withcode") && !has_code {

@@ -30,7 +30,7 @@ use dovetail_base::ids::PRIMARY;
 use dovetail_base::rng::Rng;
 use dovetail_base::{ConnId, Micros, Now};
 use dovetail_cluster::{ClusterBus, NodeId};
-use dovetail_command::ctx::Stopwatch;
+use dovetail_command::ctx::MonotonicClock;
 use dovetail_command::module::shards::Fanout;
 use dovetail_command::module::{self, ModuleStates};
 use dovetail_command::{CommandTable, Propagation};
@@ -90,7 +90,7 @@ pub(crate) struct PendingWork {
 pub(crate) struct ServerState {
     /// When the present iteration began.
     pub(crate) now: Now,
-    pub(crate) stopwatch: Stopwatch,
+    pub(crate) clock_ns: MonotonicClock,
     pub(crate) budget: Budget,
 
     // The state of the features, and what they share.
@@ -171,7 +171,7 @@ impl ServerState {
         replication.add_links(options.replication_links);
         Ok(Self {
             now: keyspace.now(),
-            stopwatch: options.stopwatch,
+            clock_ns: options.clock_ns,
             budget: Budget::default(),
             keyspace,
             clients: Clients::new(rng.bits()),
@@ -213,7 +213,7 @@ impl ServerState {
 
     /// A runner for the server itself, without a client.
     pub(crate) fn own_dispatcher(&mut self) -> Dispatcher<'_> {
-        self.lend(INTERNAL, None, (self.stopwatch)())
+        self.lend(INTERNAL, None, (self.clock_ns)())
     }
 
     /// A runner for the commands of `conn`, which writes their replies to `replies`.
@@ -222,7 +222,7 @@ impl ServerState {
         conn: ConnId,
         replies: &'a mut ReplyBuf,
     ) -> Dispatcher<'a> {
-        self.lend(conn, Some(replies), (self.stopwatch)())
+        self.lend(conn, Some(replies), (self.clock_ns)())
     }
 
     /// Calls `run` with a runner for a client. The replies are sent to the client.
@@ -274,7 +274,7 @@ impl ServerState {
                 host: &mut *self.host,
                 command: u16::MAX,
                 first_key_hash: None,
-                stopwatch: self.stopwatch,
+                clock_ns: self.clock_ns,
                 measured_ns,
                 server: Subsystems {
                     clients: &mut self.clients,

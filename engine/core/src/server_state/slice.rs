@@ -8,7 +8,7 @@
 use super::ServerState;
 use crate::stats::Job;
 use dovetail_base::{Micros, Now};
-use dovetail_command::ctx::Stopwatch;
+use dovetail_command::ctx::MonotonicClock;
 use dovetail_config::Config;
 
 /// How long a job with a [`Pace`] pauses between two of its slices.
@@ -40,7 +40,7 @@ impl Budget {
 #[must_use]
 pub(crate) struct TimeSlice {
     job: Job,
-    stopwatch: Stopwatch,
+    clock_ns: MonotonicClock,
     shares: u32,
     /// The monotonic time when the slice began.
     begun: u64,
@@ -55,10 +55,10 @@ pub(crate) struct TimeSlice {
 impl TimeSlice {
     /// Begins a slice without limits.
     pub(crate) fn begin(server: &ServerState, job: Job) -> Self {
-        let begun = (server.stopwatch)();
+        let begun = (server.clock_ns)();
         Self {
             job,
-            stopwatch: server.stopwatch,
+            clock_ns: server.clock_ns,
             shares: server.budget.shares(job),
             begun,
             reading: begun,
@@ -84,7 +84,7 @@ impl TimeSlice {
     /// Counts a step. Returns whether another one may follow.
     pub(crate) fn goes_on(&mut self) -> bool {
         self.steps_left = self.steps_left.saturating_sub(1);
-        self.reading = (self.stopwatch)();
+        self.reading = (self.clock_ns)();
         self.is_used_up = self.steps_left == 0 || self.reading >= self.ends;
         !self.is_used_up
     }
@@ -101,7 +101,7 @@ impl TimeSlice {
 
     /// Ends the slice, and adds its time to the statistics of its job. Returns that time in nanoseconds.
     pub(crate) fn finish(self, server: &mut ServerState) -> u64 {
-        let nanos = (self.stopwatch)().saturating_sub(self.begun);
+        let nanos = (self.clock_ns)().saturating_sub(self.begun);
         server.stats.counters.jobs.add(self.job, nanos);
         server.budget.busy_now |= u32::from(self.is_used_up) << self.job as u32;
         nanos
@@ -158,17 +158,17 @@ mod tests {
     #[test]
     fn busy_jobs_share_one_budget() {
         let mut server = ServerState::new(EngineOptions::bare(&[], 1)).unwrap();
-        let mut turn = |jobs: &[Job]| {
+        let mut tick = |jobs: &[Job]| {
             server.budget.renew();
             jobs.iter()
                 .map(|job| steps(&mut server, *job))
                 .collect::<Vec<_>>()
         };
         let all = [Job::Expiry, Job::Snapshot, Job::Defrag];
-        assert_eq!(turn(&all[..1]), [12]);
-        assert_eq!(turn(&all), [12, 6, 6]);
-        assert_eq!(turn(&all), [4, 4, 4]);
-        assert_eq!(turn(&all[..1]), [4]);
-        assert_eq!(turn(&all[..1]), [12]);
+        assert_eq!(tick(&all[..1]), [12]);
+        assert_eq!(tick(&all), [12, 6, 6]);
+        assert_eq!(tick(&all), [4, 4, 4]);
+        assert_eq!(tick(&all[..1]), [4]);
+        assert_eq!(tick(&all[..1]), [12]);
     }
 }

@@ -48,7 +48,7 @@ impl Signals {
 
     /// Begins a shutdown that was waiting for a script, for the primary's changes, or for the AOF's first base file to be
     /// written.
-    pub(crate) fn turn(&mut self, server: &mut ServerState) {
+    pub(crate) fn tick(&mut self, server: &mut ServerState) {
         if let Some(options) = self.deferred.take() {
             shut_down_by_signal(server, options);
         }
@@ -59,7 +59,7 @@ impl Signals {
         }
     }
 
-    /// When [`Self::turn`] must run next.
+    /// When [`Self::tick`] must run next.
     pub(crate) fn due(&self, server: &ServerState) -> Micros {
         if self.deferred.is_some() || has_awaited_base(server) {
             AT_ONCE
@@ -192,7 +192,8 @@ pub(crate) fn continue_shutdown(server: &mut ServerState, requests: &mut Request
     }
     for row in &lagging {
         let address = replica_address(row, &server.clients).unwrap_or_default();
-        let (port, behind) = (row.port, offset - row.acked_offset);
+        let port = row.port;
+        let behind = offset - row.acked_offset;
         let lag = row.lag_secs(now.monotonic);
         let state = row.stage.word().unwrap_or_default();
         let line = format!(
@@ -207,7 +208,8 @@ pub(crate) fn continue_shutdown(server: &mut ServerState, requests: &mut Request
     if server.replication.has_last_save()
         && server.persistence.has_saved(server.keyspace.change_count())
     {
-        (options.save, options.nosave) = (false, true);
+        options.save = false;
+        options.nosave = true;
     }
     shut_down_now(server, options);
     if !server.is_shutting_down() {

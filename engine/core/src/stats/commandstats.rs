@@ -47,7 +47,7 @@ pub(crate) fn finish_command(
     start: CommandStart,
 ) {
     let spec = ctx.commands.row(command).spec;
-    let measured_ns = (ctx.stopwatch)();
+    let measured_ns = (ctx.clock_ns)();
     let nanos = measured_ns.saturating_sub(start.began_ns);
     ctx.measured_ns = measured_ns;
     let stats = &mut *ctx.server.stats;

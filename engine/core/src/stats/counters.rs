@@ -126,9 +126,9 @@ pub(crate) struct ServerCounters {
     /// The number of sampled commands that a cluster would have refused; see `cluster-compatibility-sample-ratio`.
     pub(super) incompatible_commands: u64,
     /// Number of iterations of the event loop.
-    pub(crate) turns: u64,
+    pub(crate) iterations: u64,
     /// Time that the event loop was busy, not waiting for events, in microseconds.
-    pub(crate) turn_us: u64,
+    pub(crate) iteration_us: u64,
     /// Time spent in commands, in nanoseconds.
     pub(crate) command_nanos: u64,
     /// Time spent in periodic work, in nanoseconds.
@@ -136,9 +136,9 @@ pub(crate) struct ServerCounters {
     /// Time spent in writing the append-only file, in nanoseconds.
     pub(crate) log_nanos: u64,
     /// The longest iteration, in microseconds.
-    pub(super) turn_us_max: u64,
+    pub(super) iteration_us_max: u64,
     /// The maximum number of commands in one iteration.
-    pub(super) turn_commands_max: u64,
+    pub(super) iteration_commands_max: u64,
     /// The value of `commands` at the end of the last iteration, to compute the number of commands per iteration.
     counted_commands: u64,
     /// The value of `command_nanos` at the end of the last iteration, to compute the command time per iteration.
@@ -175,9 +175,9 @@ pub(crate) struct ServerCounters {
     /// Bytes sent to replicas per second.
     pub(crate) repl_out_rate: Rate,
     /// Iterations per second.
-    pub(crate) turn_rate: Rate,
+    pub(crate) iteration_rate: Rate,
     /// Duration of an iteration in microseconds.
-    pub(crate) turn_time_rate: Rate,
+    pub(crate) iteration_time_rate: Rate,
 }
 
 /// Maximum number of error prefixes that are counted separately.
@@ -220,11 +220,11 @@ impl ServerCounters {
 
     /// Counts the time and the commands of an iteration that has ended.
     #[inline]
-    pub(crate) fn end_turn(&mut self, taken: Micros) {
-        self.turn_us += taken.0;
-        self.turn_us_max = self.turn_us_max.max(taken.0);
+    pub(crate) fn end_iteration(&mut self, taken: Micros) {
+        self.iteration_us += taken.0;
+        self.iteration_us_max = self.iteration_us_max.max(taken.0);
         let commands = self.commands - self.counted_commands;
-        self.turn_commands_max = self.turn_commands_max.max(commands);
+        self.iteration_commands_max = self.iteration_commands_max.max(commands);
         self.counted_commands = self.commands;
         self.counted_nanos = self.command_nanos;
     }
@@ -237,7 +237,7 @@ impl ServerCounters {
 
     /// How long the commands of this iteration have taken so far, in nanoseconds.
     #[must_use]
-    pub(crate) const fn turn_command_nanos(&self) -> u64 {
+    pub(crate) const fn iteration_command_nanos(&self) -> u64 {
         self.command_nanos.saturating_sub(self.counted_nanos)
     }
 
@@ -249,7 +249,7 @@ impl ServerCounters {
             started_unix_secs: kept.started_unix_secs,
             poller: kept.poller,
             // Connections store the iteration of their last activity, so this counter must not restart.
-            turns: kept.turns,
+            iterations: kept.iterations,
             counters: kept.counters,
             peak_memory: kept.peak_memory,
             defrag_running: kept.defrag_running,

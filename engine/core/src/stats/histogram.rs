@@ -44,7 +44,8 @@ fn upper_limit(bucket: usize) -> u64 {
     if bucket < STEPS {
         return bucket as u64;
     }
-    let (power, step) = (bucket / STEPS + 3, bucket % STEPS);
+    let power = bucket / STEPS + 3;
+    let step = bucket % STEPS;
     ((STEPS + step + 1) as u64) << (power - 4)
 }
 
@@ -90,7 +91,8 @@ impl Histogram {
     /// For each of `limits` (nanoseconds), the number of durations up to that limit. The limits must be ascending
     /// powers of two from 2^4 to 2^30.
     pub(crate) fn counts_up_to(&self, limits: &[u64]) -> impl Iterator<Item = u64> {
-        let (mut begin, mut seen) = (0, 0);
+        let mut begin = 0;
+        let mut seen = 0;
         limits.iter().map(move |limit| {
             debug_assert!(
                 limit.is_power_of_two() && (4..=30).contains(&limit.ilog2()),

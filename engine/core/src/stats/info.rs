@@ -43,11 +43,13 @@ fn traffic(view: &View<'_, '_>, out: &mut InfoFields) {
 }
 
 fn keys(view: &View<'_, '_>, out: &mut InfoFields) {
-    let (ctx, keyspace) = (view.ctx, &view.ctx.keyspace.stats);
+    let ctx = view.ctx;
+    let keyspace = &view.ctx.keyspace.stats;
     out.put("expired_subkeys", keyspace.expired_elements);
     out.put("expired_keys", keyspace.expired);
     let backlog = ctx.keyspace.overdue();
-    let (stats, stale) = (&ctx.server.stats.counters, stale_percent(view, backlog));
+    let stats = &ctx.server.stats.counters;
+    let stale = stale_percent(view, backlog);
     let millis = |job| stats.jobs.nanos(job) / 1_000_000;
     out.put("expired_stale_perc", format_args!("{stale:.2}"));
     out.put("expired_time_cap_reached_count", stats.expire_cut_short);
@@ -111,10 +113,11 @@ fn event_loop(view: &View<'_, '_>, out: &mut InfoFields) {
     let stats = &view.ctx.server.stats.counters;
     let counters = &stats.counters;
     let per_wait = counters.events as f64 / counters.waits.max(1) as f64;
-    out.put("eventloop_cycles", stats.turns);
-    out.put("eventloop_duration_sum", stats.turn_us);
+    out.put("eventloop_cycles", stats.iterations);
+    out.put("eventloop_duration_sum", stats.iteration_us);
     out.put("eventloop_duration_cmd_sum", stats.command_nanos / 1000);
-    let (cycles, micros) = (stats.turn_rate.mean(), stats.turn_time_rate.mean());
+    let cycles = stats.iteration_rate.mean();
+    let micros = stats.iteration_time_rate.mean();
     out.put("instantaneous_eventloop_cycles_per_sec", cycles);
     out.put("instantaneous_eventloop_duration_usec", micros);
     out.put("poller_waits", counters.waits);
@@ -133,13 +136,14 @@ pub(crate) fn debug(view: &View<'_, '_>, out: &mut InfoFields) {
     for &(job, name) in Job::ALL {
         out.put(name, stats.jobs.nanos(job) / 1000);
     }
-    out.put("eventloop_duration_max", stats.turn_us_max);
-    out.put("eventloop_cmd_per_cycle_max", stats.turn_commands_max);
+    out.put("eventloop_duration_max", stats.iteration_us_max);
+    out.put("eventloop_cmd_per_cycle_max", stats.iteration_commands_max);
 }
 
 fn limits(view: &View<'_, '_>, out: &mut InfoFields) {
     let stats = &view.ctx.server.stats.counters;
-    let (query, output) = (stats.query_limit_closes, stats.output_limit_closes);
+    let query = stats.query_limit_closes;
+    let output = stats.output_limit_closes;
     out.put("client_query_buffer_limit_disconnections", query);
     out.put("client_output_buffer_limit_disconnections", output);
     out.put("reply_buffer_shrinks", 0);

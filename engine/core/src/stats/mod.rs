@@ -22,7 +22,7 @@ pub(crate) use hotkeys::sample::{age_hot_keys, count_if_incompatible};
 pub(crate) use jobs::Job;
 pub(crate) use monitor::{feed_monitors, show_script_to_monitors};
 pub(crate) use slow_reply_log::{
-    begin_fetched_requests, begin_late_requests, end_late_requests, log_late_replies,
+    begin_fetched_requests, begin_late_requests, end_late_requests, log_slow_replies,
     note_disk_time,
 };
 pub(crate) use slowlog::log::{RequestTimes, SlowEntry};

@@ -74,7 +74,8 @@ fn write_to_monitors(ctx: &mut ServerCtx<'_>, args: &Args<'_>, origin: Option<&s
 
 fn monitor_line(ctx: &mut ServerCtx<'_>, args: &Args<'_>, origin: Option<&str>) -> String {
     let now = ctx.now.unix_us;
-    let (secs, micros) = (now / 1_000_000, now % 1_000_000);
+    let secs = now / 1_000_000;
+    let micros = now % 1_000_000;
     let from = match &ctx.session().socket_info.peer {
         _ if origin.is_some() => origin.unwrap_or_default().to_owned(),
         Endpoint::Unix(_) => {

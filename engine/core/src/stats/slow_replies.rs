@@ -117,7 +117,8 @@ impl SlowReplies {
                 }
             }
             let until = *it.until.get_or_insert(end);
-            (it.since, it.was_logged) = (now, logged >= until);
+            it.since = now;
+            it.was_logged = logged >= until;
             released >= until || !is_delayed(it.client)
         });
         let answered = answered.filter(|it| it.times.total() >= limit);

@@ -54,7 +54,7 @@ pub(crate) fn note_disk_time(server: &mut ServerState, micros: u64) {
 
 /// Called after an iteration. Adds an entry to the log of slow replies for each timed request that was answered too late.
 #[cold]
-pub(crate) fn log_late_replies(server: &mut ServerState, now: Now) {
+pub(crate) fn log_slow_replies(server: &mut ServerState, now: Now) {
     let end = server.propagation.last_record_end();
     let logged = if server.persistence.keeps_log() {
         server.persistence.progress().released
@@ -78,7 +78,8 @@ pub(crate) fn log_late_replies(server: &mut ServerState, now: Now) {
         let Some(mut entry) = entry.or_else(|| last_request(server, client)) else {
             continue;
         };
-        (entry.amount, entry.times) = (times.total(), times);
+        entry.amount = times.total();
+        entry.times = times;
         server.stats.late.log.add(entry);
     }
 }

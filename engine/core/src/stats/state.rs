@@ -234,7 +234,10 @@ impl Stats {
     fn queue_micros(&self, request: &LoggedRun<'_>) -> u64 {
         let in_slices = request.cost.nanos.saturating_sub(request.stalled_ns);
         let paused = self.late.paused.saturating_sub(in_slices / 1000);
-        let others = (self.counters.turn_command_nanos()).saturating_sub(request.stalled_ns);
+        let others = self
+            .counters
+            .iteration_command_nanos()
+            .saturating_sub(request.stalled_ns);
         paused + others / 1000
     }
 

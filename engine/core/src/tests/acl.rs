@@ -13,7 +13,8 @@ const NO_KEY: &str = "-NOPERM No permissions to access a key\r\n";
 /// An administrator, and a client that has logged in as `u` with these rules.
 fn with_user(rules: &str) -> (Rig, usize, usize) {
     let mut rig = Rig::new();
-    let (admin, client) = (rig.connect(), rig.connect());
+    let admin = rig.connect();
+    let client = rig.connect();
     let line = format!("ACL SETUSER u on nopass {rules}");
     assert_eq!(rig.run(admin, &[&line]), "+OK\r\n");
     assert_eq!(rig.run(client, &["AUTH u x"]), "+OK\r\n");
@@ -248,7 +249,8 @@ fn a_script_has_the_rights_of_its_caller() {
 #[test]
 fn a_restricted_default_user_does_not_restrict_the_server() {
     let mut rig = Rig::new();
-    let (admin, client) = (rig.connect(), rig.connect());
+    let admin = rig.connect();
+    let client = rig.connect();
     rig.run(
         admin,
         &["ACL SETUSER root on nopass ~* &* +@all", "AUTH root x"],

@@ -33,11 +33,11 @@ fn no_command_of_the_primary_blocks_or_ends_the_replica() {
     ] {
         let argv: Vec<&[u8]> = argv.split(' ').map(str::as_bytes).collect();
         rig.send(primary, &wire(&argv));
-        rig.end_turn();
+        rig.end_iteration();
     }
     rig.advance_ms(10_000);
     rig.send(primary, &wire(&[b"SET", b"a", b"1"]));
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.run(client, &["GET a"]), "$1\r\n1\r\n");
     assert_eq!(info(&mut rig, client, "master_link_status"), "up");
     assert_eq!(rig.engine.server.clients.blocked, 0);
@@ -49,7 +49,7 @@ fn the_backlog_of_a_replica_without_replicas_stays_small() {
     let primary = follow_primary(&mut rig, client);
     for _ in 0..100 {
         rig.send(primary, &wire(&[b"SET", b"a", &[b'x'; 10_000]]));
-        rig.end_turn();
+        rig.end_iteration();
     }
     assert!(rig.engine.server.replication.backlog().len() < 200_000);
 }
@@ -74,10 +74,10 @@ fn sub_replicas_are_disconnected_when_the_primary_sends_invalid_data() {
     rig.peers[slow].unread_bytes = Some(0);
     for _ in 0..3 {
         rig.send(primary, &wire(&[b"SET", b"a", &[b'x'; 2 << 20]]));
-        rig.end_turn();
+        rig.end_iteration();
     }
     rig.send(primary, b"nonsense\r\n");
-    rig.end_turn();
+    rig.end_iteration();
     rig.advance_ms(1000);
     assert!(rig.is_closed(slow));
 }
@@ -112,11 +112,11 @@ fn a_replica_that_reads_fast_gets_the_backlog_without_delay() {
     write(&mut rig, client, 160);
     let replica = rig.connect();
     rig.run(replica, &[&format!("PSYNC {id} {}", begin + 1)]);
-    let mut turns = 0;
+    let mut iterations = 0;
     while rig.engine.wait_options(rig.now()).timeout == Some(Micros(0)) {
-        turns += 1;
-        assert!(turns < 100, "it comes to an end");
-        rig.end_turn();
+        iterations += 1;
+        assert!(iterations < 100, "it comes to an end");
+        rig.end_iteration();
     }
     assert!(rig.peers[replica].received.len() > 6 << 20);
 }
@@ -150,7 +150,7 @@ fn changes_for_a_missing_database_do_not_go_into_another() {
     let primary = follow_primary(&mut rig, client);
     rig.send(primary, &wire(&[b"SELECT", b"3"]));
     rig.send(primary, &wire(&[b"SET", b"a", b"1"]));
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.run(client, &["GET a"]), "$-1\r\n");
 }
 
@@ -214,7 +214,8 @@ fn a_snapshot_does_not_count_for_a_replicas_output_limit() {
             .replicas_mut()
             .get_mut(conn)
             .unwrap();
-        (row.stage, row.wants_snapshot_only) = (stage, wants_snapshot_only);
+        row.stage = stage;
+        row.wants_snapshot_only = wants_snapshot_only;
         row.full_resync = Some(FullResync {
             offset: row.sent_offset,
             allowance: 0,
@@ -238,7 +239,8 @@ fn no_changes_are_kept_for_a_client_that_wants_only_a_snapshot() {
         .replicas_mut()
         .get_mut(id)
         .unwrap();
-    (row.stage, row.wants_snapshot_only) = (Stage::Loading, true);
+    row.stage = Stage::Loading;
+    row.wants_snapshot_only = true;
     write(&mut rig, client, 20);
     assert!(rig.engine.server.replication.backlog().len() < 200_000);
 }

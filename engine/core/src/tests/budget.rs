@@ -68,7 +68,8 @@ fn a_read_may_show_each_of_its_values_whatever_the_limits() {
 fn each_read_of_a_pipeline_a_transaction_or_a_script_has_a_budget_of_its_own() {
     let (mut rig, client) = rig(0, 20_000);
     rig.run(client, &[&format!("SET k {}", "x".repeat(1000))]);
-    let (fits, exceeds) = (repeated("MGET", "k", 15), repeated("MGET", "k", 100));
+    let fits = repeated("MGET", "k", 15);
+    let exceeds = repeated("MGET", "k", 100);
     let one = rig.run(client, &[&fits]);
     assert_eq!(rig.run(client, &[fits.as_str(); 3]), one.repeat(3));
 

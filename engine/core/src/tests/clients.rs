@@ -22,7 +22,8 @@ fn messages_to_the_publisher_follow_its_whole_reply() {
 #[test]
 fn client_reply_off_does_not_suppress_messages() {
     let mut rig = Rig::new();
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     rig.run(one, &["HELLO 3"]);
     let confirmed = ">3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n";
     let message = ">3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$2\r\nhi\r\n";
@@ -65,7 +66,8 @@ fn no_error_is_sent_while_replies_are_off() {
 #[test]
 fn client_pause_all_holds_back_every_command() {
     let mut rig = Rig::new();
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     rig.run(two, &["MULTI"]);
     rig.run(one, &["CLIENT PAUSE 100 ALL"]);
     assert_eq!(rig.run(two, &["PING"]), "");
@@ -83,7 +85,9 @@ fn client_pause_all_holds_back_every_command() {
 #[test]
 fn client_pause_write_holds_back_queueing_and_exec_of_writes() {
     let mut rig = Rig::new();
-    let (one, two, three) = (rig.connect(), rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
+    let three = rig.connect();
     rig.run(two, &["MULTI", "SET k 1"]);
     rig.run(three, &["MULTI"]);
     rig.run(one, &["CLIENT PAUSE 100 WRITE"]);
@@ -124,7 +128,8 @@ fn expired_keys_are_kept_during_a_pause() {
 #[test]
 fn unblocking_a_client_twice_has_one_effect() {
     let mut rig = Rig::new();
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     rig.run(one, &["WAIT 1 100", "WAIT 1 0", "PING"]);
     rig.millis += 100;
     let answer = rig.run(two, &["CLIENT UNBLOCK 1 ERROR", "CLIENT UNBLOCK 1"]);
@@ -141,7 +146,8 @@ fn unblocking_a_client_twice_has_one_effect() {
 #[test]
 fn a_killed_client_receives_no_further_messages() {
     let mut rig = Rig::new();
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     rig.run(one, &["SUBSCRIBE c", "PSUBSCRIBE *"]);
     let lines = [
         "CLIENT KILL TYPE pubsub",
@@ -170,7 +176,9 @@ fn a_client_that_kills_itself_gets_its_reply() {
 #[test]
 fn blocked_and_paused_clients_can_be_killed() {
     let mut rig = Rig::new();
-    let (one, two, three) = (rig.connect(), rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
+    let three = rig.connect();
     rig.run(one, &["WAIT 1 100", "SET k 1"]);
     rig.run(three, &["CLIENT PAUSE 100 WRITE"]);
     rig.run(two, &["SET k 2"]);
@@ -188,7 +196,8 @@ fn blocked_and_paused_clients_can_be_killed() {
 #[test]
 fn nothing_is_sent_to_a_closing_connection() {
     let mut rig = Rig::new();
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     rig.keeps_closed_connections = true;
     rig.run(one, &["SUBSCRIBE c"]);
     assert_eq!(rig.run(one, &["QUIT"]), "+OK\r\n");
@@ -213,7 +222,8 @@ fn a_disconnected_subscriber_is_not_counted() {
 #[test]
 fn a_half_closed_connection_gets_its_replies_and_is_closed() {
     let mut rig = Rig::new();
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     rig.send(one, &wire(&[b"SET", b"k", b"v"]));
     rig.send(two, b"GET k\r\nGET unfinished");
     rig.finish(two);
@@ -266,7 +276,9 @@ fn output_over_the_hard_limit_closes() {
         b"normal 100000 0 0 pubsub 0 50000 2",
     );
     let mut rig = Rig::with(parts_with(&[limit]));
-    let (one, two, three) = (rig.connect(), rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
+    let three = rig.connect();
     rig.send(one, &wire(&[b"SET", b"k", &[b'x'; 20_000]]));
     assert_eq!(rig.run(one, &["GET k", "GET k"]).len(), 5 + 2 * 20_010);
     rig.run(
@@ -282,7 +294,7 @@ fn output_over_the_hard_limit_closes() {
             "EXEC",
         ],
     );
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.peers[two].closed, Some(Close::Now));
     assert_eq!(
         rig.run(one, &["GET done"]),
@@ -305,7 +317,8 @@ fn output_over_the_hard_limit_closes() {
 #[test]
 fn a_blocked_client_is_not_idle() {
     let mut rig = Rig::with(parts_with(&[(b"timeout", b"10")]));
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     rig.run(one, &["WAIT 1 60000"]);
     for _ in 0..300 {
         rig.advance_ms(200);
@@ -321,7 +334,8 @@ fn a_blocked_client_is_not_idle() {
 #[test]
 fn removing_requirepass_admits_unauthenticated_clients() {
     let mut rig = Rig::with(parts_with(&[(b"requirepass", b"pw")]));
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     assert_eq!(
         rig.run(one, &["GET k"]),
         "-NOAUTH Authentication required.\r\n"
@@ -368,19 +382,20 @@ fn active_connections_are_counted_once_per_period() {
 #[test]
 fn a_command_on_many_expired_keys_announces_each_once() {
     let mut rig = Rig::with(parts_with(&[(b"notify-keyspace-events", b"Ex")]));
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     rig.run(two, &["PSUBSCRIBE *"]);
     let mut all: Vec<String> = vec!["EXISTS".to_owned()];
     for n in 0..20_000 {
         rig.send(one, format!("SET k{n} v PX 5\r\n").as_bytes());
         all.extend([format!("k{n}"), format!("k{n}")]);
     }
-    rig.end_turn();
+    rig.end_iteration();
     rig.millis += 5;
     let argv: Vec<&[u8]> = all.iter().map(String::as_bytes).collect();
     rig.received(one);
     rig.send(one, &wire(&argv));
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.received(one), ":0\r\n");
     assert_eq!(rig.received(two).matches("pmessage").count(), 20_000);
     assert_eq!(rig.engine.server.keyspace.stats.expired, 20_000);
@@ -389,7 +404,8 @@ fn a_command_on_many_expired_keys_announces_each_once() {
 #[test]
 fn a_blocked_command_is_counted_when_it_is_unblocked() {
     let mut rig = Rig::new();
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     rig.run(two, &["CONFIG SET slowlog-log-slower-than 0"]);
     let counted = |rig: &mut Rig| {
         let stats = rig.run(two, &["INFO commandstats"]);
@@ -428,7 +444,9 @@ fn a_blocked_command_is_counted_when_it_is_unblocked() {
 fn a_blocked_command_times_out_during_a_pause_and_a_paused_one_starts_after_it() {
     for scope in ["ALL", "WRITE"] {
         let mut rig = Rig::new();
-        let (one, two, three) = (rig.connect(), rig.connect(), rig.connect());
+        let one = rig.connect();
+        let two = rig.connect();
+        let three = rig.connect();
         rig.run(one, &["BLPOP q 0.05", "PING"]);
         rig.run(three, &[&format!("CLIENT PAUSE 100 {scope}")]);
         rig.run(two, &["BLPOP q 0.05"]);
@@ -448,7 +466,8 @@ fn a_blocked_command_times_out_during_a_pause_and_a_paused_one_starts_after_it()
 #[test]
 fn a_push_in_a_transaction_serves_blpop_even_if_it_also_pauses() {
     let mut rig = Rig::new();
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     rig.run(one, &["BLPOP q 0"]);
     rig.run(two, &["MULTI", "CLIENT PAUSE 100 ALL", "RPUSH q x", "EXEC"]);
     assert_eq!(rig.received(one), "*2\r\n$1\r\nq\r\n$1\r\nx\r\n");
@@ -457,7 +476,8 @@ fn a_push_in_a_transaction_serves_blpop_even_if_it_also_pauses() {
 #[test]
 fn a_suspended_script_does_not_count_itself_as_blocked_client() {
     let mut rig = Rig::with(parts_with(&[(b"busy-reply-threshold", b"1")]));
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     rig.run(two, &["BLPOP q 0"]);
     let script = b"for i = 1, 3000000 do end return redis.call('INFO', 'clients')";
     let chunks: [&[&[u8]]; 4] = [
@@ -469,10 +489,10 @@ fn a_suspended_script_does_not_count_itself_as_blocked_client() {
     for words in chunks {
         rig.send(one, &wire(words));
     }
-    rig.end_turn();
+    rig.end_iteration();
     assert!(rig.engine.is_busy() && !rig.engine.server.effects.any);
     while rig.engine.is_busy() {
-        rig.end_turn();
+        rig.end_iteration();
     }
     let answer = rig.received(one);
     assert!(answer.contains("\r\nblocked_clients:1\r\n"), "{answer}");
@@ -497,10 +517,10 @@ fn slow_scripts_in_a_transaction_leave_no_client_blocked() {
     for words in chunks {
         rig.send(one, &wire(words));
     }
-    rig.end_turn();
+    rig.end_iteration();
     assert!(rig.engine.is_busy());
     while rig.engine.is_busy() {
-        rig.end_turn();
+        rig.end_iteration();
     }
     let answer = rig.received(one);
     assert!(answer.contains(":1\r\n:1\r\n:0\r\n$"), "{answer}");
@@ -512,7 +532,8 @@ fn slow_scripts_in_a_transaction_leave_no_client_blocked() {
 #[test]
 fn monitor_shows_scripts_that_are_refused() {
     let mut rig = Rig::new();
-    let (monitor, client) = (rig.connect(), rig.connect());
+    let monitor = rig.connect();
+    let client = rig.connect();
     rig.run(monitor, &["MONITOR"]);
     let refused = ["EVALSHA 0123 0", "FCALL missing 0", "EVAL return( 0"];
     for command in refused {

@@ -241,7 +241,9 @@ fn a_walk_over_the_cluster_finds_each_key_once() {
     for key in &wanted {
         assert_eq!(rig.run(client, &[&format!("set {key} 1")]), "+OK\r\n");
     }
-    let (mut cursor, mut found, mut calls) = ("0".to_owned(), Vec::new(), 0);
+    let mut cursor = "0".to_owned();
+    let mut found = Vec::new();
+    let mut calls = 0;
     loop {
         let reply = rig.run(client, &[&format!("clusterscan {cursor} count 20")]);
         let mut words = reply.lines().filter(|line| !line.starts_with(['*', '$']));
@@ -484,7 +486,8 @@ fn scripts_use_only_the_slots_that_they_may() {
 
 #[test]
 fn clients_find_keys_and_channels_while_their_slot_moves() {
-    let (own, other) = ("a".repeat(40), "b".repeat(40));
+    let own = "a".repeat(40);
+    let other = "b".repeat(40);
     let file = format!(
         "{own} 127.0.0.1:7000@17000 myself,master - 0 0 1 connected 0-5000 [3300->-{other}] [15495-<-{other}]\n\
          {other} 127.0.0.1:7001@17001 master - 0 0 2 connected 5001-16383\n\

@@ -46,15 +46,15 @@ fn restarted_replica(open: &str, answer: &[u8]) -> (Rig, usize, usize) {
     outbound
         .clone()
         .for_each(|peer| rig.connected(peer, Ok(())));
-    rig.end_turn();
+    rig.end_iteration();
     let is_greeted = |peer: &usize| rig.peers[*peer].received.starts_with(b"*1\r\n$4\r\nPING");
     let primary = outbound.clone().find(is_greeted).unwrap();
     let greetings = rig.received(primary);
     rig.send(primary, answers(&greetings, "").as_bytes());
-    rig.end_turn();
+    rig.end_iteration();
     rig.send(primary, answer);
-    rig.end_turn();
-    rig.end_turn();
+    rig.end_iteration();
+    rig.end_iteration();
     let client = rig.connect();
     assert_eq!(rig.run(client, &["readonly"]), "+OK\r\n");
     (rig, client, primary)
@@ -64,8 +64,8 @@ fn restarted_replica(open: &str, answer: &[u8]) -> (Rig, usize, usize) {
 fn hear(rig: &mut Rig, primary: usize, command: &str) {
     let argv: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
     rig.send(primary, &wire(&argv));
-    rig.end_turn();
-    rig.end_turn();
+    rig.end_iteration();
+    rig.end_iteration();
 }
 
 /// The slots that the node shows as open.
@@ -170,7 +170,7 @@ fn a_snapshot_of_valkey_names_the_open_slots() {
     let mut writer = Writer::new(Vec::new(), options);
     writer.begin_format(Format::Redis7).unwrap();
     let open = format!("{A}<{0},{B}>{0}", id(2));
-    (writer.aux(b"cluster-slot-states", open.as_bytes())).unwrap();
+    writer.aux(b"cluster-slot-states", open.as_bytes()).unwrap();
     let snapshot = writer.finish().unwrap().0;
     let line = format!("+FULLRESYNC {HISTORY} 1000\r\n${}\r\n", snapshot.len());
     let (mut rig, client, _) = restarted_replica("", &[line.as_bytes(), &snapshot].concat());

@@ -20,7 +20,7 @@ const LEN: &str = ":300001\r\n";
 /// An engine that computes one step in each iteration, with two long strings and three clients.
 fn rig_with(pairs: &[(&[u8], &[u8])]) -> (Rig, [usize; 3]) {
     let mut parts = parts_with(pairs);
-    parts.stopwatch = ticking;
+    parts.clock_ns = ticking;
     let mut rig = Rig::with(parts);
     let clients = [rig.connect(), rig.connect(), rig.connect()];
     fill(&mut rig, clients[0]);
@@ -47,7 +47,7 @@ impl Rig {
             client,
             &wire(&words.iter().map(String::as_bytes).collect::<Vec<_>>()),
         );
-        self.end_turn();
+        self.end_iteration();
         self.received(client)
     }
 
@@ -60,11 +60,11 @@ impl Rig {
 
     /// Ends iterations until a client gets a reply. Returns the reply, and how many iterations it took.
     fn wait_for(&mut self, client: usize) -> (String, usize) {
-        for turns in 1..100 {
-            self.end_turn();
+        for iterations in 1..100 {
+            self.end_iteration();
             let reply = self.received(client);
             if !reply.is_empty() {
-                return (reply, turns);
+                return (reply, iterations);
             }
         }
         panic!("there is no reply");
@@ -80,9 +80,9 @@ fn others_read_and_write_while_a_long_result_is_computed() {
         rig.run(two, &["GET d", "SET k v", "BITCOUNT a 0 9"]),
         "$3\r\nold\r\n+OK\r\n:0\r\n"
     );
-    let (replies, turns) = rig.wait_for(one);
+    let (replies, iterations) = rig.wait_for(one);
     assert_eq!(replies, format!("{LEN}$1\r\nv\r\n"));
-    assert!(turns > 5, "{turns}");
+    assert!(iterations > 5, "{iterations}");
     let bits = BITS.map(|bit| format!("GETBIT d {bit}"));
     assert_eq!(rig.run(two, &[&bits[0], &bits[1]]), ":1\r\n:1\r\n");
     assert_eq!(rig.engine.server.clients.blocked, 0);
@@ -130,14 +130,14 @@ fn others_read_and_write_while_a_large_value_is_restored() {
         let request = wire(&[b"RESTORE", b"copy", b"0", &payload[..], b"REPLACE"]);
         let (first, rest) = request.split_at(1000);
         rig.send(one, first);
-        rig.end_turn();
+        rig.end_iteration();
         rig.send(one, rest);
-        rig.end_turn();
+        rig.end_iteration();
         assert_eq!(rig.received(one), WAITS);
         assert_eq!(rig.run(two, &["SET k v", "GET k"]), "+OK\r\n$1\r\nv\r\n");
-        let (found, turns) = rig.wait_for(one);
+        let (found, iterations) = rig.wait_for(one);
         assert_eq!(found, reply);
-        assert!(turns > 3, "{turns}");
+        assert!(iterations > 3, "{iterations}");
     }
     assert_eq!(rig.payload_of("copy").len(), payload.len());
     assert_eq!(rig.run(two, &["HGET copy 39998"]), "$5\r\n39999\r\n");
@@ -200,7 +200,7 @@ fn clients_with_long_computations_get_their_turn_in_order() {
     assert_eq!(rig.run(three, &["SETBIT b 0 1"]), ":0\r\n");
     assert_eq!(rig.wait_for(one).0, ":1\r\n");
     assert_eq!(rig.received(two), WAITS);
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.run(three, &["SETBIT b 1 1"]), WAITS);
     assert_eq!(rig.wait_for(two).0, ":2\r\n");
     assert_eq!(rig.received(one), WAITS);
@@ -270,7 +270,7 @@ fn a_result_is_not_stored_during_a_pause_or_on_a_new_replica() {
     rig.run(one, &["BITOP OR d a b"]);
     rig.run(two, &["CLIENT PAUSE 1000 WRITE"]);
     for _ in 0..20 {
-        rig.end_turn();
+        rig.end_iteration();
     }
     assert_eq!(rig.received(one), WAITS);
     assert_eq!(
@@ -280,7 +280,7 @@ fn a_result_is_not_stored_during_a_pause_or_on_a_new_replica() {
     assert_eq!(rig.wait_for(one).0, LEN);
 
     let (mut rig, one) = replicating(&[]);
-    rig.engine.server.stopwatch = ticking;
+    rig.engine.server.clock_ns = ticking;
     fill(&mut rig, one);
     let two = rig.connect();
     rig.run(one, &["BITOP OR d a b"]);
@@ -292,16 +292,18 @@ fn a_result_is_not_stored_during_a_pause_or_on_a_new_replica() {
 #[test]
 fn changes_of_the_primary_are_applied_between_two_computations() {
     let (mut rig, one) = replicating(&[]);
-    let (two, three) = (rig.connect(), rig.connect());
+    let two = rig.connect();
+    let three = rig.connect();
     let primary = follow_primary(&mut rig, one);
-    rig.engine.server.stopwatch = ticking;
-    let (value, len) = (vec![b'x'; 300_001], 300_001 * 4);
+    rig.engine.server.clock_ns = ticking;
+    let value = vec![b'x'; 300_001];
+    let len = 300_001 * 4;
     rig.send(primary, &wire(&[b"SET", b"a", &value]));
-    rig.end_turn();
+    rig.end_iteration();
     rig.run(one, &["BITCOUNT a"]);
     rig.run(two, &["BITCOUNT a"]);
     rig.send(primary, &wire(&[b"SETBIT", b"a", b"0", b"1"]));
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.run(three, &["GETBIT a 0"]), ":0\r\n");
     assert_eq!(rig.wait_for(one).0, format!(":{len}\r\n"));
     assert_eq!(rig.run(three, &["GETBIT a 0"]), ":1\r\n");
@@ -314,10 +316,10 @@ fn a_replica_answers_clients_while_it_computes_a_change_of_the_primary() {
     let primary = follow_primary(&mut rig, one);
     let watcher = rig.connect();
     rig.run(watcher, &["MONITOR"]);
-    rig.engine.server.stopwatch = ticking;
+    rig.engine.server.clock_ns = ticking;
     let value = vec![b'x'; 1_000_000];
     rig.send(primary, &wire(&[b"SET", b"a", &value]));
-    rig.end_turn();
+    rig.end_iteration();
     let executed = rig.engine.server.replication.backlog().end();
     for change in [
         &[b"BITOP".as_slice(), b"NOT", b"d", b"a"] as &[&[u8]],
@@ -325,14 +327,14 @@ fn a_replica_answers_clients_while_it_computes_a_change_of_the_primary() {
     ] {
         rig.send(primary, &wire(change));
     }
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(
         rig.run(one, &["EXISTS d k", "BITCOUNT a 0 0"]),
         ":0\r\n:4\r\n"
     );
     assert_eq!(rig.engine.server.replication.backlog().end(), executed);
     for _ in 0..40 {
-        rig.end_turn();
+        rig.end_iteration();
     }
     assert_eq!(
         rig.run(one, &["STRLEN d", "GET k"]),
@@ -341,9 +343,9 @@ fn a_replica_answers_clients_while_it_computes_a_change_of_the_primary() {
     assert_eq!(rig.received(watcher).matches("BITOP").count(), 1);
     // A promotion does not wait for the slices.
     rig.send(primary, &wire(&[b"BITOP", b"NOT", b"e", b"a"]));
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.run(one, &["REPLICAOF NO ONE"]), "+OK\r\n");
-    rig.end_turn();
+    rig.end_iteration();
     assert!(rig.engine.server.clients.computation().is_none());
     assert_eq!(rig.run(one, &["EXISTS e"]), ":1\r\n");
 }

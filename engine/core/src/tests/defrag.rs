@@ -14,9 +14,9 @@ fn idle_before_and_after(config: &[(&[u8], &[u8])], seconds: u64) -> (u64, u64) 
         rig.run(conn, &[&format!("DEL k{n}")]);
     }
     let before = rig.engine.server.keyspace.idle_memory();
-    for _turn in 0..seconds * 100 {
+    for _iteration in 0..seconds * 100 {
         rig.advance_ms(10);
-        rig.end_turn();
+        rig.end_iteration();
     }
     let last = rig.run(conn, &["GET k19990"]);
     assert_eq!(last, format!("$200\r\n{value}\r\n"));

@@ -135,7 +135,7 @@ fn run_slow_scripts(rig: &mut Rig, client: usize, requests: &[&[&[u8]]]) {
     for words in requests {
         rig.send(client, &wire(words));
     }
-    rig.end_turn();
+    rig.end_iteration();
     rig.advance_ms(2_000);
     assert!(rig.engine.is_busy(), "the script is suspended");
     finish_scripts(rig);
@@ -203,7 +203,7 @@ fn migrate_gets_an_error_if_the_removal_of_its_keys_is_not_safe() {
     assert_eq!(rig.received(client), REFUSED);
     let target = begin(&mut rig, client, "MIGRATE h 1 a 0 100");
     rig.send(target, b"+OK\r\n+OK\r\n");
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.received(client), "");
     rig.advance_ms(2_000);
     assert_eq!(rig.received(client), REFUSED);
@@ -218,7 +218,7 @@ fn a_write_before_a_slow_script_waits_only_for_its_own_acknowledgement() {
     rig.send(client, &wire(&[b"SET", b"b", b"1"]));
     let script = slow_script("return redis.call('INCR','a')");
     rig.send(other, &wire(&[b"EVAL", script.as_bytes(), b"0"]));
-    rig.end_turn();
+    rig.end_iteration();
     assert!(rig.engine.is_busy(), "the script is suspended");
     let sent = rig.received(replica);
     assert!(

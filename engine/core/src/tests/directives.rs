@@ -18,23 +18,24 @@ fn servers_with_the_same_hash_seed_return_keys_in_the_same_order() {
         (rig, client)
     };
     let mut servers = [filled(1, &mut (0..900)), filled(2, &mut (0..900).rev())];
-    let (mut cursor, mut turn) = ("0".to_owned(), 0);
+    let mut cursor = "0".to_owned();
+    let mut iteration = 0;
     let mut found = Vec::new();
     // Each page comes from the other server.
     loop {
-        let (rig, client) = &mut servers[turn % 2];
+        let (rig, client) = &mut servers[iteration % 2];
         let page = rig.run(*client, &[&format!("scan {cursor} count 50")]);
         let mut lines = page
             .split("\r\n")
             .filter(|line| !line.starts_with(['$', '*']));
         cursor = lines.next().unwrap().to_owned();
         found.extend(lines.filter(|line| !line.is_empty()).map(str::to_owned));
-        turn += 1;
+        iteration += 1;
         if cursor == "0" {
             break;
         }
     }
-    assert!(turn > 10, "only {turn} pages");
+    assert!(iteration > 10, "only {iteration} pages");
     found.sort_unstable();
     found.dedup();
     assert_eq!(found.len(), 900);
@@ -51,10 +52,8 @@ fn clients_learn_the_availability_zone() {
         refused.ends_with("without spaces and commas\r\n"),
         "{refused}"
     );
-    let (hello, info) = (
-        rig.run(client, &["hello 3"]),
-        rig.run(client, &["info server"]),
-    );
+    let hello = rig.run(client, &["hello 3"]);
+    let info = rig.run(client, &["info server"]);
     assert!(
         hello.starts_with("%8\r\n")
             && hello.ends_with("$17\r\navailability_zone\r\n$5\r\neu-1a\r\n")
@@ -74,7 +73,7 @@ fn payloads_of_a_newer_version_are_restored_if_the_check_is_relaxed() {
     payload[sum_at..].copy_from_slice(&sum);
     let restore = |rig: &mut Rig| {
         rig.send(client, &wire(&[b"RESTORE", b"copy", b"0", &payload[..]]));
-        rig.end_turn();
+        rig.end_iteration();
         rig.received(client)
     };
     assert_eq!(

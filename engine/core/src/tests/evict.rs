@@ -252,7 +252,7 @@ fn noeviction_refuses_only_commands_that_take_memory() {
 #[test]
 fn slow_eviction_is_reported_to_the_latency_monitor() {
     let (mut rig, conn, scale) = rig("allkeys-random");
-    rig.engine.server.stopwatch = expiry::ticking;
+    rig.engine.server.clock_ns = expiry::ticking;
     rig.put(conn, 3, "");
     rig.limit(conn, LIMIT);
     rig.run(conn, &["CONFIG SET latency-monitor-threshold 1"]);
@@ -266,12 +266,12 @@ fn slow_eviction_is_reported_to_the_latency_monitor() {
 fn a_long_result_is_stored_even_if_it_took_the_last_memory() {
     let (mut rig, conn, scale) = rig("noeviction");
     rig.limit(conn, LIMIT);
-    rig.engine.server.stopwatch = expiry::ticking;
+    rig.engine.server.clock_ns = expiry::ticking;
     rig.run(conn, &["SETBIT a 4000000 1"]);
     assert_eq!(rig.run(conn, &["BITOP NOT d a"]), "");
     rig.set_excess(&scale, FAR);
     while rig.engine.is_busy() {
-        rig.end_turn();
+        rig.end_iteration();
     }
     assert_eq!(rig.received(conn), ":500001\r\n");
     assert_eq!(rig.run(conn, &["BITOP NOT d a"]), OOM);
@@ -336,7 +336,7 @@ fn an_evicted_key_is_recorded_before_the_command_and_announced() {
     rig.put(conn, 3, "");
     rig.limit(conn, LIMIT);
     while rig.must_continue() {
-        rig.end_turn();
+        rig.end_iteration();
     }
     rig.engine.set_recording(true);
     rig.engine.propagation().clear();
@@ -391,17 +391,21 @@ fn a_lower_maxmemory_is_reached_in_slices() {
     let warned =
         |scale: &MemoryHost, text: &str| scale.lines.borrow().iter().any(|l| l.contains(text));
     assert!(warned(&scale, "is smaller than the current memory usage"));
-    let (mut turns, mut most) = (0, 0);
+    let mut iterations = 0;
+    let mut most = 0;
     while rig.must_continue() {
         let before = rig.all_keys();
         rig.advance_ms(1);
         most = most.max(before - rig.all_keys());
-        turns += 1;
-        assert!(turns < 1000, "it comes to rest");
+        iterations += 1;
+        assert!(iterations < 1000, "it comes to rest");
     }
     let gone = 5000 - rig.all_keys();
     assert!((2000..4500).contains(&gone), "{gone} keys are gone");
-    assert!(turns > 5 && most < 600, "{turns} turns, {most} in one");
+    assert!(
+        iterations > 5 && most < 600,
+        "{iterations} turns, {most} in one"
+    );
     let info = rig.run(conn, &["INFO stats"]);
     assert!(info.contains("current_eviction_exceeded_time:0\r\n"));
     assert!(!info.contains("total_eviction_exceeded_time:0\r\n"));
@@ -425,7 +429,7 @@ fn tenacity_limits_the_keys_that_one_command_evicts() {
         rig.set_excess(&scale, 200_000);
         rig.send(conn, b"SET a 1\r\n");
         gone.push(3001 - rig.all_keys());
-        rig.end_turn();
+        rig.end_iteration();
         assert_eq!(rig.received(conn), "+OK\r\n", "the command itself runs");
     }
     assert!(gone[0] < 20, "{gone:?}");
@@ -457,13 +461,13 @@ fn a_new_policy_is_told_about_existing_keys_in_slices() {
     rig.put(conn, 5000, "");
     rig.limit(conn, LIMIT);
     rig.run(conn, &["CONFIG SET maxmemory-policy allkeys-sieve"]);
-    let mut turns = 0;
+    let mut iterations = 0;
     while rig.must_continue() {
-        rig.end_turn();
-        turns += 1;
-        assert!(turns < 100, "it comes to rest");
+        rig.end_iteration();
+        iterations += 1;
+        assert!(iterations < 100, "it comes to rest");
     }
-    assert!(turns > 3, "{turns}");
+    assert!(iterations > 3, "{iterations}");
     // The policy knows all keys: otherwise some would be left.
     rig.set_excess(&scale, FAR);
     assert_eq!(rig.run(conn, &["SET last 1"]), OOM);
@@ -506,14 +510,15 @@ fn a_policy_is_told_in_slices_about_keys_that_a_script_creates() {
     let (mut rig, conn, known) = rig_with_known_keys();
     let script = b"for n = 1, 5000 do redis.call('set', 'k' .. n, n) end";
     rig.send(conn, &wire(&[b"EVAL", script, b"0"]));
-    let (mut turns, mut before) = (0, 0);
+    let mut iterations = 0;
+    let mut before = 0;
     loop {
-        rig.end_turn();
+        rig.end_iteration();
         let now = known(&rig);
-        assert!(now - before <= 1000, "{} in a turn", now - before);
+        assert!(now - before <= 1000, "{} in an iteration", now - before);
         before = now;
-        turns += 1;
-        assert!(turns < 100, "it comes to rest");
+        iterations += 1;
+        assert!(iterations < 100, "it comes to rest");
         if !rig.must_continue() {
             break;
         }
@@ -522,7 +527,7 @@ fn a_policy_is_told_in_slices_about_keys_that_a_script_creates() {
 }
 
 #[test]
-fn a_policy_keeps_up_with_many_new_keys_in_one_turn() {
+fn a_policy_keeps_up_with_many_new_keys_in_one_iteration() {
     let (mut rig, conn, known) = rig_with_known_keys();
     let requests: Vec<String> = (0..5000).map(|n| format!("SET k{n} v\r\n")).collect();
     rig.send(conn, requests.concat().as_bytes());
@@ -537,7 +542,7 @@ fn a_slow_policy_in_one_database_does_not_stop_eviction_in_others() {
     let gone: Vec<String> = (1..1000).map(|n| format!("k{n}")).collect();
     rig.run(conn, &[&format!("DEL k0 {}", gone.join(" ")), "SET k0 v"]);
     rig.run(conn, &["SELECT 1", "SET other v"]);
-    rig.end_turn();
+    rig.end_iteration();
     let keyspace = &mut rig.engine.server.keyspace;
     let first = [keyspace.evict(&mut 10), keyspace.evict(&mut 10)];
     assert!(first.contains(&Evicted::Key(DbIndex(1))), "{first:?}");
@@ -550,7 +555,7 @@ fn equal_keys_are_evicted_evenly_from_all_databases() {
     rig.run(conn, &["SELECT 3"]);
     rig.put(conn, 100, "");
     rig.limit(conn, LIMIT);
-    rig.end_turn();
+    rig.end_iteration();
     let keyspace = &mut rig.engine.server.keyspace;
     for _ in 0..100 {
         assert!(matches!(keyspace.evict(&mut 64), Evicted::Key(_)));
@@ -568,7 +573,7 @@ fn a_script_is_refused_memory_only_if_there_was_none_when_it_began() {
     rig.set_excess(&scale, FAR);
     let run = |rig: &mut Rig, script: &str| {
         rig.send(conn, &wire(&[b"EVAL", script.as_bytes(), b"0"]));
-        rig.end_turn();
+        rig.end_iteration();
         rig.received(conn)
     };
     let refused = run(&mut rig, "return redis.call('set', 'a', '1')");
@@ -593,7 +598,7 @@ fn object_freq_is_shown_and_restored() {
     let no_idle = rig.run(conn, &["OBJECT IDLETIME k"]);
     assert!(no_idle.contains("An LFU maxmemory policy is selected"));
     rig.send(conn, b"DUMP k\r\n");
-    rig.end_turn();
+    rig.end_iteration();
     let dumped = std::mem::take(&mut rig.peers[conn].received);
     let start = dumped.windows(2).position(|two| two == b"\r\n").unwrap() + 2;
     let payload = &dumped[start..dumped.len() - 2];
@@ -601,7 +606,7 @@ fn object_freq_is_shown_and_restored() {
         conn,
         &wire(&[b"RESTORE", b"copy", b"0", payload, b"FREQ", b"200"]),
     );
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.received(conn), "+OK\r\n");
     assert_eq!(rig.run(conn, &["OBJECT FREQ copy"]), ":200\r\n");
     // The frequency falls by one for each minute without an access.
@@ -633,7 +638,7 @@ fn object_idletime_works_where_the_policy_tracks_it() {
 fn access_frequencies_survive_config_changes_and_flushall() {
     let (mut rig, conn, scale) = rig("volatile-lfu");
     rig.run(conn, &["SET before v"]);
-    rig.end_turn();
+    rig.end_iteration();
     rig.run(conn, &["FLUSHALL"]);
     rig.limit(conn, LIMIT);
     rig.run(
@@ -661,14 +666,14 @@ fn access_frequencies_survive_config_changes_and_flushall() {
         "maxmemory-policy allkeys-lfu",
     ] {
         rig.run(conn, &[&format!("CONFIG SET {setting}")]);
-        rig.end_turn();
+        rig.end_iteration();
         assert_eq!(rig.run(conn, &["OBJECT FREQ k"]), ":25\r\n", "{setting}");
     }
     scale.held.set(0);
     rig.run(conn, &["CONFIG SET maxmemory-policy allkeys-random"]);
-    rig.end_turn();
+    rig.end_iteration();
     rig.run(conn, &["CONFIG SET maxmemory-policy allkeys-lfu"]);
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(
         rig.run(conn, &["OBJECT FREQ k"]),
         ":5\r\n",

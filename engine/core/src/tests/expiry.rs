@@ -42,15 +42,16 @@ impl Rig {
     /// Runs iterations until the engine may sleep. Returns their number, and the most keys that were removed in
     /// one iteration.
     fn run_until_idle(&mut self) -> (usize, usize) {
-        let (mut turns, mut most) = (0, 0);
+        let mut iterations = 0;
+        let mut most = 0;
         while self.must_continue() {
             let before = self.keys();
-            self.end_turn();
+            self.end_iteration();
             most = most.max(before - self.keys());
-            turns += 1;
-            assert!(turns < 100_000, "it comes to rest");
+            iterations += 1;
+            assert!(iterations < 100_000, "it comes to rest");
         }
-        (turns, most)
+        (iterations, most)
     }
 }
 
@@ -67,11 +68,11 @@ fn many_expired_keys_are_removed_in_slices() {
         rig.must_continue(),
         "the rest does not wait for the next cycle"
     );
-    let (turns, most) = rig.run_until_idle();
+    let (iterations, most) = rig.run_until_idle();
     assert_eq!(rig.keys(), 110, "what is due and nothing else");
     assert!(
-        turns > 20 && most < 1000,
-        "{turns} turns of {most} keys at most"
+        iterations > 20 && most < 1000,
+        "{iterations} turns of {most} keys at most"
     );
     assert_eq!(rig.engine.server.keyspace.stats.expired, 8_000);
     rig.advance_ms(1);
@@ -89,7 +90,7 @@ fn no_database_starves_the_expiry_of_another() {
     }
     rig.advance_ms(10);
     for _ in 0..30 {
-        rig.end_turn();
+        rig.end_iteration();
     }
     let left: Vec<usize> = rig
         .engine
@@ -173,7 +174,7 @@ fn sampling_that_is_turned_on_later_finds_existing_keys() {
 #[test]
 fn slow_expiry_is_reported_to_the_latency_monitor() {
     let mut parts = parts_with(&[(b"latency-monitor-threshold", b"1")]);
-    parts.stopwatch = ticking;
+    parts.clock_ns = ticking;
     let mut rig = Rig::with(parts);
     let conn = rig.connect();
     rig.fill(conn, "k", 100, "PX 10");
@@ -185,7 +186,7 @@ fn slow_expiry_is_reported_to_the_latency_monitor() {
 #[test]
 fn slow_removal_of_an_expired_value_is_reported_to_the_latency_monitor() {
     let mut parts = parts_with(&[(b"latency-monitor-threshold", b"1")]);
-    parts.stopwatch = ticking;
+    parts.clock_ns = ticking;
     let mut rig = Rig::with(parts);
     let conn = rig.connect();
     // The measurement begins with the first cycle.
@@ -205,7 +206,7 @@ fn slow_removal_of_an_expired_value_is_reported_to_the_latency_monitor() {
 fn info_shows_the_time_spent_on_expiry() {
     for cycle in ["ordered", "sampled"] {
         let mut parts = parts_with(&[(b"expiry-cycle", cycle.as_bytes())]);
-        parts.stopwatch = ticking;
+        parts.clock_ns = ticking;
         let mut rig = Rig::with(parts);
         let conn = rig.connect();
         let spent_ms = |rig: &mut Rig| -> u64 {

@@ -24,7 +24,8 @@ fn requests_behind_a_blocked_one_wait_for_it() {
 #[test]
 fn a_paused_inline_request_is_not_unquoted_twice() {
     let mut rig = Rig::new();
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     rig.run(two, &["CLIENT PAUSE 1000 WRITE"]);
     let lines = ["PING", "SET k \"a \\\"b\\\" 'c'\"", "GET k"];
     assert_eq!(rig.run(one, &lines), "+PONG\r\n");
@@ -43,7 +44,7 @@ fn an_inline_request_behind_an_empty_one_is_not_unquoted_before_its_turn() {
     let mut bytes = wire(&[b"WAIT", b"1", b"10"]);
     bytes.extend_from_slice(b"*0\r\nSET k \"a b\"\r\n*-1\r\nGET \"k\"\r\n");
     rig.send(one, &bytes);
-    rig.end_turn();
+    rig.end_iteration();
     rig.advance_ms(10);
     assert_eq!(rig.received(one), ":0\r\n+OK\r\n$3\r\na b\r\n");
 }
@@ -51,7 +52,8 @@ fn an_inline_request_behind_an_empty_one_is_not_unquoted_before_its_turn() {
 #[test]
 fn a_large_argument_of_a_paused_request_is_kept() {
     let mut rig = Rig::new();
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     rig.run(two, &["CLIENT PAUSE 1000 WRITE"]);
     let value = vec![b'v'; LARGE_ARG_BYTES * 2];
     let bytes = [
@@ -62,7 +64,7 @@ fn a_large_argument_of_a_paused_request_is_kept() {
     .concat();
     for piece in bytes.chunks(5000) {
         rig.send(one, piece);
-        rig.end_turn();
+        rig.end_iteration();
     }
     assert_eq!(rig.received(one), "");
     assert_eq!(
@@ -88,7 +90,7 @@ fn large_arguments_can_be_queued_in_a_transaction() {
     .concat();
     for piece in bytes.chunks(10_000) {
         rig.send(one, piece);
-        rig.end_turn();
+        rig.end_iteration();
     }
     let expected = "+OK\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n*3\r\n+OK\r\n:32769\r\n$5\r\nsmall\r\n";
     assert_eq!(rig.received(one), expected);
@@ -125,7 +127,8 @@ fn limits_for_unauthenticated_clients_apply_to_each_request() {
 #[test]
 fn no_request_runs_after_a_protocol_error() {
     let mut rig = Rig::new();
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     let answer = rig.run(one, &["SET k 1", "*1", ":4", "SET k 2"]);
     assert_eq!(
         answer,
@@ -139,7 +142,8 @@ fn no_request_runs_after_a_protocol_error() {
 #[test]
 fn no_request_runs_after_quit() {
     let mut rig = Rig::new();
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     assert_eq!(
         rig.run(one, &["SET k 1", "QUIT", "SET k 2"]),
         "+OK\r\n+OK\r\n"
@@ -168,12 +172,12 @@ fn requests_over_the_query_buffer_limit_close_the_connection() {
         for _ in 0..99 {
             rig.send(one, piece);
         }
-        rig.end_turn();
+        rig.end_iteration();
         assert!(!rig.is_closed(one));
         for _ in 0..10 {
             rig.send(one, piece);
         }
-        rig.end_turn();
+        rig.end_iteration();
         assert!(rig.is_closed(one));
     }
 }
@@ -230,10 +234,11 @@ fn some_request(rng: &mut Rng, bytes: &mut Vec<u8>) {
 /// connection was closed.
 fn answers<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (String, String, bool) {
     let mut rig = Rig::new();
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     for piece in pieces {
         rig.send(one, piece);
-        rig.end_turn();
+        rig.end_iteration();
     }
     for _ in 0..200 {
         rig.advance_ms(10);
@@ -298,7 +303,7 @@ fn random_bytes_do_not_break_the_engine() {
                 *byte = common.get(at % 40).copied().unwrap_or(*byte);
             }
             rig.send(one, &bytes);
-            rig.end_turn();
+            rig.end_iteration();
         }
     }
 }

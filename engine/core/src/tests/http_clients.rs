@@ -91,7 +91,7 @@ fn requests_that_arrive_together_or_in_pieces_are_answered_in_order() {
     assert_eq!(rig.statuses(visitor), ["200", "503", "404"]);
     for byte in requests.as_bytes() {
         rig.send(visitor, &[*byte]);
-        rig.end_turn();
+        rig.end_iteration();
     }
     for _ in 0..3 {
         rig.advance_ms(1);
@@ -139,7 +139,10 @@ fn a_refused_visitor_gets_the_reason_and_is_disconnected_soon() {
 #[test]
 fn slow_visitors_are_disconnected() {
     let mut rig = rig(SIMPLE);
-    let (silent, partial, idle, deaf) = (rig.visit(), rig.visit(), rig.visit(), rig.visit());
+    let silent = rig.visit();
+    let partial = rig.visit();
+    let idle = rig.visit();
+    let deaf = rig.visit();
     rig.get(idle, "/");
     rig.peers[deaf].unread_bytes = Some(0);
     rig.send(
@@ -191,7 +194,7 @@ fn a_new_visitor_replaces_the_quietest_one() {
     rig.send(first, b"GET / ");
     assert!(!rig.is_closed(others[0]));
     let newest = rig.visit();
-    rig.end_turn();
+    rig.end_iteration();
     assert!(rig.is_closed(others[0]) && !rig.is_closed(first));
     assert!(rig.get(newest, "/").starts_with("HTTP/1.1 200 "));
 }
@@ -213,7 +216,7 @@ fn a_flood_of_requests_gets_one_response_at_a_time() {
     assert_eq!(answered.count(), 1, "no time has passed");
     let sent_too_much = format!("GET / HTTP/1.1\r\n{HOST}").repeat(1000);
     rig.send(http_clients[1], sent_too_much.as_bytes());
-    rig.end_turn();
+    rig.end_iteration();
     assert!(rig.is_closed(http_clients[1]));
 }
 
@@ -271,7 +274,8 @@ fn documents_show_no_keys_values_arguments_and_clients() {
 #[test]
 fn a_replica_without_data_is_not_ready() {
     let mut rig = rig(HTTP_ENDPOINTS);
-    let (client, visitor) = (rig.connect(), rig.visit());
+    let client = rig.connect();
+    let visitor = rig.visit();
     assert!(rig.get(visitor, "/readyz").ends_with("\r\n\r\nready\n"));
     rig.run(client, &["REPLICAOF 127.0.0.1 7000"]);
     let response = rig.get(visitor, "/readyz");

@@ -102,7 +102,7 @@ fn rig_with_link() -> (Rig, usize, Rc<RefCell<FakeLog>>) {
     let log = Rc::default();
     let link = Box::new(FakeLink(Rc::clone(&log)));
     rig.engine.server.replication.add_links(vec![link]);
-    rig.end_turn();
+    rig.end_iteration();
     (rig, client, log)
 }
 
@@ -130,7 +130,7 @@ fn subscribe(rig: &mut Rig, log: &Rc<RefCell<FakeLog>>) -> Rc<RefCell<Wire>> {
         &wire,
         &super::wire(&[b"PSYNC", id.as_bytes(), next.as_bytes()]),
     );
-    rig.end_turn();
+    rig.end_iteration();
     wire
 }
 
@@ -147,7 +147,8 @@ fn a_link_gets_the_stream_as_a_replica_but_does_not_count_as_one() {
         changes.ends_with("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1\r\n"),
         "{changes}"
     );
-    let (offset, db) = (rig.engine.server.replication.backlog().end(), DbIndex(0));
+    let offset = rig.engine.server.replication.backlog().end();
+    let db = DbIndex(0);
     assert_eq!(wire.borrow().boundary, Some(Boundary { offset, db }));
     assert_eq!(info(&mut rig, client, "connected_slaves"), "0");
     assert_eq!(info(&mut rig, client, "replication_log_state"), "testing");
@@ -172,7 +173,7 @@ fn changes_stay_in_the_backlog_until_the_link_needs_them_no_more() {
     }
     assert!(rig.engine.server.replication.backlog().len() >= 500_000);
     wire.borrow_mut().unsent = 0;
-    rig.end_turn();
+    rig.end_iteration();
     rig.run(client, &["SET a 1"]);
     assert!(rig.engine.server.replication.backlog().len() < 100_000);
 }
@@ -182,13 +183,13 @@ fn a_link_that_closes_is_forgotten_and_one_that_the_engine_closes_learns_it() {
     let (mut rig, client, log) = rig_with_link();
     let wire = subscribe(&mut rig, &log);
     wire.borrow_mut().events.push_back(LinkEvent::Closed);
-    rig.end_turn();
-    rig.end_turn();
+    rig.end_iteration();
+    rig.end_iteration();
     assert!(wire.borrow().is_closed && rig.engine.server.replication.replicas().is_empty());
     let wire = subscribe(&mut rig, &log);
     assert_eq!(rig.run(client, &["REPLICAOF 127.0.0.1 7000"]), "+OK\r\n");
-    rig.end_turn();
-    rig.end_turn();
+    rig.end_iteration();
+    rig.end_iteration();
     assert!(wire.borrow().is_closed && rig.engine.server.replication.replicas().is_empty());
     assert_eq!(log.borrow().roles.last(), Some(&LinkRole::Replica));
 }
@@ -198,21 +199,21 @@ fn a_server_follows_a_link_like_a_primary() {
     let (mut rig, client, log) = rig_with_link();
     let line = format!("REPLICAOF {LINK_HOST} 0");
     assert_eq!(rig.run(client, &[&line]), "+OK\r\n");
-    rig.end_turn();
+    rig.end_iteration();
     let wire = log.borrow().followed.clone().unwrap();
     let greetings = received(&wire);
     send(&wire, answers(&greetings, "").as_bytes());
-    rig.end_turn();
+    rig.end_iteration();
     assert!(received(&wire).contains("PSYNC"));
     send(&wire, format!("+CONTINUE {HISTORY}\r\n").as_bytes());
     send(&wire, &super::wire(&[b"SET", b"a", b"1"]));
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(info(&mut rig, client, "master_link_status"), "up");
     assert_eq!(rig.run(client, &["GET a"]), "$1\r\n1\r\n");
     // What arrives together with the end is executed.
     send(&wire, &super::wire(&[b"SET", b"a", b"2"]));
     wire.borrow_mut().events.push_back(LinkEvent::Closed);
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.run(client, &["GET a"]), "$1\r\n2\r\n");
     assert!(wire.borrow().is_closed);
     assert_eq!(rig.run(client, &["REPLICAOF NO ONE"]), "+OK\r\n");
@@ -225,32 +226,32 @@ fn a_server_without_data_reads_the_log_before_it_writes_to_it() {
     let (mut rig, client, log) = rig_with_link();
     let wire = Rc::default();
     log.borrow_mut().opened.push(Connection(Rc::clone(&wire)));
-    rig.end_turn();
+    rig.end_iteration();
     let position = format!("{HISTORY}:100");
     send(
         &wire,
         &super::wire(&[b"REPLCONF", b"keeps-data", position.as_bytes()]),
     );
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(received(&wire), "+OK\r\n");
     rig.advance_ms(2_000);
-    rig.end_turn();
+    rig.end_iteration();
     let wire = log.borrow().followed.clone().unwrap();
     let refusal = rig.run(client, &["GET a"]);
     assert!(refusal.starts_with("-NOREPLICAS "), "{refusal}");
     send(&wire, answers(&received(&wire), "").as_bytes());
-    rig.end_turn();
+    rig.end_iteration();
     let changes = super::wire(&[b"SET", b"a", b"1"]);
     let begin = 100 - changes.len();
     let snapshot = snapshot_loading::snapshot(&["SET b 2"]);
     let reply = format!("+FULLRESYNC {HISTORY} {begin}\r\n${}\r\n", snapshot.len());
     send(&wire, &[reply.as_bytes(), &snapshot].concat());
-    rig.end_turn();
-    rig.end_turn();
+    rig.end_iteration();
+    rig.end_iteration();
     assert_eq!(info(&mut rig, client, "role"), "slave");
     send(&wire, &changes);
-    rig.end_turn();
-    rig.end_turn();
+    rig.end_iteration();
+    rig.end_iteration();
     assert_eq!(info(&mut rig, client, "role"), "master");
     assert_eq!(
         rig.run(client, &["MGET a b"]),

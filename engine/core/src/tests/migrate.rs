@@ -76,7 +76,8 @@ fn rig_with(pairs: &[(&[u8], &[u8])]) -> (Rig, usize, usize) {
     let mut options = parts_with(pairs);
     options.host = Box::new(ResolvingHost(NullHost));
     let mut rig = Rig::with(options);
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     rig.run(
         one,
         &["MSET a 1 b 2 c 3", "CONFIG SET notify-keyspace-events KEA"],
@@ -93,7 +94,7 @@ pub(super) fn begin(rig: &mut Rig, peer: usize, request: &str) -> usize {
     assert_eq!(rig.run(peer, &[request]), WAITS, "{request}");
     let other = rig.last_outbound_peer();
     rig.connected(other, Ok(()));
-    rig.end_turn();
+    rig.end_iteration();
     other
 }
 
@@ -113,13 +114,13 @@ impl Rig {
         let conn = self.peers[peer].id;
         let result = Ok(());
         self.event(Event::Closed { conn, result });
-        self.end_turn();
+        self.end_iteration();
     }
 
     /// The target sends `answers`. Returns what the client receives.
     fn answer(&mut self, other: usize, answers: &str, peer: usize) -> String {
         self.send(other, answers.as_bytes());
-        self.end_turn();
+        self.end_iteration();
         self.received(peer)
     }
 }
@@ -258,7 +259,7 @@ fn a_connection_that_the_target_has_closed_is_replaced() {
     let next = rig.last_outbound_peer();
     assert_ne!(next, other);
     rig.connected(next, Ok(()));
-    rig.end_turn();
+    rig.end_iteration();
     assert!(rig.received(next).contains("RESTORE\r\n$1\r\nb\r\n"));
     assert_eq!(rig.answer(next, "+OK\r\n+OK\r\n", one), "+OK\r\n");
     assert_eq!(open_links(&mut rig, two), "1");
@@ -303,11 +304,11 @@ fn a_second_migration_waits_for_the_first() {
     assert_eq!(rig.run(two, &["MIGRATE h 2 b 0 100"]), WAITS);
     assert_eq!(rig.last_outbound_peer(), first);
     assert_eq!(rig.answer(first, "+OK\r\n+OK\r\n", one), "+OK\r\n");
-    rig.end_turn();
+    rig.end_iteration();
     let second = rig.last_outbound_peer();
     assert_ne!(second, first);
     rig.connected(second, Ok(()));
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.answer(second, "+OK\r\n+OK\r\n", two), "+OK\r\n");
     assert_eq!(rig.run(two, &["DBSIZE"]), ":1\r\n");
 }
@@ -337,7 +338,7 @@ fn migrate_times_out_only_if_the_target_is_silent() {
     );
     // A timeout of 0 or less means one second.
     begin(&mut rig, one, "MIGRATE h 1 b 0 -1");
-    rig.end_turn();
+    rig.end_iteration();
     rig.advance_ms(999);
     assert_eq!(rig.received(one), WAITS);
     rig.advance_ms(1);
@@ -349,15 +350,13 @@ fn migrate_times_out_only_if_the_target_is_silent() {
 fn migrate_fails_if_the_connection_is_closed() {
     let (mut rig, one, _) = rig();
     rig.run(one, &["MIGRATE h 1 a 0 100"]);
-    let (other, refused) = (
-        rig.last_outbound_peer(),
-        SystemError {
-            op: "connect",
-            errno: 111,
-        },
-    );
+    let other = rig.last_outbound_peer();
+    let refused = SystemError {
+        op: "connect",
+        errno: 111,
+    };
     rig.connected(other, Err(refused));
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.received(one), LOST_WRITING);
     let other = begin(&mut rig, one, "MIGRATE h 1 '' 0 100 KEYS a b c");
     rig.send(other, b"+OK\r\n+OK\r\n");
@@ -395,7 +394,7 @@ fn serializing_time_does_not_count_for_the_timeout() {
     assert_eq!(rig.run(one, &["MIGRATE h 1 a 0 100"]), WAITS);
     let other = rig.last_outbound_peer();
     rig.connected(other, Ok(()));
-    rig.end_turn();
+    rig.end_iteration();
     assert!(rig.received(other).contains("RESTORE"));
     assert_eq!(rig.engine.wait_options(rig.now()).timeout, Some(Micros(0)));
     // Serializing took a second, longer than the timeout.
@@ -415,7 +414,7 @@ fn a_connection_that_cannot_be_opened_is_reported() {
     });
     assert_eq!(rig.run(one, &["MIGRATE h 1 a 0 100", "PING"]), WAITS);
     assert!(rig.engine.is_busy());
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.received(one), format!("{LOST_WRITING}+PONG\r\n"));
 }
 
@@ -424,7 +423,7 @@ fn a_large_value_is_sent_in_pieces_as_the_target_reads() {
     let (mut rig, one, _) = rig_with(&[(b"rdbcompression", b"no")]);
     let value = vec![b'x'; 1_000_000];
     rig.send(one, &wire(&[b"SET", b"a", &value]));
-    rig.end_turn();
+    rig.end_iteration();
     rig.received(one);
     let other = begin(&mut rig, one, "MIGRATE h 1 '' 0 100 KEYS a b");
     let first = rig.received(other).len();
@@ -432,7 +431,7 @@ fn a_large_value_is_sent_in_pieces_as_the_target_reads() {
     assert_eq!(rig.engine.wait_options(rig.now()).timeout, Some(Micros(0)));
     // The target reads nothing for a while.
     rig.peers[other].unread_bytes = Some(0);
-    rig.end_turn();
+    rig.end_iteration();
     let taken = rig.peers[other].unread_bytes.unwrap();
     assert!((200_000..400_000).contains(&taken), "{taken}");
     rig.advance_ms(50);
@@ -443,7 +442,7 @@ fn a_large_value_is_sent_in_pieces_as_the_target_reads() {
         conn: rig.peers[other].id,
     });
     rig.advance_ms(99);
-    (0..5).for_each(|_| rig.end_turn());
+    (0..5).for_each(|_| rig.end_iteration());
     let rest = rig.received(other).len();
     assert!(first + taken + rest > 1_000_000 + 100);
     assert_eq!(rig.answer(other, "+OK\r\n+OK\r\n+OK\r\n", one), "+OK\r\n");
@@ -453,7 +452,7 @@ fn a_large_value_is_sent_in_pieces_as_the_target_reads() {
         conn: rig.peers[other].id,
         unsent: 10,
     });
-    rig.end_turn();
+    rig.end_iteration();
     rig.advance_ms(100);
     assert_eq!(rig.received(one), LOST_WRITING);
 }
@@ -462,13 +461,13 @@ fn a_large_value_is_sent_in_pieces_as_the_target_reads() {
 fn check_parts(rig: &mut Rig, [one, two]: [usize; 2], port: usize) {
     let payload = [&rig.payload_of("k")[..], b"\r\n"].concat();
     let other = begin(rig, one, &format!("MIGRATE h {port} k 0 100"));
-    let mut turns = 0;
+    let mut iterations = 0;
     while !rig.peers[other].received.ends_with(&payload) {
         assert_eq!(rig.run(two, &["GET b"]), "$1\r\n2\r\n");
-        turns += 1;
-        assert!(turns < 100, "port {port}");
+        iterations += 1;
+        assert!(iterations < 100, "port {port}");
     }
-    assert!(turns > 2, "port {port}: {turns}");
+    assert!(iterations > 2, "port {port}: {iterations}");
     assert_eq!(rig.answer(other, "+OK\r\n+OK\r\n", one), "+OK\r\n");
 }
 
@@ -486,13 +485,13 @@ fn a_long_string_and_a_stream_are_serialized_in_parts() {
     // The string is too long for compression, which cannot be interrupted.
     let (mut rig, one, two) = rig_with(&[]);
     rig.send(one, &wire(&[b"SET", b"k", &vec![b'x'; 1_500_000]]));
-    rig.end_turn();
+    rig.end_iteration();
     rig.received(one);
     check_parts(&mut rig, [one, two], 1);
     let value = "v".repeat(200);
     let add = (0..2000).flat_map(|_| wire(&[b"XADD", b"k", b"*", b"f", value.as_bytes()]));
     rig.send(one, &add.collect::<Vec<u8>>());
-    rig.end_turn();
+    rig.end_iteration();
     rig.run(one, &["CONFIG SET rdbcompression no"]);
     check_parts(&mut rig, [one, two], 2);
 }
@@ -546,13 +545,13 @@ fn migrated_keys_stay_while_a_script_is_suspended() {
     let other = begin(&mut rig, one, "MIGRATE h 1 a 0 100");
     let script = b"for i = 1, 3000000 do end return redis.call('GET', 'a')";
     rig.send(two, &wire(&[b"EVAL_RO", script, b"0"]));
-    rig.end_turn();
+    rig.end_iteration();
     assert!(rig.engine.is_busy());
     assert_eq!(rig.answer(other, "+OK\r\n+OK\r\n", one), WAITS);
     while rig.engine.is_busy() {
-        rig.end_turn();
+        rig.end_iteration();
     }
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.received(two), "$1\r\n1\r\n");
     assert_eq!(rig.received(one), "+OK\r\n");
     assert_eq!(rig.run(two, &["EXISTS a"]), ":0\r\n");
@@ -597,7 +596,7 @@ fn a_half_closed_connection_still_gets_the_reply_of_migrate() {
     rig.finish(two);
     assert!(!rig.is_closed(one) && !rig.is_closed(two));
     assert_eq!(rig.answer(other, "+OK\r\n+OK\r\n", one), "+OK\r\n");
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.received(two), "+OK\r\n");
     assert!(rig.is_closed(one) && rig.is_closed(two));
     assert_eq!(rig.engine.server.clients.blocked, 0);
@@ -618,7 +617,8 @@ fn a_half_closed_connection_still_gets_the_reply_of_debug_reload() {
     options.host = Box::new(ResolvingHost(NullHost));
     options.config.security.enable_debug_command = Permission::Yes;
     let mut rig = Rig::with(options);
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     rig.run(one, &["SET a 1"]);
     let other = begin(&mut rig, one, "MIGRATE 127.0.0.1 7000 a 0 1000");
     assert_eq!(

@@ -100,7 +100,8 @@ static MODULES: &[&Module] = &[&Module {
 /// An engine with the module, whose jobs do one step in each iteration, and three clients.
 fn rig() -> (Rig, [usize; 3]) {
     let mut parts = parts_with(&[]);
-    (parts.modules, parts.stopwatch) = (MODULES, ticking);
+    parts.modules = MODULES;
+    parts.clock_ns = ticking;
     let mut rig = Rig::with(parts);
     let clients = [rig.connect(), rig.connect(), rig.connect()];
     (rig, clients)
@@ -108,12 +109,12 @@ fn rig() -> (Rig, [usize; 3]) {
 
 /// Runs iterations until the engine is idle, and returns their number.
 fn settle(rig: &mut Rig) -> usize {
-    let mut turns = 0;
+    let mut iterations = 0;
     while rig.engine.is_busy() {
-        rig.end_turn();
-        turns += 1;
+        rig.end_iteration();
+        iterations += 1;
     }
-    turns
+    iterations
 }
 
 #[test]
@@ -159,7 +160,7 @@ fn unfinished_requests_take_turns_and_count_once() {
     rig.send(second, b"SLOW\r\n");
     assert_eq!(rig.run(other, &["PING"]), "+PONG\r\n");
     for replies in [["", ""], [":3\r\n+PONG\r\n", ""], ["", ":3\r\n"]] {
-        rig.end_turn();
+        rig.end_iteration();
         assert_eq!([rig.received(first), rig.received(second)], replies);
     }
     let counts = rig.run(other, &["INFO commandstats"]);

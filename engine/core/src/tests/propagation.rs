@@ -402,7 +402,7 @@ fn restore_is_recorded_with_an_absolute_expire_time() {
     let payload = b"\x00\x03bar\x0a\x00\xe6\xbe\x49\x60\xee\x66\xfd\x17";
     let words: [&[u8]; 5] = [b"RESTORE", b"k", b"500", payload, b"REPLACE"];
     rig.send(conn, &super::wire(&words));
-    rig.end_turn();
+    rig.end_iteration();
     let feed = rig.engine.propagation().complete_units().to_vec();
     let at = (rig.now().unix_ms() + 500).to_string();
     let want: [&[u8]; 6] = [
@@ -439,7 +439,7 @@ fn all_changes_of_one_request_are_recorded_as_one_transaction() {
         b"0",
     ];
     rig.send(conn, &super::wire(&words));
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(recorded(&mut rig), ["MULTI", "set x 1", "incr x", "EXEC"]);
 }
 
@@ -494,11 +494,11 @@ fn changes_of_a_slow_script_are_recorded_when_it_ends() {
     let script = b"redis.call('set','a',1) for i = 1, 3000000 do end redis.call('set','b',2)";
     let words: [&[u8]; 3] = [b"EVAL", script, b"0"];
     rig.send(one, &super::wire(&words));
-    rig.end_turn();
+    rig.end_iteration();
     assert!(rig.engine.is_busy());
     assert_eq!(recorded(&mut rig), [""; 0]);
     while rig.engine.is_busy() {
-        rig.end_turn();
+        rig.end_iteration();
     }
     let want = ["MULTI", "SELECT 0", "set a 1", "set b 2", "EXEC"];
     assert_eq!(recorded(&mut rig), want);
@@ -515,7 +515,7 @@ fn flushing_an_empty_dataset_is_recorded() {
     }
     let script = b"redis.call('flushall')";
     rig.send(conn, &super::wire(&[b"EVAL", script, b"0"]));
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(recorded(&mut rig), ["flushall"]);
     rig.run(conn, &["DEL missing"]);
     assert_eq!(recorded(&mut rig), [""; 0]);

@@ -7,7 +7,7 @@ use super::*;
 const SET: [&[u8]; 3] = [b"SET", b"a", b"1"];
 
 #[test]
-fn changes_that_arrive_in_the_turn_of_a_promotion_are_executed() {
+fn changes_that_arrive_in_the_iteration_of_a_promotion_are_executed() {
     let (mut rig, client) = rig_with(&[(b"replica-read-only", b"no")]);
     let primary = follow_primary(&mut rig, client);
     rig.send(primary, &wire(&SET));
@@ -87,7 +87,7 @@ fn clients_that_have_left_during_a_pause_do_not_lock_out_new_ones() {
         }
         for is_refused in [false, false, true] {
             let client = rig.connect();
-            rig.end_turn();
+            rig.end_iteration();
             assert_eq!(rig.is_closed(client), is_refused);
         }
         rig.advance_ms(2000);
@@ -123,7 +123,7 @@ fn a_blocking_command_takes_nothing_for_a_client_that_has_left_during_a_pause() 
 }
 
 #[test]
-fn a_blocked_client_gets_no_element_that_is_pushed_in_the_turn_of_its_end() {
+fn a_blocked_client_gets_no_element_that_is_pushed_in_the_iteration_of_its_end() {
     let (mut rig, other) = rig_with(&[]);
     let client = rig.connect();
     rig.run(client, &["BLPOP l 0"]);
@@ -142,8 +142,8 @@ fn writes_behind_a_wait_for_replicas_outlive_their_connection() {
             &["INCR n", "WAIT 1 0", "INCR n", "WAIT 1 0", "INCR n"],
         );
         leave(&mut rig, client);
-        rig.end_turn();
-        rig.end_turn();
+        rig.end_iteration();
+        rig.end_iteration();
         assert_eq!(rig.run(other, &["GET n"]), "$1\r\n3\r\n");
         assert_eq!(rig.engine.server.clients.len(), 1);
     }

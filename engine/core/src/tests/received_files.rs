@@ -108,15 +108,15 @@ fn a_snapshot_replaces_the_data_only_when_a_slow_script_has_ended() {
     let other = rig.connect();
     let primary = await_snapshot(&mut rig, client, bytes.len());
     rig.send(client, &wire(&[b"EVAL", SLOW.as_bytes(), b"0"]));
-    rig.end_turn();
+    rig.end_iteration();
     assert!(rig.engine.is_busy(), "the script is suspended");
     let change = wire(&[b"INCR", b"a"]);
     rig.send(primary, &[&bytes[..], &change].concat());
-    rig.end_turn();
+    rig.end_iteration();
     finish_scripts(&mut rig);
     assert_eq!(rig.received(client), "$1\r\n1\r\n");
-    rig.end_turn();
-    rig.end_turn();
+    rig.end_iteration();
+    rig.end_iteration();
     assert_eq!(rig.run(other, &["GET old", "GET a"]), "$-1\r\n$1\r\n2\r\n");
     let offset = (1000 + change.len()).to_string();
     assert_eq!(info(&mut rig, client, "slave_repl_offset"), offset);
@@ -128,7 +128,7 @@ fn the_old_data_stay_if_the_primary_disconnects_while_a_script_is_suspended() {
     let (mut rig, client) = rig();
     let primary = await_snapshot(&mut rig, client, bytes.len());
     rig.send(client, &wire(&[b"EVAL", SLOW.as_bytes(), b"0"]));
-    rig.end_turn();
+    rig.end_iteration();
     rig.send(primary, &bytes);
     rig.closed(primary);
     finish_scripts(&mut rig);
@@ -151,6 +151,6 @@ fn changes_behind_a_snapshot_are_executed_if_the_primary_disconnects_while_it_is
     } = &mut rig.engine;
     replicator.load_received_file(server, loader);
     rig.closed(primary);
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.run(client, &["GET a"]), "$1\r\n2\r\n");
 }

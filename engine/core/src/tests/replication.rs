@@ -45,13 +45,13 @@ pub(super) fn greet(rig: &mut Rig) -> (usize, String) {
 
 /// The same. `info` is the reply to INFO.
 pub(super) fn greet_with(rig: &mut Rig, info: &str) -> (usize, String) {
-    rig.end_turn();
+    rig.end_iteration();
     let primary = rig.last_outbound_peer();
     rig.connected(primary, Ok(()));
-    rig.end_turn();
+    rig.end_iteration();
     let greetings = rig.received(primary);
     rig.send(primary, answers(&greetings, info).as_bytes());
-    rig.end_turn();
+    rig.end_iteration();
     let asked = rig.received(primary);
     (primary, asked)
 }
@@ -61,7 +61,7 @@ pub(super) fn follow_primary(rig: &mut Rig, client: usize) -> usize {
     assert_eq!(rig.run(client, &["REPLICAOF 127.0.0.1 7000"]), "+OK\r\n");
     let (primary, _) = greet(rig);
     rig.send(primary, format!("+CONTINUE {HISTORY}\r\n").as_bytes());
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(info(rig, client, "master_link_status"), "up");
     primary
 }
@@ -71,7 +71,7 @@ fn a_fenced_replica_leaves_its_primary_and_connects_to_none_until_replicaof() {
     let (mut rig, client) = rig_with(&[]);
     let primary = follow_primary(&mut rig, client);
     rig.send(primary, &wire(&[b"SET", b"a", b"1"]));
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.run(client, &["FAILOVER FENCE 7"]), ":27\r\n");
     assert!(rig.is_closed(primary));
     assert_eq!(info(&mut rig, client, "replication_fenced"), "7");
@@ -104,7 +104,7 @@ fn a_replica_that_may_lack_changes_refuses_to_be_fenced() {
     assert!(refusal.starts_with("-NOTSYNCED "), "{refusal}");
     let (primary, _) = greet(&mut rig);
     rig.send(primary, format!("+CONTINUE {HISTORY}\r\n").as_bytes());
-    rig.end_turn();
+    rig.end_iteration();
     // Another primary may have changes that this replica lacks.
     rig.run(client, &["REPLICAOF 127.0.0.1 7001"]);
     let refusal = rig.run(client, &["FAILOVER FENCE 1"]);
@@ -151,7 +151,7 @@ pub(super) fn stream_position(rig: &Rig) -> (String, u64) {
 pub(super) fn acknowledge(rig: &mut Rig, replica: usize, offset: u64) {
     let offset = offset.to_string();
     rig.send(replica, &wire(&[b"REPLCONF", b"ACK", offset.as_bytes()]));
-    rig.end_turn();
+    rig.end_iteration();
 }
 
 #[test]
@@ -191,8 +191,8 @@ fn failover_waits_for_the_replica_and_then_refuses_writes() {
     );
     assert_eq!(rig.received(other), "");
     rig.send(heir, format!("+CONTINUE {HISTORY}\r\n").as_bytes());
-    rig.end_turn();
-    rig.end_turn();
+    rig.end_iteration();
+    rig.end_iteration();
     assert!(rig.is_closed(replica), "it must learn the new id");
     assert!(rig.received(other).starts_with("-READONLY "));
     assert_eq!(
@@ -211,13 +211,13 @@ fn writes_continue_after_an_aborted_failover() {
     rig.run(client, &["SET a 1", "FAILOVER TIMEOUT 100"]);
     assert_eq!(rig.run(other, &["INCR a"]), "");
     rig.advance_ms(101);
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.received(other), ":2\r\n");
     // A client aborts it.
     rig.run(client, &["FAILOVER"]);
     assert_eq!(rig.run(other, &["INCR a"]), "");
     assert_eq!(rig.run(client, &["FAILOVER ABORT"]), "+OK\r\n");
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.received(other), ":3\r\n");
     // The replica refuses to become the primary.
     let end = stream_position(&rig).1;
@@ -229,8 +229,8 @@ fn writes_continue_after_an_aborted_failover() {
         heir,
         b"-ERR PSYNC FAILOVER replid must match my replid.\r\n",
     );
-    rig.end_turn();
-    rig.end_turn();
+    rig.end_iteration();
+    rig.end_iteration();
     assert_eq!(rig.received(other), ":4\r\n");
     assert_eq!(info(&mut rig, client, "role"), "master");
 }
@@ -268,7 +268,7 @@ fn a_target_that_may_have_been_promoted_is_not_replaced() {
         heir,
         b"-ERR PSYNC FAILOVER replid must match my replid.\r\n",
     );
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(info(&mut rig, client, "role"), "slave");
     rig.advance_ms(2000);
     let (_, asked) = greet(&mut rig);
@@ -331,7 +331,8 @@ fn client_list_and_kill_find_replication_connections_by_type() {
 #[test]
 fn a_replica_is_not_closed_for_idleness_or_memory() {
     let (mut rig, _) = rig_with(&[(b"timeout", b"5"), (b"repl-timeout", b"600")]);
-    let (replica, idle) = (attach_replica(&mut rig, 7001), rig.connect());
+    let replica = attach_replica(&mut rig, 7001);
+    let idle = rig.connect();
     for _ in 0..100 {
         rig.advance_ms(100);
     }
@@ -344,7 +345,8 @@ fn a_replica_is_not_closed_for_idleness_or_memory() {
 fn shutdown_waits_for_replicas_up_to_the_timeout() {
     for catches_up in [true, false] {
         let (mut rig, client) = rig_with(&[(b"shutdown-timeout", b"5")]);
-        let (replica, other) = (attach_replica(&mut rig, 7001), rig.connect());
+        let replica = attach_replica(&mut rig, 7001);
+        let other = rig.connect();
         rig.run(client, &["SET a 1"]);
         assert_eq!(rig.run(client, &["SHUTDOWN NOSAVE"]), "");
         assert_eq!(rig.run(other, &["SET a 2"]), "", "writes wait");
@@ -357,7 +359,7 @@ fn shutdown_waits_for_replicas_up_to_the_timeout() {
         } else {
             rig.advance_ms(100)
         }
-        rig.end_turn();
+        rig.end_iteration();
         assert!(rig.engine.is_finished(), "{catches_up}");
     }
 }
@@ -368,10 +370,10 @@ fn shutdown_goes_on_when_the_server_becomes_a_replica() {
     let (_, other) = (attach_replica(&mut rig, 7001), rig.connect());
     rig.run(client, &["SET a 1", "SHUTDOWN NOSAVE"]);
     assert_eq!(rig.run(other, &["REPLICAOF 10.0.0.9 7009"]), "+OK\r\n");
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.received(client), "", "this client waits for the end");
     rig.advance_ms(10_000);
-    rig.end_turn();
+    rig.end_iteration();
     assert!(rig.engine.is_finished());
 }
 
@@ -383,13 +385,13 @@ fn a_waiting_shutdown_can_be_aborted_or_forced() {
     assert_eq!(rig.run(other, &["SHUTDOWN ABORT"]), none);
     rig.run(client, &["SET a 1", "SHUTDOWN"]);
     assert_eq!(rig.run(other, &["SHUTDOWN ABORT"]), "+OK\r\n");
-    rig.end_turn();
+    rig.end_iteration();
     let error = "-ERR Errors trying to SHUTDOWN. Check logs.\r\n";
     assert_eq!(rig.received(client), error);
     assert_eq!(rig.run(client, &["INCR a"]), ":2\r\n");
     rig.run(client, &["SHUTDOWN"]);
     rig.run(other, &["SHUTDOWN NOW NOSAVE"]);
-    rig.end_turn();
+    rig.end_iteration();
     assert!(rig.engine.is_finished());
 }
 
@@ -461,7 +463,7 @@ fn after_a_suspension_writes_are_refused_until_sentinel_speaks_or_the_timeout() 
     assert_eq!(rig.run(client, &["SET a 2"]), "+OK\r\n");
     // The suspension is also noticed if there is no event afterwards.
     oversleep(&mut rig, 3_000);
-    rig.end_turn();
+    rig.end_iteration();
     assert!(rig.run(client, &["SET a 2"]).starts_with("-NOREPLICAS "));
     rig.advance_ms(1_000);
     rig.run(client, &["CONFIG SET stall-guard-ms 0"]);
@@ -480,7 +482,7 @@ fn a_failing_command_of_the_primary_ends_the_replica_if_configured() {
         let primary = follow_primary(&mut rig, client);
         rig.send(primary, &wire(&[b"SET", b"a", b"x"]));
         rig.send(primary, &wire(&[b"INCR", b"a"]));
-        rig.end_turn();
+        rig.end_iteration();
         assert_eq!(rig.engine.is_finished(), ends);
     }
 }
@@ -491,7 +493,7 @@ fn the_limit_for_strings_of_clients_is_none_for_the_primary() {
     let primary = follow_primary(&mut rig, client);
     rig.send(primary, &wire(&[b"SETRANGE", b"a", b"2000000", b"x"]));
     rig.send(primary, &wire(&[b"APPEND", b"a", b"y"]));
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.run(client, &["STRLEN a"]), ":2000002\r\n");
 }
 
@@ -500,13 +502,13 @@ fn a_replica_hides_expired_keys_until_the_primary_deletes_them() {
     let (mut rig, client) = rig_with(&[]);
     let primary = follow_primary(&mut rig, client);
     rig.send(primary, &wire(&[b"SET", b"a", b"x", b"PXAT", b"1000100"]));
-    rig.end_turn();
+    rig.end_iteration();
     for _ in 0..20 {
         rig.advance_ms(100);
     }
     assert_eq!(rig.run(client, &["GET a", "DBSIZE"]), "$-1\r\n:1\r\n");
     rig.send(primary, &wire(&[b"DEL", b"a"]));
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.run(client, &["DBSIZE"]), ":0\r\n");
 }
 
@@ -529,12 +531,13 @@ fn import_mode_hides_expired_keys_and_keeps_them() {
 fn changes_of_the_primary_are_shown_by_monitor_and_counted() {
     let (mut rig, client) = rig_with(&[]);
     let primary = follow_primary(&mut rig, client);
-    let (monitor, replica) = (rig.connect(), attach_replica(&mut rig, 7001));
+    let monitor = rig.connect();
+    let replica = attach_replica(&mut rig, 7001);
     assert_eq!(rig.run(monitor, &["MONITOR"]), "+OK\r\n");
     rig.run(client, &["CONFIG RESETSTAT"]);
     let change = wire(&[b"SET", b"a", b"1"]);
     rig.send(primary, &change);
-    rig.end_turn();
+    rig.end_iteration();
     let seen = rig.received(monitor);
     assert!(
         seen.ends_with("[0 127.0.0.1:7000] \"SET\" \"a\" \"1\"\r\n"),
@@ -564,7 +567,7 @@ fn a_slow_script_is_not_mistaken_for_a_suspended_process() {
     }
     let other = rig.connect();
     assert_eq!(rig.run(other, &["SCRIPT KILL"]), "+OK\r\n");
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.run(other, &["SET a 1"]), "+OK\r\n");
 }
 
@@ -591,7 +594,7 @@ fn replicas_of_a_replica_stay_connected_until_it_has_other_data() {
     let (mut rig, client) = rig_with(&[(b"repl-diskless-load", b"swapdb")]);
     let primary = follow_primary(&mut rig, client);
     rig.send(primary, &wire(&[b"SET", b"old", b"1"]));
-    rig.end_turn();
+    rig.end_iteration();
     let replica = attach_replica(&mut rig, 7001);
     rig.run(client, &["REPLICAOF 127.0.0.1 7002"]);
     let (other, _) = greet(&mut rig);
@@ -603,8 +606,8 @@ fn replicas_of_a_replica_stay_connected_until_it_has_other_data() {
     assert!(!rig.is_closed(replica));
     assert_eq!(rig.run(client, &["GET old"]), "$1\r\n1\r\n");
     rig.send(other, &bytes[bytes.len() - 1..]);
-    rig.end_turn();
-    rig.end_turn();
+    rig.end_iteration();
+    rig.end_iteration();
     assert!(rig.is_closed(replica));
     assert_eq!(rig.run(client, &["GET new"]), "$1\r\n1\r\n");
 }
@@ -615,7 +618,7 @@ fn a_demoted_primary_disconnects_its_blocked_clients() {
     let worker = rig.connect();
     rig.run(worker, &["BLPOP queue 0", "PING"]);
     rig.run(client, &["REPLICAOF 127.0.0.1 7000"]);
-    rig.end_turn();
+    rig.end_iteration();
     let told = rig.received(worker);
     assert!(
         told.starts_with("-UNBLOCKED ") && !told.contains("PONG"),
@@ -647,7 +650,7 @@ fn a_writable_replica_removes_the_expired_keys_of_its_clients_only() {
         let words: [&[u8]; 5] = [b"SET", key, b"2", b"PXAT", at.as_bytes()];
         rig.send(primary, &wire(&words));
     }
-    rig.end_turn();
+    rig.end_iteration();
     for _ in 0..20 {
         rig.advance_ms(100);
     }
@@ -749,7 +752,7 @@ fn a_paused_replica_holds_back_the_changes_of_its_primary() {
         let before = rig.run(client, &["GET k"]);
         rig.run(client, &["CLIENT PAUSE 100 WRITE"]);
         rig.send(primary, &wire(&[b"SET", b"k", value.as_bytes()]));
-        rig.end_turn();
+        rig.end_iteration();
         assert_eq!(rig.run(client, &["GET k"]), before);
         if ends_by_time {
             rig.advance_ms(100)

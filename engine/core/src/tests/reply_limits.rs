@@ -16,7 +16,7 @@ fn rig_holding(held: u64) -> Rig {
     host.held.set(held);
     options.host = Box::new(host);
     let mut rig = Rig::with(options);
-    rig.end_turn();
+    rig.end_iteration();
     rig
 }
 
@@ -86,7 +86,7 @@ fn a_reply_without_end_needs_no_memory_and_closes_its_client() {
             .get(conn)
             .map_or(0, |conn| conn.memory());
         assert!(held < 3 << 20, "{held} bytes for {request:.20}");
-        rig.end_turn();
+        rig.end_iteration();
         assert!(rig.received(client).is_empty(), "{request:.20}");
         assert_eq!(rig.peers[client].closed, Some(Close::Now), "{request:.20}");
         assert_eq!(rig.engine.server.stats.counters.output_limit_closes, 1);
@@ -175,7 +175,7 @@ fn clients_that_do_not_read_are_closed_unless_the_dataset_has_what_they_wait_for
     assert!(!rig.is_closed(deaf) && !rig.is_closed(slow));
     rig.run(deaf, &["LRANGE l 0 -1"]);
     rig.run(deaf, &["LRANGE l 0 -1"]);
-    rig.end_turn();
+    rig.end_iteration();
     assert!(rig.is_closed(deaf) && !rig.is_closed(slow) && !rig.is_closed(other));
     assert_eq!(rig.engine.server.stats.counters.evicted_clients, 1);
 }

@@ -23,7 +23,7 @@ fn rig_filled_by(fill: &dyn Fn(&mut Rig, usize)) -> (Rig, usize, usize, MemoryHo
     rig.run(replica, &["REPLCONF capa eof capa psync2"]);
     rig.peers[replica].unread_bytes = Some(0);
     rig.run(replica, &["PSYNC ? -1"]);
-    (0..10).for_each(|_| rig.end_turn());
+    (0..10).for_each(|_| rig.end_iteration());
     let save = rig.engine.server.persistence.running_save();
     assert!(save.is_some_and(|save| save.is_in_slices()));
     (rig, client, replica, host)
@@ -32,10 +32,11 @@ fn rig_filled_by(fill: &dyn Fn(&mut Rig, usize)) -> (Rig, usize, usize, MemoryHo
 /// Writes all keys. A running snapshot copies their old values.
 fn put(rig: &mut Rig, client: usize, letter: &[u8]) {
     for key in 0..KEYS {
-        let (key, value) = (format!("key{key}"), letter.repeat(VALUE_BYTES));
+        let key = format!("key{key}");
+        let value = letter.repeat(VALUE_BYTES);
         rig.send(client, &wire(&[b"SET", key.as_bytes(), &value]));
     }
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.received(client), "+OK\r\n".repeat(KEYS));
 }
 
@@ -85,7 +86,7 @@ fn a_slow_replica_gets_small_pieces() {
         assert!(unread < 3_000_000, "{unread} bytes at once");
         total += unread;
         rig.event(Event::Drained { conn });
-        rig.end_turn();
+        rig.end_iteration();
     }
     assert!(total > 5_000_000, "{total}");
 }

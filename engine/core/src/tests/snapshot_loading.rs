@@ -39,7 +39,7 @@ pub(super) fn await_snapshot(rig: &mut Rig, client: usize, len: usize) -> usize 
     let (primary, _) = greet(rig);
     let line = format!("+FULLRESYNC {HISTORY} 1000\r\n${len}\r\n");
     rig.send(primary, line.as_bytes());
-    rig.end_turn();
+    rig.end_iteration();
     primary
 }
 
@@ -56,15 +56,15 @@ fn an_empty_replica_loads_the_snapshot_while_receiving_and_shows_it_when_complet
     let (first, last) = bytes.split_at(bytes.len() - 1);
     for piece in first.chunks(7) {
         rig.send(primary, piece);
-        rig.end_turn();
+        rig.end_iteration();
         assert_eq!(rig.run(client, &["DBSIZE"]), ":0\r\n");
     }
     assert_eq!(info(&mut rig, client, "master_sync_in_progress"), "1");
     // The first change arrives together with the end of the snapshot.
     let change = wire(&[b"INCR", b"a"]);
     rig.send(primary, &[last, &change].concat());
-    rig.end_turn();
-    rig.end_turn();
+    rig.end_iteration();
+    rig.end_iteration();
     assert_eq!(rig.run(client, &["DBSIZE", "GET a"]), ":3\r\n$1\r\n2\r\n");
     let offset = (1000 + change.len()).to_string();
     assert_eq!(info(&mut rig, client, "slave_repl_offset"), offset);
@@ -79,7 +79,7 @@ fn swapdb_serves_the_old_data_until_the_new_data_is_complete() {
     rig.run(watching, &["WATCH old"]);
     let primary = await_snapshot(&mut rig, client, bytes.len());
     rig.send(primary, &bytes[..20]);
-    rig.end_turn();
+    rig.end_iteration();
     assert!(info_line(&mut rig, client, "async_loading:1"));
     assert!(info_line(&mut rig, client, "loading:0"));
     assert_eq!(rig.run(client, &["GET old"]), "$1\r\n1\r\n");
@@ -92,8 +92,8 @@ fn swapdb_serves_the_old_data_until_the_new_data_is_complete() {
         assert!(refusal.starts_with("-LOADING "), "{words}: {refusal}");
     }
     rig.send(primary, &bytes[20..]);
-    rig.end_turn();
-    rig.end_turn();
+    rig.end_iteration();
+    rig.end_iteration();
     assert!(info_line(&mut rig, client, "async_loading:0"));
     assert_eq!(rig.run(client, &["GET old", "DBSIZE"]), "$-1\r\n:2\r\n");
     let discarded = "+OK\r\n+QUEUED\r\n*-1\r\n";
@@ -109,17 +109,17 @@ fn a_damaged_or_incomplete_snapshot_leaves_the_old_data() {
     damaged[bytes.len() - 10] ^= 1;
     let primary = await_snapshot(&mut rig, client, bytes.len());
     rig.send(primary, &damaged);
-    rig.end_turn();
-    rig.end_turn();
+    rig.end_iteration();
+    rig.end_iteration();
     assert!(rig.is_closed(primary));
     assert_eq!(rig.run(client, &["KEYS *"]), "*1\r\n$3\r\nold\r\n");
     assert!(info_line(&mut rig, client, "async_loading:0"));
     rig.run(client, &["REPLICAOF NO ONE"]);
     let primary = await_snapshot(&mut rig, client, bytes.len());
     rig.send(primary, &bytes[..bytes.len() - 10]);
-    rig.end_turn();
+    rig.end_iteration();
     rig.closed(primary);
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.run(client, &["KEYS *"]), "*1\r\n$3\r\nold\r\n");
     assert!(info_line(&mut rig, client, "async_loading:0"));
 }

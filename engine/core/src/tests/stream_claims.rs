@@ -30,7 +30,8 @@ fn pending(rig: &mut Rig, peer: usize) -> Vec<String> {
 /// A stream with the entries 1-1 to 1-`count`, which are pending for the consumer `dead`, and a second client.
 fn with_pending(count: u32) -> (Rig, usize, usize) {
     let mut rig = Rig::new();
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     rig.run(one, &["XGROUP CREATE s g 0 MKSTREAM"]);
     let entries = (1..=count).map(|seq| format!("XADD s 1-{seq} a {seq}\r\n"));
     rig.send(one, entries.collect::<String>().as_bytes());
@@ -45,7 +46,7 @@ fn a_blocked_consumer_takes_over_an_entry_as_soon_as_it_is_idle_for_long_enough(
     rig.run(two, &["XREADGROUP GROUP g c BLOCK 0 CLAIM 500 STREAMS s >"]);
     let due = Micros::from_millis(rig.millis + 300);
     assert_eq!(rig.engine.server.blocked.next_retry(), due);
-    assert!(rig.engine.next_duty() <= due);
+    assert!(rig.engine.next_hook_due() <= due);
     rig.advance_ms(299);
     assert_eq!(rig.received(two), "");
     rig.advance_ms(1);
@@ -72,7 +73,8 @@ fn a_blocked_consumer_takes_over_an_entry_that_was_delivered_meanwhile() {
 #[test]
 fn blocked_consumers_take_over_entries_in_the_order_of_their_arrival() {
     let (mut rig, one, two) = with_pending(2);
-    let (three, four) = (rig.connect(), rig.connect());
+    let three = rig.connect();
+    let four = rig.connect();
     for (consumer, peer) in [("c2", two), ("c3", three), ("c4", four)] {
         let line = format!("XREADGROUP GROUP g {consumer} COUNT 1 BLOCK 0 CLAIM 500 STREAMS s >");
         rig.run(peer, &[&line]);
@@ -108,14 +110,15 @@ fn a_pause_delays_that_a_blocked_consumer_takes_over_entries() {
     rig.advance_ms(1999);
     assert_eq!(rig.received(two), "");
     rig.advance_ms(1);
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.received(two), claimed("1-1", "1", 2000, 1));
 }
 
 #[test]
 fn a_released_entry_goes_to_a_blocked_consumer_with_claim_at_once() {
     let (mut rig, one, two) = with_pending(3);
-    let (three, four) = (rig.connect(), rig.connect());
+    let three = rig.connect();
+    let four = rig.connect();
     rig.run(two, &["XREADGROUP GROUP g c2 BLOCK 0 STREAMS s >"]);
     for (consumer, peer) in [("c3", three), ("c4", four)] {
         let line =
@@ -205,7 +208,8 @@ fn random_command(rng: &mut Rng) -> String {
         0..=3 => "XADD s 1-* a b".to_owned(),
         4 | 5 => format!("XREADGROUP GROUP g {consumer} COUNT {count} STREAMS s >"),
         6..=8 => {
-            let (idle, noack) = (rng.below(60), ["", "NOACK"][usize::from(count == 1)]);
+            let idle = rng.below(60);
+            let noack = ["", "NOACK"][usize::from(count == 1)];
             format!("XREADGROUP GROUP g {consumer} COUNT {count} CLAIM {idle} {noack} STREAMS s >")
         }
         9..=11 => {

@@ -10,7 +10,8 @@ use dovetail_base::rng::Rng;
 fn shown((rig, client): &mut (Rig, usize), hidden: &[&str]) -> Vec<String> {
     let reply = rig.run(*client, &["XINFO STREAM s FULL COUNT 0"]);
     let local = ["radix-tree-keys", "radix-tree-nodes", "seen-time"];
-    let (mut lines, mut kept) = (reply.lines(), Vec::new());
+    let mut lines = reply.lines();
+    let mut kept = Vec::new();
     while let Some(line) = lines.next() {
         if local.contains(&line) || hidden.contains(&line) {
             lines.next();
@@ -74,7 +75,8 @@ fn replica_and_rewritten_log_equal_the_primary_while_readers_block() {
             let line = filled(one_of(COMMANDS, &mut rng), &mut rng);
             pair.run(&line);
             pair.replicate();
-            let (got, wanted) = (shown(&mut pair.replica, &[]), shown(&mut pair.primary, &[]));
+            let got = shown(&mut pair.replica, &[]);
+            let wanted = shown(&mut pair.primary, &[]);
             assert_eq!(got, wanted, "seed {seed}, step {step}: {line}");
             if step % 10 == 0 {
                 assert_rewritten_log_is_equal(&mut pair.primary);
@@ -84,7 +86,8 @@ fn replica_and_rewritten_log_equal_the_primary_while_readers_block() {
 }
 
 fn assert_rewritten_log_is_equal(primary: &mut (Rig, usize)) {
-    let (mut rig, lines) = (Rig::new(), Lines::of(&primary.0).0);
+    let mut rig = Rig::new();
+    let lines = Lines::of(&primary.0).0;
     rig.millis = primary.0.millis;
     let client = rig.connect();
     for line in &lines {

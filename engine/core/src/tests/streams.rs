@@ -24,7 +24,7 @@ fn groups_of_streams_from_redis_5_have_a_lag() {
     let mut rig = Rig::new();
     let conn = rig.connect();
     rig.send(conn, &wire(&[b"RESTORE", b"s", b"0", OLD]));
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.received(conn), "+OK\r\n");
     let mut lags = |command| {
         rig.run(conn, &[command]);
@@ -62,7 +62,8 @@ fn every_waiting_reader_gets_a_new_entry_but_one_of_each_group() {
 #[test]
 fn a_reader_waits_on_if_the_stream_is_deleted_and_times_out() {
     let mut rig = Rig::new();
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     rig.run(one, &["XADD s 5-1 a 1"]);
     rig.run(two, &["XREAD BLOCK 100 STREAMS s $"]);
     rig.run(one, &["DEL s", "SET s x", "DEL s", "XADD s 1-1 a low"]);
@@ -93,7 +94,8 @@ fn a_group_reader_gets_an_error_when_its_group_is_gone() {
         ),
     ] {
         let mut rig = Rig::new();
-        let (one, two) = (rig.connect(), rig.connect());
+        let one = rig.connect();
+        let two = rig.connect();
         rig.run(one, &["XGROUP CREATE s g $ MKSTREAM"]);
         rig.run(two, &["XREADGROUP GROUP g c BLOCK 0 STREAMS s >"]);
         assert_eq!(rig.received(two), "");
@@ -105,7 +107,8 @@ fn a_group_reader_gets_an_error_when_its_group_is_gone() {
 #[test]
 fn a_group_reader_gets_an_error_when_its_stream_expires() {
     let mut rig = Rig::new();
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     rig.run(one, &["XGROUP CREATE s g $ MKSTREAM", "PEXPIRE s 50"]);
     rig.run(two, &["XREADGROUP GROUP g c BLOCK 0 STREAMS s >"]);
     for _ in 0..20 {
@@ -117,7 +120,8 @@ fn a_group_reader_gets_an_error_when_its_stream_expires() {
 #[test]
 fn a_group_reader_stays_blocked_if_its_group_is_there_again_after_a_transaction() {
     let mut rig = Rig::new();
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     rig.run(one, &["XGROUP CREATE s g $ MKSTREAM"]);
     rig.run(two, &["XREADGROUP GROUP g c BLOCK 0 STREAMS s >"]);
     rig.run(

@@ -88,7 +88,8 @@ fn a_receiver_of_redirected_messages_learns_no_name_that_it_may_not_read() {
 #[test]
 fn messages_about_own_changes_follow_the_reply() {
     let (mut rig, client, _) = rig_and_clients("on");
-    let (a, b) = (changed(&["a"]), changed(&["b"]));
+    let a = changed(&["a"]);
+    let b = changed(&["b"]);
     assert_eq!(
         rig.run(client, &["GET a", "SET a 1", "PING"]),
         format!("_\r\n+OK\r\n{a}+PONG\r\n")
@@ -235,20 +236,20 @@ fn with_noloop_a_client_is_told_of_the_changes_by_others_only() {
     assert_eq!(rig.run(all, &["SET a 1"]), "+OK\r\n");
     rig.send(all, b"SET a 1\r\nSET b 1\r\n");
     rig.send(writer, b"APPEND a 1\r\n");
-    rig.end_turn();
+    rig.end_iteration();
     let answer = format!("+OK\r\n+OK\r\n{}", changed(&["a"]));
     assert_eq!(rig.received(all), answer);
 }
 
 #[test]
-fn broadcasts_name_each_key_once_a_turn() {
+fn broadcasts_name_each_key_once_an_iteration() {
     let (mut rig, client, writer) = rig_and_clients("on BCAST PREFIX user: PREFIX x");
     rig.send(writer, b"SET user:2 1\r\nMSET user:1 1 other 1 x 1\r\n");
     rig.send(writer, b"DEL user:2\r\n");
-    rig.end_turn();
+    rig.end_iteration();
     let told = [changed(&["user:1", "user:2"]), changed(&["x"])].concat();
     assert_eq!(rig.received(client), told);
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.received(client), "");
 }
 
@@ -287,7 +288,9 @@ fn optin_and_optout_concern_the_next_command_or_transaction() {
 #[test]
 fn a_subscriber_gets_the_messages_of_a_client_in_resp2() {
     let mut rig = Rig::new();
-    let (client, subscriber, writer) = (rig.connect(), rig.connect(), rig.connect());
+    let client = rig.connect();
+    let subscriber = rig.connect();
+    let writer = rig.connect();
     rig.run(client, &["CLIENT TRACKING on REDIRECT 2", "GET a"]);
     rig.run(writer, &["SET a 1"]);
     assert_eq!(rig.received(subscriber), "", "it is not subscribed yet");
@@ -327,7 +330,8 @@ fn a_client_is_told_of_evicted_keys_even_if_its_command_is_refused() {
     rig.set_excess(&memory, 50_000_000);
     let answer = rig.run(client, &["SET c 1"]);
     assert!(answer.starts_with("-OOM "), "{answer}");
-    let (a, b) = (changed(&["a"]), changed(&["b"]));
+    let a = changed(&["a"]);
+    let b = changed(&["b"]);
     assert!(answer.contains(&a) && answer.contains(&b), "{answer}");
 }
 
@@ -340,7 +344,7 @@ fn reset_and_disconnection_end_the_tracking() {
     rig.run(writer, &["SET a 1"]);
     assert_eq!(rig.received(client), "");
     rig.run(other, &["QUIT"]);
-    rig.end_turn();
+    rig.end_iteration();
     assert!(!rig.engine.server.tracking.is_on());
     assert!(!rig.engine.server.keyspace.records_removed);
 }
@@ -366,7 +370,7 @@ fn a_stream_that_a_blocked_client_has_read_is_remembered() {
     let (mut rig, client, writer) = rig_and_clients("on");
     assert_eq!(rig.run(client, &["XREAD BLOCK 0 STREAMS s $"]), "");
     rig.run(writer, &["XADD s 1-1 a b"]);
-    rig.end_turn();
+    rig.end_iteration();
     let served = rig.received(client);
     let told = changed(&["s"]);
     assert!(served.starts_with(&told) && served.len() > told.len());
@@ -383,7 +387,7 @@ fn a_replica_tells_its_clients_what_the_primary_has_changed() {
     rig.run(client, &["MGET a b"]);
     rig.send(primary, &wire(&[b"SELECT", b"0"]));
     rig.send(primary, &wire(&[b"SET", b"b", b"1"]));
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.received(client), changed(&["b"]));
 }
 
@@ -396,7 +400,7 @@ fn a_snapshot_from_the_primary_replaces_all_keys() {
     let primary = await_snapshot(&mut rig, writer, bytes.len());
     rig.send(primary, &bytes);
     for _ in 0..10 {
-        rig.end_turn();
+        rig.end_iteration();
     }
     assert_eq!(rig.received(client), ALL_CHANGED);
     assert_eq!(rig.run(client, &["GET a"]), "$1\r\n1\r\n");
@@ -440,7 +444,7 @@ fn a_listener_gives_up_its_copies_when_the_reading_connection_ends() {
         let reader = tracking(&mut rig, &format!("on REDIRECT {}", id[1..].trim()));
         rig.run(reader, &[request]);
         rig.closed(reader);
-        rig.end_turn();
+        rig.end_iteration();
         assert_eq!(rig.received(listener), expected, "{request}");
     }
 }
@@ -452,7 +456,7 @@ fn prefixes_count_as_memory_of_their_client() {
     let add = |rig: &mut Rig, numbers: std::ops::Range<u32>| {
         let prefixes: String = numbers.map(|it| format!(" PREFIX p{it:09}")).collect();
         rig.run(client, &[&format!("CLIENT TRACKING on BCAST{prefixes}")]);
-        rig.end_turn();
+        rig.end_iteration();
         rig.is_closed(client)
     };
     assert!(!add(&mut rig, 0..400));

@@ -12,7 +12,8 @@ fn attempt(rig: &mut Rig, peer: usize) -> String {
 #[test]
 fn exec_fails_if_a_watched_key_has_expired() {
     let mut rig = Rig::new();
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     for finder in ["PING", "GET k", "DEL k"] {
         rig.run(one, &["SET k v PX 10", "WATCH k"]);
         rig.millis += 10;
@@ -27,7 +28,8 @@ fn exec_fails_if_a_watched_key_has_expired() {
 #[test]
 fn exec_runs_if_the_watched_key_had_expired_before_watch() {
     let mut rig = Rig::new();
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     for change in [
         "PING",
         "EXISTS k",
@@ -61,7 +63,8 @@ fn watch_removes_no_expired_key_while_writes_are_paused() {
 #[test]
 fn swapdb_with_an_expired_key_does_not_fail_exec() {
     let mut rig = Rig::new();
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     for (finder, pause_ms) in [("PING", 0), ("GET k", 0), ("DEL k", 0), ("PING", 500)] {
         rig.run(two, &["SELECT 1", "SET k v PX 10"]);
         rig.millis += 10;
@@ -82,7 +85,8 @@ fn swapdb_with_an_expired_key_does_not_fail_exec() {
 #[test]
 fn a_change_made_from_another_database_fails_exec() {
     let mut rig = Rig::new();
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     rig.run(one, &["SELECT 1"]);
     for change in ["COPY k k DB 1", "MOVE k 1", "FLUSHALL"] {
         rig.run(one, &["DEL k"]);
@@ -99,7 +103,8 @@ fn a_change_made_from_another_database_fails_exec() {
 #[test]
 fn unwatch_and_exec_remove_all_watched_keys() {
     let mut rig = Rig::new();
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     rig.run(one, &["WATCH k k j", "WATCH k"]);
     let watched = |rig: &Rig| {
         rig.engine
@@ -140,7 +145,8 @@ fn a_refused_exec_ends_the_transaction() {
 #[test]
 fn monitor_shows_a_transaction_in_order_and_no_passwords() {
     let mut rig = Rig::new();
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     if rig.run(one, &["MONITOR"]) != "+OK\r\n" {
         return;
     }
@@ -186,7 +192,8 @@ fn monitor_shows_a_transaction_in_order_and_no_passwords() {
 #[test]
 fn trimming_nothing_is_no_change() {
     let mut rig = Rig::new();
-    let (one, two) = (rig.connect(), rig.connect());
+    let one = rig.connect();
+    let two = rig.connect();
     rig.run(two, &["RPUSH l a b"]);
     rig.run(one, &["WATCH l"]);
     rig.run(two, &["LTRIM l 0 -1"]);

@@ -19,7 +19,7 @@ pub(super) fn finish_scripts(rig: &mut Rig) {
 
 fn evaluate(rig: &mut Rig, client: usize, script: &str) -> String {
     rig.send(client, &wire(&[b"EVAL", script.as_bytes(), b"0"]));
-    rig.end_turn();
+    rig.end_iteration();
     finish_scripts(rig);
     rig.received(client)
 }
@@ -29,7 +29,8 @@ fn a_script_or_transaction_that_has_written_is_finished_without_its_replica() {
     let slow = slow_script("return redis.call('INCR','a')");
     let eval = wire(&[b"EVAL", slow.as_bytes(), b"0"]);
     let next = wire(&[b"EVAL", b"return redis.call('INCR','a')", b"0"]);
-    let (multi, exec) = (wire(&[b"MULTI"]), wire(&[b"EXEC"]));
+    let multi = wire(&[b"MULTI"]);
+    let exec = wire(&[b"EXEC"]);
     let incr = wire(&[b"INCR", b"a"]);
     let queued = "+QUEUED\r\n";
     let whole = format!("+OK\r\n{queued}{queued}{queued}*3\r\n:2\r\n:3\r\n:4\r\n");
@@ -43,7 +44,7 @@ fn a_script_or_transaction_that_has_written_is_finished_without_its_replica() {
         ]);
         let replica = attach_replica(&mut rig, 7001);
         rig.send(client, &requests);
-        rig.end_turn();
+        rig.end_iteration();
         assert!(rig.engine.is_busy(), "the script is suspended");
         rig.closed(replica);
         finish_scripts(&mut rig);
@@ -79,7 +80,8 @@ fn a_transaction_runs_whole_although_it_makes_the_server_a_replica() {
 fn exec_is_refused_if_a_queued_command_would_show_stale_data() {
     let stale = "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.";
     let (mut rig, client) = rig_with(&[(b"replica-serve-stale-data", b"no")]);
-    let (messenger, operator) = (rig.connect(), rig.connect());
+    let messenger = rig.connect();
+    let operator = rig.connect();
     rig.run(client, &["SET a 1", "MULTI", "TIME", "GET a"]);
     rig.run(messenger, &["MULTI", "PUBLISH a b"]);
     rig.run(operator, &["REPLICAOF 127.0.0.1 7000"]);

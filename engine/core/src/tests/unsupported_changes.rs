@@ -14,7 +14,7 @@ use dovetail_config::Rename;
 fn change(rig: &mut Rig, primary: usize, line: &str) {
     let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
     rig.send(primary, &wire(&argv));
-    rig.end_turn();
+    rig.end_iteration();
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn a_transaction_with_a_failing_command_is_neither_acknowledged_nor_counted() {
         let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         rig.send(primary, &wire(&argv));
     }
-    rig.end_turn();
+    rig.end_iteration();
     assert!(rig.is_closed(primary));
     assert_eq!(rig.received(primary), "");
     assert_eq!(rig.run(client, &["FAILOVER FENCE 1"]), ":0\r\n");
@@ -159,8 +159,10 @@ fn a_transaction_with_a_failing_command_is_neither_acknowledged_nor_counted() {
 
 #[test]
 fn a_replica_applies_the_forms_that_redis_8_8_and_valkey_record_and_clients_may_not_use() {
-    let (new, later) = ("$3\r\nnew\r\n", "*1\r\n:9000000\r\n");
-    let (value, deadline) = ("GET k", "HPEXPIRETIME h FIELDS 1 f");
+    let new = "$3\r\nnew\r\n";
+    let later = "*1\r\n:9000000\r\n";
+    let value = "GET k";
+    let deadline = "HPEXPIRETIME h FIELDS 1 f";
     for (line, read, expected) in [
         ("SET k new IFEQ old XX", value, new),
         ("SET k new IFNE other XX GET", value, new),
@@ -194,8 +196,8 @@ fn resync(rig: &mut Rig) -> usize {
     let (primary, _) = greet(rig);
     let line = format!("+FULLRESYNC {HISTORY} 0\r\n${}\r\n", bytes.len());
     rig.send(primary, &[line.as_bytes(), &bytes].concat());
-    rig.end_turn();
-    rig.end_turn();
+    rig.end_iteration();
+    rig.end_iteration();
     primary
 }
 
@@ -203,7 +205,8 @@ fn resync(rig: &mut Rig) -> usize {
 fn attempts_to_follow_a_primary_with_unsupported_changes_become_rare() {
     let (mut rig, client) = rig_with(&[(b"repl-diskless-load", b"swapdb")]);
     rig.run(client, &["REPLICAOF 127.0.0.1 7000"]);
-    let (mut peers, mut attempts) = (0, 0);
+    let mut peers = 0;
+    let mut attempts = 0;
     for _ in 0..3600 {
         rig.advance_ms(1000);
         if rig.peers.len() == peers {
@@ -214,7 +217,8 @@ fn attempts_to_follow_a_primary_with_unsupported_changes_become_rare() {
         change(&mut rig, primary, "ARSET a 0 b");
         assert!(rig.is_closed(primary));
         assert_eq!(rig.run(client, &["GET key"]), "$5\r\nvalue\r\n");
-        (peers, attempts) = (rig.peers.len(), attempts + 1);
+        peers = rig.peers.len();
+        attempts = attempts + 1;
     }
     assert!((10..=14).contains(&attempts), "{attempts} in an hour");
     let known = "+OK Already connected to specified master\r\n";
@@ -262,7 +266,7 @@ fn digest_of(script: &str) -> String {
     let mut rig = Rig::new();
     let client = rig.connect();
     rig.send(client, &wire(&[b"SCRIPT", b"LOAD", script.as_bytes()]));
-    rig.end_turn();
+    rig.end_iteration();
     rig.received(client)[5..45].to_owned()
 }
 
@@ -273,7 +277,7 @@ fn scripts_of_an_old_primary_run_on_a_read_only_replica() {
     let add = "for i = 1, 3000000 do end return redis.call('incrby', KEYS[1], ARGV[1])";
     let words: [&[u8]; 5] = [b"EVAL", add.as_bytes(), b"1", b"sum", b"3"];
     rig.send(primary, &wire(&words));
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.run(client, &["GET sum"]), "$1\r\n3\r\n");
     // The primary names a script by its digest once it has sent the script.
     let digest = digest_of(add);
@@ -305,7 +309,7 @@ fn a_transaction_of_an_old_primary_may_call_a_script_that_it_has_just_sent() {
     for words in words {
         rig.send(primary, &wire(words));
     }
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.run(client, &["GET sum"]), "$2\r\n12\r\n");
     assert_eq!(info(&mut rig, client, "master_link_status"), "up");
 }
@@ -318,7 +322,7 @@ fn a_replica_keeps_every_script_that_an_old_primary_may_call_by_its_digest() {
     for n in 0..600 {
         rig.send(primary, &wire(&[b"EVAL", script(n).as_bytes(), b"0"]));
     }
-    rig.end_turn();
+    rig.end_iteration();
     let digest = digest_of(&script(0));
     change(&mut rig, primary, &format!("EVALSHA {digest} 0"));
     assert_eq!(rig.run(client, &["GET last"]), "$1\r\n0\r\n");
@@ -356,7 +360,7 @@ fn rename_command_limits_clients_but_not_the_primary_and_its_scripts() {
         primary,
         &wire(&[b"EVAL", b"redis.call('set', 'c', 1)", b"0"]),
     );
-    rig.end_turn();
+    rig.end_iteration();
     assert_eq!(rig.run(client, &["DBSIZE"]), ":2\r\n");
     let refusal = rig.run(client, &["SET a 2"]);
     assert!(refusal.starts_with("-ERR unknown command"), "{refusal}");

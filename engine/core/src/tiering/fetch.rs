@@ -116,7 +116,9 @@ impl Fetching {
             Ok(needed) => needed,
             Err(error) => return Values::Unreadable(error),
         };
-        let (mut last, mut has_started, mut failure) = (None, false, None);
+        let mut last = None;
+        let mut has_started = false;
+        let mut failure = None;
         let mut fetch = |db, key: &[u8], handle| {
             if let Some((_, error)) = self.failures.iter().find(|(failed, _)| *failed == handle) {
                 failure = Some(unreadable(key, error));
@@ -156,13 +158,15 @@ impl Fetching {
     pub(crate) fn take_ready(server: &mut ServerState) -> Vec<ConnId> {
         // Writers do not need the store any more after keys were deleted, or `maxmemory` was raised.
         let has_room = server.fetching.has_writers() && server.ctx().excess_memory() == 0;
-        let (this, mut ready) = (&mut server.fetching, Vec::new());
+        let this = &mut server.fetching;
+        let mut ready = Vec::new();
         this.failures.clear();
         let Some(mut tiering) = Tiering::of(&mut server.keyspace) else {
             return ready;
         };
         tiering.finish_fetches(&mut ready, &mut this.failures);
-        let (counts, now) = (&mut server.stats.tiered, server.now.monotonic);
+        let counts = &mut server.stats.tiered;
+        let now = server.now.monotonic;
         counts.readers.end(ready.len(), now);
         if has_room || this.can_resume_writers(server.keyspace.tier()) {
             counts.writers.end(this.writers.len(), now);
@@ -219,7 +223,8 @@ pub(crate) fn fetch_now(
     // A decoded collection may take several times the bytes that it has in the store.
     let mut demand = Demand::default();
     for (word, _) in needed_values(ctx, command, args)? {
-        let (begun, used) = ((ctx.stopwatch)(), ctx.host.used_memory());
+        let begun = (ctx.clock_ns)();
+        let used = ctx.host.used_memory();
         let fetched = make_hot(ctx, args.get(word));
         let nanos = note_time(ctx, Job::BlockingRead, "tiered-blocking-read", begun);
         ctx.server.stats.tiered.add_blocking_read(nanos);
@@ -316,7 +321,8 @@ fn each_cold_of_unit(
         });
     }
     for queued in commands_of_exec(ctx, command) {
-        let (spec, args) = (ctx.commands.row(queued.command).spec, queued.args.args());
+        let spec = ctx.commands.row(queued.command).spec;
+        let args = queued.args.args();
         if spec.traits.intersects(Traits::SELECTS_DATABASE) {
             db = db_index(ctx, args.get(1)).unwrap_or(db);
         }
@@ -334,7 +340,8 @@ pub(super) fn each_cold(
     args: &Args<'_>,
     visit: &mut dyn FnMut(usize, &Key<'_>, Handle),
 ) {
-    let (row, db) = (ctx.commands.row(command), ctx.keyspace.peek_db(db));
+    let row = ctx.commands.row(command);
+    let db = ctx.keyspace.peek_db(db);
     let spec = row.spec;
     if db.store().cold_counts().cold == 0 || spec.traits.intersects(Traits::IGNORES_VALUES) {
         return;

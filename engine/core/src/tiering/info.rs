@@ -38,7 +38,8 @@ pub(crate) fn tiered(view: &View<'_, '_>, out: &mut InfoFields) {
 }
 
 fn sizes(ctx: &ServerCtx<'_>, tier: &Tier, out: &mut InfoFields) {
-    let (counts, sizes) = (ctx.keyspace.cold_counts(), tier.sizes());
+    let counts = ctx.keyspace.cold_counts();
+    let sizes = tier.sizes();
     out.put("tiered_entries", counts.cold);
     out.put("tiered_hot_entries", counts.movable);
     out.put("tiered_hot_entries_with_copy", counts.copied);
@@ -67,8 +68,10 @@ fn traffic(tier: &Tier, out: &mut InfoFields) {
 }
 
 fn requests(ctx: &ServerCtx<'_>, tier: &Tier, out: &mut InfoFields) {
-    let (requests, now) = (&ctx.server.stats.tiered, ctx.now.monotonic);
-    let (readers, writers) = (&requests.readers, &requests.writers);
+    let requests = &ctx.server.stats.tiered;
+    let now = ctx.now.monotonic;
+    let readers = &requests.readers;
+    let writers = &requests.writers;
     let hits = requests.all.saturating_sub(requests.misses);
     out.put("tiered_ram_hits", hits);
     out.put("tiered_ram_misses", requests.misses);

@@ -73,8 +73,10 @@ impl ReadAhead {
         let Some(tier) = ctx.keyspace.tier().filter(|tier| tier.sizes().values > 0) else {
             return;
         };
-        let (mut share, mut has_room) = (Share::default(), true);
-        let (mut db, mut hashes) = (ctx.db, Vec::new());
+        let mut share = Share::default();
+        let mut has_room = true;
+        let mut db = ctx.db;
+        let mut hashes = Vec::new();
         let end = reader.peek_commands(WORDS_PER_WINDOW, &mut |args| {
             let Ok(command) = ctx.commands.resolve_record(args) else {
                 return true;

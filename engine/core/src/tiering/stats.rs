@@ -17,7 +17,8 @@ pub(crate) struct Waits {
 impl Waits {
     /// Counts a client that begins to wait.
     pub(crate) fn begin(&mut self, now: Micros) {
-        (self.micros, self.counted) = (self.micros(now), now);
+        self.micros = self.micros(now);
+        self.counted = now;
         self.begun += 1;
         self.running += 1;
     }
@@ -28,7 +29,8 @@ impl Waits {
             count as u64 <= self.running,
             "a wait ends that has not begun"
         );
-        (self.micros, self.counted) = (self.micros(now), now);
+        self.micros = self.micros(now);
+        self.counted = now;
         self.running = self.running.saturating_sub(count as u64);
     }
 
@@ -40,7 +42,9 @@ impl Waits {
     }
 
     fn reset(&mut self, now: Micros) {
-        (self.begun, self.micros, self.counted) = (0, 0, now);
+        self.begun = 0;
+        self.micros = 0;
+        self.counted = now;
     }
 }
 
@@ -87,7 +91,9 @@ impl TieredRequests {
 
     /// Resets what CONFIG RESETSTAT resets.
     pub(crate) fn reset(&mut self, now: Micros) {
-        (self.all, self.misses, self.write_failures) = (0, 0, 0);
+        self.all = 0;
+        self.misses = 0;
+        self.write_failures = 0;
         self.blocking = (0, 0);
         self.readers.reset(now);
         self.writers.reset(now);

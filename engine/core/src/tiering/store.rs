@@ -8,13 +8,13 @@ use dovetail_seam::cold::Refusal;
 use dovetail_seam::log_event;
 
 /// With `tiered-spill-all`, each iteration looks at this many buckets of the table of each database.
-const BUCKETS_PER_TURN: usize = 256;
+const BUCKETS_PER_ITERATION: usize = 256;
 /// With `tiered-spill-all`, a database whose hot values cannot be spilled is left alone for this many iterations.
-const TURNS_OF_REST: u8 = 16;
+const ITERATIONS_OF_REST: u8 = 16;
 
 /// Polls the store.
 #[derive(Debug, Default)]
-pub(crate) struct StoreTurns {
+pub(crate) struct StoreDriver {
     /// When the store wants its next iteration; `None` if it only waits for events.
     due: Option<Micros>,
     /// Set while the store cannot write, once that is in the server's log.
@@ -33,12 +33,12 @@ struct Search {
     /// The number of hot values after a scan that has spilled none.
     unspillable: usize,
     /// For how many more iterations no scan begins, unless the number of hot values differs from `unspillable`.
-    turns_of_rest: u8,
+    iterations_of_rest: u8,
 }
 
-impl StoreTurns {
+impl StoreDriver {
     /// Runs after all hooks that spill or fetch values.
-    pub(crate) fn turn(&mut self, server: &mut ServerState) {
+    pub(crate) fn tick(&mut self, server: &mut ServerState) {
         if server.keyspace.tier().is_none() {
             return;
         }
@@ -53,7 +53,7 @@ impl StoreTurns {
         let Some(tier) = server.keyspace.tier() else {
             return;
         };
-        self.due = Some(tier.turn(server.now.monotonic));
+        self.due = Some(tier.tick(server.now.monotonic));
         match (tier.refusal(), self.has_failed) {
             (Some(Refusal::Failed(error)), false) => {
                 self.has_failed = true;
@@ -104,16 +104,18 @@ impl StoreTurns {
 impl Search {
     /// Spills the hot values in the next buckets of the database `index`.
     fn spill_next(&mut self, server: &mut ServerState, index: DbIndex) {
-        let (store, mut names) = (server.keyspace.peek_db(index).store(), Vec::new());
+        let store = server.keyspace.peek_db(index).store();
+        let mut names = Vec::new();
         let hot = store.cold_counts().movable;
-        self.turns_of_rest = self.turns_of_rest.saturating_sub(1);
-        if hot == 0 || (hot == self.unspillable && self.turns_of_rest > 0) {
+        self.iterations_of_rest = self.iterations_of_rest.saturating_sub(1);
+        if hot == 0 || (hot == self.unspillable && self.iterations_of_rest > 0) {
             return;
         }
         if self.cursor == 0 {
-            (self.hot_at_start, self.turns_of_rest) = (Some(hot), 0);
+            self.hot_at_start = Some(hot);
+            self.iterations_of_rest = 0;
         }
-        for _ in 0..BUCKETS_PER_TURN {
+        for _ in 0..BUCKETS_PER_ITERATION {
             self.cursor = store.scan(self.cursor, &mut |entry| {
                 names.extend((!entry.is_cold()).then(|| entry.key().to_vec()));
             });
@@ -129,7 +131,8 @@ impl Search {
             }
         }
         if self.cursor == 0 && self.hot_at_start == Some(hot) {
-            (self.unspillable, self.turns_of_rest) = (hot, TURNS_OF_REST);
+            self.unspillable = hot;
+            self.iterations_of_rest = ITERATIONS_OF_REST;
         }
     }
 }

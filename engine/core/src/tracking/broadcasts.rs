@@ -129,7 +129,7 @@ impl Broadcasts {
             assert!(!audience.clients.is_empty(), "a prefix without clients");
             assert!(
                 audience.changed.is_empty(),
-                "clients are told of a change in a later turn"
+                "clients are told of a change in a later iteration"
             );
         }
         assert_eq!(self.lengths, lengths, "the lengths of the prefixes");
@@ -153,7 +153,8 @@ mod tests {
         for (prefix, client) in [(&b""[..], 1), (b"us", 2), (b"user:", 3), (b"user:", 1)] {
             all.add(prefix, client, conn(10 - u32::try_from(client).unwrap()));
         }
-        let (one, two) = (DbIndex(1), DbIndex(2));
+        let one = DbIndex(1);
+        let two = DbIndex(2);
         all.note(one, b"user:7", Some(conn(9)));
         all.note(one, b"u", None);
         all.note(one, b"user:7", Some(conn(9)));

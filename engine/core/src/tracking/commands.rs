@@ -130,7 +130,8 @@ fn start(ctx: &mut ServerCtx<'_>, mode: Mode, request: &TrackingOptions<'_>) {
         [] if mode == Mode::Broadcast => ANY_KEY,
         prefixes => prefixes,
     };
-    let (conn, session) = (ctx.conn, ctx.session());
+    let conn = ctx.conn;
+    let session = ctx.session();
     session.flags.clear(SessionFlags::TRACKING_STATE);
     session.flags.set(SessionFlags::TRACKING);
     let is_broadcast = mode == Mode::Broadcast;
@@ -147,7 +148,8 @@ fn start(ctx: &mut ServerCtx<'_>, mode: Mode, request: &TrackingOptions<'_>) {
 }
 
 pub(crate) fn caching(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    let (conn, flags) = (ctx.conn, ctx.session().flags);
+    let conn = ctx.conn;
+    let flags = ctx.session().flags;
     let Some(client) = ctx.server.tracking.get_mut(conn) else {
         return refuse(
             "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode \
@@ -199,7 +201,8 @@ pub(crate) fn trackinginfo(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome
         ("broken_redirect", is_broken),
     ];
     let flags = table.iter().filter(|(_, is_set)| *is_set);
-    let (reply, redirect) = (&mut ctx.reply, ctx.server.tracking.redirect(ctx.conn));
+    let reply = &mut ctx.reply;
+    let redirect = ctx.server.tracking.redirect(ctx.conn);
     reply.map(3);
     reply.field("flags").set(flags.clone().count());
     flags.for_each(|(name, _)| reply.bulk(name.as_bytes()));

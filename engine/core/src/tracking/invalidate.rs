@@ -95,7 +95,8 @@ pub(crate) fn note_read_keys(ctx: &mut ServerCtx<'_>, command: CommandId, args: 
 
 fn note_read_key(ctx: &mut ServerCtx<'_>, arg: &[u8]) {
     let key = ctx.key(arg);
-    let (conn, db) = (ctx.conn, ctx.db);
+    let conn = ctx.conn;
+    let db = ctx.db;
     ctx.server.tracking.note_read(conn, db, &key);
     // Remove up to two keys for the one added, so that the table shrinks after `tracking-table-max-keys` was
     // lowered.
@@ -132,7 +133,7 @@ pub(crate) fn announce_change(
     }
     ctx.server.tracking.broadcasts.note(db, key, by);
     if ctx.server.tracking.broadcasts.has_changes() {
-        ctx.keyspace.collect_until_end_of_turn(true);
+        ctx.keyspace.collect_until_end_of_iteration(true);
     }
     tell_readers(ctx, db, key, by);
 }
@@ -168,7 +169,8 @@ pub(crate) fn forget_caching_client(ctx: &mut ServerCtx<'_>, conn: ConnId) {
 /// Tells the clients in broadcast mode which keys have changed in this iteration.
 pub(crate) fn send_broadcasts(ctx: &mut ServerCtx<'_>) {
     for Broadcast { clients, changed } in ctx.server.tracking.broadcasts.take() {
-        let (mut all_told, mut others) = (Vec::new(), Vec::new());
+        let mut all_told = Vec::new();
+        let mut others = Vec::new();
         for client in clients {
             let caching = ctx.server.tracking.get(client);
             let writer = caching.filter(|caching| caching.options.no_loop);
@@ -198,7 +200,7 @@ pub(crate) fn send_broadcasts(ctx: &mut ServerCtx<'_>) {
             }
         }
     }
-    ctx.keyspace.collect_until_end_of_turn(false);
+    ctx.keyspace.collect_until_end_of_iteration(false);
 }
 
 /// Whether the ACL rules allow a client to learn the names of these keys.
@@ -210,7 +212,8 @@ fn may_be_told(ctx: &ServerCtx<'_>, conn: ConnId, keys: &[ChangedKey<'_>]) -> bo
 
 /// Sends `clients` an invalidation message for `keys`; `None` invalidates all keys.
 fn send_changed_keys(ctx: &mut ServerCtx<'_>, clients: &[ConnId], keys: Option<&[ChangedKey<'_>]>) {
-    let (mut named, mut unnamed) = (EncodedMessage::default(), EncodedMessage::default());
+    let mut named = EncodedMessage::default();
+    let mut unnamed = EncodedMessage::default();
     for client in clients {
         let Some((receiver, is_redirected)) = receiver_for(ctx, *client) else {
             continue;

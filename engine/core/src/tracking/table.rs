@@ -352,7 +352,8 @@ mod tests {
         for client in 1..=3 {
             all.start(conn(client), client.into(), OPTIONS, &[]);
         }
-        let (one, two) = (DbIndex(1), DbIndex(2));
+        let one = DbIndex(1);
+        let two = DbIndex(2);
         all.note_read(conn(2), one, &key(b"a"));
         all.note_read(conn(3), one, &key(b"a"));
         all.note_read(conn(3), two, &key(b"a"));

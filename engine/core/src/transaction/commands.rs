@@ -138,7 +138,8 @@ fn conditions_hold(ctx: &ServerCtx<'_>, args: &Args<'_>) -> Result<bool, CmdErro
         let holds = if is(arg, "nx") || is(arg, "xx") {
             entry.is_some() == is(arg, "xx")
         } else {
-            let (text, value) = (entry.map(text_of).transpose()?, options.value()?);
+            let text = entry.map(text_of).transpose()?;
+            let value = options.value()?;
             text.is_some_and(|text| text.as_bytes() == value) == is(arg, "ifeq")
         };
         if !holds {
@@ -175,7 +176,8 @@ fn watch(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         return refuse("ERR WATCH inside MULTI is not allowed");
     }
     for arg in args.iter_from(1) {
-        let (db, conn) = (ctx.db, ctx.conn);
+        let db = ctx.db;
+        let conn = ctx.conn;
         let key = ctx.key(arg);
         if let Some(was_there) = ctx.keyspace.watch(db, &key, conn) {
             let session = ctx.session();

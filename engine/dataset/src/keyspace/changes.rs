@@ -77,7 +77,7 @@ pub(super) struct Changes {
     /// Changed keys that blocked clients wait for, numbered in the order of their first change. The executor reads
     /// them only when the whole transaction or script has ended, not after each of its commands.
     ready: RefCell<BTreeMap<KeyName, usize>>,
-    /// Keeps `is_unread` set until the event loop iteration ends; see [`super::Keyspace::collect_until_end_of_turn`].
+    /// Keeps `is_unread` set until the event loop iteration ends; see [`super::Keyspace::collect_until_end_of_iteration`].
     is_collecting: Cell<bool>,
 }
 
@@ -145,7 +145,7 @@ impl Changes {
         assert!(list.is_empty(), "their readers do not know of {list:?}");
         assert!(
             !self.is_collecting.get(),
-            "a reader waits for the end of a turn that is over"
+            "a reader waits for the end of an iteration that is over"
         );
         assert_eq!(
             self.is_unread(),
@@ -312,7 +312,8 @@ impl Observers {
     /// Notes that a lookup found `key` expired, so that the keyspace removes it later.
     #[cold]
     pub(super) fn expired_found(&self, key: &[u8]) {
-        let (changes, name) = (&self.common.changes, (self.db, key.into()));
+        let changes = &self.common.changes;
+        let name = (self.db, key.into());
         changes.expired_found.borrow_mut().push(name);
         changes.is_unread.set(true);
     }

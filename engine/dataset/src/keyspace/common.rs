@@ -47,7 +47,7 @@ pub(super) struct Common {
     /// The label indexes of flushed databases, which wait to be freed. None of them is empty.
     discarded_labels: RefCell<Vec<LabelIndex>>,
     /// The clock (in nanoseconds) that times the freeing of expired and evicted values; `None` if timing is off.
-    pub(super) stopwatch: Cell<Option<fn() -> u64>>,
+    pub(super) clock_ns: Cell<Option<fn() -> u64>>,
     pub(super) slowest_removals: Cell<SlowestRemovals>,
     /// On a writable replica, the expire times that its own clients have set; `None` on other servers.
     pub(super) own_expire_times: RefCell<Option<OwnExpireTimes>>,
@@ -138,14 +138,14 @@ impl Common {
         object: Option<Box<Value>>,
         longest: fn(&mut SlowestRemovals) -> &mut u64,
     ) {
-        let stopwatch = self.stopwatch.get().filter(|_| object.is_some());
-        let Some(stopwatch) = stopwatch else {
+        let clock_ns = self.clock_ns.get().filter(|_| object.is_some());
+        let Some(clock_ns) = clock_ns else {
             self.discard(object);
             return;
         };
-        let begun = stopwatch();
+        let begun = clock_ns();
         self.discard(object);
-        let taken = stopwatch().saturating_sub(begun);
+        let taken = clock_ns().saturating_sub(begun);
         let mut slowest = self.slowest_removals.get();
         let longest = longest(&mut slowest);
         *longest = taken.max(*longest);

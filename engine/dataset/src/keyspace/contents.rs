@@ -71,7 +71,8 @@ impl Db {
     /// later, when [`Self::place`] stores them under the new key.
     pub fn take(&mut self, key: &Key<'_>) -> Option<Contents> {
         let entry = self.edit(key)?;
-        let (tag, expire_time) = (entry.tag(), entry.expire_time());
+        let tag = entry.tag();
+        let expire_time = entry.expire_time();
         // `remove` returns a large value itself. A small one must be copied out of the record first.
         let is_small = !matches!(entry.body(), Body::Object(_));
         let small = is_small.then(|| OwnedBody::of(entry.body()));

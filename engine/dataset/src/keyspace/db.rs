@@ -614,7 +614,8 @@ impl Db {
 
     /// Makes `conn` watch `key`. Returns whether the key exists, or `None` if `conn` already watches it.
     pub(super) fn watch(&mut self, key: &Key<'_>, conn: ConnId) -> Option<bool> {
-        let (now_ms, was_there) = (self.now_ms(), self.peek(key).is_some());
+        let now_ms = self.now_ms();
+        let was_there = self.peek(key).is_some();
         let is_new = self.observers.watch.add(key.bytes, conn, now_ms, was_there);
         self.observers.note_clients();
         debug_assert!(self.observers.has_any(), "changes would not be noted");

@@ -338,10 +338,14 @@ impl Eviction {
         let ranking = Ranking::of(policy);
         let samples = match ranking {
             Ranking::Random | Ranking::Ttl => 1,
-            _ => (self.policy.map_or(0, |it| it.settings.samples))
+            _ => self
+                .policy
+                .map_or(0, |it| it.settings.samples)
                 .clamp(IDLE_SAMPLES_MIN, IDLE_SAMPLES_MAX),
         };
-        let (access, mut best, mut has_keys) = (&self.common.access, None, false);
+        let access = &self.common.access;
+        let mut best = None;
+        let mut has_keys = false;
         let rank_of = |entry: &Entry<'_>| match ranking {
             Ranking::Random => access.bits(),
             Ranking::Ttl => !entry.expire_time().unwrap_or(u64::MAX),

@@ -128,7 +128,9 @@ impl Candidates for EvictableKeys<'_> {
             let count = count.min(SAMPLES_MAX);
             return (0..count).map_while(|_| self.sample()).for_each(visit);
         }
-        let (store, access, weighs) = (&mut *self.store, self.access, self.weighs);
+        let store = &mut *self.store;
+        let access = self.access;
+        let weighs = self.weighs;
         if self.among == Among::Movable {
             let mut left = count;
             return store.sample_movable(access.bits(), &mut |key, entry| {
@@ -210,7 +212,8 @@ impl Db {
         steps: &mut u32,
         new_keys: usize,
     ) -> bool {
-        let (store, common) = (&mut self.store, &*self.common);
+        let store = &mut self.store;
+        let common = &*self.common;
         let Some(evictor) = &mut self.evictor else {
             // Eviction is off now, so only the keys' eviction data (their marks) has to be removed.
             return !store.update_marks(steps, &mut |_, _| {});

@@ -74,7 +74,8 @@ impl Keyspace {
         if !has(earliest) {
             return preferred;
         }
-        let (of_fields, of_members) = (has(earliest_of_hash), has(earliest_of_set));
+        let of_fields = has(earliest_of_hash);
+        let of_members = has(earliest_of_set);
         let is_complete = (!of_fields || preferred.has_ttls(Kind::Hash))
             && (!of_members || preferred.has_ttls(Kind::Set));
         if is_complete {
@@ -181,7 +182,8 @@ impl Keyspace {
             "elements without a deadline do not expire"
         );
         let kind = kind_of(entry.as_ref());
-        let (mut elements, mut removed) = (Vec::new(), 0);
+        let mut elements = Vec::new();
+        let mut removed = 0;
         let hidden = hidden_len(entry.as_ref());
         let latest = latest_due(entry.as_ref()).unwrap_or(0);
         let is_whole = hidden > NAMED_MAX && is_hollow(entry.as_ref());

@@ -157,11 +157,10 @@ mod tests {
 
     /// Stores a value at the key `number`, and removes the key that is `kept` numbers before it.
     fn put(keyspace: &mut Keyspace, number: u32, kept: u32) {
-        let (new, old) = (
-            number.to_be_bytes(),
-            number.wrapping_sub(kept).to_be_bytes(),
-        );
-        let (new, old) = (keyspace.key(&new), keyspace.key(&old));
+        let new = number.to_be_bytes();
+        let old = number.wrapping_sub(kept).to_be_bytes();
+        let new = keyspace.key(&new);
+        let old = keyspace.key(&old);
         keyspace
             .db(DB)
             .put_module(&new, Box::new(Red), ExpireTime::Clear);

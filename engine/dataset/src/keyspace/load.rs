@@ -134,7 +134,8 @@ impl Keyspace {
         batch: &mut Batch,
         expired: Expired,
     ) -> Result<LoadCounts, Duplicate> {
-        let (hasher, now_ms) = (self.hasher.clone(), self.now.unix_ms());
+        let hasher = self.hasher.clone();
+        let now_ms = self.now.unix_ms();
         let common = Rc::clone(&self.common);
         let db = self.load_target(db);
         let hashes: Vec<u64> = (0..batch.len())
@@ -168,7 +169,8 @@ impl Keyspace {
                 counts.carried.extend(carried);
             }
             let access_bits = common.access.initial_bits_for(loaded.usage);
-            let (bytes, tag) = (loaded.key, loaded.tag);
+            let bytes = loaded.key;
+            let tag = loaded.tag;
             let Lookup::Vacant(place) = db.store.entry(hash, bytes) else {
                 return Err(Duplicate { key: bytes.into() });
             };
@@ -201,7 +203,8 @@ impl Keyspace {
         );
         let indexes = (0..).map(DbIndex).take(self.dbs.len());
         let new = indexes.map(|index| {
-            let (pages, common) = (Rc::clone(&self.pages), Rc::clone(&self.common));
+            let pages = Rc::clone(&self.pages);
+            let common = Rc::clone(&self.common);
             let mut db = Db::new(index, pages, self.hasher.clone(), common);
             // Set the policy before loading, so that the keys get the access frequencies stored in the snapshot.
             db.set_policy(self.eviction.policy);

@@ -63,7 +63,8 @@ impl Keyspace {
     /// Whether `maxmemory-policy` is an LFU policy, which tracks how often a key is used instead of when.
     #[must_use]
     pub fn has_lfu_policy(&self) -> bool {
-        (self.maxmemory_policy()).is_some_and(|policy| policy.touch == Touch::Frequency)
+        self.maxmemory_policy()
+            .is_some_and(|policy| policy.touch == Touch::Frequency)
     }
 
     /// Changes the eviction policy. Unless the new policy can use the per-key data of the old one, existing keys are
@@ -249,8 +250,8 @@ impl Keyspace {
 
     /// Sets the clock (in nanoseconds) that times the freeing of expired and evicted values; `None` turns timing
     /// off. Returns the longest times measured since the last call.
-    pub fn time_removals(&self, stopwatch: Option<fn() -> u64>) -> SlowestRemovals {
-        self.common.stopwatch.set(stopwatch);
+    pub fn time_removals(&self, clock_ns: Option<fn() -> u64>) -> SlowestRemovals {
+        self.common.clock_ns.set(clock_ns);
         self.common.slowest_removals.take()
     }
 

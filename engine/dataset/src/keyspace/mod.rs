@@ -386,7 +386,7 @@ impl Keyspace {
     }
 
     /// Whether the executor has changes to process: [`Self::take_changes`] or [`Self::take_ready`] would return
-    /// something. Always true while [`Self::collect_until_end_of_turn`] is on. Tested after each command.
+    /// something. Always true while [`Self::collect_until_end_of_iteration`] is on. Tested after each command.
     #[inline]
     #[must_use]
     pub fn has_changes(&self) -> bool {
@@ -429,7 +429,7 @@ impl Keyspace {
 
     /// While `is_collecting` is set, [`Self::has_changes`] always returns true. Client-side caching sets it while it
     /// collects invalidations, so that the executor calls it again when the event loop iteration ends.
-    pub fn collect_until_end_of_turn(&self, is_collecting: bool) {
+    pub fn collect_until_end_of_iteration(&self, is_collecting: bool) {
         self.common.changes.set_collecting(is_collecting);
     }
 
@@ -449,7 +449,8 @@ impl Keyspace {
         for db in &mut self.dbs {
             let _counts = db.take_lookups();
         }
-        (self.stats.hits, self.stats.misses) = (0, 0);
+        self.stats.hits = 0;
+        self.stats.misses = 0;
     }
 
     /// Counts a change of the dataset that affects no key, such as a new library of functions.
@@ -462,7 +463,8 @@ impl Keyspace {
         if a == b {
             return;
         }
-        let (low, high) = (a.index().min(b.index()), a.index().max(b.index()));
+        let low = a.index().min(b.index());
+        let high = a.index().max(b.index());
         let (left, right) = self.dbs.split_at_mut(high);
         left[low].swap_contents(&mut right[0]);
         self.common.count_changes(1);

@@ -17,7 +17,8 @@ impl Db {
     #[must_use]
     pub fn keys_in_slot(&self, slot: u16, most: usize) -> Vec<Vec<u8>> {
         let most = most.min(self.count_in_slot(slot));
-        let (mut keys, mut cursor) = (Vec::with_capacity(most), 0);
+        let mut keys = Vec::with_capacity(most);
+        let mut cursor = 0;
         while keys.len() < most {
             cursor = self.scan_slot(slot, cursor, most - keys.len(), &mut |entry| {
                 keys.push(entry.key().to_vec());

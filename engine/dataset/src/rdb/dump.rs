@@ -263,7 +263,8 @@ impl PartialRestore {
         let checksum = VerifyChecksum::No;
         let version = without_footer(&payload, FooterCheck { checksum, ..check });
         let (content, dialect) = version.ok_or(PayloadError::Footer)?;
-        let (len, content) = (content.len(), payload.slice(..content.len()));
+        let len = content.len();
+        let content = payload.slice(..content.len());
         Ok(Self {
             crc: Crc64::new(),
             summed: match check.checksum {
@@ -409,7 +410,8 @@ impl<S: Source<Error = Infallible>> ValueReader<S> {
 
     fn decode_part(&mut self) -> StepResult<Option<BuiltValue>> {
         let input: &mut Input<'_> = &mut self.input;
-        let (context, bytes) = (&mut self.context, &mut self.bytes);
+        let context = &mut self.context;
+        let bytes = &mut self.bytes;
         let progress = match self.partial.take() {
             Some(partial) => partial.read_more(input, context, bytes)?,
             None => {

@@ -180,7 +180,8 @@ impl Input<'_> {
         self.buffer.copy_within(self.at..self.end, 0);
         self.base += self.at as u64;
         self.end -= self.at;
-        (self.at, self.checksummed) = (0, 0);
+        self.at = 0;
+        self.checksummed = 0;
         while self.end < len {
             let Ok(got) = self.source.fill(&mut self.buffer[self.end..]);
             if got == 0 {
@@ -325,7 +326,8 @@ impl Input<'_> {
     }
 
     fn compressed_string(&mut self) -> StepResult<Location> {
-        let (packed_len, len) = (self.length()?, self.length()?);
+        let packed_len = self.length()?;
+        let len = self.length()?;
         if len <= lzf::longest_expansion(packed_len) {
             let left = self
                 .expansion_left

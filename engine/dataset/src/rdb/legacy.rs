@@ -29,7 +29,9 @@ pub(super) fn ziplist(blob: &[u8], visit: &mut dyn FnMut(Item<'_>)) -> StepResul
     if u32::try_from(blob.len()) != Ok(total) || *end != END_MARK {
         return Err(DAMAGED);
     }
-    let (mut previous, mut last, mut seen) = (0, ZIPLIST_HEAD, 0_usize);
+    let mut previous = 0;
+    let mut last = ZIPLIST_HEAD;
+    let mut seen = 0_usize;
     while !rest.is_empty() {
         last = blob.len() - 1 - rest.len();
         let (stated, after) = read_length(rest).ok_or(DAMAGED)?;

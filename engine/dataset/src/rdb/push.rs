@@ -42,7 +42,8 @@ impl Source for ChunkSource<'_> {
             let Given::Bytes(piece) = self.yielder.suspend(None) else {
                 unreachable!("the caller answers a request for bytes with bytes");
             };
-            (self.is_finished, self.piece) = (piece.is_empty(), piece);
+            self.is_finished = piece.is_empty();
+            self.piece = piece;
         }
         self.piece.fill(into)
     }
@@ -211,7 +212,8 @@ mod tests {
     /// Reads `bytes` in chunks of `len`. Returns the keys and the result.
     fn read_in_pieces(bytes: &[u8], len: usize) -> (Vec<Vec<u8>>, Result<ChecksumStatus, String>) {
         let mut reader = PushReader::new(options()).unwrap();
-        let (mut pieces, mut keys) = (bytes.chunks(len), Vec::new());
+        let mut pieces = bytes.chunks(len);
+        let mut keys = Vec::new();
         loop {
             match reader.next() {
                 Ok(Some(Event::Keys(batch))) => {

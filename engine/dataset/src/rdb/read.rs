@@ -292,7 +292,8 @@ pub struct Reader<S: Source> {
 impl<S: Source> Reader<S> {
     /// A reader for the data of `source`.
     pub fn new(source: S, options: ReadOptions) -> Self {
-        let (decoder, error) = (Decoder::new(options), None);
+        let decoder = Decoder::new(options);
+        let error = None;
         let input = Buffered::new(CheckedSource { source, error }, decoder.new_checksum());
         Self { input, decoder }
     }

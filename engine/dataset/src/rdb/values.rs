@@ -167,7 +167,8 @@ pub(super) fn begin_value(
     if templates::is_template_hash(kind) {
         return templates::read_hash(kind, input, context, out).map(Progress::Done);
     }
-    let (earliest, left) = (ElementReader::earliest(kind, input)?, input.length()?);
+    let earliest = ElementReader::earliest(kind, input)?;
+    let left = input.length()?;
     let parts = Parts::new(kind, left, earliest, &context.limits)?;
     Ok(Progress::Parts(PartialValue::new(parts, kind, left)))
 }

@@ -366,7 +366,8 @@ impl<S: Sink> Writer<S> {
 pub fn empty_snapshot(now: Now) -> Vec<u8> {
     let mut writer = Writer::new(Vec::new(), WriteOptions::with_checksum(Compression::Off));
     let Ok(()) = writer.begin();
-    let (bits, created) = (usize::BITS.to_string(), now.unix_secs().to_string());
+    let bits = usize::BITS.to_string();
+    let created = now.unix_secs().to_string();
     for (name, value) in [
         ("redis-ver", REDIS_VERSION),
         ("redis-bits", &bits),

@@ -528,7 +528,8 @@ impl ZsetLoader {
             Self::Large(zset) => return once(zset.insert(member, score).is_none()),
             Self::Small(texts, pairs) => (texts, pairs),
         };
-        let (start, end) = (texts.len(), texts.len() + member.len());
+        let start = texts.len();
+        let end = texts.len() + member.len();
         if limits.allows(pairs.len() + 1, member.len()) && end <= PACK_BYTES_MAX {
             texts.extend_from_slice(member);
             pairs.push((start, end, score));

@@ -46,7 +46,8 @@ impl Table {
 
     /// A table with the elements of `pack`, which is a small hash or set, as `kind` says.
     pub(super) fn from_listpack(kind: Kind, pack: Listpack<'_>, hasher: &RandomState) -> Box<Self> {
-        let (mut table, mut items) = (Self::new(kind, hasher), pack.iter());
+        let mut table = Self::new(kind, hasher);
+        let mut items = pack.iter();
         while let Some(element) = items.next() {
             let value = (kind == Kind::Hash).then(|| items.next()).flatten();
             with_text(value.unwrap_or(Item::Bytes(&[])), |value| {

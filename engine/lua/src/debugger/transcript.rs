@@ -134,7 +134,8 @@ mod tests {
         transcript.push_trimmed(vec![b'x'; 60]);
         transcript.push_trimmed(vec![b'x'; 61]);
         transcript.push_trimmed(vec![b'x'; 62]);
-        let (full, hint) = ("x".repeat(60), String::from_utf8_lossy(TRIMMED));
+        let full = "x".repeat(60);
+        let hint = String::from_utf8_lossy(TRIMMED);
         let expected = format!("*4\r\n+{full}\r\n+{full} ...\r\n+{hint}\r\n+{full} ...\r\n");
         assert_eq!(sent(&mut transcript), expected);
         transcript.set_trimming(0);

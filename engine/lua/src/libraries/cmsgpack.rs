@@ -24,7 +24,8 @@ pub(crate) fn cmsgpack(lua: &Lua) -> mlua::Result<Table> {
         unpack(call.lua, &call.string(0)?, 1, call.optional(1)?)
     })?;
     define(lua, &table, "unpack_limit", |call| {
-        let (input, limit) = (call.string(0)?, truncated(call.number(1)?));
+        let input = call.string(0)?;
+        let limit = truncated(call.number(1)?);
         unpack(call.lua, &input, limit, call.optional(2)?)
     })?;
     table.raw_set("_NAME", "cmsgpack")?;
@@ -35,11 +36,13 @@ pub(crate) fn cmsgpack(lua: &Lua) -> mlua::Result<Table> {
 }
 
 fn pack(call: &Call<'_>) -> mlua::Result<mlua::LuaString> {
-    let (lua, args) = (call.lua, call.args);
+    let lua = call.lua;
+    let args = call.args;
     if args.is_empty() {
         return Err(call.bad(0, "MessagePack pack needs input."));
     }
-    let (mut out, mut steps) = (Vec::new(), Steps::new(lua));
+    let mut out = Vec::new();
+    let mut steps = Steps::new(lua);
     for value in args {
         write(lua, &mut out, &mut steps, value, 0)?;
     }
@@ -155,7 +158,8 @@ fn write_table(
 
 /// The length of `table` if it is an array, with exactly the keys 1 to n. `None` for other tables.
 fn array_len(table: &Table) -> Option<usize> {
-    let (mut count, mut max) = (0_usize, 0.0_f64);
+    let mut count = 0_usize;
+    let mut max = 0.0_f64;
     for pair in table.pairs::<Value, Value>() {
         let key = double(&pair.ok()?.0)?;
         if key < 1.0 || key.fract() != 0.0 {
@@ -288,7 +292,8 @@ impl<'a> Input<'a> {
 /// Decodes at most `limit` values from `offset` on; the limit 0 means all. With another limit, the first result is the
 /// offset of the next value, or -1 at the end.
 fn unpack(lua: &Lua, input: &[u8], limit: i64, offset: Option<f64>) -> mlua::Result<MultiValue> {
-    let (len, offset) = (input.len(), offset.map_or(0, truncated));
+    let len = input.len();
+    let offset = offset.map_or(0, truncated);
     let (Ok(from), Ok(limit)) = (usize::try_from(offset), usize::try_from(limit)) else {
         let text = format!("Invalid request to unpack with offset of {offset} and limit of {len}.");
         return Err(raise::text(lua, &text));

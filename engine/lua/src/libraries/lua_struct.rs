@@ -57,7 +57,8 @@ impl<'a> Format<'a> {
             if i32::try_from(value).is_err() {
                 return Err(raise::text(self.call.lua, "integral size overflow"));
             }
-            (number, self.rest) = (Some(value), rest);
+            number = Some(value);
+            self.rest = rest;
         }
         Ok(number.unwrap_or(default))
     }
@@ -154,8 +155,10 @@ fn push_integer(out: &mut Vec<u8>, value: u64, size: usize, order: Order) {
 
 fn pack(call: &Call<'_>) -> mlua::Result<mlua::LuaString> {
     let text = call.string(0)?;
-    let (mut format, mut steps) = (Format::new(call, &text), Steps::new(call.lua));
-    let (mut out, mut index) = (Vec::new(), 0);
+    let mut format = Format::new(call, &text);
+    let mut steps = Steps::new(call.lua);
+    let mut out = Vec::new();
+    let mut index = 0;
     // Returns the index of the next argument. As in Redis, the error for a missing one calls it nil.
     let mut next = |expected| {
         index += 1;
@@ -214,7 +217,9 @@ fn read_number(bytes: &[u8], order: Order, option: u8) -> f64 {
 }
 
 fn unpack(call: &Call<'_>) -> mlua::Result<MultiValue> {
-    let (lua, text, data) = (call.lua, call.string(0)?, call.string(1)?);
+    let lua = call.lua;
+    let text = call.string(0)?;
+    let data = call.string(1)?;
     let short = || call.bad(2, "data string too short");
     let mut at = match call.optional(2)?.map_or(1, truncated) {
         0 => return Err(call.bad(3, "offset must be 1 or greater")),

@@ -121,7 +121,8 @@ fn a_function_leaves_nothing_behind_for_other_libraries() {
 #[test]
 fn a_script_cannot_choose_the_random_numbers_of_others() {
     let draw = "return tostring(math.random())";
-    let (mut alone, mut beside) = (Scripts::new(1), Scripts::new(1));
+    let mut alone = Scripts::new(1);
+    let mut beside = Scripts::new(1);
     let numbers = [(); 3].map(|()| run_script(&mut alone, draw));
     for number in numbers {
         run_script(

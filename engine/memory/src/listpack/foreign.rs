@@ -70,7 +70,9 @@ pub fn examine<'a>(
         return Err(Unreadable::Length);
     };
     let stated = u16::from_le_bytes([*low, *high]);
-    let (mut rest, mut count, mut is_canonical) = (elements, 0, true);
+    let mut rest = elements;
+    let mut count = 0;
+    let mut is_canonical = true;
     while !rest.is_empty() {
         let (item, len) = element(rest)?;
         is_canonical = is_canonical && has_own_encoding(item, rest, is_integer);

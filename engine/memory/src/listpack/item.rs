@@ -78,7 +78,8 @@ impl<'a> Encoded<'a> {
     /// Writes the element to `to`, which must have [`Self::len`] bytes.
     #[inline]
     pub fn write(&self, to: &mut [u8]) {
-        let (head_len, back_len) = (usize::from(self.head_len), usize::from(self.back_len));
+        let head_len = usize::from(self.head_len);
+        let back_len = usize::from(self.back_len);
         let text_end = head_len + self.text.len();
         to[..head_len].copy_from_slice(&self.head[..head_len]);
         to[head_len..text_end].copy_from_slice(self.text);
@@ -202,7 +203,8 @@ pub(super) fn head_and_text(bytes: &[u8]) -> usize {
 /// back-length itself.
 #[inline]
 pub(super) fn length_behind(bytes: &[u8]) -> (usize, usize) {
-    let (mut len, mut width) = (0, 0);
+    let mut len = 0;
+    let mut width = 0;
     for byte in bytes.iter().rev() {
         len |= usize::from(byte & 0x7f) << (7 * width);
         width += 1;

@@ -102,7 +102,8 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
     fn listpack_behaves_like_a_vector(steps in proptest::collection::vec(step(), 1..40)) {
-        let (mut pack, mut model) = (EMPTY.to_vec(), Vec::new());
+        let mut pack = EMPTY.to_vec();
+        let mut model = Vec::new();
         for step in steps {
             match step {
                 Step::Insert(at, element) => {
@@ -130,7 +131,8 @@ proptest! {
                     let index = at % (model.len() + 1);
                     let count = count.min(model.len() - index);
                     let read = Listpack::new(&pack);
-                    let (from, to) = (read.seek(index), read.seek(index + count));
+                    let from = read.seek(index);
+                    let to = read.seek(index + count);
                     remove(&mut pack, from, to, count);
                     model.drain(index..index + count);
                 }

@@ -180,7 +180,8 @@ impl Block {
     /// Replaces the bytes `start..end` by a gap that is `to` bytes long, and returns the gap for the caller to fill.
     pub(super) fn splice(&mut self, start: usize, end: usize, to: usize) -> &mut [u8] {
         let mut bytes = std::mem::take(&mut self.0).into_vec();
-        let (old, from) = (bytes.len(), end - start);
+        let old = bytes.len();
+        let from = end - start;
         if to > from {
             // A block is small, so a copy is several times quicker than the allocator's `realloc`.
             let mut grown = Vec::with_capacity(old + to - from);
@@ -200,7 +201,8 @@ impl Block {
     pub(super) fn split(&mut self, shape: Shape, goes: impl Fn(&[u8], Element) -> bool) -> Self {
         let mut bytes = std::mem::take(&mut self.0).into_vec();
         let mut moved = Vec::with_capacity(bytes.len());
-        let (mut at, mut kept) = (0, 0);
+        let mut at = 0;
+        let mut kept = 0;
         while at < bytes.len() {
             let element = Element::at(&bytes, at, shape);
             let end = element.end();

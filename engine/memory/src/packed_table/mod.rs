@@ -132,7 +132,8 @@ impl PackedTable {
     /// block.
     #[inline]
     fn find(&self, block: &Block, hash: u64, field: &[u8]) -> Result<Element, usize> {
-        let (bytes, tag) = (block.bytes(), tag(hash));
+        let bytes = block.bytes();
+        let tag = tag(hash);
         let mut fill = 0;
         for element in block.elements(self.shape) {
             if bytes[element.start] == tag && element.field.bytes(bytes, &self.longs) == field {
@@ -199,7 +200,8 @@ impl PackedTable {
             }
             None => PackedString::new(value, &mut self.longs),
         };
-        let (start, end) = (element.field.end, element.value.end);
+        let start = element.field.end;
+        let end = element.value.end;
         if value.size() == end - start {
             value.write(&mut block.bytes_mut()[start..end]);
             return;
@@ -228,7 +230,9 @@ impl PackedTable {
     }
 
     fn grow(&mut self, rehash: Rehash<'_>) {
-        let (shape, longs, bytes) = (self.shape, &self.longs, &mut self.block_bytes);
+        let shape = self.shape;
+        let longs = &self.longs;
+        let bytes = &mut self.block_bytes;
         let split = |siblings: Siblings<'_, Block>| {
             *bytes -= heap_bytes(siblings.low.bytes().len());
             *siblings.high = siblings.low.split(shape, |block, element| {
@@ -243,7 +247,8 @@ impl PackedTable {
     fn shrink(&mut self) {
         let bytes = &mut self.block_bytes;
         let join = |siblings: Siblings<'_, Block>| {
-            let (low, high) = (siblings.low.bytes().len(), siblings.high.bytes());
+            let low = siblings.low.bytes().len();
+            let high = siblings.high.bytes();
             *bytes -= heap_bytes(low) + heap_bytes(high.len());
             siblings
                 .low
@@ -331,7 +336,8 @@ impl PackedTable {
     pub fn check(&self, rehash: Rehash<'_>) {
         self.table.check(fill(self.shape));
         self.longs.check();
-        let (mut bytes, mut longs) = (0, 0);
+        let mut bytes = 0;
+        let mut longs = 0;
         for (address, block) in self.table.iter().enumerate() {
             bytes += heap_bytes(block.bytes().len());
             for element in block.elements(self.shape) {

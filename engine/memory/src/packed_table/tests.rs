@@ -205,7 +205,8 @@ proptest! {
         let mut passing = stable..stable + before;
         (0..passing.end).for_each(|n| put(&mut fields, n));
         let mut seen = BTreeSet::new();
-        let (mut cursor, mut is_done) = (0, false);
+        let mut cursor = 0;
+        let mut is_done = false;
         for act in acts.into_iter().chain([Act::ChunkedVec(usize::MAX)]) {
             match act {
                 Act::Grow(count) => {
@@ -275,7 +276,8 @@ fn samples_are_uniform_and_need_few_random_numbers_after_growing_and_shrinking()
             fields.remove(hash(&key(n)), &key(n));
         }
         let mut hits = vec![0_u32; left];
-        let (mut state, mut draws) = (left as u64, 0);
+        let mut state = left as u64;
+        let mut draws = 0;
         let samples = 40 * left.max(250);
         for _ in 0..samples {
             let mut random = || {

@@ -297,8 +297,10 @@ impl Leaf {
             index = longs.add(member).to_le_bytes();
             (LONG, &index)
         };
-        let (len, mut room) = (self.len(), self.room());
-        let (mut old, mut offset) = (self.used().len(), self.offset(at));
+        let len = self.len();
+        let mut room = self.room();
+        let mut old = self.used().len();
+        let mut offset = self.offset(at);
         let step = if len == room { STEP } else { 0 };
         self.fit(old + HEAD * step + held.len());
         let block = &mut self.block;
@@ -325,8 +327,10 @@ impl Leaf {
 
     /// Removes member `at`. The caller must free its long string.
     pub(super) fn remove(&mut self, at: usize) {
-        let (len, room) = (self.len(), self.room());
-        let (mut used, offset) = (self.used().len(), self.offset(at));
+        let len = self.len();
+        let room = self.room();
+        let mut used = self.used().len();
+        let offset = self.offset(at);
         let held = self.held(at);
         let block = &mut self.block;
         let scores = 2 * room + SCORE * at;
@@ -349,23 +353,25 @@ impl Leaf {
     /// Changes the score of member `from` and moves it, so that it ends up at position `to`.
     pub(super) fn shift(&mut self, from: usize, to: usize, score: f64) {
         let room = self.room();
-        let (low, high) = (from.min(to), from.max(to));
-        let (held, start) = (self.held(from), self.offset(low));
+        let low = from.min(to);
+        let high = from.max(to);
+        let held = self.held(from);
+        let start = self.offset(low);
         let end = self.offset(high + 1);
-        let turn = |part: &mut [u8], step| {
+        let rotate = |part: &mut [u8], step| {
             if from < to {
                 part.rotate_left(step);
             } else {
                 part.rotate_right(step);
             }
         };
-        turn(&mut self.block[low..=high], 1);
-        turn(&mut self.block[room + low..=room + high], 1);
-        turn(
+        rotate(&mut self.block[low..=high], 1);
+        rotate(&mut self.block[room + low..=room + high], 1);
+        rotate(
             &mut self.block[2 * room + SCORE * low..2 * room + SCORE * (high + 1)],
             SCORE,
         );
-        turn(&mut self.block[start..end], held);
+        rotate(&mut self.block[start..end], held);
         self.block[2 * room + SCORE * to..][..SCORE].copy_from_slice(&score.to_le_bytes());
     }
 
@@ -381,7 +387,8 @@ impl Leaf {
         let room = len.next_multiple_of(STEP);
         let used = HEAD * room + bodies.sum::<usize>();
         let mut block = vec![0; heap_bytes(used)].into_boxed_slice();
-        let (mut at, mut offset) = (0, HEAD * room);
+        let mut at = 0;
+        let mut offset = HEAD * room;
         for (leaf, range) in parts {
             let mut put = |to: usize, bytes: &[u8]| {
                 block[to..to + bytes.len()].copy_from_slice(bytes);
@@ -453,7 +460,8 @@ impl Leaf {
 /// Binary search: the first number of `0..end` for which `holds` is false, or `end`.
 #[inline]
 pub(super) fn first_false(end: usize, holds: impl Fn(usize) -> bool) -> usize {
-    let (mut low, mut high) = (0, end);
+    let mut low = 0;
+    let mut high = end;
     while low < high {
         let middle = usize::midpoint(low, high);
         if holds(middle) {

@@ -299,7 +299,8 @@ impl RankTree {
     /// Calls `visit` for the members with these ranks and their scores, in order.
     #[inline]
     pub fn visit<'a>(&'a self, ranks: Range<usize>, mut visit: impl FnMut(&'a [u8], f64)) {
-        let (mut left, mut spot) = (ranks.len(), self.tree.ranked(ranks.start));
+        let mut left = ranks.len();
+        let mut spot = self.tree.ranked(ranks.start);
         while left > 0 {
             let leaf = self.tree.leaf(spot.leaf);
             let end = leaf.len().min(spot.at + left);

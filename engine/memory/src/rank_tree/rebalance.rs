@@ -193,7 +193,8 @@ impl Tree {
     /// Joins the inner node at position `at` with the next one, or distributes their children evenly.
     fn merge_or_balance_inner(&mut self, parent: u32, at: usize) {
         let ids = self.inners.get(parent).children();
-        let (left, right) = (ids[at], ids[at + 1]);
+        let left = ids[at];
+        let right = ids[at + 1];
         let mut taken = std::mem::replace(self.inners.get_mut(right), InnerNode::new(parent, 0));
         self.inner_bytes -= taken.bytes();
         let nothing = || (0.0, Box::default());
@@ -201,7 +202,8 @@ impl Tree {
         drop(taken.set_separator(0, separator));
         self.edit(left, |inner| inner.append(taken));
         let inner = self.inners.get(left);
-        let (len, total) = (inner.len(), inner.total());
+        let len = inner.len();
+        let total = inner.total();
         debug_assert_eq!(
             self.inners.get(parent).counts()[at..at + 2]
                 .iter()
@@ -335,7 +337,8 @@ impl Tree {
                 .map(|&leaf| self.leaf(leaf).len() as u64);
             assert_eq!(below.sum::<u64>(), count, "the count of a child");
             if at > 0 {
-                let (left, right) = (self.leaf(leaves[before - 1]), self.leaf(leaves[before]));
+                let left = self.leaf(leaves[before - 1]);
+                let right = self.leaf(leaves[before]);
                 let left = left.pair(left.len() - 1, &self.longs);
                 assert!(
                     compare(left, inner.separator(at)).is_lt(),

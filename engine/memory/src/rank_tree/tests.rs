@@ -209,7 +209,8 @@ impl Pair {
             );
             let ahead = self.ranked.iter_from(rank).nth(3).map(|(member, _)| member);
             assert_eq!(ahead, all.get(rank + 3).map(|(_, member)| &member[..]));
-            let (ranks, mut shown) = (rank..(rank + 150).min(all.len()), Vec::new());
+            let ranks = rank..(rank + 150).min(all.len());
+            let mut shown = Vec::new();
             self.ranked.visit(ranks.clone(), |member, score| {
                 shown.push((Score(score), member.to_vec()));
             });
@@ -307,7 +308,8 @@ proptest! {
         pair.grown = stable..stable + before;
         (0..pair.grown.end).for_each(|n| pair.put(&key(n), (n % 10) as f64));
         let mut seen = BTreeSet::new();
-        let (mut cursor, mut is_done) = (0, false);
+        let mut cursor = 0;
+        let mut is_done = false;
         for (kind, count) in acts.into_iter().chain([(2, usize::MAX)]) {
             match kind {
                 0 => pair.run(Op::Grow(count, 4)),

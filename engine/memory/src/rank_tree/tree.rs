@@ -157,7 +157,8 @@ impl Tree {
 
     /// The number of members before the leaf.
     pub(super) fn before(&self, leaf: u32) -> usize {
-        let (mut id, mut before) = (leaf, 0);
+        let mut id = leaf;
+        let mut before = 0;
         let Leaf {
             mut parent,
             mut place,
@@ -166,7 +167,9 @@ impl Tree {
         while parent != NONE {
             let inner = self.inners.get(parent);
             before += inner.before(inner.position(id, place));
-            (id, parent, place) = (parent, inner.parent, inner.place);
+            id = parent;
+            parent = inner.parent;
+            place = inner.place;
         }
         usize::try_from(before).expect("the number of members fits")
     }
@@ -202,7 +205,8 @@ impl Tree {
     #[inline]
     fn count_inner(&mut self, id: u32, change: isize) -> u32 {
         let node = self.inners.get(id);
-        let (parent, place) = (node.parent, node.place);
+        let parent = node.parent;
+        let place = node.place;
         if parent != NONE {
             let place = self.inners.get_mut(parent).count(id, place, change);
             self.inners.get_mut(id).place = place;
@@ -301,7 +305,8 @@ impl Tree {
 
     /// In the list of leaves, replaces `old` by the two leaves in `sides`. One of them is `old` itself.
     fn replace_in_list(&mut self, old: u32, sides: [u32; 2]) {
-        let (prev, next) = (self.leaf(old).prev, self.leaf(old).next);
+        let prev = self.leaf(old).prev;
+        let next = self.leaf(old).next;
         for (left, right) in [(prev, sides[0]), (sides[0], sides[1]), (sides[1], next)] {
             self.link(left, right);
         }
@@ -337,7 +342,8 @@ impl Tree {
             }
             let mut right = self.edit(node, |inner| inner.split_off(at));
             let separator = right.set_separator(0, (0.0, Box::default()));
-            let (parent, total) = (right.parent, right.total());
+            let parent = right.parent;
+            let total = right.total();
             self.inner_bytes += right.bytes();
             let right = self.inners.add(right);
             self.adopt(right);
@@ -360,7 +366,8 @@ impl Tree {
     fn add_root(&mut self) {
         let old = self.inners.get(self.root);
         debug_assert_eq!(old.parent, NONE, "the root has no parent");
-        let (level, total) = (old.level + 1, old.total());
+        let level = old.level + 1;
+        let total = old.total();
         let root = self.inners.add(InnerNode::new(NONE, level));
         let old = std::mem::replace(&mut self.root, root);
         self.edit(root, |root| {

@@ -73,7 +73,8 @@ impl Slab {
             if page.class == LARGE || page.live == 0 || page.is_full() || page.is_leaving {
                 continue;
             }
-            let (all, used) = (cells_of(page), usize::from(page.live));
+            let all = cells_of(page);
+            let used = usize::from(page.live);
             let class = &mut census.0[usize::from(page.class)];
             let is_sparse =
                 used * 8 <= all * USED_EIGHTHS_MAX && used * class.all <= all * class.used;
@@ -146,7 +147,8 @@ impl Slab {
         bytes: usize,
     ) -> (usize, Option<usize>) {
         let end = (first + count).min(self.pages.len());
-        let (mut number, mut moved) = (first, 0);
+        let mut number = first;
+        let mut moved = 0;
         while number < end && moved < bytes {
             let page = self.pages[number];
             let tier = usize::from(page.tier);

@@ -98,7 +98,8 @@ fn cell_bytes(class: usize) -> usize {
     if class < 32 {
         return (class + 1) * UNIT;
     }
-    let (doubling, step) = ((class - 32) / 16, (class - 32) % 16);
+    let doubling = (class - 32) / 16;
+    let step = (class - 32) % 16;
     (17 + step) << (doubling + 3)
 }
 
@@ -326,7 +327,8 @@ impl Slab {
         page.free = low_u16(id.unit());
         page.live -= 1;
         self.live_bytes -= cell_bytes(usize::from(page.class));
-        let (number, is_empty) = (low_u32(id.page() as u64), page.live == 0);
+        let number = low_u32(id.page() as u64);
+        let is_empty = page.live == 0;
         if is_empty {
             if !was_full {
                 self.unlink(number);
@@ -355,7 +357,8 @@ impl Slab {
             self.pages[next as usize].previous = number;
         }
         let page = &mut self.pages[number as usize];
-        (page.previous, page.next) = (NO_PAGE, next);
+        page.previous = NO_PAGE;
+        page.next = next;
     }
 
     fn unlink(&mut self, number: u32) {
@@ -507,11 +510,15 @@ impl Slab {
             // SAFETY: the caller promises that no record is used any longer.
             unsafe { pool.clear() }
         }
-        (self.live, self.live_bytes, self.large, self.large_bytes) = (0, 0, 0, 0);
+        self.live = 0;
+        self.live_bytes = 0;
+        self.large = 0;
+        self.large_bytes = 0;
     }
 
     fn check_list(&self, class: usize, first: u32, is_leaving: bool) {
-        let (mut number, mut previous) = (first, NO_PAGE);
+        let mut number = first;
+        let mut previous = NO_PAGE;
         while number != NO_PAGE {
             let page = &self.pages[number as usize];
             assert_eq!(
@@ -524,7 +531,8 @@ impl Slab {
                 !page.is_full() && page.live > 0,
                 "a listed page has used and free cells"
             );
-            (previous, number) = (number, page.next);
+            previous = number;
+            number = page.next;
         }
     }
 
@@ -540,7 +548,8 @@ impl Slab {
         for &number in &self.free_pages {
             free[number as usize] = true;
         }
-        let (mut live, mut bytes) = (0, 0);
+        let mut live = 0;
+        let mut bytes = 0;
         for (number, page) in self.pages.iter().enumerate().skip(1) {
             let is_free = free[number];
             assert_eq!(is_free, page.live == 0, "a page without records is free");

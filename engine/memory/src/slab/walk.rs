@@ -64,12 +64,14 @@ impl Freed {
 impl Slab {
     /// Asserts that each cell of this page is used, free, or was never used.
     pub(super) fn check_free_cells(&self, number: usize) {
-        let (page, base) = (&self.pages[number], self.addresses[number]);
+        let page = &self.pages[number];
+        let base = self.addresses[number];
         if page.class == LARGE {
             return;
         }
         let cells = usize::from(page.fresh) * UNIT / cell_bytes(usize::from(page.class));
-        let (mut free, mut unit) = (0, page.free);
+        let mut free = 0;
+        let mut unit = page.free;
         while unit != NO_CELL {
             free += 1;
             assert!(
@@ -171,7 +173,8 @@ impl Slab {
         // SAFETY: the page is one of this slab, which is borrowed.
         unsafe { freed.fill(page, base) }
         let cell = cell_bytes(usize::from(page.class));
-        let (step, used) = (low_u16(cell / UNIT), usize::from(page.fresh) * UNIT);
+        let step = low_u16(cell / UNIT);
+        let used = usize::from(page.fresh) * UNIT;
         let mut unit = 0;
         while unit < page.fresh {
             let offset = usize::from(unit) * UNIT;

@@ -191,7 +191,8 @@ impl<'a, T> EntryMut<'a, T> {
     #[cold]
     fn drop_copy(&mut self) {
         self.store.table.drop_handle(self.record());
-        let (old, expire_time) = (self.record().plan(), self.record().expire_time_word());
+        let old = self.record().plan();
+        let expire_time = self.record().expire_time_word();
         self.reshape(&old, &old.with_copy(false), expire_time, Room::Exact);
     }
 
@@ -316,6 +317,7 @@ impl<'a, T> EntryMut<'a, T> {
         // SAFETY: the old record is live, and nothing refers to it after this.
         unsafe { self.store.table.slab.free(self.id) }
         self.segment().set_id(self.place, id);
-        (self.id, self.at) = (id, at);
+        self.id = id;
+        self.at = at;
     }
 }

@@ -154,7 +154,8 @@ impl<T> Store<T> {
     #[cold]
     fn before_edit(&self, hash: u64, key: &[u8]) {
         if let Some(entry) = self.table.find(hash, key) {
-            (self.captures).before_edit(&self.table, Probe::new(hash), entry);
+            self.captures
+                .before_edit(&self.table, Probe::new(hash), entry);
         }
     }
 

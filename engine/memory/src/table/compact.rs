@@ -92,7 +92,8 @@ fn compact_slice(
             }
         }
         Stage::MovingPages(first) => {
-            let (pages, most) = (PAGES_PER_SLICE, MOVED_BYTES_PER_SLICE);
+            let pages = PAGES_PER_SLICE;
+            let most = MOVED_BYTES_PER_SLICE;
             let (bytes, next) = slab.move_pages(first, pages, most);
             spend(PAGES_STEPS + copy_steps(bytes));
             match next {
@@ -114,7 +115,8 @@ fn move_records(directory: &Directory, slab: &mut Slab, prefix: u32) -> (u32, us
     let Some((segment, end)) = directory.at(prefix) else {
         return (0, 0, None);
     };
-    let (mut moved, mut moved_bytes) = (0, 0);
+    let mut moved = 0;
+    let mut moved_bytes = 0;
     segment.each(|place| {
         let id = segment.slot(place).id();
         if slab.is_leaving(id) {

@@ -43,7 +43,8 @@ impl<T> Table<T> {
         unsafe { self.cells.clear() }
         // SAFETY: the segments named all marks and are gone.
         unsafe { self.marking.clear() }
-        let (access_clock, slab) = (Cell::new(0), &self.slab);
+        let access_clock = Cell::new(0);
+        let slab = &self.slab;
         let mut show = |id, at| {
             // SAFETY: the slab visits only live records, which nothing else refers to.
             let record = unsafe { Record::new(at) };

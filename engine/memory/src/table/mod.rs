@@ -159,7 +159,8 @@ impl<T> Table<T> {
 
     #[inline]
     fn is_movable(&self, id: EntryId) -> bool {
-        let (record, cold) = (self.record(id), self.cold.as_ref());
+        let record = self.record(id);
+        let cold = self.cold.as_ref();
         !record.is_cold() && cold.is_some_and(|it| it.is_movable(&record.plan()))
     }
 
@@ -339,7 +340,8 @@ impl<T> Table<T> {
 
     #[cold]
     fn split(&mut self, probe: Probe, segment: &Segment) {
-        let (depth, count) = (segment.depth() + 1, segment.count());
+        let depth = segment.depth() + 1;
+        let count = segment.count();
         assert!(
             depth <= PREFIX_BITS,
             "too many keys have the same hash prefix"
@@ -446,7 +448,8 @@ impl<T> Table<T> {
     /// Frees the record of `id`, and updates the counters. The caller must then remove its slot.
     pub(crate) fn free_record(&mut self, id: EntryId) -> Freed<T> {
         let record = self.record(id);
-        let (plan, tag) = (record.plan(), record.tag());
+        let plan = record.plan();
+        let tag = record.tag();
         let object = (plan.kind() == Kind::Object).then(|| {
             // SAFETY: the kind says that there is an object, and all objects are `T`s.
             let pointer = unsafe { record.object::<T>(&plan) };
@@ -529,7 +532,9 @@ impl<T> Table<T> {
         if let Some(cold) = &mut self.cold {
             cold.counts = ColdCounts::default();
         }
-        (self.len, self.requested, self.drained) = (0, 0, 0);
+        self.len = 0;
+        self.requested = 0;
+        self.drained = 0;
     }
 
     /// Statistics of the store. Cost: a pass over all segments.
@@ -572,7 +577,9 @@ impl<T> Table<T> {
             marked += usize::from(has_marks);
         }
         self.marking.check(marked);
-        let (mut len, mut objects, mut requested) = (0, 0, 0);
+        let mut len = 0;
+        let mut objects = 0;
+        let mut requested = 0;
         let mut counts = ColdCounts::default();
         self.each_place(|segment, place| {
             let id = segment.slot(place).id();

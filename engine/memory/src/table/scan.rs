@@ -32,7 +32,8 @@ impl<T> Table<T> {
         &self,
         visit: &mut dyn FnMut(EntryRef<'_, T>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let (mut cursor, mut result) = (0, Ok(()));
+        let mut cursor = 0;
+        let mut result = Ok(());
         loop {
             cursor = self.scan(cursor, &mut |entry| {
                 if result.is_ok() {
@@ -56,7 +57,8 @@ impl<T> Table<T> {
         let mut bucket = index(cursor % (1 << DEPTH_SHIFT));
         let mut depth = low_u32(cursor >> DEPTH_SHIFT) % (1 << (PREFIX_SHIFT - DEPTH_SHIFT));
         if bucket == 0 || bucket >= HOME_BUCKETS {
-            (bucket, depth) = (0, 0);
+            bucket = 0;
+            depth = 0;
         }
         let Some((segment, _)) = self.directory.at(start) else {
             return 0;

@@ -79,7 +79,10 @@ impl Capture<Counted> for Shown {
     }
 
     fn take(&self, entry: EntryRef<'_, Counted>) {
-        let before = (self.0.borrow_mut()).insert(entry.key().to_vec(), Item::of(entry));
+        let before = self
+            .0
+            .borrow_mut()
+            .insert(entry.key().to_vec(), Item::of(entry));
         assert_eq!(before, None, "a record is shown once");
     }
 
@@ -105,7 +108,8 @@ struct Rig {
 
 impl Rig {
     fn new(seed: u64) -> Self {
-        let (mut store, dropped) = (new_store(), Dropped::default());
+        let mut store = new_store();
+        let dropped = Dropped::default();
         store.allow_cold(MIN_BYTES, Rc::clone(&dropped));
         Self {
             store,
@@ -160,8 +164,10 @@ impl Rig {
     }
 
     fn put(&mut self, name: &[u8]) {
-        let (value, tag) = (self.any_value(), u8::try_from(self.below(4)).unwrap());
-        let (mut expire_time, body) = (self.any_expire_time(), self.body(&value));
+        let value = self.any_value();
+        let tag = u8::try_from(self.below(4)).unwrap();
+        let mut expire_time = self.any_expire_time();
+        let body = self.body(&value);
         match self.store.entry(hash(name), name) {
             Lookup::Vacant(place) => drop(place.insert(tag, body, expire_time)),
             Lookup::Occupied(mut entry) => {
@@ -185,7 +191,8 @@ impl Rig {
         self.next_handle -= 1;
         let copy = item.as_ref().and_then(|item| item.copy);
         let handle = copy.unwrap_or(self.next_handle);
-        let (locator, stub) = (Store::<Counted>::locator(hash(name)), Stub { handle, note });
+        let locator = Store::<Counted>::locator(hash(name));
+        let stub = Stub { handle, note };
         let object = self.store.make_cold(locator, stub);
         let object = object.map(|object| Value::Object(object.number));
         let old = item.map(|item| {
@@ -198,21 +205,29 @@ impl Rig {
 
     /// Also tries records that are not cold, and wrong handles.
     fn make_hot(&mut self, name: &[u8]) {
-        let (value, is_right) = (self.any_value(), self.below(8) > 0);
+        let value = self.any_value();
+        let is_right = self.below(8) > 0;
         let known = self.model.get(name).and_then(Item::handle);
-        let (handle, body) = (known.filter(|_| is_right).unwrap_or(0), self.body(&value));
+        let handle = known.filter(|_| is_right).unwrap_or(0);
+        let body = self.body(&value);
         let is_hot = self.store.make_hot((hash(name), name), handle, 3, body);
-        let item = (self.model.get_mut(name)).filter(|item| item.is_cold() && is_right);
+        let item = self
+            .model
+            .get_mut(name)
+            .filter(|item| item.is_cold() && is_right);
         assert_eq!(is_hot, item.is_some());
         if let Some(item) = item {
             self.moved.insert(name.to_vec());
-            (item.tag, item.value, item.copy) = (3, value, Some(handle));
+            item.tag = 3;
+            item.value = value;
+            item.copy = Some(handle);
         }
     }
 
     /// Changes the expire time or the length. The record loses its copy, but a cold one stays cold.
     fn edit(&mut self, name: &[u8]) {
-        let (expire_time, len) = (self.any_expire_time(), self.below(600));
+        let expire_time = self.any_expire_time();
+        let len = self.below(600);
         let Some(mut entry) = self.store.find_mut(hash(name), name) else {
             return;
         };
@@ -229,8 +244,10 @@ impl Rig {
     }
 
     fn remove(&mut self, mut name: Vec<u8>) {
-        let (way, now) = (self.below(3), self.below(500) as u64);
-        let (store, hash) = (&mut self.store, hash(&name));
+        let way = self.below(3);
+        let now = self.below(500) as u64;
+        let store = &mut self.store;
+        let hash = hash(&name);
         if way == 0 {
             drop(store.find_mut(hash, &name).map(crate::EntryMut::remove));
         } else if way == 1 {
@@ -254,7 +271,8 @@ impl Rig {
             13..15 => self.remove(name.clone()),
             _ => drop(self.store.compact(&mut 5_000)),
         }
-        let (found, item) = (self.store.find(hash(&name), &name), self.model.get(&name));
+        let found = self.store.find(hash(&name), &name);
+        let item = self.model.get(&name);
         assert_eq!(found.map(Item::of).as_ref(), item);
         assert_eq!(self.dropped.take(), std::mem::take(&mut self.lost));
     }
@@ -300,14 +318,15 @@ fn cold_records_and_copies_agree_with_a_model() {
 #[test]
 fn a_capture_shows_each_record_once_while_records_become_cold_and_hot() {
     for seed in 0..8 {
-        let (mut rig, shown) = (Rig::after_changes(seed), Rc::new(Shown::default()));
+        let mut rig = Rig::after_changes(seed);
+        let shown = Rc::new(Shown::default());
         let expected = rig.model.clone();
         rig.moved.clear();
         rig.store.begin_capture(Rc::<Shown>::clone(&shown));
         while rig.store.is_capturing() {
             (0..20).for_each(|_| rig.change());
             let mut goes_on = true;
-            (rig.store).capture_some(&mut || std::mem::take(&mut goes_on));
+            rig.store.capture_some(&mut || std::mem::take(&mut goes_on));
         }
         let shown = shown.0.take();
         assert!(shown.keys().eq(expected.keys()), "seed {seed}");
@@ -342,12 +361,17 @@ fn draining_or_dropping_a_store_drops_each_handle_once() {
 fn a_record_is_a_newcomer_each_time_that_it_becomes_movable() {
     let mut store = Rig::new(0).store;
     store.set_marks(true, NewKeys::Movable);
-    let (name, stub) = (key(1), Stub { handle: 7, note: 0 });
-    let (hash, long) = (hash(&name), [1; MIN_BYTES]);
+    let name = key(1);
+    let stub = Stub { handle: 7, note: 0 };
+    let hash = hash(&name);
+    let long = [1; MIN_BYTES];
     let locator = Store::<Counted>::locator(hash);
     store.insert_new(hash, &name, 0, NewBody::Bytes(b"a"), None);
     assert_eq!(store.take_newcomer(), None);
-    (store.find_mut(hash, &name).unwrap()).set(0, NewBody::Bytes(&long));
+    store
+        .find_mut(hash, &name)
+        .unwrap()
+        .set(0, NewBody::Bytes(&long));
     assert_eq!(store.take_newcomer(), Some(locator));
     store.make_cold(locator, stub);
     assert_eq!(store.take_newcomer(), None);

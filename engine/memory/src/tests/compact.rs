@@ -16,7 +16,8 @@ fn len(number: usize) -> usize {
 fn sparse(pages: &Rc<CountedPages>) -> Store<()> {
     let mut store = Store::new(Rc::<CountedPages>::clone(pages));
     for number in 0..KEYS {
-        let (key, value) = (key(number), vec![b'v'; len(number)]);
+        let key = key(number);
+        let value = vec![b'v'; len(number)];
         store.insert_new(hash(&key), &key, 0, NewBody::Bytes(&value), None);
     }
     for number in (0..KEYS).filter(|number| !is_left(*number)) {

@@ -168,7 +168,8 @@ fn samples_find_all_entries_with_an_expire_time() {
 fn number_of_removed_entries_is_limited_by_the_steps() {
     let mut store = new_store::<()>();
     (0..10_000).for_each(|n| put(&mut store, n, Some(5)));
-    let (mut steps, mut removed) = (100, 0);
+    let mut steps = 100;
+    let mut removed = 0;
     while let Due::Removed(_) = store.remove_due(9, &mut steps, &mut |_| {}) {
         removed += 1;
     }

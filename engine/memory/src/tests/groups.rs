@@ -116,7 +116,8 @@ impl Pair {
         let mut len = 0;
         for (group, names) in &self.model {
             assert_eq!(self.store.group_len(*group), names.len());
-            let (mut seen, mut cursor) = (Vec::new(), 0);
+            let mut seen = Vec::new();
+            let mut cursor = 0;
             loop {
                 cursor = self.store.scan_group(*group, cursor, 50, &mut |entry| {
                     seen.push(entry.key().to_vec());
@@ -145,7 +146,9 @@ fn agree(hash: fn(&[u8]) -> u64, first: usize, acts: Vec<Act>) {
     pair.store.index_groups(group_of);
     pair.run(Act::Grow(0, first));
     let mut stable = pair.model.get(&0).cloned().unwrap_or_default();
-    let (mut seen, mut cursor, mut is_done) = (Vec::new(), 0, false);
+    let mut seen = Vec::new();
+    let mut cursor = 0;
+    let mut is_done = false;
     let every = acts.len() / 3 + 1;
     for (number, act) in acts.into_iter().chain([Act::Scan(usize::MAX)]).enumerate() {
         pair.run(act);

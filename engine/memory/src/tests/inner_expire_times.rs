@@ -13,7 +13,8 @@ fn earliest(entry: EntryRef<'_, u64>) -> Option<u64> {
 
 fn put(store: &mut Store<u64>, n: usize, at: u64) {
     let key = key(n);
-    let (tag, body) = (INNER_TAGS, NewBody::Object(Box::new(at)));
+    let tag = INNER_TAGS;
+    let body = NewBody::Object(Box::new(at));
     let mut entry = match store.entry(hash(&key), &key) {
         Lookup::Vacant(place) => place.insert(tag, body, None),
         Lookup::Occupied(mut entry) => {

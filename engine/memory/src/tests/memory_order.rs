@@ -19,12 +19,14 @@ fn seen(entry: EntryRef<'_, Counted>) -> Seen {
         Body::Bytes(bytes) => bytes.to_vec(),
         Body::Object(object) => object.number.to_le_bytes().to_vec(),
     };
-    let (id, tag) = (entry.id().get(), entry.tag());
+    let id = entry.id().get();
+    let tag = entry.tag();
     (entry.key().to_vec(), id, tag, entry.expire_time(), body)
 }
 
 fn by_table(store: &Store<Counted>) -> Vec<Seen> {
-    let (mut all, mut cursor) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut cursor = 0;
     loop {
         cursor = store.scan(cursor, &mut |entry| all.push(seen(entry)));
         if cursor == 0 {
@@ -98,7 +100,8 @@ proptest! {
         removed in prop::collection::vec(any::<u16>(), 0..2000),
         added in 0_u32..500,
     ) {
-        let (pages, alive) = (Rc::new(CountedPages::default()), Rc::new(Cell::new(0)));
+        let pages = Rc::new(CountedPages::default());
+        let alive = Rc::new(Cell::new(0));
         let mut store = filled(&pages, &alive, keys, |n| sizes[n as usize % sizes.len()]);
         for number in removed {
             let name = key(number as usize % 3000);
@@ -127,7 +130,8 @@ proptest! {
 
 #[test]
 fn records_of_every_size_class_are_visited_with_and_without_gaps() {
-    let (pages, alive) = (Rc::new(CountedPages::default()), Rc::new(Cell::new(0)));
+    let pages = Rc::new(CountedPages::default());
+    let alive = Rc::new(Cell::new(0));
     let sizes: Vec<usize> = (0..130).chain((130..17_500).step_by(61)).collect();
     let kinds = u32::try_from(sizes.len()).unwrap();
     let size = |n: u32| Some(sizes[(n % kinds) as usize]);
@@ -142,7 +146,8 @@ fn records_of_every_size_class_are_visited_with_and_without_gaps() {
 
 #[test]
 fn records_are_visited_in_the_order_of_their_ids() {
-    let (pages, alive) = (Rc::new(CountedPages::default()), Rc::new(Cell::new(0)));
+    let pages = Rc::new(CountedPages::default());
+    let alive = Rc::new(Cell::new(0));
     let store = filled(&pages, &alive, 20_000, |n| Some((n % 2) as usize * 100));
     let ids: Vec<u64> = in_order(&store).iter().map(|seen| seen.1).collect();
     assert!(ids.is_sorted(), "by page and place");
@@ -150,11 +155,15 @@ fn records_are_visited_in_the_order_of_their_ids() {
 
 #[test]
 fn drain_discards_pages_after_their_visit_and_leaks_objects() {
-    let (pages, alive) = (Rc::new(CountedPages::default()), Rc::new(Cell::new(0)));
+    let pages = Rc::new(CountedPages::default());
+    let alive = Rc::new(Cell::new(0));
     let size = |n: u32| (!n.is_multiple_of(10)).then_some(if n % 500 == 1 { 50_000 } else { 90 });
     let mut store = filled(&pages, &alive, 20_000, size);
-    let (stats, table) = (store.stats(), store.table_memory());
-    let (mut visited, mut steps, mut last) = (0, 0, 0);
+    let stats = store.stats();
+    let table = store.table_memory();
+    let mut visited = 0;
+    let mut steps = 0;
+    let mut last = 0;
     let done = store.drain_in_memory_order::<Infallible>(&mut |_| {
         assert!(pages.out() < stats.record_chunk_bytes + table, "no table");
         steps += usize::from(pages.discarded() > last);
@@ -172,7 +181,8 @@ fn drain_discards_pages_after_their_visit_and_leaks_objects() {
 
 #[test]
 fn iteration_stops_at_an_error_and_a_drained_store_is_empty() {
-    let (pages, alive) = (Rc::new(CountedPages::default()), Rc::new(Cell::new(0)));
+    let pages = Rc::new(CountedPages::default());
+    let alive = Rc::new(Cell::new(0));
     let mut store = filled(&pages, &alive, 5000, |_| Some(40));
     let mut visited = 0;
     let mut visit = |_: EntryRef<'_, Counted>| {
@@ -190,7 +200,8 @@ fn iteration_stops_at_an_error_and_a_drained_store_is_empty() {
 
 #[test]
 fn store_is_empty_after_a_panic_during_drain() {
-    let (pages, alive) = (Rc::new(CountedPages::default()), Rc::new(Cell::new(0)));
+    let pages = Rc::new(CountedPages::default());
+    let alive = Rc::new(Cell::new(0));
     let mut store = filled(&pages, &alive, 50, |n| n.is_multiple_of(2).then_some(5));
     let drained = catch_unwind(AssertUnwindSafe(|| {
         store.drain_in_memory_order::<Infallible>(&mut |_| panic!("in the middle"))

@@ -41,5 +41,7 @@ pub static MODULE: Module = Module {
 #[inline]
 pub fn document_of(entry: Entry<'_>) -> Option<ValueRef<'_>> {
     let large = || module::boxed(entry).map(Document::root);
-    (module::packed(entry, &JSON).map(ValueRef::packed)).or_else(large)
+    module::packed(entry, &JSON)
+        .map(ValueRef::packed)
+        .or_else(large)
 }

@@ -49,7 +49,8 @@ pub(crate) fn renamed<'a>(
     option: &str,
     clean: fn(&[u8]) -> &[u8],
 ) -> Result<Vec<Renamed<'a>>, String> {
-    let (mut words, mut paths) = (list.into_iter().peekable(), Vec::new());
+    let mut words = list.into_iter().peekable();
+    let mut paths = Vec::new();
     let unnamed = || format!("{option} path AS name - must be accompanied with NAME");
     while let Some(path) = words.next().map(clean) {
         paths.push(match words.next_if(|word| is(word, "AS")) {

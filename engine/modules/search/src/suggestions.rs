@@ -111,7 +111,8 @@ fn needs_edit(key: &[u8], prefix: &[u8]) -> Result<bool, usize> {
             .min(at + 1 + rest.take_while(|it| continues(**it)).count())
     };
     let mut seen = 0;
-    let (key_next, prefix_next) = (after(key), after(prefix));
+    let key_next = after(key);
+    let prefix_next = after(prefix);
     for (in_key, in_prefix) in [(key_next, prefix_next), (at, prefix_next), (key_next, at)] {
         let same = common(&key[in_key..], &prefix[in_prefix..]);
         // A match must not reach over the NUL into the second half of the key.
@@ -147,7 +148,8 @@ impl Suggestions {
     pub(crate) fn set(&mut self, text: &[u8], score: f32, payload: &[u8]) {
         let at = *self.order.entry(order_key(text)).or_insert(self.all.len());
         if at == self.all.len() {
-            let (text, payload) = (text.into(), [0].into());
+            let text = text.into();
+            let payload = [0].into();
             self.all.push(Suggestion {
                 text,
                 score,
@@ -205,7 +207,8 @@ impl Suggestions {
         is_fuzzy: bool,
         most: usize,
     ) -> Vec<(&Suggestion, f32)> {
-        let (prefix, mut found) = (lower(prefix), Vec::new());
+        let prefix = lower(prefix);
+        let mut found = Vec::new();
         let cut = |found: &mut Vec<(&Suggestion, f32)>| {
             // The sort is stable, so equal scores stay in alphabetical order.
             found.sort_by(|one, other| other.1.total_cmp(&one.1));
@@ -282,7 +285,9 @@ impl ModuleValue for Suggestions {
 fn load(_version: u16, items: &mut ItemReader) -> Result<Box<dyn ModuleValue>, Damaged> {
     let mut suggestions = Suggestions::default();
     for _ in 0..items.unsigned()? {
-        let (text, score, payload) = (items.text()?, items.double()?, items.text()?);
+        let text = items.text()?;
+        let score = items.double()?;
+        let payload = items.text()?;
         // Redis does not always set the last byte of a payload.
         match (text.strip_suffix(b"\0"), payload.split_last()) {
             (Some(text), Some((_, payload))) if Suggestions::accepts(text) && !score.is_nan() => {

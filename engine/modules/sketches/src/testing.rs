@@ -44,9 +44,12 @@ impl ItemWriter for Collected {
 /// Saves `value`. Returns its items and the number of parts.
 pub(crate) fn save(value: &dyn ModuleValue, is_sliced: bool) -> (Vec<ModuleItem>, usize) {
     let items = Vec::new();
-    let (mut out, mut from, mut parts) = (Collected { items, is_sliced }, Position::START, 1);
+    let mut out = Collected { items, is_sliced };
+    let mut from = Position::START;
+    let mut parts = 1;
     while let Some(next) = value.save(from, &mut out) {
-        (from, parts) = (next, parts + 1);
+        from = next;
+        parts = parts + 1;
     }
     (out.items, parts)
 }

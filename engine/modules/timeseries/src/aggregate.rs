@@ -209,7 +209,8 @@ impl Accumulator {
 
     #[inline]
     fn add_one(&mut self, sample: Sample) {
-        let (value, is_first) = (sample.value, self.count == 0);
+        let value = sample.value;
+        let is_first = self.count == 0;
         self.count = self.count.saturating_add(1);
         match &mut self.state {
             State::Extremes { max, min } => {

@@ -130,7 +130,8 @@ fn value_code(difference: u64, tail: &mut Tail) -> [Field; 2] {
     if leading >= tail.leading && trailing >= tail.trailing && 11 + width > tail.window() {
         return [(0b01, 2), (difference >> tail.trailing, tail.window())];
     }
-    (tail.leading, tail.trailing) = (leading, trailing);
+    tail.leading = leading;
+    tail.trailing = trailing;
     let prefix = 0b11 | u64::from(leading) << 2 | u64::from(width - 1) << 7;
     [(prefix, 13), (difference >> trailing, width)]
 }
@@ -354,7 +355,8 @@ mod tests {
             .zip([1.5, 1.5, 2.0, 2.25, -3.0, -3.0])
             .collect();
         let (chunk, samples) = chunk_of(&samples, 64);
-        let (mut bytes, tail) = (Vec::new(), chunk.tail());
+        let mut bytes = Vec::new();
+        let tail = chunk.tail();
         chunk.copy_bytes(&mut bytes);
         assert_eq!((tail.bits, tail.leading, tail.trailing), (123, 0, 49));
         assert_eq!(
@@ -370,7 +372,8 @@ mod tests {
 
     #[test]
     fn intervals_at_the_edges_of_each_code_are_read_back() {
-        let (mut samples, mut time) = (vec![(0, f64::MIN_POSITIVE)], 0);
+        let mut samples = vec![(0, f64::MIN_POSITIVE)];
+        let mut time = 0;
         for width in [5, 8, 11, 15, 32, 58] {
             for interval in [
                 1 << (width - 1),

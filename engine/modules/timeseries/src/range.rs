@@ -80,9 +80,11 @@ impl<'s> Visible<'s> {
 
     /// Passes `visit` the samples from `from` to `to` in batches, which may be empty.
     pub(crate) fn scan(self, from: u64, to: u64, order: Order, visit: Visit<'_>) {
-        let (mut from, mut to) = (from.max(self.oldest_time()), to);
+        let mut from = from.max(self.oldest_time());
+        let mut to = to;
         if let Some([first, .., last] | [first @ last]) = self.filter.map(|it| &it.times[..]) {
-            (from, to) = (from.max(*first), to.min(*last));
+            from = from.max(*first);
+            to = to.min(*last);
         }
         let mut flow = ControlFlow::Continue(());
         let mut pass = |batch: &mut Vec<Sample>| {
@@ -285,8 +287,11 @@ impl Rows<'_, '_> {
     /// Adds the buckets of any aggregator but twa. As in Redis, the samples are accumulated in the order of the
     /// query: with the newest first, `first` is the newest sample of a bucket.
     fn add_buckets(&mut self, series: Visible<'_>, bucketing: Bucketing) {
-        let (from, to, order) = (self.query.from, self.query.to, self.query.order);
-        let (aggregation, aggregator) = (bucketing.aggregation, bucketing.aggregation.aggregator);
+        let from = self.query.from;
+        let to = self.query.to;
+        let order = self.query.order;
+        let aggregation = bucketing.aggregation;
+        let aggregator = bucketing.aggregation.aggregator;
         let mut open: Option<(Bucket, Accumulator)> = None;
         // The value of `last` stays in force through empty buckets.
         let mut empty_value = aggregator.of_nothing();
@@ -327,7 +332,9 @@ impl Rows<'_, '_> {
     /// Adds the buckets of twa. Areas are always added from the oldest sample on, so a query for the newest buckets
     /// first computes them in ascending order too, and then reverses them.
     fn add_lines(&mut self, series: Visible<'_>, bucketing: Bucketing) {
-        let (mut from, to, count) = (self.query.from, self.query.to, self.query.count);
+        let mut from = self.query.from;
+        let to = self.query.to;
+        let count = self.query.count;
         if self.query.order == Order::OldestFirst {
             let _flow = self.add_line(series, bucketing, from);
             return;

@@ -44,7 +44,8 @@ impl Rule {
 
     /// The start and the value so far of the open bucket, if it has samples.
     pub(crate) fn latest(&self) -> Option<Sample> {
-        let (time, value) = (self.open?.start, self.accumulator.result(None)?);
+        let time = self.open?.start;
+        let value = self.accumulator.result(None)?;
         Some(Sample { time, value })
     }
 
@@ -79,13 +80,15 @@ impl Rule {
         let is_line = aggregator == Aggregator::Twa;
         let earlier = is_line.then(|| source.before(bucket.start)).flatten();
         let mut accumulator = Accumulator::new(aggregator, bucket.start, earlier);
-        let (from, to) = (bucket.start, bucket.last);
+        let from = bucket.start;
+        let to = bucket.last;
         source.scan(from, to, Order::OldestFirst, &mut |batch| {
             accumulator.add(batch);
             ControlFlow::Continue(())
         });
         if bucket.last >= self.open.map_or(source.newest_time(), |open| open.start) {
-            (self.open, self.accumulator) = (Some(bucket), accumulator);
+            self.open = Some(bucket);
+            self.accumulator = accumulator;
             return None;
         }
         let later = is_line.then(|| source.after(bucket.last)).flatten();

@@ -130,7 +130,8 @@ impl Samples {
     /// Appends a sample that is later than all others. Returns whether it has begun a new chunk.
     pub(crate) fn push(&mut self, sample: Sample) -> bool {
         if let Some(chunk) = self.chunks.back_mut() {
-            let (before, memory) = (chunk.tail(), chunk.memory());
+            let before = chunk.tail();
+            let memory = chunk.memory();
             if chunk.push(sample, self.encoding) {
                 self.chunk_memory += chunk.memory() - memory;
                 self.len += 1;
@@ -232,7 +233,8 @@ impl Samples {
 
     /// Passes `visit` the samples from `from` to `to`, one chunk at a time.
     pub(crate) fn scan(&self, from: u64, to: u64, order: Order, visit: Visit<'_>) {
-        let (mut indexes, mut batch) = (self.chunks_between(from, to), Vec::new());
+        let mut indexes = self.chunks_between(from, to);
+        let mut batch = Vec::new();
         while let Some(index) = match order {
             Order::OldestFirst => indexes.next(),
             Order::NewestFirst => indexes.next_back(),
@@ -282,10 +284,12 @@ mod tests {
     fn random_changes_give_the_same_samples_as_a_sorted_map() {
         let mut rng = Rng::new(1);
         for encoding in [ChunkEncoding::Compressed, ChunkEncoding::Uncompressed] {
-            let (mut samples, mut model) = (Samples::new(48, encoding), BTreeMap::new());
+            let mut samples = Samples::new(48, encoding);
+            let mut model = BTreeMap::new();
             for _ in 0..3000 {
                 let newest = samples.newest().map_or(0, |it| it.time);
-                let (time, span) = (rng.bits() % (newest + 1), rng.bits() % 60);
+                let time = rng.bits() % (newest + 1);
+                let span = rng.bits() % 60;
                 let value = (rng.bits() % 40) as f64 / 10.0;
                 let time = match rng.bits() % 10 {
                     0 => {

@@ -68,7 +68,8 @@ pub(crate) fn save(series: &Series, from: Position, out: &mut dyn ItemWriter) ->
     if from == Position::START {
         save_settings(series, out);
     }
-    let (samples, is_version_9) = (&series.samples, needs_version_9(series));
+    let samples = &series.samples;
+    let is_version_9 = needs_version_9(series);
     let mut bytes = Vec::new();
     let lists = [
         (IN_LABELS, series.labels.len()),
@@ -100,7 +101,8 @@ pub(crate) fn save(series: &Series, from: Position, out: &mut dyn ItemWriter) ->
 }
 
 fn save_settings(series: &Series, out: &mut dyn ItemWriter) {
-    let (samples, key) = (&series.samples, out.key().to_vec());
+    let samples = &series.samples;
+    let key = out.key().to_vec();
     let newest = samples.newest().unwrap_or_default();
     out.text(&key);
     out.unsigned(series.retention);
@@ -123,7 +125,8 @@ fn save_settings(series: &Series, out: &mut dyn ItemWriter) {
 }
 
 fn save_rule(rule: &Rule, is_version_9: bool, out: &mut dyn ItemWriter) {
-    let (aggregator, count) = (rule.accumulator.aggregator, rule.accumulator.count);
+    let aggregator = rule.accumulator.aggregator;
+    let count = rule.accumulator.count;
     out.text(&rule.destination);
     out.unsigned(rule.aggregation.duration);
     out.unsigned(rule.aggregation.align);
@@ -180,7 +183,8 @@ fn save_chunk(samples: &Samples, index: usize, bytes: &mut Vec<u8>, out: &mut dy
         Some(chunk) => chunk.copy_bytes(bytes),
         None => bytes.resize(samples.chunk_size as usize, 0),
     }
-    let (size, len) = (bytes.len() as u64, chunk.map_or(0, Chunk::len) as u64);
+    let size = bytes.len() as u64;
+    let len = chunk.map_or(0, Chunk::len) as u64;
     let first = chunk.map(Chunk::first).unwrap_or_default();
     let tail = chunk.map_or(Tail::new(first), Chunk::tail);
     let head: &[u64] = match samples.encoding() {
@@ -219,7 +223,8 @@ fn load(version: u16, items: &mut ItemReader) -> Result<Box<dyn ModuleValue>, Da
             load_chunk(&mut series.samples, items)?;
             continue;
         }
-        let (time, value) = (items.unsigned()?, items.double()?);
+        let time = items.unsigned()?;
+        let value = items.double()?;
         if !series.is_after_newest(time) {
             return Err(Damaged("the samples are not in order"));
         }
@@ -228,8 +233,8 @@ fn load(version: u16, items: &mut ItemReader) -> Result<Box<dyn ModuleValue>, Da
     for rule in &mut series.rules {
         // If no sample lies in the open bucket, reset its state: the saved state of some aggregators has no count.
         if !reaches_open_bucket(&series.samples, rule) {
-            let (aggregator, earlier) =
-                (rule.aggregation.aggregator, rule.accumulator.end_of_line());
+            let aggregator = rule.aggregation.aggregator;
+            let earlier = rule.accumulator.end_of_line();
             let start = rule.open.map_or(0, |open| open.start);
             rule.accumulator = Accumulator::new(aggregator, start, earlier);
         }
@@ -270,7 +275,8 @@ fn load_settings(version: u16, items: &mut ItemReader) -> Result<Series, Damaged
         }
     }
     if version >= 8 {
-        let (time, value) = (items.unsigned()?, items.double()?);
+        let time = items.unsigned()?;
+        let value = items.double()?;
         series.ignore = Ignore { time, value };
     }
     Ok(series)
@@ -310,7 +316,8 @@ fn load_rule(version: u16, items: &mut ItemReader) -> Result<Rule, Damaged> {
 fn load_state(into: &mut Accumulator, version: u16, items: &mut ItemReader) -> Result<(), Damaged> {
     match &mut into.state {
         State::Extremes { max, min } => {
-            (*max, *min) = (items.double()?, items.double()?);
+            *max = items.double()?;
+            *min = items.double()?;
             // Redis updates only the extreme that the aggregator needs.
             into.count = u64::from((*max, *min) != (f64::MIN, f64::MAX));
             if version <= 5 {
@@ -336,7 +343,9 @@ fn load_state(into: &mut Accumulator, version: u16, items: &mut ItemReader) -> R
             *is_mean = version >= 4 && items.unsigned()? != 0;
         }
         State::Squares { sum, squares } => {
-            (*sum, *squares, into.count) = (items.double()?, items.double()?, items.unsigned()?);
+            *sum = items.double()?;
+            *squares = items.double()?;
+            into.count = items.unsigned()?;
         }
         State::Line {
             area,
@@ -345,7 +354,8 @@ fn load_state(into: &mut Accumulator, version: u16, items: &mut ItemReader) -> R
             has_earlier,
         } => {
             *area = items.double()?;
-            let (time, value) = (items.unsigned()?, items.double()?);
+            let time = items.unsigned()?;
+            let value = items.double()?;
             let _bucket = (items.unsigned()?, items.unsigned()?);
             *since = items.unsigned()?;
             let _newest_time = items.unsigned()?;
@@ -360,15 +370,20 @@ fn load_state(into: &mut Accumulator, version: u16, items: &mut ItemReader) -> R
 
 fn load_chunk(samples: &mut Samples, items: &mut ItemReader) -> Result<(), Damaged> {
     let (len, first) = if samples.encoding() == ChunkEncoding::Compressed {
-        let (_size, len, _bits) = (items.unsigned()?, items.number()?, items.unsigned()?);
-        let (value, time) = (f64::from_bits(items.unsigned()?), items.unsigned()?);
+        let _size = items.unsigned()?;
+        let len = items.number()?;
+        let _bits = items.unsigned()?;
+        let value = f64::from_bits(items.unsigned()?);
+        let time = items.unsigned()?;
         // Skip the five numbers of the encoder's state: it is rebuilt from the compressed samples, which are read below.
         for _ in 0..5 {
             items.unsigned()?;
         }
         (len, Some(Sample { time, value }))
     } else {
-        let (_first_time, len, _size) = (items.unsigned()?, items.number()?, items.unsigned()?);
+        let _first_time = items.unsigned()?;
+        let len = items.number()?;
+        let _size = items.unsigned()?;
         (len, None)
     };
     let bytes = items.text()?;

@@ -122,10 +122,13 @@ mod tests {
 
     #[test]
     fn nodes_stay_sorted_while_leaves_are_split_and_merged() {
-        let (mut order, mut model, mut rng) = (Order::default(), BTreeSet::new(), Rng::new(1));
+        let mut order = Order::default();
+        let mut model = BTreeSet::new();
+        let mut rng = Rng::new(1);
         for step in 0..60_000 {
             let node = Node::try_from(rng.below(4000)).unwrap();
-            let (place, grows) = (order.seek(|it| it < node), step < 10_000);
+            let place = order.seek(|it| it < node);
+            let grows = step < 10_000;
             assert_eq!(
                 order.iter_from(place).next(),
                 model.range(node..).next().copied()

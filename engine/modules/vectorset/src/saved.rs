@@ -79,7 +79,8 @@ fn save_header(set: &VectorSet, out: &mut dyn ItemWriter) {
 /// Writes the vector and the links of `node`.
 fn save_node(set: &VectorSet, node: Node, out: &mut dyn ItemWriter) {
     let graph = set.graph();
-    let (vector, top) = (set.vector(node), graph.level(node));
+    let vector = set.vector(node);
+    let top = graph.level(node);
     let mut numbers = vec![id_of(node), top as u64 | LINKS_VERSION << 24];
     for level in 0..=top {
         let links = graph.neighbours(node, level);
@@ -173,7 +174,8 @@ struct Record {
 /// Reads a set from its items.
 fn load(items: &mut ItemReader) -> Result<VectorSet, Damaged> {
     let (dimension, len): (usize, usize) = (items.number()?, items.number()?);
-    let (settings, flags) = (items.number::<u32>()?, items.unsigned()?);
+    let settings = items.number::<u32>()?;
+    let flags = items.unsigned()?;
     let quantization = [Quantization::None, Quantization::Q8, Quantization::Binary]
         .into_iter()
         .find(|it| code_of(*it) == u64::from(settings & 0xff))
@@ -219,9 +221,12 @@ fn read_record(
     if stored.len() != form.stored_bytes() {
         return Err(Damaged("a vector has the wrong size"));
     }
-    let (count, left) = (items.number::<usize>()?, items.left());
-    let (id, top) = (items.unsigned()?, items.unsigned()?);
-    let (version, top) = (top >> 24, top & 0xff_ffff);
+    let count = items.number::<usize>()?;
+    let left = items.left();
+    let id = items.unsigned()?;
+    let top = items.unsigned()?;
+    let version = top >> 24;
+    let top = top & 0xff_ffff;
     if version > LINKS_VERSION || top > LEVEL_MAX as u64 {
         return Err(Damaged(
             "the version or the level of an element is out of range",
@@ -229,7 +234,8 @@ fn read_record(
     }
     let mut levels = Vec::new();
     for _ in 0..=top {
-        let (links, _room) = (items.unsigned()?, items.unsigned()?);
+        let links = items.unsigned()?;
+        let _room = items.unsigned()?;
         let ids = (0..links).map(|_| items.unsigned());
         levels.push(ids.collect::<Result<_, _>>()?);
         if version > 0 {

@@ -129,7 +129,8 @@ impl VectorSet {
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
     ) -> impl Iterator<Item = Node> {
-        let (from, until) = ((start, Bound::Unbounded), (Bound::Unbounded, end));
+        let from = (start, Bound::Unbounded);
+        let until = (Bound::Unbounded, end);
         let has = |bounds: &(Bound<&[u8]>, Bound<&[u8]>), node| {
             RangeBounds::<[u8]>::contains(bounds, self.name(node))
         };
@@ -152,7 +153,8 @@ impl VectorSet {
                 let node = self
                     .graph
                     .insert(vector.0, SipHasher13::new().hash(name), ef);
-                let (name, attributes) = (name.into(), Box::default());
+                let name = name.into();
+                let attributes = Box::default();
                 self.push(place, node, Element { name, attributes });
                 (node, Put::Added)
             }
@@ -295,7 +297,8 @@ mod tests {
 
     #[test]
     fn each_name_keeps_its_vector_and_attributes_while_others_come_and_go() {
-        let (mut set, mut model) = (VectorSet::new(form(4), 4, None), BTreeMap::new());
+        let mut set = VectorSet::new(form(4), 4, None);
+        let mut model = BTreeMap::new();
         let rng = &mut Rng::new(1);
         for step in 0..6000 {
             let name = rng.below(1200).to_string().into_bytes();
@@ -303,7 +306,8 @@ mod tests {
                 assert_eq!(set.remove(&name), model.remove(&name).is_some());
                 continue;
             }
-            let (vector, attributes) = (any_vector(form(4), rng), b"x".repeat(step % 3 * 20));
+            let vector = any_vector(form(4), rng);
+            let attributes = b"x".repeat(step % 3 * 20);
             let (node, put) = set.put(&name, Vector(&vector), 8);
             set.set_attributes(node, &attributes);
             assert_eq!(
@@ -313,7 +317,8 @@ mod tests {
         }
         set.check();
         let found = set.range(Bound::Unbounded, Bound::Unbounded).map(|node| {
-            let (vector, attributes) = (set.vector(node), set.attributes(node));
+            let vector = set.vector(node);
+            let attributes = set.attributes(node);
             (
                 set.name(node).to_vec(),
                 (vector.0.to_vec(), attributes.unwrap_or_default().to_vec()),
@@ -324,7 +329,8 @@ mod tests {
 
     #[test]
     fn an_element_with_100_components_takes_about_300_bytes() {
-        let (mut set, rng) = (VectorSet::new(form(100), M_DEFAULT, None), &mut Rng::new(2));
+        let mut set = VectorSet::new(form(100), M_DEFAULT, None);
+        let rng = &mut Rng::new(2);
         for number in 0..2048 {
             let name = format!("item:{number}");
             set.put(name.as_bytes(), Vector(&any_vector(form(100), rng)), 1);

@@ -76,7 +76,8 @@ impl Form {
         let length = length_of(components);
         let length = if length == 0.0 { 1.0 } else { length };
         let unit = components.iter().map(|it| it / length);
-        let (mut stored, mut range) = (Vec::with_capacity(self.bytes()), 0.0);
+        let mut stored = Vec::with_capacity(self.bytes());
+        let mut range = 0.0;
         match self.quantization {
             Quantization::None => stored.extend(unit.flat_map(f32::to_le_bytes)),
             Quantization::Q8 => {
@@ -103,7 +104,9 @@ impl Form {
 
     /// The components of `vector`, as far as they are known. Those of a binary vector are 1 or -1.
     pub(crate) fn decode(self, vector: Vector<'_>) -> Vec<f32> {
-        let (stored, range, length) = (vector.stored(), vector.range(), vector.length());
+        let stored = vector.stored();
+        let range = vector.range();
+        let length = vector.length();
         let component = |index: usize| match self.quantization {
             Quantization::None => float(&stored[4 * index..]) * length,
             Quantization::Q8 => f32::from(stored[index].cast_signed()) * range / Q8_MAX * length,
@@ -127,8 +130,10 @@ impl Measure for Form {
     /// One minus the cosine of the angle between two vectors: from 0 to 2.
     #[inline]
     fn distance(self, one: &[u8], other: &[u8]) -> f32 {
-        let (one, other) = (Vector(one), Vector(other));
-        let (left, right) = (one.stored(), other.stored());
+        let one = Vector(one);
+        let other = Vector(other);
+        let left = one.stored();
+        let right = other.stored();
         let distance = match self.quantization {
             Quantization::None => 1.0 - product_of_floats(left, right),
             Quantization::Q8 => {
@@ -150,7 +155,9 @@ impl Measure for Form {
 /// The squares are added in groups of four. That gives the last digits that Redis gives.
 fn length_of(components: &[f32]) -> f32 {
     let (groups, rest) = components.as_chunks::<4>();
-    let groups = (groups.iter()).map(|group| group.iter().map(|it| it * it).sum());
+    let groups = groups
+        .iter()
+        .map(|group| group.iter().map(|it| it * it).sum());
     let squares: f32 = groups.chain(rest.iter().map(|it| it * it)).sum();
     squares.sqrt()
 }

@@ -161,7 +161,9 @@ proptest! {
                 wire.extend_from_slice(b"\r\n");
             }
         }
-        let (mut parser, mut buffer, mut found) = (Parser::default(), Vec::new(), Vec::new());
+        let mut parser = Parser::default();
+        let mut buffer = Vec::new();
+        let mut found = Vec::new();
         let mut sent = 0;
         let mut cuts = cuts.into_iter();
         while sent < wire.len() {

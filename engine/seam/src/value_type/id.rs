@@ -59,7 +59,8 @@ impl ModuleId {
     #[must_use]
     pub const fn new(name: TypeName, version: u16) -> Self {
         assert!(version < 1 << VERSION_BITS, "a version is below 1024");
-        let (mut id, mut place) = (0, 0);
+        let mut id = 0;
+        let mut place = 0;
         while place < NAME_LEN {
             let mut letter = 0;
             while LETTERS[letter] != name.0[place] {

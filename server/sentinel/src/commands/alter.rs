@@ -77,7 +77,8 @@ pub(super) fn failover(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
         _ => return Err(error("Unknown failover option specified")),
     };
     let watch = named(watcher, call)?;
-    let (group, id) = (&watch.group, watch.group.id);
+    let group = &watch.group;
+    let id = watch.group.id;
     if watch.attempt.is_some() {
         return Err(CmdError::fixed("INPROG Failover already in progress"));
     }
@@ -109,9 +110,11 @@ pub(super) fn failover(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
 /// SENTINEL SET: changes all given options, or none if one is refused.
 pub(super) fn set(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let group = &named(watcher, call)?.group;
-    let (id, mut settings) = (group.id, group.settings().clone());
+    let id = group.id;
+    let mut settings = group.settings().clone();
     let all: Vec<&[u8]> = call.args.iter_from(3).collect();
-    let (mut rest, mut told) = (all.as_slice(), Vec::new());
+    let mut rest = all.as_slice();
+    let mut told = Vec::new();
     while let Some((option, after)) = rest.split_first() {
         let option = text(option);
         let name = option.to_ascii_lowercase();
@@ -192,7 +195,8 @@ fn set_options(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
             _ => return refuse("Invalid", pair[0]),
         };
         if !is_valid {
-            let (value, name) = (text(pair[1]), text(pair[0]));
+            let value = text(pair[1]);
+            let name = text(pair[0]);
             return Err(error(format!(
                 "Invalid value '{value}' to SENTINEL CONFIG SET '{name}'"
             )));

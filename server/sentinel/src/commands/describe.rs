@@ -97,8 +97,10 @@ fn flags(words: &[(bool, &str)]) -> String {
 /// The fields of SENTINEL MASTER. Once a failover has promoted a replica, they describe that replica, because some
 /// client libraries read the address and the down flags from this reply.
 pub(super) fn primary<'w>(watch: &Watch, state: &'w SentinelState) -> Fields<'w> {
-    let (group, server) = (&watch.group, watch.current_primary());
-    let (node, settings) = (group.node(server), group.settings());
+    let group = &watch.group;
+    let server = watch.current_primary();
+    let node = group.node(server);
+    let settings = group.settings();
     let odown_since = watch.election.odown_since;
     let odown_since = odown_since.filter(|_| server == ServerId::Primary);
     let has_cause = |cause| watch.attempt.as_ref().is_some_and(|it| it.cause == cause);
@@ -137,7 +139,8 @@ pub(super) fn primary<'w>(watch: &Watch, state: &'w SentinelState) -> Fields<'w>
 
 pub(super) fn replica<'w>(watch: &Watch, id: ReplicaId, state: &'w SentinelState) -> Fields<'w> {
     let node = watch.group.node(ServerId::Replica(id));
-    let (info, failover) = (&node.server_info, watch.attempt.as_ref());
+    let info = &node.server_info;
+    let failover = watch.attempt.as_ref();
     let is_chosen = failover.and_then(Attempt::chosen) == Some(id);
     let reconf = failover.and_then(|failover| failover.reconf(id));
     let flags = flags(&[

@@ -85,12 +85,15 @@ pub(super) fn is_down(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
 }
 
 pub(super) fn ckquorum(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    let (watch, peers, state) = (named(watcher, call)?, &watcher.peers, &watcher.state);
+    let watch = named(watcher, call)?;
+    let peers = &watcher.peers;
+    let state = &watcher.state;
     let election = &watch.election;
     let absent = election.absent_voters(peers, state);
     let usable = election.voters() - absent.len();
     let quorum = watch.group.settings().quorum as usize;
-    let (majority, needed) = (election.majority(), election.votes_needed(&watch.group));
+    let majority = election.majority();
+    let needed = election.votes_needed(&watch.group);
     if usable >= needed {
         let line = "usable Sentinels. Quorum and failover authorization can be reached";
         call.reply.simple(&format!("OK {usable} {line}"));
@@ -113,7 +116,8 @@ pub(super) fn ckquorum(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
 }
 
 pub(super) fn info_cache(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    let (names, reply) = (call.args.iter_from(2), &mut call.reply);
+    let names = call.args.iter_from(2);
+    let reply = &mut call.reply;
     let found: Vec<&Watch> = names.filter_map(|name| watcher.by_name(name)).collect();
     reply.map(found.len());
     for Watch { group, .. } in found {

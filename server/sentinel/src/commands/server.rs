@@ -43,7 +43,8 @@ fn sentinel_section(watcher: &Watcher) -> Vec<String> {
         format!("sentinel_simulate_failure_flags:{flags}"),
     ];
     for (number, watch) in watcher.watches().enumerate() {
-        let (group, election) = (&watch.group, &watch.election);
+        let group = &watch.group;
+        let election = &watch.election;
         let status = match (election.odown_since, group.primary.sdown_since) {
             (Some(_), _) => "odown",
             (None, Some(_)) => "sdown",

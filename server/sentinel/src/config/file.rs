@@ -22,14 +22,15 @@ pub(crate) struct ConfigFile {
 }
 
 impl ConfigFile {
-    /// Notes that the state has changed. The file is written at the end of the turn.
+    /// Notes that the state has changed. The file is written at the end of the iteration.
     pub(crate) const fn note_change(&mut self) {
         self.is_unsaved = true;
     }
 
     /// Stores the `user` lines that the next save writes to the configuration file.
     pub(crate) fn note_users(&mut self, lines: Vec<Vec<u8>>) {
-        (self.users, self.is_unsaved) = (Some(lines), true);
+        self.users = Some(lines);
+        self.is_unsaved = true;
     }
 
     /// Whether the state has changed since the file was written.

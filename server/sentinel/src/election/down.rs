@@ -27,7 +27,8 @@ impl Election {
     pub(crate) fn forget_reports(&mut self) {
         self.odown_since = None;
         for view in self.views.values_mut() {
-            (view.agreed_at, view.vote) = (None, None);
+            view.agreed_at = None;
+            view.vote = None;
         }
     }
 
@@ -82,13 +83,12 @@ impl Election {
         }
         let candidate = if is_candidate { &state.id } else { "*" }.to_owned();
         let address = state.announced(&group.primary.address);
-        let (port, epoch) = (address.port.to_string(), state.epoch().to_string());
+        let port = address.port.to_string();
+        let epoch = state.epoch().to_string();
         let name = "IS-MASTER-DOWN-BY-ADDR";
         let words = ["SENTINEL", name, &address.host, &port, &epoch, &candidate];
-        let (request, period) = (
-            PendingRequest::DownReport(group.id),
-            state.timers.ask_period,
-        );
+        let request = PendingRequest::DownReport(group.id);
+        let period = state.timers.ask_period;
         for (id, view) in &mut self.views {
             let is_due = view.asked_at.is_none_or(|at| state.since(at) >= period);
             let node = &peers.by_id()[id].node;

@@ -85,7 +85,7 @@ pub(crate) enum Retry {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum FollowUp {
     Nothing,
-    /// At the end of the turn, check again whether the primary is down and whether a failover can advance.
+    /// At the end of the iteration, check again whether the primary is down and whether a failover can advance.
     Review,
     /// A replica has become the primary. Save the configuration file, call `Watch::announce_promotion`, and then do
     /// as for `Review`.
@@ -161,7 +161,8 @@ impl Attempt {
     }
 
     fn enter(&mut self, stage: Stage, state: &SentinelState) {
-        (self.stage, self.stage_since) = (stage, state.time());
+        self.stage = stage;
+        self.stage_since = state.time();
     }
 
     /// Whether a client started this failover with SENTINEL FAILOVER. Such a failover needs no votes.

@@ -78,7 +78,8 @@ impl Reconfiguration {
         if has_timed_out {
             let timeout = log_event::PLUS_FAILOVER_END_FOR_TIMEOUT;
             group.emit(timeout, ServerId::Primary, state);
-            (room, event) = (usize::MAX, log_event::PLUS_SLAVE_RECONF_SENT_BE);
+            room = usize::MAX;
+            event = log_event::PLUS_SLAVE_RECONF_SENT_BE;
         }
         if is_over {
             group.emit(log_event::PLUS_FAILOVER_END, ServerId::Primary, state);

@@ -159,7 +159,8 @@ impl Group {
     /// one, until their INFO says otherwise.
     pub(crate) fn switch_to(&mut self, to: &Address, state: &mut SentinelState) {
         let old = &self.primary.address;
-        let (from, new) = (state.announced(old), state.announced(to));
+        let from = state.announced(old);
+        let new = state.announced(to);
         let text = format!("{} {from} {new}", self.name);
         self.emit_text(log_event::PLUS_SWITCH_MASTER, text, state);
         let others = self.replicas.values().map(|it| &it.node.address);
@@ -194,7 +195,8 @@ impl Group {
             ServerId::Primary => format!("master {primary}{more}"),
             ServerId::Replica(_) => {
                 let address = &self.node(server).address;
-                let (name, address) = (state.host_and_port(address), state.announced(address));
+                let name = state.host_and_port(address);
+                let address = state.announced(address);
                 format!("slave {name} {address} @ {primary}{more}")
             }
         };
@@ -203,8 +205,10 @@ impl Group {
 
     /// Emits an event about another sentinel that watches this group.
     pub(crate) fn emit_about_peer(&self, event: LogEvent, peer: &Peer, state: &mut SentinelState) {
-        let (address, primary) = (&peer.node.address, self.name_and_address(state));
-        let (run_id, address) = (&peer.run_id, state.announced(address));
+        let address = &peer.node.address;
+        let primary = self.name_and_address(state);
+        let run_id = &peer.run_id;
+        let address = state.announced(address);
         let text = format!("sentinel {run_id} {address} @ {primary}");
         self.emit_text(event, text, state);
     }
@@ -294,7 +298,8 @@ impl Group {
         primary: ServerId,
         state: &mut SentinelState,
     ) {
-        let (node, period) = (self.node(to), state.timers.publish_period);
+        let node = self.node(to);
+        let period = state.timers.publish_period;
         if node.hello_sent_at.is_none_or(|at| state.since(at) > period) {
             let about = self.announcement(primary, state);
             if node.publish_hello(&about, state) {
@@ -379,7 +384,8 @@ impl Group {
         let Some(changes) = node.store_info(value, state.time()) else {
             return false;
         };
-        let (role, is_primary) = (node.role, server == ServerId::Primary);
+        let role = node.role;
+        let is_primary = server == ServerId::Primary;
         if changes.has_rebooted {
             self.emit(log_event::PLUS_REBOOT, server, state);
             if is_primary && self.settings.reboot_down_after > Micros(0) {
@@ -424,7 +430,8 @@ impl Group {
 
     /// Updates which servers this sentinel sees as down (`+sdown`).
     pub(crate) fn check_servers_down(&mut self, state: &mut SentinelState) {
-        let (settings, primary) = (&self.settings, &self.primary);
+        let settings = &self.settings;
+        let primary = &self.primary;
         let down_after = settings.down_after;
         let infos = state.timers.info_period.times(2);
         let is_demoted = primary.role == Role::Replica

@@ -43,7 +43,8 @@ impl Group {
     /// that has not finished its first resync is empty, or has another server's data. If it were promoted, the old
     /// primary would follow it and discard its own data.
     fn has_copy_on(&self, replica: &Replica, follows: bool) -> bool {
-        let (info, own_info) = (&replica.node.server_info, &self.primary.server_info);
+        let info = &replica.node.server_info;
+        let own_info = &self.primary.server_info;
         // A shared replication id proves a copy: a replica adopts its primary's id when its first full resync ends.
         let is_shared = |id: &String| {
             let is_id = id.bytes().any(|digit| digit != b'0');
@@ -92,7 +93,8 @@ impl ReplicaSelector<'_> {
     /// Whether a replica may be promoted: it answers PING, its INFO is recent, its priority is not 0, and it
     /// was connected to the primary until that went down.
     fn is_eligible(self, group: &Group, replica: &Replica) -> bool {
-        let (node, info) = (&replica.node, &replica.node.server_info);
+        let node = &replica.node;
+        let info = &replica.node.server_info;
         let down_for = self.down_for(group);
         let silence_max = self.timers.ping_period.times(SILENT_PINGS);
         let info_age_max = match down_for {

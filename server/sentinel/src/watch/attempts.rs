@@ -87,7 +87,8 @@ impl Watch {
 
     /// Tells servers, scripts and other sentinels of a promotion that is in the configuration file.
     pub(crate) fn announce_promotion(&mut self, peers: &Peers, state: &mut SentinelState) {
-        let (primary, group) = (self.current_primary(), &mut self.group);
+        let primary = self.current_primary();
+        let group = &mut self.group;
         if let Some(attempt) = &mut self.attempt {
             attempt.confirm_promotion(group, state);
         }
@@ -115,7 +116,8 @@ impl Watch {
 
     /// Forgets the failover and the reports about the old primary, so that a failover of the new one need not wait.
     pub(super) fn start_over(&mut self) {
-        (self.attempt, self.next_attempt) = (None, NextAttempt::NOW);
+        self.attempt = None;
+        self.next_attempt = NextAttempt::NOW;
         self.election.forget_reports();
     }
 }

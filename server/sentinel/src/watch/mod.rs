@@ -70,7 +70,8 @@ impl Watch {
     /// The primary's state for the configuration file. After a promotion it already has the new address, so that a
     /// restart in the middle of the failover does not return to the old one.
     pub(crate) fn to_config(&self, peers: &Peers) -> PrimaryConfig {
-        let (group, address) = (&self.group, self.current_address());
+        let group = &self.group;
+        let address = self.current_address();
         let others = group.nodes().map(|node| &node.address);
         let voters = self.election.views.keys().map(|id| &peers.by_id()[id]);
         let entry = |peer: &Peer| (peer.run_id.clone(), peer.node.address.clone());
@@ -165,7 +166,8 @@ impl Watch {
 
     /// Asks the other sentinels whether the primary is down, and during a failover for their votes.
     pub(crate) fn ask_peers(&mut self, urgency: Urgency, peers: &Peers, state: &mut SentinelState) {
-        let (is_candidate, group) = (self.attempt.is_some(), &self.group);
+        let is_candidate = self.attempt.is_some();
+        let group = &self.group;
         self.election
             .ask_voters(is_candidate, urgency, group, peers, state);
     }
@@ -220,8 +222,10 @@ impl Watch {
 
     /// Asserts that no epoch of this watch is newer than `epoch`, the sentinel's current epoch.
     pub(crate) fn check_epochs(&self, epoch: u64) {
-        let (name, config_epoch) = (&self.group.name, self.group.config_epoch);
-        let (voted, attempted) = (self.election.own_vote.epoch, self.attempt_epoch);
+        let name = &self.group.name;
+        let config_epoch = self.group.config_epoch;
+        let voted = self.election.own_vote.epoch;
+        let attempted = self.attempt_epoch;
         assert!(
             voted <= epoch,
             "this sentinel has voted about {name} in epoch {voted}, but its own epoch is {epoch}: its next \

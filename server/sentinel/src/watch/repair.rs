@@ -17,7 +17,8 @@ impl Watch {
         if !self.is_primary_stable(state) {
             return;
         }
-        let (group, epoch) = (&self.group, state.epoch());
+        let group = &self.group;
+        let epoch = state.epoch();
         let node = group.node(server);
         let may_repair = self.may_repair(node, state);
         let is_fenced = node.server_info.fenced_epoch.is_some();

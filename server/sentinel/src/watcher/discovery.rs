@@ -62,13 +62,15 @@ impl Watcher {
 
     /// Updates the address of a known sentinel to the one in its hello.
     fn update_address(&mut self, peer: PeerId, hello: &Hello<'_>) {
-        let (address, state) = (&hello.address, &mut self.state);
+        let address = &hello.address;
+        let state = &mut self.state;
         let node = self.peers.node_of(peer);
         let Some(node) = node.filter(|node| !state.is_same(&node.address, address)) else {
             return;
         };
         node.move_to(address.clone(), state);
-        let (host, port) = (&address.host, address.port);
+        let host = &address.host;
+        let port = address.port;
         let more = format!(" ip {host} port {port} for {}", hello.run_id);
         for watch in self.watches.values().filter(|it| is_shared(it, peer)) {
             let event = log_event::PLUS_SENTINEL_ADDRESS_SWITCH;

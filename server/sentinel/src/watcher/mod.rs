@@ -2,7 +2,7 @@
 //! stores them.
 //!
 //! Shape: replies update the state and mark primaries in `to_review`. A timer sends what is due to every node. The
-//! end of the turn checks the marked primaries and saves the file; only then are commands and replies sent.
+//! end of the iteration checks the marked primaries and saves the file; only then are commands and replies sent.
 //! Invariant: a vote is on disk before another sentinel learns of it, so that a restarted sentinel cannot vote twice
 //! in one epoch.
 
@@ -31,14 +31,14 @@ pub(crate) struct Watcher {
     pub(crate) state: SentinelState,
     watches: BTreeMap<PrimaryId, Watch>,
     pub(crate) peers: Peers,
-    /// The primaries whose state has changed. The end of the turn checks whether they are down or need a failover.
+    /// The primaries whose state has changed. The end of the iteration checks whether they are down or need a failover.
     to_review: BTreeSet<PrimaryId>,
     /// The time of the next periodic tick. The event loop must wake up by then.
     pub(crate) next_tick_at: Micros,
     pub(crate) has_stopped: bool,
 }
 
-/// Startup, the work of each turn, and shutdown.
+/// Startup, the work of each iteration, and shutdown.
 impl Watcher {
     /// Watches the primaries of `config`.
     pub(crate) fn new(config: &Config, state: SentinelState) -> Self {
@@ -67,9 +67,9 @@ impl Watcher {
         }
     }
 
-    /// Ends a turn: runs the periodic tick if due, reviews the primaries whose state has changed, and saves the
+    /// Ends an iteration: runs the periodic tick if due, reviews the primaries whose state has changed, and saves the
     /// state.
-    pub(crate) fn finish_turn(&mut self) {
+    pub(crate) fn before_sleep(&mut self) {
         // Remove the connections that the poller could not start. Their nodes try again later.
         while self.state.connections.outbound.next_failed().is_some() {}
         if self.state.time() >= self.next_tick_at {
@@ -124,7 +124,8 @@ impl Watcher {
     fn elect(&mut self, id: PrimaryId, cause: Cause) -> bool {
         let (watch, _, state) = self.parts(id);
         watch.begin_attempt(cause, state);
-        let (own_id, epoch) = (state.id.clone(), state.epoch());
+        let own_id = state.id.clone();
+        let epoch = state.epoch();
         let vote = self.vote(id, &own_id, epoch);
         let has_voted = vote.epoch == epoch && vote.candidate == Some(own_id);
         if !has_voted {
@@ -155,9 +156,10 @@ impl Watcher {
         self.watches[&id].election.own_vote.clone()
     }
 
-    /// Writes the configuration file; returns whether that succeeded. After a failure, later turns try again.
+    /// Writes the configuration file; returns whether that succeeded. After a failure, later iterations try again.
     pub(crate) fn save_state(&mut self) -> bool {
-        let (watches, state) = (self.watches.values(), &mut self.state);
+        let watches = self.watches.values();
+        let state = &mut self.state;
         let config = Config {
             options: state.options.clone(),
             id: Some(state.id.clone()),
@@ -168,7 +170,7 @@ impl Watcher {
         state.file.store(&config, &mut *state.host, now)
     }
 
-    /// Saves the state and ends the process after this turn.
+    /// Saves the state and ends the process after this iteration.
     pub(crate) fn shut_down(&mut self) {
         if std::mem::replace(&mut self.has_stopped, true) {
             return;
@@ -182,7 +184,7 @@ impl Watcher {
         self.state.host.log(log_event::STOPPED, line);
     }
 
-    /// Asserts the invariants that hold between two turns. That an epoch has only one leader involves several
+    /// Asserts the invariants that hold between two iterations. That an epoch has only one leader involves several
     /// sentinels, so the simulation checks that instead.
     pub(crate) fn check_invariants(&self) {
         self.state.connections.outbound.check();

@@ -116,7 +116,8 @@ fn module_lines(title: &str, counts: &ModuleCounts) -> String {
     for (data, count) in &counts.0 {
         let what = plural(count.number, data.place.map_or("key", |_| "block"));
         let module = data.module().map(|name| format!(" (module '{name}')"));
-        let (name, module) = (data.of.name, module.unwrap_or_default());
+        let name = data.of.name;
+        let module = module.unwrap_or_default();
         put!(out, "  {title}: {what} of the type {name}{module}");
     }
     out

@@ -8,7 +8,7 @@ use dovetail_seam::poller::{Close, Poller, Reading};
 pub fn close_now_ends_an_idle_connection_at_once<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
-    rig.run_idle_turns();
+    rig.run_idle_iterations();
     rig.close(conn, Close::Now);
     // The peer must see the close at once, although a receive is pending.
     let mut got = Vec::new();
@@ -35,7 +35,7 @@ pub fn graceful_close_sends_unsent_output_first<S: Environment>() {
     let (mut peer, conn) = rig.client(&at);
     let sent = rig.fill_output(conn);
     rig.close(conn, Close::Graceful);
-    rig.run_idle_turns();
+    rig.run_idle_iterations();
     assert_eq!(rig.closed(conn), None);
     assert!(
         rig.peer_receives_all(&mut peer) == sent,
@@ -44,14 +44,14 @@ pub fn graceful_close_sends_unsent_output_first<S: Environment>() {
     assert_eq!(rig.until_closed(conn), Ok(()));
 }
 
-pub fn graceful_close_sends_a_reply_of_the_same_turn<S: Environment>() {
+pub fn graceful_close_sends_a_reply_of_the_same_iteration<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     for _ in 0..10 {
         let (mut peer, conn) = rig.client(&at);
         peer.write(b"quit");
         rig.repeat_until("the request is answered", |rig| {
             let mut asked = Vec::new();
-            rig.turn(&mut |poller, conn, _| {
+            rig.tick(&mut |poller, conn, _| {
                 poller.close(conn, Close::Graceful);
                 asked.push(conn);
             });
@@ -68,7 +68,7 @@ pub fn close_now_overrides_a_graceful_close<S: Environment>() {
     let (mut peer, conn) = rig.client(&at);
     let sent = rig.fill_output(conn);
     rig.close(conn, Close::Graceful);
-    rig.run_idle_turns();
+    rig.run_idle_iterations();
     rig.close(conn, Close::Now);
     assert_eq!(rig.until_closed(conn), Ok(()));
     assert!(
@@ -85,7 +85,7 @@ pub fn closing_twice_gives_one_closed_event<S: Environment>() {
         rig.close(conn, how);
         rig.until_closed(conn).unwrap();
         rig.close(conn, how);
-        rig.run_idle_turns();
+        rig.run_idle_iterations();
     }
 }
 
@@ -105,7 +105,7 @@ pub fn a_reset_with_unsent_output_gives_a_closed_event<S: Environment>() {
         rig.pause(conn, reading);
         rig.fill_output(conn);
         peer.reset();
-        rig.run_idle_turns();
+        rig.run_idle_iterations();
         rig.pause(conn, Reading::On);
         assert!(
             rig.until_closed(conn).is_err(),
@@ -118,14 +118,14 @@ pub fn a_failed_send_drops_no_input<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     rig.pause(conn, Reading::Off);
-    rig.run_idle_turns();
+    rig.run_idle_iterations();
     rig.peer_sends(&mut peer, b"last words");
-    rig.run_idle_turns();
+    rig.run_idle_iterations();
     drop(peer);
     // The first reply makes the peer's kernel reset the connection. The next ones fail.
     for _ in 0..3 {
         rig.send(conn, b"for a closed connection");
-        rig.run_idle_turns();
+        rig.run_idle_iterations();
     }
     rig.pause(conn, Reading::On);
     let _ = rig.until_closed(conn);
@@ -152,7 +152,7 @@ pub fn a_half_closed_peer_that_reads_late_gets_everything<S: Environment>() {
     let (mut peer, conn) = rig.client(&at);
     let sent = rig.fill_output(conn);
     peer.finish();
-    rig.run_idle_turns();
+    rig.run_idle_iterations();
     assert_eq!(rig.closed(conn), None);
     assert!(
         rig.peer_receives_all(&mut peer) == sent,
@@ -161,7 +161,7 @@ pub fn a_half_closed_peer_that_reads_late_gets_everything<S: Environment>() {
     assert_eq!(rig.until_closed(conn), Ok(()));
 }
 
-pub fn a_half_closed_peer_can_be_answered_in_a_later_turn<S: Environment>() {
+pub fn a_half_closed_peer_can_be_answered_in_a_later_iteration<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     rig.lingers = true;
     for how in [Close::Graceful, Close::Now] {
@@ -172,11 +172,11 @@ pub fn a_half_closed_peer_can_be_answered_in_a_later_turn<S: Environment>() {
             rig.connections[&conn].finished
         });
         assert_eq!(rig.received(conn), b"ping");
-        rig.run_idle_turns();
+        rig.run_idle_iterations();
         assert_eq!(rig.closed(conn), None);
         rig.send(conn, b"late");
         assert_eq!(rig.peer_receives(&mut peer, 4), b"late");
-        rig.run_idle_turns();
+        rig.run_idle_iterations();
         rig.send(conn, b"later");
         if how == Close::Now {
             assert_eq!(rig.peer_receives(&mut peer, 5), b"later");
@@ -248,7 +248,7 @@ pub fn nothing_arrives_after_a_graceful_close<S: Environment>() {
     let before = rig.received(conn).len();
     for _ in 0..20 {
         peer.write(b"more");
-        rig.turn(&mut |_, _, _| {});
+        rig.tick(&mut |_, _, _| {});
     }
     assert_eq!(rig.received(conn).len(), before);
 }
@@ -291,7 +291,7 @@ pub fn calls_for_closed_connections_are_ignored<S: Environment>() {
         rig.poller.fill(conn, Vec::new(), 10);
         assert_eq!(rig.poller.unsent(conn), 0);
     }
-    rig.run_idle_turns();
+    rig.run_idle_iterations();
 }
 
 pub fn many_clients_can_connect_and_disconnect<S: Environment>() {

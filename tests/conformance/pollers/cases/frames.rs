@@ -132,9 +132,9 @@ impl<P: Peer> Traffic<P> {
         }
     }
 
-    /// One turn in which the machine reads.
-    pub(crate) fn turn<S: Environment<Peer = P>>(&mut self, rig: &mut Rig<S>) {
-        rig.turn(&mut |poller, conn, what| {
+    /// One iteration in which the machine reads.
+    pub(crate) fn tick<S: Environment<Peer = P>>(&mut self, rig: &mut Rig<S>) {
+        rig.tick(&mut |poller, conn, what| {
             let client = self.clients.iter_mut().find(|client| client.conn == conn);
             let client = client.expect("a client of this test");
             client.reader.take(poller, conn, what);
@@ -147,7 +147,7 @@ impl<P: Peer> Traffic<P> {
             rig.pause(client.conn, Reading::On);
         }
         rig.repeat_until("everything is read", |rig| {
-            self.turn(rig);
+            self.tick(rig);
             self.clients.iter_mut().all(|client| {
                 client.sent += client.peer.write(&client.stream[client.sent..]);
                 client.reader.read.len() == client.stream.len()
@@ -170,7 +170,7 @@ pub fn values_of_any_length_keep_their_order<S: Environment>() {
         for _ in 0..200 {
             traffic.speak();
             traffic.pause_some(&mut rig);
-            traffic.turn(&mut rig);
+            traffic.tick(&mut rig);
         }
         traffic.end(&mut rig);
     }

@@ -8,10 +8,10 @@ use dovetail_seam::poller::{Close, Poller, WaitOptions};
 pub fn a_closed_listener_refuses_new_clients_and_keeps_existing_ones<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
-    rig.run_idle_turns();
+    rig.run_idle_iterations();
     rig.poller.unlisten(S::listener(0));
     rig.poller.unlisten(S::listener(0));
-    rig.run_idle_turns();
+    rig.run_idle_iterations();
     assert!(
         rig.environment.connect(&at).is_none(),
         "the listener is closed"
@@ -48,7 +48,7 @@ pub fn outgoing_connections_succeed<S: Environment>() {
 pub fn a_refused_outgoing_connection_gives_an_error<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     rig.poller.unlisten(S::listener(0));
-    rig.run_idle_turns();
+    rig.run_idle_iterations();
     // The attempt fails at once, or its only event contains the error.
     if let Ok(out) = S::connect_from(&mut rig.poller, &at) {
         rig.connections
@@ -57,7 +57,7 @@ pub fn a_refused_outgoing_connection_gives_an_error<S: Environment>() {
             rig.connections[&out].connected.is_some()
         });
         assert!(rig.connections[&out].connected.unwrap().is_err());
-        rig.run_idle_turns();
+        rig.run_idle_iterations();
     }
 }
 
@@ -69,7 +69,7 @@ pub fn a_cancelled_connection_attempt_gives_one_event<S: Environment>() {
         rig.connections[&out].connected.is_some()
     });
     assert!(rig.connections[&out].connected.unwrap().is_err());
-    rig.run_idle_turns();
+    rig.run_idle_iterations();
 }
 
 pub fn several_wakes_are_merged_and_a_later_wake_gives_a_new_event<S: Environment>() {
@@ -87,10 +87,10 @@ pub fn several_wakes_are_merged_and_a_later_wake_gives_a_new_event<S: Environmen
         threads
             .into_iter()
             .for_each(|thread| thread.join().unwrap());
-        // The last wakes may arrive after the last turn.
-        rig.run_idle_turns();
+        // The last wakes may arrive after the last iteration.
+        rig.run_idle_iterations();
         let before = rig.woken;
-        rig.run_idle_turns();
+        rig.run_idle_iterations();
         assert_eq!(rig.woken, before, "there is no event without a wake");
         assert!(before <= 3 * 4000, "wakes are merged");
         // A wake ends a wait without a timeout.

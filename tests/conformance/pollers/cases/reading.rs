@@ -17,7 +17,7 @@ pub fn pausing_reads_loses_no_bytes<S: Environment>() {
         };
         rig.pause(conn, reading);
         rig.peer_sends(&mut peer, part);
-        rig.turn(&mut |_, _, _| {});
+        rig.tick(&mut |_, _, _| {});
         rig.pause(conn, Reading::Off);
         rig.pause(conn, reading);
     }
@@ -29,7 +29,7 @@ pub fn a_paused_peer_cannot_send_without_limit<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     rig.pause(conn, Reading::Off);
-    rig.run_idle_turns();
+    rig.run_idle_iterations();
     let chunk = pattern(6, 1 << 16);
     let mut written = Vec::new();
     let mut refused = 0;
@@ -51,10 +51,10 @@ pub fn a_paused_peer_that_disconnects_is_closed_after_its_bytes_were_read<S: Env
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     rig.pause(conn, Reading::Off);
-    rig.run_idle_turns();
+    rig.run_idle_iterations();
     rig.peer_sends(&mut peer, b"last words");
     peer.finish();
-    rig.run_idle_turns();
+    rig.run_idle_iterations();
     rig.pause(conn, Reading::On);
     rig.until_closed(conn).unwrap();
     assert_eq!(rig.received(conn), b"last words");
@@ -65,7 +65,7 @@ fn fill_behind<S: Environment>(rig: &mut Rig<S>, conn: ConnId, head: usize, want
     rig.repeat_until("the head has arrived", |rig| {
         let mut is_begun = false;
         let mut seen = rig.received(conn).len();
-        rig.turn(&mut |poller, from, what| {
+        rig.tick(&mut |poller, from, what| {
             if let Arrived::Bytes(bytes) = what
                 && from == conn
                 && !is_begun
@@ -157,7 +157,7 @@ pub fn values_are_filled_one_after_the_other<S: Environment>() {
     rig.poller.fill(conn, Vec::new(), values[0].len());
     rig.repeat_until("the values are filled", |rig| {
         at += peer.write(&written[at..]);
-        rig.turn(&mut |poller, conn, seen| {
+        rig.tick(&mut |poller, conn, seen| {
             if matches!(seen, Arrived::Filled(_)) && next < values.len() {
                 poller.fill(conn, Vec::new(), values[next].len());
                 next += 1;
@@ -192,7 +192,7 @@ pub fn pausing_within_values_loses_no_bytes<S: Environment>() {
             rig.pause(conn, reading);
             rig.peer_sends(&mut peer, part);
             for _ in 0..3 {
-                rig.turn(&mut |_, _, _| {});
+                rig.tick(&mut |_, _, _| {});
             }
         }
         rig.pause(conn, Reading::On);
@@ -226,7 +226,7 @@ pub fn a_connection_can_be_closed_within_a_value<S: Environment>() {
             let (mut peer, conn) = rig.client(&at);
             rig.poller.fill(conn, Vec::new(), len);
             rig.peer_sends(&mut peer, b"only this");
-            rig.run_idle_turns();
+            rig.run_idle_iterations();
             rig.close(conn, how);
             rig.until_closed(conn).unwrap();
             rig.peer_receives_all(&mut peer);

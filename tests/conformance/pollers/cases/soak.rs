@@ -6,8 +6,8 @@ use dovetail_base::ConnId;
 use dovetail_base::rng::Rng;
 use dovetail_seam::poller::{Close, Endpoint, Reading};
 
-/// The number of turns with traffic.
-const TURNS: u32 = 1500;
+/// The number of iterations with traffic.
+const ITERATIONS: u32 = 1500;
 /// The largest number of clients.
 const CLIENTS: usize = 30;
 
@@ -66,7 +66,7 @@ fn traffic<S: Environment>(seed: u64) {
     let mut rng = Rng::new(seed);
     let text = pattern(rng.bits().to_le_bytes()[0], 1 << 18);
     let mut clients: Vec<Client<S::Peer>> = Vec::new();
-    for _ in 0..TURNS {
+    for _ in 0..ITERATIONS {
         if clients.len() < CLIENTS && rng.below(4) == 0 || clients.is_empty() {
             clients.push(join(&mut rig, &at));
         }

@@ -51,7 +51,7 @@ pub fn a_burst_arrives_in_order<S: Environment>() {
 }
 
 pub fn a_client_that_sends_without_a_pause_keeps_no_other_waiting<S: Environment>() {
-    /// Some pollers take 2 MiB in one turn. The other client gets its turn long before so many bytes, even if another thread
+    /// Some pollers take 2 MiB in one iteration. The other client gets its turn long before so many bytes, even if another thread
     /// serves it.
     const TOO_LATE: usize = 512 << 20;
     let (mut rig, at) = Rig::<S>::new();
@@ -64,7 +64,7 @@ pub fn a_client_that_sends_without_a_pause_keeps_no_other_waiting<S: Environment
         rig.repeat_until("the quiet client is heard", |rig| {
             // The kernel always has more than the poller takes.
             (0..128).all(|_| loud.write(&part) > 0);
-            rig.turn(&mut |_, _, _| {});
+            rig.tick(&mut |_, _, _| {});
             let since = rig.received(loud_conn).len() - before;
             assert!(since < TOO_LATE, "round {round}");
             rig.received(quiet_conn).len() > round
@@ -94,7 +94,7 @@ pub fn a_large_reply_waits_until_the_peer_reads<S: Environment>() {
     let sent = rig.fill_output(conn);
     // Encrypted bytes are a little more.
     assert!(rig.poller.unsent(conn) <= sent.len() + sent.len() / 100);
-    rig.run_idle_turns();
+    rig.run_idle_iterations();
     assert_eq!(rig.connections[&conn].drained, 0);
     assert!(
         rig.peer_receives(&mut peer, sent.len()) == sent,
@@ -116,7 +116,7 @@ pub fn replies_after_a_stalled_one_keep_their_order<S: Environment>() {
         let more = pattern(round, usize::from(round) * 100 + 1);
         rig.send(conn, &more);
         sent.extend_from_slice(&more);
-        rig.turn(&mut |_, _, _| {});
+        rig.tick(&mut |_, _, _| {});
     }
     assert!(
         rig.peer_receives(&mut peer, sent.len()) == sent,
@@ -162,7 +162,7 @@ pub fn replies_of_many_small_pieces_are_sent_completely<S: Environment>() {
             rig.peer_receives(&mut peer, sent.len()) == sent,
             "the peer receives all bytes"
         );
-        rig.run_idle_turns();
+        rig.run_idle_iterations();
     }
 }
 
@@ -170,7 +170,7 @@ pub fn an_empty_reply_sends_nothing<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     rig.send(conn, b"");
-    rig.run_idle_turns();
+    rig.run_idle_iterations();
     rig.send(conn, b"x");
     assert_eq!(rig.peer_receives(&mut peer, 1), b"x");
 }

@@ -130,8 +130,10 @@ impl Process {
     /// The process has ended, and what it was writing is lost.
     pub(super) fn end(&mut self) {
         self.planned_crash = None;
-        (self.running_save, self.finished_save) = (None, None);
-        (self.replacement, self.has_failed_to_replace) = (None, false);
+        self.running_save = None;
+        self.finished_save = None;
+        self.replacement = None;
+        self.has_failed_to_replace = false;
     }
 
     /// Reads the files, as a process does when it starts.
@@ -151,7 +153,8 @@ impl Process {
 
     /// Lets the disk take a step. Returns whether there is more to do.
     pub(super) fn tick(&mut self) -> bool {
-        let (save, replacement) = (self.running_save.take(), self.replacement.take());
+        let save = self.running_save.take();
+        let replacement = self.replacement.take();
         let is_busy = save.is_some() || replacement.is_some();
         if let Some(save) = save {
             self.running_save = self.step(save, Self::record);
@@ -352,7 +355,8 @@ impl BusProgram {
     /// Replaces `nodes.conf`, as an operator does with a backup.
     pub fn restore_file(&self, file: String) {
         let mut process = self.process.borrow_mut();
-        (process.file, process.saved) = (file, SavedEpochs::default());
+        process.file = file;
+        process.saved = SavedEpochs::default();
     }
 
     /// How long the bus has computed, in real time.
@@ -423,7 +427,7 @@ impl WatchedBus {
         self.process.borrow().has_crashed
     }
 
-    /// What the server does in a turn: it writes, or copies its primary.
+    /// What the server does in an iteration: it writes, or copies its primary.
     fn run_server(&mut self, now: Now) {
         let mut bus = self.bus.borrow_mut();
         let view = bus.view();
@@ -468,9 +472,9 @@ impl Machine for WatchedBus {
         self.bus.borrow_mut().on_connect_started(ticket, result);
     }
 
-    fn end_turn(&mut self, now: Now, out: &mut Outbox) {
+    fn end_iteration(&mut self, now: Now, out: &mut Outbox) {
         let begun = Instant::now();
-        self.bus.borrow_mut().end_turn(now, out);
+        self.bus.borrow_mut().end_iteration(now, out);
         self.process.borrow_mut().cpu_time += begun.elapsed();
         self.run_server(now);
         if self.has_crashed() {
@@ -514,7 +518,8 @@ impl ClusterHost for SimClusterHost {
 
     fn save(&mut self, text: &str) -> Result<(), HostError> {
         let mut process = self.0.borrow_mut();
-        (process.running_save, process.finished_save) = (None, None);
+        process.running_save = None;
+        process.finished_save = None;
         process.replacement = None;
         process.journal.on_replacement_ended();
         let version = process.journal.next(text);

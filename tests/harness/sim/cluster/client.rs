@@ -245,7 +245,8 @@ impl ClientMachine {
         if let Some(home) = self.asks.take() {
             self.redirected_to = Some(home);
         } else if let Some(node) = asks.and_then(|reply| target(reply, "ASK ")) {
-            (self.asks, self.redirected_to) = (self.server, Some(node));
+            self.asks = self.server;
+            self.redirected_to = Some(node);
             self.is_lost = true;
             return;
         }
@@ -278,10 +279,12 @@ impl ClientMachine {
             self.server = Some(node);
         } else if !is_led {
             // The move that has led it to the other node may be over by then.
-            (self.server, self.asks) = (None, None);
+            self.server = None;
+            self.asks = None;
             rest = Micros(self.rng.below(REST_US_MAX));
         }
-        (self.state, self.is_lost) = (ClientState::Idle, false);
+        self.state = ClientState::Idle;
+        self.is_lost = false;
         self.due = now.monotonic.plus(rest);
     }
 }
@@ -305,7 +308,8 @@ impl Machine for ClientMachine {
             }
             Event::EndOfInput { conn } if self.conn == Some(conn) => self.is_lost = true,
             Event::Closed { conn, .. } if self.conn == Some(conn) => {
-                (self.conn, self.is_lost) = (None, true);
+                self.conn = None;
+                self.is_lost = true;
             }
             _ => {}
         }
@@ -317,7 +321,7 @@ impl Machine for ClientMachine {
         self.is_lost = self.conn.is_none();
     }
 
-    fn end_turn(&mut self, now: Now, out: &mut Outbox) {
+    fn end_iteration(&mut self, now: Now, out: &mut Outbox) {
         let is_due = self.due <= now.monotonic;
         match self.state {
             _ if self.is_lost => self.disconnect(now, out),

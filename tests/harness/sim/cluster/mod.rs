@@ -36,8 +36,8 @@ use std::ops::RangeInclusive;
 
 /// The monotonic time at the start of a run.
 const BEGINNING: Micros = Micros::from_secs(1_000);
-/// The shortest time between two turns of a program.
-const TURN_US: u64 = 20;
+/// The shortest time between two iterations of a program.
+const ITERATION_US: u64 = 20;
 /// The delay between two machines without faults.
 const DELAY_US: RangeInclusive<u64> = 50..=400;
 /// How long the test waits for a reply.
@@ -157,9 +157,9 @@ impl Cluster {
     }
 
     /// Checks all data of each program after so many of its turns, because there are many programs.
-    pub fn check_data_after(&mut self, turns: u64) {
+    pub fn check_data_after(&mut self, iterations: u64) {
         for node in &mut self.nodes {
-            node.check_data_after(turns);
+            node.check_data_after(iterations);
         }
     }
 
@@ -228,7 +228,7 @@ impl Cluster {
         self.net.advance(self.now);
         let mut first = 0;
         while let Some(at) = self.next_due(first) {
-            self.nodes[at].turn(self.now);
+            self.nodes[at].tick(self.now);
             self.note_due(at);
             for line in self.nodes[at].take_lines() {
                 let line = format!("{}: {line}", self.nodes[at].name());
@@ -317,7 +317,8 @@ impl Cluster {
             .collect();
         assert_eq!(peer.write(&asked), asked.len(), "the commands fit");
         let until = self.now.plus(Micros(ANSWER_US_MAX));
-        let (mut received, mut answers) = (Vec::new(), Vec::new());
+        let mut received = Vec::new();
+        let mut answers = Vec::new();
         while self.now < until {
             self.step(until);
             if peer.read(&mut received)? == 0 {
@@ -420,7 +421,8 @@ impl Cluster {
 
     /// Resets every connection between two machines.
     pub fn reset_connections(&mut self, one: NodeId, other: NodeId) {
-        let (from, to) = (self.name(one), self.name(other));
+        let from = self.name(one);
+        let to = self.name(other);
         self.log_event(&format!("connections between {from} and {to} are reset"));
         self.nodes[one.0]
             .net()

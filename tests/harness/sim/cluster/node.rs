@@ -1,20 +1,20 @@
 //! A machine of a simulated cluster: its clock, its network address, and the program that it runs.
 
-use super::{CrashKind, Program, StartInfo, TURN_US};
+use super::{CrashKind, ITERATION_US, Program, StartInfo};
 use crate::setup::is_long;
 use crate::sim::net::{SimListenSocket, SimNetwork};
 use crate::sim::poller::SimPoller;
 use dovetail_base::{ListenerId, Micros, Now};
-use dovetail_seam::event_loop::{EventLoop, TurnOutcome};
+use dovetail_seam::event_loop::{EventLoop, IterationOutcome};
 use dovetail_seam::host::LoopHost;
 use dovetail_seam::machine::{LoopCounters, Machine};
 use dovetail_seam::poller::{Poller, SystemError};
 
 /// The wall clock at monotonic time 0, in microseconds since the unix epoch.
 const EPOCH_US: u64 = 1_700_000_000_000_000;
-/// All data of a program are checked after one of this many turns, and when it ends. Everything else is checked
-/// after each turn. A long run checks all data after each turn, too.
-const TURNS_PER_DATA_CHECK: u64 = 16;
+/// All data of a program are checked after one of this many iterations, and when it ends. Everything else is checked
+/// after each iteration. A long run checks all data after each iteration, too.
+const ITERATIONS_PER_DATA_CHECK: u64 = 16;
 
 /// A clock that may be wrong.
 #[derive(Clone, Copy, Debug, Default)]
@@ -61,7 +61,7 @@ impl Clock {
 #[derive(Debug)]
 struct NodeHost {
     /// The result of the next `now` call, and of those after it. The event loop reads the clock before and
-    /// after it sleeps, so the first reading is that of the previous turn.
+    /// after it sleeps, so the first reading is that of the previous iteration.
     reading: Now,
     present: Now,
     listen_sockets: Vec<(ListenerId, SimListenSocket)>,
@@ -99,9 +99,9 @@ pub(super) struct Node {
     is_frozen: bool,
     /// When the program wants to be woken.
     due: Option<Micros>,
-    /// The number of turns so far.
-    turns: u64,
-    turns_per_data_check: u64,
+    /// The number of iterations so far.
+    iterations: u64,
+    iterations_per_data_check: u64,
 }
 
 impl std::fmt::Debug for Node {
@@ -124,13 +124,17 @@ impl Node {
             running: None,
             is_frozen: false,
             due: None,
-            turns: 0,
-            turns_per_data_check: if is_long() { 1 } else { TURNS_PER_DATA_CHECK },
+            iterations: 0,
+            iterations_per_data_check: if is_long() {
+                1
+            } else {
+                ITERATIONS_PER_DATA_CHECK
+            },
         }
     }
 
-    pub(super) fn check_data_after(&mut self, turns: u64) {
-        self.turns_per_data_check = turns;
+    pub(super) fn check_data_after(&mut self, iterations: u64) {
+        self.iterations_per_data_check = iterations;
     }
 
     pub(super) fn name(&self) -> &str {
@@ -189,7 +193,10 @@ impl Node {
         let mut host = NodeHost {
             reading: present,
             present,
-            listen_sockets: (self.program.listeners().into_iter())
+            listen_sockets: self
+                .program
+                .listeners()
+                .into_iter()
                 .map(|(listener, port)| (listener, self.net.listen_at(port).0))
                 .collect(),
         };
@@ -208,29 +215,32 @@ impl Node {
         self.due = Some(now);
     }
 
-    /// Runs one turn of the event loop.
-    pub(super) fn turn(&mut self, now: Micros) {
+    /// Runs one iteration of the event loop.
+    pub(super) fn tick(&mut self, now: Micros) {
         let Some(running) = &mut self.running else {
             return;
         };
         let is_busy = self.program.tick();
         let present = self.clock.at(now);
         running.host.present = present;
-        let turn = running
+        let iteration = running
             .event_loop
-            .turn(
+            .tick(
                 &mut running.poller,
                 &mut *running.machine,
                 &mut running.host,
             )
             .expect("a simulated poller never fails");
-        self.turns += 1;
-        if self.turns.is_multiple_of(self.turns_per_data_check) {
+        self.iterations += 1;
+        if self
+            .iterations
+            .is_multiple_of(self.iterations_per_data_check)
+        {
             running.machine.check()
         } else {
             running.machine.check_without_data()
         }
-        if turn != TurnOutcome::Again {
+        if iteration != IterationOutcome::Again {
             return self.kill(CrashKind::Process);
         }
         running.host.reading = present;
@@ -243,7 +253,7 @@ impl Node {
         }
         self.due = sleep.map(|sleep| {
             let span = self.clock.true_span(sleep);
-            now.plus(span.max(Micros(TURN_US)))
+            now.plus(span.max(Micros(ITERATION_US)))
         });
     }
 
@@ -253,7 +263,8 @@ impl Node {
             return;
         };
         running.machine.check();
-        (self.due, self.is_frozen) = (None, false);
+        self.due = None;
+        self.is_frozen = false;
         match death {
             CrashKind::Process => self.net.end_process(),
             CrashKind::Power => self.net.set_power(false),

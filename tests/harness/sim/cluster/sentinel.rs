@@ -41,7 +41,7 @@ struct SentinelProcess {
     is_read_only: bool,
     /// How many times the sentinel has logged that it cannot save.
     complaints: u32,
-    /// It has crashed in this turn: nothing leaves any more.
+    /// It has crashed in this iteration: nothing leaves any more.
     has_crashed: bool,
     ip: IpAddr,
     lines: Vec<String>,
@@ -136,11 +136,13 @@ impl SentinelProgram {
 impl Program for SentinelProgram {
     fn start(&mut self, birth: StartInfo) -> Box<dyn Machine> {
         let mut process = self.0.borrow_mut();
-        (process.ip, process.has_crashed) = (birth.ip, false);
+        process.ip = birth.ip;
+        process.has_crashed = false;
         let file = process.read_file();
         drop(process);
         let mut server = dovetail_config::Config::default();
-        (server.network.port, server.network.protected_mode) = (PORT, false);
+        server.network.port = PORT;
+        server.network.protected_mode = false;
         let parts = Parts {
             host: Box::new(SimSentinelHost(Rc::clone(&self.0))),
             config: Config::read(&file, &mut |_| false)
@@ -206,8 +208,8 @@ impl Machine for WatchedSentinel {
         self.sentinel.on_connect_started(ticket, result);
     }
 
-    fn end_turn(&mut self, now: Now, out: &mut Outbox) {
-        self.sentinel.end_turn(now, out);
+    fn end_iteration(&mut self, now: Now, out: &mut Outbox) {
+        self.sentinel.end_iteration(now, out);
         if self.has_crashed() {
             out.actions.clear();
         }
@@ -220,7 +222,8 @@ impl Machine for WatchedSentinel {
                 message.clear(usize::MAX);
                 return 0;
             }
-            let (history, saved) = (&process.history, &process.saved);
+            let history = &process.history;
+            let saved = &process.saved;
             history.check_message(saved, &message.to_vec());
             send(conn, message)
         });
@@ -278,7 +281,8 @@ impl SentinelHost for SimSentinelHost {
         let mut process = self.0.borrow_mut();
         if process.is_read_only {
             // It may tell others about epochs that are not in its file, but it must not vote.
-            (process.saved.epoch, process.saved.config_epoch) = (u64::MAX, u64::MAX);
+            process.saved.epoch = u64::MAX;
+            process.saved.config_epoch = u64::MAX;
             return Err(HostError("Read-only file system".to_owned()));
         }
         if process.count_save() {

@@ -142,7 +142,10 @@ impl Program for ServerProgram {
             return false;
         };
         process.tick();
-        let is_saving = (self.bus.as_ref()).is_some_and(|(_, bus)| bus.borrow_mut().tick());
+        let is_saving = self
+            .bus
+            .as_ref()
+            .is_some_and(|(_, bus)| bus.borrow_mut().tick());
         is_saving || self.disk.is_busy() || process.has_child()
     }
 
@@ -187,8 +190,8 @@ impl Machine for WatchedNode {
         self.engine.on_connect_started(ticket, result);
     }
 
-    fn end_turn(&mut self, now: Now, out: &mut Outbox) {
-        self.engine.end_turn(now, out);
+    fn end_iteration(&mut self, now: Now, out: &mut Outbox) {
+        self.engine.end_iteration(now, out);
     }
 
     fn drain_replies(&mut self, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize) {

@@ -475,7 +475,8 @@ impl DiskState {
     }
 
     fn launch(&mut self, id: FileId, file: usize, len: u64) {
-        let (least, most) = (*self.sync_steps.start(), *self.sync_steps.end());
+        let least = *self.sync_steps.start();
+        let most = *self.sync_steps.end();
         let spread = most.saturating_sub(least).saturating_add(1);
         let steps = least.saturating_add(self.rng.below(spread));
         let running_syncs = RunningSync {
@@ -694,7 +695,8 @@ impl Disk for SimDisk {
 
     fn start_job(&mut self, job: DiskJob) {
         let mut state = self.state();
-        let (least, most) = (*state.job_steps.start(), *state.job_steps.end());
+        let least = *state.job_steps.start();
+        let most = *state.job_steps.end();
         let spread = most.saturating_sub(least);
         let steps = match spread {
             0 => least,

@@ -276,7 +276,7 @@ fn results_of(seed: u64) -> String {
     let mut chance = Rng::new(seed);
     let mut said = String::new();
     let mut file = made(&mut disk, "a", b"");
-    for turn in 0..200_u64 {
+    for iteration in 0..200_u64 {
         let what = match chance.below(9) {
             0 => format!("{:?}", disk.sync(file, Sync::Data)),
             1 => format!("{:?}", disk.truncate(file, chance.below(40))),
@@ -292,7 +292,7 @@ fn results_of(seed: u64) -> String {
                 disk.tick();
                 format!("{:?}", disk.take_finished_sync())
             }
-            _ => format!("{:?}", disk.write(file, &turn.to_le_bytes())),
+            _ => format!("{:?}", disk.write(file, &iteration.to_le_bytes())),
         };
         said.push_str(&what);
     }

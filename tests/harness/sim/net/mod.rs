@@ -19,7 +19,7 @@ use std::rc::Rc;
 /// How the network splits and delays the transfer of bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct NetworkQuality {
-    /// Of 256 possible events, this many happen in a later turn.
+    /// Of 256 possible events, this many happen in a later iteration.
     pub late: u64,
     /// Of 256 reads and writes, this many move all available bytes.
     pub whole: u64,

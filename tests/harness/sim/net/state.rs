@@ -366,7 +366,8 @@ impl NetworkState {
 
     fn delay(&mut self, line: usize, from: Side) -> Micros {
         let delay_us = &self.route(line, from).delay_us;
-        let (least, most) = (*delay_us.start(), *delay_us.end());
+        let least = *delay_us.start();
+        let most = *delay_us.end();
         let more = if most > least {
             self.rng.below(most - least + 1)
         } else {

@@ -132,7 +132,8 @@ fn resetting_connections_ends_them_for_both_sides() {
 #[test]
 fn the_death_of_a_process_is_noticed_and_a_power_failure_is_not() {
     let pair = Pair::new();
-    let (mut first, mut second) = (pair.connect(), pair.connect());
+    let mut first = pair.connect();
+    let mut second = pair.connect();
     pair.here.advance(Micros(200));
     pair.there.set_power(false);
     pair.here.advance(Micros(1_000));

@@ -119,7 +119,8 @@ mod tests {
         let no_ring = std::fs::File::open("/dev/null").unwrap();
         let ring = reader.ring.redirect_for_test(no_ring);
         for token in [1, 2] {
-            let (file, operation) = (FileId(0), Operation::Read(0, Pool::new(0).of_len(512)));
+            let file = FileId(0);
+            let operation = Operation::Read(0, Pool::new(0).of_len(512));
             reader.start(Request {
                 token,
                 file,

@@ -75,12 +75,17 @@ impl SystemIo {
     /// When the system refuses `io_uring` and `reads_by` asks for it, or when descriptors or threads have run out.
     pub fn new(settings: ColdSettings, reads_by: ReadsBy) -> ColdResult<Self> {
         let failed = |fault: SystemError| ColdError(fault.to_string());
-        let (mut ring, mut relay) = (None, None);
+        let mut ring = None;
+        let mut relay = None;
         if reads_by == ReadsBy::IoUring {
             let ring = ring.insert(FileRing::open(RING_ENTRIES).map_err(failed)?);
             let eventfd = match settings.wake.eventfd() {
                 Some(eventfd) => eventfd,
-                None => (relay.insert(Relay::start(&settings.wake)?).waker.as_fd()).as_raw_fd(),
+                None => relay
+                    .insert(Relay::start(&settings.wake)?)
+                    .waker
+                    .as_fd()
+                    .as_raw_fd(),
             };
             ring.signal_on(eventfd).map_err(failed)?;
         }
@@ -102,7 +107,9 @@ impl SystemIo {
             results: sender,
             wakes: [self.waker.clone(), Arc::clone(&self.settings.wake)],
         };
-        let for_reads = (self.ring.is_none())
+        let for_reads = self
+            .ring
+            .is_none()
             .then(|| Workers::start("cold-read", READ_THREADS, &workplace))
             .transpose()?;
         Ok(Threads {
@@ -162,7 +169,8 @@ impl BlockIo for SystemIo {
     fn poll(&mut self) -> Option<Completion> {
         while let Some((job, is_complete)) = self.ring.as_mut().and_then(FileRing::pop) {
             if is_complete {
-                let (request, result) = (job.request, Ok(()));
+                let request = job.request;
+                let result = Ok(());
                 return Some(Completion { request, result });
             }
             self.give_to_thread(job);
@@ -236,7 +244,9 @@ impl Relay {
     fn start(wake: &Arc<dyn Wake>) -> ColdResult<Self> {
         let waker = Arc::new(Waker::new().map_err(|fault| ColdError(fault.to_string()))?);
         let must_end = Arc::new(AtomicBool::new(false));
-        let (signal, ends, wake) = (waker.clone(), must_end.clone(), Arc::clone(wake));
+        let signal = waker.clone();
+        let ends = must_end.clone();
+        let wake = Arc::clone(wake);
         let relay = move || {
             while !ends.load(Ordering::SeqCst) {
                 signal.sleep();

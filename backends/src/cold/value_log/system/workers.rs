@@ -52,7 +52,9 @@ impl Queue {
     /// Waits for a job. Returns `None` when the thread must end.
     fn next(&self) -> Option<Job> {
         let state = lock(&self.state);
-        let state = (self.changed).wait_while(state, |(jobs, ends)| jobs.is_empty() && !*ends);
+        let state = self
+            .changed
+            .wait_while(state, |(jobs, ends)| jobs.is_empty() && !*ends);
         state.unwrap_or_else(PoisonError::into_inner).0.pop_front()
     }
 }
@@ -71,7 +73,8 @@ impl Workers {
             threads: Vec::new(),
         };
         for _ in 0..count {
-            let (queue, workplace) = (Arc::clone(&workers.queue), workplace.clone());
+            let queue = Arc::clone(&workers.queue);
+            let workplace = workplace.clone();
             let thread = spawn_background(name, Box::new(move || work(&queue, &workplace)))?;
             workers.threads.push(thread);
         }

@@ -30,15 +30,19 @@ impl Area {
     pub(super) fn all_within(bounds: Bounds) -> impl Iterator<Item = Self> {
         // Widen the area by one cell on each side, because rounding may put a point into the neighbouring cell.
         let row = |latitude: f64| cell(latitude.clamp(-LATITUDE_MAX, LATITUDE_MAX), LATITUDE_MAX);
-        let (south, north) = (row(bounds.south), row(bounds.north));
+        let south = row(bounds.south);
+        let north = row(bounds.north);
         let area = |west: f64, east: f64| Self {
             west: cell(west, LONGITUDE_MAX).saturating_sub(1),
             east: (cell(east, LONGITUDE_MAX) + 1).min(CELLS),
             south: south.saturating_sub(1),
             north: (north + 1).min(CELLS),
         };
-        let (west, east) = (bounds.west, bounds.east);
-        let (min, max, turn) = (-LONGITUDE_MAX, LONGITUDE_MAX, 2.0 * LONGITUDE_MAX);
+        let west = bounds.west;
+        let east = bounds.east;
+        let min = -LONGITUDE_MAX;
+        let max = LONGITUDE_MAX;
+        let turn = 2.0 * LONGITUDE_MAX;
         let whole = area(min, max);
         let across_date_line = |west, east| match (area(west, max), area(min, east)) {
             // The parts on both sides of the date line overlap, so use one rectangle around the whole globe.
@@ -104,7 +108,8 @@ impl Area {
             debug_assert!(bits <= BITS, "one block has all cells");
             // Split `bits` between column and row. The row gets the odd bit, because it has the lowest bit of a cell
             // number.
-            let (wide, high) = (bits / 2, bits.div_ceil(2));
+            let wide = bits / 2;
+            let high = bits.div_ceil(2);
             let columns = self.west >> wide..=self.east >> wide;
             let rows = self.south >> high..=self.north >> high;
             let count = (columns.end() - columns.start() + 1) * (rows.end() - rows.start() + 1);

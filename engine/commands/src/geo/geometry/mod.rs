@@ -209,7 +209,8 @@ impl Center {
         if north.abs().max(east.abs()) > SMALL_ANGLE {
             return None;
         }
-        let (north, east) = (small_sine(north), small_sine(east));
+        let north = small_sine(north);
+        let east = small_sine(east);
         // Get the cosine of the point's latitude from cos(a + b), with a the center's latitude and b the difference.
         let sine = 2.0 * north * (1.0 - north * north).sqrt();
         let cosine = 1.0 - 2.0 * north * north;

@@ -42,7 +42,8 @@ pub(super) struct Bounds {
 impl Shape {
     /// Creates a circle with a radius of `meters` around `center`.
     pub(in crate::geo) fn circle(center: Point, meters: f64) -> Self {
-        let (center, haversine) = (Center::new(center), haversine_of(meters));
+        let center = Center::new(center);
+        let haversine = haversine_of(meters);
         let outline = Outline::Circle { haversine, meters };
         Self { center, outline }
     }
@@ -50,8 +51,10 @@ impl Shape {
     /// Creates a rectangle of `width` and `height` meters around `center`. The width is measured at the latitude of
     /// each point that is tested.
     pub(in crate::geo) fn rectangle(center: Point, width: f64, height: f64) -> Self {
-        let (north, east) = (height / 2.0, haversine_of(width / 2.0));
-        let (center, outline) = (Center::new(center), Outline::Rectangle { north, east });
+        let north = height / 2.0;
+        let east = haversine_of(width / 2.0);
+        let center = Center::new(center);
+        let outline = Outline::Rectangle { north, east };
         Self { center, outline }
     }
 
@@ -69,7 +72,8 @@ impl Shape {
             // The polygon encircles a pole. Close it along the top or bottom edge of the map, beyond which no point
             // can lie.
             let pole = POLE.copysign(corners.iter().map(|corner| corner.latitude).sum::<f64>());
-            let (first, start) = (corners[0], corners[0].longitude);
+            let first = corners[0];
+            let start = corners[0].longitude;
             let corner = |longitude, latitude| Point {
                 longitude,
                 latitude,
@@ -130,7 +134,8 @@ impl Shape {
 
     /// A bounding box of the area. It may be larger than necessary.
     pub(super) fn bounds(&self) -> Bounds {
-        let (longitude, latitude) = (self.center.point.longitude, self.center.point.latitude);
+        let longitude = self.center.point.longitude;
+        let latitude = self.center.point.latitude;
         let (up, across) = match &self.outline {
             Outline::Polygon { bounds, .. } => return *bounds,
             Outline::Circle { meters, .. } => {
@@ -182,9 +187,12 @@ fn nearest_turn(longitude: f64, other: f64) -> f64 {
 
 /// The center of a polygon: the average direction of its corners, seen from the center of the earth.
 fn middle_of(corners: &[Point]) -> Point {
-    let (mut x, mut y, mut z) = (0.0, 0.0, 0.0);
+    let mut x = 0.0;
+    let mut y = 0.0;
+    let mut z = 0.0;
     for corner in corners {
-        let (longitude, latitude) = (corner.longitude.to_radians(), corner.latitude.to_radians());
+        let longitude = corner.longitude.to_radians();
+        let latitude = corner.latitude.to_radians();
         x += latitude.cos() * longitude.cos();
         y += latitude.cos() * longitude.sin();
         z += latitude.sin();

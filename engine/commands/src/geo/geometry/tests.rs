@@ -28,7 +28,8 @@ fn places() -> Vec<Point> {
     let mut next = || numbers.next().unwrap_or_default();
     let mut places = Vec::new();
     for _ in 0..400 {
-        let (x, y) = (next() * 2.0 - 1.0, next() * 2.0 - 1.0);
+        let x = next() * 2.0 - 1.0;
+        let y = next() * 2.0 - 1.0;
         places.push(at(x * 180.0, y * LATITUDE_MAX));
         places.push(at(x, y));
         places.push(at(13.4 + x / 10.0, 52.5 + y / 10.0));

@@ -70,7 +70,8 @@ pub(super) fn quicklist(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Appends a line for each element of a listpack: its index, how many bytes it takes, and its value.
 fn describe_elements(pack: Listpack<'_>, text: &mut String) {
-    let (mut at, mut index) = (pack.begin(), 0);
+    let mut at = pack.begin();
+    let mut index = 0;
     while at < pack.end() {
         let (item, next) = pack.step(at);
         let bytes = next - at;
@@ -81,7 +82,8 @@ fn describe_elements(pack: Listpack<'_>, text: &mut String) {
                 writeln!(text, "{index}: bytes:{bytes} text:\"{value}\"")
             }
         };
-        (at, index) = (next, index + 1);
+        at = next;
+        index = index + 1;
     }
     debug_assert_eq!(index, pack.len(), "the number of elements in the header");
 }
@@ -96,7 +98,8 @@ pub(super) fn sdslen(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         Body::Bytes(_) | Body::Object(_) => StringRef::of(entry),
     };
     let text = text.ok_or("ERR Not an sds encoded string.")?;
-    let (key_len, len) = (entry.key().len(), text.as_bytes().len());
+    let key_len = entry.key().len();
+    let len = text.as_bytes().len();
     let record = entry.record_bytes();
     let capacity = string_capacity(ctx, args.get(2));
     debug_assert!(

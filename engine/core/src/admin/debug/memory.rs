@@ -43,7 +43,8 @@ fn describe_classes(clients: impl Iterator<Item = usize>) -> String {
         *sum += bytes;
         *count += 1;
     }
-    let (mut text, mut from) = (String::new(), 0);
+    let mut text = String::new();
+    let mut from = 0;
     for (class, (sum, count)) in classes.iter().enumerate() {
         let end = FIRST_CLASS_BYTES << class;
         let range = match class {

@@ -44,7 +44,8 @@ struct Sub {
 impl Sub {
     /// Sets what DEBUG HELP shows.
     const fn doc(mut self, syntax: &'static str, summary: &'static str) -> Self {
-        (self.syntax, self.summary) = (syntax, summary);
+        self.syntax = syntax;
+        self.summary = summary;
         self
     }
 }
@@ -323,7 +324,7 @@ fn sleep(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 /// The longest sleep: one hour.
 const MICROS_MAX: f64 = 3.6e9;
 /// The timer that measures command durations may run slower than the system clock, by less than this fraction.
-const STOPWATCH_ERROR: f64 = 0.001;
+const CLOCK_ERROR: f64 = 0.001;
 
 /// The microseconds that DEBUG SLEEP sleeps: slightly more than `seconds`, so that its measured duration is not
 /// less.
@@ -333,13 +334,14 @@ const STOPWATCH_ERROR: f64 = 0.001;
     reason = "clamped"
 )]
 fn sleep_micros(seconds: f64) -> u64 {
-    let micros = seconds * 1e6 * (1.0 + STOPWATCH_ERROR);
+    let micros = seconds * 1e6 * (1.0 + CLOCK_ERROR);
     micros.clamp(0.0, MICROS_MAX).ceil() as u64
 }
 
 /// Matches random patterns, and ignores the results. It only tests that each match ends without a crash.
 fn stringmatch_test(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
-    let (mut pattern, mut text) = ([0; PATTERN_BYTES], [0; PATTERN_BYTES]);
+    let mut pattern = [0; PATTERN_BYTES];
+    let mut text = [0; PATTERN_BYTES];
     for _ in 0..RANDOM_MATCHES {
         for (at, byte) in pattern.iter_mut().enumerate() {
             let drawn = ctx.rng.below(PATTERN_LETTERS.len() as u64);

@@ -182,15 +182,20 @@ fn conditions(view: &View<'_, '_>, out: &mut InfoFields) {
 /// Writes a line for each module, and for each block of data that a missing module has written beside the keys.
 fn modules(view: &View<'_, '_>, out: &mut InfoFields) {
     for module in view.ctx.commands.modules() {
-        let (name, version) = (module.name, module.version);
+        let name = module.name;
+        let version = module.version;
         let rest = "api=1,filters=0,usedby=[],using=[],options=[]";
         out.put("module", format_args!("name={name},ver={version},{rest}"));
     }
-    let (blocks, states) = (view.ctx.keyspace.module_blocks(), view.ctx.modules);
+    let blocks = view.ctx.keyspace.module_blocks();
+    let states = view.ctx.modules;
     let carried = blocks.iter().filter(|it| !states.reads_block(it.data.id()));
     for (index, block) in carried.enumerate() {
-        let (id, place, bytes) = (block.data.id(), block.place.name(), block.file_bytes);
-        let (name, version) = (id.name(), id.version());
+        let id = block.data.id();
+        let place = block.place.name();
+        let bytes = block.file_bytes;
+        let name = id.name();
+        let version = id.version();
         out.put(
             format_args!("carried_block{index}"),
             format_args!("type={name},version={version},place={place},bytes={bytes}"),

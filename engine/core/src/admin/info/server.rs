@@ -5,11 +5,9 @@ use super::{InfoFields, View};
 /// Writes the `server` section of INFO: version, process, uptime and listeners.
 pub(super) fn server(view: &View<'_, '_>, out: &mut InfoFields) {
     let ctx = view.ctx;
-    let (stats, network, identity) = (
-        &ctx.server.stats.counters,
-        &ctx.config.network,
-        ctx.server.identity,
-    );
+    let stats = &ctx.server.stats.counters;
+    let network = &ctx.config.network;
+    let identity = ctx.server.identity;
     let uptime = ctx.now.monotonic.minus(stats.started).as_secs();
     out.put("redis_version", ctx.config.process.redis_version);
     out.put("server_name", "dovetail");
@@ -57,7 +55,8 @@ pub(super) fn server(view: &View<'_, '_>, out: &mut InfoFields) {
 }
 
 fn listeners(view: &View<'_, '_>, out: &mut InfoFields) {
-    let (network, tls) = (&view.ctx.config.network, &view.ctx.config.tls);
+    let network = &view.ctx.config.network;
+    let tls = &view.ctx.config.tls;
     let mut lines = Vec::new();
     let binds = network.bind.0.iter();
     let binds: String = binds.map(|it| format!(",bind={}", it.to_text())).collect();
@@ -80,7 +79,8 @@ pub(super) fn threads(view: &View<'_, '_>, out: &mut InfoFields) {
     let stats = &view.ctx.server.stats.counters;
     if stats.thread_loads.is_empty() {
         let clients = view.ctx.server.clients.len();
-        let (reads, writes) = (stats.reads, stats.writes);
+        let reads = stats.reads;
+        let writes = stats.writes;
         let line = format!("clients={clients},reads={reads},writes={writes}");
         out.put("io_thread_0", line);
     }

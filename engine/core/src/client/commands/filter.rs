@@ -61,7 +61,8 @@ impl<'a> Filter<'a> {
         args: &Args<'a>,
         kills: bool,
     ) -> Result<Self, CmdError> {
-        let (mut tests, mut skip_me) = (Vec::new(), kills);
+        let mut tests = Vec::new();
+        let mut skip_me = kills;
         let mut options = Options::from(args, 2);
         let bad_id = if kills {
             "ERR client-id should be greater than 0"

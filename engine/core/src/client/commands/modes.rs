@@ -66,7 +66,8 @@ pub(super) fn reply(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 pub(super) fn setinfo(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    let (attribute, value) = (args.get(2), args.get(3));
+    let attribute = args.get(2);
+    let value = args.get(3);
     let is_name = is(attribute, "lib-name");
     if !is_name && !is(attribute, "lib-ver") {
         let before = "ERR Unrecognized option '";

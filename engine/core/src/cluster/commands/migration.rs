@@ -37,7 +37,8 @@ pub(super) fn add_job(ctx: &mut ServerCtx<'_>, job: Job) {
 /// Reads pairs of slots from argument `at` on, up to the first argument that is no number. Returns the slots and the index of
 /// that argument.
 fn slot_ranges(args: &Args<'_>, mut at: usize) -> Result<(SlotSet, usize), CmdError> {
-    let (mut slots, mut ranges) = (SlotSet::default(), Vec::new());
+    let mut slots = SlotSet::default();
+    let mut ranges = Vec::new();
     let number = |at| args.try_get(at).and_then(parse_i64);
     while let Some(first) = number(at) {
         if args.try_get(at + 1).is_none() {
@@ -227,7 +228,8 @@ pub(super) fn sync_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if slots.iter().any(is_half_moved) {
         return Err(HALF_MOVED);
     }
-    let (unix_ms, conn) = (ctx.now.unix_ms(), ctx.conn);
+    let unix_ms = ctx.now.unix_ms();
+    let conn = ctx.conn;
     let is_asked = |job: &&mut Job| {
         job.stage == Stage::Requested && job.source == source && job.slots == slots
     };
@@ -273,12 +275,15 @@ fn outside_of_job(step: &[u8]) -> CmdError {
 
 /// Parses the arguments of CLUSTER SYNCSLOTS ESTABLISH: the source node, the name of the migration, and the slots.
 pub(super) fn establishment(args: &Args<'_>) -> Result<(NodeId, NodeId, SlotSet), CmdError> {
-    let (mut source, mut name, mut slots) = (None, None, None);
+    let mut source = None;
+    let mut name = None;
+    let mut slots = None;
     let mut at = 3;
     while at < args.len() {
         if is_option(args, at, "slotsrange") {
             let (found, next) = slot_ranges(args, at + 1)?;
-            (slots, at) = (Some(found), next);
+            slots = Some(found);
+            at = next;
             continue;
         }
         let id = args.try_get(at + 1).and_then(NodeId::parse);
@@ -373,7 +378,8 @@ fn import(ctx: &mut ServerCtx<'_>, view: &ClusterView, args: &Args<'_>) -> Outco
         return Err(OVERLAP);
     }
     let id = NodeId::random(ctx.rng);
-    let (nodes, unix_ms) = ([source, me.id], ctx.now.unix_ms());
+    let nodes = [source, me.id];
+    let unix_ms = ctx.now.unix_ms();
     add_job(ctx, Job::new(id, Operation::Import, slots, nodes, unix_ms));
     ctx.reply.bulk(&id.digits());
     Ok(())

@@ -39,10 +39,8 @@ pub(super) fn nodeauth(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     };
     let is_encrypted = ctx.session().flags.intersects(SessionFlags::ENCRYPTED);
     let address = own_ip(ctx).map(|ip| SocketAddr::new(ip, view.me().port(is_encrypted)));
-    let (id, address) = (
-        view.me().id,
-        address.map(|it| it.to_string()).unwrap_or_default(),
-    );
+    let id = view.me().id;
+    let address = address.map(|it| it.to_string()).unwrap_or_default();
     // Refuse a challenge that was sent to another node or address: the server there may have relayed it.
     if challenge.responder != id.digits() || challenge.address != address.as_bytes() {
         return Err(CmdError::text(format!(

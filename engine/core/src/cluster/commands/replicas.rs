@@ -37,7 +37,8 @@ fn begin_copy(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     for slot in slots.iter() {
         ctx.server.migrations.expect_keys(slot);
     }
-    let (nodes, unix_ms) = ([source, target], ctx.now.unix_ms());
+    let nodes = [source, target];
+    let unix_ms = ctx.now.unix_ms();
     let mut job = Job::new(name, Operation::Import, slots, nodes, unix_ms);
     job.is_inherited = true;
     job.enter(Stage::Copying, unix_ms);
@@ -79,7 +80,9 @@ fn end_copy(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Replaces this replica's record of earlier slot migrations by the state that the primary sends to each new replica.
 fn note_moves(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    let (mut open, mut deleted, mut copied) = (Vec::new(), SlotSet::default(), SlotSet::default());
+    let mut open = Vec::new();
+    let mut deleted = SlotSet::default();
+    let mut copied = SlotSet::default();
     let slot = |at| {
         let number = args.try_get(at).and_then(parse_u64);
         number.and_then(valid_slot).ok_or(CmdError::Syntax)

@@ -82,12 +82,14 @@ pub(super) fn cluster_scan(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome 
         return refuse("ERR Cursor slot mismatch with SLOT argument");
     }
     if place.node != name {
-        (place.node, place.position) = (name, 0);
+        place.node = name;
+        place.position = 0;
     }
     let owner = |slot| view.owner(slot).map(|owner| owner.id);
     let served = owner(place.slot);
     let db = ctx.keyspace.peek_db(ctx.db);
-    let (mut seen, mut shown) = (0, 0);
+    let mut seen = 0;
+    let mut shown = 0;
     let is_at_end = loop {
         let most = usize::try_from(options.count - seen).unwrap_or(usize::MAX);
         place.position = db.scan_slot(place.slot, place.position, most, &mut |entry| {

@@ -39,7 +39,8 @@ pub(super) fn slot_stats(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     };
     let by = args.get(2);
     let rows: Vec<Row> = if is(by, "slotsrange") && args.len() == 5 {
-        let (first, last) = (slot(args.get(3))?, slot(args.get(4))?);
+        let first = slot(args.get(3))?;
+        let last = slot(args.get(4))?;
         if first > last {
             return Err(CmdError::text(format!(
                 "ERR Start slot number {first} is greater than end slot number {last}"
@@ -81,7 +82,9 @@ pub(super) fn slot_stats(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 fn read_order(args: &Args<'_>) -> Result<(usize, bool), CmdError> {
     const WRONG_LIMIT: &str =
         "ERR Limit has to lie in between 1 and 16384 (maximum number of slots).";
-    let (mut limit, mut is_ascending, all) = (None, None, usize::from(SLOTS));
+    let mut limit = None;
+    let mut is_ascending = None;
+    let all = usize::from(SLOTS);
     let mut options = Options::from(args, 4);
     while let Some(arg) = options.next() {
         let is_repeated = if is(arg, "limit") {

@@ -33,7 +33,8 @@ fn listed(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Result<SlotSet, CmdError>
     let mut slots = SlotSet::default();
     let distance = usize::from(has_ranges);
     for index in (2..args.len()).step_by(1 + distance) {
-        let (first, last) = (slot(args.get(index))?, slot(args.get(index + distance))?);
+        let first = slot(args.get(index))?;
+        let last = slot(args.get(index + distance))?;
         if first > last {
             return Err(CmdError::text(format!(
                 "ERR start slot number {first} is greater than end slot number {last}"
@@ -98,7 +99,8 @@ pub(super) fn flush(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
 
 pub(super) fn get_keys(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     require_cluster(ctx)?;
-    let (slot, most) = (integer(args.get(2))?, integer(args.get(3))?);
+    let slot = integer(args.get(2))?;
+    let most = integer(args.get(3))?;
     let (Some(slot), Ok(most)) = (valid_slot(slot), usize::try_from(most)) else {
         return refuse("ERR Invalid slot or number of keys");
     };
@@ -147,8 +149,12 @@ pub(super) fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.ok();
         return Ok(());
     }
-    let can_follow =
-        (ctx.server.replication.replicas().servers()).all(|it| it.follows_slot_changes);
+    let can_follow = ctx
+        .server
+        .replication
+        .replicas()
+        .servers()
+        .all(|it| it.follows_slot_changes);
     let waits = can_follow && ctx.server.replication.has_followers() && ctx.may_block();
     // Complete an import only after the replicas know of it. Otherwise a failure of this node could leave the slot
     // without an owner.

@@ -139,7 +139,8 @@ pub(super) fn slots(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
         }
     }
     let reply = &mut ctx.reply;
-    let (start, mut count) = (reply.position(), 0);
+    let start = reply.position();
+    let mut count = 0;
     for (first, last, primary) in view.ranges() {
         let replicas = replicas.get(&primary.id).map_or(&[][..], Vec::as_slice);
         reply.array(3 + replicas.len());
@@ -161,7 +162,8 @@ fn write_slot_node(reply: &mut Reply<'_>, node: &NodeView, client: ClientSide) {
     reply.bulk_or_null(node.client_host(client));
     reply.integer(node.client_port(client).into());
     reply.bulk(&node.id.digits());
-    let (ip, hostname) = (node.client_ip(client), &node.announced.hostname);
+    let ip = node.client_ip(client);
+    let hostname = &node.announced.hostname;
     let zone = &node.announced.zone;
     let has_ip = client.preferred != EndpointType::Ip;
     let has_name = client.preferred != EndpointType::Hostname && !hostname.is_empty();

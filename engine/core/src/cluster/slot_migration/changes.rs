@@ -104,7 +104,9 @@ impl Exports {
             return Ok(());
         }
         let words = keys_of(row.spec, args).unwrap_or_default();
-        let named = (words.iter()).filter(|word| !word.flags.intersects(KeyFlags::NOT_KEY));
+        let named = words
+            .iter()
+            .filter(|word| !word.flags.intersects(KeyFlags::NOT_KEY));
         let named = named.map(|word| args.get(word.index));
         // The command may also have changed the keys that are linked with those that it names.
         let linked = if self.all.iter().all(|it| it.transfer.is_complete()) {
@@ -144,7 +146,8 @@ fn keys_linked_with<'n>(
     db: DbIndex,
     names: impl Iterator<Item = &'n [u8]>,
 ) -> Vec<Box<[u8]>> {
-    let (store, mut all) = (server.keyspace.peek_db(db).store(), Vec::new());
+    let store = server.keyspace.peek_db(db).store();
+    let mut all = Vec::new();
     for key in names.map(|name| server.keyspace.key(name)) {
         let linked = store.find(key.hash, key.bytes).map(linked_keys);
         let linked = linked.into_iter().flatten();

@@ -185,12 +185,13 @@ impl Exports {
         let Some(job) = server.migrations.find_running(name) else {
             return;
         };
-        let (target, slots) = (job.target, job.slots.clone());
+        let target = job.target;
+        let slots = job.slots.clone();
         job.enter(Stage::Connecting, now.unix_ms());
         let Some(to) = address_of_node(server, target) else {
             return fail_move(server, name, "the address of the target is unknown");
         };
-        let ticket = connect_to_node(server, Purpose::SlotMove, target, to);
+        let ticket = connect_to_node(server, Purpose::SlotMigration, target, to);
         self.begin_slot_feed(server);
         self.all.push(Export {
             name,
@@ -486,7 +487,9 @@ fn give_queue(server: &mut ServerState, export: &mut Export) {
 fn complete_export(server: &mut ServerState, export: &mut Export) {
     export.is_over = true;
     server.pending.migration_targets.push(export.target);
-    let pause = (export.paused_at).map_or(Micros(0), |since| server.now.monotonic.minus(since));
+    let pause = export
+        .paused_at
+        .map_or(Micros(0), |since| server.now.monotonic.minus(since));
     let line = format!(
         "{} slots have moved to node {}. Writes to them have waited for {} ms",
         export.slots().len(),
@@ -497,7 +500,9 @@ fn complete_export(server: &mut ServerState, export: &mut Export) {
     if let Some(job) = server.migrations.find_running(export.name) {
         job.pause = pause;
     }
-    (server.migrations).end(export.name, Stage::Succeeded, "", server.now.unix_ms());
+    server
+        .migrations
+        .end(export.name, Stage::Succeeded, "", server.now.unix_ms());
 }
 
 /// Fails the export once it is certain that the target has not used its permission to take over the slots, and no
@@ -514,7 +519,10 @@ fn check_grant(
             Ok(())
         };
     }
-    let Some(bus) = (server.cluster.as_deref_mut()).filter(|_| server.now.monotonic > over_at)
+    let Some(bus) = server
+        .cluster
+        .as_deref_mut()
+        .filter(|_| server.now.monotonic > over_at)
     else {
         return Ok(());
     };

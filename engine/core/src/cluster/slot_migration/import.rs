@@ -196,7 +196,10 @@ impl Imports {
 
 /// Handles the end of the connection to a source.
 pub(crate) fn on_slot_source_closed(server: &mut ServerState, conn: ConnId) {
-    let job = (server.migrations.running()).find(|job| job.conn == Some(conn));
+    let job = server
+        .migrations
+        .running()
+        .find(|job| job.conn == Some(conn));
     if let Some(name) = job.map(|job| job.name) {
         fail_move(server, name, "the connection was lost");
     }
@@ -353,7 +356,10 @@ fn continue_import(server: &mut ServerState, import: &mut Import) -> Result<(), 
         end
     });
     if let Some(replica) = server.replication.lagging(offset).next() {
-        if (import.paused_at).is_none_or(|since| now.monotonic.minus(since) <= COPY_TIME_MAX) {
+        if import
+            .paused_at
+            .is_none_or(|since| now.monotonic.minus(since) <= COPY_TIME_MAX)
+        {
             return Ok(());
         }
         let name = server.clients.peer_text(replica.conn);
@@ -396,16 +402,25 @@ fn take_slots_over(server: &mut ServerState, import: &Import) -> Result<(), Stri
     let Some(bus) = server.cluster.as_deref_mut() else {
         return Err("this node is in no cluster".to_owned());
     };
-    (bus.adopt_slots(&import.slots)).map_err(|why| why.to_string())?;
-    (server.migrations.slots).apply(SlotEvent::Granted, import.slots.iter());
-    let source = (server.migrations.find(import.name)).map(|job| job.source.to_string());
+    bus.adopt_slots(&import.slots)
+        .map_err(|why| why.to_string())?;
+    server
+        .migrations
+        .slots
+        .apply(SlotEvent::Granted, import.slots.iter());
+    let source = server
+        .migrations
+        .find(import.name)
+        .map(|job| job.source.to_string());
     let line = format!(
         "{} slots have arrived from node {}",
         import.slots.len(),
         source.unwrap_or_default()
     );
     server.host.log(log_event::SLOTS_MOVED, &line);
-    (server.migrations).end(import.name, Stage::Succeeded, "", server.now.unix_ms());
+    server
+        .migrations
+        .end(import.name, Stage::Succeeded, "", server.now.unix_ms());
     hide_arriving_keys(server);
     Ok(())
 }

@@ -23,7 +23,9 @@ pub(super) fn fail_move(server: &mut ServerState, name: NodeId, why: &str) {
     };
     let line = format!("{} slots did not move {other}: {why}", job.slots.len());
     server.host.log(log_event::SLOTS_NOT_MOVED, &line);
-    (server.migrations).end(name, Stage::Failed, why, server.now.unix_ms());
+    server
+        .migrations
+        .end(name, Stage::Failed, why, server.now.unix_ms());
 }
 
 /// Sets the stage of the migration `name`, if that migration is still running.
@@ -84,7 +86,8 @@ pub(super) fn range_words(slots: &SlotSet) -> Vec<String> {
 
 /// Writes the message that begins a migration.
 pub(super) fn write_establish(out: &mut Vec<u8>, job: &super::state::Job) {
-    let (source, name) = (job.source.to_string(), job.name.to_string());
+    let source = job.source.to_string();
+    let name = job.name.to_string();
     let mut words = vec!["CLUSTER", "SYNCSLOTS", "ESTABLISH"];
     words.extend(["SOURCE", &source, "NAME", &name, "SLOTSRANGE"]);
     let ranges = range_words(&job.slots);

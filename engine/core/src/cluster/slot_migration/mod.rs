@@ -58,19 +58,19 @@ impl Node {
         bytes: &[u8],
     ) {
         if server.migrations.has_news {
-            self.begin_and_end_moves(server);
+            self.begin_and_end_migrations(server);
         }
         self.imports.add_input(server.now, conn, bytes);
     }
 
     /// Tells the replicas about all migrations again, because a replica begins to follow this node.
-    pub(crate) fn announce_moves_again(&mut self, server: &mut ServerState) {
+    pub(crate) fn announce_migrations_again(&mut self, server: &mut ServerState) {
         self.imports.announce_again(server);
     }
 
     /// Begins new migrations, cleans up after finished ones, and stores the keys that have arrived. The resulting changes
     /// of the dataset reach the AOF and the replicas in this iteration.
-    pub(crate) fn prepare_moves(&mut self, server: &mut ServerState) {
+    pub(crate) fn prepare_migrations(&mut self, server: &mut ServerState) {
         if server.is_loading() {
             return;
         }
@@ -78,7 +78,7 @@ impl Node {
             self.end_inherited_jobs(server);
         }
         if server.migrations.has_news {
-            self.begin_and_end_moves(server);
+            self.begin_and_end_migrations(server);
         }
         if std::mem::take(&mut server.migrations.has_misled_replicas)
             && !server.replication.is_replica()
@@ -89,7 +89,7 @@ impl Node {
     }
 
     /// Continues all migrations. Call it after the last change of this iteration has reached the AOF and the replicas.
-    pub(crate) fn continue_moves(&mut self, server: &mut ServerState) {
+    pub(crate) fn continue_migrations(&mut self, server: &mut ServerState) {
         if self.has_no_move() || server.is_loading() {
             return;
         }
@@ -112,8 +112,8 @@ impl Node {
         }
     }
 
-    /// When [`Self::prepare_moves`] must run next, if no event comes before.
-    pub(crate) fn next_move(&self, server: &ServerState) -> Micros {
+    /// When [`Self::prepare_migrations`] must run next, if no event comes before.
+    pub(crate) fn next_migration_step(&self, server: &ServerState) -> Micros {
         if server.is_loading() {
             return NEVER;
         }
@@ -129,7 +129,7 @@ impl Node {
     }
 
     /// Begins the jobs that commands have added, and cleans up after those that have ended.
-    fn begin_and_end_moves(&mut self, server: &mut ServerState) {
+    fn begin_and_end_migrations(&mut self, server: &mut ServerState) {
         while std::mem::take(&mut server.migrations.has_news) {
             self.exports.end_exports(server);
             self.imports.end_imports(server);
@@ -169,7 +169,9 @@ impl Node {
             // Tell the replicas of the end, whether success or failure: this node may have told them that the migration
             // had begun.
             if slots.iter().all(is_mine) {
-                (server.migrations).end(name, Stage::Succeeded, "", server.now.unix_ms());
+                server
+                    .migrations
+                    .end(name, Stage::Succeeded, "", server.now.unix_ms());
                 announce_end(server, name, Stage::Succeeded, "");
             } else {
                 let why = "the primary of this node has failed";
@@ -219,7 +221,10 @@ pub(super) fn show_adopted_slots(server: &mut ServerState, view: &ClusterView) {
     }
     let lost: Vec<u16> = hidden().filter(|slot| bus.has_other_owner(*slot)).collect();
     let decided = adopted.without(&waiting);
-    (server.migrations.slots).apply(SlotEvent::Owned, decided.iter());
+    server
+        .migrations
+        .slots
+        .apply(SlotEvent::Owned, decided.iter());
     server.migrations.slots.apply(SlotEvent::Lost, lost);
     server.migrations.has_news = true;
     hide_arriving_keys(server);
@@ -229,7 +234,11 @@ pub(super) fn show_adopted_slots(server: &mut ServerState, view: &ClusterView) {
 /// or the source was replaced by its replica. Waiting for the connection to close could take long after a power
 /// loss.
 pub(super) fn fail_overtaken_imports(server: &mut ServerState, view: &ClusterView) {
-    let is_replica = |id| (view.nodes.iter()).any(|it| it.id == id && it.primary.is_some());
+    let is_replica = |id| {
+        view.nodes
+            .iter()
+            .any(|it| it.id == id && it.primary.is_some())
+    };
     let arriving = server.migrations.running().filter(|job| job.conn.is_some());
     let overtaken = arriving.filter_map(|job| {
         if job.slots.iter().any(|slot| view.is_mine(slot)) {

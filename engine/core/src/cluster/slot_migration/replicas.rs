@@ -16,8 +16,13 @@ impl Imports {
     /// Announces all migrations again for replicas that begin to follow this node: they have missed or forgotten earlier
     /// announcements.
     pub(super) fn announce_again(&self, server: &mut ServerState) {
-        if (server.replication.replicas().servers()).all(|it| it.reads_element_expire_times) {
-            announce_former_moves(server);
+        if server
+            .replication
+            .replicas()
+            .servers()
+            .all(|it| it.reads_element_expire_times)
+        {
+            announce_former_migrations(server);
         } else {
             announce_open_slots(server);
         }
@@ -56,7 +61,8 @@ pub(super) fn announce_end(server: &mut ServerState, name: NodeId, stage: Stage,
         Stage::Cancelled => b"CANCELLED",
         _ => b"FAILED",
     };
-    let (id, why) = (name.digits(), why.as_bytes());
+    let id = name.digits();
+    let why = why.as_bytes();
     let head: [&[u8]; 3] = [b"FINISH", b"STATE", state];
     let rest: [&[u8]; 4] = [b"NAME", &id, b"MESSAGE", why];
     tell_replicas(server, &[&head[..], &rest].concat());
@@ -64,13 +70,14 @@ pub(super) fn announce_end(server: &mut ServerState, name: NodeId, stage: Stage,
 
 /// Tells the replicas that run Dovetail which slots are migrating or importing, and which keys of other nodes are
 /// left here. This replaces all earlier announcements.
-fn announce_former_moves(server: &mut ServerState) {
+fn announce_former_migrations(server: &mut ServerState) {
     let Some(bus) = server.cluster.as_deref() else {
         return;
     };
     let mut argv = vec![b"MOVES".to_vec()];
     for open in bus.open_slots() {
-        let (slot, other) = (open.slot.to_string(), open.other.digits());
+        let slot = open.slot.to_string();
+        let other = open.other.digits();
         argv.extend([open_word(&open).to_vec(), slot.into_bytes(), other.to_vec()]);
     }
     let migrations = &server.migrations;
@@ -95,12 +102,17 @@ fn announce_open_slots(server: &mut ServerState) {
     let Some(bus) = server.cluster.as_deref() else {
         return;
     };
-    let can_follow = (server.replication.replicas().servers()).all(|it| it.follows_slot_changes);
+    let can_follow = server
+        .replication
+        .replicas()
+        .servers()
+        .all(|it| it.follows_slot_changes);
     if !can_follow || !server.replication.streams() {
         return;
     }
     for open in bus.open_slots() {
-        let (slot, other) = (open.slot.to_string(), open.other.digits());
+        let slot = open.slot.to_string();
+        let other = open.other.digits();
         let head: [&[u8]; 3] = [b"CLUSTER", b"SETSLOT", slot.as_bytes()];
         let rest: [&[u8]; 2] = [open_word(&open), &other];
         let words = [&head[..], &rest].concat();

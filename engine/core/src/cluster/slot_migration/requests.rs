@@ -49,7 +49,7 @@ impl SlotRequests {
         };
         self.all.push(SlotRequest {
             name,
-            ticket: connect_to_node(server, Purpose::SlotMove, source, to),
+            ticket: connect_to_node(server, Purpose::SlotMigration, source, to),
             reader: ValueReader::new(REPLY_BYTES_MAX),
             began_at: server.now.monotonic,
         });

@@ -176,7 +176,8 @@ impl Job {
     /// Sets the stage of the migration, and the time of that change.
     pub(crate) fn enter(&mut self, stage: Stage, unix_ms: u64) {
         debug_assert!(!self.stage.is_over(), "a job ends only once");
-        (self.stage, self.updated_ms) = (stage, unix_ms);
+        self.stage = stage;
+        self.updated_ms = unix_ms;
     }
 }
 

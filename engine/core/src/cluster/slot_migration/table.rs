@@ -139,7 +139,8 @@ mod tests {
         table.apply(SlotEvent::Superseded, [1, 4]);
         table.apply(SlotEvent::Owned, [1, 2]);
         let states = [1, 2, 3, 4].map(|slot| table.state(slot));
-        let (emptying, settled) = (SlotState::Emptying, SlotState::Settled);
+        let emptying = SlotState::Emptying;
+        let settled = SlotState::Settled;
         assert_eq!(states, [emptying, settled, SlotState::Orphaned, settled]);
     }
 

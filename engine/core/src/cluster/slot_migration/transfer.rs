@@ -140,7 +140,8 @@ impl Transfer {
     }
 
     fn next_place(&self) -> Option<Place> {
-        let (slot, (db, cursor)) = (*self.unread.last()?, self.next);
+        let slot = *self.unread.last()?;
+        let (db, cursor) = self.next;
         Some(Place { slot, db, cursor })
     }
 
@@ -197,7 +198,10 @@ impl Transfer {
 
     /// Whether the target has the key and all its changes: its slot migrates, the scan has passed it, and it is not queued.
     fn is_sent(&self, key: &ChangedKey<'_>) -> bool {
-        let is_missing = || (self.missing).contains_key(&(key.place.db, key.name.to_vec()));
+        let is_missing = || {
+            self.missing
+                .contains_key(&(key.place.db, key.name.to_vec()))
+        };
         self.slots.has(key.place.slot)
             && self.next_place().is_none_or(|next| key.place < next)
             && (self.missing.is_empty() || !is_missing())
@@ -222,7 +226,8 @@ mod tests {
     }
 
     fn send(name: &[u8], from: usize, is_old: bool) -> Step {
-        let (key, from) = ((DB, name.to_vec()), PartStart::Element(from));
+        let key = (DB, name.to_vec());
+        let from = PartStart::Element(from);
         Step::Send { key, from, is_old }
     }
 
@@ -334,7 +339,8 @@ mod tests {
                     Step::Send { .. } => unreachable!("no value is a stream"),
                     Step::Nothing => continue,
                 };
-                let (key, at) = ((DB, vec![name]), usize::from(name - b'a'));
+                let key = (DB, vec![name]);
+                let at = usize::from(name - b'a');
                 match draw(3) {
                     0 if is_read => transfer.send_later(key),
                     how => {

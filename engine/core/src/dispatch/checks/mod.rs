@@ -377,7 +377,8 @@ fn leaves_primary(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> b
         return false;
     }
     let replication = &ctx.server.replication;
-    let (fence, primary) = (replication.fence(), replication.primary());
+    let fence = replication.fence();
+    let primary = replication.primary();
     let arg = |index| args.try_get(index).unwrap_or_default();
     match spec.name {
         "replicaof" | "slaveof" | "failover" if ctx.server.cluster.is_some() => false,
@@ -426,7 +427,8 @@ fn writes_held_slot(
     let Some(held) = held.filter(|_| request.any.intersects(writes)) else {
         return false;
     };
-    let (mut has_keys, mut is_held) = (false, false);
+    let mut has_keys = false;
+    let mut is_held = false;
     each_key(ctx, command, args, &mut |key| {
         has_keys = true;
         is_held |= held.slots.has(slot_of(key));

@@ -104,7 +104,8 @@ pub(super) fn check_slots_in_script(
         return Ok(());
     };
     let view = bus.present_view();
-    let (mut first, mut are_here) = (None, true);
+    let mut first = None;
+    let mut are_here = true;
     each_key(ctx, command, args, &mut |key| {
         let slot = slot_of(key);
         are_here &= *first.get_or_insert(slot) == slot
@@ -220,7 +221,8 @@ fn check_when_down(ctx: &ServerCtx<'_>, flags: Flags, writes: bool) -> Result<()
 }
 
 fn presence(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> Presence {
-    let (mut here, mut missing) = (BTreeSet::new(), BTreeSet::new());
+    let mut here = BTreeSet::new();
+    let mut missing = BTreeSet::new();
     let db = ctx.keyspace.peek_db(ctx.db);
     each_word_with_slot(ctx, command, args, &mut |word, flags| {
         let key = ctx.keyspace.key(word);

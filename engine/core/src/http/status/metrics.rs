@@ -362,7 +362,8 @@ fn slow_events(view: &View<'_, '_>, out: &mut MetricText) {
 }
 
 fn replicas(view: &View<'_, '_>, out: &mut MetricText) {
-    let (ctx, now) = (view.ctx, view.ctx.now.monotonic);
+    let ctx = view.ctx;
+    let now = view.ctx.now.monotonic;
     let mut gauge = |name, help, figure: fn(&Replica, Micros) -> u64| {
         out.metric(name, "gauge", help);
         for replica in ctx.server.replication.replicas().servers() {
@@ -404,10 +405,8 @@ fn primary(view: &View<'_, '_>, info: &Fields<'_>, out: &mut MetricText) {
     let help = "Whether a full resync is in progress.";
     let is_syncing = field(info, "master_sync_in_progress");
     gauge("redis_master_sync_in_progress", help, is_syncing);
-    let (help, offset) = (
-        "The offset of this replica.",
-        field(info, "slave_repl_offset"),
-    );
+    let help = "The offset of this replica.";
+    let offset = field(info, "slave_repl_offset");
     gauge("redis_slave_repl_offset", help, offset);
     let [host, port] = labels;
     let read_only = ("read_only", field(info, "slave_read_only"));
@@ -417,7 +416,8 @@ fn primary(view: &View<'_, '_>, info: &Fields<'_>, out: &mut MetricText) {
 
 /// Writes the metrics with the prefix `dovetail_`, which Redis does not have.
 fn own(view: &View<'_, '_>, out: &mut MetricText) {
-    let (ctx, stats) = (view.ctx, &view.ctx.server.stats.counters);
+    let ctx = view.ctx;
+    let stats = &view.ctx.server.stats.counters;
     let labels = [
         ("version", env!("CARGO_PKG_VERSION")),
         ("poller", stats.poller),
@@ -456,7 +456,7 @@ fn own(view: &View<'_, '_>, out: &mut MetricText) {
     let value = counters.calls.syscalls;
     out.counter("dovetail_poller_syscalls_total", help, value);
     let help = "Time that the event loop has worked, without waiting.";
-    let value = seconds(stats.turn_us);
+    let value = seconds(stats.iteration_us);
     out.counter("dovetail_loop_busy_seconds_total", help, value);
     certificates(view, out);
 }

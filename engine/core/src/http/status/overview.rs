@@ -39,7 +39,8 @@ pub(super) fn write(ctx: &mut ServerCtx<'_>) -> String {
 }
 
 fn server(view: &View<'_, '_>, json: &mut JsonText) {
-    let (ctx, stats) = (view.ctx, &view.ctx.server.stats.counters);
+    let ctx = view.ctx;
+    let stats = &view.ctx.server.stats.counters;
     let state = readiness::obstacle(ctx).unwrap_or("ready");
     json.name("version").text(env!("CARGO_PKG_VERSION"));
     json.name("state").text(state);
@@ -68,8 +69,8 @@ fn event_loop(view: &View<'_, '_>, json: &mut JsonText) {
     let stats = &view.ctx.server.stats.counters;
     let counters = &stats.counters;
     json.name("loop").open('{').numbers(&[
-        ("turns", stats.turns),
-        ("busy_us", stats.turn_us),
+        ("turns", stats.iterations),
+        ("busy_us", stats.iteration_us),
         ("commands_us", stats.command_nanos / 1000),
         ("log_us", stats.log_nanos / 1000),
         ("cron_us", stats.cron_nanos / 1000),
@@ -81,7 +82,8 @@ fn event_loop(view: &View<'_, '_>, json: &mut JsonText) {
 }
 
 fn totals(view: &View<'_, '_>, json: &mut JsonText) {
-    let (stats, keys) = (&view.ctx.server.stats.counters, &view.ctx.keyspace.stats);
+    let stats = &view.ctx.server.stats.counters;
+    let keys = &view.ctx.keyspace.stats;
     let commands = view.ctx.server.stats.commands.iter();
     let refused: u64 = commands.map(|it| it.rejected).sum();
     json.name("totals").open('{').numbers(&[
@@ -204,7 +206,8 @@ fn command_name<'c>(ctx: &'c ServerCtx<'_>, entry: &SlowEntry) -> &'c str {
 }
 
 fn replication(view: &View<'_, '_>, json: &mut JsonText) {
-    let (ctx, now) = (view.ctx, view.ctx.now.monotonic);
+    let ctx = view.ctx;
+    let now = view.ctx.now.monotonic;
     let replication = &ctx.server.replication;
     let end = replication.backlog().end();
     if let Some(primary) = replication.primary() {

@@ -28,7 +28,12 @@ pub(super) fn obstacle(ctx: &ServerCtx<'_>) -> Option<&'static str> {
     if ctx.server.persistence.is_loading() {
         return Some("loading");
     }
-    if (ctx.server.cluster.as_ref()).is_some_and(|bus| !bus.present_view().is_ok) {
+    if ctx
+        .server
+        .cluster
+        .as_ref()
+        .is_some_and(|bus| !bus.present_view().is_ok)
+    {
         return Some("cluster");
     }
     if !ctx.modules.iter().all(|state| state.borrow().is_ready()) {

@@ -11,7 +11,9 @@ type Row = (&'static str, u64, &'static str);
 
 #[rustfmt::skip]
 pub(super) fn gauges(ctx: &ServerCtx<'_>, tier: &Tier) -> [Row; 9] {
-    let (counts, sizes, requests) = (ctx.keyspace.cold_counts(), tier.sizes(), &ctx.server.stats.tiered);
+    let counts = ctx.keyspace.cold_counts();
+    let sizes = tier.sizes();
+    let requests = &ctx.server.stats.tiered;
     [
         ("cold_values", counts.cold as u64, "Values that are only on disk."),
         ("hot_values", counts.movable as u64, "Values in memory that are large enough to be moved to disk."),
@@ -27,8 +29,10 @@ pub(super) fn gauges(ctx: &ServerCtx<'_>, tier: &Tier) -> [Row; 9] {
 
 #[rustfmt::skip]
 pub(super) fn counters(ctx: &ServerCtx<'_>, tier: &Tier) -> [Row; 16] {
-    let (stats, (written, copied)) = (tier.stats(), tier.disk_traffic());
-    let (requests, now) = (&ctx.server.stats.tiered, ctx.now.monotonic);
+    let stats = tier.stats();
+    let (written, copied) = tier.disk_traffic();
+    let requests = &ctx.server.stats.tiered;
+    let now = ctx.now.monotonic;
     let blocked = ctx.server.stats.counters.jobs.nanos(Job::BlockingRead) / 1000;
     [
         ("requests", requests.all, "Requests with keys."),

@@ -33,7 +33,9 @@ pub(super) fn finish_loading(server: &mut ServerState, mut loading: Loading) -> 
 
 /// After loading at startup, prepares the AOF so that new changes are appended after the loaded data.
 fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded> {
-    let log_place = (server.persistence).take_log_position(&loading.parts, &server.config);
+    let log_place = server
+        .persistence
+        .take_log_position(&loading.parts, &server.config);
     let log_place = log_place.filter(|_| loading.failed == 0);
     let begun = server.persistence.begin(
         server.now,
@@ -81,7 +83,8 @@ pub(super) fn end_loading(server: &mut ServerState, loading: &Loading) {
         "a part of the dataset was not loaded"
     );
     if loading.failed > 0 {
-        let (failed, commands) = (loading.failed, loading.commands);
+        let failed = loading.failed;
+        let commands = loading.commands;
         let line = format!(
             "{failed} of {commands} commands of the append only file ended with an error. They may have failed in \
              the same way before, or a script has kept earlier changes out of the file (redis.set_repl)"

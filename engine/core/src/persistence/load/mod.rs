@@ -259,7 +259,7 @@ impl Loader {
         }
     }
 
-    /// When [`Self::turn`] must run next. Not while loading waits for bytes from the primary, or for the cold store.
+    /// When [`Self::tick`] must run next. Not while loading waits for bytes from the primary, or for the cold store.
     pub(crate) fn due(&self, server: &ServerState) -> Micros {
         let can_go_on = self.loading.as_ref().is_some_and(|it| {
             let lacks_room = it.needs_room && is_store_refusing(&server.keyspace);
@@ -279,7 +279,10 @@ impl Loader {
 
     /// Asserts that the loading flags of the `ServerState` match the state of this loader.
     pub(crate) fn check(&self, server: &ServerState) {
-        let is_beside = (self.loading.as_ref()).map(|it| it.reason == LoadReason::PrimaryStream);
+        let is_beside = self
+            .loading
+            .as_ref()
+            .map(|it| it.reason == LoadReason::PrimaryStream);
         assert_eq!(
             server.is_loading(),
             is_beside == Some(false),
@@ -293,7 +296,7 @@ impl Loader {
     }
 
     /// Loads some more of the dataset. Returns the result if loading is over and the server goes on.
-    pub(crate) fn turn(&mut self, server: &mut ServerState) -> Option<Loaded> {
+    pub(crate) fn tick(&mut self, server: &mut ServerState) -> Option<Loaded> {
         let mut loading = self.loading.take()?;
         let is_beside = loading.reason == LoadReason::PrimaryStream;
         if is_beside && !(server.replication.primary()).is_some_and(Primary::is_syncing) {
@@ -491,7 +494,7 @@ fn must_pause(server: &mut ServerState, loading: &mut Loading) -> LoadResult<boo
     if server.keyspace.tier().is_some() {
         let mut dispatcher = server.own_dispatcher();
         let is_from_primary = !loading.is_own();
-        loading.needs_room = (loading.spilling).make_room(
+        loading.needs_room = loading.spilling.make_room(
             &mut dispatcher.ctx,
             dispatcher.eviction,
             is_from_primary,

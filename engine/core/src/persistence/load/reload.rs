@@ -64,7 +64,7 @@ impl Loader {
             while done == Ok(false) {
                 done = load_slice(server, &mut loading);
                 if let Some(tier) = server.keyspace.tier() {
-                    tier.turn(server.now.monotonic);
+                    tier.tick(server.now.monotonic);
                     if !tier.wait_until_ready() {
                         // The running save keeps the former values in the store, and makes no progress before this load ends.
                         super::cancel_obsolete_save(server);

@@ -82,7 +82,8 @@ pub(super) fn load_keys(
     budget: u64,
 ) -> LoadResult<bool> {
     let file = loading.file().clone();
-    let (mut offset, until) = (0, part.offset().saturating_add(budget));
+    let mut offset = 0;
+    let until = part.offset().saturating_add(budget);
     loop {
         debug_assert!(
             offset <= part.offset(),
@@ -272,7 +273,8 @@ pub(super) fn end_snapshot(
     );
     server.host.log(log_event::LOAD_PROGRESS, &line);
     loading.end.len = part.offset();
-    let (file, offset) = (loading.file(), part.offset());
+    let file = loading.file();
+    let offset = part.offset();
     match part.reader {
         SnapshotReader::File(reader) if file.role != FileRole::Snapshot && offset < file.len => {
             let line = "Reading the remaining AOF tail...";
@@ -411,7 +413,8 @@ fn aux_line(name: &[u8], value: &[u8], now: Now) -> Option<String> {
         b"used-mem" => {
             let bytes: u64 = value.parse().ok()?;
             let hundredths = bytes.saturating_mul(100) >> 20;
-            let (whole, part) = (hundredths / 100, hundredths % 100);
+            let whole = hundredths / 100;
+            let part = hundredths % 100;
             Some(format!(
                 "RDB memory usage when created {whole}.{part:02} Mb"
             ))

@@ -52,7 +52,9 @@ impl Spilling {
         self.keys_to_come = self.keys_to_come.saturating_sub(batch.len() as u64);
         let names = (0..batch.len()).map(|index| batch.key(index));
         let name_bytes = names.clone().map(<[u8]>::len).min().unwrap_or(0) as u64;
-        let to_come = (self.keys_to_come).saturating_mul(name_bytes + COLD_KEY_BYTES);
+        let to_come = self
+            .keys_to_come
+            .saturating_mul(name_bytes + COLD_KEY_BYTES);
         if server.ctx().excess_memory_after(to_come) > 0 {
             let hashes = names.map(|name| (db, server.keyspace.key(name).hash));
             self.victims.extend(hashes);

@@ -22,7 +22,8 @@ struct FailoverRequest {
 
 impl FailoverRequest {
     fn parse(args: &Args<'_>) -> Result<Self, CmdError> {
-        let (mut request, mut options) = (Self::default(), Options::from(args, 1));
+        let mut request = Self::default();
+        let mut options = Options::from(args, 1);
         while let Some(arg) = options.next() {
             if is(arg, "to") && request.target.is_none() && options.left() >= 2 {
                 let host = String::from_utf8_lossy(options.value()?).into_owned();

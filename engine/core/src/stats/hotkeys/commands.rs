@@ -98,7 +98,8 @@ fn metrics(options: &mut Options<'_>) -> Result<SessionOptions, CmdError> {
     if options.left() < count {
         return refuse("ERR METRICS count does not match number of metric types provided");
     }
-    let (mut cpu, mut net) = (false, false);
+    let mut cpu = false;
+    let mut net = false;
     for _ in 0..count {
         let word = options.value()?;
         let (metric, twice) = if is(word, "cpu") {
@@ -174,11 +175,13 @@ fn get(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
 }
 
 fn write_session(reply: &mut Reply<'_>, session: &Session, usage: SessionUsage) {
-    let (by_cpu, by_net) = (session.by_cpu(), session.by_net());
+    let by_cpu = session.by_cpu();
+    let by_net = session.by_net();
     let fields = 7 + 3 * usize::from(by_cpu.is_some()) + 2 * usize::from(by_net.is_some());
     reply.array(1);
     reply.map(fields);
-    let (is_active, ratio) = (session.is_active(), session.options.sample_ratio);
+    let is_active = session.is_active();
+    let ratio = session.options.sample_ratio;
     reply.field("tracking-active").unsigned(is_active.into());
     reply.field("sample-ratio").unsigned(ratio);
     // Outside of a cluster, all slots are selected.

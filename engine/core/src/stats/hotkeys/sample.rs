@@ -55,15 +55,18 @@ pub(in crate::stats) fn count_keys(
         cost
     };
     let number = ctx.server.stats.counters.commands;
-    let share = (ctx.server.stats.hot_keys).count(number, keys, cost, ctx.rng);
+    let share = ctx.server.stats.hot_keys.count(number, keys, cost, ctx.rng);
     visit(&mut |word| {
         let key = ctx.keyspace.key(args.get(word));
-        (ctx.server.stats.hot_keys).add(ctx.db, key.bytes, key.hash, share);
+        ctx.server
+            .stats
+            .hot_keys
+            .add(ctx.db, key.bytes, key.hash, share);
     });
     if let Some(session) = &mut ctx.server.stats.hot_keys.session
         && session.is_active()
     {
-        let counted_ns = (ctx.stopwatch)();
+        let counted_ns = (ctx.clock_ns)();
         session.counting_nanos += counted_ns.saturating_sub(ctx.measured_ns);
         // Do not charge the time for counting to the next command.
         ctx.measured_ns = counted_ns;
@@ -72,7 +75,8 @@ pub(in crate::stats) fn count_keys(
 
 /// Ages the hot-key counts, so that old requests weigh less, and ends a HOTKEYS session whose time is over.
 pub(crate) fn age_hot_keys(server: &mut ServerState) {
-    let (hot_keys, now) = (&mut server.stats.hot_keys, server.now.monotonic);
+    let hot_keys = &mut server.stats.hot_keys;
+    let now = server.now.monotonic;
     hot_keys.tick(server.stats.counters.commands, now);
     if hot_keys.is_session_over(now) {
         hot_keys.stop_session(now, server.host.process_stats().cpu);

@@ -71,7 +71,8 @@ impl TopKeys {
         if self.ids.len() < self.most {
             self.ids.push(id);
             self.weights.push(weight);
-            let (name, error) = (name.to_vec(), 0);
+            let name = name.to_vec();
+            let error = 0;
             self.keys.push(KeptKey { db, name, error });
             return;
         }
@@ -85,7 +86,8 @@ impl TopKeys {
         self.ids[at] = id;
         self.weights[at] = error + weight;
         let key = &mut self.keys[at];
-        (key.db, key.error) = (db, error);
+        key.db = db;
+        key.error = error;
         // The old allocation is used again.
         key.name.clear();
         key.name.extend_from_slice(name);

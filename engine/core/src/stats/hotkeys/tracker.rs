@@ -155,7 +155,8 @@ impl HotKeys {
     /// Resets sampling to every command, and decays the weights. `command` is the sequence number of the last
     /// command.
     pub(crate) fn tick(&mut self, command: u64, now: Micros) {
-        (self.counted, self.gap) = (0, 1);
+        self.counted = 0;
+        self.gap = 1;
         self.next_sampled = command + 1;
         self.schedule();
         let mut faded = self.faded.unwrap_or(now);
@@ -180,7 +181,11 @@ impl HotKeys {
     /// The keys that each get at least one in a hundred requests now, the hottest one first.
     #[must_use]
     pub(crate) fn hottest(&self, now: Micros) -> Vec<HotKey<'_>> {
-        let least = (self.recent.total().div_ceil(HOT_SHARE)).max(REQUEST_FORGOTTEN);
+        let least = self
+            .recent
+            .total()
+            .div_ceil(HOT_SHARE)
+            .max(REQUEST_FORGOTTEN);
         let span = self.span.plus(now.minus(self.faded.unwrap_or(now)));
         // Divide by at least one second: a rate over a shorter time would be unreliable.
         let span = u128::from(span.0.max(1_000_000));
@@ -368,7 +373,8 @@ mod tests {
 
     /// Runs `commands` commands a second for 20 seconds. One in five uses the key `hot`, the others use many keys.
     fn run(commands: u64) -> (HotKeys, u64) {
-        let (mut hot_keys, mut rng) = (HotKeys::default(), Rng::new(7));
+        let mut hot_keys = HotKeys::default();
+        let mut rng = Rng::new(7);
         let mut counted = 0;
         for command in 1..=20 * commands {
             if command.is_multiple_of(commands.div_ceil(10)) {
@@ -408,7 +414,8 @@ mod tests {
 
     #[test]
     fn a_session_counts_each_command_until_it_ends() {
-        let (mut hot_keys, mut rng) = (HotKeys::default(), Rng::new(7));
+        let mut hot_keys = HotKeys::default();
+        let mut rng = Rng::new(7);
         let options = SessionOptions {
             cpu: true,
             net: true,

@@ -198,7 +198,8 @@ fn histogram(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     for id in wanted {
         if let Some(times) = &ctx.server.stats.commands[usize::from(id)].times {
             let name = &*commands.row(id).full_name;
-            let (calls, counts) = (times.total(), times.by_micros());
+            let calls = times.total();
+            let counts = times.by_micros();
             debug_assert_eq!(
                 counts.last().map_or(0, |(_, count)| *count),
                 calls,

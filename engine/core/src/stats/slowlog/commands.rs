@@ -106,7 +106,8 @@ fn get(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 /// times, because some clients accept exactly six fields per entry.
 fn times(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let count = optional_count(ctx, args)?;
-    let (reply, log) = (&mut ctx.reply, &ctx.server.stats.late.log);
+    let reply = &mut ctx.reply;
+    let log = &ctx.server.stats.late.log;
     reply.array(log.len().min(count));
     for entry in log.iter().take(count) {
         reply.map(10);

@@ -46,25 +46,25 @@ fn a_replica_that_cannot_read_expire_times_gets_each_once_even_after_a_broken_co
     let replica = attach_replica(&mut rig, 7001);
     let (_, begin) = stream_position(&rig);
     rig.engine.replicator.deadlines().begin_walk();
-    rig.end_turn();
-    rig.end_turn();
+    rig.end_iteration();
+    rig.end_iteration();
     rig.finish(replica);
     let sent = keys_with_ttls(&rig, begin).len();
     assert!((1..600).contains(&sent), "{sent} were sent");
     assert!(!rig.must_continue(), "it waits for the replica");
     attach_replica(&mut rig, 7001);
-    let mut turns = 0;
+    let mut iterations = 0;
     while rig
         .engine
         .replicator
         .deadlines()
         .has_work(&rig.engine.server)
     {
-        rig.end_turn();
-        turns += 1;
-        assert!(turns < 1000, "it comes to an end");
+        rig.end_iteration();
+        iterations += 1;
+        assert!(iterations < 1000, "it comes to an end");
     }
-    rig.end_turn();
+    rig.end_iteration();
     let mut seen = keys_with_ttls(&rig, begin);
     seen.sort();
     wanted.sort();
@@ -113,7 +113,7 @@ fn nothing_has_expired_while_a_log_is_loaded() {
     let bytes = snapshot_of(&mut rig);
     let (mut other, _) = rig_with(&[]);
     other.millis = 2_000_000;
-    other.end_turn();
+    other.end_iteration();
     other.engine.server.keyspace.suspend_expiry(true);
     load(&mut other, &bytes);
     assert!(!other.engine.server.keyspace.has_expired_elements());
@@ -188,7 +188,7 @@ fn only_elements_that_expire_after_watch_abort_a_transaction() {
         rig.engine.server.keyspace.active_expire = true;
         rig.advance_ms(2000);
         while rig.must_continue() {
-            rig.end_turn();
+            rig.end_iteration();
         }
         assert_eq!(hidden(&rig), 0);
         assert_eq!(rig.run(client, &["EXEC"]), reply, "{later}");

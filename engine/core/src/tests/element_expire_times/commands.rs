@@ -64,7 +64,9 @@ pub(super) fn command(rng: &mut Rng, model: &mut Model) -> Expected {
 }
 
 fn write_fields(rng: &mut Rng, model: &mut Model) -> (String, String) {
-    let (key, name, value) = (hash(rng), name(rng), rng.below(100).to_string());
+    let key = hash(rng);
+    let name = name(rng);
+    let value = rng.below(100).to_string();
     if rng.below(3) == 0 {
         let is_new = !model.elements(&key).contains_key(&name);
         if is_new {
@@ -82,7 +84,8 @@ fn write_fields(rng: &mut Rng, model: &mut Model) -> (String, String) {
 }
 
 fn add_members(rng: &mut Rng, model: &mut Model) -> (String, String) {
-    let (key, names) = (set(rng), names(rng));
+    let key = set(rng);
+    let names = names(rng);
     let write = |name: &String| model.write((&key, false), name, "", NewExpireTime::Kept);
     let added = names.iter().map(write).filter(|is_new| *is_new).count();
     let line = format!("SADD {key} {}", names.join(" "));
@@ -90,20 +93,23 @@ fn add_members(rng: &mut Rng, model: &mut Model) -> (String, String) {
 }
 
 fn expire(rng: &mut Rng, model: &mut Model) -> (String, String) {
-    let (at, names) = (moment(rng, model.now), names(rng));
+    let at = moment(rng, model.now);
+    let names = names(rng);
     let condition = pick(rng, &["", "", "NX", "XX", "GT", "LT"]);
     let (key, command, keyword) = match rng.below(2) {
         0 => (hash(rng), "HPEXPIREAT", "FIELDS"),
         _ => (set(rng), "SPEXPIREAT", "MEMBERS"),
     };
-    let (count, all) = (names.len(), names.join(" "));
+    let count = names.len();
+    let all = names.join(" ");
     let line = format!("{command} {key} {at} {condition} {keyword} {count} {all}");
     (line, model.expire(&key, at, condition, &names))
 }
 
 fn persistence(rng: &mut Rng, model: &mut Model) -> (String, String) {
     let names = names(rng);
-    let (count, all) = (names.len(), names.join(" "));
+    let count = names.len();
+    let all = names.join(" ");
     if rng.below(2) == 0 {
         let key = hash(rng);
         let line = format!("HPERSIST {key} FIELDS {count} {all}");
@@ -117,7 +123,8 @@ fn persistence(rng: &mut Rng, model: &mut Model) -> (String, String) {
 /// HSETEX and SADDEX.
 fn write_with_ttl(rng: &mut Rng, model: &mut Model) -> (String, String) {
     let is_hash = rng.below(2) == 0;
-    let (key, names) = (if is_hash { hash(rng) } else { set(rng) }, names(rng));
+    let key = if is_hash { hash(rng) } else { set(rng) };
+    let names = names(rng);
     let expire_time = match rng.below(4) {
         0 => NewExpireTime::None,
         1 => NewExpireTime::Kept,
@@ -154,7 +161,8 @@ fn write_with_ttl(rng: &mut Rng, model: &mut Model) -> (String, String) {
     };
     let value = if is_hash { " 5" } else { "" };
     let all: Vec<String> = names.iter().map(|name| format!("{name}{value}")).collect();
-    let (count, all) = (names.len(), all.join(" "));
+    let count = names.len();
+    let all = all.join(" ");
     let line = format!("{command} {key} {condition} {option} {keyword} {count} {all}");
     let is_done = fits && (is_hash || *model != before);
     (line, format!(":{}\r\n", u8::from(is_done)))
@@ -162,7 +170,8 @@ fn write_with_ttl(rng: &mut Rng, model: &mut Model) -> (String, String) {
 
 /// HGETEX and HGETDEL.
 fn read_and_change(rng: &mut Rng, model: &mut Model) -> (String, String) {
-    let (key, names) = (hash(rng), names(rng));
+    let key = hash(rng);
+    let names = names(rng);
     let (command, option, at) = match rng.below(4) {
         0 => ("HGETDEL", String::new(), Some(0)),
         1 => ("HGETEX", "PERSIST".to_owned(), None),
@@ -183,7 +192,8 @@ fn read_and_change(rng: &mut Rng, model: &mut Model) -> (String, String) {
             }
         }
     }
-    let (count, all) = (names.len(), names.join(" "));
+    let count = names.len();
+    let all = names.join(" ");
     (
         format!("{command} {key} {option} FIELDS {count} {all}"),
         reply,
@@ -202,7 +212,9 @@ fn remove(rng: &mut Rng, model: &mut Model) -> (String, String) {
 }
 
 fn increment(rng: &mut Rng, model: &mut Model) -> (String, String) {
-    let (key, name, by) = (hash(rng), name(rng), rng.below(50));
+    let key = hash(rng);
+    let name = name(rng);
+    let by = rng.below(50);
     let old = model.element(&key, &name).map_or(0, |found| {
         let old: u64 = found.0.parse().unwrap();
         old
@@ -218,8 +230,11 @@ fn increment(rng: &mut Rng, model: &mut Model) -> (String, String) {
 
 /// Commands that write to one key what they have read from others.
 fn between_keys(rng: &mut Rng, model: &mut Model) -> (String, String) {
-    let (one, two, target) = (set(rng), set(rng), set(rng));
-    let (left, right) = (model.elements(&one), model.elements(&two));
+    let one = set(rng);
+    let two = set(rng);
+    let target = set(rng);
+    let left = model.elements(&one);
+    let right = model.elements(&two);
     let command = match rng.below(7) {
         0 => "SINTERSTORE",
         1 => "SUNIONSTORE",
@@ -253,7 +268,9 @@ fn between_keys(rng: &mut Rng, model: &mut Model) -> (String, String) {
 }
 
 fn move_member(rng: &mut Rng, model: &mut Model) -> (String, String) {
-    let (from, to, name) = (set(rng), set(rng), name(rng));
+    let from = set(rng);
+    let to = set(rng);
+    let name = name(rng);
     let line = format!("SMOVE {from} {to} {name}");
     let is_there = model.elements(&from).contains_key(&name);
     if is_there && from != to {
@@ -264,7 +281,8 @@ fn move_member(rng: &mut Rng, model: &mut Model) -> (String, String) {
 }
 
 fn copy(rng: &mut Rng, model: &mut Model) -> (String, String) {
-    let (from, to) = (hash(rng), hash(rng));
+    let from = hash(rng);
+    let to = hash(rng);
     let line = format!("COPY {from} {to} REPLACE");
     if from == to {
         let error = "-ERR source and destination objects are the same\r\n";
@@ -279,7 +297,8 @@ fn copy(rng: &mut Rng, model: &mut Model) -> (String, String) {
 }
 
 fn rename(rng: &mut Rng, model: &mut Model) -> (String, String) {
-    let (from, to) = (set(rng), set(rng));
+    let from = set(rng);
+    let to = set(rng);
     let line = format!("RENAME {from} {to}");
     let Some(source) = model.keys.remove(&from) else {
         return (line, "-ERR no such key\r\n".to_owned());
@@ -289,9 +308,12 @@ fn rename(rng: &mut Rng, model: &mut Model) -> (String, String) {
 }
 
 fn read(rng: &mut Rng, model: &mut Model) -> (String, String) {
-    let (names, one) = (names(rng), name(rng));
-    let (count, all) = (names.len(), names.join(" "));
-    let (field_of, member_of) = (hash(rng), set(rng));
+    let names = names(rng);
+    let one = name(rng);
+    let count = names.len();
+    let all = names.join(" ");
+    let field_of = hash(rng);
+    let member_of = set(rng);
     let len = |model: &Model, key: &str| format!(":{}\r\n", model.elements(key).len());
     let has = |model: &Model, key: &str| {
         let has = model.elements(key).contains_key(&one);

@@ -65,21 +65,22 @@ impl Pair {
         let (rig, _) = &mut self.replica;
         rig.millis = self.primary.0.millis;
         rig.send(self.link, &stream);
-        rig.end_turn();
+        rig.end_iteration();
     }
 
     /// Starts both again with the snapshot of the primary.
     pub(super) fn restart(&mut self, options: &[(&[u8], &[u8])]) {
-        let (bytes, millis) = (snapshot_of(&mut self.primary.0), self.primary.0.millis);
+        let bytes = snapshot_of(&mut self.primary.0);
+        let millis = self.primary.0.millis;
         let (mut replica, client) = rig_with(options);
         replica.millis = millis;
         let link = await_snapshot(&mut replica, client, bytes.len());
         replica.send(link, &bytes);
-        replica.end_turn();
-        replica.end_turn();
+        replica.end_iteration();
+        replica.end_iteration();
         let mut primary = rig_with(options);
         primary.0.millis = millis;
-        primary.0.end_turn();
+        primary.0.end_iteration();
         load(&mut primary.0, &bytes);
         *self = Self::of(primary, (replica, client), link);
     }
@@ -87,10 +88,8 @@ impl Pair {
 
 /// Loads a snapshot as a primary does when it starts.
 fn load(rig: &mut Rig, bytes: &[u8]) {
-    let (encodings, keyspace) = (
-        &rig.engine.server.config.encodings,
-        &mut rig.engine.server.keyspace,
-    );
+    let encodings = &rig.engine.server.config.encodings;
+    let keyspace = &mut rig.engine.server.keyspace;
     let options = ReadOptions {
         limits: Limits::of(encodings, keyspace.hasher()),
         verify: VerifyChecksum::Yes,
@@ -168,7 +167,8 @@ fn hidden(rig: &Rig) -> usize {
 fn run_random_commands(seed: u64) {
     let options = if seed.is_multiple_of(2) { TIGHT } else { &[] };
     let mut rng = Rng::new(seed);
-    let (mut pair, mut model) = (Pair::new(options), Model::default());
+    let mut pair = Pair::new(options);
+    let mut model = Model::default();
     let mut log = Vec::new();
     for step in 0..400_u32 {
         // Without active expiry, expired elements stay hidden for a long time.
@@ -201,7 +201,7 @@ fn run_random_commands(seed: u64) {
     pair.primary.0.engine.server.keyspace.active_expire = true;
     pair.primary.0.millis += 2_000_000;
     while {
-        pair.primary.0.end_turn();
+        pair.primary.0.end_iteration();
         pair.primary.0.must_continue()
     } {}
     pair.replicate();
@@ -226,7 +226,7 @@ fn hashes_and_sets_with_ttls_behave_like_the_model_on_primaries_and_replicas() {
 #[test]
 fn many_fields_that_expire_together_are_removed_in_slices() {
     let mut parts = parts_with(&[]);
-    parts.stopwatch = ticking;
+    parts.clock_ns = ticking;
     let mut rig = Rig::with(parts);
     let conn = rig.connect();
     rig.run(conn, &["HSET h stays 1"]);
@@ -246,12 +246,12 @@ fn many_fields_that_expire_together_are_removed_in_slices() {
     // A write does not wait for all of them.
     assert_eq!(rig.run(conn, &["HINCRBY h f9-9 5"]), ":5\r\n");
     assert!(hidden(&rig) > 1_000);
-    let mut turns = 0;
+    let mut iterations = 0;
     while rig.must_continue() {
-        rig.end_turn();
-        turns += 1;
+        rig.end_iteration();
+        iterations += 1;
     }
-    assert!(turns > 20, "{turns} turns");
+    assert!(iterations > 20, "{iterations} turns");
     assert_eq!(hidden(&rig), 0);
     assert_eq!(rig.run(conn, &["HLEN h"]), ":2\r\n");
     let info = rig.run(conn, &["INFO stats"]);

@@ -49,7 +49,7 @@ fn filled_in(rig: &mut Rig, conn: usize, request: &str) -> String {
 
 fn dumped(rig: &mut Rig, conn: usize, request: &str) -> Vec<u8> {
     rig.send(conn, format!("{request}\r\n").as_bytes());
-    rig.end_turn();
+    rig.end_iteration();
     let reply = std::mem::take(&mut rig.peers[conn].received);
     let start = reply.iter().position(|byte| *byte == b'\n').unwrap() + 1;
     reply[start..reply.len() - 2].to_vec()
@@ -66,7 +66,8 @@ fn recorded(rig: &mut Rig) -> Vec<Record> {
 /// A replica that runs Dovetail also understands the optional records, so it has the same digest.
 #[test]
 fn records_have_only_words_that_redis_7_knows_and_make_equal_data() {
-    let (mut pair, language) = (Pair::new(&[]), Language::of_redis_7());
+    let mut pair = Pair::new(&[]);
+    let language = Language::of_redis_7();
     let (keys, requests) = lines();
     let mut wrong = Vec::new();
     for request in requests {

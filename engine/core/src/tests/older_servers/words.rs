@@ -93,7 +93,8 @@ fn after_all(arguments: &[Argument], words: &[String], at: usize) -> Vec<usize> 
             continue;
         }
         for _ in group {
-            let next: Vec<usize> = (ends.iter())
+            let next: Vec<usize> = ends
+                .iter()
                 .flat_map(|at| group.iter().flat_map(|option| after(option, words, *at)))
                 .collect();
             ends.extend(next);

@@ -92,7 +92,8 @@ fn without_messages(text: &str) -> (String, Vec<Option<String>>) {
         ">2\r\n$10\r\ninvalidate\r\n",
         "*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n",
     ];
-    let (mut reply, mut changed) = (String::new(), Vec::new());
+    let mut reply = String::new();
+    let mut changed = Vec::new();
     let mut rest = text;
     while !rest.is_empty() {
         let Some(message) = HEADS.iter().find_map(|head| rest.strip_prefix(head)) else {
@@ -147,7 +148,8 @@ impl Model {
         let db = self.rng.below(2);
         let (protocol, options) = kind;
         let reader = self.rig.connect();
-        let (mut receiver, mut redirect) = (reader, String::new());
+        let mut receiver = reader;
+        let mut redirect = String::new();
         if protocol == 2 {
             receiver = self.rig.connect();
             let id = self.rig.run(receiver, &["CLIENT ID"]);
@@ -209,7 +211,7 @@ impl Model {
         self.played.push(format!("{of}> {line}"));
         let reader = self.caches[of].reader;
         self.rig.send(reader, format!("{line}\r\n").as_bytes());
-        self.rig.end_turn();
+        self.rig.end_iteration();
         let text = String::from_utf8_lossy(&self.rig.peers[reader].received).into_owned();
         let copy = copy.unwrap_or_else(|| without_messages(&text).0);
         self.caches[of].copies.insert(key.to_owned(), copy);
@@ -255,7 +257,8 @@ impl Model {
                 }
             }
             _ => {
-                let (line, db) = (self.write(), self.rng.below(2));
+                let line = self.write();
+                let db = self.rng.below(2);
                 self.played.push(format!("writer in {db}> {line}"));
                 self.rig.run(self.writer, &[&format!("SELECT {db}"), &line]);
             }
@@ -266,7 +269,8 @@ impl Model {
     fn check(&mut self) {
         let keys: Vec<&str> = STRINGS.into_iter().chain(HASHES).collect();
         // The replies to PING separate the others.
-        let lines: Vec<String> = (keys.iter())
+        let lines: Vec<String> = keys
+            .iter()
             .flat_map(|key| [reading(key), "PING".to_owned()])
             .collect();
         let lines: Vec<&str> = lines.iter().map(String::as_str).collect();

@@ -53,8 +53,10 @@ pub(super) fn encode<R>(entry: Entry<'_>, put: impl FnOnce(&[&[u8]], usize) -> R
 
 /// Changes `limits` so that a large hash, set or sorted set stays large when it is decoded, even if it has shrunk.
 pub(super) fn keeping_large(mut limits: Limits) -> Limits {
-    (limits.hash.entries, limits.zset.entries) = (0, 0);
-    (limits.set.entries, limits.set.ints) = (0, 0);
+    limits.hash.entries = 0;
+    limits.zset.entries = 0;
+    limits.set.entries = 0;
+    limits.set.ints = 0;
     limits
 }
 

@@ -78,7 +78,10 @@ impl Tier {
             bytes,
             ..Read::default()
         });
-        (self.read_queue.borrow_mut().waiting).push_back((handle, bytes));
+        self.read_queue
+            .borrow_mut()
+            .waiting
+            .push_back((handle, bytes));
         self.start_queued_reads();
         true
     }
@@ -143,7 +146,8 @@ impl Tiering<'_> {
         clients: &mut Vec<ConnId>,
         failures: &mut Vec<(Handle, ColdError)>,
     ) {
-        let (keyspace, tier) = (&mut *self.keyspace, &*self.tier);
+        let keyspace = &mut *self.keyspace;
+        let tier = &*self.tier;
         tier.store().take_reads(&mut |handle, stored| {
             let Some(read) = tier.reads.borrow_mut().remove(&handle) else {
                 debug_assert!(false, "the store ends a read that has not begun");
@@ -171,7 +175,8 @@ impl Tiering<'_> {
     /// # Errors
     /// When the value cannot be read. It stays cold.
     pub fn fetch_now(&mut self, db: DbIndex, key: &Key<'_>) -> ColdResult<()> {
-        let (keyspace, tier) = (&mut *self.keyspace, &*self.tier);
+        let keyspace = &mut *self.keyspace;
+        let tier = &*self.tier;
         let entry = keyspace.peek_db(db).store().find(key.hash, key.bytes);
         let Some(stub) = entry.and_then(|entry| entry.stub()) else {
             return Ok(());

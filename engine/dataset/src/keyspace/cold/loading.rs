@@ -136,10 +136,12 @@ impl Tiering<'_> {
                 Ok::<(), Infallible>(())
             });
         }
-        let (dropped, reads) = (self.tier.dropped.borrow(), self.tier.reads.borrow());
+        let dropped = self.tier.dropped.borrow();
+        let reads = self.tier.reads.borrow();
         let others = dropped.iter().copied().chain(reads.keys().map(|it| it.0));
         others.for_each(|handle| handles.insert(handle));
-        let (known, stored) = (handles.count(), self.tier.sizes().values);
+        let known = handles.count();
+        let stored = self.tier.sizes().values;
         if known == stored {
             Ok(handles)
         } else {
@@ -163,7 +165,8 @@ impl Tiering<'_> {
     ) -> Result<LoadCounts, &'static str> {
         let keyspace = &mut *self.keyspace;
         let types = keyspace.common.modules.borrow().types.names().count();
-        let (mut counts, mut group) = (LoadCounts::default(), Vec::new());
+        let mut counts = LoadCounts::default();
+        let mut group = Vec::new();
         while !packed.is_empty() {
             while !packed.is_empty() && group.len() < KEYS_PER_GROUP {
                 let key = ColdKey::unpack(&mut packed, types).ok_or("a cold key is damaged")?;

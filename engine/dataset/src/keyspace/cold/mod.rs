@@ -38,7 +38,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 /// At most this many dropped values are removed from the store in one event loop iteration.
-const REMOVALS_PER_TURN: usize = 4096;
+const REMOVALS_PER_ITERATION: usize = 4096;
 /// A buffer keeps at most this many bytes between two uses.
 const BUFFER_BYTES_KEPT: usize = 64 << 10;
 /// Why a process that was forked for SCRIPT DEBUG reads no cold values.
@@ -179,7 +179,8 @@ impl Tier {
     /// The bytes that the store has written since [`Self::reset_stats`], and how many of them it has copied to reclaim
     /// space.
     pub fn disk_traffic(&self) -> (u64, u64) {
-        let (now, before) = (self.sizes(), self.sizes_at_reset.get());
+        let now = self.sizes();
+        let before = self.sizes_at_reset.get();
         (
             now.written_bytes.saturating_sub(before.written_bytes),
             now.copied_bytes.saturating_sub(before.copied_bytes),
@@ -238,9 +239,9 @@ impl Tier {
     }
 
     /// Removes dropped values from the store, and gives the store its turn. Returns when it is due again.
-    pub fn turn(&self, now: Micros) -> Micros {
-        let has_more = self.remove_dropped(REMOVALS_PER_TURN);
-        let due = self.store().turn(now);
+    pub fn tick(&self, now: Micros) -> Micros {
+        let has_more = self.remove_dropped(REMOVALS_PER_ITERATION);
+        let due = self.store().tick(now);
         if has_more { now } else { due }
     }
 
@@ -254,7 +255,8 @@ impl Tier {
         if dropped.is_empty() {
             return false;
         }
-        let (mut reads, mut store) = (self.reads.borrow_mut(), self.store());
+        let mut reads = self.reads.borrow_mut();
+        let mut store = self.store();
         let kept = dropped.len().saturating_sub(most);
         self.stats.borrow_mut().removed += (dropped.len() - kept) as u64;
         for handle in dropped.drain(kept..).map(Handle) {
@@ -264,7 +266,7 @@ impl Tier {
             }
         }
         if kept == 0 {
-            dropped.shrink_to(REMOVALS_PER_TURN);
+            dropped.shrink_to(REMOVALS_PER_ITERATION);
         }
         kept > 0
     }

@@ -20,7 +20,8 @@ pub(super) struct Retained {
 impl Tier {
     /// Counts up to `most` more dropped values as retained. Returns whether more are left.
     pub(super) fn retain_dropped(&self, most: usize) -> bool {
-        let (dropped, mut retained) = (self.dropped.borrow(), self.retained.get());
+        let dropped = self.dropped.borrow();
+        let mut retained = self.retained.get();
         for handle in dropped[retained.values..].iter().take(most) {
             retained.values += 1;
             retained.bytes += self.value_bytes(Handle(*handle));
@@ -40,7 +41,8 @@ impl Tier {
 
     /// Gives the store a limit at which it is full when the values that are not retained have filled `tiered-max-disk`.
     pub(super) fn apply_limit(&self) {
-        let (max_disk, live) = (self.max_disk.get(), self.sizes().live_bytes);
+        let max_disk = self.max_disk.get();
+        let live = self.sizes().live_bytes;
         // Before half of the values are retained in a full store, its files have reached `tiered-max-disk`.
         let needed = live.saturating_sub(self.retained.get().bytes);
         let needed = needed.max(live.div_ceil(2));
@@ -63,7 +65,8 @@ impl Tier {
         if retained.values == 0 && !retained.has_flushed {
             return false;
         }
-        let (sizes, max_disk) = (self.sizes(), self.max_disk.get());
+        let sizes = self.sizes();
+        let max_disk = self.max_disk.get();
         match self.store.borrow().refusal() {
             Some(Refusal::Failed(_)) => true,
             Some(Refusal::Full) if retained.has_flushed => true,

@@ -71,7 +71,8 @@ impl Noted {
 
     fn take(&mut self, handle: Handle) -> Option<(DbIndex, Option<u64>)> {
         let index = handle.0 as usize;
-        let (word, bit) = (self.bits.get(index / 64), 1 << (index % 64));
+        let word = self.bits.get(index / 64);
+        let bit = 1 << (index % 64);
         if word & bit == 0 {
             return None;
         }
@@ -101,7 +102,7 @@ impl ColdSnapshot {
         let tier = Rc::clone(keyspace.tier()?);
         // The key of a damaged value may have been deleted in this event loop iteration, so that this snapshot can
         // succeed.
-        tier.remove_dropped(super::REMOVALS_PER_TURN);
+        tier.remove_dropped(super::REMOVALS_PER_ITERATION);
         let is_first = !tier.is_scanning.replace(true);
         Some(Self {
             tier,

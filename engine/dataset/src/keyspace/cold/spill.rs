@@ -90,7 +90,8 @@ impl Tiering<'_> {
 
     /// Spills the value that the policy chooses. Returns [`Spilled::Nothing`] if the policy gives up.
     fn spill_chosen(&mut self, steps: &mut u32, is_used: &dyn Fn(DbIndex, u64) -> bool) -> Spilled {
-        let (keyspace, tier) = (&mut *self.keyspace, &*self.tier);
+        let keyspace = &mut *self.keyspace;
+        let tier = &*self.tier;
         let movable =
             |dbs: &[Db]| -> usize { dbs.iter().map(|db| db.store.cold_counts().movable).sum() };
         let dbs = if movable(&keyspace.async_load) > movable(&keyspace.dbs) {
@@ -158,7 +159,8 @@ impl Tiering<'_> {
         steps: &mut u32,
         is_used: &dyn Fn(DbIndex, u64) -> bool,
     ) -> Spilled {
-        let (keyspace, tier) = (&mut *self.keyspace, &*self.tier);
+        let keyspace = &mut *self.keyspace;
+        let tier = &*self.tier;
         let all = [&mut keyspace.async_load, &mut keyspace.dbs].into_iter();
         all.flat_map(|dbs| (0..).map(DbIndex).zip(dbs))
             .filter(|(_, db)| db.store().cold_counts().movable > 0)
@@ -188,10 +190,13 @@ fn spill_unchecked_in(
     let Some(unchecked) = db.store_mut().unchecked() else {
         return Spilled::Nothing;
     };
-    let (mut records, mut cursor) = (std::mem::take(&mut unchecked.records), unchecked.cursor);
-    let (mut spilled, mut used) = (Spilled::Nothing, 0);
+    let mut records = std::mem::take(&mut unchecked.records);
+    let mut cursor = unchecked.cursor;
+    let mut spilled = Spilled::Nothing;
+    let mut used = 0;
     // Values that are in use stay in the list, because the end of their use is no change of their record.
-    let (mut in_use, is_in_use) = (Vec::new(), Cell::new(false));
+    let mut in_use = Vec::new();
+    let is_in_use = Cell::new(false);
     let is_used = |hash| {
         is_in_use.set(is_used(hash) || tier.is_pinned(hash));
         is_in_use.get()
@@ -268,7 +273,7 @@ fn write(tier: &Tier, entry: Entry<'_>) -> Result<u32, Spilled> {
         if refusal != Refusal::Full || !has_dropped {
             return Err(Spilled::Refused(refusal));
         }
-        tier.remove_dropped(super::REMOVALS_PER_TURN);
+        tier.remove_dropped(super::REMOVALS_PER_ITERATION);
     }
     let put = bytes::encode(entry, |parts, len| (tier.store().put(parts), len));
     let (handle, len) = put.ok_or(Spilled::Nothing)?;

@@ -259,7 +259,8 @@ impl Decoder {
             skipped.names.push(batch.bytes[key.name.clone()].into());
         }
         batch.bytes.truncate(key.name.start);
-        (self.expire_time, self.usage) = (None, None);
+        self.expire_time = None;
+        self.usage = None;
     }
 
     /// Reads an opcode that is not part of a key, and its data. Returns `None` if the caller gets no event for it.

@@ -183,7 +183,8 @@ pub(super) fn put(store: &mut Store<Value>, key: &[u8], content: &Content, limit
 }
 
 fn stream_of(entries: &[(StreamId, Vec<Vec<u8>>)], pending: &[(StreamId, Vec<u8>, u64)]) -> Stream {
-    let (mut stream, mut group) = (Stream::default(), Group::default());
+    let mut stream = Stream::default();
+    let mut group = Group::default();
     let limits = stream::Limits {
         bytes: 200,
         entries: 7,
@@ -240,7 +241,8 @@ fn write_store<S: Sink<Error = Infallible>>(
     write_key: WriteKey<'_, S>,
 ) {
     writer.aux(b"redis-ver", b"7.0.15").unwrap();
-    let (keys, with_ttl) = (store.len() as u64, store.with_ttl() as u64);
+    let keys = store.len() as u64;
+    let with_ttl = store.with_ttl() as u64;
     writer.select(0, keys, with_ttl).unwrap();
     let mut cursor = 0;
     loop {

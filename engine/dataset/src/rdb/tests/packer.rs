@@ -63,7 +63,8 @@ fn two_steps_write_the_same_file_as_one() {
             };
             let (mut writer, mut packer) = Writer::in_two_steps(options);
             writer.begin().unwrap();
-            let (mut file, mut keys) = (Vec::new(), 0);
+            let mut file = Vec::new();
+            let mut keys = 0;
             write_store(&mut writer, &store, &mut |writer, entry, usage| {
                 writer.key(entry, usage).unwrap();
                 keys += 1;

@@ -72,7 +72,8 @@ fn store() -> Store<Value> {
         stream.set_producers(remembered());
     }
     for key in ["expiring hash", "expiring set"] {
-        let (limits, hash) = (limits(), limits().hash.hasher.hash_one(key.as_bytes()));
+        let limits = limits();
+        let hash = limits.hash.hasher.hash_one(key.as_bytes());
         let mut entry = store.find_mut(hash, key.as_bytes()).unwrap();
         prepare_for_expire_times(&mut entry, &limits.set);
         for number in 0..EXPIRE_TIMES {
@@ -93,10 +94,12 @@ fn write_key(writer: &mut Writer<Pieces>, entry: EntryRef<'_, Value>, usage: Opt
     if !is_long(entry) {
         return writer.key(entry, usage).unwrap();
     }
-    let (mut long, mut from) = (writer.beside(), PartStart::BEGINNING);
+    let mut long = writer.beside();
+    let mut from = PartStart::BEGINNING;
     let mut parts = 1;
     while let Some(next) = long.key_part(entry, usage, from) {
-        (from, parts) = (next, parts + 1);
+        from = next;
+        parts = parts + 1;
     }
     assert!(parts > 1, "{} has one part", entry.key().escape_ascii());
     writer.append(long);

@@ -95,7 +95,8 @@ fn a_field_with_ids_is_for_the_next_key_only() {
         &file_by_hand(b"REDIS0010", &hex(&inner)),
         &limits(),
     );
-    let (mut with_ids, mut cursor) = (Vec::new(), 0);
+    let mut with_ids = Vec::new();
+    let mut cursor = 0;
     loop {
         cursor = store.scan(cursor, &mut |entry| {
             if stream_of(entry).producers().is_some() {

@@ -31,7 +31,8 @@ pub(super) struct GroupsReader {
 impl GroupsReader {
     /// Reads the data between the nodes and the groups of a stream of type `kind`.
     pub(super) fn begin(mut stream: Stream, kind: u8, input: &mut Input<'_>) -> StepResult<Self> {
-        let (len, last_id) = (input.length()?, id(input)?);
+        let len = input.length()?;
+        let last_id = id(input)?;
         let mut counters = Counters {
             len,
             last_id,
@@ -60,7 +61,8 @@ impl GroupsReader {
                 Some(reader) => reader,
                 None if self.left == 0 => return self.finish(input).map(Some),
                 None => {
-                    (self.left, steps) = (self.left - 1, steps - 1);
+                    self.left = self.left - 1;
+                    steps = steps - 1;
                     GroupReader::begin(self.kind, input)?
                 }
             };
@@ -209,7 +211,8 @@ impl GroupReader {
                 self.read_consumer(kind, input)?;
             } else if kind == value_types::STREAM_5 && !self.has_begun_released {
                 self.has_begun_released = true;
-                (self.consumer, self.ids_left) = (None, input.length()?);
+                self.consumer = None;
+                self.ids_left = input.length()?;
             } else if self.group.pending().len() == self.deliveries.len() {
                 return Ok(true);
             } else {

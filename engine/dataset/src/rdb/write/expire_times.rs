@@ -58,7 +58,8 @@ impl Encoder<'_> {
             self.length(len as u64);
         }
         let is_hash = kind_of(entry) == Kind::Hash;
-        let (until, buckets) = (self.written() + PART_BYTES, buckets_of(entry));
+        let until = self.written() + PART_BYTES;
+        let buckets = buckets_of(entry);
         let mut next = from;
         while next < buckets && self.written() < until {
             each_in_bucket(entry, next, self.hidden_until, |element, value, at| {

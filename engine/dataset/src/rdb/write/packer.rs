@@ -80,7 +80,8 @@ pub struct FilePacker {
 impl FilePacker {
     fn add(&mut self, piece: &[u8]) {
         let out = self.writer.encoder();
-        let (begin, end) = (self.at, self.at + piece.len() as u64);
+        let begin = self.at;
+        let end = self.at + piece.len() as u64;
         // Converts a position in the writer's whole output to an offset in `piece`.
         let offset = |at: u64| usize::try_from(at - begin).unwrap_or(usize::MAX);
         let mut length = Vec::new();
@@ -128,8 +129,10 @@ impl Packer for FilePacker {
     fn memory_for(&self, raw: &RawData) -> usize {
         // A buffer that grows to some length may get twice as much room.
         let growth = |capacity: usize, len: usize| (2 * len).saturating_sub(capacity);
-        let (state, notes) = (&self.writer.0, &self.long_texts);
-        let (piece, texts) = (raw.pieces.longest(), notes.iter().chain(&raw.long_texts));
+        let state = &self.writer.0;
+        let notes = &self.long_texts;
+        let piece = raw.pieces.longest();
+        let texts = notes.iter().chain(&raw.long_texts);
         let text = texts.map(|it| it.len).max().unwrap_or(0);
         let note_count =
             notes.capacity() + growth(notes.capacity(), notes.len() + raw.long_texts.len());

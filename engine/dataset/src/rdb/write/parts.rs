@@ -249,7 +249,8 @@ impl Writer<Pieces> {
             LongTexts::Compressed(_) => LongTexts::Compressed(Compressor::new()),
             LongTexts::Noted(_) => LongTexts::Noted(Vec::new()),
         };
-        (other.0.format, other.0.expired) = (self.0.format, self.0.expired);
+        other.0.format = self.0.format;
+        other.0.expired = self.0.expired;
         other.0.serves_clients = true;
         other
     }
@@ -272,7 +273,8 @@ impl Writer<Pieces> {
     pub fn append(&mut self, mut other: Self) {
         self.encoder().flush();
         other.encoder().flush();
-        let (own, other) = (&mut self.0, other.0);
+        let own = &mut self.0;
+        let other = other.0;
         if let (LongTexts::Noted(notes), LongTexts::Noted(more)) =
             (&mut own.long_texts, &other.long_texts)
         {

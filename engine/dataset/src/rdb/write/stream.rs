@@ -176,7 +176,8 @@ impl Encoder<'_> {
             let Some(consumer) = delivery.consumer else {
                 continue;
             };
-            let (consumer, ids_of) = (consumer as usize, &mut self.pending_ids);
+            let consumer = consumer as usize;
+            let ids_of = &mut self.pending_ids;
             if ids_of.len() <= consumer {
                 ids_of.resize(consumer + 1, Vec::new());
             }

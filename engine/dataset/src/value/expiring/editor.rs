@@ -100,7 +100,8 @@ impl Small {
             }
             Some(_) => {}
             None => {
-                let (end, element) = (self.pack.len(), Encoded::new(item_of(element)));
+                let end = self.pack.len();
+                let element = Encoded::new(item_of(element));
                 listpack::insert_all(&mut self.pack, end, &[element, value][..self.width]);
             }
         }

@@ -84,7 +84,8 @@ impl<'a> LiveView<'a> {
             Source::Packed(bytes, width) => {
                 let packed = Packed::new(bytes);
                 let mut expire_times = packed.expire_times().peekable();
-                let (mut at, mut index) = (packed.pack.begin(), 0);
+                let mut at = packed.pack.begin();
+                let mut index = 0;
                 while at < packed.pack.end() {
                     let (element, mut next) = packed.pack.step(at);
                     let mut value = Item::Bytes(&[]);
@@ -96,7 +97,8 @@ impl<'a> LiveView<'a> {
                     if is_live(expire_time) && !visit(element, value, expire_time) {
                         return;
                     }
-                    (at, index) = (next, index + 1);
+                    at = next;
+                    index = index + 1;
                 }
             }
             Source::Table(table) => {

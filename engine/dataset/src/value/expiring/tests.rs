@@ -237,7 +237,8 @@ fn a_few_random_fields_of_a_large_hash_need_no_pass_over_all() {
     rig.run(Step::Wait(5));
     let hash = HashRef::of(rig.store.find(1, b"k").unwrap()).unwrap();
     let mut rng = dovetail_base::rng::Rng::new(1);
-    let (mut draws, mut drawn) = (0, BTreeSet::new());
+    let mut draws = 0;
+    let mut drawn = BTreeSet::new();
     let mut random = || {
         draws += 1;
         rng.bits()
@@ -256,7 +257,8 @@ fn a_few_random_fields_of_a_large_hash_need_no_pass_over_all() {
     let HashRef::Live(view) = hash else {
         panic!("fields have expired");
     };
-    let (mut draws, mut all) = (0, Vec::new());
+    let mut draws = 0;
+    let mut all = Vec::new();
     let mut random = || {
         draws += 1;
         rng.bits()

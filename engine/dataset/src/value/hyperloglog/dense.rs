@@ -10,8 +10,10 @@ type Packed = [u8; 6];
 pub(super) fn raise(registers: &mut [u8], element: Element) -> bool {
     let (words, _) = registers.as_chunks_mut::<6>();
     let word = &mut words[element.register / 8];
-    let (bits, shift) = (load(*word), element.register % 8 * 6);
-    let (old, new) = (bits >> shift & 0x3f, u64::from(element.value));
+    let bits = load(*word);
+    let shift = element.register % 8 * 6;
+    let old = bits >> shift & 0x3f;
+    let new = u64::from(element.value);
     if old >= new {
         return false;
     }

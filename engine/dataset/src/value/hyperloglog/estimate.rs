@@ -31,7 +31,8 @@ impl Histogram {
 
     /// Counts the registers with each value.
     pub(super) fn of(values: &[u8]) -> Self {
-        let (mut histogram, mut left) = (Self::default(), values.len());
+        let mut histogram = Self::default();
+        let mut left = values.len();
         // One pass for each value is fast, because SIMD instructions compare many registers at once.
         for value in 0..64 {
             let count = registers::count(values, value);
@@ -71,7 +72,8 @@ fn sigma(mut x: f64) -> f64 {
     if x >= 1.0 {
         return f64::INFINITY;
     }
-    let (mut factor, mut sum) = (1.0, x);
+    let mut factor = 1.0;
+    let mut sum = x;
     loop {
         x *= x;
         let before = sum;
@@ -89,7 +91,8 @@ fn tau(mut x: f64) -> f64 {
     if x <= 0.0 || x >= 1.0 {
         return 0.0;
     }
-    let (mut factor, mut sum) = (1.0, 1.0 - x);
+    let mut factor = 1.0;
+    let mut sum = 1.0 - x;
     loop {
         x = x.sqrt();
         let before = sum;

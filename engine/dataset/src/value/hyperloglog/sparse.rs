@@ -35,7 +35,8 @@ pub struct Run {
 
 impl fmt::Display for Run {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (value, registers) = (self.value, self.registers);
+        let value = self.value;
+        let registers = self.registers;
         match (value, self.bytes) {
             (0, 1) => write!(out, "z:{registers}"),
             (0, _) => write!(out, "Z:{registers}"),
@@ -77,7 +78,8 @@ pub(super) fn each_run(
     bytes: &[u8],
     mut each: impl FnMut(Range<usize>, u8),
 ) -> Result<(), Corrupted> {
-    let (mut at, mut register) = (0, 0);
+    let mut at = 0;
+    let mut register = 0;
     while at < bytes.len() {
         let run = Run::read(&bytes[at..]).ok_or(Corrupted)?;
         let end = register + run.registers;
@@ -85,7 +87,8 @@ pub(super) fn each_run(
             return Err(Corrupted);
         }
         each(register..end, run.value);
-        (at, register) = (at + run.bytes, end);
+        at = at + run.bytes;
+        register = end;
     }
     match register {
         REGISTERS => Ok(()),
@@ -113,7 +116,9 @@ impl Place {
 /// the two runs before it, and its own.
 fn find(bytes: &[u8], from: Place, register: usize) -> Result<(Run, [Place; 3]), Corrupted> {
     debug_assert!(from.register <= register, "the search begins too late");
-    let (mut before_previous, mut previous, mut place) = (from, from, from);
+    let mut before_previous = from;
+    let mut previous = from;
+    let mut place = from;
     loop {
         let run = Run::read(&bytes[place.at..]).ok_or(Corrupted)?;
         let end = place.register + run.registers;
@@ -124,8 +129,10 @@ fn find(bytes: &[u8], from: Place, register: usize) -> Result<(Run, [Place; 3]),
             }
             return Ok((run, [before_previous, previous, place]));
         }
-        (before_previous, previous) = (previous, place);
-        (place.at, place.register) = (place.at + run.bytes, end);
+        before_previous = previous;
+        previous = place;
+        place.at = place.at + run.bytes;
+        place.register = end;
     }
 }
 

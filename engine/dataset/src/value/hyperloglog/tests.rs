@@ -43,7 +43,8 @@ fn the_bytes_are_those_of_redis() {
 
 #[test]
 fn estimates_are_those_of_redis() {
-    let (mut bytes, mut from) = (EMPTY.to_vec(), 1);
+    let mut bytes = EMPTY.to_vec();
+    let mut from = 1;
     assert_eq!(read(&bytes).estimate(), Ok(0));
     for (count, estimate) in [
         (10, 10),
@@ -150,7 +151,8 @@ fn elements() -> impl Strategy<Value = Vec<Element>> {
 proptest! {
     #[test]
     fn both_forms_have_the_same_registers(elements in elements()) {
-        let (mut sparse, mut dense) = (EMPTY.to_vec(), read(EMPTY).to_dense().unwrap());
+        let mut sparse = EMPTY.to_vec();
+        let mut dense = read(EMPTY).to_dense().unwrap();
         let mut wanted = vec![0; REGISTERS];
         for element in &elements {
             add(&mut sparse, [*element].into_iter());
@@ -172,7 +174,8 @@ proptest! {
         source in elements(),
         limit in 16_usize..200,
     ) {
-        let (mut one, mut other) = (EMPTY.to_vec(), EMPTY.to_vec());
+        let mut one = EMPTY.to_vec();
+        let mut other = EMPTY.to_vec();
         add(&mut one, target.into_iter());
         add(&mut other, source.into_iter());
         let mut union = Union::default();

@@ -95,7 +95,8 @@ impl List {
     /// Compresses or decompresses nodes as `list-compress-depth` requires. Call it after nodes were added, removed
     /// or changed at the ends, or at index `touched`.
     fn update_compression(&mut self, touched: Option<usize>, limits: Limits) {
-        let (depth, count) = (limits.compress_depth, self.nodes.len());
+        let depth = limits.compress_depth;
+        let count = self.nodes.len();
         if depth == 0 {
             return;
         }
@@ -340,7 +341,9 @@ pub(super) fn remove_at(buffer: &mut impl Splice, matching: &[usize]) {
     }
     let pack = Listpack::new(buffer.bytes());
     let mut kept = EMPTY.to_vec();
-    let (mut at, mut index, mut next) = (pack.begin(), 0, 0);
+    let mut at = pack.begin();
+    let mut index = 0;
+    let mut next = 0;
     while at < pack.end() {
         let end = pack.next(at);
         if matching.get(next) == Some(&index) {
@@ -348,7 +351,8 @@ pub(super) fn remove_at(buffer: &mut impl Splice, matching: &[usize]) {
         } else {
             kept.extend_from_slice(&pack.as_bytes()[at..end]);
         }
-        (at, index) = (end, index + 1);
+        at = end;
+        index = index + 1;
     }
     debug_assert_eq!(
         next,

@@ -323,7 +323,9 @@ fn positions_equal(
     len: usize,
     walk: impl FnOnce(&mut dyn FnMut(Item<'_>) -> bool),
 ) -> Vec<usize> {
-    let (wanted, mut found, mut step) = (item_of(word), Vec::new(), 0);
+    let wanted = item_of(word);
+    let mut found = Vec::new();
+    let mut step = 0;
     walk(&mut |item| {
         step += 1;
         if item == wanted {

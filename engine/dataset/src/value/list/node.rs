@@ -209,7 +209,8 @@ impl Node {
         let count = self.count - index;
         let rest = self.edit(|buffer| {
             let pack = Listpack::new(buffer.bytes());
-            let (at, end) = (pack.seek(index), pack.end());
+            let at = pack.seek(index);
+            let end = pack.end();
             let mut rest = EMPTY.to_vec();
             rest.extend_from_slice(&buffer.bytes()[at..end]);
             listpack::set_count(&mut rest, count);
@@ -278,7 +279,8 @@ impl DoubleEndedBuffer {
         let mut wider = Vec::with_capacity(gap + len);
         wider.resize(gap, 0);
         wider.extend_from_slice(&self.bytes[self.start..]);
-        (self.bytes, self.start) = (wider, gap);
+        self.bytes = wider;
+        self.start = gap;
     }
 }
 

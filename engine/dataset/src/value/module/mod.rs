@@ -105,7 +105,8 @@ impl ModuleTypes {
         items: Vec<ModuleItem>,
         out: &mut Vec<u8>,
     ) -> Result<BuiltValue, Damaged> {
-        let (name, version) = (id.name(), id.version());
+        let name = id.name();
+        let version = id.version();
         let mut types = self.0.iter();
         let value = match types.find(|it| it.name == name && it.versions.contains(&version)) {
             None => Box::new(Opaque::new(id, items)),

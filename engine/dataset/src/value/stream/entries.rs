@@ -58,7 +58,8 @@ impl<'a> Iterator for ReverseEntries<'a> {
                 Some(tail) => tail,
                 None => self.nodes.next_back()?.1,
             };
-            let (from, to) = (self.from, self.to);
+            let from = self.from;
+            let to = self.to;
             let inside = next.entries().take_while(|entry| entry.id <= to);
             self.current.extend(inside.filter(|entry| entry.id >= from));
         }

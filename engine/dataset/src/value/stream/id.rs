@@ -61,8 +61,10 @@ impl StreamId {
     #[must_use]
     #[inline]
     pub fn text(self) -> IdText {
-        let (ms, seq) = (Digits::of_u64(self.ms), Digits::of_u64(self.seq));
-        let (ms, seq) = (ms.as_bytes(), seq.as_bytes());
+        let ms = Digits::of_u64(self.ms);
+        let seq = Digits::of_u64(self.seq);
+        let ms = ms.as_bytes();
+        let seq = seq.as_bytes();
         let mut buffer = [0; TEXT_MAX];
         let len = ms.len() + 1 + seq.len();
         buffer[..ms.len()].copy_from_slice(ms);

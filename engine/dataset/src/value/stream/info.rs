@@ -9,8 +9,9 @@ impl Stream {
     /// How many entries were ever added up to and including `id`; `None` if that is unknown.
     #[must_use]
     pub(crate) fn entries_until(&self, id: StreamId) -> Option<u64> {
-        let (added, first, deleted) =
-            (self.entries_added(), self.first_id(), self.max_deleted_id());
+        let added = self.entries_added();
+        let first = self.first_id();
+        let deleted = self.max_deleted_id();
         if added == 0 {
             return Some(0);
         }
@@ -48,7 +49,8 @@ impl Stream {
         if added == 0 || self.is_empty() {
             return Some(0);
         }
-        let (at, first) = (group.last_delivered, self.first_id());
+        let at = group.last_delivered;
+        let first = self.first_id();
         if at < first && self.max_deleted_id() < first {
             return Some(self.len());
         }

@@ -177,7 +177,8 @@ impl Stream {
 
     /// Makes the next entry begin a new node.
     fn finish_tail(&mut self) {
-        let (last, tail) = (self.last_added(), std::mem::take(&mut self.tail));
+        let last = self.last_added();
+        let tail = std::mem::take(&mut self.tail);
         if !tail.is_empty() {
             self.full.insert(last, tail);
         }
@@ -260,7 +261,8 @@ impl Stream {
         self.extra();
         let before = self.len;
         while let Some((last, node)) = self.front() {
-            let (first, live) = (node.first, node.len());
+            let first = node.first;
+            let live = node.len();
             let whole = match threshold {
                 Threshold::MaxLen(most) => self.len - live >= most,
                 Threshold::MinId(lowest) => last < lowest,

@@ -169,7 +169,8 @@ impl Node {
     /// share.
     pub(super) fn start<'w>(&mut self, words: impl ExactSizeIterator<Item = &'w [u8]> + Clone) {
         let fields = words.len() as u64 / 2;
-        let (names, values) = (words.clone().step_by(2), words.skip(1).step_by(2));
+        let names = words.clone().step_by(2);
+        let values = words.skip(1).step_by(2);
         let texts: usize = names.clone().map(text_len).sum();
         let bytes = BEGIN_BYTES + number::len(fields) + texts + length_bytes(values.clone());
         let mut data = Vec::with_capacity(bytes);
@@ -308,7 +309,8 @@ impl Node {
             debug_assert_eq!(self.live, 0, "an entry was lost");
             return;
         };
-        let (first, begin) = (next.entry.id, next.at);
+        let first = next.entry.id;
+        let begin = next.at;
         let shared_end = self.shared_end();
         self.first = first;
         // Free the memory when half of it is unused, so that each byte is moved once on average.
@@ -326,7 +328,8 @@ impl Node {
     /// Cuts off the deleted entries that follow the last live one. Returns the id of the last live entry;
     /// [`StreamId::MIN`] if there is none.
     pub(super) fn forget_deleted_end(&mut self) -> StreamId {
-        let (mut last, mut end) = (StreamId::MIN, None);
+        let mut last = StreamId::MIN;
+        let mut end = None;
         for stored in self.stored() {
             if stored.is_deleted {
                 end = end.or(Some(stored.at))
@@ -547,7 +550,9 @@ impl<'a> Entry<'a> {
     /// The names and values of all fields.
     #[inline]
     pub fn fields(&self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
-        let (mut names, mut lengths, mut texts) = (self.names, self.lengths, self.texts);
+        let mut names = self.names;
+        let mut lengths = self.lengths;
+        let mut texts = self.texts;
         let mut next_text = move || {
             let len = usize::try_from(take(&mut lengths)).unwrap_or(usize::MAX);
             let (text, rest) = texts.split_at(len);

@@ -30,7 +30,8 @@ pub(super) fn take(bytes: &mut &[u8]) -> u64 {
 }
 
 fn take_long(bytes: &mut &[u8]) -> u64 {
-    let (mut number, mut shift) = (0, 0);
+    let mut number = 0;
+    let mut shift = 0;
     loop {
         let byte = bytes[0];
         *bytes = &bytes[1..];

@@ -37,7 +37,8 @@ impl Stream {
         }
         let len = self.full.values().chain([&self.tail]).map(Node::len).sum();
         let extra = self.extra();
-        (extra.last_added, extra.producers) = (last_added, producers);
+        extra.last_added = last_added;
+        extra.producers = producers;
         if extra.entries_added == len
             && extra.max_deleted_id == StreamId::MIN
             && extra.last_added.is_none()

@@ -259,11 +259,14 @@ impl Producers {
     pub(super) fn unpack(packed: &mut &[u8]) -> Self {
         let [secs, ids] = [(); 2].map(|()| take(packed).try_into().unwrap_or(u32::MAX));
         let mut all = Self::new(Retention { secs, ids });
-        (all.added, all.duplicates) = (take(packed), take(packed));
+        all.added = take(packed);
+        all.duplicates = take(packed);
         for _ in 0..take(packed) {
             all.edit(take_text(packed), |producer| {
                 for _ in 0..take(packed) {
-                    let (id, ms, entry) = (take_text(packed), take(packed), take_id(packed));
+                    let id = take_text(packed);
+                    let ms = take(packed);
+                    let entry = take_id(packed);
                     producer.remember(id.into(), Added { ms, entry });
                 }
             });
@@ -381,7 +384,8 @@ mod tests {
 
     #[test]
     fn packed_ids_keep_their_age() {
-        let (mut producers, mut packed) = (producers(2, 10), Vec::new());
+        let mut producers = producers(2, 10);
+        let mut packed = Vec::new();
         producers.remember(b"p", b"a", id(4000), 4000);
         producers.remember(b"p", b"b", id(90_000), 5000);
         producers.remember(b"q", b"a", id(90_001), 5500);
@@ -464,10 +468,12 @@ mod tests {
         for number in 0..25_u8 {
             producers.remember(&[number % 5], &[number], id(1), 0);
         }
-        let (mut budget, mut steps) = (10, 0);
+        let mut budget = 10;
+        let mut steps = 0;
         while !producers.is_empty() {
             producers.drain(&mut budget);
-            (budget, steps) = (10, steps + 1);
+            budget = 10;
+            steps = steps + 1;
         }
         assert_eq!((producers.ids(), steps), (0, 3));
     }

@@ -99,7 +99,8 @@ fn add_producers(producers: &Producers, now_ms: u64, out: &mut dyn CommandSink) 
 
 /// Writes the XSETID that sets the last id and the number of added entries. `more`: further arguments.
 fn set_counters(stream: &Stream, last: StreamId, more: &[&[u8]], out: &mut dyn CommandSink) {
-    let (last, added) = (last.text(), digits(stream.entries_added()));
+    let last = last.text();
+    let added = digits(stream.entries_added());
     let counters = [last.as_bytes(), b"ENTRIESADDED", added.as_bytes()];
     out.command(&words("XSETID", &[&counters[..], more].concat()));
 }
@@ -151,7 +152,8 @@ fn add_groups(
         if let Some(next) = add_to_group(name, group, place, &mut left, out) {
             return StreamPart::Group(number, next);
         }
-        (place, left) = (GroupPart::Consumers(0), left.saturating_sub(1));
+        place = GroupPart::Consumers(0);
+        left = left.saturating_sub(1);
     }
     out.command(&words("XTRIM", &[b"MAXLEN", b"0"]));
     out.command(&words("XSETID", &[b"0-0"]));
@@ -208,8 +210,10 @@ fn create_group(name: &[u8], group: &Group, out: &mut dyn CommandSink) {
 
 /// Writes the XCLAIM that gives a pending entry to its consumer.
 fn claim(name: &[u8], group: &Group, pending: Pending, out: &mut dyn CommandSink) {
-    let (id, delivery) = (pending.id.text(), pending.delivery);
-    let (time, count) = (digits(delivery.time_ms), digits(delivery.count));
+    let id = pending.id.text();
+    let delivery = pending.delivery;
+    let time = digits(delivery.time_ms);
+    let count = digits(delivery.count);
     out.command(&[
         text(b"XCLAIM"),
         Word::Key,

@@ -168,7 +168,8 @@ impl Stream {
         foreign::examine(pack, &|_| false, &mut |_| {})?;
         self.finish_tail();
         let mut elements = Elements(Listpack::new(pack).iter());
-        let (live, deleted) = (elements.count()?, elements.count()?);
+        let live = elements.count()?;
+        let deleted = elements.count()?;
         let fields = elements.count()?;
         let mut names = Vec::new();
         for _ in 0..fields {

@@ -70,7 +70,8 @@ fn reloaded(stream: &Stream) -> Stream {
 
 /// Copies the stream as the store for cold values does.
 fn repacked(stream: &Stream) -> Stream {
-    let (mut copy, mut packed) = (Stream::default(), Vec::new());
+    let mut copy = Stream::default();
+    let mut packed = Vec::new();
     let counters = Counters {
         len: 0,
         ..counters(stream)
@@ -184,7 +185,8 @@ proptest! {
         (from, to) in (any::<usize>(), any::<usize>()),
     ) {
         let limits = Limits { bytes, entries };
-        let (mut stream, mut model) = (Stream::default(), BTreeMap::new());
+        let mut stream = Stream::default();
+        let mut model = BTreeMap::new();
         for step in steps {
             run(&mut stream, &mut model, step, limits);
             stream.check();
@@ -194,7 +196,8 @@ proptest! {
         let all: Vec<_> = stream.range(StreamId::MIN, StreamId::MAX).map(owned).collect();
         prop_assert_eq!(&all, &model.clone().into_iter().collect::<Vec<_>>());
         let id = |at: usize| model.keys().nth(at % (model.len() + 1)).copied().unwrap_or(StreamId::MAX);
-        let (from, to) = (id(from), id(to));
+        let from = id(from);
+        let to = id(to);
         let inside = |id: &StreamId| from <= *id && *id <= to;
         let expected: Vec<_> = model.iter().filter(|(id, _)| inside(id)).map(|(id, _)| *id).collect();
         let found: Vec<_> = stream.range(from, to).map(|entry| entry.id).collect();
@@ -210,7 +213,8 @@ proptest! {
         bytes in prop_oneof![Just(0u64), 30u64..600],
         entries in 0u64..12,
     ) {
-        let (mut stream, mut model) = (Stream::default(), BTreeMap::new());
+        let mut stream = Stream::default();
+        let mut model = BTreeMap::new();
         let nodes = |it: &Stream| format!("{:?}", (&it.full, &it.tail, it.last_added()));
         for step in steps {
             run(&mut stream, &mut model, step, Limits { bytes, entries });

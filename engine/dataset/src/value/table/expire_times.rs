@@ -93,7 +93,8 @@ impl Table {
         let Some(expire_times) = &mut self.expire_times else {
             return;
         };
-        let (hasher, fields) = (&self.hasher, &mut self.fields);
+        let hasher = &self.hasher;
+        let fields = &mut self.fields;
         let rehash = |element: &[u8]| hasher.hash_one(element);
         expire_times.remove_range(0..due, &rehash, &mut |element, _| {
             seen(element);

@@ -73,7 +73,8 @@ impl Zset {
     /// Sets the score of `member`, which must not be NaN. Returns its previous score, if it had one.
     #[inline]
     pub fn insert(&mut self, member: &[u8], score: f64) -> Option<f64> {
-        let (hasher, hash) = (&self.hasher, self.hash(member));
+        let hasher = &self.hasher;
+        let hash = self.hash(member);
         let rehash = |member: &[u8]| hasher.hash_one(member);
         self.ranked.insert(hash, member, score, &rehash)
     }
@@ -81,7 +82,8 @@ impl Zset {
     /// Removes `member` and returns its score.
     #[inline]
     pub fn remove(&mut self, member: &[u8]) -> Option<f64> {
-        let (hasher, hash) = (&self.hasher, self.hash(member));
+        let hasher = &self.hasher;
+        let hash = self.hash(member);
         let rehash = |member: &[u8]| hasher.hash_one(member);
         self.ranked.remove(hash, member, &rehash)
     }

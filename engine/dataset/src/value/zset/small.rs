@@ -146,7 +146,8 @@ impl<'a> Pairs<'a> {
 
     /// The position at which a member with this score belongs.
     fn insert_position(self, score: f64, member: &[u8]) -> usize {
-        let (mut at, end) = (self.0.begin(), self.0.end());
+        let mut at = self.0.begin();
+        let end = self.0.end();
         // Shortcut for members that are added in ascending order.
         if at < end && compare(self.pair_before(end).0, score, member) == Ordering::Less {
             return end;
@@ -186,7 +187,8 @@ pub(super) fn insert(buffer: &mut impl Splice, member: &[u8], score: f64) -> Opt
         add(buffer, member, score);
         return None;
     };
-    let (before, end) = (pairs.score_at(at), pairs.pair(at).1);
+    let before = pairs.score_at(at);
+    let end = pairs.pair(at).1;
     if before == score {
         return Some(before);
     }
@@ -236,7 +238,8 @@ pub(in crate::value) fn push(buffer: &mut impl Splice, member: &[u8], score: f64
 pub(super) fn remove(buffer: &mut impl Splice, member: &[u8]) -> Option<f64> {
     let pairs = Pairs::new(buffer.bytes());
     let at = pairs.find(member)?;
-    let (score, end) = (pairs.score_at(at), pairs.pair(at).1);
+    let score = pairs.score_at(at);
+    let end = pairs.pair(at).1;
     listpack::remove(buffer, at, end, 2);
     Some(score)
 }
@@ -245,6 +248,7 @@ pub(super) fn remove(buffer: &mut impl Splice, member: &[u8]) -> Option<f64> {
 pub(super) fn remove_range(buffer: &mut impl Splice, ranks: Range<usize>) {
     let pack = Pairs::new(buffer.bytes()).0;
     debug_assert!(ranks.end <= pairs_in(pack), "there are no ranks {ranks:?}");
-    let (from, to) = (pack.seek(2 * ranks.start), pack.seek(2 * ranks.end));
+    let from = pack.seek(2 * ranks.start);
+    let to = pack.seek(2 * ranks.end);
     listpack::remove(buffer, from, to, 2 * ranks.len());
 }

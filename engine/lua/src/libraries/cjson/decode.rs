@@ -354,7 +354,11 @@ fn exponent_end(text: &[u8], at: usize, letter: u8) -> usize {
 
 /// Parses hexadecimal digits with an optional fraction and binary exponent.
 fn hexadecimal(text: &[u8]) -> Option<(f64, usize)> {
-    let (mut value, mut scale, mut at, mut any, mut seen_point) = (0.0, 0_i32, 0, false, false);
+    let mut value = 0.0;
+    let mut scale = 0_i32;
+    let mut at = 0;
+    let mut any = false;
+    let mut seen_point = false;
     while let Some(byte) = text.get(at) {
         if let Some(digit) = char::from(*byte).to_digit(16) {
             value = value * 16.0 + f64::from(digit);

@@ -116,7 +116,8 @@ impl Writer<'_> {
 
     /// The length of `table` if it is encoded as a JSON array; `None` if as an object, as an empty table is.
     fn array_len(&self, table: &Table) -> mlua::Result<Option<usize>> {
-        let (mut max, mut items) = (0_i64, 0_i64);
+        let mut max = 0_i64;
+        let mut items = 0_i64;
         for pair in table.pairs::<Value, Value>() {
             let is_index = |key: &f64| (1.0..=2_147_483_647.0).contains(key) && key.fract() == 0.0;
             let Some(key) = double(&pair?.0).filter(is_index) else {
@@ -125,7 +126,8 @@ impl Writer<'_> {
             max = max.max(crate::convert::truncated(key));
             items += 1;
         }
-        let (ratio, safe) = (self.settings.sparse_ratio, self.settings.sparse_safe);
+        let ratio = self.settings.sparse_ratio;
+        let safe = self.settings.sparse_safe;
         if ratio > 0 && max > items.saturating_mul(ratio) && max > safe {
             if !self.settings.convert_sparse {
                 return Err(self.encode_error("table", "excessively sparse array"));

@@ -44,7 +44,9 @@ pub(crate) fn long_texts(lua: &Lua) -> mlua::Result<Table> {
 
 /// `string.rep`.
 pub(super) fn repeat(call: &Call<'_>) -> mlua::Result<LuaString> {
-    let (lua, text, times) = (call.lua, call.string(0)?, as_count(call.number(1)?));
+    let lua = call.lua;
+    let text = call.string(0)?;
+    let times = as_count(call.number(1)?);
     let len = text.len().saturating_mul(times);
     // The text exists twice for a moment: here, and as a string of Lua.
     if len.saturating_mul(2) > memory_left(lua)? {
@@ -126,7 +128,9 @@ fn nothing() -> MultiValue {
 
 /// `string.find`.
 fn find(call: &Call<'_>) -> mlua::Result<MultiValue> {
-    let (lua, text, pattern) = (call.lua, call.string(0)?, call.string(1)?);
+    let lua = call.lua;
+    let text = call.string(0)?;
+    let pattern = call.string(1)?;
     let from = beginning(call, text.len())?;
     let mut signs = pattern.iter().take_while(|byte| **byte != 0);
     let is_plain = !matches!(call.given(3), None | Some(Value::Boolean(false)))
@@ -146,7 +150,9 @@ fn find(call: &Call<'_>) -> mlua::Result<MultiValue> {
 
 /// `string.match`.
 fn first_match(call: &Call<'_>) -> mlua::Result<MultiValue> {
-    let (lua, text, pattern) = (call.lua, call.string(0)?, call.string(1)?);
+    let lua = call.lua;
+    let text = call.string(0)?;
+    let pattern = call.string(1)?;
     let from = beginning(call, text.len())?;
     let mut matcher = Matcher::new(lua, &text, &pattern, true);
     match matcher.search(from)? {
@@ -161,7 +167,8 @@ fn next_match(
     lua: &Lua,
     (text, pattern, from, may_anchor): (LuaString, LuaString, usize, bool),
 ) -> mlua::Result<MultiValue> {
-    let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
+    let text = text.as_bytes();
+    let pattern = pattern.as_bytes();
     let mut matcher = Matcher::new(lua, &text, &pattern, may_anchor);
     if matcher.is_anchored() && from > 0 {
         return Ok(MultiValue::new());
@@ -175,14 +182,18 @@ fn next_match(
 
 /// `string.gsub`, if the replacement is a string.
 fn substitute(call: &Call<'_>) -> mlua::Result<(LuaString, usize)> {
-    let (lua, text, pattern) = (call.lua, call.string(0)?, call.string(1)?);
+    let lua = call.lua;
+    let text = call.string(0)?;
+    let pattern = call.string(1)?;
     let limit = limit(call)?;
     let Ok(replacement) = call.string(2) else {
         return Err(call.bad(3, "string/function/table expected"));
     };
     let mut matcher = Matcher::new(lua, &text, &pattern, true);
     let mut out = Vec::with_capacity(text.len());
-    let (mut copied, mut from, mut count) = (0, 0, 0);
+    let mut copied = 0;
+    let mut from = 0;
+    let mut count = 0;
     while count < limit
         && let Some(found) = matcher.search(from)?
     {
@@ -205,7 +216,8 @@ fn substitute(call: &Call<'_>) -> mlua::Result<(LuaString, usize)> {
             matcher.count(1 + out.len() - before)?;
         }
         matcher.count(1)?;
-        (copied, from) = (found.end, found.end + usize::from(found.is_empty()));
+        copied = found.end;
+        from = found.end + usize::from(found.is_empty());
         count += 1;
         if matcher.is_anchored() {
             break;

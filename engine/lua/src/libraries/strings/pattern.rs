@@ -325,7 +325,8 @@ fn class_end(pattern: &[u8], start: usize) -> Result<usize, &'static str> {
 
 /// An upper bound for the number of items in a pattern that can cause backtracking.
 pub(super) fn choices(pattern: &[u8]) -> usize {
-    let (mut at, mut choices) = (0, 0);
+    let mut at = 0;
+    let mut choices = 0;
     let last = pattern.iter().rposition(|byte| *byte != b')').unwrap_or(0);
     while at < pattern.len() {
         // Nothing can fail after the last item, so it never backtracks.

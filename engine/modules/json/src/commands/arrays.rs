@@ -35,7 +35,8 @@ pub(super) fn arrinsert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Inserts the values of the request before `index`, or appends them if there is none.
 fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, index: Option<i64>) -> Outcome {
     let (first, event) = index.map_or((3, "json.arrappend"), |_| (4, "json.arrinsert"));
-    let (mut elements, mut depth) = (Vec::new(), 0);
+    let mut elements = Vec::new();
+    let mut depth = 0;
     for arg in args.iter_from(first) {
         let value = parse_json(ctx, arg, "")?;
         elements.extend_from_slice(&value.bytes);
@@ -64,7 +65,8 @@ fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, index: Option<i64>) -> Outcome {
 
 /// Replies: the new lengths.
 pub(super) fn arrtrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (start, stop) = (parse_index(args.get(3))?, parse_index(args.get(4))?);
+    let start = parse_index(args.get(3))?;
+    let stop = parse_index(args.get(4))?;
     let key = ctx.key(args.get(1));
     let targets = Targets::find(ctx, args, &key, args.get(2))?;
     targets.afford_lookups()?;
@@ -136,7 +138,8 @@ fn pack_without(value: ValueRef<'_>, mut removals: &[Edit<'_>], depth: usize, ou
     if removals.is_empty() {
         return value.pack(out);
     }
-    let (is_object, start) = (value.view() == View::Object, packed::open(out));
+    let is_object = value.view() == View::Object;
+    let start = packed::open(out);
     for (position, (name, child)) in value.children().enumerate() {
         let own;
         (own, removals) =
@@ -200,7 +203,8 @@ mod tests {
     fn a_popped_element_is_packed_without_copying_what_is_popped_inside_it() {
         let packed = |json: &str| parse(json, DEPTH_MAX).unwrap().bytes;
         let json = format!(r#"{{"a":[1,"{}",2]}}"#, "x".repeat(100_000));
-        let (element, mut out) = (Document::new(&packed(&json)), Vec::new());
+        let element = Document::new(&packed(&json));
+        let mut out = Vec::new();
         let removal = Edit::below(&[7, 0], 1, Action::Remove(1));
         pack_without(element.root(), &[removal], 1, &mut out);
         assert_eq!(out, packed(r#"{"a":[1,2]}"#));

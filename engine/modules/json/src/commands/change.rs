@@ -131,7 +131,8 @@ impl<'a> Targets<'a> {
         mut step: impl FnMut(Match<'a>, Option<&R>, &mut Vec<Edit<'e>>) -> Result<Option<R>, CmdError>,
     ) -> Result<Plan<'e, R>, CmdError> {
         let repeats = self.repeats();
-        let (mut results, mut edits) = (Vec::<Option<R>>::new(), Vec::new());
+        let mut results = Vec::<Option<R>>::new();
+        let mut edits = Vec::new();
         for (index, found) in self.matches.into_iter().enumerate() {
             let previous = repeats.get(index).and_then(|it| results[(*it)?].as_ref());
             results.push(step(found, previous, &mut edits)?);
@@ -146,7 +147,10 @@ impl<'a> Targets<'a> {
 
     /// Returns for each match the index of the previous match of the same value. May be empty if there are none.
     fn repeats(&self) -> Vec<Option<usize>> {
-        if (self.matches).is_sorted_by(|one, next| one.location < next.location) {
+        if self
+            .matches
+            .is_sorted_by(|one, next| one.location < next.location)
+        {
             return Vec::new();
         }
         let mut last_seen = BTreeMap::new();

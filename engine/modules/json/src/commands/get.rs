@@ -75,7 +75,8 @@ impl<'a> GetRequest<'a> {
 /// Replies: JSON text. For several paths it is an object whose names are the paths.
 pub(super) fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = GetRequest::read(ctx, args)?;
-    let (key, limit) = (ctx.key(args.get(1)), text_limit(ctx));
+    let key = ctx.key(args.get(1));
+    let limit = text_limit(ctx);
     let path = parse_path(request.first_path.unwrap_or(DEFAULT_PATH));
     if request.is_plain()
         && let Ok(path) = &path
@@ -205,7 +206,8 @@ fn get_expanded(
 /// exceeded limit is an error of the whole command: a null would say that nothing matches.
 pub(super) fn mget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let last = args.len() - 1;
-    let (path, limit) = (Path::parse(utf8(args.get(last))?), text_limit(ctx));
+    let path = Path::parse(utf8(args.get(last))?);
+    let limit = text_limit(ctx);
     let budget = budget_of(ctx, args);
     let mark = ctx.reply.buf.mark();
     let mut failure = None;

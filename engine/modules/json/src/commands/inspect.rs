@@ -42,7 +42,8 @@ fn describe(
     steps: fn(ValueRef<'_>) -> usize,
     write: &dyn Fn(&mut Reply<'_>, ValueRef<'_>) -> bool,
 ) -> Outcome {
-    let (key, word) = (ctx.key(args.get(1)), path_word(args));
+    let key = ctx.key(args.get(1));
+    let word = path_word(args);
     let budget = budget_of(ctx, args);
     read(ctx, &key, &mut |root, reply| {
         let Some(root) = root else {
@@ -177,7 +178,9 @@ pub(super) fn arrindex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
         let position = match array.0 {
             Form::Packed(_) => search(array),
-            Form::Large(large) => *(searched.borrow_mut().entry(std::ptr::from_ref(large)))
+            Form::Large(large) => *searched
+                .borrow_mut()
+                .entry(std::ptr::from_ref(large))
                 .or_insert_with(|| search(array)),
         };
         match position {
@@ -202,7 +205,8 @@ fn reply_type(reply: &mut Reply<'_>, value: ValueRef<'_>) {
 
 /// Replies: the names of the types. RESP3 has one more array around that reply.
 pub(super) fn type_of(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (key, word) = (ctx.key(args.get(1)), path_word(args));
+    let key = ctx.key(args.get(1));
+    let word = path_word(args);
     let budget = budget_of(ctx, args);
     read(ctx, &key, &mut |root, reply| {
         let mut answer = |values: Option<&[ValueRef<'_>]>| {

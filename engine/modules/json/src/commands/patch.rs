@@ -34,14 +34,16 @@ impl<'p> Patch<'p> {
         change::sort(&mut matches);
         // Merging a patch a second time changes nothing.
         matches.dedup_by(|one, other| one.location == other.location);
-        let (mut edits, mut rest) = (Vec::new(), &matches[..]);
+        let mut edits = Vec::new();
+        let mut rest = &matches[..];
         while let [outer, later @ ..] = rest {
             let mut location = outer.location.clone();
             let inner;
             (inner, rest) =
                 later.split_at(later.partition_point(|it| it.location.starts_with(&location)));
             if inner.is_empty() {
-                let (patch, stripped) = (self.bytes, &self.stripped);
+                let patch = self.bytes;
+                let stripped = &self.stripped;
                 merge(outer.value, patch, stripped, &mut location, &mut edits);
             } else {
                 let action = Action::Set(self.merge_nested(outer, inner).into());
@@ -61,7 +63,8 @@ impl<'p> Patch<'p> {
             let Some(found) = find_again(outer.value, old_location, copy.root()) else {
                 continue;
             };
-            let (value, mut location) = (found.value, found.location);
+            let value = found.value;
+            let mut location = found.location;
             let mut edits = Vec::new();
             merge(value, self.bytes, &self.stripped, &mut location, &mut edits);
             edit::sort(&mut edits);
@@ -115,10 +118,13 @@ fn merge<'p>(
     edits: &mut Vec<Edit<'p>>,
 ) {
     if target.view() != View::Object || packed::shape(patch) != Some(Shape::Object) {
-        let (location, action) = (location.clone(), Action::Set(stripped.into()));
+        let location = location.clone();
+        let action = Action::Set(stripped.into());
         return edits.push(Edit { location, action });
     }
-    let (mut kept, mut added, edits_before) = (Run::of(stripped), Vec::new(), edits.len());
+    let mut kept = Run::of(stripped);
+    let mut added = Vec::new();
+    let edits_before = edits.len();
     for member in Run::of(patch) {
         let new = (!is_null(member.value)).then(|| kept.next()).flatten();
         match (target.member(packed::body(member.name)), new) {

@@ -83,7 +83,8 @@ fn reply_done(ctx: &mut Ctx<'_>, is_done: bool) -> Outcome {
 
 /// Returns the condition of `JSON.SET`, and the format to which the option FPHA rounds arrays of floats.
 fn set_options(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<(Condition, Option<Narrow>), CmdError> {
-    let (mut condition, mut narrow) = (Condition::Always, None);
+    let mut condition = Condition::Always;
+    let mut narrow = None;
     let mut options = Options::from(args, 4);
     while let Some(arg) = options.next() {
         if is(arg, "nx") && condition == Condition::Always {
@@ -197,7 +198,8 @@ pub(super) fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let budget = budget_of(ctx, args);
     let mut writes = Vec::with_capacity(args.len() / 3);
     for at in (1..args.len()).step_by(3) {
-        let (key, word) = (ctx.key(args.get(at)), args.get(at + 1));
+        let key = ctx.key(args.get(at));
+        let word = args.get(at + 1);
         let root = peek(ctx, &key)?;
         let value = parse_json(ctx, args.get(at + 2), "")?;
         budget.set_document(key.hash);
@@ -213,7 +215,8 @@ pub(super) fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let paid = PathBudget::new(Budget::new(Limits::NONE));
     let mut performed = vec![args.get(0)];
     for (at, value) in &writes {
-        let (key, word) = (ctx.key(args.get(*at)), args.get(at + 1));
+        let key = ctx.key(args.get(*at));
+        let word = args.get(at + 1);
         let plan = |root| plan_set(ctx, &paid, root, word, value, Condition::Always);
         if let Ok(write) = peek(ctx, &key).and_then(plan)
             && write.perform(ctx, &key, "json.mset")
@@ -288,7 +291,8 @@ pub(super) fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     while let Some(arg) = options.next() {
         format_option(ctx, arg, &mut options)?;
     }
-    let (key, arg) = (ctx.key(args.get(1)), args.get(2));
+    let key = ctx.key(args.get(1));
+    let arg = args.get(2);
     let root = peek(ctx, &key)?;
     let value = parse_json(ctx, args.get(3), "")?;
     let patch = Patch::new(&value.bytes);
@@ -299,7 +303,9 @@ pub(super) fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             let budget = budget_of(ctx, args);
             let matches = locate(&path, root, &budget)?;
             check_growth(ctx, &budget, root, matches.len(), patch::cost(&value.bytes))?;
-            (matches.iter()).try_for_each(|found| found.check_depth(ctx, value.depth))?;
+            matches
+                .iter()
+                .try_for_each(|found| found.check_depth(ctx, value.depth))?;
             if matches.is_empty() {
                 add_member(ctx, root, &path, &value)?
             } else {

@@ -200,7 +200,9 @@ impl Level {
         };
         let from = container.piece_at(edits[0].location[depth]);
         let to = container.piece_at(last) + 1;
-        let (mut new, mut old_names, mut new_names) = (Vec::new(), Vec::new(), Vec::new());
+        let mut new = Vec::new();
+        let mut old_names = Vec::new();
+        let mut new_names = Vec::new();
         for index in from..to {
             let piece = std::mem::take(&mut container.pieces[index]);
             let end = piece.first + piece.count;
@@ -217,7 +219,8 @@ impl Level {
             if container.index.is_some() && !keeps_names {
                 piece.postings(&mut old_names);
             }
-            let (label, begin) = (piece.label, new.len());
+            let label = piece.label;
+            let begin = new.len();
             container.piece_memory -= piece.body.memory();
             self.edit_piece(piece, container.has_names, own, &mut new, garbage);
             let made = &mut new[begin..];

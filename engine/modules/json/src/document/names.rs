@@ -18,8 +18,10 @@ fn fast_hash(name: &[u8]) -> u64 {
     let mix =
         |hash: u64, word: u64| (hash.rotate_left(29) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let (words, tail) = name.as_chunks::<8>();
-    let last = (tail.iter()).fold(1, |word, byte| word << 8 | u64::from(*byte));
-    (words.iter()).fold(mix(0, last), |hash, word| {
+    let last = tail
+        .iter()
+        .fold(1, |word, byte| word << 8 | u64::from(*byte));
+    words.iter().fold(mix(0, last), |hash, word| {
         mix(hash, u64::from_le_bytes(*word))
     })
 }
@@ -40,7 +42,8 @@ impl UniqueNames {
         self.hashes.extend(run.map(|entry| fast_hash(entry.name)));
         self.hashes.sort_unstable();
         if self.hashes.windows(2).any(|pair| pair[0] == pair[1]) {
-            let (unique, old_len) = (without_duplicates(run), run.bytes.len());
+            let unique = without_duplicates(run);
+            let old_len = run.bytes.len();
             out.truncate(out.len() - old_len);
             out.extend_from_slice(&unique);
         }

@@ -33,7 +33,8 @@ const WIDTH_BITS: u8 = 3;
 
 /// The length of the content for each tag that no length follows. With a table, skipping values needs few branches.
 const CONTENT_LENGTHS: [u8; SIZED as usize] = {
-    let (mut lengths, mut tag) = ([0; SIZED as usize], 0);
+    let mut lengths = [0; SIZED as usize];
+    let mut tag = 0;
     while tag < SIZED {
         lengths[tag as usize] = match tag {
             ..=SHORT_STRING_MAX => tag,
@@ -362,7 +363,8 @@ mod tests {
     #[test]
     fn strings_of_every_width_of_length_read_back() {
         for (len, head) in [(0, 1), (63, 1), (64, 2), (255, 2), (256, 3), (65_536, 9)] {
-            let (mut out, text) = (Vec::new(), vec![b'x'; len]);
+            let mut out = Vec::new();
+            let text = vec![b'x'; len];
             push_string(&mut out, &text);
             assert_eq!((view(&out), out.len()), (View::String(&text), head + len));
         }

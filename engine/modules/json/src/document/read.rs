@@ -64,7 +64,9 @@ impl<'a> ValueRef<'a> {
             }
             (View::Object, View::Object) => {
                 let is_in_other = |(name, ours): (_, Self)| {
-                    (other.member(name)).is_some_and(|(_, theirs)| ours.equals(theirs))
+                    other
+                        .member(name)
+                        .is_some_and(|(_, theirs)| ours.equals(theirs))
                 };
                 self.children().all(is_in_other) && self.child_count() == other.child_count()
             }
@@ -157,7 +159,9 @@ impl<'a> Node<'a> for ValueRef<'a> {
             let is_array = packed::shape(bytes) == Some(Shape::Array);
             return in_run(is_array.then(|| packed::body(bytes))?, position);
         }
-        let array = (self.container()).filter(|it| !it.has_names && position < it.len())?;
+        let array = self
+            .container()
+            .filter(|it| !it.has_names && position < it.len())?;
         let piece = &array.pieces[array.piece_at(position)];
         match &piece.body {
             Body::Packed(bytes) => in_run(bytes, position - piece.first),

@@ -73,7 +73,8 @@ impl Random {
                 location.pop();
             }
         }
-        let (position, mut bytes) = (self.below(len + 1), Vec::new());
+        let position = self.below(len + 1);
+        let mut bytes = Vec::new();
         let count = self.below(len - position + 1).min([1, 200][self.below(2)]);
         let (position, action) = match (self.below(12), value) {
             (0, value) if !location.is_empty() => {
@@ -141,14 +142,16 @@ fn assert_reads_as(actual: ValueRef<'_>, expected: &Value) {
 
 #[test]
 fn random_edits_change_a_document_as_they_change_a_plain_tree() {
-    let (mut grown, mut shrunk) = (0, 0);
+    let mut grown = 0;
+    let mut shrunk = 0;
     for seed in 0..30 {
         let mut random = Random::new(seed);
         let mut model = random.value([300, 3_000, 30_000][seed % 3]);
         let mut document = Document::new(&pack(&model));
         for _ in 0..25 {
             let is_large = |it: &Document| matches!(it.root().0, Form::Large(_));
-            let (mut edits, was_large) = (Vec::new(), is_large(&document));
+            let mut edits = Vec::new();
+            let was_large = is_large(&document);
             random.change(&mut model, &mut Vec::new(), &mut edits);
             edit::sort(&mut edits);
             document.apply(&edits);

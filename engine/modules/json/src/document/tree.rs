@@ -181,7 +181,9 @@ pub(super) fn cut(mut run: Run<'_>, out: &mut Vec<Piece>) {
     };
     let mut push = |count, body| out.push(Piece::new(count, body));
     // The first `len` bytes of `pending` are the `count` entries that were read but are in no piece yet.
-    let (mut pending, mut len, mut count) = (run.bytes, 0, 0);
+    let mut pending = run.bytes;
+    let mut len = 0;
+    let mut count = 0;
     while let Some(entry) = run.next() {
         let is_large = entry.value.len() > PACKED_MAX;
         if !is_large {
@@ -201,7 +203,9 @@ pub(super) fn cut(mut run: Run<'_>, out: &mut Vec<Piece>) {
             let large = Large::new(entry.name, entry.value);
             push(1, Body::Large(Box::new(large)));
         }
-        (pending, len, count) = (run.bytes, 0, 0);
+        pending = run.bytes;
+        len = 0;
+        count = 0;
     }
 }
 
@@ -302,7 +306,9 @@ impl Container {
     /// Asserts that the container and its descendants are consistent.
     pub(super) fn check(&self) {
         assert!(!self.pieces.is_empty(), "an empty container is packed");
-        let (mut first, mut label, mut memory) = (0, 0, 0);
+        let mut first = 0;
+        let mut label = 0;
+        let mut memory = 0;
         for piece in &self.pieces {
             let has_names = self.has_names;
             let count = match &piece.body {

@@ -97,7 +97,8 @@ impl Binary {
         if let Some(integer) = exact {
             return Some(Number::from_integer(integer));
         }
-        let (left, right) = (left.float(), right.float());
+        let left = left.float();
+        let right = right.float();
         Number::from_float(match self {
             Self::Add => left + right,
             Self::Subtract => left - right,

@@ -57,18 +57,21 @@ impl Slice {
     /// Returns the range from the lowest to the highest selected position in an array of `length`
     /// elements, and the distance between selected positions. Returns `None` if there are none.
     pub(super) fn positions(self, length: usize) -> Option<(Range<usize>, usize)> {
-        let (length, step) = (length as i128, i128::from(self.step));
+        let length = length as i128;
+        let step = i128::from(self.step);
         // The position at which the slice begins by default, and the one before which it ends.
         let (first, end) = match step {
             1.. => (0, length),
             _ => (length - 1, -1),
         };
-        let (lowest, highest) = (first.min(end), first.max(end));
+        let lowest = first.min(end);
+        let highest = first.max(end);
         let bound = |index: i64| {
             let position = i128::from(index) + if index < 0 { length } else { 0 };
             position.clamp(lowest, highest)
         };
-        let (first, end) = (self.start.map_or(first, bound), self.end.map_or(end, bound));
+        let first = self.start.map_or(first, bound);
+        let end = self.end.map_or(end, bound);
         let count = (end - first + step - step.signum())
             .checked_div(step)
             .filter(|&count| count > 0)?;

@@ -56,7 +56,8 @@ impl<'c> Reader<'c> {
 
     fn head(&mut self) -> Result<Head, Damaged> {
         let first = self.take(1)?[0];
-        let (major, minor) = (first >> 5, first & 31);
+        let major = first >> 5;
+        let minor = first & 31;
         let argument = match minor {
             ..24 => minor.into(),
             24..28 => big_endian(self.take(1 << (minor - 24))?.iter()),
@@ -130,7 +131,8 @@ impl<'c> Reader<'c> {
         }
         let start = packed::open(&mut self.out);
         for bytes in bytes.chunks_exact(width) {
-            let (bits, spare) = (big_endian(bytes.iter().rev()), 64 - 8 * width);
+            let bits = big_endian(bytes.iter().rev());
+            let spare = 64 - 8 * width;
             let number = match element {
                 Element::Unsigned => Some(packed::unsigned(bits)),
                 Element::Signed => Some(Number::Signed((bits << spare).cast_signed() >> spare)),

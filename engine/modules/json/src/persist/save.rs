@@ -25,7 +25,8 @@ pub(super) fn save(
         out.text(&text::text_of(document.root()));
         return None;
     };
-    let (Position(place, counted), mut text) = (from, Vec::new());
+    let Position(place, counted) = from;
+    let mut text = Vec::new();
     let next = print_part(root, place, &mut text);
     match (counted, next) {
         (WRITING, _) => {
@@ -42,8 +43,11 @@ pub(super) fn save(
 
 /// Prints the part of the text that begins at `place`, and returns the place of the next part.
 fn print_part(root: &Large, place: usize, out: &mut Vec<u8>) -> Option<usize> {
-    let delimiters =
-        |large: &Large| (large.container()).map_or([b'"'; 2], |it| text::brackets(it.has_names));
+    let delimiters = |large: &Large| {
+        large
+            .container()
+            .map_or([b'"'; 2], |it| text::brackets(it.has_names))
+    };
     let mut walk = Walk::from(root, place);
     while out.len() < PART_BYTES {
         let token = walk.next()?;

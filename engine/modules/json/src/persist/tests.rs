@@ -192,7 +192,9 @@ fn saving_in_parts_gives_the_same_text_in_bounded_parts() {
 
 /// Returns the name and the path of each command that builds `json`, without repetitions.
 fn rebuilding(json: &str) -> Vec<String> {
-    let (document, mut from, mut commands) = (document(json), Position::START, Vec::new());
+    let document = document(json);
+    let mut from = Position::START;
+    let mut commands = Vec::new();
     let mut add = |argv: &[&[u8]]| {
         commands.push(String::from_utf8([argv[0], b" ", argv[2]].concat()).unwrap());
     };

@@ -103,7 +103,8 @@ impl<'a> Iterator for Walk<'a> {
                 Some(Token::Characters(characters))
             }
             Content::Container(container) if node.next < container.pieces.len() => {
-                let (piece, has_names) = (&container.pieces[node.next], container.has_names);
+                let piece = &container.pieces[node.next];
+                let has_names = container.has_names;
                 node.next += 1;
                 let position = piece.first;
                 Some(match &piece.body {

@@ -30,7 +30,9 @@ pub(crate) struct ParseError {
 
 impl fmt::Display for ParseError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (problem, line, column) = (self.problem, self.line, self.column);
+        let problem = self.problem;
+        let line = self.line;
+        let column = self.column;
         write!(out, "{problem} at line {line} column {column}")
     }
 }
@@ -51,7 +53,8 @@ pub(crate) fn parse(text: &str, depth_max: usize) -> Result<Parsed, ParseError> 
         None => Ok(()),
     });
     let Err(problem) = result else {
-        let (bytes, depth) = (parser.out, parser.deepest);
+        let bytes = parser.out;
+        let depth = parser.deepest;
         return Ok(Parsed { bytes, depth });
     };
     let lines = text.as_bytes()[..parser.at].split(|byte| *byte == b'\n');
@@ -261,7 +264,8 @@ impl<'t> Parser<'t> {
     /// Parses one or more digits. Returns their value, which wraps around if it does not fit.
     #[inline]
     fn digits(&mut self) -> Step<u64> {
-        let (mut value, mut len) = (0_u64, 0);
+        let mut value = 0_u64;
+        let mut len = 0;
         for digit in self.rest().iter().take_while(|it| it.is_ascii_digit()) {
             value = value.wrapping_mul(10).wrapping_add((digit - b'0').into());
             len += 1;
@@ -275,7 +279,8 @@ impl<'t> Parser<'t> {
 
     /// Parses a number after its byte `first`.
     fn number(&mut self, first: u8) -> Step {
-        let (start, is_negative) = (self.at - 1, first == b'-');
+        let start = self.at - 1;
+        let is_negative = first == b'-';
         self.at = start + usize::from(is_negative);
         if let [b'0', b'0'..=b'9', ..] = self.rest() {
             self.at += 2;

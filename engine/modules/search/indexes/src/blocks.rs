@@ -25,7 +25,8 @@ impl<T: Default> Blocks<T> {
     /// The item of `number`, which is made if it is absent.
     #[inline]
     pub fn slot(&mut self, number: u32) -> &mut T {
-        let (block, at) = (number as usize / BLOCK, number as usize % BLOCK);
+        let block = number as usize / BLOCK;
+        let at = number as usize % BLOCK;
         if self.get(number).is_none() {
             self.grow(block, at);
         }

@@ -146,7 +146,9 @@ impl<C: Cover> FieldIndex for Keyed<C> {
         let Some(cover) = C::of(condition) else {
             return 0;
         };
-        let (mut key, mut inside, mut span) = (0, 0, None);
+        let mut key = 0;
+        let mut inside = 0;
+        let mut span = None;
         for _ in 0..SAMPLED_RANGES {
             let Some((first, last)) = cover.range_from(key) else {
                 return inside as u64;

@@ -51,7 +51,8 @@ impl Cover for Interval {
             Bound::Excluded(number) => key_of(number)?.checked_add_signed(inwards),
             Bound::Unbounded => Some(unbounded),
         };
-        let (first, last) = (end(low, 1, 0)?, end(high, -1, u64::MAX)?);
+        let first = end(low, 1, 0)?;
+        let last = end(high, -1, u64::MAX)?;
         (first <= last).then_some(Self { first, last })
     }
 

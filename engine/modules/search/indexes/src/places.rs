@@ -40,7 +40,8 @@ pub fn parse(text: &[u8]) -> Option<Point> {
 #[must_use]
 pub fn metres(from: Point, to: Point) -> f64 {
     let half_sine = |from: f64, to: f64| ((to.to_radians() - from.to_radians()) / 2.0).sin();
-    let (north, east) = (half_sine(from.y, to.y), half_sine(from.x, to.x));
+    let north = half_sine(from.y, to.y);
+    let east = half_sine(from.x, to.x);
     let narrowing = from.y.to_radians().cos() * to.y.to_radians().cos();
     let haversine = north * north + narrowing * east * east;
     2.0 * EARTH_RADIUS_METRES * haversine.sqrt().min(1.0).asin()
@@ -103,7 +104,8 @@ impl Cover for Bands {
     }
 
     fn meets(key: u64, condition: &Condition) -> bool {
-        let (band, column) = (key / corner(1, 0), (key % corner(1, 0)) >> ROW_BITS);
+        let band = key / corner(1, 0);
+        let column = (key % corner(1, 0)) >> ROW_BITS;
         let place = Point {
             x: middle(column, LONGITUDE_MAX),
             y: middle(band << ROW_BITS | key & ROW_MASK, LATITUDE_MAX),
@@ -168,10 +170,8 @@ mod tests {
 
     #[test]
     fn a_stored_place_is_as_far_away_as_in_redis() {
-        let (palermo, centre) = (
-            parse(b"13.361389,38.115556").unwrap(),
-            parse(b"15,37").unwrap(),
-        );
+        let palermo = parse(b"13.361389,38.115556").unwrap();
+        let centre = parse(b"15,37").unwrap();
         assert_eq!(format!("{:.2}", metres(palermo, centre)), "190442.42");
         let key = Bands::key(&Value::Place(palermo)).unwrap();
         let is_within = |radius| Bands::meets(key, &Condition::Circle(centre, radius));

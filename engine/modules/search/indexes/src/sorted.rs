@@ -90,11 +90,13 @@ impl Sorted {
         if leaf == self.leaves.len() {
             match self.leaves.last() {
                 Some(last) if last.entries.len() < LEAF => {
-                    (leaf, at) = (leaf - 1, last.entries.len());
+                    leaf = leaf - 1;
+                    at = last.entries.len();
                 }
                 // Rising keys, such as times, leave full leaves behind.
                 _ => {
-                    let (last, entries) = (entry, vec![entry]);
+                    let last = entry;
+                    let entries = vec![entry];
                     return self.leaves.push(Leaf { last, entries });
                 }
             }

@@ -56,7 +56,9 @@ impl Group {
         let columns = std::mem::replace(&mut self.columns, (0..width).collect());
         let mut parts = self.reducers.clone();
         for (at, (merge, part)) in self.reducers.iter_mut().zip(&mut parts).enumerate() {
-            (merge.of, merge.role, part.role) = (Some(width + at), Role::Merge, Role::Part);
+            merge.of = Some(width + at);
+            merge.role = Role::Merge;
+            part.role = Role::Part;
         }
         Some(Self::new(columns, parts, self.seed))
     }
@@ -88,7 +90,8 @@ impl Group {
 
     /// Adds a row to the group of the values in `scratch`.
     fn add(&mut self, row: &Row, around: &mut Around<'_>) -> Outcome {
-        let (key, reducers) = (&self.scratch[..], &self.reducers);
+        let key = &self.scratch[..];
+        let reducers = &self.reducers;
         let reduce = |states: &mut [State], around: &mut Around<'_>| {
             let values = reducers.iter().flat_map(|it| [it.of, it.by]).flatten();
             let mut values = values.filter_map(|column| row.get(column)).chain(key);

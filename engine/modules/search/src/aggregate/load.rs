@@ -48,8 +48,10 @@ impl Load {
 
     /// Fills `row`. Returns false if it needs the value of a key that had expired.
     pub(super) fn run(&self, row: &mut Row, around: &mut Around<'_>) -> Result<bool, CmdError> {
-        let (index, keyspace) = (around.index, around.keyspace);
-        let (doc, mut reads_key) = (row.doc, self.loads_all);
+        let index = around.index;
+        let keyspace = around.keyspace;
+        let doc = row.doc;
+        let mut reads_key = self.loads_all;
         for (column, origin) in &self.columns {
             match origin {
                 Origin::Key => row.set(*column, index.document(doc).map(|it| Value::text(it.key))),
@@ -66,9 +68,12 @@ impl Load {
         if !reads_key {
             return Ok(true);
         }
-        let (budget, mut steps) = (&around.costs.row, 0);
+        let budget = &around.costs.row;
+        let mut steps = 0;
         let fill = |source: Source<'_>| self.read(&source, index, row, budget);
-        let read = (around.view).read((index, keyspace), doc, false, (budget, &mut steps), fill)?;
+        let read = around
+            .view
+            .read((index, keyspace), doc, false, (budget, &mut steps), fill)?;
         around
             .costs
             .spend(usize::try_from(steps).unwrap_or(usize::MAX))?;

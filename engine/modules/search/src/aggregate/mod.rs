@@ -145,7 +145,9 @@ impl Pipeline {
 
     /// Whether a limit is reached, so that the source need not give more rows.
     fn has_enough(&self) -> bool {
-        (self.stages.iter()).any(|it| matches!(it, Stage::Limit { left: 0, .. }))
+        self.stages
+            .iter()
+            .any(|it| matches!(it, Stage::Limit { left: 0, .. }))
     }
 
     /// Takes the rows of the shards, and then goes on like [`Self::pull`].
@@ -215,7 +217,8 @@ impl Aggregation {
         room: usize,
         budget: Budget,
     ) -> Result<Self, String> {
-        let (options, adds_scores) = (&request.matching, request.adds_scores);
+        let options = &request.matching;
+        let adds_scores = request.adds_scores;
         let config = &ctx.config.search;
         let mut search = options.start(ctx, &index, request.query, adds_scores, budget)?;
         let mut names = search.distance_names().to_vec();
@@ -244,7 +247,8 @@ impl Aggregation {
         if let [Stage::Count] = stages[..] {
             search.only_count();
         }
-        let (names, loads) = (plan.names, plan.loads);
+        let names = plan.names;
+        let loads = plan.loads;
         drop(borrowed);
         let aggregation = Self {
             index,
@@ -293,7 +297,8 @@ impl Aggregation {
                 return Ok(Progress::More);
             }
         }
-        let (view, index) = (self.search.shared_view(), self.index.borrow());
+        let view = self.search.shared_view();
+        let index = self.index.borrow();
         let mut around = Around {
             view: &view,
             index: &index,
@@ -305,7 +310,8 @@ impl Aggregation {
         if let Some(feed) = &mut self.feed {
             return self.pipeline.read_feed(feed, &mut around, page, steps);
         }
-        let (mut row, mut outcome) = (Row::default(), Ok(()));
+        let mut row = Row::default();
+        let mut outcome = Ok(());
         let progress = self
             .search
             .advance(around.keyspace, steps, &mut |index, hit| {
@@ -337,7 +343,12 @@ impl Aggregation {
         let has_all_hits = self.search.is_done();
         around.search = Some(&mut self.search);
         let progress = self.pipeline.pull(&mut around, page, steps)?;
-        if has_all_hits && (self.pipeline.last_load).is_none_or(|at| at < self.pipeline.giving) {
+        if has_all_hits
+            && self
+                .pipeline
+                .last_load
+                .is_none_or(|at| at < self.pipeline.giving)
+        {
             view.close();
         }
         Ok(progress)
@@ -347,7 +358,9 @@ impl Aggregation {
     pub(crate) fn before_pause(&self, ctx: &mut Ctx<'_>) {
         if self.feed.is_none() {
             let reads = |it: &Stage| matches!(it, Stage::Load(load) if load.reads_values());
-            (self.search.shared_view()).pin(ctx, self.pipeline.stages.iter().any(reads));
+            self.search
+                .shared_view()
+                .pin(ctx, self.pipeline.stages.iter().any(reads));
         }
     }
 

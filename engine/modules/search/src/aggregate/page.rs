@@ -41,13 +41,16 @@ impl Page {
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.rows.len >= self.rows_max || (self.batch.as_ref()).is_some_and(|it| it.0.len() >= it.1)
+        self.rows.len >= self.rows_max || self.batch.as_ref().is_some_and(|it| it.0.len() >= it.1)
     }
 
     /// Adds a row with the columns `names`.
     pub(super) fn add(&mut self, row: &Row, names: &[Vec<u8>], costs: &mut Costs) -> Outcome {
         let name_bytes: usize = names.iter().map(Vec::len).sum();
-        (costs.row.reserve(row.bytes() + name_bytes)).map_err(CmdError::text)?;
+        costs
+            .row
+            .reserve(row.bytes() + name_bytes)
+            .map_err(CmdError::text)?;
         costs.spend(row.fields.len() * names.len() / 2)?;
         if let Some((batch, _)) = &mut self.batch {
             pack(row, batch);

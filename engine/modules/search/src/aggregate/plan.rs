@@ -101,7 +101,8 @@ impl<'s> Plan<'s> {
                 }
             }
             Step::Apply(expression, name) => {
-                let (formula, column) = (self.formula(expression)?, self.written(name));
+                let formula = self.formula(expression)?;
+                let column = self.written(name);
                 self.stages.push(Stage::Apply(formula, column));
             }
             Step::Filter(expression) => {
@@ -242,7 +243,8 @@ impl<'s> Plan<'s> {
 
     /// Adds `SORTBY` and `LIMIT`.
     fn arrange(&mut self, step: Arrange<'_>) -> Result<(), String> {
-        let (skip, left) = (step.offset, step.count.unwrap_or(SORTED_ROWS));
+        let skip = step.offset;
+        let left = step.count.unwrap_or(SORTED_ROWS);
         if left == 0 {
             self.stages.push(Stage::Count);
             return Ok(());
@@ -261,7 +263,9 @@ impl<'s> Plan<'s> {
 
     /// Adds `GROUPBY`.
     fn group(&mut self, properties: &[&[u8]], steps: Vec<Reduce<'_>>) -> Result<(), String> {
-        let (mut columns, mut reducers, mut names) = (Vec::new(), Vec::new(), Vec::new());
+        let mut columns = Vec::new();
+        let mut reducers = Vec::new();
+        let mut names = Vec::new();
         for name in properties {
             let column = self.read(name, true);
             columns.push(column.ok_or_else(|| about("No such property", name, ""))?);
@@ -286,7 +290,8 @@ impl<'s> Plan<'s> {
         }
         self.stages
             .push(Stage::Group(Group::new(columns, reducers, self.seed)));
-        (self.names, self.is_grouped) = (names, true);
+        self.names = names;
+        self.is_grouped = true;
         Ok(())
     }
 }

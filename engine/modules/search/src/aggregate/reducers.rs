@@ -100,7 +100,8 @@ impl State {
         let [Number(count), Number(number), Number(squares)] = items[..] else {
             return None;
         };
-        let (before, distance) = (self.count as f64, number - self.number);
+        let before = self.count as f64;
+        let distance = number - self.number;
         // The shard has put the bits of the `u64` into an `f64`, so that no digit is lost.
         let count = Some(count.to_bits()).filter(|it| *it > 0)?;
         self.count = self.count.saturating_add(count);
@@ -204,7 +205,9 @@ impl Reducer {
                     order.then(row.position.cmp(position)).is_lt()
                 });
                 if is_first {
-                    (chosen.drain(..)).for_each(|it| around.costs.release(it.1.bytes()));
+                    chosen
+                        .drain(..)
+                        .for_each(|it| around.costs.release(it.1.bytes()));
                     around.costs.hold(value.bytes())?;
                     around.costs.hold(by.bytes())?;
                     chosen.extend([value, by].map(|it| (row.position, it.clone())));

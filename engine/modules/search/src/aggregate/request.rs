@@ -134,7 +134,9 @@ impl<'a> Request<'a> {
             "GROUPBY" => self.steps.push(read_group(words)?),
             "APPLY" | "FILTER" => {
                 let text = words.next().ok_or_else(|| bad("APPLY/FILTER", ABSENT))?;
-                (budget.reserve(Expression::parsed_bytes(text))).map_err(refusal)?;
+                budget
+                    .reserve(Expression::parsed_bytes(text))
+                    .map_err(refusal)?;
                 let expression = Expression::parse(text)?;
                 self.steps.push(match keyword.as_str() {
                     "FILTER" => Step::Filter(expression),
@@ -222,7 +224,8 @@ impl<'a> Arrange<'a> {
         if offset > 0 && count == 0 {
             return Err("The `offset` of the LIMIT must be 0 when `num` is 0".into());
         }
-        (self.offset, self.count) = (offset, Some(count));
+        self.offset = offset;
+        self.count = Some(count);
         Ok(())
     }
 }
@@ -278,7 +281,8 @@ fn read_group<'a>(words: &mut Options<'a>) -> Result<Step<'a>, String> {
 fn reducer<'a>(title: &str, arguments: &[&'a [u8]], name: Vec<u8>) -> Result<Reduce<'a>, String> {
     let missing = || format!("Missing arguments for {title}");
     let mut words = arguments.iter().copied().peekable();
-    let (of, mut by) = (words.next().map(bare), None);
+    let of = words.next().map(bare);
+    let mut by = None;
     let function = match title.to_ascii_uppercase().as_str() {
         "COUNT" if of.is_some() => return Err("Count accepts 0 values only".into()),
         "COUNT" => Function::Count,

@@ -29,7 +29,9 @@ pub(super) struct Row {
 impl Row {
     /// Makes it an empty row, but keeps its memory.
     pub(super) fn reset(&mut self, doc: DocId, sequence: u64) {
-        (self.doc, self.sequence, self.position) = (doc, sequence, sequence);
+        self.doc = doc;
+        self.sequence = sequence;
+        self.position = sequence;
         self.values.clear();
         self.fields.clear();
     }

@@ -156,7 +156,9 @@ impl Catalog {
         let mut items = self.definitions();
         items.count(self.dictionaries.len());
         for (name, words) in &self.dictionaries {
-            (items.string(name)).strings(&words.iter().cloned().collect::<Vec<_>>());
+            items
+                .string(name)
+                .strings(&words.iter().cloned().collect::<Vec<_>>());
         }
         words_of(items)
     }
@@ -180,7 +182,8 @@ impl Catalog {
     /// Adds those parts of `copy` that are missing and not refused, and propagates them. Returns whether there were
     /// any.
     pub(crate) fn take_copy(&mut self, ctx: &mut Ctx<'_>, copy: Definition) -> bool {
-        let (name, now) = (copy.schema.name.clone(), ctx.now.monotonic);
+        let name = copy.schema.name.clone();
+        let now = ctx.now.monotonic;
         let mut has_changed = !self.has_index(&name);
         if has_changed {
             if self.copies.refuses(&name, now) {

@@ -113,11 +113,13 @@ impl Documents {
     pub(super) fn add(&mut self, key: &[u8]) -> DocId {
         let used = self.len() as u64 + self.retired.len();
         let next = DocId::try_from(used).expect("memory ends before 2^32 documents");
-        let (doc, seed) = (self.free.min().unwrap_or(next), self.seed);
+        let doc = self.free.min().unwrap_or(next);
+        let seed = self.seed;
         self.free.remove(doc);
         self.follow_slot(doc, key);
         let rehash = |key: &[u8]| hash(seed, key);
-        (self.numbers).insert(rehash(key), key, &doc.to_le_bytes(), &rehash);
+        self.numbers
+            .insert(rehash(key), key, &doc.to_le_bytes(), &rehash);
         self.key_bytes += heap_bytes(key.len());
         self.records.slot(doc).key = key.into();
         doc
@@ -144,7 +146,8 @@ impl Documents {
     pub(super) fn set_counts(&mut self, doc: DocId, length: u32, max_frequency: u32) {
         let record = self.records.slot(doc);
         self.total_length = self.total_length - u64::from(record.length) + u64::from(length);
-        (record.length, record.max_frequency) = (length, max_frequency);
+        record.length = length;
+        record.max_frequency = max_frequency;
     }
 
     pub(super) fn describe(&mut self, doc: DocId, score: f32, payload: Option<&[u8]>) {
@@ -200,7 +203,8 @@ impl Documents {
 
     /// Frees a part. Returns whether nothing is left.
     pub(super) fn drain(&mut self, steps: &mut Steps) -> bool {
-        (self.numbers).drain(&mut u32::try_from(steps.0).unwrap_or(u32::MAX));
+        self.numbers
+            .drain(&mut u32::try_from(steps.0).unwrap_or(u32::MAX));
         self.numbers.is_empty()
             && self.records.drain(steps, |_| FREE_STEPS) == Progress::Done
             && self.payloads.drain(steps, |_| FREE_STEPS) == Progress::Done

@@ -104,7 +104,8 @@ impl FieldState {
                 return Ok(());
             }
             FieldKind::Tag(tags) => {
-                let (keeps_case, keeps_empty) = (tags.is_case_sensitive, field.indexes_empty);
+                let keeps_case = tags.is_case_sensitive;
+                let keeps_empty = field.indexes_empty;
                 buffers.tags.clear();
                 for value in values.strings() {
                     let add = &mut |tag: &[u8]| buffers.tags.push(tag);
@@ -162,7 +163,10 @@ impl FieldState {
 
     /// Frees a part. Returns whether nothing is left.
     pub(super) fn drain(&mut self, steps: &mut Steps) -> bool {
-        drop((self.member).take_if(|member| member.drain(steps) == Progress::Done));
+        drop(
+            self.member
+                .take_if(|member| member.drain(steps) == Progress::Done),
+        );
         self.member.is_none()
             && self.numbers.drain(steps, |_| 1) == Progress::Done
             && self.strings.drain(steps, |_| FREE_STEPS) == Progress::Done

@@ -275,7 +275,8 @@ impl Index {
     /// Replaces the schema by one that has the same fields, and perhaps more after them.
     pub(super) fn add_to_schema(&mut self, schema: Schema, members: &Members) {
         let added = schema.fields[self.fields.len()..].iter();
-        (self.fields).extend(added.map(|it| FieldState::new(members.open(it))));
+        self.fields
+            .extend(added.map(|it| FieldState::new(members.open(it))));
         self.schema = schema;
         self.revision += 1;
         self.revised_at = self.documents.last_sequence;
@@ -336,7 +337,10 @@ impl Index {
     /// How many documents may be left after the next slice of FT.DROPINDEX DD. The number falls each time, so the
     /// command ends even if clients keep adding documents.
     pub(super) fn spare_fewer(&mut self) -> u64 {
-        self.spared = (self.spared.min(self.all_docs().len())).saturating_sub(DOOMED_AT_ONCE);
+        self.spared = self
+            .spared
+            .min(self.all_docs().len())
+            .saturating_sub(DOOMED_AT_ONCE);
         self.spared
     }
 
@@ -366,7 +370,8 @@ impl Index {
         let outcome = entry.map_or(Ok(false), |entry| with_value(keyspace, entry, put));
         if let Err(error) = &outcome {
             if self.unread.insert(key.to_vec()) {
-                (self.failures).note(&String::from_utf8_lossy(&error.line()), key);
+                self.failures
+                    .note(&String::from_utf8_lossy(&error.line()), key);
             }
         } else {
             self.unread.remove(key);
@@ -436,7 +441,8 @@ impl Index {
                 }
             }
         }
-        let (schema, texts) = (&self.schema, &buffers.texts);
+        let schema = &self.schema;
+        let texts = &buffers.texts;
         if let Err(error) =
             source.within(budget, || texts.afford_synonyms(&schema.synonyms, budget))
         {
@@ -445,7 +451,9 @@ impl Index {
         }
         self.put_texts(doc, source, &mut buffers.texts);
         let schema = &self.schema;
-        let score = (schema.score_field.as_deref())
+        let score = schema
+            .score_field
+            .as_deref()
             .and_then(|path| number_at(source, path, &RowBudget::default()));
         #[expect(clippy::cast_possible_truncation, reason = "scores have 32 bits")]
         let score = score.unwrap_or(schema.score) as f32;
@@ -454,7 +462,8 @@ impl Index {
         let checksum = self.finish_checksum(source, checksum);
         // A write that leaves the indexed values as they are, such as EXPIRE, must not move the document to another page.
         let place = place.filter(|place| keeps_order || place.1 == checksum);
-        (self.documents).set_place(doc, place.map(|place| place.0), checksum);
+        self.documents
+            .set_place(doc, place.map(|place| place.0), checksum);
         true
     }
 
@@ -472,7 +481,8 @@ impl Index {
         if self.documents.replace_fingerprint(doc, origin) {
             let words = texts.words(&analysis);
             replace(self.text.as_mut(), doc, &words.values().collect::<Vec<_>>());
-            (self.documents).set_counts(doc, words.length(), words.max_frequency());
+            self.documents
+                .set_counts(doc, words.length(), words.max_frequency());
         }
     }
 
@@ -488,7 +498,9 @@ impl Index {
 
     fn defer_work(&mut self, defers: bool) {
         let others = self.fields.iter_mut().filter_map(|it| it.member.as_mut());
-        (others.chain([&mut self.text])).for_each(|it| it.defer_work(defers));
+        others
+            .chain([&mut self.text])
+            .for_each(|it| it.defer_work(defers));
         self.is_catching_up = !defers && self.has_work();
     }
 
@@ -616,16 +628,22 @@ impl Index {
             && !self.has_keys_to_take()
             && self.schema.filter.is_none()
             && self.failures.count == 0;
-        let (store, key_type) = (keyspace.peek_db(DB).store(), self.schema.key_type);
-        let (mut documents, mut length) = (0, 0);
+        let store = keyspace.peek_db(DB).store();
+        let key_type = self.schema.key_type;
+        let mut documents = 0;
+        let mut length = 0;
         let mut visit = |entry: Entry<'_>| {
             let may_fit = self.schema.covers(entry.key())
                 && kind_of(entry) == stored_kind(key_type)
                 && (entry.is_cold() || Source::of(entry, key_type).is_some());
-            match (self.doc_of(entry.key())).and_then(|doc| self.documents.get(doc)) {
+            match self
+                .doc_of(entry.key())
+                .and_then(|doc| self.documents.get(doc))
+            {
                 Some(document) => {
                     assert!(may_fit && document.key == entry.key(), "a wrong document");
-                    (documents, length) = (documents + 1, length + u64::from(document.length));
+                    documents = documents + 1;
+                    length = length + u64::from(document.length);
                 }
                 None => assert!(
                     !is_complete || !may_fit || entry.is_cold(),
@@ -669,7 +687,8 @@ impl Index {
         if !self.pins.need(doc) {
             return false;
         }
-        let (mut hasher, budget) = (self.documents.hasher(), RowBudget::default());
+        let mut hasher = self.documents.hasher();
+        let budget = RowBudget::default();
         for (at, field) in self.schema.fields.iter().enumerate() {
             let read = source.read(field, &mut buffers.values, &budget);
             hash_field(at, &read, &buffers.values, &mut hasher);
@@ -682,7 +701,9 @@ impl Index {
     #[expect(clippy::cast_possible_truncation, reason = "a checksum has 32 bits")]
     fn finish_checksum(&self, source: &Source<'_>, mut hasher: impl Hasher) -> u32 {
         let schema = &self.schema;
-        let score = (schema.score_field.as_deref())
+        let score = schema
+            .score_field
+            .as_deref()
             .and_then(|path| number_at(source, path, &RowBudget::default()));
         score.map(f64::to_bits).hash(&mut hasher);
         for path in [&schema.payload_field, &schema.language_field] {

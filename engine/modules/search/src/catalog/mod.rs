@@ -196,7 +196,9 @@ impl Catalog {
 
     /// Ends the scan of an index in one piece, for a change from the primary or the AOF, which can neither wait nor fail.
     pub(crate) fn finish_scan(&mut self, keyspace: &Keyspace, shared: &SharedIndex) {
-        (shared.borrow_mut()).scan(keyspace, &mut self.buffers, Steps::ALL);
+        shared
+            .borrow_mut()
+            .scan(keyspace, &mut self.buffers, Steps::ALL);
     }
 
     /// Drops an index with its aliases, and with `deletes` also its documents. Calls `propagate` with the commands that
@@ -266,7 +268,10 @@ impl Catalog {
                 index.borrow_mut().keep_alive(now);
             }
         }
-        let times = (self.indexes.iter()).map(|(name, it)| (it.borrow().expires_at(), name));
+        let times = self
+            .indexes
+            .iter()
+            .map(|(name, it)| (it.borrow().expires_at(), name));
         match times.min() {
             None | Some((Micros::NEVER, _)) => self.next_expiry = Micros::NEVER,
             Some(_) if ctx.keeps_expired() => self.next_expiry = now.plus(EXPIRY_RETRY),
@@ -292,7 +297,8 @@ fn delete_documents(
     for document in doomed.filter_map(|(doc, _)| index.document(doc)) {
         let key = ctx.keyspace.key(document.key);
         if ctx.keyspace.db(DB).remove(&key) {
-            (ctx.keyspace).notify(EventClasses::GENERIC, "del", DB, document.key);
+            ctx.keyspace
+                .notify(EventClasses::GENERIC, "del", DB, document.key);
             propagate(ctx, &[b"DEL", document.key]);
         }
     }

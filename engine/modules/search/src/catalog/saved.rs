@@ -65,7 +65,10 @@ impl Catalog {
             file_bytes: 0,
         });
         let before = keyspace.module_blocks();
-        let kept = (before.iter().filter(|block| !is_ours(block))).chain(&self.carried);
+        let kept = before
+            .iter()
+            .filter(|block| !is_ours(block))
+            .chain(&self.carried);
         keyspace.set_module_blocks(kept.cloned().chain(own).collect());
     }
 
@@ -104,7 +107,8 @@ impl Catalog {
         check_end(items)?;
         for Definition { schema, aliases } in indexes {
             let name = schema.name.clone();
-            (self.aliases).extend(aliases.into_iter().map(|it| (it, name.clone())));
+            self.aliases
+                .extend(aliases.into_iter().map(|it| (it, name.clone())));
             // As in Redis, also after SKIPINITIALSCAN: a snapshot does not say which keys were documents.
             self.define(keyspace, schema, true);
             self.mark_rebuild(&name);
@@ -125,16 +129,20 @@ impl Catalog {
 
 /// The caches of the fields of an index. They end early if it is dropped.
 pub(super) fn cache_parts(shared: SharedIndex) -> impl Iterator<Item = CachePart> {
-    let (mut field, mut from) = (0, None);
+    let mut field = 0;
+    let mut from = None;
     std::iter::from_fn(move || {
         let index = shared.borrow();
         while !index.is_dropped() && field < index.schema().fields.len() {
-            if let Some(bytes) = (index.field_index(field)).and_then(|it| it.save_cache(&mut from))
+            if let Some(bytes) = index
+                .field_index(field)
+                .and_then(|it| it.save_cache(&mut from))
             {
                 let label = [format!("search:{field}:").as_bytes(), &index.schema().name].concat();
                 return Some(CachePart { label, bytes });
             }
-            (field, from) = (field + 1, None);
+            field = field + 1;
+            from = None;
         }
         None
     })
@@ -142,7 +150,9 @@ pub(super) fn cache_parts(shared: SharedIndex) -> impl Iterator<Item = CachePart
 
 /// The position of the field and the name of the index, if the label is one of [`cache_parts`].
 pub(super) fn read_label(label: &[u8]) -> Option<(usize, &[u8])> {
-    let mut pieces = (label.strip_prefix(b"search:")?).splitn(2, |&byte| byte == b':');
+    let mut pieces = label
+        .strip_prefix(b"search:")?
+        .splitn(2, |&byte| byte == b':');
     let field = parse_u64(pieces.next()?)?.try_into().ok()?;
     Some((field, pieces.next()?))
 }

@@ -24,7 +24,10 @@ pub(super) struct Served(Rc<RefCell<Option<SlotSet>>>);
 
 impl Served {
     pub(super) fn hides(&self, key: &[u8]) -> bool {
-        (self.0.borrow().as_ref()).is_some_and(|slots| !slots.has(slot_of(key)))
+        self.0
+            .borrow()
+            .as_ref()
+            .is_some_and(|slots| !slots.has(slot_of(key)))
     }
 }
 
@@ -55,7 +58,9 @@ impl Catalog {
     /// Hides the documents that are not in the slots `served`, and shows all others. After a change of slots, a call
     /// does one slice of that work: no index may be asked until it is done. No index may be borrowed.
     pub(crate) fn follow_slots(&mut self, keyspace: &Keyspace, served: &SlotSet) -> Progress {
-        let (slots, db, mut steps) = (&mut self.slots, keyspace.peek_db(DB), SLICE);
+        let slots = &mut self.slots;
+        let db = keyspace.peek_db(DB);
+        let mut steps = SLICE;
         slots.serve(served);
         if slots.pending.is_empty() {
             return Progress::Done;

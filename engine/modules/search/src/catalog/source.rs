@@ -64,7 +64,9 @@ impl Values {
 
     pub(super) fn strings(&self) -> impl Iterator<Item = &[u8]> {
         let mut start = 0;
-        (self.ends.iter()).map(move |&end| &self.bytes[std::mem::replace(&mut start, end)..end])
+        self.ends
+            .iter()
+            .map(move |&end| &self.bytes[std::mem::replace(&mut start, end)..end])
     }
 
     /// Adds what a JSONPath with a single match gives.
@@ -88,7 +90,8 @@ impl Values {
             (View::Array, FieldKind::Shape { .. }) => "Array type cannot represent GEOMETRY field",
             (View::Array, _) => {
                 self.is_list = true;
-                return (node.children())
+                return node
+                    .children()
                     .try_for_each(|(_, child)| self.add_element(child, kind, budget));
             }
             (View::Bool(_), _) => "Boolean type can be represent only TAG field",
@@ -125,7 +128,8 @@ impl Values {
     }
 
     fn add_vector(&mut self, node: ValueRef<'_>, settings: &VectorSettings) -> Result<(), String> {
-        let (wanted, length) = (settings.dimension, node.child_count());
+        let wanted = settings.dimension;
+        let length = node.child_count();
         if node.view() != View::Array || length == 0 {
             return Err("Empty array for vector field on JSON document".into());
         }
@@ -199,7 +203,8 @@ impl<'e> Source<'e> {
     pub(super) fn input(&self) -> u64 {
         match *self {
             Self::Hash(hash) => {
-                let (mut bytes, len) = (0, |item| with_text(item, <[u8]>::len) as u64);
+                let mut bytes = 0;
+                let len = |item| with_text(item, <[u8]>::len) as u64;
                 hash.for_each(|field, value| bytes += ELEMENT_BYTES + len(field) + len(value));
                 bytes
             }
@@ -281,7 +286,8 @@ impl<'e> Source<'e> {
                     .map(|()| true),
                 several => {
                     values.is_list = true;
-                    (several.iter())
+                    several
+                        .iter()
                         .try_for_each(|node| values.add_element(*node, &field.kind, budget))
                         .map(|()| true)
                 }
@@ -364,7 +370,8 @@ fn select<'e>(
     budget: &RowBudget,
 ) -> Result<Vec<ValueRef<'e>>, String> {
     budget.spend(8 + path.len())?;
-    let (mut matches, mut kept) = (Vec::new(), Ok(()));
+    let mut matches = Vec::new();
+    let mut kept = Ok(());
     let Some(path) = json_path(path) else {
         return Ok(matches);
     };

@@ -73,7 +73,8 @@ impl Server {
 
     /// Does what the handlers of the commands in a rewritten AOF do.
     fn run(&mut self, words: &[&[u8]]) {
-        let (catalog, args) = (&mut self.catalog, OwnedArgs::from_argv(words));
+        let catalog = &mut self.catalog;
+        let args = OwnedArgs::from_argv(words);
         let from = |first| Options::from(&args.args(), first);
         let present = || catalog.resolve(words[1]).unwrap().borrow().schema().clone();
         let schema = match words[0] {
@@ -138,14 +139,16 @@ fn definitions_are_saved_as_redis_saves_them() {
 
 #[test]
 fn blocks_of_redis_are_read_and_can_be_turned_into_commands() {
-    let (indexes, dictionaries) = (items(REAL_INDEXES), items(REAL_DICTIONARIES));
+    let indexes = items(REAL_INDEXES);
+    let dictionaries = items(REAL_DICTIONARIES);
     let mut server = Server::loading(vec![
         block("ft_index0", 23, indexes.clone()),
         block("scdtype00", 1, dictionaries.clone()),
     ]);
     assert!(server.catalog.carried.is_empty());
     assert_eq!(server.saved(), [indexes.clone(), dictionaries]);
-    let (mut rebuilt, mut added) = (Server::loading(Vec::new()), Vec::new());
+    let mut rebuilt = Server::loading(Vec::new());
+    let mut added = Vec::new();
     server.catalog.commands(&mut |words| match words[0] {
         b"FT.DICTADD" => added.push(words[1..].join(&b' ')),
         _ => rebuilt.run(words),
@@ -194,7 +197,8 @@ fn a_newer_version_is_read_if_it_has_the_known_form_and_otherwise_carried() {
     assert!(server.catalog.has_index(b"c"));
     for version in [23, 30] {
         let unread = block("ft_index0", version, newer.clone());
-        let (id, foreign) = (unread.data.id(), block("othertype", 1, items("7")));
+        let id = unread.data.id();
+        let foreign = block("othertype", 1, items("7"));
         let mut server = Server::loading(vec![unread, foreign]);
         assert!(!server.catalog.reads_block(id) && !server.catalog.follows_keys());
         server.say(DEFINITIONS[2]);

@@ -52,7 +52,9 @@ impl Texts {
             for span in spans(text) {
                 word.clear();
                 normalize(&text[span], &mut word);
-                (synonyms.groups_of(&word).iter())
+                synonyms
+                    .groups_of(&word)
+                    .iter()
                     .try_for_each(|it| budget.spend(16 + it.len()))?;
             }
         }

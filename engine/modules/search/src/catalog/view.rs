@@ -43,12 +43,14 @@ impl View {
     /// Neither the catalog nor the index may be borrowed.
     pub(crate) fn pin(&self, ctx: &mut Ctx<'_>, reads_values: bool) {
         self.pinned.get_or_init(|| {
-            let (time, claim) = (ReadTime::now(ctx.keyspace), Claim::new(ctx));
+            let time = ReadTime::now(ctx.keyspace);
+            let claim = Claim::new(ctx);
             let catalog = state::<Catalog>(ctx);
             let pinned = &catalog.borrow().pinned;
             pinned.add(&self.index, ctx.keyspace);
             let mut index = self.index.borrow_mut();
-            let (needed, bytes) = (index.all_docs() | index.hidden(), index.document_bytes());
+            let needed = index.all_docs() | index.hidden();
+            let bytes = index.document_bytes();
             let has_garbage = Rc::clone(&pinned.has_garbage);
             let pin = Pin::new(time, needed, claim, reads_values, bytes, has_garbage);
             let pin = Rc::new(pin);
@@ -159,7 +161,8 @@ impl View {
         doc: DocId,
         is_access: bool,
     ) -> Option<Entry<'k>> {
-        let (db, key) = (keyspace.peek_db(DB), keyspace.key(index.document(doc)?.key));
+        let db = keyspace.peek_db(DB);
+        let key = keyspace.key(index.document(doc)?.key);
         let alive_now = if is_access {
             db.read(&key)
         } else {
@@ -189,7 +192,8 @@ impl Counter<'_> {
         if others.is_empty() {
             return word.documents;
         }
-        let (checking, finding) = (others.len() * LOOKUP, 20 + word.documents / DENSE);
+        let checking = others.len() * LOOKUP;
+        let finding = 20 + word.documents / DENSE;
         *steps += checking.min(finding);
         if finding < checking {
             return self.documents_with(words, word.text).len();
@@ -205,7 +209,8 @@ impl Counter<'_> {
 
     /// The documents that have exactly this term or tag.
     pub(crate) fn documents_with(&self, words: &dyn FieldIndex, word: &[u8]) -> DocSet {
-        let (word, mut found) = (Condition::Word(word.to_vec()), DocSet::new());
+        let word = Condition::Word(word.to_vec());
+        let mut found = DocSet::new();
         let _done = words.find(&word, &mut None, &mut { Steps::ALL }, &mut found);
         found - &*self.0
     }
@@ -227,7 +232,8 @@ impl Pinned {
             listed.push(Rc::clone(index));
         }
         // The hook holds no index, because the pins of an index hold parts of the keyspace.
-        let (indexes, tier) = (Rc::downgrade(&self.indexes), keyspace.tier().cloned());
+        let indexes = Rc::downgrade(&self.indexes);
+        let tier = keyspace.tier().cloned();
         keyspace.set_key_hook(Some(Rc::new(move |entry: Entry<'_>| {
             let Some(indexes) = indexes.upgrade() else {
                 return;

@@ -159,7 +159,8 @@ impl Running {
                 if !self.aggregation.open_shards().is_empty() && module::may_suspend(ctx) =>
             {
                 let round = ShardRequest::End.to_round(&mut self.aggregation, ctx.now.monotonic);
-                (self.round, self.failure) = (Some((ShardRequest::End, round)), Some(error));
+                self.round = Some((ShardRequest::End, round));
+                self.failure = Some(error);
                 module::suspend(ctx, self);
             }
             (_, Some(error)) | (Err(Stop::Failed(error)), None) => {
@@ -186,7 +187,8 @@ impl Running {
             }
         }
         let is_done = self.is_deleted || self.advance(ctx)? == Progress::Done;
-        let (has_ended, now) = (is_done && !self.page.is_full(), ctx.now.monotonic);
+        let has_ended = is_done && !self.page.is_full();
+        let now = ctx.now.monotonic;
         let shard_request = ShardRequest::of(&self.aggregation, has_ended, now);
         self.round = shard_request.map(|shard_request| {
             (

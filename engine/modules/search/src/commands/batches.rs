@@ -64,8 +64,10 @@ impl ShardRequest {
     /// The round that sends this wish to the shards.
     pub(super) fn to_round(self, aggregation: &mut Aggregation, now: Micros) -> Round {
         let name = aggregation.index.borrow().schema().name.clone();
-        let (token, shard_request) = (aggregation.token.to_string(), Self::ALL[self as usize].1);
-        (aggregation.token, aggregation.asked_at) = (aggregation.token.wrapping_add(1), now);
+        let token = aggregation.token.to_string();
+        let shard_request = Self::ALL[self as usize].1;
+        aggregation.token = aggregation.token.wrapping_add(1);
+        aggregation.asked_at = now;
         let words = vec![b"ROWS".to_vec(), name, token.into(), shard_request.into()];
         Round::new(words, Some(aggregation.open_shards()))
     }
@@ -73,7 +75,8 @@ impl ShardRequest {
 
 /// The round that begins the aggregation `args` on all shards, with the defaults of this node.
 pub(super) fn first_round(ctx: &mut Ctx<'_>, args: &Args<'_>, of: &mut Aggregation) -> Round {
-    (of.token, of.asked_at) = (ctx.rng.bits(), ctx.now.monotonic);
+    of.token = ctx.rng.bits();
+    of.asked_at = ctx.now.monotonic;
     let config = &ctx.config.search;
     let numbers = [of.token, of.loads, config.default_dialect.into()].map(|it| it.to_string());
     let [token, loads, dialect] = numbers.each_ref().map(String::as_bytes);

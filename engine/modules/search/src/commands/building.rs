@@ -35,7 +35,8 @@ pub(super) fn await_index(
     if has_begun(kept) {
         return Ok(());
     }
-    let (catalog, deadline) = (state::<Catalog>(ctx), resumed::<Deadline>(kept));
+    let catalog = state::<Catalog>(ctx);
+    let deadline = resumed::<Deadline>(kept);
     let index = catalog.borrow().resolve(name);
     // The caller has its own error for an index that does not exist.
     let Some(index) = index.filter(|it| !it.borrow().is_whole()) else {

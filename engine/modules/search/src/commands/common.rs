@@ -42,7 +42,10 @@ pub(super) fn check_rights(ctx: &Ctx<'_>, schema: &Schema, deletes: bool) -> Out
         KeyAccess::READ
     };
     let is_allowed = ctx.may_use_keys(DbIndex(0), |it| {
-        (schema.prefixes.iter()).all(|prefix| it.allows_prefix(prefix, access))
+        schema
+            .prefixes
+            .iter()
+            .all(|prefix| it.allows_prefix(prefix, access))
     });
     is_allowed.then_some(()).ok_or(CmdError::fixed(
         "NOPERM User does not have the required permissions to query the index",

@@ -139,7 +139,8 @@ fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.db != DbIndex(0) {
         return Err(CmdError::fixed("Cannot create index on db != 0"));
     }
-    let (catalog, name) = (state::<Catalog>(ctx), args.get(1));
+    let catalog = state::<Catalog>(ctx);
+    let name = args.get(1);
     if catalog.borrow().has_index(name) {
         return unchanged(ctx, CmdError::fixed(INDEX_EXISTS));
     }
@@ -173,7 +174,10 @@ fn alter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let name = name.unwrap_or(path);
     let is_known = index.borrow().schema().field(name).is_some();
     let catalog = state::<Catalog>(ctx);
-    let schema = (index.borrow().schema()).with_fields(&mut words, &catalog.borrow().members);
+    let schema = index
+        .borrow()
+        .schema()
+        .with_fields(&mut words, &catalog.borrow().members);
     match schema.map_err(CmdError::text) {
         Ok(schema) => {
             refuse_phonetic(ctx, &schema.fields[index.borrow().schema().fields.len()..])?;
@@ -217,7 +221,9 @@ fn drop_index(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let built = building::await_index(ctx, &name, &mut None, |_| None);
         built.or_else(|stop| stop.outcome(ctx, ()))?;
     }
-    (catalog.borrow_mut()).drop_index(ctx, &name, deletes, |ctx, words| ctx.propagate_as(words));
+    catalog
+        .borrow_mut()
+        .drop_index(ctx, &name, deletes, |ctx, words| ctx.propagate_as(words));
     common::definitions_changed(ctx);
     ctx.reply.ok();
     Ok(())
@@ -263,14 +269,16 @@ fn open_aliased(ctx: &Ctx<'_>, alias: &[u8]) -> Outcome {
 }
 
 fn set_alias(ctx: &mut Ctx<'_>, args: &Args<'_>, command: &str) -> Outcome {
-    let (alias, name) = (args.get(1).to_vec(), args.get(2).to_vec());
+    let alias = args.get(1).to_vec();
+    let name = args.get(2).to_vec();
     let catalog = state::<Catalog>(ctx);
     catalog.borrow_mut().aliases.insert(alias, name);
     changed(ctx, args, command)
 }
 
 fn delete_alias(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (catalog, alias) = (state::<Catalog>(ctx), args.get(1));
+    let catalog = state::<Catalog>(ctx);
+    let alias = args.get(1);
     if !catalog.borrow().aliases.contains_key(alias) {
         let error = if catalog.borrow().has_index(alias) {
             "Alias does not belong to provided spec"
@@ -281,7 +289,10 @@ fn delete_alias(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     open_aliased(ctx, alias)?;
     catalog.borrow_mut().aliases.remove(alias);
-    (catalog.borrow_mut().copies).note_removal(alias, ctx.now.monotonic);
+    catalog
+        .borrow_mut()
+        .copies
+        .note_removal(alias, ctx.now.monotonic);
     changed(ctx, args, "FT._ALIASDELIFX")
 }
 

@@ -31,7 +31,9 @@ pub(super) struct Figures {
 impl Figures {
     /// The counters of this node.
     pub(super) fn of(ctx: &Ctx<'_>, index: &Index) -> Self {
-        let (mut inverted, mut vectors, mut shapes) = (index.text().sizes(), 0, 0);
+        let mut inverted = index.text().sizes();
+        let mut vectors = 0;
+        let mut shapes = 0;
         let mut failures = vec![index.failures(None).clone()];
         for (position, field) in index.schema().fields.iter().enumerate() {
             let sizes = index.field_index(position).map(|it| it.sizes());
@@ -77,7 +79,10 @@ impl Figures {
             &mut self.scans,
             &mut self.held_up,
         ];
-        (single.into_iter().chain(&mut self.bytes)).chain(&mut self.dialects)
+        single
+            .into_iter()
+            .chain(&mut self.bytes)
+            .chain(&mut self.dialects)
     }
 
     /// Writes the answer of a shard.

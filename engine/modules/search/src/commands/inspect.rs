@@ -123,7 +123,9 @@ pub(super) fn info_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Kept) -> Tur
 
 /// Writes the reply of FT.INFO.
 fn describe(ctx: &mut Ctx<'_>, schema: &Schema, mut figures: Figures) {
-    (figures.failures).resize_with(1 + schema.fields.len(), Failures::default);
+    figures
+        .failures
+        .resize_with(1 + schema.fields.len(), Failures::default);
     let catalog = state::<Catalog>(ctx);
     let mut map = Map::begin(&mut ctx.reply);
     map.name("index_name", &schema.name);
@@ -132,13 +134,15 @@ fn describe(ctx: &mut Ctx<'_>, schema: &Schema, mut figures: Figures) {
     map.member("attributes").array(schema.fields.len());
     schema.fields.iter().for_each(|it| attribute(map.reply, it));
     sizes(&mut map, &figures);
-    (map.member("hash_indexing_failures")).unsigned(figures.failures[0].count);
+    map.member("hash_indexing_failures")
+        .unsigned(figures.failures[0].count);
     map.member("total_indexing_time").double(0.0);
     map.member("indexing").integer((figures.scans > 0).into());
     // The share is only an estimate, because keys come and go. It stays below 1, which clients take for the end of the
     // scan.
     let share = (figures.scanned as f64 / figures.keys.max(1) as f64).min(0.99);
-    (map.member("percent_indexed")).double(if figures.scans > 0 { share } else { 1.0 });
+    map.member("percent_indexed")
+        .double(if figures.scans > 0 { share } else { 1.0 });
     map.member("number_of_uses").unsigned(figures.uses);
     map.member("cleaning").integer(0);
     garbage(map.member("gc_stats"));
@@ -156,7 +160,9 @@ fn describe(ctx: &mut Ctx<'_>, schema: &Schema, mut figures: Figures) {
     }
     let mut dialects = Map::begin(map.member("dialect_stats"));
     for (dialect, seen) in (1..).zip(figures.dialects) {
-        (dialects.member(&format!("dialect_{dialect}"))).integer((seen > 0).into());
+        dialects
+            .member(&format!("dialect_{dialect}"))
+            .integer((seen > 0).into());
     }
     dialects.end();
     failures(&mut map, &figures.failures[0], figures.held_up > 0);
@@ -222,13 +228,15 @@ fn attribute(reply: &mut Reply<'_>, field: &Field) {
         map.end();
     } else {
         flags.iter().for_each(|flag| map.reply.simple(flag));
-        (map.reply).array_since(map.start, 2 * map.pairs + flags.len());
+        map.reply
+            .array_since(map.start, 2 * map.pairs + flags.len());
     }
 }
 
 /// Writes the counts and the memory. Parts that Redis has and Dovetail has not are 0.
 fn sizes(map: &mut Map<'_, '_>, figures: &Figures) {
-    let (inverted, [vectors, shapes, documents, sorted, keys]) = (&figures.inverted, figures.bytes);
+    let inverted = &figures.inverted;
+    let [vectors, shapes, documents, sorted, keys] = figures.bytes;
     let total = inverted.bytes + vectors + shapes + documents + sorted + keys;
     let megabytes = |bytes: u64| bytes as f64 / f64::from(1 << 20);
     let mean = |sum: u64, count: u64| match count {
@@ -285,7 +293,8 @@ fn failures(outer: &mut Map<'_, '_>, failures: &Failures, waits_for_memory: bool
     let mut map = Map::begin(outer.member("Index Errors"));
     map.member("indexing failures").unsigned(failures.count);
     map.name("last indexing error", last.map_or("N/A", |it| &it.0));
-    (map.member("last indexing error key")).bulk(last.map_or(b"N/A", |it| &it.1));
+    map.member("last indexing error key")
+        .bulk(last.map_or(b"N/A", |it| &it.1));
     if waits_for_memory {
         map.name("background indexing status", "OOM failure");
     }
@@ -349,7 +358,8 @@ fn config(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let mut chosen = settings(&ctx.config.search).to_vec();
     chosen.retain(|it| option == b"*" || is(option, it.0));
-    let (is_resp3, reply) = (ctx.reply.is_resp3(), &mut ctx.reply);
+    let is_resp3 = ctx.reply.is_resp3();
+    let reply = &mut ctx.reply;
     if is_resp3 {
         reply.map(chosen.len())
     } else {

@@ -79,7 +79,7 @@ fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn {
 
 /// Writes the profile of `search`, whose hits have gone through `stages`. The time is that of all its time slices.
 fn write(ctx: &mut Ctx<'_>, search: &Search, stages: &[(&str, u64)], is_limited: bool) {
-    let nanos = ctx.server.earlier_ns() + (ctx.stopwatch)().saturating_sub(ctx.measured_ns);
+    let nanos = ctx.server.earlier_ns() + (ctx.clock_ns)().saturating_sub(ctx.measured_ns);
     let reply = named("profile", &mut ctx.reply);
     let is_resp3 = reply.is_resp3();
     if is_resp3 {

@@ -54,7 +54,8 @@ type Dictionary = BTreeSet<Vec<u8>>;
 /// Calls `change` with each argument of the request, and replies how often it has changed the dictionary.
 fn edit(ctx: &mut Ctx<'_>, args: &Args<'_>, change: fn(&mut Dictionary, &[u8]) -> bool) -> Outcome {
     common::check_dictionary(ctx, args.get(1), KeyAccess::WRITE)?;
-    let (state, name) = (module::state::<Catalog>(ctx), args.get(1));
+    let state = module::state::<Catalog>(ctx);
+    let name = args.get(1);
     let words = state.borrow_mut().dictionaries.remove(name);
     let mut words = words.unwrap_or_default();
     let changes = args.iter_from(2).filter(|it| change(&mut words, it));
@@ -224,7 +225,8 @@ impl Similar {
         if self.has_all {
             return Ok(Progress::Done);
         }
-        let (mut kept, mut counting) = (Ok(()), 0);
+        let mut kept = Ok(());
+        let mut counting = 0;
         let progress = text.words(pattern, &mut self.from, steps, &mut |word| {
             if is_plain_word(word.text)
                 && let count @ 1.. = counter.count(text, word, &mut counting)
@@ -277,7 +279,9 @@ impl Similar {
 
 /// Takes the memory for a term that a check keeps.
 fn keep(budget: &Budget, word: &[u8]) -> Result<(), String> {
-    (budget.reserve(WORD_BYTES + word.len() as u64)).map_err(refusal)
+    budget
+        .reserve(WORD_BYTES + word.len() as u64)
+        .map_err(refusal)
 }
 
 impl Check {
@@ -319,10 +323,8 @@ impl Check {
         mut steps: Steps,
     ) -> Result<Progress, String> {
         while let Some(unknown) = self.words.get_mut(self.done) {
-            let (search, pattern) = (
-                &mut self.search,
-                Pattern::Fuzzy(unknown.word.clone(), distance),
-            );
+            let search = &mut self.search;
+            let pattern = Pattern::Fuzzy(unknown.word.clone(), distance);
             if search.compare_included(&self.included, &pattern, unknown, (budget, &mut steps))?
                 == Progress::More
                 || search.find_in_index(words, &pattern, unknown, (budget, &mut steps))?
@@ -331,7 +333,8 @@ impl Check {
             {
                 return Ok(Progress::More);
             }
-            (self.done, self.search) = (self.done + 1, Similar::default());
+            self.done = self.done + 1;
+            self.search = Similar::default();
             if !steps.spend(LOOKUP) {
                 return Ok(Progress::More);
             }
@@ -357,7 +360,8 @@ impl Check {
 
     /// Merges the answers of the shards. A term is unknown, or a dictionary missing, only if all shards say so.
     fn merged(answers: Answers) -> Option<Self> {
-        let (mut check, shards) = (Self::default(), answers.len());
+        let mut check = Self::default();
+        let shards = answers.len();
         let mut words = BTreeMap::<_, (usize, BTreeMap<_, u64>)>::new();
         let mut missing: Option<Dictionary> = None;
         for (_, answer) in &answers {
@@ -492,9 +496,12 @@ fn begin(
             });
         found.collect::<Vec<_>>()
     };
-    let (included, excluded) = (existing(&options.included), existing(&options.excluded));
+    let included = existing(&options.included);
+    let excluded = existing(&options.excluded);
     check.add(&query::parse(query, &reading, budget)?.root, &|word| {
-        let (text, word, mut is_known) = (index.text(), Pattern::Exact(word.to_vec()), false);
+        let text = index.text();
+        let word = Pattern::Exact(word.to_vec());
+        let mut is_known = false;
         let _done = text.words(&word, &mut None, &mut { Steps::ALL }, &mut |word| {
             is_known = counter.has(text, word, &mut 0);
             ControlFlow::Break(())
@@ -544,7 +551,10 @@ fn check_here(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn<Check
         common::check_dictionary(ctx, name, KeyAccess::READ)?;
     }
     let earlier = resumed::<(View, (Check, Budget))>(&mut earlier);
-    if (earlier.as_ref()).is_some_and(|it| !Rc::ptr_eq(&it.0.index, &shared)) {
+    if earlier
+        .as_ref()
+        .is_some_and(|it| !Rc::ptr_eq(&it.0.index, &shared))
+    {
         // The index was replaced. Begin again, with the checks that a shard makes at the start.
         return Err(Stop::UsedUp);
     }
@@ -557,11 +567,10 @@ fn check_here(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn<Check
     let (mut check, budget) = match check {
         Some(earlier) => earlier,
         None => {
-            let (state, budget) = (
-                module::state::<Catalog>(ctx),
-                common::query_budget(ctx, args),
-            );
-            let (words, dialect) = ((&*index, &counter), default_dialect(&ctx.config.search));
+            let state = module::state::<Catalog>(ctx);
+            let budget = common::query_budget(ctx, args);
+            let words = (&*index, &counter);
+            let dialect = default_dialect(&ctx.config.search);
             let check = begin(
                 &state.borrow(),
                 words,

@@ -55,7 +55,9 @@ fn suggestions_of(entry: Entry<'_>) -> Result<&Suggestions, CmdError> {
 
 /// As in Redis, the score 0 and a text that is empty or too long add nothing, but still create the key.
 fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (mut increments, mut payload, mut words) = (false, [].as_slice(), args.iter_from(4));
+    let mut increments = false;
+    let mut payload = [].as_slice();
+    let mut words = args.iter_from(4);
     while let Some(word) = words.next() {
         if is(word, "INCR") {
             increments = true;
@@ -69,7 +71,8 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let invalid = || CmdError::text("ERR invalid score");
     #[expect(clippy::cast_possible_truncation, reason = "scores have 32 bits")]
     let score = double(args.get(3)).map_err(|_| invalid())? as f32;
-    let (key, text) = (ctx.key(args.get(1)), args.get(2));
+    let key = ctx.key(args.get(1));
+    let text = args.get(2);
     let change = |all: &mut Suggestions| {
         let old = all.get(text).filter(|_| increments);
         let new = old.map_or(score, |old| old.score + score);
@@ -97,7 +100,10 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (mut is_fuzzy, mut with_scores, mut with_payloads, mut most) = (false, false, false, 5);
+    let mut is_fuzzy = false;
+    let mut with_scores = false;
+    let mut with_payloads = false;
+    let mut most = 5;
     let mut words = args.iter_from(3);
     while let Some(word) = words.next() {
         match word.to_ascii_uppercase().as_slice() {

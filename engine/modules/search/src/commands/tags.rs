@@ -48,11 +48,13 @@ impl Walk {
         let Some(tags) = index.field_index(self.field) else {
             return Ok(Progress::Done);
         };
-        let (all, mut outcome) = (Pattern::Prefix(Vec::new()), Ok(()));
+        let all = Pattern::Prefix(Vec::new());
+        let mut outcome = Ok(());
         let shown = self.view.counter_of_shown(&index);
         let progress = tags.words(&all, &mut self.from, &mut steps, &mut |tag| {
             if shown.has(tags, tag, &mut 0) {
-                let (buf, protocol) = (&mut self.written.buf, Protocol::Resp2);
+                let buf = &mut self.written.buf;
+                let protocol = Protocol::Resp2;
                 Reply { buf, protocol }.bulk(tag.text);
                 outcome = self.written.end_row(&mut self.claim);
             }

@@ -77,7 +77,8 @@ pub(super) fn steps(ctx: &mut Ctx<'_>, index: &SharedIndex) -> Steps {
             .slice
             .unwrap_or(SLICE);
     }
-    let (index, memory) = (index.borrow(), ctx.host.used_memory());
+    let index = index.borrow();
+    let memory = ctx.host.used_memory();
     let allowance = index.passes_steps(ctx.keyspace) + Limits::of_input(memory).steps;
     Steps(ctx.limits().steps.saturating_add(allowance))
 }

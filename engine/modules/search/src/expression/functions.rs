@@ -185,7 +185,8 @@ fn in_case(call: &Call<'_>, convert: fn(&str) -> String) -> Value {
 
 /// Counts the positions at which the second text begins in the first.
 fn contains(call: &Call<'_>) -> Outcome {
-    let (text, part) = (call.text(0)?, call.text(1)?);
+    let text = call.text(0)?;
+    let part = call.text(1)?;
     if part.is_empty() {
         return Ok(Value::Number(text.len() as f64 + 1.0));
     }
@@ -204,7 +205,8 @@ fn contains(call: &Call<'_>) -> Outcome {
     for (at, byte) in part.iter().enumerate().skip(1) {
         borders[at + 1] = longer(&borders, borders[at], byte);
     }
-    let (mut len, mut count) = (0, 0.0);
+    let mut len = 0;
+    let mut count = 0.0;
     for byte in text {
         len = longer(&borders, len, byte);
         count += f64::from(len == part.len());
@@ -215,7 +217,8 @@ fn contains(call: &Call<'_>) -> Outcome {
 /// `substr(text, start, count)`. A negative `start` counts from the end. A negative `count` is the number of bytes that
 /// are left out at the end.
 fn substr(call: &Call<'_>) -> Outcome {
-    let (from, count) = (call.integer(1)?, call.integer(2)?);
+    let from = call.integer(1)?;
+    let count = call.integer(2)?;
     let text = call.text(0);
     let text = text.map_err(|_| "Invalid type for substr. Expected string")?;
     let cut = |text: &[u8], at: i64| {
@@ -232,7 +235,8 @@ fn substr(call: &Call<'_>) -> Outcome {
 
 /// Replaces each `%s` by the next argument.
 fn format(call: &Call<'_>) -> Outcome {
-    let (mut pattern, mut values) = (call.text(0)?.iter(), call.values[1..].iter());
+    let mut pattern = call.text(0)?.iter();
+    let mut values = call.values[1..].iter();
     let mut text = Vec::new();
     while let Some(&byte) = pattern.next() {
         if byte != b'%' {
@@ -298,7 +302,8 @@ fn parsetime(call: &Call<'_>) -> Outcome {
 /// The metres between two geo points, each of which is a text or two numbers.
 fn geodistance(call: &Call<'_>) -> Outcome {
     let of_numbers = |x: &Value, y: &Value| {
-        let (x, y) = (x.number()?, y.number()?);
+        let x = x.number()?;
+        let y = y.number()?;
         Some(Point { x, y })
     };
     let of_text = |value: &Value| {

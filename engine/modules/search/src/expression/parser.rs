@@ -147,8 +147,10 @@ impl<'t> Parser<'t> {
             return Err("The expression is too long".into());
         }
         let rest = self.text[self.end..].trim_ascii_start();
-        let (start, (kind, len)) = (self.text.len() - rest.len(), scan(rest));
-        (self.kind, self.end) = (kind, start + len);
+        let start = self.text.len() - rest.len();
+        let (kind, len) = scan(rest);
+        self.kind = kind;
+        self.end = start + len;
         if kind != Kind::End {
             self.offset = start;
         }
@@ -187,7 +189,8 @@ impl<'t> Parser<'t> {
         let Some(operators) = LEVELS.get(level) else {
             return self.operand();
         };
-        let (first, mut rest) = (self.level(level + 1)?, Vec::new());
+        let first = self.level(level + 1)?;
+        let mut rest = Vec::new();
         while let Some((_, operator)) = operators.iter().find(|it| it.0.as_bytes() == self.token) {
             self.advance()?;
             rest.push((*operator, self.level(level + 1)?));
@@ -206,7 +209,8 @@ impl<'t> Parser<'t> {
             return Err("The expression is nested too deeply".into());
         }
         let number = |number| Node::Constant(Value::Number(number));
-        let (kind, is_prefix) = (self.kind, matches!(self.token, b"(" | b"!" | b"-" | b"+"));
+        let kind = self.kind;
+        let is_prefix = matches!(self.token, b"(" | b"!" | b"-" | b"+");
         if matches!(kind, Kind::End | Kind::Sign) && !is_prefix {
             return Err(self.syntax_error());
         }

@@ -89,8 +89,10 @@ impl Date {
 
     /// The number that `%letter` stands for, its width, and the flag that says how it is padded.
     fn number(self, letter: u8) -> Option<(i64, usize, u8)> {
-        let (second, since_monday) = (self.time.rem_euclid(DAY), (self.weekday() + 6) % 7);
-        let (hour, half_day_hour) = (second / 3600, (second / 3600 + 11) % 12 + 1);
+        let second = self.time.rem_euclid(DAY);
+        let since_monday = (self.weekday() + 6) % 7;
+        let hour = second / 3600;
+        let half_day_hour = (second / 3600 + 11) % 12 + 1;
         // A week of ISO 8601 belongs to the year of its Thursday.
         let thursday = || Self::of(self.time + (3 - since_monday) * DAY);
         Some(match letter {
@@ -258,7 +260,9 @@ impl Reader<'_> {
             b'S' => self.second = self.number(0, 61)?,
             b's' => {
                 self.second = self.number(0, truncated(TIME_MAX))?;
-                (self.year, self.month, self.day) = (1970, 1, 1);
+                self.year = 1970;
+                self.month = 1;
+                self.day = 1;
             }
             b'a' | b'A' => _ = self.name(&WEEKDAYS)?,
             b'z' if self.name(&["Z", "+", "-"])? > 0 => {
@@ -283,12 +287,15 @@ impl Reader<'_> {
     /// Reads a number in a range, with no more digits than fit into it.
     fn number(&mut self, least: i64, most: i64) -> Option<i64> {
         self.text = self.text.trim_ascii_start();
-        let (mut number, mut digits) = (0, 0);
+        let mut number = 0;
+        let mut digits = 0;
         while let [digit @ b'0'..=b'9', rest @ ..] = self.text
             && digits <= most.ilog10()
             && number * 10 <= most
         {
-            (number, digits, self.text) = (number * 10 + i64::from(digit - b'0'), digits + 1, rest);
+            number = number * 10 + i64::from(digit - b'0');
+            digits = digits + 1;
+            self.text = rest;
         }
         (digits > 0 && (least..=most).contains(&number)).then_some(number)
     }

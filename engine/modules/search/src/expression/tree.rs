@@ -72,8 +72,11 @@ impl Node {
             Self::Call(function, arguments) => {
                 let values = arguments.iter().map(|it| it.compute(scope));
                 let values = values.collect::<Result<Vec<_>, _>>()?;
-                let (budget, read) = (scope.budget, values.iter().map(Value::bytes));
-                (budget.spend(read.sum::<usize>() / CALL_BYTES)).map_err(Failure::Error)?;
+                let budget = scope.budget;
+                let read = values.iter().map(Value::bytes);
+                budget
+                    .spend(read.sum::<usize>() / CALL_BYTES)
+                    .map_err(Failure::Error)?;
                 let result = function.call(&values, budget).map_err(Failure::Error)?;
                 // Functions that can make much more than they read have asked the budget themselves.
                 budget.reserve(result.bytes()).map_err(Failure::Error)?;
@@ -123,7 +126,8 @@ fn order<'v>(left: &'v Value, right: &'v Value) -> Result<Ordering, &'v Value> {
             Ok(left.cmp(right))
         }
         (Value::Number(_), _) | (_, Value::Number(_)) => {
-            let (left, right) = (left.number().ok_or(left)?, right.number().ok_or(right)?);
+            let left = left.number().ok_or(left)?;
+            let right = right.number().ok_or(right)?;
             Ok(left.partial_cmp(&right).unwrap_or(Ordering::Equal))
         }
         _ => Ok(left.to_text().cmp(&right.to_text())),

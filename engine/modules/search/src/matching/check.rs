@@ -87,7 +87,8 @@ impl Check<'_> {
         if is_candidate && part.precision == Precision::Exact && !needs.score && !needs.positions {
             return Some(0.0);
         }
-        let (positions, lists) = (self.places.positions.len(), self.places.lists.len());
+        let positions = self.places.positions.len();
+        let lists = self.places.lists.len();
         let score = self.unweighted(part, is_candidate, needs);
         self.places.lists.truncate(lists);
         if score.is_none() || !needs.positions {
@@ -197,7 +198,8 @@ impl Check<'_> {
 
     fn union(&mut self, any: &mut Union, is_candidate: bool, needs: Needs) -> Option<f64> {
         let mut group = self.open(needs, false);
-        let (mut total, mut all) = (0.0_f64, 0..any.parts.len());
+        let mut total = 0.0_f64;
+        let mut all = 0..any.parts.len();
         while let Some(at) = if is_candidate {
             self.next_with_doc(any)
         } else {

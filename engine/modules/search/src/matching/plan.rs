@@ -62,7 +62,8 @@ impl Expansion {
         root.each_test(&mut |test| match test {
             Test::Word(pattern, _) => all.patterns.push((None, pattern.clone())),
             Test::Tags { field, patterns } => {
-                (all.patterns).extend(patterns.iter().map(|it| (Some(*field), it.clone())));
+                all.patterns
+                    .extend(patterns.iter().map(|it| (Some(*field), it.clone())));
             }
             _ => {}
         });
@@ -81,7 +82,9 @@ impl Expansion {
             let is_short = matches!(pattern, Pattern::Prefix(it) | Pattern::Suffix(it) | Pattern::Infix(it)
                 if (it.len() as u64) < bounds.min_prefix);
             let takes_all = field.is_some() || matches!(pattern, Pattern::Exact(_));
-            let (before, mut counting, mut held) = (self.terms.len(), 0, Ok(()));
+            let before = self.terms.len();
+            let mut counting = 0;
+            let mut held = Ok(());
             let words = words_of(index, *field).filter(|_| !is_short);
             let progress = words.map_or(Progress::Done, |words| {
                 words.words(pattern, &mut self.from, steps, &mut |word| {
@@ -116,7 +119,9 @@ impl Expansion {
             if progress == Progress::More {
                 return Ok(progress);
             }
-            (self.next, self.count, self.from) = (self.next + 1, 0, None);
+            self.next = self.next + 1;
+            self.count = 0;
+            self.from = None;
             if !may_go_on {
                 return Ok(Progress::More);
             }
@@ -226,7 +231,8 @@ pub(super) struct Union {
 impl Part {
     /// A part that has not begun to search.
     fn new(kind: Kind, documents: u64, finding: u64, checking: u64) -> Self {
-        let (finding, checking) = (finding.saturating_add(1), checking.saturating_add(1));
+        let finding = finding.saturating_add(1);
+        let checking = checking.saturating_add(1);
         Self {
             kind,
             weight: 1.0,
@@ -349,7 +355,8 @@ impl Builder<'_> {
 
     /// `-` or `~` around `inner`. Either can match any document, which decides its costs.
     fn around(&mut self, inner: &Node, kind: fn(Box<Part>) -> Kind) -> Part {
-        let (inner, all) = (self.part(inner), self.scoring.documents);
+        let inner = self.part(inner);
+        let all = self.scoring.documents;
         let finding = inner.costs.finding.saturating_add(all / DENSE);
         let checking = inner.costs.checking;
         Part::new(kind(Box::new(inner)), all, finding, checking)
@@ -361,7 +368,8 @@ impl Builder<'_> {
         let fields = fields.filter(|it| it & self.text_fields != self.text_fields);
         let mut parts = Vec::new();
         while let Some((_, term)) = self.terms.next_if(|it| it.0 < self.patterns) {
-            let (documents, idf) = (term.documents, self.scoring.idf(term.documents));
+            let documents = term.documents;
+            let idf = self.scoring.idf(term.documents);
             let kind = Kind::Word {
                 term,
                 fields,

@@ -106,7 +106,8 @@ pub(super) fn score(check: &mut Check<'_>, plan: &mut Part, reply: &mut Reply<'_
     };
     check.damping = scoring.damping(document.length);
     let words = check.part(plan, false, Needs::SCORE).unwrap_or(0.0);
-    let (own, slop) = (document.score, check.slop);
+    let own = document.score;
+    let slop = check.slop;
     let product = format!("{words:.2} * document score {own:.2}");
     let text = match scoring.scorer {
         Scorer::Standard | Scorer::Normalized | Scorer::Tanh => {
@@ -126,7 +127,8 @@ pub(super) fn score(check: &mut Check<'_>, plan: &mut Part, reply: &mut Reply<'_
             let Some(bits) = scoring.different_bits(&document) else {
                 return reply.simple("Payloads provided to scorer vary in length");
             };
-            let (length, score) = (scoring.payload.len(), scoring.total(0.0, 1, &document));
+            let length = scoring.payload.len();
+            let score = scoring.total(0.0, 1, &document);
             return reply.simple(&format!(
                 "String length is {length}. Bit count is {bits}. Result is (1 / count + 1) = {score:.2}"
             ));
@@ -144,7 +146,9 @@ fn irrelevant() -> Reason {
 fn reason(check: &mut Check<'_>, part: &mut Part, length: u32) -> Option<Reason> {
     let score = check.part(part, false, Needs::SCORE)?;
     check.spend(REASON_STEPS)?;
-    let (scorer, mean, weight) = (check.scoring.scorer, check.scoring.mean_length, part.weight);
+    let scorer = check.scoring.scorer;
+    let mean = check.scoring.mean_length;
+    let weight = part.weight;
     let mut shown = usize::MAX;
     let parts = match &mut part.kind {
         Kind::And(all) => &mut all.parts[..],

@@ -257,7 +257,8 @@ fn bound(word: &[u8], which: &str) -> Result<Bound<f64>, String> {
 /// The circle of GEOFILTER.
 fn circle([x, y, radius, unit]: [&[u8]; 4]) -> Result<Condition, String> {
     let number = |word, name| parse_score(word).ok_or_else(|| bad(name, MALFORMED));
-    let (x, y) = (number(x, "<lon>")?, number(y, "<lat>")?);
+    let x = number(x, "<lon>")?;
+    let y = number(y, "<lat>")?;
     let radius = number(radius, "<radius>")?;
     let metres = metres_in(unit).ok_or_else(|| format!("Unknown distance unit {}", shown(unit)))?;
     if !places::is_on_map(Point { x, y }) {

@@ -32,7 +32,8 @@ impl Scoring {
     /// The inverse document frequency of a term that occurs in `documents` documents.
     #[expect(clippy::cast_possible_truncation, reason = "Redis rounds here")]
     pub(super) fn idf(&self, documents: u64) -> f64 {
-        let (all, some) = (self.documents as f64, documents.max(1) as f64);
+        let all = self.documents as f64;
+        let some = documents.max(1) as f64;
         if self.scorer.is_standard() {
             f64::from(1.0 + ((all - some + 0.5) / (some + 0.5)) as f32).ln()
         } else {

@@ -122,7 +122,9 @@ impl Search {
         budget: Budget,
     ) -> Self {
         let mut has_words = false;
-        (query.root).each_test(&mut |test| has_words |= matches!(test, Test::Word(..)));
+        query
+            .root
+            .each_test(&mut |test| has_words |= matches!(test, Test::Word(..)));
         Self {
             view: Rc::new(View::of(index)),
             bounds,
@@ -178,7 +180,8 @@ impl Search {
         index: &Index,
         doc: DocId,
     ) -> Result<(Vec<Vec<u8>>, u64), CmdError> {
-        let (mut check, mut terms) = (self.scorer.check(index, doc), Vec::new());
+        let mut check = self.scorer.check(index, doc);
+        let mut terms = Vec::new();
         report::terms(&mut check, &mut self.run.plan, &mut terms);
         check.places.verdict()?;
         Ok((terms, check.steps))
@@ -281,7 +284,8 @@ impl Search {
     }
 
     fn after_find(&mut self, index: &Index) -> Stage {
-        let (mut candidates, precision) = (take(&mut self.run.plan.found), self.run.plan.precision);
+        let mut candidates = take(&mut self.run.plan.found);
+        let precision = self.run.plan.precision;
         if let Some(keys) = &self.scorer.keys {
             candidates = match precision {
                 Precision::Unknown => keys.clone(),
@@ -309,7 +313,8 @@ impl Search {
         if !take(&mut self.is_calibrating) {
             return Stage::Done;
         }
-        (self.run, self.hits) = (Run::of(&self.query), 0);
+        self.run = Run::of(&self.query);
+        self.hits = 0;
         std::mem::replace(&mut self.run.stage, Stage::Done)
     }
 
@@ -358,11 +363,13 @@ impl Search {
 
     /// Leaves out the documents whose keys have expired and are not removed yet. Searches again if too few are left.
     fn after_nearest(&mut self, index: &Index, keyspace: &Keyspace, steps: &mut Steps) -> Stage {
-        let (run, view) = (&mut self.run, &self.view);
+        let run = &mut self.run;
+        let view = &self.view;
         let wanted = self.query.knn.as_ref().map_or(0, |knn| knn.count);
         let found = run.nearest.len();
         if view.may_have_expired(keyspace) {
-            (run.nearest).retain(|(doc, _)| view.is_alive(index, keyspace, *doc));
+            run.nearest
+                .retain(|(doc, _)| view.is_alive(index, keyspace, *doc));
             let _has_steps = steps.spend(found as u64 * LOOKUP);
         }
         if run.nearest.len() >= wanted || found < wanted.saturating_add(run.spare) {

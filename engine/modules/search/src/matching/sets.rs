@@ -33,7 +33,9 @@ impl Finder<'_> {
         if among.saturating_mul(part.costs.checking) < part.costs.finding {
             return Ok(Progress::Done);
         }
-        let (index, all_docs, found) = (self.index, self.all, &mut part.found);
+        let index = self.index;
+        let all_docs = self.all;
+        let found = &mut part.found;
         let mut copy = |set: &DocSet| {
             found.clone_from(set);
             Some(true)

@@ -95,7 +95,8 @@ mod tests {
 
     /// The positions and lists of the letters of `query` in `text`.
     fn lists(text: &str, query: &str) -> (Vec<u32>, Vec<Range<usize>>) {
-        let (mut positions, mut lists) = (Vec::new(), Vec::new());
+        let mut positions = Vec::new();
+        let mut lists = Vec::new();
         for wanted in query.chars() {
             let start = positions.len();
             positions.extend(

@@ -165,8 +165,8 @@ fn condition_text(field: &str, condition: &Condition, distance_as: Option<&[u8]>
                 Bound::Excluded(number) => (number, "<"),
                 Bound::Unbounded => (infinity, "<="),
             };
-            let ((from, left), (to, right)) =
-                (end(lower, -f64::INFINITY), end(upper, f64::INFINITY));
+            let (from, left) = end(lower, -f64::INFINITY);
+            let (to, right) = end(upper, f64::INFINITY);
             format!("NUMERIC {{{from:.6} {left} @{field} {right} {to:.6}}}")
         }
         Condition::Circle(Point { x, y }, metres) => {

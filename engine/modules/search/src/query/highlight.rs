@@ -208,7 +208,8 @@ impl Summary {
         // `free` is the position of the first word that no fragment has written yet.
         let mut free = 0;
         for (index, hits) in fragments.iter().enumerate() {
-            let (first, last) = (hits[0].position, hits[hits.len() - 1].position);
+            let first = hits[0].position;
+            let last = hits[hits.len() - 1].position;
             let between = last - first + 1 - hits.len();
             let context = (self.length.saturating_sub(between) / 2).saturating_mul(WORD_BYTES);
             let next = fragments.get(index + 1);
@@ -219,7 +220,8 @@ impl Summary {
             let after = after.take_while(|it| it.end - words[last].end <= context);
             let start = words[first - before.count()].start;
             free = last + 1 + after.count();
-            let (span, mut fragment) = (start..words[free - 1].end, Vec::new());
+            let span = start..words[free - 1].end;
+            let mut fragment = Vec::new();
             write_marked(text, span, hits, highlight, &mut fragment);
             out.extend(squeezed(&fragment).chain(self.separator.iter().copied()));
         }
@@ -248,7 +250,8 @@ fn write_marked(
 ) {
     if let Some(Highlight { open, close, .. }) = tags {
         for Hit { span, .. } in hits {
-            let (before, word) = (&text[part.start..span.start], &text[span.clone()]);
+            let before = &text[part.start..span.start];
+            let word = &text[span.clone()];
             for piece in [before, open, word, close] {
                 out.extend_from_slice(piece);
             }
@@ -266,7 +269,8 @@ fn hits(
     text: &[u8],
     budget: &RowBudget,
 ) -> Result<Vec<Hit>, String> {
-    let (mut words, mut patterns) = (BTreeSet::new(), Vec::new());
+    let mut words = BTreeSet::new();
+    let mut patterns = Vec::new();
     collect(&query.root, &mut words, &mut patterns, budget)?;
     let patterns = patterns.into_iter().take(MAX_PATTERNS);
     let selectors: Vec<_> = patterns.map(dovetail_indexes::selector).collect();
@@ -311,7 +315,10 @@ fn collect<'q>(
             patterns.push(pattern);
         }
         Test::Not(_) => {}
-        _ => (node.parts().iter()).try_for_each(|it| collect(it, words, patterns, budget))?,
+        _ => node
+            .parts()
+            .iter()
+            .try_for_each(|it| collect(it, words, patterns, budget))?,
     }
     Ok(())
 }

@@ -151,7 +151,8 @@ impl<'q> Lexer<'q> {
                 quoted(rest).map(|it| (Kind::Quoted, it, it.len() + 2))
             }
             _ => {
-                let (word, number) = (name(rest).map_or(0, <[u8]>::len), self.number_length(rest));
+                let word = name(rest).map_or(0, <[u8]>::len);
+                let number = self.number_length(rest);
                 let (kind, length) = if number < word {
                     (Kind::Word, word)
                 } else {

@@ -101,7 +101,9 @@ impl<'q> Parser<'q> {
     /// Takes a node with `bytes` bytes of text from the budget.
     pub(super) fn use_room(&self, bytes: usize) -> Result<(), String> {
         self.spend(NODE_STEPS + bytes as u64 / 4)?;
-        (self.budget.reserve((bytes + size_of::<Node>()) as u64)).map_err(refusal)
+        self.budget
+            .reserve((bytes + size_of::<Node>()) as u64)
+            .map_err(refusal)
     }
 
     pub(super) fn spend(&self, steps: u64) -> Result<(), String> {
@@ -188,7 +190,8 @@ impl<'q> Parser<'q> {
 
     /// Takes a `*`, which from dialect 2 may stand in parentheses. Returns whether there is one.
     fn star(&mut self) -> Result<bool, String> {
-        let (start, mut open) = (self.lexer, 0);
+        let start = self.lexer;
+        let mut open = 0;
         while !self.is_dialect_1() && self.eat(b'(') {
             open += 1;
         }

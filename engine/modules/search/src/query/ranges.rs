@@ -37,7 +37,8 @@ struct Operand<'q> {
 
 /// The error for a parameter that should be a number.
 pub(super) fn invalid_number(token: Token<'_>, value: &[u8]) -> String {
-    let (value, name) = (shown(value), shown(token.text));
+    let value = shown(value);
+    let name = shown(token.text);
     format!("Invalid numeric value ({value}) for parameter `{name}`")
 }
 
@@ -104,7 +105,8 @@ impl<'q> Parser<'q> {
 
     /// A number after `(` and `-`, which dialect 1 takes in any order.
     fn number_with_marks(&mut self) -> Result<Operand<'q>, String> {
-        let (mut is_exclusive, mut sign) = (self.eat(b'('), 1.0);
+        let mut is_exclusive = self.eat(b'(');
+        let mut sign = 1.0;
         loop {
             if self.eat(b'-') {
                 sign = -sign;
@@ -147,7 +149,9 @@ impl<'q> Parser<'q> {
             self.take(TERMS)?
         };
         self.require(b']')?;
-        let (x, y, radius) = (self.signed(x)?, self.signed(y)?, self.signed(radius)?);
+        let x = self.signed(x)?;
+        let y = self.signed(y)?;
+        let radius = self.signed(radius)?;
         let problem = match metres_in(self.value(unit)?) {
             None => "unit",
             _ if x.abs() > 180.0 || y.abs() > 90.0 => "lat/lon",

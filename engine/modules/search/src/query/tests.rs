@@ -160,7 +160,8 @@ fn the_options_of_the_request_reach_words_and_intersections() {
 
 #[test]
 fn deep_and_large_queries_are_refused() {
-    let (schema, large) = (schema(), vec![b'a'; 1 << 20]);
+    let schema = schema();
+    let large = vec![b'a'; 1 << 20];
     for dialect in [1, 2] {
         for operator in ["(", "-", "~", "(aa|"] {
             let query = operator.repeat(1000);

@@ -48,9 +48,11 @@ impl<'q> Parser<'q> {
         if !keyword.is_word("KNN") {
             return Err(keyword.error("Syntax error: Expecting Vector Similarity command"));
         }
-        let (mut options, mut distance_as) = (Vec::new(), None);
+        let mut options = Vec::new();
+        let mut distance_as = None;
         while distance_as.is_none() && self.kind() == Kind::Word {
-            let (option, value) = (self.lexer.advance(), self.take(TERMS)?);
+            let option = self.lexer.advance();
+            let value = self.take(TERMS)?;
             let value = self.value(value)?;
             if option.is_word("AS") {
                 distance_as = Some(value.to_vec());
@@ -253,7 +255,8 @@ fn take_distance_name(
 ) -> Result<(), String> {
     for (_, second) in take_named(attributes, &[YIELD]) {
         if let Some(first) = name.replace(second.to_vec()) {
-            let (first, second) = (shown(&first), shown(second));
+            let first = shown(&first);
+            let second = shown(second);
             return Err(format!(
                 "Distance field was specified twice for vector query: {first} and {second}"
             ));

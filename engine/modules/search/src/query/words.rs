@@ -260,7 +260,9 @@ fn phrase_of(all: Vec<Node>) -> Node {
 
 /// The length of the longest part of a wildcard that follows a star.
 fn longest_part(wildcard: &[u8]) -> usize {
-    let (mut longest, mut part, mut bytes) = (0, None, wildcard.iter());
+    let mut longest = 0;
+    let mut part = None;
+    let mut bytes = wildcard.iter();
     while let Some(byte) = bytes.next() {
         part = match byte {
             b'*' => Some(0),

@@ -194,7 +194,8 @@ impl Schema {
             return Err(format!("Schema is limited to {FIELDS_MAX} fields"));
         }
         if self.key_type == KeyType::Json && json_path(&field.path).is_none() {
-            let (path, index) = (shown(&field.path), shown(&self.name));
+            let path = shown(&field.path);
+            let index = shown(&self.name);
             return Err(format!(
                 "Invalid JSONPath '{path}' in attribute '{name}' in index '{index}'"
             ));
@@ -239,7 +240,9 @@ impl Members {
     /// The name of the vector backend that is called `name`, in any case.
     fn algorithm(&self, name: &[u8]) -> Option<&'static str> {
         let for_vectors = self.types.iter().filter(|it| it.kind == Kind::Vector);
-        (for_vectors.map(|it| it.name)).find(|it| name.eq_ignore_ascii_case(it.as_bytes()))
+        for_vectors
+            .map(|it| it.name)
+            .find(|it| name.eq_ignore_ascii_case(it.as_bytes()))
     }
 
     /// An empty index for all text fields.
@@ -249,7 +252,8 @@ impl Members {
 
     /// An empty index for `field`. `None` for text, and after NOINDEX.
     pub(crate) fn open(&self, field: &Field) -> Option<Box<dyn FieldIndex>> {
-        let (mut name, mut wanted) = (None, Settings::default());
+        let mut name = None;
+        let mut wanted = Settings::default();
         let kind = match field.kind {
             FieldKind::Text(_) => return None,
             FieldKind::Tag(_) => Kind::Tag,
@@ -260,7 +264,8 @@ impl Members {
                 Kind::Shape
             }
             FieldKind::Vector(algorithm, settings) => {
-                (name, wanted.vector) = (Some(algorithm), Some(settings));
+                name = Some(algorithm);
+                wanted.vector = Some(settings);
                 Kind::Vector
             }
         };

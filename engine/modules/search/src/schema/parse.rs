@@ -202,7 +202,8 @@ impl Field {
         };
         loop {
             if words.take("SORTABLE") {
-                (self.is_sortable, self.is_unnormalized) = (true, words.take("UNF") || is_exact);
+                self.is_sortable = true;
+                self.is_unnormalized = words.take("UNF") || is_exact;
             } else if words.take("NOINDEX") {
                 self.is_indexed = false;
             } else {

@@ -140,7 +140,10 @@ fn bits(flags: &[(bool, u64)]) -> u64 {
 impl Schema {
     /// Appends the items of the schema.
     pub(crate) fn save(&self, items: &mut Items) {
-        (items.string(&self.name).number(self.flags())).count(self.fields.len());
+        items
+            .string(&self.name)
+            .number(self.flags())
+            .count(self.fields.len());
         let mut sortable = 0..;
         for field in &self.fields {
             items.string(&field.name);
@@ -150,13 +153,18 @@ impl Schema {
             items.number(position.unwrap_or(u64::MAX));
             field.save_kind(items, self.key_type);
         }
-        (items.string(self.key_type.name().as_bytes())).strings(&self.prefixes);
+        items
+            .string(self.key_type.name().as_bytes())
+            .strings(&self.prefixes);
         for text in self.optional_texts() {
             items.optional(text);
         }
         items.double(self.score).number(self.language.number());
         if let Some(words) = self.stop_words.own_words() {
-            (items.count(words.len()).0).extend(words.iter().cloned().map(ModuleItem::Text));
+            items
+                .count(words.len())
+                .0
+                .extend(words.iter().cloned().map(ModuleItem::Text));
         }
         if !self.synonyms.is_empty() {
             items.count(self.synonyms.iter().len());
@@ -316,12 +324,16 @@ impl Field {
     fn load(items: &mut ItemReader, members: &Members) -> Result<Self, Damaged> {
         let name = string(items)?;
         let path = optional(items)?.unwrap_or_else(|| name.clone());
-        let (kind, options, _position) = (items.unsigned()?, items.unsigned()?, items.unsigned()?);
+        let kind = items.unsigned()?;
+        let options = items.unsigned()?;
+        let _position = items.unsigned()?;
         let has = |option: u64| options & option != 0;
-        let (has_words, is_vector) = (matches!(kind, TEXT | TAG), kind == VECTOR);
+        let has_words = matches!(kind, TEXT | TAG);
+        let is_vector = kind == VECTOR;
         let kind = match kind {
             TEXT => {
-                let (_number, weight) = (items.unsigned()?, items.double()?);
+                let _number = items.unsigned()?;
+                let weight = items.double()?;
                 FieldKind::Text(TextOptions {
                     number: None,
                     weight: Some(weight).filter(|it| !it.is_nan()).ok_or(INVALID)?,
@@ -364,19 +376,23 @@ fn save_vector(items: &mut Items, algorithm: &str, settings: &VectorSettings, ha
         "hnsw" => GRAPH_ALGORITHM.into_iter().fold(&mut *items, Items::number),
         _ => items.number(NAMED_ALGORITHM).string(algorithm.as_bytes()),
     };
-    (items.count(number_of(COMPONENTS, &settings.component))).count(settings.dimension);
+    items
+        .count(number_of(COMPONENTS, &settings.component))
+        .count(settings.dimension);
     items.count(number_of(METRICS, &settings.metric));
     items.number(has_several).number(CAPACITY);
     match algorithm {
         FLAT => items.number(CAPACITY),
-        _ => {
-            (items.count(settings.links).count(settings.ef_construction)).count(settings.ef_runtime)
-        }
+        _ => items
+            .count(settings.links)
+            .count(settings.ef_construction)
+            .count(settings.ef_runtime),
     };
 }
 
 fn load_vector(items: &mut ItemReader, members: &Members) -> Result<FieldKind, Damaged> {
-    let (_bytes, first) = (items.unsigned()?, items.unsigned()?);
+    let _bytes = items.unsigned()?;
+    let first = items.unsigned()?;
     let name = match first {
         FLAT_ALGORITHM => FLAT.into(),
         NAMED_ALGORITHM => string(items)?,
@@ -392,7 +408,8 @@ fn load_vector(items: &mut ItemReader, members: &Members) -> Result<FieldKind, D
         metric: METRICS[within(items, 0..=METRICS.len() - 1)?].0,
         ..DEFAULTS
     };
-    let (_has_several, _capacity) = (items.unsigned()?, items.unsigned()?);
+    let _has_several = items.unsigned()?;
+    let _capacity = items.unsigned()?;
     if algorithm == FLAT {
         items.unsigned()?;
     } else {

@@ -62,7 +62,9 @@ fn choice<T: Copy>(word: Option<&[u8]>, table: &[(T, &str)]) -> Result<T, &'stat
 
 /// Reads the arguments after VECTOR.
 pub(super) fn parse(words: &mut Words<'_>, members: &Members) -> Result<FieldKind, String> {
-    let algorithm = (words.next().ok_or(ABSENT))
+    let algorithm = words
+        .next()
+        .ok_or(ABSENT)
         .and_then(|name| members.algorithm(name).ok_or(UNKNOWN))
         .map_err(|problem| bad("algorithm", problem))?;
     let count = whole_number(words.next(), 0..=usize::MAX);
@@ -73,7 +75,8 @@ pub(super) fn parse(words: &mut Words<'_>, members: &Members) -> Result<FieldKin
              parameters (should be submitted as named arguments)"
         ));
     }
-    let (mut settings, mut absent) = (DEFAULTS, vec!["TYPE", "DIM", "DISTANCE_METRIC"]);
+    let mut settings = DEFAULTS;
+    let mut absent = vec!["TYPE", "DIM", "DISTANCE_METRIC"];
     for got in (0..count).step_by(2) {
         let short = || format!("Expected {count} parameters but got {got}");
         let attribute = words.next().ok_or_else(short)?;
@@ -95,7 +98,8 @@ fn read_attribute(
     attribute: &[u8],
     word: Option<&[u8]>,
 ) -> Result<(), String> {
-    let (title, has_graph) = (algorithm.to_ascii_uppercase(), algorithm != FLAT);
+    let title = algorithm.to_ascii_uppercase();
+    let has_graph = algorithm != FLAT;
     let at = |what: &str, problem| bad(&format!("{title} index {what}"), problem);
     let number = |what, bounds| whole_number(word, bounds).map_err(|it| at(what, it));
     match attribute.to_ascii_uppercase().as_slice() {

@@ -81,7 +81,11 @@ impl Field {
     }
 
     fn write(&self, command: &mut Command) {
-        (command.word(&self.path).word("AS").word(&self.name)).word(self.kind.name());
+        command
+            .word(&self.path)
+            .word("AS")
+            .word(&self.name)
+            .word(self.kind.name());
         match self.kind {
             FieldKind::Text(text) => {
                 command.word("WEIGHT").number(text.weight);
@@ -98,13 +102,21 @@ impl Field {
                 command.word(surface_name(is_spherical));
             }
             FieldKind::Vector(algorithm, settings) => {
-                (command.word(algorithm)).number(if algorithm == FLAT { 6 } else { 14 });
-                (command.word("TYPE")).word(name_of(COMPONENTS, &settings.component));
+                command
+                    .word(algorithm)
+                    .number(if algorithm == FLAT { 6 } else { 14 });
+                command
+                    .word("TYPE")
+                    .word(name_of(COMPONENTS, &settings.component));
                 command.word("DIM").number(settings.dimension);
-                (command.word("DISTANCE_METRIC")).word(name_of(METRICS, &settings.metric));
+                command
+                    .word("DISTANCE_METRIC")
+                    .word(name_of(METRICS, &settings.metric));
                 if algorithm != FLAT {
                     command.word("M").number(settings.links);
-                    (command.word("EF_CONSTRUCTION")).number(settings.ef_construction);
+                    command
+                        .word("EF_CONSTRUCTION")
+                        .number(settings.ef_construction);
                     command.word("EF_RUNTIME").number(settings.ef_runtime);
                     command.word("EPSILON").number(settings.epsilon);
                 }
@@ -113,7 +125,9 @@ impl Field {
         // The parser accepts these three flags only after all others.
         let is_last = |flag: &&str| matches!(*flag, "SORTABLE" | "UNF" | "NOINDEX");
         let (last, first): (Vec<_>, Vec<_>) = self.flags().into_iter().partition(is_last);
-        (command.0).extend(first.into_iter().chain(last).map(Vec::from));
+        command
+            .0
+            .extend(first.into_iter().chain(last).map(Vec::from));
     }
 }
 
@@ -139,7 +153,9 @@ impl Schema {
         if let Some(ms) = self.temporary_ms {
             command.word("TEMPORARY").number(ms / 1000);
         }
-        (command.0).extend(self.options.names().into_iter().map(Vec::from));
+        command
+            .0
+            .extend(self.options.names().into_iter().map(Vec::from));
         if self.options.skip_initial_scan {
             command.word("SKIPINITIALSCAN");
         }

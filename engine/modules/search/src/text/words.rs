@@ -86,7 +86,8 @@ impl Words {
         self.bytes.shrink_to(KEPT_CAPACITY);
         self.occurrences.clear();
         self.occurrences.shrink_to(KEPT_CAPACITY);
-        (self.position, self.length) = (0, 0);
+        self.position = 0;
+        self.length = 0;
     }
 
     /// Adds the words of a text. Their positions follow those of the text before.
@@ -102,7 +103,8 @@ impl Words {
             self.push(self.bytes.len(), field.number, weight);
         }
         // Most words need only lower case, which is quicker for the whole text. They stay in this copy.
-        let (offset, is_all_plain) = (self.bytes.len(), is_plain(text));
+        let offset = self.bytes.len();
+        let is_all_plain = is_plain(text);
         self.bytes.extend_from_slice(text);
         self.bytes[offset..].make_ascii_lowercase();
         if field.has_stems && self.stems.is_empty() {
@@ -234,7 +236,8 @@ impl Words {
     /// Appends the marked stem of `word`. Returns whether it is indexed with one.
     #[inline]
     fn write_stem(&mut self, language: Language, word: Range<usize>, hash: u64) -> bool {
-        let (set, word) = (&mut self.stems[set_of(hash)].0, &self.bytes[word]);
+        let set = &mut self.stems[set_of(hash)].0;
+        let word = &self.bytes[word];
         let tag = hash.to_le_bytes()[4];
         let is_known =
             |it: &&KnownStem| it.tag == tag && it.language == language && it.word() == word;
@@ -272,8 +275,11 @@ impl KnownStem {
     /// `None` if they do not fit.
     fn new(language: Language, tag: u8, word: &[u8], stem: &[u8]) -> Option<Self> {
         let shared = word.iter().zip(stem).take_while(|(a, b)| a == b).count();
-        let (mut bytes, end) = (Self::default().bytes, word.len() + stem.len() - shared);
-        (bytes.get_mut(word.len()..end)?).copy_from_slice(&stem[shared..]);
+        let mut bytes = Self::default().bytes;
+        let end = word.len() + stem.len() - shared;
+        bytes
+            .get_mut(word.len()..end)?
+            .copy_from_slice(&stem[shared..]);
         bytes[..word.len()].copy_from_slice(word);
         Some(Self {
             language,
@@ -290,7 +296,9 @@ impl KnownStem {
 #[inline]
 fn hash_of(word: &[u8]) -> u64 {
     let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
-    (word.iter().fold(0xcbf2_9ce4_8422_2325, mix)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+    word.iter()
+        .fold(0xcbf2_9ce4_8422_2325, mix)
+        .wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
 #[inline]

@@ -78,7 +78,9 @@ impl<'a> Items<'a> {
                 has_changed,
             });
         }
-        let (start, mut added, mut errors) = (reply.position(), Added::default(), 0);
+        let start = reply.position();
+        let mut added = Added::default();
+        let mut errors = 0;
         for item in self.args.iter_from(self.first) {
             match add(item, reply) {
                 Ok(has_changed) => added.has_changed |= has_changed,

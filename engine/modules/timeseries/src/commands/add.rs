@@ -128,7 +128,9 @@ fn propagate_add(
     policy: Option<DuplicatePolicy>,
 ) {
     let digits = Digits::of_u64(time);
-    let (key, time, value) = (args.get(at), digits.as_bytes(), args.get(at + 2));
+    let key = args.get(at);
+    let time = digits.as_bytes();
+    let value = args.get(at + 2);
     match policy.map(|policy| policy.word().as_bytes()) {
         Some(policy) => ctx.propagate_as(&[b"TS.ADD", key, time, value, b"ON_DUPLICATE", policy]),
         None => ctx.propagate_as(&[b"TS.ADD", key, time, value]),
@@ -137,7 +139,8 @@ fn propagate_add(
 
 /// Replies: the timestamp of the sample.
 pub(super) fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (key, sample) = (ctx.key(args.get(1)), parse_sample(ctx, args, 2)?);
+    let key = ctx.key(args.get(1));
+    let sample = parse_sample(ctx, args, 2)?;
     let options: Vec<&[u8]> = args.iter_from(4).collect();
     let policy = option(&options, "ON_DUPLICATE", parse_policy)?;
     let limits = ctx.limits();
@@ -258,7 +261,8 @@ pub(super) fn increase(
     sign: f64,
     name: &'static str,
 ) -> Outcome {
-    let (key, options) = (ctx.key(args.get(1)), args.iter_from(3).collect::<Vec<_>>());
+    let key = ctx.key(args.get(1));
+    let options = args.iter_from(3).collect::<Vec<_>>();
     let newest = match peek_series(ctx.keyspace.peek_db(ctx.db), &key) {
         Ok(series) => Some(series.samples.newest().unwrap_or_default()),
         Err(why) if why == NO_KEY => None,
@@ -284,7 +288,8 @@ pub(super) fn increase(
     let limits = ctx.limits();
     let added = add_sample(ctx, &key, sample, Some(DuplicatePolicy::Last), limits)?;
     let digits = Digits::of_u64(time);
-    let (step, time) = (args.get(2), digits.as_bytes());
+    let step = args.get(2);
+    let time = digits.as_bytes();
     ctx.propagate_as(&[name.as_bytes(), key.bytes, step, b"TIMESTAMP", time]);
     ctx.notify(EventClasses::MODULE, name, key.bytes);
     ctx.reply.unsigned(added.ok_or(NO_KEY)?.time);
@@ -293,7 +298,8 @@ pub(super) fn increase(
 
 /// Replies: the number of removed samples.
 pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (key, (from, to)) = (ctx.key(args.get(1)), parse_span(args.get(2), args.get(3))?);
+    let key = ctx.key(args.get(1));
+    let (from, to) = parse_span(args.get(2), args.get(3))?;
     let series = peek_series(ctx.keyspace.peek_db(ctx.db), &key)?;
     // A bucket that begins before the retention cannot be computed anew.
     let oldest = series.visible().oldest_time();

@@ -194,7 +194,8 @@ pub(super) fn mrange(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcom
     let grouping = Grouping::parse(ctx, grouping, &query)?;
     if grouping.is_some() && query.bucketing.is_some() && order == Order::NewestFirst {
         // As in Redis, the members of a group are aggregated from their oldest sample on.
-        (query.order, query.count) = (Order::OldestFirst, usize::MAX);
+        query.order = Order::OldestFirst;
+        query.count = usize::MAX;
     }
     let budget = ctx.budget(args);
     read_matches(ctx, &filter, &budget, &|matches, links, reply| {
@@ -283,7 +284,8 @@ impl<'w> Grouping<'w> {
 
     /// Writes the entry of the `group` whose label has `value`. Its rows with equal timestamps are reduced to one.
     fn reply(self, reply: &mut Reply<'_>, value: &[u8], mut group: Group<'_>, shown: Shown<'_>) {
-        let (reducer, sources) = (self.reducer.name().as_bytes(), group.sources.join(&b','));
+        let reducer = self.reducer.name().as_bytes();
+        let sources = group.sources.join(&b',');
         let labels: [Label<'_>; 3] = [
             (self.label, value),
             (b"__reducer__", reducer),

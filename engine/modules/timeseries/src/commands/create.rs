@@ -151,7 +151,8 @@ fn parse_ignore(words: Words<'_>) -> Result<Ignore, CmdError> {
 }
 
 pub(super) fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (key, words) = (ctx.key(args.get(1)), args.iter_from(2).collect::<Vec<_>>());
+    let key = ctx.key(args.get(1));
+    let words = args.iter_from(2).collect::<Vec<_>>();
     let settings = Settings::parse(ctx, &words)?;
     if ctx.keyspace.peek_db(ctx.db).peek(&key).is_some() {
         return Err(error("key already exists"));
@@ -163,7 +164,8 @@ pub(super) fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 pub(super) fn alter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (key, words) = (ctx.key(args.get(1)), args.iter_from(2).collect::<Vec<_>>());
+    let key = ctx.key(args.get(1));
+    let words = args.iter_from(2).collect::<Vec<_>>();
     let settings = Settings::parse(ctx, &words)?;
     let db = ctx.keyspace.db(ctx.db);
     edit_series(db, &key, |series| settings.apply(series))?;

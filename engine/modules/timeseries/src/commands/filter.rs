@@ -113,7 +113,8 @@ impl<'w> Filter<'w> {
     /// reads the keys of all conditions in turn until those of one condition end.
     fn candidates<'k>(&self, db: &'k Db, budget: &Budget) -> Result<Vec<&'k [u8]>, OverBudget> {
         let keys_of = |condition: &'_ Condition<'w>| {
-            let (name, values) = (condition.name, condition.required_values()?.to_vec());
+            let name = condition.name;
+            let values = condition.required_values()?.to_vec();
             let keys = move |value| db.label_candidates(name, value);
             Some(values.into_iter().flat_map(keys))
         };

@@ -26,7 +26,8 @@ pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let name = args.get(1);
     let is_debug = args.try_get(2).is_some_and(|word| is(word, "DEBUG"));
     read_series(ctx, name, &|series, links, reply| {
-        let (samples, oldest) = (&series.samples, series.visible().oldest_time());
+        let samples = &series.samples;
+        let oldest = series.visible().oldest_time();
         let first = samples.first_of(oldest, u64::MAX, Order::OldestFirst);
         reply.map(if is_debug { 16 } else { 14 });
         field(reply, "totalSamples").count(visible_len(series));
@@ -58,11 +59,14 @@ pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// The number of samples within the retention.
 fn visible_len(series: &Series) -> usize {
-    let (samples, oldest) = (&series.samples, series.visible().oldest_time());
+    let samples = &series.samples;
+    let oldest = series.visible().oldest_time();
     let expired = samples.chunks().range(..samples.chunk_from(oldest));
-    let (mut hidden, mut from) = (0, 0);
+    let mut hidden = 0;
+    let mut from = 0;
     for chunk in expired {
-        (hidden, from) = (hidden + chunk.len(), chunk.last().time + 1);
+        hidden = hidden + chunk.len();
+        from = chunk.last().time + 1;
     }
     if from < oldest {
         samples.scan(from, oldest - 1, Order::OldestFirst, &mut |batch| {

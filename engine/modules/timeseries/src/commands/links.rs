@@ -135,10 +135,12 @@ pub(super) fn link(
     rules.push(Rule::new(destination.bytes, aggregation));
     rules.shrink_to_fit();
     change_links(ctx, source, &mut |series| {
-        (series.source, series.rules) = (None, std::mem::take(&mut rules));
+        series.source = None;
+        series.rules = std::mem::take(&mut rules);
     });
     change_links(ctx, destination, &mut |series| {
-        (series.source, series.rules) = (Some(source.bytes.into()), Vec::new());
+        series.source = Some(source.bytes.into());
+        series.rules = Vec::new();
     });
 }
 
@@ -150,13 +152,15 @@ pub(super) fn createrule(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if let Some(arg) = args.try_get(6) {
         aggregation.align = parse_time(arg).ok_or_else(|| unparsable("alignTimestamp"))?;
     }
-    let (source, destination) = (ctx.key(args.get(1)), ctx.key(args.get(2)));
+    let source = ctx.key(args.get(1));
+    let destination = ctx.key(args.get(2));
     if source.bytes == destination.bytes {
         return Err(error(
             "the source key and destination key should be different",
         ));
     }
-    let (db, links) = (ctx.keyspace.peek_db(ctx.db), Links::of(ctx));
+    let db = ctx.keyspace.peek_db(ctx.db);
+    let links = Links::of(ctx);
     let series = peek_series(db, &source)?;
     if links.rule_into(source.bytes, series).is_some() {
         return Err(error("the source key already has a source rule"));
@@ -176,7 +180,8 @@ pub(super) fn createrule(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 pub(super) fn deleterule(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (source, destination) = (ctx.key(args.get(1)), ctx.key(args.get(2)));
+    let source = ctx.key(args.get(1));
+    let destination = ctx.key(args.get(2));
     let rule = peek_series(ctx.keyspace.peek_db(ctx.db), &source)?.rule_for(destination.bytes);
     if rule.is_none() || !Links::of(ctx).accepts(destination.bytes, source.bytes) {
         return Err(error("compaction rule does not exist"));

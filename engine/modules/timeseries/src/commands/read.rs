@@ -39,7 +39,8 @@ pub(super) fn reply_rows(reply: &mut Reply<'_>, rows: &[Sample]) {
 
 /// Writes the array of the samples that a query without aggregation selects, while they are decoded.
 pub(super) fn reply_selected(reply: &mut Reply<'_>, query: &Query, series: Visible<'_>) {
-    let (start, mut len) = (reply.position(), 0);
+    let start = reply.position();
+    let mut len = 0;
     query.each_sample(series, &mut |batch| {
         len += batch.len();
         reply_samples(reply, batch);

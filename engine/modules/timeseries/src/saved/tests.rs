@@ -44,7 +44,8 @@ impl ItemWriter for Items {
 
 fn saved(series: &Series, is_sliced: bool) -> Vec<ModuleItem> {
     let items = Vec::new();
-    let (mut out, mut from) = (Items { items, is_sliced }, Position::START);
+    let mut out = Items { items, is_sliced };
+    let mut from = Position::START;
     while let Some(next) = save(series, from, &mut out) {
         from = next;
     }
@@ -82,7 +83,8 @@ fn series_with(aggregators: &[Aggregator], encoding: ChunkEncoding) -> Series {
     let mut series = Series::new(Samples::new(48, encoding));
     series.labels = Labels::new(&[(b"a", b"b"), (b"c", b"d")]);
     for &aggregator in aggregators {
-        let (duration, align) = (10, 0);
+        let duration = 10;
+        let align = 0;
         series.rules.push(Rule::new(
             b"d",
             Aggregation {
@@ -117,7 +119,8 @@ fn the_items_of_version_8_are_those_of_redis() {
 
 #[test]
 fn all_versions_are_read() {
-    let (head, ignore) = ("k 0 48 2 12 2.0 1", "0 0.0");
+    let head = "k 0 48 2 12 2.0 1";
+    let ignore = "0 0.0";
     for (version, text) in [
         (0, "k 0 3  0  1 d 10 3 10 2.0  1 12 2.0".to_owned()),
         (1, "k 0 3 0  0  1 d 10 4 10 2.0 1.0  1 12 2.0".to_owned()),

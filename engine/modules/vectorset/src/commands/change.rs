@@ -95,7 +95,8 @@ impl<'a> Addition<'a> {
 
     /// The vector in the form of `set`. Fails unless the options are those with which the set was made.
     fn vector_for(&self, set: &VectorSet) -> Result<Vec<u8>, CmdError> {
-        let (form, given) = (set.form(), self.components.len());
+        let form = set.form();
+        let given = self.components.len();
         if self.quantization != form.quantization {
             return Err(CmdError::fixed(
                 "ERR asked quantization mismatch with existing vector set",
@@ -132,7 +133,9 @@ impl<'a> Addition<'a> {
         let distances = candidates * self.m.min(set.len());
         budget.spend(distances as u64 * (1 + vector.len() as u64 / 256))?;
         let (node, put) = set.put(self.name, Vector(&vector), self.ef);
-        let has_changed = (self.attributes).is_some_and(|it| set.set_attributes(node, it));
+        let has_changed = self
+            .attributes
+            .is_some_and(|it| set.set_attributes(node, it));
         Ok(match put {
             Put::Unchanged if has_changed => Put::Replaced,
             _ => put,
@@ -142,7 +145,8 @@ impl<'a> Addition<'a> {
 
 /// Replies: whether the element is new.
 pub(super) fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (wanted, key) = (Addition::parse(ctx, args)?, ctx.key(args.get(1)));
+    let wanted = Addition::parse(ctx, args)?;
+    let key = ctx.key(args.get(1));
     let budget = ctx.budget(args);
     let db = ctx.keyspace.db(ctx.db);
     if let Some(mut entry) = db.edit(&key) {
@@ -175,7 +179,8 @@ pub(super) fn remove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Ok(());
     };
     let set: &mut VectorSet = boxed_mut(&mut entry).ok_or(CmdError::WrongType)?;
-    let (existed, is_empty) = (set.remove(args.get(2)), set.len() == 0);
+    let existed = set.remove(args.get(2));
+    let is_empty = set.len() == 0;
     if existed {
         module::changed(ctx, &key, "vrem");
     }

@@ -52,7 +52,8 @@ fn name_of(quantization: Quantization) -> &'static str {
 pub(super) fn embedding(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let is_raw = ends_with(args, "raw").ok_or(CmdError::fixed("ERR invalid option"))?;
     read_element(ctx, args, |set, node, reply| {
-        let (form, vector) = (set.form(), set.vector(node));
+        let form = set.form();
+        let vector = set.vector(node);
         if !is_raw {
             reply.array(form.dimension);
             let components = form.decode(vector).into_iter();

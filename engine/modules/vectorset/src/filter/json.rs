@@ -139,7 +139,8 @@ impl<'a> Scanner<'a> {
 
     fn string(&mut self) -> Option<Value<'a>> {
         self.take(b'"')?;
-        let (text, mut is_escaped) = (self.0, false);
+        let text = self.0;
+        let mut is_escaped = false;
         while let [first, rest @ ..] = self.0 {
             self.0 = rest;
             if *first == b'"' {
@@ -151,7 +152,8 @@ impl<'a> Scanner<'a> {
                 });
             }
             if *first == b'\\' {
-                (self.0, is_escaped) = (rest.get(1..)?, true);
+                self.0 = rest.get(1..)?;
+                is_escaped = true;
             }
         }
         None
@@ -159,7 +161,8 @@ impl<'a> Scanner<'a> {
 
     /// Reads the array or object that comes next, and returns what is between its brackets.
     fn nested(&mut self) -> Option<&'a [u8]> {
-        let (text, mut depth) = (self.0, 0_usize);
+        let text = self.0;
+        let mut depth = 0_usize;
         loop {
             match self.0.first()? {
                 b'"' => {

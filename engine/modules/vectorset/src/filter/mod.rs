@@ -105,7 +105,8 @@ impl<'a> Matcher<'a> {
                 Step::Attribute(name) => json::member(attributes, name, work)?,
                 Step::Not => Value::from(!stack.pop()?.is_true()),
                 Step::Binary(operator) => {
-                    let (right, left) = (stack.pop()?, stack.pop()?);
+                    let right = stack.pop()?;
+                    let left = stack.pop()?;
                     operator.apply(left, right, work)?
                 }
             };

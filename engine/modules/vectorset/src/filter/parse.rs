@@ -47,7 +47,8 @@ enum Token<'t> {
 
 /// The steps of the expression `text`, in postfix order.
 pub(super) fn steps(text: &[u8]) -> Result<Vec<Step<'_>>, Invalid<'_>> {
-    let (rest, mut tokens) = (text, Vec::new());
+    let rest = text;
+    let mut tokens = Vec::new();
     let mut lexer = Lexer {
         text,
         rest,
@@ -71,7 +72,9 @@ fn precedes_operand(token: &Token<'_>) -> bool {
 /// `None` if operands and operators do not alternate, or the parentheses do not match.
 fn in_postfix_order(tokens: Vec<Token<'_>>) -> Option<Vec<Step<'_>>> {
     // The operators that wait for their right operand; `None` stands for an open parenthesis.
-    let (mut steps, mut waiting, mut wants_operand) = (Vec::new(), Vec::new(), true);
+    let mut steps = Vec::new();
+    let mut waiting = Vec::new();
+    let mut wants_operand = true;
     for token in tokens {
         let follows_operand = matches!(token, Token::Close | Token::Step(Step::Binary(_)));
         if follows_operand == wants_operand {

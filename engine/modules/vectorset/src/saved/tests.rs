@@ -46,7 +46,8 @@ impl ItemWriter for Collected {
 
 fn save(set: &VectorSet, is_sliced: bool) -> Vec<ModuleItem> {
     let items = Vec::new();
-    let (mut out, mut from) = (Collected { items, is_sliced }, Position::START);
+    let mut out = Collected { items, is_sliced };
+    let mut from = Position::START;
     while let Some(next) = set.save(from, &mut out) {
         from = next;
     }
@@ -105,7 +106,8 @@ fn long_names_attributes_and_matrices_are_saved_in_parts() {
 #[test]
 fn the_digest_does_not_depend_on_the_order_of_additions() {
     let digest = |numbers: &mut dyn Iterator<Item = u8>| {
-        let (mut set, mut bytes) = (VectorSet::new(FORM, 4, None), Vec::new());
+        let mut set = VectorSet::new(FORM, 4, None);
+        let mut bytes = Vec::new();
         for number in numbers {
             set.put(
                 &[number],

@@ -17,12 +17,14 @@ impl List {
     /// The range of nodes from number `from` on that holds at least `wanted` elements, or all remaining nodes. Also
     /// returns the number of elements in the range.
     pub(in crate::value) fn part(&self, from: usize, wanted: usize) -> (Range<usize>, usize) {
-        let (mut end, mut elements) = (from, 0);
+        let mut end = from;
+        let mut elements = 0;
         for node in self.nodes.range(from..) {
             if elements >= wanted {
                 break;
             }
-            (end, elements) = (end + 1, elements + node.len());
+            end = end + 1;
+            elements = elements + node.len();
         }
         (from..end, elements)
     }
@@ -59,14 +61,16 @@ impl ListLoader {
             Err(InvalidValue::Empty) => return Ok(()),
             other => other?,
         };
-        let (pack, count) = (canonical.read(), canonical.count);
+        let pack = canonical.read();
+        let count = canonical.count;
         if !limits.allows(pack.file_bytes(), count) {
             for item in pack.iter() {
                 with_text(item, |word| self.add(word, limits));
             }
             return Ok(());
         }
-        let (list, node) = (&mut self.0, Node::packed(pack.as_bytes()));
+        let list = &mut self.0;
+        let node = Node::packed(pack.as_bytes());
         debug_assert_eq!(node.len(), count, "the number of elements of the listpack");
         list.len += count;
         match list.nodes.back_mut() {

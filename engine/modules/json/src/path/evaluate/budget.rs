@@ -151,7 +151,10 @@ impl PathBudget {
     }
 
     fn raise<'a>(&self, root: impl Node<'a>, allowance: Allowance) {
-        let is_new = (self.allowed.borrow_mut()).insert((self.document.get(), allowance));
+        let is_new = self
+            .allowed
+            .borrow_mut()
+            .insert((self.document.get(), allowance));
         if !is_new {
             return;
         }
@@ -209,7 +212,9 @@ impl<'a, 'b, N: Node<'a>> Account<'b, N> {
     }
 
     pub(super) fn spend(&mut self, steps: usize) -> Result<(), Stop> {
-        (self.budget.spend(self.root, steps)).map_err(Stop::OverBudget)
+        self.budget
+            .spend(self.root, steps)
+            .map_err(Stop::OverBudget)
     }
 
     /// Counts the steps for reading, comparing or hashing `text`.
@@ -233,7 +238,9 @@ impl<'a, 'b, N: Node<'a>> Account<'b, N> {
 
     /// Counts `bytes` more bytes of memory, and the steps for writing them.
     pub(super) fn hold(&mut self, bytes: usize) -> Result<(), Stop> {
-        (self.budget.reserve(self.root, bytes)).map_err(Stop::OverBudget)?;
+        self.budget
+            .reserve(self.root, bytes)
+            .map_err(Stop::OverBudget)?;
         self.bytes += bytes;
         Ok(())
     }

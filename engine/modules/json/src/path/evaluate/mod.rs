@@ -255,7 +255,9 @@ impl<'a, 'b, N: Node<'a>> Evaluator<'b, N> {
         if slice.step < 0 {
             selected.reverse();
         }
-        let walked = (selected.into_iter()).try_for_each(|child| self.enter(rest, child, sink));
+        let walked = selected
+            .into_iter()
+            .try_for_each(|child| self.enter(rest, child, sink));
         self.budget.release(count * VALUE_BYTES);
         walked
     }

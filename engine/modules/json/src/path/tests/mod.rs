@@ -130,7 +130,8 @@ fn only_a_path_without_segments_is_the_root() {
 
 #[test]
 fn the_visitor_can_stop_the_search() {
-    let (document, mut visits) = (json("[[1, 2], [3]]"), 0);
+    let document = json("[[1, 2], [3]]");
+    let mut visits = 0;
     let selected =
         Path::parse("$..*")
             .unwrap()
@@ -196,7 +197,8 @@ fn no_cut_or_changed_path_panics() {
     let mut valid = 0;
     for path in paths {
         for (at, removed) in path.char_indices() {
-            let (before, after) = (&path[..at], &path[at + removed.len_utf8()..]);
+            let before = &path[..at];
+            let after = &path[at + removed.len_utf8()..];
             for inserted in "\u{e9} .()[]{}\\'$@~-0".chars() {
                 valid += usize::from(run(&document, &format!("{before}{inserted}{after}")).is_ok());
             }

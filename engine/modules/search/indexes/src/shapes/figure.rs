@@ -22,7 +22,8 @@ impl Figure {
         match shape {
             Shape::Point(point) => {
                 let point = surface.project(*point);
-                let (bounds, form) = (Bounds::of(point), Form::Point(point));
+                let bounds = Bounds::of(point);
+                let form = Form::Point(point);
                 Self { bounds, form }
             }
             Shape::Polygon(rings) => {
@@ -53,7 +54,8 @@ impl Figure {
             return relation == Relation::Disjoint;
         }
         let count = |rings: &[Ring]| rings.iter().map(|it| it.edges.len() as u64).sum::<u64>();
-        let (own, other) = (count(self.rings()), count(given.rings()));
+        let own = count(self.rings());
+        let other = count(given.rings());
         steps.spend(10 + (own + other) * (1 + own.min(other).min(30)) + own * other / 32);
         match relation {
             Relation::Within => given.contains(self),

@@ -153,7 +153,8 @@ impl FieldIndex for Shapes {
     }
 
     fn check(&self) {
-        let (mut records, mut bytes) = (0, 0);
+        let mut records = 0;
+        let mut bytes = 0;
         for (_, figures) in self.figures.iter() {
             records += figures.len();
             bytes += bytes_of(figures);

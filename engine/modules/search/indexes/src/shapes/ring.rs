@@ -79,7 +79,8 @@ impl Bounds {
     }
 
     const fn join(self, other: Self) -> Self {
-        let (low, high) = (other.low, other.high);
+        let low = other.low;
+        let high = other.high;
         Self {
             low: Point {
                 x: self.low.x.min(low.x),
@@ -111,10 +112,13 @@ pub(super) struct Edge {
 impl Edge {
     fn new(from: Point, to: Point, surface: Surface) -> Self {
         let mut bounds = Bounds::of(from).join(Bounds::of(to));
-        let (Bounds { low, high }, bulge) = (&mut bounds, surface.bulge(from, to));
-        (low.y, high.y) = (low.y.min(low.y * bulge), high.y.max(high.y * bulge));
+        let Bounds { low, high } = &mut bounds;
+        let bulge = surface.bulge(from, to);
+        low.y = low.y.min(low.y * bulge);
+        high.y = high.y.max(high.y * bulge);
         if surface == Surface::Sphere && high.x - low.x > 180.0 {
-            (low.x, high.x) = (-180.0, 180.0);
+            low.x = -180.0;
+            high.x = 180.0;
         }
         Self {
             from,
@@ -126,7 +130,9 @@ impl Edge {
 
     /// `Greater` if `point` is to the left of the line through the edge, `Equal` if it is on it.
     fn side(&self, point: Point) -> Ordering {
-        let (from, to, surface) = (self.from, self.to, self.surface);
+        let from = self.from;
+        let to = self.to;
+        let surface = self.surface;
         let terms = [
             point.y * surface.span(from.x, to.x),
             from.y * surface.span(to.x, point.x),

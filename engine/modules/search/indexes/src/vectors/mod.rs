@@ -139,7 +139,11 @@ impl FieldIndex for VectorIndex {
             _ => None,
         };
         let vectors: Vec<_> = values.iter().filter_map(stored).collect();
-        if (self.store.vectors(doc)).eq(vectors.iter().map(Vec::as_slice)) {
+        if self
+            .store
+            .vectors(doc)
+            .eq(vectors.iter().map(Vec::as_slice))
+        {
             return;
         }
         self.store.remove(doc);
@@ -220,7 +224,10 @@ impl FieldIndex for VectorIndex {
             query: &query,
             among: search.among,
         };
-        let ef = (search.effort.unwrap_or(self.settings.ef_runtime)).max(search.count);
+        let ef = search
+            .effort
+            .unwrap_or(self.settings.ef_runtime)
+            .max(search.count);
         let mut ranking = resume::<Option<_>>(from)
             .unwrap_or_else(|| Ranking::new(self.search(question, ef, None)));
         match ranking.advance((question, search.count), steps, found) {

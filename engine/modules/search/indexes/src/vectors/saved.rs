@@ -49,7 +49,8 @@ pub(super) fn save(store: &Store, from: DocId, out: &mut Vec<u8>) -> Option<DocI
 fn save_node(store: &Store, graph: &Graph<Space>, node: Node, out: &mut Vec<u8>) -> u64 {
     let count = |number: usize| u16::try_from(number).unwrap_or(u16::MAX).to_le_bytes();
     let name = |(doc, at): Owner| (u64::from(at) << 32 | u64::from(doc)).to_le_bytes();
-    let (owner, levels) = (store.owner_of(node), 0..=graph.level(node));
+    let owner = store.owner_of(node);
+    let levels = 0..=graph.level(node);
     let links = levels.clone().map(|it| graph.links(node, it).len()).sum();
     out.extend(name(owner));
     out.extend(checksum(graph.vector(node)).to_le_bytes());
@@ -81,7 +82,8 @@ struct SavedNode<'p> {
 impl<'p> SavedNode<'p> {
     /// Reads the node at the start of `bytes`, and advances past it. `None` if there is no valid one.
     fn read(bytes: &mut &'p [u8]) -> Option<Self> {
-        let (name, checksum) = (take(bytes)?, u64::from_le_bytes(take(bytes)?));
+        let name = take(bytes)?;
+        let checksum = u64::from_le_bytes(take(bytes)?);
         let links = u16::from_le_bytes(take(bytes)?);
         let top = usize::from(u16::from_le_bytes(take(bytes)?));
         let level = |_| {
@@ -278,7 +280,11 @@ impl Restore {
         let node = random();
         let neighbours = graph.neighbours(node, 0).map(|it| it.distance());
         let nearest = neighbours.fold(f32::INFINITY, f32::min);
-        let distance = |other| (graph.form()).distance(graph.vector(node), graph.vector(other));
+        let distance = |other| {
+            graph
+                .form()
+                .distance(graph.vector(node), graph.vector(other))
+        };
         let mut strangers = (0..STRANGERS).map(|_| random());
         self.failed_probes += usize::from(strangers.any(|it| it != node && distance(it) < nearest));
         STRANGERS as u64 * vector_steps(store)

@@ -63,7 +63,8 @@ impl Search {
     /// `None` if a walk does not pay.
     fn with_walk(question: Question<'_>, ef: usize, reach: Option<f32>) -> Option<Self> {
         let Question { store, among, .. } = question;
-        let (graph, docs) = (store.graph()?, store.docs().len());
+        let graph = store.graph()?;
+        let docs = store.docs().len();
         let allowed = among.map_or(docs, |it| it.len().min(docs));
         // A walk compares about `compared` vectors, times `docs / allowed` if only some documents are allowed. Each
         // comparison costs twice as much as in a scan, which compares `allowed` vectors.
@@ -102,7 +103,11 @@ impl Search {
             return Progress::More;
         }
         let store = question.store;
-        let docs = (self.candidates.as_ref().or(question.among)).unwrap_or(store.docs());
+        let docs = self
+            .candidates
+            .as_ref()
+            .or(question.among)
+            .unwrap_or(store.docs());
         let docs = docs.range(self.next..);
         let mut ahead = docs.clone().skip(AHEAD);
         for doc in docs {

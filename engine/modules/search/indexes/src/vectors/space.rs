@@ -310,9 +310,11 @@ mod tests {
     fn each_type_has_the_distances_of_each_metric() {
         use Component::{BFloat16, Float16, Float32, Float64, Int8, Uint8};
         // 18 components, so that there are whole lanes and a rest. The lengths are 15 and 39.
-        let (one, other) = ([3.0, 4.0].repeat(9), [12.0, 5.0].repeat(9));
+        let one = [3.0, 4.0].repeat(9);
+        let other = [12.0, 5.0].repeat(9);
         for component in [Float64, Float32, BFloat16, Float16, Int8, Uint8] {
-            let (one, other) = (encoded(component, &one), encoded(component, &other));
+            let one = encoded(component, &one);
+            let other = encoded(component, &other);
             let distance = |metric| {
                 let space = Space::new(component, metric, one.len());
                 space.between(&space.stored(&one).unwrap(), &space.stored(&other).unwrap())

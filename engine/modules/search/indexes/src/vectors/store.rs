@@ -157,10 +157,12 @@ impl Store {
     #[inline]
     pub(super) fn distance(&self, doc: DocId, query: &[u8]) -> Option<(f64, u64)> {
         let to = |vector| self.space.between(query, vector);
-        let (mut nearest, mut count) = (to(self.vector(self.first_slot(doc)?)), 1);
+        let mut nearest = to(self.vector(self.first_slot(doc)?));
+        let mut count = 1;
         if !self.further.is_empty() {
             for vector in self.vectors(doc).skip(1) {
-                (nearest, count) = (nearest.min(to(vector)), count + 1);
+                nearest = nearest.min(to(vector));
+                count = count + 1;
             }
         }
         if nearest.is_nan() {
@@ -304,7 +306,8 @@ impl Store {
         self.graph.iter().for_each(Graph::check);
         assert_eq!(self.graph().map_or(0, Graph::len), self.linked_owners.len());
         assert_eq!(self.list.len(), self.listed_owners.len());
-        let (mut records, mut waiting) = (0, DocSet::new());
+        let mut records = 0;
+        let mut waiting = DocSet::new();
         for doc in &self.docs {
             assert!(self.first_slot(doc).is_some(), "{doc} has no vector");
             for (slot, position) in self.slots(doc).zip(0..) {

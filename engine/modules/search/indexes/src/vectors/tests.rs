@@ -34,7 +34,8 @@ impl Pair {
             vector,
             ..Settings::default()
         };
-        let (flat, graph) = ((FLAT.open)(&settings), (HNSW.open)(&settings));
+        let flat = (FLAT.open)(&settings);
+        let graph = (HNSW.open)(&settings);
         Self {
             flat,
             graph,
@@ -53,7 +54,8 @@ impl Pair {
 
     /// A vector near one of 20 directions. The lengths differ by a factor of two.
     fn vector(&mut self) -> Vec<u8> {
-        let (mut centre, length) = (Rng::new(self.rng.below(20)), 40 + self.rng.below(40));
+        let mut centre = Rng::new(self.rng.below(20));
+        let length = 40 + self.rng.below(40);
         let number = |rng: &mut Rng| rng.below(2001) as f64 / 1000.0 - 1.0;
         let component = |_| length as f64 * (number(&mut centre) + 0.5 * number(&mut self.rng));
         let mut vector = Vec::new();
@@ -85,14 +87,17 @@ impl Pair {
     fn recall(&mut self, among: Option<&DocSet>) -> (usize, f64) {
         self.flat.check();
         self.graph.check();
-        let (mut hits, mut walked, mut scanned) = (0, 0, 0);
+        let mut hits = 0;
+        let mut walked = 0;
+        let mut scanned = 0;
         for _ in 0..100 {
             let vector = self.vector();
             let (exact, all) = nearest(&*self.flat, ten(&vector, among));
             let (found, some) = nearest(&*self.graph, ten(&vector, among));
             assert!(found.len() == 10 && found.is_sorted_by_key(|it| it.1));
             hits += found.iter().filter(|it| exact.contains(it)).count();
-            (walked, scanned) = (walked + some, scanned + all);
+            walked = walked + some;
+            scanned = scanned + all;
         }
         (hits, walked as f64 / scanned as f64)
     }
@@ -109,7 +114,8 @@ fn ten<'n>(vector: &'n [u8], among: Option<&'n DocSet>) -> Nearest<'n> {
 
 /// The result of a search, and its steps.
 fn nearest(index: &dyn FieldIndex, search: Nearest<'_>) -> (Vec<(DocId, f64)>, u64) {
-    let (mut found, mut steps) = (Vec::new(), Steps::ALL);
+    let mut found = Vec::new();
+    let mut steps = Steps::ALL;
     let progress = index.nearest(search, &mut None, &mut steps, &mut found);
     assert_eq!(progress, Progress::Done);
     (found, Steps::ALL.0 - steps.0)
@@ -155,7 +161,8 @@ fn vectors_without_a_direction_come_last_and_do_not_harm_the_graph() {
     pair.link();
     let (hits, _) = pair.recall(None);
     assert!(hits >= 930, "{hits}");
-    let (vector, among) = (pair.vector(), DocSet::from_iter([0, DOCS]));
+    let vector = pair.vector();
+    let among = DocSet::from_iter([0, DOCS]);
     let (found, _) = nearest(&*pair.graph, ten(&vector, Some(&among)));
     assert!(matches!(found[..], [(0, _), (DOCS, distance)] if distance.is_nan()));
 }
@@ -193,13 +200,15 @@ fn a_walk_finds_the_documents_within_a_radius() {
                     ..ten(&vector, None)
                 },
             );
-            let (radius, epsilon) = (exact[count - 1].1, None);
+            let radius = exact[count - 1].1;
+            let epsilon = None;
             let near = Condition::Near {
                 vector,
                 radius,
                 epsilon,
             };
-            let (mut from, mut found) = (None, DocSet::new());
+            let mut from = None;
+            let mut found = DocSet::new();
             while pair
                 .graph
                 .find(&near, &mut from, &mut Steps(50), &mut found)
@@ -215,7 +224,9 @@ fn a_walk_finds_the_documents_within_a_radius() {
 fn a_search_survives_the_removal_of_most_documents_between_its_calls() {
     for pause in [1, 5, 20, 30] {
         let mut pair = Pair::filled(Component::Float32, Metric::L2, 1);
-        let (vector, mut from, mut found) = (pair.vector(), None, Vec::new());
+        let vector = pair.vector();
+        let mut from = None;
+        let mut found = Vec::new();
         for call in 1.. {
             let search = ten(&vector, None);
             if pair
@@ -264,7 +275,8 @@ fn writers_link_vectors_when_too_many_wait() {
 
 /// The saved graph of a pair. `between` runs after each part.
 fn saved(pair: &mut Pair, mut between: impl FnMut(&mut Pair)) -> Vec<Rc<[u8]>> {
-    let (mut from, mut parts) = (None, Vec::new());
+    let mut from = None;
+    let mut parts = Vec::new();
     while let Some(part) = pair.graph.save_cache(&mut from) {
         parts.push(part);
         between(pair);
@@ -277,7 +289,9 @@ fn saved(pair: &mut Pair, mut between: impl FnMut(&mut Pair)) -> Vec<Rc<[u8]>> {
 fn loading(parts: &[Rc<[u8]>], keeps: impl Fn(DocId) -> bool) -> Pair {
     let mut pair = Pair::new(Component::Float32, Metric::L2);
     pair.graph.defer_work(true);
-    (parts.iter()).for_each(|it| pair.graph.load_cache(Rc::clone(it)));
+    parts
+        .iter()
+        .for_each(|it| pair.graph.load_cache(Rc::clone(it)));
     for doc in 0..DOCS {
         let vector = pair.vector();
         if keeps(doc) {
@@ -329,7 +343,8 @@ fn a_saved_graph_saves_the_work_of_linking_and_is_repaired_where_it_does_not_fit
 
 #[test]
 fn a_graph_with_wrong_links_or_damaged_bytes_is_linked_anew() {
-    let (mut pair, mut part) = (Pair::new(Component::Float32, Metric::L2), vec![1]);
+    let mut pair = Pair::new(Component::Float32, Metric::L2);
+    let mut part = vec![1];
     // The format is right, but each node is linked to the four before it.
     for node in 0..u64::from(DOCS) {
         part.extend(

@@ -172,7 +172,11 @@ impl Dictionary {
 
     /// Loads what the lookups of these hashes read into the CPU cache. The loads overlap.
     pub(super) fn prefetch(&self, hashes: &[u32]) {
-        let buckets = || (hashes.iter()).filter_map(|&it| self.buckets.get(self.bucket_of(it)));
+        let buckets = || {
+            hashes
+                .iter()
+                .filter_map(|&it| self.buckets.get(self.bucket_of(it)))
+        };
         buckets().for_each(prefetch);
         let terms = buckets().filter_map(|link| self.terms.get(link.as_ref()?.get() - 1));
         terms.for_each(prefetch);
@@ -195,7 +199,9 @@ impl Dictionary {
 
     /// Adds a bucket, which gets a part of the terms of an older one.
     fn split_bucket(&mut self) {
-        let mut next = (self.buckets).take(self.bucket_count - (1 << self.bucket_count.ilog2()));
+        let mut next = self
+            .buckets
+            .take(self.bucket_count - (1 << self.bucket_count.ilog2()));
         self.bucket_count += 1;
         while let Some(link) = next {
             next = self.term(link.get() - 1).next;
@@ -227,7 +233,9 @@ impl Dictionary {
     /// The number of a term, which is added if it is new. A new term must get a document before anything is removed.
     #[inline]
     pub(super) fn intern(&mut self, hash: u32, text: &[u8]) -> u32 {
-        let id = (self.find(hash, text)).unwrap_or_else(|| self.add_word(hash, text));
+        let id = self
+            .find(hash, text)
+            .unwrap_or_else(|| self.add_word(hash, text));
         self.postings(id).prefetch();
         id
     }
@@ -243,7 +251,8 @@ impl Dictionary {
         let key = head(text);
         self.order.insert(self.position(text), Entry { key, id });
         let term = self.terms.slot(id);
-        (term.text, term.hash) = (Text::new(text), hash);
+        term.text = Text::new(text);
+        term.hash = hash;
         self.text_bytes += term.text.heap_bytes();
         self.link(id);
         id

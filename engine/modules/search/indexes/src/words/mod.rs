@@ -92,10 +92,12 @@ impl Words {
 
     /// The record for `values`. Adds their terms to the dictionary; each must then get a document.
     fn record(&mut self, values: &[Value<'_>]) -> Record {
-        let (mut all, kind) = (Vec::with_capacity(values.len()), self.kind);
+        let mut all = Vec::with_capacity(values.len());
+        let kind = self.kind;
         for batch in values.chunks(BATCH) {
             let words = || batch.iter().filter_map(|value| word_of(value, kind));
-            let (mut hashes, mut count) = ([0; BATCH], 0);
+            let mut hashes = [0; BATCH];
+            let mut count = 0;
             for (hash, (text, _)) in hashes.iter_mut().zip(words()) {
                 *hash = self.dictionary.hash(text);
                 count += 1;
@@ -271,7 +273,8 @@ impl FieldIndex for Words {
     }
 
     fn check(&self) {
-        let (mut pairs, mut bytes) = (0, 0);
+        let mut pairs = 0;
+        let mut bytes = 0;
         for (doc, record) in self.records.iter() {
             let has_doc = |word| self.dictionary.postings(word).contains(doc);
             assert!(record.words().all(has_doc));

@@ -131,7 +131,8 @@ fn judge_fuzzy<'w>(pattern: &[u32], distance: u8, word: &'w [u8]) -> Verdict<'w>
     let mut read = 0;
     for (letter, left) in letters(word) {
         read += 1;
-        let (mut before, mut least) = (FAR, FAR);
+        let mut before = FAR;
+        let mut least = FAR;
         for at in 0..=2 * distance {
             before = match length(read, at) {
                 None => FAR,

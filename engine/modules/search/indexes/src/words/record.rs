@@ -41,7 +41,8 @@ fn push(out: &mut Vec<u8>, mut number: u128) {
 /// Reads a number that [`push`] has written, and advances past it.
 #[inline]
 fn take(bytes: &mut &[u8]) -> u128 {
-    let (mut number, mut shift) = (0, 0);
+    let mut number = 0;
+    let mut shift = 0;
     while let Some(&byte) = bytes.split_off_first() {
         number |= u128::from(byte & 0x7f) << shift;
         if byte < 0x80 {
@@ -99,7 +100,8 @@ impl Record {
         let offset_bits = bits(last_offset);
         let width = (bits(last_word) + offset_bits).div_ceil(8).max(2);
         let len = HEADER + cells.len() * usize::from(width) + details.len();
-        let (mut bytes, mut end) = (vec![0; len], len - details.len());
+        let mut bytes = vec![0; len];
+        let mut end = len - details.len();
         bytes[end..].copy_from_slice(&details);
         // Each cell is written as the end of a `u64`, which is quicker than a copy of any length. So the last is first.
         for &(word, offset) in cells.iter().rev() {
@@ -137,7 +139,8 @@ impl Record {
     /// The term of a cell, and the offset of its details.
     #[inline]
     fn cell(&self, at: usize) -> (u32, usize) {
-        let (width, offset_bits) = (self.0[4], self.0[5]);
+        let width = self.0[4];
+        let offset_bits = self.0[5];
         let bytes = self.0[..self.start(at + 1)].last_chunk();
         let cell = bytes.map_or(0, |&bytes| u64::from_le_bytes(bytes)) >> (64 - 8 * width);
         let offset = cell & ((1 << offset_bits) - 1);
@@ -151,7 +154,8 @@ impl Record {
     /// The cell of a term.
     #[inline]
     pub(super) fn find(&self, word: u32) -> Option<usize> {
-        let (mut at, mut left) = (0, self.len());
+        let mut at = 0;
+        let mut left = self.len();
         while left > 1 {
             let middle = at + left / 2;
             at = std::hint::select_unpredictable(self.cell(middle).0 <= word, middle, at);

@@ -11,7 +11,10 @@ use dovetail_resp::Args;
 /// The first arguments of the internal command `name`, which this node sends for its client.
 pub(super) fn on_behalf(ctx: &Ctx<'_>, name: &str) -> Vec<Vec<u8>> {
     let mut words = vec![name.into()];
-    if let Some(rules) = (ctx.user()).and_then(|it| it.delegated_rules(ctx.command, DbIndex(0))) {
+    if let Some(rules) = ctx
+        .user()
+        .and_then(|it| it.delegated_rules(ctx.command, DbIndex(0)))
+    {
         words.extend([b"FOR".into(), rules]);
     }
     words
@@ -44,7 +47,9 @@ pub(super) fn refuse_all_but_nodes(ctx: &mut Ctx<'_>) -> Outcome {
         ));
     }
     let psync = ctx.commands.find_full(b"psync");
-    let is_trusted = (ctx.user()).is_none_or(|user| psync.is_some_and(|it| user.may_run(it)));
+    let is_trusted = ctx
+        .user()
+        .is_none_or(|user| psync.is_some_and(|it| user.may_run(it)));
     is_trusted.then_some(()).ok_or(CmdError::fixed(
         "NOPERM only a user who may run PSYNC can act as a node of the cluster; see masteruser",
     ))

@@ -37,7 +37,8 @@ const fn row(name: &'static str, flags: Flags) -> Spec {
 /// Runs the command that the arguments from `first` on name, on this shard alone.
 fn change_here(ctx: &mut Ctx<'_>, args: &Args<'_>, first: usize) -> Outcome {
     let words = OwnedArgs::from_argv(&args.iter_from(first).collect::<Vec<_>>());
-    let (commands, outer) = (ctx.commands, ctx.command);
+    let commands = ctx.commands;
+    let outer = ctx.command;
     let inner = commands.find_full(args.get(first)).filter(|&it| {
         commands.row(it).spec.accepts(&words.args()) && carrier(ctx, it) == ctx.command_name()
     });
@@ -55,7 +56,8 @@ fn change_here(ctx: &mut Ctx<'_>, args: &Args<'_>, first: usize) -> Outcome {
 /// coordinator that this shard has made the change before.
 fn refuse_rival(ctx: &Ctx<'_>, args: &Args<'_>) -> Outcome {
     let catalog = state::<Catalog>(ctx);
-    let (catalog, name) = (catalog.borrow(), args.get(1));
+    let catalog = catalog.borrow();
+    let name = args.get(1);
     let is_taken = ctx.command_name().contains("create") && catalog.has_index(name);
     let Some(index) = catalog.resolve(name).filter(|_| is_taken) else {
         return Ok(());
@@ -133,7 +135,8 @@ impl Change {
         }
         let others = reachable(ctx)?.into_iter().filter(|it| !it.is_myself);
         let subject = self.subject(ctx, args);
-        let (mut reply, changes) = (ReplyBuf::new(), ctx.keyspace.change_count());
+        let mut reply = ReplyBuf::new();
+        let changes = ctx.keyspace.change_count();
         let own = match aside(ctx, &mut reply, |ctx| define::apply(ctx, args)) {
             // `apply` has asked for the next slice already.
             Ok(()) if reply.is_empty() => return Err(Stop::Waits),

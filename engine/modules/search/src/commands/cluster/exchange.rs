@@ -113,7 +113,8 @@ struct Own {
 impl Own {
     fn advance(&mut self, ctx: &mut Ctx<'_>) -> Turn<Value> {
         if self.reply.is_empty() {
-            let (args, kept) = (self.words.args(), &mut self.kept);
+            let args = self.words.args();
+            let kept = &mut self.kept;
             let slice = |ctx: &mut Ctx<'_>| part::slice(ctx, self.expected, &args, kept);
             match aside(ctx, &mut self.reply, slice) {
                 Ok(()) if self.reply.is_cut() => return Err(CmdError::RESULT_TOO_LARGE.into()),
@@ -176,7 +177,8 @@ impl Exchange {
             self.answers.push((own.id, own.advance(ctx)?));
         }
         let mut answers = std::mem::take(&mut self.answers);
-        (self.stage, self.own) = (Stage::Ask, None);
+        self.stage = Stage::Ask;
+        self.own = None;
         let now = ctx.now.monotonic;
         if answers.iter().any(|it| is_error(&it.1, "TRYAGAIN"))
             && now < *self.deadline.get_or_insert(now.plus(PATIENCE))

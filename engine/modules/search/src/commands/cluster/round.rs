@@ -54,7 +54,8 @@ impl Round {
                 // The shards get the real name: on a shard, an alias may lead to another index.
                 self.exchange
                     .set_subject(&index.borrow().schema().name, checksum);
-                (self.lookup, self.index) = (None, Some(index));
+                self.lookup = None;
+                self.index = Some(index);
             }
             let answers = self.exchange.advance(ctx)?;
             if let Some(index) = &self.index {

@@ -180,13 +180,15 @@ impl Columns {
         let text = |name: &[u8], text: &[u8], reply: &mut Reply<'_>| {
             let mut marked = None;
             if self.marking.is_used() {
-                marked =
-                    (self.marking).apply((query, schema), self.language, name, text, budget)?;
+                marked = self
+                    .marking
+                    .apply((query, schema), self.language, name, text, budget)?;
             }
             reply.bulk(marked.as_deref().unwrap_or(text));
             Ok::<(), String>(())
         };
-        let (start, mut pairs) = (reply.position(), 0);
+        let start = reply.position();
+        let mut pairs = 0;
         for (name, origin) in &self.named {
             budget.reserve(name.len() + 32)?;
             let value = match (origin, source) {
@@ -242,7 +244,8 @@ impl Columns {
         (at, doc): (usize, DocId),
         budget: &RowBudget,
     ) -> Result<Option<Value>, String> {
-        let (key_type, field) = (index.schema().key_type, &index.schema().fields[at]);
+        let key_type = index.schema().key_type;
+        let field = &index.schema().fields[at];
         let is_as_stored = self.content == Content::Whole && field.name == field.path;
         let is_number =
             key_type == KeyType::Hash && matches!(field.kind, FieldKind::Numeric) && !is_as_stored;

@@ -105,7 +105,8 @@ impl Merge {
     }
 
     fn hits(&self) -> u64 {
-        (self.neighbours).map_or(self.total, |most| self.total.min(most as u64))
+        self.neighbours
+            .map_or(self.total, |most| self.total.min(most as u64))
     }
 
     /// Moves rows from the answers to `nearest`, from there to `best`, and from there to the reply.

@@ -129,7 +129,8 @@ impl Job {
         let config = &ctx.config.search;
         let mut options = Options::read(args, query_at, config)?;
         let index = common::open(ctx, args.get(1), common::no_such_index)?;
-        let (request, extras) = (&options.request, options.extras);
+        let request = &options.request;
+        let extras = options.extras;
         let needs_scores = options.count > 0 && (extras.has_scores || options.sort.is_none());
         let budget = common::query_budget(ctx, args);
         let mut search = request.start(ctx, &index, args.get(query_at), needs_scores, budget)?;
@@ -139,9 +140,11 @@ impl Job {
         } else if of_client.is_some() {
             let best = options.offset.saturating_add(options.count);
             let neighbours = search.query().knn.as_ref().map(|it| it.count);
-            (options.offset, options.count) = (0, neighbours.unwrap_or(best));
+            options.offset = 0;
+            options.count = neighbours.unwrap_or(best);
         }
-        let (ranking, distances) = (Ranking::new(&options), search.distance_names());
+        let ranking = Ranking::new(&options);
+        let distances = search.distance_names();
         let names = options.returned.iter().flatten();
         let bytes = names.map(|it| COLUMN_BYTES + it.0.len() + it.1.len());
         search
@@ -163,9 +166,12 @@ impl Job {
     }
 
     fn advance(&mut self, ctx: &mut Ctx<'_>) -> Turn {
-        let (search, ranking, page) = (&mut self.search, &mut self.ranking, &mut self.page);
+        let search = &mut self.search;
+        let ranking = &mut self.ranking;
+        let page = &mut self.page;
         let view = search.shared_view();
-        let (steps, mut failure) = (&mut turns::steps(ctx, &view.index), None);
+        let steps = &mut turns::steps(ctx, &view.index);
+        let mut failure = None;
         let progress = search.advance(ctx.keyspace, steps, &mut |index, hit| {
             let cost = ranking.offer(
                 (&view, index, ctx.keyspace),

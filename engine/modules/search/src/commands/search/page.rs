@@ -54,13 +54,17 @@ impl Page {
         keyspace: &Keyspace,
         search: &mut Search,
     ) -> Result<u64, CmdError> {
-        let (view, before, mut steps) = (search.shared_view(), self.rows.buf.len(), 0);
+        let view = search.shared_view();
+        let before = self.rows.buf.len();
+        let mut steps = 0;
         let mut sort_value = None;
         if self.extras.has_sort_keys {
-            let (data, found) = ((&*view, index, keyspace), (row.doc, &row.distances[..]));
+            let data = (&*view, index, keyspace);
+            let found = (row.doc, &row.distances[..]);
             sort_value = self.columns.sort_value(data, found, &mut steps)?;
         }
-        let (reads_values, budget) = (self.columns.reads_values(), self.columns.budget());
+        let reads_values = self.columns.reads_values();
+        let budget = self.columns.budget();
         let write = |source: Option<Source<'_>>| {
             self.write(row, (index, search), source, sort_value, &budget)
         };
@@ -95,7 +99,8 @@ impl Page {
         budget: &RowBudget,
     ) -> Result<u64, CmdError> {
         let document = index.document(row.doc).expect("a view keeps its documents");
-        let (parts, mut steps) = (self.parts_per_document(), 0);
+        let parts = self.parts_per_document();
+        let mut steps = 0;
         let reply = &mut Reply {
             buf: &mut self.wrapped.as_mut().unwrap_or(&mut self.rows).buf,
             protocol: self.protocol,
@@ -118,12 +123,11 @@ impl Page {
             named("sortkey", reply).bulk_or_null(sort_value.and_then(sort_key));
         }
         if self.columns.has_content() {
-            let (found, reply) = (
-                (row.doc, &row.distances[..]),
-                named("extra_attributes", reply),
-            );
-            let written =
-                (self.columns).reply((index, search.query()), source, found, budget, reply);
+            let found = (row.doc, &row.distances[..]);
+            let reply = named("extra_attributes", reply);
+            let written = self
+                .columns
+                .reply((index, search.query()), source, found, budget, reply);
             written.map_err(CmdError::text)?;
         }
         if reply.is_resp3() {
@@ -170,7 +174,8 @@ impl Page {
 
     /// Writes the whole reply of a search that has found `hits` documents. See [`Rows::reply`].
     pub(in super::super) fn finish(&mut self, hits: u64, is_profiled: bool, reply: &mut Reply<'_>) {
-        let (total, width) = (hits - self.left_out, self.parts_per_document());
+        let total = hits - self.left_out;
+        let width = self.parts_per_document();
         self.rows.reply(total, width, is_profiled, reply);
     }
 }

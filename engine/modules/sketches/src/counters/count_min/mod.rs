@@ -36,7 +36,9 @@ impl CountMin {
     }
 
     fn load(items: &mut ItemReader) -> Result<Self, Damaged> {
-        let (width, depth, total) = (items.number()?, items.number()?, items.unsigned()?);
+        let width = items.number()?;
+        let depth = items.number()?;
+        let total = items.unsigned()?;
         let counters = Grid::load(width, depth, items.text()?)?;
         Ok(Self { counters, total })
     }

@@ -27,7 +27,8 @@ impl Digest {
             [only] => return only.mean,
             [first, .., last] => (first, last),
         };
-        let (total, rank) = (self.weight, q * self.weight);
+        let total = self.weight;
+        let rank = q * self.weight;
         if rank < 1.0 {
             return self.min;
         }
@@ -43,7 +44,8 @@ impl Digest {
         }
         let mut below = first.weight / 2.0;
         for pair in self.centroids.windows(2) {
-            let (left, right) = (pair[0], pair[1]);
+            let left = pair[0];
+            let right = pair[1];
             let step = (left.weight + right.weight) / 2.0;
             if below + step > rank {
                 return between(left, right, rank - below, below + step - rank);
@@ -55,7 +57,9 @@ impl Digest {
 
     /// Estimates the fraction of all values that lie below `value`. Equal values count half. NaN for an empty digest.
     pub(super) fn cdf(&self, value: f64) -> f64 {
-        let (min, max, total) = (self.min, self.max, self.weight);
+        let min = self.min;
+        let max = self.max;
+        let total = self.weight;
         let (first, last) = match self.centroids[..] {
             [] => return f64::NAN,
             _ if value < min => return 0.0,
@@ -80,7 +84,8 @@ impl Digest {
         }
         let mut below = 0.0;
         for (index, pair) in self.centroids.windows(2).enumerate() {
-            let (left, right) = (pair[0], pair[1]);
+            let left = pair[0];
+            let right = pair[1];
             if left.mean == value {
                 let equal = self.centroids[index..].iter();
                 let equal = equal.take_while(|it| it.mean == value);
@@ -146,7 +151,9 @@ impl Digest {
         let to = (self.weight * high).ceil().max(1.0);
         let from = (self.weight * low).floor().min(to - 1.0);
         let mean_with = |scale: f64| {
-            let (mut below, mut sum, mut count) = (0.0, 0.0, 0.0);
+            let mut below = 0.0;
+            let mut sum = 0.0;
+            let mut count = 0.0;
             for centroid in &self.centroids {
                 let above_from = centroid.weight - (from - below).max(0.0);
                 let inside = above_from.min(to - below).max(0.0);
@@ -172,7 +179,8 @@ fn between(left: Centroid, right: Centroid, from_left: f64, from_right: f64) -> 
     if from_right <= exact_half(right) {
         return right.mean;
     }
-    let (from_left, from_right) = (from_left - exact_half(left), from_right - exact_half(right));
+    let from_left = from_left - exact_half(left);
+    let from_right = from_right - exact_half(right);
     let span = from_right + from_left;
     let mut value = (left.mean * from_right + right.mean * from_left) / span;
     if !value.is_finite() {

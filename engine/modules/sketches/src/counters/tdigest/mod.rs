@@ -149,9 +149,12 @@ impl Digest {
     /// Merges neighbours from the lowest mean up, as long as their weight times `scale` is at most `q * (1 - q)` for
     /// the quantiles `q` at both of their ends. So the centroids are small near the minimum and the maximum.
     fn merge_neighbours(&mut self, scale: f64) {
-        let (list, total) = (&mut self.centroids[..], self.weight);
+        let list = &mut self.centroids[..];
+        let total = self.weight;
         let limit_at = |weight: f64| weight / total * (1.0 - weight / total);
-        let (mut done, mut below, mut current) = (0, 0.0, list[0]);
+        let mut done = 0;
+        let mut below = 0.0;
+        let mut current = list[0];
         for index in 1..list.len() {
             let next = list[index];
             let both = current.weight + next.weight;
@@ -159,7 +162,9 @@ impl Digest {
                 current.absorb(next);
             } else {
                 list[done] = current;
-                (done, below, current) = (done + 1, below + current.weight, next);
+                done = done + 1;
+                below = below + current.weight;
+                current = next;
             }
         }
         list[done] = current;

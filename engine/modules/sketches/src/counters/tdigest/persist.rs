@@ -35,7 +35,9 @@ impl Digest {
             reason = "the range was checked"
         )]
         let mut digest = Self::new(compression as u32);
-        let (min, max, _capacity) = (items.double()?, items.double()?, items.unsigned()?);
+        let min = items.double()?;
+        let max = items.double()?;
+        let _capacity = items.unsigned()?;
         let (len, buffered): (usize, _) = (items.number()?, items.unsigned()?);
         digest.compressions = items.unsigned()?;
         let _weights = (items.double()?, items.double()?);
@@ -45,7 +47,8 @@ impl Digest {
         let mut centroids = load_centroids(len, items)?;
         if centroids.is_empty() && buffered > 0 {
             // If a digest has just one value, Redis does not save it as a centroid. It equals the minimum.
-            let (mean, weight) = (min, 1.0);
+            let mean = min;
+            let weight = 1.0;
             centroids.push(Centroid { mean, weight });
         }
         if centroids.is_empty() {
@@ -77,7 +80,8 @@ impl Digest {
 fn load_centroids(len: usize, items: &mut ItemReader) -> Result<Vec<Centroid>, Damaged> {
     let mut centroids = Vec::with_capacity(len);
     for _ in 0..len {
-        let (mean, weight) = (items.double()?, 0.0);
+        let mean = items.double()?;
+        let weight = 0.0;
         centroids.push(Centroid { mean, weight });
     }
     for centroid in &mut centroids {

@@ -67,7 +67,8 @@ fn damaged_items_are_refused() {
 
 #[test]
 fn a_loaded_digest_goes_on_like_the_original() {
-    let (mut rng, mut original) = (Rng::new(1), Digest::new(20));
+    let mut rng = Rng::new(1);
+    let mut original = Digest::new(20);
     for len in [1, 1, 3, 17, 400].repeat(20) {
         let mut loaded = load(save(&original, true).0).unwrap();
         let values: Vec<_> = (0..len).map(|_| rng.below(50) as f64).collect();
@@ -79,7 +80,8 @@ fn a_loaded_digest_goes_on_like_the_original() {
 
 #[test]
 fn values_added_one_by_one_give_good_estimates_in_little_memory() {
-    let (mut rng, mut digest) = (Rng::new(1), Digest::new(100));
+    let mut rng = Rng::new(1);
+    let mut digest = Digest::new(100);
     for _ in 0..10_000 {
         add(
             &mut digest,
@@ -107,7 +109,8 @@ fn huge_values_give_finite_estimates() {
 
 #[test]
 fn the_trimmed_mean_of_huge_values_or_of_a_tiny_range_is_a_number() {
-    let (mut digest, huge) = (Digest::new(100), 2_f64.powi(1023));
+    let mut digest = Digest::new(100);
+    let huge = 2_f64.powi(1023);
     assert!(digest.trimmed_mean(0.0, 1.0).is_nan());
     add(&mut digest, &[huge, huge, 1.5 * huge, 1.5 * huge]);
     assert_eq!(digest.trimmed_mean(0.0, 1.0), 1.25 * huge);

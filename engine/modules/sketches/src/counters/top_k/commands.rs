@@ -108,7 +108,8 @@ fn add_items(
             budget.spend(sketch.add_steps(args.get(at), increment))?;
         }
         let start = reply.position();
-        let (mut replies, mut has_changed) = (0, false);
+        let mut replies = 0;
+        let mut has_changed = false;
         for at in positions {
             replies += 1;
             let Some(increment) = increment_at(at) else {
@@ -170,7 +171,8 @@ fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Err(CmdError::fixed("WITHCOUNT keyword expected"));
     }
     read(ctx, args, &|sketch: &TopK, reply| {
-        let (slots, with_count) = (sketch.ranking(), args.len() == 3);
+        let slots = sketch.ranking();
+        let with_count = args.len() == 3;
         reply.array(slots.len() * (1 + usize::from(with_count)));
         for slot in slots {
             reply.bulk(slot.item());
@@ -184,8 +186,10 @@ fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read(ctx, args, &|sketch: &TopK, reply| {
-        let (k, cells) = (sketch.heap.len() as u64, &sketch.cells);
-        let (width, depth) = (cells.width(), cells.depth());
+        let k = sketch.heap.len() as u64;
+        let cells = &sketch.cells;
+        let width = cells.width();
+        let depth = cells.depth();
         reply.map(4);
         reply_fields(reply, &[("k", k), ("width", width), ("depth", depth)]);
         reply.simple("decay");

@@ -34,7 +34,8 @@ impl Decay {
 
     /// Applies `occurrences` of the item with `fingerprint` to a cell in which another item has a `count` above 0.
     pub(super) fn apply(&mut self, count: u32, occurrences: u32, fingerprint: u32) -> Decayed {
-        let (mut count, mut left) = (count, occurrences);
+        let mut count = count;
+        let mut left = occurrences;
         if self.base == 1.0 {
             return match left.checked_sub(count) {
                 Some(rest) => Decayed::Taken(rest + 1),
@@ -45,7 +46,8 @@ impl Decay {
             let Some(used) = self.next_decrement(count, left, fingerprint) else {
                 return Decayed::Kept(count);
             };
-            (count, left) = (count - 1, left - used);
+            count = count - 1;
+            left = left - used;
             if count == 0 {
                 return Decayed::Taken(left + 1);
             }
@@ -73,7 +75,8 @@ impl Decay {
 
     /// The average result of `left` occurrences. Lowering a count `c` to 0 takes `(base^-c - 1) / (1 - base)` of them.
     fn expected(self, count: u32, left: u32) -> Decayed {
-        let (rate, rest) = (-self.base.ln(), 1.0 - self.base);
+        let rate = -self.base.ln();
+        let rest = 1.0 - self.base;
         let missing = (f64::from(count) * rate).exp_m1() / rest - f64::from(left);
         if missing < 0.5 {
             Decayed::Taken(whole(0.5 - missing) + 1)
@@ -121,7 +124,8 @@ mod tests {
 
     #[test]
     fn one_occurrence_lowers_a_count_with_the_documented_probability() {
-        let (base, draws) = (0.9, 0);
+        let base = 0.9;
+        let draws = 0;
         let mut decay = Decay { base, draws };
         let lowered_by = 10.0 - average(|| decay.apply(10, 1, 7));
         assert!((lowered_by - 0.3487).abs() < 0.03, "{lowered_by}");
@@ -144,7 +148,8 @@ mod tests {
 
     #[test]
     fn the_largest_increment_draws_few_numbers() {
-        let (base, draws) = (1.0 - f64::EPSILON, 0);
+        let base = 1.0 - f64::EPSILON;
+        let draws = 0;
         let mut decay = Decay { base, draws };
         assert_eq!(decay.apply(300_000, 100_000, 7), Decayed::Kept(200_000));
         assert_eq!(decay.apply(60_000, 100_000, 7), Decayed::Taken(40_001));

@@ -116,7 +116,9 @@ impl TopK {
 
     /// Updates the cells of `item`. Returns the highest count that it has in them, and whether the sketch has changed.
     fn count_in_cells(&mut self, item: &[u8], fingerprint: u32, increment: u32) -> (u32, bool) {
-        let (mut highest, mut has_changed, draws) = (0, false, self.decay.draws);
+        let mut highest = 0;
+        let mut has_changed = false;
+        let draws = self.decay.draws;
         let places = self.cells.places(item);
         let cells = self.cells.cells_mut();
         for place in places {
@@ -143,7 +145,8 @@ impl TopK {
     /// count only in the first step. This follows Redis, because the order decides which of two equal items is expelled.
     fn sink(&mut self, start: usize) -> usize {
         let count_at = |heap: &[Slot], at: usize| heap.get(at).map(|slot| slot.tally.count);
-        let (mut at, own) = (start, self.heap[start].tally.count);
+        let mut at = start;
+        let own = self.heap[start].tally.count;
         while let Some(left) = count_at(&self.heap, 2 * at + 1) {
             let (child, count) = match count_at(&self.heap, 2 * at + 2) {
                 Some(right) if right < left => (2 * at + 2, right),
@@ -184,7 +187,8 @@ impl TopK {
     /// Estimates how often `item` was added. As in Redis, the estimate for an item in the heap is 0 if its cells have
     /// decayed below the lowest count in the heap.
     fn estimate(&self, item: &[u8]) -> u32 {
-        let (fingerprint, cells) = (fingerprint_of(item), self.cells.cells());
+        let fingerprint = fingerprint_of(item);
+        let cells = self.cells.cells();
         let places = self.cells.places(item);
         let tallies = places.map(|place| Tally::from_bytes(cells[place]));
         let own = tallies.filter(|tally| tally.fingerprint == fingerprint);

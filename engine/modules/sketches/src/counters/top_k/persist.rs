@@ -51,9 +51,11 @@ impl TopK {
         if k == 0 || records.len() != k as usize || !rest.is_empty() {
             return Err(Damaged("the heap has the wrong size"));
         }
-        let (mut heap, mut item_bytes) = (Vec::with_capacity(records.len()), 0);
+        let mut heap = Vec::with_capacity(records.len());
+        let mut item_bytes = 0;
         for record in records {
-            let (fingerprint, count) = (field(record, 0), field(record, 4));
+            let fingerprint = field(record, 0);
+            let count = field(record, 4);
             let mut item = items.text()?;
             if item.pop() != Some(0) {
                 return Err(Damaged("an item does not end with a zero byte"));

@@ -170,7 +170,8 @@ impl<'e> Lookup<'e> {
     /// The filter in `entry`; `None` for a value of another type.
     #[inline]
     fn of(entry: Entry<'e>) -> Option<Self> {
-        (boxed(entry).map(Self::Redis))
+        boxed(entry)
+            .map(Self::Redis)
             .or_else(|| packed(entry, &redis::TYPE).map(Self::Packed))
             .or_else(|| boxed(entry).map(Self::Valkey))
     }

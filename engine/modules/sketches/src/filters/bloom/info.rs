@@ -66,7 +66,8 @@ impl Facts {
     /// The fields of BF.INFO, each with the keyword that selects it and its name in the reply.
     fn fields(&self, bounds: Bounds) -> Vec<(&'static str, &'static str, Field)> {
         use Field::{Double, Integer, Null};
-        let (mut capacity, mut size) = (0_u64, OVERHEAD.0);
+        let mut capacity = 0_u64;
+        let mut size = OVERHEAD.0;
         for (link, bytes, _) in &self.links {
             capacity = capacity.saturating_add(link.capacity);
             size += OVERHEAD.1 + bytes;
@@ -157,8 +158,10 @@ pub(super) fn debug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         reply.array(1 + facts.links.len());
         reply.bulk(format!("size:{}", facts.items).as_bytes());
         for (link, bytes, bits) in facts.links {
-            let (capacity, items) = (link.capacity, link.items);
-            let (hashes, hash_width) = (link.hashes, facts.hash_width);
+            let capacity = link.capacity;
+            let items = link.items;
+            let hashes = link.hashes;
+            let hash_width = facts.hash_width;
             let ratio = six_digits(link.error);
             let line = format!(
                 "bytes:{bytes} bits:{bits} hashes:{hashes} hashwidth:{hash_width} \

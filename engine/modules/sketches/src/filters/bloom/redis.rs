@@ -91,7 +91,8 @@ impl RedisLink {
         }
         let bits_per_item = -error.ln() / LN_2_SQUARED;
         let needed = capacity as f64 * bits_per_item;
-        let (mut bits, mut exponent) = ((needed as u64).max(1), 0);
+        let mut bits = (needed as u64).max(1);
+        let mut exponent = 0;
         if options & NOT_ROUNDED == 0 {
             exponent = bits.ilog2() + 1;
             bits = 1_u64.checked_shl(exponent).ok_or(Refused::TooLarge)?;
@@ -99,7 +100,8 @@ impl RedisLink {
             capacity = capacity.saturating_add((spare_bits / bits_per_item) as u64);
         }
         let bits = bits.checked_next_multiple_of(64).ok_or(Refused::TooLarge)?;
-        let (hashes, exponent) = ((LN_2 * bits_per_item).ceil() as u32, exponent as u8);
+        let hashes = (LN_2 * bits_per_item).ceil() as u32;
+        let exponent = exponent as u8;
         let used = used_bits(bits, exponent);
         let link = Link::new(capacity, 0, error, hashes, used, bits / 8);
         Ok(Self {
@@ -113,9 +115,14 @@ impl RedisLink {
     /// Reads a link from a header. Also returns the size of its table.
     #[inline]
     fn read(fields: &mut Fields<'_>) -> Result<(Self, u64), Damaged> {
-        let (bytes, bits, items) = (fields.u64()?, fields.u64()?, fields.u64()?);
-        let (error, bits_per_item) = (fields.f64()?, fields.f64()?);
-        let (hashes, capacity, exponent) = (fields.u32()?, fields.u64()?, fields.u8()?);
+        let bytes = fields.u64()?;
+        let bits = fields.u64()?;
+        let items = fields.u64()?;
+        let error = fields.f64()?;
+        let bits_per_item = fields.f64()?;
+        let hashes = fields.u32()?;
+        let capacity = fields.u64()?;
+        let exponent = fields.u8()?;
         let used = used_bits(bits, exponent);
         let link = Self {
             link: Link::new(capacity, items, error, hashes, used, bytes)?,
@@ -128,7 +135,8 @@ impl RedisLink {
 
     /// Appends the link to a header. `bytes` is the size of its table.
     fn write(&self, bytes: u64, out: &mut Vec<u8>) {
-        let (error, bits_per_item) = (self.link.error.to_bits(), self.bits_per_item.to_bits());
+        let error = self.link.error.to_bits();
+        let bits_per_item = self.bits_per_item.to_bits();
         for number in [bytes, self.bits, self.link.items, error, bits_per_item] {
             out.extend_from_slice(&number.to_le_bytes());
         }
@@ -144,13 +152,16 @@ impl RedisLink {
         reason = "casts saturate, and the result is checked"
     )]
     fn load(version: u16, items: &mut ItemReader) -> Result<(Self, Vec<u8>), Damaged> {
-        let (capacity, error) = (items.unsigned()?, items.double()?);
-        let (hashes, bits_per_item) = (items.number()?, items.double()?);
+        let capacity = items.unsigned()?;
+        let error = items.double()?;
+        let hashes = items.number()?;
+        let bits_per_item = items.double()?;
         let (bits, exponent) = match version {
             0 => ((capacity as f64 * bits_per_item) as u64, 0),
             _ => (items.unsigned()?, items.number()?),
         };
-        let (table, count) = (items.text()?, items.unsigned()?);
+        let table = items.text()?;
+        let count = items.unsigned()?;
         let used = used_bits(bits, exponent);
         let link = Self {
             link: Link::new(capacity, count, error, hashes, used, table.len() as u64)?,
@@ -199,7 +210,8 @@ impl RedisBloom {
     }
 
     fn load(version: u16, items: &mut ItemReader) -> Result<Self, Damaged> {
-        let (count, links) = (items.unsigned()?, items.unsigned()?);
+        let count = items.unsigned()?;
+        let links = items.unsigned()?;
         require(links > 0, "a filter has no table")?;
         let options = if version >= 2 { items.number()? } else { 0 };
         let expansion = if version >= 4 { items.number()? } else { 2 };
@@ -277,8 +289,10 @@ impl RedisBloom {
 #[inline]
 fn read_packed(bytes: &[u8]) -> (u64, u32, Link) {
     let read = |mut fields: Fields<'_>| {
-        let (items, _links) = (fields.u64()?, fields.u32()?);
-        let (options, _expansion) = (fields.u32()?, fields.u32()?);
+        let items = fields.u64()?;
+        let _links = fields.u32()?;
+        let options = fields.u32()?;
+        let _expansion = fields.u32()?;
         Ok::<_, Damaged>((items, options, RedisLink::read(&mut fields)?.0.link))
     };
     read(Fields(bytes)).expect("a packed header is valid")
@@ -347,7 +361,8 @@ impl Filter for RedisBloom {
 
     fn from_header(header: &[u8]) -> Result<(Self, Vec<u64>), Damaged> {
         let mut fields = Fields(header);
-        let (items, links) = (fields.u64()?, fields.u32()?);
+        let items = fields.u64()?;
+        let links = fields.u32()?;
         require(links > 0, "a filter has no table")?;
         let mut filter = Self::without_links(items, fields.u32()?, fields.u32()?);
         let mut sizes = Vec::new();

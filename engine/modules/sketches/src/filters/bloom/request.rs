@@ -105,8 +105,10 @@ impl Request {
         if args.len() < 4 && !acts_as_valkey(ctx) {
             return Err(ctx.arity_error());
         }
-        let (mut request, mut options) = (Self::default(), Options::from(args, 2));
-        let (mut is_in_range, mut has_items) = (true, false);
+        let mut request = Self::default();
+        let mut options = Options::from(args, 2);
+        let mut is_in_range = true;
+        let mut has_items = false;
         while let Some(arg) = options.next() {
             let mut value = || options.next().ok_or_else(|| ctx.arity_error());
             let letter = |index: usize| arg.get(index).map_or(0, u8::to_ascii_lowercase);
@@ -192,7 +194,8 @@ impl Request {
         let Some(wanted) = self.scale_to.filter(|_| !ctx.replays_records()) else {
             return Ok(());
         };
-        let (shape, bounds) = (self.shape(ctx), bounds(ctx, BloomFormat::Valkey));
+        let shape = self.shape(ctx);
+        let bounds = bounds(ctx, BloomFormat::Valkey);
         let text = match self.growth(ctx).capacity_max(shape.capacity, bounds) {
             _ if !shape.is_scaling => {
                 "ERR cannot use NONSCALING and VALIDATESCALETO options together"
@@ -211,7 +214,8 @@ impl Request {
         if self.must_exist {
             return Err(NOT_FOUND);
         }
-        let (shape, format) = (self.shape(ctx), self.format(ctx));
+        let shape = self.shape(ctx);
+        let format = self.format(ctx);
         let bounds = bounds(ctx, format).within_budget(ctx, key);
         let refusal = |reason| refusal(reason, format);
         if format == BloomFormat::Redis {
@@ -219,7 +223,8 @@ impl Request {
             stored::create(ctx, key, filter, RESERVE_EVENT);
             return Ok(());
         }
-        let (growth, mut seed) = (self.growth(ctx), self.seed.unwrap_or(FIXED_SEED));
+        let growth = self.growth(ctx);
+        let mut seed = self.seed.unwrap_or(FIXED_SEED);
         if self.seed.is_none() && ctx.config.sketches.bf_use_random_seed {
             ctx.rng.fill(&mut seed);
         }
@@ -240,7 +245,8 @@ fn propagate_valkey(ctx: &mut Ctx<'_>, key: &Key<'_>, capacity: u64, growth: Gro
     if !ctx.propagation.is_recording() {
         return;
     }
-    let (error, tightening) = (growth.error, growth.tightening);
+    let error = growth.error;
+    let tightening = growth.tightening;
     let scaling = match growth.expansion {
         0 => "NONSCALING".to_owned(),
         expansion => format!("EXPANSION {expansion}"),

@@ -104,7 +104,8 @@ impl Growth {
     /// Computes how many items a filter can hold within `bounds`, if its first link holds `capacity`. Also returns
     /// the reason why it cannot hold more.
     pub(super) fn capacity_max(self, mut capacity: u64, bounds: Bounds) -> (u64, Refused) {
-        let (mut total, mut bytes_left) = (0_u64, bounds.bytes.0);
+        let mut total = 0_u64;
+        let mut bytes_left = bounds.bytes.0;
         for index in 0..bounds.tables {
             let bytes = match self.link(index, capacity) {
                 Ok((_, bytes)) => bytes + HEADER_BYTES as u64,
@@ -171,7 +172,9 @@ impl ValkeyBloom {
     fn push_loaded(&mut self, table: Vec<u8>, capacity: u64, items: u64) -> Result<(), Damaged> {
         let mut fields = Fields(&table);
         require(fields.u8()? == VERSION, "a table has an unknown version")?;
-        let (bytes, hashes, seed) = (fields.u64()?, fields.u32()?, fields.array()?);
+        let bytes = fields.u64()?;
+        let hashes = fields.u32()?;
+        let seed = fields.array()?;
         require(bytes == fields.0.len() as u64, "a table has the wrong size")?;
         let is_in_range = capacity > 0 && i64::try_from(capacity).is_ok() && items <= capacity;
         require(is_in_range, "a number of items is out of range")?;
@@ -196,7 +199,8 @@ impl ValkeyBloom {
         };
         let mut filter = Self::without_links(growth, items.unsigned()?, links)?;
         for number in 1..=links {
-            let (table, capacity) = (items.text()?, items.unsigned()?);
+            let table = items.text()?;
+            let capacity = items.unsigned()?;
             let count = if number == links {
                 items.unsigned()?
             } else {
@@ -217,11 +221,14 @@ impl ValkeyBloom {
             error: fields.f64()?,
             tightening: fields.f64()?,
         };
-        let (is_seed_random, links) = (fields.u8()?, fields.u64()?);
+        let is_seed_random = fields.u8()?;
+        let links = fields.u64()?;
         let mut filter = Self::without_links(growth, is_seed_random.into(), links)?;
         for _ in 0..links {
             let len = fields.u64()?;
-            let (table, items, capacity) = (fields.bytes(len)?, fields.u64()?, fields.u64()?);
+            let table = fields.bytes(len)?;
+            let items = fields.u64()?;
+            let capacity = fields.u64()?;
             filter.push_loaded(table.to_vec(), capacity, items)?;
         }
         fields.finish()?;
@@ -273,7 +280,8 @@ impl ValkeyBloom {
             return Ok(false);
         }
         if is_full {
-            let (capacity, expansion) = (self.links[newest].capacity, self.growth.expansion);
+            let capacity = self.links[newest].capacity;
+            let expansion = self.growth.expansion;
             if expansion == 0 {
                 return Err(Refused::Full);
             }

@@ -60,7 +60,9 @@ impl Buckets {
     /// Changes the first slot with the content `old` in the two buckets of `item`. Returns whether there was one.
     #[inline]
     fn replace(self, table: &mut [u8], item: Item, old: u8, new: u8) -> bool {
-        let found = (self.find(table, item, old)).or_else(|| self.find(table, item.other(), old));
+        let found = self
+            .find(table, item, old)
+            .or_else(|| self.find(table, item.other(), old));
         found.map(|slot| table[slot] = new).is_some()
     }
 

@@ -205,7 +205,8 @@ fn reserve(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
         let number = words.next().and_then(parse_i64);
         let number = number.ok_or_else(|| CmdError::text(format!("Couldn't parse {name}")))?;
-        let (low, high) = (range.start(), range.end());
+        let low = range.start();
+        let high = range.end();
         match u16::try_from(number) {
             Ok(number) if range.contains(&number) => Ok(Some(number)),
             _ => Err(CmdError::text(format!(
@@ -228,7 +229,9 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>, copies: Copies) -> Outcome {
 /// Redis tells the options apart by their first letters, and its replicas get them as the client has sent them. So
 /// this accepts the same abbreviations.
 fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, copies: Copies) -> Outcome {
-    let (mut options, mut shape, mut may_create) = (Options::from(args, 2), None, true);
+    let mut options = Options::from(args, 2);
+    let mut shape = None;
+    let mut may_create = true;
     while let Some(arg) = options.next() {
         match arg.first().map(u8::to_ascii_lowercase) {
             Some(b'i') => break,
@@ -428,7 +431,8 @@ fn compact(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read_existing(ctx, args, &mut |entry, reply| {
         let filter = whole::<Cuckoo>(entry)?;
-        let (shape, tables) = (filter.shape, filter.tables().len() as u64);
+        let shape = filter.shape;
+        let tables = filter.tables().len() as u64;
         let size = OVERHEAD.0 + OVERHEAD.1 * tables + filter.tables().bytes();
         let fields = [
             ("Size", size),
@@ -455,7 +459,9 @@ fn debug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             moves_max,
             expansion,
         } = filter.shape;
-        let (items, deletes, tables) = (filter.items, filter.deletes, filter.tables().len());
+        let items = filter.items;
+        let deletes = filter.deletes;
+        let tables = filter.tables().len();
         let line = format!(
             "bktsize:{bucket_size} buckets:{buckets} items:{items} deletes:{deletes} filters:{tables} \
              max_iterations:{moves_max} expansion:{expansion}"
@@ -488,7 +494,8 @@ fn loadchunk(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         misplaced: |_| BAD_CHUNK,
     };
     let cursor = parse_i64(args.get(2)).filter(|cursor| *cursor != 0);
-    let (key, cursor) = (ctx.key(args.get(1)), cursor.ok_or(INVALID_POSITION)?);
+    let key = ctx.key(args.get(1));
+    let cursor = cursor.ok_or(INVALID_POSITION)?;
     if cursor == HEADER {
         check_missing(ctx, &key)?;
     }

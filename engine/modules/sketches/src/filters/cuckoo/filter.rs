@@ -111,8 +111,10 @@ impl Cuckoo {
     #[inline]
     fn read(header: &[u8]) -> Result<(Self, u64), Damaged> {
         let mut fields = Fields(header);
-        let (items, buckets, deletes, tables) =
-            (fields.u64()?, fields.u64()?, fields.u64()?, fields.u64()?);
+        let items = fields.u64()?;
+        let buckets = fields.u64()?;
+        let deletes = fields.u64()?;
+        let tables = fields.u64()?;
         let shape = Shape {
             buckets,
             bucket_size: fields.u16()?,
@@ -124,7 +126,9 @@ impl Cuckoo {
     }
 
     fn load(version: u16, items: &mut ItemReader) -> Result<Self, Damaged> {
-        let (tables, buckets, count) = (items.unsigned()?, items.unsigned()?, items.unsigned()?);
+        let tables = items.unsigned()?;
+        let buckets = items.unsigned()?;
+        let count = items.unsigned()?;
         require(tables <= items.left() as u64, "a table is missing")?;
         // Versions before 4 store neither these parameters nor the number of deletions.
         let mut shape = Shape {
@@ -135,8 +139,10 @@ impl Cuckoo {
         };
         let mut deletes = 0;
         if version == VERSION {
-            (deletes, shape.bucket_size) = (items.unsigned()?, items.number()?);
-            (shape.moves_max, shape.expansion) = (items.number()?, items.number()?);
+            deletes = items.unsigned()?;
+            shape.bucket_size = items.number()?;
+            shape.moves_max = items.number()?;
+            shape.expansion = items.number()?;
         }
         let mut filter = Self::without_tables(shape, count, deletes);
         for (index, bytes) in shape.check(tables)?.into_iter().enumerate() {
@@ -161,7 +167,8 @@ impl Cuckoo {
     }
 
     pub(super) fn add(&mut self, item: Item, bounds: Bounds) -> Result<(), Refused> {
-        let (shape, newest) = (self.shape, self.tables.len() - 1);
+        let shape = self.shape;
+        let newest = self.tables.len() - 1;
         let mut tables = self.tables.iter_mut().enumerate().rev();
         let layout = shape.layout(newest);
         let has_place = tables.any(|(index, table)| shape.layout(index).insert(table, item))
@@ -218,7 +225,9 @@ impl Cuckoo {
     /// moved, and how many have stayed.
     fn move_to_older(&mut self, index: usize) -> (usize, usize) {
         let (older, newer) = self.tables.split_at_mut(index);
-        let (shape, mut moved, mut kept) = (self.shape, 0, 0);
+        let shape = self.shape;
+        let mut moved = 0;
+        let mut kept = 0;
         for (hash, bucket) in (0..).zip(newer[0].chunks_exact_mut(shape.bucket_size.into())) {
             for slot in bucket.iter_mut().filter(|slot| **slot != FREE) {
                 // No older table has more buckets, so the index of this bucket has all bits of the hash that it needs.
@@ -302,7 +311,8 @@ impl Open<'_, Cuckoo> {
         let old = read_packed(header);
         let is_found = old.shape.layout(0).remove(table, item);
         if is_found {
-            let (items, deletes) = (old.items.wrapping_sub(1), old.deletes.wrapping_add(1));
+            let items = old.items.wrapping_sub(1);
+            let deletes = old.deletes.wrapping_add(1);
             write_counters(header, items, deletes);
         }
         is_found
@@ -321,7 +331,8 @@ impl Filter for Cuckoo {
     const PACKED_HEADER_BYTES: usize = 38;
 
     fn header(&self) -> Vec<u8> {
-        let (shape, mut header) = (self.shape, Vec::with_capacity(Self::PACKED_HEADER_BYTES));
+        let shape = self.shape;
+        let mut header = Vec::with_capacity(Self::PACKED_HEADER_BYTES);
         let tables = self.tables.len() as u64;
         for number in [self.items, shape.buckets, self.deletes, tables] {
             header.extend_from_slice(&number.to_le_bytes());
@@ -372,7 +383,8 @@ impl ModuleValue for Cuckoo {
     }
 
     fn save(&self, from: Position, out: &mut dyn ItemWriter) -> Option<Position> {
-        let (shape, tables) = (self.shape, self.tables.len() as u64);
+        let shape = self.shape;
+        let tables = self.tables.len() as u64;
         if from == Position::START {
             for number in [tables, shape.buckets, self.items, self.deletes] {
                 out.unsigned(number);

@@ -94,7 +94,8 @@ fn a_refused_item_changes_nothing() {
 
 #[test]
 fn a_packed_filter_changes_like_a_boxed_one() {
-    let (mut boxed, first) = (filter(1, 7), Item::of(b"0"));
+    let mut boxed = filter(1, 7);
+    let first = Item::of(b"0");
     let mut bytes = filter(1, 0).into_value().packed().unwrap().to_vec();
     let mut open = Open::<Cuckoo>::Packed(&mut bytes);
     assert!(items(7).all(|item| open.add(item, SMALL).is_ok()));

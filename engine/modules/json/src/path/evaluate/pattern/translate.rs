@@ -223,7 +223,8 @@ impl<'s> Translator<'s> {
             if let (Some(first), Some(last)) = (adjacent.first(), adjacent.last())
                 && is_member(first)
             {
-                let (first, last) = (u32::from(first.0), u32::from(last.1));
+                let first = u32::from(first.0);
+                let last = u32::from(last.1);
                 // Writing to a string cannot fail.
                 let _: std::fmt::Result = write!(self.output, r"\x{{{first:X}}}-\x{{{last:X}}}");
             }

@@ -97,7 +97,8 @@ impl<F: Measure> Graph<F> {
 
     /// The nodes that `node` is linked to on `level`, which it must be on, with their distances from it.
     pub fn neighbours(&self, node: Node, level: usize) -> impl ExactSizeIterator<Item = Near> {
-        let (vector, links) = (self.vector(node), self.links.of(node, level));
+        let vector = self.vector(node);
+        let links = self.links.of(node, level);
         links.iter().map(move |&it| self.vectors.near(vector, it))
     }
 
@@ -157,7 +158,10 @@ impl<F: Measure> Graph<F> {
     /// Gives `node` another vector.
     pub fn replace(&mut self, node: Node, vector: &[u8], ef: usize) {
         self.unlink(node);
-        (self.vectors.rows.get_mut(node as usize)).copy_from_slice(vector);
+        self.vectors
+            .rows
+            .get_mut(node as usize)
+            .copy_from_slice(vector);
         self.link(node, vector, ef);
     }
 
@@ -188,7 +192,9 @@ impl<F: Measure> Graph<F> {
 
     /// Links a node that has no links to the nodes around it.
     fn link(&mut self, node: Node, vector: &[u8], ef: usize) {
-        let (level, top, m) = (self.level(node), self.top_level(), self.capacity(1));
+        let level = self.level(node);
+        let top = self.top_level();
+        let m = self.capacity(1);
         let Some(mut start) = self.walk(vector).descend(level) else {
             self.entry = Some(node);
             return;
@@ -222,7 +228,9 @@ impl<F: Measure> Graph<F> {
             self.vectors.near(vector, other).distance() < candidate.distance()
                 || F::is_same(self.vector(other), vector)
         };
-        (others.iter()).any(|&other| other != candidate.node() && covers(other))
+        others
+            .iter()
+            .any(|&other| other != candidate.node() && covers(other))
     }
 
     /// Links `node` to `to`, if that has room or can give up a link. Returns whether it did.
@@ -249,13 +257,17 @@ impl<F: Measure> Graph<F> {
     /// Whether two nodes have a common neighbour, so that the graph stays in one piece without their link.
     fn has_detour(&self, one: Node, other: Node, level: usize) -> bool {
         let others = self.links.of(other, level);
-        (self.links.of(one, level).iter()).any(|it| others.contains(it))
+        self.links
+            .of(one, level)
+            .iter()
+            .any(|it| others.contains(it))
     }
 
     /// The neighbour that `node` needs least, in favour of a new one at `distance`: the farthest that another one
     /// covers, or else one that is farther than the new one. Neighbours with few links are spared.
     fn spare_link(&self, node: Node, level: usize, distance: f32) -> Option<Node> {
-        let (links, few) = (self.links.of(node, level), self.capacity(level) / 4);
+        let links = self.links.of(node, level);
+        let few = self.capacity(level) / 4;
         let mut neighbours: Vec<Near> = self.neighbours(node, level).collect();
         neighbours.sort_unstable();
         let is_well_linked = |it: &&Near| self.links.of(it.node(), level).len() > few.max(1);
@@ -311,7 +323,8 @@ impl<F: Measure> Graph<F> {
         let mut parts: Vec<usize> = (0..nodes.len()).collect();
         for may_drop_links in [false, true] {
             for &(length, one, other) in &pairs {
-                let (kept, merged) = (parts[one], parts[other]);
+                let kept = parts[one];
+                let merged = parts[other];
                 if kept == merged {
                     continue;
                 }

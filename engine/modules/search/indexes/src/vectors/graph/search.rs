@@ -182,10 +182,12 @@ impl Trail {
         }
         let mut len = self.seen.len();
         self.seen.resize(len + nodes.len(), 0);
-        let (marks, seen) = (&mut self.marks[..], &mut self.seen[..]);
+        let marks = &mut self.marks[..];
+        let seen = &mut self.seen[..];
         // Whether a node is new cannot be predicted, so this loop has no branch for it.
         for &node in nodes {
-            let (word, bit) = (&mut marks[node as usize / 64], 1 << (node % 64));
+            let word = &mut marks[node as usize / 64];
+            let bit = 1 << (node % 64);
             seen[len] = node;
             len += usize::from(std::mem::replace(word, *word | bit) & bit == 0);
         }
@@ -283,7 +285,8 @@ impl<F: Measure> Walk<'_, F> {
         trail: &mut Trail,
         accepts: &mut impl FnMut(Node) -> bool,
     ) -> Option<Node> {
-        let (limit, old) = (self.vectors.rows.len(), trail.seen.len());
+        let limit = self.vectors.rows.len();
+        let old = trail.seen.len();
         let mut open = std::iter::from_fn(|| trail.open.pop());
         let Reverse(next) = open.find(|it| (it.0.node() as usize) < limit)?;
         if next > trail.best.bound.max(trail.reach) {
@@ -310,7 +313,10 @@ impl<F: Measure> Walk<'_, F> {
         if marks.len() <= trail.seen.len() {
             marks.fill(0);
         } else {
-            (trail.seen.iter()).for_each(|&node| marks[node as usize / 64] = 0);
+            trail
+                .seen
+                .iter()
+                .for_each(|&node| marks[node as usize / 64] = 0);
         }
         self.marks.replace(marks);
     }

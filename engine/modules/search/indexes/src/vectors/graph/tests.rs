@@ -84,7 +84,8 @@ fn groups_of_equal_vectors_stay_linked_to_each_other() {
         (16, 40, 8, 40),
     ] {
         let rng = &mut Rng::new(3);
-        let (mut graph, count) = (Graph::new(FORM, m), groups * copies);
+        let mut graph = Graph::new(FORM, m);
+        let count = groups * copies;
         let vectors: Vec<_> = (0..groups).map(|_| clustered(rng)).collect();
         let reached = |graph: &Graph| graph.search(&vectors[0], (count, count), None).len();
         for index in 0..count {
@@ -102,7 +103,8 @@ fn groups_of_equal_vectors_stay_linked_to_each_other() {
 #[test]
 fn a_filter_finds_only_accepted_nodes_within_its_effort() {
     let rng = &mut Rng::new(4);
-    let (graph, query) = (filled(rng, 16, 1000), clustered(rng));
+    let graph = filled(rng, 16, 1000);
+    let query = clustered(rng);
     let accepts = &mut |node: Node| node.is_multiple_of(100);
     let exact = graph.search_exactly(&query, 10, accepts);
     let mut search = |effort| graph.search(&query, (10, 10), Some(Filter { accepts, effort }));
@@ -112,7 +114,8 @@ fn a_filter_finds_only_accepted_nodes_within_its_effort() {
 
 #[test]
 fn loading_keeps_the_valid_links_and_drops_the_others() {
-    let (mut graph, vector) = (Graph::new(FORM, 2), clustered(&mut Rng::new(5)));
+    let mut graph = Graph::new(FORM, 2);
+    let vector = clustered(&mut Rng::new(5));
     graph.load(&vector, &[vec![1, 1, 0, 9], vec![1]]);
     graph.load(&vector, &[vec![2, 0]]);
     graph.load(&vector, &[vec![0]]);
@@ -132,7 +135,8 @@ fn loading_keeps_the_valid_links_and_drops_the_others() {
 
 #[test]
 fn loading_links_a_node_whose_only_neighbour_has_too_many_links() {
-    let (mut graph, vector) = (Graph::new(FORM, 2), clustered(&mut Rng::new(6)));
+    let mut graph = Graph::new(FORM, 2);
+    let vector = clustered(&mut Rng::new(6));
     graph.load(&vector, &[(1..=6).collect()]);
     for _ in 1..=6 {
         graph.load(&vector, &[vec![0]]);

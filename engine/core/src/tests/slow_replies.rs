@@ -7,8 +7,8 @@ use dovetail_seam::machine::Machine as _;
 
 impl Rig {
     /// Ends the iteration as the event loop does, before it waits for the next events.
-    fn finish_turn(&mut self) {
-        self.end_turn();
+    fn before_sleep(&mut self) {
+        self.end_iteration();
         self.engine.wait_options(self.now());
     }
 
@@ -42,13 +42,13 @@ fn late(word: &str, times: [u64; 4]) -> (String, [u64; 4]) {
 #[test]
 fn a_slow_request_tells_waiting_from_working() {
     let mut parts = parts_with(&[(b"slowlog-log-slower-than", b"1000")]);
-    parts.stopwatch = ticking;
+    parts.clock_ns = ticking;
     let mut rig = Rig::with(parts);
     let client = rig.connect();
-    rig.finish_turn();
+    rig.before_sleep();
     // With this monotonic clock, each command takes a millisecond.
     rig.send(client, b"GET a\r\nGET b\r\nGET c\r\n");
-    rig.finish_turn();
+    rig.before_sleep();
     let expected = [("c", 2), ("b", 1), ("a", 0)];
     let expected = expected.map(|(key, queue)| late(key, [queue, 1, 0, 0]));
     assert_eq!(rig.late_replies(client), expected);
@@ -56,7 +56,7 @@ fn a_slow_request_tells_waiting_from_working() {
         client,
         &["SLOWLOG RESET", "CONFIG SET slowlog-log-slower-than -1"],
     );
-    rig.finish_turn();
+    rig.before_sleep();
     assert_eq!(rig.late_replies(client), []);
 }
 
@@ -69,7 +69,7 @@ fn a_request_that_has_waited_for_the_end_of_a_pause_is_late() {
     rig.run(clients[2], &["SET b 1"]);
     rig.advance_ms(500);
     rig.run(clients[0], &["CLIENT UNPAUSE"]);
-    rig.finish_turn();
+    rig.before_sleep();
     // There is one entry, and not one for each client.
     assert_eq!(rig.late_replies(clients[0]), [late("set", [500, 0, 0, 0])]);
     assert_eq!(
@@ -84,12 +84,12 @@ fn a_request_that_has_waited_for_replicas_is_late() {
     let (mut rig, client) = rig_without_acknowledgements();
     let other = rig.connect();
     rig.run(client, &["SET a 1"]);
-    rig.finish_turn();
+    rig.before_sleep();
     rig.run(other, &["SET a 1"]);
     rig.advance_ms(700);
-    rig.finish_turn();
+    rig.before_sleep();
     rig.advance_ms(1_300);
-    rig.finish_turn();
+    rig.before_sleep();
     assert!(rig.received(client).starts_with("-NOREPLICAS "));
     let reader = rig.connect();
     assert_eq!(rig.late_replies(reader), [late("set", [0, 0, 0, 2000])]);

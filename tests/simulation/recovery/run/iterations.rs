@@ -1,6 +1,6 @@
-//! The turns of a run: the requests of the clients, and the checks of the replies.
+//! The iterations of a run: the requests of the clients, and the checks of the replies.
 
-use super::{ExpectedReply, PendingRequest, RecoveryRun, TURN_US_MAX, below};
+use super::{ExpectedReply, ITERATION_US_MAX, PendingRequest, RecoveryRun, below};
 use crate::recovery::Kind;
 use crate::recovery::model::{Change, Data, Model, Op, reply_len, text_request};
 use crate::recovery::server::{ReplyBytes, SimServer, at};
@@ -19,7 +19,7 @@ const EVERYSEC_US: u64 = 2_000_000;
 /// A line of the log.
 type Line = (LogLevel, String);
 
-/// The configuration of the log before a turn.
+/// The configuration of the log before an iteration.
 struct Before {
     appendonly: bool,
     fsync: AppendFsync,
@@ -71,9 +71,9 @@ impl RecoveryRun {
     }
 
     fn idle(&mut self, server: &mut SimServer) -> Result<(), String> {
-        let turns = if self.chance(60) { 40 } else { 3 };
-        for _ in 0..1 + self.rng.below(turns) {
-            self.turn(server, |_, _| {})?;
+        let iterations = if self.chance(60) { 40 } else { 3 };
+        for _ in 0..1 + self.rng.below(iterations) {
+            self.tick(server, |_, _| {})?;
             if self.disk.is_dead() {
                 break;
             }
@@ -131,7 +131,7 @@ impl RecoveryRun {
         Op { db, changes }
     }
 
-    /// Lets some clients write in the same turn.
+    /// Lets some clients write in the same iteration.
     fn writes(&mut self, server: &mut SimServer) -> Result<(), String> {
         if self.rng.below(100) == 0 && self.room(0) > 0 {
             let changes = vec![Change::FlushAll];
@@ -178,7 +178,7 @@ impl RecoveryRun {
             self.log_event(format!("{client}: {op:?}"));
             wires[*client].extend(op.wire());
         }
-        self.turn(server, |run_state, server| {
+        self.tick(server, |run_state, server| {
             let now = at(run_state.us);
             let before = server.feed_end();
             // Send the requests in the order of the clients, as the model applies them.
@@ -194,7 +194,7 @@ impl RecoveryRun {
         })
     }
 
-    /// Applies the writes of the turn to the model. Without a log, the replies tell whether they were
+    /// Applies the writes of the iteration to the model. Without a log, the replies tell whether they were
     /// executed.
     fn apply_writes(&mut self, received: &[ReplyBytes]) {
         let Some((ops, truth)) = self.sent.take() else {
@@ -202,7 +202,8 @@ impl RecoveryRun {
         };
         let is_refused = |(_, bytes): &ReplyBytes| contains(bytes, b"-MISCONF");
         let is_done = truth.unwrap_or_else(|| !received.iter().any(is_refused));
-        let (now_ms, since_us) = (self.unix_ms(), self.us);
+        let now_ms = self.unix_ms();
+        let since_us = self.us;
         let mut imagined = self.storage.timeline.head.clone();
         for (client, op) in ops {
             let (moment, answer, would_change) = if is_done {
@@ -235,7 +236,7 @@ impl RecoveryRun {
             return self.idle(server);
         }
         let key = format!("text{}", self.rng.below(6));
-        self.turn(server, |run_state, server| {
+        self.tick(server, |run_state, server| {
             let now = at(run_state.us);
             server.deliver(
                 now,
@@ -270,7 +271,7 @@ impl RecoveryRun {
         }
         let moment = client_state.last.filter(|_| self.storage.is_logging());
         self.log_event(format!("{client}: WAITAOF for {moment:?}"));
-        self.turn(server, |run_state, server| {
+        self.tick(server, |run_state, server| {
             let wire = text_request(&["WAITAOF", "1", "0", "800"]);
             server.deliver(at(run_state.us), run_state.clients[client].conn, &wire);
             run_state.expect_reply(client, ExpectedReply::Wait { moment });
@@ -322,7 +323,7 @@ impl RecoveryRun {
             self.storage
                 .may_be_saved(self.storage.timeline.head.clone());
         }
-        self.turn(server, |run_state, server| {
+        self.tick(server, |run_state, server| {
             let words: Vec<_> = line.split(' ').collect();
             server.deliver(
                 at(run_state.us),
@@ -350,7 +351,7 @@ impl RecoveryRun {
     /// Tries a write after the last fault; returns whether it has succeeded.
     pub(super) fn try_write(&mut self, server: &mut SimServer) -> Result<bool, String> {
         for _ in 0..8 {
-            self.turn(server, |_, _| {})?;
+            self.tick(server, |_, _| {})?;
             if self.disk.is_dead() {
                 return Ok(false);
             }
@@ -366,26 +367,26 @@ impl RecoveryRun {
         Ok(self.storage.timeline.now() > before)
     }
 
-    /// Runs one turn of the server; `work` delivers the requests.
-    fn turn(
+    /// Runs one iteration of the server; `work` delivers the requests.
+    fn tick(
         &mut self,
         server: &mut SimServer,
         work: impl FnOnce(&mut Self, &mut SimServer),
     ) -> Result<(), String> {
-        self.us += 1 + self.rng.below(TURN_US_MAX);
+        self.us += 1 + self.rng.below(ITERATION_US_MAX);
         if server.is_tiered() {
             // A write that waits for a cold value runs among the duties. Let keys expire in a turn of their own, so that
             // only the write can make the stream of changes grow.
-            self.turn_now(server, |_, _| {})?;
+            self.tick_now(server, |_, _| {})?;
             if self.disk.is_dead() || server.engine.failure().is_some() {
                 return Ok(());
             }
         }
-        self.turn_now(server, work)
+        self.tick_now(server, work)
     }
 
-    /// Like [`Self::turn`], without moving the clock.
-    fn turn_now(
+    /// Like [`Self::tick`], without moving the clock.
+    fn tick_now(
         &mut self,
         server: &mut SimServer,
         work: impl FnOnce(&mut Self, &mut SimServer),
@@ -399,10 +400,10 @@ impl RecoveryRun {
         };
         let feed_end = server.feed_end();
         work(self, server);
-        let received = server.turn(at(self.us));
+        let received = server.tick(at(self.us));
         assert!(
             !server.has_waiting_request(),
-            "the store `memory` reads within a turn"
+            "the store `memory` reads within an iteration"
         );
         if let Some((_, Some(is_done))) = self.sent.as_mut().filter(|_| server.is_tiered()) {
             *is_done = server.feed_end() > feed_end;
