@@ -127,7 +127,7 @@ macro_rules! sanitized_memory {
 /// A long suite that runs all tests of data and of copies with servers that spill all their values to `store`.
 const fn all_spilled(name: &'static str, store: &'static str) -> Suite {
     let lines = targets!(
-        "families",
+        "commands",
         "types",
         "search",
         "differential",
@@ -288,14 +288,14 @@ pub(crate) const SUITES: &[Suite] = &[
         "does a cluster keep its data, whatever happens to its nodes?"
     ),
     target!("fuzz", "can bytes from outside break it?"),
-    suite("spilled", SPILLED, targets!("families", "types", "search"))
+    suite("spilled", SPILLED, targets!("commands", "types", "search"))
         .tiered("log")
         .needs(SERVERS)
         .waits(),
     suite(
         "peers",
         "does it answer as Redis 8, its modules and Valkey 9 do, and do their data cross?",
-        one!(Cargo, "test --no-fail-fast", unselected!(), "--test families --test types --test search --test process --test persistence --test replication", "-- --ignored with_peers_"),
+        one!(Cargo, "test --no-fail-fast", unselected!(), "--test commands --test types --test search --test process --test persistence --test replication", "-- --ignored with_peers_"),
     )
     .needs(&["build", "setup", "setup-peers"])
     .long()

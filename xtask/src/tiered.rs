@@ -12,20 +12,20 @@ const LIBRARIES: [&str; 2] = ["lmdb", "redb"];
 
 /// The tests that cannot pass with each value in the store: the suite, a part of the test's name, and the reason.
 const LEFT_OUT: &[(&str, &str, &str)] = &[
-    ("families", "debug_sdslen_shows_spare_room", NO_SPARE_ROOM),
+    ("commands", "debug_sdslen_shows_spare_room", NO_SPARE_ROOM),
     (
-        "families",
+        "commands",
         "memory_usage_includes_the_spare_room_of_an_edited_string",
         NO_SPARE_ROOM,
     ),
-    ("families", "memory_usage_of_every_type", MEASURES_MEMORY),
+    ("commands", "memory_usage_of_every_type", MEASURES_MEMORY),
     (
-        "families",
+        "commands",
         "memory_commands_report_plausible_values",
         MEASURES_MEMORY,
     ),
     (
-        "families",
+        "commands",
         "memory_purge_returns_memory_to_the_system",
         MEASURES_MEMORY,
     ),
@@ -48,7 +48,7 @@ const LEFT_OUT: &[(&str, &str, &str)] = &[
 
 /// The tests that are also left out for the [`LIBRARIES`], by their suites.
 const NEED_A_CHILD: &[(&str, &[&str])] = &[
-    ("families", &["forks_are_reported_to_the_latency_monitor"]),
+    ("commands", &["forks_are_reported_to_the_latency_monitor"]),
     (
         "persistence",
         &[
