@@ -79,7 +79,7 @@ pub(crate) struct CompareArgs {
     /// Measure each row this many times [default: as `list` shows for the subject]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rounds: Option<u32>,
-    /// A JSON file with a plan, in the form of benches/plans/report.json
+    /// A JSON file with a plan, in the form of benches/suites/report.json
     #[arg(long, value_name = "FILE")]
     pub(crate) plan: Option<PathBuf>,
     /// Measure only these sections of the plan

@@ -1,24 +1,24 @@
 //! Benchmarks that compare Dovetail with other Redis-compatible servers, and its parts with each other.
 //!
 //! The program `dovetail-bench` is a [`Lab`] without additions. Another crate can add its own members of each
-//! seam, and then compares them with all others. `benches/own` is such a crate, and `cargo x lab FOLDER` copies it.
+//! seam, and then compares them with all others. `benches/plugins` is such a crate, and `cargo x lab FOLDER` copies it.
 
 #![forbid(unsafe_code)]
 
 mod args;
+mod benchmarks;
 mod compare;
 mod list;
 mod load;
 mod measure;
 mod null;
-mod own;
+mod parameters;
+mod plugins;
 mod record;
 mod report;
 mod round;
 mod server;
-mod subjects;
 mod trace;
-mod words;
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -153,7 +153,7 @@ impl Lab {
     /// Runs the program with the arguments of the process, and prints an error if there was one.
     #[must_use]
     pub fn run(self) -> ExitCode {
-        let ended = own::install(self.backends).and_then(|()| run(CommandLine::parse().task));
+        let ended = plugins::install(self.backends).and_then(|()| run(CommandLine::parse().task));
         ended.unwrap_or_else(|error| {
             // If standard error is closed, the exit code still reports the failure.
             writeln!(std::io::stderr(), "Error: {error:#}").ok();
@@ -171,9 +171,9 @@ fn run(task: Task) -> Result<ExitCode> {
         }
         Task::List { names, programs } if names.is_empty() => list::everything(&programs)?,
         Task::List { names, .. } => list::words(&names)?,
-        Task::Figures { root, check } => report::figures::run(&root, check)?,
+        Task::Figures { root, check } => report::docs::run(&root, check)?,
         Task::Null { poller, port } => null::serve(&poller, port)?,
-        Task::Serve { options } => return Ok(own::serve(options)),
+        Task::Serve { options } => return Ok(plugins::serve(options)),
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -2,14 +2,14 @@
 
 use anyhow::Result;
 
-use crate::compare::plan::{self, PLANS, REPORT};
+use crate::benchmarks::BENCHMARKS;
+use crate::compare::suite::{self, PLANS, REPORT};
 use crate::load::workload;
-use crate::own;
+use crate::parameters::{Words, texts_of, values_of};
+use crate::plugins;
 use crate::report::print_text;
 use crate::server::Programs;
 use crate::server::variants;
-use crate::subjects::SUBJECTS;
-use crate::words::{Words, texts_of, values_of};
 
 /// Prints the plans, subjects, workloads, pollers and servers.
 pub(crate) fn everything(programs: &Programs) -> Result<()> {
@@ -21,11 +21,11 @@ pub(crate) fn everything(programs: &Programs) -> Result<()> {
     for (name, commands) in PLANS {
         line("plan", name, &commands.join("; "));
     }
-    for subject in SUBJECTS {
+    for subject in BENCHMARKS {
         line("subject", subject.name, subject.title);
     }
     line("workloads", &workload::names().join(" "), "");
-    let pollers: Vec<&str> = own::backends()
+    let pollers: Vec<&str> = plugins::backends()
         .pollers()
         .iter()
         .map(|row| row.name)
@@ -41,7 +41,7 @@ pub(crate) fn everything(programs: &Programs) -> Result<()> {
 /// Prints the words (parameters) of subjects or plans, with their default values.
 pub(crate) fn words(names: &[String]) -> Result<()> {
     for name in names {
-        for question in plan::questions(plan::named(name)?, &Words::new())? {
+        for question in suite::questions(suite::named(name)?, &Words::new())? {
             let subject = question.subject;
             let title = subject.title;
             let rounds = subject.rounds;

@@ -15,7 +15,7 @@ use dovetail_seam::host::LoopHost;
 use dovetail_seam::machine::{Action, Machine, Outbox};
 use dovetail_seam::poller::{Close, Event, SystemError, WaitOptions};
 
-use crate::own;
+use crate::plugins;
 
 /// Limits of a request: the number of arguments, and the bytes of one argument.
 const ARGS_MAX: usize = 1 << 20;
@@ -35,7 +35,7 @@ const EXPECTED: usize = 64;
 
 /// Serves on `port` of 127.0.0.1 until the process is killed.
 pub(crate) fn serve(poller: &str, port: u16) -> Result<()> {
-    let entry = own::poller(poller)?;
+    let entry = plugins::poller(poller)?;
     let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let listener = sys::socket::listen_tcp(addr, BACKLOG).with_context(|| format!("on {addr}"))?;
     let mut host = ListenHost {
@@ -43,7 +43,7 @@ pub(crate) fn serve(poller: &str, port: u16) -> Result<()> {
     };
     let mut machine = NullResponder::default();
     run_machine(
-        own::backends().pollers(),
+        plugins::backends().pollers(),
         entry,
         Sockets::new()?,
         EXPECTED,

@@ -8,9 +8,9 @@ use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
 
+use crate::parameters::{Load, Role, Word, Words, values_of};
 use crate::record::{Row, Section};
 use crate::server::{Server, Stage, System};
-use crate::words::{Load, Role, Word, Words, values_of};
 
 /// A kind of benchmark, such as `requests` or `memory`.
 #[derive(Debug)]
@@ -278,12 +278,12 @@ fn progress(steps: usize) -> ProgressBar {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::parameters::parse_words;
     use crate::server::Kind;
-    use crate::words::parse_words;
 
     fn round(words: &str) -> Round {
         Round {
-            subject: &crate::subjects::requests::SUBJECT,
+            subject: &crate::benchmarks::requests::SUBJECT,
             words: parse_words(words.split(' ')).unwrap(),
             systems: ["a", "b"]
                 .map(|name| System::new(name, Kind::Peer, []))

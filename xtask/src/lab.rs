@@ -1,4 +1,4 @@
-//! `cargo x lab`: copies `benches/own` to a folder of the user, as a crate that needs no workspace.
+//! `cargo x lab`: copies `benches/plugins` to a folder of the user, as a crate that needs no workspace.
 
 use std::fs;
 use std::path::Path;
@@ -20,11 +20,11 @@ fn make(root: &Path, folder: &Path) -> Result<()> {
     ensure!(!folder.exists(), "it exists already: name a new folder");
     fs::create_dir_all(folder.join("src"))?;
     fs::create_dir(folder.join(".cargo"))?;
-    for entry in fs::read_dir(root.join("benches/own/src"))? {
+    for entry in fs::read_dir(root.join("benches/plugins/src"))? {
         let entry = entry?;
         fs::copy(entry.path(), folder.join("src").join(entry.file_name()))?;
     }
-    // The same compiler, versions of crates and settings as Dovetail, so that the figures are comparable.
+    // The same compiler, versions of crates and settings as Dovetail, so that the results are comparable.
     for name in ["rust-toolchain.toml", "Cargo.lock"] {
         fs::copy(root.join(name), folder.join(name))?;
     }
@@ -34,7 +34,7 @@ fn make(root: &Path, folder: &Path) -> Result<()> {
     let lab = quoted("benches")?;
     let conformance = quoted("tests/conformance")?;
     let manifest = format!(
-        "[package]\nname = \"own-parts\"\nversion = \"0.1.0\"\nedition = \"2024\"\n\n[workspace]\n\n\
+        "[package]\nname = \"dovetail-plugins\"\nversion = \"0.1.0\"\nedition = \"2024\"\n\n[workspace]\n\n\
          [dependencies]\ndovetail-bench = {{ path = {lab} }}\n\n\
          [dev-dependencies]\ndovetail-conformance = {{ path = {conformance} }}\n\n{}",
         paragraphs(&manifest, "[profile.")

@@ -175,7 +175,7 @@ pub(crate) const SUITES: &[Suite] = &[
         "do the benchmarks, the crate with its own backends, and `cargo x` pass their tests?",
         one!(
             Cargo,
-            "test --no-fail-fast --package dovetail-bench --package own-parts --package xtask",
+            "test --no-fail-fast --package dovetail-bench --package dovetail-plugins --package xtask",
             "-- --include-ignored"
         ),
     ),
@@ -317,7 +317,7 @@ pub(crate) const SUITES: &[Suite] = &[
     .long()
     .waits(),
     // LMDB and redb take a minute to build. The suite `tools` checks the code that their stores share, through the
-    // example in benches/own.
+    // example in benches/plugins.
     suite(
         "cold-libraries",
         "do the stores in LMDB and redb keep the contract of their seam?",

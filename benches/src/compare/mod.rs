@@ -2,22 +2,22 @@
 //!
 //! Each round measures every section once, so that a short disturbance of the machine cannot spoil a whole table.
 
-pub(crate) mod plan;
+pub(crate) mod suite;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 
-use self::plan::Question;
+use self::suite::Question;
 use crate::args::CompareArgs;
 use crate::measure::{Machine, Process};
+use crate::parameters::{Load, parse_words, shell_line, texts_of, values_of};
 use crate::record::{Record, Section};
 use crate::report::{export, overview, print_text, read_json, write_text};
 use crate::round::Round;
 use crate::server::variants;
 use crate::server::{Kind, Pinning, Stage, System};
-use crate::words::{Load, parse_words, shell_line, texts_of, values_of};
 
 /// The time limit in minutes for the plan `report` and for a plan from a file, unless the user gives a time or a
 /// number of rounds.
@@ -91,17 +91,17 @@ fn questions(args: &CompareArgs, texts: &[&str]) -> Result<Vec<Question>> {
     let words = parse_words(words)?;
     let mut entries = args.plan.as_deref().map_or(Ok(Vec::new()), read_json)?;
     for name in names {
-        entries.extend(plan::named(name)?);
+        entries.extend(suite::named(name)?);
     }
     if entries.is_empty() && args.plan.is_none() {
         entries = if words.is_empty() {
-            plan::named(plan::REPORT)?
+            suite::named(suite::REPORT)?
         } else {
-            vec![plan::selected_by(&words)]
+            vec![suite::selected_by(&words)]
         };
     }
-    let mut questions = plan::questions(entries, &words)?;
-    plan::keep_named(&mut questions, &args.names)?;
+    let mut questions = suite::questions(entries, &words)?;
+    suite::keep_named(&mut questions, &args.names)?;
     Ok(questions)
 }
 

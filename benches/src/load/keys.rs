@@ -10,7 +10,7 @@ use anyhow::{Result, bail};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-use crate::words::rounded_down;
+use crate::parameters::rounded_down;
 
 /// Bytes of a key: a four-byte prefix and [`DIGITS`] digits.
 pub(crate) const KEY_BYTES: usize = 4 + DIGITS;

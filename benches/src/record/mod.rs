@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::row::{Curve, Plot, Row, Shown};
 use crate::measure::Machine;
+use crate::parameters::{Load, Words, shell_line, texts_of};
 use crate::report::read_text;
 use crate::server::SystemVersion;
 use crate::trace::Facts;
-use crate::words::{Load, Words, shell_line, texts_of};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Record {

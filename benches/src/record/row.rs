@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::add_new;
 use crate::measure::{Percentiles, Stats};
+use crate::parameters::Load;
 use crate::server::{Kind, System};
-use crate::words::Load;
 
 /// The results of one system under one load, in all rounds so far.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -214,7 +214,10 @@ pub(crate) fn row(load: &str, system: &str, what: &str, values: &[f64]) -> Row {
     } else {
         Kind::Dovetail(system.to_owned())
     };
-    let mut row = Row::new(&crate::words::load(load), &System::new(system, kind, []));
+    let mut row = Row::new(
+        &crate::parameters::load(load),
+        &System::new(system, kind, []),
+    );
     values.iter().for_each(|&value| row.less(what, value));
     row
 }

@@ -6,9 +6,9 @@ use super::chart::Chart;
 use super::comparison::{Comparison, comparisons};
 use super::{Table, capital, curves, number, traces};
 use crate::measure::Stats;
+use crate::parameters::Load;
 use crate::record::{Row, Section, distinct};
 use crate::server::Kind;
-use crate::words::Load;
 
 /// One titled piece of a report section: its charts and its table.
 #[derive(Debug, Default)]
@@ -137,7 +137,7 @@ fn exact_values(comparison: &Comparison, common: &Load) -> Table {
             let mut cells = vec![line.load.short_name()];
             for word in &words {
                 let text = line.load.given(word).unwrap_or(common.text_of(word));
-                let value = crate::words::number(text);
+                let value = crate::parameters::number(text);
                 cells.push(value.map_or(text.to_owned(), |value| value.to_string()));
             }
             cells.push(score.system.clone());

@@ -2,9 +2,9 @@
 
 use super::{Table, number, optional};
 use crate::measure::{MIN_ROUNDS, Stats, is_noise, ratio};
+use crate::parameters::Load;
 use crate::record::{Row, Shown, distinct};
 use crate::server::Kind;
-use crate::words::Load;
 
 /// The values of one measured quantity for all systems under all loads.
 #[derive(Clone, Debug, PartialEq)]

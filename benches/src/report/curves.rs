@@ -4,8 +4,8 @@
 use super::chart::{Axis, COLOURS, Chart, HALF, Series, WIDE, decades, micros, plain, short};
 use super::comparison::{Comparison, Line};
 use crate::measure::Stats;
+use crate::parameters::{Load, number};
 use crate::record::{Curve, Plot, Row, distinct};
-use crate::words::{Load, number};
 
 /// A parameter needs at least this many values to become the horizontal axis of a line chart.
 const POINTS: usize = 3;

@@ -5,8 +5,8 @@ mod blocks;
 mod chart;
 mod comparison;
 mod curves;
+pub(crate) mod docs;
 pub(crate) mod export;
-pub(crate) mod figures;
 pub(crate) mod overview;
 mod page;
 mod side_by_side;
@@ -18,7 +18,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result};
 
-use crate::words::owned;
+use crate::parameters::owned;
 
 /// Prints a line or a paragraph to standard output.
 pub(crate) fn print_text(text: &str) {

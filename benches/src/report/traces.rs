@@ -2,12 +2,12 @@
 
 use super::comparison::{Comparison, comparisons};
 use super::{Table, optional};
-use crate::record::{Row, Section, distinct};
-use crate::subjects::eviction::{
+use crate::benchmarks::eviction::{
     ABOVE_FIFO, AGAINST_FIFO, BELOW_BELADY, CPU, GAP, MEMORY, MOST_STEPS,
 };
+use crate::parameters::Load;
+use crate::record::{Row, Section, distinct};
 use crate::trace::Facts;
-use crate::words::Load;
 
 /// A table with the statistics of each trace.
 pub(super) fn facts_table(all: &[Facts]) -> Table {
@@ -151,7 +151,7 @@ mod tests {
         };
         over_traces(
             &medians.map(row).collect::<Vec<_>>(),
-            &crate::words::load("cache=10"),
+            &crate::parameters::load("cache=10"),
         )
     }
 

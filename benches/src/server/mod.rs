@@ -6,13 +6,13 @@ mod peers;
 mod process;
 mod programs;
 mod saves;
-mod stage;
 mod systems;
+mod testbed;
 pub(crate) mod variants;
 
 pub(crate) use self::certificate::{Certificate, Handshake, KeyExchange};
 pub(crate) use self::process::{ScratchDir, Server, free_port};
 pub(crate) use self::programs::{Pinning, Running, silent, succeeds};
 pub(crate) use self::saves::{await_idle, save, saves_in, saves_since};
-pub(crate) use self::stage::{Stage, SystemVersion};
 pub(crate) use self::systems::{Kind, Programs, System};
+pub(crate) use self::testbed::{Stage, SystemVersion};

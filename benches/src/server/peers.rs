@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Result, bail};
 
 use super::systems::{Kind, System};
-use crate::words::is_plain_name;
+use crate::parameters::is_plain_name;
 
 /// The environment variable that names a directory with one subdirectory per server.
 const DIRECTORY: &str = "DOVETAIL_PEERS";

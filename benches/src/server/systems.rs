@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde::{Deserialize, Serialize};
 
 use super::peers;
-use crate::own;
+use crate::plugins;
 
 /// The role of a measured system in a comparison: Dovetail, an unranked reference, or another server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,7 +109,7 @@ impl Programs {
         let kind = || Kind::Dovetail("epoll".to_owned());
         let dovetail = |words: &[&str]| System::new("dovetail", kind(), words.iter().copied());
         let mut systems = Vec::new();
-        if own::needs_server() {
+        if plugins::needs_server() {
             // With added parts, this program also replaces `dovetail-server` for the built-in parts, because two
             // programs that were built differently cannot be compared.
             ensure!(

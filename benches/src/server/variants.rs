@@ -5,8 +5,8 @@ use dovetail_backends::persistence::PERSISTENCE_MODES;
 use dovetail_config::{BackendName, Source, Visibility, all, find};
 
 use super::systems::{Kind, System};
-use crate::own;
-use crate::words::owned;
+use crate::parameters::owned;
+use crate::plugins;
 
 /// The parameter that selects servers by a prefix of their names.
 pub(crate) const SERVER: &str = "server";
@@ -116,14 +116,14 @@ impl Value {
     /// Parses one value of the parameter `word`. `poller=all` gives several.
     fn parse(word: &str, text: &str) -> Result<Vec<Self>> {
         let known: Vec<Self> = match word {
-            "poller" => own::backends()
+            "poller" => plugins::backends()
                 .pollers()
                 .iter()
                 .map(|row| Self::new(row.name, Effect::Poller))
                 .collect(),
             "persistence" => kinds_of_persistence(),
             "link" => {
-                let names = own::backends().links().iter().map(|row| row.name);
+                let names = plugins::backends().links().iter().map(|row| row.name);
                 let links = names.map(|name| Self::own(name, &["--replication-link", name]));
                 [Self::own(BackendName::NONE, &[])]
                     .into_iter()
@@ -136,7 +136,7 @@ impl Value {
             _ => return Self::of_directive(word, text),
         };
         if (word, text) == ("poller", "all") {
-            let is_supported = |value: &Self| own::poller(&value.name).is_ok();
+            let is_supported = |value: &Self| plugins::poller(&value.name).is_ok();
             return Ok(known.into_iter().filter(is_supported).collect());
         }
         let Some(found) = known.iter().find(|value| value.name == text) else {
@@ -144,7 +144,7 @@ impl Value {
             bail!("unknown {word} '{text}'; known are {}", names.join(", "));
         };
         if word == "poller" {
-            own::poller(text)?;
+            plugins::poller(text)?;
         }
         Ok(vec![found.clone()])
     }
@@ -161,7 +161,7 @@ impl Value {
     fn of_directive(name: &str, value: &str) -> Result<Vec<Self>> {
         let (_, row) =
             find(name.as_bytes()).with_context(|| format!("Dovetail has no directive '{name}'"))?;
-        let mut config = own::backends().default_config();
+        let mut config = plugins::backends().default_config();
         let set = row.set(&mut config, &[value.as_bytes()], Source::FirstLine);
         set.map_err(|error| anyhow!("{name} '{value}': {error}"))?;
         let shown = value.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
@@ -197,7 +197,7 @@ fn kinds_of_persistence() -> Vec<Value> {
     };
     let built_in = PERSISTENCE.map(|kind| Value::new(kind, Effect::All(owned(&options(kind)))));
     let mut known = built_in.to_vec();
-    for added in &own::backends().persistence()[PERSISTENCE_MODES.len()..] {
+    for added in &plugins::backends().persistence()[PERSISTENCE_MODES.len()..] {
         for kind in &PERSISTENCE[1..] {
             let name = format!("{}-{}", added.name, kind.trim_start_matches("aof-"));
             let options = [options(kind), vec!["--persistence-backend", added.name]];
@@ -213,7 +213,7 @@ mod tests {
 
     fn systems(texts: &str) -> Result<Vec<System>> {
         let own = System::new("dovetail", Kind::Dovetail("epoll".to_owned()), ["server"]);
-        let words = crate::words::parse_words(texts.split_whitespace())?;
+        let words = crate::parameters::parse_words(texts.split_whitespace())?;
         combine(
             vec![own, System::new("redis", Kind::Peer, ["server"])],
             &words,

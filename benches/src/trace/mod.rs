@@ -1,8 +1,8 @@
 //! Traces of cache requests: built in, read from files, or generated.
 
-mod facts;
 mod foreign;
 mod format;
+mod stats;
 pub(crate) mod synthetic;
 mod zstd;
 
@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 
-pub(crate) use self::facts::Facts;
 use self::foreign::Columns;
+pub(crate) use self::stats::Facts;
 use self::synthetic::{SHAPES, Synthetic};
 use self::zstd::Frames;
 use crate::record::add_new;

@@ -1,0 +1,42 @@
+//! A member of each seam, compared with those of Dovetail. Change one, or add yours, and run one of these lines:
+//!
+//!     cargo run --release -- compare policy=lru,two-choices trace=web12
+//!     cargo run --release -- compare poller=epoll,spinning clients=1,16
+//!     cargo run --release -- compare persistence=aof-always,one-file-always
+//!     cargo run --release -- compare ack=quorum,first-replica
+//!     cargo run --release -- compare link=none,to-file
+//!     cargo run --release -- compare cold=log,slots
+//!     cargo run --release -- compare index=flat,hnsw,signs
+//!
+//! It is also a server in which directives name them, at the start or by CONFIG SET:
+//!
+//!     cargo run --release -- serve --maxmemory-policy allkeys-two-choices --persistence-backend one-file
+//!
+//! In Dovetail's repository, add `-p dovetail-plugins`. Each seam has a file in its folder `engine/seam/src` that begins with
+//! the contract. `cargo test` checks that they keep it: see `conformance.rs`.
+
+mod ack;
+mod cold;
+#[cfg(test)]
+mod conformance;
+mod index;
+mod link;
+mod persistence;
+mod policy;
+mod poller;
+
+use dovetail_bench::Lab;
+use dovetail_bench::backends::poller::readiness::Readiness;
+use std::process::ExitCode;
+
+fn main() -> ExitCode {
+    Lab::new()
+        .policy_entry(policy::ROW)
+        .poller::<Readiness<poller::Spinning>>()
+        .persistence(persistence::ROW.name, persistence::ROW.open)
+        .ack(ack::ROW.name, ack::ROW.open)
+        .link(link::NAME, link::open)
+        .cold_store(cold::STORE)
+        .index(&index::SIGNS)
+        .run()
+}

@@ -1,0 +1,135 @@
+//! The parts of this crate are compared with those of Dovetail, as a user would do it.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// An empty folder.
+fn folder(name: &str) -> PathBuf {
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR"))
+        .join("dovetail-plugins")
+        .join(name);
+    fs::remove_dir_all(&folder).ok();
+    fs::create_dir_all(&folder).expect("the folder can be written");
+    folder
+}
+
+/// Runs one round of `compare` in a folder. Returns the record, or the error.
+fn compare(folder: &Path, words: &str, more: &[&str]) -> Result<String, String> {
+    let output = Command::new(env!("CARGO_BIN_EXE_dovetail-plugins"))
+        .current_dir(folder)
+        .args(["compare", "--rounds", "1", "--json", "record.json"])
+        .args(words.split(' '))
+        .args(more)
+        .output()
+        .expect("the program runs");
+    if output.status.success() {
+        Ok(read(folder, "record.json"))
+    } else {
+        Err(String::from_utf8_lossy(&output.stderr).into_owned())
+    }
+}
+
+fn read(folder: &Path, name: &str) -> String {
+    fs::read_to_string(folder.join(name)).expect(name)
+}
+
+/// Checks that each system has a value, and that nothing has failed.
+fn assert_measured(record: &str, systems: &[&str]) {
+    for system in systems {
+        assert!(
+            record.contains(&format!("\"system\": \"{system}\"")),
+            "{record}"
+        );
+    }
+    assert!(record.contains("\"remarks\": []"), "{record}");
+}
+
+/// Writes a trace that asks for each of 100 keys in turn, and `times` times for all.
+fn write_trace(folder: &Path, name: &str, times: usize) {
+    let keys: String = (0..100).map(|key| format!("0,k{key}\n")).collect();
+    fs::write(folder.join(name), keys.repeat(times)).expect("the folder can be written");
+}
+
+#[test]
+fn own_policy_replays_a_folder_of_traces_for_a_paper() {
+    let folder = folder("policy");
+    write_trace(&folder, "a.csv", 2);
+    write_trace(&folder, "b.csv", 4);
+    let words = "policy=lru,two-choices traces=. columns=2 cache=50 --export paper";
+    assert_measured(
+        &compare(&folder, words, &[]).unwrap(),
+        &["lru", "two-choices"],
+    );
+    let file = |name: &str| read(&folder, &format!("paper/eviction-{name}"));
+    assert!(file("traces.csv").ends_with("a,200,100,50.0,0.0,10.0,\nb,400,100,25.0,0.0,10.0,\n"));
+    // FIFO always misses. Belady keeps half of the keys, so it has 150 of 200 misses, and 250 of 400.
+    let misses = file("misses-of-fifo-s-over-all-traces.csv");
+    assert!(
+        misses.contains(",belady,2,68.75,62.50,62.50,68.75,75.00,75.00,0\n"),
+        "{misses}"
+    );
+    assert!(file("misses-of-fifo-s.tex").contains("two-choices"));
+    assert!(file("misses-of-fifo-s.svg").contains("two-choices"));
+    let page = read(&folder, "compare.html");
+    assert!(page.contains("<svg") && page.contains("<td>68.75</td>"));
+}
+
+#[test]
+fn small_trace_in_the_current_folder_gets_a_reason() {
+    let folder = folder("small");
+    write_trace(&folder, "keys.csv", 1);
+    let error = compare(&folder, "trace=keys.csv columns=2", &[]).unwrap_err();
+    let reason = "keys.csv has 100 keys, so a cache of 10 % would hold fewer than 40: try a cache of 40 % or more";
+    assert!(error.contains(reason), "{error}");
+    assert!(read(&folder, "compare.html").contains(reason));
+}
+
+#[test]
+fn own_poller_serves_clients_beside_epoll() {
+    let words = "poller=epoll,spinning keys=1000 clients=2 seconds=0.1";
+    let record = compare(&folder("poller"), words, &[]).unwrap();
+    assert_measured(&record, &["dovetail-epoll", "dovetail-spinning"]);
+}
+
+#[test]
+fn own_persistence_and_link_get_the_writes() {
+    let folder = folder("writes");
+    let words = "persistence=one-file-no link=to-file keys=1000 clients=2 seconds=0.1";
+    // The files are kept if the server works in this folder. Its own one is one level below.
+    let record = compare(&folder, words, &["--dir", ".", "dir=.."]).unwrap();
+    assert!(record.contains("\"remarks\": []"), "{record}");
+    for name in ["one-file.log", "changes.resp"] {
+        assert!(read(&folder, name).contains("$3\r\nSET\r\n"), "{name}");
+    }
+}
+
+#[test]
+fn own_ack_policy_releases_writes_that_replicas_have() {
+    let words = "ack=first-replica clients=2 seconds=0.1 repl-ack-timeout-ms=60000";
+    let record = compare(&folder("ack"), words, &[]).unwrap();
+    assert_measured(&record, &["dovetail-60000 first-replica"]);
+}
+
+#[test]
+fn stores_go_through_all_parts_of_tiering() {
+    let words = "cold=none,log,slots keys=6k maxmemory=4M seconds=0.05 passes=1 replacements=1 duration=0.3 rate=2k --dir .";
+    let record = compare(&folder("tiering"), words, &[]).unwrap();
+    assert_measured(&record, &["dovetail-log", "dovetail-slots"]);
+    for figure in [
+        "CPU / none",
+        "bytes written for each byte spilled",
+        "checked replies",
+    ] {
+        assert!(record.contains(figure), "{figure}: {record}");
+    }
+}
+
+#[test]
+fn own_index_is_drawn_beside_the_graph() {
+    let folder = folder("index");
+    let words = "index=hnsw,signs keys=200 dimension=8 links=4,8 --export paper";
+    assert_measured(&compare(&folder, words, &[]).unwrap(), &["hnsw", "signs"]);
+    let chart = read(&folder, "paper/indexes-memory-against-recall.svg");
+    assert!(chart.contains("hnsw") && chart.contains("signs"), "{chart}");
+}

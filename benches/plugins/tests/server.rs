@@ -1,0 +1,279 @@
+//! The backends of this crate are chosen by name in a running server, beside the built-in ones.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
+use std::time::{Duration, Instant};
+
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// An empty folder.
+fn folder(name: &str) -> PathBuf {
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR"))
+        .join("own-server")
+        .join(name);
+    fs::remove_dir_all(&folder).ok();
+    fs::create_dir_all(&folder).expect("the folder can be written");
+    folder
+}
+
+fn wait_for<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        if let Some(value) = attempt() {
+            return value;
+        }
+        assert!(Instant::now() < deadline, "waited in vain for {what}");
+        std::thread::sleep(Duration::from_millis(5));
+    }
+}
+
+/// The path of a socket must be short, so it is not in the folder.
+fn socket_of(folder: &Path) -> PathBuf {
+    let name = folder.file_name().unwrap_or_default().display();
+    std::env::temp_dir().join(format!("own-{}-{name}", std::process::id()))
+}
+
+fn command(folder: &Path, options: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_dovetail-plugins"));
+    command
+        .current_dir(folder)
+        .args(["serve", "--port", "0", "--save", "", "--logfile", "log"])
+        .arg("--unixsocket")
+        .arg(socket_of(folder))
+        .args(options.split_whitespace());
+    command
+}
+
+/// Why the server does not start with these options.
+fn refusal(folder: &Path, options: &str) -> String {
+    let output = command(folder, options).output().expect("the program runs");
+    assert!(!output.status.success());
+    let log = fs::read_to_string(folder.join("log")).unwrap_or_default();
+    log + &String::from_utf8_lossy(&output.stderr)
+}
+
+/// A server with one client. Dropping it kills the process.
+struct Server {
+    process: Child,
+    socket: PathBuf,
+    client: BufReader<UnixStream>,
+}
+
+impl Server {
+    fn start(folder: &Path, options: &str) -> Self {
+        let mut process = command(folder, options).spawn().expect("the program runs");
+        let socket = socket_of(folder);
+        let client = wait_for("the socket", || {
+            let ended = process.try_wait().expect("it is a child");
+            assert!(ended.is_none(), "the server has ended: see {folder:?}");
+            UnixStream::connect(&socket).ok()
+        });
+        let limited = client.set_read_timeout(Some(PATIENCE));
+        limited.expect("the socket is open");
+        let mut server = Self {
+            process,
+            socket,
+            client: BufReader::new(client),
+        };
+        server.await_info("loading", "0");
+        server
+    }
+
+    /// The reply as text. The elements of an array are joined by spaces.
+    fn call(&mut self, request: &str) -> String {
+        writeln!(self.client.get_mut(), "{request}").expect("the server reads");
+        self.reply()
+    }
+
+    fn reply(&mut self) -> String {
+        let mut line = String::new();
+        let read = self.client.read_line(&mut line);
+        assert!(
+            read.expect("the server replies") > 0,
+            "the server has ended"
+        );
+        let (kind, rest) = line.trim_end().split_at(1);
+        match (kind, rest.parse::<usize>()) {
+            ("$", Ok(len)) => {
+                let mut bulk = vec![0; len + 2];
+                self.client.read_exact(&mut bulk).expect("a whole reply");
+                String::from_utf8_lossy(&bulk[..len]).into_owned()
+            }
+            ("*", Ok(len)) => Vec::from_iter((0..len).map(|_| self.reply())).join(" "),
+            _ => rest.to_owned(),
+        }
+    }
+
+    fn set(&mut self, pairs: &str) {
+        assert_eq!(self.call(&format!("CONFIG SET {pairs}")), "OK", "{pairs}");
+    }
+
+    fn info(&mut self, field: &str) -> String {
+        let info = self.call("INFO everything");
+        let mut values = info.lines().filter_map(|line| line.split_once(':'));
+        let found = values.find(|(name, _)| *name == field);
+        found.expect(field).1.to_owned()
+    }
+
+    fn await_info(&mut self, field: &str, value: &str) {
+        wait_for(field, || (self.info(field) == value).then_some(()));
+    }
+
+    /// Waits until `backend` is in use and its log is complete.
+    fn await_backend(&mut self, backend: &str) {
+        self.await_info("persistence", backend);
+        self.await_info("aof_rewrite_scheduled", "0");
+        self.await_info("aof_rewrite_in_progress", "0");
+        assert_eq!(self.info("aof_last_bgrewrite_status"), "ok");
+    }
+
+    /// Lowers `maxmemory` so far that all keys must go.
+    fn assert_evicts(&mut self, policy: &str) {
+        assert_eq!(self.call("MSET a 1 b 2 c 3"), "OK");
+        self.set(&format!("maxmemory-policy {policy} maxmemory 1"));
+        assert_eq!(self.info("maxmemory_policy"), policy);
+        wait_for("evictions", || (self.call("DBSIZE") == "0").then_some(()));
+        self.set("maxmemory 0");
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.process.kill().ok();
+        self.process.wait().ok();
+        fs::remove_file(&self.socket).ok();
+    }
+}
+
+#[test]
+fn config_set_chooses_backends_of_another_crate_and_built_in_ones_again() {
+    let folder = folder("all");
+    let mut server = Server::start(&folder, "--replication-copies 1 --repl-ack-timeout-ms 1");
+    server.set("poller spinning persistence-backend one-file maxmemory-policy allkeys-two-choices");
+    server.await_info("multiplexing_api", "spinning");
+    server.await_backend("one-file");
+    assert_eq!(server.call("CONFIG GET appendonly"), "appendonly yes");
+    assert_eq!(server.call("SET logged here"), "OK");
+    assert_eq!(server.call("WAITAOF 1 0 0"), "1 0");
+    let log = fs::read(folder.join("one-file.log")).unwrap();
+    assert!(log.windows(6).any(|bytes| bytes == b"logged"));
+    server.assert_evicts("allkeys-two-choices");
+    assert_eq!(server.info("evicted_keys"), "4");
+    server.set("replication-mode first-replica");
+    assert_eq!(server.info("replication_min_acks"), "1");
+    assert!(server.call("SET k v").starts_with("NOREPLICAS"));
+
+    // A quorum of one copy needs no replica.
+    server.set("poller poll persistence-backend hybrid replication-mode quorum");
+    server.await_info("multiplexing_api", "poll");
+    server.await_backend("hybrid");
+    server.assert_evicts("allkeys-lru");
+    server.set("persistence-backend rdb");
+    assert_eq!(server.call("CONFIG GET appendonly"), "appendonly no");
+    assert_eq!(server.info("aof_enabled"), "0");
+}
+
+#[test]
+fn unknown_names_and_contradictions_change_nothing() {
+    let folder = folder("refused");
+    let names = "one of the following: auto, rdb, aof, hybrid, one-file";
+    assert!(refusal(&folder, "--persistence-backend x").contains(names));
+    let contradiction = refusal(&folder, "--persistence-backend rdb --appendonly yes");
+    assert!(contradiction.contains("persistence-backend rdb means appendonly no"));
+
+    let mut server = Server::start(&folder, "--persistence-backend one-file");
+    let error = server.call("CONFIG SET poller spinning persistence-backend x");
+    assert!(error.contains(names), "{error}");
+    let error = server.call("CONFIG SET poller spinning appendonly no");
+    assert!(error.contains("one-file means appendonly yes"), "{error}");
+    assert_eq!(
+        server.call("CONFIG GET poller appendonly"),
+        "appendonly yes poller auto"
+    );
+    let described = server.call("CONFIG INFO replication-mode");
+    assert!(
+        described.contains("values async quorum all first-replica "),
+        "{described}"
+    );
+}
+
+#[test]
+fn a_restart_finds_the_log_that_config_set_has_chosen() {
+    let folder = folder("switched");
+    let mut server = Server::start(&folder, "--appendonly yes");
+    assert_eq!(server.call("INCR n"), "1");
+    server.set("persistence-backend one-file");
+    server.await_backend("one-file");
+    assert_eq!(server.call("INCR n"), "2");
+    drop(server);
+    // The options still name the first backend, whose log has only the first write.
+    for count in ["3", "4"] {
+        let mut server = Server::start(&folder, "--appendonly yes");
+        server.await_backend("hybrid");
+        assert_eq!(server.call("INCR n"), count);
+    }
+    fs::write(folder.join("appendonly.aof.backend"), "other\n").unwrap();
+    let error = refusal(&folder, "--appendonly yes");
+    assert!(error.contains("the persistence backend 'other'"), "{error}");
+}
+
+#[test]
+fn a_kill_during_a_switch_loses_no_write() {
+    for restart_with in ["one-file", "hybrid"] {
+        let folder = folder(&format!("killed-{restart_with}"));
+        // The base file of the new log is never finished.
+        let options = "--persistence-backend one-file --snapshot-method slices";
+        let mut server = Server::start(&folder, options);
+        assert_eq!(server.call("INCR n"), "1");
+        server.set("rdb-key-save-delay 2000000000 persistence-backend hybrid");
+        assert_eq!(server.call("INCR n"), "2");
+        assert_eq!(server.info("aof_rewrite_in_progress"), "1");
+        drop(server);
+        let mut server = Server::start(&folder, &format!("--persistence-backend {restart_with}"));
+        server.await_backend(restart_with);
+        assert_eq!(server.call("INCR n"), "3");
+    }
+}
+
+#[test]
+fn a_switch_that_fails_or_is_taken_back_leaves_the_old_log_complete() {
+    let folder = folder("back");
+    let mut server = Server::start(&folder, "--appendonly yes --snapshot-method slices");
+    assert_eq!(server.call("INCR n"), "1");
+    // The example cannot save in slices.
+    let error = server.call("CONFIG SET persistence-backend one-file");
+    assert!(
+        error.contains("Unable to switch to the persistence backend one-file"),
+        "{error}"
+    );
+    assert_eq!(
+        server.call("CONFIG GET persistence-backend"),
+        "persistence-backend auto"
+    );
+    assert_eq!(server.call("INCR n"), "2");
+    // These two share their files, so they need no new base file.
+    server.set("persistence-backend aof");
+    assert_eq!(server.info("persistence"), "aof");
+    assert_eq!(server.info("aof_rewrite_in_progress"), "0");
+    assert_eq!(server.call("INCR n"), "3");
+    drop(server);
+    let mut server = Server::start(&folder, "--persistence-backend aof");
+    assert_eq!(server.call("INCR n"), "4");
+}
+
+#[test]
+fn directives_choose_a_link_and_a_cold_store_at_the_start() {
+    let folder = folder("start");
+    let options = "--replication-link to-file --tiered-store slots --tiered-policy two-choices";
+    let mut server = Server::start(&folder, &format!("{options} --maxmemory 1gb"));
+    assert_eq!(server.info("tiered_policy"), "two-choices");
+    assert!(folder.join("tiered/values.slots").exists());
+    assert_eq!(server.call("SET linked here"), "OK");
+    wait_for("the change", || {
+        let changes = fs::read_to_string(folder.join("changes.resp")).ok()?;
+        changes.contains("linked").then_some(())
+    });
+}

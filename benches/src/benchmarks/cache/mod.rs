@@ -1,0 +1,352 @@
+//! Measures eviction policies over sockets: servers are used as a cache, all with the same `maxmemory` and at the
+//! same request rate.
+//!
+//! A new server is started for each measurement. A server that the user has started is emptied instead.
+
+mod load;
+
+use std::net::ToSocketAddrs as _;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use dovetail_backends::eviction::POLICIES;
+
+use self::load::CacheLoad;
+use super::common::{BYTES, CORES, PIPELINE, megabytes, put_errors, values_beside};
+use super::eviction::replay::Settings;
+use super::eviction::{self, COLUMNS, HITS, TRACE, TRACE_KEYS, TRACE_REQUESTS, TRACES, trace_of};
+use crate::load::{Client, Reply, SET, value};
+use crate::measure::Process;
+use crate::parameters::{Role, Word, number, values_of};
+use crate::record::Row;
+use crate::round::{Round, Subject, Trial};
+use crate::server::{Kind, System};
+use crate::trace::{Facts, Trace};
+
+pub(super) static SUBJECT: Subject = Subject {
+    name: "cache",
+    title: "Servers as a cache",
+    text: "Each server gets the requests of a trace: GETs, and SETs of the keys that were missing. All have the \
+        same maxmemory, a share of what all keys take, and the same rate of requests.",
+    words: &[
+        Word::text(
+            "policy",
+            "",
+            "values of maxmemory-policy, with or without allkeys-; otherwise all of Dovetail",
+        )
+        .with_role(Role::List),
+        TRACE,
+        Word::text(
+            "share",
+            "10",
+            "percent of the memory that all keys take in the best peer",
+        )
+        .within(0.0001, 1e4),
+        Word::whole("maxmemory", "", "the memory limit in bytes")
+            .within(1.0, 1e13)
+            .instead_of("share"),
+        BYTES.usually("200"),
+        PIPELINE.usually("16"),
+        Word::whole(
+            "rate",
+            "",
+            "GETs per second; otherwise nine tenths of what the slowest server reaches",
+        ),
+        Word::whole("gets", "1M", "the most GETs of each trace").with_role(Role::Setting),
+        Word::text(
+            "live",
+            "",
+            "running servers, as [NAME=]HOST:PORT; their keys are deleted",
+        )
+        .with_role(Role::List),
+        Word::switch("flush", "allow a running server that has keys"),
+        TRACES,
+        COLUMNS,
+        TRACE_KEYS,
+        TRACE_REQUESTS,
+        CORES,
+    ],
+    has_servers: true,
+    rounds: 1,
+    measure: round,
+};
+
+/// The most requests of the preparatory run that measures how many GETs per second a server can answer.
+const TRIAL_REQUESTS: usize = 100_000;
+
+/// The request rate for all servers, as a share of the slowest server's speed.
+const RATE_SHARE: f64 = 0.9;
+
+/// The labels of the preparatory measurements: `used_memory` of the empty server, its growth when all keys are
+/// written, and GETs per second.
+const EMPTY: &str = "empty";
+const GROWTH: &str = "growth";
+const SPEED: &str = "speed";
+
+fn round(round: &mut Round) -> Result<()> {
+    let mut traces = eviction::load_traces(round)?;
+    for trace in &mut traces {
+        trace.keys.truncate(round.loads()[0].size_of("gets"));
+        // In this benchmark all values have the same length, so drop the object sizes of the trace.
+        trace.sizes = vec![1; trace.keys.iter().max().map_or(0, |&most| most as usize + 1)];
+    }
+    round.found.traces = traces.iter().map(Facts::of).collect();
+    let live = values_of(&round.words, "live");
+    if !live.is_empty() && values_of(&round.words, "server").is_empty() {
+        round.systems.clear();
+    }
+    let running = live.iter().map(|text| running_server(text));
+    round.systems.extend(running);
+    let policies = policies(values_of(&round.words, "policy"));
+    round.measure_each(|trial, row| {
+        with_cache(trial, |client, _| {
+            fill(trial, client, trace_of(trial, &traces)?, row)
+        })
+    })?;
+    let sizes = std::mem::take(&mut round.found.rows);
+    if sizes.is_empty() {
+        return Ok(());
+    }
+    round.measure_each(|trial, row| {
+        let trace = trace_of(trial, &traces)?;
+        let maxmemory = maxmemory(trial, &sizes)?;
+        if trial.load.given("rate").is_some() {
+            return Ok(());
+        }
+        // The server's highest rate of GETs is measured under the first policy that it accepts.
+        with_cache(trial, |client, _| {
+            let mut limited = policies.iter().map(|it| limit(client, maxmemory, it));
+            if limited.any(|result| result.is_ok()) {
+                let keys = &trace.keys[..trace.keys.len().min(TRIAL_REQUESTS)];
+                let answered = cache_load(trial, keys, f64::INFINITY).send_all(client)?;
+                row.detail(SPEED, answered.rate);
+            }
+            Ok(())
+        })
+    })?;
+    let speeds = std::mem::take(&mut round.found.rows);
+    round.set_values("policy", policies);
+    round.split_systems_by("policy");
+    round.measure_each(|trial, row| {
+        let slowest = values_beside(row, &speeds, SPEED, |_| true).reduce(f64::min);
+        let rate = number(trial.load.text_of("rate")).or(slowest.map(|it| RATE_SHARE * it));
+        let rate = rate.context("no server has any of the policies")?;
+        let trace = trace_of(trial, &traces)?;
+        let maxmemory = maxmemory(trial, &sizes)?;
+        with_cache(trial, |client, process| {
+            limit(client, maxmemory, &trial.system.variant)?;
+            measure(trial, client, process, trace, rate, row)
+        })?;
+        row.detail("maxmemory", maxmemory);
+        let name = |it: &Row| format!("{} {}", it.system, trial.system.variant);
+        let is_same = |other: &Row| name(other) == trial.system.name;
+        let growth = values_beside(row, &sizes, GROWTH, is_same).next();
+        row.detail("B/key", growth.map(|bytes| bytes / trace.distinct() as f64));
+        Ok(())
+    })?;
+    round.derive_detail("over peer", |row, all| {
+        let is_rival = |peer: &Row| {
+            peer.kind == Kind::Peer
+                && peer.system.rsplit(' ').next() == row.system.rsplit(' ').next()
+        };
+        Some(row.value_of(HITS)? - values_beside(row, all, HITS, is_rival).reduce(f64::max)?)
+    });
+    Ok(())
+}
+
+/// Converts the values of the parameter `policy` to values of `maxmemory-policy`.
+fn policies(given: &[String]) -> Vec<String> {
+    let mut names: Vec<&str> = given.iter().map(String::as_str).collect();
+    if names.is_empty() {
+        let rows = POLICIES.iter().filter(|row| !row.volatile_only);
+        names.extend(rows.map(|row| row.name));
+    }
+    let prefixes = ["allkeys-", "volatile-", "noeviction"];
+    let complete = |name: &str| {
+        if prefixes.iter().any(|prefix| name.starts_with(prefix)) {
+            name.to_owned()
+        } else {
+            format!("allkeys-{name}")
+        }
+    };
+    names.into_iter().map(complete).collect()
+}
+
+/// Describes a server that the user has started, given as `ADDR` or `NAME=ADDR`.
+fn running_server(text: &str) -> System {
+    let (name, addr) = text.split_once('=').unwrap_or((text, text));
+    let mut system = System::new(name, Kind::Peer, []);
+    system.running_at = Some(addr.to_owned());
+    system
+}
+
+/// Runs `work` with an empty server, and with its process if that is on this machine. The settings of a running server are
+/// restored even after an error.
+fn with_cache(
+    trial: Trial<'_>,
+    work: impl FnOnce(&mut Client, Option<Process>) -> Result<()>,
+) -> Result<()> {
+    let Some(addr) = &trial.system.running_at else {
+        let mut server = trial.start_server(&[])?;
+        return server.watched(|server| work(&mut server.client()?, Some(server.process)));
+    };
+    let found = addr.to_socket_addrs().into_iter().flatten().next();
+    let addr = found.with_context(|| format!("'{addr}' is not the HOST:PORT of a server"))?;
+    let mut client = Client::connect(addr).with_context(|| format!("connecting to {addr}"))?;
+    let keys = client.call_for_number(&["DBSIZE"])?;
+    ensure!(
+        keys == 0 || trial.load.text_of("flush") == "yes",
+        "it has {keys} keys, which would be deleted; flush=yes allows this"
+    );
+    let id = client.info("server")?.integer("process_id").ok();
+    let id = id.filter(|_| addr.ip().is_loopback());
+    let process = id.map(u32::try_from).transpose()?.map(Process);
+    let name = &trial.system.name;
+    let version = client.product_version();
+    trial.stage.note_version(name, &version, process);
+    let mut settings = Vec::new();
+    for name in ["maxmemory", "maxmemory-policy"] {
+        match client.call(&["CONFIG", "GET", name])?.elements() {
+            [_, value] => settings.push((name, value.clone().into_text()?)),
+            other => bail!("CONFIG GET {name}: {other:?}"),
+        }
+    }
+    client.call(&["FLUSHALL"])?;
+    let result = work(&mut client, process);
+    let restored = client.call(&["FLUSHALL"]).and_then(|_| {
+        let restore = |(name, value): (&str, String)| client.configure(name, &value);
+        settings.into_iter().try_for_each(restore)
+    });
+    result.and(restored)
+}
+
+/// Writes all keys of a trace with `maxmemory 0`, and records how much `used_memory` grows.
+fn fill(trial: Trial<'_>, client: &mut Client, trace: &Trace, row: &mut Row) -> Result<()> {
+    client.configure("maxmemory", "0")?;
+    let empty = client.info("memory")?.integer("used_memory")?;
+    let keys = u32::try_from(trace.distinct())?;
+    client.repeat_command(keys, SET, trial.load.size_of("bytes"))?;
+    let full = client.info("memory")?.integer("used_memory")?;
+    row.detail(EMPTY, empty as f64);
+    row.detail(GROWTH, full.saturating_sub(empty) as f64);
+    Ok(())
+}
+
+/// The default `maxmemory` for all servers: the memory of the empty reference server, plus a share of what all keys
+/// take in it. The reference is the other server that needs the least memory, or Dovetail if there is none.
+fn maxmemory(trial: Trial<'_>, sizes: &[Row]) -> Result<f64> {
+    if trial.load.given("maxmemory").is_some() {
+        return Ok(trial.load.number_of("maxmemory"));
+    }
+    let rows = sizes.iter().filter(|row| row.load == *trial.load);
+    let sizes = rows.filter_map(|row| {
+        let is_own = row.kind != Kind::Peer;
+        Some((is_own, row.value_of(GROWTH)?, row.value_of(EMPTY)?))
+    });
+    let best = sizes.reduce(|one, other| if other < one { other } else { one });
+    let (_, growth, empty) = best.context("no server could be filled")?;
+    Ok((empty + growth * trial.load.number_of("share") / 100.0).floor())
+}
+
+fn limit(client: &mut Client, maxmemory: f64, policy: &str) -> Result<()> {
+    if let Reply::Error(error) = client.ask(&["CONFIG", "SET", "maxmemory-policy", policy])? {
+        // Cut off the list of all valid names that some servers append to the error.
+        bail!("{}", error.split(" - ").next().unwrap_or_default());
+    }
+    client.configure("maxmemory", &maxmemory.to_string())
+}
+
+fn cache_load<'a>(trial: Trial<'_>, keys: &'a [u32], rate: f64) -> CacheLoad<'a> {
+    CacheLoad {
+        keys,
+        value: value(trial.load.size_of("bytes")),
+        depth: trial.load.size_of("pipeline"),
+        rate,
+    }
+}
+
+fn measure(
+    trial: Trial<'_>,
+    client: &mut Client,
+    process: Option<Process>,
+    trace: &Trace,
+    rate: f64,
+    row: &mut Row,
+) -> Result<()> {
+    let evicted = |client: &mut Client| client.info("stats")?.integer("evicted_keys");
+    let usage = || process.map(Process::usage).transpose();
+    let evicted_before = evicted(client)?;
+    let before = usage()?;
+    let answered = cache_load(trial, &trace.keys, rate).send_all(client)?;
+    let requests = trace.keys.len() as f64;
+    let both = usage()?.zip(before);
+    row.more(HITS, 100.0 * answered.hits as f64 / requests);
+    row.less(
+        "server CPU time per GET with the SETs of missing keys, us",
+        both.map(|(after, before)| 1e6 * (after.cpu - before.cpu) / requests),
+    );
+    let keys = client.call_for_number(&["DBSIZE"])?;
+    row.detail("keys", keys as f64);
+    let evicted = evicted(client)?.saturating_sub(evicted_before);
+    row.detail("evicted", evicted as f64);
+    row.detail("used MB", client.used_memory()?.map(megabytes));
+    row.detail("krps", answered.rate / 1e3);
+    for (what, policy) in [("LRU %", "exact-lru"), ("best %", "belady")] {
+        let outcome =
+            eviction::replay_named(policy, trace, keys.max(1), &Settings::USUAL, trial.seed)?;
+        row.detail(what, 100.0 * outcome.hits as f64 / requests);
+    }
+    put_errors(row, &answered.refused);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read as _, Write as _};
+    use std::net::TcpListener;
+
+    use super::*;
+    use crate::parameters::Load;
+    use crate::server::Stage;
+
+    fn error_with(text: &str) -> String {
+        let system = &running_server(text);
+        let load = &Load::default();
+        let stage = &Stage::default();
+        let trial = Trial {
+            system,
+            load,
+            stage,
+            seed: 1,
+            is_first: true,
+        };
+        with_cache(trial, |_, _| Ok(())).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn running_server_is_given_as_address_with_an_optional_name() {
+        assert_eq!(running_server("old=127.0.0.1:7").name, "old");
+        assert_eq!(running_server("127.0.0.1:8").name, "127.0.0.1:8");
+        for bad in ["x=", "127.0.0.1", "x=127.0.0.1:port"] {
+            assert!(error_with(bad).contains("HOST:PORT"), "{bad}");
+        }
+    }
+
+    #[test]
+    fn running_server_with_keys_is_not_flushed() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let addr = listener.local_addr().unwrap().to_string();
+        let server = std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            stream.write_all(b":5\r\n").unwrap();
+            let mut asked = String::new();
+            stream.read_to_string(&mut asked).unwrap();
+            asked
+        });
+        let error = error_with(&addr);
+        assert!(
+            error.contains("has 5 keys") && error.contains("flush=yes"),
+            "{error}"
+        );
+        assert_eq!(server.join().unwrap(), "*1\r\n$6\r\nDBSIZE\r\n");
+    }
+}

@@ -1,0 +1,197 @@
+//! The parameters and the loads that several benchmarks share.
+
+use std::net::SocketAddr;
+
+use anyhow::{Context as _, Result};
+
+use crate::load::{
+    CHANNEL, Client, Generator, KeyStream, Outcome, ReplyCounts, Requests, SET, SUBSCRIBERS, Times,
+    Workload,
+};
+use crate::measure::Usage;
+use crate::parameters::{Load, Role, Word};
+use crate::record::Row;
+use crate::round::Trial;
+use crate::server::Server;
+
+pub(super) const WORKLOAD: Word = Word::text(
+    "workload",
+    "get",
+    "a name, a mix such as get:80+set:20, a command, or a recording",
+);
+pub(super) const CLIENTS: Word = Word::whole("clients", "50", "connections").within(1.0, 1e5);
+pub(super) const PIPELINE: Word = Word::whole(
+    "pipeline",
+    "1",
+    "requests that a client sends before it waits for the replies",
+)
+.within(1.0, 1e4);
+pub(super) const BYTES: Word = Word::whole("bytes", "16", "bytes of a value")
+    .within(0.0, 5e8)
+    .with_role(Role::Data);
+pub(super) const KEYS: Word =
+    Word::whole("keys", "1M", "keys of the dataset").with_role(Role::Data);
+pub(super) const SECONDS: Word =
+    Word::text("seconds", "1", "length of a measurement").within(0.001, 1e6);
+pub(super) const RATE: Word = Word::whole("rate", "60k", "SETs per second");
+pub(super) const SYSCALLS: Word = Word::switch(
+    "syscalls",
+    "count system calls, in a separate run of the first round",
+);
+pub(super) const PROGRAM: Word =
+    Word::text("program", "redis-benchmark", "the path of redis-benchmark")
+        .with_role(Role::Setting);
+pub(super) const CORES: Word = Word::text("cores", "apart", "where servers and clients run")
+    .one_of(|| vec!["apart", "shared", "free"])
+    .with_role(Role::Setting);
+
+/// Shares of a core: a process counts as saturated above `SATURATED`, and as not saturated below `NOT_SATURATED`.
+const SATURATED: f64 = 0.95;
+const NOT_SATURATED: f64 = 0.90;
+
+/// Writes `keys` strings whose length is the parameter `bytes`. Returns the client that has written them.
+pub(super) fn fill_strings(trial: Trial<'_>, server: &Server, keys: u32) -> Result<Client> {
+    let mut client = server.client()?;
+    client.repeat_command(keys, SET, trial.load.size_of("bytes"))?;
+    Ok(client)
+}
+
+/// Makes SET requests that overwrite the keys of [`fill_strings`], `depth` in each batch.
+pub(super) fn sets(trial: Trial<'_>, keys: u32, depth: usize) -> Result<Requests> {
+    Requests::of_command(SET, trial.load.size_of("bytes"), depth, keys, trial.seed)
+}
+
+/// A generator of SETs, configured by the parameters `clients`, `pipeline` and `keys`.
+pub(super) fn set_generator(trial: Trial<'_>, addr: SocketAddr) -> Result<Generator> {
+    let load = trial.load;
+    let requests = sets(trial, load.whole_of("keys"), load.size_of("pipeline"))?;
+    Generator::connect(addr, load.size_of("clients"), requests)
+}
+
+/// Parses the parameter `workload` of a measurement.
+pub(super) fn workload(trial: Trial<'_>) -> Result<Workload> {
+    Workload::parse(trial.load.text_of("workload"), trial.load.size_of("bytes"))
+}
+
+/// The requests of a workload, configured by the parameters `pipeline`, `keys` and `distribution`.
+pub(super) fn requests_of(trial: Trial<'_>, workload: &Workload) -> Result<Requests> {
+    let load = trial.load;
+    let seed = trial.seed;
+    let given = load.given("distribution").unwrap_or("uniform").parse()?;
+    let distribution = workload.distribution.unwrap_or(given);
+    let keys = KeyStream::new(distribution, load.whole_of("keys"), seed);
+    let mix = &workload.mix;
+    let depth = load.size_of("pipeline");
+    Ok(Requests::new(mix, workload.order, depth, keys, seed))
+}
+
+/// Writes data that a workload needs before its load starts.
+pub(super) fn preload(load: &Load, server: &Server, data: &(String, Times)) -> Result<()> {
+    let (command, times) = data;
+    let mut client = server.client()?;
+    let times = times.with_keys(load.whole_of("keys"));
+    client.repeat_command(times, command, load.size_of("bytes"))
+}
+
+/// Connects the clients of a workload, and lets them warm up.
+pub(super) fn warm_generator(
+    trial: Trial<'_>,
+    addr: SocketAddr,
+    workload: &Workload,
+    clients: usize,
+) -> Result<Generator> {
+    let clients = if workload.has_subscribers {
+        1 + SUBSCRIBERS
+    } else {
+        clients
+    };
+    let mut generator = Generator::connect(addr, clients, requests_of(trial, workload)?)?;
+    if workload.has_subscribers {
+        generator.subscribe(CHANNEL)?;
+    }
+    generator.run_until(workload.warm_up)?;
+    Ok(generator)
+}
+
+/// Adds the details of a closed-loop run to the row. `usage` is what the server used during the run. Returns the
+/// server's CPU time per request in microseconds.
+pub(super) fn put_outcome(trial: Trial<'_>, row: &mut Row, outcome: &Outcome, usage: Usage) -> f64 {
+    let requests = outcome.requests as f64;
+    let seconds = outcome.elapsed.as_secs_f64();
+    let cpu_us = 1e6 * usage.cpu / requests;
+    let generator_s = outcome.generator_cpu_ns as f64 / 1e9;
+    row.latency_details("", outcome.latencies.percentiles());
+    let ticked = usage.user + usage.system;
+    row.detail("user us", cpu_us * usage.user / ticked);
+    row.detail("system us", cpu_us * usage.system / ticked);
+    row.detail("per sleep", requests / usage.sleeps);
+    row.detail("client us", 1e6 * generator_s / requests);
+    put_errors(row, &outcome.counts);
+    let nils = outcome.counts.nils;
+    row.total("nils", (nils > 0).then_some(nils as f64));
+    let is_bound = generator_s / seconds > SATURATED && usage.cpu / seconds < NOT_SATURATED;
+    if is_bound && !trial.stage.pinning.is_shared() {
+        row.note("generator-bound");
+    }
+    cpu_us
+}
+
+/// If the server has replied with errors, adds their number to the row and marks the row as invalid.
+pub(super) fn put_errors(row: &mut Row, counts: &ReplyCounts) {
+    if let Some(first) = &counts.first_error {
+        row.total("errors", counts.errors as f64);
+        row.note(format!("INVALID: {first}"));
+    }
+}
+
+pub(super) fn megabytes(bytes: u64) -> f64 {
+    bytes as f64 / 1e6
+}
+
+/// The row of `table` whose name is the value of the parameter `word`.
+pub(super) fn chosen<T>(
+    trial: Trial<'_>,
+    word: &str,
+    table: &'static [(&str, T)],
+) -> Result<&'static T> {
+    let name = trial.load.text_of(word);
+    let row = table.iter().find(|row| row.0 == name);
+    Ok(&row.with_context(|| format!("unknown {word} '{name}'"))?.1)
+}
+
+/// Returns the bytes per item: `after` minus `before`, divided by `count`. `None` if a reading is missing.
+pub(super) fn growth_of_each(
+    before: impl Into<Option<u64>>,
+    after: impl Into<Option<u64>>,
+    count: u32,
+) -> Option<f64> {
+    Some(after.into()?.saturating_sub(before.into()?) as f64 / f64::from(count))
+}
+
+/// The figure `what` from the row with the same system and load as `row`, but with the parameter `word` set to
+/// `value`.
+pub(super) fn value_with(
+    row: &Row,
+    all: &[Row],
+    word: &str,
+    value: &str,
+    what: &str,
+) -> Option<f64> {
+    let rest = |row: &Row| row.load.only(|other| other != word);
+    let is_alike = |other: &&Row| other.system == row.system && rest(other) == rest(row);
+    let mut others = all.iter().filter(is_alike);
+    let other = others.find(|other| other.load.text_of(word) == value);
+    other?.value_of(what)
+}
+
+/// The figure `what` of each row that has the same load as `row` and that `is_wanted` accepts.
+pub(super) fn values_beside<'a>(
+    row: &'a Row,
+    all: &'a [Row],
+    what: &'a str,
+    is_wanted: impl Fn(&Row) -> bool + 'a,
+) -> impl Iterator<Item = f64> + 'a {
+    let is_beside = move |other: &&Row| other.load == row.load && is_wanted(other);
+    let others = all.iter().filter(is_beside);
+    others.filter_map(move |other| other.value_of(what))
+}

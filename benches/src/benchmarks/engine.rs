@@ -1,0 +1,143 @@
+//! The cost of a request in the engine alone: one thread, no sockets, no kernel.
+//!
+//! Each batch is one chunk of input, as a poller would deliver it. The fastest pass counts,
+//! because disturbances only add time. Under `valgrind --tool=callgrind` the same run counts
+//! instructions, which repeat exactly.
+
+use std::time::Instant;
+
+use anyhow::{Result, anyhow};
+use dovetail_base::{ConnId, ListenerId, Micros, Now};
+use dovetail_engine::{Engine, options};
+use dovetail_seam::machine::{Machine as _, Outbox};
+use dovetail_seam::poller::{Endpoint, Event, SocketInfo};
+
+use super::common::{self, BYTES, CLIENTS, KEYS, PIPELINE, WORKLOAD};
+use crate::load::Request;
+use crate::measure::Stats;
+use crate::parameters::{Role, Word};
+use crate::record::Row;
+use crate::round::{Subject, Trial};
+
+pub(super) static SUBJECT: Subject = Subject {
+    name: "engine",
+    title: "The engine alone",
+    text: "Chunks of requests are passed to the engine in the process of the lab, as a poller would pass them. Each client \
+        has one chunk in every iteration.",
+    words: &[
+        WORKLOAD
+            .usually("ping,get,set,incr,mset10,mget10,mixed80:20")
+            .with_role(Role::Data),
+        PIPELINE.usually("1,16,64"),
+        CLIENTS.with_role(Role::Data),
+        BYTES,
+        KEYS,
+        Word::whole(
+            "passes",
+            "20",
+            "measurements in a round, of which the fastest counts",
+        ),
+    ],
+    has_servers: false,
+    rounds: 1,
+    measure: |round| round.measure_reusing(Bench::filled, measure),
+};
+
+/// The number of requests in one timed pass.
+const REQUESTS: usize = 1 << 17;
+
+fn measure(trial: Trial<'_>, bench: &mut Bench, row: &mut Row) -> Result<()> {
+    let mut requests = common::requests_of(trial, &common::workload(trial)?)?;
+    let mut chunks = vec![Vec::new(); REQUESTS / trial.load.size_of("pipeline")];
+    let batches = chunks.iter_mut().map(|chunk| requests.write_batch(chunk));
+    let count = batches.sum::<u64>() as f64;
+    let passes = trial.load.whole_of("passes");
+    let nanos = Stats::of((0..passes).map(|_| bench.timed_pass(&chunks) / count));
+    row.less("time per request in the fastest pass, ns", nanos.low);
+    row.detail("median ns", nanos.median);
+    row.detail("range %", 100.0 * nanos.spread());
+    Ok(())
+}
+
+/// An engine and its connections. Its clock does not advance.
+struct Bench {
+    engine: Engine,
+    out: Outbox,
+    connections: u32,
+}
+
+const NOW: Now = Now {
+    monotonic: Micros(1),
+    unix_us: 1_700_000_000_000_000,
+};
+
+const fn conn(slot: u32) -> ConnId {
+    ConnId {
+        slot,
+        generation: 0,
+    }
+}
+
+impl Bench {
+    fn filled(trial: Trial<'_>) -> Result<Self> {
+        let mut engine = Engine::new(options(trial.seed)).map_err(|why| anyhow!(why))?;
+        let mut out = Outbox::default();
+        let connections = trial.load.whole_of("clients");
+        engine.start(NOW, "none", &mut out);
+        for slot in 0..connections {
+            let here = Endpoint::Unix(String::new());
+            let socket_info = Box::new(SocketInfo {
+                peer: here.clone(),
+                local: here,
+                descriptor: -1,
+            });
+            let event = Event::Accepted {
+                conn: conn(slot),
+                listener: ListenerId::clients(0),
+                socket_info,
+                certificate_users: None,
+            };
+            engine.on_event(NOW, event, &mut out);
+        }
+        let mut bench = Self {
+            engine,
+            out,
+            connections,
+        };
+        for (command, times) in common::workload(trial)?.preloads {
+            let request = Request::parse(&command, trial.load.size_of("bytes"))?;
+            for number in 0..times.with_keys(trial.load.whole_of("keys")) {
+                let mut chunk = Vec::new();
+                request.write_numbered(number, &mut chunk);
+                bench.run_iteration(&mut [chunk]);
+            }
+        }
+        Ok(bench)
+    }
+
+    /// Passes a chunk from each connection to the engine, and drops the replies.
+    fn run_iteration(&mut self, chunks: &mut [Vec<u8>]) {
+        for (slot, bytes) in (0..).zip(chunks) {
+            let conn = conn(slot);
+            let event = Event::Received { conn, bytes };
+            self.engine.on_event(NOW, event, &mut self.out);
+        }
+        self.engine.end_iteration(NOW, &mut self.out);
+        self.engine.drain_replies(&mut |_, reply| {
+            reply.clear(usize::MAX);
+            0
+        });
+        self.out.actions.clear();
+    }
+
+    /// Processes all chunks. Returns the time in nanoseconds.
+    fn timed_pass(&mut self, chunks: &[Vec<u8>]) -> f64 {
+        // The engine may modify a chunk while it parses it.
+        let mut chunks = chunks.to_vec();
+        let began = Instant::now();
+        for iteration in chunks.chunks_mut(self.connections as usize) {
+            self.run_iteration(iteration);
+        }
+        began.elapsed().as_nanos() as f64
+    }
+}

@@ -1,0 +1,143 @@
+//! Expiry of many keys at once: the latency of clients meanwhile, and how soon the keys and their
+//! memory are gone.
+//!
+//! Every server is started for each measurement, and filled well before the first deadline.
+
+mod probes;
+mod schedule;
+mod watch;
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result};
+
+use self::schedule::{Clock, Schedule, unix_ms};
+use self::watch::{BEFORE, PERMANENT_KEY, Watch};
+use super::common::{BYTES, CORES, KEYS, growth_of_each};
+use crate::load::{Client, encode, key_name, value};
+use crate::parameters::{Role, Word};
+use crate::record::Row;
+use crate::round::{Round, Subject, Trial};
+use crate::server::Server;
+
+pub(super) static SUBJECT: Subject = Subject {
+    name: "expiry",
+    title: "Expiry of many keys",
+    text: "While the keys expire, one client sends GETs of a key without a deadline, one after the other. Times are seconds \
+        after the last deadline; curves show the median round. The goals for keys that expire at the same time are a \
+        stall of 1 ms, a p99.9 of 300 us, and 2 s until a million keys are gone.",
+    words: &[
+        Word::text(
+            "spread",
+            "0,5",
+            "seconds over which the keys expire; with 0 all in the same millisecond",
+        )
+        .within(0.0, 1e4),
+        KEYS,
+        Word::whole(
+            "fields",
+            "",
+            "let hash fields expire instead of keys; each hash has this many",
+        )
+        .with_role(Role::Data),
+        BYTES,
+        CORES,
+    ],
+    has_servers: true,
+    rounds: 3,
+    measure: round,
+};
+
+/// A safety margin in seconds, so that all keys are written before the measured GETs begin.
+const MARGIN_S: f64 = 2.0;
+
+/// The schedule assumes that writing keys with a TTL takes up to this many times as long as without one.
+const FILL_FACTOR: f64 = 2.5;
+
+/// Memory counts as free when at most this share of the keys' memory is still in use.
+const MEMORY_LEFT: f64 = 0.1;
+
+/// Measurements of the same keys without deadlines, for comparison.
+#[derive(Clone, Copy, Debug)]
+struct Baseline {
+    /// How long it took to write the keys.
+    fill: Duration,
+    /// The growth of `used_memory`, and of the resident set, per key in bytes.
+    used: Option<f64>,
+    resident: Option<f64>,
+}
+
+fn round(round: &mut Round) -> Result<()> {
+    round.measure_reusing(baseline, |trial, baseline, row| {
+        let mut server = trial.start_server(&[])?;
+        server.watched(|server| measure(trial, server, *baseline, row))
+    })
+}
+
+fn baseline(trial: Trial<'_>) -> Result<Baseline> {
+    let server = trial.start_server(&[])?;
+    let keys = trial.load.whole_of("keys");
+    let mut client = server.client()?;
+    let used = client.used_memory()?;
+    let resident = server.process.resident_bytes()?;
+    let begin = Instant::now();
+    write_items(trial, &mut client, None)?;
+    Ok(Baseline {
+        fill: begin.elapsed(),
+        used: growth_of_each(used, client.used_memory()?, keys),
+        resident: growth_of_each(resident, server.process.resident_bytes()?, keys),
+    })
+}
+
+/// Writes all keys or fields, with the deadlines of a schedule if there is one.
+fn write_items(trial: Trial<'_>, client: &mut Client, schedule: Option<Schedule>) -> Result<()> {
+    let data = value(trial.load.size_of("bytes"));
+    let fields = trial.load.whole_of("fields");
+    client.send_each(trial.load.whole_of("keys"), |number, out| {
+        let key = key_name(number / fields.max(1));
+        let field = number.checked_rem(fields).map(|it| format!("{it:012}"));
+        let deadline = schedule.map(|schedule| schedule.deadline(number).to_string());
+        let words: &[&str] = match (&field, &deadline) {
+            (None, None) => &["SET", &key, &data],
+            (None, Some(at)) => &["SET", &key, &data, "PXAT", at],
+            (Some(field), None) => &["HSET", &key, field, &data],
+            (Some(field), Some(at)) => &["HSETEX", &key, "PXAT", at, "FIELDS", "1", field, &data],
+        };
+        encode(words, out);
+    })
+}
+
+fn measure(trial: Trial<'_>, server: &Server, baseline: Baseline, row: &mut Row) -> Result<()> {
+    let keys = trial.load.whole_of("keys");
+    let process = server.process;
+    let mut monitor = server.client()?;
+    let prober = server.client()?;
+    monitor.call(&["SET", PERMANENT_KEY, &value(trial.load.size_of("bytes"))])?;
+    let used = monitor.used_memory()?;
+    let resident = process.resident_bytes()?;
+    let lead = BEFORE + Duration::from_secs_f64(MARGIN_S) + baseline.fill.mul_f64(FILL_FACTOR);
+    let schedule = Schedule {
+        first_ms: unix_ms()? + u64::try_from(lead.as_millis())?,
+        spread_ms: u64::try_from(trial.load.time_of("spread").as_millis())?,
+    };
+    let clock = Clock::of(&schedule)?;
+    write_items(trial, &mut monitor, Some(schedule))?;
+    let full_used = monitor.used_memory()?;
+    let full_resident = process.resident_bytes()?;
+    let ahead = clock.first.saturating_duration_since(Instant::now());
+    let ahead = ahead.checked_sub(BEFORE);
+    thread::sleep(ahead.context("writing the keys took too long: the first deadline has passed")?);
+    let watch = Watch::new(trial.load, process, [prober, monitor], schedule, clock)?;
+    let when_free =
+        |(empty, full): (u64, u64)| empty as f64 + MEMORY_LEFT * full.saturating_sub(empty) as f64;
+    let when_free = used.zip(full_used).map(when_free);
+    watch.until_all_are_gone(when_free, row)?;
+    row.detail("B/key", baseline.used);
+    row.detail("with TTL", growth_of_each(used, full_used, keys));
+    row.detail("RSS/key", baseline.resident);
+    let per_key = |after| growth_of_each(resident, after, keys);
+    row.detail("RSS with TTL", per_key(full_resident));
+    row.detail("RSS kept", per_key(process.resident_bytes()?));
+    Ok(())
+}

@@ -1,0 +1,255 @@
+//! Measures one server while its keys expire.
+//!
+//! One connection sends GETs of a key without a deadline, one after the other, from one second
+//! before the first deadline until the keys and their memory are gone. From time to time a DBSIZE
+//! is sent together with a GET, on another connection. INFO memory is requested only between two
+//! GETs, and only after all keys are gone.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail, ensure};
+
+use super::probes::{Probe, Probes, Timeline};
+use super::schedule::{Clock, Schedule};
+use crate::load::{Client, Reply, ReplyCounts};
+use crate::measure::{Process, ThreadClock, ThreadTimes};
+use crate::parameters::Load;
+use crate::record::{Plot, Row};
+
+/// The key that the measured GETs read. It has no TTL.
+pub(super) const PERMANENT_KEY: &str = "stays:0000000000";
+const GET: &[u8] = b"*2\r\n$3\r\nGET\r\n$16\r\nstays:0000000000\r\n";
+const DBSIZE: &[u8] = b"*1\r\n$6\r\nDBSIZE\r\n";
+
+/// How long GETs are sent before the first deadline, for comparison.
+pub(super) const BEFORE: Duration = Duration::from_secs(1);
+/// How long GETs are measured after the last key is gone, in seconds.
+const AFTER_S: f64 = 0.5;
+
+/// The time between two DBSIZE commands, and between two INFO commands, in seconds.
+const KEYS_EVERY_S: f64 = 0.01;
+const MEMORY_EVERY_S: f64 = 0.05;
+
+/// How long to wait for the last key after the last deadline: a fixed time, and an additional time
+/// per key, in seconds.
+const EXPIRY_TIMEOUT_S: f64 = 20.0;
+const EXPIRY_TIMEOUT_PER_KEY_S: f64 = 6e-6;
+
+/// How long to wait for the memory after the last key is gone, in seconds.
+const MEMORY_TIMEOUT_S: f64 = 5.0;
+
+/// The benchmark reports that most keys are gone once at most this share of them is left.
+const KEYS_LEFT: f64 = 0.01;
+
+/// The initial length of an interval in the timeline of latencies, in seconds.
+const TIMELINE_PART_S: f64 = 0.01;
+
+/// The latency that no GET should exceed, in microseconds. The chart shows it as a line.
+const STALL_GOAL_US: f64 = 1e3;
+/// A row gets a warning if the load generator had to wait for a core during more than this share of the GETs.
+const DISTURBED: f64 = 0.02;
+/// Replaces a count of zero keys in a chart, because a logarithmic scale cannot show zero.
+const NO_KEY: f64 = 1e-9;
+
+/// The linear chart ends at `SHOWN * t + SHOWN_S` seconds, where `t` is the time at which most keys are gone.
+const SHOWN: f64 = 1.2;
+const SHOWN_S: f64 = 0.5;
+
+/// Sends GETs and records their results. Times are in seconds since the first deadline.
+#[derive(Debug)]
+pub(super) struct Watch {
+    process: Process,
+    /// The clocks of the server's busiest thread and of this thread, and their last readings.
+    clocks: [ThreadClock; 2],
+    last: [ThreadTimes; 2],
+    prober: Client,
+    monitor: Client,
+    clock: Clock,
+    schedule: Schedule,
+    /// The number of keys or hash fields that expire, and the number of such items per key.
+    items: f64,
+    items_per_key: f64,
+    /// When DBSIZE was sent last.
+    asked: f64,
+    /// The number of remaining keys or hash fields over time.
+    left: Timeline,
+    /// The longest GETs over time, in microseconds.
+    longest: Timeline,
+}
+
+impl Watch {
+    /// Prepares the measurement, without sending any GET yet.
+    pub(super) fn new(
+        load: &Load,
+        process: Process,
+        [prober, monitor]: [Client; 2],
+        schedule: Schedule,
+        clock: Clock,
+    ) -> Result<Self> {
+        let timeline = Timeline::new(-BEFORE.as_secs_f64(), TIMELINE_PART_S);
+        Ok(Self {
+            process,
+            clocks: [process.busiest_thread()?, ThreadClock::of_this_thread()?],
+            last: Default::default(),
+            prober,
+            monitor,
+            clock,
+            schedule,
+            items: load.number_of("keys"),
+            items_per_key: load.number_of("fields").max(1.0),
+            asked: f64::NEG_INFINITY,
+            left: timeline.clone(),
+            longest: timeline,
+        })
+    }
+
+    /// Measures until the keys are gone and `used_memory` has fallen to `when_free`, and adds the results to the row.
+    pub(super) fn until_all_are_gone(
+        mut self,
+        when_free: Option<f64>,
+        row: &mut Row,
+    ) -> Result<()> {
+        let process = self.process;
+        let spread_s = self.schedule.spread_ms as f64 / 1e3;
+        let (before, usual) = process.usage_during(|| {
+            let mut probes = Probes::new(self.read_clocks()?);
+            while self.clock.at(Instant::now()) < 0.0 {
+                self.send_get(&mut probes)?;
+            }
+            Ok(probes.finished_at(self.read_clocks()?))
+        })?;
+        let mut most_gone = None;
+        let mut left = self.items;
+        let mut overdue = 0.0_f64;
+        let mut at = 0.0;
+        let timeout = spread_s + EXPIRY_TIMEOUT_S + EXPIRY_TIMEOUT_PER_KEY_S * self.items;
+        let (during, used) = process.usage_during(|| {
+            let mut probes = Probes::new(self.read_clocks()?);
+            while left > 0.0 && at <= timeout {
+                if let Some(counted) = self.send_get(&mut probes)? {
+                    (at, left) = counted;
+                    overdue = overdue.max(left - self.schedule.alive(at) * self.items);
+                    most_gone = most_gone.or((left <= KEYS_LEFT * self.items).then_some(at));
+                }
+            }
+            Ok(probes.finished_at(self.read_clocks()?))
+        })?;
+        let mut after = Probes::new(self.read_clocks()?);
+        let back = self.watch_memory(&mut after, when_free)?;
+        let since_last = |at: f64| (at - spread_s).max(0.0);
+        let cpu = during.cpu.percentiles();
+        let mut wall = during.wall.percentiles();
+        row.less(
+            "longest CPU time between two replies while keys expire, ms",
+            cpu.max.max(after.cpu.percentiles().max) / 1e3,
+        );
+        let all_gone = (left == 0.0).then(|| since_last(at));
+        row.less("time until all expired keys are gone, s", all_gone);
+        row.detail("CPU p99.9 us", cpu.p999);
+        wall.max = wall.max.max(after.wall.percentiles().max);
+        row.latency_details("", wall);
+        row.detail("before", before.wall.percentiles().p999);
+        row.detail("99% s", most_gone.map(since_last));
+        row.detail("back s", back.map(since_last));
+        row.detail("overdue k", overdue / 1e3);
+        let of_gets = usual.cpu * during.count as f64 / before.count as f64;
+        let of_expiry = (used.cpu - of_gets).max(0.0);
+        row.detail("CPU us/key", 1e6 * of_expiry / self.items);
+        row.highest("not removed", (left > 0.0).then_some(left));
+        if during.disturbed as f64 > DISTURBED * during.count as f64 {
+            row.note("the generator was disturbed");
+        }
+        self.draw_curves(row, SHOWN * most_gone.unwrap_or(at) + SHOWN_S);
+        Ok(())
+    }
+
+    fn draw_curves(&self, row: &mut Row, shown_until: f64) {
+        let plot = |title: &str, y: &str, is_log| Plot {
+            is_log,
+            ..Plot::new(title, "seconds since the first deadline", y)
+        };
+        let mut left = self.left.points();
+        let whole = plot("keys left until the end", "keys left", true);
+        row.draw_curve(&whole, false, left.clone());
+        left.retain(|&(at, _)| at <= shown_until);
+        row.draw_curve(&plot("keys left", "keys left", false), false, left);
+        let title = "the longest GET of each short period";
+        let longest = Plot {
+            is_apart: true,
+            goal: Some(STALL_GOAL_US),
+            ..plot(title, "wall time, us", true)
+        };
+        row.draw_curve(&longest, false, self.longest.points());
+    }
+
+    /// Reads both clocks, so that earlier CPU time is not attributed to the next GET. Returns the CPU time of the
+    /// server.
+    fn read_clocks(&mut self) -> Result<u64> {
+        self.last = [self.clocks[0].times()?, self.clocks[1].times()?];
+        Ok(self.last[0].run_ns)
+    }
+
+    /// Sends GETs until the memory is free, and at least for [`AFTER_S`]; later GETs are not added to `probes`.
+    /// Returns the time at which the memory was free.
+    fn watch_memory(&mut self, probes: &mut Probes, when_free: Option<f64>) -> Result<Option<f64>> {
+        let begin = self.clock.at(Instant::now());
+        let mut asked = f64::NEG_INFINITY;
+        let mut back = None;
+        // Later GETs are recorded separately: a server that is measured for longer must not get worse results.
+        let mut beyond = Probes::new(0);
+        loop {
+            let at = self.clock.at(Instant::now());
+            let is_over = at - begin > MEMORY_TIMEOUT_S || back.is_some() || when_free.is_none();
+            let probes = match at - begin > AFTER_S {
+                true if is_over => return Ok(back),
+                true => &mut beyond,
+                false => &mut *probes,
+            };
+            if back.is_none() && at - asked >= MEMORY_EVERY_S {
+                asked = at;
+                let both = self.monitor.used_memory()?.zip(when_free);
+                let is_free = both.is_some_and(|(used, enough)| used as f64 <= enough);
+                back = is_free.then_some(at);
+                // The CPU time of INFO must not be attributed to a GET.
+                probes.attribute_cpu(self.read_clocks()?);
+            }
+            self.send_get(probes)?;
+        }
+    }
+
+    /// Sends one GET, and a DBSIZE if one is due. In that case, returns the time of its reply and an upper bound of
+    /// the remaining keys or fields.
+    fn send_get(&mut self, probes: &mut Probes) -> Result<Option<(f64, f64)>> {
+        let sent = Instant::now();
+        let asks = self.clock.at(sent) - self.asked >= KEYS_EVERY_S;
+        if asks {
+            self.monitor.send_requests(DBSIZE)?;
+        }
+        let mut counts = ReplyCounts::default();
+        self.prober.send_requests(GET)?;
+        self.prober.count_replies(1, &mut counts)?;
+        let came = Instant::now();
+        counts.ensure_accepted()?;
+        ensure!(counts.nils == 0, "the key without a deadline is gone");
+        let earlier = self.last;
+        let probe = Probe {
+            wall: came - sent,
+            cpu_ns: self.read_clocks()?,
+            server_wait_ns: self.last[0].since(earlier[0]).wait_ns,
+            generator_wait_ns: self.last[1].since(earlier[1]).wait_ns,
+        };
+        let at = self.clock.at(came);
+        self.longest.add(at, probe.wall.as_secs_f64() * 1e6);
+        probes.add(probe);
+        if !asks {
+            return Ok(None);
+        }
+        let Reply::Number(keys) = self.monitor.answer()? else {
+            bail!("the server did not reply to DBSIZE with a number");
+        };
+        self.asked = self.clock.at(sent);
+        let left = (keys - 1) as f64 * self.items_per_key;
+        self.left.add(at, left.max(NO_KEY));
+        Ok(Some((at, left)))
+    }
+}

@@ -1,0 +1,187 @@
+//! Memory per key: how much a server grows when it is filled with keys of one type, and when clients track its keys.
+//!
+//! Two values are measured: the growth of the resident set, which is the memory that the machine
+//! needs, and the growth of `used_memory`, which is compared with `maxmemory`.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+
+use super::common::{CORES, KEYS, growth_of_each};
+use crate::load::documents::{array, flat, nested, numbered};
+use crate::load::{Client, SET, encode, key_name, value};
+use crate::measure::Process;
+use crate::parameters::Word;
+use crate::record::Row;
+use crate::round::{Subject, Trial};
+use crate::server::Server;
+
+pub(super) static SUBJECT: Subject = Subject {
+    name: "memory",
+    title: "Memory per key",
+    text: "Each server is filled with keys of one shape. Names of keys have 16 bytes. Collections and documents get fewer \
+        keys, so that all data together are about as large as with strings.",
+    words: &[
+        Word::text("shape", "all", "the type and size of the values")
+            .one_of(|| SHAPES.iter().map(|shape| shape.0).collect()),
+        KEYS,
+        CORES,
+    ],
+    has_servers: true,
+    rounds: 1,
+    measure: |round| round.measure_on_new_servers(keys),
+};
+
+pub(super) static TRACKING: Subject = Subject {
+    name: "tracking",
+    title: "Client-side caching",
+    text: "Memory that a server needs to remember which clients have read which keys.",
+    words: &[
+        Word::whole("clients", "1,10", "clients that each track all keys").within(1.0, 1e3),
+        KEYS,
+        CORES,
+    ],
+    has_servers: true,
+    rounds: 1,
+    measure: |round| round.measure_on_new_servers(tracking),
+};
+
+/// How long the resident set must stay the same before it is read, and how long to wait for that.
+const STABLE_FOR: Duration = Duration::from_millis(500);
+const STABLE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Changes of the resident set up to this size count as no change, in bytes.
+const STABLE_TOLERANCE_BYTES: u64 = 256 * 1024;
+
+/// How many keys are written and deleted before the measurement. Fewer are used for large values: the allocator
+/// keeps their memory, which would hide part of the measured growth.
+const WARM_KEYS: u32 = 1_000;
+
+/// A kind of key to measure: its name, the command that writes it, the number of elements, and the arguments for
+/// element n (for a string or a document, n is the key's number). `#` stands for a value of 16 bytes, and `##` for one of 100.
+type Shape = (&'static str, &'static str, u32, fn(u32) -> String);
+
+#[rustfmt::skip]
+const SHAPES: &[Shape] = &[
+    ("str16", "SET", 1, |_| "#".to_owned()),
+    ("str100", "SET", 1, |_| "##".to_owned()),
+    ("int8", "SET", 1, |n| (10_000_000 + n % 80_000_000).to_string()),
+    // No key expires during the measurement.
+    ("str16-ttl", "SET", 1, |n| format!("# EX {}", 40_000 + n % 50_000)),
+    ("hash10x16", "HSET", 10, |n| format!("fld{n:03} #")),
+    ("hash1000", "HSET", 1_000, |n| format!("fld{n:03} #")),
+    ("list100", "RPUSH", 100, |_| "#".to_owned()),
+    ("list10000", "RPUSH", 10_000, |_| "#".to_owned()),
+    ("set100ints", "SADD", 100, |n| (1_000_000 + 7 * n).to_string()),
+    ("set100short", "SADD", 100, |n| format!("m{n:03}")),
+    ("set1000", "SADD", 1_000, |n| format!("member:{n:06}")),
+    ("zset100", "ZADD", 100, |n| format!("{} member:{n:06}", 1_000 + n)),
+    ("zset100ints", "ZADD", 100, |n| format!("{n} {n}")),
+    ("zset1000", "ZADD", 1_000, |n| format!("{} member:{n:06}", 1_000 + n)),
+    ("json-tiny", "JSON.SET", 1, |n| format!(r#"$ {{"id":{n},"active":true}}"#)),
+    ("json-flat", "JSON.SET", 1, |n| format!("$ {}", numbered(flat!(), n))),
+    ("json-nested", "JSON.SET", 1, |n| format!("$ {}", numbered(nested!(), n))),
+    ("json-ints1000", "JSON.SET", 1, |_| format!("$ {}", array(1_000, |n| (n * 618_033 % 1_000_000).to_string()))),
+    ("json-floats1000", "JSON.SET", 1, |_| format!("$ {}", array(1_000, |n| f64::from(n + 1).sin().to_string()))),
+];
+
+fn keys(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
+    let mut shapes = SHAPES.iter();
+    let shape = shapes.find(|shape| shape.0 == trial.load.text_of("shape"));
+    let &(_, command, elements, element) = shape.context("the shape is unknown")?;
+    let divisor = match elements {
+        1 => u32::try_from(element(0).len() / 16)?.max(1),
+        2..=10 => elements,
+        _ => elements / 2,
+    };
+    let keys = (trial.load.whole_of("keys") / divisor).max(1);
+    let long = value(100);
+    let write = |key: u32, out: &mut Vec<u8>| {
+        let arguments = match elements {
+            1 => element(key),
+            _ => (0..elements).map(element).collect::<Vec<_>>().join(" "),
+        };
+        let name = key_name(key);
+        let mut words = vec![command, &name];
+        words.extend(arguments.split(' ').map(|word| match word {
+            "#" => &long[..16],
+            "##" => &long,
+            other => other,
+        }));
+        encode(&words, out);
+    };
+    let mut client = server.client()?;
+    let process = server.process;
+    // Warm up: the first keys also allocate buffers and tables, which must not count as memory per key.
+    client.send_each((WARM_KEYS / divisor).max(1), write)?;
+    client.call(&["FLUSHALL"])?;
+    let resident = stable_resident_bytes(process)?;
+    let used = client.used_memory()?;
+    let ((), usage) = process.usage_during(|| client.send_each(keys, write))?;
+    let per_key = growth_of_each(resident, stable_resident_bytes(process)?, keys);
+    let peak = process.peak_resident_bytes()?;
+    row.less("resident memory per key, bytes", per_key);
+    let used = growth_of_each(used, client.used_memory()?, keys);
+    row.less("used_memory per key, bytes", used);
+    row.detail("keys", f64::from(keys));
+    row.detail("peak B/key", growth_of_each(resident, peak, keys));
+    row.detail("B/element", per_key.map(|it| it / f64::from(elements)));
+    row.detail("CPU us/key", 1e6 * usage.cpu / f64::from(keys));
+    let reply = client.ask(&["OBJECT", "ENCODING", &key_name(0)])?;
+    if let Ok(encoding) = reply.into_text() {
+        row.note(encoding);
+    }
+    client.ensure_keys(keys)
+}
+
+/// Measures the memory for `CLIENT TRACKING ON`: one client after the other reads all keys. Each first reads them
+/// without tracking, so that buffers and access data do not count.
+fn tracking(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
+    let keys = trial.load.whole_of("keys");
+    let count = trial.load.whole_of("clients");
+    let mut control = server.client()?;
+    let mut receiver = server.client()?;
+    // By default, servers track at most a million keys.
+    control.configure("tracking-table-max-keys", "0")?;
+    control.repeat_command(keys, SET, 16)?;
+    let redirect = receiver.call_for_number(&["CLIENT", "ID"])?.to_string();
+    receiver.call(&["SUBSCRIBE", "__redis__:invalidate"])?;
+    let read_all = |client: &mut Client| client.repeat_command(keys, "GET key:__key__", 0);
+    let clients = (0..count).map(|_| server.client());
+    let mut clients = clients.collect::<Result<Vec<_>>>()?;
+    clients.iter_mut().try_for_each(read_all)?;
+    let resident = stable_resident_bytes(server.process)?;
+    let used = control.used_memory()?;
+    for client in &mut clients {
+        client.call(&["CLIENT", "TRACKING", "ON", "REDIRECT", &redirect])?;
+        read_all(client)?;
+    }
+    let items = control.info("stats")?.integer("tracking_total_items")?;
+    let expected = u64::from(keys) * u64::from(count);
+    ensure!(
+        items == expected,
+        "the server tracks {items} reads instead of {expected}"
+    );
+    let resident = growth_of_each(resident, stable_resident_bytes(server.process)?, keys);
+    row.less("resident memory per tracked key, bytes", resident);
+    let used = growth_of_each(used, control.used_memory()?, keys);
+    row.less("used_memory per tracked key, bytes", used);
+    Ok(())
+}
+
+/// Waits until the resident set stops changing, because a server may free or allocate memory after a load.
+fn stable_resident_bytes(process: Process) -> Result<u64> {
+    let begin = Instant::now();
+    let mut last = process.resident_bytes()?;
+    let mut since = begin;
+    while since.elapsed() < STABLE_FOR && begin.elapsed() < STABLE_TIMEOUT {
+        thread::sleep(Duration::from_millis(20));
+        let now = process.resident_bytes()?;
+        if now.abs_diff(last) > STABLE_TOLERANCE_BYTES {
+            last = now;
+            since = Instant::now();
+        }
+    }
+    process.resident_bytes()
+}

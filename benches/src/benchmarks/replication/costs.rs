@@ -1,0 +1,237 @@
+//! The cost of replicas: a full resync, a steady stream of writes, and a reconnect.
+
+use std::sync::atomic::Ordering;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+
+use super::group::{Group, SYNC_TIMEOUT, follow, offset};
+use crate::benchmarks::common::{
+    self, BYTES, CLIENTS, CORES, KEYS, PIPELINE, RATE, SECONDS, megabytes,
+};
+use crate::load::{Client, Generator, Limit, OpenLoop, Relay, WARM_UP, Worker, wait_until};
+use crate::measure::Stats;
+use crate::parameters::Word;
+use crate::record::Row;
+use crate::round::{Round, Subject, Trial};
+use crate::server::{Server, await_idle};
+
+pub(crate) static SYNC: Subject = Subject {
+    name: "sync",
+    title: "Full resync of a new replica",
+    text: "From REPLICAOF until the replica is connected and has all keys.",
+    words: &[KEYS.usually("200k,2M"), BYTES, CORES],
+    has_servers: true,
+    rounds: 2,
+    measure: |round| round.measure_each(sync),
+};
+
+pub(crate) static STEADY: Subject = Subject {
+    name: "steady",
+    title: "Writes to a primary with replicas",
+    text: "First the primary gets SETs at a fixed rate, in bursts of one batch per client, so that all servers do the same \
+        work. Then it gets as many SETs as it can process.",
+    words: &[
+        Word::whole("replicas", "0,1,2", "replicas of the primary").within(0.0, 100.0),
+        RATE.usually("100k"),
+        CLIENTS,
+        PIPELINE.usually("16"),
+        BYTES,
+        KEYS.usually("100k"),
+        SECONDS,
+        CORES,
+    ],
+    has_servers: true,
+    rounds: 2,
+    measure: steady_round,
+};
+
+pub(crate) static CUTS: Subject = Subject {
+    name: "cuts",
+    title: "Reconnects of a replica",
+    text: "The connection between a primary and its replica is cut for a moment during writes.",
+    words: &[
+        RATE.usually("5k,50k"),
+        Word::text("cut", "1", "seconds for which the connection is cut").within(0.0, 60.0),
+        BYTES,
+        KEYS.usually("100k"),
+        CORES,
+    ],
+    has_servers: true,
+    rounds: 2,
+    measure: |round| round.measure_each(cut),
+};
+
+const CPU: &str = "CPU time of the primary per SET, us";
+/// The pause between two measurements of the lag, and between two checks whether the replica has
+/// caught up.
+const SAMPLING: Duration = Duration::from_millis(25);
+const LOOKING: Duration = Duration::from_micros(100);
+
+/// How long writes run before the connection to the replica is cut.
+const BEFORE_CUT: Duration = Duration::from_millis(200);
+
+fn sync(trial: Trial<'_>, row: &mut Row) -> Result<()> {
+    let group = Group::of_primary(trial, &[])?;
+    let replica = group.start_follower(trial)?;
+    let mut client = replica.client()?;
+    let mut source = group.primary.client()?;
+    let resync = || {
+        let begin = Instant::now();
+        follow(trial, &mut client, group.primary.addr)?;
+        let wall_s = begin.elapsed().as_secs_f64();
+        let idle = await_idle(&mut source).and_then(|_| await_idle(&mut client));
+        idle.context("after the full resync")?;
+        Ok(wall_s)
+    };
+    let watched = || replica.process.usage_during(resync);
+    let ((wall_s, taken), given) = group.primary.process.usage_during(watched)?;
+    row.less("time of a full resync, s", wall_s);
+    for (role, usage) in [("primary", given), ("replica", taken)] {
+        let what = format!("CPU time of the {role} and its children, s");
+        row.less(&what, usage.cpu + usage.children);
+    }
+    row.detail("child CPU s", given.children);
+    Ok(())
+}
+
+fn steady_round(round: &mut Round) -> Result<()> {
+    round.measure_each(steady)?;
+    let alone = |row: &Row, all: &[Row]| common::value_with(row, all, "replicas", "0", CPU);
+    round.derive_detail("feed us", |row, all| {
+        Some((row.value_of(CPU)? - alone(row, all)?) / row.load.number_of("replicas"))
+    });
+    round.derive_detail("feed %", |row, all| {
+        Some(100.0 * row.value_of("feed us")? / alone(row, all)?)
+    });
+    Ok(())
+}
+
+fn steady(trial: Trial<'_>, row: &mut Row) -> Result<()> {
+    let mut group = Group::of_primary(trial, &[])?;
+    group.add_replicas(trial, trial.load.size_of("replicas"), None)?;
+    let mut generator = common::set_generator(trial, group.primary.addr)?;
+    generator.run_until(Limit::Time(WARM_UP))?;
+    await_all(&group)?;
+    let sampler = sample_lag(&group)?;
+    let begin = Instant::now();
+    let bursts = || write_bursts(trial, &mut generator);
+    let (written, usage) = group.primary.process.usage_during(bursts)?;
+    row.less(CPU, 1e6 * usage.cpu / written);
+    row.detail("paced krps", written / begin.elapsed().as_secs_f64() / 1e3);
+    let lags = sampler.finish()?;
+    if !lags.is_empty() {
+        for (unit, at) in [("KB", 0), ("ms", 1)] {
+            let lag = Stats::of(lags.iter().map(|lag| lag[at]));
+            row.detail(&format!("behind {unit}"), lag.median);
+            row.highest(&format!("worst {unit}"), lag.high);
+        }
+    }
+    let outcome = generator.run_until(Limit::Time(trial.load.time_of("seconds")))?;
+    let end = Instant::now();
+    await_all(&group)?;
+    let then_ms = end.elapsed().as_secs_f64() * 1e3;
+    let thousands = outcome.per_second() / 1e3;
+    row.more("thousand SETs per second without a limit", thousands);
+    row.detail("then ms", group.replicas.first().map(|_| then_ms));
+    outcome.counts.ensure_accepted()
+}
+
+/// Sends SETs in bursts at the rate of the load. Returns their number.
+fn write_bursts(trial: Trial<'_>, generator: &mut Generator) -> Result<f64> {
+    let load = trial.load;
+    let begin = Instant::now();
+    let mut written = 0.0;
+    while begin.elapsed() < load.time_of("seconds") {
+        // A limit of one request makes every client send exactly one batch.
+        let outcome = generator.run_until(Limit::Requests(1))?;
+        outcome.counts.ensure_accepted()?;
+        written += outcome.requests as f64;
+        let due = Duration::from_secs_f64(written / load.number_of("rate"));
+        thread::sleep(due.saturating_sub(begin.elapsed()));
+    }
+    Ok(written)
+}
+
+/// Waits until every replica has applied the current offset of the primary.
+fn await_all(group: &Group) -> Result<()> {
+    let target = offset(&mut group.primary.client()?)?;
+    for replica in &group.replicas {
+        let mut client = replica.client()?;
+        wait_until(SYNC_TIMEOUT, "the replica is still behind", || {
+            Ok(offset(&mut client)? >= target)
+        })?;
+    }
+    Ok(())
+}
+
+/// Samples the lag of the first replica: the KB that it has yet to apply, and the milliseconds until it has applied
+/// them. A primary without replicas gets just as many INFO commands, so that the costs are comparable.
+fn sample_lag(group: &Group) -> Result<Worker<Vec<[f64; 2]>>> {
+    let mut primary = group.primary.client()?;
+    let mut replica = group.replicas.first().map(Server::client).transpose()?;
+    Ok(Worker::start(move |stop| {
+        let mut lags = Vec::new();
+        while !stop.load(Ordering::Relaxed) {
+            let target = offset(&mut primary)?;
+            let begin = Instant::now();
+            if let Some(replica) = &mut replica {
+                let first = offset(replica)?;
+                let mut applied = first;
+                while applied < target {
+                    let is_in_time = begin.elapsed() < SYNC_TIMEOUT;
+                    ensure!(is_in_time, "the replica is still behind");
+                    thread::sleep(LOOKING);
+                    applied = offset(replica)?;
+                }
+                let behind = target.saturating_sub(first) as f64;
+                lags.push([behind / 1e3, begin.elapsed().as_secs_f64() * 1e3]);
+            }
+            thread::sleep(SAMPLING);
+        }
+        Ok(lags)
+    }))
+}
+
+fn cut(trial: Trial<'_>, row: &mut Row) -> Result<()> {
+    let mut group = Group::of_primary(trial, &[])?;
+    let proxy = Relay::open(group.primary.addr, Duration::ZERO)?;
+    group.add_replicas(trial, 1, Some(&proxy))?;
+    let mut primary = group.primary.client()?;
+    let mut replica = group.replicas[0].client()?;
+    let sets = common::sets(trial, trial.load.whole_of("keys"), 1)?;
+    let writer =
+        OpenLoop::of_one_writer(trial.load.whole_of("rate")).send_to(group.primary.addr, sets)?;
+    thread::sleep(BEFORE_CUT);
+    let before = resyncs(&mut primary)?;
+    let from = offset(&mut primary)?;
+    proxy.cut();
+    thread::sleep(trial.load.time_of("cut"));
+    let until = offset(&mut primary)?;
+    proxy.restore();
+    let begin = Instant::now();
+    wait_until(SYNC_TIMEOUT, "the replica has not caught up", || {
+        Ok(replica.has_primary()? && offset(&mut replica)? >= until)
+    })?;
+    row.less(
+        "time from the end of the cut until the replica has caught up, s",
+        begin.elapsed().as_secs_f64(),
+    );
+    writer.finish()?.ensure_accepted()?;
+    let after = resyncs(&mut primary)?;
+    for (what, at) in [("partial", 0), ("full", 1)] {
+        let both = after[at].zip(before[at]);
+        row.total(what, both.map(|(now, then)| (now - then) as f64));
+    }
+    row.detail("missed MB", megabytes(until.saturating_sub(from)));
+    let backlog = primary.info("replication")?.integer("repl_backlog_size");
+    row.detail("backlog MB", backlog.ok().map(megabytes));
+    Ok(())
+}
+
+/// The numbers of partial and of full resyncs that a primary has made, if it counts them.
+fn resyncs(primary: &mut Client) -> Result<[Option<u64>; 2]> {
+    let info = primary.info("stats")?;
+    Ok(["sync_partial_ok", "sync_full"].map(|name| info.integer(name).ok()))
+}

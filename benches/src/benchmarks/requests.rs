@@ -1,0 +1,165 @@
+//! Throughput, latency and CPU cost over sockets.
+//!
+//! Within a round (one pass over all loads), a server is reused from one load to the next, and restarted when a load
+//! needs another dataset. A measurement connects, warms up, reads the CPU time, runs the load, and reads it again.
+
+use anyhow::Result;
+
+use super::common::{self, BYTES, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, SYSCALLS, WORKLOAD};
+use crate::load::{Limit, Times, Workload};
+use crate::measure::COUNTER;
+use crate::null::can_answer;
+use crate::parameters::{Role, Word};
+use crate::record::Row;
+use crate::round::{Round, Subject, Trial};
+use crate::server::{Kind, Server};
+
+pub(crate) static SUBJECT: Subject = Subject {
+    name: "requests",
+    title: "Requests over sockets",
+    text: "Each client sends its next requests when the last ones are answered; pipeline is how many it sends \
+        together. All keys exist before.",
+    words: &[
+        WORKLOAD,
+        CLIENTS,
+        PIPELINE,
+        BYTES,
+        KEYS,
+        Word::text(
+            "distribution",
+            "uniform",
+            "how keys are chosen: uniform, zipf, or zipf:THETA",
+        ),
+        Word::text(
+            "preload",
+            "",
+            "commands that are sent once for each key before, with ' ; ' between them",
+        )
+        .with_role(Role::Setting),
+        SECONDS.usually("0.5"),
+        Word::whole("requests", "", "length of a measurement in requests").instead_of("seconds"),
+        Word::switch("null", "also measure the null responder"),
+        SYSCALLS,
+        CORES,
+    ],
+    has_servers: true,
+    rounds: 5,
+    measure: round,
+};
+
+const CPU: &str = "server CPU time per request, us";
+/// The minimum number of batches in a run that counts system calls: in total, and per connection.
+const COUNTED_BATCHES: usize = 20_000;
+const COUNTED_BATCHES_EACH: usize = 20;
+
+/// A running server, the commands that it was filled with, and its next workload.
+struct Filled {
+    server: Server,
+    written: Vec<(String, Times)>,
+    workload: Workload,
+}
+
+fn round(round: &mut Round) -> Result<()> {
+    round.measure_prepared(&mut prepare, &mut |trial, filled, row| {
+        let server = &mut filled.server;
+        let workload = &filled.workload;
+        let mut names = workload.mix.iter().map(|share| share.0.command_name());
+        if trial.system.kind.is_null() && (workload.has_subscribers || !names.all(can_answer)) {
+            return Ok(());
+        }
+        server.watched(|server| measure(trial, server, workload, row))
+    })?;
+    round.derive_detail("/ null", against_null);
+    Ok(())
+}
+
+/// Writes the data that the workload needs, unless they exist already.
+fn prepare(trial: Trial<'_>, earlier: Option<Filled>) -> Result<Filled> {
+    let workload = common::workload(trial)?;
+    let (mut server, mut written) = match earlier {
+        Some(earlier) => (earlier.server, earlier.written),
+        None => (trial.start_server(&[])?, Vec::new()),
+    };
+    let of_user = trial.load.text_of("preload").split_terminator(" ; ");
+    let mut preloads = workload.preloads.clone();
+    preloads.extend(of_user.map(|command| (command.to_owned(), Times::Keys)));
+    if trial.system.kind.is_null() {
+        // The null responder stores nothing, but takes the length of its replies from the last SET.
+        preloads.clear();
+        common::fill_strings(trial, &server, 1)?;
+    }
+    for preload in preloads {
+        if matches!(preload.1, Times::Always(_)) || !written.contains(&preload) {
+            server.watched(|server| common::preload(trial.load, server, &preload))?;
+            written.push(preload);
+        }
+    }
+    Ok(Filled {
+        server,
+        written,
+        workload,
+    })
+}
+
+fn measure(trial: Trial<'_>, server: &Server, workload: &Workload, row: &mut Row) -> Result<()> {
+    let load = trial.load;
+    let clients = trial.load.size_of("clients");
+    let limit = match load.whole_of("requests") {
+        0 => Limit::Time(load.time_of("seconds")),
+        requests => Limit::Requests(requests.into()),
+    };
+    let mut generator = common::warm_generator(trial, server.addr, workload, clients)?;
+    let (outcome, usage) = server.process.usage_during(|| generator.run_until(limit))?;
+    let cpu_us = common::put_outcome(trial, row, &outcome, usage);
+    row.less(CPU, cpu_us);
+    row.more("thousand requests per second", outcome.per_second() / 1e3);
+    let p99 = outcome.latencies.percentiles().p99;
+    row.less("99 % of the replies come within, us", p99);
+    if trial.is_first
+        && load.text_of("syscalls") == "yes"
+        && let Some(counter) = *COUNTER
+    {
+        let batches = COUNTED_BATCHES.max(COUNTED_BATCHES_EACH * clients);
+        let run =
+            || generator.run_until(Limit::Requests((batches * load.size_of("pipeline")) as u64));
+        let (outcome, calls) =
+            counter.calls_during(server.process, &[], &trial.stage.scratch()?.path, run)?;
+        row.detail("syscalls", calls as f64 / outcome.requests as f64);
+    }
+    Ok(())
+}
+
+/// A row's CPU time relative to the null responder with the same poller. Servers other than Dovetail are compared
+/// with the cheapest null responder.
+fn against_null(row: &Row, all: &[Row]) -> Option<f64> {
+    let is_its_null = |other: &Row| match (&other.kind, &row.kind) {
+        (Kind::Null(poller), Kind::Dovetail(own)) => poller == own,
+        (Kind::Null(_), Kind::Peer) => true,
+        _ => false,
+    };
+    Some(row.value_of(CPU)? / common::values_beside(row, all, CPU, is_its_null).reduce(f64::min)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::row::row;
+
+    #[test]
+    fn ratio_uses_the_null_responder_with_the_same_poller() {
+        let mut rows = [
+            ("epoll", 5.0),
+            ("redis", 9.0),
+            ("epoll", 4.0),
+            ("poll", 3.0),
+        ]
+        .map(|(name, us)| row("w=get", name, CPU, &[us]));
+        for null in &mut rows[2..] {
+            null.kind = Kind::Null(null.system.clone());
+        }
+        assert_eq!(
+            rows.each_ref().map(|row| against_null(row, &rows)),
+            [Some(1.25), Some(3.0), None, None]
+        );
+    }
+}

@@ -1,0 +1,216 @@
+//! The costs of an index over hashes: building it, queries, writes, and how long other clients wait meanwhile.
+//!
+//! Each server gets the same documents and indexes them once. All parts then use that index.
+
+use std::sync::atomic::Ordering;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use rand::rngs::SmallRng;
+use rand::{Rng as _, SeedableRng as _};
+
+use super::common::{CORES, KEYS, SECONDS, chosen, growth_of_each};
+use crate::load::{Client, Reply, Worker, encode};
+use crate::measure::{Latencies, Percentiles};
+use crate::parameters::{Role, Word, rounded_down};
+use crate::record::Row;
+use crate::round::{Subject, Trial};
+use crate::server::Server;
+
+pub(super) static SUBJECT: Subject = Subject {
+    name: "search",
+    title: "Search in hashes",
+    text: "Each hash has one of 1,000 tags, a sortable number, and a text of 20 words. A query returns ten of them.",
+    words: &[
+        Word::text("part", "all", "building the index, a query, or a write").one_of(|| {
+            let queries = QUERIES.iter().map(|it| it.0);
+            let reads = ["create", "walk"].into_iter().chain(queries);
+            reads.chain(["add", "replace"]).collect()
+        }),
+        KEYS.usually("100k").within(10_000.0, 1e8),
+        SECONDS.usually("0.5").with_role(Role::Setting),
+        CORES,
+    ],
+    has_servers: true,
+    rounds: 3,
+    measure: |round| {
+        round.measure_reusing(index, |trial, (server, built), row| {
+            server.watched(|server| measure(trial, server, built, row))
+        })
+    },
+};
+
+const CREATE: &str = "FT.CREATE,index,SCHEMA,tag,TAG,number,NUMERIC,SORTABLE,text,TEXT";
+const GROUP: &str = "FT.AGGREGATE,index,*,GROUPBY,1,@tag,REDUCE,COUNT,0,LIMIT,0,10";
+/// Queries that read a field of every document.
+const WALKS: [&str; 2] = [GROUP, "FT.SEARCH,index,*,SORTBY,tag"];
+const TAGS: u32 = 1000;
+const NUMBERS: u32 = 10_000;
+const VOCABULARY: f64 = 20_000.0;
+/// The queries that are sent together, and the writes of a measurement.
+const PIPELINE: u32 = 10;
+const WRITES: u32 = 10_000;
+/// The pauses between two PINGs of the other client, and between two looks at the progress of the index.
+const PING_PAUSE: Duration = Duration::from_micros(200);
+const INFO_PAUSE: Duration = Duration::from_millis(50);
+
+/// A kind of query: its name, and its words for a number below [`TAGS`], separated by commas.
+type Query = (&'static str, fn(u32) -> String);
+
+#[rustfmt::skip]
+const QUERIES: &[Query] = &[
+    ("tag", |n| format!("FT.SEARCH,index,@tag:{{t{n}}}")),
+    ("tag-range", |n| format!("FT.SEARCH,index,@tag:{{t{n}}} @number:[{n} ({}]", n + NUMBERS / 2)),
+    ("range", |n| format!("FT.SEARCH,index,@number:[{n} ({}]", n + NUMBERS / 10)),
+    ("range-sorted", |n| format!("FT.SEARCH,index,@number:[{n} ({}],SORTBY,number", n + NUMBERS / 10)),
+    ("word", |_| format!("FT.SEARCH,index,{}", word(11))),
+    ("two-words", |_| format!("FT.SEARCH,index,{} {}", word(11), word(22))),
+    ("prefix", |_| format!("FT.SEARCH,index,{}*", &word(11)[..2])),
+    ("fuzzy", |_| format!("FT.SEARCH,index,%{}%", word(17))),
+    ("groupby", |_| GROUP.to_owned()),
+];
+
+/// What building the index has cost. Memory and CPU time are for one document.
+struct Built {
+    waits: Percentiles,
+    cpu_us: f64,
+    bytes: Option<f64>,
+    hash_bytes: Option<f64>,
+}
+
+/// The word that is at this place in the order of frequencies.
+fn word(rank: u32) -> String {
+    let bits = u64::from(rank).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let letters = bits.to_be_bytes().map(|it| char::from(b'a' + it % 26));
+    letters[..6].iter().collect()
+}
+
+/// Writes `count` random documents, with the keys from `first` on.
+fn write(client: &mut Client, first: u32, count: u32, seed: u64) -> Result<()> {
+    let mut rng = SmallRng::seed_from_u64(seed);
+    client.send_each(count, |number, out| {
+        let key = format!("doc:{}", first + number);
+        let tag = format!("t{}", rng.random_range(0..TAGS));
+        let number = rng.random_range(0..NUMBERS).to_string();
+        // The frequency of a word falls with its rank, as by Zipf's law.
+        let words = [(); 20].map(|()| word(rounded_down(VOCABULARY.powf(rng.random()))));
+        let text = words.join(" ");
+        let request = ["HSET", &key, "tag", &tag, "number", &number, "text", &text];
+        encode(&request, out);
+    })
+}
+
+/// The words of a query. Without a limit of time, no server returns only a part of the results.
+fn words_of(query: &str) -> Vec<&str> {
+    let options = ["TIMEOUT", "0", "DIALECT", "2"];
+    query.split(',').chain(options).collect()
+}
+
+/// Runs `work`, and returns how long another client has waited for each of its PINGs meanwhile.
+fn waits_during(server: &Server, work: impl FnOnce() -> Result<()>) -> Result<Percentiles> {
+    let mut other = server.client()?;
+    let pings = Worker::start(move |stop| {
+        let mut waits = Latencies::default();
+        while !stop.load(Ordering::Relaxed) {
+            let sent = Instant::now();
+            other.call(&["PING"])?;
+            waits.record(sent.elapsed(), 1);
+            thread::sleep(PING_PAUSE);
+        }
+        Ok(waits.percentiles())
+    });
+    work().and(pings.finish())
+}
+
+/// A whole number in the reply to FT.INFO.
+fn info(client: &mut Client, name: &str) -> Result<i64> {
+    let reply = client.call(&["FT.INFO", "index"])?;
+    let wanted = Reply::Text(Some(name.into()));
+    let pair = reply.elements().chunks_exact(2).find(|it| it[0] == wanted);
+    match pair.with_context(|| format!("FT.INFO has no {name}"))?[1].clone() {
+        Reply::Number(number) => Ok(number),
+        other => Ok(other.into_text()?.parse()?),
+    }
+}
+
+/// Starts a server, writes the documents, and then builds the index.
+fn index(trial: Trial<'_>) -> Result<(Server, Built)> {
+    let mut server = trial.start_server(&[])?;
+    let keys = trial.load.whole_of("keys");
+    let built = server.watched(|server| {
+        let mut client = server.client()?;
+        let empty = client.used_memory()?;
+        write(&mut client, 0, keys, trial.seed)?;
+        let filled = client.used_memory()?;
+        let build = || {
+            client.call(&CREATE.split(',').collect::<Vec<_>>())?;
+            while info(&mut client, "indexing")? != 0 {
+                thread::sleep(INFO_PAUSE);
+            }
+            Ok(())
+        };
+        let watched = || waits_during(server, build);
+        let (waits, usage) = server.process.usage_during(watched)?;
+        let indexed = info(&mut client, "num_docs")?;
+        ensure!(
+            indexed == i64::from(keys),
+            "the index has {indexed} documents"
+        );
+        Ok(Built {
+            waits,
+            cpu_us: 1e6 * usage.cpu / f64::from(keys),
+            bytes: growth_of_each(filled, client.used_memory()?, keys),
+            hash_bytes: growth_of_each(empty, filled, keys),
+        })
+    })?;
+    Ok((server, built))
+}
+
+fn put_waits(row: &mut Row, waits: Percentiles) {
+    row.less("longest wait of another client, us", waits.max);
+    row.detail("wait p99 us", waits.p99);
+}
+
+fn measure(trial: Trial<'_>, server: &Server, built: &Built, row: &mut Row) -> Result<()> {
+    let process = server.process;
+    let mut client = server.client()?;
+    match trial.load.text_of("part") {
+        "create" => {
+            put_waits(row, built.waits);
+            row.less("memory of the index for a document, bytes", built.bytes);
+            row.detail("hash bytes", built.hash_bytes);
+            row.detail("CPU us/document", built.cpu_us);
+        }
+        "walk" => {
+            let mut walks = WALKS.repeat(3).into_iter();
+            let walk = || walks.try_for_each(|it| client.call(&words_of(it)).map(drop));
+            put_waits(row, waits_during(server, walk)?);
+        }
+        part @ ("add" | "replace") => {
+            let keys = trial.load.whole_of("keys");
+            let first = if part == "add" { keys } else { 0 };
+            let writes = || write(&mut client, first, WRITES, !trial.seed);
+            let cpu_us = 1e6 * process.usage_during(writes)?.1.cpu;
+            row.less("CPU time of an HSET, us", cpu_us / f64::from(WRITES));
+        }
+        _ => {
+            let query = chosen(trial, "part", QUERIES)?;
+            if let [Reply::Number(hits), ..] = client.call(&words_of(&query(0)))?.elements() {
+                row.detail("hits", *hits as f64);
+            }
+            let end = Instant::now() + trial.load.time_of("seconds");
+            let mut sent = 0;
+            let ((), usage) = process.usage_during(|| {
+                while sent == 0 || Instant::now() < end {
+                    let ask = |n, out: &mut _| encode(&words_of(&query((sent + n) % TAGS)), out);
+                    client.send_each(PIPELINE, ask)?;
+                    sent += PIPELINE;
+                }
+                Ok(())
+            })?;
+            row.less("CPU time of a query, us", 1e6 * usage.cpu / f64::from(sent));
+        }
+    }
+    Ok(())
+}

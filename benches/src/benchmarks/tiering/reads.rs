@@ -1,0 +1,196 @@
+//! The parts `hot` and `cold`: GETs of values that are in memory, and of values that must be fetched.
+
+use std::net::SocketAddr;
+use std::thread;
+use std::time::Duration;
+
+use anyhow::Result;
+use rand::rngs::SmallRng;
+use rand::{RngCore as _, SeedableRng as _};
+
+use super::dataset::tiered;
+use super::disk::Disk;
+use crate::load::{
+    Client, Generator, Limit, OpenLoop, Outcome, Pace, ReplyCounts, Requests, Waits, Worker,
+    encode, key_name,
+};
+use crate::measure::Percentiles;
+use crate::parameters::rounded_down;
+use crate::record::Row;
+use crate::round::Trial;
+use crate::server::Server;
+
+/// The names of the figures that are also compared with the server without a store.
+pub(super) const HOT_CPU: &str = "server CPU time of a hot GET, us";
+pub(super) const TAIL: &str = "p99.9 of hot GETs beside cold GETs, us";
+
+/// One in this many keys belongs to the hot keys whose GETs are measured for CPU time.
+pub(super) const HOT_PART: u32 = 50;
+/// The readers whose waits are measured ask only for this many keys. So they read each key often, and it stays hot.
+pub(super) const WATCHED_KEYS: u32 = 200;
+/// The time from one request of these readers to the next.
+const INTERVAL: Duration = Duration::from_micros(250);
+/// The readers that take turns where overdue requests are queued. One alone would fall behind without end if each of
+/// its requests took a little longer than [`INTERVAL`], which is no wait that independent clients have.
+const READERS: u32 = 8;
+/// The minimum and the maximum number of times that `make_hot` reads each key.
+const WARMING: (u32, u32) = (4, 30);
+/// The connections and the pipeline of the hot GETs whose CPU time is measured.
+const HOT_CLIENTS: usize = 16;
+const HOT_PIPELINE: usize = 16;
+/// Cold GETs are measured without pipelining, and with this many GETs in each batch.
+const COLD_PIPELINE: usize = 16;
+/// The pause of the thread that sends cold GETs at a fixed rate. After a long one it would send a burst, and hot GETs
+/// would wait for that.
+const PAUSE: Duration = Duration::from_micros(50);
+
+/// Measures the CPU time of GETs of hot values.
+pub(super) fn hot(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
+    let keys = trial.load.whole_of("keys") / HOT_PART;
+    let mut client = server.client()?;
+    make_hot(&mut client, keys)?;
+    let gets = gets(keys, HOT_PIPELINE, trial.seed)?;
+    let run = read(trial, server, gets, HOT_CLIENTS)?;
+    row.less(HOT_CPU, run.cpu_us);
+    row.detail("fetched %", 100.0 * run.fetched);
+    Ok(())
+}
+
+/// Measures GETs of random keys beside the plain reader, and the waits of hot GETs without and with them.
+pub(super) fn cold(
+    trial: Trial<'_>,
+    server: &Server,
+    has_store: bool,
+    disk: &mut Disk,
+    row: &mut Row,
+) -> Result<()> {
+    let keys = trial.load.whole_of("keys");
+    let depth = trial.load.size_of("depth");
+    let mut seeds = SmallRng::seed_from_u64(trial.seed);
+    let mut gets = |pipeline| gets(keys, pipeline, seeds.next_u64());
+    let half = disk.reads_per_second(trial)? / 2.0;
+    // Returns the results of the plain reader and of the server, and the share of the GETs that count.
+    let mut compare = |clients, pipeline| {
+        let plain = disk.read_at_random(trial, clients * pipeline)?;
+        let run = read(trial, server, gets(pipeline)?, clients)?;
+        // Other servers fetch nothing, or do not say what they fetch, so all their GETs count.
+        let fetched = if has_store { run.fetched } else { 1.0 };
+        anyhow::Ok((plain, run, fetched))
+    };
+    let (plain, run, _) = compare(1, 1)?;
+    let single = run.outcome.latencies.percentiles();
+    row.less("median of single cold GETs, us", single.p50);
+    row.detail("disk single p50 us", plain.median);
+    let (plain, run, fetched) = compare(depth, 1)?;
+    let per_second = fetched * run.outcome.per_second();
+    let share = per_second / plain.per_second;
+    row.more("cold GETs per second / reads of the plain reader", share);
+    row.detail("cold GETs/s", per_second);
+    row.detail("disk reads/s", plain.per_second);
+    row.detail("cold p50 us", run.outcome.latencies.percentiles().p50);
+    row.detail("disk p50 us", plain.median);
+    row.detail("cold CPU us", run.cpu_us);
+    row.detail("fetched %", has_store.then_some(100.0 * fetched));
+    row.detail("read B/fetch", run.read_bytes / fetched);
+    let (plain, run, fetched) = compare(depth, COLD_PIPELINE)?;
+    let per_second = fetched * run.outcome.per_second();
+    row.more(
+        "pipelined cold GETs per second / reads of the plain reader",
+        per_second / plain.per_second,
+    );
+    row.detail("pipelined GETs/s", per_second);
+    row.detail("pipelined CPU us", run.cpu_us);
+    make_hot(&mut server.client()?, WATCHED_KEYS)?;
+    let alone = hot_waits(trial, server.addr, None)?;
+    let load = OpenLoop {
+        rate: rounded_down(half),
+        connections: depth,
+        pause: PAUSE,
+    };
+    let load = load.send_to(server.addr, gets(1)?)?;
+    let beside = hot_waits(trial, server.addr, Some(&load));
+    load.finish()?.ensure_found()?;
+    let beside = beside?;
+    row.less(TAIL, beside.p999);
+    row.highest("beside max ms", beside.max / 1e3);
+    row.detail("beside GETs/s", half);
+    row.detail("alone p99.9 us", alone.p999);
+    row.highest("alone max ms", alone.max / 1e3);
+    Ok(())
+}
+
+/// Reads the first `keys` keys again and again, until none of them has to be fetched.
+pub(super) fn make_hot(client: &mut Client, keys: u32) -> Result<()> {
+    for pass in 1..=WARMING.1 {
+        let before = fetches(client);
+        client.send_each(keys, |key, out| encode(&["GET", &key_name(key)], out))?;
+        if pass >= WARMING.0 && fetches(client) == before {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Starts a single reader of hot keys, which skips its overdue requests.
+pub(super) fn start_hot_reader(addr: SocketAddr, seed: u64) -> Result<Worker<Waits>> {
+    Pace::skipping(INTERVAL).send_to(addr, gets(WATCHED_KEYS, 1, seed)?)
+}
+
+/// Measures the waits of the readers of hot keys. `load` is stopped together with them: if the server cannot keep
+/// up, they would otherwise wait for their overdue requests behind an ever longer queue.
+fn hot_waits(
+    trial: Trial<'_>,
+    addr: SocketAddr,
+    load: Option<&Worker<ReplyCounts>>,
+) -> Result<Percentiles> {
+    let start = |index: u32| {
+        let pace = Pace::queuing(INTERVAL * READERS, INTERVAL * index);
+        pace.send_to(addr, gets(WATCHED_KEYS, 1, trial.seed ^ u64::from(index))?)
+    };
+    let readers = (0..READERS).map(start).collect::<Result<Vec<_>>>()?;
+    thread::sleep(trial.load.time_of("seconds"));
+    load.into_iter().for_each(Worker::ask_to_stop);
+    readers.iter().for_each(Worker::ask_to_stop);
+    let waits = Waits::of(readers)?;
+    waits.counts.ensure_found()?;
+    Ok(waits.latencies.percentiles())
+}
+
+/// GETs of random keys among the first `keys`.
+fn gets(keys: u32, pipeline: usize, seed: u64) -> Result<Requests> {
+    Requests::of_command("GET key:__key__", 0, pipeline, keys, seed)
+}
+
+/// The number of values that the server has fetched; 0 if it does not report any.
+fn fetches(client: &mut Client) -> u64 {
+    tiered(client, "total_fetches").unwrap_or(0)
+}
+
+/// The result of a load of GETs. The numbers are averages for one GET.
+struct Run {
+    outcome: Outcome,
+    cpu_us: f64,
+    /// The values that were fetched.
+    fetched: f64,
+    /// The bytes that the kernel has read from the disk.
+    read_bytes: f64,
+}
+
+/// Sends GETs as fast as the server answers them.
+fn read(trial: Trial<'_>, server: &Server, gets: Requests, clients: usize) -> Result<Run> {
+    let process = server.process;
+    let mut client = server.client()?;
+    let read_bytes = || process.fields_of("io")?.integer("read_bytes");
+    let mut generator = Generator::connect(server.addr, clients, gets)?;
+    let before = (fetches(&mut client), read_bytes()?);
+    let limit = Limit::Time(trial.load.time_of("seconds"));
+    let (outcome, usage) = process.usage_during(|| generator.run_until(limit))?;
+    outcome.counts.ensure_found()?;
+    let requests = outcome.requests as f64;
+    Ok(Run {
+        outcome,
+        cpu_us: 1e6 * usage.cpu / requests,
+        fetched: fetches(&mut client).saturating_sub(before.0) as f64 / requests,
+        read_bytes: (read_bytes()? - before.1) as f64 / requests,
+    })
+}

@@ -1,0 +1,145 @@
+//! The cost of encryption: requests, handshakes, and the memory of idle connections.
+//!
+//! All servers run for a whole round. redis-benchmark sends the requests; this program makes the handshakes.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::sync::Arc;
+
+use anyhow::{Result, bail, ensure};
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ClientConnection, HandshakeKind, StreamOwned};
+
+use super::common::{CLIENTS, CORES, PROGRAM, chosen, growth_of_each};
+use super::redis_benchmark::redis_benchmark;
+use crate::parameters::Word;
+use crate::record::Row;
+use crate::round::{Round, Subject, Trial};
+use crate::server::{Certificate, Handshake, KeyExchange, Server, free_port};
+
+pub(super) static SUBJECT: Subject = Subject {
+    name: "tls",
+    title: "Encrypted connections",
+    text: "TLS 1.3 with the same certificate and cipher for all servers. A resumed handshake uses a ticket of an earlier \
+        connection.",
+    words: &[
+        Word::text("test", "all", "what is measured").one_of(|| TESTS.map(|(name, _)| name).into()),
+        Word::whole(
+            "requests",
+            "50k",
+            "requests of a test; ten times as many with pipelining, a fifth with 64 KiB",
+        ),
+        Word::whole("handshakes", "2k", "handshakes of a test"),
+        Word::whole("idle", "500", "idle connections whose memory is measured").within(1.0, 1e4),
+        CLIENTS,
+        PROGRAM,
+        CORES,
+    ],
+    has_servers: true,
+    rounds: 4,
+    measure: round,
+};
+
+#[derive(Clone, Copy, Debug)]
+enum Test {
+    /// Measures the resident memory that idle connections take.
+    Idle,
+    /// Runs redis-benchmark with these options. The number scales the count of requests, in fifths of `requests`.
+    Requests(&'static str, u32),
+    /// Opens connections with this kind of handshake, and sends one PING on each.
+    Handshakes(Handshake, KeyExchange),
+}
+
+/// The tests in their order. The memory test comes first, before the servers can reuse memory that earlier
+/// connections have freed. Each SET comes before its GET.
+#[rustfmt::skip]
+const TESTS: [(&str, Test); 11] = [
+    ("idle", Test::Idle),
+    ("set", Test::Requests("-t set -d 16", 5)),
+    ("get", Test::Requests("-t get -d 16", 5)),
+    ("set-P16", Test::Requests("-t set -d 16 -P 16", 50)),
+    ("get-P16", Test::Requests("-t get -d 16 -P 16", 50)),
+    ("set-64KiB", Test::Requests("-t set -d 65536", 1)),
+    ("get-64KiB", Test::Requests("-t get -d 65536", 1)),
+    ("full-X25519", Test::Handshakes(Handshake::Full, KeyExchange::X25519)),
+    ("resumed-X25519", Test::Handshakes(Handshake::Resumed, KeyExchange::X25519)),
+    ("full-P384", Test::Handshakes(Handshake::Full, KeyExchange::P384)),
+    ("resumed-P384", Test::Handshakes(Handshake::Resumed, KeyExchange::P384)),
+];
+
+fn round(round: &mut Round) -> Result<()> {
+    let directory = round.stage.scratch()?;
+    let certificate = Certificate::create(&directory.path)?;
+    let start = |trial: Trial<'_>| {
+        let port = free_port()?;
+        let system = trial.system.with_options(certificate.options(port));
+        Ok((trial.stage.start_empty(&system)?, port))
+    };
+    round.measure_reusing(start, |trial, (server, port), row| {
+        server.watched(|server| measure(trial, server, *port, &certificate, row))
+    })
+}
+
+fn measure(
+    trial: Trial<'_>,
+    server: &Server,
+    port: u16,
+    certificate: &Certificate,
+    row: &mut Row,
+) -> Result<()> {
+    let load = trial.load;
+    let process = server.process;
+    match *chosen(trial, "test", &TESTS)? {
+        Test::Idle => {
+            let before = process.resident_bytes()?;
+            let count = load.whole_of("idle");
+            let client = certificate.client_config(Handshake::Full, KeyExchange::X25519)?;
+            let connections = (0..count).map(|_| ping(port, &client));
+            let connections = connections.collect::<Result<Vec<_>>>()?;
+            let each = growth_of_each(before, process.resident_bytes()?, count);
+            row.less("resident memory of an encrypted connection, bytes", each);
+            drop(connections);
+        }
+        Test::Requests(options, fifths) => {
+            let requests = (u64::from(load.whole_of("requests")) * u64::from(fifths) / 5).max(1);
+            // Few keys, so that SET has written them all before GET reads them.
+            let options = format!("-p {port} -n {requests} -r 1000 {options}");
+            let tls = ["--tls", "--cacert", &certificate.file.to_string_lossy()];
+            let (_, usage) = process.usage_during(|| redis_benchmark(trial, &tls, &options))?;
+            let cpu_us = 1e6 * usage.cpu / requests as f64;
+            row.less("server CPU time per encrypted request, us", cpu_us);
+        }
+        Test::Handshakes(handshake, key_exchange) => {
+            let client = certificate.client_config(handshake, key_exchange)?;
+            let count = load.whole_of("handshakes");
+            ping(port, &client)?;
+            let connect = |_| {
+                let kind = ping(port, &client)?.conn.handshake_kind();
+                if (kind == Some(HandshakeKind::Resumed)) != (handshake == Handshake::Resumed) {
+                    bail!("expected the handshake {handshake:?}, but it was {kind:?}");
+                }
+                Ok(())
+            };
+            let ((), usage) = process.usage_during(|| (0..count).try_for_each(connect))?;
+            row.less(
+                "server CPU time per encrypted connection with one PING, us",
+                1e6 * usage.cpu / f64::from(count),
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Opens an encrypted connection and waits for the reply to a PING.
+fn ping(port: u16, client: &Arc<ClientConfig>) -> Result<StreamOwned<ClientConnection, TcpStream>> {
+    let socket = TcpStream::connect(("127.0.0.1", port))?;
+    socket.set_nodelay(true)?;
+    let session = ClientConnection::new(Arc::clone(client), ServerName::try_from("127.0.0.1")?)?;
+    let mut stream = StreamOwned::new(session, socket);
+    stream.write_all(b"PING\r\n")?;
+    let mut reply = [0; 7];
+    stream.read_exact(&mut reply)?;
+    let shown = reply.escape_ascii();
+    ensure!(reply == *b"+PONG\r\n", "PING got the reply {shown}");
+    Ok(stream)
+}

@@ -1,0 +1,92 @@
+//! The backends of this program, with those that another crate has added, and the server that runs with them.
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+use std::sync::OnceLock;
+
+use anyhow::{Result, anyhow, ensure};
+use dovetail_backends::poller::{PollerEntry, choose};
+use dovetail_server::{BackendError, Backends};
+
+use crate::benchmarks::eviction::reference::REFERENCES;
+use crate::benchmarks::indexes;
+
+/// The value of the parameter `ack` for writes that are followed by WAIT.
+pub(crate) const WAIT: &str = "wait";
+
+/// Set once, when the program starts.
+static BACKENDS: OnceLock<Backends> = OnceLock::new();
+
+/// Makes `backends` those of this process. Fails if a name was refused, or means something else in the benchmarks.
+pub(crate) fn install(backends: Result<Backends, BackendError>) -> Result<()> {
+    let backends = backends?;
+    check_names(&backends)?;
+    let set = BACKENDS.set(backends);
+    set.map_err(|_| anyhow!("a program has one laboratory"))
+}
+
+fn check_names(backends: &Backends) -> Result<()> {
+    let policies = backends.eviction_policies().iter().map(|row| row.name);
+    ensure_unique("policy", policies.chain(REFERENCES.map(|row| row.0)))?;
+    let acks = backends.ack_policies().iter().map(|row| row.name);
+    ensure_unique("ack", acks.chain([WAIT]))?;
+    ensure_unique("index", indexes::members(backends).map(|row| row.name))
+}
+
+fn ensure_unique(parameter: &str, names: impl Iterator<Item = &'static str>) -> Result<()> {
+    let mut known = Vec::new();
+    for name in names {
+        ensure!(
+            !known.contains(&name),
+            "{parameter} '{name}' exists already: choose another name"
+        );
+        known.push(name);
+    }
+    Ok(())
+}
+
+/// All backends, built-in and added.
+pub(crate) fn backends() -> &'static Backends {
+    BACKENDS.get_or_init(Backends::default)
+}
+
+/// Whether another crate has added a backend that can be measured only in a server: all but policies and indexes.
+pub(crate) fn needs_server() -> bool {
+    let count = |it: &Backends| {
+        it.pollers().len()
+            + it.persistence().len()
+            + it.ack_policies().len()
+            + it.links().len()
+            + it.cold_stores().len()
+    };
+    count(backends()) > count(&Backends::default())
+}
+
+/// The poller of that name, or the best one for `auto`. Fails if the kernel does not support it.
+pub(crate) fn poller(name: &str) -> Result<&'static PollerEntry> {
+    Ok(choose(backends().pollers(), name)?.entry)
+}
+
+/// Runs Dovetail's server with all backends until it is stopped.
+pub(crate) fn serve(mut options: Vec<OsString>) -> ExitCode {
+    options.insert(0, "dovetail-server".into());
+    dovetail_server::main_with(options, *backends())
+}
+
+#[cfg(test)]
+mod tests {
+    use dovetail_seam::replication::{ASYNCHRONOUS, AckPolicyEntry};
+
+    use super::*;
+
+    #[test]
+    fn a_backend_cannot_have_a_name_that_the_benchmarks_use() {
+        let entry = AckPolicyEntry {
+            name: WAIT,
+            ..ASYNCHRONOUS
+        };
+        let backends = Backends::default().with_ack_policy(entry).unwrap();
+        let error = check_names(&backends).unwrap_err().to_string();
+        assert_eq!(error, "ack 'wait' exists already: choose another name");
+    }
+}
