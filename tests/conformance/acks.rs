@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 const COPIES_MAX: u32 = 8;
 
 /// How many copies must have a write before it is released, given the number of all copies.
-type Promise = fn(u32) -> u32;
+type RequiredCopies = fn(u32) -> u32;
 
 /// Tests the `AckPolicy` of an `AckPolicyEntry`: `ack_policy!(quorum: QUORUM => |copies| copies / 2 + 1);`.
 ///
@@ -18,20 +18,20 @@ type Promise = fn(u32) -> u32;
 /// is one of them.
 #[macro_export]
 macro_rules! ack_policy {
-    ($($module:ident: $row:expr => $promise:expr);* $(;)?) => { $(
+    ($($module:ident: $entry:expr => $required_copies:expr);* $(;)?) => { $(
         mod $module {
             use super::*;
-            $crate::ack_policy!(@cases $row, $promise =>
+            $crate::ack_policy!(@cases $entry, $required_copies =>
                 only_writes_that_enough_copies_have_are_released,
                 a_policy_that_delays_replies_releases_nothing_without_replicas,
                 a_new_connection_in_a_reused_slot_is_another_replica,
             );
         }
     )* };
-    (@cases $row:expr, $promise:expr => $($case:ident,)*) => { $(
+    (@cases $entry:expr, $required_copies:expr => $($case:ident,)*) => { $(
         #[test]
         fn $case() {
-            $crate::acks::$case($row, $promise);
+            $crate::acks::$case($entry, $required_copies);
         }
     )* };
 }
@@ -44,53 +44,60 @@ fn replica(slot: u32) -> ConnId {
 }
 
 /// Runs a case with every number of copies.
-fn each(row: AckPolicyEntry, promise: Promise, case: impl Fn(Box<dyn AckPolicy>, usize)) {
+fn each(
+    row: AckPolicyEntry,
+    required_copies: RequiredCopies,
+    case: impl Fn(Box<dyn AckPolicy>, usize),
+) {
     for copies in 1..=COPIES_MAX {
         let policy = (row.open)(copies);
         assert_eq!(policy.name(), row.name);
-        case(policy, promise(copies) as usize);
+        case(policy, required_copies(copies) as usize);
     }
 }
 
-/// The offset up to which `promised` copies have all writes. The primary is one of them.
-fn with_enough(heard: &BTreeMap<u32, u64>, promised: usize) -> u64 {
-    let mut offsets: Vec<u64> = heard.values().copied().collect();
+/// The offset up to which `required` copies have all writes. The primary is one of them.
+fn with_enough(acked: &BTreeMap<u32, u64>, required: usize) -> u64 {
+    let mut offsets: Vec<u64> = acked.values().copied().collect();
     offsets.push(u64::MAX);
     offsets.sort_unstable();
-    let last = offsets.len().checked_sub(promised);
+    let last = offsets.len().checked_sub(required);
     last.map_or(0, |last| offsets[last])
 }
 
-pub fn only_writes_that_enough_copies_have_are_released(row: AckPolicyEntry, promise: Promise) {
-    each(row, promise, |mut policy, promised| {
-        let mut random = SmallRng::seed_from_u64(promised as u64);
-        let mut heard = BTreeMap::new();
+pub fn only_writes_that_enough_copies_have_are_released(
+    row: AckPolicyEntry,
+    required_copies: RequiredCopies,
+) {
+    each(row, required_copies, |mut policy, required| {
+        let mut random = SmallRng::seed_from_u64(required as u64);
+        let mut acked = BTreeMap::new();
         for _ in 0..2000 {
             let slot = random.random_range(0..COPIES_MAX);
             let before = policy.released_offset();
             if random.random_ratio(1, 10) {
                 policy.on_replica_gone(replica(slot));
-                heard.remove(&slot);
+                acked.remove(&slot);
             } else {
                 // The offset of a replica never decreases.
-                let offset = heard.entry(slot).or_insert(0);
+                let offset = acked.entry(slot).or_insert(0);
                 *offset += random.random_range(0..5);
                 policy.on_ack(replica(slot), *offset);
                 assert!(policy.released_offset() >= before, "{policy:?} goes back");
             }
-            let want = with_enough(&heard, promised);
-            assert_eq!(policy.released_offset(), want, "{policy:?} of {heard:?}");
+            let want = with_enough(&acked, required);
+            assert_eq!(policy.released_offset(), want, "{policy:?} of {acked:?}");
         }
     });
 }
 
 pub fn a_policy_that_delays_replies_releases_nothing_without_replicas(
     row: AckPolicyEntry,
-    promise: Promise,
+    required_copies: RequiredCopies,
 ) {
-    each(row, promise, |policy, promised| {
-        assert_eq!(policy.needs_acks(), promised > 1);
-        assert_eq!(policy.min_acks() as usize, promised - 1);
+    each(row, required_copies, |policy, required| {
+        assert_eq!(policy.needs_acks(), required > 1);
+        assert_eq!(policy.min_acks() as usize, required - 1);
         assert_eq!(
             policy.released_offset(),
             if policy.needs_acks() { 0 } else { u64::MAX }
@@ -98,8 +105,11 @@ pub fn a_policy_that_delays_replies_releases_nothing_without_replicas(
     });
 }
 
-pub fn a_new_connection_in_a_reused_slot_is_another_replica(row: AckPolicyEntry, promise: Promise) {
-    each(row, promise, |mut policy, promised| {
+pub fn a_new_connection_in_a_reused_slot_is_another_replica(
+    row: AckPolicyEntry,
+    required_copies: RequiredCopies,
+) {
+    each(row, required_copies, |mut policy, required| {
         let again = |generation| ConnId {
             slot: 1,
             generation,
@@ -107,8 +117,8 @@ pub fn a_new_connection_in_a_reused_slot_is_another_replica(row: AckPolicyEntry,
         policy.on_ack(again(1), 100);
         policy.on_ack(again(2), 50);
         policy.on_replica_gone(again(1));
-        let heard = BTreeMap::from([(1, 50)]);
-        assert_eq!(policy.released_offset(), with_enough(&heard, promised));
+        let acked = BTreeMap::from([(1, 50)]);
+        assert_eq!(policy.released_offset(), with_enough(&acked, required));
     });
 }
 

@@ -19,7 +19,7 @@
 //! # fn main() {}
 //! ```
 //!
-//! The name before the colon becomes a module with one test per case. Several rows are separated by `;`.
+//! The name before the colon becomes a module with one test per case. Several entries are separated by `;`.
 //! The unit tests of this package run the same macros for the built-in backends.
 
 #![forbid(unsafe_code)]
@@ -28,7 +28,7 @@
     not(test),
     expect(
         dead_code,
-        reason = "the rigs also serve the cases that only the built-in backends have"
+        reason = "the fixtures also serve the cases that only the built-in backends have"
     )
 )]
 

@@ -2,9 +2,9 @@
 
 #[doc(hidden)]
 pub mod files;
+mod fixture;
 #[doc(hidden)]
 pub mod restarts;
-mod rig;
 #[doc(hidden)]
 pub mod scans;
 #[doc(hidden)]
@@ -20,7 +20,7 @@ const ALONE: &str = "DOVETAIL_ISOLATED";
 
 /// Tests the `ColdStore` of a `ColdStoreEntry`: `cold_store!(slots: STORE => values, scans, files, no_child, no_keep);`.
 ///
-/// A row names the groups of cases that apply to its store:
+/// An entry names the groups of cases that apply to its store:
 ///
 /// - `values` and `scans`: all stores;
 /// - `files`: stores that keep their values in files;
@@ -28,13 +28,13 @@ const ALONE: &str = "DOVETAIL_ISOLATED";
 /// - `keep` or `no_keep`: whether the store can keep its values across a restart.
 #[macro_export]
 macro_rules! cold_store {
-    ($($module:ident: $row:expr => $($group:ident),*);* $(;)?) => { $(
+    ($($module:ident: $entry:expr => $($group:ident),*);* $(;)?) => { $(
         mod $module {
             use super::*;
-            $( $crate::cold_store!(@$group $row); )*
+            $( $crate::cold_store!(@$group $entry); )*
         }
     )* };
-    (@values $row:expr) => { $crate::cold_store!(@together $row =>
+    (@values $entry:expr) => { $crate::cold_store!(@together $entry =>
         values::a_new_store_is_empty_and_has_nothing_to_do,
         values::values_of_any_length_are_read_exactly,
         values::a_value_is_the_concatenation_of_its_parts,
@@ -47,15 +47,15 @@ macro_rules! cold_store {
         values::sizes_follow_the_values,
         values::random_calls_agree_with_a_model,
     ); };
-    (@scans $row:expr) => { $crate::cold_store!(@together $row =>
+    (@scans $entry:expr) => { $crate::cold_store!(@together $entry =>
         scans::a_scan_of_an_empty_store_ends,
         scans::a_scan_in_slices_shows_each_value_once,
         scans::a_blocking_scan_needs_no_iterations,
         scans::puts_and_reads_work_during_a_scan,
         scans::a_scan_can_be_ended_early,
     ); };
-    (@files $row:expr) => {
-        $crate::cold_store!(@together $row =>
+    (@files $entry:expr) => {
+        $crate::cold_store!(@together $entry =>
             files::written_values_are_counted,
             files::the_space_of_removed_values_is_used_again,
             files::the_files_stay_near_the_limit,
@@ -65,38 +65,38 @@ macro_rules! cold_store {
             files::dropping_the_store_removes_its_files_and_no_others,
             files::the_files_of_a_killed_process_are_removed,
         );
-        $crate::cold_store!(@alone $row =>
+        $crate::cold_store!(@alone $entry =>
             files::memory_is_bounded_however_fast_values_come,
             files::the_folder_is_locked_while_the_store_lives,
             files::failed_writes_lose_nothing_and_are_tried_again,
         );
     };
-    (@child $row:expr) => { $crate::cold_store!(@alone $row =>
+    (@child $entry:expr) => { $crate::cold_store!(@alone $entry =>
         scans::a_child_scans_while_its_parent_goes_on,
     ); };
-    (@no_child $row:expr) => { $crate::cold_store!(@together $row =>
+    (@no_child $entry:expr) => { $crate::cold_store!(@together $entry =>
         scans::the_store_allows_no_child,
     ); };
-    (@keep $row:expr) => { $crate::cold_store!(@alone $row =>
+    (@keep $entry:expr) => { $crate::cold_store!(@alone $entry =>
         restarts::kept_values_come_back_under_their_handles,
         restarts::an_empty_store_can_be_kept,
         restarts::another_stamp_or_none_gives_an_empty_store,
         restarts::kept_values_come_back_once_at_most,
     ); };
-    (@no_keep $row:expr) => { $crate::cold_store!(@alone $row =>
+    (@no_keep $entry:expr) => { $crate::cold_store!(@alone $entry =>
         restarts::the_store_says_that_it_keeps_nothing,
     ); };
-    (@together $row:expr => $($group:ident::$case:ident,)*) => { $(
+    (@together $entry:expr => $($group:ident::$case:ident,)*) => { $(
         #[test]
         fn $case() {
-            $crate::cold::$group::$case($row);
+            $crate::cold::$group::$case($entry);
         }
     )* };
-    (@alone $row:expr => $($group:ident::$case:ident,)*) => { $(
+    (@alone $entry:expr => $($group:ident::$case:ident,)*) => { $(
         #[test]
         fn $case() {
             let path = concat!(module_path!(), "::", stringify!($case));
-            $crate::cold::alone(path, || $crate::cold::$group::$case($row));
+            $crate::cold::alone(path, || $crate::cold::$group::$case($entry));
         }
     )* };
 }

@@ -27,9 +27,9 @@ impl Wake for WakeCounter {
 
 /// A disk under test and an empty folder on it.
 trait TestFolder {
-    type Member: Disk;
+    type Backend: Disk;
     fn new(name: &str) -> Self;
-    fn disk(&mut self) -> &mut Self::Member;
+    fn disk(&mut self) -> &mut Self::Backend;
     fn folder(&self) -> &Path;
     fn set_wake(&mut self, wake: Arc<dyn Wake>);
     /// Lets background jobs continue for a moment.
@@ -45,7 +45,7 @@ struct SystemFolder {
 }
 
 impl TestFolder for SystemFolder {
-    type Member = SystemDisk;
+    type Backend = SystemDisk;
 
     fn new(name: &str) -> Self {
         let name = format!("dovetail-disk-{}-{name}", std::process::id());
@@ -89,7 +89,7 @@ impl Drop for SystemFolder {
 struct SimulatedFolder(SimDisk);
 
 impl TestFolder for SimulatedFolder {
-    type Member = SimDisk;
+    type Backend = SimDisk;
 
     fn new(name: &str) -> Self {
         let seed = name.bytes().fold(7, |sum: u64, byte| {
@@ -122,18 +122,18 @@ impl TestFolder for SimulatedFolder {
 }
 
 /// A folder, with the steps that several cases need.
-struct Rig<P: TestFolder> {
+struct Fixture<P: TestFolder> {
     folder_on_disk: P,
 }
 
-impl<P: TestFolder> Rig<P> {
+impl<P: TestFolder> Fixture<P> {
     fn new(name: &str) -> Self {
         Self {
             folder_on_disk: P::new(name),
         }
     }
 
-    fn disk(&mut self) -> &mut P::Member {
+    fn disk(&mut self) -> &mut P::Backend {
         self.folder_on_disk.disk()
     }
 
@@ -203,8 +203,8 @@ impl<P: TestFolder> Rig<P> {
     /// Waits for the next finished background sync.
     fn synced(&mut self) -> FinishedSync {
         let mut found = None;
-        self.until("a sync has ended", |rig| {
-            found = rig.disk().take_finished_sync();
+        self.until("a sync has ended", |fixture| {
+            found = fixture.disk().take_finished_sync();
             found.is_some()
         });
         found.unwrap()
@@ -253,7 +253,7 @@ macro_rules! conforms {
     (@cases $folder_on_disk:ty: $($case:ident,)*) => { $(
         #[test]
         fn $case() {
-            cases::$case(&mut Rig::<$folder_on_disk>::new(stringify!($case)));
+            cases::$case(&mut Fixture::<$folder_on_disk>::new(stringify!($case)));
         }
     )* };
 }

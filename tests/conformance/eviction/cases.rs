@@ -1,6 +1,6 @@
 //! The rules of the trait for eviction policies, one case each.
 
-use super::model::PolicyRig;
+use super::model::PolicyFixture;
 use super::traces;
 use dovetail_seam::eviction::{PolicyEntry, Scope};
 use rand::rngs::SmallRng;
@@ -14,85 +14,85 @@ const LOOKS_PER_HIT: u64 = 4;
 /// The allowed number of steps for one-time work.
 const LOOKS_BESIDE: u64 = 4096;
 
-fn filled(row: PolicyEntry, keys: u64) -> PolicyRig {
-    let mut rig = PolicyRig::new(row);
-    (0..keys).for_each(|id| rig.insert(id));
-    rig
+fn filled(row: PolicyEntry, keys: u64) -> PolicyFixture {
+    let mut fixture = PolicyFixture::new(row);
+    (0..keys).for_each(|id| fixture.insert(id));
+    fixture
 }
 
-fn assert_few_steps(rig: &PolicyRig, victims: u64, hits: u64) {
+fn assert_few_steps(fixture: &PolicyFixture, victims: u64, hits: u64) {
     let most = victims * LOOKS_PER_VICTIM + hits * LOOKS_PER_HIT + LOOKS_BESIDE;
     assert!(
-        rig.steps_used <= most,
+        fixture.steps_used <= most,
         "{} looks for {victims} victims after {hits} hits",
-        rig.steps_used
+        fixture.steps_used
     );
 }
 
 pub fn no_victim_is_named_exactly_when_all_keys_are_gone(row: PolicyEntry) {
-    let mut rig = PolicyRig::new(row);
-    assert_eq!(rig.evict(), None);
-    (0..500).for_each(|id| rig.insert(id));
-    let gone: HashSet<u64> = rig.drain().into_iter().collect();
+    let mut fixture = PolicyFixture::new(row);
+    assert_eq!(fixture.evict(), None);
+    (0..500).for_each(|id| fixture.insert(id));
+    let gone: HashSet<u64> = fixture.drain().into_iter().collect();
     assert_eq!(gone.len(), 500);
-    rig.insert(7);
-    assert_eq!(rig.drain(), [7]);
+    fixture.insert(7);
+    assert_eq!(fixture.drain(), [7]);
 }
 
 pub fn a_named_victim_that_stays_must_be_added_again(row: PolicyEntry) {
-    let mut rig = filled(row, 300);
-    if !rig.row.enters {
+    let mut fixture = filled(row, 300);
+    if !fixture.row.enters {
         // The policy remembers nothing about named victims.
         return;
     }
-    let named: HashSet<u64> = (0..300).filter_map(|_| rig.pick()).collect();
+    let named: HashSet<u64> = (0..300).filter_map(|_| fixture.pick()).collect();
     assert_eq!(named.len(), 300, "no key was named twice");
-    (0..20).for_each(|id| rig.enter(id));
-    let again: HashSet<u64> = (0..20).filter_map(|_| rig.pick()).collect();
+    (0..20).for_each(|id| fixture.enter(id));
+    let again: HashSet<u64> = (0..20).filter_map(|_| fixture.pick()).collect();
     assert_eq!(again, (0..20).collect());
 }
 
 pub fn steps_per_eviction_are_limited_if_all_keys_are_hot(row: PolicyEntry) {
     const KEYS: u64 = 2000;
     const USES: u64 = 20;
-    let mut rig = filled(row, KEYS);
+    let mut fixture = filled(row, KEYS);
     for _ in 0..USES {
-        (0..KEYS).for_each(|id| assert!(rig.hit(id)));
+        (0..KEYS).for_each(|id| assert!(fixture.hit(id)));
     }
-    rig.evict();
-    assert_few_steps(&rig, 1, KEYS);
-    assert_eq!(rig.drain().len() as u64, KEYS - 1);
+    fixture.evict();
+    assert_few_steps(&fixture, 1, KEYS);
+    assert_eq!(fixture.drain().len() as u64, KEYS - 1);
     // Of many uses since the last visit only the first few count.
-    assert_few_steps(&rig, KEYS, KEYS);
+    assert_few_steps(&fixture, KEYS, KEYS);
 }
 
 pub fn steps_per_eviction_are_limited_if_hot_keys_stay_hot(row: PolicyEntry) {
     const KEYS: u64 = 1000;
-    let mut rig = filled(row, KEYS);
+    let mut fixture = filled(row, KEYS);
     let mut random = SmallRng::seed_from_u64(3);
     let mut hits = 0;
     let mut next = KEYS;
     for _ in 0..3 * KEYS {
         for _ in 0..10 {
-            hits += u64::from(rig.hit(random.random_range(0..next)));
+            hits += u64::from(fixture.hit(random.random_range(0..next)));
         }
-        rig.evict();
-        rig.insert(next);
+        fixture.evict();
+        fixture.insert(next);
         next += 1;
     }
-    assert_few_steps(&rig, 3 * KEYS, hits);
+    assert_few_steps(&fixture, 3 * KEYS, hits);
 }
 
 pub fn the_step_limit_does_not_change_the_victims(row: PolicyEntry) {
     let trace = traces::skewed(4000, 11);
     let all = [1, 7, 1000].map(|steps| {
-        let mut rig = PolicyRig::new(row);
-        rig.steps = steps;
+        let mut fixture = PolicyFixture::new(row);
+        fixture.steps = steps;
         let mut gone = Vec::new();
         for &id in &trace {
-            rig.access(id, 60, &mut gone);
+            fixture.access(id, 60, &mut gone);
         }
-        gone.extend(rig.drain());
+        gone.extend(fixture.drain());
         gone
     });
     assert!(all[0].len() > 500);
@@ -104,8 +104,8 @@ pub fn the_step_limit_does_not_change_the_victims(row: PolicyEntry) {
 /// once.
 fn disordered(row: PolicyEntry, scope: Scope, sharers: u64, seed: u64) {
     const NAMES: u64 = 400;
-    let mut rig = PolicyRig::with(row, scope);
-    rig.share_names(sharers);
+    let mut fixture = PolicyFixture::with(row, scope);
+    fixture.share_names(sharers);
     let mut random = SmallRng::seed_from_u64(seed);
     for _ in 0..20_000 {
         let id = random.random_range(0..NAMES);
@@ -113,26 +113,26 @@ fn disordered(row: PolicyEntry, scope: Scope, sharers: u64, seed: u64) {
             .random_bool(0.5)
             .then(|| random.random_range(1..1000));
         match random.random_range(0..10) {
-            _ if !rig.cache.holds(id) => {
+            _ if !fixture.cache.holds(id) => {
                 let bytes = random.random_range(1..5000);
-                rig.insert_with(id, bytes, expire_time);
+                fixture.insert_with(id, bytes, expire_time);
             }
-            0 => rig.delete(id),
-            1 => rig.set_expire_time(id, expire_time),
-            2 => rig.enter(id),
+            0 => fixture.delete(id),
+            1 => fixture.set_expire_time(id, expire_time),
+            2 => fixture.enter(id),
             3 | 4 => {
-                // The rig asserts that every named victim exists and is in scope.
-                rig.evict();
+                // The fixture asserts that every named victim exists and is in scope.
+                fixture.evict();
             }
-            _ => assert!(rig.hit(id)),
+            _ => assert!(fixture.hit(id)),
         }
-        rig.advance_time(random.random_range(0..100));
+        fixture.advance_time(random.random_range(0..100));
     }
     let left: HashSet<u64> = (0..NAMES)
-        .filter(|&id| rig.cache.holds(id))
-        .filter(|&id| scope == Scope::AllKeys || rig.has_ttl(id))
+        .filter(|&id| fixture.cache.holds(id))
+        .filter(|&id| scope == Scope::AllKeys || fixture.has_ttl(id))
         .collect();
-    let gone: HashSet<u64> = rig.drain().into_iter().collect();
+    let gone: HashSet<u64> = fixture.drain().into_iter().collect();
     assert_eq!(gone, left);
 }
 
@@ -155,10 +155,10 @@ pub fn keys_with_the_same_hash_are_all_evicted(row: PolicyEntry) {
 }
 
 pub fn adding_a_key_twice_equals_adding_it_once(row: PolicyEntry) {
-    let mut rig = filled(row, 300);
-    (0..300).step_by(2).for_each(|id| rig.enter(id));
-    (0..300).step_by(3).for_each(|id| rig.enter(id));
-    let gone = rig.drain();
+    let mut fixture = filled(row, 300);
+    (0..300).step_by(2).for_each(|id| fixture.enter(id));
+    (0..300).step_by(3).for_each(|id| fixture.enter(id));
+    let gone = fixture.drain();
     assert_eq!(gone.len(), 300);
     assert_eq!(gone.into_iter().collect::<HashSet<_>>().len(), 300);
 }
@@ -166,65 +166,67 @@ pub fn adding_a_key_twice_equals_adding_it_once(row: PolicyEntry) {
 /// The memory that a policy may use for a thousand keys, and for small tables that it never shrinks.
 const FOR_A_THOUSAND: usize = 128 * 1024;
 
-fn assert_small(rig: &PolicyRig) {
-    let memory = rig.policy.memory();
+fn assert_small(fixture: &PolicyFixture) {
+    let memory = fixture.policy.memory();
     assert!(memory.sum() < FOR_A_THOUSAND, "{memory:?}");
 }
 
 pub fn memory_stays_limited_while_keys_come_and_go(row: PolicyEntry) {
     const ALIVE: u64 = 1000;
-    let mut rig = filled(row, ALIVE);
+    let mut fixture = filled(row, ALIVE);
     for id in ALIVE..1_000_000 {
-        rig.delete(id - ALIVE);
-        rig.insert(id);
+        fixture.delete(id - ALIVE);
+        fixture.insert(id);
         if id % 5000 == 0 {
-            assert_small(&rig);
+            assert_small(&fixture);
         }
     }
-    assert_small(&rig);
-    assert_eq!(rig.drain().len() as u64, ALIVE);
+    assert_small(&fixture);
+    assert_eq!(fixture.drain().len() as u64, ALIVE);
 }
 
 pub fn memory_stays_limited_while_the_same_keys_return(row: PolicyEntry) {
     const ALIVE: u64 = 1000;
-    let mut rig = filled(row, ALIVE);
+    let mut fixture = filled(row, ALIVE);
     let mut random = SmallRng::seed_from_u64(5);
     for iteration in 0..300_000 {
         let id = random.random_range(0..ALIVE);
         // The policy visits some of the hot keys and keeps them.
-        rig.hit(random.random_range(0..ALIVE));
-        rig.delete(id);
-        rig.insert(id);
+        fixture.hit(random.random_range(0..ALIVE));
+        fixture.delete(id);
+        fixture.insert(id);
         if iteration % 100 == 0 {
-            let gone = rig.evict().unwrap();
-            rig.insert(gone);
+            let gone = fixture.evict().unwrap();
+            fixture.insert(gone);
         }
         if iteration % 5000 == 0 {
-            assert_small(&rig);
+            assert_small(&fixture);
         }
     }
-    assert_small(&rig);
-    assert_eq!(rig.drain().len() as u64, ALIVE);
+    assert_small(&fixture);
+    assert_eq!(fixture.drain().len() as u64, ALIVE);
 }
 
 pub fn memory_is_released_even_if_no_key_is_added(row: PolicyEntry) {
     const ALIVE: u64 = 1000;
     const KEYS: u64 = 100 * ALIVE;
-    let mut rig = filled(row, KEYS);
+    let mut fixture = filled(row, KEYS);
     for id in KEYS..2 * KEYS {
-        rig.evict();
-        rig.insert(id);
+        fixture.evict();
+        fixture.insert(id);
     }
-    let left: Vec<u64> = (0..2 * KEYS).filter(|&id| rig.cache.holds(id)).collect();
+    let left: Vec<u64> = (0..2 * KEYS)
+        .filter(|&id| fixture.cache.holds(id))
+        .collect();
     let (gone, alive) = left.split_at((KEYS - ALIVE).try_into().unwrap());
-    gone.iter().for_each(|&id| rig.delete(id));
+    gone.iter().for_each(|&id| fixture.delete(id));
     for _ in 0..1000 {
-        rig.tidy(1000);
+        fixture.tidy(1000);
     }
     // A table shrinks only when it is several times too large.
-    let held = rig.policy.memory().sum();
+    let held = fixture.policy.memory().sum();
     assert!(held < 2 * FOR_A_THOUSAND, "{held} bytes");
-    assert_eq!(rig.drain().len(), alive.len());
+    assert_eq!(fixture.drain().len(), alive.len());
 }
 
 /// A policy may use one word per key, and as much again for removed keys and counters. The factors, in
@@ -235,14 +237,14 @@ const GROWTH_PERCENT: usize = 125;
 
 pub fn a_policy_uses_about_one_word_per_key_and_one_per_remembered_key(row: PolicyEntry) {
     const KEYS: usize = 20_000;
-    let mut rig = PolicyRig::new(row);
+    let mut fixture = PolicyFixture::new(row);
     let trace = traces::zipf(200_000, 400_000, 2);
     let mut gone = Vec::new();
     for &id in &trace {
-        rig.access(id, KEYS, &mut gone);
+        fixture.access(id, KEYS, &mut gone);
     }
     assert!(gone.len() > 2 * KEYS, "{} went", gone.len());
-    let memory = rig.policy.memory();
+    let memory = fixture.policy.memory();
     assert!(
         memory.residents <= KEYS * WORD * GROWTH_PERCENT / 100,
         "{memory:?}"

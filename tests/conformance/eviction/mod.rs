@@ -38,13 +38,13 @@ pub fn each(rows: &[PolicyEntry], case: fn(PolicyEntry)) {
 /// Tests the `EvictionPolicy` of a `PolicyEntry`: `eviction_policy!(two_choices: TWO_CHOICES);`.
 #[macro_export]
 macro_rules! eviction_policy {
-    ($($module:ident: $row:expr);* $(;)?) => {
-        $($crate::eviction_policy!(@table $module: &[$row]);)*
+    ($($module:ident: $entry:expr);* $(;)?) => {
+        $($crate::eviction_policy!(@table $module: &[$entry]);)*
     };
-    (@table $module:ident: $rows:expr) => {
+    (@table $module:ident: $entrys:expr) => {
         mod $module {
             use super::*;
-            $crate::eviction_policy!(@cases $rows =>
+            $crate::eviction_policy!(@cases $entrys =>
                 no_victim_is_named_exactly_when_all_keys_are_gone,
                 a_named_victim_that_stays_must_be_added_again,
                 steps_per_eviction_are_limited_if_all_keys_are_hot,
@@ -60,10 +60,10 @@ macro_rules! eviction_policy {
             );
         }
     };
-    (@cases $rows:expr => $($case:ident,)*) => { $(
+    (@cases $entrys:expr => $($case:ident,)*) => { $(
         #[test]
         fn $case() {
-            $crate::eviction::each($rows, $crate::eviction::cases::$case);
+            $crate::eviction::each($entrys, $crate::eviction::cases::$case);
         }
     )* };
 }

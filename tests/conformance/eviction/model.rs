@@ -1,4 +1,4 @@
-//! A simple cache made of maps, and the rig that runs an eviction policy on it.
+//! A simple cache made of maps, and the fixture that runs an eviction policy on it.
 
 use dovetail_dataset::keyspace::access::{AccessFields, AccessTracker};
 use dovetail_seam::eviction::{
@@ -209,7 +209,7 @@ impl Candidates for ModelCache {
 }
 
 /// A policy and the keys that it chooses from.
-pub(super) struct PolicyRig {
+pub(super) struct PolicyFixture {
     pub(super) row: PolicyEntry,
     pub(super) policy: Box<dyn EvictionPolicy>,
     pub(super) cache: ModelCache,
@@ -219,8 +219,8 @@ pub(super) struct PolicyRig {
     pub(super) steps_used: u64,
 }
 
-impl PolicyRig {
-    /// A rig in which all keys are in scope: they have expiry times if the policy needs them.
+impl PolicyFixture {
+    /// A fixture in which all keys are in scope: they have expiry times if the policy needs them.
     pub(super) fn new(row: PolicyEntry) -> Self {
         let scope = if row.volatile_only {
             Scope::Volatile
@@ -238,7 +238,7 @@ impl PolicyRig {
         };
         let access = AccessTracker::new(7);
         access.set_touch(row.touch, 10, settings.decay_minutes);
-        let mut rig = Self {
+        let mut fixture = Self {
             row,
             policy: (row.open)(settings),
             cache: ModelCache {
@@ -255,8 +255,8 @@ impl PolicyRig {
             steps: 64,
             steps_used: 0,
         };
-        rig.advance_time(1 << 32);
-        rig
+        fixture.advance_time(1 << 32);
+        fixture
     }
 
     /// Gives groups of this many future keys the same locator.
@@ -372,11 +372,11 @@ impl PolicyRig {
 /// The number of hits of a trace in a cache with this capacity.
 #[cfg(test)]
 pub(super) fn hits(name: &str, capacity: usize, trace: &[u64]) -> usize {
-    let mut rig = PolicyRig::new(super::built_in::row(name));
+    let mut fixture = PolicyFixture::new(super::built_in::row(name));
     let mut gone = Vec::new();
     let found = trace.iter().filter(|id| {
         gone.clear();
-        rig.access(**id, capacity, &mut gone)
+        fixture.access(**id, capacity, &mut gone)
     });
     found.count()
 }

@@ -1,7 +1,7 @@
 //! The clauses of the contract in its order, and then the methods that only some kinds have.
 
-use super::model::{Owned, selects};
-use super::rig::{DOCS, Recall, Rig};
+use super::fixture::{DOCS, Fixture, Recall};
+use super::model::{OwnedValue, selects};
 use dovetail_seam::index::{
     Condition, DocId, DocSet, IndexType, Kind, Nearest, Occurrences, Pattern, Progress, Relation,
     Steps, TextFields,
@@ -9,71 +9,74 @@ use dovetail_seam::index::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow};
 
-type Member = &'static IndexType;
+type Backend = &'static IndexType;
 
-pub fn each_change_is_visible_to_the_next_call(member: Member) {
-    let mut rig = Rig::new(member, 0);
+pub fn each_change_is_visible_to_the_next_call(backend: Backend) {
+    let mut fixture = Fixture::new(backend, 0);
     for _ in 0..2 * DOCS {
-        let doc = rig.change(30);
-        for condition in [rig.condition(), rig.condition()] {
+        let doc = fixture.change(30);
+        for condition in [fixture.condition(), fixture.condition()] {
             assert_eq!(
-                rig.index.matches(doc, &condition),
-                rig.meets(doc, &condition),
+                fixture.index.matches(doc, &condition),
+                fixture.meets(doc, &condition),
                 "{condition:?}"
             );
         }
     }
-    rig.index.check();
-    assert!(rig.index.sizes().records >= rig.docs.len() as u64);
-    rig.docs.keys().for_each(|&doc| rig.index.remove(doc));
-    rig.index.check();
-    let sizes = rig.index.sizes();
+    fixture.index.check();
+    assert!(fixture.index.sizes().records >= fixture.docs.len() as u64);
+    fixture
+        .docs
+        .keys()
+        .for_each(|&doc| fixture.index.remove(doc));
+    fixture.index.check();
+    let sizes = fixture.index.sizes();
     assert_eq!((sizes.words, sizes.records), (0, 0));
 }
 
-pub fn searches_find_what_the_model_finds(member: Member) {
-    let mut rig = Rig::new(member, 0);
+pub fn searches_find_what_the_model_finds(backend: Backend) {
+    let mut fixture = Fixture::new(backend, 0);
     let mut recall = Recall::default();
     // The index grows, becomes almost empty, and grows again.
     for (rounds, removals) in [(40, 0), (60, 100), (20, 20)] {
         for _ in 0..rounds {
-            let condition = rig.condition();
-            let found = rig.find(false, &condition);
-            let expected = rig.expected(&condition);
+            let condition = fixture.condition();
+            let found = fixture.find(false, &condition);
+            let expected = fixture.expected(&condition);
             assert!(found.is_subset(&expected), "{condition:?}");
-            recall.count(member, found.len(), expected.len());
+            recall.count(backend, found.len(), expected.len());
             for _ in 0..200 {
-                rig.change(removals);
+                fixture.change(removals);
             }
         }
-        rig.index.check();
+        fixture.index.check();
     }
     recall.assert_high();
 }
 
-pub fn a_search_finds_all_that_has_not_changed_since_it_began(member: Member) {
-    let mut rig = Rig::after(member, 2 * DOCS);
+pub fn a_search_finds_all_that_has_not_changed_since_it_began(backend: Backend) {
+    let mut fixture = Fixture::after(backend, 2 * DOCS);
     let mut recall = Recall::default();
     for _ in 0..80 {
-        let condition = rig.condition();
-        let found = rig.find(true, &condition) - &rig.changed;
-        let expected = rig.expected(&condition) - &rig.changed;
+        let condition = fixture.condition();
+        let found = fixture.find(true, &condition) - &fixture.changed;
+        let expected = fixture.expected(&condition) - &fixture.changed;
         assert!(found.is_subset(&expected), "{condition:?}");
-        recall.count(member, found.len(), expected.len());
+        recall.count(backend, found.len(), expected.len());
     }
-    rig.index.check();
+    fixture.index.check();
     recall.assert_high();
 }
 
-pub fn few_steps_do_a_small_part_of_a_search_or_of_freeing(member: Member) {
-    let mut rig = Rig::new(member, 0);
-    let common = Owned::Word(String::new(), 0, u32::MAX, 1);
+pub fn few_steps_do_a_small_part_of_a_search_or_of_freeing(backend: Backend) {
+    let mut fixture = Fixture::new(backend, 0);
+    let common = OwnedValue::Word(String::new(), 0, u32::MAX, 1);
     for doc in 0..DOCS {
-        let mut values = rig.dice.values(member.kind);
-        values.extend([common.clone(), Owned::Tag(String::new())]);
-        rig.put(doc, values);
+        let mut values = fixture.random.values(backend.kind);
+        values.extend([common.clone(), OwnedValue::Tag(String::new())]);
+        fixture.put(doc, values);
     }
-    let nearly_all = match rig.condition() {
+    let nearly_all = match fixture.condition() {
         Condition::Word(_) => Condition::Word(Vec::new()),
         Condition::Range(..) => Condition::Range(Bound::Unbounded, Bound::Unbounded),
         Condition::Circle(centre, _) => Condition::Circle(centre, 3e7),
@@ -88,31 +91,31 @@ pub fn few_steps_do_a_small_part_of_a_search_or_of_freeing(member: Member) {
     };
     let mut found = DocSet::new();
     let mut steps = Steps(50);
-    let progress = rig
+    let progress = fixture
         .index
         .find(&nearly_all, &mut None, &mut steps, &mut found);
     assert_eq!((progress, steps), (Progress::More, Steps(0)));
     assert!(found.len() < u64::from(DOCS) / 4);
-    assert!(rig.index.estimate(&nearly_all) > u64::from(DOCS) / 2);
+    assert!(fixture.index.estimate(&nearly_all) > u64::from(DOCS) / 2);
 
-    let is_done = |_: &u32| rig.index.drain(&mut Steps(1)) == Progress::Done;
+    let is_done = |_: &u32| fixture.index.drain(&mut Steps(1)) == Progress::Done;
     let calls = (1..1_000_000).find(is_done);
     assert!(calls > Some(1), "{calls:?}");
 }
 
-pub fn the_seed_changes_no_result(member: Member) {
+pub fn the_seed_changes_no_result(backend: Backend) {
     let [one, other] = [1, 2].map(|seed| {
-        let mut rig = Rig::new(member, seed);
+        let mut fixture = Fixture::new(backend, seed);
         let mut results = Vec::new();
         for _ in 0..40 {
-            (0..50).for_each(|_| _ = rig.change(20));
-            let condition = rig.condition();
-            let pattern = rig.dice.pattern();
-            let found: Vec<DocId> = rig.find(true, &condition).iter().collect();
+            (0..50).for_each(|_| _ = fixture.change(20));
+            let condition = fixture.condition();
+            let pattern = fixture.random.pattern();
+            let found: Vec<DocId> = fixture.find(true, &condition).iter().collect();
             results.push((
                 found,
-                rig.index.estimate(&condition),
-                words(&mut rig, true, &pattern),
+                fixture.index.estimate(&condition),
+                words(&mut fixture, true, &pattern),
             ));
         }
         results
@@ -120,10 +123,10 @@ pub fn the_seed_changes_no_result(member: Member) {
     assert!(one == other);
 }
 
-pub fn values_and_conditions_of_other_kinds_are_ignored(member: Member) {
-    let mut rig = Rig::after(member, 500);
-    let own = std::mem::discriminant(&rig.condition());
-    let records = rig.index.sizes().records;
+pub fn values_and_conditions_of_other_kinds_are_ignored(backend: Backend) {
+    let mut fixture = Fixture::after(backend, 500);
+    let own = std::mem::discriminant(&fixture.condition());
+    let records = fixture.index.sizes().records;
     let kinds = [
         Kind::Text,
         Kind::Tag,
@@ -135,32 +138,33 @@ pub fn values_and_conditions_of_other_kinds_are_ignored(member: Member) {
     for (kind, doc) in kinds
         .into_iter()
         .zip(DOCS + 1..)
-        .filter(|&(kind, _)| kind != member.kind)
+        .filter(|&(kind, _)| kind != backend.kind)
     {
-        let values = rig.dice.values(kind);
-        rig.put(doc, values);
-        assert_eq!(rig.index.sizes().records, records);
-        let condition = rig.dice.condition(kind);
+        let values = fixture.random.values(kind);
+        fixture.put(doc, values);
+        assert_eq!(fixture.index.sizes().records, records);
+        let condition = fixture.random.condition(kind);
         if std::mem::discriminant(&condition) != own {
-            assert!(rig.find(false, &condition).is_empty());
+            assert!(fixture.find(false, &condition).is_empty());
             assert!(
-                !rig.docs
+                !fixture
+                    .docs
                     .keys()
-                    .any(|&doc| rig.index.matches(doc, &condition))
+                    .any(|&doc| fixture.index.matches(doc, &condition))
             );
         }
-        assert_eq!(rig.index.occurrences(doc, 0, None), None);
-        assert_eq!(rig.index.distance(doc, &rig.dice.vector()), None);
-        rig.index.check();
-        rig.index.remove(doc);
+        assert_eq!(fixture.index.occurrences(doc, 0, None), None);
+        assert_eq!(fixture.index.distance(doc, &fixture.random.vector()), None);
+        fixture.index.check();
+        fixture.index.remove(doc);
     }
-    rig.index.check();
+    fixture.index.check();
 }
 
 /// The words that `pattern` selects, each with its number and the number of its documents.
-fn words(rig: &mut Rig, has_changes: bool, pattern: &Pattern) -> Vec<(String, u32, u64)> {
+fn words(fixture: &mut Fixture, has_changes: bool, pattern: &Pattern) -> Vec<(String, u32, u64)> {
     let mut words = Vec::new();
-    rig.search(has_changes, |index, from, steps| {
+    fixture.search(has_changes, |index, from, steps| {
         index.words(pattern, from, steps, &mut |word| {
             words.push((
                 String::from_utf8(word.text.into()).unwrap(),
@@ -174,14 +178,18 @@ fn words(rig: &mut Rig, has_changes: bool, pattern: &Pattern) -> Vec<(String, u3
 }
 
 /// The words of the model that `pattern` selects, and their documents but those in `without`.
-fn expected_words<'r>(
-    rig: &'r Rig,
+fn expected_terms<'r>(
+    fixture: &'r Fixture,
     pattern: &Pattern,
     without: &DocSet,
 ) -> BTreeMap<&'r str, BTreeSet<DocId>> {
     let mut words: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-    for (&doc, values) in rig.docs.iter().filter(|(doc, _)| !without.contains(**doc)) {
-        for word in values.iter().filter_map(Owned::word) {
+    for (&doc, values) in fixture
+        .docs
+        .iter()
+        .filter(|(doc, _)| !without.contains(**doc))
+    {
+        for word in values.iter().filter_map(OwnedValue::word) {
             words.entry(word).or_default().insert(doc);
         }
     }
@@ -189,16 +197,23 @@ fn expected_words<'r>(
     words
 }
 
-pub fn patterns_select_their_words_in_order(member: Member) {
-    let mut rig = Rig::after(member, if member.kind == Kind::Text { 400 } else { 2000 });
+pub fn patterns_select_their_terms_in_order(backend: Backend) {
+    let mut fixture = Fixture::after(
+        backend,
+        if backend.kind == Kind::Text {
+            400
+        } else {
+            2000
+        },
+    );
     let all = Pattern::Prefix(Vec::new());
     assert_eq!(
-        rig.index.sizes().words,
-        words(&mut rig, false, &all).len() as u64
+        fixture.index.sizes().words,
+        words(&mut fixture, false, &all).len() as u64
     );
     for has_changes in (0..150).map(|round| round % 8 == 0) {
-        let pattern = rig.dice.pattern();
-        let found = words(&mut rig, has_changes, &pattern);
+        let pattern = fixture.random.pattern();
+        let found = words(&mut fixture, has_changes, &pattern);
         assert!(found.is_sorted_by(|a, b| a.0 < b.0));
         assert!(
             found.iter().all(|(word, ..)| selects(&pattern, word)),
@@ -208,7 +223,7 @@ pub fn patterns_select_their_words_in_order(member: Member) {
             .iter()
             .map(|(word, _, docs)| (&word[..], *docs))
             .collect();
-        let expected = expected_words(&rig, &pattern, &rig.changed);
+        let expected = expected_terms(&fixture, &pattern, &fixture.changed);
         assert!(has_changes || found.len() == expected.len(), "{pattern:?}");
         for (word, docs) in expected {
             let count = found.get(word).copied();
@@ -223,21 +238,23 @@ pub fn patterns_select_their_words_in_order(member: Member) {
         (Steps(1), ControlFlow::Continue(()), Progress::More),
     ] {
         let mut visits = 0;
-        let progress = rig.index.words(&all, &mut None, &mut { steps }, &mut |_| {
-            visits += 1;
-            answer
-        });
+        let progress = fixture
+            .index
+            .words(&all, &mut None, &mut { steps }, &mut |_| {
+                visits += 1;
+                answer
+            });
         assert_eq!((progress, visits), (end, 1));
     }
 }
 
-pub fn occurrences_are_those_of_the_document(member: Member) {
-    let mut rig = Rig::after(member, 2 * DOCS);
-    let all = words(&mut rig, false, &Pattern::Prefix(Vec::new()));
+pub fn occurrences_are_those_of_the_document(backend: Backend) {
+    let mut fixture = Fixture::after(backend, 2 * DOCS);
+    let all = words(&mut fixture, false, &Pattern::Prefix(Vec::new()));
     let ids: BTreeMap<&str, u32> = all.iter().map(|(word, id, _)| (&word[..], *id)).collect();
-    for (&doc, values) in &rig.docs {
+    for (&doc, values) in &fixture.docs {
         let other = &all[doc as usize % all.len()].0[..];
-        for word in values.iter().filter_map(Owned::word).chain([other]) {
+        for word in values.iter().filter_map(OwnedValue::word).chain([other]) {
             let mut expected = None;
             let mut expected_positions = vec![0];
             for value in values.iter().filter(|value| value.word() == Some(word)) {
@@ -245,7 +262,7 @@ pub fn occurrences_are_those_of_the_document(member: Member) {
                     frequency: 0,
                     fields: 0,
                 });
-                if let Owned::Word(_, field, position, weight) = *value {
+                if let OwnedValue::Word(_, field, position, weight) = *value {
                     sum.frequency += weight;
                     sum.fields |= 1 << field;
                     expected_positions.push(position);
@@ -255,21 +272,23 @@ pub fn occurrences_are_those_of_the_document(member: Member) {
                 }
             }
             let mut positions = vec![0];
-            let found = rig.index.occurrences(doc, ids[word], Some(&mut positions));
+            let found = fixture
+                .index
+                .occurrences(doc, ids[word], Some(&mut positions));
             assert_eq!((found, positions), (expected, expected_positions));
-            assert_eq!(rig.index.occurrences(doc, ids[word], None), expected);
+            assert_eq!(fixture.index.occurrences(doc, ids[word], None), expected);
         }
     }
 }
 
-pub fn the_nearest_documents_come_first(member: Member) {
-    let mut rig = Rig::after(member, DOCS);
+pub fn the_nearest_documents_come_first(backend: Backend) {
+    let mut fixture = Fixture::after(backend, DOCS);
     let mut recall = Recall::default();
     for has_changes in (0..100).map(|round| round % 4 == 0) {
-        let vector = &rig.dice.vector();
-        let count = rig.dice.pick(&[0, 1, 10, 50]);
-        let allowed = rig.dice.pick(&[0, 0, 20, 3000]);
-        let among: DocSet = (0..allowed).map(|_| rig.any_doc()).collect();
+        let vector = &fixture.random.vector();
+        let count = fixture.random.pick(&[0, 1, 10, 50]);
+        let allowed = fixture.random.pick(&[0, 0, 20, 3000]);
+        let among: DocSet = (0..allowed).map(|_| fixture.any_doc()).collect();
         let among = Some(&among).filter(|_| allowed > 0);
         let search = Nearest {
             vector,
@@ -278,13 +297,13 @@ pub fn the_nearest_documents_come_first(member: Member) {
             among,
         };
         let mut found = Vec::new();
-        rig.search(has_changes, |index, from, steps| {
+        fixture.search(has_changes, |index, from, steps| {
             index.nearest(search, from, steps, &mut found)
         });
 
         let is_allowed = |doc| among.is_none_or(|among| among.contains(doc));
         let distance = |doc: &DocId| {
-            let distances = rig.docs[doc]
+            let distances = fixture.docs[doc]
                 .iter()
                 .filter_map(|value| value.distance(vector));
             distances.fold(f64::INFINITY, f64::min)
@@ -292,17 +311,20 @@ pub fn the_nearest_documents_come_first(member: Member) {
         let docs: DocSet = found.iter().map(|&(doc, _)| doc).collect();
         assert!(docs.len() == found.len() as u64 && docs.iter().all(is_allowed));
         assert!(found.len() <= count && found.is_sorted_by_key(|&(_, distance)| distance));
-        for (doc, given) in found.iter().filter(|(doc, _)| !rig.changed.contains(*doc)) {
+        for (doc, given) in found
+            .iter()
+            .filter(|(doc, _)| !fixture.changed.contains(*doc))
+        {
             assert_eq!(
-                [Some(*given), rig.index.distance(*doc, vector)],
+                [Some(*given), fixture.index.distance(*doc, vector)],
                 [Some(distance(doc)); 2]
             );
         }
         // A document that has stayed the same is missing only if the others are at least as near.
-        let stayed = rig
+        let stayed = fixture
             .docs
             .keys()
-            .filter(|&&doc| is_allowed(doc) && !rig.changed.contains(doc));
+            .filter(|&&doc| is_allowed(doc) && !fixture.changed.contains(doc));
         let mut best: Vec<f64> = stayed.map(distance).collect();
         best.sort_by(f64::total_cmp);
         best.truncate(count);
@@ -311,7 +333,7 @@ pub fn the_nearest_documents_come_first(member: Member) {
             .iter()
             .filter(|(_, distance)| Some(distance) <= best.last());
         recall.count(
-            member,
+            backend,
             good.take(best.len()).count() as u64,
             best.len() as u64,
         );

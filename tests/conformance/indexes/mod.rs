@@ -2,18 +2,18 @@
 
 #[doc(hidden)]
 pub mod cases;
+mod fixture;
 mod model;
-mod rig;
 
 /// Tests the `FieldIndex` of a `&'static IndexType`: `index!(signs: &SIGNS => vectors);`.
 ///
 /// Add `=> terms` for an index of text or tags, and `=> vectors` for one of vectors.
 #[macro_export]
 macro_rules! index {
-    ($($module:ident: $row:expr $(=> $group:ident)?);* $(;)?) => { $(
+    ($($module:ident: $entry:expr $(=> $group:ident)?);* $(;)?) => { $(
         mod $module {
             use super::*;
-            $crate::index!(@cases $row =>
+            $crate::index!(@cases $entry =>
                 each_change_is_visible_to_the_next_call,
                 searches_find_what_the_model_finds,
                 a_search_finds_all_that_has_not_changed_since_it_began,
@@ -21,18 +21,18 @@ macro_rules! index {
                 the_seed_changes_no_result,
                 values_and_conditions_of_other_kinds_are_ignored,
             );
-            $($crate::index!(@$group $row);)?
+            $($crate::index!(@$group $entry);)?
         }
     )* };
-    (@terms $row:expr) => { $crate::index!(@cases $row =>
-        patterns_select_their_words_in_order,
+    (@terms $entry:expr) => { $crate::index!(@cases $entry =>
+        patterns_select_their_terms_in_order,
         occurrences_are_those_of_the_document,
     ); };
-    (@vectors $row:expr) => { $crate::index!(@cases $row => the_nearest_documents_come_first,); };
-    (@cases $row:expr => $($case:ident,)*) => { $(
+    (@vectors $entry:expr) => { $crate::index!(@cases $entry => the_nearest_documents_come_first,); };
+    (@cases $entry:expr => $($case:ident,)*) => { $(
         #[test]
         fn $case() {
-            $crate::indexes::cases::$case($row);
+            $crate::indexes::cases::$case($entry);
         }
     )* };
 }

@@ -9,7 +9,7 @@ pub(super) const DIMENSION: usize = 4;
 
 /// A [`Value`] that owns its parts.
 #[derive(Clone, Debug)]
-pub(super) enum Owned {
+pub(super) enum OwnedValue {
     /// The word, its field, its position and its weight.
     Word(String, u8, u32, u32),
     Tag(String),
@@ -19,7 +19,7 @@ pub(super) enum Owned {
     Vector(Vec<u8>),
 }
 
-impl Owned {
+impl OwnedValue {
     pub(super) fn value(&self) -> Value<'_> {
         match self {
             &Self::Word(ref word, field, position, weight) => Value::Word {
@@ -142,9 +142,9 @@ fn is_near(one: &[char], other: &[char], edits: u8) -> bool {
 }
 
 /// Draws values and conditions from few enough, so that they often meet.
-pub(super) struct Dice(pub(super) Rng);
+pub(super) struct Random(pub(super) Rng);
 
-impl Dice {
+impl Random {
     pub(super) fn below(&mut self, bound: u32) -> u32 {
         u32::try_from(self.0.below(u64::from(bound))).unwrap()
     }
@@ -209,7 +209,7 @@ impl Dice {
     }
 
     /// The values of a document.
-    pub(super) fn values(&mut self, kind: Kind) -> Vec<Owned> {
+    pub(super) fn values(&mut self, kind: Kind) -> Vec<OwnedValue> {
         let most = if kind == Kind::Text {
             self.pick(&[6, 6, 6, 6, 6, 6, 6, 80])
         } else {
@@ -222,13 +222,13 @@ impl Dice {
                 position += self.pick(&[1, 1, 1, 200, 100_000]);
                 let field = self.pick(&[0, 0, 1, 127]);
                 let weight = self.pick(&[0, 1, 1, 70_000]);
-                Owned::Word(self.word(), field, position, weight)
+                OwnedValue::Word(self.word(), field, position, weight)
             }
-            Kind::Tag => Owned::Tag(self.word()),
-            Kind::Number => Owned::Number(self.number()),
-            Kind::Place => Owned::Place(self.place()),
-            Kind::Shape => Owned::Shape(self.shape()),
-            Kind::Vector => Owned::Vector(self.vector()),
+            Kind::Tag => OwnedValue::Tag(self.word()),
+            Kind::Number => OwnedValue::Number(self.number()),
+            Kind::Place => OwnedValue::Place(self.place()),
+            Kind::Shape => OwnedValue::Shape(self.shape()),
+            Kind::Vector => OwnedValue::Vector(self.vector()),
         };
         (0..count).map(value).collect()
     }

@@ -1,6 +1,6 @@
 //! The persistence backends of Dovetail: the suite for all backends, and the cases that know their files.
 
-use super::rig::Rig;
+use super::fixture::Fixture;
 use super::{SimulatedFolder, SystemFolder};
 use dovetail_backends::persistence::PERSISTENCE_MODES;
 use dovetail_seam::persistence::PersistenceEntry;
@@ -32,7 +32,7 @@ pub(super) fn logs() -> impl Iterator<Item = PersistenceEntry> {
         .filter(|entry| entry.name != "rdb")
 }
 
-/// Makes one module per disk with one test per case. Each test runs the case with every member.
+/// Makes one module per disk with one test per case. Each test runs the case with every backend.
 macro_rules! conforms {
     ($($module:ident: $test_folder:ty;)*) => { $(
         mod $module {
@@ -41,7 +41,7 @@ macro_rules! conforms {
                 layout::a_base_written_without_a_log_can_be_used_as_a_log,
                 layout::an_aborted_snapshot_leaves_the_previous_one,
                 layout::unfinished_snapshots_of_dead_processes_are_removed,
-                layout::each_row_has_the_name_of_its_member,
+                layout::each_entry_has_the_name_of_its_backend,
                 layout::a_truncated_file_stays_truncated,
             );
             conforms!(@cases logs(), $test_folder:
@@ -74,11 +74,11 @@ macro_rules! conforms {
             );
         }
     )* };
-    (@cases $members:expr, $test_folder:ty: $($group:ident::$case:ident,)*) => { $(
+    (@cases $entries:expr, $test_folder:ty: $($group:ident::$case:ident,)*) => { $(
         #[test]
         fn $case() {
-            for entry in $members {
-                crate::persistence::$group::$case(&mut Rig::<$test_folder>::new(entry, stringify!($case)));
+            for entry in $entries {
+                crate::persistence::$group::$case(&mut Fixture::<$test_folder>::new(entry, stringify!($case)));
             }
         }
     )* };

@@ -2,7 +2,7 @@
 //! be there after the restart.
 
 use super::SimulatedFolder;
-use super::rig::{Integrity, LOG, Rig, SNAPSHOT, record, whole};
+use super::fixture::{Fixture, Integrity, LOG, SNAPSHOT, record, whole};
 use dovetail_base::rng::Rng;
 use dovetail_seam::persistence::{Format, Fsync, PersistError, PersistenceEntry, SaveKind};
 use dovetail_tests::sim::{Call, SimDisk, TornWrite};
@@ -29,7 +29,7 @@ pub(super) enum InitialState {
 
 /// Runs processes that crash at any disk call.
 struct CrashTest {
-    rig: Rig<SimulatedFolder>,
+    fixture: Fixture<SimulatedFolder>,
     /// The number that must be there in any case.
     kept: u64,
     /// Whether later records do not count yet, because a new log has no base.
@@ -40,12 +40,12 @@ struct CrashTest {
 
 impl CrashTest {
     fn new(entry: PersistenceEntry, seed: u64) -> Self {
-        let mut rig = Rig::<SimulatedFolder>::new(entry, "crash");
-        rig.test_folder.0 = SimDisk::new(seed);
-        rig.sim().set_short_writes(40);
-        rig.reopen();
+        let mut fixture = Fixture::<SimulatedFolder>::new(entry, "crash");
+        fixture.test_folder.0 = SimDisk::new(seed);
+        fixture.sim().set_short_writes(40);
+        fixture.reopen();
         Self {
-            rig,
+            fixture,
             kept: 0,
             is_live: false,
             what: format!("{} {seed}", entry.name),
@@ -53,65 +53,65 @@ impl CrashTest {
     }
 
     fn put_file(&mut self, before: InitialState) {
-        let rig = &mut self.rig;
+        let fixture = &mut self.fixture;
         let path = match before {
             InitialState::Nothing => return,
             InitialState::Snapshot | InitialState::Live | InitialState::LiveBesideLog => {
-                rig.path(SNAPSHOT)
+                fixture.path(SNAPSHOT)
             }
-            InitialState::OldFile | InitialState::Log => rig.path(LOG),
+            InitialState::OldFile | InitialState::Log => fixture.path(LOG),
         };
         let bytes = match before {
             InitialState::OldFile | InitialState::Log => (1..=5).flat_map(record).collect(),
             _ => whole(Format::Rdb, 5),
         };
-        rig.put_file(&path, &bytes);
+        fixture.put_file(&path, &bytes);
         self.kept = 5;
         if matches!(before, InitialState::Log | InitialState::LiveBesideLog) {
-            rig.start(Integrity::Whole).unwrap();
-            rig.append(1);
-            rig.member.close(rig.now).unwrap();
-            self.kept = rig.number;
+            fixture.start(Integrity::Whole).unwrap();
+            fixture.append(1);
+            fixture.backend.close(fixture.now).unwrap();
+            self.kept = fixture.number;
         }
         self.is_live = matches!(before, InitialState::Live | InitialState::LiveBesideLog);
-        rig.reopen();
+        fixture.reopen();
     }
 
     /// Starts a process; an error ends it.
     fn begin(&mut self) -> Result<(), PersistError> {
         if self.is_live {
-            return self.rig.start_live(self.kept + 20);
+            return self.fixture.start_live(self.kept + 20);
         }
-        self.rig.member.find_files()?;
-        self.rig.start(Integrity::Whole).map(drop)
+        self.fixture.backend.find_files()?;
+        self.fixture.start(Integrity::Whole).map(drop)
     }
 
     fn step(&mut self) {
-        self.rig.test_folder.0.tick();
-        self.rig.advance_time(400);
-        if !self.rig.sim().is_dead() {
-            self.rig.advance();
+        self.fixture.test_folder.0.tick();
+        self.fixture.advance_time(400);
+        if !self.fixture.sim().is_dead() {
+            self.fixture.advance();
         }
     }
 
     /// Runs a save, with further records in between. Aborts it unless `is_wanted`.
     fn save(&mut self, purpose: SaveKind, is_wanted: bool) {
-        let rig = &mut self.rig;
-        let Ok(save) = rig.begin_save(purpose) else {
+        let fixture = &mut self.fixture;
+        let Ok(save) = fixture.begin_save(purpose) else {
             return;
         };
-        let number = rig.number;
-        rig.append(1);
-        let written = rig.write_save(&save, number);
+        let number = fixture.number;
+        fixture.append(1);
+        let written = fixture.write_save(&save, number);
         self.step();
-        let rig = &mut self.rig;
-        rig.append(2);
+        let fixture = &mut self.fixture;
+        fixture.append(2);
         if !is_wanted || written.is_err() {
-            rig.abort_save(save);
+            fixture.abort_save(save);
             return;
         }
-        let finished = rig.finish_save(save);
-        if finished.is_ok() && purpose == SaveKind::Base && !rig.sim().is_dead() {
+        let finished = fixture.finish_save(save);
+        if finished.is_ok() && purpose == SaveKind::Base && !fixture.sim().is_dead() {
             self.is_live = false;
         }
         self.step();
@@ -126,14 +126,14 @@ impl CrashTest {
             (SaveKind::Base, true),
         ] {
             for _ in 0..4 {
-                self.rig.append(1);
+                self.fixture.append(1);
                 self.step();
             }
             self.save(purpose, is_wanted);
         }
-        self.rig.append(1);
+        self.fixture.append(1);
         if !self.is_live {
-            self.rig.member.close(self.rig.now)?;
+            self.fixture.backend.close(self.fixture.now)?;
         }
         Ok(())
     }
@@ -143,29 +143,29 @@ impl CrashTest {
         if self.is_live {
             return self.kept;
         }
-        let rig = &self.rig;
+        let fixture = &self.fixture;
         let offset = match crash {
-            Crash::Process => rig.released.max(rig.durable),
-            Crash::Power => rig.durable,
+            Crash::Process => fixture.released.max(fixture.durable),
+            Crash::Power => fixture.durable,
         };
-        rig.number_at(offset).max(self.kept)
+        fixture.number_at(offset).max(self.kept)
     }
 
     /// Crashes the process and checks the stored files. Returns whether the next process can use them.
     fn crash(&mut self, crash: Crash, integrity: Integrity) -> bool {
         let least_expected = self.least_expected(crash);
-        let most = self.rig.number.max(self.kept);
+        let most = self.fixture.number.max(self.kept);
         match crash {
-            Crash::Process => self.rig.sim().crash_process(),
-            Crash::Power => self.rig.sim().crash_power(),
+            Crash::Process => self.fixture.sim().crash_process(),
+            Crash::Power => self.fixture.sim().crash_power(),
         }
-        self.rig.reopen();
-        let parts = match self.rig.member.find_files() {
+        self.fixture.reopen();
+        let parts = match self.fixture.backend.find_files() {
             Ok(stored) => stored.files,
             Err(PersistError::Truncated(..)) if integrity == Integrity::Damaged => return false,
             Err(error) => panic!("{error}: {}", self.what),
         };
-        let found = self.rig.read(&parts, integrity);
+        let found = self.fixture.read(&parts, integrity);
         let (found, is_damaged) = (found.number, found.is_damaged);
         let what = &self.what;
         assert!(
@@ -175,8 +175,8 @@ impl CrashTest {
         assert!(found <= most, "{found} of {most} there ever were: {what}");
         self.kept = found;
         self.is_live = false;
-        self.rig.begin_feed(found);
-        self.rig.reopen();
+        self.fixture.begin_feed(found);
+        self.fixture.reopen();
         !is_damaged
     }
 }
@@ -192,33 +192,35 @@ fn settings_of(seed: u64) -> (Fsync, Crash) {
 fn crash_twice(entry: PersistenceEntry, before: InitialState, last: u64, seed: u64) -> bool {
     let (fsync, crash) = settings_of(seed);
     let mut test = CrashTest::new(entry, seed);
-    test.rig.apply(|settings| {
+    test.fixture.apply(|settings| {
         settings.fsync = fsync;
         settings.checksums = seed % 4 > 1;
         settings.keeps_history = seed.is_multiple_of(16);
     });
     test.put_file(before);
     test.what = format!("{} {before:?} {last} {seed}", entry.name);
-    let calls = test.rig.sim().stats().calls;
-    test.rig.sim().crash_at_call(Some(calls + last));
+    let calls = test.fixture.sim().stats().calls;
+    test.fixture.sim().crash_at_call(Some(calls + last));
     let lived = test.run();
-    let is_over = !test.rig.sim().is_dead();
+    let is_over = !test.fixture.sim().is_dead();
     assert!(!is_over || lived.is_ok(), "{lived:?}");
     test.crash(crash, Integrity::Whole);
 
     // The recovery after the first crash crashes, too.
-    let calls = test.rig.sim().stats().calls;
-    test.rig.sim().crash_at_call(Some(calls + 1 + seed % 40));
+    let calls = test.fixture.sim().stats().calls;
+    test.fixture
+        .sim()
+        .crash_at_call(Some(calls + 1 + seed % 40));
     if test.begin().is_ok() {
-        test.rig.append(1);
+        test.fixture.append(1);
         test.step();
     }
     test.crash(crash, Integrity::Whole);
 
     test.begin().unwrap();
-    test.rig.append(3);
-    test.rig.member.close(test.rig.now).unwrap();
-    let number = test.rig.number;
+    test.fixture.append(3);
+    test.fixture.backend.close(test.fixture.now).unwrap();
+    let number = test.fixture.number;
     test.crash(Crash::Power, Integrity::Whole);
     assert_eq!(test.kept, number);
     is_over
@@ -266,9 +268,9 @@ fn run_with_random_faults(entry: PersistenceEntry, seed: u64) -> bool {
     } else {
         &torn_writes[..1]
     };
-    test.rig.sim().set_torn_writes(torn_writes);
-    test.rig.sim().set_job_steps(0..=seed % 4);
-    test.rig.apply(|settings| {
+    test.fixture.sim().set_torn_writes(torn_writes);
+    test.fixture.sim().set_job_steps(0..=seed % 4);
+    test.fixture.apply(|settings| {
         settings.fsync = fsync;
         settings.checksums = true;
         settings.timestamps = seed.is_multiple_of(5);
@@ -285,10 +287,10 @@ fn run_with_random_faults(entry: PersistenceEntry, seed: u64) -> bool {
         ];
         for call in calls {
             let often = if rng.below(3) == 0 { rng.below(40) } else { 0 };
-            test.rig.sim().fail_often(call, often, libc::EIO);
+            test.fixture.sim().fail_often(call, often, libc::EIO);
         }
         if has_bad_syncs {
-            test.rig
+            test.fixture
                 .sim()
                 .fail_often(Call::Sync, rng.below(20), libc::EIO);
         }
@@ -297,16 +299,16 @@ fn run_with_random_faults(entry: PersistenceEntry, seed: u64) -> bool {
                 0 => test.save(SaveKind::Base, true),
                 1 => test.save(SaveKind::Snapshot, rng.below(2) == 0),
                 2 => test.save(SaveKind::Base, false),
-                _ => test.rig.append(1 + rng.below(3)),
+                _ => test.fixture.append(1 + rng.below(3)),
             }
             if rng.below(2) == 0 {
                 test.step();
             }
         }
         for call in calls {
-            test.rig.sim().fail_often(call, 0, libc::EIO);
+            test.fixture.sim().fail_often(call, 0, libc::EIO);
         }
-        test.rig.sim().fail_often(Call::Sync, 0, libc::EIO);
+        test.fixture.sim().fail_often(Call::Sync, 0, libc::EIO);
         let crash = match rng.below(2) {
             0 => Crash::Process,
             _ => Crash::Power,

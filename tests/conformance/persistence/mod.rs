@@ -6,7 +6,7 @@
 
 mod contract;
 mod crashes;
-mod rig;
+mod fixture;
 
 #[cfg(test)]
 mod built_in;
@@ -20,7 +20,7 @@ mod storing;
 use dovetail_backends::disk::SystemDisk;
 use dovetail_seam::persistence::{PersistenceEntry, SharedDisk};
 use dovetail_tests::sim::SimDisk;
-use rig::Rig;
+use fixture::Fixture;
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -113,8 +113,8 @@ impl TestFolder for SimulatedFolder {
 macro_rules! on_both_disks {
     ($($case:ident,)*) => { $(
         pub fn $case(row: PersistenceEntry) {
-            contract::$case(&mut Rig::<SystemFolder>::new(row, stringify!($case)));
-            contract::$case(&mut Rig::<SimulatedFolder>::new(row, stringify!($case)));
+            contract::$case(&mut Fixture::<SystemFolder>::new(row, stringify!($case)));
+            contract::$case(&mut Fixture::<SimulatedFolder>::new(row, stringify!($case)));
         }
     )* };
 }
@@ -129,38 +129,38 @@ on_both_disks! {
     closing_makes_everything_durable,
 }
 
-pub fn a_crash_at_any_disk_call_loses_nothing_that_was_promised(row: PersistenceEntry) {
+pub fn a_crash_at_any_disk_call_loses_no_durable_write(row: PersistenceEntry) {
     crashes::crash_at_each_call(row, crashes::InitialState::Nothing);
 }
 
 /// Tests the `Persistence` of a `PersistenceEntry`: `persistence!(one_file: ONE_FILE => snapshots, log);`.
 ///
-/// A row names the groups of cases that apply: `snapshots` for all backends, and `log` for those that keep an AOF. The
+/// An entry names the groups of cases that apply: `snapshots` for all backends, and `log` for those that keep an AOF. The
 /// cases read the stored files as the engine does: an RDB snapshot, commands, or one after the other.
 #[macro_export]
 macro_rules! persistence {
-    ($($module:ident: $row:expr => $($group:ident),+);* $(;)?) => { $(
+    ($($module:ident: $entry:expr => $($group:ident),+);* $(;)?) => { $(
         mod $module {
             use super::*;
-            $($crate::persistence!(@$group $row);)+
+            $($crate::persistence!(@$group $entry);)+
         }
     )* };
-    (@snapshots $row:expr) => { $crate::persistence!(@cases $row =>
+    (@snapshots $entry:expr) => { $crate::persistence!(@cases $entry =>
         a_snapshot_is_found_again,
     ); };
-    (@log $row:expr) => { $crate::persistence!(@cases $row =>
+    (@log $entry:expr) => { $crate::persistence!(@cases $entry =>
         appended_records_are_read_back_in_order,
         all_records_survive_a_restart,
         everysec_syncs_once_a_second,
         always_releases_replies_only_after_the_sync,
         fsync_no_requests_no_syncs,
         closing_makes_everything_durable,
-        a_crash_at_any_disk_call_loses_nothing_that_was_promised,
+        a_crash_at_any_disk_call_loses_no_durable_write,
     ); };
-    (@cases $row:expr => $($case:ident,)*) => { $(
+    (@cases $entry:expr => $($case:ident,)*) => { $(
         #[test]
         fn $case() {
-            $crate::persistence::$case($row);
+            $crate::persistence::$case($entry);
         }
     )* };
 }

@@ -4,7 +4,7 @@
 use crate::pollers::environment::{
     Environment, KernelSockets, Peer, ReadResult, SocketPeer, SocketPoller,
 };
-use crate::pollers::rig::Rig;
+use crate::pollers::fixture::Fixture;
 use dovetail_backends::poller::epoll::Epoll;
 use dovetail_backends::poller::io_uring::{IoUring, MinimalUring};
 use dovetail_backends::poller::poll::Poll;
@@ -41,10 +41,10 @@ fn isolated(name: &str, case: fn()) {
 }
 
 macro_rules! isolated {
-    ($($(#[$needs:meta])? $module:ident: $member:ty;)*) => { $(
+    ($($(#[$needs:meta])? $module:ident: $backend:ty;)*) => { $(
         mod $module {
             use super::*;
-            isolated!(@cases [$(#[$needs])?] $module $member:
+            isolated!(@cases [$(#[$needs])?] $module $backend:
                 accepting_resumes_when_descriptors_are_free_again,
                 thousands_of_clients_are_served_or_refused,
                 a_forked_child_does_not_keep_connections_open,
@@ -52,15 +52,15 @@ macro_rules! isolated {
             );
         }
     )* };
-    (@cases $needs:tt $module:ident $member:ty: $($case:ident,)*) => {
-        $(isolated!(@case $needs $module $member: $case);)*
+    (@cases $needs:tt $module:ident $backend:ty: $($case:ident,)*) => {
+        $(isolated!(@case $needs $module $backend: $case);)*
     };
-    (@case [$(#[$needs:meta])?] $module:ident $member:ty: $case:ident) => {
+    (@case [$(#[$needs:meta])?] $module:ident $backend:ty: $case:ident) => {
         #[test]
         $(#[$needs])?
         fn $case() {
             let name = concat!("pollers::isolated::", stringify!($module), "::", stringify!($case));
-            isolated(name, super::$case::<$member>);
+            isolated(name, super::$case::<$backend>);
         }
     };
 }
@@ -82,10 +82,10 @@ fn accepting_resumes_when_descriptors_are_free_again<P: SocketPoller>() {
     let (_, most) = process::descriptor_limit().unwrap();
     // Lower the limit before the poller accepts, because io_uring uses the limit at the time of the request.
     process::set_descriptor_limit(100, most).unwrap();
-    let (mut rig, at) = Rig::<KernelSockets<P>>::new();
-    rig.run_idle_iterations();
+    let (mut fixture, at) = Fixture::<KernelSockets<P>>::new();
+    fixture.run_idle_iterations();
     let mut peers: Vec<SocketPeer> = (0..WAITING)
-        .map(|_| rig.environment.connect(&at).unwrap())
+        .map(|_| fixture.environment.connect(&at).unwrap())
         .collect();
     let null = std::fs::File::open("/dev/null").unwrap();
     let mut hoard = Vec::new();
@@ -93,24 +93,28 @@ fn accepting_resumes_when_descriptors_are_free_again<P: SocketPoller>() {
         hoard.push(another);
     }
     hoard.truncate(hoard.len() - ROOM);
-    rig.until("accepting fails", |rig| !rig.refusals.is_empty());
-    let accepted = rig.order.len();
-    let refused = rig.refusals.len();
+    fixture.until("accepting fails", |fixture| !fixture.refusals.is_empty());
+    let accepted = fixture.order.len();
+    let refused = fixture.refusals.len();
     assert!(accepted < WAITING, "descriptors have run out");
-    assert_eq!(rig.refusals[0].errno, libc::EMFILE);
-    (0..ITERATIONS).for_each(|_| rig.tick(&mut |_, _, _| {}));
+    assert_eq!(fixture.refusals[0].errno, libc::EMFILE);
+    (0..ITERATIONS).for_each(|_| fixture.tick(&mut |_, _, _| {}));
     assert!(
-        rig.refusals.len() - refused < ITERATIONS / 10,
+        fixture.refusals.len() - refused < ITERATIONS / 10,
         "the listener rests in between"
     );
     // Connected clients are still served, and free a descriptor when they disconnect.
-    let first = rig.order[0];
-    rig.peer_sends(&mut peers[0], b"hello");
-    rig.until_received(first, b"hello");
-    rig.close(first, Close::Now);
-    rig.until("another is accepted", |rig| rig.order.len() > accepted);
+    let first = fixture.order[0];
+    fixture.peer_sends(&mut peers[0], b"hello");
+    fixture.until_received(first, b"hello");
+    fixture.close(first, Close::Now);
+    fixture.until("another is accepted", |fixture| {
+        fixture.order.len() > accepted
+    });
     drop(hoard);
-    rig.until("all clients are accepted", |rig| rig.order.len() == WAITING);
+    fixture.until("all clients are accepted", |fixture| {
+        fixture.order.len() == WAITING
+    });
 }
 
 fn thousands_of_clients_are_served_or_refused<P: SocketPoller>() {
@@ -119,7 +123,7 @@ fn thousands_of_clients_are_served_or_refused<P: SocketPoller>() {
     if process::raise_descriptor_limit(8000).unwrap() < 8000 {
         return;
     }
-    let (mut rig, at) = Rig::<KernelSockets<P>>::new();
+    let (mut fixture, at) = Fixture::<KernelSockets<P>>::new();
     let mut peers = Vec::new();
     while peers.len() < CLIENTS {
         // Move the descriptors of the clients up, so that the poller under test gets the low ones.
@@ -129,30 +133,30 @@ fn thousands_of_clients_are_served_or_refused<P: SocketPoller>() {
                 .with_high_descriptor(ABOVE)
         });
         peers.extend(batch);
-        (0..15).for_each(|_| rig.tick(&mut |_, _, _| {}));
+        (0..15).for_each(|_| fixture.tick(&mut |_, _, _| {}));
     }
     let is_limited = P::NAME == "select";
-    rig.until("all clients are accepted or refused", |rig| {
-        let settled = rig.order.len() == CLIENTS || !rig.refusals.is_empty();
-        settled && (!is_limited || rig.order.len() > 900)
+    fixture.until("all clients are accepted or refused", |fixture| {
+        let settled = fixture.order.len() == CLIENTS || !fixture.refusals.is_empty();
+        settled && (!is_limited || fixture.order.len() > 900)
     });
     if is_limited {
         assert!(
-            rig.order.len() < select::LIMIT,
+            fixture.order.len() < select::LIMIT,
             "descriptors beyond the set are refused"
         );
-        assert!(!rig.refusals.is_empty());
+        assert!(!fixture.refusals.is_empty());
     } else {
-        assert!(rig.refusals.is_empty());
+        assert!(fixture.refusals.is_empty());
     }
-    let served = rig.order.len();
+    let served = fixture.order.len();
     for peer in &mut peers {
         // Refused clients cannot send.
         peer.write(b"hello");
     }
     let mut got = vec![Vec::new(); CLIENTS];
-    rig.repeat_until("all accepted clients are answered", |rig| {
-        rig.echo();
+    fixture.repeat_until("all accepted clients are answered", |fixture| {
+        fixture.echo();
         for (peer, got) in peers.iter_mut().zip(&mut got) {
             if got.is_empty() {
                 peer.read(got);
@@ -165,10 +169,10 @@ fn thousands_of_clients_are_served_or_refused<P: SocketPoller>() {
 }
 
 fn a_forked_child_does_not_keep_connections_open<P: SocketPoller>() {
-    let (mut rig, at) = Rig::<KernelSockets<P>>::new();
-    let (mut peer, conn) = rig.client(&at);
-    let (mut other, other_id) = rig.client(&at);
-    rig.run_idle_iterations();
+    let (mut fixture, at) = Fixture::<KernelSockets<P>>::new();
+    let (mut peer, conn) = fixture.client(&at);
+    let (mut other, other_id) = fixture.client(&at);
+    fixture.run_idle_iterations();
     let child = match process::fork().unwrap() {
         Forked::Parent(child) => child,
         Forked::Child => {
@@ -177,26 +181,26 @@ fn a_forked_child_does_not_keep_connections_open<P: SocketPoller>() {
             process::exit_now(0)
         }
     };
-    rig.peer_sends(&mut peer, b"hello");
-    rig.until_received(conn, b"hello");
-    rig.close(conn, Close::Now);
-    assert_eq!(rig.until_closed(conn), Ok(()));
+    fixture.peer_sends(&mut peer, b"hello");
+    fixture.until_received(conn, b"hello");
+    fixture.close(conn, Close::Now);
+    assert_eq!(fixture.until_closed(conn), Ok(()));
     let mut got = Vec::new();
-    rig.until("the peer sees the end of the stream", |_| {
+    fixture.until("the peer sees the end of the stream", |_| {
         peer.read(&mut got) == ReadResult::End
     });
-    let (mut late, late_id) = rig.client(&at);
-    rig.peer_sends(&mut late, b"late");
-    rig.until_received(late_id, b"late");
-    rig.poller.unlisten(ListenerId::clients(0));
-    rig.until("the listener is closed", |_| {
+    let (mut late, late_id) = fixture.client(&at);
+    fixture.peer_sends(&mut late, b"late");
+    fixture.until_received(late_id, b"late");
+    fixture.poller.unlisten(ListenerId::clients(0));
+    fixture.until("the listener is closed", |_| {
         SocketPeer::connect(&at).is_none()
     });
-    rig.peer_sends(&mut other, b"still here");
-    rig.until_received(other_id, b"still here");
-    rig.run_idle_iterations();
+    fixture.peer_sends(&mut other, b"still here");
+    fixture.until_received(other_id, b"still here");
+    fixture.run_idle_iterations();
     process::kill(child, libc::SIGKILL).unwrap();
-    rig.until("the child has ended", |_| {
+    fixture.until("the child has ended", |_| {
         process::reap(child).unwrap().is_some()
     });
 }
@@ -204,39 +208,41 @@ fn a_forked_child_does_not_keep_connections_open<P: SocketPoller>() {
 fn unix_and_ipv6_clients_are_served<P: SocketPoller>() {
     let path = std::env::temp_dir().join(format!("dovetail-{}.sock", process::pid()));
     let path = path.to_str().unwrap();
-    let mut rig = Rig::<KernelSockets<P>>::bare();
+    let mut fixture = Fixture::<KernelSockets<P>>::bare();
     let listen_socket = socket::listen_unix(path, 0o700, 511).unwrap();
-    rig.poller
+    fixture
+        .poller
         .listen(ListenerId::clients(7), listen_socket)
         .unwrap();
     let mut places = vec![Endpoint::Unix(path.to_owned())];
     if let Ok(listen_socket) = socket::listen_tcp("[::1]:0".parse().unwrap(), 511) {
         use std::os::fd::AsFd;
         places.push(socket::local(listen_socket.as_fd()).unwrap());
-        rig.poller
+        fixture
+            .poller
             .listen(ListenerId::clients(8), listen_socket)
             .unwrap();
     }
     for (listener, at) in (7..).zip(&places) {
-        let (mut peer, conn) = rig.client(at);
-        let socket_info = rig.connections[&conn].socket_info.clone().unwrap();
+        let (mut peer, conn) = fixture.client(at);
+        let socket_info = fixture.connections[&conn].socket_info.clone().unwrap();
         assert_eq!(
-            rig.connections[&conn].listener,
+            fixture.connections[&conn].listener,
             Some(ListenerId::clients(listener))
         );
         assert_eq!(socket_info.local, *at);
-        rig.peer_sends(&mut peer, b"hello");
-        rig.until_received(conn, b"hello");
-        let sent = rig.fill_output(conn);
-        rig.close(conn, Close::Graceful);
+        fixture.peer_sends(&mut peer, b"hello");
+        fixture.until_received(conn, b"hello");
+        let sent = fixture.fill_output(conn);
+        fixture.close(conn, Close::Graceful);
         assert!(
-            rig.peer_receives_all(&mut peer) == sent,
+            fixture.peer_receives_all(&mut peer) == sent,
             "everything was sent before the end"
         );
-        assert_eq!(rig.until_closed(conn), Ok(()));
-        let out = rig.connect(at);
-        rig.until("the attempt succeeds", |rig| {
-            rig.connections[&out].connected == Some(Ok(()))
+        assert_eq!(fixture.until_closed(conn), Ok(()));
+        let out = fixture.connect(at);
+        fixture.until("the attempt succeeds", |fixture| {
+            fixture.connections[&out].connected == Some(Ok(()))
         });
     }
     std::fs::remove_file(path).unwrap();

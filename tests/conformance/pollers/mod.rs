@@ -4,7 +4,7 @@
 pub mod cases;
 #[doc(hidden)]
 pub mod environment;
-mod rig;
+mod fixture;
 
 #[cfg(test)]
 mod built_in;

@@ -5,7 +5,7 @@ use crate::pollers::encrypted::TlsSockets;
 use crate::pollers::environment::{
     Environment, KernelSockets, Peer, ReadResult, SocketPoller, ThreadedSockets,
 };
-use crate::pollers::rig::{ConnectionRecord, Rig, pattern};
+use crate::pollers::fixture::{ConnectionRecord, Fixture, pattern};
 use dovetail_backends::poller::epoll::Epoll;
 use dovetail_backends::poller::io_uring::{IoUring, MinimalUring};
 use dovetail_backends::poller::poll::Poll;
@@ -20,13 +20,13 @@ use std::sync::Arc;
 pub(crate) trait Switchable: Environment<P: SocketPoller> {}
 impl<S: Environment<P: SocketPoller>> Switchable for S {}
 
-impl<A: Switchable> Rig<A> {
+impl<A: Switchable> Fixture<A> {
     /// Moves all sockets to another poller.
-    fn switch<B: Switchable>(self) -> Rig<B> {
+    fn switch<B: Switchable>(self) -> Fixture<B> {
         let mut poller = B::P::open(16).unwrap();
         poller.adopt(self.poller.release()).unwrap();
         B::configure(&mut poller);
-        Rig {
+        Fixture {
             poller,
             environment: B::new(),
             connections: self.connections,
@@ -67,9 +67,9 @@ struct Peers<P> {
 type Client<P> = (P, ConnId);
 
 /// Creates a connection in every state. The last changes happen after the last iteration of the old poller.
-fn prepare<S: Switchable>() -> (Rig<S>, Peers<S::Peer>) {
-    let (mut rig, at) = Rig::<S>::new();
-    let mut next = || rig.client(&at);
+fn prepare<S: Switchable>() -> (Fixture<S>, Peers<S::Peer>) {
+    let (mut fixture, at) = Fixture::<S>::new();
+    let mut next = || fixture.client(&at);
     let idle = next();
     let mut talking = next();
     let mut paused = next();
@@ -80,34 +80,34 @@ fn prepare<S: Switchable>() -> (Rig<S>, Peers<S::Peer>) {
     let mut finished = next();
     let closed = next();
     let mut listening = next();
-    let waker = rig.poller.waker();
-    rig.lingers = true;
+    let waker = fixture.poller.waker();
+    fixture.lingers = true;
     listening.0.finish();
-    rig.until("a peer has finished", |rig| {
-        rig.connections[&listening.1].finished
+    fixture.until("a peer has finished", |fixture| {
+        fixture.connections[&listening.1].finished
     });
-    rig.pause(paused.1, Reading::Off);
-    rig.run_idle_iterations();
-    let mut sent = rig.fill_output(stalled.1);
-    let farewell = rig.fill_output(leaving.1);
-    rig.close(leaving.1, Close::Graceful);
+    fixture.pause(paused.1, Reading::Off);
+    fixture.run_idle_iterations();
+    let mut sent = fixture.fill_output(stalled.1);
+    let farewell = fixture.fill_output(leaving.1);
+    fixture.close(leaving.1, Close::Graceful);
     let little = pattern(1, 2000);
     let much = pattern(2, 3 << 20);
-    rig.poller.fill(small.1, Vec::new(), little.len());
-    rig.poller.fill(large.1, Vec::new(), much.len());
+    fixture.poller.fill(small.1, Vec::new(), little.len());
+    fixture.poller.fill(large.1, Vec::new(), much.len());
     small.0.write(&little[..500]);
     let mut written = large.0.write(&much[..1 << 16]);
-    rig.run_idle_iterations();
+    fixture.run_idle_iterations();
     // The old poller does not see what happens from here on.
     talking.0.write(b"while switching");
     paused.0.write(b"while paused");
     written += large.0.write(&much[written..]);
     finished.0.write(b"last words");
     finished.0.finish();
-    let out = rig.connect(&at);
+    let out = fixture.connect(&at);
     waker.wake();
-    rig.close(closed.1, Close::Now);
-    rig.send(stalled.1, b"more");
+    fixture.close(closed.1, Close::Now);
+    fixture.send(stalled.1, b"more");
     sent.extend_from_slice(b"more");
     let peers = Peers {
         at,
@@ -129,59 +129,61 @@ fn prepare<S: Switchable>() -> (Rig<S>, Peers<S::Peer>) {
         much,
         written,
     };
-    (rig, peers)
+    (fixture, peers)
 }
 
 /// Checks that all connections continue as if there had been no switch.
-fn check_after_switch<S: Switchable>(rig: &mut Rig<S>, peers: &mut Peers<S::Peer>) {
-    let woken = rig.woken;
-    rig.until("the wake is seen", |rig| rig.woken > woken);
-    rig.until_received(peers.talking.1, b"while switching");
-    assert!(rig.received(peers.paused.1).is_empty());
-    rig.pause(peers.paused.1, Reading::On);
-    rig.until_received(peers.paused.1, b"while paused");
-    let got = rig.peer_receives(&mut peers.stalled.0, peers.sent.len());
+fn check_after_switch<S: Switchable>(fixture: &mut Fixture<S>, peers: &mut Peers<S::Peer>) {
+    let woken = fixture.woken;
+    fixture.until("the wake is seen", |fixture| fixture.woken > woken);
+    fixture.until_received(peers.talking.1, b"while switching");
+    assert!(fixture.received(peers.paused.1).is_empty());
+    fixture.pause(peers.paused.1, Reading::On);
+    fixture.until_received(peers.paused.1, b"while paused");
+    let got = fixture.peer_receives(&mut peers.stalled.0, peers.sent.len());
     assert!(got == peers.sent, "the stalled reply is whole");
-    rig.until("it drains", |rig| {
-        rig.connections[&peers.stalled.1].drained == 1
+    fixture.until("it drains", |fixture| {
+        fixture.connections[&peers.stalled.1].drained == 1
     });
     assert!(
-        rig.peer_receives_all(&mut peers.leaving.0) == peers.farewell,
+        fixture.peer_receives_all(&mut peers.leaving.0) == peers.farewell,
         "the farewell is whole"
     );
-    assert_eq!(rig.until_closed(peers.leaving.1), Ok(()));
-    check_values_after_switch(rig, peers);
-    rig.until("the end of a stream is reported", |rig| {
-        rig.connections[&peers.finished.1].finished
+    assert_eq!(fixture.until_closed(peers.leaving.1), Ok(()));
+    check_values_after_switch(fixture, peers);
+    fixture.until("the end of a stream is reported", |fixture| {
+        fixture.connections[&peers.finished.1].finished
     });
-    assert_eq!(rig.received(peers.finished.1), b"last words");
+    assert_eq!(fixture.received(peers.finished.1), b"last words");
     for (peer, conn) in [&mut peers.finished, &mut peers.listening] {
-        assert_eq!(rig.closed(*conn), None);
-        rig.send(*conn, b"answer");
-        rig.close(*conn, Close::Graceful);
-        assert_eq!(rig.peer_receives_all(peer), b"answer");
-        rig.until_closed(*conn).unwrap();
+        assert_eq!(fixture.closed(*conn), None);
+        fixture.send(*conn, b"answer");
+        fixture.close(*conn, Close::Graceful);
+        assert_eq!(fixture.peer_receives_all(peer), b"answer");
+        fixture.until_closed(*conn).unwrap();
     }
-    rig.lingers = false;
-    rig.until_closed(peers.closed.1).unwrap();
-    assert_eq!(rig.peer_receives_all(&mut peers.closed.0), b"");
-    rig.until("the attempt succeeds", |rig| {
-        rig.connections[&peers.out].connected == Some(Ok(()))
+    fixture.lingers = false;
+    fixture.until_closed(peers.closed.1).unwrap();
+    assert_eq!(fixture.peer_receives_all(&mut peers.closed.0), b"");
+    fixture.until("the attempt succeeds", |fixture| {
+        fixture.connections[&peers.out].connected == Some(Ok(()))
     });
     peers.waker.wake();
-    let woken = rig.woken;
-    rig.until("the waker still works", |rig| rig.woken > woken);
-    rig.peer_sends(&mut peers.idle.0, b"still here");
-    rig.until_received(peers.idle.1, b"still here");
-    let before = rig.order.len();
-    let mut newcomer = rig.environment.connect(&peers.at).unwrap();
-    rig.until("a client is accepted", |rig| rig.order.len() > before);
-    let conn = *rig.order.last().unwrap();
-    rig.peer_sends(&mut newcomer, b"hello");
-    rig.until_received(conn, b"hello");
+    let woken = fixture.woken;
+    fixture.until("the waker still works", |fixture| fixture.woken > woken);
+    fixture.peer_sends(&mut peers.idle.0, b"still here");
+    fixture.until_received(peers.idle.1, b"still here");
+    let before = fixture.order.len();
+    let mut newcomer = fixture.environment.connect(&peers.at).unwrap();
+    fixture.until("a client is accepted", |fixture| {
+        fixture.order.len() > before
+    });
+    let conn = *fixture.order.last().unwrap();
+    fixture.peer_sends(&mut newcomer, b"hello");
+    fixture.until_received(conn, b"hello");
 }
 
-fn check_values_after_switch<S: Switchable>(rig: &mut Rig<S>, peers: &mut Peers<S::Peer>) {
+fn check_values_after_switch<S: Switchable>(fixture: &mut Fixture<S>, peers: &mut Peers<S::Peer>) {
     let Peers {
         small,
         large,
@@ -191,19 +193,19 @@ fn check_values_after_switch<S: Switchable>(rig: &mut Rig<S>, peers: &mut Peers<
         ..
     } = peers;
     small.0.write(&little[500..]);
-    rig.until("the small value is filled", |rig| {
-        !rig.connections[&small.1].filled.is_empty()
+    fixture.until("the small value is filled", |fixture| {
+        !fixture.connections[&small.1].filled.is_empty()
     });
     assert!(
-        rig.connections[&small.1].filled == [little.clone()],
+        fixture.connections[&small.1].filled == [little.clone()],
         "the small value is whole"
     );
-    rig.until("the large value is filled", |rig| {
+    fixture.until("the large value is filled", |fixture| {
         *written += large.0.write(&much[*written..]);
-        !rig.connections[&large.1].filled.is_empty()
+        !fixture.connections[&large.1].filled.is_empty()
     });
     assert!(
-        rig.connections[&large.1].filled == [much.clone()],
+        fixture.connections[&large.1].filled == [much.clone()],
         "the large value is whole"
     );
 }
@@ -214,8 +216,8 @@ where
     A: Switchable,
     B: Switchable<Peer = A::Peer>,
 {
-    let (rig, mut peers) = prepare::<A>();
-    check_after_switch(&mut rig.switch::<B>(), &mut peers);
+    let (fixture, mut peers) = prepare::<A>();
+    check_after_switch(&mut fixture.switch::<B>(), &mut peers);
 }
 
 /// Switches pollers again and again while clients send and receive.
@@ -224,19 +226,19 @@ where
     A: Switchable,
     B: Switchable<Peer = A::Peer>,
 {
-    let (mut rig, at) = Rig::<A>::new();
-    let mut clients: Vec<_> = (0..4).map(|_| rig.client(&at)).collect();
+    let (mut fixture, at) = Fixture::<A>::new();
+    let mut clients: Vec<_> = (0..4).map(|_| fixture.client(&at)).collect();
     let written = pattern(3, 2 << 20);
     let mut done = [0; 4];
     let mut got = vec![Vec::new(); 4];
     for _ in 0..10 {
-        step(&mut rig, &mut clients, &written, &mut done, &mut got);
-        let mut other = rig.switch::<B>();
+        step(&mut fixture, &mut clients, &written, &mut done, &mut got);
+        let mut other = fixture.switch::<B>();
         step(&mut other, &mut clients, &written, &mut done, &mut got);
-        rig = other.switch::<A>();
+        fixture = other.switch::<A>();
     }
-    rig.repeat_until("every echo is complete", |rig| {
-        step(rig, &mut clients, &written, &mut done, &mut got);
+    fixture.repeat_until("every echo is complete", |fixture| {
+        step(fixture, &mut clients, &written, &mut done, &mut got);
         got.iter().all(|got| got.len() == written.len())
     });
     assert!(
@@ -246,7 +248,7 @@ where
 }
 
 fn step<S: Switchable>(
-    rig: &mut Rig<S>,
+    fixture: &mut Fixture<S>,
     clients: &mut [Client<S::Peer>],
     written: &[u8],
     done: &mut [usize; 4],
@@ -256,7 +258,7 @@ fn step<S: Switchable>(
         done[at] += peer.write(&written[done[at]..written.len().min(done[at] + 150_000)]);
         while matches!(peer.read(&mut got[at]), ReadResult::Bytes(_)) {}
     }
-    rig.echo();
+    fixture.echo();
 }
 
 /// Switches pollers while clients send values of any length, also between the wait for events and the first of them.
@@ -266,48 +268,50 @@ where
     B: Switchable<Peer = A::Peer>,
 {
     for seed in 0..A::SOAK_SEEDS.min(B::SOAK_SEEDS) {
-        let (mut rig, at) = Rig::<A>::new();
-        let mut traffic = Traffic::new(&mut rig, &at, seed);
+        let (mut fixture, at) = Fixture::<A>::new();
+        let mut traffic = Traffic::new(&mut fixture, &at, seed);
         for _ in 0..10 {
-            speak_and_read(&mut rig, &mut traffic);
-            let mut other = rig.switch::<B>();
+            speak_and_read(&mut fixture, &mut traffic);
+            let mut other = fixture.switch::<B>();
             speak_and_read(&mut other, &mut traffic);
-            rig = other.switch::<A>();
+            fixture = other.switch::<A>();
         }
-        traffic.end(&mut rig);
+        traffic.end(&mut fixture);
     }
 }
 
-fn speak_and_read<S: Switchable>(rig: &mut Rig<S>, traffic: &mut Traffic<S::Peer>) {
+fn speak_and_read<S: Switchable>(fixture: &mut Fixture<S>, traffic: &mut Traffic<S::Peer>) {
     for _ in 0..4 {
         traffic.speak();
-        traffic.pause_some(rig);
-        traffic.tick(rig);
+        traffic.pause_some(fixture);
+        traffic.tick(fixture);
     }
     traffic.speak();
-    let patience = WaitOptions {
+    let max_wait = WaitOptions {
         timeout: Some(Micros::from_millis(1)),
         min_events: 0,
         max_delay: Micros(0),
     };
-    rig.poller.wait(patience).unwrap();
+    fixture.poller.wait(max_wait).unwrap();
 }
 
 /// A connection attempt that fails after the switch must give exactly one error.
 fn refused<A: Switchable, B: Switchable>() {
     let (listen_socket, at) = crate::pollers::environment::tcp_listen_socket("127.0.0.1:0");
     drop(listen_socket);
-    let mut rig = Rig::<A>::bare();
-    let Ok(out) = A::connect_from(&mut rig.poller, &at) else {
+    let mut fixture = Fixture::<A>::bare();
+    let Ok(out) = A::connect_from(&mut fixture.poller, &at) else {
         return;
     };
-    rig.connections.insert(out, ConnectionRecord::outgoing());
-    let mut rig = rig.switch::<B>();
-    rig.until("the attempt fails", |rig| {
-        rig.connections[&out].connected.is_some()
+    fixture
+        .connections
+        .insert(out, ConnectionRecord::outgoing());
+    let mut fixture = fixture.switch::<B>();
+    fixture.until("the attempt fails", |fixture| {
+        fixture.connections[&out].connected.is_some()
     });
-    assert!(rig.connections[&out].connected.unwrap().is_err());
-    rig.run_idle_iterations();
+    assert!(fixture.connections[&out].connected.unwrap().is_err());
+    fixture.run_idle_iterations();
 }
 
 macro_rules! pairs {
@@ -418,16 +422,16 @@ pairs! {
 
 mod simulated {
     use crate::pollers::environment::{Environment, SimulatedSockets};
-    use crate::pollers::rig::Rig;
+    use crate::pollers::fixture::Fixture;
     use dovetail_seam::poller::Poller;
 
     #[test]
     fn the_simulated_poller_can_be_replaced_by_itself() {
-        let (mut rig, at) = Rig::<SimulatedSockets>::new();
-        let (mut peer, conn) = rig.client(&at);
-        let sent = rig.fill_output(conn);
+        let (mut fixture, at) = Fixture::<SimulatedSockets>::new();
+        let (mut peer, conn) = fixture.client(&at);
+        let sent = fixture.fill_output(conn);
         peer.write(b"while switching");
-        let Rig {
+        let Fixture {
             poller,
             mut environment,
             connections,
@@ -437,11 +441,11 @@ mod simulated {
             lingers,
             gather,
             listeners,
-        } = rig;
+        } = fixture;
         let sockets = poller.release();
         let mut poller = environment.open();
         poller.adopt(sockets).unwrap();
-        let mut rig = Rig::<SimulatedSockets> {
+        let mut fixture = Fixture::<SimulatedSockets> {
             poller,
             environment,
             connections,
@@ -452,13 +456,13 @@ mod simulated {
             gather,
             listeners,
         };
-        rig.until_received(conn, b"while switching");
+        fixture.until_received(conn, b"while switching");
         assert!(
-            rig.peer_receives(&mut peer, sent.len()) == sent,
+            fixture.peer_receives(&mut peer, sent.len()) == sent,
             "the stalled reply is whole"
         );
         assert!(
-            rig.environment.connect(&at).is_some(),
+            fixture.environment.connect(&at).is_some(),
             "the listener is still there"
         );
     }

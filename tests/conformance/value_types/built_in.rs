@@ -1,7 +1,7 @@
 //! The value types of Dovetail: a sample of each type, and of each form in which it stores its values.
 
+use super::fixture::restore;
 use super::items::payload;
-use super::rig::restore;
 use super::{Sample, commands};
 use dovetail_seam::value_type::ModuleItem::{Double, Float, Signed, Text, Unsigned};
 use dovetail_seam::value_type::{ModuleId, ModuleItem, TypeName};
@@ -143,10 +143,10 @@ fn opaque() -> Sample {
             Double(last),
         ]
     };
-    let member = || Sample::new("Unknown-1", "", "TYPE k", "");
+    let backend = || Sample::new("Unknown-1", "", "TYPE k", "");
     Sample {
-        changes: member().restored(3, &items(2.0)).build,
-        ..member().restored(3, &items(1.0))
+        changes: backend().restored(3, &items(2.0)).build,
+        ..backend().restored(3, &items(1.0))
     }
 }
 
@@ -314,9 +314,9 @@ fn series() -> Sample {
 }
 
 fn uncompressed_series() -> Sample {
-    let mut member = series();
-    member.build[0].splice(2..2, words("ENCODING UNCOMPRESSED"));
-    member
+    let mut backend = series();
+    backend.build[0].splice(2..2, words("ENCODING UNCOMPRESSED"));
+    backend
 }
 
 fn long_series() -> Sample {

@@ -1,8 +1,8 @@
 //! The cases for values that are not damaged.
 
 use super::Sample;
+use super::fixture::{Fixture, KEY, restore};
 use super::items::Saved;
-use super::rig::{KEY, Rig, restore};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::rdb::Compression;
 use dovetail_dataset::rdb::dump::{PartialDump, dump, serialized_length};
@@ -20,7 +20,7 @@ const PART_BYTES_MAX: usize = 512 << 10;
 
 /// Asserts that two engines have equal values, which also stay equal when both get the same changes. Otherwise a replica
 /// that has loaded the value would drift away from its primary.
-fn assert_equal_from_now_on(sample: &Sample, one: &mut Rig, other: &mut Rig) {
+fn assert_equal_from_now_on(sample: &Sample, one: &mut Fixture, other: &mut Fixture) {
     other.check(KEY);
     assert_eq!(one.digest(KEY), other.digest(KEY));
     for command in sample
@@ -36,17 +36,17 @@ fn assert_equal_from_now_on(sample: &Sample, one: &mut Rig, other: &mut Rig) {
 }
 
 pub fn a_restored_value_equals_the_dumped_one(sample: &Sample) {
-    let mut rig = Rig::with(sample);
-    let mut other = Rig::empty(sample, 2);
-    other.must(&restore(rig.dump()));
-    assert_equal_from_now_on(sample, &mut rig, &mut other);
-    rig.must(&restore(other.dump()));
-    assert_eq!(rig.digest(KEY), other.digest(KEY), "the changed value");
+    let mut fixture = Fixture::with(sample);
+    let mut other = Fixture::empty(sample, 2);
+    other.must(&restore(fixture.dump()));
+    assert_equal_from_now_on(sample, &mut fixture, &mut other);
+    fixture.must(&restore(other.dump()));
+    assert_eq!(fixture.digest(KEY), other.digest(KEY), "the changed value");
 }
 
 pub fn saving_in_parts_equals_saving_at_once(sample: &Sample) {
-    let rig = Rig::with(sample);
-    let entry = rig.entry(KEY).unwrap();
+    let fixture = Fixture::with(sample);
+    let entry = fixture.entry(KEY).unwrap();
     let is_long = matches!(entry.body(), Body::Object(value) if value.is_long());
     assert_eq!(is_long, sample.is_long);
     let mut partial = PartialDump::new(Compression::Off);
@@ -106,78 +106,78 @@ impl CommandSink for Commands {
 }
 
 pub fn its_commands_rebuild_the_value(sample: &Sample) {
-    let mut rig = Rig::with(sample);
-    let mut other = Rig::empty(sample, 2);
+    let mut fixture = Fixture::with(sample);
+    let mut other = Fixture::empty(sample, 2);
     let mut commands = Commands::default();
     let mut from = Some(PartStart::BEGINNING);
     while let Some(start) = from {
-        from = commands_from(rig.entry(KEY).unwrap(), start, &mut commands);
+        from = commands_from(fixture.entry(KEY).unwrap(), start, &mut commands);
     }
     for command in &commands.0 {
         other.must(command);
     }
-    assert_equal_from_now_on(sample, &mut rig, &mut other);
+    assert_equal_from_now_on(sample, &mut fixture, &mut other);
 }
 
 pub fn a_copy_is_independent(sample: &Sample) {
-    let mut rig = Rig::with(sample);
-    let before = rig.digest(KEY);
-    let change = |rig: &mut Rig| {
+    let mut fixture = Fixture::with(sample);
+    let before = fixture.digest(KEY);
+    let change = |fixture: &mut Fixture| {
         sample
             .changes
             .iter()
-            .for_each(|command| drop(rig.must(command)));
-        rig.check(KEY);
-        rig.digest(KEY)
+            .for_each(|command| drop(fixture.must(command)));
+        fixture.check(KEY);
+        fixture.digest(KEY)
     };
-    rig.say("COPY k copy");
-    let after = change(&mut rig);
-    assert_eq!(rig.digest("copy"), before, "the original was changed");
-    rig.say("COPY copy k REPLACE");
+    fixture.say("COPY k copy");
+    let after = change(&mut fixture);
+    assert_eq!(fixture.digest("copy"), before, "the original was changed");
+    fixture.say("COPY copy k REPLACE");
     assert_eq!(
-        change(&mut rig),
+        change(&mut fixture),
         after,
         "a copy changes as the original does"
     );
-    assert_eq!(rig.digest("copy"), before, "a copy was changed");
-    rig.check("copy");
+    assert_eq!(fixture.digest("copy"), before, "a copy was changed");
+    fixture.check("copy");
 }
 
 pub fn each_change_changes_the_digest_and_no_read_does(sample: &Sample) {
-    let mut rig = Rig::with(sample);
-    let mut digest = rig.digest(KEY);
+    let mut fixture = Fixture::with(sample);
+    let mut digest = fixture.digest(KEY);
     sample
         .reads
         .iter()
-        .for_each(|command| drop(rig.must(command)));
-    assert_eq!(rig.digest(KEY), digest, "after the reads");
+        .for_each(|command| drop(fixture.must(command)));
+    assert_eq!(fixture.digest(KEY), digest, "after the reads");
     for command in &sample.changes {
-        rig.must(command);
-        rig.check(KEY);
-        let before = std::mem::replace(&mut digest, rig.digest(KEY));
+        fixture.must(command);
+        fixture.check(KEY);
+        let before = std::mem::replace(&mut digest, fixture.digest(KEY));
         assert_ne!(before, digest, "{}", shown(command));
     }
 }
 
 /// Compares the memory with the length of the saved value, which is a rough measure of its content.
 pub fn the_reported_memory_is_plausible(sample: &Sample) {
-    let mut rig = Rig::with(sample);
+    let mut fixture = Fixture::with(sample);
     for when in ["built", "restored"] {
-        let saved = serialized_length(rig.entry(KEY).unwrap(), Compression::Off);
-        let memory = rig.say("MEMORY USAGE k SAMPLES 0").integer().unwrap();
+        let saved = serialized_length(fixture.entry(KEY).unwrap(), Compression::Off);
+        let memory = fixture.say("MEMORY USAGE k SAMPLES 0").integer().unwrap();
         let plausible = saved / 8..=saved * 8 + 2048;
         assert!(
             plausible.contains(&memory.try_into().unwrap()),
             "{when}: {memory} bytes for {saved} saved ones"
         );
-        let payload = rig.dump();
-        rig.must(&restore(payload));
+        let payload = fixture.dump();
+        fixture.must(&restore(payload));
     }
 }
 
 pub fn draining_ends(sample: &Sample) {
-    let rig = Rig::with(sample);
-    let Body::Object(value) = rig.entry(KEY).unwrap().body() else {
+    let fixture = Fixture::with(sample);
+    let Body::Object(value) = fixture.entry(KEY).unwrap().body() else {
         return assert!(!sample.is_long, "a long value is not stored in its record");
     };
     for step in [1, 7, u32::MAX] {

@@ -1,8 +1,8 @@
 //! The case for payloads that are damaged and have a correct checksum, as an attacker would make them.
 
 use super::Sample;
+use super::fixture::{Fixture, KEY, restore};
 use super::items::{Saved, payload, with_checksum};
-use super::rig::{KEY, Rig, restore};
 use dovetail_dataset::rdb::Compression;
 use dovetail_dataset::rdb::dump::dump;
 use dovetail_dataset::value::{Kind, kind_of, module};
@@ -81,9 +81,9 @@ fn damage_items(items: &mut Vec<ModuleItem>, rng: &mut SmallRng) {
     }
 }
 
-/// A damaged payload of the value in `rig`. That of a module value has valid items, so that its type must find the damage.
-fn damaged_payload(rig: &Rig, rng: &mut SmallRng) -> Vec<u8> {
-    let entry = rig.entry(KEY).unwrap();
+/// A damaged payload of the value in `fixture`. That of a module value has valid items, so that its type must find the damage.
+fn damaged_payload(fixture: &Fixture, rng: &mut SmallRng) -> Vec<u8> {
+    let entry = fixture.entry(KEY).unwrap();
     if kind_of(entry) != Kind::Module {
         let mut bytes = dump(entry, Compression::Off);
         let footer = bytes.split_off(bytes.len() - 10);
@@ -101,15 +101,15 @@ fn damaged_payload(rig: &Rig, rng: &mut SmallRng) -> Vec<u8> {
     payload(id, &items)
 }
 
-/// Asserts that the value in `rig` is consistent, and that a snapshot with it could be loaded again.
-fn assert_sound(rig: &mut Rig) {
-    if rig.entry(KEY).is_some() {
-        rig.check(KEY);
-        let digest = rig.digest(KEY);
-        let payload = rig.dump();
-        rig.must(&restore(payload));
+/// Asserts that the value in `fixture` is consistent, and that a snapshot with it could be loaded again.
+fn assert_sound(fixture: &mut Fixture) {
+    if fixture.entry(KEY).is_some() {
+        fixture.check(KEY);
+        let digest = fixture.digest(KEY);
+        let payload = fixture.dump();
+        fixture.must(&restore(payload));
         assert_eq!(
-            rig.digest(KEY),
+            fixture.digest(KEY),
             digest,
             "saving and loading changes the value"
         );
@@ -117,25 +117,25 @@ fn assert_sound(rig: &mut Rig) {
 }
 
 pub fn a_damaged_payload_is_refused_or_gives_a_usable_value(sample: &Sample) {
-    let source = Rig::with(sample);
-    let mut rig = Rig::empty(sample, 2);
+    let source = Fixture::with(sample);
+    let mut fixture = Fixture::empty(sample, 2);
     // A damaged growth factor must not make the changes allocate much.
-    rig.say("CONFIG SET proto-max-bulk-len 4mb");
+    fixture.say("CONFIG SET proto-max-bulk-len 4mb");
     let rounds = if sample.is_long { 2 } else { 300 } * if is_long() { 10 } else { 1 };
     for seed in 0..rounds {
         let payload = damaged_payload(&source, &mut SmallRng::seed_from_u64(seed));
         let ended = catch_unwind(AssertUnwindSafe(|| {
-            if !rig.call(&restore(payload.clone())).is_error() {
-                assert_sound(&mut rig);
+            if !fixture.call(&restore(payload.clone())).is_error() {
+                assert_sound(&mut fixture);
                 for command in sample
                     .reads
                     .iter()
                     .chain(&sample.changes)
                     .chain(&sample.reads)
                 {
-                    rig.call(command);
+                    fixture.call(command);
                 }
-                assert_sound(&mut rig);
+                assert_sound(&mut fixture);
             }
         }));
         assert!(

@@ -42,7 +42,7 @@ impl Saved {
 
 impl ItemWriter for Saved {
     fn key(&self) -> &[u8] {
-        super::rig::KEY.as_bytes()
+        super::fixture::KEY.as_bytes()
     }
 
     fn any_item(&mut self, item: &ModuleItem) {

@@ -4,8 +4,8 @@
 pub mod cases;
 #[doc(hidden)]
 pub mod damage;
+mod fixture;
 mod items;
-mod rig;
 
 #[cfg(test)]
 mod built_in;

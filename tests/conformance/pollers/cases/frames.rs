@@ -1,7 +1,7 @@
 //! Streams of values, read as the engine reads requests: what has not arrived of a large value goes into a buffer of its own.
 
 use crate::pollers::environment::{Environment, Peer};
-use crate::pollers::rig::{Arrived, Rig, pattern};
+use crate::pollers::fixture::{Arrived, Fixture, pattern};
 use dovetail_base::ConnId;
 use dovetail_base::rng::Rng;
 use dovetail_seam::poller::{Endpoint, Poller, Reading};
@@ -72,12 +72,12 @@ pub(crate) struct Traffic<P> {
 
 impl<P: Peer> Traffic<P> {
     pub(crate) fn new<S: Environment<Peer = P>>(
-        rig: &mut Rig<S>,
+        fixture: &mut Fixture<S>,
         at: &Endpoint,
         seed: u64,
     ) -> Self {
         let join = |_| {
-            let (peer, conn) = rig.client(at);
+            let (peer, conn) = fixture.client(at);
             Client {
                 peer,
                 conn,
@@ -119,7 +119,7 @@ impl<P: Peer> Traffic<P> {
     }
 
     /// Stops or resumes reading from some connections, now and then.
-    pub(crate) fn pause_some<S: Environment<Peer = P>>(&mut self, rig: &mut Rig<S>) {
+    pub(crate) fn pause_some<S: Environment<Peer = P>>(&mut self, fixture: &mut Fixture<S>) {
         let at = self.below(8 * CLIENTS);
         if let Some(client) = self.clients.get_mut(at) {
             client.is_paused = !client.is_paused;
@@ -128,13 +128,13 @@ impl<P: Peer> Traffic<P> {
             } else {
                 Reading::On
             };
-            rig.pause(client.conn, reading);
+            fixture.pause(client.conn, reading);
         }
     }
 
     /// One iteration in which the machine reads.
-    pub(crate) fn tick<S: Environment<Peer = P>>(&mut self, rig: &mut Rig<S>) {
-        rig.tick(&mut |poller, conn, what| {
+    pub(crate) fn tick<S: Environment<Peer = P>>(&mut self, fixture: &mut Fixture<S>) {
+        fixture.tick(&mut |poller, conn, what| {
             let client = self.clients.iter_mut().find(|client| client.conn == conn);
             let client = client.expect("a client of this test");
             client.reader.take(poller, conn, what);
@@ -142,12 +142,12 @@ impl<P: Peer> Traffic<P> {
     }
 
     /// Waits until the machine has read everything, and compares.
-    pub(crate) fn end<S: Environment<Peer = P>>(&mut self, rig: &mut Rig<S>) {
+    pub(crate) fn end<S: Environment<Peer = P>>(&mut self, fixture: &mut Fixture<S>) {
         for client in &mut self.clients {
-            rig.pause(client.conn, Reading::On);
+            fixture.pause(client.conn, Reading::On);
         }
-        rig.repeat_until("everything is read", |rig| {
-            self.tick(rig);
+        fixture.repeat_until("everything is read", |fixture| {
+            self.tick(fixture);
             self.clients.iter_mut().all(|client| {
                 client.sent += client.peer.write(&client.stream[client.sent..]);
                 client.reader.read.len() == client.stream.len()
@@ -165,13 +165,13 @@ impl<P: Peer> Traffic<P> {
 
 pub fn values_of_any_length_keep_their_order<S: Environment>() {
     for seed in 0..S::SOAK_SEEDS {
-        let (mut rig, at) = Rig::<S>::new();
-        let mut traffic = Traffic::new(&mut rig, &at, seed);
+        let (mut fixture, at) = Fixture::<S>::new();
+        let mut traffic = Traffic::new(&mut fixture, &at, seed);
         for _ in 0..200 {
             traffic.speak();
-            traffic.pause_some(&mut rig);
-            traffic.tick(&mut rig);
+            traffic.pause_some(&mut fixture);
+            traffic.tick(&mut fixture);
         }
-        traffic.end(&mut rig);
+        traffic.end(&mut fixture);
     }
 }

@@ -1,13 +1,13 @@
 //! Pausing reads, and receiving into buffers of the engine.
 
 use crate::pollers::environment::{Environment, Peer};
-use crate::pollers::rig::{Arrived, Rig, pattern};
+use crate::pollers::fixture::{Arrived, Fixture, pattern};
 use dovetail_base::ConnId;
 use dovetail_seam::poller::{Close, Poller, Reading};
 
 pub fn pausing_reads_loses_no_bytes<S: Environment>() {
-    let (mut rig, at) = Rig::<S>::new();
-    let (mut peer, conn) = rig.client(&at);
+    let (mut fixture, at) = Fixture::<S>::new();
+    let (mut peer, conn) = fixture.client(&at);
     let written = pattern(5, 200_000);
     for (round, part) in written.chunks(10_000).enumerate() {
         let reading = if round % 2 == 0 {
@@ -15,57 +15,57 @@ pub fn pausing_reads_loses_no_bytes<S: Environment>() {
         } else {
             Reading::On
         };
-        rig.pause(conn, reading);
-        rig.peer_sends(&mut peer, part);
-        rig.tick(&mut |_, _, _| {});
-        rig.pause(conn, Reading::Off);
-        rig.pause(conn, reading);
+        fixture.pause(conn, reading);
+        fixture.peer_sends(&mut peer, part);
+        fixture.tick(&mut |_, _, _| {});
+        fixture.pause(conn, Reading::Off);
+        fixture.pause(conn, reading);
     }
-    rig.pause(conn, Reading::On);
-    rig.until_received(conn, &written);
+    fixture.pause(conn, Reading::On);
+    fixture.until_received(conn, &written);
 }
 
 pub fn a_paused_peer_cannot_send_without_limit<S: Environment>() {
-    let (mut rig, at) = Rig::<S>::new();
-    let (mut peer, conn) = rig.client(&at);
-    rig.pause(conn, Reading::Off);
-    rig.run_idle_iterations();
+    let (mut fixture, at) = Fixture::<S>::new();
+    let (mut peer, conn) = fixture.client(&at);
+    fixture.pause(conn, Reading::Off);
+    fixture.run_idle_iterations();
     let chunk = pattern(6, 1 << 16);
     let mut written = Vec::new();
     let mut refused = 0;
-    rig.until("the writer is held back", |_| {
+    fixture.until("the writer is held back", |_| {
         let taken = peer.write(&chunk);
         written.extend_from_slice(&chunk[..taken]);
         refused = if taken == 0 { refused + 1 } else { 0 };
         refused == 20
     });
     assert!(
-        rig.received(conn).is_empty(),
+        fixture.received(conn).is_empty(),
         "nothing is read while paused"
     );
-    rig.pause(conn, Reading::On);
-    rig.until_received(conn, &written);
+    fixture.pause(conn, Reading::On);
+    fixture.until_received(conn, &written);
 }
 
 pub fn a_paused_peer_that_disconnects_is_closed_after_its_bytes_were_read<S: Environment>() {
-    let (mut rig, at) = Rig::<S>::new();
-    let (mut peer, conn) = rig.client(&at);
-    rig.pause(conn, Reading::Off);
-    rig.run_idle_iterations();
-    rig.peer_sends(&mut peer, b"last words");
+    let (mut fixture, at) = Fixture::<S>::new();
+    let (mut peer, conn) = fixture.client(&at);
+    fixture.pause(conn, Reading::Off);
+    fixture.run_idle_iterations();
+    fixture.peer_sends(&mut peer, b"last words");
     peer.finish();
-    rig.run_idle_iterations();
-    rig.pause(conn, Reading::On);
-    rig.until_closed(conn).unwrap();
-    assert_eq!(rig.received(conn), b"last words");
+    fixture.run_idle_iterations();
+    fixture.pause(conn, Reading::On);
+    fixture.until_closed(conn).unwrap();
+    assert_eq!(fixture.received(conn), b"last words");
 }
 
 /// Asks the poller to receive the value after the first `head` bytes into a buffer, as the engine does.
-fn fill_behind<S: Environment>(rig: &mut Rig<S>, conn: ConnId, head: usize, wanted: usize) {
-    rig.repeat_until("the head has arrived", |rig| {
+fn fill_behind<S: Environment>(fixture: &mut Fixture<S>, conn: ConnId, head: usize, wanted: usize) {
+    fixture.repeat_until("the head has arrived", |fixture| {
         let mut is_begun = false;
-        let mut seen = rig.received(conn).len();
-        rig.tick(&mut |poller, from, what| {
+        let mut seen = fixture.received(conn).len();
+        fixture.tick(&mut |poller, from, what| {
             if let Arrived::Bytes(bytes) = what
                 && from == conn
                 && !is_begun
@@ -85,22 +85,22 @@ fn fill_behind<S: Environment>(rig: &mut Rig<S>, conn: ConnId, head: usize, want
 }
 
 fn fills<S: Environment>(len: usize) {
-    let (mut rig, at) = Rig::<S>::new();
-    let (mut peer, conn) = rig.client(&at);
+    let (mut fixture, at) = Fixture::<S>::new();
+    let (mut peer, conn) = fixture.client(&at);
     let written = pattern(7, len);
-    rig.peer_sends(&mut peer, b"*head");
-    fill_behind(&mut rig, conn, 5, len);
-    rig.peer_sends(&mut peer, &written);
-    rig.until("the value is filled", |rig| {
-        !rig.connections[&conn].filled.is_empty()
+    fixture.peer_sends(&mut peer, b"*head");
+    fill_behind(&mut fixture, conn, 5, len);
+    fixture.peer_sends(&mut peer, &written);
+    fixture.until("the value is filled", |fixture| {
+        !fixture.connections[&conn].filled.is_empty()
     });
     assert!(
-        rig.connections[&conn].filled == [written],
+        fixture.connections[&conn].filled == [written],
         "the value is what was sent"
     );
-    assert_eq!(rig.received(conn), b"*head");
-    rig.peer_sends(&mut peer, b"next");
-    rig.until_received(conn, b"*headnext");
+    assert_eq!(fixture.received(conn), b"*head");
+    fixture.peer_sends(&mut peer, b"next");
+    fixture.until_received(conn, b"*headnext");
 }
 
 pub fn a_small_value_is_received_into_a_given_buffer<S: Environment>() {
@@ -113,123 +113,123 @@ pub fn a_large_value_is_received_into_a_given_buffer<S: Environment>() {
 
 pub fn bytes_after_a_filled_value_arrive_after_it<S: Environment>() {
     for len in [3000, 70_000, 2 << 20] {
-        let (mut rig, at) = Rig::<S>::new();
-        let (mut peer, conn) = rig.client(&at);
+        let (mut fixture, at) = Fixture::<S>::new();
+        let (mut peer, conn) = fixture.client(&at);
         let value = pattern(8, len);
         // All bytes are sent before the poller gets the buffer: the head, the value, and further bytes.
         let mut all = b"*".to_vec();
         all.extend_from_slice(&value);
         all.extend_from_slice(b"and then");
         let mut written = peer.write(&all[..1]);
-        fill_behind(&mut rig, conn, 1, len);
-        rig.until("everything is said", |_| {
+        fill_behind(&mut fixture, conn, 1, len);
+        fixture.until("everything is said", |_| {
             written += peer.write(&all[written..]);
             written == all.len()
         });
-        rig.until_received(conn, b"*and then");
+        fixture.until_received(conn, b"*and then");
         assert!(
-            rig.connections[&conn].filled == [value],
+            fixture.connections[&conn].filled == [value],
             "the value is what was sent"
         );
     }
 }
 
 pub fn a_full_buffer_is_returned_at_once<S: Environment>() {
-    let (mut rig, at) = Rig::<S>::new();
-    let (mut peer, conn) = rig.client(&at);
-    rig.poller.fill(conn, b"whole".to_vec(), 5);
-    rig.until("the value is filled", |rig| {
-        !rig.connections[&conn].filled.is_empty()
+    let (mut fixture, at) = Fixture::<S>::new();
+    let (mut peer, conn) = fixture.client(&at);
+    fixture.poller.fill(conn, b"whole".to_vec(), 5);
+    fixture.until("the value is filled", |fixture| {
+        !fixture.connections[&conn].filled.is_empty()
     });
-    assert_eq!(rig.connections[&conn].filled, [b"whole"]);
-    rig.peer_sends(&mut peer, b"next");
-    rig.until_received(conn, b"next");
+    assert_eq!(fixture.connections[&conn].filled, [b"whole"]);
+    fixture.peer_sends(&mut peer, b"next");
+    fixture.until_received(conn, b"next");
 }
 
 pub fn values_are_filled_one_after_the_other<S: Environment>() {
-    let (mut rig, at) = Rig::<S>::new();
-    let (mut peer, conn) = rig.client(&at);
+    let (mut fixture, at) = Fixture::<S>::new();
+    let (mut peer, conn) = fixture.client(&at);
     let values: Vec<Vec<u8>> = (0..6).map(|seed| pattern(seed, 50_000 << seed)).collect();
     let mut written = values.concat();
     written.extend_from_slice(b"end");
     let mut at = 0;
     let mut next = 1;
-    rig.poller.fill(conn, Vec::new(), values[0].len());
-    rig.repeat_until("the values are filled", |rig| {
+    fixture.poller.fill(conn, Vec::new(), values[0].len());
+    fixture.repeat_until("the values are filled", |fixture| {
         at += peer.write(&written[at..]);
-        rig.tick(&mut |poller, conn, seen| {
+        fixture.tick(&mut |poller, conn, seen| {
             if matches!(seen, Arrived::Filled(_)) && next < values.len() {
                 poller.fill(conn, Vec::new(), values[next].len());
                 next += 1;
             }
         });
-        rig.connections[&conn].filled.len() == values.len()
+        fixture.connections[&conn].filled.len() == values.len()
     });
     assert!(
-        rig.connections[&conn].filled == values,
+        fixture.connections[&conn].filled == values,
         "values keep their order"
     );
-    rig.until("everything is said", |_| {
+    fixture.until("everything is said", |_| {
         at += peer.write(&written[at..]);
         at == written.len()
     });
-    rig.until_received(conn, b"end");
+    fixture.until_received(conn, b"end");
 }
 
 pub fn pausing_within_values_loses_no_bytes<S: Environment>() {
-    let (mut rig, at) = Rig::<S>::new();
-    let (mut peer, conn) = rig.client(&at);
+    let (mut fixture, at) = Fixture::<S>::new();
+    let (mut peer, conn) = fixture.client(&at);
     for seed in 0..4 {
         let value = pattern(seed, 400_000);
-        rig.peer_sends(&mut peer, b"*");
-        fill_behind(&mut rig, conn, seed as usize + 1, value.len());
+        fixture.peer_sends(&mut peer, b"*");
+        fill_behind(&mut fixture, conn, seed as usize + 1, value.len());
         for (round, part) in value.chunks(30_000).enumerate() {
             let reading = if round % 2 == 0 {
                 Reading::Off
             } else {
                 Reading::On
             };
-            rig.pause(conn, reading);
-            rig.peer_sends(&mut peer, part);
+            fixture.pause(conn, reading);
+            fixture.peer_sends(&mut peer, part);
             for _ in 0..3 {
-                rig.tick(&mut |_, _, _| {});
+                fixture.tick(&mut |_, _, _| {});
             }
         }
-        rig.pause(conn, Reading::On);
-        rig.until("the value is filled", |rig| {
-            rig.connections[&conn].filled.len() == seed as usize + 1
+        fixture.pause(conn, Reading::On);
+        fixture.until("the value is filled", |fixture| {
+            fixture.connections[&conn].filled.len() == seed as usize + 1
         });
         assert!(
-            rig.connections[&conn].filled.last() == Some(&value),
+            fixture.connections[&conn].filled.last() == Some(&value),
             "the value is what was sent"
         );
     }
-    assert_eq!(rig.received(conn), b"****");
+    assert_eq!(fixture.received(conn), b"****");
 }
 
 pub fn a_peer_that_disconnects_within_a_value_is_closed<S: Environment>() {
     for len in [1000, 1 << 20] {
-        let (mut rig, at) = Rig::<S>::new();
-        let (mut peer, conn) = rig.client(&at);
-        rig.poller.fill(conn, Vec::new(), len);
-        rig.peer_sends(&mut peer, b"only this");
+        let (mut fixture, at) = Fixture::<S>::new();
+        let (mut peer, conn) = fixture.client(&at);
+        fixture.poller.fill(conn, Vec::new(), len);
+        fixture.peer_sends(&mut peer, b"only this");
         peer.finish();
-        rig.until_closed(conn).unwrap();
-        assert!(rig.connections[&conn].filled.is_empty());
+        fixture.until_closed(conn).unwrap();
+        assert!(fixture.connections[&conn].filled.is_empty());
     }
 }
 
 pub fn a_connection_can_be_closed_within_a_value<S: Environment>() {
     for how in [Close::Now, Close::Graceful] {
         for len in [1000, 1 << 20] {
-            let (mut rig, at) = Rig::<S>::new();
-            let (mut peer, conn) = rig.client(&at);
-            rig.poller.fill(conn, Vec::new(), len);
-            rig.peer_sends(&mut peer, b"only this");
-            rig.run_idle_iterations();
-            rig.close(conn, how);
-            rig.until_closed(conn).unwrap();
-            rig.peer_receives_all(&mut peer);
+            let (mut fixture, at) = Fixture::<S>::new();
+            let (mut peer, conn) = fixture.client(&at);
+            fixture.poller.fill(conn, Vec::new(), len);
+            fixture.peer_sends(&mut peer, b"only this");
+            fixture.run_idle_iterations();
+            fixture.close(conn, how);
+            fixture.until_closed(conn).unwrap();
+            fixture.peer_receives_all(&mut peer);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Random traffic from a seed: all bytes must arrive, and come back.
 
 use crate::pollers::environment::{Environment, Peer, ReadResult};
-use crate::pollers::rig::{Rig, pattern};
+use crate::pollers::fixture::{Fixture, pattern};
 use dovetail_base::ConnId;
 use dovetail_base::rng::Rng;
 use dovetail_seam::poller::{Close, Endpoint, Reading};
@@ -25,7 +25,7 @@ fn pick(rng: &mut Rng, below: usize) -> usize {
 
 /// One random action of a client or of the server. Clients send parts of `text`.
 fn act<S: Environment>(
-    rig: &mut Rig<S>,
+    fixture: &mut Fixture<S>,
     rng: &mut Rng,
     clients: &mut Vec<Client<S::Peer>>,
     text: &[u8],
@@ -47,14 +47,14 @@ fn act<S: Environment>(
             } else {
                 Reading::On
             };
-            rig.pause(client.conn, reading);
+            fixture.pause(client.conn, reading);
         }
         how => {
             let client = clients.swap_remove(at);
             match how {
                 96 => client.peer.reset(),
-                97 => rig.close(client.conn, Close::Now),
-                98 => rig.close(client.conn, Close::Graceful),
+                97 => fixture.close(client.conn, Close::Now),
+                98 => fixture.close(client.conn, Close::Graceful),
                 _ => drop(client),
             }
         }
@@ -62,27 +62,27 @@ fn act<S: Environment>(
 }
 
 fn traffic<S: Environment>(seed: u64) {
-    let (mut rig, at) = Rig::<S>::new();
+    let (mut fixture, at) = Fixture::<S>::new();
     let mut rng = Rng::new(seed);
     let text = pattern(rng.bits().to_le_bytes()[0], 1 << 18);
     let mut clients: Vec<Client<S::Peer>> = Vec::new();
     for _ in 0..ITERATIONS {
         if clients.len() < CLIENTS && rng.below(4) == 0 || clients.is_empty() {
-            clients.push(join(&mut rig, &at));
+            clients.push(join(&mut fixture, &at));
         }
         for _ in 0..8 {
             if !clients.is_empty() {
-                act(&mut rig, &mut rng, &mut clients, &text);
+                act(&mut fixture, &mut rng, &mut clients, &text);
             }
         }
-        rig.gather = u32::try_from(rng.below(3)).unwrap() * 8;
-        rig.echo();
+        fixture.gather = u32::try_from(rng.below(3)).unwrap() * 8;
+        fixture.echo();
     }
     for client in &mut clients {
-        rig.pause(client.conn, Reading::On);
+        fixture.pause(client.conn, Reading::On);
     }
-    rig.repeat_until("every echo has come back", |rig| {
-        rig.echo();
+    fixture.repeat_until("every echo has come back", |fixture| {
+        fixture.echo();
         clients.iter_mut().all(|client| {
             while matches!(client.peer.read(&mut client.got), ReadResult::Bytes(_)) {}
             client.got.len() == client.written.len()
@@ -94,20 +94,20 @@ fn traffic<S: Environment>(seed: u64) {
             "seed {seed}: the echo is what was said"
         );
         assert!(
-            rig.received(client.conn) == client.written,
+            fixture.received(client.conn) == client.written,
             "seed {seed}: what arrived was said"
         );
     }
 }
 
-fn join<S: Environment>(rig: &mut Rig<S>, at: &Endpoint) -> Client<S::Peer> {
-    let before = rig.order.len();
-    let peer = rig.environment.connect(at).unwrap();
-    rig.repeat_until("a client is accepted", |rig| {
-        rig.echo();
-        rig.order.len() > before
+fn join<S: Environment>(fixture: &mut Fixture<S>, at: &Endpoint) -> Client<S::Peer> {
+    let before = fixture.order.len();
+    let peer = fixture.environment.connect(at).unwrap();
+    fixture.repeat_until("a client is accepted", |fixture| {
+        fixture.echo();
+        fixture.order.len() > before
     });
-    let conn = rig.order[before];
+    let conn = fixture.order[before];
     Client {
         peer,
         conn,

@@ -1,6 +1,6 @@
 //! An index beside a model of its documents; both get the same random changes.
 
-use super::model::{DIMENSION, Dice, Owned};
+use super::model::{DIMENSION, OwnedValue, Random};
 use dovetail_base::rng::Rng;
 use dovetail_seam::index::{
     Component, Condition, DocId, DocSet, FieldIndex, IndexType, Metric, Progress, Resume, Settings,
@@ -11,18 +11,18 @@ use std::collections::BTreeMap;
 /// The number of documents that may exist.
 pub(super) const DOCS: u32 = 4000;
 
-pub(super) struct Rig {
-    pub(super) member: &'static IndexType,
+pub(super) struct Fixture {
+    pub(super) backend: &'static IndexType,
     pub(super) index: Box<dyn FieldIndex>,
-    pub(super) docs: BTreeMap<DocId, Vec<Owned>>,
-    pub(super) dice: Dice,
+    pub(super) docs: BTreeMap<DocId, Vec<OwnedValue>>,
+    pub(super) random: Random,
     /// The documents that have changed since the last search began.
     pub(super) changed: DocSet,
 }
 
-impl Rig {
+impl Fixture {
     /// An empty index. `seed` is given to the index; the changes are always the same.
-    pub(super) fn new(member: &'static IndexType, seed: u64) -> Self {
+    pub(super) fn new(backend: &'static IndexType, seed: u64) -> Self {
         let vector = Some(VectorSettings {
             component: Component::Float32,
             dimension: DIMENSION,
@@ -33,38 +33,38 @@ impl Rig {
             epsilon: 0.01,
         });
         Self {
-            member,
-            index: (member.open)(&Settings {
+            backend,
+            index: (backend.open)(&Settings {
                 seed,
                 is_spherical: false,
                 vector,
             }),
             docs: BTreeMap::new(),
-            dice: Dice(Rng::new(41)),
+            random: Random(Rng::new(41)),
             changed: DocSet::new(),
         }
     }
 
     /// An index that has got so many changes.
-    pub(super) fn after(member: &'static IndexType, changes: u32) -> Self {
-        let mut rig = Self::new(member, 0);
+    pub(super) fn after(backend: &'static IndexType, changes: u32) -> Self {
+        let mut fixture = Self::new(backend, 0);
         for _ in 0..changes {
-            rig.change(10);
+            fixture.change(10);
         }
-        rig
+        fixture
     }
 
     /// The number of a document that may not exist. Some are far apart, as if few documents had the field.
     pub(super) fn any_doc(&mut self) -> DocId {
-        match self.dice.below(DOCS) {
+        match self.random.below(DOCS) {
             doc if doc % 8 == 0 => doc * 64,
             doc => doc,
         }
     }
 
-    pub(super) fn put(&mut self, doc: DocId, owned: Vec<Owned>) {
-        let values: Vec<_> = owned.iter().map(Owned::value).collect();
-        if self.docs.contains_key(&doc) || self.dice.below(2) == 0 {
+    pub(super) fn put(&mut self, doc: DocId, owned: Vec<OwnedValue>) {
+        let values: Vec<_> = owned.iter().map(OwnedValue::value).collect();
+        if self.docs.contains_key(&doc) || self.random.below(2) == 0 {
             self.index.replace(doc, &values);
         } else {
             self.index.insert(doc, &values);
@@ -75,27 +75,28 @@ impl Rig {
     /// Changes a document, or removes it in so many of 100 cases. Sometimes the index may then work.
     pub(super) fn change(&mut self, removals: u32) -> DocId {
         let doc = self.any_doc();
-        if self.dice.below(100) < removals {
+        if self.random.below(100) < removals {
             self.index.remove(doc);
             self.docs.remove(&doc);
         } else {
-            let new = self.dice.values(self.member.kind);
-            let values = match (self.docs.get(&doc), self.dice.below(4)) {
+            let new = self.random.values(self.backend.kind);
+            let values = match (self.docs.get(&doc), self.random.below(4)) {
                 (Some(old), 0) => old.clone(),
                 (Some(old), 1) if old.len() > 1 => old[1..].to_vec(),
                 _ => new,
             };
             self.put(doc, values);
         }
-        if self.index.has_work() && self.dice.below(8) == 0 {
-            self.index.work(&mut Steps(self.dice.pick(&[1, 1, 30_000])));
+        if self.index.has_work() && self.random.below(8) == 0 {
+            self.index
+                .work(&mut Steps(self.random.pick(&[1, 1, 30_000])));
         }
         self.changed.insert(doc);
         doc
     }
 
     pub(super) fn condition(&mut self) -> Condition {
-        self.dice.condition(self.member.kind)
+        self.random.condition(self.backend.kind)
     }
 
     pub(super) fn meets(&self, doc: DocId, condition: &Condition) -> bool {
@@ -105,7 +106,7 @@ impl Rig {
 
     /// The documents of the model that meet `condition`.
     pub(super) fn expected(&self, condition: &Condition) -> DocSet {
-        let meets = |values: &[Owned]| values.iter().any(|value| value.meets(condition));
+        let meets = |values: &[OwnedValue]| values.iter().any(|value| value.meets(condition));
         let docs = self.docs.iter().filter(|(_, values)| meets(values));
         docs.map(|(&doc, _)| doc).collect()
     }
@@ -117,7 +118,7 @@ impl Rig {
         mut call: impl FnMut(&dyn FieldIndex, &mut Resume, &mut Steps) -> Progress,
     ) {
         let mut from = None;
-        let steps = Steps(self.dice.pick(&[0, 1, 30, 1000, u64::MAX]));
+        let steps = Steps(self.random.pick(&[0, 1, 30, 1000, u64::MAX]));
         self.changed.clear();
         for _ in 0..1_000_000 {
             if call(&*self.index, &mut from, &mut { steps }) == Progress::Done {
@@ -147,9 +148,9 @@ pub(super) struct Recall {
 }
 
 impl Recall {
-    pub(super) fn count(&mut self, member: &IndexType, found: u64, expected: u64) {
+    pub(super) fn count(&mut self, backend: &IndexType, found: u64, expected: u64) {
         assert!(
-            found == expected || !member.is_exact,
+            found == expected || !backend.is_exact,
             "{found} of {expected} are found"
         );
         self.found += found;

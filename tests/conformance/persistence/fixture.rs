@@ -1,4 +1,4 @@
-//! A persistence member on a disk, its dataset, and the steps that several cases need.
+//! A persistence backend on a disk, its dataset, and the steps that several cases need.
 
 use super::{SimulatedFolder, TestFolder};
 use dovetail_aof::names::BaseFormat;
@@ -51,24 +51,24 @@ pub(super) enum Integrity {
     Damaged,
 }
 
-pub(super) struct Rig<P: TestFolder> {
+pub(super) struct Fixture<P: TestFolder> {
     pub(super) test_folder: P,
     pub(super) entry: PersistenceEntry,
     pub(super) disk: SharedDisk,
-    pub(super) member: Box<dyn Persistence>,
+    pub(super) backend: Box<dyn Persistence>,
     pub(super) settings: Settings,
     pub(super) now: Now,
     /// The dataset, and the offset in the change stream after each number, from 0 on.
     pub(super) number: u64,
     ends: Vec<u64>,
-    /// The latest offsets that the member has reported.
+    /// The latest offsets that the backend has reported.
     pub(super) released: u64,
     pub(super) durable: u64,
-    /// Whether the member has an open log.
+    /// Whether the backend has an open log.
     has_begun: bool,
 }
 
-impl<P: TestFolder> Rig<P> {
+impl<P: TestFolder> Fixture<P> {
     pub(super) fn new(entry: PersistenceEntry, name: &str) -> Self {
         let mut test_folder = P::new(&format!("{name}-{}", entry.name));
         let settings = Settings {
@@ -91,7 +91,7 @@ impl<P: TestFolder> Rig<P> {
         };
         let disk = test_folder.disk();
         Self {
-            member: (entry.open)(disk.clone(), &settings),
+            backend: (entry.open)(disk.clone(), &settings),
             test_folder,
             entry,
             disk,
@@ -110,7 +110,7 @@ impl<P: TestFolder> Rig<P> {
 
     pub(super) fn apply(&mut self, change: impl FnOnce(&mut Settings)) {
         change(&mut self.settings);
-        self.member.apply(&self.settings);
+        self.backend.apply(&self.settings);
         self.finish_jobs();
     }
 
@@ -131,24 +131,24 @@ impl<P: TestFolder> Rig<P> {
     /// Continues as a new process that has not read the files yet.
     pub(super) fn reopen(&mut self) {
         self.disk = self.test_folder.disk();
-        self.member = (self.entry.open)(self.disk.clone(), &self.settings);
+        self.backend = (self.entry.open)(self.disk.clone(), &self.settings);
         self.has_begun = false;
     }
 
     /// Loads the stored files, truncates a torn end, and begins to log.
     pub(super) fn start(&mut self, integrity: Integrity) -> PersistResult<StoredFiles> {
-        let stored = self.member.find_files()?;
+        let stored = self.backend.find_files()?;
         let found = self.read(&stored.files, integrity);
         if let (Some(last), Some(cut)) = (stored.files.last(), found.cut) {
-            self.member.truncate_file(last, cut)?;
+            self.backend.truncate_file(last, cut)?;
         }
         self.begin_feed(found.number);
-        self.member.begin(
+        self.backend.begin(
             FEED_BEGIN,
             LogStart::Loaded(found.end),
             &empty_snapshot(self.now),
         )?;
-        self.has_begun = self.member.keeps_log();
+        self.has_begun = self.backend.keeps_log();
         Ok(stored)
     }
 
@@ -164,9 +164,9 @@ impl<P: TestFolder> Rig<P> {
     pub(super) fn start_live(&mut self, number: u64) -> PersistResult<()> {
         self.begin_feed(number);
         let begun = self
-            .member
+            .backend
             .begin(FEED_BEGIN, LogStart::Live, &empty_snapshot(self.now));
-        self.has_begun = begun.is_ok() && self.member.keeps_log();
+        self.has_begun = begun.is_ok() && self.backend.keeps_log();
         begun
     }
 
@@ -194,7 +194,7 @@ impl<P: TestFolder> Rig<P> {
             end += (records.len() - from) as u64;
             self.ends.push(end);
         }
-        self.member.append(self.now, &records, end);
+        self.backend.append(self.now, &records, end);
         self.finish_jobs();
     }
 
@@ -202,14 +202,14 @@ impl<P: TestFolder> Rig<P> {
     fn finish_jobs(&mut self) {
         if P::HAS_THREADS && self.has_begun {
             // A running log completes its files before it names them. Only that matters here.
-            drop(self.member.find_files());
+            drop(self.backend.find_files());
         }
     }
 
-    /// Asks the member for its progress and checks the invariants.
+    /// Asks the backend for its progress and checks the invariants.
     pub(super) fn advance(&mut self) -> Progress {
-        let progress = self.member.advance(self.now);
-        if self.member.keeps_log() {
+        let progress = self.backend.advance(self.now);
+        if self.backend.keeps_log() {
             let end = *self.ends.last().unwrap();
             assert!(
                 progress.released >= self.released,
@@ -263,20 +263,20 @@ impl<P: TestFolder> Rig<P> {
 
     /// Begins a save.
     pub(super) fn begin_save(&mut self, purpose: SaveKind) -> PersistResult<Save> {
-        let save = self.member.begin_save(self.now, purpose);
+        let save = self.backend.begin_save(self.now, purpose);
         self.finish_jobs();
         save
     }
 
     /// Ends a save whose file is useless.
     pub(super) fn abort_save(&mut self, save: Save) {
-        self.member.abort_save(self.now, save);
+        self.backend.abort_save(self.now, save);
         self.finish_jobs();
     }
 
-    /// Ends a save, and waits until the member has taken over its file.
+    /// Ends a save, and waits until the backend has taken over its file.
     pub(super) fn finish_save(&mut self, save: Save) -> PersistResult<()> {
-        let mut taken_over = self.member.finish_save(self.now, save);
+        let mut taken_over = self.backend.finish_save(self.now, save);
         let end = Instant::now() + TIMEOUT;
         loop {
             match taken_over {
@@ -284,7 +284,7 @@ impl<P: TestFolder> Rig<P> {
                 Poll::Pending => assert!(Instant::now() < end, "the save does not end"),
             }
             self.test_folder.advance_background();
-            taken_over = self.member.poll_save();
+            taken_over = self.backend.poll_save();
         }
     }
 
@@ -338,7 +338,7 @@ impl<P: TestFolder> Rig<P> {
         String::from_utf8(self.contents(&path)).unwrap()
     }
 
-    /// The name of base number `seq` as this member writes it.
+    /// The name of base number `seq` as this backend writes it.
     pub(super) fn base(&self, seq: u64) -> String {
         let suffix = match self.settings.base_format {
             Format::Rdb => "rdb",
@@ -390,7 +390,7 @@ impl<P: TestFolder> Rig<P> {
     }
 }
 
-impl Rig<SimulatedFolder> {
+impl Fixture<SimulatedFolder> {
     pub(super) fn sim(&self) -> &SimDisk {
         &self.test_folder.0
     }
@@ -487,7 +487,7 @@ pub(super) fn whole(format: Format, number: u64) -> Vec<u8> {
     }
 }
 
-/// The number that [`whole`] has written to a snapshot; 0 for an empty one made by the member.
+/// The number that [`whole`] has written to a snapshot; 0 for an empty one made by the backend.
 fn snapshot_number(bytes: &[u8]) -> u64 {
     let text = String::from_utf8_lossy(bytes);
     let Some((_, rest)) = text.split_once('<') else {

@@ -20,9 +20,9 @@ const NOW: Now = Now {
 };
 
 /// An engine with the modules of a sample.
-pub(super) struct Rig(Embedded);
+pub(super) struct Fixture(Embedded);
 
-impl Rig {
+impl Fixture {
     /// An engine without keys. Engines with different seeds have different hash tables and random numbers.
     pub(super) fn empty(sample: &Sample, seed: u64) -> Self {
         let mut parts = dovetail_engine::options(seed);
@@ -33,13 +33,13 @@ impl Rig {
 
     /// An engine with the value of `sample` at [`KEY`].
     pub(super) fn with(sample: &Sample) -> Self {
-        let mut rig = Self::empty(sample, 1);
+        let mut fixture = Self::empty(sample, 1);
         for command in &sample.build {
-            rig.must(command);
+            fixture.must(command);
         }
-        assert_eq!(rig.say("TYPE k").text(), sample.type_name);
-        rig.check(KEY);
-        rig
+        assert_eq!(fixture.say("TYPE k").text(), sample.type_name);
+        fixture.check(KEY);
+        fixture
     }
 
     /// Runs a command, which may fail.

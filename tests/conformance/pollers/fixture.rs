@@ -50,7 +50,7 @@ impl ConnectionRecord {
 }
 
 /// A poller, its environment, and everything that has happened.
-pub(crate) struct Rig<S: Environment> {
+pub(crate) struct Fixture<S: Environment> {
     /// The poller under test.
     pub(crate) poller: S::P,
     /// Its environment.
@@ -71,15 +71,15 @@ pub(crate) struct Rig<S: Environment> {
     pub(crate) listeners: u32,
 }
 
-impl<S: Environment> Rig<S> {
-    /// A rig with one listener.
+impl<S: Environment> Fixture<S> {
+    /// A fixture with one listener.
     pub(crate) fn new() -> (Self, Endpoint) {
-        let mut rig = Self::bare();
-        let (_, at) = rig.listen();
-        (rig, at)
+        let mut fixture = Self::bare();
+        let (_, at) = fixture.listen();
+        (fixture, at)
     }
 
-    /// A rig without a listener.
+    /// A fixture without a listener.
     pub(crate) fn bare() -> Self {
         let mut environment = S::new();
         let poller = environment.open();
@@ -112,7 +112,9 @@ impl<S: Environment> Rig<S> {
             .environment
             .connect(at)
             .expect("a listener that listens");
-        self.until("a client is accepted", |rig| rig.order.len() > before);
+        self.until("a client is accepted", |fixture| {
+            fixture.order.len() > before
+        });
         (peer, self.order[before])
     }
 
@@ -120,36 +122,40 @@ impl<S: Environment> Rig<S> {
     /// use the poller at once.
     pub(crate) fn tick(&mut self, each: &mut dyn FnMut(&mut S::P, ConnId, Arrived<'_>)) {
         let sleep = Some(Micros::from_millis(1));
-        let patience = WaitOptions {
+        let max_wait = WaitOptions {
             timeout: sleep,
             min_events: self.gather,
             max_delay: Micros(200),
         };
-        self.poller.wait(patience).unwrap();
+        self.poller.wait(max_wait).unwrap();
         let mut received = Vec::new();
         while let Some(event) = self.poller.next() {
             let conn = note(&mut self.connections, &mut self.order, event, &mut received);
             match conn {
-                Noted::Received(conn) => each(&mut self.poller, conn, Arrived::Bytes(&received)),
-                Noted::Filled(conn) => {
+                RecordedEvent::Received(conn) => {
+                    each(&mut self.poller, conn, Arrived::Bytes(&received))
+                }
+                RecordedEvent::Filled(conn) => {
                     let value = self.connections[&conn].filled.last();
                     let value = value.expect("it was noted");
                     each(&mut self.poller, conn, Arrived::Filled(value));
                 }
-                Noted::Finished(conn) if !self.lingers => self.poller.close(conn, Close::Graceful),
-                Noted::Woken => self.woken += 1,
-                Noted::Refused(fault) => self.refusals.push(fault),
-                Noted::Finished(_) | Noted::Other => {}
+                RecordedEvent::Finished(conn) if !self.lingers => {
+                    self.poller.close(conn, Close::Graceful)
+                }
+                RecordedEvent::Woken => self.woken += 1,
+                RecordedEvent::Refused(fault) => self.refusals.push(fault),
+                RecordedEvent::Finished(_) | RecordedEvent::Other => {}
             }
         }
     }
 
     /// Runs turns until `is_so` returns true.
     pub(crate) fn until(&mut self, what: &str, mut is_so: impl FnMut(&mut Self) -> bool) {
-        self.repeat_until(what, |rig| {
-            let is_done = is_so(rig);
+        self.repeat_until(what, |fixture| {
+            let is_done = is_so(fixture);
             if !is_done {
-                rig.tick(&mut |_, _, _| {});
+                fixture.tick(&mut |_, _, _| {});
             }
             is_done
         });
@@ -263,14 +269,16 @@ impl<S: Environment> Rig<S> {
 
     /// Waits for the connection's last event.
     pub(crate) fn until_closed(&mut self, conn: ConnId) -> Result<(), SystemError> {
-        self.until("a connection is closed", |rig| rig.closed(conn).is_some());
+        self.until("a connection is closed", |fixture| {
+            fixture.closed(conn).is_some()
+        });
         self.closed(conn).unwrap()
     }
 
     /// Waits until exactly `bytes` have been received from a connection.
     pub(crate) fn until_received(&mut self, conn: ConnId, bytes: &[u8]) {
-        self.until("everything has arrived", |rig| {
-            rig.received(conn).len() >= bytes.len()
+        self.until("everything has arrived", |fixture| {
+            fixture.received(conn).len() >= bytes.len()
         });
         assert!(
             self.received(conn) == bytes,
@@ -294,7 +302,9 @@ impl<S: Environment> Rig<S> {
     pub(crate) fn fill_output(&mut self, conn: ConnId) -> Vec<u8> {
         let sent = pattern(7, 32 << 20);
         self.send(conn, &sent);
-        self.until("a reply is stuck", |rig| rig.poller.unsent(conn) > 0);
+        self.until("a reply is stuck", |fixture| {
+            fixture.poller.unsent(conn) > 0
+        });
         sent
     }
 
@@ -333,7 +343,7 @@ pub(crate) enum Arrived<'a> {
     Filled(&'a [u8]),
 }
 
-enum Noted {
+enum RecordedEvent {
     Received(ConnId),
     Filled(ConnId),
     Finished(ConnId),
@@ -348,10 +358,10 @@ fn note(
     order: &mut Vec<ConnId>,
     event: Event<'_>,
     received: &mut Vec<u8>,
-) -> Noted {
+) -> RecordedEvent {
     let conn = match event {
-        Event::Woken => return Noted::Woken,
-        Event::AcceptFailed { error, .. } => return Noted::Refused(error),
+        Event::Woken => return RecordedEvent::Woken,
+        Event::AcceptFailed { error, .. } => return RecordedEvent::Refused(error),
         Event::Accepted {
             conn,
             listener,
@@ -376,7 +386,7 @@ fn note(
                 .all(|(id, known)| *id == conn || id.slot != conn.slot || known.is_over());
             assert!(is_free, "a slot is reused only after Closed");
             order.push(conn);
-            return Noted::Other;
+            return RecordedEvent::Other;
         }
         Event::Connected { conn, result } => {
             let known = known.get_mut(&conn).expect("connect has named it");
@@ -385,7 +395,7 @@ fn note(
                 "Connected comes once"
             );
             known.connected = Some(result);
-            return Noted::Other;
+            return RecordedEvent::Other;
         }
         Event::Received { conn, .. }
         | Event::Filled { conn, .. }
@@ -404,7 +414,7 @@ fn note_known(
     conn: ConnId,
     event: Event<'_>,
     received: &mut Vec<u8>,
-) -> Noted {
+) -> RecordedEvent {
     assert!(
         !known.is_over(),
         "nothing comes after the last event: {event:?}"
@@ -424,7 +434,7 @@ fn note_known(
     match event {
         Event::EndOfInput { .. } => {
             known.finished = true;
-            return Noted::Finished(conn);
+            return RecordedEvent::Finished(conn);
         }
         Event::Received { bytes, .. } => {
             assert!(!bytes.is_empty(), "Received brings at least one byte");
@@ -433,16 +443,16 @@ fn note_known(
             received.extend_from_slice(bytes);
             // The contract allows writing to the received bytes.
             bytes.fill(0xee);
-            return Noted::Received(conn);
+            return RecordedEvent::Received(conn);
         }
         Event::Filled { buffer, .. } => {
             known.filled.push(buffer);
-            return Noted::Filled(conn);
+            return RecordedEvent::Filled(conn);
         }
         Event::Stalled { unsent, .. } => assert!(unsent > 0, "something is left"),
         Event::Drained { .. } => known.drained += 1,
         Event::Closed { result, .. } => known.closed = Some(result),
         _ => unreachable!("the others were dealt with above"),
     }
-    Noted::Other
+    RecordedEvent::Other
 }

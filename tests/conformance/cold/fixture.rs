@@ -19,8 +19,8 @@ pub(super) const MB: usize = 1 << 20;
 
 /// The longest wait for a store.
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// The real time after which the clock of the rig jumps to the time at which the store is due.
-const NAP: Duration = Duration::from_millis(2);
+/// The real time after which the clock of the fixture jumps to the time at which the store is due.
+const MAX_SLEEP: Duration = Duration::from_millis(2);
 /// A store may keep this many bytes unwritten until more values come.
 const UNWRITTEN_MAX: u64 = MB as u64;
 
@@ -39,25 +39,25 @@ pub(super) fn is_long() -> bool {
     std::env::var("DOVETAIL_LONG").is_ok_and(|value| value == "1")
 }
 
-/// Remembers a wake until the rig has seen it.
+/// Remembers a wake until the fixture has seen it.
 #[derive(Debug, Default)]
-struct Bell {
-    has_rung: Mutex<bool>,
+struct WakeFlag {
+    is_set: Mutex<bool>,
     changed: Condvar,
 }
 
-impl Wake for Bell {
+impl Wake for WakeFlag {
     fn wake(&self) {
-        *self.has_rung.lock().unwrap() = true;
+        *self.is_set.lock().unwrap() = true;
         self.changed.notify_one();
     }
 }
 
-impl Bell {
+impl WakeFlag {
     /// Returns false if no wake comes in this time.
     fn wait(&self, time: Duration) -> bool {
-        let has_rung = self.has_rung.lock().unwrap();
-        let waited = self.changed.wait_timeout_while(has_rung, time, |it| !*it);
+        let is_set = self.is_set.lock().unwrap();
+        let waited = self.changed.wait_timeout_while(is_set, time, |it| !*it);
         std::mem::take(&mut *waited.unwrap().0)
     }
 }
@@ -79,13 +79,17 @@ impl Folder {
     }
 
     /// Opens a store in this folder, and does not start it.
-    pub(super) fn open(&self, member: ColdStoreEntry) -> ColdResult<Box<dyn ColdStore>> {
-        self.open_with(member, Arc::default())
+    pub(super) fn open(&self, backend: ColdStoreEntry) -> ColdResult<Box<dyn ColdStore>> {
+        self.open_with(backend, Arc::default())
     }
 
-    fn open_with(&self, member: ColdStoreEntry, wake: Arc<Bell>) -> ColdResult<Box<dyn ColdStore>> {
+    fn open_with(
+        &self,
+        backend: ColdStoreEntry,
+        wake: Arc<WakeFlag>,
+    ) -> ColdResult<Box<dyn ColdStore>> {
         let folder = self.0.clone();
-        (member.open)(ColdSettings { folder, wake })
+        (backend.open)(ColdSettings { folder, wake })
     }
 
     pub(super) fn files(&self) -> Vec<PathBuf> {
@@ -129,7 +133,7 @@ pub(super) struct Scan {
 
 /// A started store. Each method checks the answers of the store against the model.
 #[derive(Debug)]
-pub(super) struct Rig {
+pub(super) struct Fixture {
     pub(super) store: Box<dyn ColdStore>,
     pub(super) folder: Folder,
     pub(super) model: Model,
@@ -137,35 +141,35 @@ pub(super) struct Rig {
     pub(super) reading: BTreeSet<Handle>,
     pub(super) rng: Rng,
     pub(super) now: Micros,
-    bell: Arc<Bell>,
+    wake_flag: Arc<WakeFlag>,
 }
 
-impl Rig {
-    pub(super) fn new(member: ColdStoreEntry) -> Self {
-        let (rig, has_values) = Self::start(member, Folder::new(), None);
+impl Fixture {
+    pub(super) fn new(backend: ColdStoreEntry) -> Self {
+        let (fixture, has_values) = Self::start(backend, Folder::new(), None);
         assert!(!has_values);
-        rig
+        fixture
     }
 
     /// Starts a store in `folder`. Also returns the result of `start`.
     pub(super) fn start(
-        member: ColdStoreEntry,
+        backend: ColdStoreEntry,
         folder: Folder,
         stamp: Option<u64>,
     ) -> (Self, bool) {
-        let bell = Arc::<Bell>::default();
-        let mut store = folder.open_with(member, Arc::clone(&bell)).unwrap();
+        let wake_flag = Arc::<WakeFlag>::default();
+        let mut store = folder.open_with(backend, Arc::clone(&wake_flag)).unwrap();
         let has_values = store.start(stamp).unwrap();
-        let rig = Self {
+        let fixture = Self {
             store,
             folder,
             model: Model::new(),
             reading: BTreeSet::new(),
             rng: Rng::new(2),
             now: Micros::from_secs(1),
-            bell,
+            wake_flag,
         };
-        (rig, has_values)
+        (fixture, has_values)
     }
 
     /// Drops the store.
@@ -203,8 +207,11 @@ impl Rig {
 
     fn sleep_until(&mut self, due: Micros, what: &str) {
         if due == Micros::NEVER {
-            assert!(self.bell.wait(TIMEOUT), "no wake and no due time: {what}");
-        } else if due > self.now && !self.bell.wait(NAP) {
+            assert!(
+                self.wake_flag.wait(TIMEOUT),
+                "no wake and no due time: {what}"
+            );
+        } else if due > self.now && !self.wake_flag.wait(MAX_SLEEP) {
             self.now = due;
         }
     }
@@ -224,8 +231,8 @@ impl Rig {
 
     /// Runs the event loop until nearly all values are on the disk.
     pub(super) fn until_written(&mut self) {
-        self.until("the values are written", |rig| {
-            rig.store.sizes().waiting_bytes <= UNWRITTEN_MAX
+        self.until("the values are written", |fixture| {
+            fixture.store.sizes().waiting_bytes <= UNWRITTEN_MAX
         });
     }
 
@@ -238,10 +245,10 @@ impl Rig {
     }
 
     /// Calls `put`, and runs the event loop while the store is busy.
-    pub(super) fn offer_patiently(&mut self, value: &'static [u8]) -> Result<Handle, Refusal> {
+    pub(super) fn offer_until_ready(&mut self, value: &'static [u8]) -> Result<Handle, Refusal> {
         let mut result = Err(Refusal::Busy);
-        self.until("the store is no longer busy", |rig| {
-            result = rig.offer(value);
+        self.until("the store is no longer busy", |fixture| {
+            result = fixture.offer(value);
             result != Err(Refusal::Busy)
         });
         result
@@ -250,7 +257,7 @@ impl Rig {
     /// Puts a random value.
     pub(super) fn put(&mut self, len: usize) -> Handle {
         let value = self.noise(len);
-        self.offer_patiently(value).unwrap()
+        self.offer_until_ready(value).unwrap()
     }
 
     /// Puts `count` random values, and ends an iteration now and then.
