@@ -28,3 +28,5 @@ mod stopping;
 mod switching;
 mod tiering;
 mod users;
+#[cfg(not(feature = "tls"))]
+mod without_tls;

@@ -28,7 +28,13 @@ use dovetail_seam::machine::{LoopCounters, Machine};
 use dovetail_seam::poller::{Poller, SystemError};
 use readiness::{Readiness, ReadySource};
 use threads::{SystemPoller, Threads};
-use tls::Tls;
+
+/// The poller `P` with the TLS layer.
+#[cfg(feature = "tls")]
+type Encrypted<P> = tls::Tls<P>;
+/// TLS cannot be turned on in this build, so no event loop is compiled for it.
+#[cfg(not(feature = "tls"))]
+type Encrypted<P> = P;
 
 /// A listening socket, as [`Poller::listen`] takes it.
 pub type ListenSocket = Fd;
@@ -62,10 +68,10 @@ impl PollerEntry {
             name: P::NAME,
             probe: || P::open(1).map(drop),
             runs: [
-                [run_event_loop::<P>, run_event_loop::<Tls<P>>],
+                [run_event_loop::<P>, run_event_loop::<Encrypted<P>>],
                 [
                     run_event_loop::<Threads<P>>,
-                    run_event_loop::<Threads<Tls<P>>>,
+                    run_event_loop::<Threads<Encrypted<P>>>,
                 ],
             ],
         }

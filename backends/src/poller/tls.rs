@@ -14,8 +14,7 @@ mod state;
 use super::ListenSocket;
 use super::sockets::{Fill, Output, Pending, REPLY_KEPT_BYTES, Sockets};
 use super::threads::SystemPoller;
-use crate::tls::reason::reason;
-use crate::tls::{Credentials, TlsHost};
+use crate::tls::{Credentials, TlsHost, reason};
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{

@@ -1,30 +1,14 @@
 //! TLS without sockets: certificates and keys, and the encryption of one connection.
 //!
-//! | module | what it does |
-//! | --- | --- |
-//! | `credentials` | turns the directives `tls-*` into certificates and rules for new connections |
-//! | `files`, `keys`, `certificate`, `ciphers` | read what those directives name |
-//! | `verify` | verifies the certificates of clients and other servers |
-//! | `codec` | encrypts and decrypts the bytes of one connection |
-//! | `itself` | connects to the server with the same settings |
-//! | `reason` | says in plain words why a connection has failed |
-//!
-//! `poller::tls` puts this between any poller and the engine.
+//! `poller::tls` puts this between any poller and the engine. Only the module `crypto` uses rustls. Without the cargo
+//! feature `tls`, [`Credentials::load`] fails with an error that names the feature.
 
-mod certificate;
-mod ciphers;
-pub(crate) mod codec;
-mod credentials;
-mod files;
-mod itself;
-mod keys;
-pub(crate) mod reason;
-#[cfg(test)]
-mod tests;
-mod verify;
+#[cfg_attr(not(feature = "tls"), path = "no_crypto.rs")]
+mod crypto;
+pub(crate) mod errors;
 
-pub use credentials::Credentials;
-pub use itself::encrypt_to_itself;
+pub(crate) use crypto::{Codec, reason};
+pub use crypto::{Credentials, encrypt_to_itself};
 
 use dovetail_base::{Endpoint, Micros};
 use dovetail_seam::poller::SystemError;
@@ -37,6 +21,27 @@ const HANDSHAKE_MAX: Micros = Micros::from_secs(10);
 const HANDSHAKES_MAX: usize = 1000;
 
 /// The services that encrypted connections need from the process.
+///
+/// ```
+/// use dovetail_backends::poller::Sockets;
+/// use dovetail_backends::tls::{Credentials, TlsHost};
+/// use std::sync::{Arc, OnceLock};
+///
+/// /// TLS is off until the certificates are set, and they never change afterwards.
+/// #[derive(Default)]
+/// struct Once(OnceLock<Arc<Credentials>>);
+///
+/// impl TlsHost for Once {
+///     fn credentials(&self) -> Option<Arc<Credentials>> {
+///         self.0.get().cloned()
+///     }
+/// }
+///
+/// let host = Arc::new(Once::default());
+/// let sockets = Sockets::new()?.with_tls(host.clone());
+/// assert!(host.credentials().is_none());
+/// # Ok::<(), dovetail_seam::poller::SystemError>(())
+/// ```
 pub trait TlsHost: Send + Sync {
     /// The certificates and rules for new connections; `None` if TLS is off.
     fn credentials(&self) -> Option<Arc<Credentials>>;
@@ -62,4 +67,13 @@ pub enum Peer {
     Client(Endpoint),
     /// A server to which this one has connected.
     Server(Endpoint),
+}
+
+/// The state of a connection after its input was processed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Progress {
+    /// The handshake is complete.
+    pub(crate) is_open: bool,
+    /// The peer has announced that it sends nothing more.
+    pub(crate) is_at_end: bool,
 }

@@ -1,8 +1,7 @@
 //! The state of one encrypted connection.
 
 use crate::poller::sockets::{Fill, Output};
-use crate::tls::Peer;
-use crate::tls::codec::Codec;
+use crate::tls::{Codec, Peer};
 use dovetail_base::{ConnId, ListenerId};
 use dovetail_seam::poller::{Reading, SocketInfo, SystemError};
 use std::fmt;

@@ -5,15 +5,12 @@
 use super::session::{Origin, Phase, Session, Sessions};
 use crate::poller::sockets::Pending;
 use crate::sys::clock;
-use crate::tls::codec::Codec;
-use crate::tls::reason::{CANCELLED, GONE, NO_AUTHORITY, NO_ROOM, NOT_TLS, TOO_SLOW, reason};
-use crate::tls::{Credentials, Peer, TlsHost};
-use dovetail_base::{ConnId, Endpoint, ListenerId, ListenerPurpose, Micros};
+use crate::tls::errors::{CANCELLED, GONE, NO_AUTHORITY, NO_ROOM, NOT_TLS, TOO_SLOW};
+use crate::tls::{Codec, Credentials, Peer, TlsHost, reason};
+use dovetail_base::{ConnId, Endpoint, ListenerId, Micros};
 use dovetail_seam::poller::{Event, Reading, SocketInfo, SystemError};
-use rustls::pki_types::ServerName;
 use std::collections::VecDeque;
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 /// The first byte of every TLS handshake. A client that begins with another byte does not speak TLS.
@@ -148,15 +145,7 @@ impl TlsState {
         peer: &Endpoint,
         host: &str,
     ) -> Result<Codec, SystemError> {
-        let config = self.credentials().and_then(Credentials::client);
-        let config = config.ok_or(NO_AUTHORITY)?;
-        let address = match peer {
-            Endpoint::Ip(address) => ServerName::from(address.ip()),
-            Endpoint::Unix(_) => ServerName::from(IpAddr::V4(Ipv4Addr::LOCALHOST)),
-        };
-        // Fall back to the IP address: a host name that is not valid in DNS cannot be in a certificate.
-        let name = ServerName::try_from(host.to_owned()).unwrap_or(address);
-        Codec::client(config, name).map_err(|error| reason(&error))
+        self.credentials().ok_or(NO_AUTHORITY)?.connect(peer, host)
     }
 
     /// Adds the session of an outgoing connection that the engine has asked for.
@@ -181,11 +170,10 @@ impl TlsState {
                 certificate_users: None,
             });
         }
-        let config = self.credentials().and_then(|it| match listener.purpose {
-            ListenerPurpose::TlsClusterBus => it.for_nodes(),
-            _ => it.server(),
-        });
-        let Some(codec) = config.and_then(|config| Codec::server(config).ok()) else {
+        let codec = self
+            .credentials()
+            .and_then(|it| it.accept(listener.purpose));
+        let Some(codec) = codec else {
             self.refused.push(conn);
             return Step::Again;
         };

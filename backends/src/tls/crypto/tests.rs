@@ -2,7 +2,8 @@
 
 use super::Credentials;
 use super::certificate::user_names;
-use super::codec::{Codec, Progress};
+use super::codec::Codec;
+use crate::tls::Progress;
 use dovetail_config::{Secret, Text, Tls, TlsAuthClients, TlsClientUser};
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::kx_group;
@@ -12,7 +13,7 @@ use rustls::{ClientConfig, ClientConnection, Error, HandshakeKind, NamedGroup, R
 use std::path::PathBuf;
 use std::sync::Arc;
 
-const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/tls/tests/files/");
+const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/tls/crypto/tests/files/");
 
 /// When the certificate in `rsa.crt` expires.
 const EXPIRES: u64 = 4_951_426_150;

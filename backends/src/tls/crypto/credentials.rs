@@ -4,22 +4,26 @@
 //! replacing the set disturbs no client.
 
 use super::certificate::{Fields, user_names};
+use super::ciphers;
 use super::codec::{Codec, ServerRules};
+use super::files::Files;
 use super::keys::read_key;
+use super::reason::reason;
 use super::verify::{ClientVerifier, ServerVerifier, Trust};
-use super::{ciphers, files::Files};
+use crate::tls::errors::NO_AUTHORITY;
+use dovetail_base::{Endpoint, ListenerPurpose};
 use dovetail_config::{Text, Tls, TlsAuthClients, TlsClientUser};
 use dovetail_seam::host::{Certificate, TlsCertificates};
-use dovetail_seam::poller::CertificateUsers;
-use rustls::crypto::ring;
-use rustls::crypto::{CryptoProvider, GetRandomFailed};
-use rustls::pki_types::CertificateDer;
+use dovetail_seam::poller::{CertificateUsers, SystemError};
+use rustls::crypto::{CryptoProvider, GetRandomFailed, ring};
 use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::{NoServerSessionStorage, ProducesTickets, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{
     ClientConfig, NamedGroup, RootCertStore, ServerConfig, SupportedProtocolVersion, TicketRotator,
 };
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 /// Certificates, keys and rules for new connections.
@@ -120,18 +124,34 @@ impl Credentials {
         })
     }
 
+    /// Creates the codec for a connection that a listener has accepted. `None` if its port is off.
+    pub(crate) fn accept(&self, purpose: ListenerPurpose) -> Option<Codec> {
+        let rules = match purpose {
+            ListenerPurpose::TlsClusterBus => self.for_nodes.clone(),
+            _ => self.server(),
+        };
+        Codec::server(rules?).ok()
+    }
+
+    /// Creates the codec for an outgoing connection to `host`.
+    pub(crate) fn connect(&self, peer: &Endpoint, host: &str) -> Result<Codec, SystemError> {
+        let config = self.client().ok_or(NO_AUTHORITY)?;
+        let address = match peer {
+            Endpoint::Ip(address) => ServerName::from(address.ip()),
+            Endpoint::Unix(_) => ServerName::from(IpAddr::V4(Ipv4Addr::LOCALHOST)),
+        };
+        // Fall back to the IP address: a host name that is not valid in DNS cannot be in a certificate.
+        let name = ServerName::try_from(host.to_owned()).unwrap_or(address);
+        Codec::client(config, name).map_err(|error| reason(&error))
+    }
+
     /// The rules for clients that connect.
-    pub(crate) fn server(&self) -> Option<ServerRules> {
+    pub(super) fn server(&self) -> Option<ServerRules> {
         self.server.clone()
     }
 
-    /// The rules for other nodes of the cluster that connect.
-    pub(crate) fn for_nodes(&self) -> Option<ServerRules> {
-        self.for_nodes.clone()
-    }
-
     /// The rules for connections to other servers.
-    pub(crate) fn client(&self) -> Option<Arc<ClientConfig>> {
+    pub(super) fn client(&self) -> Option<Arc<ClientConfig>> {
         self.client.clone()
     }
 

@@ -3,6 +3,7 @@
 //! Shape: rustls keeps the keys and the state of the handshake. This type keeps the only other thing that an idle
 //! connection can have: the beginning of an incomplete record.
 
+use crate::tls::Progress;
 use rustls::client::UnbufferedClientConnection;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::UnbufferedServerConnection;
@@ -21,15 +22,6 @@ const RECORD_BYTES: usize = 16 * 1024;
 enum Side {
     Server(UnbufferedServerConnection),
     Client(UnbufferedClientConnection),
-}
-
-/// The state of a connection after its input was processed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Progress {
-    /// The handshake is complete.
-    pub(crate) is_open: bool,
-    /// The peer has announced that it sends nothing more.
-    pub(crate) is_at_end: bool,
 }
 
 /// Encrypts and decrypts one connection.

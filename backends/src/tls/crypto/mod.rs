@@ -1,0 +1,27 @@
+//! Everything that needs rustls, and so the cargo feature `tls`. `no_crypto.rs` replaces it in other builds.
+//!
+//! | module | what it does |
+//! | --- | --- |
+//! | `credentials` | turns the directives `tls-*` into certificates and rules for new connections |
+//! | `files`, `keys`, `certificate`, `ciphers` | read what those directives name |
+//! | `verify` | verifies the certificates of clients and other servers |
+//! | `codec` | encrypts and decrypts the bytes of one connection |
+//! | `itself` | connects to the server with the same settings |
+//! | `reason` | says in plain words why a connection has failed |
+
+mod certificate;
+mod ciphers;
+mod codec;
+mod credentials;
+mod files;
+mod itself;
+mod keys;
+mod reason;
+#[cfg(test)]
+mod tests;
+mod verify;
+
+pub(crate) use codec::Codec;
+pub use credentials::Credentials;
+pub use itself::encrypt_to_itself;
+pub(crate) use reason::reason;

@@ -1,0 +1,89 @@
+//! Replaces `crypto` in a build without the cargo feature `tls`.
+//!
+//! [`Credentials::load`] fails, so no value of these types can exist, and the compiler drops the code that handles them.
+
+use super::Progress;
+use dovetail_base::{Endpoint, ListenerPurpose};
+use dovetail_config::Tls;
+use dovetail_seam::host::TlsCertificates;
+use dovetail_seam::poller::{CertificateUsers, SystemError};
+use std::convert::Infallible;
+use std::net::TcpStream;
+
+const MISSING: &str = "tls-port, tls-replication and tls-cluster need TLS, which this program was built without: \
+                       build it with the cargo feature 'tls'";
+
+/// Certificates and keys, which this build cannot read.
+#[derive(Debug)]
+pub struct Credentials(Infallible);
+
+impl Credentials {
+    /// Refuses to turn TLS on.
+    ///
+    /// # Errors
+    /// Always, with a text that names the cargo feature.
+    pub fn load(_: &Tls) -> Result<Self, String> {
+        Err(MISSING.to_owned())
+    }
+
+    /// The certificates, for INFO.
+    #[must_use]
+    pub const fn certificates(&self) -> &TlsCertificates {
+        match self.0 {}
+    }
+
+    /// Whether a certificate or key file has changed.
+    #[must_use]
+    pub const fn has_changed_files(&self) -> bool {
+        match self.0 {}
+    }
+
+    pub(crate) const fn accept(&self, _: ListenerPurpose) -> Option<Codec> {
+        match self.0 {}
+    }
+
+    pub(crate) const fn connect(&self, _: &Endpoint, _: &str) -> Result<Codec, SystemError> {
+        match self.0 {}
+    }
+
+    pub(crate) const fn users_of(&self, _: &Codec) -> Option<Box<CertificateUsers>> {
+        match self.0 {}
+    }
+}
+
+pub(crate) struct Codec {
+    pub(crate) outgoing: Vec<u8>,
+    never: Infallible,
+}
+
+impl Codec {
+    pub(crate) const fn receive(
+        &mut self,
+        _: &mut [u8],
+        _: &mut Vec<u8>,
+    ) -> Result<Progress, Error> {
+        match self.never {}
+    }
+
+    pub(crate) const fn send(&mut self, _: &[u8], _: &mut Vec<u8>) -> Result<(), Error> {
+        match self.never {}
+    }
+
+    pub(crate) const fn finish(&mut self, _: &mut Vec<u8>) {
+        match self.never {}
+    }
+}
+
+pub(crate) struct Error(Infallible);
+
+pub(crate) const fn reason(error: &Error) -> SystemError {
+    match error.0 {}
+}
+
+/// Refuses to encrypt the connection of a health check.
+///
+/// # Errors
+/// Always, with a text that names the cargo feature.
+pub fn encrypt_to_itself(_: &Tls, _: TcpStream) -> Result<TcpStream, String> {
+    Err(MISSING.to_owned())
+}
