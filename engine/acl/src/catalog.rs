@@ -3,6 +3,7 @@
 use super::categories::Categories;
 use super::rules::{self, RuleError};
 use dovetail_base::map::{Map, map};
+use std::fmt;
 
 /// A command or subcommand, as the command table describes it.
 #[derive(Clone, Copy, Debug)]
@@ -61,12 +62,14 @@ pub(super) enum Target<'n> {
     Command(u16),
     /// A command that is allowed only with this first argument, as in the rule `+select|0`.
     FirstArgument(u16, &'n [u8]),
-    /// A command or category of Redis or Valkey that this server does not have yet.
+    /// A command or category of Redis or Valkey that this server does not have.
     Missing,
 }
 
+/// Recognizes a name in a rule that stands only for commands that this server lacks.
+type IsMissing = dyn Fn(&[u8]) -> bool;
+
 /// The names, subcommands and categories of all commands, which ACL rules can name.
-#[derive(Debug)]
 pub struct Catalog {
     by_name: Map<Box<[u8]>, u16>,
     /// For each command, the indexes of its subcommands in the command table.
@@ -76,7 +79,13 @@ pub struct Catalog {
     pub(super) all: CommandSet,
     /// The commands that clients may run before they have logged in.
     pub(super) without_login: CommandSet,
-    is_missing: fn(&[u8]) -> bool,
+    is_missing: Box<IsMissing>,
+}
+
+impl fmt::Debug for Catalog {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("Catalog").finish_non_exhaustive()
+    }
 }
 
 impl Catalog {
@@ -84,7 +93,10 @@ impl Catalog {
     /// subcommands and `@categories` of Redis and Valkey that this server lacks: rules may name them, so that existing
     /// configurations load.
     #[must_use]
-    pub fn new(commands: &[CommandFacts<'_>], is_missing: fn(&[u8]) -> bool) -> Self {
+    pub fn new(
+        commands: &[CommandFacts<'_>],
+        is_missing: impl Fn(&[u8]) -> bool + 'static,
+    ) -> Self {
         let empty = CommandSet::empty(commands.len());
         let mut catalog = Self {
             // A fixed hash seed is safe here: command names are fixed, so an attacker cannot make them collide.
@@ -93,7 +105,7 @@ impl Catalog {
             categories: Vec::new(),
             all: empty.clone(),
             without_login: empty.clone(),
-            is_missing,
+            is_missing: Box::new(is_missing),
         };
         for (id, command) in (0..).zip(commands) {
             catalog.by_name.insert(command.name.as_bytes().into(), id);

@@ -128,6 +128,11 @@ fn foreign_with_command(modules: &[&Module], name: &[u8]) -> Option<&'static For
     found.filter(|it| modules.iter().all(|module| module.name != it.name))
 }
 
+/// Whether the command `name` belongs to a module of Dovetail that is not among `modules`.
+pub(crate) fn needs_feature(modules: &[&Module], name: &[u8]) -> bool {
+    foreign_with_command(modules, name).is_some_and(|it| it.feature.is_some())
+}
+
 /// For a command `name` that a server with `modules` does not know, a text such as "the module 'graph', which this
 /// server does not have". `None` if the name does not look like that of a missing module's command.
 #[must_use]

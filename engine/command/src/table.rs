@@ -4,6 +4,7 @@
 //! over lower-case names.
 
 use super::not_yet::is_missing_in_rule;
+use super::opaque::needs_feature;
 use super::options::is;
 use super::spec::{Flags, Run, Spec, Traits};
 use super::{Module, is_not_yet_here};
@@ -328,7 +329,10 @@ impl CommandTable {
             categories: row.spec.all_categories(),
             needs_no_login: row.flags.intersects(Flags::NO_AUTH),
         });
-        Catalog::new(&facts.collect::<Vec<_>>(), is_missing_in_rule)
+        let modules = self.modules;
+        let is_missing =
+            move |name: &[u8]| is_missing_in_rule(name) || needs_feature(modules, name);
+        Catalog::new(&facts.collect::<Vec<_>>(), is_missing)
     }
 
     /// The number of commands and subcommands.
@@ -358,7 +362,7 @@ impl CommandTable {
     }
 
     /// Renames the command `from` to `to`; an empty `to` removes it. Does nothing with a command of Redis or Valkey
-    /// that this server does not have yet: clients cannot call it anyway.
+    /// that this server does not have yet, or of a module that this build leaves out: clients cannot call it anyway.
     ///
     /// # Errors
     /// The message for the line of the configuration file.
@@ -366,6 +370,7 @@ impl CommandTable {
         let id = match self.find(from.as_bytes()) {
             Some(id) => id,
             None if is_not_yet_here(from.as_bytes()) => return Ok(()),
+            None if needs_feature(self.modules, from.as_bytes()) => return Ok(()),
             None => return Err("No such command in rename-command"),
         };
         if !to.is_empty() && self.find(to.as_bytes()).is_some() {

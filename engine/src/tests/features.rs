@@ -3,7 +3,9 @@
 use crate::embed::Embedded;
 use crate::{EngineOptions, MODULES, options};
 use dovetail_base::{Micros, Now};
+use dovetail_command::CommandTable;
 use dovetail_command::opaque::module_name;
+use dovetail_core::commands::SERVER_FAMILIES;
 
 const NOW: Now = Now {
     monotonic: Micros(1),
@@ -58,6 +60,30 @@ fn each_command_that_is_left_out_names_its_feature() {
             assert_eq!(module_name(&[], value_type.name), Some(module.name));
         }
     }
+}
+
+#[test]
+fn acl_rules_and_rename_command_may_name_what_is_left_out() {
+    let mut engine = without_modules();
+    let rules = "+@json -json.set +json.debug|memory -ft.search +vadd -@bloom";
+    let reply = call(&mut engine, &format!("ACL SETUSER u {rules}"));
+    assert_eq!(reply, "+OK\r\n");
+    // The rules are kept, so ACL SAVE writes a file that means the same to a full build.
+    assert!(call(&mut engine, "ACL LIST").contains(rules));
+    assert!(call(&mut engine, "ACL SETUSER u +jsn.get").starts_with("-ERR"));
+
+    let mut table = CommandTable::new(SERVER_FAMILIES, &[], &[]);
+    assert!(table.rename("TS.ADD", "").is_ok());
+    assert!(table.rename("TSX.ADD", "").is_err());
+}
+
+#[test]
+#[cfg(feature = "json")]
+fn a_mistyped_command_of_a_module_that_is_there_is_refused() {
+    let reply = call(&mut engine(options(1)), "ACL SETUSER u -json.sett");
+    assert!(reply.starts_with("-ERR"), "{reply}");
+    let mut table = CommandTable::new(SERVER_FAMILIES, &[], MODULES);
+    assert!(table.rename("JSON.SETT", "").is_err());
 }
 
 #[test]
