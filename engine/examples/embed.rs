@@ -27,9 +27,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     // The seed determines all random choices: the same calls at the same times get the same
     // replies.
     let mut engine = Embedded::new(options(1), now())?;
-    let words: Vec<String> = std::env::args().skip(1).collect();
+    let argv: Vec<String> = std::env::args().skip(1).collect();
     let mut out = std::io::stdout().lock();
-    for request in words.split(|word| word == ",") {
+    for request in argv.split(|arg| arg == ",") {
         let request: Vec<&[u8]> = request.iter().map(String::as_bytes).collect();
         if !request.is_empty() {
             out.write_all(&engine.call(now(), &request))?;

@@ -14,7 +14,7 @@ use anyhow::{Result, anyhow};
 use dovetail_backends::sys::{clock, entropy};
 use dovetail_base::Micros;
 use dovetail_cluster::{
-    ClusterBus, ClusterHost, ClusterRecord, Journal, NodeAddress, Parts, Settings, Version,
+    BusOptions, ClusterBus, ClusterHost, ClusterRecord, Journal, NodeAddress, Settings, Version,
 };
 use dovetail_config::Config;
 use dovetail_seam::disk::Disk;
@@ -216,7 +216,7 @@ impl ClusterNode {
         config: &Config,
         disk: Box<dyn Disk + Send>,
     ) -> Result<Box<ClusterBus>> {
-        let parts = Parts {
+        let parts = BusOptions {
             host: Box::new(NodeHost::new(self.log, disk, self.file, self.journal)),
             record: self.record,
             settings: Settings::from_config(config),

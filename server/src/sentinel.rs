@@ -21,7 +21,7 @@ use dovetail_core::commands::SERVER_FAMILIES;
 use dovetail_seam::host::{HostError, Lookup, ProcessStats, StopSignal};
 use dovetail_seam::log_event::{LogEvent, LogField};
 use dovetail_sentinel::{
-    Config as SentinelConfig, Parts, ScriptEnd, Sentinel, SentinelHost, catalog,
+    Config as SentinelConfig, ScriptEnd, Sentinel, SentinelHost, SentinelOptions, catalog,
 };
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::os::unix::fs::PermissionsExt as _;
@@ -101,7 +101,7 @@ pub(crate) fn assemble(
         scripts: Vec::new(),
         interrupted: false,
     };
-    let parts = Parts {
+    let parts = SentinelOptions {
         host: Box::new(process),
         config: sentinel_config,
         seed: entropy::seed()?,

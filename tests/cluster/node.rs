@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 use dovetail_backends::poller::{ListenSocket, POLLERS, Sockets, run_machine};
 use dovetail_backends::sys::{clock, socket};
 use dovetail_base::{ConnId, ListenerId, Micros, Now};
-use dovetail_cluster::{ClusterBus, ClusterHost, ClusterRecord, NodeAddress, Parts, Settings};
+use dovetail_cluster::{BusOptions, ClusterBus, ClusterHost, ClusterRecord, NodeAddress, Settings};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::{HostError, LoopHost};
 use dovetail_seam::log_event::LogEvent;
@@ -33,7 +33,7 @@ impl DovetailNode {
         let to = SocketAddr::from((Ipv4Addr::LOCALHOST, bus_port));
         let listener = socket::listen_tcp(to, 64)?;
         let thread = std::thread::spawn(move || {
-            let parts = Parts {
+            let parts = BusOptions {
                 host: Box::new(MemoryHost),
                 record: ClusterRecord::default(),
                 settings: Settings {

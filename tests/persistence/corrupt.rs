@@ -279,7 +279,7 @@ fn a_damaged_log_causes_no_crash(setup: &Setup) -> Result<()> {
     damaged_log(&setup.launch(), "INCR", ChecksumCoverage::Not, 80)
 }
 
-fn a_damaged_sealed_log_is_refused(setup: &Setup) -> Result<()> {
+fn a_damaged_checksummed_log_is_refused(setup: &Setup) -> Result<()> {
     let launch = setup.launch().option("aof-checksum", "yes");
     let strict = launch.option("aof-load-truncated", "no");
     damaged_log(&strict, "INCR", ChecksumCoverage::ButItsEnd, 80)
@@ -322,5 +322,5 @@ one_poller!(
     a_damaged_base_is_refused,
     a_damaged_manifest_loses_no_data,
     a_damaged_log_causes_no_crash,
-    a_damaged_sealed_log_is_refused,
+    a_damaged_checksummed_log_is_refused,
 );

@@ -426,9 +426,9 @@ fn no_acknowledged_write_is_lost_during_automatic_rewrites() -> Result<(), Short
     Ok(test.run()?)
 }
 
-/// With `aof-checksum`, the log contains a seal after every batch.
+/// With `aof-checksum`, the log contains a checksum line after every batch.
 #[test]
-fn no_acknowledged_write_is_lost_from_a_sealed_log() -> Result<(), ShortError> {
+fn no_acknowledged_write_is_lost_from_a_checksummed_log() -> Result<(), ShortError> {
     let test = KillTest::log("everysec", "yes")?.option("aof-checksum", "yes");
     Ok(test.run()?)
 }

@@ -177,7 +177,7 @@ fn a_truncated_log_with_timestamps_loads_up_to_its_last_complete_record(
     truncate_everywhere(&setup.launch().option("aof-timestamp-enabled", "yes"), &[])
 }
 
-fn a_truncated_sealed_log_loads_up_to_its_last_complete_record(setup: &Setup) -> Result<()> {
+fn a_truncated_checksummed_log_loads_up_to_its_last_complete_record(setup: &Setup) -> Result<()> {
     truncate_everywhere(&setup.launch().option("aof-checksum", "yes"), &[])
 }
 
@@ -187,7 +187,7 @@ fn a_log_that_ends_in_zeros_loads_up_to_its_last_complete_record(setup: &Setup) 
     truncate_everywhere(&launch, &[0; 4097])
 }
 
-fn a_sealed_log_that_ends_in_zeros_loads_up_to_its_last_complete_record(
+fn a_checksummed_log_that_ends_in_zeros_loads_up_to_its_last_complete_record(
     setup: &Setup,
 ) -> Result<()> {
     truncate_everywhere(&setup.launch().option("aof-checksum", "yes"), &[0; 100])
@@ -199,9 +199,9 @@ one_poller!(
     #[ignore = "needs Redis 7.0"]
     a_truncated_log_with_timestamps_loads_up_to_its_last_complete_record,
     #[ignore = "needs Redis 7.0"]
-    a_truncated_sealed_log_loads_up_to_its_last_complete_record,
+    a_truncated_checksummed_log_loads_up_to_its_last_complete_record,
     #[ignore = "needs Redis 7.0"]
     a_log_that_ends_in_zeros_loads_up_to_its_last_complete_record,
     #[ignore = "needs Redis 7.0"]
-    a_sealed_log_that_ends_in_zeros_loads_up_to_its_last_complete_record,
+    a_checksummed_log_that_ends_in_zeros_loads_up_to_its_last_complete_record,
 );

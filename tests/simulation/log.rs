@@ -3,7 +3,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use dovetail_aof::{LogError, LogItem, Reader, Sealer, Tail, write};
+use dovetail_aof::{AofError, AofItem, ChecksumWriter, Reader, Tail, write};
 use dovetail_base::rng::Rng;
 use dovetail_seam::disk::{Disk, FileId, Open, Sync};
 use dovetail_tests::sim::{Call, SimDisk, TornWrite};
@@ -22,11 +22,11 @@ struct LogRun {
     safe_bytes: u64,
 }
 
-/// The result of reading the log: the next number, the state of the end, and the sealer to continue with.
+/// The result of reading the log: the next number, the state of the end, and the checksum writer to continue with.
 struct Found {
     next: u64,
-    verdict: Result<Tail, LogError>,
-    sealer: Sealer,
+    verdict: Result<Tail, AofError>,
+    checksum_writer: ChecksumWriter,
 }
 
 impl LogRun {
@@ -55,7 +55,7 @@ impl LogRun {
         let mut in_transaction = Vec::new();
         let verdict = loop {
             match reader.next_item() {
-                Ok(Some(LogItem::Command { args, .. })) => match args.get(0) {
+                Ok(Some(AofItem::Command { args, .. })) => match args.get(0) {
                     b"MULTI" => in_transaction.clear(),
                     b"SET" => in_transaction.push(args.get(2).to_vec()),
                     b"EXEC" => {
@@ -85,12 +85,12 @@ impl LogRun {
         Found {
             next,
             verdict,
-            sealer: reader.sealer(),
+            checksum_writer: reader.checksum_writer(),
         }
     }
 
     /// Appends a random number of batches and syncs some of them. Stops at the first failed sync.
-    fn write(&mut self, sealer: &mut Sealer) {
+    fn write(&mut self, checksum_writer: &mut ChecksumWriter) {
         let file = self.disk.open(&self.path, Open::Append).unwrap();
         for _ in 0..1 + self.rng.below(30) {
             let mut batch = Vec::new();
@@ -103,7 +103,7 @@ impl LogRun {
                 write::exec(&mut batch);
                 self.next = number + 1;
             }
-            sealer.seal(&mut batch, 0);
+            checksum_writer.append_line(&mut batch, 0);
             self.append(file, &batch);
             if self.rng.below(4) == 0 {
                 if self.disk.sync(file, Sync::Data).is_err() {
@@ -124,7 +124,7 @@ impl LogRun {
 
     /// Reads the log after a power loss, checks it, and truncates a torn end. Returns `None` if the file is
     /// refused.
-    fn recover(&mut self) -> Option<Sealer> {
+    fn recover(&mut self) -> Option<ChecksumWriter> {
         let found = self.read();
         assert!(
             found.next <= self.next,
@@ -143,9 +143,9 @@ impl LogRun {
                 self.safe = self.next;
                 self.safe_bytes = self.disk.len(file).unwrap();
                 self.disk.close(file);
-                Some(found.sealer)
+                Some(found.checksum_writer)
             }
-            Err(LogError::Format { at, .. } | LogError::Corrupt { to: at, .. }) => {
+            Err(AofError::Format { at, .. } | AofError::Corrupt { to: at, .. }) => {
                 assert!(at >= self.safe_bytes, "what was synced is not damaged");
                 None
             }
@@ -158,16 +158,16 @@ impl LogRun {
 /// 0.
 fn run(seed: u64, torn_writes: &[TornWrite], sync_failures: u64) -> u64 {
     let mut log_run = LogRun::new(seed, torn_writes);
-    let mut sealer = Sealer::new();
+    let mut checksum_writer = ChecksumWriter::new();
     for _ in 0..6 {
         log_run
             .disk
             .fail_often(Call::Sync, sync_failures, libc::EIO);
-        log_run.write(&mut sealer);
+        log_run.write(&mut checksum_writer);
         log_run.disk.fail_often(Call::Sync, 0, libc::EIO);
         log_run.disk.crash_power();
         match log_run.recover() {
-            Some(next) => sealer = next,
+            Some(next) => checksum_writer = next,
             None => return 1,
         }
     }

@@ -8,7 +8,7 @@ use crate::message::{Changes, Part, Position};
 use crate::pipe::Received;
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
-use dovetail_aof::{LogItem, Reader};
+use dovetail_aof::{AofItem, Reader};
 use dovetail_base::DbIndex;
 use dovetail_base::number::parse_u64;
 use dovetail_core::psync::ReplicationId;
@@ -98,7 +98,7 @@ impl Cutter {
             Some(search) => search,
             None if end < offset + 2 * MESSAGE_BYTES => return Ok(()),
             None => Search {
-                reader: Reader::for_stream(offset).with_word_limit(u64::MAX),
+                reader: Reader::for_stream(offset).with_arg_limit(u64::MAX),
                 fed: offset,
                 db,
             },
@@ -112,7 +112,7 @@ impl Cutter {
             .next_item()
             .context("the server has sent something that is no change")?
         {
-            if let LogItem::Command { args, .. } = item
+            if let AofItem::Command { args, .. } = item
                 && args.get(0).eq_ignore_ascii_case(b"select")
             {
                 let db = args.try_get(1).and_then(parse_u64);

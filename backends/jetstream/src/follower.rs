@@ -12,7 +12,7 @@ use crate::pipe::TaskEnd;
 use anyhow::{Context as _, Result, anyhow, bail};
 use async_nats::Client;
 use async_nats::connection::State;
-use dovetail_aof::{LogItem, Reader};
+use dovetail_aof::{AofItem, Reader};
 use dovetail_base::number::parse_u64;
 use dovetail_core::psync::ReplicationId;
 use futures_util::StreamExt as _;
@@ -143,7 +143,7 @@ async fn read_request(pipe: &TaskEnd) -> Result<Option<Position>> {
             .next_item()
             .context("the server has sent no request")?
         {
-            let LogItem::Command { args, .. } = item else {
+            let AofItem::Command { args, .. } = item else {
                 continue;
             };
             let word = args.get(0).to_ascii_uppercase();

@@ -7,7 +7,7 @@ use super::files::{self, Files};
 use super::folder::{Folder, KeptIncrement};
 use dovetail_base::Now;
 use dovetail_seam::persistence::{
-    FileRole, Format, LogStart, PersistResult, Persistence, Progress, Save, SaveKind, Settings,
+    AofStart, FileRole, Format, PersistResult, Persistence, Progress, Save, SaveKind, Settings,
     StoredFile, StoredFiles, unfinished_stem,
 };
 use dovetail_seam::save_file::{BackgroundSave, Packer};
@@ -170,9 +170,9 @@ impl Persistence for Rdb {
         Ok(self.files.cut(&part.path, len)?)
     }
 
-    fn begin(&mut self, _: u64, start: LogStart, _: &[u8]) -> PersistResult<()> {
+    fn begin(&mut self, _: u64, start: AofStart, _: &[u8]) -> PersistResult<()> {
         // Do not remove leftovers while the server runs: a child of this process may be writing a snapshot.
-        if start != LogStart::Live {
+        if start != AofStart::Live {
             remove_leftovers(&self.files, &self.settings);
         }
         Ok(())

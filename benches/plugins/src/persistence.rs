@@ -3,7 +3,7 @@
 use dovetail_bench::base::{Micros, Now};
 use dovetail_bench::seam::disk::{DiskResult, FileId, Open, Sync};
 use dovetail_bench::seam::persistence::{
-    FileRole, Format, Fsync, LogFailure, LogStart, PersistError, PersistResult, Persistence,
+    AofFailure, AofStart, FileRole, Format, Fsync, PersistError, PersistResult, Persistence,
     PersistenceEntry, Progress, Save, SaveKind, Settings, SharedDisk, StoredFile, StoredFiles,
 };
 use std::task::Poll;
@@ -135,10 +135,10 @@ impl Persistence for OneFile {
     }
 
     /// Starts the log: it stores all changes from `offset` on.
-    fn begin(&mut self, offset: u64, start: LogStart, _empty: &[u8]) -> PersistResult<()> {
+    fn begin(&mut self, offset: u64, start: AofStart, _empty: &[u8]) -> PersistResult<()> {
         self.written = offset;
         // If the dataset was not loaded from the file, the log is incomplete without a snapshot.
-        self.progress.needs_base = start == LogStart::Live;
+        self.progress.needs_base = start == AofStart::Live;
         Ok(self.sync()?)
     }
 
@@ -153,7 +153,7 @@ impl Persistence for OneFile {
         } else if self.progress.failure.is_none() {
             match self.file().and_then(|file| self.write(file, records)) {
                 Ok(()) => self.written = end,
-                Err(error) => self.progress.failure = Some(LogFailure::Write(error)),
+                Err(error) => self.progress.failure = Some(AofFailure::Write(error)),
             }
         }
     }
@@ -167,7 +167,7 @@ impl Persistence for OneFile {
         self.progress.next_deadline = None;
         if wants_sync && (is_always || now.monotonic >= self.next_sync) {
             self.next_sync = Micros(now.monotonic.0 + SECOND);
-            self.progress.failure = self.sync().err().map(LogFailure::Sync);
+            self.progress.failure = self.sync().err().map(AofFailure::Sync);
         } else if wants_sync {
             self.progress.next_deadline = Some(self.next_sync);
         }

@@ -9,7 +9,7 @@ use std::path::Path;
 use anyhow::{Context as _, Result, bail};
 use dovetail_engine::command::{Flags, Group};
 use dovetail_engine::commands::FAMILIES;
-use dovetail_resp::words;
+use dovetail_resp::split_args;
 
 use super::keys::key_name;
 use super::request::Request;
@@ -110,7 +110,7 @@ fn monitor(path: &str, bytes: &[u8]) -> Result<Recording> {
 fn request(line: &[u8]) -> Option<(&[u8], Vec<Vec<u8>>)> {
     let from = line.iter().position(|&byte| byte == b'[')? + 1;
     let until = from + line[from..].windows(2).position(|pair| pair == b"] ")?;
-    let words = words::split(line[until + 2..].trim_ascii_end()).ok()?;
+    let words = split_args::split(line[until + 2..].trim_ascii_end()).ok()?;
     (!words.is_empty()).then_some((&line[from..until], words))
 }
 

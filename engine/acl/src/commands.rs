@@ -101,7 +101,7 @@ impl CommandRules {
         self.rules.push(Rule { allows, name });
     }
 
-    /// Whether the rules allow `command`. `argument` is the word after its name.
+    /// Whether the rules allow `command`. `argument` is the argument after its name.
     #[inline]
     pub(super) fn allow(&self, command: u16, argument: Option<&[u8]>) -> bool {
         self.allowed.contains(command) || self.allow_argument(command, argument)

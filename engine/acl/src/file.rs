@@ -24,7 +24,7 @@ pub(super) fn read(
     let mut errors = String::new();
     for (number, line) in (1..).zip(text.split(|byte| *byte == b'\n')) {
         let argv = line.split(|byte| is_space_or_nul(*byte));
-        let argv: Vec<&[u8]> = argv.filter(|word| !word.is_empty()).collect();
+        let argv: Vec<&[u8]> = argv.filter(|arg| !arg.is_empty()).collect();
         let user = match &argv[..] {
             [] => continue,
             [b"user", argv @ ..] if !argv.is_empty() => parse_user(argv, catalog, channels)
@@ -52,10 +52,10 @@ pub(super) fn read(
     }
 }
 
-/// Formats a user for its `user` line in the configuration file, with quotes around words that need them.
+/// Formats a user for its `user` line in the configuration file, with quotes around arguments that need them.
 pub(super) fn config_line(user: &User) -> Vec<u8> {
     let line = user.line();
-    let words = line.split(|byte| *byte == b' ');
-    let words: Vec<Vec<u8>> = words.map(text::quote_if_needed).collect();
-    words.join(&b' ')
+    let argv = line.split(|byte| *byte == b' ');
+    let argv: Vec<Vec<u8>> = argv.map(text::quote_if_needed).collect();
+    argv.join(&b' ')
 }

@@ -27,7 +27,7 @@ mod user;
 pub use catalog::{Catalog, CommandFacts};
 pub use categories::Categories;
 pub use delegated::DelegatedRules;
-pub use log::{AccessLog, Denied, DeniedFor, DeniedIn, LogEntry};
+pub use log::{AclLog, Denied, DeniedFor, DeniedIn, LogEntry};
 pub use proof::Challenge;
 pub use rules::UserError;
 pub use selector::{KeyAccess, Selector};
@@ -47,7 +47,7 @@ pub struct Acl {
     catalog: Catalog,
     users: Users,
     /// The requests and logins that the server has denied lately, for ACL LOG.
-    pub log: AccessLog,
+    pub log: AclLog,
     /// While a command runs for the client of another node: the key permissions of that client. They apply in addition to
     /// the rules of the user who has sent the command.
     pub delegated: Option<DelegatedRules>,
@@ -65,7 +65,7 @@ impl Acl {
         let default = User::open(&catalog, security.requirepass.expose());
         users.insert(DEFAULT_USER.into(), Rc::new(default));
         for argv in &security.users.0 {
-            let argv: Vec<&[u8]> = argv.iter().map(|word| word.as_bytes()).collect();
+            let argv: Vec<&[u8]> = argv.iter().map(|arg| arg.as_bytes()).collect();
             let user = parse_user(&argv, &catalog, security.acl_pubsub_default)
                 .map_err(|why| explain(&argv, &why))?;
             users.insert(user.name().into(), Rc::new(user));
@@ -73,7 +73,7 @@ impl Acl {
         Ok(Self {
             catalog,
             users,
-            log: AccessLog::default(),
+            log: AclLog::default(),
             delegated: None,
         })
     }
@@ -116,7 +116,7 @@ impl Acl {
         self.users().flat_map(line).collect()
     }
 
-    /// The `user` lines for a configuration file, without the word `user`. The default user needs no line if
+    /// The `user` lines for a configuration file, without the keyword `user`. The default user needs no line if
     /// `requirepass` alone describes it.
     #[must_use]
     pub fn config_lines(&self, security: &Security) -> Vec<Vec<u8>> {
@@ -215,7 +215,7 @@ fn explain(argv: &[&[u8]], why: &UserError) -> String {
     format!("Error in user declaration '{name}': {why}")
 }
 
-/// Parses a user from the words of a line: the name, then the rules.
+/// Parses a user from the arguments of a line: the name, then the rules.
 fn parse_user(
     argv: &[&[u8]],
     catalog: &Catalog,

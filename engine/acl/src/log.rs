@@ -98,13 +98,13 @@ const TEXT_MAX: usize = 1024;
 
 /// The ACL LOG: the most recent denied requests and logins.
 #[derive(Debug, Default)]
-pub struct AccessLog {
+pub struct AclLog {
     /// The entries, the most recently changed one first.
     entries: VecDeque<LogEntry>,
     next_id: u64,
 }
 
-impl AccessLog {
+impl AclLog {
     /// Adds a denial. The log keeps at most `most` entries.
     pub fn note(&mut self, mut denied: Denied, client: String, now: Now, most: u64) {
         for text in [&mut denied.object, &mut denied.user] {

@@ -1,7 +1,7 @@
 //! The replies of the subcommands of ACL.
 
 use super::user::hex;
-use super::{AccessLog, Categories, DeniedFor, Selector, User, UserError};
+use super::{AclLog, Categories, DeniedFor, Selector, User, UserError};
 use dovetail_base::Now;
 use dovetail_resp::Reply;
 
@@ -146,7 +146,7 @@ fn write_fields(reply: &mut Reply<'_>, selector: &Selector) {
     }
 }
 
-impl AccessLog {
+impl AclLog {
     /// Writes the reply of ACL LOG: an array of maps, the newest entry first, and at most `count` of them. Without a
     /// count there are ten.
     pub fn write(&self, reply: &mut Reply<'_>, now: Now, count: Option<i64>) {

@@ -1,4 +1,4 @@
-//! The errors of ACL rules, and a helper that joins the words of a selector in parentheses into one rule.
+//! The errors of ACL rules, and a helper that joins the arguments of a selector in parentheses into one rule.
 
 use std::borrow::Cow;
 
@@ -24,7 +24,7 @@ pub(super) const DATABASE_OUT_OF_RANGE: RuleError = "The provided database ID is
 pub enum UserError {
     /// The user name is empty, or contains a separator such as a space.
     Name,
-    /// A selector that begins with this word has no closing parenthesis.
+    /// A selector that begins with this argument has no closing parenthesis.
     Unmatched(Box<[u8]>),
     /// This rule is wrong, for this reason.
     Rule(Box<[u8]>, &'static str),
@@ -39,28 +39,28 @@ impl UserError {
         };
         match self {
             Self::Name => "a name can't be empty or contain spaces".to_owned(),
-            Self::Unmatched(word) => {
-                let word = shown(word);
-                format!("the selector that begins with '{word}' has no closing parenthesis")
+            Self::Unmatched(arg) => {
+                let arg = shown(arg);
+                format!("the selector that begins with '{arg}' has no closing parenthesis")
             }
             Self::Rule(rule, why) => format!("rule '{}': {why}", shown(rule)),
         }
     }
 }
 
-/// Joins the words of each selector in parentheses: `(+get` and `~a)` become one rule.
+/// Joins the arguments of each selector in parentheses: `(+get` and `~a)` become one rule.
 ///
 /// # Errors
 /// When the last selector has no closing parenthesis.
 pub(super) fn join_selectors<'w>(argv: &[&'w [u8]]) -> Result<Vec<Cow<'w, [u8]>>, UserError> {
     let mut rules = Vec::with_capacity(argv.len());
     let mut rest = argv.iter();
-    while let Some(word) = rest.next() {
-        let mut rule = Cow::Borrowed(*word);
-        if word.first() == Some(&b'(') {
+    while let Some(arg) = rest.next() {
+        let mut rule = Cow::Borrowed(*arg);
+        if arg.first() == Some(&b'(') {
             while rule.last() != Some(&b')') {
                 let next = rest.next();
-                let next = next.ok_or_else(|| UserError::Unmatched((*word).into()))?;
+                let next = next.ok_or_else(|| UserError::Unmatched((*arg).into()))?;
                 let joined = rule.to_mut();
                 joined.push(b' ');
                 joined.extend_from_slice(next);

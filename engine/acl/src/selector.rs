@@ -124,13 +124,13 @@ impl Selector {
                 let access = KeyAccess::parse(&rest[..end]).ok_or(rules::SYNTAX)?;
                 self.add_key(access, &rest[end + 1..])?;
             }
-            _ => self.apply_word(&rule.to_ascii_lowercase(), catalog)?,
+            _ => self.apply_rule(&rule.to_ascii_lowercase(), catalog)?,
         }
         Ok(())
     }
 
     /// Applies a keyword rule such as `allkeys`. `arg` is in lower case.
-    fn apply_word(&mut self, arg: &[u8], catalog: &Catalog) -> Result<(), RuleError> {
+    fn apply_rule(&mut self, arg: &[u8], catalog: &Catalog) -> Result<(), RuleError> {
         match arg {
             b"" => {}
             b"allkeys" => self.keys = Names::All,

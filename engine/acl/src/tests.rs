@@ -386,7 +386,7 @@ fn at(secs: u64) -> Now {
 
 #[test]
 fn equal_denials_within_a_minute_are_one_entry() {
-    let mut log = AccessLog::default();
+    let mut log = AclLog::default();
     let mut note = |object: &str, secs| {
         let denied = Denied {
             reason: DeniedFor::Key,

@@ -6,13 +6,13 @@
 //! | [`manifest`] | reads and writes the manifest, the list of the files |
 //! | [`write`](mod@write) | encodes commands and annotations |
 //! | [`record`] | decodes commands and annotations from chunks of a file |
-//! | [`integrity`] | writes and verifies checksum lines after batches of commands |
+//! | [`checksum`] | writes and verifies checksum lines after batches of commands |
 //!
 //! Source: the documented formats of Redis 7.0 to 8.0 and Valkey 9; `docs/formats/aof.md`.
 
 #![forbid(unsafe_code)]
 
-pub mod integrity;
+pub mod checksum;
 pub mod manifest;
 pub mod names;
 pub mod record;
@@ -20,6 +20,6 @@ pub mod record;
 mod tests;
 pub mod write;
 
-pub use integrity::Sealer;
+pub use checksum::ChecksumWriter;
 pub use manifest::{Manifest, ManifestEntry, ManifestError};
-pub use record::{FormatError, LogError, LogItem, Reader, Tail};
+pub use record::{AofError, AofItem, FormatError, Reader, Tail};

@@ -8,14 +8,14 @@
 use super::names::{self, BaseFormat, FileKind};
 use dovetail_base::number::{parse_i64, parse_u64};
 use dovetail_config::text;
-use dovetail_resp::words;
+use dovetail_resp::split_args;
 use std::fmt;
 
 /// The maximum number of bytes of a line, including its newline.
 const LINE_BYTES_MAX: usize = 1024;
 /// Each line has these keys, with a value after each.
 const REQUIRED_KEYS: [&[u8]; 3] = [b"file", b"seq", b"type"];
-const WORDS_MIN: usize = 2 * REQUIRED_KEYS.len();
+const ARGS_MIN: usize = 2 * REQUIRED_KEYS.len();
 
 /// The highest allowed sequence number.
 const SEQ_MAX: u64 = 1 << 62;
@@ -259,8 +259,8 @@ impl Manifest {
 
 fn parse_line(line: &[u8]) -> Result<(ManifestEntry, Kind), ManifestErrorKind> {
     use ManifestErrorKind::{Format, UnknownType};
-    let words = words::split(line).map_err(|_| Format)?;
-    let (pairs, rest) = words.as_chunks::<2>();
+    let argv = split_args::split(line).map_err(|_| Format)?;
+    let (pairs, rest) = argv.as_chunks::<2>();
     // A repeated key means that the newline between two lines was lost.
     let is_repeated = |known: &[u8]| {
         let mut found = pairs
@@ -268,7 +268,7 @@ fn parse_line(line: &[u8]) -> Result<(ManifestEntry, Kind), ManifestErrorKind> {
             .filter(|[key, _]| key.eq_ignore_ascii_case(known));
         found.nth(1).is_some()
     };
-    if words.len() < WORDS_MIN || !rest.is_empty() || REQUIRED_KEYS.into_iter().any(is_repeated) {
+    if argv.len() < ARGS_MIN || !rest.is_empty() || REQUIRED_KEYS.into_iter().any(is_repeated) {
         return Err(Format);
     }
     let mut listed = ManifestEntry::new(String::new(), 0);

@@ -7,7 +7,9 @@
 //! Limits: the reader allocates memory for bytes that have arrived, not for a length that the file states.
 //! Not here: repairing a truncated file, and executing the commands.
 
-use super::integrity::{SEAL_BYTES_MIN, SEAL_PREFIX, SealChecker, SealError, Sealer};
+use super::checksum::{
+    CHECKSUM_BYTES_MIN, CHECKSUM_PREFIX, ChecksumError, ChecksumVerifier, ChecksumWriter,
+};
 use super::names::BaseFormat;
 use super::write::OPTIONAL;
 use bytes::Bytes;
@@ -16,9 +18,9 @@ use dovetail_resp::{Args, LARGE_ARG_BYTES, Span};
 use std::fmt;
 
 /// The default limit for the bytes of an argument.
-pub const WORD_BYTES_MAX: u64 = 512 * 1024 * 1024;
+pub const ARG_BYTES_MAX: u64 = 512 * 1024 * 1024;
 /// The maximum number of arguments of a command.
-const WORDS_MAX: u64 = i32::MAX as u64;
+const ARGS_MAX: u64 = i32::MAX as u64;
 /// The maximum number of digits of a count or a length. Each number with so many digits fits into a `u64`.
 const DIGITS_MAX: usize = 19;
 /// The maximum number of bytes of an annotation, including its newline.
@@ -29,13 +31,13 @@ const ROOM_BYTES: usize = 256 * 1024;
 const BUFFER_BYTES: usize = 4 * ROOM_BYTES;
 
 const _: () = assert!(
-    SEAL_BYTES_MIN < ANNOTATION_BYTES_MAX && ANNOTATION_BYTES_MAX <= ROOM_BYTES,
-    "a seal is an annotation, and an annotation fits into the buffer"
+    CHECKSUM_BYTES_MIN < ANNOTATION_BYTES_MAX && ANNOTATION_BYTES_MAX <= ROOM_BYTES,
+    "a checksum line is an annotation, and an annotation fits into the buffer"
 );
 
 /// A complete element of the AOF.
 #[derive(Clone, Copy, Debug)]
-pub enum LogItem<'a> {
+pub enum AofItem<'a> {
     /// A command.
     Command {
         /// The arguments of the command.
@@ -49,7 +51,7 @@ pub enum LogItem<'a> {
     Timestamp(i64),
     /// A checksum line that is valid, with the number of bytes that it covers. The number is 0 for the line
     /// that begins a new chain of checksum lines.
-    Sealed(u64),
+    Verified(u64),
     /// Any other annotation, without `#` and newline.
     Annotation(&'a [u8]),
 }
@@ -63,13 +65,13 @@ pub enum FormatError {
     /// A snapshot begins here, which is allowed only in a base file.
     Snapshot,
     /// An argument of a command was expected.
-    Word,
+    Argument,
     /// A digit or the end of a number was expected.
     Number,
     /// A count or length is 0 or too large.
     Limit,
     /// The argument does not end after its stated length.
-    WordEnd,
+    ArgEnd,
     /// An annotation is too long or contains a zero byte.
     Annotation,
 }
@@ -81,10 +83,10 @@ impl fmt::Display for FormatError {
             Self::Snapshot => {
                 "this is the beginning of a snapshot, which only a base file may contain"
             }
-            Self::Word => "a word of a command was expected",
+            Self::Argument => "a word of a command was expected",
             Self::Number => "a digit or the end of a number was expected",
             Self::Limit => "a count or length is out of range",
-            Self::WordEnd => "the end of a word was expected",
+            Self::ArgEnd => "the end of a word was expected",
             Self::Annotation => "an annotation is damaged",
         })
     }
@@ -93,7 +95,7 @@ impl fmt::Display for FormatError {
 /// Why the reader cannot continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum LogError {
+pub enum AofError {
     /// The data does not have the format of an AOF.
     Format {
         /// Offset of the first invalid byte.
@@ -110,11 +112,11 @@ pub enum LogError {
         /// Offset after the last byte that the checksum line covers.
         to: u64,
         /// How the checksum line failed to verify.
-        reason: SealError,
+        reason: ChecksumError,
     },
 }
 
-impl fmt::Display for LogError {
+impl fmt::Display for AofError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Format { at, record, reason } => {
@@ -131,7 +133,7 @@ impl fmt::Display for LogError {
     }
 }
 
-impl std::error::Error for LogError {}
+impl std::error::Error for AofError {}
 
 /// How an AOF ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -174,27 +176,27 @@ impl Tail {
 enum Stage {
     Record,
     /// The reader expects this many more arguments of the command.
-    Words(u64),
+    Arguments(u64),
     /// The reader expects an argument of this length, and then this many more arguments.
-    Word(usize, u64),
+    Argument(usize, u64),
     /// The reader expects only zero bytes up to the end of the file. If another byte follows, it returns the stored
     /// error.
-    Zeros(LogError),
-    Failed(LogError),
+    Zeros(AofError),
+    Failed(AofError),
 }
 
-/// A [`LogItem`] without the bytes that it borrows from the buffer.
+/// A [`AofItem`] without the bytes that it borrows from the buffer.
 enum Found {
     Command,
     Timestamp(i64),
-    Sealed(u64),
+    Verified(u64),
     Annotation,
 }
 
 /// Why the reader has found no complete item.
 enum Stop {
     NeedsBytes,
-    Failed(LogError),
+    Failed(AofError),
 }
 
 /// Reads one file of an AOF.
@@ -215,18 +217,18 @@ pub struct Reader {
     large: Vec<Bytes>,
     /// Bytes of the longest argument of the current record.
     longest: usize,
-    word_bytes_max: u64,
+    arg_bytes_max: u64,
     /// The length of the file; 0 if the bytes come from a connection.
     file_len: u64,
-    checker: SealChecker,
+    checker: ChecksumVerifier,
     /// True for a file, which may have checksum lines; false for changes that arrive on a connection.
-    has_seals: bool,
+    has_checksums: bool,
     /// Offset of a MULTI whose EXEC has not been read.
     multi: Option<u64>,
     /// The offset after the last complete item outside of a transaction. The file can safely be truncated there.
     cut: u64,
     /// The checksum in the last checksum line before the offset `cut`.
-    last_seal: u64,
+    last_checksum: u64,
 }
 
 impl Reader {
@@ -243,13 +245,13 @@ impl Reader {
             spans: Vec::new(),
             large: Vec::new(),
             longest: 0,
-            word_bytes_max: WORD_BYTES_MAX,
+            arg_bytes_max: ARG_BYTES_MAX,
             file_len: 0,
-            checker: SealChecker::new(at),
-            has_seals: true,
+            checker: ChecksumVerifier::new(at),
+            has_checksums: true,
             multi: None,
             cut: at,
-            last_seal: 0,
+            last_checksum: 0,
         }
     }
 
@@ -258,7 +260,7 @@ impl Reader {
     #[must_use]
     pub fn for_stream(at: u64) -> Self {
         Self {
-            has_seals: false,
+            has_checksums: false,
             ..Self::new(at)
         }
     }
@@ -272,8 +274,8 @@ impl Reader {
     /// Raises the limit for arguments to `bytes`. The reader must accept every argument that `proto-max-bulk-len`
     /// lets clients send.
     #[must_use]
-    pub fn with_word_limit(mut self, bytes: u64) -> Self {
-        self.word_bytes_max = bytes.max(WORD_BYTES_MAX);
+    pub fn with_arg_limit(mut self, bytes: u64) -> Self {
+        self.arg_bytes_max = bytes.max(ARG_BYTES_MAX);
         self
     }
 
@@ -366,17 +368,18 @@ impl Reader {
 
     /// The number of checksum lines that have been read and verified.
     #[must_use]
-    pub fn seals(&self) -> u64 {
-        self.checker.seals
+    pub fn checksums(&self) -> u64 {
+        self.checker.checksums
     }
 
-    /// Returns a `Sealer` to append to this file with valid checksums, after it is truncated as [`Self::end`] says.
+    /// Returns a `ChecksumWriter` to append to this file with valid checksums, after it is truncated as [`Self::end`]
+    /// says.
     #[must_use]
-    pub fn sealer(&self) -> Sealer {
+    pub fn checksum_writer(&self) -> ChecksumWriter {
         if self.cut == self.checker.since {
-            Sealer::following(self.last_seal)
+            ChecksumWriter::following(self.last_checksum)
         } else {
-            Sealer::resumed(self.last_seal)
+            ChecksumWriter::resumed(self.last_checksum)
         }
     }
 
@@ -384,7 +387,7 @@ impl Reader {
     ///
     /// # Errors
     /// At the first invalid byte. All later calls return the same error.
-    pub fn next_item(&mut self) -> Result<Option<LogItem<'_>>, LogError> {
+    pub fn next_item(&mut self) -> Result<Option<AofItem<'_>>, AofError> {
         if self.stage == Stage::Record {
             self.spans.clear();
             self.large.clear();
@@ -412,28 +415,28 @@ impl Reader {
         }
         let bytes = &self.buf[from..self.at];
         Ok(Some(match found {
-            Found::Command => LogItem::Command {
+            Found::Command => AofItem::Command {
                 args: Args::new(bytes, &self.spans, &self.large),
                 start,
                 end: self.offset(),
             },
-            Found::Timestamp(at) => LogItem::Timestamp(at),
-            Found::Sealed(len) => LogItem::Sealed(len),
-            Found::Annotation => LogItem::Annotation(annotation_text(bytes)),
+            Found::Timestamp(at) => AofItem::Timestamp(at),
+            Found::Verified(len) => AofItem::Verified(len),
+            Found::Annotation => AofItem::Annotation(annotation_text(bytes)),
         }))
     }
 
     /// Shows `visit` the next complete commands without taking them, until it returns false or they would have more
-    /// than `words` arguments in all. Returns the offset after the last one. It checks little, and stops at what it does
+    /// than `count` arguments in all. Returns the offset after the last one. It checks little, and stops at what it does
     /// not understand: use it only for hints.
-    pub fn peek_commands(&self, mut words: usize, visit: &mut dyn FnMut(&Args<'_>) -> bool) -> u64 {
+    pub fn peek_commands(&self, mut count: usize, visit: &mut dyn FnMut(&Args<'_>) -> bool) -> u64 {
         let bytes = &self.buf[self.start..self.filled];
         let bytes = &bytes[..bytes.len().min(BUFFER_BYTES)];
         let mut at = 0;
         let mut spans = Vec::new();
-        while let Some(end) = peek_record(bytes, at, words, &mut spans) {
+        while let Some(end) = peek_record(bytes, at, count, &mut spans) {
             at = end;
-            words -= spans.len();
+            count -= spans.len();
             if !spans.is_empty() && !visit(&Args::new(bytes, &spans, &[])) {
                 break;
             }
@@ -474,7 +477,7 @@ impl Reader {
         );
         if self.multi.is_none() {
             self.cut = self.offset();
-            self.last_seal = self.checker.previous;
+            self.last_checksum = self.checker.previous;
         }
     }
 
@@ -483,7 +486,7 @@ impl Reader {
     /// # Errors
     /// Repeats the error of an earlier call. Also fails if the incomplete last record contains a valid checksum line: then
     /// the file is damaged, not truncated, because a length in that record is wrong.
-    pub fn end(&self) -> Result<Tail, LogError> {
+    pub fn end(&self) -> Result<Tail, AofError> {
         let cut = self.cut;
         debug_assert!(
             cut <= self.offset(),
@@ -500,8 +503,8 @@ impl Reader {
             _ => {}
         }
         let rest = &self.buf[self.start..self.filled];
-        if self.checker.contains_seal(rest, self.offset()) {
-            return Err(self.swallowed_seal(self.offset() + rest.len() as u64));
+        if self.checker.contains_checksum(rest, self.offset()) {
+            return Err(self.swallowed_checksum(self.offset() + rest.len() as u64));
         }
         Ok(match self.stage {
             Stage::Zeros(_) => Tail::Zeros {
@@ -512,16 +515,16 @@ impl Reader {
         })
     }
 
-    fn swallowed_seal(&self, to: u64) -> LogError {
+    fn swallowed_checksum(&self, to: u64) -> AofError {
         debug_assert!(
             self.checker.since < to,
             "the error would name an empty range up to {to}"
         );
-        self.corrupt(to, SealError::Swallowed)
+        self.corrupt(to, ChecksumError::Swallowed)
     }
 
-    fn format_error(&self, at: usize, reason: FormatError) -> LogError {
-        LogError::Format {
+    fn format_error(&self, at: usize, reason: FormatError) -> AofError {
+        AofError::Format {
             at: self.base + at as u64,
             record: self.offset(),
             reason,
@@ -544,7 +547,7 @@ impl Reader {
         self.skip_zeros(error)
     }
 
-    fn skip_zeros(&mut self, error: LogError) -> Stop {
+    fn skip_zeros(&mut self, error: AofError) -> Stop {
         if self.buf[self.at..self.filled].iter().any(|byte| *byte != 0) {
             return Stop::Failed(error);
         }
@@ -583,23 +586,23 @@ impl Reader {
                         _ => return Err(self.unknown_record()),
                     }
                     let (count, end) = self.number(self.start + 1)?;
-                    if count == 0 || count > WORDS_MAX {
+                    if count == 0 || count > ARGS_MAX {
                         return Err(self.out_of_range(self.start + 1));
                     }
-                    (end, Stage::Words(count))
+                    (end, Stage::Arguments(count))
                 }
-                Stage::Words(0) => return self.command(),
-                Stage::Words(left) => {
-                    self.expect(self.at, b'$', FormatError::Word)?;
+                Stage::Arguments(0) => return self.command(),
+                Stage::Arguments(left) => {
+                    self.expect(self.at, b'$', FormatError::Argument)?;
                     let (len, end) = self.number(self.at + 1)?;
                     let left_in_file = self.file_len.saturating_sub(self.base + end as u64);
-                    let limit = self.word_bytes_max.max(left_in_file);
+                    let limit = self.arg_bytes_max.max(left_in_file);
                     let Some(len) = usize::try_from(len).ok().filter(|_| len <= limit) else {
                         return Err(self.out_of_range(self.at + 1));
                     };
-                    (end, Stage::Word(len, left - 1))
+                    (end, Stage::Argument(len, left - 1))
                 }
-                Stage::Word(len, left) => (self.word(len)?, Stage::Words(left)),
+                Stage::Argument(len, left) => (self.arg(len)?, Stage::Arguments(left)),
                 Stage::Zeros(error) => return Err(self.skip_zeros(error)),
                 Stage::Failed(error) => return Err(Stop::Failed(error)),
             };
@@ -638,11 +641,11 @@ impl Reader {
     }
 
     /// Reads an argument of length `len`. Returns the position after its line.
-    fn word(&mut self, len: usize) -> Result<usize, Stop> {
+    fn arg(&mut self, len: usize) -> Result<usize, Stop> {
         // Check each byte of the line end as soon as it arrives, to find a wrong length early.
         let end = self.at.saturating_add(len);
-        self.expect(end, b'\r', FormatError::WordEnd)?;
-        self.expect(end + 1, b'\n', FormatError::WordEnd)?;
+        self.expect(end, b'\r', FormatError::ArgEnd)?;
+        self.expect(end + 1, b'\n', FormatError::ArgEnd)?;
         let from = self.at - self.start;
         let is_large = len >= LARGE_ARG_BYTES || u32::try_from(from + len + 2).is_err();
         self.spans.push(if is_large {
@@ -658,11 +661,13 @@ impl Reader {
 
     fn command(&mut self) -> Result<Found, Stop> {
         debug_assert!(!self.spans.is_empty(), "a command has a name");
-        if self.has_seals {
+        if self.has_checksums {
             let bytes = &self.buf[self.start..self.at];
             let at = self.offset();
-            if self.longest >= SEAL_BYTES_MIN && self.checker.contains_seal(bytes, at) {
-                return Err(Stop::Failed(self.swallowed_seal(at + bytes.len() as u64)));
+            if self.longest >= CHECKSUM_BYTES_MIN && self.checker.contains_checksum(bytes, at) {
+                return Err(Stop::Failed(
+                    self.swallowed_checksum(at + bytes.len() as u64),
+                ));
             }
             self.checker.cover(bytes);
         }
@@ -682,11 +687,11 @@ impl Reader {
         self.at = end + 1;
         let line = &self.buf[self.start..self.at];
         let at = self.offset();
-        if line.starts_with(SEAL_PREFIX) {
-            let text = line.strip_suffix(b"\r\n").ok_or(SealError::Line);
+        if line.starts_with(CHECKSUM_PREFIX) {
+            let text = line.strip_suffix(b"\r\n").ok_or(ChecksumError::Line);
             let covered = text.and_then(|text| self.checker.line(text, at, at + line.len() as u64));
             let covered = covered.map_err(|reason| Stop::Failed(self.corrupt(at, reason)))?;
-            return Ok(Found::Sealed(covered));
+            return Ok(Found::Verified(covered));
         }
         self.checker.cover(line);
         let time = annotation_text(line).strip_prefix(b"TS:");
@@ -694,9 +699,9 @@ impl Reader {
         Ok(time.map_or(Found::Annotation, Found::Timestamp))
     }
 
-    fn corrupt(&self, to: u64, reason: SealError) -> LogError {
+    fn corrupt(&self, to: u64, reason: ChecksumError) -> AofError {
         let from = self.checker.since;
-        LogError::Corrupt { from, to, reason }
+        AofError::Corrupt { from, to, reason }
     }
 }
 
@@ -707,8 +712,8 @@ fn annotation_text(line: &[u8]) -> &[u8] {
 }
 
 /// Finds the arguments of the record at position `at` of `bytes`, and returns the position after it. An annotation has no
-/// arguments. `None` if the record is incomplete or invalid, or has more than `words_max` arguments.
-fn peek_record(bytes: &[u8], at: usize, words_max: usize, spans: &mut Vec<Span>) -> Option<usize> {
+/// arguments. `None` if the record is incomplete or invalid, or has more than `args_max` arguments.
+fn peek_record(bytes: &[u8], at: usize, args_max: usize, spans: &mut Vec<Span>) -> Option<usize> {
     // The number after the mark at position `at`, and the position after its line.
     let number = |at: usize, mark: u8| {
         let rest = bytes.get(at..)?.strip_prefix(&[mark])?;
@@ -722,13 +727,13 @@ fn peek_record(bytes: &[u8], at: usize, words_max: usize, spans: &mut Vec<Span>)
         let mut line = bytes[at..].iter().take(ANNOTATION_BYTES_MAX);
         return line.position(|byte| *byte == b'\n').map(|len| at + len + 1);
     }
-    let (words, mut at) = number(at, b'*').filter(|(words, _)| *words <= words_max)?;
-    for _ in 0..words {
+    let (argv, mut at) = number(at, b'*').filter(|(argv, _)| *argv <= args_max)?;
+    for _ in 0..argv {
         let (len, start) = number(at, b'$')?;
         at = len
             .checked_add(start + 2)
             .filter(|end| *end <= bytes.len())?;
         spans.push(Span::inline(start, len));
     }
-    (words > 0).then_some(at)
+    (argv > 0).then_some(at)
 }

@@ -10,19 +10,19 @@ use proptest::prelude::*;
 enum Read {
     Command(Vec<Vec<u8>>),
     Time(i64),
-    Sealed(u64),
+    Verified(u64),
     Note(Vec<u8>),
 }
 
 impl Read {
-    fn of(item: LogItem<'_>) -> Self {
+    fn of(item: AofItem<'_>) -> Self {
         match item {
-            LogItem::Command { args, .. } => {
+            AofItem::Command { args, .. } => {
                 Self::Command(args.iter_from(0).map(<[u8]>::to_vec).collect())
             }
-            LogItem::Timestamp(at) => Self::Time(at),
-            LogItem::Sealed(len) => Self::Sealed(len),
-            LogItem::Annotation(text) => Self::Note(text.to_vec()),
+            AofItem::Timestamp(at) => Self::Time(at),
+            AofItem::Verified(len) => Self::Verified(len),
+            AofItem::Annotation(text) => Self::Note(text.to_vec()),
         }
     }
 }
@@ -31,7 +31,7 @@ impl Read {
 #[derive(Debug)]
 struct ReadResult {
     items: Vec<Read>,
-    end: Result<Tail, LogError>,
+    end: Result<Tail, AofError>,
     reader: Reader,
 }
 
@@ -89,7 +89,7 @@ impl Log {
 
     fn command(&mut self, argv: &[&[u8]], is_safe: bool) {
         write::command(&mut self.bytes, argv);
-        let argv = argv.iter().map(|word| word.to_vec()).collect();
+        let argv = argv.iter().map(|arg| arg.to_vec()).collect();
         self.items.push(Read::Command(argv));
         self.mark(is_safe);
     }
@@ -101,12 +101,12 @@ impl Log {
     }
 
     /// An AOF of random batches, with or without checksum lines.
-    fn random(rng: &mut Rng, sealed: bool) -> Self {
+    fn random(rng: &mut Rng, checksummed: bool) -> Self {
         let mut log = Self {
             safe: vec![0],
             ..Self::default()
         };
-        let mut sealer = Sealer::new();
+        let mut checksum_writer = ChecksumWriter::new();
         for batch in 0..1 + rng.below(4) {
             let from = log.bytes.len();
             if rng.below(2) == 0 {
@@ -123,10 +123,10 @@ impl Log {
                     log.random_command(rng, true);
                 }
             }
-            if sealed {
+            if checksummed {
                 let covered = (log.bytes.len() - from) as u64;
-                sealer.seal(&mut log.bytes, from);
-                log.items.push(Read::Sealed(covered));
+                checksum_writer.append_line(&mut log.bytes, from);
+                log.items.push(Read::Verified(covered));
                 log.mark(true);
             }
         }
@@ -211,7 +211,7 @@ fn a_file_that_ends_in_zeros_can_be_truncated_before_them() {
 }
 
 #[test]
-fn a_flipped_bit_in_a_sealed_log_is_detected_or_changes_no_command() {
+fn a_flipped_bit_in_a_checksummed_log_is_detected_or_changes_no_command() {
     let mut rng = Rng::new(4);
     let is_command = |read: &&Read| matches!(read, Read::Command(_));
     for _ in 0..12 {
@@ -234,33 +234,33 @@ fn a_flipped_bit_in_a_sealed_log_is_detected_or_changes_no_command() {
 }
 
 #[test]
-fn a_wrong_length_before_the_last_seal_is_reported_as_damage_not_as_truncation() {
+fn a_wrong_length_before_the_last_checksum_is_reported_as_damage_not_as_truncation() {
     let mut log = Log::default();
-    let mut sealer = Sealer::new();
+    let mut checksum_writer = ChecksumWriter::new();
     for value in [b"aaaaa".repeat(9), b"b".repeat(10), b"c".repeat(10)] {
         let from = log.bytes.len();
         log.command(&[b"SET", b"k", &value], true);
-        sealer.seal(&mut log.bytes, from);
+        checksum_writer.append_line(&mut log.bytes, from);
     }
     // Make the first value seem longer than the file.
     let at = log.bytes.windows(5).position(|w| w == b"$45\r\n").unwrap();
     log.bytes.splice(at..at + 3, b"$4500".iter().copied());
     let error = read(&log.bytes).end.unwrap_err();
-    let LogError::Corrupt { from, reason, .. } = error else {
+    let AofError::Corrupt { from, reason, .. } = error else {
         panic!("{error}")
     };
-    assert_eq!((from, reason), (0, integrity::SealError::Swallowed));
+    assert_eq!((from, reason), (0, checksum::ChecksumError::Swallowed));
 }
 
 #[test]
 fn a_missing_repeated_or_moved_batch_is_detected() {
     let mut rng = Rng::new(5);
     let mut batches = Vec::new();
-    let mut sealer = Sealer::new();
+    let mut checksum_writer = ChecksumWriter::new();
     for _ in 0..3 {
         let mut log = Log::default();
         log.random_command(&mut rng, true);
-        sealer.seal(&mut log.bytes, 0);
+        checksum_writer.append_line(&mut log.bytes, 0);
         batches.push(log.bytes);
     }
     let order = |order: &[usize]| {
@@ -274,24 +274,27 @@ fn a_missing_repeated_or_moved_batch_is_detected() {
 }
 
 #[test]
-fn sealing_continues_after_another_server_has_appended_commands() {
+fn checksumming_continues_after_another_server_has_appended_commands() {
     let mut log = Log::default();
     log.command(&[b"SET", b"a", b"1"], true);
-    Sealer::new().seal(&mut log.bytes, 0);
+    ChecksumWriter::new().append_line(&mut log.bytes, 0);
     log.command(&[b"SET", b"b", b"2"], true);
-    let unsealed = read(&log.bytes);
-    assert_eq!(unsealed.end, Ok(Tail::Complete));
-    let mut sealer = unsealed.reader.sealer();
+    let plain = read(&log.bytes);
+    assert_eq!(plain.end, Ok(Tail::Complete));
+    let mut checksum_writer = plain.reader.checksum_writer();
     let from = log.bytes.len();
     log.command(&[b"SET", b"c", b"3"], true);
-    sealer.seal(&mut log.bytes, from);
+    checksum_writer.append_line(&mut log.bytes, from);
     let result = read(&log.bytes);
-    assert_eq!((result.end, result.reader.seals()), (Ok(Tail::Complete), 2));
+    assert_eq!(
+        (result.end, result.reader.checksums()),
+        (Ok(Tail::Complete), 2)
+    );
     // When the file ends with a checksum line, no `open` line is needed.
-    let mut sealer = result.reader.sealer();
+    let mut checksum_writer = result.reader.checksum_writer();
     let from = log.bytes.len();
     log.command(&[b"SET", b"d", b"4"], true);
-    sealer.seal(&mut log.bytes, from);
+    checksum_writer.append_line(&mut log.bytes, from);
     assert_eq!(read(&log.bytes).end, Ok(Tail::Complete));
     assert_eq!(
         log.bytes.windows(9).filter(|w| w == b"#DT:open ").count(),
@@ -303,7 +306,7 @@ fn sealing_continues_after_another_server_has_appended_commands() {
 }
 
 #[test]
-fn seals_written_after_a_truncation_continue_the_chain() {
+fn checksums_written_after_a_truncation_continue_the_chain() {
     let mut rng = Rng::new(6);
     for _ in 0..20 {
         let log = Log::random(&mut rng, true);
@@ -312,12 +315,12 @@ fn seals_written_after_a_truncation_continue_the_chain() {
             let cut = result.end.unwrap().cut().unwrap_or(len as u64);
             let mut bytes = log.bytes[..usize::try_from(cut).unwrap()].to_vec();
             let from = bytes.len();
-            let mut sealer = result.reader.sealer();
+            let mut checksum_writer = result.reader.checksum_writer();
             write::command(&mut bytes, ["DEL", "x"]);
-            sealer.seal(&mut bytes, from);
+            checksum_writer.append_line(&mut bytes, from);
             let result = read(&bytes);
             assert_eq!(result.end, Ok(Tail::Complete), "cut to {cut}");
-            assert!(result.reader.seals() > 0);
+            assert!(result.reader.checksums() > 0);
         }
     }
 }
@@ -325,7 +328,7 @@ fn seals_written_after_a_truncation_continue_the_chain() {
 /// The offset and the error of an invalid AOF.
 fn reason(log: &[u8]) -> (u64, FormatError) {
     match read_in(log, &[1]).end {
-        Err(LogError::Format { at, reason, .. }) => (at, reason),
+        Err(AofError::Format { at, reason, .. }) => (at, reason),
         other => panic!("{other:?}"),
     }
 }
@@ -333,8 +336,8 @@ fn reason(log: &[u8]) -> (u64, FormatError) {
 #[test]
 fn a_word_beyond_the_limit_must_be_whole() {
     let header = b"*1\r\n$536870913\r\n";
-    let word_ends = header.len() as u64 + 536_870_913;
-    for (file_len, is_valid) in [(word_ends - 1, false), (word_ends, true)] {
+    let arg_ends = header.len() as u64 + 536_870_913;
+    for (file_len, is_valid) in [(arg_ends - 1, false), (arg_ends, true)] {
         let mut reader = Reader::new(0).with_file_len(file_len);
         reader.room()[..header.len()].copy_from_slice(header);
         reader.mark_filled(header.len());
@@ -346,9 +349,9 @@ fn a_word_beyond_the_limit_must_be_whole() {
 fn format_errors_have_the_offset_of_the_first_invalid_byte() {
     assert_eq!(reason(b"SET a b\r\n"), (0, FormatError::Record));
     assert_eq!(reason(b"*1\r\n$1\r\na\r\n\0x"), (11, FormatError::Record));
-    assert_eq!(reason(b"*1\r\n:1\r\n"), (4, FormatError::Word));
-    assert_eq!(reason(b"*1\r\n$1\r\nabc"), (9, FormatError::WordEnd));
-    assert_eq!(reason(b"*1\r\n$1\r\na\rx"), (10, FormatError::WordEnd));
+    assert_eq!(reason(b"*1\r\n:1\r\n"), (4, FormatError::Argument));
+    assert_eq!(reason(b"*1\r\n$1\r\nabc"), (9, FormatError::ArgEnd));
+    assert_eq!(reason(b"*1\r\n$1\r\na\rx"), (10, FormatError::ArgEnd));
     assert_eq!(reason(b"*-1\r\n"), (1, FormatError::Number));
     assert_eq!(reason(b"*\r\n"), (1, FormatError::Number));
     assert_eq!(reason(b"*1\n$1"), (2, FormatError::Number));
@@ -595,7 +598,7 @@ proptest! {
 
     #[test]
     fn the_manifest_parser_accepts_any_text_without_panic(
-        words in proptest::collection::vec(
+        argv in proptest::collection::vec(
             prop_oneof![
                 Just("file"), Just("seq"), Just("type"), Just("b"), Just("i"), Just("h"),
                 Just("1"), Just("2"), Just("\n"), Just("\""), Just("a"), Just("#"),
@@ -603,7 +606,7 @@ proptest! {
             0..40,
         ),
     ) {
-        let text = words.join(" ").into_bytes();
+        let text = argv.join(" ").into_bytes();
         if let Ok(manifest) = Manifest::parse(&text)
             && !manifest.is_empty()
         {
@@ -620,7 +623,7 @@ fn a_value_in_a_stream_may_look_like_a_checksum_line() {
     let read = |mut reader: Reader| {
         reader.push(record.as_bytes());
         let item = reader.next_item();
-        item.map(|item| matches!(item, Some(LogItem::Command { .. })))
+        item.map(|item| matches!(item, Some(AofItem::Command { .. })))
     };
     assert!(
         read(Reader::new(0)).is_err(),
@@ -631,44 +634,44 @@ fn a_value_in_a_stream_may_look_like_a_checksum_line() {
 
 #[test]
 fn an_optional_command_is_read_as_the_command_itself() {
-    let words: [&[u8]; 4] = [b"HPERSIST", b"*6", b"FIELDS", b"x"];
+    let argv: [&[u8]; 4] = [b"HPERSIST", b"*6", b"FIELDS", b"x"];
     let mut log = Vec::new();
-    write::optional(&mut log, &words);
+    write::optional(&mut log, &argv);
     assert!(log.starts_with(b"*7\r\n$4\r\nEVAL\r\n"));
     let mut reader = Reader::new(0);
     reader.push(&log);
-    let Ok(Some(LogItem::Command { args, .. })) = reader.next_item() else {
+    let Ok(Some(AofItem::Command { args, .. })) = reader.next_item() else {
         panic!("a command was written");
     };
     let mut again = Vec::new();
     write::request(&mut again, &args);
     let mut plain = Vec::new();
-    write::command(&mut plain, words);
+    write::command(&mut plain, argv);
     assert_eq!(again, plain);
 }
 
 #[test]
 fn peeking_shows_the_complete_commands_and_takes_none() {
     let log = b"*2\r\n$3\r\nGET\r\n$1\r\na\r\n#TS:1\r\n*1\r\n$4\r\nPING\r\n";
-    let peek = |bytes: &[u8], words: usize| {
+    let peek = |bytes: &[u8], count: usize| {
         let mut reader = Reader::for_stream(100);
-        let mut last_words = Vec::new();
+        let mut last_args = Vec::new();
         reader.push(bytes);
-        let end = reader.peek_commands(words, &mut |args| {
-            last_words.extend_from_slice(args.get(args.len() - 1));
+        let end = reader.peek_commands(count, &mut |args| {
+            last_args.extend_from_slice(args.get(args.len() - 1));
             true
         });
         assert_eq!(reader.offset(), 100);
-        (end - 100, last_words)
+        (end - 100, last_args)
     };
     for len in 0..=log.len() {
-        let (end, last_words) = match len {
+        let (end, last_args) = match len {
             0..20 => (0, ""),
             20..27 => (20, "a"),
             27..41 => (27, "a"),
             _ => (41, "aPING"),
         };
-        assert_eq!(peek(&log[..len], 3), (end, last_words.into()), "{len}");
+        assert_eq!(peek(&log[..len], 3), (end, last_args.into()), "{len}");
     }
     assert_eq!(peek(log, 2), (27, b"a".into()));
     for invalid in ["*0\r\n", "*1\r\n$9999999999999999999\r\n", "*1\r\n:1\r\n"] {

@@ -6,14 +6,14 @@ use dovetail_base::number::write_i64;
 use dovetail_resp::Args;
 
 /// Writes a command as an array of bulk strings.
-pub fn command<I>(out: &mut Vec<u8>, words: I)
+pub fn command<I>(out: &mut Vec<u8>, argv: I)
 where
     I: IntoIterator<IntoIter: ExactSizeIterator, Item: AsRef<[u8]>>,
 {
-    let words = words.into_iter();
-    header(out, words.len());
-    for word in words {
-        bulk(out, word.as_ref());
+    let argv = argv.into_iter();
+    header(out, argv.len());
+    for arg in argv {
+        bulk(out, arg.as_ref());
     }
 }
 
@@ -33,10 +33,10 @@ pub fn optional(out: &mut Vec<u8>, argv: &[&[u8]]) {
         "the script could not pass on so many words"
     );
     header(out, argv.len() + 3);
-    for word in [b"EVAL", OPTIONAL, b"1", argv[1], argv[0]] {
-        bulk(out, word);
+    for arg in [b"EVAL", OPTIONAL, b"1", argv[1], argv[0]] {
+        bulk(out, arg);
     }
-    argv[2..].iter().for_each(|word| bulk(out, word));
+    argv[2..].iter().for_each(|arg| bulk(out, arg));
 }
 
 /// Writes the request of a client as an array of bulk strings, even if the client sent it inline.
@@ -115,7 +115,7 @@ mod tests {
     /// Encodes the first request in `bytes`. Also returns whether its bytes were copied without re-encoding.
     fn rewritten(bytes: &[u8]) -> (Vec<u8>, bool) {
         let limits = Limits {
-            word_bytes_max: 1 << 20,
+            arg_bytes_max: 1 << 20,
             authenticated: true,
         };
         let mut buffer = bytes.to_vec();
@@ -123,7 +123,7 @@ mod tests {
         let mut out = Vec::new();
         assert_eq!(parser.advance(&mut buffer, &limits), Stop::Request);
         let range = parser.finish();
-        let (spans, large) = parser.words();
+        let (spans, large) = parser.argv();
         let args = Args::new(&buffer, &spans[range], large);
         request(&mut out, &args);
         let mut plain = Vec::new();

@@ -1,7 +1,7 @@
 //! Types for time. The event loop reads the clocks and passes the time to the engine, which never reads a
 //! clock.
 //!
-//! Units: microseconds for monotonic time, unix milliseconds for times that users see, such as deadlines of
+//! Units: microseconds for monotonic time, unix milliseconds for times that users see, such as expire times of
 //! keys.
 
 /// A duration or a point in monotonic time, in microseconds.
@@ -77,7 +77,7 @@ impl Now {
         }
     }
 
-    /// The wall clock in milliseconds, the unit of key deadlines.
+    /// The wall clock in milliseconds, the unit of expire times.
     #[must_use]
     pub const fn unix_ms(self) -> u64 {
         self.unix_us / 1_000

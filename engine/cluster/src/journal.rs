@@ -81,9 +81,9 @@ impl Version {
         let end = place.iter().position(|byte| *byte == b'\n')?;
         let line = std::str::from_utf8(&place[..end]).ok()?;
         let (sum, rest) = line.split_once(' ')?;
-        let words: Vec<&str> = rest.split(' ').collect();
-        let [number, len, a, b, c] = <[&str; 5]>::try_from(words).ok()?;
-        let hexadecimal = |word| u64::from_str_radix(word, 16).ok();
+        let fields: Vec<&str> = rest.split(' ').collect();
+        let [number, len, a, b, c] = <[&str; 5]>::try_from(fields).ok()?;
+        let hexadecimal = |field| u64::from_str_radix(field, 16).ok();
         let text_end = (end + 1).checked_add(len.parse().ok()?)?;
         let is_whole = checksum(place.get(sum.len() + 1..text_end)?) == hexadecimal(sum)?;
         let former = [hexadecimal(a)?, hexadecimal(b)?, hexadecimal(c)?];

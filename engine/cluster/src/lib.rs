@@ -51,7 +51,7 @@ mod traffic;
 mod view;
 
 pub use bus::{
-    ClusterBus, ClusterFigures, FailoverMode, LinkFigures, Parts, PublishedText, Refused, Shard,
+    BusOptions, ClusterBus, ClusterStats, FailoverMode, LinkStats, PublishedText, Refused, Shard,
     ShardNode,
 };
 pub use dovetail_base::node_id::{ID_DIGITS, NodeId};

@@ -214,12 +214,12 @@ impl Links {
 
     /// Puts back the reader from [`Self::take_reader`], unless the connection was closed meanwhile.
     pub(crate) fn put_reader(&mut self, link: LinkId, reader: FrameReader) {
-        let place = match link {
+        let position = match link {
             LinkId::Outbound(ticket) => self.outbound.get_mut(ticket).map(|it| &mut it.reader),
             LinkId::Inbound(conn) => self.inbound.get_mut(&conn).map(|it| &mut it.reader),
         };
-        if let Some(place) = place {
-            *place = reader;
+        if let Some(position) = position {
+            *position = reader;
         }
     }
 

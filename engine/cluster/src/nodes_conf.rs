@@ -156,8 +156,8 @@ impl NodeRecord {
     }
 
     fn read(line: &str) -> Result<Self, String> {
-        let mut words = line.split(' ').filter(|word| !word.is_empty());
-        let mut next = |what: &str| words.next().ok_or(format!("it ends before the {what}"));
+        let mut fields = line.split(' ').filter(|field| !field.is_empty());
+        let mut next = |what: &str| fields.next().ok_or(format!("it ends before the {what}"));
         let id = read_id(next("name of the node")?)?;
         let (address, hostname, shard) = read_address(next("address")?)?;
         let flags = read_flags(next("flags")?)?;
@@ -179,21 +179,21 @@ impl NodeRecord {
             slots: SlotSet::default(),
             open_slots: Vec::new(),
         };
-        for word in words {
-            record.read_slots(word)?;
+        for field in fields {
+            record.read_slots(field)?;
         }
         Ok(record)
     }
 
     /// Parses a slot (`5`), a range (`0-100`), or a migrating (`[5->-node]`) or importing (`[5-<-node]`) slot into
     /// this record.
-    fn read_slots(&mut self, word: &str) -> Result<(), String> {
-        let wrong = || format!("'{word}' names no slots");
+    fn read_slots(&mut self, field: &str) -> Result<(), String> {
+        let wrong = || format!("'{field}' names no slots");
         let slot = |text: &str| {
             let slot = text.parse().ok().filter(|slot: &u16| *slot < SLOTS);
             slot.ok_or_else(wrong)
         };
-        if let Some(open) = word.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
+        if let Some(open) = field.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
             let importing = open.split_once("-<-").map(|parts| (parts, true));
             let leaving = || open.split_once("->-").map(|parts| (parts, false));
             let ((number, other), is_importing) = importing.or_else(leaving).ok_or_else(wrong)?;
@@ -204,7 +204,7 @@ impl NodeRecord {
             });
             return Ok(());
         }
-        let (first, last) = word.split_once('-').unwrap_or((word, word));
+        let (first, last) = field.split_once('-').unwrap_or((field, field));
         let mut range = slot(first)?..=slot(last)?;
         if range.is_empty() || !range.all(|slot| self.slots.insert(slot)) {
             return Err(wrong());
@@ -362,8 +362,8 @@ impl ClusterRecord {
     }
 
     fn read_vars(&mut self, vars: &str) -> Result<(), String> {
-        let words: Vec<&str> = vars.split(' ').collect();
-        for pair in words.chunks(2) {
+        let fields: Vec<&str> = vars.split(' ').collect();
+        for pair in fields.chunks(2) {
             match pair {
                 ["currentEpoch", epoch] => self.current_epoch = read_number(epoch)?,
                 ["lastVoteEpoch", epoch] => self.last_vote_epoch = read_number(epoch)?,

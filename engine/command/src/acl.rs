@@ -34,7 +34,7 @@ pub struct Denial {
     /// The command, key, channel or database that the rules of the user do not allow.
     pub reason: DeniedFor,
     /// The index of the argument that is denied. 0 stands for the command, or for the selected database.
-    word: usize,
+    index: usize,
 }
 
 impl Request<'_> {
@@ -53,25 +53,25 @@ impl Request<'_> {
     /// Why `selector` refuses this request; `None` if it allows the request.
     #[inline]
     fn denial_by(&self, selector: &Selector) -> Option<Denial> {
-        let denial = |reason, word| Some(Denial { reason, word });
+        let denial = |reason, index| Some(Denial { reason, index });
         if !selector.allows_command(self.command, self.args.try_get(1)) {
             return denial(DeniedFor::Command, 0);
         }
         if !selector.allows_all_databases()
-            && let Some(word) = self.forbidden_database(selector)
+            && let Some(index) = self.forbidden_database(selector)
         {
-            return denial(DeniedFor::Database, word);
+            return denial(DeniedFor::Database, index);
         }
         if !selector.allows_all_keys()
-            && let Some(word) = self.forbidden_key(selector)
+            && let Some(index) = self.forbidden_key(selector)
         {
-            return denial(DeniedFor::Key, word);
+            return denial(DeniedFor::Key, index);
         }
         match self.row.spec.channels {
             Channels::None => None,
             channels => {
-                let word = self.forbidden_channel(channels, selector)?;
-                denial(DeniedFor::Channel, word)
+                let index = self.forbidden_channel(channels, selector)?;
+                denial(DeniedFor::Channel, index)
             }
         }
     }
@@ -96,8 +96,8 @@ impl Request<'_> {
             Channels::One => 2,
             _ => self.args.len(),
         };
-        (1..end).find(|word| {
-            let name = self.args.get(*word);
+        (1..end).find(|index| {
+            let name = self.args.get(*index);
             match channels {
                 Channels::Patterns => !selector.allows_channel_pattern(name),
                 _ => !selector.allows_channel(name),
@@ -107,9 +107,9 @@ impl Request<'_> {
 
     /// The index of an argument that names a database which the selector forbids; 0 if it forbids the selected one.
     fn forbidden_database(&self, selector: &Selector) -> Option<usize> {
-        let is_forbidden = |word: &usize| {
+        let is_forbidden = |index: &usize| {
             // An invalid database number needs no check: the command itself refuses it.
-            let number = self.args.try_get(*word).and_then(parse_as);
+            let number = self.args.try_get(*index).and_then(parse_as);
             number.is_some_and(|number| !selector.allows_database(DbIndex(number)))
         };
         let named = match self.row.spec.databases {
@@ -118,7 +118,7 @@ impl Request<'_> {
                 return (usize::from(first)..=usize::from(last)).find(is_forbidden);
             }
             Databases::Selected | Databases::SelectedAlways => None,
-            Databases::SelectedAnd(word) => Some(usize::from(word)).filter(is_forbidden),
+            Databases::SelectedAnd(index) => Some(usize::from(index)).filter(is_forbidden),
             Databases::SelectedAndAfter(keyword) => {
                 let at = find_option(self.row.spec, keyword, false, self.args);
                 at.map(|at| at + 1).filter(is_forbidden)
@@ -144,7 +144,7 @@ impl Request<'_> {
     pub fn object(&self, denial: Denial) -> &[u8] {
         match denial.reason {
             DeniedFor::Command => self.row.full_name.as_bytes(),
-            _ => self.args.get(denial.word),
+            _ => self.args.get(denial.index),
         }
     }
 

@@ -8,34 +8,34 @@ use std::ops::Range;
 /// How many keys are prefetched together.
 const AHEAD: usize = 16;
 
-/// Calls `each` with every key among the arguments at the indexes `words`, and with the key's index. Keys are `step`
+/// Calls `each` with every key among the arguments at the indexes `indexes`, and with the key's index. Keys are `step`
 /// arguments apart.
 #[inline]
 pub fn each_key<'a>(
     ctx: &mut Ctx<'_>,
     args: &Args<'a>,
-    words: Range<usize>,
+    indexes: Range<usize>,
     step: usize,
     mut each: impl FnMut(&mut Ctx<'_>, &Key<'a>, usize),
 ) {
     debug_assert!(step > 0, "without a step the first key never ends");
     debug_assert!(
-        !words.is_empty() && words.end <= args.len(),
+        !indexes.is_empty() && indexes.end <= args.len(),
         "the keys are not all words of the request"
     );
-    let mut from = words.start;
-    if words.len() <= step {
+    let mut from = indexes.start;
+    if indexes.len() <= step {
         let key = ctx.key(args.get(from));
         return each(ctx, &key, from);
     }
-    while from < words.end {
+    while from < indexes.end {
         let mut group = [Key {
             bytes: &[],
             hash: 0,
         }; AHEAD];
-        let count = (words.end - from).div_ceil(step).min(AHEAD);
-        for (at, place) in group[..count].iter_mut().enumerate() {
-            *place = ctx.key(args.get(from + at * step));
+        let count = (indexes.end - from).div_ceil(step).min(AHEAD);
+        for (at, slot) in group[..count].iter_mut().enumerate() {
+            *slot = ctx.key(args.get(from + at * step));
         }
         ctx.keyspace.peek_db(ctx.db).prefetch(&group[..count]);
         for (at, key) in group[..count].iter().enumerate() {

@@ -47,10 +47,10 @@ pub fn propagate_stored(
 /// Propagates the command that consists of the arguments in `head` and then `rest`, instead of the running command.
 pub fn propagate_list<'w>(ctx: &mut Ctx<'_>, head: &[&[u8]], rest: impl Iterator<Item = &'w [u8]>) {
     if ctx.propagation.is_recording() {
-        let mut words = Vec::with_capacity(head.len() + rest.size_hint().0);
-        words.extend_from_slice(head);
-        rest.for_each(|word| words.push(word));
-        ctx.propagate_as(&words);
+        let mut argv = Vec::with_capacity(head.len() + rest.size_hint().0);
+        argv.extend_from_slice(head);
+        rest.for_each(|arg| argv.push(arg));
+        ctx.propagate_as(&argv);
     }
 }
 

@@ -62,8 +62,8 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
         }
         let mut hashes = Vec::new();
         let db = self.keyspace.peek_db(self.db);
-        for (word, string) in keys.zip(&strings) {
-            let key = self.keyspace.key(args.get(word));
+        for (index, string) in keys.zip(&strings) {
+            let key = self.keyspace.key(args.get(index));
             // Undo the counted hit or miss: the command looks the key up again when it reruns.
             db.uncount_lookup(db.peek(&key).is_some());
             if string.len() > INLINE_BYTES_MAX {
@@ -140,10 +140,10 @@ impl Computation {
     /// Whether this computation was made for `request` and the same input `strings`, so that its result can be used.
     #[must_use]
     pub fn is_result_of(&self, db: DbIndex, request: &Args<'_>, strings: &[Bytes]) -> bool {
-        let words = self.request.args();
+        let argv = self.request.args();
         self.db == db
-            && words.len() == request.len()
-            && words
+            && argv.len() == request.len()
+            && argv
                 .iter_from(0)
                 .zip(request.iter_from(0))
                 .all(is_same_word)

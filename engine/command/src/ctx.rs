@@ -216,16 +216,16 @@ impl<S: ?Sized> std::fmt::Debug for Ctx<'_, S> {
 }
 
 impl<S: Server + ?Sized> Ctx<'_, S> {
-    /// `word` as a key with its hash. Reuses the hash that the executor computed, if it is for the same
+    /// `arg` as a key with its hash. Reuses the hash that the executor computed, if it is for the same
     /// argument.
     #[inline]
     #[must_use]
-    pub fn key<'k>(&self, word: &'k [u8]) -> Key<'k> {
+    pub fn key<'k>(&self, arg: &'k [u8]) -> Key<'k> {
         match self.first_key_hash {
-            Some((address, hash)) if std::ptr::eq(address, word.as_ptr()) => {
-                Key { bytes: word, hash }
+            Some((address, hash)) if std::ptr::eq(address, arg.as_ptr()) => {
+                Key { bytes: arg, hash }
             }
-            _ => self.keyspace.key(word),
+            _ => self.keyspace.key(arg),
         }
     }
 

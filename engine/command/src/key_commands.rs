@@ -7,7 +7,7 @@ use dovetail_dataset::rdb::{Compression, dump::dump};
 use dovetail_dataset::value::expiring::is_hollow;
 use dovetail_dataset::value::parts::PartStart;
 use dovetail_dataset::value::rebuild::{
-    AddCommand, CommandSink, ExpireTimeCommand, Word, commands_from,
+    AddCommand, Arg, CommandSink, ExpireTimeCommand, commands_from,
 };
 use dovetail_dataset::value::string::StringRef;
 use dovetail_dataset::value::{Item, with_text};
@@ -64,8 +64,8 @@ pub fn write_key_part<O: CommandOutput>(
     let begin = (last - written) * STRING_PART_BYTES;
     let part = &text[begin..text.len().min(begin + STRING_PART_BYTES)];
     let offset = Digits::of_u64(begin as u64);
-    let words = [b"SETRANGE".as_slice(), entry.key(), offset.as_bytes(), part];
-    log::command(out.buffer(), words);
+    let args = [b"SETRANGE".as_slice(), entry.key(), offset.as_bytes(), part];
+    log::command(out.buffer(), args);
     if written == last {
         write_expire_time(out, entry);
     }
@@ -105,8 +105,8 @@ fn write_value_part<O: CommandOutput>(
 fn write_expire_time<O: CommandOutput>(out: &mut O, entry: Entry<'_>) {
     if let Some(expire_time) = entry.expire_time() {
         let expire_time = Digits::of_u64(expire_time);
-        let words = [b"PEXPIREAT".as_slice(), entry.key(), expire_time.as_bytes()];
-        log::command(out.buffer(), words);
+        let args = [b"PEXPIREAT".as_slice(), entry.key(), expire_time.as_bytes()];
+        log::command(out.buffer(), args);
     }
 }
 
@@ -114,7 +114,7 @@ fn write_expire_time<O: CommandOutput>(out: &mut O, entry: Entry<'_>) {
 #[derive(Debug, Default)]
 pub struct StringBatch {
     /// The keys and values, as arguments of the command.
-    words: Vec<u8>,
+    args: Vec<u8>,
     keys: usize,
 }
 
@@ -125,8 +125,8 @@ impl StringBatch {
         let Some(text) = text.filter(|text| text.as_bytes().len() <= BATCHED_BYTES) else {
             return false;
         };
-        log::bulk(&mut self.words, entry.key());
-        log::bulk(&mut self.words, text.as_bytes());
+        log::bulk(&mut self.args, entry.key());
+        log::bulk(&mut self.args, text.as_bytes());
         self.keys += 1;
         true
     }
@@ -134,7 +134,7 @@ impl StringBatch {
     /// The bytes of the keys and values.
     #[must_use]
     pub const fn bytes(&self) -> usize {
-        self.words.len()
+        self.args.len()
     }
 
     /// Whether there are no keys.
@@ -147,7 +147,7 @@ impl StringBatch {
     pub fn write(&self, out: &mut Vec<u8>) {
         log::header(out, 1 + 2 * self.keys);
         log::bulk(out, b"MSET");
-        out.extend_from_slice(&self.words);
+        out.extend_from_slice(&self.args);
     }
 }
 
@@ -167,36 +167,36 @@ impl<O: CommandOutput> CommandSink for CommandBatch<'_, O> {
         self.room = 0;
     }
 
-    fn element(&mut self, words: &[Word<'_>]) {
+    fn element(&mut self, args: &[Arg<'_>]) {
         let out = self.out.buffer();
         let command = &mut self.command;
         if self.room == 0 {
             self.room = command.elements.min(ITEMS_PER_COMMAND);
-            log::header(out, 2 + self.room * words.len());
+            log::header(out, 2 + self.room * args.len());
             log::bulk(out, command.name.as_bytes());
             log::bulk(out, self.key);
         }
         self.room -= 1;
         command.elements -= 1;
-        for word in words {
-            word.with_text(self.key, |text| log::bulk(out, text));
+        for arg in args {
+            arg.with_text(self.key, |text| log::bulk(out, text));
         }
         self.out.flush_if_full();
     }
 
-    fn command(&mut self, words: &[Word<'_>]) {
+    fn command(&mut self, args: &[Arg<'_>]) {
         let out = self.out.buffer();
-        log::header(out, words.len());
-        for word in words {
-            word.with_text(self.key, |text| log::bulk(out, text));
+        log::header(out, args.len());
+        for arg in args {
+            arg.with_text(self.key, |text| log::bulk(out, text));
         }
         self.out.flush_if_full();
     }
 
-    fn optional(&mut self, argv: &[Word<'_>]) {
+    fn optional(&mut self, argv: &[Arg<'_>]) {
         let mut texts = Vec::new();
-        for word in argv {
-            word.with_text(self.key, |text| texts.push(text.to_vec()));
+        for arg in argv {
+            arg.with_text(self.key, |text| texts.push(text.to_vec()));
         }
         let argv: Vec<&[u8]> = texts.iter().map(Vec::as_slice).collect();
         log::optional(self.out.buffer(), &argv);
@@ -214,8 +214,8 @@ impl<O: CommandOutput> CommandSink for CommandBatch<'_, O> {
         let keyword = command.keyword.as_bytes();
         let at = Digits::of_u64(at);
         with_text(element, |element| {
-            let words = [name, self.key, at.as_bytes(), keyword, b"1", element];
-            log::optional(self.out.buffer(), &words);
+            let args = [name, self.key, at.as_bytes(), keyword, b"1", element];
+            log::optional(self.out.buffer(), &args);
         });
         self.out.flush_if_full();
     }

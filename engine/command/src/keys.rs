@@ -45,14 +45,14 @@ pub const fn only_key(spec: &CommandInfo) -> Option<u16> {
 /// command has none. Used for prefetching.
 #[must_use]
 pub fn element_arg(spec: &CommandInfo) -> u16 {
-    let mut word = 0;
+    let mut index = 0;
     let mut depth = 0_usize;
     for part in spec.syntax.split_whitespace() {
         let opened = part.matches('[').count();
         if depth + opened == 0 {
-            word += 1;
+            index += 1;
             if matches!(part, "member" | "field" | "item") {
-                return if fixed_first_key(spec) > 0 { word } else { 0 };
+                return if fixed_first_key(spec) > 0 { index } else { 0 };
             }
         }
         depth = (depth + opened).saturating_sub(part.matches(']').count());
@@ -108,7 +108,7 @@ pub fn keys_of(spec: &CommandInfo, args: &Args<'_>) -> Result<Vec<KeyArg>, KeysE
     let mut found = condition_keys(spec, args);
     for keys in spec.keys {
         let first = found.len();
-        found.extend(key_words(spec, keys, args)?);
+        found.extend(key_indexes(spec, keys, args)?);
         // MIGRATE takes either one key at argument 3, or an empty argument there and keys after KEYS.
         let replaces_first = keys.flags.intersects(KeyFlags::INCOMPLETE) && found.len() > first;
         let is_named = |key: KeyArg| !args.get(key.index).is_empty();
@@ -143,7 +143,7 @@ pub fn find_key(
         return Ok(keys.into_iter().find(|key| is_wanted(*key)));
     }
     for keys in spec.keys {
-        if let Some(found) = key_words(spec, keys, args)?.find(|key| is_wanted(*key)) {
+        if let Some(found) = key_indexes(spec, keys, args)?.find(|key| is_wanted(*key)) {
             return Ok(Some(found));
         }
     }
@@ -189,7 +189,7 @@ fn variable_flags(spec: &CommandInfo, flags: KeyFlags, request: &Args<'_>) -> Ke
         "the key flags of {} depend on its arguments, but nothing derives them",
         spec.name
     );
-    let has = |word: &str| request.iter_from(3).any(|argument| is(argument, word));
+    let has = |arg: &str| request.iter_from(3).any(|argument| is(argument, arg));
     let reveals_old = || {
         ["get", "ifeq", "ifne", "ifdeq", "ifdne"]
             .into_iter()
@@ -213,8 +213,8 @@ fn only_reads(request: &Args<'_>) -> bool {
     while next < request.len() {
         let behind = request.len() - next - 1;
         next += match request.get(next) {
-            word if is(word, "get") && behind >= 2 => 3,
-            word if is(word, "overflow") && behind >= 1 => 2,
+            arg if is(arg, "get") && behind >= 2 => 3,
+            arg if is(arg, "overflow") && behind >= 1 => 2,
             _ => return false,
         };
     }
@@ -223,24 +223,24 @@ fn only_reads(request: &Args<'_>) -> bool {
 
 /// The keys of a request that one key specification selects.
 #[inline]
-fn key_words(
+fn key_indexes(
     spec: &CommandInfo,
     keys: &Keys,
     args: &Args<'_>,
 ) -> Result<impl Iterator<Item = KeyArg> + use<>, KeysError> {
     let (first, last, step) = match begin_of(spec, keys, args) {
         Some(begin) => span_of(keys, begin, args)?,
-        None => NO_WORDS,
+        None => NO_ARGS,
     };
     let flags = keys.flags.without(KeyFlags::INCOMPLETE);
-    let words = (first..=last).step_by(step.max(1));
-    Ok(words.map(move |index| KeyArg { index, flags }))
+    let argv = (first..=last).step_by(step.max(1));
+    Ok(argv.map(move |index| KeyArg { index, flags }))
 }
 
 /// The index of the first key, the index of the last key, and the step between keys.
 type Span = (usize, usize, usize);
 
-const NO_WORDS: Span = (1, 0, 1);
+const NO_ARGS: Span = (1, 0, 1);
 
 /// The index in the request at which the keys of one key specification begin.
 fn begin_of(spec: &CommandInfo, keys: &Keys, args: &Args<'_>) -> Option<usize> {
@@ -301,7 +301,7 @@ fn values_of_option(spec: &CommandInfo, arg: &[u8]) -> usize {
 
 fn span_of(keys: &Keys, begin: usize, args: &Args<'_>) -> Result<Span, KeysError> {
     let (first, last, step) = match keys.find {
-        Find::Unknown => return Ok(NO_WORDS),
+        Find::Unknown => return Ok(NO_ARGS),
         Find::Range { last, step, limit } => {
             let last = if last >= 0 {
                 begin + usize::from(last.unsigned_abs())
@@ -317,7 +317,7 @@ fn span_of(keys: &Keys, begin: usize, args: &Args<'_>) -> Result<Span, KeysError
             let count = args.try_get(begin + usize::from(count));
             let count: usize = count.and_then(parse_as).ok_or(KeysError::Invalid)?;
             if count == 0 {
-                return Ok(NO_WORDS);
+                return Ok(NO_ARGS);
             }
             let first = begin + usize::from(first);
             let step = usize::from(step);

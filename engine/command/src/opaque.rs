@@ -92,7 +92,7 @@ pub fn module_name(modules: &[&Module], name: TypeName) -> Option<&'static str> 
 pub fn describe(modules: &[&Module], carried: StoredType) -> String {
     let name = carried.name;
     if module_with_type(modules, name).is_some() {
-        let version = carried.carried_version.unwrap_or_default();
+        let version = carried.opaque_version.unwrap_or_default();
         return format!(
             "the type {name} in format version {version}, which this server cannot read"
         );

@@ -45,9 +45,9 @@ impl<'a> Options<'a> {
         reason = "not an iterator: steps are typed"
     )]
     pub fn next(&mut self) -> Option<&'a [u8]> {
-        let word = self.args.try_get(self.next)?;
+        let arg = self.args.try_get(self.next)?;
         self.next += 1;
-        Some(word)
+        Some(arg)
     }
 
     /// Returns the next argument without consuming it.
@@ -59,15 +59,15 @@ impl<'a> Options<'a> {
     /// Consumes the next argument if it is `keyword`, ignoring case. Returns whether it did.
     pub fn take(&mut self, keyword: &str) -> bool {
         debug_assert!(!keyword.is_empty(), "an empty word is no option");
-        let found = self.peek().is_some_and(|word| is(word, keyword));
+        let found = self.peek().is_some_and(|arg| is(arg, keyword));
         self.next += usize::from(found);
         found
     }
 
-    /// Skips the next `words` arguments, which must exist.
-    pub fn skip(&mut self, words: usize) {
-        debug_assert!(words <= self.left(), "there are only {} words", self.left());
-        self.next += words;
+    /// Skips the next `count` arguments, which must exist.
+    pub fn skip(&mut self, count: usize) {
+        debug_assert!(count <= self.left(), "there are only {} words", self.left());
+        self.next += count;
     }
 
     /// Checks that all arguments have been read.

@@ -518,20 +518,20 @@ mod tests {
     use super::*;
     use dovetail_resp::OwnedArgs;
 
-    fn record(changes: &mut Propagation, log: bool, replicas: bool, word: &str) {
+    fn record(changes: &mut Propagation, log: bool, replicas: bool, arg: &str) {
         changes.targets = ChangeTargets { log, replicas };
         changes.begin_command();
-        let args = OwnedArgs::from_argv(&[word.as_bytes()]);
+        let args = OwnedArgs::from_argv(&[arg.as_bytes()]);
         changes.end_command(DbIndex(0), &args.args(), true);
         changes.targets = ChangeTargets::ALL;
     }
 
-    fn words(records: &[u8]) -> String {
+    fn argv(records: &[u8]) -> String {
         let text = String::from_utf8(records.to_vec()).unwrap();
-        let words = text
+        let argv = text
             .split("\r\n")
-            .filter(|word| !word.starts_with(['*', '$']));
-        words.collect::<Vec<_>>().join(" ").trim_end().to_owned()
+            .filter(|arg| !arg.starts_with(['*', '$']));
+        argv.collect::<Vec<_>>().join(" ").trim_end().to_owned()
     }
 
     #[test]
@@ -542,11 +542,8 @@ mod tests {
         changes.force_for_replicas(&[b"other"]);
         let args = OwnedArgs::from_argv(&[b"running"]);
         changes.end_command(DbIndex(0), &args.args(), changes.is_forced());
-        assert_eq!(words(changes.complete_units()), "SELECT 0 other");
-        assert_eq!(
-            words(&changes.for_log(changes.complete_units())),
-            "SELECT 0"
-        );
+        assert_eq!(argv(changes.complete_units()), "SELECT 0 other");
+        assert_eq!(argv(&changes.for_log(changes.complete_units())), "SELECT 0");
     }
 
     #[test]
@@ -566,16 +563,16 @@ mod tests {
         record(&mut changes, true, false, "open");
         let complete = changes.complete_units();
         let unit = "MULTI PING both replicas EXEC";
-        assert_eq!(words(complete), format!("SELECT 0 first {unit} {unit}"));
+        assert_eq!(argv(complete), format!("SELECT 0 first {unit} {unit}"));
         let unit = "MULTI log both EXEC";
-        let logged = words(&changes.for_log(complete));
+        let logged = argv(&changes.for_log(complete));
         assert_eq!(logged, format!("SELECT 0 first {unit} {unit}"));
         let end = changes.end_offset();
         changes.clear();
         assert_eq!(changes.end_offset(), end);
         changes.end_unit();
         let complete = changes.complete_units();
-        assert_eq!(words(complete), "PING");
-        assert_eq!(words(&changes.for_log(complete)), "open");
+        assert_eq!(argv(complete), "PING");
+        assert_eq!(argv(&changes.for_log(complete)), "open");
     }
 }

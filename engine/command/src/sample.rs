@@ -31,7 +31,7 @@ impl SampleRequest {
     #[inline]
     pub fn read_count(args: &Args<'_>) -> Result<Self, CmdError> {
         let count = args.try_get(2);
-        let count = count.map(|word| integer_within(word, -i64::MAX, i64::MAX));
+        let count = count.map(|arg| integer_within(arg, -i64::MAX, i64::MAX));
         Ok(Self {
             count: count.transpose()?,
             is_paired: false,
@@ -45,7 +45,7 @@ impl SampleRequest {
     pub fn read_with_pairs(args: &Args<'_>, keyword: &str) -> Result<Self, CmdError> {
         let mut wanted = Self::read_count(args)?;
         wanted.is_paired = match args.try_get(3) {
-            Some(word) if is(word, keyword) && args.len() == 4 => true,
+            Some(arg) if is(arg, keyword) && args.len() == 4 => true,
             Some(_) => return Err(CmdError::Syntax),
             None => false,
         };

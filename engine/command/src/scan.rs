@@ -206,7 +206,7 @@ mod tests {
 
     #[test]
     fn cursors_may_have_leading_spaces_zeros_and_a_plus() {
-        for (word, cursor) in [
+        for (arg, cursor) in [
             ("0", 0),
             ("00", 0),
             (" 12", 12),
@@ -214,9 +214,9 @@ mod tests {
             ("007", 7),
             ("18446744073709551615", u64::MAX),
         ] {
-            assert_eq!(parse_cursor(word.as_bytes()), Ok(cursor), "{word}");
+            assert_eq!(parse_cursor(arg.as_bytes()), Ok(cursor), "{arg}");
         }
-        for word in [
+        for arg in [
             "",
             " ",
             "+",
@@ -228,9 +228,9 @@ mod tests {
             "++1",
         ] {
             assert_eq!(
-                parse_cursor(word.as_bytes()),
+                parse_cursor(arg.as_bytes()),
                 Err(CmdError::InvalidCursor),
-                "{word}"
+                "{arg}"
             );
         }
     }

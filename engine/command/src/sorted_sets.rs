@@ -136,9 +136,9 @@ pub fn add_members<'m>(
             );
         }
         Lookup::Vacant(_) if add_options.only_existing => {}
-        Lookup::Vacant(place) => {
+        Lookup::Vacant(vacant) => {
             let first = member(0);
-            let mut entry = zset::create(place, first, expected, &rules);
+            let mut entry = zset::create(vacant, first, expected, &rules);
             tally.added = 1;
             tally.score = Some(first.1);
             stored = Stored::Created;

@@ -421,7 +421,7 @@ pub struct CommandInfo {
     /// The arity as in Redis: the number of arguments, including command and subcommand; negative: at least that many.
     pub arity: i16,
     /// If not empty: the only optional argument that the command accepts, a keyword at the end of the request.
-    pub last_word: &'static str,
+    pub last_keyword: &'static str,
     /// How the command behaves.
     pub flags: Flags,
     /// What the executor must know about it beyond the flags.
@@ -473,7 +473,7 @@ impl<H: Copy> Spec<H> {
         let info = CommandInfo {
             name,
             arity,
-            last_word: "",
+            last_keyword: "",
             flags: Flags::none(),
             traits: Traits::none(),
             categories: Categories::none(),
@@ -528,12 +528,12 @@ impl<H: Copy> Spec<H> {
         self
     }
 
-    /// Lets the command accept exactly one optional argument: the keyword `last_word` at the end, as in MOVE
+    /// Lets the command accept exactly one optional argument: the keyword `last_keyword` at the end, as in MOVE
     /// ... REPLACE.
     #[must_use]
-    pub const fn may_end_with(mut self, last_word: &'static str) -> Self {
+    pub const fn may_end_with(mut self, last_keyword: &'static str) -> Self {
         debug_assert!(self.info.arity < 0, "the number of words is fixed");
-        self.info.last_word = last_word;
+        self.info.last_keyword = last_keyword;
         self
     }
 
@@ -641,17 +641,17 @@ impl CommandInfo {
     #[must_use]
     #[inline]
     pub fn accepts(&self, args: &Args<'_>) -> bool {
-        let words = args.len();
+        let count = args.len();
         let wanted = self.arity.unsigned_abs() as usize;
         if self.arity < 0 {
-            words >= wanted && (self.last_word.is_empty() || self.ends_well(args, wanted))
+            count >= wanted && (self.last_keyword.is_empty() || self.ends_well(args, wanted))
         } else {
-            words == wanted
+            count == wanted
         }
     }
 
     fn ends_well(&self, args: &Args<'_>, wanted: usize) -> bool {
-        let is_last = |arg: &[u8]| arg.eq_ignore_ascii_case(self.last_word.as_bytes());
+        let is_last = |arg: &[u8]| arg.eq_ignore_ascii_case(self.last_keyword.as_bytes());
         args.len() <= wanted + 1 && args.try_get(wanted).is_none_or(is_last)
     }
 

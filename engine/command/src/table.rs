@@ -221,15 +221,15 @@ impl CommandTable {
         let folded = fold(name);
         let mut at = self.start_of(folded, name.len());
         loop {
-            let place = self.index[at];
-            if place.row == FREE {
+            let position = self.index[at];
+            if position.row == FREE {
                 return None;
             }
-            if place.folded == folded
-                && usize::from(place.len) == name.len()
-                && (name.len() <= 8 || self.is_called(place.row, name))
+            if position.folded == folded
+                && usize::from(position.len) == name.len()
+                && (name.len() <= 8 || self.is_called(position.row, name))
             {
-                return Some(place.row);
+                return Some(position.row);
             }
             at = (at + 1) & (self.index.len() - 1);
         }

@@ -67,8 +67,8 @@ fn first_existing<'k, E: PopEnd>(
     args: &Args<'k>,
     keys: Range<usize>,
 ) -> Result<Option<(Key<'k>, usize)>, CmdError> {
-    for word in keys {
-        let key = ctx.key(args.get(word));
+    for index in keys {
+        let key = ctx.key(args.get(index));
         if let Some(entry) = ctx.keyspace.peek_db(ctx.db).find(&key) {
             return Ok(Some((key, E::len_of(entry)?)));
         }

@@ -64,8 +64,8 @@ impl fmt::Display for BackendName {
 }
 
 impl Setting for BackendName {
-    fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
-        Ok(Self(String::from_utf8_lossy(single(words)?).into()))
+    fn parse(&self, _: &Kind, argv: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+        Ok(Self(String::from_utf8_lossy(single(argv)?).into()))
     }
 
     fn render(&self, _: &Kind) -> Vec<u8> {

@@ -1,58 +1,58 @@
-//! Directive values that are one of a fixed list of words.
+//! Directive values that are one of a fixed list of keywords.
 
 use super::error::ConfigError;
 use super::setting::{Kind, Setting, Source, single};
 
-/// An enum for the value of a directive, in which each variant is written as a fixed word.
+/// An enum for the value of a directive, in which each variant is written as a fixed keyword.
 pub trait Choice: Copy + PartialEq + 'static {
-    /// The words, in the order in which Redis lists them in errors.
-    const WORDS: &'static [&'static str];
-    /// The value of each word, in the same order.
+    /// The keywords, in the order in which Redis lists them in errors.
+    const KEYWORDS: &'static [&'static str];
+    /// The value of each keyword, in the same order.
     const VALUES: &'static [Self];
 
-    /// The value that `word` names, ignoring case.
+    /// The value that `keyword` names, ignoring case.
     #[must_use]
-    fn from_word(word: &[u8]) -> Option<Self> {
-        let mut words = Self::WORDS.iter();
-        let index = words.position(|known| known.as_bytes().eq_ignore_ascii_case(word))?;
+    fn from_keyword(keyword: &[u8]) -> Option<Self> {
+        let mut keywords = Self::KEYWORDS.iter();
+        let index = keywords.position(|known| known.as_bytes().eq_ignore_ascii_case(keyword))?;
         Some(Self::VALUES[index])
     }
 }
 
 /// The [`Kind`] of a directive whose value is a `T`.
 pub(super) const fn choice<T: Choice>() -> Kind {
-    Kind::Choice(T::WORDS)
+    Kind::Choice(T::KEYWORDS)
 }
 
 macro_rules! choices {
     ($(
         $(#[doc = $doc:literal])+
-        $name:ident { $( $(#[doc = $value_doc:literal])+ $value:ident = $word:literal ),+ $(,)? }
+        $name:ident { $( $(#[doc = $value_doc:literal])+ $value:ident = $keyword:literal ),+ $(,)? }
     )+) => {$(
         $(#[doc = $doc])+
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum $name { $( $(#[doc = $value_doc])+ $value ),+ }
 
         impl $name {
-            /// The word for this value in the configuration.
+            /// The keyword for this value in the configuration.
             #[must_use]
-            pub const fn word(self) -> &'static str {
-                match self { $( Self::$value => $word ),+ }
+            pub const fn keyword(self) -> &'static str {
+                match self { $( Self::$value => $keyword ),+ }
             }
         }
 
         impl Choice for $name {
-            const WORDS: &'static [&'static str] = &[$($word),+];
+            const KEYWORDS: &'static [&'static str] = &[$($keyword),+];
             const VALUES: &'static [Self] = &[$(Self::$value),+];
         }
 
         impl Setting for $name {
-            fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
-                Self::from_word(single(words)?).ok_or(ConfigError::NotOneOf(Self::WORDS))
+            fn parse(&self, _: &Kind, keywords: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+                Self::from_keyword(single(keywords)?).ok_or(ConfigError::NotOneOf(Self::KEYWORDS))
             }
 
             fn render(&self, _: &Kind) -> Vec<u8> {
-                self.word().as_bytes().to_vec()
+                self.keyword().as_bytes().to_vec()
             }
         }
     )+};
@@ -192,7 +192,7 @@ choices! {
         /// Only when the replica has no data, like `on-empty-db`. Valkey deletes the old data first; this
         /// server keeps it until the whole snapshot has arrived.
         FlushBeforeLoad = "flush-before-load",
-        /// The word of Redis for `flush-before-load`.
+        /// The keyword of Redis for `flush-before-load`.
         FlushDb = "flushdb",
     }
     /// The value of `propagation-error-behavior`: how a replica reacts when a command from its primary fails.
@@ -289,11 +289,11 @@ choices! {
         Tanh = "BM25STD.TANH",
         /// The older form of BM25, in which the length of a document does not count.
         Bm25 = "BM25",
-        /// TF-IDF, divided by the count of the document's most frequent word.
+        /// TF-IDF, divided by the count of the document's most frequent keyword.
         TfIdf = "TFIDF",
         /// TF-IDF, divided by the length of the document.
         TfIdfByLength = "TFIDF.DOCNORM",
-        /// The counts of the words that match.
+        /// The counts of the keywords that match.
         DisMax = "DISMAX",
         /// The score that the document was given.
         DocScore = "DOCSCORE",

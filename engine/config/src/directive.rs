@@ -31,7 +31,7 @@ pub struct Directive {
 /// field of another configuration.
 pub(super) trait Field: Any {
     /// Replaces the value by the result of [`Setting::parse`].
-    fn assign(&mut self, kind: &Kind, words: &[&[u8]], source: Source) -> Result<(), ConfigError>;
+    fn assign(&mut self, kind: &Kind, argv: &[&[u8]], source: Source) -> Result<(), ConfigError>;
     /// See [`Setting::render`].
     fn shown(&self, kind: &Kind) -> Vec<u8>;
     fn equals(&self, other: &dyn Any) -> bool;
@@ -42,8 +42,8 @@ pub(super) trait Field: Any {
 }
 
 impl<T: Setting + Any> Field for T {
-    fn assign(&mut self, kind: &Kind, words: &[&[u8]], source: Source) -> Result<(), ConfigError> {
-        *self = self.parse(kind, words, source)?;
+    fn assign(&mut self, kind: &Kind, argv: &[&[u8]], source: Source) -> Result<(), ConfigError> {
+        *self = self.parse(kind, argv, source)?;
         Ok(())
     }
 
@@ -125,28 +125,28 @@ impl Directive {
         (self.field)(one).equals((self.field)(other))
     }
 
-    /// Sets the value in `config`. For a directive with several words, a single word is split at spaces.
+    /// Sets the value in `config`. For a directive with several arguments, a single argument is split at spaces.
     ///
     /// # Errors
     /// When the value is invalid; `config` is unchanged then.
     pub fn set(
         &self,
         config: &mut Config,
-        words: &[&[u8]],
+        argv: &[&[u8]],
         source: Source,
     ) -> Result<(), ConfigError> {
-        if let (Kind::Backend(selector), [name]) = (self.kind, words) {
+        if let (Kind::Backend(selector), [name]) = (self.kind, argv) {
             let name = config.registered_name(selector, name)?;
             return (self.field_mut)(config).assign(&self.kind, &[&name], source);
         }
         let field = (self.field_mut)(config);
-        match words {
+        match argv {
             [several] if self.kind.takes_many() => {
                 let parts: Vec<_> = several.split(|byte| *byte == b' ').collect();
                 let parts = if several.is_empty() { &[] } else { &parts[..] };
                 field.assign(&self.kind, parts, source)
             }
-            _ => field.assign(&self.kind, words, source),
+            _ => field.assign(&self.kind, argv, source),
         }
     }
 
@@ -189,10 +189,10 @@ pub(super) const fn assert_row(names: &[&str], kind: &Kind) {
             assert!(*low <= *high, "the range has no number");
         }
         Kind::Memory { low, high } => assert!(*low <= *high, "the range has no size"),
-        Kind::Choice(words) | Kind::Choices(words) => {
-            assert!(!words.is_empty(), "there is nothing to choose from");
+        Kind::Choice(argv) | Kind::Choices(argv) => {
+            assert!(!argv.is_empty(), "there is nothing to choose from");
             assert!(
-                are_unique(words),
+                are_unique(argv),
                 "the second of two equal words has no effect"
             );
         }
@@ -204,9 +204,9 @@ pub(super) const fn assert_row(names: &[&str], kind: &Kind) {
     }
 }
 
-/// Whether no word is in the list twice.
-const fn are_unique(mut words: &[&str]) -> bool {
-    while let [first, rest @ ..] = words {
+/// Whether no argument is in the list twice.
+const fn are_unique(mut argv: &[&str]) -> bool {
+    while let [first, rest @ ..] = argv {
         let mut at = 0;
         while at < rest.len() {
             if is_same(first, rest[at]) {
@@ -214,7 +214,7 @@ const fn are_unique(mut words: &[&str]) -> bool {
             }
             at += 1;
         }
-        words = rest;
+        argv = rest;
     }
     true
 }

@@ -41,7 +41,7 @@ pub enum ConfigError {
     /// The value has the wrong syntax. The text is the error message.
     Syntax(&'static str),
     /// Any other invalid value. The text is the error message.
-    Words(&'static str),
+    Invalid(&'static str),
     /// An error of the system, or of applying the new value.
     Other(String),
 }
@@ -73,7 +73,7 @@ impl fmt::Display for ConfigError {
             Self::UnbalancedQuotes => f.write_str("Unbalanced quotes in configuration line"),
             Self::NoSuchCommand => f.write_str("No such command in rename-command"),
             Self::CommandExists => f.write_str("Target command name already exists"),
-            Self::Missing(text) | Self::Syntax(text) | Self::Words(text) => f.write_str(text),
+            Self::Missing(text) | Self::Syntax(text) | Self::Invalid(text) => f.write_str(text),
             Self::Other(reason) => f.write_str(reason),
         }
     }
@@ -90,7 +90,7 @@ impl ConfigError {
         if is_valid {
             Ok(())
         } else {
-            Err(Self::Words(text))
+            Err(Self::Invalid(text))
         }
     }
 

@@ -144,8 +144,8 @@ impl EventClasses {
 }
 
 impl Setting for EventClasses {
-    fn parse(&self, _: &Kind, words: &[&[u8]], source: Source) -> Result<Self, ConfigError> {
-        let classes = Self::from_letters(single(words)?);
+    fn parse(&self, _: &Kind, argv: &[&[u8]], source: Source) -> Result<Self, ConfigError> {
+        let classes = Self::from_letters(single(argv)?);
         // This server sends no notifications about hash fields. CONFIG SET refuses their letters; in a file they
         // only cause a warning, so that the server starts.
         let is_known = |it: &Self| source != Source::Client || !it.has_subkey_events();

@@ -127,14 +127,14 @@ impl Config {
             let (name, row) = settable(name).ok_or_else(|| SetError::Unknown(name.to_vec()))?;
             let refuse = |reason| Err(SetError::Failed { name, reason });
             if row.mutability == Mutability::StartOnly {
-                return refuse(ConfigError::Words("can't set immutable config"));
+                return refuse(ConfigError::Invalid("can't set immutable config"));
             }
             let open = self.security.enable_protected_configs.allows(locality);
             if row.mutability == Mutability::Protected && !open {
-                return refuse(ConfigError::Words("can't set protected config"));
+                return refuse(ConfigError::Invalid("can't set protected config"));
             }
             if rows.iter().any(|(other, _)| *other == name) {
-                return refuse(ConfigError::Words("duplicate parameter"));
+                return refuse(ConfigError::Invalid("duplicate parameter"));
             }
             rows.push((name, row));
         }

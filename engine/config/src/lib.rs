@@ -51,11 +51,11 @@ pub use directives::process::Process;
 pub use directives::replication::Replication;
 pub use directives::search::Search;
 pub use directives::security::Security;
-pub use directives::series::{AGGREGATORS, Compaction, Series};
 pub use directives::sketches::{Fraction, Sketches};
 pub use directives::startup::{Declarations, Rename, Renames, Startup};
 pub use directives::test_aids::TestAids;
 pub use directives::tiered::Tiered;
+pub use directives::timeseries::{AGGREGATORS, Compaction, TimeSeries};
 pub use directives::tls::Tls;
 pub use directives::{all, find};
 pub use document::{render_default_conf, render_ignored, render_markdown};
@@ -100,7 +100,7 @@ pub struct Config {
     /// The defaults and limits of Bloom and cuckoo filters.
     pub sketches: Sketches,
     /// The defaults of time series.
-    pub series: Series,
+    pub timeseries: TimeSeries,
     /// The defaults and limits of search.
     pub search: Search,
     /// Snapshots and the append-only file.

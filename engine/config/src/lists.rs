@@ -1,4 +1,4 @@
-//! Directive values of several words, such as save points, buffer limits, percentiles and addresses.
+//! Directive values of several arguments, such as save points, buffer limits, percentiles and addresses.
 
 use super::error::ConfigError;
 use super::number;
@@ -29,7 +29,7 @@ impl SavePoints {
         Self(vec![point(3600, 1), point(300, 100), point(60, 10_000)])
     }
 
-    /// Each save point as two words, such as `300 100`.
+    /// Each save point as two arguments, such as `300 100`.
     fn texts(&self) -> Vec<Vec<u8>> {
         let text = |point: &SavePoint| format!("{} {}", point.seconds, point.changes).into_bytes();
         self.0.iter().map(text).collect()
@@ -37,15 +37,15 @@ impl SavePoints {
 }
 
 impl Setting for SavePoints {
-    fn parse(&self, _: &Kind, words: &[&[u8]], source: Source) -> Result<Self, ConfigError> {
-        if words.is_empty() {
+    fn parse(&self, _: &Kind, argv: &[&[u8]], source: Source) -> Result<Self, ConfigError> {
+        if argv.is_empty() {
             return Ok(Self(Vec::new()));
         }
         let mut points = match source {
             Source::LaterLine => self.0.clone(),
             Source::Client | Source::FirstLine => Vec::new(),
         };
-        for pair in words.chunks(2) {
+        for pair in argv.chunks(2) {
             points.push(save_point(pair).ok_or(ConfigError::Syntax("Invalid save parameters"))?);
         }
         Ok(Self(points))
@@ -77,8 +77,8 @@ impl Setting for SavePoints {
 }
 
 /// Parses a decimal number as [`number::c_integer`] does; `None` also if it does not fit into `T`.
-fn decimal<T: TryFrom<i64>>(word: &[u8]) -> Option<T> {
-    number::c_integer(word, 10)?.try_into().ok()
+fn decimal<T: TryFrom<i64>>(arg: &[u8]) -> Option<T> {
+    number::c_integer(arg, 10)?.try_into().ok()
 }
 
 fn save_point(pair: &[&[u8]]) -> Option<SavePoint> {
@@ -139,14 +139,14 @@ const _: () = assert!(
 );
 
 impl Setting for OutputLimits {
-    fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
-        if !words.len().is_multiple_of(4) {
+    fn parse(&self, _: &Kind, argv: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+        if !argv.len().is_multiple_of(4) {
             return Err(ConfigError::Syntax(
                 "Wrong number of arguments in buffer limit configuration.",
             ));
         }
         let mut limits = *self;
-        for four in words.chunks_exact(4) {
+        for four in argv.chunks_exact(4) {
             let class = client_class(four[0]).ok_or(ConfigError::Syntax(
                 "Invalid client class specified in buffer limit configuration.",
             ))?;
@@ -204,14 +204,14 @@ fn output_limit(four: &[&[u8]]) -> Option<OutputLimit> {
 pub struct Percentiles(pub Vec<f64>);
 
 impl Setting for Percentiles {
-    fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
-        let parse = |word: &&[u8]| match parse_double(word).ok_or(WRONG_PERCENTILE)? {
+    fn parse(&self, _: &Kind, argv: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+        let parse = |arg: &&[u8]| match parse_double(arg).ok_or(WRONG_PERCENTILE)? {
             value @ 0.0..=100.0 => Ok(value),
             _ => Err(ConfigError::Syntax(
                 "latency-tracking-info-percentiles parameters should sit between [0.0,100.0]",
             )),
         };
-        words.iter().map(parse).collect::<Result<_, _>>().map(Self)
+        argv.iter().map(parse).collect::<Result<_, _>>().map(Self)
     }
 
     fn render(&self, _: &Kind) -> Vec<u8> {
@@ -224,8 +224,8 @@ impl Setting for Percentiles {
             let fixed = format!("{value:.6}");
             fixed.trim_end_matches('0').trim_end_matches('.').to_owned()
         };
-        let words: Vec<_> = self.0.iter().map(text).collect();
-        words.join(" ").into_bytes()
+        let argv: Vec<_> = self.0.iter().map(text).collect();
+        argv.join(" ").into_bytes()
     }
 
     fn file_text(&self, kind: &Kind) -> Vec<u8> {
@@ -233,12 +233,12 @@ impl Setting for Percentiles {
     }
 }
 
-/// The words of a list for a line of the file: `""` if there are none.
-fn or_empty(words: Vec<u8>) -> Vec<u8> {
-    if words.is_empty() {
+/// The arguments of a list for a line of the file: `""` if there are none.
+fn or_empty(argv: Vec<u8>) -> Vec<u8> {
+    if argv.is_empty() {
         EMPTY.to_vec()
     } else {
-        words
+        argv
     }
 }
 
@@ -262,12 +262,12 @@ impl fmt::Display for ClaimedVersion {
 }
 
 impl Setting for ClaimedVersion {
-    fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
-        let text = std::str::from_utf8(single(words)?).unwrap_or_default();
+    fn parse(&self, _: &Kind, argv: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+        let text = std::str::from_utf8(single(argv)?).unwrap_or_default();
         let numbers = text.split('.').map(|number| number.parse().ok());
         let numbers: Option<Vec<u16>> = numbers.collect();
         let numbers = numbers.and_then(|numbers| numbers.try_into().ok());
-        numbers.map(Self).ok_or(ConfigError::Words(
+        numbers.map(Self).ok_or(ConfigError::Invalid(
             "argument must be a version such as 7.4.2",
         ))
     }
@@ -282,12 +282,12 @@ impl Setting for ClaimedVersion {
 pub struct OomScores(pub [i32; 3]);
 
 impl Setting for OomScores {
-    fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
-        let &[primary, replica, child] = words else {
+    fn parse(&self, _: &Kind, argv: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+        let &[primary, replica, child] = argv else {
             return Err(ConfigError::WRONG_ARITY);
         };
-        let score = |word| {
-            let score = decimal::<i32>(word).filter(|score| (-2000..=2000).contains(score));
+        let score = |arg| {
+            let score = decimal::<i32>(arg).filter(|score| (-2000..=2000).contains(score));
             score.ok_or(ConfigError::Syntax(
                 "Invalid oom-score-adj-values, elements must be between -2000 and 2000.",
             ))
@@ -326,22 +326,22 @@ impl Addresses {
 }
 
 impl Setting for Addresses {
-    fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
-        if words.len() > MAX_BIND_ADDRESSES {
+    fn parse(&self, _: &Kind, argv: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+        if argv.len() > MAX_BIND_ADDRESSES {
             return Err(ConfigError::Syntax("Too many bind addresses specified."));
         }
-        let words = words.iter().filter(|word| !word.is_empty());
-        Ok(Self(words.map(|word| Text::from(*word)).collect()))
+        let argv = argv.iter().filter(|arg| !arg.is_empty());
+        Ok(Self(argv.map(|arg| Text::from(*arg)).collect()))
     }
 
     fn render(&self, _: &Kind) -> Vec<u8> {
-        let words: Vec<_> = self.0.iter().map(Text::as_bytes).collect();
-        words.join(&b' ')
+        let argv: Vec<_> = self.0.iter().map(Text::as_bytes).collect();
+        argv.join(&b' ')
     }
 
     fn file_text(&self, _: &Kind) -> Vec<u8> {
-        let words = self.0.iter().map(|word| quote_if_needed(word.as_bytes()));
-        or_empty(words.collect::<Vec<_>>().join(&b' '))
+        let argv = self.0.iter().map(|arg| quote_if_needed(arg.as_bytes()));
+        or_empty(argv.collect::<Vec<_>>().join(&b' '))
     }
 }
 
@@ -350,15 +350,15 @@ impl Setting for Addresses {
 pub struct ReplicaOf(pub Option<(Text, u16)>);
 
 impl Setting for ReplicaOf {
-    fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
-        let [host, port] = words else {
+    fn parse(&self, _: &Kind, argv: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+        let [host, port] = argv else {
             return Err(ConfigError::WRONG_ARITY);
         };
         if host.is_empty() || host.eq_ignore_ascii_case(b"no") && port.eq_ignore_ascii_case(b"one")
         {
             return Ok(Self(None));
         }
-        let port = decimal(port).ok_or(ConfigError::Words("Invalid master port"))?;
+        let port = decimal(port).ok_or(ConfigError::Invalid("Invalid master port"))?;
         Ok(Self(Some((Text::from(*host), port))))
     }
 
@@ -373,8 +373,8 @@ impl Setting for ReplicaOf {
         let Some((host, port)) = &self.0 else {
             return Vec::new();
         };
-        let words = [quote_if_needed(host.as_bytes()), port.to_string().into()];
-        vec![Line::new(words.join(&b' '), false)]
+        let argv = [quote_if_needed(host.as_bytes()), port.to_string().into()];
+        vec![Line::new(argv.join(&b' '), false)]
     }
 
     fn replacing_lines(&self, kind: &Kind) -> Vec<Vec<u8>> {
@@ -403,13 +403,13 @@ pub struct ShutdownOptions {
 }
 
 impl ShutdownOptions {
-    pub(super) const WORDS: &'static [&'static str] = &[
+    pub(super) const KEYWORDS: &'static [&'static str] = &[
         "default", "save", "nosave", "now", "force", "safe", "failover",
     ];
 
-    /// The flag that `word` names, ignoring case.
-    pub fn named(&mut self, word: &[u8]) -> Option<&mut bool> {
-        Some(match word.to_ascii_lowercase().as_slice() {
+    /// The flag that `arg` names, ignoring case.
+    pub fn named(&mut self, arg: &[u8]) -> Option<&mut bool> {
+        Some(match arg.to_ascii_lowercase().as_slice() {
             b"save" => &mut self.save,
             b"nosave" => &mut self.nosave,
             b"now" => &mut self.now,
@@ -422,16 +422,16 @@ impl ShutdownOptions {
 }
 
 impl Setting for ShutdownOptions {
-    fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+    fn parse(&self, _: &Kind, argv: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
         let mut options = Self::default();
-        if words.is_empty() {
-            return Err(ConfigError::NotOneOf(Self::WORDS));
+        if argv.is_empty() {
+            return Err(ConfigError::NotOneOf(Self::KEYWORDS));
         }
-        for word in words {
-            match options.named(word) {
+        for arg in argv {
+            match options.named(arg) {
                 Some(option) => *option = true,
-                None if word.eq_ignore_ascii_case(b"default") => {}
-                None => return Err(ConfigError::NotOneOf(Self::WORDS)),
+                None if arg.eq_ignore_ascii_case(b"default") => {}
+                None => return Err(ConfigError::NotOneOf(Self::KEYWORDS)),
             }
         }
         let conflict = "shutdown options SAVE and NOSAVE can't be used simultaneously";
@@ -445,9 +445,9 @@ impl Setting for ShutdownOptions {
             !(self.save && self.nosave),
             "the options exclude each other"
         );
-        let words = Self::WORDS.iter().copied();
-        let is_set = |word: &&str| options.named(word.as_bytes()).is_some_and(|option| *option);
-        let set: Vec<_> = words.filter(is_set).collect();
+        let argv = Self::KEYWORDS.iter().copied();
+        let is_set = |arg: &&str| options.named(arg.as_bytes()).is_some_and(|option| *option);
+        let set: Vec<_> = argv.filter(is_set).collect();
         if set.is_empty() {
             b"default".to_vec()
         } else {
@@ -456,12 +456,12 @@ impl Setting for ShutdownOptions {
     }
 }
 
-/// The value of `cluster-slot-stats-enabled`: a bit for each of its words except `no`.
+/// The value of `cluster-slot-stats-enabled`: a bit for each of its arguments except `no`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SlotStats(u8);
 
 impl SlotStats {
-    pub(super) const WORDS: &'static [&'static str] = &["no", "yes", "cpu", "net", "mem"];
+    pub(super) const KEYWORDS: &'static [&'static str] = &["no", "yes", "cpu", "net", "mem"];
 
     /// Whether statistics are collected.
     #[must_use]
@@ -471,23 +471,25 @@ impl SlotStats {
 }
 
 impl Setting for SlotStats {
-    fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
-        let bit = |word: &&[u8]| {
-            let mut known = Self::WORDS.iter();
-            let index = known.position(|it| word.eq_ignore_ascii_case(it.as_bytes()))?;
+    fn parse(&self, _: &Kind, argv: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+        let bit = |arg: &&[u8]| {
+            let mut known = Self::KEYWORDS.iter();
+            let index = known.position(|it| arg.eq_ignore_ascii_case(it.as_bytes()))?;
             Some(1_u8 << index)
         };
-        let bits = words.iter().try_fold(0, |all, word| Some(all | bit(word)?));
+        let bits = argv.iter().try_fold(0, |all, arg| Some(all | bit(arg)?));
         let bits = bits.filter(|bits| *bits != 0);
-        Ok(Self(bits.ok_or(ConfigError::NotOneOf(Self::WORDS))? & !1))
+        Ok(Self(
+            bits.ok_or(ConfigError::NotOneOf(Self::KEYWORDS))? & !1,
+        ))
     }
 
     fn render(&self, _: &Kind) -> Vec<u8> {
         if !self.is_on() {
             return b"no".to_vec();
         }
-        let named = (0..Self::WORDS.len()).filter(|index| self.0 >> index & 1 == 1);
-        let named: Vec<_> = named.map(|index| Self::WORDS[index]).collect();
+        let named = (0..Self::KEYWORDS.len()).filter(|index| self.0 >> index & 1 == 1);
+        let named: Vec<_> = named.map(|index| Self::KEYWORDS[index]).collect();
         named.join(" ").into_bytes()
     }
 }

@@ -36,7 +36,7 @@ pub trait ConfigSource {
     ///
     /// # Errors
     /// The reason, without any password.
-    fn check_user(&self, words: &[&[u8]]) -> Result<(), String>;
+    fn check_user(&self, argv: &[&[u8]]) -> Result<(), String>;
 }
 
 /// Why the configuration cannot be loaded. `Display` prints the full text for standard error.
@@ -105,8 +105,8 @@ impl std::error::Error for LoadError {}
 /// passwords, so it is cut after the directive and its first value.
 fn shown(line: &[u8], reason: &ConfigError) -> String {
     let text = String::from_utf8_lossy(line);
-    let mut words = text.split_ascii_whitespace();
-    match (words.next(), words.next(), words.next()) {
+    let mut argv = text.split_ascii_whitespace();
+    match (argv.next(), argv.next(), argv.next()) {
         (Some(name), Some(value), Some(_))
             if matches!(reason, ConfigError::Missing(_)) || name.eq_ignore_ascii_case("user") =>
         {
@@ -118,11 +118,11 @@ fn shown(line: &[u8], reason: &ConfigError) -> String {
 
 /// Advice for the operator about a refused line; `None` if the reason is advice enough.
 fn advice(line: &[u8], reason: &ConfigError) -> Option<String> {
-    let mut words = line.split(u8::is_ascii_whitespace);
-    let word = words.next()?;
-    let Some((name, row)) = find(word) else {
-        let unknown = format!("There is no directive '{}'.", String::from_utf8_lossy(word));
-        return Some(match nearest(word, super::settable_names()) {
+    let mut argv = line.split(u8::is_ascii_whitespace);
+    let arg = argv.next()?;
+    let Some((name, row)) = find(arg) else {
+        let unknown = format!("There is no directive '{}'.", String::from_utf8_lossy(arg));
+        return Some(match nearest(arg, super::settable_names()) {
             Some(known) => format!("{unknown} Did you mean '{known}'?"),
             None => format!("{unknown} Remove the line, or correct the name."),
         });
@@ -241,8 +241,8 @@ impl Loader<'_> {
             line: line.to_vec(),
             reason,
         };
-        let words = text::split(line).map_err(refuse)?;
-        let Some((name, values)) = words.split_first() else {
+        let argv = text::split(line).map_err(refuse)?;
+        let Some((name, values)) = argv.split_first() else {
             return Ok(());
         };
         let values: Vec<&[u8]> = values.iter().map(Vec::as_slice).collect();
@@ -263,10 +263,10 @@ impl Loader<'_> {
         }
         let done = match (row.name, values.as_slice()) {
             ("include", [_]) if self.depth == MAX_INCLUDE_DEPTH => {
-                Err(ConfigError::Words("too many levels of include"))
+                Err(ConfigError::Invalid("too many levels of include"))
             }
             ("include", [path]) => return self.include(path),
-            ("loadmodule", [path, words @ ..]) => self.apply_module_arguments(path, words),
+            ("loadmodule", [path, argv @ ..]) => self.apply_module_arguments(path, argv),
             ("dir", [path]) => self
                 .source
                 .change_directory(path)
@@ -277,8 +277,8 @@ impl Loader<'_> {
     }
 
     /// Sets the directives that the arguments of a `loadmodule` line stand for, as an included file would.
-    fn apply_module_arguments(&mut self, path: &[u8], words: &[&[u8]]) -> Result<(), ConfigError> {
-        for pair in words.windows(2) {
+    fn apply_module_arguments(&mut self, path: &[u8], argv: &[&[u8]]) -> Result<(), ConfigError> {
+        for pair in argv.windows(2) {
             if let Some(row) = directive_of_argument(path, pair[0]) {
                 row.set(self.config, &pair[1..], Source::FirstLine)?;
                 self.included.push(row);

@@ -23,8 +23,8 @@ impl From<u64> for MemoryLimit {
 }
 
 impl Setting for MemoryLimit {
-    fn parse(&self, kind: &Kind, words: &[&[u8]], source: Source) -> Result<Self, ConfigError> {
-        let parsed = OrAuto::<u64>(None).parse(kind, words, source)?;
+    fn parse(&self, kind: &Kind, argv: &[&[u8]], source: Source) -> Result<Self, ConfigError> {
+        let parsed = OrAuto::<u64>(None).parse(kind, argv, source)?;
         Ok(Self {
             bytes: parsed.0.unwrap_or(0),
             is_auto: parsed.0.is_none(),

@@ -60,6 +60,6 @@ impl Config {
     /// The file names in those `loadmodule` lines that this server ignores, arguments included.
     pub fn skipped_modules(&self) -> impl Iterator<Item = &'static str> {
         let lines = self.startup.loadmodule.0.iter();
-        lines.filter_map(|words| named_by(words.first()?.as_bytes(), SKIPPED))
+        lines.filter_map(|argv| named_by(argv.first()?.as_bytes(), SKIPPED))
     }
 }

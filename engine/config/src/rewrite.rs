@@ -205,8 +205,8 @@ fn assemble(old: Vec<OldLine>, mut new: Vec<NewLines>) -> Vec<u8> {
 
 /// Whether `line` sets other directives: `include` through its file, `loadmodule` through its arguments.
 fn is_include(line: &[u8]) -> bool {
-    let mut words = line.split(u8::is_ascii_whitespace);
-    let name = words.next().unwrap_or_default();
+    let mut argv = line.split(u8::is_ascii_whitespace);
+    let name = argv.next().unwrap_or_default();
     name.eq_ignore_ascii_case(b"include") || name.eq_ignore_ascii_case(b"loadmodule")
 }
 
@@ -216,7 +216,7 @@ fn classify(line: &[u8], users_known: bool) -> OldLine {
     }
     let name = text::split(line)
         .ok()
-        .and_then(|words| words.into_iter().next());
+        .and_then(|argv| argv.into_iter().next());
     match name.as_deref().and_then(find) {
         Some((_, Directive { name: "user", .. })) if users_known => {
             OldLine::Replaceable(LineOwner::User)

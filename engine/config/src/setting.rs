@@ -43,13 +43,13 @@ pub enum Kind {
     },
     /// Bytes, or -1 for no limit.
     SignedMemory,
-    /// Bytes, a percentage of maxmemory, or the word `auto`.
+    /// Bytes, a percentage of maxmemory, or the keyword `auto`.
     MemoryOrPercent,
-    /// The word `auto`, or a value of the inner syntax.
+    /// The keyword `auto`, or a value of the inner syntax.
     OrAuto(&'static Self),
-    /// One of these words.
+    /// One of these keywords.
     Choice(&'static [&'static str]),
-    /// One or more of these words.
+    /// One or more of these keywords.
     Choices(&'static [&'static str]),
     /// The name of a registered backend.
     Backend(Selector),
@@ -68,7 +68,7 @@ pub enum Kind {
     Secret,
     /// The event class letters of keyspace notifications.
     Letters,
-    /// Several words.
+    /// Several arguments.
     List {
         /// A description of the syntax, for the generated documents.
         shape: &'static str,
@@ -105,8 +105,8 @@ impl fmt::Display for Kind {
             Self::SignedMemory => f.write_str("memory, or -1 for no limit"),
             Self::MemoryOrPercent => f.write_str("memory, a percentage of maxmemory, or auto"),
             Self::OrAuto(value) => write!(f, "{value}, or auto"),
-            Self::Choice(words) => write!(f, "one of {}", words.join(", ")),
-            Self::Choices(words) => write!(f, "one or more of {}", words.join(", ")),
+            Self::Choice(argv) => write!(f, "one of {}", argv.join(", ")),
+            Self::Choices(argv) => write!(f, "one or more of {}", argv.join(", ")),
             Self::Backend(_) => f.write_str("the name of a backend"),
             Self::Text | Self::PlainText => f.write_str("string"),
             Self::Checked { shape, .. } | Self::List { shape } => f.write_str(shape),
@@ -165,8 +165,8 @@ pub trait Setting: Clone + PartialEq {
     /// Parses a value. `self` is the current value, for directives whose lines add to it.
     ///
     /// # Errors
-    /// When `words` do not have the syntax of `kind`; the error text is the one of Redis.
-    fn parse(&self, kind: &Kind, words: &[&[u8]], source: Source) -> Result<Self, ConfigError>;
+    /// When `argv` do not have the syntax of `kind`; the error text is the one of Redis.
+    fn parse(&self, kind: &Kind, argv: &[&[u8]], source: Source) -> Result<Self, ConfigError>;
 
     /// The value as CONFIG GET shows it.
     fn render(&self, kind: &Kind) -> Vec<u8>;
@@ -194,23 +194,23 @@ pub trait Setting: Clone + PartialEq {
 /// The text `""`, which stands for an empty value in a configuration line.
 pub(super) const EMPTY: &[u8] = b"\"\"";
 
-/// The word of a value that must be exactly one word.
+/// The argument of a value that must be exactly one argument.
 ///
 /// # Errors
-/// When `words` is empty or has several words.
-pub(super) fn single<'a>(words: &[&'a [u8]]) -> Result<&'a [u8], ConfigError> {
-    match words {
-        [word] => Ok(word),
+/// When `argv` is empty or has several arguments.
+pub(super) fn single<'a>(argv: &[&'a [u8]]) -> Result<&'a [u8], ConfigError> {
+    match argv {
+        [arg] => Ok(arg),
         _ => Err(ConfigError::WRONG_ARITY),
     }
 }
 
 impl Setting for bool {
-    fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
-        let word = single(words)?;
-        if word.eq_ignore_ascii_case(b"yes") {
+    fn parse(&self, _: &Kind, argv: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+        let arg = single(argv)?;
+        if arg.eq_ignore_ascii_case(b"yes") {
             Ok(true)
-        } else if word.eq_ignore_ascii_case(b"no") {
+        } else if arg.eq_ignore_ascii_case(b"no") {
             Ok(false)
         } else {
             Err(ConfigError::NotYesNo)
@@ -225,8 +225,8 @@ impl Setting for bool {
 macro_rules! number_settings {
     ($($type:ty),*) => {$(
         impl Setting for $type {
-            fn parse(&self, kind: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
-                let value = number::parse(kind, single(words)?)?;
+            fn parse(&self, kind: &Kind, argv: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+                let value = number::parse(kind, single(argv)?)?;
                 let value = Self::try_from(value);
                 debug_assert!(value.is_ok(), "the range in the table fits the type of the field");
                 Ok(value.unwrap_or(Self::MAX))
@@ -302,12 +302,12 @@ impl fmt::Display for Text {
 }
 
 impl Setting for Text {
-    fn parse(&self, kind: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
-        let word = single(words)?;
+    fn parse(&self, kind: &Kind, argv: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+        let arg = single(argv)?;
         if let Kind::Checked { check, .. } = kind {
-            check(word)?;
+            check(arg)?;
         }
-        Ok(Self::from(word))
+        Ok(Self::from(arg))
     }
 
     fn render(&self, _: &Kind) -> Vec<u8> {
@@ -358,8 +358,8 @@ impl fmt::Debug for Secret {
 }
 
 impl Setting for Secret {
-    fn parse(&self, kind: &Kind, words: &[&[u8]], source: Source) -> Result<Self, ConfigError> {
-        self.0.parse(kind, words, source).map(Self)
+    fn parse(&self, kind: &Kind, argv: &[&[u8]], source: Source) -> Result<Self, ConfigError> {
+        self.0.parse(kind, argv, source).map(Self)
     }
 
     fn render(&self, kind: &Kind) -> Vec<u8> {
@@ -418,13 +418,13 @@ impl MemoryOrPercent {
 }
 
 impl Setting for MemoryOrPercent {
-    fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
-        let word = single(words)?;
-        if word.eq_ignore_ascii_case(AUTO) {
+    fn parse(&self, _: &Kind, argv: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+        let arg = single(argv)?;
+        if arg.eq_ignore_ascii_case(AUTO) {
             return Ok(Self::Auto(0));
         }
-        let Some((b'%', digits)) = word.split_last() else {
-            return number::parse_memory(word)
+        let Some((b'%', digits)) = arg.split_last() else {
+            return number::parse_memory(arg)
                 .map(Self::Bytes)
                 .ok_or(NOT_MEMORY_OR_PERCENT);
         };
@@ -464,13 +464,13 @@ impl Setting for MemoryOrPercent {
 pub struct SourceAddress(pub Option<IpAddr>);
 
 impl Setting for SourceAddress {
-    fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
-        let word = single(words)?;
-        if word.is_empty() {
+    fn parse(&self, _: &Kind, argv: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+        let arg = single(argv)?;
+        if arg.is_empty() {
             return Ok(Self(None));
         }
-        let address = str::from_utf8(word).ok().and_then(|text| text.parse().ok());
-        let why = ConfigError::Words("argument must be an IP address of this machine, or empty");
+        let address = str::from_utf8(arg).ok().and_then(|text| text.parse().ok());
+        let why = ConfigError::Invalid("argument must be an IP address of this machine, or empty");
         address.map(|address| Self(Some(address))).ok_or(why)
     }
 
@@ -488,10 +488,10 @@ impl Setting for SourceAddress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OrAuto<T>(pub Option<T>);
 
-/// The word in the configuration that stands for `None` in an [`OrAuto`].
+/// The keyword in the configuration that stands for `None` in an [`OrAuto`].
 const AUTO: &[u8] = b"auto";
 
-/// The syntax that `kind` allows besides the word `auto`.
+/// The syntax that `kind` allows besides the keyword `auto`.
 const fn inner(kind: &Kind) -> &Kind {
     match kind {
         Kind::OrAuto(value) => value,
@@ -500,11 +500,11 @@ const fn inner(kind: &Kind) -> &Kind {
 }
 
 impl<T: Setting + Default> Setting for OrAuto<T> {
-    fn parse(&self, kind: &Kind, words: &[&[u8]], source: Source) -> Result<Self, ConfigError> {
-        if single(words)?.eq_ignore_ascii_case(AUTO) {
+    fn parse(&self, kind: &Kind, argv: &[&[u8]], source: Source) -> Result<Self, ConfigError> {
+        if single(argv)?.eq_ignore_ascii_case(AUTO) {
             return Ok(Self(None));
         }
-        let value = T::default().parse(inner(kind), words, source);
+        let value = T::default().parse(inner(kind), argv, source);
         value.map(|value| Self(Some(value)))
     }
 

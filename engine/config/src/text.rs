@@ -1,7 +1,7 @@
-//! The syntax of configuration files: lines, words and quoting; and command-line options as such lines.
+//! The syntax of configuration files: lines, arguments and quoting; and command-line options as such lines.
 
 use super::error::ConfigError;
-use dovetail_resp::words;
+use dovetail_resp::split_args;
 
 /// `bytes` in double quotes, with escapes for quotes, backslashes and bytes that are not printable.
 #[must_use]
@@ -29,14 +29,14 @@ pub fn quote(bytes: &[u8]) -> Vec<u8> {
     out
 }
 
-/// `word` for a line of a file, in quotes only if it needs them.
+/// `arg` for a line of a file, in quotes only if it needs them.
 #[must_use]
-pub fn quote_if_needed(word: &[u8]) -> Vec<u8> {
+pub fn quote_if_needed(arg: &[u8]) -> Vec<u8> {
     let plain = |byte: &u8| byte.is_ascii_graphic() && !matches!(byte, b'"' | b'\'' | b'\\');
-    if !word.is_empty() && word.iter().all(plain) {
-        word.to_vec()
+    if !arg.is_empty() && arg.iter().all(plain) {
+        arg.to_vec()
     } else {
-        quote(word)
+        quote(arg)
     }
 }
 
@@ -51,12 +51,12 @@ pub(crate) fn is_blank_or_comment(line: &[u8]) -> bool {
     line.first().is_none_or(|byte| *byte == b'#')
 }
 
-/// The words of a line, without their quotes.
+/// The arguments of a line, without their quotes.
 ///
 /// # Errors
 /// When a closing quote is missing or text follows it directly.
 pub fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, ConfigError> {
-    words::split(line).map_err(|_| ConfigError::UnbalancedQuotes)
+    split_args::split(line).map_err(|_| ConfigError::UnbalancedQuotes)
 }
 
 fn trim(mut line: &[u8]) -> &[u8] {
@@ -69,7 +69,7 @@ fn trim(mut line: &[u8]) -> &[u8] {
 /// Turns command-line options (`--name value...`) into lines of a configuration file.
 ///
 /// A name may have its values in the same argument: `"--maxmemory 1gb"`. Otherwise the next argument is a value
-/// even if it begins with `--`. The exception is `--save`, which may have no value. Words before the first name
+/// even if it begins with `--`. The exception is `--save`, which may have no value. Arguments before the first name
 /// form a line without a name.
 #[must_use]
 fn options_to_lines(arguments: &[Vec<u8>]) -> Vec<u8> {
@@ -86,7 +86,7 @@ fn options_to_lines(arguments: &[Vec<u8>]) -> Vec<u8> {
         }
         text.extend_from_slice(name);
         text.push(b' ');
-        if split(name).is_ok_and(|words| words.len() > 1) {
+        if split(name).is_ok_and(|argv| argv.len() > 1) {
             continue;
         }
         let lone_save = name.eq_ignore_ascii_case(b"save")

@@ -85,23 +85,23 @@ impl<'a> Api<'a> {
         }
     }
 
-    /// Copies the arguments of `redis.call` or a similar function to the shared buffer `words`, as a request for the
+    /// Copies the arguments of `redis.call` or a similar function to the shared buffer `argv`, as a request for the
     /// executor.
-    pub(super) fn store_words(&self, lua: &Lua, args: &MultiValue) -> mlua::Result<()> {
-        let mut words = self.link.buffers.words.borrow_mut();
-        words.clear();
+    pub(super) fn store_args(&self, lua: &Lua, args: &MultiValue) -> mlua::Result<()> {
+        let mut argv = self.link.buffers.argv.borrow_mut();
+        argv.clear();
         let limit = self.link.copy_limit(lua);
         for value in args {
             match value {
                 Value::String(text) => {
                     // A call can repeat one string many times.
                     let bytes = text.as_bytes();
-                    if words.bytes() + bytes.len() > limit || !words.push(&bytes) {
+                    if argv.bytes() + bytes.len() > limit || !argv.push(&bytes) {
                         return Err(raise::text(lua, "not enough memory"));
                     }
                 }
-                Value::Integer(value) => words.push_with(|out| write_i64(out, *value)),
-                Value::Number(value) => words.push_with(|out| {
+                Value::Integer(value) => argv.push_with(|out| write_i64(out, *value)),
+                Value::Number(value) => argv.push_with(|out| {
                     if value.is_nan() {
                         out.extend_from_slice(format_general(*value, 17).as_bytes());
                     } else if *value == 0.0 {
@@ -116,7 +116,7 @@ impl<'a> Api<'a> {
                 }
             }
         }
-        if words.is_empty() {
+        if argv.is_empty() {
             let line = "ERR Please specify at least one argument for this redis lib call";
             return Err(raise::reply(line));
         }
@@ -144,13 +144,13 @@ impl<'a> Api<'a> {
     ) -> mlua::Result<Value> {
         self.remove_memory_limit(lua)?;
         let answer = self
-            .store_words(lua, args)
+            .store_args(lua, args)
             .and_then(|()| self.ask(lua, on_error));
         lua.set_memory_limit(self.link.memory_limit())?;
         settle(lua, answer, on_error)
     }
 
-    /// Lets the executor run the command in the shared buffer `words`, and returns its reply.
+    /// Lets the executor run the command in the shared buffer `argv`, and returns its reply.
     pub(super) fn ask(&self, lua: &Lua, on_error: OnError) -> mlua::Result<Value> {
         let answer = self.link.suspend(lua, Yield::Call)?;
         debug_assert_eq!(
@@ -199,7 +199,7 @@ impl<'a> Api<'a> {
         let (line, counted) = self.error_line(lua, value);
         let buffers = self.link.buffers;
         *buffers.text.borrow_mut() = convert::as_line(&line).to_vec();
-        *buffers.place.borrow_mut() = raise::place_of_script(lua);
+        *buffers.location.borrow_mut() = raise::script_location(lua);
         self.failure.set(Some(counted));
     }
 
@@ -268,7 +268,7 @@ impl<'a> Api<'a> {
     }
 
     fn check_permission(&self, &Call { lua, args, .. }: &Call<'_>) -> mlua::Result<bool> {
-        self.store_words(lua, args)?;
+        self.store_args(lua, args)?;
         match self.link.suspend(lua, Yield::AclCheck)? {
             Resume::Permission(Some(allowed)) => Ok(allowed),
             _ => {

@@ -343,7 +343,7 @@ impl Scripts {
             return Err(NO_VM);
         }
         if let Some(home) = &self.vm {
-            vm.buffers().words.swap(&home.buffers().words);
+            vm.buffers().argv.swap(&home.buffers().argv);
         }
         Ok(vm)
     }

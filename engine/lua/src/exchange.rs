@@ -15,7 +15,7 @@ use std::cell::{Cell, RefCell};
 pub enum Yield {
     /// The VM is idle and waits for work.
     Ready,
-    /// Asks the executor to run the command in the shared buffer `words`, and to write its reply to the buffer
+    /// Asks the executor to run the command in the shared buffer `argv`, and to write its reply to the buffer
     /// `reply`.
     Call,
     /// The script has run a number of instructions or steps: the executor may suspend it here.
@@ -30,7 +30,7 @@ pub enum Yield {
     /// The debugged script has stopped at a line, and waits for a debugger command. The buffer `transcript` has the
     /// output.
     Stopped,
-    /// Asks the executor whether the ACL rules allow the command in the shared buffer `words`.
+    /// Asks the executor whether the ACL rules allow the command in the shared buffer `argv`.
     AclCheck,
     /// Asks the executor for the time used, for `os.clock`.
     Clock,
@@ -82,7 +82,7 @@ pub enum Resume {
     Clock(u64),
     /// End the script with an error that it cannot catch.
     Kill(KillReason),
-    /// Run the debugger command that is in the shared buffer `words`.
+    /// Run the debugger command that is in the shared buffer `argv`.
     Command,
     /// Run to the end without the debugger, because its client has gone.
     Detach,
@@ -103,7 +103,7 @@ pub enum Resume {
         /// The position of the script in the cache, or the number of the function.
         id: usize,
     },
-    /// Run a script or a function; `words` has its keys, then its arguments.
+    /// Run a script or a function; `argv` has its keys, then its arguments.
     Run {
         /// The position of the script in the cache, or the number of the function.
         id: usize,
@@ -160,21 +160,21 @@ pub struct Registration {
 
 /// The arguments of a request in one buffer.
 #[derive(Debug, Default)]
-pub struct Words {
+pub struct ArgBuffer {
     bytes: Vec<u8>,
     spans: Vec<Span>,
 }
 
 /// The longest request in bytes, because positions have 32 bits.
-const WORDS_BYTES_MAX: usize = 1 << 31;
+const ARGS_BYTES_MAX: usize = 1 << 31;
 const _: () = assert!(
-    WORDS_BYTES_MAX <= u32::MAX as usize,
+    ARGS_BYTES_MAX <= u32::MAX as usize,
     "a position would not fit in a span"
 );
 /// A buffer up to this size is kept for reuse; a larger one is freed after use.
 const KEPT_BYTES: usize = 64 * 1024;
 
-impl Words {
+impl ArgBuffer {
     /// Removes all arguments. Keeps the allocation unless it is large.
     pub fn clear(&mut self) {
         self.bytes.clear();
@@ -187,7 +187,7 @@ impl Words {
     /// Appends an argument. Returns false when the request would be too long.
     #[must_use]
     pub fn push(&mut self, arg: &[u8]) -> bool {
-        if self.bytes.len() + arg.len() > WORDS_BYTES_MAX {
+        if self.bytes.len() + arg.len() > ARGS_BYTES_MAX {
             return false;
         }
         self.spans.push(Span::inline(self.bytes.len(), arg.len()));
@@ -232,7 +232,7 @@ impl Words {
 #[derive(Debug, Default)]
 pub struct SharedBuffers {
     /// Arguments of a call, or the keys and arguments of a script.
-    pub words: RefCell<Words>,
+    pub argv: RefCell<ArgBuffer>,
     /// The reply of a command that the script called.
     pub reply: RefCell<ReplyBuf>,
     /// The reply of the script.
@@ -244,7 +244,7 @@ pub struct SharedBuffers {
     /// The functions of the library that is being loaded, in the order of their numbers.
     pub registered: RefCell<Vec<Registration>>,
     /// Where an error was raised: the chunk's name and the line.
-    pub place: RefCell<Option<(String, usize)>>,
+    pub location: RefCell<Option<(String, usize)>>,
     /// The protocol that the script has chosen for the replies of its calls.
     pub protocol: Cell<Protocol>,
     /// Whether the AOF and the replicas get the changes of the script's next commands.
@@ -266,7 +266,7 @@ pub struct SharedBuffers {
 impl SharedBuffers {
     /// Clears the buffers, and frees large ones.
     pub fn clear_and_shrink(&self) {
-        self.words.borrow_mut().clear();
+        self.argv.borrow_mut().clear();
         self.reply.borrow_mut().clear(KEPT_BYTES);
         self.result.borrow_mut().clear(KEPT_BYTES);
         let mut text = self.text.borrow_mut();

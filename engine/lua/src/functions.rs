@@ -422,7 +422,7 @@ fn run_library(
         };
     };
     let mut why = vm.buffers().text.take();
-    vm.buffers().place.take();
+    vm.buffers().location.take();
     if ticks > ticks_max {
         why = b"ERR FUNCTION LOAD timeout".to_vec();
     }

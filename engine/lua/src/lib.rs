@@ -29,7 +29,7 @@ mod tests;
 pub use cache::{ScriptId, Scripts, Sha};
 pub use debugger::{OpenLua, Transcript};
 pub use exchange::{
-    KillReason, NestedErrors, Registration, Resume, ScriptOutcome, SharedBuffers, Words, Yield,
+    ArgBuffer, KillReason, NestedErrors, Registration, Resume, ScriptOutcome, SharedBuffers, Yield,
 };
 pub use functions::{Function, Functions, Library, Loader, RestorePolicy};
 pub use lua_vm::{Environment, LuaVm};
@@ -62,7 +62,7 @@ pub struct BusyFunction {
     /// The name of the function.
     pub name: Bytes,
     /// The arguments of the FCALL.
-    pub words: Vec<Bytes>,
+    pub argv: Vec<Bytes>,
     /// When the function began.
     pub since: Now,
 }
@@ -91,7 +91,7 @@ pub enum Callee {
     Function(Rc<Function>),
 }
 
-/// A script or a function that is ready to run. Its keys and arguments are in [`SharedBuffers::words`].
+/// A script or a function that is ready to run. Its keys and arguments are in [`SharedBuffers::argv`].
 #[derive(Clone, Debug)]
 pub struct ScriptRun {
     /// The script or function to run.

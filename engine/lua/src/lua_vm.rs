@@ -491,7 +491,7 @@ impl<'a> CompiledScripts<'a> {
                 _ => b"not enough memory".to_vec(),
             };
             *link.buffers.text.borrow_mut() = [b"ERR ".as_slice(), &text].concat();
-            *link.buffers.place.borrow_mut() = None;
+            *link.buffers.location.borrow_mut() = None;
             false
         });
         let mut text = link.buffers.text.borrow_mut();
@@ -560,12 +560,12 @@ impl<'a> CompiledScripts<'a> {
         let Some(function) = self.functions.raw_get::<Option<Function>>(id + 1)? else {
             return Err(raise::reply("ERR the script is not in the cache any more"));
         };
-        let words = self.api.link.buffers.words.borrow();
-        if words.bytes() >= pace::LONG_BYTES {
+        let argv = self.api.link.buffers.argv.borrow();
+        if argv.bytes() >= pace::LONG_BYTES {
             self.api.link.hurry(lua)?;
         }
-        let args = words.args();
-        let word = |index| pushable(args.get(index));
+        let args = argv.args();
+        let arg = |index| pushable(args.get(index));
         debug_assert!(
             keys <= args.len(),
             "{keys} of {} words are keys of the script",
@@ -579,15 +579,15 @@ impl<'a> CompiledScripts<'a> {
             && [first.1, second.1] == lens
         {
             for index in 0..keys {
-                first.0.raw_seti(index + 1, word(index))?;
+                first.0.raw_seti(index + 1, arg(index))?;
             }
             for index in keys..args.len() {
-                second.0.raw_seti(index + 1 - keys, word(index))?;
+                second.0.raw_seti(index + 1 - keys, arg(index))?;
             }
             return Ok((Some(function), None, None, false));
         }
-        let first = lua.create_sequence_from((0..keys).map(word))?;
-        let second = lua.create_sequence_from((keys..args.len()).map(word))?;
+        let first = lua.create_sequence_from((0..keys).map(arg))?;
+        let second = lua.create_sequence_from((keys..args.len()).map(arg))?;
         *kept =
             (!may_keep_arguments).then(|| [(first.clone(), lens[0]), (second.clone(), lens[1])]);
         Ok((Some(function), Some(first), Some(second), false))

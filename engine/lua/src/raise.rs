@@ -63,7 +63,7 @@ pub(super) fn reply(line: &str) -> mlua::Error {
 
 /// Creates an error from `message`, prefixed with the caller's position, as Lua's C functions do.
 pub(super) fn text(lua: &Lua, message: &str) -> mlua::Error {
-    ScriptError::Text((place_of_caller(lua) + message).into_bytes()).into()
+    ScriptError::Text((caller_location(lua) + message).into_bytes()).into()
 }
 
 /// The error for a bad argument at `position` of `function`.
@@ -77,7 +77,7 @@ pub(super) fn bad_argument(
     let called = called_level(lua);
     let function = match name_at(lua, called) {
         Some(name) => name,
-        None if place_of_caller(lua).is_empty() => "?".to_owned(),
+        None if caller_location(lua).is_empty() => "?".to_owned(),
         None => function.to_owned(),
     };
     // In a method call such as `text:rep(3)`, Lua does not count `text` when it numbers the arguments.
@@ -107,12 +107,12 @@ fn is_of_script(chunk: &str) -> bool {
 }
 
 /// The position `name:line: ` of the calling function, if it is a Lua function of the script.
-fn place_of_caller(lua: &Lua) -> String {
+fn caller_location(lua: &Lua) -> String {
     let level = called_level(lua) + 1;
     if is_tail_call(lua, level) {
-        nearest_place(lua)
+        nearest_location(lua)
     } else {
-        place_at(lua, level).unwrap_or_default()
+        location_at(lua, level).unwrap_or_default()
     }
 }
 
@@ -129,34 +129,34 @@ fn called_level(lua: &Lua) -> usize {
 }
 
 /// The position `name:line: ` of the innermost script function on the stack.
-fn nearest_place(lua: &Lua) -> String {
-    place_of_script(lua).map_or_else(String::new, |(name, line)| {
+fn nearest_location(lua: &Lua) -> String {
+    script_location(lua).map_or_else(String::new, |(name, line)| {
         format!("{}:{line}: ", name.trim_start_matches(['@', '=']))
     })
 }
 
 /// The position `name:line: ` of the function at a level of the stack, if it is a Lua function of the script.
-fn place_at(lua: &Lua, level: usize) -> Option<String> {
-    let place = lua.inspect_stack(level, |debug| {
+fn location_at(lua: &Lua, level: usize) -> Option<String> {
+    let location = lua.inspect_stack(level, |debug| {
         let line = debug.current_line()?;
         let source = debug.source();
         let name = source.short_src?;
         is_of_script(&source.source?).then(|| format!("{name}:{line}: "))
     });
-    place.flatten()
+    location.flatten()
 }
 
 /// Chunk name and line of the innermost script function on the stack.
-pub(super) fn place_of_script(lua: &Lua) -> Option<(String, usize)> {
+pub(super) fn script_location(lua: &Lua) -> Option<(String, usize)> {
     for level in 1..LEVELS_MAX {
-        let place = lua.inspect_stack(level, |debug| {
+        let location = lua.inspect_stack(level, |debug| {
             let source = debug.source();
             let name = source.source.unwrap_or_default();
             let line = debug.current_line()?;
             (source.what != "C" && is_of_script(&name)).then(|| (name.into_owned(), line))
         })?;
-        if place.is_some() {
-            return place;
+        if location.is_some() {
+            return location;
         }
     }
     None
@@ -171,11 +171,11 @@ pub(super) fn with_script_position(lua: &Lua, text: &[u8]) -> Option<Vec<u8>> {
     let rest = without_position(text, PRELUDE)?;
     match caller_of_prelude(lua) {
         Some(level) if !is_tail_call(lua, level) => {
-            let place = place_at(lua, level).unwrap_or_default();
+            let location = location_at(lua, level).unwrap_or_default();
             let called_as = name_at(lua, level - 1).unwrap_or_else(|| "?".to_owned());
-            Some([place.as_bytes(), &with_function_name(rest, &called_as)].concat())
+            Some([location.as_bytes(), &with_function_name(rest, &called_as)].concat())
         }
-        _ => Some([nearest_place(lua).as_bytes(), rest].concat()),
+        _ => Some([nearest_location(lua).as_bytes(), rest].concat()),
     }
 }
 

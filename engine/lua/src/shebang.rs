@@ -1,6 +1,6 @@
 //! Parses the shebang line of a script (`#!lua flags=no-writes,allow-stale`) or of a library (`#!lua name=mylib`).
 
-use dovetail_resp::words;
+use dovetail_resp::split_args;
 
 /// The flags that a script or a function declares.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -63,7 +63,7 @@ pub fn read(source: &[u8]) -> Result<(Declared, usize), Vec<u8>> {
         return Err(b"ERR Invalid script shebang".to_vec());
     };
     let invalid = || b"ERR Invalid engine in script shebang".to_vec();
-    let parts = words::split(&source[..end]).map_err(|_| invalid())?;
+    let parts = split_args::split(&source[..end]).map_err(|_| invalid())?;
     let (engine, options) = parts.split_first().ok_or_else(invalid)?;
     if engine != b"#!lua" {
         return Err([b"ERR Unexpected engine in script shebang: ", &engine[..]].concat());
@@ -111,15 +111,15 @@ pub(super) fn read_library(source: &[u8]) -> Result<(Vec<u8>, usize), Vec<u8>> {
         return error("ERR Missing library metadata");
     }
     let line = memchr::memchr(b'\n', source).map(|end| &source[..end]);
-    let words = line.and_then(|line| words::split(line).ok());
-    let Some((line, words)) = line.zip(words) else {
+    let argv = line.and_then(|line| split_args::split(line).ok());
+    let Some((line, argv)) = line.zip(argv) else {
         return error("ERR Invalid library metadata");
     };
     // The first word is `#!` followed by the name of the engine, which may be empty.
-    let engine = words.first().and_then(|first| first.strip_prefix(b"#!"));
+    let engine = argv.first().and_then(|first| first.strip_prefix(b"#!"));
     let engine = engine.unwrap_or_default();
     let mut name = None;
-    for option in words.iter().skip(1) {
+    for option in argv.iter().skip(1) {
         let parts = option.split_at_checked(b"name=".len());
         let Some((_, value)) = parts.filter(|it| it.0.eq_ignore_ascii_case(b"name=")) else {
             return quoting("ERR Invalid metadata value given: ", option, "");

@@ -17,7 +17,7 @@ fn begin(scripts: &mut Scripts, source: &str) -> Yield {
     };
     let with = run.begin(Protocol::Resp2, false);
     let vm = scripts.vm.as_mut().unwrap();
-    vm.buffers().words.borrow_mut().clear();
+    vm.buffers().argv.borrow_mut().clear();
     vm.resume(with).unwrap()
 }
 
@@ -187,12 +187,12 @@ fn words_and_reply_of_a_call_are_exchanged_by_shared_buffers() {
     let step = begin(&mut scripts, "return redis.call('SET', 'k', 12, 0.5)[2]");
     assert_eq!(step, Yield::Call);
     let vm = scripts.vm.as_mut().unwrap();
-    let words: Vec<Vec<u8>> = {
-        let words = vm.buffers().words.borrow();
-        words.args().iter_from(0).map(<[u8]>::to_vec).collect()
+    let argv: Vec<Vec<u8>> = {
+        let argv = vm.buffers().argv.borrow();
+        argv.args().iter_from(0).map(<[u8]>::to_vec).collect()
     };
     assert_eq!(
-        words,
+        argv,
         [
             b"SET".to_vec(),
             b"k".to_vec(),
@@ -264,7 +264,7 @@ fn changes_to_keys_and_argv_do_not_affect_the_next_script() {
         "setmetatable(ARGV, { __index = function() return 'y' end }) return 1",
         "error(KEYS)",
     ] {
-        for (source, words) in [
+        for (source, argv) in [
             (spoil, ["a", "b"]),
             (
                 "local n = 0 for _ in pairs(KEYS) do n = n + 1 end \
@@ -275,9 +275,9 @@ fn changes_to_keys_and_argv_do_not_affect_the_next_script() {
         ] {
             let script = scripts.find_or_compile(source.as_bytes()).unwrap();
             let vm = scripts.vm.as_mut().unwrap();
-            let mut buffers = vm.buffers().words.borrow_mut();
+            let mut buffers = vm.buffers().argv.borrow_mut();
             buffers.clear();
-            assert!(words.iter().all(|word| buffers.push(word.as_bytes())));
+            assert!(argv.iter().all(|arg| buffers.push(arg.as_bytes())));
             drop(buffers);
             vm.buffers().result.take();
             vm.resume(Resume::Run {

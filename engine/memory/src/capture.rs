@@ -105,9 +105,9 @@ impl<T> Capturing<T> {
         home: usize,
         changing: Option<Locator>,
     ) {
-        segment.each_of_home(home, |place| {
-            let entry = table.entry_ref(segment, place);
-            let locator = segment.locator(place);
+        segment.each_of_home(home, |pos| {
+            let entry = table.entry_ref(segment, pos);
+            let locator = segment.locator(pos);
             let may_wait = changing != Some(locator) && self.to.is_long(entry);
             if may_wait && is_only_one(segment, home, locator) {
                 self.long.borrow_mut().waiting.insert(locator);
@@ -272,7 +272,7 @@ impl<T> Captures<T> {
 /// Loads the records of a home bucket into the CPU cache, if there is such a bucket.
 fn prefetch_home<T>(table: &Table<T>, segment: &Segment, home: usize) {
     if home < HOME_BUCKETS {
-        segment.each_of_home(home, |place| table.prefetch_at(segment, place));
+        segment.each_of_home(home, |pos| table.prefetch_at(segment, pos));
     }
 }
 
@@ -285,8 +285,8 @@ fn long_record<T>(table: &Table<T>, locator: Locator) -> EntryRef<'_, T> {
 /// Whether `locator` (a few bits of a key's hash) identifies a single record in the bucket `home`.
 fn is_only_one(segment: &Segment, home: usize, locator: Locator) -> bool {
     let mut found = 0;
-    segment.each_of_home(home, |place| {
-        found += usize::from(segment.locator(place) == locator);
+    segment.each_of_home(home, |pos| {
+        found += usize::from(segment.locator(pos) == locator);
     });
     found == 1
 }

@@ -206,12 +206,12 @@ mod tests {
     #[test]
     fn a_byte_is_found_in_any_place() {
         for len in 1..100 {
-            for place in 0..len {
+            for pos in 0..len {
                 let mut text = vec![b'|'; len];
-                text[place] = b'{';
-                assert_eq!(crc16_without(&text, b'{'), None, "{len} {place}");
-                text[place] = 0;
-                assert_ne!(crc16_without(&text, b'{'), None, "{len} {place}");
+                text[pos] = b'{';
+                assert_eq!(crc16_without(&text, b'{'), None, "{len} {pos}");
+                text[pos] = 0;
+                assert_ne!(crc16_without(&text, b'{'), None, "{len} {pos}");
             }
         }
     }

@@ -128,8 +128,8 @@ impl ExpireTimes {
             && let Some(locator) = self.queues.old.take_any()
         {
             *steps -= 1;
-            table.each_located_mut(locator, |table, segment, place| {
-                let id = segment.slot(place).id();
+            table.each_located_mut(locator, |table, segment, pos| {
+                let id = segment.slot(pos).id();
                 let word = table.record(id).expire_time_word();
                 if word.is_some_and(|word| word & EXPIRE_TIME_MARK != self.mark) {
                     self.add_item(table, id, locator);
@@ -193,11 +193,11 @@ impl ExpireTimes {
         now_ms: u64,
     ) -> Option<Position> {
         let mut due = None;
-        table.each_located_mut(locator, |table, segment, place| {
-            let id = segment.slot(place).id();
+        table.each_located_mut(locator, |table, segment, pos| {
+            let id = segment.slot(pos).id();
             match table.record(id).expire_time() {
                 Some(expire_time) if expire_time <= now_ms && due.is_none() => {
-                    due = Some((NonNull::from(segment), place));
+                    due = Some((NonNull::from(segment), pos));
                 }
                 _ => self.add_item(table, id, locator),
             }
@@ -208,8 +208,8 @@ impl ExpireTimes {
     /// Puts the prefetched items back into the queue.
     fn return_prefetched<T>(&mut self, table: &mut Table<T>) {
         for locator in std::mem::take(&mut self.prefetched) {
-            table.each_located_mut(locator, |table, segment, place| {
-                self.add_item(table, segment.slot(place).id(), locator);
+            table.each_located_mut(locator, |table, segment, pos| {
+                self.add_item(table, segment.slot(pos).id(), locator);
             });
         }
     }
@@ -225,7 +225,7 @@ impl ExpireTimes {
             self.prefetched.push(locator);
         }
         for &locator in &self.prefetched {
-            table.each_located(locator, |segment, place| table.prefetch_at(segment, place));
+            table.each_located(locator, |segment, pos| table.prefetch_at(segment, pos));
         }
     }
 
@@ -239,10 +239,10 @@ impl ExpireTimes {
         self.continue_rebuild(table, steps);
         loop {
             let (bound, locator) = self.queues.present.next(u64::MAX, steps)?;
-            if let Some((segment, place)) = self.due_at(table, locator, bound) {
+            if let Some((segment, pos)) = self.due_at(table, locator, bound) {
                 self.queues.present.insert(bound, locator);
                 // SAFETY: the directory named this segment, and nothing has changed since.
-                return Some(table.entry_ref(unsafe { segment.as_ref() }, place));
+                return Some(table.entry_ref(unsafe { segment.as_ref() }, pos));
             }
         }
     }
@@ -323,12 +323,12 @@ impl ExpireTimes {
         let mut earliest = self.queues.check();
         earliest.extend(self.prefetched.iter().map(|&locator| (locator, 0)));
         let mut count = 0;
-        table.each_place(|segment, place| {
-            let Some(word) = table.record(segment.slot(place).id()).expire_time_word() else {
+        table.each_pos(|segment, pos| {
+            let Some(word) = table.record(segment.slot(pos).id()).expire_time_word() else {
                 return;
             };
             count += 1;
-            let bound = earliest.get(&segment.locator(place));
+            let bound = earliest.get(&segment.locator(pos));
             assert!(
                 bound.is_some_and(|bound| *bound <= word & !EXPIRE_TIME_MARK),
                 "a record has an item that comes early enough"
@@ -345,8 +345,8 @@ impl ExpireTimes {
 /// Finds an entry that has a TTL among the entries with this locator.
 fn with_ttl_at<T>(table: &Table<T>, locator: Locator) -> Option<EntryRef<'_, T>> {
     let mut found = None;
-    table.each_located(locator, |segment, place| {
-        let entry = table.entry_ref(segment, place);
+    table.each_located(locator, |segment, pos| {
+        let entry = table.entry_ref(segment, pos);
         found = found.or(entry.expire_time().map(|_| entry));
     });
     found

@@ -13,7 +13,7 @@ use crate::chunked_vec::heap_bytes;
 use crate::entry_ref::EntryRef;
 use crate::hash::{GROUPS, HOME_BUCKETS, PREFIX_BITS, Probe, index, low_u32};
 use crate::radix_queue::Locator;
-use crate::segment::{Place, Segment};
+use crate::segment::{Segment, SlotPos};
 use crate::table::Table;
 
 /// The capacity of a leaf, in traces (32 bits of a key's hash). A removal searches up to this many.
@@ -175,11 +175,11 @@ impl Groups {
         }
     }
 
-    /// Removes the entry at `place`. The record must still exist.
+    /// Removes the entry at `pos`. The record must still exist.
     #[inline(never)]
-    pub(crate) fn remove<T>(&mut self, table: &Table<T>, segment: &Segment, place: Place) {
-        let group = (self.group_of)(table.record(segment.slot(place).id()).key());
-        let trace = Trace::new(segment.locator(place));
+    pub(crate) fn remove<T>(&mut self, table: &Table<T>, segment: &Segment, pos: SlotPos) {
+        let group = (self.group_of)(table.record(segment.slot(pos).id()).key());
+        let trace = Trace::new(segment.locator(pos));
         let mut below = TRACE_BITS;
         let mut node = make_group(&mut self.blocks, &mut self.bytes, group);
         loop {
@@ -193,10 +193,10 @@ impl Groups {
                     node = &mut branch.children[trace.child(below)];
                 }
                 Node::Leaf(traces) => {
-                    let place = traces.iter().position(|it| *it == trace);
-                    debug_assert!(place.is_some(), "the group does not have the entry");
-                    if let Some(place) = place {
-                        traces.swap_remove(place);
+                    let pos = traces.iter().position(|it| *it == trace);
+                    debug_assert!(pos.is_some(), "the group does not have the entry");
+                    if let Some(pos) = pos {
+                        traces.swap_remove(pos);
                     }
                     return shrink(traces, &mut self.bytes);
                 }
@@ -266,15 +266,15 @@ impl Groups {
                 segment.prefetch_home(trace.home());
             }
         }
-        let mut places = Vec::with_capacity(traces.len());
+        let mut positions = Vec::with_capacity(traces.len());
         for trace in &traces {
-            each_of_trace(table, *trace, &mut |segment, place| {
-                table.prefetch_at(segment, place);
-                places.push((segment, place));
+            each_of_trace(table, *trace, &mut |segment, pos| {
+                table.prefetch_at(segment, pos);
+                positions.push((segment, pos));
             });
         }
-        for (segment, place) in places {
-            let entry = table.entry_ref(segment, place);
+        for (segment, pos) in positions {
+            let entry = table.entry_ref(segment, pos);
             if (self.group_of)(entry.key()) == group {
                 visit(entry);
             }
@@ -286,9 +286,9 @@ impl Groups {
     pub(crate) fn check<T>(&self, table: &Table<T>) {
         let mut expected = Vec::new();
         let mut found = Vec::new();
-        table.each_place(|segment, place| {
-            let key = table.record(segment.slot(place).id()).key();
-            expected.push(((self.group_of)(key), Trace::new(segment.locator(place))));
+        table.each_pos(|segment, pos| {
+            let key = table.record(segment.slot(pos).id()).key();
+            expected.push(((self.group_of)(key), Trace::new(segment.locator(pos))));
         });
         let mut bytes = 0;
         for (first, block) in (0..).step_by(BLOCK).zip(&self.blocks) {
@@ -390,7 +390,7 @@ fn join(node: &mut Node, bytes: &mut usize) {
 /// The position of the key with this `hash` in the order in which [`Store::scan_group`](crate::Store::scan_group)
 /// visits a group. When a call returns a cursor, all entries at lower positions have been visited.
 #[must_use]
-pub fn place_in_group(hash: u64) -> u64 {
+pub fn position_in_group(hash: u64) -> u64 {
     u64::from(Trace::new(Probe::new(hash).locator()).0)
 }
 
@@ -398,16 +398,16 @@ pub fn place_in_group(hash: u64) -> u64 {
 fn each_of_trace<'a, T>(
     table: &'a Table<T>,
     trace: Trace,
-    visit: &mut impl FnMut(&'a Segment, Place),
+    visit: &mut impl FnMut(&'a Segment, SlotPos),
 ) {
     let (mut prefix, end) = trace.prefixes();
     while prefix < end
         && let Some((segment, next)) = table.directory().at(prefix)
     {
-        segment.each_of_home(trace.home(), |place| {
-            let locator = segment.locator(place);
+        segment.each_of_home(trace.home(), |pos| {
+            let locator = segment.locator(pos);
             if Trace::new(locator) == trace {
-                visit(segment, place);
+                visit(segment, pos);
             }
         });
         prefix = next;

@@ -12,7 +12,7 @@ use std::ptr::NonNull;
 use crate::entry_ref::EntryRef;
 use crate::expire_time_queues::{ExpireTimeQueues, REBUILT_PER_CHANGE, STEPS_PER_LOOK, Search};
 use crate::radix_queue::Locator;
-use crate::segment::{Place, Segment};
+use crate::segment::{Segment, SlotPos};
 use crate::table::{Position, Table};
 
 /// The lowest tag for values with TTLs inside, such as hashes with expiring fields. The store changes the
@@ -95,12 +95,12 @@ impl InnerExpireTimes {
             && let Some(locator) = self.queues.old.take_any()
         {
             *steps -= 1;
-            table.each_located_mut(locator, |table, segment, place| {
-                let entry = table.entry_ref(segment, place);
+            table.each_located_mut(locator, |table, segment, pos| {
+                let entry = table.entry_ref(segment, pos);
                 if entry.tag() & MARK != self.mark
                     && let Some(at) = earliest_inside(entry, earliest)
                 {
-                    self.add_item(table, segment, place, at);
+                    self.add_item(table, segment, pos, at);
                 }
             });
             if !self.queues.is_rebuilding() {
@@ -109,13 +109,13 @@ impl InnerExpireTimes {
         }
     }
 
-    /// Adds the entry at `place` to the current queue with expire time `at`, and marks the entry as belonging to that
+    /// Adds the entry at `pos` to the current queue with expire time `at`, and marks the entry as belonging to that
     /// queue.
-    fn add_item<T>(&mut self, table: &mut Table<T>, segment: &Segment, place: Place, at: u64) {
-        let id = segment.slot(place).id();
+    fn add_item<T>(&mut self, table: &mut Table<T>, segment: &Segment, pos: SlotPos, at: u64) {
+        let id = segment.slot(pos).id();
         let tag = self.marked_tag(table.record(id).tag());
         table.record_mut(id).set_tag(tag);
-        self.queues.present.insert(at, segment.locator(place));
+        self.queues.present.insert(at, segment.locator(pos));
     }
 
     /// Finds the next entry whose value has an element that has expired at `now_ms`, and takes the entry out of the
@@ -150,12 +150,12 @@ impl InnerExpireTimes {
         earliest: Earliest<T>,
     ) -> Option<Position> {
         let mut due = None;
-        table.each_located_mut(locator, |table, segment, place| {
-            match earliest_inside(table.entry_ref(segment, place), earliest) {
+        table.each_located_mut(locator, |table, segment, pos| {
+            match earliest_inside(table.entry_ref(segment, pos), earliest) {
                 Some(at) if at <= now_ms && due.is_none() => {
-                    due = Some((NonNull::from(segment), place));
+                    due = Some((NonNull::from(segment), pos));
                 }
-                Some(at) => self.add_item(table, segment, place, at),
+                Some(at) => self.add_item(table, segment, pos, at),
                 None => {}
             }
         });
@@ -166,8 +166,8 @@ impl InnerExpireTimes {
     pub(crate) fn has_any<T>(&self, table: &Table<T>, earliest: Earliest<T>) -> bool {
         let mut has_ttl = |locator: Locator| {
             let mut found = false;
-            table.each_located(locator, |segment, place| {
-                found |= earliest_inside(table.entry_ref(segment, place), earliest).is_some();
+            table.each_located(locator, |segment, pos| {
+                found |= earliest_inside(table.entry_ref(segment, pos), earliest).is_some();
             });
             found
         };
@@ -178,11 +178,11 @@ impl InnerExpireTimes {
     pub(crate) fn check<T>(&self, table: &Table<T>, earliest: Earliest<T>) {
         let items = self.queues.check();
         let mut entries = 0;
-        table.each_place(|segment, place| {
-            let entry = table.entry_ref(segment, place);
+        table.each_pos(|segment, pos| {
+            let entry = table.entry_ref(segment, pos);
             entries += usize::from(entry.tag() >= INNER_TAGS);
             if let Some(at) = earliest_inside(entry, earliest) {
-                let bound = items.get(&segment.locator(place));
+                let bound = items.get(&segment.locator(pos));
                 assert!(
                     bound.is_some_and(|bound| *bound <= at),
                     "a deadline inside an entry has an item that comes early enough"

@@ -63,7 +63,7 @@ pub use chunked_vec::heap_bytes;
 pub use cold::{ColdCounts, Dropped, Unchecked};
 pub use crc16::crc16_without;
 pub use entry_ref::EntryRef;
-pub use groups::place_in_group;
+pub use groups::position_in_group;
 pub use hash::{GROUPS, group_in, hash_with_group};
 pub use inner_expire_times::{Earliest, INNER_TAGS};
 pub use packed_table::{Inserted, PackedTable, Rehash, Shape};

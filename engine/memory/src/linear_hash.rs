@@ -254,13 +254,13 @@ impl<B: Default> LinearHash<B> {
         if self.elements == 0 {
             return None;
         }
-        let places = self.bound * self.buckets.len();
+        let positions = self.bound * self.buckets.len();
         loop {
             // Draw several positions at once, so that their cache misses overlap. The first position that has
             // an element wins.
             let drawn = [(); DRAWN].map(|()| {
-                let place = scaled(random(), places);
-                (self.at(place / self.bound), place % self.bound)
+                let pos = scaled(random(), positions);
+                (self.at(pos / self.bound), pos % self.bound)
             });
             drawn.iter().for_each(|(bucket, _)| ask(bucket));
             let found = drawn

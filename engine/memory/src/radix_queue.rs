@@ -184,11 +184,11 @@ impl RadixQueue {
         } else if number < self.base {
             self.lower_base(number);
         }
-        self.push(self.place_of(number), word(number, locator));
+        self.push(self.position_of(number), word(number, locator));
     }
 
     #[inline]
-    fn place_of(&self, number: u64) -> BucketPosition {
+    fn position_of(&self, number: u64) -> BucketPosition {
         debug_assert!(number >= self.base, "no number is below the base");
         let differing = number ^ self.base;
         // `| 1` puts a number that equals `base` on the lowest level.
@@ -231,7 +231,7 @@ impl RadixQueue {
     fn lower_base(&mut self, number: u64) {
         let target = {
             let old = mem::replace(&mut self.base, number);
-            self.place_of(old)
+            self.position_of(old)
         };
         // Cancel a running redistribution: its bucket starts at the old base, so it is on the level of `target` or
         // below.
@@ -334,7 +334,7 @@ impl RadixQueue {
             *steps = steps.checked_sub(1)?;
             let item = self.pop(at)?;
             let number = self.base | item & known;
-            let to = self.place_of(number);
+            let to = self.position_of(number);
             debug_assert!(to.level < at.level, "items go to narrower buckets");
             self.push(to, word(number, locator(item)));
         }

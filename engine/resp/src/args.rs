@@ -176,18 +176,18 @@ impl<'a> Args<'a> {
             return self.wire_bytes();
         }
         let last = self.spans[self.spans.len() - 1];
-        let words = (last.start + last.len - self.spans[0].start) as usize;
-        words + (self.spans.len() + 1) * FRAMING_BYTES_MAX
+        let argv = (last.start + last.len - self.spans[0].start) as usize;
+        argv + (self.spans.len() + 1) * FRAMING_BYTES_MAX
     }
 
     /// The size of the request as an array of bulk strings, in bytes.
     #[must_use]
     pub fn wire_bytes(&self) -> usize {
         let framed = |len: usize| "$\r\n".len() + decimal_digits(len);
-        let words = self
+        let argv = self
             .iter_from(0)
-            .map(|word| framed(word.len()) + word.len() + "\r\n".len());
-        framed(self.len()) + words.sum::<usize>()
+            .map(|arg| framed(arg.len()) + arg.len() + "\r\n".len());
+        framed(self.len()) + argv.sum::<usize>()
     }
 }
 
@@ -223,8 +223,8 @@ impl OwnedArgs {
     #[must_use]
     pub fn from_argv(argv: &[&[u8]]) -> Self {
         let mut owned = Self::default();
-        for word in argv {
-            owned.push(word);
+        for arg in argv {
+            owned.push(arg);
         }
         owned
     }
@@ -254,12 +254,12 @@ mod tests {
 
     #[test]
     fn extent_is_at_least_the_size_on_the_wire() {
-        let words = |count: usize, len: usize| {
-            let word = vec![b'x'; len];
-            OwnedArgs::from_argv(&vec![word.as_slice(); count])
+        let argv = |count: usize, len: usize| {
+            let arg = vec![b'x'; len];
+            OwnedArgs::from_argv(&vec![arg.as_slice(); count])
         };
         for (count, len, wire) in [(1, 4, 14), (3, 3, 31), (12, 10, 209), (200, 0, 1206)] {
-            let owned = words(count, len);
+            let owned = argv(count, len);
             let args = owned.args();
             assert_eq!(args.wire_bytes(), wire);
             assert!(args.extent() >= wire, "{count} words of {len}");

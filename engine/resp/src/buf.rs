@@ -285,10 +285,10 @@ impl ReplyBuf {
                 skip -= slice.len();
                 return true;
             }
-            let Some(place) = out.get_mut(used) else {
+            let Some(slot) = out.get_mut(used) else {
                 return false;
             };
-            *place = IoSlice::new(&slice[skip..]);
+            *slot = IoSlice::new(&slice[skip..]);
             skip = 0;
             used += 1;
             true

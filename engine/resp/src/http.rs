@@ -6,9 +6,9 @@ pub const HTTP_WARNING: &str = "Possible SECURITY ATTACK detected. It looks like
     commands to Redis. This is likely due to an attacker attempting to use Cross Protocol Scripting to compromise your \
     Redis instance. Connection aborted.";
 
-/// Whether a request with this first word is a line of HTTP. The connection must be closed without a reply, before the
-/// lines after it run as commands.
+/// Whether a request with this first argument is a line of HTTP. The connection must be closed without a reply, before
+/// the lines after it run as commands.
 #[must_use]
-pub const fn is_http(first_word: &[u8]) -> bool {
-    first_word.eq_ignore_ascii_case(b"post") || first_word.eq_ignore_ascii_case(b"host:")
+pub const fn is_http(first_arg: &[u8]) -> bool {
+    first_arg.eq_ignore_ascii_case(b"post") || first_arg.eq_ignore_ascii_case(b"host:")
 }

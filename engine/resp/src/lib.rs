@@ -8,8 +8,8 @@ mod buf;
 mod http;
 mod parser;
 mod reply;
+pub mod split_args;
 mod value;
-pub mod words;
 
 pub use args::{Args, OwnedArgs, Span};
 pub use buf::{Mark, ReplyBuf};

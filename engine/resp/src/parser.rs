@@ -16,9 +16,9 @@ const LINE_BYTES_MAX: usize = 64 * 1024;
 /// Arguments of at least this length are received into their own buffer.
 pub const LARGE_ARG_BYTES: usize = 32 * 1024;
 /// The largest number of arguments in a request of a client that has not authenticated.
-const UNAUTHENTICATED_WORDS_MAX: i64 = 10;
+const UNAUTHENTICATED_ARGS_MAX: i64 = 10;
 /// The longest argument of a client that has not authenticated, in bytes.
-const UNAUTHENTICATED_WORD_BYTES_MAX: i64 = 16384;
+const UNAUTHENTICATED_ARG_BYTES_MAX: i64 = 16384;
 
 /// The first bytes of a TLS handshake. No command begins with them.
 const TLS_HANDSHAKE: &[u8] = &[0x16, 0x03];
@@ -30,7 +30,7 @@ const SPANS_KEPT: usize = 1024;
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// The longest allowed argument, in bytes: `proto-max-bulk-len`.
-    pub word_bytes_max: u64,
+    pub arg_bytes_max: u64,
     /// False until the client has authenticated. Much lower limits apply until then.
     pub authenticated: bool,
 }
@@ -164,7 +164,7 @@ impl Parser {
         }
     }
 
-    /// Takes the request that was just completed. Returns the index range of its arguments in `words()`.
+    /// Takes the request that was just completed. Returns the index range of its arguments in `argv()`.
     #[inline]
     pub fn finish(&mut self) -> Range<usize> {
         debug_assert_eq!(self.missing, 0, "only a complete request is closed");
@@ -178,15 +178,15 @@ impl Parser {
     /// The arguments of all requests since the last [`Self::forget`], and the large arguments to which they refer.
     #[must_use]
     #[inline]
-    pub fn words(&self) -> (&[Span], &[Bytes]) {
+    pub fn argv(&self) -> (&[Span], &[Bytes]) {
         (&self.spans, &self.large)
     }
 
     /// The memory that the parser uses, in bytes.
     #[must_use]
     pub const fn memory(&self) -> usize {
-        let places = self.large.capacity() * size_of::<Bytes>();
-        self.spans.capacity() * size_of::<Span>() + places + self.large_bytes
+        let slot_bytes = self.large.capacity() * size_of::<Bytes>();
+        self.spans.capacity() * size_of::<Span>() + slot_bytes + self.large_bytes
     }
 
     /// Whether the parser holds an argument so large that it was received into a separate buffer.
@@ -229,16 +229,16 @@ impl Parser {
         self.forget();
     }
 
-    /// Keeps only one parsed request, which must run later. Its arguments are `words()[words]`, and its bytes are
+    /// Keeps only one parsed request, which must run later. Its arguments are `indexes()[indexes]`, and its bytes are
     /// `start..end` of the buffer. The caller then removes everything before `start` from the buffer.
-    pub fn hold(&mut self, words: Range<usize>, start: usize, end: usize) {
+    pub fn hold(&mut self, indexes: Range<usize>, start: usize, end: usize) {
         debug_assert!(
-            words.start < words.end && words.end <= self.first,
+            indexes.start < indexes.end && indexes.end <= self.first,
             "the request is complete"
         );
         debug_assert!(start < end && end <= self.pos, "the request was parsed");
-        self.spans.truncate(words.end);
-        self.spans.drain(..words.start);
+        self.spans.truncate(indexes.end);
+        self.spans.drain(..indexes.start);
         for span in &mut self.spans {
             *span = span.shifted_back(start);
         }
@@ -249,16 +249,16 @@ impl Parser {
     }
 
     /// Adds the large argument that was received into its own buffer.
-    pub fn supply(&mut self, word: Bytes) {
+    pub fn supply(&mut self, arg: Bytes) {
         debug_assert_eq!(
             self.awaiting,
-            Some(word.len()),
+            Some(arg.len()),
             "the word has the length that was announced"
         );
         self.awaiting = None;
         self.spans.push(Span::large(self.large.len()));
-        self.large_bytes += word.len();
-        self.large.push(word);
+        self.large_bytes += arg.len();
+        self.large.push(arg);
         self.missing -= 1;
     }
 
@@ -358,7 +358,7 @@ impl Parser {
         };
         let count = number.filter(|n| *n <= i64::from(i32::MAX));
         let count = count.ok_or(ProtocolError::InvalidCount)?;
-        if count > UNAUTHENTICATED_WORDS_MAX && !limits.authenticated {
+        if count > UNAUTHENTICATED_ARGS_MAX && !limits.authenticated {
             return Err(ProtocolError::UnauthenticatedCount);
         }
         self.pos += 1 + after;
@@ -386,9 +386,9 @@ impl Parser {
             return incomplete(&bytes[self.pos..], ProtocolError::LengthLineTooBig);
         };
         let len = number.and_then(|n| u64::try_from(n).ok());
-        let len = len.filter(|len| *len <= limits.word_bytes_max);
+        let len = len.filter(|len| *len <= limits.arg_bytes_max);
         let len = len.ok_or(ProtocolError::InvalidLength)?;
-        if !limits.authenticated && len > UNAUTHENTICATED_WORD_BYTES_MAX as u64 {
+        if !limits.authenticated && len > UNAUTHENTICATED_ARG_BYTES_MAX as u64 {
             return Err(ProtocolError::UnauthenticatedLength);
         }
         self.pos += 1 + after;
@@ -412,7 +412,7 @@ impl Parser {
         }
         let line = end - usize::from(rest[..end].ends_with(b"\r"));
         let pos = self.pos;
-        super::words::split_in_place(&mut rest[..line], &mut |start, len| {
+        super::split_args::split_in_place(&mut rest[..line], &mut |start, len| {
             self.spans.push(Span::inline(pos + start, len));
         })
         .map_err(|_| ProtocolError::UnbalancedQuotes)?;

@@ -166,8 +166,8 @@ impl ValueReader {
                 return Ok(None);
             };
             let value = match element {
-                Element::Leaf(value) => self.place(Some(value)),
-                Element::Open(shape, 0) => self.place(shape.map(|close| close(Vec::new()))),
+                Element::Leaf(value) => self.position(Some(value)),
+                Element::Open(shape, 0) => self.position(shape.map(|close| close(Vec::new()))),
                 Element::Open(shape, left) => {
                     self.begin(shape, left)?;
                     None
@@ -203,7 +203,7 @@ impl ValueReader {
 
     /// Adds a value to the innermost incomplete collection. Returns the outermost value if it is complete
     /// then.
-    fn place(&mut self, mut value: Option<Value>) -> Option<Value> {
+    fn position(&mut self, mut value: Option<Value>) -> Option<Value> {
         while let Some(complete) = value.take() {
             let Some(open) = self.open.last_mut() else {
                 return Some(complete);

@@ -58,14 +58,14 @@ pub type Resume = Option<Box<dyn Any>>;
 /// The kinds of values that can be indexed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// [`Value::Word`]; one index has all text fields of a schema.
+    /// [`Value::Term`]; one index has all text fields of a schema.
     Text,
     /// [`Value::Tag`].
     Tag,
     /// [`Value::Number`].
     Number,
-    /// [`Value::Place`].
-    Place,
+    /// [`Value::GeoPoint`].
+    Geo,
     /// [`Value::Shape`].
     Shape,
     /// [`Value::Vector`].
@@ -94,9 +94,9 @@ pub enum Shape {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Value<'v> {
     /// One occurrence of a term. Those of a document come in the order of their positions.
-    Word {
+    Term {
         /// The term as queries ask for it: in lower case, or a stem with its mark.
-        word: &'v [u8],
+        term: &'v [u8],
         /// The number of the text field, below 128.
         field: u8,
         /// The position among the terms of the document, from 1. A term and its stem have the same.
@@ -108,8 +108,8 @@ pub enum Value<'v> {
     Tag(&'v [u8]),
     /// A number, never NaN.
     Number(f64),
-    /// A place within the limits of `GEOADD`.
-    Place(Point),
+    /// A geo point within the limits of `GEOADD`.
+    GeoPoint(Point),
     /// A shape.
     Shape(&'v Shape),
     /// The components of a vector, little-endian: exactly [`VectorSettings::bytes`].
@@ -150,10 +150,10 @@ pub enum Relation {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Condition {
     /// It has this tag, or this term in any text field.
-    Word(Vec<u8>),
+    Term(Vec<u8>),
     /// It has a number between the bounds. The lower one may be above the upper one.
     Range(Bound<f64>, Bound<f64>),
-    /// It has a place within so many metres of the centre.
+    /// It has a geo point within so many metres of the centre.
     Circle(Point, f64),
     /// It has a shape with this relation to this one.
     Shape(Relation, Shape),
@@ -170,7 +170,7 @@ pub enum Condition {
 
 /// A term or tag that some documents have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Word<'w> {
+pub struct TermInfo<'w> {
     /// Its bytes.
     pub text: &'w [u8],
     /// Stands for it in [`FieldIndex::occurrences`] as long as a document has it. Then another term may get the number.
@@ -232,18 +232,18 @@ pub trait FieldIndex: Debug {
     fn matches(&self, doc: DocId, condition: &Condition) -> bool;
 
     /// Text and tags: calls `visit` with the terms that `pattern` selects, in the order of their bytes, until it breaks.
-    fn words(
+    fn terms(
         &self,
         _pattern: &Pattern,
         _from: &mut Resume,
         _steps: &mut Steps,
-        _visit: &mut dyn FnMut(Word<'_>) -> ControlFlow<()>,
+        _visit: &mut dyn FnMut(TermInfo<'_>) -> ControlFlow<()>,
     ) -> Progress {
         Progress::Done
     }
 
-    /// Text and tags: how the term with this [`Word::id`] occurs in a document. Appends its positions in rising order to
-    /// `positions`, if that is given.
+    /// Text and tags: how the term with this [`TermInfo::id`] occurs in a document. Appends its positions in rising
+    /// order to `positions`, if that is given.
     fn occurrences(
         &self,
         _doc: DocId,
@@ -309,7 +309,7 @@ pub trait FieldIndex: Debug {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sizes {
     /// Different terms or tags.
-    pub words: u64,
+    pub terms: u64,
     /// Pairs of a document and one of its different terms, or of a document and one of its other values.
     pub records: u64,
     /// About how many bytes of memory it takes.

@@ -11,7 +11,7 @@
 //! | [`persistence::Persistence`] | how the dataset is stored | rdb, aof, hybrid; none |
 //! | [`replication::AckPolicy`] | how many replicas must acknowledge a write before its reply | async, quorum, all |
 //! | [`value_type::ValueType`] | how a value is kept, saved and freed | the types of Redis, JSON, sketches, time series |
-//! | [`index::FieldIndex`] | how a search finds the documents with some value | text, tags, numbers, places, shapes, flat, hnsw |
+//! | [`index::FieldIndex`] | how a search finds the documents with some value | text, tags, numbers, geo points, shapes, flat, hnsw |
 //!
 //! A trait says what must hold, never how. Its backends do not limit or log.
 //!

@@ -137,20 +137,20 @@ pub struct StoredFiles {
 
 /// The end of the last loaded AOF file, where new records are appended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LogEnd {
+pub struct AofEnd {
     /// The length of the file, in bytes.
     pub len: u64,
     /// The checksum in the last checksum line of the file; zero if there is none.
-    pub seal: u64,
+    pub checksum: u64,
     /// Whether the file ends with a checksum line.
-    pub is_sealed: bool,
+    pub ends_with_checksum: bool,
 }
 
 /// How the AOF starts: after loading the stored files at startup, or switched on while the server runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LogStart {
+pub enum AofStart {
     /// The dataset was loaded from the stored files. New records are appended at this end of the last file.
-    Loaded(LogEnd),
+    Loaded(AofEnd),
     /// The AOF is switched on at run time, so the stored files lack the present dataset. They stay unchanged until a
     /// new base file is finished.
     Live,
@@ -191,7 +191,7 @@ pub struct Progress {
     /// durable yet.
     pub delays_reads: bool,
     /// Why the AOF cannot be written now. The server refuses writes with this reason.
-    pub failure: Option<LogFailure>,
+    pub failure: Option<AofFailure>,
     /// The AOF needs a new base file, because a sync has failed or the stored files are unusable.
     pub needs_base: bool,
     /// When to call [`Persistence::advance`] next, at the latest.
@@ -228,14 +228,14 @@ impl Progress {
 
 /// Why the AOF cannot be written.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LogFailure {
+pub enum AofFailure {
     /// A write has failed. It will be tried again.
     Write(DiskError),
     /// A sync has failed. The AOF needs a new base file.
     Sync(DiskError),
 }
 
-impl LogFailure {
+impl AofFailure {
     /// The error of the disk.
     #[must_use]
     pub const fn error(&self) -> &DiskError {
@@ -245,7 +245,7 @@ impl LogFailure {
     }
 }
 
-impl fmt::Display for LogFailure {
+impl fmt::Display for AofFailure {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.error().fmt(out)
     }
@@ -339,7 +339,7 @@ pub trait Persistence: fmt::Debug {
     ///
     /// # Errors
     /// When the AOF cannot be opened. The stored files are still usable then.
-    fn begin(&mut self, offset: u64, start: LogStart, empty_snapshot: &[u8]) -> PersistResult<()>;
+    fn begin(&mut self, offset: u64, start: AofStart, empty_snapshot: &[u8]) -> PersistResult<()>;
     /// Takes the records of an iteration, which end at offset `end`, and writes them: at once, or in the background
     /// while a sync or a save keeps the disk busy.
     fn append(&mut self, now: Now, records: &[u8], end: u64);
@@ -390,7 +390,7 @@ pub trait Persistence: fmt::Debug {
     fn close(&mut self, now: Now) -> PersistResult<()>;
     /// After [`Self::close`] has succeeded: the end of the AOF, as loading it would find it. If this returns `None`,
     /// the next start must read the AOF, even if the store for cold values has kept its values.
-    fn log_end(&self) -> Option<LogEnd> {
+    fn log_end(&self) -> Option<AofEnd> {
         None
     }
 }
@@ -445,7 +445,7 @@ impl Persistence for NullPersistence {
         Err(PersistError::NoPersistence)
     }
 
-    fn begin(&mut self, _: u64, _: LogStart, _: &[u8]) -> PersistResult<()> {
+    fn begin(&mut self, _: u64, _: AofStart, _: &[u8]) -> PersistResult<()> {
         Ok(())
     }
 

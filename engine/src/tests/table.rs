@@ -37,13 +37,13 @@ fn commands_that_are_left_out_on_purpose_are_known() {
     const LATER: &str = include_str!("../../../xtask/data/later_commands.txt");
     let table = CommandTable::new(SERVER_FAMILIES, FAMILIES, &[]);
     for line in LATER.lines().filter(|line| !line.starts_with('#')) {
-        let words: Vec<&str> = line.split(' ').collect();
-        let end = words[0].find('|').unwrap_or(words[0].len());
-        let name = &words[0].as_bytes()[..end];
+        let argv: Vec<&str> = line.split(' ').collect();
+        let end = argv[0].find('|').unwrap_or(argv[0].len());
+        let name = &argv[0].as_bytes()[..end];
         // A fourth word is the reason why the command is left out.
         let is_here = table.find(name).is_some();
         assert_ne!(is_here, is_not_yet_here(name), "{line}");
-        assert!(!is_here || words.len() == 3, "{line}");
+        assert!(!is_here || argv.len() == 3, "{line}");
     }
 }
 
@@ -57,8 +57,8 @@ fn rules_may_name_all_commands_of_redis_and_valkey() {
     let is_accepted = |name: &&str| {
         let allow = format!("+{name}");
         let deny = format!("-{name}");
-        let words = ["user", &allow, &deny].map(str::as_bytes);
-        dovetail_acl::check_user(&words, &catalog).is_ok()
+        let argv = ["user", &allow, &deny].map(str::as_bytes);
+        dovetail_acl::check_user(&argv, &catalog).is_ok()
     };
     let names = names.chain(["trimslots", "module|load", "script|show", "@array"]);
     let refused: Vec<_> = names.filter(|name| !is_accepted(name)).collect();
@@ -159,9 +159,9 @@ const WITH_MORE_OPTIONS: &[&str] = &["cluster|replicate", "exec", "move", "sisme
 
 /// A command in the format of [`FACTS`].
 fn facts_of(row: &Row) -> String {
-    let sorted = |mut words: Vec<&str>| {
-        words.sort_unstable();
-        words.join(" ")
+    let sorted = |mut argv: Vec<&str>| {
+        argv.sort_unstable();
+        argv.join(" ")
     };
     let (first, last, step) = legacy_range(row.spec).unwrap_or_default();
     let flags = sorted(row.flags.without(NOT_COMPARED).names().collect());

@@ -157,7 +157,7 @@ impl FieldIndex for Scan {
 
     fn sizes(&self) -> Sizes {
         Sizes {
-            words: 0,
+            terms: 0,
             records: self.vectors as u64,
             bytes: (self.vectors * self.settings.dimension * size_of::<f64>()) as u64,
         }

@@ -12,7 +12,7 @@ const HOST_BYTES_MAX: usize = 255;
 /// The number of hostnames whose last known IP address is kept.
 const NAMES_MAX: usize = 4096;
 
-/// The error text for a word that cannot be a host.
+/// The error text for an argument that cannot be a host.
 pub(crate) const BAD_HOST: &str = "Invalid IP address or hostname specified";
 const PORT_NOT_NUMBER: &str = "Invalid port";
 const PORT_OUT_OF_RANGE: &str = "Invalid port number.";
@@ -49,7 +49,7 @@ impl fmt::Display for Address {
     }
 }
 
-/// Parses a host: IP addresses get their standard form. `None` if the word cannot be a host.
+/// Parses a host: IP addresses get their standard form. `None` if the argument cannot be a host.
 pub(crate) fn read_host(arg: &[u8]) -> Option<String> {
     let fits = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._:%".contains(byte);
     if arg.is_empty() || arg.len() > HOST_BYTES_MAX || !arg.iter().all(fits) {

@@ -40,7 +40,7 @@ pub(crate) enum PendingRequest {
     /// FAILOVER FENCE with this epoch.
     Fence(u64),
     /// FAILOVER TO, in the failover with this epoch.
-    Handover(u64),
+    FailoverTo(u64),
 }
 
 impl PendingRequest {
@@ -48,7 +48,7 @@ impl PendingRequest {
     pub(crate) const fn logs_errors(self) -> bool {
         matches!(
             self,
-            Self::Auth | Self::RoleChange | Self::Fence(_) | Self::Handover(_)
+            Self::Auth | Self::RoleChange | Self::Fence(_) | Self::FailoverTo(_)
         )
     }
 }

@@ -281,17 +281,17 @@ impl Node {
         }
     }
 
-    /// Sends a command, whose name is the first word; `false` if the node is not connected or too many replies are
+    /// Sends a command, whose name is the first argument; `false` if the node is not connected or too many replies are
     /// pending.
     pub(crate) fn send(
         &self,
         request: PendingRequest,
-        words: &[&str],
+        argv: &[&str],
         state: &mut SentinelState,
     ) -> bool {
         let ticket = self.command_connection;
-        let name = self.name_of(words[0]);
-        let rest: Vec<&[u8]> = words[1..].iter().map(|word| word.as_bytes()).collect();
+        let name = self.name_of(argv[0]);
+        let rest: Vec<&[u8]> = argv[1..].iter().map(|arg| arg.as_bytes()).collect();
         state.connections.send(ticket, request, name, &rest)
     }
 
@@ -320,8 +320,8 @@ impl Node {
             epoch: state.epoch(),
             primary: about.clone(),
         };
-        let words = ["PUBLISH", HELLO_CHANNEL, &hello.to_string()];
-        self.send(PendingRequest::ReplyIgnored, &words, state)
+        let argv = ["PUBLISH", HELLO_CHANNEL, &hello.to_string()];
+        self.send(PendingRequest::ReplyIgnored, &argv, state)
     }
 
     /// Sends INFO and PING if they are due.
@@ -350,7 +350,7 @@ impl Node {
     /// Notes the reply to PING. Returns whether it is PONG.
     pub(crate) fn on_pong(&mut self, value: &Value, state: &mut SentinelState) -> bool {
         let is_error = |code: &[u8]| matches!(value, Value::Error(why) if why.starts_with(code));
-        let is_pong = matches!(value, Value::Status(word) if word == b"PONG");
+        let is_pong = matches!(value, Value::Status(arg) if arg == b"PONG");
         self.last_reply_at = state.time();
         self.is_login_refused = is_error(b"NOAUTH");
         if is_pong || is_error(b"LOADING") || is_error(b"MASTERDOWN") {

@@ -21,7 +21,7 @@ use std::rc::Rc;
 
 /// Everything that a new sentinel needs.
 #[derive(Debug)]
-pub struct Parts {
+pub struct SentinelOptions {
     /// The process that runs the sentinel.
     pub host: Box<dyn SentinelHost>,
     /// The `sentinel` lines of the configuration file.
@@ -47,7 +47,7 @@ impl Sentinel {
     ///
     /// # Errors
     /// When the ACL rules of a user are invalid, with the reason.
-    pub fn new(parts: Parts, now: Now) -> Result<Self, String> {
+    pub fn new(parts: SentinelOptions, now: Now) -> Result<Self, String> {
         let network = network(&parts.server);
         let state = SentinelState::new(parts.host, &parts.config, network, parts.seed, now);
         let watcher = Rc::new(RefCell::new(Watcher::new(&parts.config, state)));

@@ -15,7 +15,7 @@ pub(crate) enum Role {
 
 impl Role {
     /// The role as replies and events spell it.
-    pub(crate) const fn word(self) -> &'static str {
+    pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Primary => "master",
             Self::Replica => "slave",

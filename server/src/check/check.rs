@@ -8,7 +8,7 @@ use dovetail_aof::{Manifest, Tail};
 use dovetail_command::opaque::module_of_command;
 use dovetail_dataset::rdb::{RdbError, RdbErrorKind};
 use dovetail_engine::MODULES;
-use dovetail_resp::words;
+use dovetail_resp::split_args;
 use dovetail_server::command_line::check::Arguments;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -67,7 +67,7 @@ pub(crate) fn detect_type(head: &[u8], path: &Path) -> Option<FileType> {
     let telling = lines.find(|line| !line.starts_with(b"#"));
     let is_key = |word: &[u8]| MANIFEST_KEYS.iter().any(|it| word.eq_ignore_ascii_case(it));
     let is_manifest_line = |line: &[u8]| {
-        let words = words::split(line).unwrap_or_default();
+        let words = split_args::split(line).unwrap_or_default();
         words.first().is_some_and(|word| is_key(word))
     };
     match telling {
@@ -246,8 +246,8 @@ fn check_log(
         _ if !is_last => Verdict::Damaged(Damage::TornInMiddle(tail)),
         Tail::Record { .. } => {
             let at = outcome.unfinished;
-            let word_bytes = args.proto_max_bulk_len;
-            let found = log::find_enclosed_commands(&report.path, at, report.bytes, word_bytes);
+            let arg_bytes = args.proto_max_bulk_len;
+            let found = log::find_enclosed_commands(&report.path, at, report.bytes, arg_bytes);
             let enclosed = found.map_err(Unreadable::reading)?;
             Verdict::Torn { tail, enclosed }
         }

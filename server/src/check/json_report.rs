@@ -7,7 +7,7 @@ use super::modules::ModuleData;
 use super::repair::Cut;
 use super::report::{Checked, Damage, FileReport, Role, Status, Verdict};
 use super::snapshot::{Database, Snapshot, type_name};
-use dovetail_aof::{LogError, Tail};
+use dovetail_aof::{AofError, Tail};
 use dovetail_dataset::rdb::{ChecksumStatus, RdbError, value_types};
 
 /// The results for one path of the command line.
@@ -38,14 +38,14 @@ pub(crate) fn document(entries: &[Entry], status: Status) -> Json {
     let each = entries.iter().map(|entry| {
         object! {
             "path": &entry.checked.path,
-            "status": entry.checked.status().word(),
+            "status": entry.checked.status().as_str(),
             "files": Json::list(entry.checked.files.iter().map(file)),
             "replaced": Json::list(&entry.checked.history),
             "cut": entry.cut.as_ref().map(cut),
             "not_cut": entry.not_cut.as_ref(),
         }
     });
-    object! { "status": status.word(), "checked": Json::list(each) }
+    object! { "status": status.as_str(), "checked": Json::list(each) }
 }
 
 fn file(file: &FileReport) -> Json {
@@ -58,10 +58,10 @@ fn file(file: &FileReport) -> Json {
     };
     object! {
         "path": &file.path,
-        "role": file.role.word(),
+        "role": file.role.as_str(),
         "form": form,
         "bytes": file.bytes,
-        "verdict": file.verdict.word(),
+        "verdict": file.verdict.as_str(),
         "message": file.verdict.to_string(),
         "damage": damage(&file.verdict),
         "tail": tail(file),
@@ -98,10 +98,10 @@ fn rdb_error(error: &RdbError) -> Json {
     }
 }
 
-fn log_error(error: &LogError) -> Json {
+fn log_error(error: &AofError) -> Json {
     let (offset, name, value) = match error {
-        LogError::Format { at, record, .. } => (Some(*at), "record", Some(*record)),
-        LogError::Corrupt { from, to, .. } => (Some(*from), "to", Some(*to)),
+        AofError::Format { at, record, .. } => (Some(*at), "record", Some(*record)),
+        AofError::Corrupt { from, to, .. } => (Some(*from), "to", Some(*to)),
         _ => (None, "record", None),
     };
     object! { "offset": offset, name: value, "reason": error.to_string() }
@@ -195,8 +195,8 @@ fn module_data((data, count): (&ModuleData, &Count)) -> Json {
     object! {
         "type": data.of.name.as_str(),
         "module": data.module(),
-        "place": data.place_name(),
-        "unchecked_version": data.of.carried_version.map(u64::from),
+        "place": data.position_name(),
+        "unchecked_version": data.of.opaque_version.map(u64::from),
         "count": count.number,
         "bytes": count.bytes,
     }
@@ -218,8 +218,8 @@ fn log(log: &Log) -> Json {
         "last_time": log.time_range.map(|(_, last)| last),
         "time_annotations": log.timestamps,
         "other_annotations": log.notes,
-        "seals": log.seals.number,
-        "sealed_bytes": log.seals.bytes,
+        "seals": log.checksums.number,
+        "sealed_bytes": log.checksums.bytes,
         "largest": largest,
     }
 }

@@ -2,7 +2,7 @@
 
 use super::counts::{Count, Tally};
 use super::source::SourceFile;
-use dovetail_aof::{LogError, LogItem, Reader, Tail};
+use dovetail_aof::{AofError, AofItem, Reader, Tail};
 use dovetail_dataset::rdb::Source as _;
 use dovetail_resp::Args;
 use dovetail_server::command_line::check::Arguments;
@@ -58,7 +58,7 @@ pub(crate) struct Log {
     /// The number of annotations other than timestamps.
     pub(crate) notes: u64,
     /// The number and size of the batches of commands that have a valid checksum.
-    pub(crate) seals: Count,
+    pub(crate) checksums: Count,
     pub(crate) largest: Largest,
     /// Offset up to which the AOF is intact.
     pub(crate) whole_to: u64,
@@ -80,7 +80,7 @@ pub(crate) struct EnclosedCommands {
 pub(crate) struct Outcome {
     pub(crate) log: Log,
     /// How the AOF ends, or why it could not be read to its end.
-    pub(crate) end: Result<Tail, LogError>,
+    pub(crate) end: Result<Tail, AofError>,
     /// Offset of the incomplete record at the end, if there is one.
     pub(crate) unfinished: u64,
 }
@@ -88,7 +88,7 @@ pub(crate) struct Outcome {
 /// Reads the commands of an AOF. They begin at the offset `from`, which is the position of `source`.
 pub(crate) fn read(mut source: SourceFile, from: u64, args: &Arguments) -> io::Result<Outcome> {
     let mut reader = Reader::new(from)
-        .with_word_limit(args.proto_max_bulk_len)
+        .with_arg_limit(args.proto_max_bulk_len)
         .with_file_len(source.len());
     let mut counter = Counter {
         until: args.truncate_to_timestamp,
@@ -110,7 +110,7 @@ pub(crate) fn read(mut source: SourceFile, from: u64, args: &Arguments) -> io::R
     };
     counter.leave_database();
     let mut log = counter.log;
-    log.seals.number = reader.seals();
+    log.checksums.number = reader.checksums();
     log.from = from;
     log.whole_to = reader.cut_at();
     Ok(Outcome {
@@ -134,12 +134,12 @@ struct Counter {
 impl Counter {
     /// Counts an item. `cut` is the length of the AOF without this item and everything after it.
     #[inline]
-    fn take(&mut self, item: LogItem<'_>, cut: u64) {
+    fn take(&mut self, item: AofItem<'_>, cut: u64) {
         match item {
-            LogItem::Command { args, start, end } => self.command(args, start, end - start),
-            LogItem::Timestamp(time) => self.time(time, cut),
-            LogItem::Sealed(bytes) => self.log.seals.bytes += bytes,
-            LogItem::Annotation(_) => self.log.notes += 1,
+            AofItem::Command { args, start, end } => self.command(args, start, end - start),
+            AofItem::Timestamp(time) => self.time(time, cut),
+            AofItem::Verified(bytes) => self.log.checksums.bytes += bytes,
+            AofItem::Annotation(_) => self.log.notes += 1,
         }
     }
 
@@ -204,7 +204,7 @@ pub(crate) fn find_enclosed_commands(
     path: &Path,
     record: u64,
     len: u64,
-    word_bytes: u64,
+    arg_bytes: u64,
 ) -> io::Result<Option<EnclosedCommands>> {
     let file = File::open(path)?;
     let mut buffer = vec![0; WINDOW_BYTES];
@@ -217,7 +217,7 @@ pub(crate) fn find_enclosed_commands(
         }
         for begins in beginnings(&buffer[..got]) {
             let begins = at + begins as u64;
-            if let Some(commands) = whole_commands(&file, begins, word_bytes)? {
+            if let Some(commands) = whole_commands(&file, begins, arg_bytes)? {
                 return Ok(Some(EnclosedCommands {
                     record,
                     at: begins,
@@ -254,13 +254,13 @@ fn beginnings(bytes: &[u8]) -> impl Iterator<Item = usize> {
 
 /// The number of complete commands from `from` on. `None` if the rest of the file is not a valid AOF; its last
 /// record may be torn.
-fn whole_commands(file: &File, from: u64, word_bytes: u64) -> io::Result<Option<u64>> {
-    let mut reader = Reader::new(from).with_word_limit(word_bytes);
+fn whole_commands(file: &File, from: u64, arg_bytes: u64) -> io::Result<Option<u64>> {
+    let mut reader = Reader::new(from).with_arg_limit(arg_bytes);
     let mut at = from;
     let mut commands = 0;
     loop {
         match reader.next_item() {
-            Ok(Some(LogItem::Command { .. })) => commands += 1,
+            Ok(Some(AofItem::Command { .. })) => commands += 1,
             Ok(Some(_)) => {}
             Ok(None) => {
                 let got = file.read_at(reader.room(), at)?;

@@ -75,7 +75,7 @@ fn convert(format: Format, args: &Arguments) -> Option<Status> {
         format,
         allows_loss: args.allow_loss,
         dropped_types: &args.drop_type,
-        word_bytes: args.proto_max_bulk_len,
+        arg_bytes: args.proto_max_bulk_len,
     };
     match convert::convert(&request) {
         Ok(report) => {

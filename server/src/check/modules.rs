@@ -3,7 +3,7 @@
 use super::counts::Count;
 use dovetail_command::module::types_of;
 use dovetail_command::opaque::module_name;
-use dovetail_dataset::rdb::{BlockPlace, ModuleBlock};
+use dovetail_dataset::rdb::{BlockPosition, ModuleBlock};
 use dovetail_dataset::value::module::{ModuleTypes, StoredType};
 use dovetail_engine::MODULES;
 use dovetail_seam::value_type::ModuleValue as _;
@@ -23,7 +23,7 @@ pub(crate) fn known_types() -> ModuleTypes {
 pub(crate) struct ModuleData {
     pub(crate) of: StoredType,
     /// The place of the blocks; `None` for values.
-    pub(crate) place: Option<BlockPlace>,
+    pub(crate) position: Option<BlockPosition>,
 }
 
 impl ModuleData {
@@ -31,7 +31,7 @@ impl ModuleData {
     pub(crate) fn of_block(block: &ModuleBlock) -> Self {
         Self {
             of: StoredType::carried(block.data.id()),
-            place: Some(block.place),
+            position: Some(block.position),
         }
     }
 
@@ -41,8 +41,8 @@ impl ModuleData {
     }
 
     /// The place of the data in the file, as the reports name it.
-    pub(crate) fn place_name(self) -> &'static str {
-        self.place.map_or("in_keys", BlockPlace::name)
+    pub(crate) fn position_name(self) -> &'static str {
+        self.position.map_or("in_keys", BlockPosition::name)
     }
 }
 

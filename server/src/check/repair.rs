@@ -191,8 +191,8 @@ fn refuse_before_others(path: &Path) -> Result<()> {
         let text = text.map_err(|why| anyhow!("{}: {why}", manifest.display()))?;
         let listed = Manifest::parse(&text).unwrap_or_default();
         let names: Vec<&str> = listed.loaded().map(|file| file.name.as_str()).collect();
-        let place = names.iter().position(|known| *known == name);
-        if place.is_some_and(|place| place + 1 < names.len()) {
+        let position = names.iter().position(|known| *known == name);
+        if position.is_some_and(|position| position + 1 < names.len()) {
             return Err(not_last(path, &manifest));
         }
     }

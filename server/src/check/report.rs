@@ -2,7 +2,7 @@
 
 use super::log::{EnclosedCommands, Log};
 use super::snapshot::Snapshot;
-use dovetail_aof::{LogError, ManifestError, Tail};
+use dovetail_aof::{AofError, ManifestError, Tail};
 use dovetail_command::opaque::LOG_ADVICE;
 use dovetail_dataset::rdb::RdbError;
 use std::borrow::Cow;
@@ -20,7 +20,7 @@ pub(crate) enum Status {
 
 impl Status {
     /// The name in the JSON report.
-    pub(crate) const fn word(self) -> &'static str {
+    pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Whole => "intact",
             Self::Damaged => "damaged",
@@ -65,7 +65,7 @@ impl fmt::Display for Unreadable {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Damage {
     Snapshot(RdbError),
-    Log(LogError),
+    Log(AofError),
     /// The file has an incomplete end, although it is not the last file of its AOF.
     TornInMiddle(Tail),
     /// The manifest lists the file, but it does not exist.
@@ -142,7 +142,7 @@ impl Verdict {
     }
 
     /// The name in the JSON report.
-    pub(crate) const fn word(&self) -> &'static str {
+    pub(crate) const fn as_str(&self) -> &'static str {
         match self {
             Self::Whole => "intact",
             Self::Torn { .. } => "torn",
@@ -184,7 +184,7 @@ pub(crate) enum Role {
 
 impl Role {
     /// The name in the JSON report.
-    pub(crate) const fn word(self) -> &'static str {
+    pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Alone => "alone",
             Self::Base => "base",

@@ -177,7 +177,7 @@ pub(crate) fn read(
                 if counter.take(event) {
                     break Ok(());
                 }
-                counter.place(reader.offset());
+                counter.position(reader.offset());
             }
             Err(ReadError::Source(error)) => return Err(error),
             Err(ReadError::Rdb(error)) => break Err(error),
@@ -272,7 +272,7 @@ impl Counter {
             }
             let module_type = self.types.type_of(key.tag, &key.body);
             if let Some(of) = module_type {
-                let data = ModuleData { of, place: None };
+                let data = ModuleData { of, position: None };
                 self.snapshot.modules.add(data, bytes);
             }
             if self.snapshot.biggest.wants(bytes) {
@@ -290,7 +290,7 @@ impl Counter {
 
     /// Records the pending large key, now that the offset `end` of its end is known.
     #[inline]
-    fn place(&mut self, end: u64) {
+    fn position(&mut self, end: u64) {
         if let Some((bytes, key)) = self.unplaced.take() {
             self.snapshot.biggest.add(bytes, end - bytes, key);
         }
@@ -336,12 +336,12 @@ pub(crate) fn is_checksum_right(mut source: SourceFile) -> io::Result<Option<boo
         left -= got as u64;
     }
     let mut stored = 0;
-    for place in 0..SUM_BYTES {
+    for position in 0..SUM_BYTES {
         let mut byte = [0];
         if source.fill(&mut byte)? == 0 {
             return Ok(None);
         }
-        stored |= u64::from(byte[0]) << (8 * place);
+        stored |= u64::from(byte[0]) << (8 * position);
     }
     Ok((stored != 0).then(|| stored == crc.value()))
 }

@@ -179,15 +179,15 @@ fn kinds_table(snapshot: &Snapshot) -> Table {
 fn modules_table(snapshot: &Snapshot) -> Table {
     let mut table = Table::new(&["type", "module", "place", "checked", ">count", ">bytes"]);
     for (data, count) in &snapshot.modules.0 {
-        let checked = match data.of.carried_version {
+        let checked = match data.of.opaque_version {
             Some(version) => format!("no: version {version} is kept as it is"),
             None => "yes".to_owned(),
         };
         let name = data.of.name.to_string();
         let module = data.module().unwrap_or("unknown");
-        let place = data.place_name().replace('_', " ");
+        let position = data.position_name().replace('_', " ");
         table.row(
-            &[&name, module, &place, &checked],
+            &[&name, module, &position, &checked],
             &[count.number, count.bytes],
         );
     }
@@ -240,12 +240,12 @@ fn describe_log(out: &mut String, log: &Log, bytes: u64) {
         let dates = format!("{} to {}", date_text(first), date_text(last));
         put!(out, "  times: {first} to {last} ({dates}), {timestamps}");
     }
-    if log.seals.number > 0 {
-        let seals = plural(log.seals.number, "seal");
-        let covered = grouped(log.seals.bytes);
+    if log.checksums.number > 0 {
+        let checksums = plural(log.checksums.number, "seal");
+        let covered = grouped(log.checksums.bytes);
         put!(
             out,
-            "  {seals} (aof-checksum), all valid, of {covered} bytes"
+            "  {checksums} (aof-checksum), all valid, of {covered} bytes"
         );
     }
     if log.notes > 0 {

@@ -84,7 +84,7 @@ pub struct Arguments {
     #[arg(long)]
     pub json: bool,
     /// Longest allowed argument of a command in a log; use the value from the server's configuration
-    #[arg(long, value_name = "BYTES", default_value_t = WORD_BYTES)]
+    #[arg(long, value_name = "BYTES", default_value_t = ARG_BYTES)]
     pub proto_max_bulk_len: u64,
     /// Number of databases; use the value from the server's configuration
     #[arg(long, value_name = "N", default_value_t = Config::default().limits.databases)]
@@ -102,7 +102,7 @@ pub fn command() -> Command {
 }
 
 /// The default of the server's directive.
-const WORD_BYTES: u64 = dovetail_aof::record::WORD_BYTES_MAX;
+const ARG_BYTES: u64 = dovetail_aof::record::ARG_BYTES_MAX;
 
 /// The formats of `--convert`. All but the first are also values of the directive `rdb-format`.
 const FORMATS: [(&str, Format); 4] = [

@@ -31,7 +31,7 @@ pub fn each_change_is_visible_to_the_next_call(backend: Backend) {
         .for_each(|&doc| fixture.index.remove(doc));
     fixture.index.check();
     let sizes = fixture.index.sizes();
-    assert_eq!((sizes.words, sizes.records), (0, 0));
+    assert_eq!((sizes.terms, sizes.records), (0, 0));
 }
 
 pub fn searches_find_what_the_model_finds(backend: Backend) {
@@ -70,14 +70,14 @@ pub fn a_search_finds_all_that_has_not_changed_since_it_began(backend: Backend) 
 
 pub fn few_steps_do_a_small_part_of_a_search_or_of_freeing(backend: Backend) {
     let mut fixture = Fixture::new(backend, 0);
-    let common = OwnedValue::Word(String::new(), 0, u32::MAX, 1);
+    let common = OwnedValue::Term(String::new(), 0, u32::MAX, 1);
     for doc in 0..DOCS {
         let mut values = fixture.random.values(backend.kind);
         values.extend([common.clone(), OwnedValue::Tag(String::new())]);
         fixture.put(doc, values);
     }
     let nearly_all = match fixture.condition() {
-        Condition::Word(_) => Condition::Word(Vec::new()),
+        Condition::Term(_) => Condition::Term(Vec::new()),
         Condition::Range(..) => Condition::Range(Bound::Unbounded, Bound::Unbounded),
         Condition::Circle(centre, _) => Condition::Circle(centre, 3e7),
         Condition::Shape(_, shape) => Condition::Shape(Relation::Disjoint, shape),
@@ -115,7 +115,7 @@ pub fn the_seed_changes_no_result(backend: Backend) {
             results.push((
                 found,
                 fixture.index.estimate(&condition),
-                words(&mut fixture, true, &pattern),
+                terms(&mut fixture, true, &pattern),
             ));
         }
         results
@@ -131,7 +131,7 @@ pub fn values_and_conditions_of_other_kinds_are_ignored(backend: Backend) {
         Kind::Text,
         Kind::Tag,
         Kind::Number,
-        Kind::Place,
+        Kind::Geo,
         Kind::Shape,
         Kind::Vector,
     ];
@@ -162,19 +162,19 @@ pub fn values_and_conditions_of_other_kinds_are_ignored(backend: Backend) {
 }
 
 /// The words that `pattern` selects, each with its number and the number of its documents.
-fn words(fixture: &mut Fixture, has_changes: bool, pattern: &Pattern) -> Vec<(String, u32, u64)> {
-    let mut words = Vec::new();
+fn terms(fixture: &mut Fixture, has_changes: bool, pattern: &Pattern) -> Vec<(String, u32, u64)> {
+    let mut terms = Vec::new();
     fixture.search(has_changes, |index, from, steps| {
-        index.words(pattern, from, steps, &mut |word| {
-            words.push((
-                String::from_utf8(word.text.into()).unwrap(),
-                word.id,
-                word.documents,
+        index.terms(pattern, from, steps, &mut |term| {
+            terms.push((
+                String::from_utf8(term.text.into()).unwrap(),
+                term.id,
+                term.documents,
             ));
             ControlFlow::Continue(())
         })
     });
-    words
+    terms
 }
 
 /// The words of the model that `pattern` selects, and their documents but those in `without`.
@@ -183,18 +183,18 @@ fn expected_terms<'r>(
     pattern: &Pattern,
     without: &DocSet,
 ) -> BTreeMap<&'r str, BTreeSet<DocId>> {
-    let mut words: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+    let mut terms: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for (&doc, values) in fixture
         .docs
         .iter()
         .filter(|(doc, _)| !without.contains(**doc))
     {
-        for word in values.iter().filter_map(OwnedValue::word) {
-            words.entry(word).or_default().insert(doc);
+        for term in values.iter().filter_map(OwnedValue::term) {
+            terms.entry(term).or_default().insert(doc);
         }
     }
-    words.retain(|word, _| selects(pattern, word));
-    words
+    terms.retain(|term, _| selects(pattern, term));
+    terms
 }
 
 pub fn patterns_select_their_terms_in_order(backend: Backend) {
@@ -208,28 +208,28 @@ pub fn patterns_select_their_terms_in_order(backend: Backend) {
     );
     let all = Pattern::Prefix(Vec::new());
     assert_eq!(
-        fixture.index.sizes().words,
-        words(&mut fixture, false, &all).len() as u64
+        fixture.index.sizes().terms,
+        terms(&mut fixture, false, &all).len() as u64
     );
     for has_changes in (0..150).map(|round| round % 8 == 0) {
         let pattern = fixture.random.pattern();
-        let found = words(&mut fixture, has_changes, &pattern);
+        let found = terms(&mut fixture, has_changes, &pattern);
         assert!(found.is_sorted_by(|a, b| a.0 < b.0));
         assert!(
-            found.iter().all(|(word, ..)| selects(&pattern, word)),
+            found.iter().all(|(term, ..)| selects(&pattern, term)),
             "{pattern:?}"
         );
         let found: BTreeMap<&str, u64> = found
             .iter()
-            .map(|(word, _, docs)| (&word[..], *docs))
+            .map(|(term, _, docs)| (&term[..], *docs))
             .collect();
         let expected = expected_terms(&fixture, &pattern, &fixture.changed);
         assert!(has_changes || found.len() == expected.len(), "{pattern:?}");
-        for (word, docs) in expected {
-            let count = found.get(word).copied();
+        for (term, docs) in expected {
+            let count = found.get(term).copied();
             assert!(
                 count == Some(docs.len() as u64) || has_changes && count.is_some(),
-                "{pattern:?} {word:?}"
+                "{pattern:?} {term:?}"
             );
         }
     }
@@ -240,7 +240,7 @@ pub fn patterns_select_their_terms_in_order(backend: Backend) {
         let mut visits = 0;
         let progress = fixture
             .index
-            .words(&all, &mut None, &mut { steps }, &mut |_| {
+            .terms(&all, &mut None, &mut { steps }, &mut |_| {
                 visits += 1;
                 answer
             });
@@ -250,19 +250,19 @@ pub fn patterns_select_their_terms_in_order(backend: Backend) {
 
 pub fn occurrences_are_those_of_the_document(backend: Backend) {
     let mut fixture = Fixture::after(backend, 2 * DOCS);
-    let all = words(&mut fixture, false, &Pattern::Prefix(Vec::new()));
-    let ids: BTreeMap<&str, u32> = all.iter().map(|(word, id, _)| (&word[..], *id)).collect();
+    let all = terms(&mut fixture, false, &Pattern::Prefix(Vec::new()));
+    let ids: BTreeMap<&str, u32> = all.iter().map(|(term, id, _)| (&term[..], *id)).collect();
     for (&doc, values) in &fixture.docs {
         let other = &all[doc as usize % all.len()].0[..];
-        for word in values.iter().filter_map(OwnedValue::word).chain([other]) {
+        for term in values.iter().filter_map(OwnedValue::term).chain([other]) {
             let mut expected = None;
             let mut expected_positions = vec![0];
-            for value in values.iter().filter(|value| value.word() == Some(word)) {
+            for value in values.iter().filter(|value| value.term() == Some(term)) {
                 let sum = expected.get_or_insert(Occurrences {
                     frequency: 0,
                     fields: 0,
                 });
-                if let OwnedValue::Word(_, field, position, weight) = *value {
+                if let OwnedValue::Term(_, field, position, weight) = *value {
                     sum.frequency += weight;
                     sum.fields |= 1 << field;
                     expected_positions.push(position);
@@ -274,9 +274,9 @@ pub fn occurrences_are_those_of_the_document(backend: Backend) {
             let mut positions = vec![0];
             let found = fixture
                 .index
-                .occurrences(doc, ids[word], Some(&mut positions));
+                .occurrences(doc, ids[term], Some(&mut positions));
             assert_eq!((found, positions), (expected, expected_positions));
-            assert_eq!(fixture.index.occurrences(doc, ids[word], None), expected);
+            assert_eq!(fixture.index.occurrences(doc, ids[term], None), expected);
         }
     }
 }

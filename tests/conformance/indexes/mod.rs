@@ -62,7 +62,7 @@ mod built_in {
         text => terms;
         tags => terms;
         numbers;
-        places;
+        geo;
         shapes;
         flat => vectors;
         hnsw => vectors;

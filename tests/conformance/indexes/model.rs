@@ -11,10 +11,10 @@ pub(super) const DIMENSION: usize = 4;
 #[derive(Clone, Debug)]
 pub(super) enum OwnedValue {
     /// The word, its field, its position and its weight.
-    Word(String, u8, u32, u32),
+    Term(String, u8, u32, u32),
     Tag(String),
     Number(f64),
-    Place(Point),
+    GeoPoint(Point),
     Shape(Shape),
     Vector(Vec<u8>),
 }
@@ -22,23 +22,23 @@ pub(super) enum OwnedValue {
 impl OwnedValue {
     pub(super) fn value(&self) -> Value<'_> {
         match self {
-            &Self::Word(ref word, field, position, weight) => Value::Word {
-                word: word.as_bytes(),
+            &Self::Term(ref term, field, position, weight) => Value::Term {
+                term: term.as_bytes(),
                 field,
                 position,
                 weight,
             },
             Self::Tag(tag) => Value::Tag(tag.as_bytes()),
             Self::Number(number) => Value::Number(*number),
-            Self::Place(place) => Value::Place(*place),
+            Self::GeoPoint(geo_point) => Value::GeoPoint(*geo_point),
             Self::Shape(shape) => Value::Shape(shape),
             Self::Vector(vector) => Value::Vector(vector),
         }
     }
 
-    pub(super) fn word(&self) -> Option<&str> {
+    pub(super) fn term(&self) -> Option<&str> {
         match self {
-            Self::Word(word, ..) | Self::Tag(word) => Some(word),
+            Self::Term(term, ..) | Self::Tag(term) => Some(term),
             _ => None,
         }
     }
@@ -53,12 +53,12 @@ impl OwnedValue {
 
     pub(super) fn meets(&self, condition: &Condition) -> bool {
         match (self, condition) {
-            (_, Condition::Word(wanted)) => {
-                self.word().is_some_and(|word| word.as_bytes() == wanted)
+            (_, Condition::Term(wanted)) => {
+                self.term().is_some_and(|term| term.as_bytes() == wanted)
             }
             (Self::Number(number), &Condition::Range(low, high)) => (low, high).contains(number),
-            (&Self::Place(place), &Condition::Circle(centre, radius)) => {
-                arc(place, centre) <= radius
+            (&Self::GeoPoint(geo_point), &Condition::Circle(centre, radius)) => {
+                arc(geo_point, centre) <= radius
             }
             (Self::Shape(own), Condition::Shape(relation, given)) => lies(own, *relation, given),
             (_, Condition::Near { vector, radius, .. }) => {
@@ -71,9 +71,9 @@ impl OwnedValue {
 
 /// The metres between two places, from the straight line through the earth.
 fn arc(from: Point, to: Point) -> f64 {
-    let [from, to] = [from, to].map(|place| {
-        let x = place.x.to_radians();
-        let y = place.y.to_radians();
+    let [from, to] = [from, to].map(|geo_point| {
+        let x = geo_point.x.to_radians();
+        let y = geo_point.y.to_radians();
         [y.cos() * x.cos(), y.cos() * x.sin(), y.sin()]
     });
     let squares = from.iter().zip(to).map(|(from, to)| (from - to).powi(2));
@@ -99,26 +99,26 @@ fn lies(own: &Shape, relation: Relation, given: &Shape) -> bool {
     }
 }
 
-pub(super) fn selects(pattern: &Pattern, word: &str) -> bool {
+pub(super) fn selects(pattern: &Pattern, term: &str) -> bool {
     let text = |bytes| str::from_utf8(bytes).unwrap();
     let letters = |text: &str| text.chars().collect::<Vec<_>>();
     match pattern {
-        Pattern::Exact(part) => word == text(part),
-        Pattern::Prefix(part) => word.starts_with(text(part)),
-        Pattern::Suffix(part) => word.ends_with(text(part)),
-        Pattern::Infix(part) => word.contains(text(part)),
-        Pattern::Wildcard(part) => fits(&letters(text(part)), &letters(word)),
-        Pattern::Fuzzy(part, edits) => is_near(&letters(text(part)), &letters(word), *edits),
+        Pattern::Exact(part) => term == text(part),
+        Pattern::Prefix(part) => term.starts_with(text(part)),
+        Pattern::Suffix(part) => term.ends_with(text(part)),
+        Pattern::Infix(part) => term.contains(text(part)),
+        Pattern::Wildcard(part) => fits(&letters(text(part)), &letters(term)),
+        Pattern::Fuzzy(part, edits) => is_near(&letters(text(part)), &letters(term), *edits),
     }
 }
 
-fn fits(pattern: &[char], word: &[char]) -> bool {
+fn fits(pattern: &[char], term: &[char]) -> bool {
     match pattern {
-        [] => word.is_empty(),
-        ['*', rest @ ..] => (0..=word.len()).any(|at| fits(rest, &word[at..])),
-        ['?', rest @ ..] => !word.is_empty() && fits(rest, &word[1..]),
+        [] => term.is_empty(),
+        ['*', rest @ ..] => (0..=term.len()).any(|at| fits(rest, &term[at..])),
+        ['?', rest @ ..] => !term.is_empty() && fits(rest, &term[1..]),
         ['\\', plain, rest @ ..] | [plain, rest @ ..] => {
-            word.first() == Some(plain) && fits(rest, &word[1..])
+            term.first() == Some(plain) && fits(rest, &term[1..])
         }
     }
 }
@@ -154,13 +154,13 @@ impl Random {
     }
 
     /// Short words are frequent and long ones rare; some share a long beginning.
-    fn word(&mut self) -> String {
+    fn term(&mut self) -> String {
         let letters = [
             "a", "b", "\0", "\u{e8}", "\u{e9}", "\u{20ac}", "*", "?", "\\",
         ];
         let start = self.pick(&["", "", "", "", "abababab"]);
         let len = self.pick(&[0, 0, 0, 1, 2, 3, 4, 5]);
-        (0..len).fold(start.to_owned(), |word, _| word + self.pick(&letters))
+        (0..len).fold(start.to_owned(), |term, _| term + self.pick(&letters))
     }
 
     fn number(&mut self) -> f64 {
@@ -180,7 +180,7 @@ impl Random {
     }
 
     /// The middle of a cell of `GEOADD`. Many are near the date line, or near the ends of the map.
-    fn place(&mut self) -> Point {
+    fn geo_point(&mut self) -> Point {
         const CELLS: u32 = 1 << 26;
         let spread = self.pick(&[1 << 10, 1 << 17, CELLS]);
         let [x, y] = [180.0, 85.051_128_78].map(|max| {
@@ -222,11 +222,11 @@ impl Random {
                 position += self.pick(&[1, 1, 1, 200, 100_000]);
                 let field = self.pick(&[0, 0, 1, 127]);
                 let weight = self.pick(&[0, 1, 1, 70_000]);
-                OwnedValue::Word(self.word(), field, position, weight)
+                OwnedValue::Term(self.term(), field, position, weight)
             }
-            Kind::Tag => OwnedValue::Tag(self.word()),
+            Kind::Tag => OwnedValue::Tag(self.term()),
             Kind::Number => OwnedValue::Number(self.number()),
-            Kind::Place => OwnedValue::Place(self.place()),
+            Kind::Geo => OwnedValue::GeoPoint(self.geo_point()),
             Kind::Shape => OwnedValue::Shape(self.shape()),
             Kind::Vector => OwnedValue::Vector(self.vector()),
         };
@@ -236,7 +236,7 @@ impl Random {
     pub(super) fn condition(&mut self, kind: Kind) -> Condition {
         use Relation::{Contains, Disjoint, Intersects, Within};
         match kind {
-            Kind::Text | Kind::Tag => Condition::Word(self.word().into()),
+            Kind::Text | Kind::Tag => Condition::Term(self.term().into()),
             Kind::Number => {
                 let [low, high] = [(); 2].map(|()| {
                     let number = self.number();
@@ -248,8 +248,8 @@ impl Random {
                 });
                 Condition::Range(low, high)
             }
-            Kind::Place => {
-                Condition::Circle(self.place(), 1.01_f64.powf(f64::from(self.below(1750))))
+            Kind::Geo => {
+                Condition::Circle(self.geo_point(), 1.01_f64.powf(f64::from(self.below(1750))))
             }
             Kind::Shape => Condition::Shape(
                 self.pick(&[Within, Contains, Intersects, Disjoint]),
@@ -264,7 +264,7 @@ impl Random {
     }
 
     pub(super) fn pattern(&mut self) -> Pattern {
-        let text = self.word().into_bytes();
+        let text = self.term().into_bytes();
         match self.below(8) {
             0 => Pattern::Exact(text),
             1 => Pattern::Prefix(text),
@@ -274,7 +274,7 @@ impl Random {
                 [
                     text,
                     self.pick(&["*", "?", "*?a*"]).into(),
-                    self.word().into(),
+                    self.term().into(),
                 ]
                 .concat(),
             ),

@@ -52,7 +52,7 @@ macro_rules! conforms {
                 layout::replaced_files_are_kept_if_configured,
                 layout::settings_can_change_while_the_log_runs,
                 layout::times_are_annotated_once_a_second,
-                layout::seals_continue_after_a_restart,
+                layout::checksums_continue_after_a_restart,
                 storing::a_log_begins_with_an_empty_base,
                 storing::a_new_log_begins_with_the_existing_snapshot,
                 storing::a_single_file_log_is_moved_into_the_folder,

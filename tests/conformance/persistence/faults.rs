@@ -5,7 +5,7 @@ use super::built_in::logs;
 use super::fixture::{Fixture, Integrity, SNAPSHOT, whole};
 use dovetail_base::Micros;
 use dovetail_seam::persistence::{
-    Format, Fsync, LogEnd, LogFailure, LogStart, PersistError, Progress, SaveKind,
+    AofEnd, AofFailure, AofStart, Format, Fsync, PersistError, Progress, SaveKind,
 };
 use dovetail_tests::sim::Call;
 use std::task::Poll;
@@ -34,14 +34,14 @@ fn started(name: &str, case: impl Fn(&mut Fixture<SimulatedFolder>, Fsync)) {
 
 fn write_error(progress: &Progress) -> Option<i32> {
     match &progress.failure {
-        Some(LogFailure::Write(error)) => Some(error.cause.errno),
+        Some(AofFailure::Write(error)) => Some(error.cause.errno),
         _ => None,
     }
 }
 
 fn sync_error(progress: &Progress) -> Option<i32> {
     match &progress.failure {
-        Some(LogFailure::Sync(error)) => Some(error.cause.errno),
+        Some(AofFailure::Sync(error)) => Some(error.cause.errno),
         _ => None,
     }
 }
@@ -656,7 +656,7 @@ fn starting_a_log_can_be_repeated_after_a_failure() {
         fixture.put_file(&snapshot, &whole(Format::Rdb, 8));
         fixture.backend.find_files().unwrap();
         fixture.sim().fail_nth(call, nth, libc::EIO);
-        let begin = LogStart::Loaded(LogEnd::default());
+        let begin = AofStart::Loaded(AofEnd::default());
         let begun = fixture.backend.begin(
             0,
             begin,

@@ -2,12 +2,12 @@
 
 use super::{SimulatedFolder, TestFolder};
 use dovetail_aof::names::BaseFormat;
-use dovetail_aof::{LogItem, Reader, write};
+use dovetail_aof::{AofItem, Reader, write};
 use dovetail_base::{Micros, Now};
 use dovetail_dataset::rdb::{Compression, WriteChecksum, WriteOptions, Writer, empty_snapshot};
 use dovetail_seam::disk::{Disk, DiskResult, Open, Sync};
 use dovetail_seam::persistence::{
-    FileRole, Format, Fsync, LogEnd, LogStart, PersistResult, Persistence, PersistenceEntry,
+    AofEnd, AofStart, FileRole, Format, Fsync, PersistResult, Persistence, PersistenceEntry,
     Progress, Save, SaveKind, Settings, SharedDisk, StoredFile, StoredFiles,
 };
 use dovetail_tests::sim::SimDisk;
@@ -31,13 +31,13 @@ pub(super) struct ReadBack {
     /// The dataset.
     pub(super) number: u64,
     /// The end of the last file, if it is a log.
-    pub(super) end: LogEnd,
+    pub(super) end: AofEnd,
     /// The length to which it must be truncated.
     pub(super) cut: Option<u64>,
     /// Whether data is missing that was not at the end.
     pub(super) is_damaged: bool,
-    /// The number of seals in all files.
-    pub(super) seals: u64,
+    /// The number of checksum lines in all files.
+    pub(super) checksums: u64,
     /// The number of timestamps in all files.
     pub(super) times: u64,
 }
@@ -145,7 +145,7 @@ impl<P: TestFolder> Fixture<P> {
         self.begin_feed(found.number);
         self.backend.begin(
             FEED_BEGIN,
-            LogStart::Loaded(found.end),
+            AofStart::Loaded(found.end),
             &empty_snapshot(self.now),
         )?;
         self.has_begun = self.backend.keeps_log();
@@ -165,7 +165,7 @@ impl<P: TestFolder> Fixture<P> {
         self.begin_feed(number);
         let begun = self
             .backend
-            .begin(FEED_BEGIN, LogStart::Live, &empty_snapshot(self.now));
+            .begin(FEED_BEGIN, AofStart::Live, &empty_snapshot(self.now));
         self.has_begun = begun.is_ok() && self.backend.keeps_log();
         begun
     }
@@ -364,7 +364,7 @@ impl<P: TestFolder> Fixture<P> {
             if BaseFormat::of(&bytes) == BaseFormat::Rdb {
                 assert_ne!(part.role, FileRole::Increment);
                 found.number = snapshot_number(&bytes);
-                found.end = LogEnd::default();
+                found.end = AofEnd::default();
                 preamble = whole(Format::Rdb, found.number).len();
                 if !bytes.starts_with(&whole(Format::Rdb, found.number)) {
                     preamble = empty_snapshot(self.now).len();
@@ -421,7 +421,7 @@ fn read_log(
                 }
             };
             match item {
-                LogItem::Command { args, .. } => {
+                AofItem::Command { args, .. } => {
                     assert_eq!((args.len(), args.get(0)), (3, b"SET".as_slice()));
                     let text = str::from_utf8(args.get(2)).unwrap();
                     let number: u64 = text.parse().unwrap();
@@ -431,9 +431,9 @@ fn read_log(
                     found.number = number;
                     must_follow = true;
                 }
-                LogItem::Timestamp(_) => found.times += 1,
-                LogItem::Sealed(_) => {}
-                LogItem::Annotation(note) => {
+                AofItem::Timestamp(_) => found.times += 1,
+                AofItem::Verified(_) => {}
+                AofItem::Annotation(note) => {
                     // These tests write no annotations. After a power loss, unwritten sectors can look like
                     // one.
                     assert_eq!(integrity, Integrity::Damaged, "{}", note.escape_ascii());
@@ -442,7 +442,7 @@ fn read_log(
             }
         }
     }
-    found.seals += reader.seals();
+    found.checksums += reader.checksums();
     let tail = match reader.end() {
         Ok(tail) => tail,
         Err(error) => {
@@ -452,11 +452,11 @@ fn read_log(
         }
     };
     found.cut = tail.cut();
-    let (seal, is_sealed) = reader.sealer().state();
-    found.end = LogEnd {
+    let (checksum, ends_with_checksum) = reader.checksum_writer().state();
+    found.end = AofEnd {
         len: found.cut.unwrap_or(bytes.len() as u64),
-        seal,
-        is_sealed,
+        checksum,
+        ends_with_checksum,
     };
     found.cut.is_none()
 }

@@ -303,15 +303,15 @@ pub(super) fn times_are_annotated_once_a_second<P: TestFolder>(fixture: &mut Fix
     assert!(fixture.contents(&path).starts_with(b"#TS:1700000000\r\n*3"));
 }
 
-pub(super) fn seals_continue_after_a_restart<P: TestFolder>(fixture: &mut Fixture<P>) {
+pub(super) fn checksums_continue_after_a_restart<P: TestFolder>(fixture: &mut Fixture<P>) {
     fixture.apply(|settings| settings.checksums = true);
     fixture.start(Integrity::Whole).unwrap();
     fixture.append(2);
     fixture.append(1);
-    assert_eq!(fixture.look().seals, 2);
+    assert_eq!(fixture.look().checksums, 2);
     fixture.restart();
     fixture.append(1);
-    assert_eq!(fixture.look().seals, 3);
+    assert_eq!(fixture.look().checksums, 3);
     let path = fixture.log_path(&format!("{LOG}.1.incr.aof"));
     let opens = |bytes: &[u8]| String::from_utf8_lossy(bytes).matches("#DT:open").count();
     assert_eq!(opens(&fixture.contents(&path)), 0);
@@ -320,12 +320,12 @@ pub(super) fn seals_continue_after_a_restart<P: TestFolder>(fixture: &mut Fixtur
     fixture.restart();
     fixture.apply(|settings| settings.checksums = true);
     fixture.append(1);
-    assert_eq!(fixture.look().seals, 4);
+    assert_eq!(fixture.look().checksums, 4);
     assert_eq!(opens(&fixture.contents(&path)), 1);
     fixture.save(SaveKind::Base);
     fixture.append(1);
     let found = fixture.look();
-    assert_eq!((found.seals, found.end.is_sealed), (1, true));
+    assert_eq!((found.checksums, found.end.ends_with_checksum), (1, true));
     let folder = fixture.path(FOLDER);
     let file = fixture
         .disk

@@ -7,7 +7,7 @@ use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::rdb::{Event, ReadOptions, Reader, VerifyChecksum};
 use dovetail_dataset::value::restore::Limits;
 use dovetail_memory::HeapPages;
-use dovetail_seam::persistence::{FileRole, Format, Fsync, LogEnd, PersistError, SaveKind};
+use dovetail_seam::persistence::{AofEnd, FileRole, Format, Fsync, PersistError, SaveKind};
 use std::rc::Rc;
 
 fn incr(seq: u64) -> String {
@@ -270,11 +270,11 @@ pub(super) fn a_changed_file_is_refused<P: TestFolder>(fixture: &mut Fixture<P>)
     fixture.backend.find_files().unwrap();
     let len = record(6).len() as u64;
     let begin = |fixture: &mut Fixture<P>, len| {
-        let end = LogEnd {
+        let end = AofEnd {
             len,
-            ..LogEnd::default()
+            ..AofEnd::default()
         };
-        let begin = dovetail_seam::persistence::LogStart::Loaded(end);
+        let begin = dovetail_seam::persistence::AofStart::Loaded(end);
         fixture.backend.begin(
             0,
             begin,

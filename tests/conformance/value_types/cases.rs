@@ -8,7 +8,7 @@ use dovetail_dataset::rdb::Compression;
 use dovetail_dataset::rdb::dump::{PartialDump, dump, serialized_length};
 use dovetail_dataset::value::parts::PartStart;
 use dovetail_dataset::value::rebuild::{
-    AddCommand, CommandSink, ExpireTimeCommand, Word, commands_from,
+    AddCommand, Arg, CommandSink, ExpireTimeCommand, commands_from,
 };
 use dovetail_dataset::value::{Item, Kind, kind_of, module, with_text};
 use dovetail_memory::Body;
@@ -79,14 +79,14 @@ impl CommandSink for Commands {
         self.0.push(vec![command.name.into(), KEY.into()]);
     }
 
-    fn element(&mut self, words: &[Word<'_>]) {
+    fn element(&mut self, words: &[Arg<'_>]) {
         let command = self.0.last_mut().unwrap();
         for word in words {
             word.with_text(KEY.as_bytes(), |text| command.push(text.to_vec()));
         }
     }
 
-    fn command(&mut self, words: &[Word<'_>]) {
+    fn command(&mut self, words: &[Arg<'_>]) {
         self.0.push(Vec::new());
         self.element(words);
     }

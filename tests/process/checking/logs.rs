@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use dovetail_aof::{Sealer, write};
+use dovetail_aof::{ChecksumWriter, write};
 use dovetail_tests::process::TempDir;
 use dovetail_tests::setup::ShortError;
 
@@ -108,22 +108,22 @@ fn damage_in_the_middle_is_reported_and_never_truncated() -> Result<(), ShortErr
     Ok(())
 }
 
-/// A log with a seal after every command.
-fn sealed() -> Vec<u8> {
+/// A log with a checksum line after every command.
+fn checksummed() -> Vec<u8> {
     let mut out = Vec::new();
-    let mut sealer = Sealer::new();
+    let mut checksum_writer = ChecksumWriter::new();
     for value in ["one", "two", "three"] {
         let from = out.len();
         write::command(&mut out, ["SET", "key", value]);
-        sealer.seal(&mut out, from);
+        checksum_writer.append_line(&mut out, from);
     }
     out
 }
 
 #[test]
 #[ignore = "needs Redis 7.0"]
-fn seals_are_counted_and_verified() -> Result<(), ShortError> {
-    let whole = sealed();
+fn checksums_are_counted_and_verified() -> Result<(), ShortError> {
+    let whole = checksummed();
     let (_dir, path) = file_of("sealed.aof", &whole)?;
     assert!(agrees_on_log(&path)?);
     let answer = check(&[], &path)?;

@@ -5,10 +5,10 @@ use super::super::folder::Folder;
 use super::super::rdb;
 use super::rewrite::create_temporary_increment;
 use super::writer::Increment;
-use dovetail_aof::{Manifest, Sealer};
+use dovetail_aof::{ChecksumWriter, Manifest};
 use dovetail_seam::disk::Open;
 use dovetail_seam::persistence::{
-    FileRole, Format, LogEnd, PersistError, PersistResult, Settings, StoredFile, StoredFiles,
+    AofEnd, FileRole, Format, PersistError, PersistResult, Settings, StoredFile, StoredFiles,
 };
 use std::path::Path;
 
@@ -77,7 +77,7 @@ impl Opener<'_> {
     pub(super) fn open_loaded(
         mut self,
         loaded: Option<Vec<StoredFile>>,
-        end: LogEnd,
+        end: AofEnd,
         empty_snapshot: &[u8],
     ) -> PersistResult<Opened> {
         let stored = self.find_stored()?;
@@ -92,7 +92,7 @@ impl Opener<'_> {
     }
 
     /// Opens an existing AOF, to append to its last incremental file.
-    fn resume(mut self, end: LogEnd, parts: &[StoredFile]) -> PersistResult<Opened> {
+    fn resume(mut self, end: AofEnd, parts: &[StoredFile]) -> PersistResult<Opened> {
         self.folder.make()?;
         // Sync the files before appending: a killed process may have left their data only in the page cache.
         for part in parts.iter().filter(|part| part.role == FileRole::Increment) {
@@ -111,7 +111,7 @@ impl Opener<'_> {
                     file: self.files.open(&part.path, Open::Append)?,
                     path: part.path.clone(),
                     len: part.len,
-                    sealer: sealer(end),
+                    checksum_writer: checksum_writer(end),
                 }
             }
             None => self.add_increment(&mut manifest)?,
@@ -217,13 +217,13 @@ fn expect_same(loaded: &[StoredFile], stored: &[StoredFile], folder: &Folder) ->
 }
 
 /// Returns the checksum state with which to continue a file whose end is described by `end`.
-fn sealer(end: LogEnd) -> Sealer {
+fn checksum_writer(end: AofEnd) -> ChecksumWriter {
     if end.len == 0 {
-        Sealer::new()
-    } else if end.is_sealed {
-        Sealer::following(end.seal)
+        ChecksumWriter::new()
+    } else if end.ends_with_checksum {
+        ChecksumWriter::following(end.checksum)
     } else {
-        Sealer::resumed(end.seal)
+        ChecksumWriter::resumed(end.checksum)
     }
 }
 

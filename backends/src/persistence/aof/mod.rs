@@ -22,7 +22,7 @@ use super::folder::Folder;
 use super::rdb;
 use dovetail_base::Now;
 use dovetail_seam::persistence::{
-    Format, LogEnd, LogStart, PersistError, PersistResult, Persistence, Progress, Save, SaveKind,
+    AofEnd, AofStart, Format, PersistError, PersistResult, Persistence, Progress, Save, SaveKind,
     Settings, StoredFile, StoredFiles,
 };
 use dovetail_seam::save_file::{BackgroundSave, Packer};
@@ -99,17 +99,17 @@ impl Persistence for Log {
         Ok(self.files.cut(&part.path, len)?)
     }
 
-    fn begin(&mut self, offset: u64, start: LogStart, empty_snapshot: &[u8]) -> PersistResult<()> {
+    fn begin(&mut self, offset: u64, start: AofStart, empty_snapshot: &[u8]) -> PersistResult<()> {
         let loaded = self.loaded_files.take();
         let opened = match start {
-            LogStart::Loaded(end) => {
+            AofStart::Loaded(end) => {
                 let opened = self.opener().open_loaded(loaded, end, empty_snapshot)?;
                 rdb::remove_leftovers(&self.files, &self.settings);
                 opened.folder.remove_leftover_rewrites(self.settings.pid);
                 opened
             }
             // Leave temporary files alone: a child of this process may be writing a snapshot.
-            LogStart::Live => self.opener().start_live()?,
+            AofStart::Live => self.opener().start_live()?,
         };
         self.open = Some(OpenLog::new(opened, &self.settings, offset));
         Ok(())
@@ -182,7 +182,7 @@ impl Persistence for Log {
         self.open.as_mut().map_or(Ok(()), |open| open.close(now))
     }
 
-    fn log_end(&self) -> Option<LogEnd> {
+    fn log_end(&self) -> Option<AofEnd> {
         self.open.as_ref().map(|open| open.end())
     }
 }

@@ -14,7 +14,7 @@ use super::writer::Writer;
 use dovetail_base::{Micros, Now};
 use dovetail_seam::disk::{DiskError, Sync};
 use dovetail_seam::persistence::{
-    Fsync, LogEnd, LogFailure, PersistError, PersistResult, Progress, Save, Settings, StoredFile,
+    AofEnd, AofFailure, Fsync, PersistError, PersistResult, Progress, Save, Settings, StoredFile,
 };
 use std::collections::VecDeque;
 use std::task::Poll;
@@ -158,7 +158,7 @@ impl OpenLog {
         progress.durable_offset = self.durable_limit.unwrap_or(self.syncs.durable());
         progress.delays_reads = is_always;
         if let Some(error) = self.syncs.failure() {
-            progress.failure = Some(LogFailure::Sync(error.clone()));
+            progress.failure = Some(AofFailure::Sync(error.clone()));
         }
         progress.needs_base = self.syncs.failure().is_some() || self.listing != Listing::Listed;
         let deadlines = progress.next_deadline.into_iter().chain(self.next_sync());
@@ -255,13 +255,13 @@ impl OpenLog {
     }
 
     /// The end of the last file, once all changes are written.
-    pub(super) fn end(&self) -> LogEnd {
+    pub(super) fn end(&self) -> AofEnd {
         let increment = self.writer.increment();
-        let (seal, is_sealed) = increment.sealer.state();
-        LogEnd {
+        let (checksum, ends_with_checksum) = increment.checksum_writer.state();
+        AofEnd {
             len: increment.len,
-            seal,
-            is_sealed,
+            checksum,
+            ends_with_checksum,
         }
     }
 

@@ -5,10 +5,10 @@
 
 use super::super::files::Files;
 use super::super::jobs::Jobs;
-use dovetail_aof::{Sealer, write};
+use dovetail_aof::{ChecksumWriter, write};
 use dovetail_base::{Micros, Now};
 use dovetail_seam::disk::{DiskError, DiskResult, FileId};
-use dovetail_seam::persistence::{LogFailure, Progress, Settings};
+use dovetail_seam::persistence::{AofFailure, Progress, Settings};
 use std::path::PathBuf;
 
 /// Time until a failed write is retried.
@@ -25,7 +25,7 @@ pub(super) struct Increment {
     pub(super) path: PathBuf,
     /// Bytes of complete batches in the file.
     pub(super) len: u64,
-    pub(super) sealer: Sealer,
+    pub(super) checksum_writer: ChecksumWriter,
 }
 
 impl Increment {
@@ -35,7 +35,7 @@ impl Increment {
             file,
             path,
             len: 0,
-            sealer: Sealer::new(),
+            checksum_writer: ChecksumWriter::new(),
         }
     }
 }
@@ -147,7 +147,7 @@ impl Writer {
     /// Returns a `Progress` with only the fields about writing: failure, deadline, and buffered bytes.
     pub(super) fn progress(&self) -> Progress {
         Progress {
-            failure: self.failure.clone().map(LogFailure::Write),
+            failure: self.failure.clone().map(AofFailure::Write),
             next_deadline: self.write_at,
             buffered: self.waiting_bytes() + self.job_bytes,
             buffer_memory: self.batch.bytes.capacity() + self.job_memory,
@@ -174,9 +174,9 @@ impl Writer {
         }
         bytes.extend_from_slice(records);
         if settings.checksums {
-            self.increment.sealer.seal(bytes, from);
+            self.increment.checksum_writer.append_line(bytes, from);
         } else {
-            self.increment.sealer.skip();
+            self.increment.checksum_writer.skip();
         }
     }
 

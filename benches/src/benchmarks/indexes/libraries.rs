@@ -153,7 +153,7 @@ impl<G: Graph> FieldIndex for Adapter<G> {
 
     fn sizes(&self) -> Sizes {
         Sizes {
-            words: 0,
+            terms: 0,
             records: self.records,
             bytes: self.graph.foreign_bytes() as u64,
         }

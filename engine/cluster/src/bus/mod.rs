@@ -7,10 +7,10 @@
 mod admin;
 mod receive;
 mod report;
-mod slot_handover;
+mod slot_migration;
 
 pub use admin::{FailoverMode, Refused};
-pub use report::{ClusterFigures, LinkFigures, Shard, ShardNode};
+pub use report::{ClusterStats, LinkStats, Shard, ShardNode};
 
 use crate::availability::Availability;
 use crate::describe;
@@ -44,7 +44,7 @@ use std::rc::Rc;
 
 /// The arguments for creating the cluster bus of this node.
 #[derive(Debug)]
-pub struct Parts {
+pub struct BusOptions {
     /// Access to the server's log and to the file `nodes.conf`.
     pub host: Box<dyn ClusterHost>,
     /// The contents of `nodes.conf`; without nodes if there is no such file.
@@ -90,7 +90,7 @@ impl ClusterBus {
     /// Creates a node from `nodes.conf`, and writes that file at once, so that a new node's ID is on disk before
     /// others learn it.
     #[must_use]
-    pub fn new(parts: Parts, now: Now) -> Self {
+    pub fn new(parts: BusOptions, now: Now) -> Self {
         let mut rng = Rng::new(parts.seed);
         let table = build_table(&parts, &mut rng, now.monotonic);
         let record = parts.record;
@@ -236,7 +236,7 @@ impl ClusterBus {
         self.is_handing_over() || failover::ask_best_replica(&mut self.state)
     }
 
-    /// Whether a handover from this primary to a replica is still in progress.
+    /// Whether a manual failover from this primary to a replica is still in progress.
     #[must_use]
     pub fn is_handing_over(&self) -> bool {
         if self.state.table.me().is_primary() {
@@ -308,7 +308,7 @@ impl ClusterBus {
 }
 
 /// Builds the table of nodes from `nodes.conf`, including this node.
-fn build_table(parts: &Parts, rng: &mut Rng, now: Micros) -> NodeTable {
+fn build_table(parts: &BusOptions, rng: &mut Rng, now: Micros) -> NodeTable {
     let kept = NodeFlags::FAILED | NodeFlags::NO_ADDRESS | NodeFlags::NO_FAILOVER;
     let own = |record: &&NodeRecord| record.flags.intersects(NodeFlags::MYSELF);
     let own = parts.record.nodes.iter().find(own);

@@ -17,7 +17,7 @@ use std::rc::Rc;
 
 /// The numbers that CLUSTER INFO shows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ClusterFigures {
+pub struct ClusterStats {
     /// Whether `cluster_state` is `ok`, so that this node serves clients.
     pub is_ok: bool,
     /// The number of slots that this node owns; on a replica, the number that its primary owns.
@@ -40,7 +40,7 @@ pub struct ClusterFigures {
     voters_failed: usize,
 }
 
-impl ClusterFigures {
+impl ClusterStats {
     /// The number of slots whose owner is neither suspected nor failed.
     #[must_use]
     pub const fn slots_served(&self) -> usize {
@@ -70,7 +70,7 @@ pub struct ShardNode {
 
 /// A connection between this node and another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LinkFigures {
+pub struct LinkStats {
     /// The other node.
     pub node: NodeId,
     /// Whether this node has opened the connection.
@@ -137,50 +137,50 @@ impl ClusterBus {
 
     /// The numbers that CLUSTER INFO shows.
     #[must_use]
-    pub fn figures(&self) -> ClusterFigures {
+    pub fn stats(&self) -> ClusterStats {
         let own = self.state.table.my_shard_primary();
-        let mut figures = ClusterFigures {
+        let mut stats = ClusterStats {
             own_slots: own.map_or(0, |node| usize::from(node.slots.len())),
             is_ok: self.state.is_ok,
             slots_assigned: usize::from(self.state.table.assigned()),
             nodes: self.state.table.members().count(),
             voters: self.state.table.voters(),
-            ..ClusterFigures::default()
+            ..ClusterStats::default()
         };
         for (_, node) in self.state.table.iter() {
             let slots = node.slots.len();
             let votes = node.has_slots();
             if node.has_failed() {
-                figures.nodes_failed += 1;
-                figures.slots_failed += usize::from(slots);
-                figures.voters_failed += usize::from(votes);
+                stats.nodes_failed += 1;
+                stats.slots_failed += usize::from(slots);
+                stats.voters_failed += usize::from(votes);
             } else if node.has(NodeFlags::SUSPECTED) {
-                figures.nodes_suspected += 1;
-                figures.slots_suspected += usize::from(slots);
-                figures.voters_suspected += usize::from(votes);
+                stats.nodes_suspected += 1;
+                stats.slots_suspected += usize::from(slots);
+                stats.voters_suspected += usize::from(votes);
             }
         }
-        figures
+        stats
     }
 
     /// The names and values of the fields of CLUSTER INFO.
     #[must_use]
     pub fn info_fields(&self) -> Vec<(String, String)> {
-        let figures = self.figures();
-        let state = if figures.is_ok { "ok" } else { "fail" };
+        let stats = self.stats();
+        let state = if stats.is_ok { "ok" } else { "fail" };
         let mut fields = vec![("cluster_state".to_owned(), state.to_owned())];
         let mut put = |name: &str, value: u64| fields.push((name.to_owned(), value.to_string()));
         for (name, count) in [
-            ("cluster_slots_assigned", figures.slots_assigned),
-            ("cluster_slots_ok", figures.slots_served()),
-            ("cluster_slots_pfail", figures.slots_suspected),
-            ("cluster_slots_fail", figures.slots_failed),
-            ("cluster_nodes_pfail", figures.nodes_suspected),
-            ("cluster_nodes_fail", figures.nodes_failed),
-            ("cluster_voting_nodes_pfail", figures.voters_suspected),
-            ("cluster_voting_nodes_fail", figures.voters_failed),
-            ("cluster_known_nodes", figures.nodes),
-            ("cluster_size", figures.voters),
+            ("cluster_slots_assigned", stats.slots_assigned),
+            ("cluster_slots_ok", stats.slots_served()),
+            ("cluster_slots_pfail", stats.slots_suspected),
+            ("cluster_slots_fail", stats.slots_failed),
+            ("cluster_nodes_pfail", stats.nodes_suspected),
+            ("cluster_nodes_fail", stats.nodes_failed),
+            ("cluster_voting_nodes_pfail", stats.voters_suspected),
+            ("cluster_voting_nodes_fail", stats.voters_failed),
+            ("cluster_known_nodes", stats.nodes),
+            ("cluster_size", stats.voters),
         ] {
             put(name, count as u64);
         }
@@ -220,12 +220,12 @@ impl ClusterBus {
 
     /// The connections with other nodes.
     #[must_use]
-    pub fn links(&self) -> Vec<LinkFigures> {
+    pub fn links(&self) -> Vec<LinkStats> {
         let mut links = Vec::new();
         for (_, node) in self.state.table.others() {
             for link in node.links().filter(|link| self.state.links.is_open(*link)) {
                 let accepted_at = self.state.links.accepted_at(link);
-                links.push(LinkFigures {
+                links.push(LinkStats {
                     node: node.id,
                     is_own: accepted_at.is_none(),
                     since_ms: self.state.unix_ms(accepted_at.unwrap_or(node.link_since)),

@@ -51,8 +51,8 @@ fn record() -> ClusterRecord {
     ClusterRecord::read(text.concat().as_bytes()).expect("a whole file")
 }
 
-fn parts(seed: u64) -> Parts {
-    Parts {
+fn parts(seed: u64) -> BusOptions {
+    BusOptions {
         host: Box::new(MemoryHost),
         record: record(),
         settings: Settings::default(),

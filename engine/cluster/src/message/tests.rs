@@ -182,12 +182,12 @@ fn a_light_text_has_the_same_bytes_as_that_of_valkey() {
 fn recorded() -> Vec<(&'static str, Vec<u8>)> {
     let lines = RECORDED.lines().filter(|line| !line.starts_with('#'));
     let read = |line: &'static str| {
-        let mut words = line.split(' ');
-        let name = words.next().expect("a name");
-        let length = words.next().and_then(|word| word.parse().ok());
+        let mut fields = line.split(' ');
+        let name = fields.next().expect("a name");
+        let length = fields.next().and_then(|field| field.parse().ok());
         let mut bytes = vec![0; length.expect("a length")];
-        for word in words {
-            let (at, digits) = word.split_once(':').expect("offset:hex");
+        for field in fields {
+            let (at, digits) = field.split_once(':').expect("offset:hex");
             let at: usize = at.parse().expect("an offset");
             let (digits, times) = digits.split_once('*').unwrap_or((digits, "1"));
             let digits = digits.repeat(times.parse().expect("a number"));

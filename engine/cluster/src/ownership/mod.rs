@@ -1,11 +1,11 @@
 //! Decides which primary owns a slot: the one that claims it with the highest config epoch.
 //!
-//! This module also changes the role of a node that loses its last slot or wins an election. `moves` handles the
+//! This module also changes the role of a node that loses its last slot or wins an election. `setslot` handles the
 //! slots that operators move.
 
-mod moves;
+mod setslot;
 
-pub use moves::SlotChange;
+pub use setslot::SlotChange;
 
 use crate::flags::NodeFlags;
 use crate::message::{Body, Header};

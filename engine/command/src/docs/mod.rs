@@ -130,10 +130,10 @@ fn field(reply: &mut Reply<'_>, name: &str, value: &str) {
     reply.field(name).bulk(value.as_bytes());
 }
 
-fn write_set(reply: &mut Reply<'_>, words: &[&str]) {
-    reply.set(words.len());
-    for word in words {
-        reply.simple(word);
+fn write_set(reply: &mut Reply<'_>, names: &[&str]) {
+    reply.set(names.len());
+    for name in names {
+        reply.simple(name);
     }
 }
 

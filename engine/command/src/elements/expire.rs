@@ -22,9 +22,9 @@ pub fn expire(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family, unit: Unit) -
     let key = ctx.key(args.get(1));
     let is_there = has_collection(ctx, &key, family)?;
     let at = element_expire_time(ctx, args.get(2), unit)?;
-    let (conditions, place) = read_conditions(ctx, args);
+    let (conditions, range) = read_conditions(ctx, args);
     let not_positive = "ERR Parameter `numFields` should be greater than 0";
-    let elements = named_elements(family, args, place, not_positive)?;
+    let elements = named_elements(family, args, range, not_positive)?;
     // `old` is `None` for a missing element, and `Some(None)` for an element without an expire time.
     let is_meant = |old: Option<Option<u64>>| {
         old.is_some_and(|old| conditions.iter().all(|it| it.allows(old, at.into())))
@@ -66,22 +66,23 @@ pub fn expire(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family, unit: Unit) -
     Ok(())
 }
 
-/// The conditions of HEXPIRE, and the place of the other arguments after the time. A client may give one condition. Redis
+/// The conditions of HEXPIRE, and the position of the other arguments after the time. A client may give one condition.
+/// Redis
 /// 8.8 and Valkey also propagate several, and Redis propagates them behind the elements too.
 fn read_conditions(ctx: &Ctx<'_>, args: &Args<'_>) -> (Vec<ExpireCondition>, Range<usize>) {
     let most = if ctx.replays_records() { usize::MAX } else { 1 };
     let conditions_from = |at| args.iter_from(at).map_while(ExpireCondition::named);
     let mut conditions: Vec<_> = conditions_from(3).take(most).collect();
-    let mut place = 3 + conditions.len()..args.len();
+    let mut range = 3 + conditions.len()..args.len();
     if ctx.replays_records()
-        && let Some(count) = args.try_get(place.start + 1).and_then(parse_positive)
-        && count < place.len() - 2
+        && let Some(count) = args.try_get(range.start + 1).and_then(parse_positive)
+        && count < range.len() - 2
     {
         let before = conditions.len();
-        conditions.extend(conditions_from(place.start + 2 + count));
-        place.end -= conditions.len() - before;
+        conditions.extend(conditions_from(range.start + 2 + count));
+        range.end -= conditions.len() - before;
     }
-    (conditions, place)
+    (conditions, range)
 }
 
 /// HPERSIST key FIELDS numfields field [field ...]

@@ -70,20 +70,20 @@ pub const MEMBERS: &Family = &Family {
     mismatch: "ERR The `nummembers` parameter must match the number of arguments",
 };
 
-/// Like [`elements_at`], for the arguments in `place`. `not_positive` is the error for a number that is not above 0.
+/// Like [`elements_at`], for the arguments in `range`. `not_positive` is the error for a number that is not above 0.
 fn named_elements<'a>(
     family: &Family,
     args: &Args<'a>,
-    place: Range<usize>,
+    range: Range<usize>,
     not_positive: &'static str,
 ) -> Result<impl ExactSizeIterator<Item = &'a [u8]> + Clone + use<'a>, CmdError> {
-    let at = place.start;
+    let at = range.start;
     if !Options::from(args, at).take(family.keyword) {
         return refuse(family.no_keyword);
     }
     let count = args.try_get(at + 1).and_then(parse_positive);
     let count = count.ok_or(not_positive)?;
-    let elements = args.iter_from(at + 2).take(place.len().saturating_sub(2));
+    let elements = args.iter_from(at + 2).take(range.len().saturating_sub(2));
     if elements.len() == count {
         Ok(elements)
     } else {
@@ -243,11 +243,11 @@ fn record_expire_time(
     for part in elements.chunks(OPTIONAL_ELEMENTS_MAX) {
         let count = Digits::of_u64(part.len() as u64);
         let name = at.as_ref().map_or(persist, |_| expire);
-        let mut words = vec![name.as_bytes(), key.bytes];
-        words.extend(at.as_ref().map(Digits::as_bytes));
-        words.extend([keyword.as_bytes(), count.as_bytes()]);
-        words.extend(part);
-        ctx.propagate_optional(&words);
+        let mut argv = vec![name.as_bytes(), key.bytes];
+        argv.extend(at.as_ref().map(Digits::as_bytes));
+        argv.extend([keyword.as_bytes(), count.as_bytes()]);
+        argv.extend(part);
+        ctx.propagate_optional(&argv);
     }
 }
 

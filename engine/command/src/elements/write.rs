@@ -40,7 +40,7 @@ const TWO_EXPIRE_TIMES: CmdError =
     CmdError::fixed("ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified");
 
 impl WriteOptions {
-    /// Reads the options and the number of elements. Also returns the place of the elements in the request.
+    /// Reads the options and the number of elements. Also returns the position of the elements in the request.
     fn read(
         ctx: &Ctx<'_>,
         args: &Args<'_>,
@@ -77,10 +77,10 @@ impl WriteOptions {
         family: &Family,
     ) -> Result<(), CmdError> {
         let mut next = || options.next().ok_or_else(|| ctx.arity_error());
-        let word = next()?;
-        let unit = Unit::named(word);
-        if unit.is_none() && !is(word, "keepttl") {
-            return self.read_condition(word, family, ctx.replays_records());
+        let arg = next()?;
+        let unit = Unit::named(arg);
+        if unit.is_none() && !is(arg, "keepttl") {
+            return self.read_condition(arg, family, ctx.replays_records());
         }
         // Valkey propagates repeated options.
         if self.expire_time.is_some() && !ctx.replays_records() {
@@ -130,11 +130,11 @@ impl WriteOptions {
 /// # Errors
 /// When the key holds another type, or an argument is wrong.
 pub fn add_with_ttl(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family) -> Outcome {
-    let (options, place) = WriteOptions::read(ctx, args, family)?;
-    let words = args.iter_from(place.start).take(place.len());
+    let (options, position) = WriteOptions::read(ctx, args, family)?;
+    let argv = args.iter_from(position.start).take(position.len());
     let key = ctx.key(args.get(1));
     let is_there = has_collection(ctx, &key, family)?;
-    let elements = words.clone().step_by(family.width);
+    let elements = argv.clone().step_by(family.width);
     let all_are = |wanted| {
         let entry = ctx.keyspace.peek_db(ctx.db).peek(&key);
         let old = |element| entry.and_then(|entry| expire_time_of(entry, element));
@@ -151,7 +151,7 @@ pub fn add_with_ttl(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family) -> Outc
         NewExpireTime::At(at) if ctx.keyspace.is_past(at) => {
             remove_written(ctx, &key, family, is_there, elements.collect())
         }
-        _ => write(ctx, &key, family, is_there, expire_time, words),
+        _ => write(ctx, &key, family, is_there, expire_time, argv),
     };
     // For a hash the reply is always 1: writing a field counts as a change even if its value stays the same.
     ctx.reply
@@ -196,9 +196,9 @@ fn write<'a>(
     family: &Family,
     is_there: bool,
     expire_time: NewExpireTime,
-    words: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
+    argv: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
 ) -> bool {
-    let is_new = !is_there && create(ctx, key, family, words.clone());
+    let is_new = !is_there && create(ctx, key, family, argv.clone());
     let mut is_changed = is_new || family.kind == Kind::Hash;
     let mut freed = Vec::new();
     let has_new_expire_time = matches!(expire_time, NewExpireTime::At(_));
@@ -209,7 +209,7 @@ fn write<'a>(
         let (_, of_set) = limits_of(ctx, family);
         let set = ctx.keyspace.db(ctx.db).edit(key).zip(of_set);
         is_changed =
-            set.is_some_and(|(mut set, limits)| set::add(&mut set, words.clone(), &limits) > 0);
+            set.is_some_and(|(mut set, limits)| set::add(&mut set, argv.clone(), &limits) > 0);
     } else if !is_new || has_new_expire_time {
         // For a new collection, `create` has already stored the elements: only their expire times remain to be set.
         edit_elements(ctx, key, family, |editor, limits| {
@@ -217,11 +217,11 @@ fn write<'a>(
                 NewExpireTime::None => KeptExpireTime::No,
                 _ => KeptExpireTime::Yes,
             };
-            let mut words = words.clone();
-            while let Some(element) = words.next() {
+            let mut argv = argv.clone();
+            while let Some(element) = argv.next() {
                 let value = match family.width {
                     1 => &[][..],
-                    _ => words.next().unwrap_or_default(),
+                    _ => argv.next().unwrap_or_default(),
                 };
                 let old = editor.expire_time(element);
                 editor.set(element, value, kept, limits);
@@ -240,7 +240,7 @@ fn write<'a>(
         return false;
     }
     ctx.keyspace.db(ctx.db).changed(key.bytes);
-    record(ctx, key, family, expire_time, words, &freed);
+    record(ctx, key, family, expire_time, argv, &freed);
     if !is_there {
         ctx.notify(EventClasses::NEW, "new", key.bytes);
     }
@@ -256,13 +256,13 @@ fn create<'a>(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
     family: &Family,
-    words: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
+    argv: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
 ) -> bool {
     let (limits, of_set) = limits_of(ctx, family);
-    ctx.keyspace.db(ctx.db).create(key, |place| {
+    ctx.keyspace.db(ctx.db).create(key, |vacant| {
         match of_set {
-            Some(limits) => set::create(place, words, &limits),
-            None => hash::create(place, words, &limits),
+            Some(limits) => set::create(vacant, argv, &limits),
+            None => hash::create(vacant, argv, &limits),
         };
     })
 }
@@ -274,15 +274,15 @@ fn record<'a>(
     key: &Key<'_>,
     family: &Family,
     expire_time: NewExpireTime,
-    words: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
+    argv: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
     freed: &[&[u8]],
 ) {
     if !ctx.propagation.is_recording() {
         return;
     }
     let [.., add] = family.records;
-    propagate_list(ctx, &[add.as_bytes(), key.bytes], words.clone());
-    let elements = words.step_by(family.width);
+    propagate_list(ctx, &[add.as_bytes(), key.bytes], argv.clone());
+    let elements = argv.step_by(family.width);
     match expire_time {
         NewExpireTime::At(at) => {
             let elements: Vec<&[u8]> = elements.collect();

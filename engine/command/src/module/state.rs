@@ -53,7 +53,7 @@ pub trait ModuleState: Any + Debug {
 
     /// In a cluster: the request for a node that has got slots from this one, if it should know what this state knows.
     /// The node may have got it before. An error goes to the server's log.
-    fn handover(&self) -> Option<Vec<Vec<u8>>> {
+    fn copy_request(&self) -> Option<Vec<Vec<u8>>> {
         None
     }
 

@@ -295,7 +295,7 @@ impl Field {
         )?;
         let offset = match options.value()? {
             [b'#', index @ ..] => bit_offset(limit, index, bits)?,
-            word => bit_offset(limit, word, 1)?,
+            arg => bit_offset(limit, arg, 1)?,
         };
         Ok(Self {
             offset,

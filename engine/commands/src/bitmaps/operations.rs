@@ -187,8 +187,8 @@ fn propagate_bitop<'a>(
     target: &'a [u8],
     sources: impl Iterator<Item = &'a [u8]>,
 ) {
-    let words = [b"BITOP", operator, target].into_iter().chain(sources);
-    ctx.propagate_as(&words.collect::<Vec<_>>());
+    let argv = [b"BITOP", operator, target].into_iter().chain(sources);
+    ctx.propagate_as(&argv.collect::<Vec<_>>());
 }
 
 /// Computes the result of BITOP from its source keys. Returns `None` if that needs several steps: the command runs
@@ -200,7 +200,7 @@ fn combine_all(
     short: &mut [u8; INLINE_BYTES_MAX],
 ) -> Result<Option<Combined>, CmdError> {
     let db = ctx.keyspace.peek_db(ctx.db);
-    let source = |word| match db.read(&ctx.keyspace.key(word)) {
+    let source = |arg| match db.read(&ctx.keyspace.key(arg)) {
         None => Ok(StringRef::Inline(b"")),
         Some(entry) => text_of(entry),
     };

@@ -79,22 +79,22 @@ fn geoadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         *option = true;
         first += 1;
     }
-    let words = args.len() - first;
+    let count = args.len() - first;
     let is_contradiction = add_options.only_new && add_options.only_existing;
-    if words == 0 || !words.is_multiple_of(3) || is_contradiction {
+    if count == 0 || !count.is_multiple_of(3) || is_contradiction {
         return Err(CmdError::Syntax);
     }
-    let mut places = Vec::with_capacity(words / 3);
+    let mut points = Vec::with_capacity(count / 3);
     for at in (first..args.len()).step_by(3) {
         let point = point_at(args.get(at), args.get(at + 1))?;
-        places.push((args.get(at + 2), point.score()));
+        points.push((args.get(at + 2), point.score()));
     }
     let key = ctx.key(args.get(1));
-    let tally = add_members(ctx, &key, places.len(), |index| places[index], add_options)?;
+    let tally = add_members(ctx, &key, points.len(), |index| points[index], add_options)?;
     if tally.added + tally.changed > 0 {
         let only_existing = add_options.only_existing.then_some("XX");
         let condition = add_options.only_new.then_some("NX").or(only_existing);
-        propagate_zadd(ctx, key.bytes, condition, &places);
+        propagate_zadd(ctx, key.bytes, condition, &points);
     }
     ctx.reply.count(if counts_changed {
         tally.added + tally.changed
@@ -143,7 +143,7 @@ fn geodist(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     read(ctx, args, Reply::null, |entry, reply| {
         let zset = zset_of(entry)?;
-        let [from, to] = [2, 3].map(|word| zset.score(args.get(word)).map(Point::of_score));
+        let [from, to] = [2, 3].map(|index| zset.score(args.get(index)).map(Point::of_score));
         match from.zip(to) {
             Some((from, to)) => reply_distance(reply, from.distance(to) / unit),
             None => reply.null(),

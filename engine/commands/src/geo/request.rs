@@ -110,7 +110,7 @@ impl<'a> AreaQuery<'a> {
         match form {
             Form::Search | Form::SearchStore => {}
             Form::Radius | Form::RadiusReadOnly => {
-                reader.read_place()?;
+                reader.read_origin_point()?;
                 reader.read_circle()?;
             }
             Form::RadiusByMember | Form::RadiusByMemberReadOnly => {
@@ -121,8 +121,8 @@ impl<'a> AreaQuery<'a> {
                 }
             }
         }
-        while let Some(word) = reader.options.next() {
-            if !reader.read_option(word)? && !reader.read_area(word)? {
+        while let Some(arg) = reader.options.next() {
+            if !reader.read_option(arg)? && !reader.read_area(arg)? {
                 return Err(CmdError::Syntax);
             }
         }
@@ -196,14 +196,14 @@ impl<'a> Reader<'a, '_> {
         // An option may be repeated, but not be mixed with another option of its kind. A polygon has no center.
         let is_polygon = matches!(outline, Some(Outline::Polygon(_)));
         let allows_member = !is_polygon && !matches!(origin, Some(Origin::Place(_)));
-        let allows_place = !is_polygon && !matches!(origin, Some(Origin::Member(_)));
+        let allows_point = !is_polygon && !matches!(origin, Some(Origin::Member(_)));
         let allows_circle = matches!(outline, None | Some(Outline::Circle(_)));
         let allows_box = matches!(outline, None | Some(Outline::Rectangle(..)));
         let allows_polygon = origin.is_none() && (outline.is_none() || is_polygon);
         match arg {
             _ if !self.form.is_search() => return Ok(false),
             _ if is(arg, "frommember") && left >= 1 && allows_member => self.read_member()?,
-            _ if is(arg, "fromlonlat") && left >= 2 && allows_place => self.read_place()?,
+            _ if is(arg, "fromlonlat") && left >= 2 && allows_point => self.read_origin_point()?,
             _ if is(arg, "byradius") && left >= 2 && allows_circle => self.read_circle()?,
             _ if is(arg, "bybox") && left >= 3 && allows_box => self.read_rectangle()?,
             _ if is(arg, "bypolygon") && left >= 1 && allows_polygon => self.read_polygon()?,
@@ -212,7 +212,7 @@ impl<'a> Reader<'a, '_> {
         Ok(true)
     }
 
-    fn read_place(&mut self) -> Result<(), CmdError> {
+    fn read_origin_point(&mut self) -> Result<(), CmdError> {
         let point = point_at(self.options.value()?, self.options.value()?)?;
         self.origin = Some(Origin::Place(point));
         Ok(())

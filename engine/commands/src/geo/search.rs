@@ -133,7 +133,7 @@ fn search(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
         }
         Some(target) => {
             if ctx.propagation.is_recording() {
-                // Propagate the result: other servers may round differently, and older ones find fewer places at the
+                // Propagate the result: other servers may round differently, and older ones find fewer geo points at the
                 // date line.
                 propagate(ctx.propagation, target, &hits, request.unit);
             }
@@ -165,7 +165,7 @@ struct Hit<'z> {
     score: f64,
     /// The distance from the center, if the request needs it.
     meters: f64,
-    /// How many places were found before this one. Places at the same distance stay in this order.
+    /// How many geo points were found before this one. Geo points at the same distance stay in this order.
     index: usize,
 }
 
@@ -180,7 +180,7 @@ impl Hit<'_> {
     }
 }
 
-/// The places of `zset` in the area, in the requested order.
+/// The geo points of `zset` in the area, in the requested order.
 fn find<'z>(
     zset: ZsetRef<'z>,
     shape: &Shape,
@@ -237,7 +237,7 @@ fn find<'z>(
     Ok(hits)
 }
 
-/// Sorts the places by distance, and drops those beyond the limit.
+/// Sorts the geo points by distance, and drops those beyond the limit.
 fn sort(hits: &mut Vec<Hit<'_>>, order: Order, limit: Option<usize>) {
     let compare = |one: &Hit<'_>, other: &Hit<'_>| -> Ordering {
         let by_distance = one.meters.total_cmp(&other.meters);
@@ -251,7 +251,7 @@ fn sort(hits: &mut Vec<Hit<'_>>, order: Order, limit: Option<usize>) {
         && count < hits.len()
     {
         debug_assert!(count > 0, "COUNT 0 is refused");
-        // This moves the `count` best places to the front, in any order.
+        // This moves the `count` best geo points to the front, in any order.
         hits.select_nth_unstable_by(count - 1, compare);
         hits.truncate(count);
     }
@@ -283,7 +283,7 @@ fn reply_hits(reply: &mut Reply<'_>, hits: &[Hit<'_>], request: &AreaQuery<'_>) 
     }
 }
 
-/// Propagates the result of a command that stores places.
+/// Propagates the result of a command that stores geo points.
 fn propagate(records: &mut Propagation, target: Target<'_>, hits: &[Hit<'_>], unit: f64) {
     records.replace_with(&[RemovalCommand::Del.name(), target.key]);
     for hits in hits.chunks(RECORD_MEMBERS) {
@@ -292,10 +292,10 @@ fn propagate(records: &mut Propagation, target: Target<'_>, hits: &[Hit<'_>], un
             (score, with_text(hit.member, <[u8]>::to_vec))
         });
         let pairs: Vec<(DoubleText, Vec<u8>)> = pairs.collect();
-        let mut words = vec![b"ZADD".as_slice(), target.key];
+        let mut argv = vec![b"ZADD".as_slice(), target.key];
         for (score, member) in &pairs {
-            words.extend([score.as_bytes(), member.as_slice()]);
+            argv.extend([score.as_bytes(), member.as_slice()]);
         }
-        records.replace_with(&words);
+        records.replace_with(&argv);
     }
 }

@@ -52,27 +52,27 @@ fn limits(ctx: &Ctx<'_>) -> Limits {
 fn set_fields<'w>(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
-    words: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
+    argv: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
     event: &'static str,
 ) -> Result<usize, CmdError> {
     debug_assert!(
-        words.len() > 0 && words.len().is_multiple_of(2),
+        argv.len() > 0 && argv.len().is_multiple_of(2),
         "a field has no value, or a new hash would be empty"
     );
     let limits = limits(ctx);
-    let pairs = words.len() / 2;
+    let pairs = argv.len() / 2;
     let db = ctx.keyspace.db(ctx.db);
     let (added, stored) = match db.entry(key) {
         Lookup::Occupied(mut entry) => {
             let len = hash_of(entry.as_ref())?.len();
-            let added = hash::set(&mut entry, words, &limits);
+            let added = hash::set(&mut entry, argv, &limits);
             debug_assert!(
                 hash_of(entry.as_ref()).is_ok_and(|hash| hash.len() == len + added),
                 "a hash of {len} fields has got another number than {added}"
             );
             (added, Stored::Replaced)
         }
-        Lookup::Vacant(place) => (hash::create(place, words, &limits), Stored::Created),
+        Lookup::Vacant(vacant) => (hash::create(vacant, argv, &limits), Stored::Created),
     };
     debug_assert!(added <= pairs, "{added} of {pairs} fields are new");
     db.changed(key.bytes);

@@ -232,7 +232,7 @@ fn record(
         _ => 0,
     };
     let at = Digits::of_u64(at);
-    let words = [
+    let argv = [
         b"RESTORE",
         key.bytes,
         at.as_bytes(),
@@ -241,5 +241,5 @@ fn record(
         b"REPLACE",
     ];
     ctx.propagation
-        .replace_with(&words[..5 + usize::from(replaces)]);
+        .replace_with(&argv[..5 + usize::from(replaces)]);
 }

@@ -111,20 +111,20 @@ fn persist(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn conditions<'a>(
     args: &Args<'a>,
 ) -> Result<impl Iterator<Item = ExpireCondition> + use<'a>, CmdError> {
-    let words = args.iter_from(3);
-    let is_unknown = |word: &&[u8]| ExpireCondition::named(word).is_none();
-    if let Some(word) = words.clone().find(is_unknown) {
-        let word = String::from_utf8_lossy(word);
-        return Err(CmdError::text(format!("ERR Unsupported option {word}")));
+    let argv = args.iter_from(3);
+    let is_unknown = |arg: &&[u8]| ExpireCondition::named(arg).is_none();
+    if let Some(arg) = argv.clone().find(is_unknown) {
+        let arg = String::from_utf8_lossy(arg);
+        return Err(CmdError::text(format!("ERR Unsupported option {arg}")));
     }
-    let has = |name| words.clone().any(|word| is(word, name));
+    let has = |name| argv.clone().any(|arg| is(arg, name));
     if has("nx") && (has("xx") || has("gt") || has("lt")) {
         return refuse("ERR NX and XX, GT or LT options at the same time are not compatible");
     }
     if has("gt") && has("lt") {
         return refuse("ERR GT and LT options at the same time are not compatible");
     }
-    Ok(words.filter_map(ExpireCondition::named))
+    Ok(argv.filter_map(ExpireCondition::named))
 }
 
 /// Runs EXPIRE, PEXPIRE, EXPIREAT and PEXPIREAT.

@@ -104,7 +104,7 @@ impl<'a> SortOptions<'a> {
 
     /// Checks that the client may read the keys that BY and GET name. These keys depend on the elements, so the
     /// client must be allowed to read all keys.
-    fn check_rights(&self, ctx: &Ctx<'_>, args: &Args<'_>) -> Result<(), CmdError> {
+    fn check_acl(&self, ctx: &Ctx<'_>, args: &Args<'_>) -> Result<(), CmdError> {
         let option = match (self.by.is_some() && !self.keeps_order(), &self.gets[..]) {
             (true, _) => "BY",
             (false, [_, ..]) => "GET",
@@ -167,18 +167,18 @@ fn sort(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// The slot of all keys that a pattern of SORT can name; `None` if the slot depends on the elements.
 fn slot_of_all(pattern: &[u8]) -> Option<u16> {
-    let place = |byte| pattern.iter().position(|it| *it == byte);
-    let Some(star) = place(b'*') else {
+    let position = |byte| pattern.iter().position(|it| *it == byte);
+    let Some(star) = position(b'*') else {
         return Some(slot_of(pattern));
     };
-    let open = place(b'{')?;
+    let open = position(b'{')?;
     let close = open + pattern[open..].iter().position(|it| *it == b'}')?;
     (close > open + 1 && close < star).then(|| slot_of(pattern))
 }
 
 fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome {
     request.check_slots(ctx, args.get(1))?;
-    request.check_rights(ctx, args)?;
+    request.check_acl(ctx, args)?;
     let budget = Budget::new(ctx.limits());
     if request.by.is_some() || !request.gets.is_empty() {
         budget.add_input(ctx.input_with_unnamed_keys(args));
@@ -458,8 +458,8 @@ fn store(ctx: &mut Ctx<'_>, target: &[u8], found: &[Element]) {
             .find(&target)
             .map_or(Stored::Created, |_| Stored::Replaced);
         db.remove_emptied(&target);
-        if let Lookup::Vacant(place) = db.entry(&target) {
-            list::create(place, End::Tail, found.iter().map(AsRef::as_ref), limits);
+        if let Lookup::Vacant(vacant) = db.entry(&target) {
+            list::create(vacant, End::Tail, found.iter().map(AsRef::as_ref), limits);
         }
         db.changed(target.bytes);
         notify_write(ctx, &target, stored, EventClasses::LIST, "sortstore");

@@ -72,7 +72,7 @@ fn copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let is_module = kind_of(source) == Kind::Module;
     let contents = Contents::copy_of(source);
-    ctx.keyspace.db(to_db).place(&to, contents);
+    ctx.keyspace.db(to_db).put_contents(&to, contents);
     if is_module && ctx.propagation.is_recording() {
         propagate_copied_value(ctx, to_db, &to);
     }
@@ -116,9 +116,9 @@ fn other_db(ctx: &mut Ctx<'_>, arg: &[u8], refusal: &'static str) -> Result<DbIn
 /// the command.
 fn expire_destination(ctx: &mut Ctx<'_>, to_db: DbIndex, to: &Key<'_>) {
     if to_db != ctx.db && ctx.keyspace.has_expired_elements() {
-        let words = &mut std::iter::empty();
+        let argv = &mut std::iter::empty();
         ctx.keyspace
-            .expire_elements_before(to_db, to, ElementUse::Named, words);
+            .expire_elements_before(to_db, to, ElementUse::Named, argv);
     }
 }
 
@@ -145,7 +145,7 @@ fn move_key(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let contents = ctx.keyspace.db(ctx.db).take(&key);
     let contents = contents.expect("the key was just found");
-    let stored = ctx.keyspace.db(to_db).place(&key, contents);
+    let stored = ctx.keyspace.db(to_db).put_contents(&key, contents);
     debug_assert_eq!(
         stored == Stored::Replaced,
         is_there,
@@ -217,7 +217,7 @@ fn source_and_target<'a>(ctx: &Ctx<'_>, args: &Args<'a>) -> Result<(Key<'a>, Key
 fn move_within_db(ctx: &mut Ctx<'_>, from: &Key<'_>, to: &Key<'_>) {
     let db = ctx.keyspace.db(ctx.db);
     let contents = db.take(from).expect("the key was just found");
-    db.place(to, contents);
+    db.put_contents(to, contents);
     db.update_links(from, to);
     debug_assert!(
         !is_stored(ctx.keyspace, ctx.db, from) && is_stored(ctx.keyspace, ctx.db, to),

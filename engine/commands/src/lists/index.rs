@@ -267,7 +267,7 @@ impl Search {
         let mut found = Vec::new();
         let mut matches = 0;
         let mut compared = 0;
-        let places = match self.count {
+        let positions = match self.count {
             None => 1,
             Some(0) => usize::MAX,
             Some(count) => count,
@@ -283,11 +283,11 @@ impl Search {
                 matches += 1;
             }
             compared += 1;
-            found.len() < places && compared != self.most
+            found.len() < positions && compared != self.most
         });
         debug_assert!(
-            found.len() <= places && found.iter().all(|place| *place < list.len()),
-            "LPOS finds at most {places} elements, all of them in the list"
+            found.len() <= positions && found.iter().all(|position| *position < list.len()),
+            "LPOS finds at most {positions} elements, all of them in the list"
         );
         found
     }
@@ -297,19 +297,21 @@ impl Search {
 fn lpos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let search = Search::read(args)?;
     let key = ctx.key(args.get(1));
-    let places = match ctx.keyspace.peek_db(ctx.db).read(&key) {
+    let positions = match ctx.keyspace.peek_db(ctx.db).read(&key) {
         Some(entry) => search.run(list_of(entry)?, args.get(2)),
         None => {
             notify_key_miss(ctx, &key);
             Vec::new()
         }
     };
-    match (search.count, places.first()) {
+    match (search.count, positions.first()) {
         (Some(_), _) => {
-            ctx.reply.array(places.len());
-            places.into_iter().for_each(|place| ctx.reply.count(place));
+            ctx.reply.array(positions.len());
+            positions
+                .into_iter()
+                .for_each(|position| ctx.reply.count(position));
         }
-        (None, Some(place)) => ctx.reply.count(*place),
+        (None, Some(position)) => ctx.reply.count(*position),
         (None, None) => ctx.reply.null(),
     }
     Ok(())
@@ -318,6 +320,6 @@ fn lpos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Converts `index`, which may count from the end, to a position in a list of `len` elements.
 fn resolve_index(index: i64, len: usize) -> Option<usize> {
     let from_end = || len.checked_sub(usize::try_from(index.unsigned_abs()).ok()?);
-    let place = usize::try_from(index).ok().or_else(from_end)?;
-    (place < len).then_some(place)
+    let position = usize::try_from(index).ok().or_else(from_end)?;
+    (position < len).then_some(position)
 }

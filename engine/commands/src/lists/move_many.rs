@@ -202,7 +202,7 @@ fn pushed(batch: &Batch, request: BatchMove) -> impl ExactSizeIterator<Item = &[
 
 /// Propagates the move of the elements, in commands that older servers know.
 fn propagate(ctx: &mut Ctx<'_>, args: &Args<'_>, request: BatchMove, batch: &Batch) {
-    let [from, to, from_end, to_end] = [1, 2, 3, 4].map(|word| args.get(word));
+    let [from, to, from_end, to_end] = [1, 2, 3, 4].map(|index| args.get(index));
     if batch.ends.len() == 1 {
         return ctx.propagate_as(&[b"LMOVE", from, to, from_end, to_end]);
     }

@@ -37,7 +37,7 @@ const fn mover(name: &'static str, arity: i16, since: &'static str, run: Handler
 
 pub(crate) const SPECS: &[Spec] = &[
     pusher("lpush", "1.0.0", |ctx, args| {
-        push_words(ctx, args, End::Head, Missing::Create)
+        push_args(ctx, args, End::Head, Missing::Create)
     })
     .doc(
         "key element [element ...]",
@@ -45,7 +45,7 @@ pub(crate) const SPECS: &[Spec] = &[
     )
     .history(&[("2.4.0", "Several elements.")]),
     pusher("rpush", "1.0.0", |ctx, args| {
-        push_words(ctx, args, End::Tail, Missing::Create)
+        push_args(ctx, args, End::Tail, Missing::Create)
     })
     .doc(
         "key element [element ...]",
@@ -53,7 +53,7 @@ pub(crate) const SPECS: &[Spec] = &[
     )
     .history(&[("2.4.0", "Several elements.")]),
     pusher("lpushx", "2.2.0", |ctx, args| {
-        push_words(ctx, args, End::Head, Missing::Ignore)
+        push_args(ctx, args, End::Head, Missing::Ignore)
     })
     .doc(
         "key element [element ...]",
@@ -61,7 +61,7 @@ pub(crate) const SPECS: &[Spec] = &[
     )
     .history(&[("4.0.0", "Several elements.")]),
     pusher("rpushx", "2.2.0", |ctx, args| {
-        push_words(ctx, args, End::Tail, Missing::Ignore)
+        push_args(ctx, args, End::Tail, Missing::Ignore)
     })
     .doc(
         "key element [element ...]",
@@ -159,7 +159,7 @@ enum Missing {
 /// Replies: the length of the list; 0 if the list does not exist and is not created.
 /// Effects: notifies `lpush` or `rpush`.
 #[inline]
-fn push_words(ctx: &mut Ctx<'_>, args: &Args<'_>, end: End, missing: Missing) -> Outcome {
+fn push_args(ctx: &mut Ctx<'_>, args: &Args<'_>, end: End, missing: Missing) -> Outcome {
     let key = ctx.key(args.get(1));
     if missing == Missing::Ignore {
         let found = ctx.keyspace.peek_db(ctx.db).find(&key);
@@ -183,21 +183,21 @@ fn push_to<'w>(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
     end: End,
-    words: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
+    argv: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
 ) -> Result<usize, CmdError> {
-    debug_assert!(words.len() > 0, "a new list would be empty");
+    debug_assert!(argv.len() > 0, "a new list would be empty");
     let limits = limits(ctx);
     let db = ctx.keyspace.db(ctx.db);
     let (len, stored) = match db.entry(key) {
         Lookup::Occupied(mut entry) => {
-            let len = list_of(entry.as_ref())?.len() + words.len();
-            list::push(&mut entry, end, words, limits);
+            let len = list_of(entry.as_ref())?.len() + argv.len();
+            list::push(&mut entry, end, argv, limits);
             debug_assert!(has_len(&entry, len), "an element was not pushed");
             (len, Stored::Replaced)
         }
-        Lookup::Vacant(place) => {
-            let len = words.len();
-            list::create(place, end, words, limits);
+        Lookup::Vacant(vacant) => {
+            let len = argv.len();
+            list::create(vacant, end, argv, limits);
             (len, Stored::Created)
         }
     };
@@ -278,7 +278,7 @@ fn blmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let from = End::named(args.get(3))?;
     let to = End::named(args.get(4))?;
     let deadline = wait_deadline(ctx, args.get(5))?;
-    let [a, b, c, d] = [1, 2, 3, 4].map(|word| args.get(word));
+    let [a, b, c, d] = [1, 2, 3, 4].map(|index| args.get(index));
     ctx.propagate_as(&[b"LMOVE", a, b, c, d]);
     move_element(ctx, args, (from, to), Some(deadline))
 }

@@ -139,13 +139,13 @@ fn store(ctx: &mut Ctx<'_>, args: &Args<'_>, combine: Combine, event: &'static s
     Ok(())
 }
 
-/// Adds a `keymiss` notification for each missing key. `words` are the indexes of the keys in `args`.
-pub(super) fn notify_key_misses(ctx: &mut Ctx<'_>, args: &Args<'_>, words: Range<usize>) {
+/// Adds a `keymiss` notification for each missing key. `indexes` are the indexes of the keys in `args`.
+pub(super) fn notify_key_misses(ctx: &mut Ctx<'_>, args: &Args<'_>, indexes: Range<usize>) {
     if !ctx.keyspace.notifies().contains(EventClasses::KEY_MISS) {
         return;
     }
-    for word in words {
-        let key = ctx.key(args.get(word));
+    for index in indexes {
+        let key = ctx.key(args.get(index));
         if ctx.keyspace.peek_db(ctx.db).find(&key).is_none() {
             notify_key_miss(ctx, &key);
         }
@@ -157,11 +157,11 @@ pub(super) fn sets_at<'k>(
     keyspace: &'k Keyspace,
     db: DbIndex,
     args: &Args<'_>,
-    words: Range<usize>,
+    indexes: Range<usize>,
 ) -> Result<Vec<Option<SetRef<'k>>>, CmdError> {
     let db = keyspace.peek_db(db);
-    let read = |word| db.read(&keyspace.key(args.get(word))).map(set_of);
-    words.map(|word| read(word).transpose()).collect()
+    let read = |index| db.read(&keyspace.key(args.get(index))).map(set_of);
+    indexes.map(|index| read(index).transpose()).collect()
 }
 
 /// Visits the members that are in all sets, until `visit` returns false.

@@ -78,7 +78,7 @@ fn add_to<'w>(
             );
             (added, Stored::Replaced)
         }
-        Lookup::Vacant(place) => (set::create(place, members, &limits), Stored::Created),
+        Lookup::Vacant(vacant) => (set::create(vacant, members, &limits), Stored::Created),
     };
     debug_assert!(added <= most, "{added} of {most} members are new");
     if added > 0 {

@@ -64,13 +64,13 @@ fn xack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies for each id: 1 if it was acknowledged and is deleted, -1 if it was not pending, 2 if it was
 /// acknowledged, but another group still needs it.
 fn xackdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (references, words) = references_and_ids(args, 3)?;
+    let (references, argv) = references_and_ids(args, 3)?;
     let key = ctx.key(args.get(1));
     let name = args.get(2);
-    let mut results = vec![MISSING; words.len()];
+    let mut results = vec![MISSING; argv.len()];
     let mut removed = Removed::default();
     if find_group(ctx, &key, name)?.is_some() {
-        let ids = ids_at(args, words)?;
+        let ids = ids_at(args, argv)?;
         edit(ctx, &key, |stream| {
             for (result, id) in results.iter_mut().zip(&ids) {
                 if removed.acknowledge(stream, name, *id) {
@@ -101,11 +101,11 @@ fn xnack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         _ => return refuse("ERR mode must be SILENT, FAIL, or FATAL"),
     };
     let mut options = Options::from(args, 4);
-    let mut words = None;
+    let mut argv = None;
     while let Some(arg) = options.next() {
         let has_value = options.left() > 0;
         if is(arg, "ids") && has_value {
-            words = Some(counted_ids(&mut options, &XNACK_ERRORS)?);
+            argv = Some(counted_ids(&mut options, &XNACK_ERRORS)?);
         } else if is(arg, "retrycount") && has_value {
             let count = u64::try_from(options.integer()?).ok();
             let count = count.ok_or("ERR Invalid RETRYCOUNT value, must be >= 0")?;
@@ -117,8 +117,8 @@ fn xnack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             return Err(CmdError::quoting(before, arg, "'"));
         }
     }
-    let words = words.ok_or("ERR syntax error, expected IDS keyword")?;
-    let ids = ids_at(args, words)?;
+    let argv = argv.ok_or("ERR syntax error, expected IDS keyword")?;
+    let ids = ids_at(args, argv)?;
     claimer.afford_records(ctx, args, ids.len() as u64)?;
     let mut found = 0;
     for id in ids {

@@ -155,7 +155,7 @@ fn xadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return refuse("ERR The ID specified in XADD must be greater than 0-0");
     }
     let trim = options.trim(ctx)?;
-    let origin = options.origin.map(|words| words.read(ctx, args, first));
+    let origin = options.origin.map(|argv| argv.read(ctx, args, first));
     let key = ctx.key(args.get(1));
     let limits = node_limits(ctx);
     let now_ms = ctx.now.unix_ms();
@@ -166,10 +166,10 @@ fn xadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             ctx.reply.null();
             return Ok(());
         }
-        Lookup::Vacant(place) => {
+        Lookup::Vacant(vacant) => {
             new_id.after(StreamId::MIN, now_ms)?;
             let stream = NewBody::Object(Box::new(Value::Stream(Box::default())));
-            (place.insert(TAG_STREAM, stream, None), Stored::Created)
+            (vacant.insert(TAG_STREAM, stream, None), Stored::Created)
         }
     };
     let stream = stream_mut(&mut entry)?;
@@ -257,16 +257,16 @@ pub(super) fn references_and_ids(
 ) -> Result<(References, Range<usize>), CmdError> {
     let mut options = Options::from(args, from);
     let mut references = None;
-    let mut words = None;
+    let mut argv = None;
     while let Some(arg) = options.next() {
         match References::parse(arg) {
             Some(policy) if references.is_none() => references = Some(policy),
-            None if is(arg, "ids") => words = Some(counted_ids(&mut options, &ERRORS)?),
+            None if is(arg, "ids") => argv = Some(counted_ids(&mut options, &ERRORS)?),
             _ => return Err(CmdError::Syntax),
         }
     }
-    let words = words.ok_or(CmdError::Syntax)?;
-    Ok((references.unwrap_or_default(), words))
+    let argv = argv.ok_or(CmdError::Syntax)?;
+    Ok((references.unwrap_or_default(), argv))
 }
 
 /// A command's error messages for an invalid count after IDS.
@@ -296,19 +296,19 @@ pub(super) fn counted_ids(
     Ok(first..first + count)
 }
 
-/// Parses the arguments at the indexes `words` as stream ids.
-pub(super) fn ids_at(args: &Args<'_>, words: Range<usize>) -> Result<Vec<StreamId>, CmdError> {
-    words.map(|word| id(args.get(word))).collect()
+/// Parses the arguments at the indexes `indexes` as stream ids.
+pub(super) fn ids_at(args: &Args<'_>, indexes: Range<usize>) -> Result<Vec<StreamId>, CmdError> {
+    indexes.map(|index| id(args.get(index))).collect()
 }
 
 /// Replies for each id: 1 if it was deleted, -1 if there is no such entry, 2 if a group still needs it.
 fn xdelex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (references, words) = references_and_ids(args, 2)?;
+    let (references, argv) = references_and_ids(args, 2)?;
     let key = ctx.key(args.get(1));
-    let mut results = vec![MISSING; words.len()];
+    let mut results = vec![MISSING; argv.len()];
     let mut removed = Removed::default();
     if find(ctx, &key)?.is_some() {
-        let ids = ids_at(args, words)?;
+        let ids = ids_at(args, argv)?;
         let delete = |stream: &mut Stream| {
             for (result, id) in results.iter_mut().zip(&ids) {
                 *result = removed.delete_with(stream, *id, references);

@@ -237,7 +237,7 @@ fn xclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut claimer = Claimer::new(ctx, args);
     claimer.check(ctx)?;
     claimer.set_min_idle(args.get(4), "XCLAIM")?;
-    let ids = args.iter_from(5).map_while(|word| StreamId::parse(word, 0));
+    let ids = args.iter_from(5).map_while(|arg| StreamId::parse(arg, 0));
     let mut ids: Vec<StreamId> = ids.collect();
     let last = claimer.options(args, 5 + ids.len(), ctx.replays_records())?;
     claimer.is_activity = claimer.is_forced || !ctx.replays_records();

@@ -117,7 +117,7 @@ impl GroupOptions {
 
 /// Refuses a request that has too many arguments. This is a separate check because Redis accepts a repeated option, and
 /// reports a missing key or group before a wrong number of arguments.
-fn check_words(ctx: &Ctx<'_>, args: &Args<'_>) -> Outcome {
+fn check_args(ctx: &Ctx<'_>, args: &Args<'_>) -> Outcome {
     match args.len() {
         ..=8 => Ok(()),
         _ => Err(ctx.usage_error(args)),
@@ -140,7 +140,7 @@ fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if stream.is_none() && !options.makes_stream {
         return Err(NEEDS_KEY);
     }
-    check_words(ctx, args)?;
+    check_args(ctx, args)?;
     let is_taken = stream.is_some_and(|stream| stream.groups().get(name).is_some());
     let last = group_id(args.get(4), stream)?;
     if is_taken {
@@ -166,11 +166,11 @@ fn set_id(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(2));
     let name = args.get(3);
     let stream = check_group(ctx, &key, name)?;
-    check_words(ctx, args)?;
+    check_args(ctx, args)?;
     let last = match args.get(4) {
         b"-" => StreamId::MIN,
         b"+" => StreamId::MAX,
-        word => group_id(word, Some(stream))?,
+        arg => group_id(arg, Some(stream))?,
     };
     let added = stream.entries_added();
     let read = options.read_of(ctx, args, added);

@@ -33,13 +33,13 @@ pub(crate) const SPECS: &[Spec] = &[
 
 /// The indexes of the arguments of IDMP or IDMPAUTO in an XADD request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct OriginWords {
+pub(super) struct OriginArgs {
     producer: usize,
     /// The index of the idempotent id; `None` for IDMPAUTO, which derives the id from the fields.
     id: Option<usize>,
 }
 
-impl OriginWords {
+impl OriginArgs {
     /// Reads IDMP or IDMPAUTO at index `at`; `None` if that argument is neither, or the option's values are missing.
     pub(super) fn parse(args: &Args<'_>, at: usize) -> Result<Option<Self>, CmdError> {
         let arg = args.get(at);
@@ -47,14 +47,14 @@ impl OriginWords {
         if !has_id && !is(arg, "idmpauto") {
             return Ok(None);
         }
-        let words = Self {
+        let argv = Self {
             producer: at + 1,
             id: has_id.then_some(at + 2),
         };
-        let Some(last) = args.try_get(words.end() - 1) else {
+        let Some(last) = args.try_get(argv.end() - 1) else {
             return Ok(None);
         };
-        if args.get(words.producer).is_empty() {
+        if args.get(argv.producer).is_empty() {
             return Err(CmdError::fixed(if has_id {
                 "ERR syntax error, IDMP requires a non-empty producer ID"
             } else {
@@ -64,7 +64,7 @@ impl OriginWords {
         if last.is_empty() {
             return refuse("ERR syntax error, IDMP requires a non-empty idempotent ID");
         }
-        Ok(Some(words))
+        Ok(Some(argv))
     }
 
     /// The index of the first argument after the option and its values.
@@ -99,11 +99,11 @@ pub(super) fn is_addition(ctx: &Ctx<'_>, is_auto: bool) -> Result<bool, CmdError
 
 /// Computes the idempotent id for IDMPAUTO: a hash of the fields and their values that ignores the order of the
 /// fields.
-fn derived_id<'a>(words: impl Iterator<Item = &'a [u8]>) -> [u8; 16] {
+fn derived_id<'a>(argv: impl Iterator<Item = &'a [u8]>) -> [u8; 16] {
     let mut sum = 0_u128;
-    let mut words = words;
+    let mut argv = argv;
     let mut pair = Vec::new();
-    while let (Some(name), Some(value)) = (words.next(), words.next()) {
+    while let (Some(name), Some(value)) = (argv.next(), argv.next()) {
         pair.clear();
         pair.extend_from_slice(&(name.len() as u64).to_le_bytes());
         pair.extend_from_slice(name);
@@ -270,8 +270,8 @@ fn xidmprecord(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 mod tests {
     use super::*;
 
-    fn id_of(words: &[&str]) -> [u8; 16] {
-        derived_id(words.iter().map(|word| word.as_bytes()))
+    fn id_of(argv: &[&str]) -> [u8; 16] {
+        derived_id(argv.iter().map(|arg| arg.as_bytes()))
     }
 
     #[test]

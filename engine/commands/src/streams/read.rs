@@ -138,13 +138,13 @@ fn xread(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = ReadRequest::parse(ctx, args, false)?;
     let mut starts = Vec::with_capacity(request.keys.len());
     let mut found = Vec::new();
-    for (word, id) in request.streams(args) {
-        let entry = ctx.keyspace.peek_db(ctx.db).read(&ctx.key(word));
+    for (arg, id) in request.streams(args) {
+        let entry = ctx.keyspace.peek_db(ctx.db).read(&ctx.key(arg));
         let stream = entry.map(stream_of).transpose()?;
         let start = Start::parse(id)?;
         starts.push(start);
         let first = stream.and_then(|stream| start.first_in(stream));
-        found.extend(first.map(|first| (word, first)));
+        found.extend(first.map(|first| (arg, first)));
     }
     if found.is_empty() {
         wait(ctx, args, request, &starts);
@@ -153,12 +153,12 @@ fn xread(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let start = ctx.reply.position();
     let mut room = request.room(start);
     let mut count = 0;
-    for (word, first) in found {
-        let key = ctx.key(word);
+    for (arg, first) in found {
+        let key = ctx.key(arg);
         let stream = peek(ctx.keyspace, ctx.db, &key).into_iter();
         let entries = stream.flat_map(|stream| stream.range(first, StreamId::MAX));
         let entries = entries.take(request.count);
-        let is_added = add_stream(&mut ctx.reply, word, |reply| {
+        let is_added = add_stream(&mut ctx.reply, arg, |reply| {
             let mut written = 0;
             for entry in entries {
                 if !room.take(reply) {

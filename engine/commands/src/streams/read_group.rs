@@ -108,8 +108,8 @@ fn xreadgroup(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     if request.keys.len() > 1 {
         // Check all streams first, so that no stream changes if one of them causes an error.
-        for (word, id) in request.streams(args) {
-            reader.check(ctx, &ctx.key(word), id)?;
+        for (arg, id) in request.streams(args) {
+            reader.check(ctx, &ctx.key(arg), id)?;
         }
     }
     if ctx.propagation.is_recording() {
@@ -124,11 +124,11 @@ fn xreadgroup(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let start = ctx.reply.position();
     let mut room = request.room(start);
     let mut count = 0;
-    for (word, id) in request.streams(args) {
+    for (arg, id) in request.streams(args) {
         if room.is_full(&mut ctx.reply) {
             break;
         }
-        let key = ctx.key(word);
+        let key = ctx.key(arg);
         count += usize::from(reader.read(ctx, &key, id, &mut room)?);
     }
     if count > 0 {
@@ -431,9 +431,9 @@ pub(super) fn record_delivery(
         Some(last) => &[b"FORCE", b"JUSTID", b"LASTID", last.as_bytes()],
         None => &[b"JUSTID"],
     };
-    let mut words = [b"".as_slice(); 14];
+    let mut argv = [b"".as_slice(); 14];
     let len = claim.len() + options.len();
-    words[..claim.len()].copy_from_slice(&claim);
-    words[claim.len()..len].copy_from_slice(options);
-    ctx.propagate_as(&words[..len]);
+    argv[..claim.len()].copy_from_slice(&claim);
+    argv[claim.len()..len].copy_from_slice(options);
+    ctx.propagate_as(&argv[..len]);
 }

@@ -45,11 +45,11 @@ impl<'a> ReadRequest<'a> {
         };
         let mut options = Options::from(args, 1);
         loop {
-            let word = options.value()?;
-            if is(word, "streams") && options.left() > 0 {
+            let index = options.value()?;
+            if is(index, "streams") && options.left() > 0 {
                 break;
             }
-            request.read_option(ctx, word, &mut options, is_group)?;
+            request.read_option(ctx, index, &mut options, is_group)?;
         }
         let streams = options.left();
         if !streams.is_multiple_of(2) {
@@ -67,7 +67,7 @@ impl<'a> ReadRequest<'a> {
         if request.count != usize::MAX && request.max_count < request.count {
             return refuse("ERR MAXCOUNT must be greater than or equal to COUNT");
         }
-        ctx.afford_each_key(args, request.keys.clone().map(|word| args.get(word)))?;
+        ctx.afford_each_key(args, request.keys.clone().map(|index| args.get(index)))?;
         Ok(request)
     }
 

@@ -1,6 +1,6 @@
 //! The options of XADD and XTRIM for trimming.
 
-use super::idempotent::OriginWords;
+use super::idempotent::OriginArgs;
 use super::removal::Removed;
 use super::{id, node_limits};
 use dovetail_base::number::Digits;
@@ -48,7 +48,7 @@ pub(super) struct TrimOptions {
     limit: Option<u64>,
     references: Option<References>,
     /// The positions of the arguments of IDMP or IDMPAUTO, if the request has one of these options.
-    pub(super) origin: Option<OriginWords>,
+    pub(super) origin: Option<OriginArgs>,
     /// NOMKSTREAM was given.
     pub(super) needs_stream: bool,
     /// The index of the first argument after the options.
@@ -91,7 +91,7 @@ impl TrimOptions {
         let Some(mut value) = args.try_get(at + 1) else {
             return Ok(None);
         };
-        if let Some(origin) = OriginWords::parse(args, at)? {
+        if let Some(origin) = OriginArgs::parse(args, at)? {
             if self.origin.replace(origin).is_some() {
                 return refuse("ERR syntax error, IDMP/IDMPAUTO specified multiple times");
             }

@@ -59,7 +59,7 @@ fn digest(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn delex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut options = Options::from(args, 2);
     let comparison = match options.next() {
-        Some(word) => Some(Comparison::read(word, &mut options)?.ok_or(CmdError::Syntax)?),
+        Some(arg) => Some(Comparison::read(arg, &mut options)?.ok_or(CmdError::Syntax)?),
         None => None,
     };
     options.end()?;
@@ -161,13 +161,13 @@ mod tests {
             Ok(xxh3_64(b"Hello world"))
         );
         assert_eq!(parse_digest(b"000000000000000A"), Ok(10));
-        for word in [
+        for arg in [
             "",
             "b6acb9d84a38ff7",
             "+6acb9d84a38ff74",
             "b6acb9d84a38ff744",
         ] {
-            parse_digest(word.as_bytes()).unwrap_err();
+            parse_digest(arg.as_bytes()).unwrap_err();
         }
     }
 }

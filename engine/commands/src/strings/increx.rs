@@ -32,8 +32,8 @@ fn increx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = IncrexOptions::read(args)?;
     let counter = request.counter()?;
     let at = match request.timing {
-        Timing::Set(unit, word) => {
-            let at = expire_time(ctx, word, unit)?;
+        Timing::Set(unit, arg) => {
+            let at = expire_time(ctx, arg, unit)?;
             Some(add_jitter(ctx, at, unit))
         }
         _ => None,

@@ -164,13 +164,13 @@ struct Common {
 /// Computes 64 cells of the table at a time, as in Crochemore and others, "A fast and practical bit-vector algorithm for the
 /// longest common subsequence problem" (2001).
 fn common(a: &[u8], b: &[u8], detail: Detail) -> Common {
-    let row_words = b.len().div_ceil(64);
+    let row_args = b.len().div_ceil(64);
     let kept_rows = if detail == Detail::Runs { a.len() } else { 0 };
     // One bit for each cell of the table. Where the bytes differ, a set bit means: walk back in `a`, not in `b`.
-    let mut directions = Vec::with_capacity(row_words * kept_rows);
+    let mut directions = Vec::with_capacity(row_args * kept_rows);
     let masks = masks_of(a, b);
     // A bit is clear where the LCS length of the bytes of `a` so far grows with that byte of `b`.
-    let mut row = vec![u64::MAX; row_words];
+    let mut row = vec![u64::MAX; row_args];
     for byte in a {
         let mut carry = false;
         for (word, mask) in row.iter_mut().zip(&masks[usize::from(*byte)]) {
@@ -214,7 +214,7 @@ fn masks_of(a: &[u8], b: &[u8]) -> Vec<Vec<u64>> {
 /// Collects the `found.len` bytes of the subsequence and their runs, starting at the end.
 fn walk_back(a: &[u8], b: &[u8], directions: &[u64], found: &mut Common) {
     let len = found.len;
-    let row_words = b.len().div_ceil(64);
+    let row_args = b.len().div_ceil(64);
     found.bytes.reserve_exact(len);
     let mut i = a.len();
     let mut j = b.len();
@@ -233,7 +233,7 @@ fn walk_back(a: &[u8], b: &[u8], directions: &[u64], found: &mut Common) {
             continue;
         }
         found.runs.extend(run.take());
-        if directions[(i - 1) * row_words + (j - 1) / 64] >> ((j - 1) % 64) & 1 == 1 {
+        if directions[(i - 1) * row_args + (j - 1) / 64] >> ((j - 1) % 64) & 1 == 1 {
             i -= 1;
         } else {
             j -= 1;

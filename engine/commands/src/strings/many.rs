@@ -71,18 +71,18 @@ fn mget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let words = pairs(ctx, args)?;
-    store_all(ctx, args, words, ExpireTime::Clear);
+    let argv = pairs(ctx, args)?;
+    store_all(ctx, args, argv, ExpireTime::Clear);
     ctx.reply.ok();
     Ok(())
 }
 
 /// Replies: 1 when all were stored, 0 when none was.
 fn msetnx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let words = pairs(ctx, args)?;
-    let is_free = count_existing(ctx, args, words.clone()) == 0;
+    let argv = pairs(ctx, args)?;
+    let is_free = count_existing(ctx, args, argv.clone()) == 0;
     if is_free {
-        store_all(ctx, args, words, ExpireTime::Clear);
+        store_all(ctx, args, argv, ExpireTime::Clear);
     }
     ctx.reply.integer(i64::from(is_free));
     Ok(())
@@ -123,25 +123,25 @@ fn pairs(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<Range<usize>, CmdError> {
 }
 
 /// How many of the keys exist; every second argument is a key.
-fn count_existing(ctx: &mut Ctx<'_>, args: &Args<'_>, words: Range<usize>) -> usize {
+fn count_existing(ctx: &mut Ctx<'_>, args: &Args<'_>, indexes: Range<usize>) -> usize {
     let mut found = 0;
-    let pairs = words.len() / 2;
-    each_key(ctx, args, words, 2, |ctx, key, _| {
+    let pairs = indexes.len() / 2;
+    each_key(ctx, args, indexes, 2, |ctx, key, _| {
         found += usize::from(ctx.keyspace.peek_db(ctx.db).find(key).is_some());
     });
     debug_assert!(found <= pairs, "{found} of {pairs} keys exist");
     found
 }
 
-/// Stores the key-value pairs at the indexes `words` of the request.
-fn store_all(ctx: &mut Ctx<'_>, args: &Args<'_>, words: Range<usize>, expire_time: ExpireTime) {
+/// Stores the key-value pairs at the indexes `indexes` of the request.
+fn store_all(ctx: &mut Ctx<'_>, args: &Args<'_>, indexes: Range<usize>, expire_time: ExpireTime) {
     debug_assert!(
-        !words.is_empty() && words.len().is_multiple_of(2),
+        !indexes.is_empty() && indexes.len().is_multiple_of(2),
         "a key has no value"
     );
-    let pairs = words.len() / 2;
+    let pairs = indexes.len() / 2;
     let changes = ctx.keyspace.change_count();
-    each_key(ctx, args, words, 2, |ctx, key, index| {
+    each_key(ctx, args, indexes, 2, |ctx, key, index| {
         store(ctx, key, args, index + 1, expire_time);
     });
     debug_assert_eq!(

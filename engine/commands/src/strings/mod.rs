@@ -83,7 +83,7 @@ fn getex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let text = text_of(entry)?;
     let had_ttl = entry.expire_time().is_some();
     let wanted = match options.timing {
-        Timing::Set(unit, word) => Some(expire_time(ctx, word, unit)?),
+        Timing::Set(unit, arg) => Some(expire_time(ctx, arg, unit)?),
         _ => None,
     };
     reply_text(&mut ctx.reply, &text);

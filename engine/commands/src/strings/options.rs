@@ -143,8 +143,8 @@ impl<'a> SetOptions<'a> {
         Ok(match self.timing {
             Timing::Plain | Timing::Persist => ExpireTime::Clear,
             Timing::Keep => ExpireTime::Keep,
-            Timing::Set(unit, word) => {
-                let at = expire_time(ctx, word, unit)?;
+            Timing::Set(unit, arg) => {
+                let at = expire_time(ctx, arg, unit)?;
                 ExpireTime::At(add_jitter(ctx, at, unit))
             }
         })

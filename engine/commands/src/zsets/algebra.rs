@@ -109,7 +109,7 @@ fn store_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op) -> Outcome {
     };
     let result = request.combine(ctx, args);
     let target = ctx.key(args.get(1));
-    let mut sources = request.keys.clone().map(|word| ctx.key(args.get(word)));
+    let mut sources = request.keys.clone().map(|index| ctx.key(args.get(index)));
     // Propagate the result if a source set has expired members: the AOF and the replicas still have them.
     let skips_expired = sources.any(|source| ctx.keyspace.hides_elements(ctx.db, &source));
     // Older servers do not know AGGREGATE COUNT.
@@ -248,15 +248,15 @@ impl Combination {
             with_scores: false,
             limit: 0,
         };
-        for word in request.keys.clone() {
-            let key = ctx.key(args.get(word));
+        for index in request.keys.clone() {
+            let key = ctx.key(args.get(index));
             match ctx.keyspace.peek_db(ctx.db).read(&key) {
                 Some(entry) => drop(ScoredMembers::of(entry).ok_or(CmdError::WrongType)?),
                 None => notify_key_miss(ctx, &key),
             }
         }
         request.read_options(args, form)?;
-        ctx.afford_each_key(args, request.keys.clone().map(|word| args.get(word)))?;
+        ctx.afford_each_key(args, request.keys.clone().map(|index| args.get(index)))?;
         Ok(request)
     }
 
@@ -288,8 +288,10 @@ impl Combination {
     fn inputs<'k>(&self, ctx: &'k Ctx<'_>, args: &Args<'_>) -> Vec<Option<Input<'k>>> {
         let keyspace = &*ctx.keyspace;
         let db = ctx.db;
-        let input = |(index, word)| {
-            let entry = keyspace.peek_db(db).peek(&keyspace.key(args.get(word)))?;
+        let input = |(index, position)| {
+            let entry = keyspace
+                .peek_db(db)
+                .peek(&keyspace.key(args.get(position)))?;
             let members = ScoredMembers::of(entry);
             debug_assert!(members.is_some(), "the types of all keys were checked");
             let weight = self.weights.map(|first| score_at(args.get(first + index)));

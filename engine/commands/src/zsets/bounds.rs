@@ -84,7 +84,7 @@ impl<'a> LexBound<'a> {
         }
     }
 
-    /// Whether `name` is before the place where this bound cuts the names. `is_upper` says which end of the range the
+    /// Whether `name` is before the position where this bound cuts the names. `is_upper` says which end of the range the
     /// bound is: `[a` as a lower bound cuts before `a`, and as an upper bound after `a`.
     fn cuts_after(self, name: &[u8], is_upper: bool) -> bool {
         match (self, is_upper) {

@@ -106,11 +106,11 @@ impl AddRequest {
             *option = true;
             request.option_count += 1;
         }
-        let words = args.len() - 2 - request.option_count;
-        if words == 0 || !words.is_multiple_of(2) {
+        let count = args.len() - 2 - request.option_count;
+        if count == 0 || !count.is_multiple_of(2) {
             return Err(CmdError::Syntax);
         }
-        check(request.options, words / 2)?;
+        check(request.options, count / 2)?;
         Ok(request)
     }
 }

@@ -47,8 +47,8 @@ struct Subnet {
 impl Subnet {
     /// The subnets in `text`, which spaces separate; `None` for a word that is none.
     fn all_in(text: &str) -> impl Iterator<Item = Option<Self>> {
-        text.split_ascii_whitespace().map(|word| {
-            let mut parts = word.splitn(2, '/');
+        text.split_ascii_whitespace().map(|arg| {
+            let mut parts = arg.splitn(2, '/');
             let base: IpAddr = parts.next()?.parse().ok()?;
             let bits: u32 = if base.is_ipv4() { 32 } else { 128 };
             let prefix = parts.next().map_or(Ok(bits), str::parse).ok()?;
@@ -214,7 +214,7 @@ group! {
         /// Whether the server collects statistics for each hash slot. Redis names the kinds of statistics; any of them means
         /// `yes` here, which counts processor time and network bytes.
         cluster_slot_stats_enabled: SlotStats = SlotStats::default(),
-        "cluster-slot-stats-enabled", Kind::Choices(SlotStats::WORDS), Mutable, Live;
+        "cluster-slot-stats-enabled", Kind::Choices(SlotStats::KEYWORDS), Mutable, Live;
 
         /// Maximum number of bytes that a slot migration may still have to send when it pauses writes to finish; -1 is no
         /// limit. If there are more for a second, it pauses them nevertheless.

@@ -15,11 +15,11 @@ pub(super) mod process;
 pub(super) mod replication;
 pub(super) mod search;
 pub(super) mod security;
-pub(super) mod series;
 pub(super) mod sketches;
 pub(super) mod startup;
 pub(super) mod test_aids;
 pub(super) mod tiered;
+pub(super) mod timeseries;
 pub(super) mod tls;
 
 use super::directive::Directive;
@@ -37,7 +37,7 @@ pub(super) static GROUPS: &[(&str, &[Directive])] = &[
     ("Cold values on disk", tiered::ROWS),
     ("Value encodings", encodings::ROWS),
     ("Bloom and cuckoo filters", sketches::ROWS),
-    ("Time series", series::ROWS),
+    ("Time series", timeseries::ROWS),
     ("Search", search::ROWS),
     ("Persistence", persistence::ROWS),
     ("Replication", replication::ROWS),

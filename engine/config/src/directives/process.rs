@@ -79,11 +79,11 @@ group! {
         /// How the server shuts down on SIGINT: `default`, or any of `save`, `nosave`, `now`, `force`, `safe` and `failover`,
         /// as in the command SHUTDOWN. With `safe`, a primary of a cluster goes on if no replica can take over.
         shutdown_on_sigint: ShutdownOptions = ShutdownOptions::default(),
-        "shutdown-on-sigint", Kind::Choices(ShutdownOptions::WORDS), Mutable, Live;
+        "shutdown-on-sigint", Kind::Choices(ShutdownOptions::KEYWORDS), Mutable, Live;
 
         /// How the server shuts down on SIGTERM; takes the same values as `shutdown-on-sigint`.
         shutdown_on_sigterm: ShutdownOptions = ShutdownOptions::default(),
-        "shutdown-on-sigterm", Kind::Choices(ShutdownOptions::WORDS), Mutable, Live;
+        "shutdown-on-sigterm", Kind::Choices(ShutdownOptions::KEYWORDS), Mutable, Live;
 
         /// Whether the server changes its process title, which programs such as `ps` show.
         set_proc_title: bool = true,

@@ -17,24 +17,24 @@ impl Security {
         let hash = Sha256::digest(self.requirepass.expose());
         let hash: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
         let rule = format!("#{hash}");
-        let is_repeated = |word: &[u8]| !self.requirepass.is_empty() && word == rule.as_bytes();
-        let mut restricting = lines.iter().filter(|words| {
-            let rules = words.iter().map(|word| match word.as_bytes() {
-                word if is_repeated(word) => b"nopass".as_slice(),
-                word => word,
+        let is_repeated = |arg: &[u8]| !self.requirepass.is_empty() && arg == rule.as_bytes();
+        let mut restricting = lines.iter().filter(|argv| {
+            let rules = argv.iter().map(|arg| match arg.as_bytes() {
+                arg if is_repeated(arg) => b"nopass".as_slice(),
+                arg => arg,
             });
             !is_unrestricted_default_user(&rules.collect::<Vec<_>>())
         });
         let line = restricting
             .next()
-            .map(|words| format!("user {} ...", words[0]));
+            .map(|argv| format!("user {} ...", argv[0]));
         let file = format!("aclfile {}", self.aclfile);
         line.or(Some(file).filter(|_| !self.aclfile.is_empty()))
     }
 }
 
 /// Whether the line gives the default user all rights without a password.
-fn is_unrestricted_default_user(words: &[&[u8]]) -> bool {
+fn is_unrestricted_default_user(argv: &[&[u8]]) -> bool {
     // A new user has no rights, so the line must grant each of these.
     const NEEDED: &[&[&str]] = &[
         &["on"],
@@ -50,12 +50,12 @@ fn is_unrestricted_default_user(words: &[&[u8]]) -> bool {
         "skip-sanitize-payload",
         "alldbs",
     ];
-    let [b"default", rules @ ..] = words else {
+    let [b"default", rules @ ..] = argv else {
         return false;
     };
     let is_one_of = |rule: &[u8], known: &[&str]| {
         let mut known = known.iter();
-        known.any(|word| rule.eq_ignore_ascii_case(word.as_bytes()))
+        known.any(|arg| rule.eq_ignore_ascii_case(arg.as_bytes()))
     };
     let is_granted = |known: &&[&str]| rules.iter().any(|rule| is_one_of(rule, known));
     let restricts_nothing = |rule: &&[u8]| {

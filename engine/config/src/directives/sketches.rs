@@ -72,7 +72,7 @@ group! {
 /// The syntax of a [`Fraction`].
 const FRACTION: Kind = Kind::Checked {
     shape: "number above 0 and below 1",
-    check: |word| Fraction::from_word(word).map(drop),
+    check: |arg| Fraction::from_arg(arg).map(drop),
 };
 
 /// A number above 0 and below 1.
@@ -86,8 +86,8 @@ impl Fraction {
         self.0
     }
 
-    fn from_word(word: &[u8]) -> Result<Self, ConfigError> {
-        let number = str::from_utf8(word).ok().and_then(|text| text.parse().ok());
+    fn from_arg(arg: &[u8]) -> Result<Self, ConfigError> {
+        let number = str::from_utf8(arg).ok().and_then(|text| text.parse().ok());
         let number = number.filter(|number| 0.0 < *number && *number < 1.0);
         number.map(Self).ok_or(ConfigError::Syntax(
             "argument must be a number above 0 and below 1",
@@ -96,8 +96,8 @@ impl Fraction {
 }
 
 impl Setting for Fraction {
-    fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
-        Self::from_word(single(words)?)
+    fn parse(&self, _: &Kind, argv: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+        Self::from_arg(single(argv)?)
     }
 
     fn render(&self, _: &Kind) -> Vec<u8> {

@@ -5,20 +5,20 @@ use crate::error::ConfigError;
 use crate::modules::refuse_unknown_module;
 use crate::setting::{Kind, Line, Setting, Source, Text};
 
-/// All lines of one directive; each line is its words without the name.
+/// All lines of one directive; each line is its arguments without the name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Declarations(pub Vec<Vec<Text>>);
 
 impl Setting for Declarations {
-    fn parse(&self, kind: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
-        if words.is_empty() {
+    fn parse(&self, kind: &Kind, argv: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+        if argv.is_empty() {
             return Err(ConfigError::BadDirective);
         }
         if let Kind::Checked { check, .. } = kind {
-            check(words[0])?;
+            check(argv[0])?;
         }
         let mut lines = self.0.clone();
-        lines.push(words.iter().map(|word| Text::from(*word)).collect());
+        lines.push(argv.iter().map(|arg| Text::from(*arg)).collect());
         Ok(Self(lines))
     }
 
@@ -58,12 +58,12 @@ impl Renames {
 }
 
 impl Setting for Renames {
-    fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
-        let [from, to] = words else {
+    fn parse(&self, _: &Kind, argv: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+        let [from, to] = argv else {
             return Err(ConfigError::BadDirective);
         };
         let mut renames = self.0.clone();
-        let text = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
+        let text = |arg: &[u8]| String::from_utf8_lossy(arg).into_owned();
         renames.push(Rename {
             from: text(from),
             to: text(to),
@@ -81,12 +81,12 @@ impl Setting for Renames {
 }
 
 fn refuse_sentinel(_: &[u8]) -> Result<(), ConfigError> {
-    Err(ConfigError::Words(
+    Err(ConfigError::Invalid(
         "sentinel directive while not in sentinel mode",
     ))
 }
 
-const WORDS: Kind = Kind::Checked {
+const ANY_ARGUMENTS: Kind = Kind::Checked {
     shape: "words",
     check: |_| Ok(()),
 };
@@ -117,7 +117,7 @@ group! {
         /// Directives of the modules that come with Redis 8, Redis Stack and Valkey's bundle. A `*` stands for the rest
         /// of the name.
         of_modules: Declarations = Declarations::default(),
-        "search-*" | "search.*" | "vset-*" | "json.*" | "redisgears_2.*", WORDS,
+        "search-*" | "search.*" | "vset-*" | "json.*" | "redisgears_2.*", ANY_ARGUMENTS,
         StartOnly, Later("this server lacks these modules, or these settings of them"), FileOnly;
 
         /// Configures Sentinel; allowed only in a configuration file of Sentinel.
@@ -127,14 +127,14 @@ group! {
 
         /// Directives of old Redis versions that have no effect any more.
         obsolete: Declarations = Declarations::default(),
-        "list-max-ziplist-entries" | "list-max-ziplist-value" | "lua-replicate-commands" | "events-per-io-thread", WORDS,
+        "list-max-ziplist-entries" | "list-max-ziplist-value" | "lua-replicate-commands" | "events-per-io-thread", ANY_ARGUMENTS,
         StartOnly, Later("Redis or Valkey ignore them too"), FileOnly;
 
         /// Directives of newer versions of Redis and Valkey that tune what this server does in another way, or what only
         /// their own commands need.
         foreign: Declarations = Declarations::default(),
         "off-cpu-tracking" | "hash-min-template-entries" | "hash-max-template-entries" | "maxmemory-scripts"
-            | "priority-subnets" | "priority-preemptive-poll-interval-us" | "backupdirname" | "backup-sealed-ttl", WORDS,
+            | "priority-subnets" | "priority-preemptive-poll-interval-us" | "backupdirname" | "backup-sealed-ttl", ANY_ARGUMENTS,
         StartOnly, Later("the server works as well without them"), FileOnly;
 
         /// A file that Redis 8.10 loads at its start. Only an empty name is accepted.

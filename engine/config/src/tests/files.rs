@@ -38,8 +38,8 @@ impl ConfigSource for TestSource {
         name.eq_ignore_ascii_case(b"get") || name.eq_ignore_ascii_case(b"set")
     }
 
-    fn check_user(&self, words: &[&[u8]]) -> Result<(), String> {
-        if words.contains(&b"wrong".as_slice()) {
+    fn check_user(&self, argv: &[&[u8]]) -> Result<(), String> {
+        if argv.contains(&b"wrong".as_slice()) {
             Err("there is no rule 'wrong'".to_owned())
         } else {
             Ok(())
@@ -114,7 +114,7 @@ fn an_invalid_line_is_reported_in_the_format_of_redis() {
 fn invalid_lines_get_the_errors_of_redis() {
     let bad = "Bad directive or wrong number of arguments";
     let arity = "wrong number of arguments";
-    for (line, words) in [
+    for (line, argv) in [
         ("nosuch 1", bad),
         ("port", arity),
         ("port 1 2", arity),
@@ -173,7 +173,7 @@ fn invalid_lines_get_the_errors_of_redis() {
             ),
         ),
     ] {
-        assert_eq!(reason(line), words, "{line}");
+        assert_eq!(reason(line), argv, "{line}");
     }
 }
 
@@ -254,9 +254,9 @@ fn replicaof_no_one_makes_a_primary() {
 
 #[test]
 fn options_override_the_file_and_have_line_numbers_after_it() {
-    let options = |words: &[&str]| {
-        let words: Vec<_> = words.iter().map(|word| word.as_bytes().to_vec()).collect();
-        load(str::from_utf8(&text::with_options(b"timeout 1\nport 0\n", &words)).unwrap())
+    let options = |argv: &[&str]| {
+        let argv: Vec<_> = argv.iter().map(|arg| arg.as_bytes().to_vec()).collect();
+        load(str::from_utf8(&text::with_options(b"timeout 1\nport 0\n", &argv)).unwrap())
     };
     let config = options(&["--timeout", "2", "--save", "60", "1"]).unwrap();
     assert_eq!(
@@ -368,8 +368,8 @@ fn a_directive_that_would_protect_data_is_never_ignored() {
         ),
         ("socket-mark-id 7", "firewall"),
     ] {
-        let words = reason(line);
-        assert!(words.contains(advice), "{line}: {words}");
+        let argv = reason(line);
+        assert!(argv.contains(advice), "{line}: {argv}");
     }
     for row in all() {
         if let Effect::Later(why) = row.effect {

@@ -80,14 +80,14 @@ fn defaults_can_be_set_from_config_get_and_from_rewritten_lines() {
         }
         let mut config = Config::default();
         for (index, line) in row.lines(&default, &default).iter().enumerate() {
-            let words = text::split(&line.value).unwrap();
-            let words: Vec<_> = words.iter().map(Vec::as_slice).collect();
+            let argv = text::split(&line.value).unwrap();
+            let argv: Vec<_> = argv.iter().map(Vec::as_slice).collect();
             let source = if index == 0 {
                 Source::FirstLine
             } else {
                 Source::LaterLine
             };
-            row.set(&mut config, &words, source).unwrap();
+            row.set(&mut config, &argv, source).unwrap();
         }
         assert!(row.has_same_value(&config, &default), "{}", row.name);
     }
@@ -114,14 +114,14 @@ fn numbers_accept_both_bounds_of_their_range() {
 #[test]
 fn every_choice_accepts_all_of_its_words() {
     for row in all() {
-        let (Kind::Choice(words) | Kind::Choices(words)) = row.kind else {
+        let (Kind::Choice(argv) | Kind::Choices(argv)) = row.kind else {
             continue;
         };
-        for word in words {
+        for arg in argv {
             let mut config = Config::default();
-            row.set(&mut config, &[word.as_bytes()], Source::Client)
+            row.set(&mut config, &[arg.as_bytes()], Source::Client)
                 .unwrap();
-            assert_eq!(row.value(&config), word.as_bytes(), "{}", row.name);
+            assert_eq!(row.value(&config), arg.as_bytes(), "{}", row.name);
         }
     }
 }

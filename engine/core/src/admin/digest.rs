@@ -4,7 +4,7 @@ use dovetail_command::CmdError;
 use dovetail_command::cold::with_value;
 use dovetail_command::options::db_indexes;
 use dovetail_dataset::keyspace::{Entry, Keyspace};
-use dovetail_dataset::value::rebuild::{AddCommand, CommandSink, ExpireTimeCommand, Order, Word};
+use dovetail_dataset::value::rebuild::{AddCommand, Arg, CommandSink, ExpireTimeCommand, Order};
 use dovetail_dataset::value::{Item, Kind, commands_of, kind_of, module, with_text};
 use sha1_smol::Sha1;
 
@@ -31,15 +31,15 @@ impl CommandSink for ValueDigest {
         self.order = command.order;
     }
 
-    fn element(&mut self, words: &[Word<'_>]) {
+    fn element(&mut self, words: &[Arg<'_>]) {
         let mut sha = Sha1::new();
         for word in words {
             match word {
-                Word::Item(item) => with_text(*item, |text| feed(&mut sha, text)),
+                Arg::Item(item) => with_text(*item, |text| feed(&mut sha, text)),
                 // Adding 0.0 turns -0 into 0: both are the same score.
-                Word::Score(score) => feed(&mut sha, &(score + 0.0).to_le_bytes()),
+                Arg::Score(score) => feed(&mut sha, &(score + 0.0).to_le_bytes()),
                 // Leave out the key name, so that equal values have equal digests under any key.
-                Word::Key => feed(&mut sha, b""),
+                Arg::Key => feed(&mut sha, b""),
             }
         }
         let element = sha.digest().bytes();
@@ -49,7 +49,7 @@ impl CommandSink for ValueDigest {
         }
     }
 
-    fn command(&mut self, words: &[Word<'_>]) {
+    fn command(&mut self, words: &[Arg<'_>]) {
         self.element(words);
     }
 

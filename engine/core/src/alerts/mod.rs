@@ -220,7 +220,7 @@ fn memory_full(view: &Look<'_, '_>) -> Option<String> {
 }
 
 fn cluster_incomplete(view: &Look<'_, '_>) -> Option<String> {
-    let figures = view.ctx.server.cluster.as_ref()?.figures();
+    let figures = view.ctx.server.cluster.as_ref()?.stats();
     let missing = 16_384 - figures.slots_served();
     let down = figures.nodes_suspected + figures.nodes_failed;
     if !figures.is_ok {

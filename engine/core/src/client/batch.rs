@@ -36,7 +36,7 @@ impl Frame {
 
     #[inline]
     fn args_in<'a>(&self, parser: &'a Parser, bytes: &'a [u8]) -> Args<'a> {
-        let (spans, large) = parser.words();
+        let (spans, large) = parser.argv();
         Args::new(bytes, &spans[self.words.clone()], large)
     }
 }
@@ -85,7 +85,7 @@ pub(super) fn frame_batch(
     let authenticated =
         session.is_some_and(|it| !it.flags.intersects(SessionFlags::UNAUTHENTICATED));
     let limits = Limits {
-        word_bytes_max: server.config.limits.proto_max_bulk_len,
+        arg_bytes_max: server.config.limits.proto_max_bulk_len,
         authenticated,
     };
     let most = if authenticated { BATCH_MAX } else { 1 };

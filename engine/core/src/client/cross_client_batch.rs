@@ -108,7 +108,7 @@ impl CrossClientBatch {
         bytes: &[u8],
     ) -> bool {
         let limits = Limits {
-            word_bytes_max: server.config.limits.proto_max_bulk_len,
+            arg_bytes_max: server.config.limits.proto_max_bulk_len,
             authenticated: true,
         };
         let is_kept = self.try_add(id, bytes, &limits);

@@ -176,7 +176,7 @@ impl Fanouts {
         }
         for node in std::mem::take(&mut server.pending.migration_targets) {
             let states = server.modules.iter();
-            let requests: Vec<_> = states.filter_map(|it| it.borrow().handover()).collect();
+            let requests: Vec<_> = states.filter_map(|it| it.borrow().copy_request()).collect();
             for words in requests {
                 self.begin_call(server, None, (node, words), HANDOVER_ANSWER_BYTES);
             }

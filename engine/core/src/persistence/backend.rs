@@ -11,7 +11,7 @@ use dovetail_config::{BackendName, Config};
 use dovetail_dataset::rdb;
 use dovetail_seam::disk::{Disk, DiskResult, Open, Sync};
 use dovetail_seam::persistence::{
-    LogFailure, LogStart, NULL, NullPersistence, PersistError, PersistResult, Persistence,
+    AofFailure, AofStart, NULL, NullPersistence, PersistError, PersistResult, Persistence,
     PersistenceEntry, Progress, Save, SharedDisk, StoredFiles,
 };
 use std::path::PathBuf;
@@ -366,7 +366,7 @@ impl PersistenceState {
         );
         let entry = selected(self.backends, config);
         let mut next = (entry.open)(self.disk.clone(), &settings(config, self.pid));
-        next.begin(offset, LogStart::Live, &rdb::empty_snapshot(now))?;
+        next.begin(offset, AofStart::Live, &rdb::empty_snapshot(now))?;
         Ok(next)
     }
 
@@ -408,7 +408,7 @@ impl PersistenceState {
                 self.transition = None;
                 return;
             };
-            progress.failure = Some(LogFailure::Write(error));
+            progress.failure = Some(AofFailure::Write(error));
         }
         if let Some(old) = &mut transition.old {
             let old = old.advance(now);

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use dovetail_base::{DbIndex, Micros};
 use dovetail_dataset::keyspace::cold::ColdSnapshot;
 use dovetail_dataset::keyspace::{DatasetCapture, Entry, Keyspace};
-use dovetail_dataset::rdb::{BlockPlace, ModuleBlock, Usage, Writer};
+use dovetail_dataset::rdb::{BlockPosition, ModuleBlock, Usage, Writer};
 use dovetail_dataset::value::parts::PartStart;
 use dovetail_lua::Functions;
 use dovetail_seam::cold::{ColdError, Scanned, Scanner};
@@ -325,7 +325,7 @@ impl Slices {
         self.is_captured = true;
         let mut encoded = self.encoder.0.borrow_mut();
         if let Some(mut writer) = encoded.writer.take() {
-            let Ok(()) = writer.module_blocks(&self.module_blocks, BlockPlace::AfterKeys);
+            let Ok(()) = writer.module_blocks(&self.module_blocks, BlockPosition::AfterKeys);
             encoded.rest = match self.file {
                 Some(_) => writer.into_raw(),
                 None => {

@@ -17,12 +17,12 @@ use dovetail_config::Config;
 use dovetail_dataset::keyspace::cold::{HandleSet, Tiering, pack_cold_key};
 use dovetail_dataset::keyspace::{AfterVisit, Entry, Keyspace};
 use dovetail_dataset::rdb::{
-    BlockPlace, Compression, Format, Sink as _, WriteChecksum, WriteOptions, Writer,
+    BlockPosition, Compression, Format, Sink as _, WriteChecksum, WriteOptions, Writer,
 };
 use dovetail_dataset::value::module::ModuleTypes;
 use dovetail_seam::cold::{ColdError, ColdResult, ColdStore};
 use dovetail_seam::disk::{Disk, DiskResult, FileId, Open};
-use dovetail_seam::persistence::{self, LogEnd, Save, SaveKind, StoredFile, unfinished_stem};
+use dovetail_seam::persistence::{self, AofEnd, Save, SaveKind, StoredFile, unfinished_stem};
 use dovetail_seam::save_file::SaveFile;
 use std::path::{Path, PathBuf};
 
@@ -49,7 +49,7 @@ pub(crate) struct Resumable {
     /// The offset in the file at which its snapshot begins.
     pub(super) snapshot_at: u64,
     /// The end of the AOF, if there is one.
-    pub(super) log_end: LogEnd,
+    pub(super) log_end: AofEnd,
     /// The handles of all values in the store.
     pub(super) handles: HandleSet,
 }
@@ -123,7 +123,7 @@ impl PersistenceState {
             Err(error) if error.cause.errno == NO_SUCH_FILE => return Ok(None),
             read => read.map_err(|error| error.to_string())?,
         };
-        let Some([MAGIC, program, files, _, log_len, seal, is_sealed, _]) = numbers_of(&head)
+        let Some([MAGIC, program, files, _, log_len, checksum, is_covered, _]) = numbers_of(&head)
         else {
             return Err("its head is damaged, or has another format".to_owned());
         };
@@ -137,10 +137,10 @@ impl PersistenceState {
         let found = Resumable {
             file: snapshot_file(path, len),
             snapshot_at: head.len() as u64,
-            log_end: LogEnd {
+            log_end: AofEnd {
                 len: log_len,
-                seal,
-                is_sealed: is_sealed != 0,
+                checksum,
+                ends_with_checksum: is_covered != 0,
             },
             handles: HandleSet(head[HEAD_NUMBERS * 8..].to_vec()),
         };
@@ -182,7 +182,7 @@ impl PersistenceState {
     ) -> Result<(), String> {
         let (files, stored_bytes) = self.fingerprint_of_stored(context.config)?;
         let end = match self.store.log_end() {
-            _ if !self.keeps_log() => LogEnd::default(),
+            _ if !self.keeps_log() => AofEnd::default(),
             Some(end) if stored_bytes == self.progress.size => end,
             Some(_) => return Err("another program has changed the append-only file".to_owned()),
             None => return Err("the end of the append-only file is not known".to_owned()),
@@ -197,8 +197,8 @@ impl PersistenceState {
             files,
             nonce,
             end.len,
-            end.seal,
-            end.is_sealed.into(),
+            end.checksum,
+            end.ends_with_checksum.into(),
             handles.0.len() as u64,
         ];
         let head = [numbers.map(u64::to_le_bytes).as_flattened(), &handles.0].concat();
@@ -263,7 +263,7 @@ fn write_contents(
     for index in (0..).map(DbIndex).take(context.keyspace.count()) {
         write_database(&mut writer, context.keyspace, index)?;
     }
-    writer.module_blocks(&options.module_blocks, BlockPlace::AfterKeys)?;
+    writer.module_blocks(&options.module_blocks, BlockPosition::AfterKeys)?;
     writer.finish().map(drop)
 }
 

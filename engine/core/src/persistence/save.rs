@@ -360,7 +360,7 @@ impl PersistenceState {
             return;
         }
         let magic = format.magic();
-        let word = configured.word();
+        let word = configured.keyword();
         let line = format!(
             "The snapshot is written as {magic}, because the format {word} (rdb-format) cannot store the \
              expiry times of all hash fields and set members. To make a file without them for an older server, \

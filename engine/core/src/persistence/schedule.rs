@@ -4,7 +4,7 @@ use super::state::PersistenceState;
 use dovetail_base::{Micros, Now};
 use dovetail_config::{Config, SavePoint};
 use dovetail_seam::disk::DiskError;
-use dovetail_seam::persistence::{LogFailure, SaveKind};
+use dovetail_seam::persistence::{AofFailure, SaveKind};
 
 /// Delay after a failed snapshot before the next automatic attempt.
 const RETRY: Micros = Micros::from_secs(5);
@@ -81,7 +81,7 @@ impl PersistenceState {
     /// reach the current file. The usual cause is a full disk.
     pub(super) fn obstacle_to_rewrite(&self) -> Option<&DiskError> {
         match &self.progress.failure {
-            Some(LogFailure::Write(error)) => Some(error),
+            Some(AofFailure::Write(error)) => Some(error),
             _ => None,
         }
     }
@@ -236,7 +236,7 @@ mod tests {
         let mut persistence = persistence(0);
         persistence.progress.needs_base = true;
         persistence.rewrite_scheduled = true;
-        persistence.progress.failure = Some(LogFailure::Write(error()));
+        persistence.progress.failure = Some(AofFailure::Write(error()));
         assert_eq!(persistence.due(after_last_try(3_600_000), 0, &config), None);
         persistence.progress.failure = None;
         let due = persistence.due(after_last_try(3_600_000), 0, &config);
@@ -261,7 +261,7 @@ mod tests {
         for (failures, secs) in [(0, 1), (1, 2), (2, 4), (3, 8), (4, 8), (u32::MAX, 8)] {
             let mut persistence = persistence(failures);
             persistence.progress.needs_base = true;
-            persistence.progress.failure = Some(LogFailure::Sync(error()));
+            persistence.progress.failure = Some(AofFailure::Sync(error()));
             let due = |millis| persistence.due(after_last_try(millis), 0, &config);
             assert_eq!(due(secs * 1000 - 1), None, "{failures}");
             let purpose = due(secs * 1000).map(|due| due.purpose);

@@ -21,7 +21,7 @@ use dovetail_seam::disk::DiskError;
 use dovetail_seam::host::ChildProgress;
 use dovetail_seam::log_event::{self, LogEvent};
 use dovetail_seam::persistence::{
-    FileRole, Format, Fsync, LogFailure, LogStart, PersistResult, Persistence, PersistenceEntry,
+    AofFailure, AofStart, FileRole, Format, Fsync, PersistResult, Persistence, PersistenceEntry,
     Progress, Save, SaveKind, Settings, SharedDisk, StoredFile, StoredFiles, unfinished_stem,
 };
 use std::path::PathBuf;
@@ -425,7 +425,7 @@ impl PersistenceState {
         &mut self,
         now: Now,
         offset: u64,
-        begin: LogStart,
+        begin: AofStart,
         changes: u64,
     ) -> PersistResult<()> {
         debug_assert!(
@@ -484,14 +484,14 @@ impl PersistenceState {
     }
 
     #[cold]
-    fn describe_trouble(&self, before: Option<&LogFailure>) -> Option<(LogEvent, String)> {
+    fn describe_trouble(&self, before: Option<&AofFailure>) -> Option<(LogEvent, String)> {
         match &self.progress.failure {
             now if now.as_ref() == before => None,
-            Some(LogFailure::Write(error)) => {
+            Some(AofFailure::Write(error)) => {
                 let line = format!("Error writing to the AOF file: {error}");
                 Some((log_event::AOF_WRITE_FAILED, line))
             }
-            Some(LogFailure::Sync(error)) => {
+            Some(AofFailure::Sync(error)) => {
                 let line = format!(
                     "Error syncing the AOF file: {error}. Its data may not survive a power failure, so the \
                      AOF is rewritten to a new file"
@@ -565,8 +565,8 @@ impl PersistenceState {
             format!("MISCONF Errors writing to the AOF file: {reason} ({op} of {path}{more})")
         };
         match &self.progress.failure {
-            Some(LogFailure::Write(error)) => text(error, ""),
-            Some(LogFailure::Sync(error)) => text(error, "; the AOF is being rewritten"),
+            Some(AofFailure::Write(error)) => text(error, ""),
+            Some(AofFailure::Sync(error)) => text(error, "; the AOF is being rewritten"),
             None => format!(
                 "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to \
                  disk. Commands that may modify the data set are disabled, because this instance is configured \

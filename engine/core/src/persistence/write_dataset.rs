@@ -13,7 +13,7 @@ use dovetail_config::REDIS_VERSION;
 use dovetail_dataset::keyspace::cold::ColdSnapshot;
 use dovetail_dataset::keyspace::{AfterVisit, Entry, Keyspace};
 use dovetail_dataset::rdb::{
-    BlockPlace, Format as RdbFormat, ModuleBlock, Sink, WriteOptions, Writer,
+    BlockPosition, Format as RdbFormat, ModuleBlock, Sink, WriteOptions, Writer,
 };
 use dovetail_lua::Functions;
 use dovetail_seam::cold::{ColdError, Scanned, Scanner};
@@ -347,7 +347,7 @@ pub(super) fn write_head<S: Sink>(
     for (name, value) in fields.into_iter().chain(position).chain(ancestors) {
         writer.aux(name.as_bytes(), value.as_bytes())?;
     }
-    writer.module_blocks(&options.module_blocks, BlockPlace::BeforeKeys)?;
+    writer.module_blocks(&options.module_blocks, BlockPosition::BeforeKeys)?;
     if options.parts.functions {
         for library in functions.libraries() {
             writer.function(&library.source)?;
@@ -389,7 +389,7 @@ fn write_snapshot<S: Sink<Error: ColdFailure>>(
         dataset.counter.keys, keys,
         "the number of keys in the snapshot"
     );
-    writer.module_blocks(&options.module_blocks, BlockPlace::AfterKeys)?;
+    writer.module_blocks(&options.module_blocks, BlockPosition::AfterKeys)?;
     writer.finish().map(drop)
 }
 
@@ -399,7 +399,7 @@ fn module_preamble(options: &SnapshotOptions) -> Vec<u8> {
     let mut writer = Writer::new(Vec::new(), options.encoding);
     let Ok(()) = writer.begin();
     let Ok(()) = writer.aux(b"aof-base", b"1");
-    for place in [BlockPlace::BeforeKeys, BlockPlace::AfterKeys] {
+    for place in [BlockPosition::BeforeKeys, BlockPosition::AfterKeys] {
         let Ok(()) = writer.module_blocks(&options.module_blocks, place);
     }
     let Ok((bytes, _)) = writer.finish();

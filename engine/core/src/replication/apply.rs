@@ -19,7 +19,7 @@ use crate::memory::reason_to_stop_replica;
 use crate::server_state::{ServerState, Shutdown};
 use crate::stats::error_text;
 use crate::tiering::{ReadAhead, is_store_refusing};
-use dovetail_aof::{LogItem, Reader};
+use dovetail_aof::{AofItem, Reader};
 use dovetail_base::Micros;
 use dovetail_base::ids::PRIMARY;
 use dovetail_base::number::parse_u64;
@@ -241,7 +241,7 @@ fn apply_commands(
         let Some(item) = item else {
             return Ok(());
         };
-        let LogItem::Command { args, start, .. } = item else {
+        let AofItem::Command { args, start, .. } = item else {
             continue;
         };
         let arg = args.get(0);

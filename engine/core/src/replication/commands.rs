@@ -17,7 +17,7 @@ use dovetail_command::rows::{ADMIN, CLIENTS_ONLY};
 use dovetail_command::spec::{Categories, Traits};
 use dovetail_command::{CmdError, Flags, Group, Outcome, refuse};
 use dovetail_config::Text;
-use dovetail_resp::{Args, words};
+use dovetail_resp::{Args, split_args};
 use dovetail_seam::log_event::{self, LogLevel};
 
 /// The row of a command of this family. Its cost is O(1) unless `Spec::cost` sets another.
@@ -238,7 +238,7 @@ fn replconf(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 /// Parses the value of REPLCONF `rdb-filter-only`, which limits the contents of the snapshot. Only `functions` is
 /// valid.
 fn snapshot_parts(names: &[u8]) -> Result<SnapshotParts, CmdError> {
-    let names = words::split(names).map_err(|_| "ERR Missing rdb-filter-only values")?;
+    let names = split_args::split(names).map_err(|_| "ERR Missing rdb-filter-only values")?;
     if let Some(name) = names.iter().find(|name| !is(name, "functions")) {
         let text = "ERR Unsupported rdb-filter-only option: ";
         return Err(CmdError::quoting(text, name, ""));

@@ -22,7 +22,7 @@ pub(super) fn warn_of_missing_modules(server: &mut ServerState) {
         let blocks = server.keyspace.module_blocks();
         types.extend(blocks.iter().map(|it| it.data.id()).map(|id| StoredType {
             name: id.name(),
-            carried_version: (!server.modules.reads_block(id)).then(|| id.version()),
+            opaque_version: (!server.modules.reads_block(id)).then(|| id.version()),
         }));
     }
     let modules = server.commands.modules();
@@ -44,7 +44,7 @@ fn warning(replica: &mut Replica, modules: &[&Module], types: &[StoredType]) -> 
     for stored in types {
         let name = stored.name;
         // A value is *opaque* if this server lacks its module. No command changes it, so a Dovetail replica can keep it.
-        let is_harmless = is_dovetail && stored.carried_version.is_some();
+        let is_harmless = is_dovetail && stored.opaque_version.is_some();
         if is_harmless || replica.checked_types.contains(&name) {
             continue;
         }

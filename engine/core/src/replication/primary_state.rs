@@ -406,7 +406,7 @@ impl Primary {
     /// A stream that begins at `offset` with the changes that have arrived while the snapshot was being loaded.
     fn take_early_changes(&mut self, offset: u64) -> Box<Stream> {
         // Accept values of any length: the primary has applied its own limit.
-        let mut stream = Stream::new(Reader::for_stream(offset).with_word_limit(u64::MAX));
+        let mut stream = Stream::new(Reader::for_stream(offset).with_arg_limit(u64::MAX));
         stream.take(&std::mem::take(&mut self.unapplied));
         Box::new(stream)
     }

@@ -187,7 +187,7 @@ pub(super) fn prepare_run(
         "a script is in the cache, but no VM has compiled it"
     );
     if let Some(vm) = vm {
-        let mut words = vm.buffers().words.borrow_mut();
+        let mut words = vm.buffers().argv.borrow_mut();
         words.clear();
         for arg in args.iter_from(3) {
             if !words.push(arg) {

@@ -13,7 +13,7 @@ use crate::client::{Partial, SessionFlags};
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::server_state::ServerState;
 use dovetail_base::{ConnId, Micros};
-use dovetail_lua::{KillReason, Resume, ScriptRun, Words};
+use dovetail_lua::{ArgBuffer, KillReason, Resume, ScriptRun};
 use dovetail_resp::{Args, LARGE_ARG_BYTES, Limits, Stop};
 use dovetail_seam::host::DebugOutput;
 use dovetail_seam::log_event;
@@ -90,7 +90,7 @@ pub(super) fn next_debugger_step(
             (false, _) => Resume::Continue,
         });
     }
-    let step = match take_debugger_command(ctx, &mut running.vm.buffers().words.borrow_mut()) {
+    let step = match take_debugger_command(ctx, &mut running.vm.buffers().argv.borrow_mut()) {
         _ if debugging.is_detached || is_gone => Resume::Detach,
         Ok(true) => Resume::Command,
         Err(()) => Resume::Kill(KillReason::BadInput),
@@ -120,7 +120,7 @@ fn has_input_ended(ctx: &mut ServerCtx<'_>) -> bool {
 
 /// Moves the next command that the client has sent for the debugger to `words`. Returns false if there is none,
 /// and an error if the input is no command.
-fn take_debugger_command(ctx: &mut ServerCtx<'_>, words: &mut Words) -> Result<bool, ()> {
+fn take_debugger_command(ctx: &mut ServerCtx<'_>, words: &mut ArgBuffer) -> Result<bool, ()> {
     let Some(conn) = ctx.server.clients.get_mut(ctx.conn) else {
         return Ok(false);
     };
@@ -128,7 +128,7 @@ fn take_debugger_command(ctx: &mut ServerCtx<'_>, words: &mut Words) -> Result<b
         return Ok(false);
     };
     let limits = Limits {
-        word_bytes_max: LARGE_ARG_BYTES as u64 - 1,
+        arg_bytes_max: LARGE_ARG_BYTES as u64 - 1,
         authenticated: true,
     };
     let Partial { bytes, parser, .. } = &mut *partial;
@@ -139,7 +139,7 @@ fn take_debugger_command(ctx: &mut ServerCtx<'_>, words: &mut Words) -> Result<b
     };
     if is_complete {
         let range = parser.finish();
-        let (spans, large) = parser.words();
+        let (spans, large) = parser.argv();
         words.clear();
         for word in Args::new(bytes, &spans[range], large).iter_from(0) {
             if !words.push(word) {

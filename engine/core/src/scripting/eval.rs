@@ -358,7 +358,7 @@ impl Dispatcher<'_> {
                     Resume::Continue
                 }
                 Yield::AclCheck => {
-                    let words = running.vm.buffers().words.borrow();
+                    let words = running.vm.buffers().argv.borrow();
                     let args = words.args();
                     let command = self.ctx.commands.resolve(&args).ok();
                     Resume::Permission(
@@ -376,7 +376,7 @@ impl Dispatcher<'_> {
     /// Runs one command that the script calls. The reply goes back to the script.
     fn run_script_command(&mut self, running: &mut RunningScript) {
         let buffers = running.vm.buffers();
-        let words = buffers.words.take();
+        let words = buffers.argv.take();
         let mut buf = buffers.reply.take();
         buf.clear(REPLY_KEPT_BYTES);
         buf.limit(self.ctx.reply.buf.most().max(REPLY_KEPT_BYTES));
@@ -417,7 +417,7 @@ impl Dispatcher<'_> {
         ctx.server.stats.hot_keys.resume(counting);
         ctx.propagation.targets = ChangeTargets::ALL;
         buffers.reply.replace(buf);
-        buffers.words.replace(words);
+        buffers.argv.replace(words);
         running.has_written |= called.is_ok_and(|flags| flags.intersects(Flags::WRITE));
     }
 
@@ -468,7 +468,7 @@ impl Dispatcher<'_> {
             Callee::Function(function) => {
                 let busy = BusyFunction {
                     name: function.name.clone(),
-                    words: args.iter_from(0).map(Bytes::copy_from_slice).collect(),
+                    argv: args.iter_from(0).map(Bytes::copy_from_slice).collect(),
                     since: self.ctx.now,
                 };
                 (Some(busy), "FUNCTION KILL")

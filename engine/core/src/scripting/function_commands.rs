@@ -253,10 +253,10 @@ fn stats(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     reply.bulk(b"running_script");
     match busy.and_then(|busy| busy.function.as_ref()) {
         None => reply.null(),
-        Some(BusyFunction { name, words, since }) => {
+        Some(BusyFunction { name, argv, since }) => {
             reply.map(3);
             reply.field("name").bulk(name);
-            reply.field("command").bulks(words);
+            reply.field("command").bulks(argv);
             let duration = ctx.now.monotonic.minus(since.monotonic);
             reply.field("duration_ms").unsigned(duration.as_millis());
         }

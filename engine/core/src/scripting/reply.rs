@@ -30,7 +30,7 @@ pub(super) fn pass_on_result(
         }
         ScriptOutcome::Failed { counted } => {
             let mut line = buffers.text.borrow().clone();
-            if let Some((name, at)) = buffers.place.borrow_mut().take() {
+            if let Some((name, at)) = buffers.location.borrow_mut().take() {
                 let script = ctx.server.scripts.name_of(callee);
                 line.extend_from_slice(format!(" script: {script}, on {name}:{at}.").as_bytes());
             }

@@ -4,9 +4,7 @@ use super::migrate::ResolvingHost;
 use super::{EngineOptions, Rig, parts_with};
 use crate::embed::NullHost;
 use dovetail_base::{Micros, Now};
-use dovetail_cluster::{
-    ClusterBus, ClusterHost, ClusterRecord, NodeAddress, Parts as BusParts, Settings,
-};
+use dovetail_cluster::{BusOptions, ClusterBus, ClusterHost, ClusterRecord, NodeAddress, Settings};
 use dovetail_commands::FAMILIES;
 use dovetail_seam::host::HostError;
 use dovetail_seam::log_event::LogEvent;
@@ -45,7 +43,7 @@ fn node_of(host: Box<dyn ClusterHost>, record: ClusterRecord, databases: u32) ->
         monotonic: Micros::from_millis(1_000_000),
         unix_us: 1_000_000_000,
     };
-    let bus = BusParts {
+    let bus = BusOptions {
         host,
         record,
         settings: Settings {

@@ -4,7 +4,7 @@ use super::element_expire_times::Pair;
 use super::propagation::recorded;
 use super::{Rig, wire};
 use dovetail_base::DbIndex;
-use dovetail_dataset::value::rebuild::{AddCommand, CommandSink, ExpireTimeCommand, Word};
+use dovetail_dataset::value::rebuild::{AddCommand, Arg, CommandSink, ExpireTimeCommand};
 use dovetail_dataset::value::{Item, commands_of};
 
 /// The reply of XREAD or XREADGROUP with one entry `{a: value}` of the stream `s`.
@@ -240,7 +240,7 @@ impl CommandSink for Lines {
         unreachable!("commands build a stream");
     }
 
-    fn command(&mut self, words: &[Word<'_>]) {
+    fn command(&mut self, words: &[Arg<'_>]) {
         let mut line = Vec::new();
         for word in words {
             word.with_text(b"s", |text| match text {
@@ -255,7 +255,7 @@ impl CommandSink for Lines {
         panic!("streams have no elements");
     }
 
-    fn element(&mut self, _: &[Word<'_>]) {
+    fn element(&mut self, _: &[Arg<'_>]) {
         panic!("streams have no elements");
     }
 

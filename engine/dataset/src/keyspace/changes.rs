@@ -342,8 +342,8 @@ mod tests {
         keyspace
     }
 
-    fn set(keyspace: &mut Keyspace, db: DbIndex, word: &[u8], expire_time: ExpireTime) {
-        let key = keyspace.key(word);
+    fn set(keyspace: &mut Keyspace, db: DbIndex, arg: &[u8], expire_time: ExpireTime) {
+        let key = keyspace.key(arg);
         keyspace
             .db(db)
             .put(&key, TAG_STRING, body_of(b"1"), expire_time);
@@ -378,11 +378,11 @@ mod tests {
     #[test]
     fn keys_of_blocked_clients_stay_until_they_are_taken() {
         let mut keyspace = keyspace();
-        for (ticket, word) in [(1, b"a"), (2, b"b")] {
-            keyspace.db(DB).wait_for(word, ticket, CLIENT, false);
+        for (ticket, arg) in [(1, b"a"), (2, b"b")] {
+            keyspace.db(DB).wait_for(arg, ticket, CLIENT, false);
         }
-        for word in [b"b", b"a", b"b"] {
-            set(&mut keyspace, DB, word, ExpireTime::Clear);
+        for arg in [b"b", b"a", b"b"] {
+            set(&mut keyspace, DB, arg, ExpireTime::Clear);
         }
         assert_eq!(keyspace.take_changes(), []);
         assert!(keyspace.has_changes());

@@ -46,7 +46,7 @@ impl Contents {
         scratch: &mut Store<Value>,
         with: impl FnOnce(Entry<'_>) -> R,
     ) -> R {
-        let Lookup::Vacant(place) = scratch.entry(0, b"") else {
+        let Lookup::Vacant(vacant) = scratch.entry(0, b"") else {
             unreachable!("each record is removed after its use");
         };
         let mut small = None;
@@ -58,7 +58,7 @@ impl Contents {
                 OwnedBody::Object(_) => unreachable!("an object is moved into the record"),
             },
         };
-        let entry = place.insert(self.tag, body, None);
+        let entry = vacant.insert(self.tag, body, None);
         let result = with(entry.as_ref());
         let body = entry.remove().map(OwnedBody::Object).or(small);
         self.body = body.expect("the record gives its object back");
@@ -68,7 +68,7 @@ impl Contents {
 
 impl Db {
     /// Removes a key, signals the clients that watch it, and returns its value and expire time. The change is counted
-    /// later, when [`Self::place`] stores them under the new key.
+    /// later, when [`Self::put_contents`] stores them under the new key.
     pub fn take(&mut self, key: &Key<'_>) -> Option<Contents> {
         let entry = self.edit(key)?;
         let tag = entry.tag();
@@ -102,7 +102,7 @@ impl Db {
     }
 
     /// Stores a value and an expire time at a key, replacing what was there.
-    pub fn place(&mut self, key: &Key<'_>, contents: Contents) -> Stored {
+    pub fn put_contents(&mut self, key: &Key<'_>, contents: Contents) -> Stored {
         debug_assert!(
             contents.expire_time.is_none_or(|at| at > self.now_ms()),
             "an expired key was copied or moved"

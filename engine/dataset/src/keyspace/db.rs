@@ -373,9 +373,9 @@ impl Db {
                 Lookup::Occupied(entry)
             }
             // Creating a key counts as its first use.
-            Lookup::Vacant(place) => {
+            Lookup::Vacant(vacant) => {
                 debug_assert_eq!(key.hash, self.hasher.hash(key.bytes), "{LOST}");
-                Lookup::Vacant(place.with_access(access.initial_bits()))
+                Lookup::Vacant(vacant.with_access(access.initial_bits()))
             }
         }
     }
@@ -383,10 +383,10 @@ impl Db {
     /// If `key` does not exist, calls `create` to insert it. Returns false if the key exists already. The caller
     /// reports a change with [`Self::changed`].
     pub fn create(&mut self, key: &Key<'_>, create: impl FnOnce(VacantEntry<'_, Value>)) -> bool {
-        let Lookup::Vacant(place) = self.entry(key) else {
+        let Lookup::Vacant(vacant) = self.entry(key) else {
             return false;
         };
-        create(place);
+        create(vacant);
         true
     }
 
@@ -450,14 +450,14 @@ impl Db {
                     self.observers.expired_found(key.bytes);
                 }
             }
-            Lookup::Vacant(place) => {
+            Lookup::Vacant(vacant) => {
                 debug_assert_eq!(key.hash, self.hasher.hash(key.bytes), "{LOST}");
                 let at = match expire_time {
                     ExpireTime::At(at) => Some(at),
                     ExpireTime::Clear | ExpireTime::Keep => None,
                 };
                 let access_bits = self.common.access.initial_bits();
-                place.with_access(access_bits).insert(tag, body, at);
+                vacant.with_access(access_bits).insert(tag, body, at);
                 stored = Stored::Created;
             }
         }

@@ -208,8 +208,8 @@ mod tests {
         const EXPIRED_AT: u64 = 1_000_000;
         let mut keyspace = Keyspace::new(1, 1, Rc::new(HeapPages));
         for number in 0..100_u64 {
-            let word = number.to_string();
-            let key = keyspace.key(word.as_bytes());
+            let arg = number.to_string();
+            let key = keyspace.key(arg.as_bytes());
             let at = ExpireTime::At(EXPIRED_AT + number);
             keyspace.db(DB).put(&key, TAG_STRING, body_of(b"1"), at);
         }

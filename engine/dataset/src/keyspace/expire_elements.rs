@@ -49,7 +49,7 @@ enum Wanted<'w, 'a> {
     /// Up to this many expired elements, the earliest expire time first.
     Earliest(usize),
     /// The expired elements that these arguments of a request name.
-    Words(&'w mut dyn Iterator<Item = &'a [u8]>),
+    Named(&'w mut dyn Iterator<Item = &'a [u8]>),
 }
 
 /// The earliest expire time of a member, if the value is a set.
@@ -141,17 +141,17 @@ impl Keyspace {
         }
     }
 
-    /// Before a command runs, removes the expired elements of `key` that could affect it. `words` is the request.
+    /// Before a command runs, removes the expired elements of `key` that could affect it. `argv` is the request.
     ///
     /// If very many have expired, or the server keeps expired keys (as a replica does), it removes less. With
     /// `ElementUse::Any` it removes nothing; see [`Self::hides_elements`]. With `ElementUse::Named` it removes only
-    /// the elements in `words`, or all elements if all have expired, so that the command finds no key.
+    /// the elements in `argv`, or all elements if all have expired, so that the command finds no key.
     pub fn expire_elements_before(
         &mut self,
         index: DbIndex,
         key: &Key<'_>,
         used: ElementUse,
-        words: &mut dyn Iterator<Item = &[u8]>,
+        argv: &mut dyn Iterator<Item = &[u8]>,
     ) {
         let store = self.dbs[index.index()].store();
         let Some(found) = store.find(key.hash, key.bytes) else {
@@ -164,7 +164,7 @@ impl Keyspace {
         let is_partial = hidden > REMOVED_BEFORE_MAX || self.keeps_expired;
         let wanted = match used {
             ElementUse::Any if is_partial => return,
-            ElementUse::Named if is_partial && !is_hollow(found) => Wanted::Words(words),
+            ElementUse::Named if is_partial && !is_hollow(found) => Wanted::Named(argv),
             _ => Wanted::Earliest(hidden),
         };
         self.remove_elements(index, key.bytes, wanted);
@@ -194,7 +194,7 @@ impl Keyspace {
         let is_emptied = match wanted {
             _ if is_whole => true,
             Wanted::Earliest(most) => !expiring::take_due(&mut entry, most, &mut seen),
-            Wanted::Words(words) => !expiring::take_due_among(&mut entry, words, &mut seen),
+            Wanted::Named(argv) => !expiring::take_due_among(&mut entry, argv, &mut seen),
         };
         self.stats.expired_elements += if is_whole { hidden } else { removed } as u64;
         // Removing the whole key at once is as much work as removing one element.

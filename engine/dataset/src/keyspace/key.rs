@@ -3,7 +3,7 @@
 use ahash::RandomState;
 use dovetail_base::hash_slot::slot_of;
 use dovetail_base::map::hasher;
-use dovetail_memory::{group_in, hash_with_group, place_in_group};
+use dovetail_memory::{group_in, hash_with_group, position_in_group};
 
 /// Computes the hashes of keys. In a cluster, it puts the key's hash slot into bits that lookups do not use.
 #[derive(Clone, Debug)]
@@ -87,7 +87,7 @@ impl<'a> Key<'a> {
     /// The key's position in a scan of its hash slot with [`super::Db::scan_slot`]. Once the scan returns a cursor
     /// above this position, it has visited the key.
     #[must_use]
-    pub fn place_in_slot(&self) -> u64 {
-        place_in_group(self.hash)
+    pub fn position_in_slot(&self) -> u64 {
+        position_in_group(self.hash)
     }
 }

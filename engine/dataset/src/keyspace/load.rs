@@ -165,17 +165,17 @@ impl Keyspace {
             if loaded.tag == TAG_MODULE {
                 let mut modules = common.modules.borrow_mut();
                 let found = modules.note_value(loaded.tag, &loaded.body);
-                let carried = found.filter(|it| it.carried_version.is_some());
+                let carried = found.filter(|it| it.opaque_version.is_some());
                 counts.carried.extend(carried);
             }
             let access_bits = common.access.initial_bits_for(loaded.usage);
             let bytes = loaded.key;
             let tag = loaded.tag;
-            let Lookup::Vacant(place) = db.store.entry(hash, bytes) else {
+            let Lookup::Vacant(vacant) = db.store.entry(hash, bytes) else {
                 return Err(Duplicate { key: bytes.into() });
             };
-            let place = place.with_access(access_bits);
-            note_stored(&mut place.insert(tag, loaded.body, loaded.expire_time));
+            let vacant = vacant.with_access(access_bits);
+            note_stored(&mut vacant.insert(tag, loaded.body, loaded.expire_time));
             has_ttls_inside |= is_expiring_tag(tag);
             counts.loaded += 1;
             if tag == TAG_MODULE {
@@ -337,9 +337,9 @@ mod tests {
             .access
             .initial_bits_for(Some(Usage::Frequency(200)));
         match target.store_mut().entry(key.hash, key.bytes) {
-            Lookup::Vacant(place) => {
-                let place = place.with_access(access);
-                place.insert(TAG_STRING, body_of(b"1"), None);
+            Lookup::Vacant(vacant) => {
+                let vacant = vacant.with_access(access);
+                vacant.insert(TAG_STRING, body_of(b"1"), None);
             }
             Lookup::Occupied(_) => unreachable!("the database is empty"),
         }

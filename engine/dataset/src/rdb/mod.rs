@@ -25,7 +25,7 @@ mod write;
 pub use error::{RdbError, RdbErrorKind, ReadError};
 pub use format::{Format, Omission};
 pub use input::Source;
-pub use module::{BlockPlace, ModuleBlock};
+pub use module::{BlockPosition, ModuleBlock};
 pub use push::PushReader;
 pub use read::{
     Batch, ChecksumStatus, Event, LoadedKey, ReadOptions, Reader, SkippedKeys, Usage,

@@ -17,17 +17,17 @@ pub(super) mod item_kinds {
     pub(in crate::rdb) const TEXT: u64 = 5;
 }
 
-/// The place of a [`ModuleBlock`] in a snapshot.
+/// The position of a [`ModuleBlock`] in a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum BlockPlace {
+pub enum BlockPosition {
     /// The module reads the block before any key is loaded.
     BeforeKeys = 1,
     /// The module reads the block after all keys are loaded.
     AfterKeys = 2,
 }
 
-impl BlockPlace {
-    /// The name of the place in reports.
+impl BlockPosition {
+    /// The name of the position in reports.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -40,8 +40,8 @@ impl BlockPlace {
 /// Data that a module has written into a snapshot beside the keys, such as the definitions of search indexes.
 #[derive(Clone, Debug)]
 pub struct ModuleBlock {
-    /// The place at which the block is saved again.
-    pub place: BlockPlace,
+    /// The position at which the block is saved again.
+    pub position: BlockPosition,
     /// The id of the module's type, and the items.
     pub data: Opaque,
     /// Bytes that the block took in the file from which it was read.
@@ -53,16 +53,16 @@ pub struct ModuleBlock {
 pub(super) fn read_block(input: &mut Input<'_>) -> StepResult<Option<ModuleBlock>> {
     let opcode_at = input.offset() - 1;
     let id = ModuleId(input.length()?);
-    let place = match (input.length()?, input.length()?) {
-        (item_kinds::UNSIGNED, 1) => BlockPlace::BeforeKeys,
-        (item_kinds::UNSIGNED, 2) => BlockPlace::AfterKeys,
+    let position = match (input.length()?, input.length()?) {
+        (item_kinds::UNSIGNED, 1) => BlockPosition::BeforeKeys,
+        (item_kinds::UNSIGNED, 2) => BlockPosition::AfterKeys,
         _ => return Err(RdbErrorKind::ModuleBlock(id.name())),
     };
     let mut items = Vec::new();
     while !read_items(input, &mut items)? {}
     let is_empty = items.iter().all(|item| *item == ModuleItem::Unsigned(0));
     Ok((!is_empty).then(|| ModuleBlock {
-        place,
+        position,
         data: Opaque::new(id, items),
         file_bytes: input.offset() - opcode_at,
     }))

@@ -344,7 +344,7 @@ fn add_to_list(
 
 fn add_ziplist(list: &mut ListLoader, ziplist: &[u8], limits: &Limits) -> StepResult<()> {
     legacy::ziplist(ziplist, &mut |item| {
-        with_text(item, |word| list.add(word, limits.list));
+        with_text(item, |text| list.add(text, limits.list));
     })
 }
 

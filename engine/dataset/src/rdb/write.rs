@@ -15,7 +15,7 @@ pub use packer::FilePacker;
 pub(super) use stream::producers_to_save;
 
 use super::read::Usage;
-use super::{BlockPlace, Format, ModuleBlock, opcodes};
+use super::{BlockPosition, Format, ModuleBlock, opcodes};
 use crate::value::Value;
 use crate::value::expiring::Expired;
 use crate::value::stream::StreamId;
@@ -309,12 +309,16 @@ impl<S: Sink> Writer<S> {
         self.write(|out| out.text(source))
     }
 
-    /// Writes those of `blocks` that belong at `place`.
+    /// Writes those of `blocks` that belong at `position`.
     ///
     /// # Errors
     /// See [`Self::begin`].
-    pub fn module_blocks(&mut self, blocks: &[ModuleBlock], place: BlockPlace) -> WriteResult<S> {
-        let mut here = blocks.iter().filter(|block| block.place == place);
+    pub fn module_blocks(
+        &mut self,
+        blocks: &[ModuleBlock],
+        position: BlockPosition,
+    ) -> WriteResult<S> {
+        let mut here = blocks.iter().filter(|block| block.position == position);
         here.try_for_each(|block| self.write(|out| module::write_block(out, block)))
     }
 

@@ -28,17 +28,17 @@ impl Limits {
         count <= self.entries && longest <= self.value_bytes
     }
 
-    /// Whether the fields and values in `words` may be added to a listpack of `pack_bytes` bytes. The fields that the
+    /// Whether the fields and values in `argv` may be added to a listpack of `pack_bytes` bytes. The fields that the
     /// listpack has already are not counted.
     #[inline]
-    fn allows_words<'w>(
+    fn allows_args<'w>(
         &self,
-        words: impl ExactSizeIterator<Item = &'w [u8]>,
+        argv: impl ExactSizeIterator<Item = &'w [u8]>,
         pack_bytes: usize,
     ) -> bool {
-        let count = words.len() / 2;
-        let (longest, sum) = words.fold((0, 0), |(longest, sum), word| {
-            (word.len().max(longest), sum + word.len())
+        let count = argv.len() / 2;
+        let (longest, sum) = argv.fold((0, 0), |(longest, sum), arg| {
+            (arg.len().max(longest), sum + arg.len())
         });
         self.allows(count, longest) && pack_bytes + sum <= PACK_BYTES_MAX
     }
@@ -167,37 +167,37 @@ fn find(pack: Listpack<'_>, field: &[u8]) -> Option<(usize, usize)> {
     Some((at, pack.next(at)))
 }
 
-/// Creates a hash from `words`: field, value, field, value... Returns the number of fields.
+/// Creates a hash from `argv`: field, value, field, value... Returns the number of fields.
 ///
 /// # Panics
 /// When there are no arguments, or an odd number of them.
 pub fn create<'w>(
-    place: VacantEntry<'_, Value>,
-    words: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
+    vacant: VacantEntry<'_, Value>,
+    argv: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
     limits: &Limits,
 ) -> usize {
-    debug_assert!(words.len() > 0, "no key holds an empty hash");
-    if limits.allows_words(words.clone(), 0) {
+    debug_assert!(argv.len() > 0, "no key holds an empty hash");
+    if limits.allows_args(argv.clone(), 0) {
         let mut pack = EMPTY.to_vec();
-        let added = each_pair(words, |field, value| set_in_pack(&mut pack, field, value));
-        place.insert(TAG_HASH, NewBody::Bytes(&pack), None);
+        let added = each_pair(argv, |field, value| set_in_pack(&mut pack, field, value));
+        vacant.insert(TAG_HASH, NewBody::Bytes(&pack), None);
         added
     } else {
         let mut table = Table::new(Kind::Hash, &limits.hasher);
-        let added = each_pair(words, |field, value| table.insert(field, value));
-        place.insert(TAG_HASH, Value::Hash(table).into_body(), None);
+        let added = each_pair(argv, |field, value| table.insert(field, value));
+        vacant.insert(TAG_HASH, Value::Hash(table).into_body(), None);
         added
     }
 }
 
-/// Calls `set` with each field and value in `words`. Returns how many calls returned true.
+/// Calls `set` with each field and value in `argv`. Returns how many calls returned true.
 fn each_pair<'w>(
-    mut words: impl ExactSizeIterator<Item = &'w [u8]>,
+    mut argv: impl ExactSizeIterator<Item = &'w [u8]>,
     mut set: impl FnMut(&'w [u8], &'w [u8]) -> bool,
 ) -> usize {
-    debug_assert!(words.len().is_multiple_of(2), "the last field has no value");
+    debug_assert!(argv.len().is_multiple_of(2), "the last field has no value");
     let mut count = 0;
-    while let (Some(field), Some(value)) = (words.next(), words.next()) {
+    while let (Some(field), Some(value)) = (argv.next(), argv.next()) {
         count += usize::from(set(field, value));
     }
     count
@@ -216,26 +216,26 @@ fn set_in_pack(buffer: &mut impl dovetail_memory::Splice, field: &[u8], value: &
     true
 }
 
-/// Sets fields of the hash in `entry`. `words` are field, value, field, value... Returns the number of new fields.
+/// Sets fields of the hash in `entry`. `argv` are field, value, field, value... Returns the number of new fields.
 ///
 /// # Panics
 /// When `entry` holds no hash. This also applies to the other functions that change a hash.
 #[inline]
 pub fn set<'w>(
     entry: &mut EntryMut<'_, Value>,
-    words: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
+    argv: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
     limits: &Limits,
 ) -> usize {
     debug_assert!(is_hash(entry), "the caller has checked the type");
     if is_expiring_tag(entry.tag()) {
         return expiring::edit(entry, |hash| {
             let kept = KeptExpireTime::No;
-            each_pair(words, |field, value| hash.set(field, value, kept, limits))
+            each_pair(argv, |field, value| hash.set(field, value, kept, limits))
         });
     }
     if let Body::Bytes(bytes) = entry.body() {
-        if limits.allows_words(words.clone(), bytes.len()) {
-            let added = each_pair(words, |field, value| set_in_pack(entry, field, value));
+        if limits.allows_args(argv.clone(), bytes.len()) {
+            let added = each_pair(argv, |field, value| set_in_pack(entry, field, value));
             if HashRef::of(entry.as_ref()).map_or(0, HashRef::len) > limits.entries {
                 convert_to_large(entry, limits);
             }
@@ -244,7 +244,7 @@ pub fn set<'w>(
         convert_to_large(entry, limits);
     }
     let table = large(entry);
-    each_pair(words, |field, value| table.insert(field, value))
+    each_pair(argv, |field, value| table.insert(field, value))
 }
 
 /// Sets a field of the hash in `entry` and keeps its TTL. Returns whether the field is new.

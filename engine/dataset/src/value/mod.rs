@@ -70,13 +70,13 @@ const _: () = assert!(
     "a tag would be taken for that of a hash or set with deadlines, or not fit into a record"
 );
 
-/// `word` as an element of a listpack: an integer if it is the decimal text of one, else bytes.
+/// `text` as an element of a listpack: an integer if it is the decimal text of one, else bytes.
 #[must_use]
 #[inline]
-pub fn item_of(word: &[u8]) -> Item<'_> {
-    match parse_i64(word) {
+pub fn item_of(text: &[u8]) -> Item<'_> {
+    match parse_i64(text) {
         Some(value) => Item::Int(value),
-        None => Item::Bytes(word),
+        None => Item::Bytes(text),
     }
 }
 

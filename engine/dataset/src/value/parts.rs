@@ -56,7 +56,7 @@ impl PartStart {
     pub(crate) const fn in_stream(self) -> StreamPart {
         match self {
             Self::Element(_) | Self::Module(_) => StreamPart::Entries(StreamId::MIN),
-            Self::Stream(place) => place,
+            Self::Stream(position) => position,
         }
     }
 

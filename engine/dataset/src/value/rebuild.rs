@@ -73,7 +73,7 @@ impl ExpireTimeCommand {
 
 /// One argument of a command that recreates a value.
 #[derive(Clone, Copy, Debug)]
-pub enum Word<'a> {
+pub enum Arg<'a> {
     /// Text, or an integer.
     Item(Item<'a>),
     /// A score.
@@ -82,8 +82,8 @@ pub enum Word<'a> {
     Key,
 }
 
-impl Word<'_> {
-    /// Calls `with` with the text of this argument. `key` is the text for `Word::Key`.
+impl Arg<'_> {
+    /// Calls `with` with the text of this argument. `key` is the text for `Arg::Key`.
     pub fn with_text(self, key: &[u8], with: impl FnOnce(&[u8])) {
         match self {
             Self::Key => with(key),
@@ -99,14 +99,14 @@ pub trait CommandSink {
     fn begin(&mut self, command: AddCommand);
 
     /// Adds the next element. All elements of a command have the same number of arguments.
-    fn element(&mut self, words: &[Word<'_>]);
+    fn element(&mut self, argv: &[Arg<'_>]);
 
     /// Adds a complete command, independent of [`Self::begin`].
-    fn command(&mut self, words: &[Word<'_>]);
+    fn command(&mut self, argv: &[Arg<'_>]);
 
     /// Like [`Self::command`], for a command that only newer servers know and that older servers can safely skip.
-    fn optional(&mut self, words: &[Word<'_>]) {
-        self.command(words);
+    fn optional(&mut self, argv: &[Arg<'_>]) {
+        self.command(argv);
     }
 
     /// Sets the expire time `at`, in unix milliseconds, for an element that was added earlier.
@@ -142,19 +142,19 @@ pub fn commands_of(entry: EntryRef<'_, Value>, out: &mut dyn CommandSink) {
         }
     } else if let Some(text) = StringRef::of(entry) {
         begin(entry, 1, out);
-        out.element(&[Word::Item(Item::Bytes(text.as_bytes()))]);
+        out.element(&[Arg::Item(Item::Bytes(text.as_bytes()))]);
     } else if let Some(list) = ListRef::of(entry) {
         begin(entry, list.len(), out);
-        list.range(0..list.len(), |item| out.element(&[Word::Item(item)]));
+        list.range(0..list.len(), |item| out.element(&[Arg::Item(item)]));
     } else if let Some(zset) = ZsetRef::of(entry) {
         add_ranks(entry, zset, 0..zset.len(), out);
     } else if let Some(hash) = HashRef::of(entry).filter(|hash| !hash.is_empty()) {
         begin(entry, hash.len(), out);
-        hash.for_each(|field, value| out.element(&[Word::Item(field), Word::Item(value)]));
+        hash.for_each(|field, value| out.element(&[Arg::Item(field), Arg::Item(value)]));
     } else if let Some(set) = SetRef::of(entry).filter(|set| !set.is_empty()) {
         begin(entry, set.len(), out);
         set.visit(|member| {
-            out.element(&[Word::Item(member)]);
+            out.element(&[Arg::Item(member)]);
             true
         });
     }
@@ -189,7 +189,7 @@ pub fn commands_from(
             let (nodes, elements) = list.part(from, PART_ELEMENTS);
             begin(entry, elements, out);
             list.visit_nodes(nodes.clone(), &mut |item| {
-                out.element(&[Word::Item(item)]);
+                out.element(&[Arg::Item(item)]);
                 true
             });
             (nodes.end, list.nodes())
@@ -221,7 +221,7 @@ fn add_ranks(
 ) {
     begin(entry, ranks.len(), out);
     zset.range(ranks, Direction::Ascending, |member, score| {
-        out.element(&[Word::Score(score), Word::Item(member)]);
+        out.element(&[Arg::Score(score), Arg::Item(member)]);
     });
 }
 
@@ -240,11 +240,11 @@ fn add_buckets(
         return;
     }
     let kind = kind_of(entry);
-    let words = if kind == Kind::Hash { 2 } else { 1 };
+    let count = if kind == Kind::Hash { 2 } else { 1 };
     begin(entry, elements.len(), out);
     for (element, value, _) in &elements {
-        let both = [element, value].map(|word| Word::Item(Item::Bytes(word)));
-        out.element(&both[..words]);
+        let both = [element, value].map(|arg| Arg::Item(Item::Bytes(arg)));
+        out.element(&both[..count]);
     }
     for (element, _, expire_time) in elements {
         if let Some(at) = expire_time {
@@ -259,9 +259,9 @@ fn module_part(
     from: Position,
     out: &mut dyn CommandSink,
 ) -> Option<Position> {
-    let mut add = |words: &[&[u8]]| {
-        let words = words.iter().map(|word| Word::Item(Item::Bytes(word)));
-        out.command(&words.collect::<Vec<_>>());
+    let mut add = |argv: &[&[u8]]| {
+        let argv = argv.iter().map(|arg| Arg::Item(Item::Bytes(arg)));
+        out.command(&argv.collect::<Vec<_>>());
     };
     match module::with_value(entry, |value| value.commands(entry.key(), from, &mut add)) {
         Rebuilt::Until(next) => return Some(next),

@@ -248,8 +248,8 @@ impl DuplicateFinder {
             let next = pack.next(at);
             let element = &bytes[at..next];
             let hash = hasher.hash_one(element);
-            let [part, place] = [hash >> 32, hash].map(|bits| (bits & 0xffff_ffff) as u32);
-            let mut slot = place as usize & mask;
+            let [part, pos] = [hash >> 32, hash].map(|bits| (bits & 0xffff_ffff) as u32);
+            let mut slot = pos as usize & mask;
             while self.slots[slot].1 != 0 {
                 let (held, position) = self.slots[slot];
                 if held == part && bytes[position as usize..].starts_with(element) {

@@ -57,9 +57,9 @@ mod tests {
         for _ in 0..10_000 {
             let mut passing = SelectionSampler::new(3, taken.len());
             let mut count = 0;
-            for place in &mut taken {
+            for position in &mut taken {
                 let takes = passing.selects(&mut || rng.bits());
-                *place += u32::from(takes);
+                *position += u32::from(takes);
                 count += u32::from(takes);
             }
             assert_eq!(count, 3);

@@ -380,7 +380,7 @@ fn remove_from_pack(buffer: &mut impl Splice, member: Item<'_>) -> bool {
 
 /// Creates a set from `members`. Returns the number of different members.
 pub fn create<'w>(
-    place: VacantEntry<'_, Value>,
+    vacant: VacantEntry<'_, Value>,
     members: impl ExactSizeIterator<Item = &'w [u8]>,
     limits: &Limits,
 ) -> usize {
@@ -389,7 +389,7 @@ pub fn create<'w>(
         set.add_item(Item::Bytes(member));
     }
     let len = set.len();
-    set.store(|tag, body| place.insert(tag, body, None));
+    set.store(|tag, body| vacant.insert(tag, body, None));
     len
 }
 

@@ -172,14 +172,14 @@ impl<'a> Debugger<'a> {
             return self.api.call(lua, args, on_error);
         }
         self.api.remove_memory_limit(lua)?;
-        let answer = match self.api.store_words(lua, args) {
+        let answer = match self.api.store_args(lua, args) {
             Err(error) => {
                 let text = error.downcast_ref().map(ScriptError::to_string);
                 self.push_refusal(text.unwrap_or_default().as_bytes());
                 Err(error)
             }
             Ok(()) => {
-                self.push_words();
+                self.push_args();
                 self.link.buffers.is_refused.set(false);
                 let answer = self.api.ask(lua, on_error);
                 self.push_reply();
@@ -191,10 +191,10 @@ impl<'a> Debugger<'a> {
     }
 
     /// Shows the command that the script calls.
-    fn push_words(&self) {
-        let words = self.link.buffers.words.borrow();
-        let words: Vec<_> = words.args().iter_from(0).collect();
-        self.push([b"<redis> ", &words.join(&b' ')[..]].concat());
+    fn push_args(&self) {
+        let argv = self.link.buffers.argv.borrow();
+        let argv: Vec<_> = argv.args().iter_from(0).collect();
+        self.push([b"<redis> ", &argv.join(&b' ')[..]].concat());
     }
 
     /// Shows the client the reply to the command that the script has called.
@@ -275,13 +275,13 @@ impl<'a> Debugger<'a> {
         }
     }
 
-    /// Runs the command of the client that is in the shared buffer `words`.
+    /// Runs the command of the client that is in the shared buffer `argv`.
     fn run_command(&self, lua: &Lua) -> mlua::Result<Next> {
-        let words: Vec<Vec<u8>> = {
-            let words = self.link.buffers.words.borrow();
-            words.args().iter_from(0).map(<[u8]>::to_vec).collect()
+        let argv: Vec<Vec<u8>> = {
+            let argv = self.link.buffers.argv.borrow();
+            argv.args().iter_from(0).map(<[u8]>::to_vec).collect()
         };
-        let Some((name, args)) = words.split_first() else {
+        let Some((name, args)) = argv.split_first() else {
             return Ok(Next::Stay);
         };
         let listing = &self.listing;
@@ -291,7 +291,7 @@ impl<'a> Debugger<'a> {
             (b"a" | b"abort", _) => return Err(self.link.kill(lua, KillReason::Aborted)),
             (b"h" | b"help", _) => HELP.lines().map(|line| line.as_bytes().to_vec()).collect(),
             (b"l" | b"list", _) => {
-                let center = args.first().map_or(0, |word| leading_number(word));
+                let center = args.first().map_or(0, |argument| leading_number(argument));
                 let distance = args.get(1).map_or(LISTED_LINES, |it| leading_number(it));
                 listing.borrow().list(center, distance)
             }
@@ -391,11 +391,11 @@ impl<'a> Debugger<'a> {
     }
 
     /// The debugger command `redis`: runs a Redis command for the client.
-    fn call_for_client(&self, lua: &Lua, words: &[Vec<u8>]) -> mlua::Result<Next> {
-        let string = |word: &Vec<u8>| lua.create_string(word).map(Value::String);
-        let words: MultiValue = words.iter().map(string).collect::<mlua::Result<_>>()?;
+    fn call_for_client(&self, lua: &Lua, argv: &[Vec<u8>]) -> mlua::Result<Next> {
+        let string = |arg: &Vec<u8>| lua.create_string(arg).map(Value::String);
+        let argv: MultiValue = argv.iter().map(string).collect::<mlua::Result<_>>()?;
         self.is_stepping.set(true);
-        let answer = self.call(lua, &words, OnError::Return);
+        let answer = self.call(lua, &argv, OnError::Return);
         self.is_stepping.set(false);
         lua.set_memory_limit(0)?;
         answer.map(|_| Next::Stay)

@@ -44,7 +44,7 @@ fn call(functions: &mut Functions, name: &str) -> String {
     functions.revive().unwrap();
     let id = functions.find(name.as_bytes()).unwrap().id;
     let vm = functions.vm.as_mut().unwrap();
-    vm.buffers().words.borrow_mut().clear();
+    vm.buffers().argv.borrow_mut().clear();
     let with = Resume::Run {
         id,
         keys: 0,

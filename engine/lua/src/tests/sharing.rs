@@ -14,7 +14,7 @@ fn run(vm: &mut LuaVm, with: Resume) -> String {
             Yield::Call => {
                 let mut reply = vm.buffers().reply.borrow_mut();
                 reply.clear(0);
-                let is_list = vm.buffers().words.borrow().args().get(0) == b"LRANGE";
+                let is_list = vm.buffers().argv.borrow().args().get(0) == b"LRANGE";
                 let text = if is_list {
                     format!("*200\r\n{}", "$1\r\nx\r\n".repeat(200))
                 } else {
@@ -42,7 +42,7 @@ fn run_script(scripts: &mut Scripts, source: &str) -> String {
 }
 
 fn run_callee(vm: &mut LuaVm, id: usize, may_keep_arguments: bool) -> String {
-    vm.buffers().words.borrow_mut().clear();
+    vm.buffers().argv.borrow_mut().clear();
     let with = Resume::Run {
         id,
         keys: 0,

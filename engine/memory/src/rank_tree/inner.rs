@@ -33,7 +33,7 @@ pub(super) struct InnerNode {
     /// The height above the leaves: 0 if the children are leaves.
     pub(super) level: u16,
     /// The last known position of this node in its parent. Only a hint: it may be outdated.
-    pub(super) place: u8,
+    pub(super) position_hint: u8,
     children: Vec<u32>,
     counts: Vec<u64>,
     scores: Vec<f64>,
@@ -52,7 +52,7 @@ impl Clone for InnerNode {
         Self {
             parent: self.parent,
             level: self.level,
-            place: self.place,
+            position_hint: self.position_hint,
             children: copy(&self.children),
             counts: copy(&self.counts),
             scores: copy(&self.scores),
@@ -66,7 +66,7 @@ impl InnerNode {
         Self {
             parent,
             level,
-            place: 0,
+            position_hint: 0,
             children: Vec::new(),
             counts: Vec::new(),
             scores: Vec::new(),
@@ -216,7 +216,7 @@ impl InnerNode {
         let right = Self {
             parent: self.parent,
             level: self.level,
-            place: self.place,
+            position_hint: self.position_hint,
             children: self.children.split_off(at),
             counts: self.counts.split_off(at),
             scores: self.scores.split_off(at),

@@ -37,7 +37,7 @@ pub(super) struct Leaf {
     block: Box<[u8]>,
     len: u8,
     /// The last known position of this leaf in its parent. Only a hint: it may be outdated.
-    pub(super) place: u8,
+    pub(super) position_hint: u8,
     /// Bytes of the block that are in use.
     used: u16,
     pub(super) parent: u32,
@@ -65,7 +65,7 @@ impl Leaf {
         Self {
             block: Box::default(),
             len: 0,
-            place: 0,
+            position_hint: 0,
             used: 0,
             parent,
             prev: NONE,

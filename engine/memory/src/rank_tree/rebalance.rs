@@ -68,7 +68,7 @@ impl Tree {
         let parent = leaf.parent;
         let inner = self.inners.get(parent);
         let at = inner
-            .position(id, leaf.place)
+            .position(id, leaf.position_hint)
             .min(inner.len().checked_sub(2)?);
         let ids = [inner.children()[at], inner.children()[at + 1]];
         debug_assert_eq!(

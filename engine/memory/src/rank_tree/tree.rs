@@ -161,15 +161,15 @@ impl Tree {
         let mut before = 0;
         let Leaf {
             mut parent,
-            mut place,
+            mut position_hint,
             ..
         } = *self.leaf(leaf);
         while parent != NONE {
             let inner = self.inners.get(parent);
-            before += inner.before(inner.position(id, place));
+            before += inner.before(inner.position(id, position_hint));
             id = parent;
             parent = inner.parent;
-            place = inner.place;
+            position_hint = inner.position_hint;
         }
         usize::try_from(before).expect("the number of members fits")
     }
@@ -197,7 +197,7 @@ impl Tree {
     fn count_leaf(&mut self, id: u32, change: isize) -> u32 {
         let leaf = self.leaves.get_mut(id);
         let inner = self.inners.get_mut(leaf.parent);
-        leaf.place = inner.count(id, leaf.place, change);
+        leaf.position_hint = inner.count(id, leaf.position_hint, change);
         leaf.parent
     }
 
@@ -206,10 +206,10 @@ impl Tree {
     fn count_inner(&mut self, id: u32, change: isize) -> u32 {
         let node = self.inners.get(id);
         let parent = node.parent;
-        let place = node.place;
+        let position_hint = node.position_hint;
         if parent != NONE {
-            let place = self.inners.get_mut(parent).count(id, place, change);
-            self.inners.get_mut(id).place = place;
+            let position_hint = self.inners.get_mut(parent).count(id, position_hint, change);
+            self.inners.get_mut(id).position_hint = position_hint;
         }
         parent
     }
@@ -330,7 +330,7 @@ impl Tree {
     fn enter(&mut self, old: u32, sides: [u32; 2], separator: Separator, edge: Edge) {
         let counts = sides.map(|side| self.leaf(side).len() as u64);
         let mut node = self.leaf(old).parent;
-        self.place(node, old, (sides, counts), separator);
+        self.insert_child(node, old, (sides, counts), separator);
         while self.inners.get(node).len() > INNER_MAX {
             let at = match edge {
                 Edge::First => 1,
@@ -348,12 +348,18 @@ impl Tree {
             let right = self.inners.add(right);
             self.adopt(right);
             let left = self.inners.get(node).total();
-            self.place(parent, node, ([node, right], [left, total]), separator);
+            self.insert_child(parent, node, ([node, right], [left, total]), separator);
             node = parent;
         }
     }
 
-    fn place(&mut self, node: u32, old: u32, new: ([u32; 2], [u64; 2]), separator: Separator) {
+    fn insert_child(
+        &mut self,
+        node: u32,
+        old: u32,
+        new: ([u32; 2], [u64; 2]),
+        separator: Separator,
+    ) {
         let ([left, right], [left_count, right_count]) = new;
         self.edit(node, |inner| {
             let at = inner.position(old, 0);

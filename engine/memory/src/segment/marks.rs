@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::ptr::NonNull;
 
-use super::{Place, SLOTS};
+use super::{SLOTS, SlotPos};
 
 /// The eviction marks of one segment, one for each slot. Zeroed memory is a valid value.
 #[repr(transparent)]
@@ -25,11 +25,11 @@ impl MarksRef {
         self.0
     }
 
-    /// The mark at `place`. The caller must not keep it longer than the segment lives.
+    /// The mark at `pos`. The caller must not keep it longer than the segment lives.
     #[inline]
-    pub(crate) fn get<'a>(self, place: Place) -> &'a Cell<u16> {
+    pub(crate) fn get<'a>(self, pos: SlotPos) -> &'a Cell<u16> {
         // SAFETY: the caller of `new` has promised that the marks outlive all uses.
         let marks = unsafe { self.0.as_ref() };
-        &marks.0[place.position()]
+        &marks.0[pos.position()]
     }
 }

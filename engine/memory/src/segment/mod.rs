@@ -37,12 +37,12 @@ const DEPTH_MASK: u64 = 0x1f;
 
 /// The position of an item in a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct SlotPos {
     pub(crate) bucket: usize,
     pub(crate) slot: usize,
 }
 
-impl Place {
+impl SlotPos {
     #[inline]
     pub(crate) fn position(self) -> usize {
         self.bucket * BUCKET_SLOTS + self.slot
@@ -99,22 +99,22 @@ impl Segment {
     }
 
     #[inline]
-    pub(crate) fn slot(&self, place: Place) -> Slot {
-        self.buckets[place.bucket].slot(place.slot)
+    pub(crate) fn slot(&self, pos: SlotPos) -> Slot {
+        self.buckets[pos.bucket].slot(pos.slot)
     }
 
-    /// The hash prefix of the item at `place`.
+    /// The hash prefix of the item at `pos`.
     #[inline]
-    pub(crate) fn prefix(&self, place: Place) -> u32 {
-        self.slot(place)
-            .prefix(self.buckets[place.bucket].tag(place.slot))
+    pub(crate) fn prefix(&self, pos: SlotPos) -> u32 {
+        self.slot(pos)
+            .prefix(self.buckets[pos.bucket].tag(pos.slot))
     }
 
-    /// The locator of the item at `place`.
+    /// The locator of the item at `pos`.
     #[inline]
-    pub(crate) fn locator(&self, place: Place) -> Locator {
-        self.slot(place)
-            .locator(self.buckets[place.bucket].tag(place.slot))
+    pub(crate) fn locator(&self, pos: SlotPos) -> Locator {
+        self.slot(pos)
+            .locator(self.buckets[pos.bucket].tag(pos.slot))
     }
 
     /// The eviction marks of all slots; `None` if the segment has no marks.
@@ -123,12 +123,12 @@ impl Segment {
         self.marks.get()
     }
 
-    /// Prefetches the bucket of `place`, the next bucket and the access clocks, but not the eviction marks.
-    pub(crate) fn prefetch_around(&self, place: Place) {
-        let bucket: *const Bucket = &raw const self.buckets[place.bucket];
+    /// Prefetches the bucket of `pos`, the next bucket and the access clocks, but not the eviction marks.
+    pub(crate) fn prefetch_around(&self, pos: SlotPos) {
+        let bucket: *const Bucket = &raw const self.buckets[pos.bucket];
         line(bucket.cast());
         line(bucket.wrapping_add(1).cast());
-        line((&raw const self.access_clock[place.position()]).cast());
+        line((&raw const self.access_clock[pos.position()]).cast());
         line(self.end_line());
     }
 
@@ -157,7 +157,7 @@ impl Segment {
     }
 
     /// Copies the mark of the item at `from` in `other` to the item at `to`.
-    fn copy_mark(&self, to: Place, other: &Self, from: Place) {
+    fn copy_mark(&self, to: SlotPos, other: &Self, from: SlotPos) {
         if let Some(own) = self.marks() {
             let mark = other.marks().map_or(0, |marks| marks.get(from).get());
             own.get(to).set(mark);
@@ -165,14 +165,14 @@ impl Segment {
     }
 
     #[inline]
-    pub(crate) fn access_clock(&self, place: Place) -> &Cell<u16> {
-        &self.access_clock[place.position()]
+    pub(crate) fn access_clock(&self, pos: SlotPos) -> &Cell<u16> {
+        &self.access_clock[pos.position()]
     }
 
-    /// Sets the record id of the item at `place`.
+    /// Sets the record id of the item at `pos`.
     #[inline]
-    pub(crate) fn set_id(&self, place: Place, id: EntryId) {
-        let word = &self.buckets[place.bucket].words[place.slot];
+    pub(crate) fn set_id(&self, pos: SlotPos, id: EntryId) {
+        let word = &self.buckets[pos.bucket].words[pos.slot];
         word.set(Slot(word.get()).with_id(id).0);
     }
 
@@ -182,11 +182,11 @@ impl Segment {
         &self,
         probe: Probe,
         mut is_key: impl FnMut(EntryId) -> bool,
-    ) -> Option<Place> {
+    ) -> Option<SlotPos> {
         let home = probe.home();
         let bucket = &self.buckets[home];
         if let Some(slot) = bucket.find(probe, &mut is_key) {
-            return Some(Place { bucket: home, slot });
+            return Some(SlotPos { bucket: home, slot });
         }
         if bucket.has_displaced() {
             self.find_displaced(probe, is_key)
@@ -201,18 +201,18 @@ impl Segment {
         &self,
         probe: Probe,
         mut is_key: impl FnMut(EntryId) -> bool,
-    ) -> Option<Place> {
+    ) -> Option<SlotPos> {
         let home = probe.home();
         if self.buckets[home].next_count() != 0 {
             let bucket = next_home(home);
             if let Some(slot) = self.buckets[bucket].find(probe, &mut is_key) {
-                return Some(Place { bucket, slot });
+                return Some(SlotPos { bucket, slot });
             }
         }
         if self.buckets[home].stash_count() != 0 {
             for bucket in HOME_BUCKETS..BUCKETS {
                 if let Some(slot) = self.buckets[bucket].find(probe, &mut is_key) {
-                    return Some(Place { bucket, slot });
+                    return Some(SlotPos { bucket, slot });
                 }
             }
         }
@@ -244,31 +244,31 @@ impl Segment {
 
     /// Adds a new item. Returns `None` if there is no room in its home bucket, the next one and the stash.
     #[inline]
-    pub(crate) fn insert(&self, probe: Probe, id: EntryId) -> Option<Place> {
+    pub(crate) fn insert(&self, probe: Probe, id: EntryId) -> Option<SlotPos> {
         let home = probe.home();
-        let place = match self.buckets[home].free_slot() {
-            Some(slot) => Place { bucket: home, slot },
+        let pos = match self.buckets[home].free_slot() {
+            Some(slot) => SlotPos { bucket: home, slot },
             None => self.make_room(home)?,
         };
-        self.fill(place, Slot::new(probe, id), probe.tag());
-        self.count_displaced(home, place.bucket, 1);
-        Some(place)
+        self.fill(pos, Slot::new(probe, id), probe.tag());
+        self.count_displaced(home, pos.bucket, 1);
+        Some(pos)
     }
 
     /// Finds a slot for an item whose home bucket is full: in the next bucket, by moving another item to a neighbouring
     /// bucket, or in the stash.
-    fn make_room(&self, home: usize) -> Option<Place> {
+    fn make_room(&self, home: usize) -> Option<SlotPos> {
         debug_assert_eq!(self.buckets[home].free_slot(), None, "the home is full");
         let next = next_home(home);
-        self.free_place(next)
+        self.free_pos(next)
             .or_else(|| self.move_guest_home(home))
             .or_else(|| self.move_item(next, next, next_home(next)))
-            .or_else(|| (HOME_BUCKETS..BUCKETS).find_map(|stash| self.free_place(stash)))
+            .or_else(|| (HOME_BUCKETS..BUCKETS).find_map(|stash| self.free_pos(stash)))
     }
 
     /// Frees a slot in bucket `home` by moving an overflowed item back to the previous bucket, if that has room
     /// again.
-    fn move_guest_home(&self, home: usize) -> Option<Place> {
+    fn move_guest_home(&self, home: usize) -> Option<SlotPos> {
         let previous = if home == 0 {
             HOME_BUCKETS - 1
         } else {
@@ -281,46 +281,46 @@ impl Segment {
     }
 
     /// Frees a slot in bucket `bucket`: moves one of its items whose home bucket is `home` to the bucket `to`.
-    fn move_item(&self, home: usize, bucket: usize, to: usize) -> Option<Place> {
-        let to = self.free_place(to)?;
+    fn move_item(&self, home: usize, bucket: usize, to: usize) -> Option<SlotPos> {
+        let to = self.free_pos(to)?;
         let items = &self.buckets[bucket];
         let slot = (0..BUCKET_SLOTS).find(|&slot| items.slot(slot).home() == home)?;
-        let from = Place { bucket, slot };
+        let from = SlotPos { bucket, slot };
         self.shift(from, to);
         Some(from)
     }
 
     /// The first free slot of `bucket`.
     #[inline]
-    fn free_place(&self, bucket: usize) -> Option<Place> {
+    fn free_pos(&self, bucket: usize) -> Option<SlotPos> {
         let slot = self.buckets[bucket].free_slot()?;
-        Some(Place { bucket, slot })
+        Some(SlotPos { bucket, slot })
     }
 
-    /// Removes the item at `place` and returns its slot.
+    /// Removes the item at `pos` and returns its slot.
     #[inline]
-    pub(crate) fn remove(&self, place: Place) -> Slot {
-        let item = self.slot(place);
+    pub(crate) fn remove(&self, pos: SlotPos) -> Slot {
+        let item = self.slot(pos);
         debug_assert!(!item.is_empty(), "only an item can be removed");
-        self.count_displaced(item.home(), place.bucket, -1);
-        self.clear(place);
+        self.count_displaced(item.home(), pos.bucket, -1);
+        self.clear(pos);
         item
     }
 
     #[inline]
-    fn fill(&self, place: Place, item: Slot, tag: u8) {
-        self.buckets[place.bucket].put(place.slot, item, tag);
-        self.access_clock[place.position()].set(0);
+    fn fill(&self, pos: SlotPos, item: Slot, tag: u8) {
+        self.buckets[pos.bucket].put(pos.slot, item, tag);
+        self.access_clock[pos.position()].set(0);
         if let Some(marks) = self.marks() {
-            marks.get(place).set(0);
+            marks.get(pos).set(0);
         }
         self.head.set(self.head.get() + 1);
     }
 
     #[inline]
-    fn clear(&self, place: Place) {
+    fn clear(&self, pos: SlotPos) {
         debug_assert!(self.count() > 0, "the count includes each used slot");
-        self.buckets[place.bucket].put(place.slot, Slot::EMPTY, 0);
+        self.buckets[pos.bucket].put(pos.slot, Slot::EMPTY, 0);
         self.head.set(self.head.get() - 1);
     }
 
@@ -345,7 +345,7 @@ impl Segment {
     }
 
     /// Moves an item within the segment.
-    fn shift(&self, from: Place, to: Place) {
+    fn shift(&self, from: SlotPos, to: SlotPos) {
         let home = self.slot(from).home();
         self.copy_to(from, self, to);
         self.count_displaced(home, to.bucket, 1);
@@ -354,7 +354,7 @@ impl Segment {
     }
 
     /// Copies the item at `from` into the free slot `to` of `other`. Does not update the overflow counts.
-    fn copy_to(&self, from: Place, other: &Self, to: Place) {
+    fn copy_to(&self, from: SlotPos, other: &Self, to: SlotPos) {
         let tag = self.buckets[from.bucket].tag(from.slot);
         other.fill(to, self.slot(from), tag);
         other.access_clock(to).set(self.access_clock(from).get());
@@ -362,26 +362,26 @@ impl Segment {
     }
 
     /// Calls `visit` with the position of every item.
-    pub(crate) fn each(&self, mut visit: impl FnMut(Place)) {
+    pub(crate) fn each(&self, mut visit: impl FnMut(SlotPos)) {
         for bucket in 0..BUCKETS {
             for slot in 0..BUCKET_SLOTS {
-                let place = Place { bucket, slot };
-                if !self.slot(place).is_empty() {
-                    visit(place);
+                let pos = SlotPos { bucket, slot };
+                if !self.slot(pos).is_empty() {
+                    visit(pos);
                 }
             }
         }
     }
 
     /// Calls `visit` with the position of every item whose home bucket is `home`.
-    pub(crate) fn each_of_home(&self, home: usize, mut visit: impl FnMut(Place)) {
+    pub(crate) fn each_of_home(&self, home: usize, mut visit: impl FnMut(SlotPos)) {
         debug_assert!(home < HOME_BUCKETS, "the stash is home to no key");
         let mut look = |bucket: usize| {
             for slot in 0..BUCKET_SLOTS {
-                let place = Place { bucket, slot };
-                let item = self.slot(place);
+                let pos = SlotPos { bucket, slot };
+                let item = self.slot(pos);
                 if !item.is_empty() && item.home() == home {
-                    visit(place);
+                    visit(pos);
                 }
             }
         };
@@ -408,24 +408,20 @@ impl Segment {
         let mut near = [0; HOME_BUCKETS];
         let mut far = [0; HOME_BUCKETS];
         let mut count = 0;
-        self.each(|place| {
+        self.each(|pos| {
             count += 1;
-            let home = self.slot(place).home();
+            let home = self.slot(pos).home();
             assert!(home < HOME_BUCKETS, "the home is a bucket");
-            let difference = u64::from(self.prefix(place) ^ prefix);
+            let difference = u64::from(self.prefix(pos) ^ prefix);
             assert_eq!(
                 difference >> (PREFIX_BITS - depth),
                 0,
                 "an item belongs to another segment"
             );
-            if place.bucket >= HOME_BUCKETS {
+            if pos.bucket >= HOME_BUCKETS {
                 far[home] += 1;
-            } else if place.bucket != home {
-                assert_eq!(
-                    place.bucket,
-                    next_home(home),
-                    "an item is in a wrong bucket"
-                );
+            } else if pos.bucket != home {
+                assert_eq!(pos.bucket, next_home(home), "an item is in a wrong bucket");
                 near[home] += 1;
             }
         });

@@ -1,6 +1,6 @@
 //! Splitting a segment in two, and merging two into one.
 
-use super::{BUCKET_SLOTS, BUCKETS, Place, Segment, next_home};
+use super::{BUCKET_SLOTS, BUCKETS, Segment, SlotPos, next_home};
 use crate::hash::{HOME_BUCKETS, PREFIX_BITS};
 
 impl Segment {
@@ -43,8 +43,8 @@ impl Segment {
                 buddy.count_displaced(home, bucket, 1);
             }
             buddy.access_clock[first + slot].set(self.access_clock[first + slot].get());
-            let place = Place { bucket, slot };
-            buddy.copy_mark(place, self, place);
+            let pos = SlotPos { bucket, slot };
+            buddy.copy_mark(pos, self, pos);
         }
     }
 
@@ -66,12 +66,12 @@ impl Segment {
     /// room.
     fn fetch(&self, home: usize, bucket: usize, targets: &[usize]) {
         for slot in 0..BUCKET_SLOTS {
-            let from = Place { bucket, slot };
+            let from = SlotPos { bucket, slot };
             let item = self.slot(from);
             if item.is_empty() || item.home() != home {
                 continue;
             }
-            match targets.iter().find_map(|&target| self.free_place(target)) {
+            match targets.iter().find_map(|&target| self.free_pos(target)) {
                 Some(to) => self.shift(from, to),
                 None => return,
             }
@@ -95,9 +95,9 @@ impl Segment {
         if fits {
             self.set_depth(self.depth() - 1);
         } else {
-            self.each(|place| {
-                if self.prefix(place) >> bit & 1 == 1 {
-                    self.remove(place);
+            self.each(|pos| {
+                if self.prefix(pos) >> bit & 1 == 1 {
+                    self.remove(pos);
                 }
             });
         }
@@ -109,9 +109,9 @@ impl Segment {
         fits
     }
 
-    fn adopt(&self, buddy: &Self, from: Place) -> bool {
+    fn adopt(&self, buddy: &Self, from: SlotPos) -> bool {
         let home = buddy.slot(from).home();
-        let Some(to) = self.free_place(home).or_else(|| self.make_room(home)) else {
+        let Some(to) = self.free_pos(home).or_else(|| self.make_room(home)) else {
             return false;
         };
         buddy.copy_to(from, self, to);

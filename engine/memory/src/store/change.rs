@@ -7,7 +7,7 @@ use super::{EntryMut, Store};
 use crate::hash::Probe;
 use crate::inner_expire_times::Earliest;
 use crate::record::{Kind, NewBody, Plan, RecordMut, Stub};
-use crate::segment::{Place, Segment};
+use crate::segment::{Segment, SlotPos};
 use crate::slab::{EntryId, Room};
 use crate::table::{AccessBits, NewKeys};
 
@@ -54,11 +54,11 @@ impl<'a, T> VacantEntry<'a, T> {
         body: NewBody<'_, T>,
         expire_time: Option<u64>,
     ) -> EntryMut<'a, T> {
-        let (segment, place) = self
+        let (segment, pos) = self
             .store
             .insert(self.probe, self.key, tag, body, expire_time);
         // SAFETY: the store just placed the item there.
-        let entry = unsafe { EntryMut::new(self.store, segment, place) };
+        let entry = unsafe { EntryMut::new(self.store, segment, pos) };
         entry.touch(self.access.clock);
         if entry.store.table.has_marks() {
             entry.as_ref().set_mark(self.access.mark);
@@ -89,18 +89,18 @@ impl<'a, T> EntryMut<'a, T> {
     ///
     /// # Safety
     ///
-    /// `segment` is in the store's directory, and there is an item at `place`.
+    /// `segment` is in the store's directory, and there is an item at `pos`.
     #[inline]
     pub(super) unsafe fn new(
         store: &'a mut Store<T>,
         segment: NonNull<Segment>,
-        place: Place,
+        pos: SlotPos,
     ) -> Self {
         // SAFETY: by the caller's promise.
-        let locator = || unsafe { segment.as_ref() }.locator(place);
+        let locator = || unsafe { segment.as_ref() }.locator(pos);
         store.table.note_unchecked(locator);
         // SAFETY: by the caller's promise.
-        let mut entry = unsafe { Self::with_copy(store, segment, place) };
+        let mut entry = unsafe { Self::with_copy(store, segment, pos) };
         if entry.record().has_copy() {
             entry.drop_copy();
         }
@@ -200,14 +200,14 @@ impl<'a, T> EntryMut<'a, T> {
     #[inline]
     fn count_reshaped(&mut self, old: &Plan, new: &Plan) {
         if self.store.table.count_reshaped(old, new) {
-            let locator = self.segment().locator(self.place);
+            let locator = self.segment().locator(self.pos);
             self.store.table.note_newcomer(NewKeys::Movable, locator);
         }
     }
 
     /// Sets or clears the TTL, in unix milliseconds, below 2^63.
     pub fn set_expire_time(&mut self, expire_time: Option<u64>) {
-        let locator = self.segment().locator(self.place);
+        let locator = self.segment().locator(self.pos);
         let old = self.record().plan();
         let old_word = self.record().expire_time_word();
         let Store {
@@ -240,7 +240,7 @@ impl<'a, T> EntryMut<'a, T> {
             Some(at),
             "the entry would be found too late"
         );
-        let locator = self.segment().locator(self.place);
+        let locator = self.segment().locator(self.pos);
         let tag = self.store.inner_expire_times.marked_tag(self.tag());
         self.set_tag(tag);
         let store = &mut *self.store;
@@ -279,8 +279,8 @@ impl<'a, T> EntryMut<'a, T> {
     /// Removes the entry and returns the object it held, if any.
     #[inline]
     pub fn remove(self) -> Option<Box<T>> {
-        // SAFETY: the entry is at this place, and `self` is not used again.
-        unsafe { self.store.remove_at(self.segment, self.place) }
+        // SAFETY: the entry is at this position, and `self` is not used again.
+        unsafe { self.store.remove_at(self.segment, self.pos) }
     }
 
     /// Changes the layout of the record. Key and body stay.
@@ -316,7 +316,7 @@ impl<'a, T> EntryMut<'a, T> {
         debug_assert_ne!(id, self.id, "the record gets another cell");
         // SAFETY: the old record is live, and nothing refers to it after this.
         unsafe { self.store.table.slab.free(self.id) }
-        self.segment().set_id(self.place, id);
+        self.segment().set_id(self.pos, id);
         self.id = id;
         self.at = at;
     }

@@ -47,11 +47,11 @@ impl<T> Store<T> {
     /// Replaces the body of the record that [`Table::find_at`](crate::Table::find_at) finds among the movable ones.
     /// If it has a copy, `stub` must have the handle of that copy. Returns the body if it was an object.
     pub fn make_cold(&mut self, locator: Locator, stub: Stub) -> Option<Box<T>> {
-        let (segment, place) = self.table.place_at(locator, Among::Movable)?;
+        let (segment, pos) = self.table.find_pos(locator, Among::Movable)?;
         self.captures.before_spill(&self.table, locator);
         let segment = NonNull::from(segment);
         // SAFETY: the search just found the item there; a capture only reads records.
-        let mut entry = unsafe { EntryMut::with_copy(self, segment, place) };
+        let mut entry = unsafe { EntryMut::with_copy(self, segment, pos) };
         debug_assert!(
             entry.as_ref().copy().is_none_or(|copy| copy == stub.handle),
             "the handle of the copy would be lost"
@@ -72,11 +72,11 @@ impl<T> Store<T> {
         body: NewBody<'_, T>,
     ) -> bool {
         let probe = Probe::new(hash);
-        let Some((segment, place)) = self.table.search(probe, key) else {
+        let Some((segment, pos)) = self.table.search(probe, key) else {
             return false;
         };
         // SAFETY: the search just found the item there; a capture only reads records.
-        let mut entry = unsafe { EntryMut::with_copy(self, segment, place) };
+        let mut entry = unsafe { EntryMut::with_copy(self, segment, pos) };
         if entry.record().stub().map(|stub| stub.handle) != Some(handle) {
             return false;
         }

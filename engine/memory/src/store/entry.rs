@@ -6,14 +6,14 @@ use std::ptr::NonNull;
 use super::Store;
 use crate::entry_ref::EntryRef;
 use crate::record::{Body, Kind, Record};
-use crate::segment::{Place, Segment};
+use crate::segment::{Segment, SlotPos};
 use crate::slab::EntryId;
 
 /// An entry for reading and writing.
 pub struct EntryMut<'a, T> {
     pub(super) store: &'a mut Store<T>,
     pub(super) segment: NonNull<Segment>,
-    pub(super) place: Place,
+    pub(super) pos: SlotPos,
     pub(super) id: EntryId,
     pub(super) at: NonNull<u8>,
 }
@@ -23,21 +23,21 @@ impl<'a, T> EntryMut<'a, T> {
     ///
     /// # Safety
     ///
-    /// `segment` is in the store's directory, and there is an item at `place`.
+    /// `segment` is in the store's directory, and there is an item at `pos`.
     #[inline]
     pub(super) unsafe fn with_copy(
         store: &'a mut Store<T>,
         segment: NonNull<Segment>,
-        place: Place,
+        pos: SlotPos,
     ) -> Self {
         // SAFETY: the directory points only to live segments.
-        let id = unsafe { segment.as_ref() }.slot(place).id();
+        let id = unsafe { segment.as_ref() }.slot(pos).id();
         // SAFETY: the id in a slot is that of a live record.
         let at = unsafe { store.table.slab.address(id) };
         Self {
             store,
             segment,
-            place,
+            pos,
             id,
             at,
         }
@@ -58,7 +58,7 @@ impl<'a, T> EntryMut<'a, T> {
     /// A read-only handle for this entry.
     #[inline]
     pub fn as_ref(&self) -> EntryRef<'_, T> {
-        self.store.table.entry_ref(self.segment(), self.place)
+        self.store.table.entry_ref(self.segment(), self.pos)
     }
 
     /// The key.
@@ -89,7 +89,7 @@ impl<'a, T> EntryMut<'a, T> {
     /// The access clock: 0 for a new entry, then the value of the last `touch`.
     #[inline]
     pub fn access_clock(&self) -> u16 {
-        self.segment().access_clock(self.place).get()
+        self.segment().access_clock(self.pos).get()
     }
 
     /// Sets the access clock. Writes only if the value differs.

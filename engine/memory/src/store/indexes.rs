@@ -128,11 +128,11 @@ impl<T> Store<T> {
     ) -> DueInside<'_, T> {
         let index = &mut self.inner_expire_times;
         match index.next_due(&mut self.table, now_ms, steps, earliest) {
-            Search::Found((segment, place)) => {
+            Search::Found((segment, pos)) => {
                 // SAFETY: the directory named this segment, and nothing has changed since.
-                self.before_change_at(unsafe { segment.as_ref() }, place);
+                self.before_change_at(unsafe { segment.as_ref() }, pos);
                 // SAFETY: as above; a capture only reads records.
-                DueInside::Found(unsafe { EntryMut::new(self, segment, place) })
+                DueInside::Found(unsafe { EntryMut::new(self, segment, pos) })
             }
             Search::Nothing => DueInside::Nothing,
             Search::OutOfSteps => DueInside::OutOfSteps,

@@ -26,7 +26,7 @@ use crate::inner_expire_times::InnerExpireTimes;
 use crate::pages::PageSource;
 use crate::radix_queue::Locator;
 use crate::record::NewBody;
-use crate::segment::{Place, Segment};
+use crate::segment::{Segment, SlotPos};
 use crate::table::{Among, NewKeys, Position, Table};
 pub use change::{Lookup, VacantEntry};
 pub use entry::EntryMut;
@@ -90,26 +90,26 @@ impl<T> Store<T> {
     #[inline]
     pub fn find_mut(&mut self, hash: u64, key: &[u8]) -> Option<EntryMut<'_, T>> {
         let probe = Probe::new(hash);
-        let (segment, place) = self.table.search(probe, key)?;
+        let (segment, pos) = self.table.search(probe, key)?;
         if self.captures.is_active() {
             self.before_edit(hash, key);
         }
         // SAFETY: the search just found the item there.
-        Some(unsafe { EntryMut::new(self, segment, place) })
+        Some(unsafe { EntryMut::new(self, segment, pos) })
     }
 
     /// Looks up `key`, whose hash is `hash`, to change or to insert it.
     #[inline(always)]
     pub fn entry<'a>(&'a mut self, hash: u64, key: &'a [u8]) -> Lookup<'a, T> {
         let probe = Probe::new(hash);
-        let Some((segment, place)) = self.table.search(probe, key) else {
+        let Some((segment, pos)) = self.table.search(probe, key) else {
             return Lookup::Vacant(VacantEntry::new(self, probe, key));
         };
         if self.captures.is_active() {
             self.before_edit(hash, key);
         }
         // SAFETY: the search just found the item there.
-        Lookup::Occupied(unsafe { EntryMut::new(self, segment, place) })
+        Lookup::Occupied(unsafe { EntryMut::new(self, segment, pos) })
     }
 
     /// Inserts `key`, which must not exist yet, with the low four bits of `tag`.
@@ -159,12 +159,12 @@ impl<T> Store<T> {
         }
     }
 
-    /// Like [`Self::before_edit`], for the record at `place`.
+    /// Like [`Self::before_edit`], for the record at `pos`.
     #[inline]
-    fn before_change_at(&self, segment: &Segment, place: Place) {
+    fn before_change_at(&self, segment: &Segment, pos: SlotPos) {
         if self.captures.is_active() {
-            let probe = Probe::of_locator(segment.locator(place));
-            let entry = self.table.entry_ref(segment, place);
+            let probe = Probe::of_locator(segment.locator(pos));
+            let entry = self.table.entry_ref(segment, pos);
             self.captures.before_edit(&self.table, probe, entry);
         }
     }
@@ -175,26 +175,26 @@ impl<T> Store<T> {
         self.captures.set_hook(hook);
     }
 
-    /// Removes the entry at `place`, and returns its object. If a capture is running, it must already have the
+    /// Removes the entry at `pos`, and returns its object. If a capture is running, it must already have the
     /// entry.
     ///
     /// # Safety
     ///
-    /// `segment` is in the directory, and there is an item at `place`. The segment may be freed by this call.
+    /// `segment` is in the directory, and there is an item at `pos`. The segment may be freed by this call.
     #[inline]
-    unsafe fn remove_at(&mut self, segment: NonNull<Segment>, place: Place) -> Option<Box<T>> {
+    unsafe fn remove_at(&mut self, segment: NonNull<Segment>, pos: SlotPos) -> Option<Box<T>> {
         // SAFETY: by the caller's promise; the reference is not used after the slot is removed.
         let found = unsafe { segment.as_ref() };
         if let Some(groups) = &mut self.groups {
-            groups.remove(&self.table, found, place);
+            groups.remove(&self.table, found, pos);
         }
-        let freed = self.table.free_record(found.slot(place).id());
+        let freed = self.table.free_record(found.slot(pos).id());
         self.expire_times.forget(freed.had_ttl);
         self.inner_expire_times.count(freed.tag, 0);
         let before_merge =
             |table: &Table<T>, merged: &Segment| self.captures.before_merge(table, merged);
         // SAFETY: by the caller's promise; the record was just freed.
-        unsafe { self.table.remove_slot(segment, place, before_merge) }
+        unsafe { self.table.remove_slot(segment, pos, before_merge) }
         self.expire_times.limit_outdated(&mut self.table);
         freed.object
     }
@@ -202,15 +202,15 @@ impl<T> Store<T> {
     /// Removes the entry at a position that was just found, after calling `seen` with it.
     fn show_and_remove(
         &mut self,
-        (segment, place): Position,
+        (segment, pos): Position,
         seen: &mut dyn FnMut(EntryRef<'_, T>),
     ) -> Option<Box<T>> {
         // SAFETY: the directory named this segment, and nothing has changed since.
         let found = unsafe { segment.as_ref() };
-        self.before_change_at(found, place);
-        seen(self.table.entry_ref(found, place));
+        self.before_change_at(found, pos);
+        seen(self.table.entry_ref(found, pos));
         // SAFETY: as above; a capture only reads records.
-        unsafe { self.remove_at(segment, place) }
+        unsafe { self.remove_at(segment, pos) }
     }
 
     /// The locator of the key with this hash.
@@ -226,8 +226,8 @@ impl<T> Store<T> {
         among: Among,
         seen: &mut dyn FnMut(EntryRef<'_, T>),
     ) -> Option<Option<Box<T>>> {
-        let (segment, place) = self.table.place_at(locator, among)?;
-        Some(self.show_and_remove((NonNull::from(segment), place), seen))
+        let (segment, pos) = self.table.find_pos(locator, among)?;
+        Some(self.show_and_remove((NonNull::from(segment), pos), seen))
     }
 
     /// Configures the store for an eviction policy: `wanted` enables the 16-bit mark of each entry, and `new_keys`

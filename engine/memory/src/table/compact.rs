@@ -117,8 +117,8 @@ fn move_records(directory: &Directory, slab: &mut Slab, prefix: u32) -> (u32, us
     };
     let mut moved = 0;
     let mut moved_bytes = 0;
-    segment.each(|place| {
-        let id = segment.slot(place).id();
+    segment.each(|pos| {
+        let id = segment.slot(pos).id();
         if slab.is_leaving(id) {
             // SAFETY: the id in a slot is that of a live record.
             let at = unsafe { slab.address(id) };
@@ -126,7 +126,7 @@ fn move_records(directory: &Directory, slab: &mut Slab, prefix: u32) -> (u32, us
             let bytes = unsafe { Record::new(at) }.plan().bytes();
             // SAFETY: the slot names a live record of this size, and the slab is borrowed exclusively.
             let id = unsafe { slab.move_record(id, bytes) };
-            segment.set_id(place, id);
+            segment.set_id(pos, id);
             moved += 1;
             moved_bytes += bytes;
         }

@@ -8,7 +8,7 @@ use crate::entry_ref::EntryRef;
 use crate::hash::Probe;
 use crate::prefetch::line;
 use crate::radix_queue::Locator;
-use crate::segment::{Place, Segment};
+use crate::segment::{Segment, SlotPos};
 
 /// Bytes of a cache line.
 const LINE: usize = 64;
@@ -29,28 +29,28 @@ pub enum Among {
 impl<T> Table<T> {
     /// The entry with this locator. If several keys share the locator, the same entry is returned each time.
     pub fn find_at(&self, locator: Locator, among: Among) -> Option<EntryRef<'_, T>> {
-        let (segment, place) = self.place_at(locator, among)?;
-        Some(self.entry_ref(segment, place))
+        let (segment, pos) = self.find_pos(locator, among)?;
+        Some(self.entry_ref(segment, pos))
     }
 
-    pub(crate) fn place_at(&self, locator: Locator, among: Among) -> Option<(&Segment, Place)> {
+    pub(crate) fn find_pos(&self, locator: Locator, among: Among) -> Option<(&Segment, SlotPos)> {
         let (segment, _) = self.directory.at(locator.prefix())?;
-        let place = segment.find(Probe::of_locator(locator), |id| match among {
+        let pos = segment.find(Probe::of_locator(locator), |id| match among {
             Among::All => true,
             Among::WithTtl => self.record(id).expire_time().is_some(),
             Among::Movable => self.is_movable(id),
         })?;
-        Some((segment, place))
+        Some((segment, pos))
     }
 
     /// Calls `visit` with the position of every entry that has this locator.
     pub(crate) fn each_located<'a>(
         &'a self,
         locator: Locator,
-        mut visit: impl FnMut(&'a Segment, Place),
+        mut visit: impl FnMut(&'a Segment, SlotPos),
     ) {
         if let Some((segment, _)) = self.directory.at(locator.prefix()) {
-            each_in_segment(segment, locator, |place| visit(segment, place));
+            each_in_segment(segment, locator, |pos| visit(segment, pos));
         }
     }
 
@@ -58,7 +58,7 @@ impl<T> Table<T> {
     pub(crate) fn each_located_mut(
         &mut self,
         locator: Locator,
-        mut visit: impl FnMut(&mut Self, &Segment, Place),
+        mut visit: impl FnMut(&mut Self, &Segment, SlotPos),
     ) {
         let Some((segment, _)) = self.directory.at(locator.prefix()) else {
             return;
@@ -66,13 +66,13 @@ impl<T> Table<T> {
         let pointer = NonNull::from(segment);
         // SAFETY: the directory named this segment; visits change neither it nor the directory.
         let segment = unsafe { pointer.as_ref() };
-        each_in_segment(segment, locator, |place| visit(self, segment, place));
+        each_in_segment(segment, locator, |pos| visit(self, segment, pos));
     }
 
     /// Calls `visit` with the position of every entry.
-    pub(crate) fn each_place(&self, mut visit: impl FnMut(&Segment, Place)) {
+    pub(crate) fn each_pos(&self, mut visit: impl FnMut(&Segment, SlotPos)) {
         for (_, segment) in self.directory.all_segments() {
-            segment.each(|place| visit(segment, place));
+            segment.each(|pos| visit(segment, pos));
         }
     }
 
@@ -110,12 +110,12 @@ impl<T> Table<T> {
     #[inline]
     fn prefetch_record_of(&self, probe: Probe) {
         if let Some(segment) = self.directory.segment(probe)
-            && let Some(place) = segment.find(probe, |_| true)
+            && let Some(pos) = segment.find(probe, |_| true)
         {
             if let Some(marks) = segment.marks() {
-                line(marks.get(place).as_ptr().cast());
+                line(marks.get(pos).as_ptr().cast());
             }
-            let at = self.record(segment.slot(place).id()).address();
+            let at = self.record(segment.slot(pos).id()).address();
             line(at);
             if at.addr() % LINE > SECOND_LINE_FROM {
                 line(at.wrapping_add(LINE));
@@ -123,17 +123,17 @@ impl<T> Table<T> {
         }
     }
 
-    /// Prefetches the first cache line of the record at `place`.
+    /// Prefetches the first cache line of the record at `pos`.
     #[inline]
-    pub(crate) fn prefetch_at(&self, segment: &Segment, place: Place) {
-        line(self.record(segment.slot(place).id()).address());
+    pub(crate) fn prefetch_at(&self, segment: &Segment, pos: SlotPos) {
+        line(self.record(segment.slot(pos).id()).address());
     }
 }
 
-fn each_in_segment(segment: &Segment, locator: Locator, mut visit: impl FnMut(Place)) {
-    segment.each_of_home(locator.home(), |place| {
-        if segment.prefix(place) == locator.prefix() {
-            visit(place);
+fn each_in_segment(segment: &Segment, locator: Locator, mut visit: impl FnMut(SlotPos)) {
+    segment.each_of_home(locator.home(), |pos| {
+        if segment.prefix(pos) == locator.prefix() {
+            visit(pos);
         }
     });
 }

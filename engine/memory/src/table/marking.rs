@@ -170,9 +170,9 @@ impl<T> Table<T> {
                 }
                 _ => {}
             }
-            segment.each(|place| {
+            segment.each(|pos| {
                 *steps = steps.saturating_sub(1);
-                visit(segment.locator(place), self.entry_ref(segment, place));
+                visit(segment.locator(pos), self.entry_ref(segment, pos));
             });
             *steps = steps.saturating_sub(1);
             self.marking.done = end;
@@ -189,8 +189,8 @@ impl<T> Table<T> {
             && let Some((segment, end)) = self.directory.at(prefix)
         {
             *steps -= 1;
-            segment.each(|place| {
-                let clock = segment.access_clock(place);
+            segment.each(|pos| {
+                let clock = segment.access_clock(pos);
                 let now = aged(clock.get());
                 if now != clock.get() {
                     clock.set(now);

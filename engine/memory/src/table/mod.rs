@@ -26,7 +26,7 @@ use crate::hash::{PREFIX_BITS, PREFIX_END, Probe, scale, share};
 use crate::pages::{ChunkKind, PageSource};
 use crate::radix_queue::Locator;
 use crate::record::{Kind, NewBody, Plan, Record, RecordMut};
-use crate::segment::{BUCKET_SLOTS, Place, SEGMENT_BYTES, SLOTS, Segment};
+use crate::segment::{BUCKET_SLOTS, SEGMENT_BYTES, SLOTS, Segment, SlotPos};
 use crate::slab::{EntryId, Room, Slab};
 use compact::Stage;
 pub use locate::Among;
@@ -43,7 +43,7 @@ const RESERVE_FILL: usize = 340;
 const RESERVE_KEYS_MAX: usize = 1 << 27;
 
 /// The segment of an entry and its position in that segment. Valid until the next insertion or removal.
-pub(crate) type Position = (NonNull<Segment>, Place);
+pub(crate) type Position = (NonNull<Segment>, SlotPos);
 
 /// The hash table of a [`Store`](crate::Store). Callers can only read it: each change goes through the store, which
 /// also updates its indexes.
@@ -216,8 +216,8 @@ impl<T> Table<T> {
     pub fn find(&self, hash: u64, key: &[u8]) -> Option<EntryRef<'_, T>> {
         let probe = Probe::new(hash);
         let segment = self.directory.segment(probe)?;
-        let place = segment.find(probe, |id| self.record(id).has_key(key))?;
-        Some(self.entry_ref(segment, place))
+        let pos = segment.find(probe, |id| self.record(id).has_key(key))?;
+        Some(self.entry_ref(segment, pos))
     }
 
     /// Finds `key`, and returns its segment and its position there.
@@ -226,8 +226,8 @@ impl<T> Table<T> {
         let pointer = self.directory.pointer(probe)?;
         // SAFETY: the directory points only to live segments.
         let segment = unsafe { pointer.as_ref() };
-        let place = segment.find(probe, |id| self.record(id).has_key(key))?;
-        Some((pointer, place))
+        let pos = segment.find(probe, |id| self.record(id).has_key(key))?;
+        Some((pointer, pos))
     }
 
     /// The record of `id`, which must come from a slot.
@@ -240,14 +240,14 @@ impl<T> Table<T> {
     }
 
     #[inline]
-    pub(crate) fn entry_ref<'a>(&'a self, segment: &'a Segment, place: Place) -> EntryRef<'a, T> {
-        let id = segment.slot(place).id();
+    pub(crate) fn entry_ref<'a>(&'a self, segment: &'a Segment, pos: SlotPos) -> EntryRef<'a, T> {
+        let id = segment.slot(pos).id();
         let mark = if self.has_marks() {
-            segment.marks().map(|marks| marks.get(place))
+            segment.marks().map(|marks| marks.get(pos))
         } else {
             None
         };
-        let access = (segment.access_clock(place), mark);
+        let access = (segment.access_clock(pos), mark);
         EntryRef::new(self.record(id), id, access, &self.slab)
     }
 
@@ -279,7 +279,7 @@ impl<T> Table<T> {
         self.len += 1;
         self.requested += plan.bytes();
         self.objects += usize::from(plan.kind() == Kind::Object);
-        let position = self.place(probe, id);
+        let position = self.insert_slot(probe, id);
         debug_assert_eq!(self.len, self.slab.live(), "each record has a slot");
         self.note_newcomer(NewKeys::Inserted, probe.locator());
         if let Some(cold) = &mut self.cold {
@@ -308,13 +308,13 @@ impl<T> Table<T> {
 
     /// Puts a new record into a slot. Splits segments until a slot is free.
     #[inline]
-    fn place(&mut self, probe: Probe, id: EntryId) -> Position {
+    fn insert_slot(&mut self, probe: Probe, id: EntryId) -> Position {
         loop {
             if let Some(pointer) = self.directory.pointer(probe) {
                 // SAFETY: the directory points only to live segments.
                 let segment = unsafe { pointer.as_ref() };
-                if let Some(place) = segment.insert(probe, id) {
-                    return (pointer, place);
+                if let Some(pos) = segment.insert(probe, id) {
+                    return (pointer, pos);
                 }
                 self.split(probe, segment);
             } else {
@@ -360,22 +360,22 @@ impl<T> Table<T> {
         self.largest_step = self.largest_step.max(2);
     }
 
-    /// Removes the slot at `place`, whose record was freed already. Merges the segment with its neighbour if both
+    /// Removes the slot at `pos`, whose record was freed already. Merges the segment with its neighbour if both
     /// have few items, after calling `before_merge` with each of the two.
     ///
     /// # Safety
     ///
-    /// `segment` is in the directory, and there is an item at `place`. The segment may be freed by this call.
+    /// `segment` is in the directory, and there is an item at `pos`. The segment may be freed by this call.
     pub(crate) unsafe fn remove_slot(
         &mut self,
         segment: NonNull<Segment>,
-        place: Place,
+        pos: SlotPos,
         before_merge: impl Fn(&Self, &Segment),
     ) {
         // SAFETY: the directory points only to live segments; this one is not used after the merge.
         let segment = unsafe { segment.as_ref() };
-        let prefix = segment.prefix(place);
-        segment.remove(place);
+        let prefix = segment.prefix(pos);
+        segment.remove(pos);
         self.len -= 1;
         debug_assert_eq!(self.len, self.slab.live(), "each record has a slot");
         let count = segment.count();
@@ -486,10 +486,10 @@ impl<T> Table<T> {
             let pointer = NonNull::from(segment);
             // SAFETY: the directory named this segment, and none is freed before the end.
             let segment = unsafe { pointer.as_ref() };
-            segment.each(|place| {
+            segment.each(|pos| {
                 if *budget > 0 {
-                    let record = self.free_record(segment.slot(place).id());
-                    segment.remove(place);
+                    let record = self.free_record(segment.slot(pos).id());
+                    segment.remove(pos);
                     self.len -= 1;
                     *budget -= 1;
                     freed(record);
@@ -581,8 +581,8 @@ impl<T> Table<T> {
         let mut objects = 0;
         let mut requested = 0;
         let mut counts = ColdCounts::default();
-        self.each_place(|segment, place| {
-            let id = segment.slot(place).id();
+        self.each_pos(|segment, pos| {
+            let id = segment.slot(pos).id();
             let plan = self.record(id).plan();
             assert!(plan.bytes() <= self.slab.capacity(id));
             len += 1;

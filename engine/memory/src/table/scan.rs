@@ -11,7 +11,7 @@ use crate::entry_ref::EntryRef;
 use crate::hash::{HOME_BUCKETS, PREFIX_BITS, PREFIX_END, Probe, index, low_u32, mix};
 use crate::prefetch::line;
 use crate::radix_queue::Locator;
-use crate::segment::{BUCKET_SLOTS, BUCKETS, Place, SLOTS, Segment};
+use crate::segment::{BUCKET_SLOTS, BUCKETS, SLOTS, Segment, SlotPos};
 
 const DEPTH_SHIFT: u32 = 6;
 const PREFIX_SHIFT: u32 = 11;
@@ -70,17 +70,17 @@ impl<T> Table<T> {
         let depth = depth.min(PREFIX_BITS).max(segment.depth()).max(aligned);
         let end = start + (1 << (PREFIX_BITS - depth));
 
-        let mut places = [Place { bucket: 0, slot: 0 }; HOME_ITEMS_MAX];
+        let mut positions = [SlotPos { bucket: 0, slot: 0 }; HOME_ITEMS_MAX];
         let mut count = 0;
-        segment.each_of_home(bucket, |place| {
-            if depth == segment.depth() || (start..end).contains(&segment.prefix(place)) {
-                self.prefetch_at(segment, place);
-                places[count] = place;
+        segment.each_of_home(bucket, |pos| {
+            if depth == segment.depth() || (start..end).contains(&segment.prefix(pos)) {
+                self.prefetch_at(segment, pos);
+                positions[count] = pos;
                 count += 1;
             }
         });
-        for &place in &places[..count] {
-            visit(self.entry_ref(segment, place));
+        for &pos in &positions[..count] {
+            visit(self.entry_ref(segment, pos));
         }
 
         if bucket + 1 < HOME_BUCKETS {
@@ -99,13 +99,13 @@ impl<T> Table<T> {
         let mut position = 0;
         for draw in 1..=DRAWS {
             position = drawn_position(random, draw);
-            if !segment.slot(Place::at(position)).is_empty() {
-                return Some(self.entry_ref(segment, Place::at(position)));
+            if !segment.slot(SlotPos::at(position)).is_empty() {
+                return Some(self.entry_ref(segment, SlotPos::at(position)));
             }
         }
-        let full = places_from(position).find(|&place| !segment.slot(place).is_empty());
+        let full = positions_from(position).find(|&pos| !segment.slot(pos).is_empty());
         debug_assert!(full.is_some(), "the drawn segment has an item");
-        full.map(|place| self.entry_ref(segment, place))
+        full.map(|pos| self.entry_ref(segment, pos))
     }
 
     /// Calls `visit` for up to `count` adjacent entries, starting at a random position. Keys are placed randomly, so
@@ -120,10 +120,10 @@ impl<T> Table<T> {
         let Some(segment) = self.draw_segment(random) else {
             return;
         };
-        let places = places_from(drawn_position(random, 1));
-        let full = places.filter(|&place| !segment.slot(place).is_empty());
-        for place in full.take(count) {
-            visit(segment.locator(place), self.entry_ref(segment, place));
+        let positions = positions_from(drawn_position(random, 1));
+        let full = positions.filter(|&pos| !segment.slot(pos).is_empty());
+        for pos in full.take(count) {
+            visit(segment.locator(pos), self.entry_ref(segment, pos));
         }
     }
 
@@ -138,19 +138,19 @@ impl<T> Table<T> {
             return;
         };
         let full = || {
-            let places = places_from(drawn_position(random, 1));
-            places.filter(|&place| !segment.slot(place).is_empty())
+            let positions = positions_from(drawn_position(random, 1));
+            positions.filter(|&pos| !segment.slot(pos).is_empty())
         };
         let mut ahead = full();
-        for place in ahead.by_ref().take(RECORDS_AHEAD) {
-            self.prefetch_at(segment, place);
+        for pos in ahead.by_ref().take(RECORDS_AHEAD) {
+            self.prefetch_at(segment, pos);
         }
-        for place in full() {
+        for pos in full() {
             if let Some(next) = ahead.next() {
                 self.prefetch_at(segment, next);
             }
-            if self.is_movable(segment.slot(place).id())
-                && !visit(segment.locator(place), self.entry_ref(segment, place))
+            if self.is_movable(segment.slot(pos).id())
+                && !visit(segment.locator(pos), self.entry_ref(segment, pos))
             {
                 return;
             }
@@ -160,7 +160,7 @@ impl<T> Table<T> {
     /// First step of prefetching for [`Self::sample_run`]: loads the buckets and access clocks.
     pub fn prefetch_run(&self, random: u64) {
         if let Some((segment, _)) = self.directory.at(Probe::new(random).prefix()) {
-            segment.prefetch_around(Place::at(drawn_position(random, 1)));
+            segment.prefetch_around(SlotPos::at(drawn_position(random, 1)));
         }
     }
 
@@ -169,8 +169,8 @@ impl<T> Table<T> {
         if let Some((segment, _)) = self.directory.at(Probe::new(random).prefix())
             && let Some(marks) = segment.marks()
         {
-            let place = Place::at(drawn_position(random, 1));
-            line(marks.get(place).as_ptr().cast());
+            let pos = SlotPos::at(drawn_position(random, 1));
+            line(marks.get(pos).as_ptr().cast());
         }
     }
 
@@ -203,6 +203,6 @@ fn drawn_position(random: u64, draw: u64) -> usize {
 }
 
 /// All slot positions of a segment, starting at `position` and wrapping around.
-fn places_from(position: usize) -> impl Iterator<Item = Place> {
-    (position..SLOTS).chain(0..position).map(Place::at)
+fn positions_from(position: usize) -> impl Iterator<Item = SlotPos> {
+    (position..SLOTS).chain(0..position).map(SlotPos::at)
 }

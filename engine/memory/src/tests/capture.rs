@@ -81,7 +81,7 @@ fn change(store: &mut Store<()>, keys: usize, random: u64) {
     match random % 11 {
         0 | 1 => match store.entry(hash, &name) {
             Lookup::Occupied(mut entry) => entry.set(0, NewBody::Int(-1)),
-            Lookup::Vacant(place) => drop(place.insert(0, NewBody::Int(-2), Some(random >> 40))),
+            Lookup::Vacant(vacant) => drop(vacant.insert(0, NewBody::Int(-2), Some(random >> 40))),
         },
         2 => {
             if let Some(mut entry) = store.find_mut(hash, &name) {

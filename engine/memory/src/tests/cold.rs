@@ -169,7 +169,7 @@ impl Rig {
         let mut expire_time = self.any_expire_time();
         let body = self.body(&value);
         match self.store.entry(hash(name), name) {
-            Lookup::Vacant(place) => drop(place.insert(tag, body, expire_time)),
+            Lookup::Vacant(vacant) => drop(vacant.insert(tag, body, expire_time)),
             Lookup::Occupied(mut entry) => {
                 entry.set(tag, body);
                 expire_time = entry.expire_time();

@@ -16,7 +16,7 @@ fn put(store: &mut Store<u64>, n: usize, at: u64) {
     let tag = INNER_TAGS;
     let body = NewBody::Object(Box::new(at));
     let mut entry = match store.entry(hash(&key), &key) {
-        Lookup::Vacant(place) => place.insert(tag, body, None),
+        Lookup::Vacant(vacant) => vacant.insert(tag, body, None),
         Lookup::Occupied(mut entry) => {
             entry.set(tag, body);
             entry

@@ -18,29 +18,29 @@ pub(crate) fn bad(option: &str, problem: &str) -> String {
     format!("Bad arguments for {option}: {problem}")
 }
 
-/// The error for an argument that is no option of `place`.
-pub(crate) fn unknown(word: &[u8], position: usize, place: &str) -> String {
-    let word = shown(word);
-    format!("Unknown argument `{word}` at position {position} for {place}")
+/// The error for an argument that is no option of `context`.
+pub(crate) fn unknown(arg: &[u8], position: usize, context: &str) -> String {
+    let arg = shown(arg);
+    format!("Unknown argument `{arg}` at position {position} for {context}")
 }
 
-/// `word` as a whole number within `bounds`. The error is a problem for [`bad`].
+/// `arg` as a whole number within `bounds`. The error is a problem for [`bad`].
 pub(crate) fn whole_number(
-    word: Option<&[u8]>,
+    arg: Option<&[u8]>,
     bounds: RangeInclusive<usize>,
 ) -> Result<usize, &'static str> {
-    let number = parse_i64(word.ok_or(ABSENT)?).ok_or(MALFORMED)?;
+    let number = parse_i64(arg.ok_or(ABSENT)?).ok_or(MALFORMED)?;
     let number = usize::try_from(number).ok();
     number.filter(|it| bounds.contains(it)).ok_or(OUT_OF_BOUNDS)
 }
 
 /// Reads a count of at most `most`, and then that many arguments.
 pub(crate) fn counted<'a>(
-    words: &mut Options<'a>,
+    options: &mut Options<'a>,
     most: usize,
 ) -> Result<Vec<&'a [u8]>, &'static str> {
-    let count = whole_number(words.next(), 0..=most)?;
-    (0..count).map(|_| words.next().ok_or(ABSENT)).collect()
+    let count = whole_number(options.next(), 0..=most)?;
+    (0..count).map(|_| options.next().ok_or(ABSENT)).collect()
 }
 
 /// Parses the list `path [AS name] ...` of `option`. Each path goes through `clean`, and is the default of its name.
@@ -49,12 +49,12 @@ pub(crate) fn renamed<'a>(
     option: &str,
     clean: fn(&[u8]) -> &[u8],
 ) -> Result<Vec<Renamed<'a>>, String> {
-    let mut words = list.into_iter().peekable();
+    let mut argv = list.into_iter().peekable();
     let mut paths = Vec::new();
     let unnamed = || format!("{option} path AS name - must be accompanied with NAME");
-    while let Some(path) = words.next().map(clean) {
-        paths.push(match words.next_if(|word| is(word, "AS")) {
-            Some(_) => (path, words.next().ok_or_else(unnamed)?),
+    while let Some(path) = argv.next().map(clean) {
+        paths.push(match argv.next_if(|arg| is(arg, "AS")) {
+            Some(_) => (path, argv.next().ok_or_else(unnamed)?),
             None => (path, path),
         });
     }
@@ -62,8 +62,8 @@ pub(crate) fn renamed<'a>(
 }
 
 /// Reads the value of `FORMAT`, which must be `STRING`.
-pub(crate) fn read_format(words: &mut Options<'_>) -> Result<(), String> {
-    match words.next().ok_or("Need an argument for FORMAT")? {
+pub(crate) fn read_format(options: &mut Options<'_>) -> Result<(), String> {
+    match options.next().ok_or("Need an argument for FORMAT")? {
         format if is(format, "STRING") => Ok(()),
         format => Err(format!("FORMAT {} is not supported", shown(format))),
     }

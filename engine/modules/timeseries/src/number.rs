@@ -196,16 +196,16 @@ mod tests {
 
     #[test]
     fn a_value_begins_with_a_json_number() {
-        for (word, value) in [
+        for (arg, value) in [
             ("-1.5e+2", -150.0),
             ("1abc", 1.0),
             ("0x10", 0.0),
             ("1e-400", 0.0),
         ] {
-            assert_eq!(parse_value(word.as_bytes()), Some(value), "{word}");
+            assert_eq!(parse_value(arg.as_bytes()), Some(value), "{arg}");
         }
-        for word in ["", "-", "+5", ".5", "5.", "01", "1e", "1e+", "inf", "1e309"] {
-            assert_eq!(parse_value(word.as_bytes()), None, "{word}");
+        for arg in ["", "-", "+5", ".5", "5.", "01", "1e", "1e+", "inf", "1e309"] {
+            assert_eq!(parse_value(arg.as_bytes()), None, "{arg}");
         }
     }
 }

@@ -3,15 +3,15 @@
 //! Shape: a sorted list of sorted leaves. A change moves the numbers of one leaf, and seldom the list of leaves.
 //! Invariant: no leaf is empty, and two neighbours together are more than half of a full leaf.
 
-use dovetail_indexes::vectors::graph::Node;
+use dovetail_indexes::vectors::hnsw::Node;
 use dovetail_memory::heap_bytes;
 
 /// The number of nodes in a full leaf.
 const LEAF_MAX: usize = 512;
 
-/// A place in an [`Order`], or its end. It is valid until the order changes.
+/// A position in an [`Order`], or its end. It is valid until the order changes.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Place {
+pub(crate) struct Cursor {
     leaf: usize,
     index: usize,
 }
@@ -23,25 +23,25 @@ pub(crate) struct Order {
 }
 
 impl Order {
-    /// The place of the first node for which `is_before` is false.
-    pub(crate) fn seek(&self, is_before: impl Fn(Node) -> bool) -> Place {
+    /// The position of the first node for which `is_before` is false.
+    pub(crate) fn seek(&self, is_before: impl Fn(Node) -> bool) -> Cursor {
         let Some((last, others)) = self.leaves.split_last() else {
-            return Place::default();
+            return Cursor::default();
         };
         let leaf = others.partition_point(|nodes| is_before(nodes[nodes.len() - 1]));
         let nodes = others.get(leaf).unwrap_or(last);
         let index = nodes.partition_point(|node| is_before(*node));
-        Place { leaf, index }
+        Cursor { leaf, index }
     }
 
-    /// The nodes from `place` on.
-    pub(crate) fn iter_from(&self, place: Place) -> impl Iterator<Item = Node> {
-        let nodes = self.leaves[place.leaf..].iter().flatten();
-        nodes.skip(place.index).copied()
+    /// The nodes from `position` on.
+    pub(crate) fn iter_from(&self, position: Cursor) -> impl Iterator<Item = Node> {
+        let nodes = self.leaves[position.leaf..].iter().flatten();
+        nodes.skip(position.index).copied()
     }
 
-    /// Inserts `node` before the one at `place`.
-    pub(crate) fn insert(&mut self, Place { leaf, index }: Place, node: Node) {
+    /// Inserts `node` before the one at `position`.
+    pub(crate) fn insert(&mut self, Cursor { leaf, index }: Cursor, node: Node) {
         const HALF: usize = LEAF_MAX / 2;
         let Some(nodes) = self.leaves.get_mut(leaf) else {
             self.leaves = vec![vec![node]];
@@ -59,13 +59,13 @@ impl Order {
         self.leaves.insert(leaf + 1, upper);
     }
 
-    /// Puts `node` in place of the one at `place`.
-    pub(crate) fn replace(&mut self, place: Place, node: Node) {
-        self.leaves[place.leaf][place.index] = node;
+    /// Puts `node` in place of the one at `position`.
+    pub(crate) fn replace(&mut self, position: Cursor, node: Node) {
+        self.leaves[position.leaf][position.index] = node;
     }
 
-    /// Removes the node at `place`.
-    pub(crate) fn remove(&mut self, Place { leaf, index }: Place) {
+    /// Removes the node at `position`.
+    pub(crate) fn remove(&mut self, Cursor { leaf, index }: Cursor) {
         self.leaves[leaf].remove(index);
         if self.leaves[leaf].is_empty() {
             self.leaves.remove(leaf);
@@ -127,20 +127,20 @@ mod tests {
         let mut rng = Rng::new(1);
         for step in 0..60_000 {
             let node = Node::try_from(rng.below(4000)).unwrap();
-            let place = order.seek(|it| it < node);
+            let position = order.seek(|it| it < node);
             let grows = step < 10_000;
             assert_eq!(
-                order.iter_from(place).next(),
+                order.iter_from(position).next(),
                 model.range(node..).next().copied()
             );
             if grows && model.insert(node) {
-                order.insert(place, node);
+                order.insert(position, node);
             } else if !grows && model.remove(&node) {
-                order.remove(place);
+                order.remove(position);
             }
             order.check();
             if step % 1000 == 0 {
-                assert!(order.iter_from(Place::default()).eq(model.iter().copied()));
+                assert!(order.iter_from(Cursor::default()).eq(model.iter().copied()));
             }
         }
         assert_eq!((model.len(), order.allocations()), (0, 0));

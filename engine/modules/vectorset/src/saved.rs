@@ -20,7 +20,7 @@ mod tests;
 use crate::projection::Projection;
 use crate::set::{DIMENSION_MAX, ELEMENTS_MAX, Element, M_DEFAULT, M_RANGE, VectorSet};
 use crate::vector::{Form, Quantization, Vector};
-use dovetail_indexes::vectors::graph::{LEVEL_MAX, Node};
+use dovetail_indexes::vectors::hnsw::{LEVEL_MAX, Node};
 use dovetail_seam::value_type::{
     Damaged, ItemReader, ItemWriter, ModuleId, ModuleType, ModuleValue, Position, TypeName,
 };

@@ -4,11 +4,11 @@
 //! Invariant: nothing depends on chance. The level of a node is a hash of its name, so a replica that gets the same
 //! commands builds the same graph.
 
-use crate::order::{Order, Place};
+use crate::order::{Cursor, Order};
 use crate::projection::Projection;
 use crate::vector::{Form, Vector};
 use dovetail_indexes::vectors::Rows;
-use dovetail_indexes::vectors::graph::{Graph, Node};
+use dovetail_indexes::vectors::hnsw::{Hnsw, Node};
 use dovetail_memory::heap_bytes;
 use dovetail_seam::value_type::ValueType;
 use siphasher::sip::SipHasher13;
@@ -39,7 +39,7 @@ impl Element {
 
 #[derive(Clone, Debug)]
 pub(crate) struct VectorSet {
-    graph: Graph<Form>,
+    graph: Hnsw<Form>,
     /// The option M, as it was given.
     m: usize,
     projection: Option<Projection>,
@@ -55,7 +55,7 @@ impl VectorSet {
     /// An empty set. `m` is within [`M_RANGE`], and `projection` makes vectors of the dimension of `form`.
     pub(crate) fn new(form: Form, m: usize, projection: Option<Projection>) -> Self {
         Self {
-            graph: Graph::new(form, m),
+            graph: Hnsw::new(form, m),
             m,
             projection,
             elements: Rows::new(1),
@@ -65,7 +65,7 @@ impl VectorSet {
         }
     }
 
-    pub(crate) fn graph(&self) -> &Graph<Form> {
+    pub(crate) fn graph(&self) -> &Hnsw<Form> {
         &self.graph
     }
 
@@ -111,11 +111,11 @@ impl VectorSet {
         Some(&*self.element(node).attributes).filter(|it| !it.is_empty())
     }
 
-    /// The place that `name` has or would get in the order, and its node if it exists.
-    fn locate(&self, name: &[u8]) -> (Place, Option<Node>) {
-        let place = self.order.seek(|node| self.name(node) < name);
-        let found = self.order.iter_from(place).next();
-        (place, found.filter(|node| self.name(*node) == name))
+    /// The position that `name` has or would get in the order, and its node if it exists.
+    fn locate(&self, name: &[u8]) -> (Cursor, Option<Node>) {
+        let position = self.order.seek(|node| self.name(node) < name);
+        let found = self.order.iter_from(position).next();
+        (position, found.filter(|node| self.name(*node) == name))
     }
 
     /// The node of the element `name`. It is valid until an element is removed.
@@ -134,9 +134,9 @@ impl VectorSet {
         let has = |bounds: &(Bound<&[u8]>, Bound<&[u8]>), node| {
             RangeBounds::<[u8]>::contains(bounds, self.name(node))
         };
-        let place = self.order.seek(|node| !has(&from, node));
+        let position = self.order.seek(|node| !has(&from, node));
         self.order
-            .iter_from(place)
+            .iter_from(position)
             .take_while(move |node| has(&until, *node))
     }
 
@@ -149,23 +149,23 @@ impl VectorSet {
                 self.graph.replace(node, vector.0, ef);
                 (node, Put::Replaced)
             }
-            (place, None) => {
+            (position, None) => {
                 let node = self
                     .graph
                     .insert(vector.0, SipHasher13::new().hash(name), ef);
                 let name = name.into();
                 let attributes = Box::default();
-                self.push(place, node, Element { name, attributes });
+                self.push(position, node, Element { name, attributes });
                 (node, Put::Added)
             }
         }
     }
 
-    fn push(&mut self, place: Place, node: Node, element: Element) {
+    fn push(&mut self, position: Cursor, node: Node, element: Element) {
         self.element_bytes += element.memory();
         self.with_attributes += usize::from(!element.attributes.is_empty());
         self.elements.push()[0] = element;
-        self.order.insert(place, node);
+        self.order.insert(position, node);
     }
 
     /// Replaces the attributes of an element; the empty text removes them. Returns whether they were different.
@@ -184,13 +184,13 @@ impl VectorSet {
 
     /// Removes the element `name`. Returns whether it existed.
     pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
-        let (place, Some(node)) = self.locate(name) else {
+        let (position, Some(node)) = self.locate(name) else {
             return false;
         };
         // The last element gets the number of the removed one.
         let last = &self.elements.get(self.len() - 1)[0];
         self.order.replace(self.locate(&last.name).0, node);
-        self.order.remove(place);
+        self.order.remove(position);
         self.graph.swap_remove(node);
         self.drop_element(node as usize);
         true
@@ -203,7 +203,7 @@ impl VectorSet {
         self.elements.swap_remove(index);
     }
 
-    /// Adds an element of a saved set, with its links as [`Graph::load`] takes them. Returns false if its name exists
+    /// Adds an element of a saved set, with its links as [`Hnsw::load`] takes them. Returns false if its name exists
     /// already. Call [`Self::finish_loading`] after the last one.
     pub(crate) fn load(
         &mut self,
@@ -211,15 +211,15 @@ impl VectorSet {
         vector: Vector<'_>,
         levels: &[Vec<Node>],
     ) -> bool {
-        let (place, None) = self.locate(&element.name) else {
+        let (position, None) = self.locate(&element.name) else {
             return false;
         };
         let node = self.graph.load(vector.0, levels);
-        self.push(place, node, element);
+        self.push(position, node, element);
         true
     }
 
-    /// See [`Graph::finish_loading`].
+    /// See [`Hnsw::finish_loading`].
     pub(crate) fn finish_loading(&mut self) {
         self.graph.finish_loading();
     }
@@ -265,7 +265,7 @@ impl ValueType for VectorSet {
     fn check(&self) {
         self.graph.check();
         self.order.check();
-        let nodes: Vec<Node> = self.order.iter_from(Place::default()).collect();
+        let nodes: Vec<Node> = self.order.iter_from(Cursor::default()).collect();
         assert_eq!((nodes.len(), self.graph.len()), (self.len(), self.len()));
         assert!(nodes.is_sorted_by(|one, next| self.name(*one) < self.name(*next)));
         let bytes = nodes.iter().map(|node| self.element(*node).memory());

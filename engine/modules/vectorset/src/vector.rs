@@ -4,7 +4,7 @@
 //! largest absolute component), then the length that it had. Floats are little-endian and have 32 bits.
 //! Invariant: sums are taken in a fixed order, so every machine finds the same distances and builds the same graph.
 
-use dovetail_indexes::vectors::graph::Measure;
+use dovetail_indexes::vectors::hnsw::Measure;
 
 /// The bytes after the components: the range and the length.
 const TAIL_BYTES: usize = 8;

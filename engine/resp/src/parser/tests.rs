@@ -5,7 +5,7 @@ use crate::Args;
 use proptest::prelude::*;
 
 const OPEN: Limits = Limits {
-    word_bytes_max: 512 << 20,
+    arg_bytes_max: 512 << 20,
     authenticated: true,
 };
 
@@ -26,11 +26,11 @@ fn all(bytes: &[u8], limits: &Limits) -> (Vec<Vec<Vec<u8>>>, Stop) {
 /// The arguments of the request that the parser has just completed.
 fn take(parser: &mut Parser, buffer: &[u8]) -> Vec<Vec<u8>> {
     let range = parser.finish();
-    let (spans, large) = parser.words();
+    let (spans, large) = parser.argv();
     let args = Args::new(buffer, &spans[range], large);
-    let words = args.iter_from(0).map(<[u8]>::to_vec).collect();
+    let argv = args.iter_from(0).map(<[u8]>::to_vec).collect();
     parser.forget();
-    words
+    argv
 }
 
 fn error(bytes: &[u8]) -> String {
@@ -136,7 +136,7 @@ fn supplied_large_word_completes_the_request() {
     buffer.extend_from_slice(b"$1\r\nz\r\n");
     assert_eq!(parser.advance(&mut buffer, &OPEN), Stop::Request);
     let range = parser.finish();
-    let (spans, large) = parser.words();
+    let (spans, large) = parser.argv();
     let args = Args::new(&buffer, &spans[range], large);
     assert_eq!(
         (args.get(0), args.get(1).len(), args.get(2)),
@@ -149,15 +149,15 @@ proptest! {
     /// Splits the input at random positions: no argument may be lost or repeated between two packets.
     #[test]
     fn requests_do_not_depend_on_how_the_input_is_split(
-        words in prop::collection::vec(prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 1..6), 1..12),
+        argv in prop::collection::vec(prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 1..6), 1..12),
         cuts in prop::collection::vec(1usize..20, 0..80),
     ) {
         let mut wire = Vec::new();
-        for request in &words {
+        for request in &argv {
             wire.extend_from_slice(format!("*{}\r\n", request.len()).as_bytes());
-            for word in request {
-                wire.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-                wire.extend_from_slice(word);
+            for arg in request {
+                wire.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
+                wire.extend_from_slice(arg);
                 wire.extend_from_slice(b"\r\n");
             }
         }
@@ -174,7 +174,7 @@ proptest! {
                 found.push(take(&mut parser, &buffer));
             }
         }
-        prop_assert_eq!(found, words);
+        prop_assert_eq!(found, argv);
     }
 
     #[test]

@@ -60,10 +60,10 @@ impl ModuleId {
     pub const fn new(name: TypeName, version: u16) -> Self {
         assert!(version < 1 << VERSION_BITS, "a version is below 1024");
         let mut id = 0;
-        let mut place = 0;
-        while place < NAME_LEN {
+        let mut position = 0;
+        while position < NAME_LEN {
             let mut letter = 0;
-            while LETTERS[letter] != name.0[place] {
+            while LETTERS[letter] != name.0[position] {
                 letter += 1;
                 assert!(
                     letter < LETTERS.len(),
@@ -71,7 +71,7 @@ impl ModuleId {
                 );
             }
             id = id << 6 | letter as u64;
-            place += 1;
+            position += 1;
         }
         Self(id << VERSION_BITS | version as u64)
     }
@@ -80,8 +80,8 @@ impl ModuleId {
     #[must_use]
     pub fn name(self) -> TypeName {
         let letters = self.0 >> VERSION_BITS;
-        TypeName(std::array::from_fn(|place| {
-            LETTERS[(letters >> (6 * (NAME_LEN - 1 - place)) & 0x3f) as usize]
+        TypeName(std::array::from_fn(|position| {
+            LETTERS[(letters >> (6 * (NAME_LEN - 1 - position)) & 0x3f) as usize]
         }))
     }
 

@@ -3,7 +3,7 @@
 use super::{Call, error, named};
 use crate::address::{Address, BAD_HOST};
 use crate::config::{
-    OPTIONS, PrimaryConfig, Settings, names_script, number, read_name, span, text, value_words,
+    OPTIONS, PrimaryConfig, Settings, names_script, number, read_name, span, text, value_args,
 };
 use crate::failover::Cause;
 use crate::watcher::Watcher;
@@ -32,14 +32,14 @@ pub(super) fn confirm_saved(watcher: &mut Watcher, call: &mut Call<'_>) -> Outco
 }
 
 pub(super) fn monitor(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    let word = |at| call.args.get(at);
-    number::<i64>(word(5)).ok_or_else(|| error("Invalid quorum"))?;
-    let settings = Settings::with_quorum(word(5), &watcher.state.timers).map_err(error)?;
-    let address = Address::read(word(3), word(4)).map_err(error)?;
+    let arg = |at| call.args.get(at);
+    number::<i64>(arg(5)).ok_or_else(|| error("Invalid quorum"))?;
+    let settings = Settings::with_quorum(arg(5), &watcher.state.timers).map_err(error)?;
+    let address = Address::read(arg(3), arg(4)).map_err(error)?;
     if !watcher.state.may_watch(&address) {
         return Err(error(BAD_HOST));
     }
-    let name = read_name(word(2)).map_err(error)?;
+    let name = read_name(arg(2)).map_err(error)?;
     if watcher.by_name(name.as_bytes()).is_some() {
         return Err(error("Duplicate master name."));
     }
@@ -73,7 +73,7 @@ pub(super) fn reset_matching(watcher: &mut Watcher, call: &mut Call<'_>) -> Outc
 pub(super) fn failover(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let cause = match (call.args.try_get(3), call.args.len()) {
         (None, _) => Cause::Request,
-        (Some(word), 4) if word.eq_ignore_ascii_case(b"coordinated") => Cause::CoordinatedRequest,
+        (Some(arg), 4) if arg.eq_ignore_ascii_case(b"coordinated") => Cause::CoordinatedRequest,
         _ => return Err(error("Unknown failover option specified")),
     };
     let watch = named(watcher, call)?;
@@ -82,7 +82,7 @@ pub(super) fn failover(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     if watch.attempt.is_some() {
         return Err(CmdError::fixed("INPROG Failover already in progress"));
     }
-    let takes_part = group.can_hand_over(&watcher.state) || group.uses_fencing();
+    let takes_part = group.can_coordinate(&watcher.state) || group.uses_fencing();
     if cause == Cause::CoordinatedRequest && !takes_part {
         return Err(error(
             "The master does not answer, so it cannot hand over. Without COORDINATED, a replica is promoted \
@@ -118,8 +118,8 @@ pub(super) fn set(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     while let Some((option, after)) = rest.split_first() {
         let option = text(option);
         let name = option.to_ascii_lowercase();
-        let split = value_words(&name).and_then(|count| after.split_at_checked(count));
-        let Some((words, after)) = split else {
+        let split = value_args(&name).and_then(|count| after.split_at_checked(count));
+        let Some((argv, after)) = split else {
             return Err(error(format!(
                 "Unknown option or number of arguments for SENTINEL SET '{option}'"
             )));
@@ -127,16 +127,15 @@ pub(super) fn set(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
         if names_script(&name) && !watcher.state.options.allow_scripts_reconfig {
             return Err(error(SCRIPTS_DENIED));
         }
-        let word = text(words[0]);
-        let is_bad =
-            names_script(&name) && !word.is_empty() && !watcher.state.host.is_script(&word);
-        if is_bad || settings.set(&name, words).is_err() {
-            let line = format!("Invalid argument '{word}' for SENTINEL SET '{option}'");
+        let arg = text(argv[0]);
+        let is_bad = names_script(&name) && !arg.is_empty() && !watcher.state.host.is_script(&arg);
+        if is_bad || settings.set(&name, argv).is_err() {
+            let line = format!("Invalid argument '{arg}' for SENTINEL SET '{option}'");
             return Err(error(line));
         }
         told.push(match name.as_str() {
             "auth-pass" => format!(" {option} ******"),
-            _ => format!(" {option} {}", text(&words.join(&b' '))),
+            _ => format!(" {option} {}", text(&argv.join(&b' '))),
         });
         rest = after;
     }
@@ -163,7 +162,7 @@ fn get_options(watcher: &Watcher, call: &mut Call<'_>) -> Outcome {
     call.reply.map(names.len());
     for name in names {
         let value = match name {
-            LOGLEVEL => watcher.state.host.log_level().word().into(),
+            LOGLEVEL => watcher.state.host.log_level().keyword().into(),
             _ => watcher.state.options.value_of(name),
         };
         call.reply.field(name).bulk(&value);
@@ -188,7 +187,7 @@ fn set_options(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     for pair in argv.chunks(2) {
         let name = text(pair[0]).to_ascii_lowercase();
         let is_valid = match name.as_str() {
-            LOGLEVEL => Choice::from_word(pair[1])
+            LOGLEVEL => Choice::from_keyword(pair[1])
                 .map(|level| log_level = level)
                 .is_some(),
             known if OPTIONS.contains(&known) => options.set(known, pair[1]).is_ok(),
@@ -243,8 +242,8 @@ pub(super) fn debug(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
 
 pub(super) fn simulate_failure(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let mut simulated = watcher.state.simulated;
-    for word in call.args.iter_from(2) {
-        match word.to_ascii_lowercase().as_slice() {
+    for arg in call.args.iter_from(2) {
+        match arg.to_ascii_lowercase().as_slice() {
             b"crash-after-election" => simulated.crash_after_election = true,
             b"crash-after-promotion" => simulated.crash_after_promotion = true,
             b"help" => {

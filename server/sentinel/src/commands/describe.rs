@@ -75,7 +75,7 @@ impl<'w> Fields<'w> {
     /// Adds the fields about a server's replies to INFO.
     fn add_role(&mut self, node: &Node) {
         self.add_age("info-refresh", node.info_received_at);
-        self.add("role-reported", node.role.word());
+        self.add("role-reported", node.role.as_str());
         self.add_age("role-reported-time", Some(node.role_since));
     }
 
@@ -89,9 +89,9 @@ impl<'w> Fields<'w> {
 }
 
 /// The `flags` field: the words whose condition is true, separated by commas.
-fn flags(words: &[(bool, &str)]) -> String {
-    let set = words.iter().filter(|(is_set, _)| *is_set);
-    set.map(|(_, word)| *word).collect::<Vec<_>>().join(",")
+fn flags(names: &[(bool, &str)]) -> String {
+    let set = names.iter().filter(|(is_set, _)| *is_set);
+    set.map(|(_, name)| *name).collect::<Vec<_>>().join(",")
 }
 
 /// The fields of SENTINEL MASTER. Once a failover has promoted a replica, they describe that replica, because some

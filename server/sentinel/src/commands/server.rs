@@ -14,8 +14,8 @@ pub(super) fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let is_offered = |title: &str| ["Server", "Clients", "Stats", "CPU"].contains(&title);
     let mut text = sections(ctx, args, is_offered);
     let names = ["sentinel", "all", "default", "everything"];
-    let mut words = args.iter_from(1);
-    if args.len() == 1 || words.any(|word| names.iter().any(|name| is(word, name))) {
+    let mut rest = args.iter_from(1);
+    if args.len() == 1 || rest.any(|arg| names.iter().any(|name| is(arg, name))) {
         if !text.is_empty() {
             text.push_str("\r\n");
         }
@@ -83,8 +83,8 @@ pub(super) fn publish(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
 /// Handles SHUTDOWN. Its options make no difference, because a sentinel has no dataset.
 pub(super) fn shutdown(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let known = ["nosave", "save", "now", "force"];
-    let mut words = call.args.iter_from(1);
-    if !words.all(|word| known.iter().any(|option| is(word, option))) {
+    let mut rest = call.args.iter_from(1);
+    if !rest.all(|arg| known.iter().any(|option| is(arg, option))) {
         return Err(CmdError::Syntax);
     }
     let event = log_event::STOP_REQUESTED.at(LogLevel::Notice);

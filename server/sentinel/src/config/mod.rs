@@ -8,7 +8,7 @@ mod write;
 
 pub(crate) use file::ConfigFile;
 pub use read::LineError;
-pub(crate) use settings::{Settings, names_script, span, value_words};
+pub(crate) use settings::{Settings, names_script, span, value_args};
 
 use crate::address::Address;
 use settings::ErrorText;
@@ -84,7 +84,7 @@ pub struct Config {
     pub(crate) watched: Vec<PrimaryConfig>,
 }
 
-/// Whether a word can be the id of a sentinel.
+/// Whether an argument can be the id of a sentinel.
 pub(crate) fn is_id(arg: &[u8]) -> bool {
     !arg.is_empty() && arg.len() <= ID_DIGITS && arg.iter().all(u8::is_ascii_alphanumeric)
 }
@@ -107,12 +107,12 @@ fn is_option(directive: &str) -> bool {
     file_only.contains(&directive) || OPTIONS.contains(&directive)
 }
 
-/// A word of a command or of the file as text.
+/// An argument of a command or of the file as text.
 pub(crate) fn text(arg: &[u8]) -> String {
     String::from_utf8_lossy(arg).into_owned()
 }
 
-/// A word of a command or of the file as a number.
+/// An argument of a command or of the file as a number.
 pub(crate) fn number<T: FromStr>(arg: &[u8]) -> Option<T> {
     str::from_utf8(arg).ok()?.parse().ok()
 }

@@ -1,6 +1,6 @@
 //! Reads the `sentinel` lines of the configuration file, in any order.
 
-use super::settings::{ErrorText, UNKNOWN, names_script, value_words};
+use super::settings::{ErrorText, UNKNOWN, names_script, value_args};
 use super::{
     Config, ID_DIGITS, Options, PrimaryConfig, Settings, is_id, is_option, number, read_name, text,
 };
@@ -44,8 +44,8 @@ impl Config {
     /// Whether a line of the file begins with `sentinel`.
     #[must_use]
     pub fn is_ours(line: &[u8]) -> bool {
-        let word = line.split(u8::is_ascii_whitespace).next();
-        word.is_some_and(|word| word.eq_ignore_ascii_case(b"sentinel"))
+        let arg = line.split(u8::is_ascii_whitespace).next();
+        arg.is_some_and(|arg| arg.eq_ignore_ascii_case(b"sentinel"))
     }
 
     /// Reads all `sentinel` lines of `file`. `is_script` returns whether a path is an executable file.
@@ -95,12 +95,12 @@ impl Config {
     }
 
     fn read_option(&mut self, directive: &str, argv: &[&[u8]]) -> Result<(), ErrorText> {
-        let [word] = argv else { return Err(UNKNOWN) };
+        let [arg] = argv else { return Err(UNKNOWN) };
         match directive {
-            "myid" if word.len() == ID_DIGITS && is_id(word) => self.id = Some(text(word)),
+            "myid" if arg.len() == ID_DIGITS && is_id(arg) => self.id = Some(text(arg)),
             "myid" => return Err("Malformed Sentinel id in myid option."),
-            "current-epoch" => self.epoch = read_epoch(word)?,
-            _ => self.options.set(directive, word)?,
+            "current-epoch" => self.epoch = read_epoch(arg)?,
+            _ => self.options.set(directive, arg)?,
         }
         Ok(())
     }
@@ -135,7 +135,7 @@ impl Config {
             "known-sentinel" => 3,
             // The `monitor` line has the quorum.
             "quorum" => return Err(UNKNOWN),
-            _ => value_words(directive).ok_or(UNKNOWN)?,
+            _ => value_args(directive).ok_or(UNKNOWN)?,
         };
         let Some((name, values)) = argv.split_first().filter(|(_, v)| v.len() == expected) else {
             return Err(UNKNOWN);

@@ -30,8 +30,8 @@ pub(crate) struct Settings {
 /// The error text for a refused value.
 pub(crate) type ErrorText = &'static str;
 
-/// The number of words in the value of the option `name`, which is in lower case; `None` if there is no such option.
-pub(crate) fn value_words(name: &str) -> Option<usize> {
+/// The number of arguments in the value of the option `name`, which is in lower case; `None` if there is no such option.
+pub(crate) fn value_args(name: &str) -> Option<usize> {
     match name {
         "rename-command" => Some(2),
         "down-after-milliseconds"
@@ -51,7 +51,7 @@ pub(crate) fn names_script(name: &str) -> bool {
     matches!(name, "notification-script" | "client-reconfig-script")
 }
 
-/// The error for a line of the file with an unknown option, or with a wrong number of words.
+/// The error for a line of the file with an unknown option, or with a wrong number of arguments.
 pub(super) const UNKNOWN: ErrorText = "Unrecognized sentinel configuration statement.";
 const SYNCS: ErrorText = "parallel-syncs must be a number of 1 or greater.";
 pub(super) const QUORUM: ErrorText = "Quorum must be 1 or greater.";
@@ -79,28 +79,28 @@ impl Settings {
         Ok(Self::new(count(arg).ok_or(QUORUM)?, timers))
     }
 
-    /// Sets the option `name`, which is in lower case. [`value_words`] says how many `argv` it takes.
+    /// Sets the option `name`, which is in lower case. [`value_args`] says how many `argv` it takes.
     pub(crate) fn set(&mut self, name: &str, argv: &[&[u8]]) -> Result<(), ErrorText> {
         debug_assert_eq!(
             Some(argv.len()),
-            value_words(name),
+            value_args(name),
             "the caller checks the number"
         );
-        let word = argv[0];
-        let positive_span = || span(word).filter(|span| span.0 > 0).ok_or(SPAN);
+        let arg = argv[0];
+        let positive_span = || span(arg).filter(|span| span.0 > 0).ok_or(SPAN);
         match name {
             "down-after-milliseconds" => self.down_after = positive_span()?,
             "failover-timeout" => self.failover_timeout = positive_span()?,
-            "parallel-syncs" => self.parallel_syncs = count(word).ok_or(SYNCS)?,
-            "quorum" => self.quorum = count(word).ok_or(QUORUM)?,
-            "notification-script" => self.notification_script = path(word)?,
-            "client-reconfig-script" => self.reconfig_script = path(word)?,
-            "auth-user" => self.user = word.to_vec(),
-            "auth-pass" => self.password = word.to_vec(),
+            "parallel-syncs" => self.parallel_syncs = count(arg).ok_or(SYNCS)?,
+            "quorum" => self.quorum = count(arg).ok_or(QUORUM)?,
+            "notification-script" => self.notification_script = path(arg)?,
+            "client-reconfig-script" => self.reconfig_script = path(arg)?,
+            "auth-user" => self.user = arg.to_vec(),
+            "auth-pass" => self.password = arg.to_vec(),
             "master-reboot-down-after-period" | "primary-reboot-down-after-period" => {
-                self.reboot_down_after = span(word).ok_or(SPAN)?;
+                self.reboot_down_after = span(arg).ok_or(SPAN)?;
             }
-            "rename-command" => self.rename(word, argv[1])?,
+            "rename-command" => self.rename(arg, argv[1])?,
             _ => return Err(UNKNOWN),
         }
         Ok(())
@@ -170,7 +170,7 @@ pub(crate) fn span(arg: &[u8]) -> Option<Micros> {
     number::<u32>(arg).map(|millis| Micros::from_millis(millis.into()))
 }
 
-/// Parses the path of a script. An empty word gives `None`, which removes the script.
+/// Parses the path of a script. An empty argument gives `None`, which removes the script.
 fn path(arg: &[u8]) -> Result<Option<String>, ErrorText> {
     let path = str::from_utf8(arg).map_err(|_| "A script's name must be readable text.")?;
     Ok((!path.is_empty()).then(|| path.to_owned()))
@@ -185,7 +185,7 @@ mod tests {
     }
 
     fn set(settings: &mut Settings, name: &str, argv: &[&str]) -> Result<(), ErrorText> {
-        let argv: Vec<&[u8]> = argv.iter().map(|word| word.as_bytes()).collect();
+        let argv: Vec<&[u8]> = argv.iter().map(|arg| arg.as_bytes()).collect();
         settings.set(&name.to_ascii_lowercase(), &argv)
     }
 
@@ -215,13 +215,13 @@ mod tests {
     #[test]
     fn zero_negative_and_malformed_numbers_are_refused() {
         let mut some = settings();
-        for (name, word) in [
+        for (name, arg) in [
             ("down-after-milliseconds", "0"),
             ("failover-timeout", "-1"),
             ("quorum", "0"),
             ("parallel-syncs", "x"),
         ] {
-            assert!(set(&mut some, name, &[word]).is_err(), "{name} {word}");
+            assert!(set(&mut some, name, &[arg]).is_err(), "{name} {arg}");
         }
         assert_eq!(some, settings());
     }

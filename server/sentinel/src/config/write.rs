@@ -43,8 +43,8 @@ fn push(text: &mut Vec<u8>, line: &[u8]) {
 /// The key that identifies a line: its directive and, for one that can repeat, the arguments that tell its lines
 /// apart.
 fn key_of(line: &[u8]) -> Vec<Vec<u8>> {
-    let mut words = text::split(line).unwrap_or_default();
-    if let Some(directive) = words.get_mut(1) {
+    let mut argv = text::split(line).unwrap_or_default();
+    if let Some(directive) = argv.get_mut(1) {
         directive.make_ascii_lowercase();
         let len = match &directive[..] {
             b"known-replica" | b"known-slave" | b"known-sentinel" => usize::MAX,
@@ -52,10 +52,10 @@ fn key_of(line: &[u8]) -> Vec<Vec<u8>> {
             directive if str::from_utf8(directive).is_ok_and(is_option) => 2,
             _ => 3,
         };
-        words.truncate(len);
+        argv.truncate(len);
     }
-    words.drain(..words.len().min(1));
-    words
+    argv.drain(..argv.len().min(1));
+    argv
 }
 
 /// All `sentinel` lines that describe `state`.

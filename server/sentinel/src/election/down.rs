@@ -86,13 +86,13 @@ impl Election {
         let port = address.port.to_string();
         let epoch = state.epoch().to_string();
         let name = "IS-MASTER-DOWN-BY-ADDR";
-        let words = ["SENTINEL", name, &address.host, &port, &epoch, &candidate];
+        let argv = ["SENTINEL", name, &address.host, &port, &epoch, &candidate];
         let request = PendingRequest::DownReport(group.id);
         let period = state.timers.ask_period;
         for (id, view) in &mut self.views {
             let is_due = view.asked_at.is_none_or(|at| state.since(at) >= period);
             let node = &peers.by_id()[id].node;
-            if (is_due || urgency == Urgency::Now) && node.send(request, &words, state) {
+            if (is_due || urgency == Urgency::Now) && node.send(request, &argv, state) {
                 view.asked_at = Some(state.time());
             }
         }
@@ -107,14 +107,14 @@ impl Election {
         peers: &Peers,
         state: &mut SentinelState,
     ) -> bool {
-        let (Some(view), Value::Array(words)) = (self.views.get_mut(&from), value) else {
+        let (Some(view), Value::Array(argv)) = (self.views.get_mut(&from), value) else {
             return false;
         };
         let [
             Value::Integer(is_down),
             Value::Bulk(leader),
             Value::Integer(epoch),
-        ] = &words[..]
+        ] = &argv[..]
         else {
             return false;
         };

@@ -3,8 +3,8 @@
 //! Shape: a sequence of stages. Each stage waits for one thing and has a timeout. After a crash every
 //! stage can be repeated safely, because the epoch distinguishes the attempts.
 
+use super::failover_to::{FailoverTo, FailoverToError};
 use super::fence::Fencing;
-use super::handover::{Handover, Setback};
 use super::reconfigure::{Reconf, Reconfiguration};
 use crate::connections::PendingRequest;
 use crate::election::{Election, ElectionState};
@@ -34,7 +34,7 @@ enum Stage {
     /// Waits for recent INFO from the replicas, to select one.
     SelectReplica,
     /// Waits for the primary to pass its role to the selected replica with FAILOVER TO.
-    Handover(ReplicaId, Handover),
+    FailoverTo(ReplicaId, FailoverTo),
     /// Waits for a connection to the selected replica, to promote it.
     SendPromotion(ReplicaId),
     /// Waits until the INFO of the selected replica reports the role of a primary.
@@ -103,7 +103,7 @@ pub(crate) struct Attempt {
     /// When the primary last refused FAILOVER TO for a reason that may be temporary.
     refused_at: Option<Micros>,
     /// Whether the old primary has passed on its role itself, with FAILOVER TO.
-    is_handed_over: bool,
+    has_swapped_roles: bool,
 }
 
 impl Attempt {
@@ -111,7 +111,7 @@ impl Attempt {
     pub(crate) const fn chosen(&self) -> Option<ReplicaId> {
         match self.stage {
             Stage::Election | Stage::Fence(_) | Stage::SelectReplica => None,
-            Stage::Handover(id, _)
+            Stage::FailoverTo(id, _)
             | Stage::SendPromotion(id)
             | Stage::AwaitPromotion(id)
             | Stage::ReconfigureReplicas(id, _) => Some(id),
@@ -140,7 +140,7 @@ impl Attempt {
             Stage::Election => "wait_start",
             Stage::Fence(_) | Stage::SelectReplica => "select_slave",
             Stage::SendPromotion(_) => "send_slaveof_noone",
-            Stage::Handover(..) | Stage::AwaitPromotion(_) => "wait_promotion",
+            Stage::FailoverTo(..) | Stage::AwaitPromotion(_) => "wait_promotion",
             Stage::ReconfigureReplicas(..) => "reconf_slaves",
         }
     }
@@ -156,7 +156,7 @@ impl Attempt {
             stage: Stage::Election,
             stage_since: now,
             refused_at: None,
-            is_handed_over: false,
+            has_swapped_roles: false,
         }
     }
 
@@ -197,10 +197,14 @@ impl Attempt {
                 Err(Abort(log_event::MINUS_ABORT_NO_MAJORITY, Retry::Late))
             }
             Stage::SelectReplica => self.select_replica(group, state),
-            Stage::Handover(to, handover) => match handover.poll_roles(*to, waited, group, state) {
-                Some(setback) => self.on_setback(setback, group, state).map(|()| Step::Next),
-                None => Ok(Step::Wait),
-            },
+            Stage::FailoverTo(to, failover_to) => {
+                match failover_to.poll_roles(*to, waited, group, state) {
+                    Some(error) => self
+                        .on_failover_to_error(error, group, state)
+                        .map(|()| Step::Next),
+                    None => Ok(Step::Wait),
+                }
+            }
             &mut Stage::SendPromotion(id) => {
                 let server = ServerId::Replica(id);
                 if group.send_replicaof(server, None, self.epoch, state) {
@@ -274,9 +278,9 @@ impl Attempt {
         };
         self.promote(best, group, state);
         if self.is_requested() {
-            match Handover::request(best, self.epoch, group, state) {
-                Some(handover) => self.enter(Stage::Handover(best, handover), state),
-                None => self.on_setback(Setback::Impossible, group, state)?,
+            match FailoverTo::request(best, self.epoch, group, state) {
+                Some(failover_to) => self.enter(Stage::FailoverTo(best, failover_to), state),
+                None => self.on_failover_to_error(FailoverToError::Impossible, group, state)?,
             }
         }
         Ok(Step::Next)
@@ -301,7 +305,7 @@ impl Attempt {
             && !group.uses_fencing()
             && self.has_patience(state);
         let pauses = |refused_at| state.since(refused_at) < REFUSAL_PAUSE;
-        may_recover && (!group.can_hand_over(state) || self.refused_at.is_some_and(pauses))
+        may_recover && (!group.can_coordinate(state) || self.refused_at.is_some_and(pauses))
     }
 
     /// Whether there is still time to retry FAILOVER TO on the primary.
@@ -326,17 +330,19 @@ impl Attempt {
 
     /// Handles a failed FAILOVER TO. Retries it for some time, and then promotes the replica anyway, unless the
     /// client asked for a COORDINATED failover.
-    fn on_setback(
+    fn on_failover_to_error(
         &mut self,
-        setback: Setback,
+        error: FailoverToError,
         group: &mut Group,
         state: &mut SentinelState,
     ) -> Result<(), Abort> {
-        match (setback, self.chosen()) {
-            (Setback::NoResult, _) => {
+        match (error, self.chosen()) {
+            (FailoverToError::NoResult, _) => {
                 return Err(Abort(log_event::MINUS_ABORT_SLAVE_TIMEOUT, Retry::AtOnce));
             }
-            (Setback::Refused, _) if self.has_patience(state) => self.select_again(group, state),
+            (FailoverToError::Refused, _) if self.has_patience(state) => {
+                self.select_again(group, state)
+            }
             (_, Some(id)) if self.cause != Cause::CoordinatedRequest => {
                 self.enter(Stage::SendPromotion(id), state);
             }
@@ -374,7 +380,7 @@ impl Attempt {
         }
         let event = log_event::PLUS_STATE_RECONF_SLAVES;
         group.emit(event, ServerId::Primary, state);
-        if self.is_handed_over {
+        if self.has_swapped_roles {
             // FAILOVER TO has promoted the replica, but it must still rewrite its configuration file and close its
             // clients.
             group.send_replicaof(server, None, self.epoch, state);
@@ -394,15 +400,18 @@ impl Attempt {
         state: &mut SentinelState,
     ) -> Result<FollowUp, Abort> {
         match (&mut self.stage, server) {
-            (Stage::Handover(_, handover), ServerId::Primary) if handover.is_given_up(group) => {
-                self.on_setback(Setback::Refused, group, state)?;
-            }
-            (Stage::Handover(chosen, _) | Stage::AwaitPromotion(chosen), ServerId::Replica(id))
-                if *chosen == id && group.node(server).role == Role::Primary =>
+            (Stage::FailoverTo(_, failover_to), ServerId::Primary)
+                if failover_to.is_given_up(group) =>
             {
+                self.on_failover_to_error(FailoverToError::Refused, group, state)?;
+            }
+            (
+                Stage::FailoverTo(chosen, _) | Stage::AwaitPromotion(chosen),
+                ServerId::Replica(id),
+            ) if *chosen == id && group.node(server).role == Role::Primary => {
                 self.check_timeout(group, state)?;
                 group.config_epoch = self.epoch;
-                self.is_handed_over = matches!(self.stage, Stage::Handover(..));
+                self.has_swapped_roles = matches!(self.stage, Stage::FailoverTo(..));
                 let reconfiguration = Reconfiguration::new(server, self.epoch);
                 self.enter(Stage::ReconfigureReplicas(id, reconfiguration), state);
                 return Ok(FollowUp::SavePromotion);
@@ -431,11 +440,11 @@ impl Attempt {
                 fencing.note_answer(id, value);
                 return Ok(FollowUp::Review);
             }
-            (Stage::Handover(_, handover), _)
-                if request == PendingRequest::Handover(self.epoch) =>
+            (Stage::FailoverTo(_, failover_to), _)
+                if request == PendingRequest::FailoverTo(self.epoch) =>
             {
-                if let Some(setback) = handover.note_reply(value) {
-                    self.on_setback(setback, group, state)?;
+                if let Some(error) = failover_to.note_reply(value) {
+                    self.on_failover_to_error(error, group, state)?;
                 }
             }
             _ => {}

@@ -70,11 +70,11 @@ impl Fencing {
     /// Sends FAILOVER FENCE to every replica that is not yet fenced for this epoch, then INFO to verify that it is.
     fn request_promises(&mut self, group: &mut Group, state: &mut SentinelState) {
         self.asked_at = state.time();
-        let words = ["FAILOVER", "FENCE", &self.epoch.to_string()];
+        let argv = ["FAILOVER", "FENCE", &self.epoch.to_string()];
         for server in group.servers() {
             let node = group.node_mut(server);
             if server != ServerId::Primary && node.server_info.fenced_epoch != Some(self.epoch) {
-                node.send(PendingRequest::Fence(self.epoch), &words, state);
+                node.send(PendingRequest::Fence(self.epoch), &argv, state);
                 node.send_info(state);
             }
         }

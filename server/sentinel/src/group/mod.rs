@@ -339,12 +339,12 @@ impl Group {
             }
             None => ("NO".to_owned(), "ONE".to_owned()),
         };
-        let mut send = |request, words: &[&str]| self.node(server).send(request, words, state);
+        let mut send = |request, argv: &[&str]| self.node(server).send(request, argv, state);
         if self.uses_fencing() {
             // FAILOVER FENCE fails the transaction if the server is fenced for a newer epoch, so late commands of an
             // outdated leader have no effect.
-            let words = ["FAILOVER", "FENCE", &epoch.to_string()];
-            send(PendingRequest::RoleChange, &words);
+            let argv = ["FAILOVER", "FENCE", &epoch.to_string()];
+            send(PendingRequest::RoleChange, &argv);
         }
         let ignored = PendingRequest::ReplyIgnored;
         let is_sent = send(ignored, &["MULTI"])
@@ -398,7 +398,7 @@ impl Group {
             } else {
                 log_event::MINUS_ROLE_CHANGE
             };
-            let more = format!(" new reported role is {}", role.word());
+            let more = format!(" new reported role is {}", role.as_str());
             self.emit_with(event, server, &more, state);
         }
         match server {

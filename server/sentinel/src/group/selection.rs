@@ -13,7 +13,7 @@ const SILENT_PINGS: u64 = 5;
 impl Group {
     /// Whether the primary is up and can pass on its role with FAILOVER TO. Always false if the group uses FAILOVER
     /// FENCE.
-    pub(crate) fn can_hand_over(&self, state: &SentinelState) -> bool {
+    pub(crate) fn can_coordinate(&self, state: &SentinelState) -> bool {
         let silence_max = state.timers.ping_period.times(SILENT_PINGS);
         self.primary.is_up()
             && state.since(self.primary.last_valid_reply_at) <= silence_max
@@ -31,7 +31,7 @@ impl Group {
         let selector = ReplicaSelector {
             now: state.time(),
             timers: &state.timers,
-            is_primary_serving: is_requested && self.can_hand_over(state),
+            is_primary_serving: is_requested && self.can_coordinate(state),
         };
         selector.select(self, |replica| {
             let follows = self.is_with_primary(replica, state);

@@ -111,8 +111,8 @@ impl Watcher {
 
     /// Handles a pub/sub message from a watched server. Ignores other values, such as the reply to SUBSCRIBE.
     fn on_message(&mut self, value: &Value) {
-        if let Value::Array(words) | Value::Push(words) = value
-            && let [Value::Bulk(kind), Value::Bulk(_), Value::Bulk(text)] = &words[..]
+        if let Value::Array(argv) | Value::Push(argv) = value
+            && let [Value::Bulk(kind), Value::Bulk(_), Value::Bulk(text)] = &argv[..]
             && kind == b"message"
         {
             self.on_hello(text);

@@ -32,7 +32,7 @@ pub(crate) struct Request<'r> {
     /// The module types whose values and blocks are left out. The word `all` stands for every one.
     pub(crate) dropped_types: &'r [String],
     /// Longest allowed argument of a command in an AOF.
-    pub(crate) word_bytes: u64,
+    pub(crate) arg_bytes: u64,
 }
 
 /// Why a conversion produced no output.

@@ -20,7 +20,7 @@ use dovetail_core::embed::{Embedded, NullHost};
 use dovetail_seam::host::{Host, HostError, ProcessStats, StopSignal};
 use dovetail_seam::log_event::{LOAD_CARRIED, LogEvent, LogLevel};
 use dovetail_seam::persistence::{
-    FileRole, Format, LogStart, PersistError, PersistResult, Persistence, PersistenceEntry,
+    AofStart, FileRole, Format, PersistError, PersistResult, Persistence, PersistenceEntry,
     Progress, Save, SaveKind, Settings, SharedDisk, StoredFile, StoredFiles,
 };
 use std::cell::RefCell;
@@ -64,7 +64,7 @@ fn run_commands(request: &Request<'_>, log: &Path, snapshot: &Path) -> Result<()
     // This format stores more kinds of data than the default format.
     config.persistence.rdb_format = RdbFormat::Redis8;
     config.limits.databases = DATABASES;
-    config.limits.proto_max_bulk_len = request.word_bytes;
+    config.limits.proto_max_bulk_len = request.arg_bytes;
     let mut engine = begin_replay(log, config, Box::new(ReplayHost)).map_err(ConvertError::log)?;
     while !replay_more(&mut engine).map_err(ConvertError::log)? {}
     match &*engine.call(clock::now(), &[b"SAVE"]) {
@@ -220,7 +220,7 @@ impl Persistence for ReadOnlyLog {
         Ok(())
     }
 
-    fn begin(&mut self, _: u64, _: LogStart, _: &[u8]) -> PersistResult<()> {
+    fn begin(&mut self, _: u64, _: AofStart, _: &[u8]) -> PersistResult<()> {
         Ok(())
     }
 

@@ -114,7 +114,7 @@ impl Contents {
 fn module_lines(title: &str, counts: &ModuleCounts) -> String {
     let mut out = String::new();
     for (data, count) in &counts.0 {
-        let what = plural(count.number, data.place.map_or("key", |_| "block"));
+        let what = plural(count.number, data.position.map_or("key", |_| "block"));
         let module = data.module().map(|name| format!(" (module '{name}')"));
         let name = data.of.name;
         let module = module.unwrap_or_default();
@@ -154,7 +154,7 @@ fn line_for(what: Omission, row: &LeftOut) -> String {
             "how many entries were added to streams and read by groups".to_owned()
         }
     };
-    let place = match what {
+    let position = match what {
         Omission::Functions => String::new(),
         _ => format!("; in {}", plural(row.keys, "key")),
     };
@@ -164,7 +164,7 @@ fn line_for(what: Omission, row: &LeftOut) -> String {
         0 => String::new(),
         more => format!(" and {} more", grouped(more)),
     };
-    format!("  left out: {elements}{place}: {names}{more}\n")
+    format!("  left out: {elements}{position}: {names}{more}\n")
 }
 
 /// The names of the servers that can load `format`, for the report.

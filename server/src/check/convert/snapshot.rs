@@ -176,8 +176,8 @@ impl<'r> Converter<'r> {
             Event::Function(source) => self.library(source)?,
             Event::ModuleBlock(block) => {
                 if self.keeps(ModuleData::of_block(&block), block.file_bytes) {
-                    let place = block.place;
-                    self.writer.module_blocks(&[*block], place)?;
+                    let position = block.position;
+                    self.writer.module_blocks(&[*block], position)?;
                 }
             }
             Event::Select(db) => self.next_db = Some(db),
@@ -218,14 +218,14 @@ impl<'r> Converter<'r> {
 
     fn key(&mut self, loaded: LoadedKey<'_>) -> io::Result<()> {
         if let Some(of) = self.types.type_of(loaded.tag, &loaded.body)
-            && !self.keeps(ModuleData { of, place: None }, loaded.file_bytes)
+            && !self.keeps(ModuleData { of, position: None }, loaded.file_bytes)
         {
             return Ok(());
         }
-        let Lookup::Vacant(place) = self.store.entry(ANY_HASH, loaded.key) else {
+        let Lookup::Vacant(position) = self.store.entry(ANY_HASH, loaded.key) else {
             unreachable!("the key before this one was removed");
         };
-        let stored = place.insert(loaded.tag, loaded.body, loaded.expire_time);
+        let stored = position.insert(loaded.tag, loaded.body, loaded.expire_time);
         let entry = stored.as_ref();
         let mut omission = None;
         if is_hollow(entry) {

@@ -8,7 +8,7 @@ use super::{CrashAtSave, CrashKind, Program, StartInfo};
 use dovetail_base::rng::Rng;
 use dovetail_base::{ConnId, Micros, Now};
 use dovetail_cluster::{
-    ClusterBus, ClusterHost, ClusterRecord, ClusterView, Journal, NodeAddress, NodeId, Parts,
+    BusOptions, ClusterBus, ClusterHost, ClusterRecord, ClusterView, Journal, NodeAddress, NodeId,
     ReplicationStatus, Settings, Version,
 };
 use dovetail_resp::ReplyBuf;
@@ -101,7 +101,7 @@ impl Process {
         process.rng = Rng::new(birth.seed);
         let record = process.read();
         drop(process);
-        let parts = Parts {
+        let parts = BusOptions {
             host: Box::new(SimClusterHost(Rc::clone(this))),
             record,
             settings,

@@ -9,7 +9,7 @@ use dovetail_seam::host::{HostError, Lookup, ProcessInfo, ProcessStats, StopSign
 use dovetail_seam::log_event::{LogEvent, LogLevel};
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
 use dovetail_seam::poller::{Event, SystemError, WaitOptions};
-use dovetail_sentinel::{Config, Parts, ScriptEnd, Sentinel, SentinelHost};
+use dovetail_sentinel::{Config, ScriptEnd, Sentinel, SentinelHost, SentinelOptions};
 use std::cell::RefCell;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -143,7 +143,7 @@ impl Program for SentinelProgram {
         let mut server = dovetail_config::Config::default();
         server.network.port = PORT;
         server.network.protected_mode = false;
-        let parts = Parts {
+        let parts = SentinelOptions {
             host: Box::new(SimSentinelHost(Rc::clone(&self.0))),
             config: Config::read(&file, &mut |_| false)
                 .expect("a sentinel reads what it has written"),

@@ -68,7 +68,7 @@ impl Point {
         text
     }
 
-    /// The distance to another place in meters.
+    /// The distance to another geo point in meters.
     pub(super) fn distance(self, other: Self) -> f64 {
         Center::new(self).distance(other)
     }
@@ -76,7 +76,7 @@ impl Point {
 
 /// Converts the number of a cell to a score.
 fn score_of_bits(bits: u64) -> f64 {
-    // The conversion is exact below 2^53. Only places at longitude 180 exceed that. They lose their last bit, as in
+    // The conversion is exact below 2^53. Only geo points at longitude 180 exceed that. They lose their last bit, as in
     // Redis.
     bits as f64
 }
@@ -221,8 +221,8 @@ impl Center {
         })
     }
 
-    /// The haversine of the angle between the center and a place, seen from the centre of the earth: the square of the
-    /// sine of half the angle. It grows with the distance.
+    /// The haversine of the angle between the center and a geo point, seen from the centre of the earth: the square of
+    /// the sine of half the angle. It grows with the distance.
     #[inline]
     fn haversine(&self, sines: Sines) -> f64 {
         sines.north * sines.north + self.cos_latitude * sines.cos_latitude * sines.east * sines.east

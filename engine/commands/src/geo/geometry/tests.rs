@@ -1,4 +1,4 @@
-//! Compares positions with those of Redis, and searches with a look at every place.
+//! Compares positions with those of Redis, and searches with a look at every geo point.
 
 use super::*;
 use std::collections::BTreeSet;
@@ -22,24 +22,24 @@ fn numbers() -> impl Iterator<Item = f64> {
     })
 }
 
-/// Places everywhere, and more of them at the edges of the map, around 0, and in a town.
-fn places() -> Vec<Point> {
+/// Geo points everywhere, and more of them at the edges of the map, around 0, and in a town.
+fn points() -> Vec<Point> {
     let mut numbers = numbers();
     let mut next = || numbers.next().unwrap_or_default();
-    let mut places = Vec::new();
+    let mut points = Vec::new();
     for _ in 0..400 {
         let x = next() * 2.0 - 1.0;
         let y = next() * 2.0 - 1.0;
-        places.push(at(x * 180.0, y * LATITUDE_MAX));
-        places.push(at(x, y));
-        places.push(at(13.4 + x / 10.0, 52.5 + y / 10.0));
-        places.push(at((180.0 - x.abs()).copysign(x), y * LATITUDE_MAX));
-        places.push(at(x * 180.0, (LATITUDE_MAX - y.abs()).copysign(y)));
-        places.push(at(180.0, y * LATITUDE_MAX));
-        places.push(at(-180.0, y * LATITUDE_MAX));
-        places.push(at(x * 180.0, LATITUDE_MAX.copysign(y)));
+        points.push(at(x * 180.0, y * LATITUDE_MAX));
+        points.push(at(x, y));
+        points.push(at(13.4 + x / 10.0, 52.5 + y / 10.0));
+        points.push(at((180.0 - x.abs()).copysign(x), y * LATITUDE_MAX));
+        points.push(at(x * 180.0, (LATITUDE_MAX - y.abs()).copysign(y)));
+        points.push(at(180.0, y * LATITUDE_MAX));
+        points.push(at(-180.0, y * LATITUDE_MAX));
+        points.push(at(x * 180.0, LATITUDE_MAX.copysign(y)));
     }
-    places
+    points
 }
 
 #[test]
@@ -77,13 +77,13 @@ fn scores_and_positions_are_those_of_redis() {
 
 #[test]
 fn any_score_has_a_place() {
-    for (score, place) in [
+    for (score, point) in [
         (-5.0, at(180.0, LATITUDE_MAX)),
         (1.5, at(-179.999_997_317_790_99, -85.051_124_977_918_25)),
         (1e300, at(-179.999_997_317_790_99, -85.051_127_512_639_43)),
         (f64::NEG_INFINITY, at(180.0, -85.051_127_512_639_43)),
     ] {
-        assert_eq!(Point::of_score(score), place, "{score}");
+        assert_eq!(Point::of_score(score), point, "{score}");
     }
 }
 
@@ -110,8 +110,8 @@ fn distances_are_those_of_redis() {
     assert_eq!(half, std::f64::consts::PI * EARTH_RADIUS_METERS);
 }
 
-/// All places that a search by ranges of scores finds.
-fn found_by_score(places: &[Point], shape: &Shape) -> BTreeSet<usize> {
+/// All geo points that a search by ranges of scores finds.
+fn found_by_score(points: &[Point], shape: &Shape) -> BTreeSet<usize> {
     let mut found = BTreeSet::new();
     for area in shape.areas() {
         let ranges: Vec<_> = area.score_ranges().collect();
@@ -121,32 +121,32 @@ fn found_by_score(places: &[Point], shape: &Shape) -> BTreeSet<usize> {
                 .windows(2)
                 .all(|pair| pair[0].end() < pair[1].start())
         );
-        for (index, place) in places.iter().enumerate() {
-            let score = place.score();
+        for (index, point) in points.iter().enumerate() {
+            let score = point.score();
             let count = ranges.iter().filter(|range| range.contains(&score)).count();
             if count > 0 && area.has(score) {
                 let inside = shape.has(Point::of_score(score));
-                assert!(!inside || found.insert(index), "{place:?} is found twice");
+                assert!(!inside || found.insert(index), "{point:?} is found twice");
             }
         }
     }
     found
 }
 
-/// All places in the area.
-fn found_by_place(places: &[Point], shape: &Shape) -> BTreeSet<usize> {
-    let inside = |place: &Point| shape.has(Point::of_score(place.score()));
-    let found = places.iter().enumerate().filter(|(_, place)| inside(place));
+/// All geo points in the area.
+fn found_by_position(points: &[Point], shape: &Shape) -> BTreeSet<usize> {
+    let inside = |point: &Point| shape.has(Point::of_score(point.score()));
+    let found = points.iter().enumerate().filter(|(_, point)| inside(point));
     found.map(|(index, _)| index).collect()
 }
 
 #[test]
 fn a_search_finds_every_place_in_the_area() {
-    let places = places();
+    let points = points();
     let mut numbers = numbers().skip(5);
     let mut next = || numbers.next().unwrap_or_default();
     let mut total = 0;
-    for (round, center) in places.iter().step_by(3).take(600).enumerate() {
+    for (round, center) in points.iter().step_by(3).take(600).enumerate() {
         // From a meter to twice around the globe.
         let size = 10_f64.powf(next() * 7.9);
         let shape = match round % 3 {
@@ -169,27 +169,27 @@ fn a_search_finds_every_place_in_the_area() {
                 ])
             }
         };
-        let wanted = found_by_place(&places, &shape);
+        let wanted = found_by_position(&points, &shape);
         total += wanted.len();
-        assert_eq!(found_by_score(&places, &shape), wanted, "{shape:?}");
+        assert_eq!(found_by_score(&points, &shape), wanted, "{shape:?}");
     }
     assert!(total > 10_000, "the areas have only {total} places");
 }
 
 #[test]
 fn a_radius_of_half_the_globe_finds_all_places() {
-    let places = places();
+    let points = points();
     for meters in [20_021_000.0, 1e300, f64::INFINITY] {
         let shape = Shape::circle(at(100.0, 50.0), meters);
-        assert_eq!(found_by_score(&places, &shape).len(), places.len());
+        assert_eq!(found_by_score(&points, &shape).len(), points.len());
     }
     let shape = Shape::rectangle(at(100.0, 50.0), f64::INFINITY, f64::INFINITY);
-    assert_eq!(found_by_score(&places, &shape).len(), places.len());
+    assert_eq!(found_by_score(&points, &shape).len(), points.len());
 }
 
 #[test]
 fn areas_go_on_beyond_the_date_line_and_the_poles() {
-    let places = [
+    let points = [
         at(179.9, 1.0),
         at(180.0, 1.0),
         at(-180.0, 1.0),
@@ -198,11 +198,11 @@ fn areas_go_on_beyond_the_date_line_and_the_poles() {
         at(-170.0, 85.0),
     ];
     let found = |shape: Shape| {
-        found_by_score(&places, &shape)
+        found_by_score(&points, &shape)
             .into_iter()
             .collect::<Vec<_>>()
     };
-    for center in &places[..4] {
+    for center in &points[..4] {
         assert_eq!(found(Shape::circle(*center, 30_000.0)), [0, 1, 2, 3]);
         assert_eq!(
             found(Shape::rectangle(*center, 50_000.0, 2.0)),
@@ -216,7 +216,7 @@ fn areas_go_on_beyond_the_date_line_and_the_poles() {
         at(179.0, 2.0),
     ];
     assert_eq!(found(Shape::polygon(corners.to_vec())), [0, 1, 2, 3]);
-    assert_eq!(found(Shape::circle(places[4], 1_200_000.0)), [4, 5]);
+    assert_eq!(found(Shape::circle(points[4], 1_200_000.0)), [4, 5]);
     let corners = [
         at(0.0, 80.0),
         at(90.0, 80.0),

@@ -192,7 +192,7 @@ fn modules(view: &View<'_, '_>, out: &mut InfoFields) {
     let carried = blocks.iter().filter(|it| !states.reads_block(it.data.id()));
     for (index, block) in carried.enumerate() {
         let id = block.data.id();
-        let place = block.place.name();
+        let place = block.position.name();
         let bytes = block.file_bytes;
         let name = id.name();
         let version = id.version();

@@ -5,7 +5,7 @@ use super::jobs::fail_move;
 use super::transfer::{ChangedKey, Place};
 use crate::dispatch::{flush_propagation, update_recording};
 use crate::server_state::ServerState;
-use dovetail_aof::{LogItem, Reader};
+use dovetail_aof::{AofItem, Reader};
 use dovetail_base::DbIndex;
 use dovetail_base::hash_slot::slot_of;
 use dovetail_base::number::parse_u64;
@@ -60,7 +60,7 @@ impl Exports {
         let mut failure = None;
         loop {
             match feed.reader.next_item() {
-                Ok(Some(LogItem::Command { args, .. })) => {
+                Ok(Some(AofItem::Command { args, .. })) => {
                     if let Err(why) = self.pass_on_slot_change(server, &mut feed.db, &args) {
                         failure = Some(why.to_owned());
                     }
@@ -119,7 +119,7 @@ impl Exports {
             let place = Place {
                 slot: key.slot(),
                 db: *db,
-                cursor: key.place_in_slot(),
+                cursor: key.position_in_slot(),
             };
             ChangedKey {
                 name: key.bytes,

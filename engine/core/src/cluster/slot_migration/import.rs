@@ -20,7 +20,7 @@ use crate::replication::has_word;
 use crate::server_state::{Pace, ServerState, TimeSlice};
 use crate::stats::{Job, error_text};
 use crate::tiering::ReadAhead;
-use dovetail_aof::{LogItem, Reader};
+use dovetail_aof::{AofItem, Reader};
 use dovetail_base::hash_slot::slot_of;
 use dovetail_base::ids::IMPORTER;
 use dovetail_base::{ConnId, DbIndex, Micros, Now};
@@ -265,7 +265,7 @@ fn execute_imported(dispatcher: &mut Dispatcher<'_>, import: &mut Import) -> Res
             import.has_more = false;
             return Ok(());
         };
-        let LogItem::Command { args, .. } = item else {
+        let AofItem::Command { args, .. } = item else {
             continue;
         };
         let is = |index: usize, word: &[u8]| has_word(&args, index, word);

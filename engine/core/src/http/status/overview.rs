@@ -241,7 +241,7 @@ fn cluster(view: &View<'_, '_>, json: &mut JsonText) {
     let Some(bus) = view.ctx.server.cluster.as_deref() else {
         return;
     };
-    let figures = bus.figures();
+    let figures = bus.stats();
     let down_nodes = figures.nodes_suspected + figures.nodes_failed;
     json.name("cluster").open('{');
     json.name("ok").value(figures.is_ok);

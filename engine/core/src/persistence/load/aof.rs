@@ -11,7 +11,7 @@ use super::{LoadReason, LoadResult, Loading};
 use crate::ctx::ServerCtx;
 use crate::dispatch::{Dispatcher, ReplayError, find_command, replay_logged, shown};
 use crate::server_state::ServerState;
-use dovetail_aof::{LogError, LogItem, Reader, Tail};
+use dovetail_aof::{AofError, AofItem, Reader, Tail};
 use dovetail_base::ids::LOADER;
 use dovetail_command::error::UNSUPPORTED;
 use dovetail_command::{CmdError, CommandId, opaque};
@@ -19,7 +19,7 @@ use dovetail_config::PropagationError;
 use dovetail_dataset::rdb::Source as _;
 use dovetail_resp::{Args, OwnedArgs, ReplyBuf};
 use dovetail_seam::log_event;
-use dovetail_seam::persistence::{LogEnd, StoredFile};
+use dovetail_seam::persistence::{AofEnd, StoredFile};
 
 /// Only this many failed commands are logged; further ones are only counted.
 const FAILURES_LOGGED_MAX: u64 = 8;
@@ -42,7 +42,7 @@ impl LogPart {
         at: u64,
         mut rest: &[u8],
     ) -> Self {
-        let reader = Reader::new(at).with_word_limit(server.config.limits.proto_max_bulk_len);
+        let reader = Reader::new(at).with_arg_limit(server.config.limits.proto_max_bulk_len);
         let mut reader = reader.with_file_len(file.len);
         while !rest.is_empty() {
             let room = reader.room();
@@ -160,7 +160,7 @@ fn replay_some(
         let Some(item) = item else {
             return Ok(());
         };
-        let LogItem::Command { args, start, .. } = item else {
+        let AofItem::Command { args, start, .. } = item else {
             continue;
         };
         let arg = args.get(0);
@@ -272,16 +272,16 @@ fn report_failure(
     Ok(())
 }
 
-fn log_end(len: u64, reader: &Reader) -> LogEnd {
-    let (seal, is_sealed) = reader.sealer().state();
-    LogEnd {
+fn log_end(len: u64, reader: &Reader) -> AofEnd {
+    let (checksum, ends_with_checksum) = reader.checksum_writer().state();
+    AofEnd {
         len,
-        seal,
-        is_sealed,
+        checksum,
+        ends_with_checksum,
     }
 }
 
-fn bad(name: &str, error: &LogError) -> String {
+fn bad(name: &str, error: &AofError) -> String {
     format!(
         "Bad file format reading the append only file {name}: {error}; make a backup of your AOF file, \
          then use dovetail-check {name}"

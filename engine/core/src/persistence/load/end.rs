@@ -8,7 +8,7 @@ use dovetail_base::ids::LOADER;
 use dovetail_command::propagation::RemovalCommand;
 use dovetail_dataset::keyspace::{KeyName, LoadCounts};
 use dovetail_seam::log_event;
-use dovetail_seam::persistence::{FileRole, LogStart};
+use dovetail_seam::persistence::{AofStart, FileRole};
 
 /// Ends loading and puts the new dataset into service. Returns `None` if the process must end instead.
 pub(super) fn finish_loading(server: &mut ServerState, mut loading: Loading) -> Option<Loaded> {
@@ -40,7 +40,7 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
     let begun = server.persistence.begin(
         server.now,
         server.propagation.end_offset(),
-        LogStart::Loaded(loading.end),
+        AofStart::Loaded(loading.end),
         server.keyspace.change_count(),
     );
     if let Err(error) = begun {

@@ -31,7 +31,7 @@ use dovetail_dataset::rdb;
 use dovetail_dataset::value::module::StoredType;
 use dovetail_lua::Functions;
 use dovetail_seam::log_event;
-use dovetail_seam::persistence::{FileRole, LogEnd, StoredFile};
+use dovetail_seam::persistence::{AofEnd, FileRole, StoredFile};
 use end::{drop_second_dataset, fail_loading, finish_loading, reset_after_loading};
 use reload::may_reload;
 use resume::{Resume, begin_first_load, fall_back, finish_resuming};
@@ -76,7 +76,7 @@ struct Loading {
     commands: u64,
     failed: u64,
     /// The end of the last AOF file, where new records are appended.
-    end: LogEnd,
+    end: AofEnd,
     /// The replication id and offset that the snapshot's header states.
     place: SnapshotPosition,
     /// The open (migrating or importing) slots that the snapshot lists. Only Valkey's snapshots list them.

@@ -12,13 +12,13 @@ use dovetail_dataset::keyspace::cold::{HandleSet, Tiering};
 use dovetail_dataset::keyspace::{Expired, LoadCounts};
 use dovetail_dataset::rdb::{ReadOptions, VerifyChecksum};
 use dovetail_seam::log_event;
-use dovetail_seam::persistence::{LogEnd, StoredFile};
+use dovetail_seam::persistence::{AofEnd, StoredFile};
 
 /// The state of a load from the resume file.
 pub(super) struct Resume {
     /// The stored files that have the same data, and the end of their AOF.
     stored: Vec<StoredFile>,
-    log_end: LogEnd,
+    log_end: AofEnd,
     /// The values in the store that no loaded key has named yet.
     unclaimed: HandleSet,
 }

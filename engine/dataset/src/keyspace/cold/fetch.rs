@@ -69,11 +69,11 @@ impl Tier {
     /// it has begun a read.
     pub fn start_fetch(&self, db: DbIndex, handle: Handle) -> bool {
         let mut reads = self.reads.borrow_mut();
-        let MapEntry::Vacant(place) = reads.entry(handle) else {
+        let MapEntry::Vacant(vacant) = reads.entry(handle) else {
             return false;
         };
         let bytes = self.value_bytes(handle);
-        place.insert(Read {
+        vacant.insert(Read {
             db,
             bytes,
             ..Read::default()

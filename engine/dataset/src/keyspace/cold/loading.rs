@@ -185,14 +185,14 @@ impl Tiering<'_> {
                 }
                 let access_bits = keyspace.common.access.initial_bits_for(usage);
                 let db = keyspace.load_target(db);
-                let Lookup::Vacant(place) = db.store_mut().entry(hash, key.name) else {
+                let Lookup::Vacant(vacant) = db.store_mut().entry(hash, key.name) else {
                     return Err("a key occurs twice in the same database");
                 };
                 if !unclaimed.take(key.stub.handle) {
                     return Err("the store has no value for a cold key");
                 }
-                let place = place.with_access(access_bits);
-                place.insert_cold(key.tag, key.stub, key.expire_time);
+                let vacant = vacant.with_access(access_bits);
+                vacant.insert_cold(key.tag, key.stub, key.expire_time);
                 counts.loaded += 1;
             }
         }

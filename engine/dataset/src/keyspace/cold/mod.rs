@@ -331,10 +331,10 @@ impl Tier {
     ) -> R {
         let mut scratch = self.scratch.borrow_mut();
         let key = value.key;
-        let Lookup::Vacant(place) = scratch.entry(0, key) else {
+        let Lookup::Vacant(vacant) = scratch.entry(0, key) else {
             unreachable!("each record is removed after its use");
         };
-        let entry = value.put(|tag, body| place.insert(tag, body, expire_time));
+        let entry = value.put(|tag, body| vacant.insert(tag, body, expire_time));
         let result = with(entry.as_ref());
         drop(entry.remove());
         result

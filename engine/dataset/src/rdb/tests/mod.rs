@@ -110,7 +110,7 @@ fn content_of(entry: EntryRef<'_, Value>) -> Content {
                 panic!("a stream is an object");
             };
             let all = stream.range(StreamId::MIN, StreamId::MAX);
-            let entries = all.map(|entry| (entry.id, entry.words().map(<[u8]>::to_vec).collect()));
+            let entries = all.map(|entry| (entry.id, entry.texts().map(<[u8]>::to_vec).collect()));
             let mut pending = Vec::new();
             if let Some(group) = stream.groups().get(GROUP) {
                 for entry in group.pending().range(StreamId::MIN..=StreamId::MAX) {
@@ -141,27 +141,27 @@ pub(super) fn dataset_of(store: &Store<Value>) -> Dataset {
 /// Adds a key to a store, as the commands do.
 pub(super) fn put(store: &mut Store<Value>, key: &[u8], content: &Content, limits: &Limits) {
     let hash = limits.hash.hasher.hash_one(key);
-    let Lookup::Vacant(place) = store.entry(hash, key) else {
+    let Lookup::Vacant(vacant) = store.entry(hash, key) else {
         panic!("keys of tests differ");
     };
     match content {
         Content::String(text) => {
-            place.insert(string::TAG_STRING, string::body_of(text), None);
+            vacant.insert(string::TAG_STRING, string::body_of(text), None);
         }
         Content::List(words) => {
             let words = words.iter().map(Vec::as_slice);
-            list::create(place, End::Tail, words, limits.list);
+            list::create(vacant, End::Tail, words, limits.list);
         }
         Content::Hash(pairs) => {
             let words: Vec<&[u8]> = pairs
                 .iter()
                 .flat_map(|(field, value)| [field.as_slice(), value.as_slice()])
                 .collect();
-            hash::create(place, words.iter().copied(), &limits.hash);
+            hash::create(vacant, words.iter().copied(), &limits.hash);
         }
         Content::Set(members) => {
             let members: Vec<&[u8]> = members.iter().map(Vec::as_slice).collect();
-            set::create(place, members.iter().copied(), &limits.set);
+            set::create(vacant, members.iter().copied(), &limits.set);
         }
         Content::Zset(pairs) => {
             let first = (pairs[0].1.as_slice(), f64::from_bits(pairs[0].0));
@@ -170,14 +170,14 @@ pub(super) fn put(store: &mut Store<Value>, key: &[u8], content: &Content, limit
                 count: pairs.len(),
                 longest_bytes: longest.unwrap(),
             };
-            let mut entry = zset::create(place, first, expected, &limits.zset);
+            let mut entry = zset::create(vacant, first, expected, &limits.zset);
             for (score, member) in &pairs[1..] {
                 zset::insert(&mut entry, member, f64::from_bits(*score), &limits.zset);
             }
         }
         Content::Stream(entries, pending) => {
             let value = Value::Stream(Box::new(stream_of(entries, pending)));
-            place.insert(TAG_STREAM, NewBody::Object(Box::new(value)), None);
+            vacant.insert(TAG_STREAM, NewBody::Object(Box::new(value)), None);
         }
     }
 }
@@ -290,8 +290,8 @@ fn read_into<S: Source>(
                     let loaded = batch.take(index);
                     let hash = hasher.hash_one(loaded.key);
                     // Only a damaged file has the same key twice.
-                    if let Lookup::Vacant(place) = store.entry(hash, loaded.key) {
-                        place.insert(loaded.tag, loaded.body, loaded.expire_time);
+                    if let Lookup::Vacant(vacant) = store.entry(hash, loaded.key) {
+                        vacant.insert(loaded.tag, loaded.body, loaded.expire_time);
                     }
                 }
             }

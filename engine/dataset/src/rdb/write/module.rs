@@ -62,7 +62,11 @@ impl ItemWriter for Items<'_, '_> {
 /// Writes a block of a module's data beside the keys.
 pub(super) fn write_block(out: &mut Encoder<'_>, block: &ModuleBlock) {
     out.buffer.push(opcodes::MODULE_AUX);
-    for number in [block.data.id().0, item_kinds::UNSIGNED, block.place as u64] {
+    for number in [
+        block.data.id().0,
+        item_kinds::UNSIGNED,
+        block.position as u64,
+    ] {
         out.length(number);
     }
     let mut from = Position::START;

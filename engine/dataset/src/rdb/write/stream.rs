@@ -56,7 +56,7 @@ impl Encoder<'_> {
         now_ms: u64,
     ) -> Option<StreamPart> {
         let until = self.written() + PART_BYTES;
-        let (first, mut place) = match from {
+        let (first, mut position) = match from {
             StreamPart::Entries(id) => {
                 if let Some(next) = self.nodes(stream, id, until) {
                     return Some(StreamPart::Entries(next));
@@ -64,17 +64,17 @@ impl Encoder<'_> {
                 self.counters(stream, stream.len());
                 (0, GROUP_BEGINNING)
             }
-            StreamPart::Group(number, place) => (number, place),
+            StreamPart::Group(number, position) => (number, position),
             StreamPart::Placeholders(_) => (0, GROUP_BEGINNING),
         };
         for (number, (name, group)) in stream.groups().iter().enumerate().skip(first) {
             if self.written() >= until {
-                return Some(StreamPart::Group(number, place));
+                return Some(StreamPart::Group(number, position));
             }
-            if let Some(next) = self.group_part(name, group, place, until) {
+            if let Some(next) = self.group_part(name, group, position, until) {
                 return Some(StreamPart::Group(number, next));
             }
-            place = GROUP_BEGINNING;
+            position = GROUP_BEGINNING;
         }
         if let Some(producers) = stream
             .producers()

@@ -64,20 +64,20 @@ impl Small {
 
     /// Searches `expire_times` for element `index`. Returns `Ok` with its position there, or `Err` with the position at
     /// which to insert it.
-    fn place(&self, index: usize) -> Result<usize, usize> {
+    fn position(&self, index: usize) -> Result<usize, usize> {
         self.expire_times
             .binary_search_by_key(&index, |(own, _)| *own)
     }
 
     fn expire_time(&self, index: usize) -> Option<u64> {
-        Some(self.expire_times[self.place(index).ok()?].1)
+        Some(self.expire_times[self.position(index).ok()?].1)
     }
 
     pub(super) fn set_expire_time(&mut self, index: usize, expire_time: Option<u64>) {
-        match (self.place(index), expire_time) {
-            (Ok(place), Some(at)) => self.expire_times[place].1 = at,
-            (Ok(place), None) => drop(self.expire_times.remove(place)),
-            (Err(place), Some(at)) => self.expire_times.insert(place, (index, at)),
+        match (self.position(index), expire_time) {
+            (Ok(position), Some(at)) => self.expire_times[position].1 = at,
+            (Ok(position), None) => drop(self.expire_times.remove(position)),
+            (Err(position), Some(at)) => self.expire_times.insert(position, (index, at)),
             (Err(_), None) => {}
         }
     }

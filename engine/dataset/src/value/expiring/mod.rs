@@ -265,17 +265,17 @@ pub fn take_due(entry: &mut EntryMut<'_, Value>, most: usize, seen: &mut dyn FnM
     })
 }
 
-/// Removes the expired elements that `words` names, after calling `seen` with each. Returns whether elements are
+/// Removes the expired elements that `argv` names, after calling `seen` with each. Returns whether elements are
 /// left in the collection.
 pub(crate) fn take_due_among<'w>(
     entry: &mut EntryMut<'_, Value>,
-    words: &mut dyn Iterator<Item = &'w [u8]>,
+    argv: &mut dyn Iterator<Item = &'w [u8]>,
     seen: &mut dyn FnMut(&[u8]),
 ) -> bool {
     edit(entry, |editor| {
-        for word in words {
-            if editor.take_if_due(word) {
-                seen(word);
+        for arg in argv {
+            if editor.take_if_due(arg) {
+                seen(arg);
             }
         }
         !editor.is_empty()

@@ -113,8 +113,8 @@ impl Rig {
         };
         self.model.insert(name.clone(), (value.clone(), kept));
         match self.store.entry(1, b"k") {
-            Lookup::Vacant(place) => {
-                hash::create(place, [&name[..], &value[..]].into_iter(), &self.limits);
+            Lookup::Vacant(vacant) => {
+                hash::create(vacant, [&name[..], &value[..]].into_iter(), &self.limits);
             }
             Lookup::Occupied(mut entry) => {
                 let kept = if keeps {
@@ -281,11 +281,11 @@ fn an_intset_can_have_expire_times() {
         value_bytes: 10,
         hasher: hasher(1),
     };
-    let Lookup::Vacant(place) = store.entry(1, b"k") else {
+    let Lookup::Vacant(vacant) = store.entry(1, b"k") else {
         panic!("the store is empty");
     };
     set::create(
-        place,
+        vacant,
         [b"1", b"2", b"3"].into_iter().map(|it| &it[..]),
         &limits,
     );

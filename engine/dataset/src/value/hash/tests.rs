@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-fn word() -> impl Strategy<Value = Vec<u8>> {
+fn arg() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         6 => (0u32..60).prop_map(|n| n.to_string().into_bytes()),
         2 => proptest::collection::vec(b'a'..b'd', 0..4),
@@ -23,8 +23,8 @@ enum Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let pairs = proptest::collection::vec((word(), word()), 1..6);
-    prop_oneof![pairs.prop_map(Step::Set), word().prop_map(Step::Remove)]
+    let pairs = proptest::collection::vec((arg(), arg()), 1..6);
+    prop_oneof![pairs.prop_map(Step::Set), arg().prop_map(Step::Remove)]
 }
 
 proptest! {
@@ -40,15 +40,15 @@ proptest! {
         for step in steps {
             match (step, store.entry(1, b"key")) {
                 (Step::Set(pairs), found) => {
-                    let words: Vec<&[u8]> =
+                    let argv: Vec<&[u8]> =
                         pairs.iter().flat_map(|(field, value)| [&field[..], &value[..]]).collect();
                     let before = model.len();
                     model.extend(pairs.iter().cloned());
                     let added = match found {
                         Lookup::Occupied(mut entry) => {
-                            set(&mut entry, words.iter().copied(), &limits)
+                            set(&mut entry, argv.iter().copied(), &limits)
                         }
-                        Lookup::Vacant(place) => create(place, words.iter().copied(), &limits),
+                        Lookup::Vacant(vacant) => create(vacant, argv.iter().copied(), &limits),
                     };
                     prop_assert_eq!(added, model.len() - before);
                 }

@@ -24,7 +24,7 @@ use dovetail_memory::registers;
 use estimate::Histogram;
 pub use self_test::self_test;
 pub use sparse::Run;
-use sparse::{Place, Raised};
+use sparse::{Cursor, Raised};
 use std::borrow::Cow;
 
 /// The number of registers.
@@ -155,7 +155,7 @@ impl<'a> HyperLogLog<'a> {
         debug_assert_eq!(self.form, Form::Sparse, "the dense form changes in place");
         let mut target = Target::new(self, sparse_bytes_max);
         for element in elements {
-            target.cursor = Place::FIRST;
+            target.cursor = Cursor::FIRST;
             target.raise(element)?;
         }
         Ok(match target.bytes {
@@ -294,7 +294,7 @@ struct Target<'a> {
     form: Form,
     sparse_bytes_max: usize,
     /// The run at which the next search for a register starts. Reset it unless registers are set in ascending order.
-    cursor: Place,
+    cursor: Cursor,
 }
 
 impl<'a> Target<'a> {
@@ -303,7 +303,7 @@ impl<'a> Target<'a> {
             bytes: Cow::Borrowed(from.bytes),
             form: from.form,
             sparse_bytes_max,
-            cursor: Place::FIRST,
+            cursor: Cursor::FIRST,
         }
     }
 

@@ -98,41 +98,41 @@ pub(super) fn each_run(
 
 /// Where a run begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct Cursor {
     /// The first byte of the run.
     at: usize,
     /// The first register of the run.
     register: usize,
 }
 
-impl Place {
+impl Cursor {
     pub(super) const FIRST: Self = Self {
         at: HEADER_BYTES,
         register: 0,
     };
 }
 
-/// Searches from the run at `from` for the run that contains `register`. Returns that run and three places: those of
+/// Searches from the run at `from` for the run that contains `register`. Returns that run and three positions: those of
 /// the two runs before it, and its own.
-fn find(bytes: &[u8], from: Place, register: usize) -> Result<(Run, [Place; 3]), Corrupted> {
+fn find(bytes: &[u8], from: Cursor, register: usize) -> Result<(Run, [Cursor; 3]), Corrupted> {
     debug_assert!(from.register <= register, "the search begins too late");
     let mut before_previous = from;
     let mut previous = from;
-    let mut place = from;
+    let mut position = from;
     loop {
-        let run = Run::read(&bytes[place.at..]).ok_or(Corrupted)?;
-        let end = place.register + run.registers;
+        let run = Run::read(&bytes[position.at..]).ok_or(Corrupted)?;
+        let end = position.register + run.registers;
         if register < end {
-            if place == from && from != Place::FIRST {
+            if position == from && from != Cursor::FIRST {
                 // A change needs the previous run too, so search again from the start.
-                return find(bytes, Place::FIRST, register);
+                return find(bytes, Cursor::FIRST, register);
             }
-            return Ok((run, [before_previous, previous, place]));
+            return Ok((run, [before_previous, previous, position]));
         }
         before_previous = previous;
-        previous = place;
-        place.at = place.at + run.bytes;
-        place.register = end;
+        previous = position;
+        position.at = position.at + run.bytes;
+        position.register = end;
     }
 }
 
@@ -151,11 +151,11 @@ pub(super) enum Raised {
 /// The search for the register begins at `cursor` and moves it forward, so ascending registers are found quickly.
 pub(super) fn raise(
     bytes: &mut Cow<'_, [u8]>,
-    cursor: &mut Place,
+    cursor: &mut Cursor,
     element: Element,
     bytes_max: usize,
 ) -> Result<Raised, Corrupted> {
-    let (run, [before_previous, previous, place]) = find(bytes, *cursor, element.register)?;
+    let (run, [before_previous, previous, position]) = find(bytes, *cursor, element.register)?;
     *cursor = before_previous;
     if run.value >= element.value {
         return Ok(Raised::No);
@@ -164,7 +164,7 @@ pub(super) fn raise(
         return Ok(Raised::NeedsDenseForm);
     }
     let mut runs = Replacement::default();
-    let before = element.register - place.register;
+    let before = element.register - position.register;
     runs.push(run.value, before);
     runs.push(element.value, 1);
     runs.push(run.value, run.registers - before - 1);
@@ -175,7 +175,7 @@ pub(super) fn raise(
     }
     let bytes = bytes.to_mut();
     let new = runs.bytes.into_iter().take(runs.len);
-    bytes.splice(place.at..place.at + run.bytes, new);
+    bytes.splice(position.at..position.at + run.bytes, new);
     join_runs(bytes, previous.at);
     Ok(Raised::Yes)
 }

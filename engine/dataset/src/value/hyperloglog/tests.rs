@@ -192,13 +192,13 @@ proptest! {
     #[test]
     fn damaged_bytes_are_an_error_or_a_value(
         elements in elements(),
-        places in prop::collection::vec((0_usize..10_000, any::<u8>()), 1..4),
+        positions in prop::collection::vec((0_usize..10_000, any::<u8>()), 1..4),
         len in 0_usize..400,
     ) {
         let mut bytes = EMPTY.to_vec();
         add(&mut bytes, elements.clone().into_iter());
         bytes.truncate(len.max(16));
-        for (at, byte) in places {
+        for (at, byte) in positions {
             let at = at % bytes.len();
             bytes[at] = byte;
         }

@@ -63,14 +63,14 @@ impl List {
         node.pack().map(std::borrow::Cow::into_owned)
     }
 
-    pub(super) fn push(&mut self, end: End, word: &[u8], limits: Limits) {
+    pub(super) fn push(&mut self, end: End, text: &[u8], limits: Limits) {
         self.len += 1;
         if let Some(node) = self.node_at(end)
-            && let Some(element) = node.room_for(word, node.len() + 1, limits)
+            && let Some(element) = node.room_for(text, node.len() + 1, limits)
         {
             return node.edit(|buffer| push_element(buffer, end, &element));
         }
-        self.push_node(end, node_of(word, limits), limits);
+        self.push_node(end, node_of(text, limits), limits);
     }
 
     fn node_at(&mut self, end: End) -> Option<&mut Node> {
@@ -155,53 +155,53 @@ impl List {
         self.nodes.iter().rev().all(|node| node.visit_back(visit));
     }
 
-    /// Replaces element `index`, which must exist, by `word`.
-    pub(super) fn set(&mut self, index: usize, word: &[u8], limits: Limits) {
-        let (at, place) = self.locate(index);
+    /// Replaces element `index`, which must exist, by `text`.
+    pub(super) fn set(&mut self, index: usize, text: &[u8], limits: Limits) {
+        let (at, position) = self.locate(index);
         let node = &mut self.nodes[at];
-        if let Some(element) = node.room_for(word, node.len(), limits) {
+        if let Some(element) = node.room_for(text, node.len(), limits) {
             node.edit(|buffer| {
-                let at = Listpack::new(buffer.bytes()).seek(place);
+                let at = Listpack::new(buffer.bytes()).seek(position);
                 listpack::replace(buffer, at, &element);
             });
         } else if node.len() == 1 {
-            *node = node_of(word, limits);
+            *node = node_of(text, limits);
         } else {
             self.remove(index..index + 1, limits);
-            return self.insert(index, word, limits);
+            return self.insert(index, text, limits);
         }
         self.update_compression(Some(at), limits);
     }
 
-    /// Inserts `word` before element `index`. An index equal to the length appends it.
-    pub(super) fn insert(&mut self, index: usize, word: &[u8], limits: Limits) {
+    /// Inserts `text` before element `index`. An index equal to the length appends it.
+    pub(super) fn insert(&mut self, index: usize, text: &[u8], limits: Limits) {
         debug_assert!(index <= self.len, "element {index} would leave a gap");
         if index == 0 || index == self.len {
             let end = if index == 0 { End::Head } else { End::Tail };
-            self.push(end, word, limits);
+            self.push(end, text, limits);
             return;
         }
-        let (at, place) = self.locate(index);
+        let (at, position) = self.locate(index);
         self.len += 1;
         let node = &mut self.nodes[at];
-        if let Some(element) = node.room_for(word, node.len() + 1, limits) {
+        if let Some(element) = node.room_for(text, node.len() + 1, limits) {
             node.edit(|buffer| {
-                let at = Listpack::new(buffer.bytes()).seek(place);
+                let at = Listpack::new(buffer.bytes()).seek(position);
                 listpack::insert(buffer, at, &element);
             });
             self.update_compression(Some(at), limits);
             return;
         }
         let mut next = at;
-        if place > 0 {
-            let mut rest = self.nodes[at].split_off(place);
+        if position > 0 {
+            let mut rest = self.nodes[at].split_off(position);
             rest.shrink_to_fit();
             self.nodes[at].shrink_to_fit();
             next += 1;
             self.nodes.insert(next, rest);
             self.update_compression(Some(next), limits);
         }
-        self.nodes.insert(next, node_of(word, limits));
+        self.nodes.insert(next, node_of(text, limits));
         self.update_compression(Some(next), limits);
         self.merge_at(next, limits);
         self.merge_at(next - 1, limits);
@@ -260,10 +260,10 @@ impl List {
         self.update_compression(None, limits);
     }
 
-    /// Removes up to `most` elements that are equal to `word`, beginning at `end`. Returns their number.
+    /// Removes up to `most` elements that are equal to `element`, beginning at `end`. Returns their number.
     pub(super) fn remove_equal(
         &mut self,
-        word: &[u8],
+        element: &[u8],
         end: End,
         most: usize,
         limits: Limits,
@@ -280,7 +280,7 @@ impl List {
                 count - 1 - step
             };
             let node = &mut self.nodes[at];
-            let matching = positions_equal(word, end, most - removed, node.len(), |visit| {
+            let matching = positions_equal(element, end, most - removed, node.len(), |visit| {
                 match end {
                     End::Head => node.visit(0, visit),
                     End::Tail => node.visit_back(visit),
@@ -307,12 +307,12 @@ impl List {
 }
 
 /// A node with one element.
-fn node_of(word: &[u8], limits: Limits) -> Node {
-    if limits.is_large(word) {
-        return Node::plain(word);
+fn node_of(element: &[u8], limits: Limits) -> Node {
+    if limits.is_large(element) {
+        return Node::plain(element);
     }
     let mut pack = EMPTY.to_vec();
-    listpack::push(&mut pack, &Encoded::new(item_of(word)));
+    listpack::push(&mut pack, &Encoded::new(item_of(element)));
     Node::packed(&pack)
 }
 
@@ -367,8 +367,8 @@ pub(super) fn remove_at(buffer: &mut impl Splice, matching: &[usize]) {
 impl ValueType for List {
     fn memory(&self) -> usize {
         let nodes: usize = self.nodes.iter().map(Node::memory).sum();
-        let places = heap_bytes(self.nodes.capacity() * size_of::<Node>());
-        heap_bytes(size_of::<Self>()) + places + nodes
+        let slot_bytes = heap_bytes(self.nodes.capacity() * size_of::<Node>());
+        heap_bytes(size_of::<Self>()) + slot_bytes + nodes
     }
 
     /// Frees nodes from the tail on.

@@ -66,9 +66,9 @@ impl Limits {
         bytes <= self.bytes_max() / 2 && count <= self.count_max() / 2
     }
 
-    /// Whether `word` is stored in a node of its own, because it exceeds the size of a node.
-    fn is_large(self, word: &[u8]) -> bool {
-        word.len() > self.bytes_max()
+    /// Whether `element` is stored in a node of its own, because it exceeds the size of a node.
+    fn is_large(self, element: &[u8]) -> bool {
+        element.len() > self.bytes_max()
     }
 }
 
@@ -146,37 +146,37 @@ impl<'a> ListRef<'a> {
     }
 }
 
-/// Creates a list by pushing `words` one after the other at `end`.
+/// Creates a list by pushing `elements` one after the other at `end`.
 pub fn create<'w>(
-    place: VacantEntry<'_, Value>,
+    vacant: VacantEntry<'_, Value>,
     end: End,
-    words: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
+    elements: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
     limits: Limits,
 ) {
-    debug_assert!(words.len() > 0, "no key holds an empty list");
-    let bytes: usize = words.clone().map(<[u8]>::len).sum();
-    if limits.allows(EMPTY.len() + FILE_EXTRA_BYTES + bytes, words.len()) {
-        let mut pack = Vec::with_capacity(EMPTY.len() + bytes + 11 * words.len());
+    debug_assert!(elements.len() > 0, "no key holds an empty list");
+    let bytes: usize = elements.clone().map(<[u8]>::len).sum();
+    if limits.allows(EMPTY.len() + FILE_EXTRA_BYTES + bytes, elements.len()) {
+        let mut pack = Vec::with_capacity(EMPTY.len() + bytes + 11 * elements.len());
         pack.extend_from_slice(&EMPTY);
-        push_words(&mut pack, end, words);
-        place.insert(TAG_LIST, NewBody::Bytes(&pack), None);
+        push_args(&mut pack, end, elements);
+        vacant.insert(TAG_LIST, NewBody::Bytes(&pack), None);
         return;
     }
     let mut list = List::default();
-    for word in words {
-        list.push(end, word, limits);
+    for element in elements {
+        list.push(end, element, limits);
     }
     debug_assert!(!list.is_empty(), "the words are in the list");
-    place.insert(TAG_LIST, Value::List(Box::new(list)).into_body(), None);
+    vacant.insert(TAG_LIST, Value::List(Box::new(list)).into_body(), None);
 }
 
-fn push_words<'w>(
+fn push_args<'w>(
     buffer: &mut impl Splice,
     end: End,
-    words: impl ExactSizeIterator<Item = &'w [u8]>,
+    elements: impl ExactSizeIterator<Item = &'w [u8]>,
 ) {
-    for word in words {
-        push_element(buffer, end, &Encoded::new(item_of(word)));
+    for element in elements {
+        push_element(buffer, end, &Encoded::new(item_of(element)));
     }
 }
 
@@ -188,7 +188,7 @@ fn push_element(buffer: &mut impl Splice, end: End, element: &Encoded<'_>) {
     }
 }
 
-/// Pushes `words` one after the other at `end` of the list in `entry`.
+/// Pushes `elements` one after the other at `end` of the list in `entry`.
 ///
 /// # Panics
 /// When `entry` holds no list. This also applies to the other functions that change a list.
@@ -196,22 +196,22 @@ fn push_element(buffer: &mut impl Splice, end: End, element: &Encoded<'_>) {
 pub fn push<'w>(
     entry: &mut EntryMut<'_, Value>,
     end: End,
-    words: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
+    elements: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
     limits: Limits,
 ) {
     debug_assert_eq!(entry.tag(), TAG_LIST, "the caller has checked the type");
     if let Body::Bytes(bytes) = entry.body() {
         let pack = Listpack::new(bytes);
-        let more: usize = words.clone().map(<[u8]>::len).sum();
-        if limits.allows(pack.file_bytes() + more, pack.len() + words.len()) {
-            push_words(entry, end, words);
+        let more: usize = elements.clone().map(<[u8]>::len).sum();
+        if limits.allows(pack.file_bytes() + more, pack.len() + elements.len()) {
+            push_args(entry, end, elements);
             return;
         }
         convert_to_large(entry);
     }
     let list = large(entry);
-    for word in words {
-        list.push(end, word, limits);
+    for element in elements {
+        list.push(end, element, limits);
     }
 }
 
@@ -242,38 +242,38 @@ pub fn pop(
     remove(entry, range, limits);
 }
 
-/// Replaces element `index`, which must exist, by `word`.
-pub fn set(entry: &mut EntryMut<'_, Value>, index: usize, word: &[u8], limits: Limits) {
+/// Replaces element `index`, which must exist, by `element`.
+pub fn set(entry: &mut EntryMut<'_, Value>, index: usize, element: &[u8], limits: Limits) {
     debug_assert!(index < of(entry).len(), "there is no element {index}");
     if let Body::Bytes(bytes) = entry.body() {
         let pack = Listpack::new(bytes);
-        if limits.allows(pack.file_bytes() + word.len(), pack.len()) {
+        if limits.allows(pack.file_bytes() + element.len(), pack.len()) {
             let at = pack.seek(index);
-            listpack::replace(entry, at, &Encoded::new(item_of(word)));
+            listpack::replace(entry, at, &Encoded::new(item_of(element)));
             return;
         }
         convert_to_large(entry);
     }
-    large(entry).set(index, word, limits);
+    large(entry).set(index, element, limits);
     convert_back_if_short(entry, limits);
 }
 
-/// Inserts `word` before element `index`. An index equal to the length appends it.
-pub fn insert(entry: &mut EntryMut<'_, Value>, index: usize, word: &[u8], limits: Limits) {
+/// Inserts `element` before element `index`. An index equal to the length appends it.
+pub fn insert(entry: &mut EntryMut<'_, Value>, index: usize, element: &[u8], limits: Limits) {
     debug_assert!(
         index <= of(entry).len(),
         "element {index} would leave a gap"
     );
     if let Body::Bytes(bytes) = entry.body() {
         let pack = Listpack::new(bytes);
-        if limits.allows(pack.file_bytes() + word.len(), pack.len() + 1) {
+        if limits.allows(pack.file_bytes() + element.len(), pack.len() + 1) {
             let at = pack.seek(index);
-            listpack::insert(entry, at, &Encoded::new(item_of(word)));
+            listpack::insert(entry, at, &Encoded::new(item_of(element)));
             return;
         }
         convert_to_large(entry);
     }
-    large(entry).insert(index, word, limits);
+    large(entry).insert(index, element, limits);
 }
 
 /// Removes the elements with these indexes, which must exist. The list may be empty afterwards; the caller
@@ -291,39 +291,41 @@ pub fn remove(entry: &mut EntryMut<'_, Value>, range: Range<usize>, limits: Limi
     convert_back_if_short(entry, limits);
 }
 
-/// Removes up to `most` elements that are equal to `word`, beginning at `end`. Returns their number. The list
+/// Removes up to `most` elements that are equal to `element`, beginning at `end`. Returns their number. The list
 /// may be empty afterwards, as with [`remove`].
 pub fn remove_equal(
     entry: &mut EntryMut<'_, Value>,
-    word: &[u8],
+    element: &[u8],
     end: End,
     most: usize,
     limits: Limits,
 ) -> usize {
     debug_assert!(most > 0, "the search ends only after a match");
     if matches!(entry.body(), Body::Object(_)) {
-        let removed = large(entry).remove_equal(word, end, most, limits);
+        let removed = large(entry).remove_equal(element, end, most, limits);
         convert_back_if_short(entry, limits);
         return removed;
     }
     let list = of(entry);
-    let matching = positions_equal(word, end, most, list.len(), |it| list.visit_from(end, it));
+    let matching = positions_equal(element, end, most, list.len(), |it| {
+        list.visit_from(end, it)
+    });
     if !matching.is_empty() {
         remove_at(entry, &matching);
     }
     matching.len()
 }
 
-/// The indexes of up to `most` elements that are equal to `word`, in ascending order. `walk` must visit the `len`
+/// The indexes of up to `most` elements that are equal to `element`, in ascending order. `walk` must visit the `len`
 /// elements of a list or a node, beginning at `end`.
 fn positions_equal(
-    word: &[u8],
+    element: &[u8],
     end: End,
     most: usize,
     len: usize,
     walk: impl FnOnce(&mut dyn FnMut(Item<'_>) -> bool),
 ) -> Vec<usize> {
-    let wanted = item_of(word);
+    let wanted = item_of(element);
     let mut found = Vec::new();
     let mut step = 0;
     walk(&mut |item| {

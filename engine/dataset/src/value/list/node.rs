@@ -129,18 +129,18 @@ impl Node {
         }
     }
 
-    /// Encodes `word` if this node has room for it. `count` is the number of elements that the node would then have.
+    /// Encodes `text` if this node has room for it. `count` is the number of elements that the node would then have.
     #[inline]
     pub(super) fn room_for<'w>(
         &self,
-        word: &'w [u8],
+        text: &'w [u8],
         count: usize,
         limits: Limits,
     ) -> Option<Encoded<'w>> {
-        if self.is_plain() || limits.is_large(word) {
+        if self.is_plain() || limits.is_large(text) {
             return None;
         }
-        let element = Encoded::new(item_of(word));
+        let element = Encoded::new(item_of(text));
         limits
             .allows(self.file_bytes() + element.len(), count)
             .then_some(element)

@@ -26,7 +26,7 @@ enum Step {
     RemoveEqual(bool, usize, usize),
 }
 
-fn word() -> impl Strategy<Value = Vec<u8>> {
+fn element() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         4 => (0u32..40).prop_map(|n| n.to_string().into_bytes()),
         4 => proptest::collection::vec(b'a'..b'd', 0..12),
@@ -36,12 +36,12 @@ fn word() -> impl Strategy<Value = Vec<u8>> {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let words = proptest::collection::vec(word(), 1..30);
+    let elements = proptest::collection::vec(element(), 1..30);
     prop_oneof![
-        6 => (any::<bool>(), words).prop_map(|(head, words)| Step::Push(head, words)),
+        6 => (any::<bool>(), elements).prop_map(|(head, elements)| Step::Push(head, elements)),
         3 => (any::<bool>(), 0usize..40).prop_map(|(head, count)| Step::Pop(head, count)),
-        3 => (any::<usize>(), word()).prop_map(|(at, word)| Step::Set(at, word)),
-        3 => (any::<usize>(), word()).prop_map(|(at, word)| Step::Insert(at, word)),
+        3 => (any::<usize>(), element()).prop_map(|(at, element)| Step::Set(at, element)),
+        3 => (any::<usize>(), element()).prop_map(|(at, element)| Step::Insert(at, element)),
         2 => (any::<usize>(), any::<usize>()).prop_map(|(at, count)| Step::Remove(at, count)),
         2 => (any::<bool>(), any::<usize>(), 1usize..9)
             .prop_map(|(head, at, most)| Step::RemoveEqual(head, at, most)),
@@ -54,13 +54,18 @@ fn end_of(head: bool) -> End {
 
 /// Runs one step on the list and on the model.
 fn run(store: &mut Store<Value>, model: &mut Vec<Vec<u8>>, step: Step, limits: Limits) {
-    let words = |words: &[Vec<u8>]| words.to_vec();
+    let elements = |elements: &[Vec<u8>]| elements.to_vec();
     let mut entry = match store.entry(1, b"key") {
         Lookup::Occupied(entry) => entry,
-        Lookup::Vacant(place) => {
-            if let Step::Push(head, words) = step {
-                create(place, end_of(head), words.iter().map(Vec::as_slice), limits);
-                push_model(model, head, words);
+        Lookup::Vacant(vacant) => {
+            if let Step::Push(head, elements) = step {
+                create(
+                    vacant,
+                    end_of(head),
+                    elements.iter().map(Vec::as_slice),
+                    limits,
+                );
+                push_model(model, head, elements);
             }
             return;
         }
@@ -73,7 +78,7 @@ fn run(store: &mut Store<Value>, model: &mut Vec<Vec<u8>>, step: Step, limits: L
                 list.iter().map(Vec::as_slice),
                 limits,
             );
-            push_model(model, head, words(&list));
+            push_model(model, head, elements(&list));
         }
         Step::Pop(head, count) => {
             let count = count.min(model.len());
@@ -94,15 +99,15 @@ fn run(store: &mut Store<Value>, model: &mut Vec<Vec<u8>>, step: Step, limits: L
             };
             assert_eq!(seen, expected);
         }
-        Step::Set(at, word) => {
+        Step::Set(at, element) => {
             let at = at % model.len();
-            set(&mut entry, at, &word, limits);
-            model[at] = word;
+            set(&mut entry, at, &element, limits);
+            model[at] = element;
         }
-        Step::Insert(at, word) => {
+        Step::Insert(at, element) => {
             let at = at % (model.len() + 1);
-            insert(&mut entry, at, &word, limits);
-            model.insert(at, word);
+            insert(&mut entry, at, &element, limits);
+            model.insert(at, element);
         }
         Step::Remove(at, count) => {
             let at = at % model.len();
@@ -111,9 +116,9 @@ fn run(store: &mut Store<Value>, model: &mut Vec<Vec<u8>>, step: Step, limits: L
             model.drain(range);
         }
         Step::RemoveEqual(head, at, most) => {
-            let word = model[at % model.len()].clone();
-            let removed = remove_equal(&mut entry, &word, end_of(head), most, limits);
-            assert_eq!(removed, remove_from_model(model, &word, head, most));
+            let element = model[at % model.len()].clone();
+            let removed = remove_equal(&mut entry, &element, end_of(head), most, limits);
+            assert_eq!(removed, remove_from_model(model, &element, head, most));
         }
     }
     if model.is_empty() {
@@ -121,20 +126,20 @@ fn run(store: &mut Store<Value>, model: &mut Vec<Vec<u8>>, step: Step, limits: L
     }
 }
 
-fn push_model(model: &mut Vec<Vec<u8>>, head: bool, words: Vec<Vec<u8>>) {
-    for word in words {
+fn push_model(model: &mut Vec<Vec<u8>>, head: bool, elements: Vec<Vec<u8>>) {
+    for element in elements {
         let at = if head { 0 } else { model.len() };
-        model.insert(at, word);
+        model.insert(at, element);
     }
 }
 
-fn remove_from_model(model: &mut Vec<Vec<u8>>, word: &[u8], head: bool, most: usize) -> usize {
+fn remove_from_model(model: &mut Vec<Vec<u8>>, element: &[u8], head: bool, most: usize) -> usize {
     let mut removed = 0;
     while removed < most {
         let found = if head {
-            model.iter().position(|other| other == word)
+            model.iter().position(|other| other == element)
         } else {
-            model.iter().rposition(|other| other == word)
+            model.iter().rposition(|other| other == element)
         };
         let Some(at) = found else { break };
         model.remove(at);
@@ -197,18 +202,23 @@ fn a_list_becomes_a_quicklist_above_one_node_and_a_listpack_again_when_short() {
         compress_depth: 0,
     };
     let mut store = Store::new(Rc::new(HeapPages));
-    let word = vec![b'w'; 100];
-    let Lookup::Vacant(place) = store.entry(1, b"key") else {
+    let element = vec![b'w'; 100];
+    let Lookup::Vacant(vacant) = store.entry(1, b"key") else {
         panic!("the store is empty")
     };
-    create(place, End::Tail, std::iter::once(word.as_slice()), limits);
+    create(
+        vacant,
+        End::Tail,
+        std::iter::once(element.as_slice()),
+        limits,
+    );
     let mut count = 1;
     while encoding_of(store.find(1, b"key").unwrap()) == "listpack" {
         let mut entry = store.find_mut(1, b"key").unwrap();
         push(
             &mut entry,
             End::Tail,
-            std::iter::once(word.as_slice()),
+            std::iter::once(element.as_slice()),
             limits,
         );
         count += 1;

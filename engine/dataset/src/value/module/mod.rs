@@ -24,7 +24,7 @@ pub struct StoredType {
     /// The name of the type, which TYPE returns.
     pub name: TypeName,
     /// The version of the value's format if the value is kept as an [`Opaque`]; `None` if this server has read it.
-    pub carried_version: Option<u16>,
+    pub opaque_version: Option<u16>,
 }
 
 impl StoredType {
@@ -33,7 +33,7 @@ impl StoredType {
     pub fn carried(id: ModuleId) -> Self {
         Self {
             name: id.name(),
-            carried_version: Some(id.version()),
+            opaque_version: Some(id.version()),
         }
     }
 
@@ -41,7 +41,7 @@ impl StoredType {
         let id = value.id();
         Self {
             name: id.name(),
-            carried_version: (value as &dyn Any).is::<Opaque>().then(|| id.version()),
+            opaque_version: (value as &dyn Any).is::<Opaque>().then(|| id.version()),
         }
     }
 }
@@ -91,7 +91,7 @@ impl ModuleTypes {
             (TAG_MODULE, NewBody::Bytes([number, ..]) | NewBody::Parts([[number, ..], ..])) => {
                 Some(StoredType {
                     name: self.0[usize::from(*number)].name,
-                    carried_version: None,
+                    opaque_version: None,
                 })
             }
             _ => None,
@@ -224,7 +224,7 @@ pub(crate) fn number_of(entry: EntryRef<'_, Value>) -> Option<u8> {
         (TAG_MODULE, Body::Object(Value::Module(value))) => {
             let stored = StoredType::of(&**value);
             let types: &TypeList = entry.context().downcast_ref()?;
-            let is_known = stored.carried_version.is_none();
+            let is_known = stored.opaque_version.is_none();
             let number = types
                 .iter()
                 .position(|it| is_known && it.name == stored.name);

@@ -44,14 +44,14 @@ proptest! {
                     continue;
                 }
             }
-            let words = members.iter().map(Vec::as_slice);
+            let argv = members.iter().map(Vec::as_slice);
             match (adds, store.entry(1, b"key")) {
                 (true, found) => {
                     let before = model.len();
                     model.extend(members.iter().cloned());
                     let added = match found {
-                        Lookup::Occupied(mut entry) => add(&mut entry, words, &limits),
-                        Lookup::Vacant(place) => create(place, words, &limits),
+                        Lookup::Occupied(mut entry) => add(&mut entry, argv, &limits),
+                        Lookup::Vacant(vacant) => create(vacant, argv, &limits),
                     };
                     prop_assert_eq!(added, model.len() - before);
                 }

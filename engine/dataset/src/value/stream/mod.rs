@@ -147,20 +147,20 @@ impl Stream {
         })
     }
 
-    /// Adds an entry. `id` must be above [`Self::last_id`]; `words` are the names and values of its fields.
+    /// Adds an entry. `id` must be above [`Self::last_id`]; `texts` are the names and values of its fields.
     #[inline]
     pub fn append<'w>(
         &mut self,
         id: StreamId,
-        words: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
+        texts: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
         limits: Limits,
     ) {
         debug_assert!(id > self.last_id, "{id:?} after {:?}", self.last_id);
-        debug_assert!(words.len() > 0, "an entry has at least one field");
-        if !self.tail.is_empty() && !self.tail.has_room(words.clone(), limits) {
+        debug_assert!(texts.len() > 0, "an entry has at least one field");
+        if !self.tail.is_empty() && !self.tail.has_room(texts.clone(), limits) {
             self.finish_tail();
         }
-        self.tail.append(self.last_added(), id, words);
+        self.tail.append(self.last_added(), id, texts);
         self.last_id = id;
         self.len += 1;
         if let Some(extra) = &mut self.extra {

@@ -91,10 +91,10 @@ impl Node {
         }
     }
 
-    /// Whether the entry with the fields and values in `words` fits into this node. If not, a new node is needed.
+    /// Whether the entry with the fields and values in `texts` fits into this node. If not, a new node is needed.
     pub(super) fn has_room<'w>(
         &self,
-        words: impl Iterator<Item = &'w [u8]>,
+        texts: impl Iterator<Item = &'w [u8]>,
         limits: Limits,
     ) -> bool {
         let entries = u64::from(self.live) + u64::from(self.deleted);
@@ -107,35 +107,35 @@ impl Node {
         }
         let counts = [self.live, self.deleted].map(|count| item_bytes(Item::Int(count.into())));
         let bytes = self.listpack_bytes as usize + counts[0] + counts[1];
-        let added: usize = words.map(<[u8]>::len).sum();
+        let added: usize = texts.map(<[u8]>::len).sum();
         let bytes = (bytes + added) as u64;
         bytes < u64::from(u32::MAX / 2) && (limits.bytes == 0 || bytes < limits.bytes)
     }
 
-    /// Adds an entry with the id `id` after the last one, which has the id `last`. `words` are the names and
+    /// Adds an entry with the id `id` after the last one, which has the id `last`. `texts` are the names and
     /// values of its fields.
     pub(super) fn append<'w>(
         &mut self,
         last: StreamId,
         id: StreamId,
-        words: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
+        texts: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
     ) {
-        debug_assert!(words.len().is_multiple_of(2), "a field has no value");
+        debug_assert!(texts.len().is_multiple_of(2), "a field has no value");
         if self.data.is_empty() {
-            self.start(words.clone());
+            self.start(texts.clone());
         }
         let is_first = self.live == 0;
         if is_first {
             self.first = id;
         }
-        let shared = self.shared_with(words.clone());
+        let shared = self.shared_with(texts.clone());
         let step = if is_first {
             IdStep::NONE
         } else {
             IdStep::between(last, id)
         };
-        let fields = words.len() as u64 / 2;
-        let values = words.clone().skip(1).step_by(2);
+        let fields = texts.len() as u64 / 2;
+        let values = texts.clone().skip(1).step_by(2);
         let mut data = std::mem::take(&mut self.data).into_vec();
         // Reserve the exact size, because many streams have only one entry. The allocator extends most blocks in
         // place.
@@ -154,23 +154,23 @@ impl Node {
                 push_texts(&mut data, values);
             }
             Shared::Nothing => {
-                let lengths = number::len(fields) + length_bytes(words.clone());
-                begin(&mut data, OWN_NAMES, lengths + text_bytes(words.clone()));
+                let lengths = number::len(fields) + length_bytes(texts.clone());
+                begin(&mut data, OWN_NAMES, lengths + text_bytes(texts.clone()));
                 push(&mut data, fields);
-                push_texts(&mut data, words.clone());
+                push_texts(&mut data, texts.clone());
             }
         }
         self.data = data.into_boxed_slice();
         self.live += 1;
-        self.count_listpack_bytes(id, words, shared != Shared::Nothing);
+        self.count_listpack_bytes(id, texts, shared != Shared::Nothing);
     }
 
-    /// Initialises an empty node. The names and the value lengths in `words` become the ones that its entries can
+    /// Initialises an empty node. The names and the value lengths in `strings` become the ones that its entries can
     /// share.
-    pub(super) fn start<'w>(&mut self, words: impl ExactSizeIterator<Item = &'w [u8]> + Clone) {
-        let fields = words.len() as u64 / 2;
-        let names = words.clone().step_by(2);
-        let values = words.skip(1).step_by(2);
+    pub(super) fn start<'w>(&mut self, strings: impl ExactSizeIterator<Item = &'w [u8]> + Clone) {
+        let fields = strings.len() as u64 / 2;
+        let names = strings.clone().step_by(2);
+        let values = strings.skip(1).step_by(2);
         let texts: usize = names.clone().map(text_len).sum();
         let bytes = BEGIN_BYTES + number::len(fields) + texts + length_bytes(values.clone());
         let mut data = Vec::with_capacity(bytes);
@@ -198,35 +198,35 @@ impl Node {
     fn count_listpack_bytes<'w>(
         &mut self,
         id: StreamId,
-        words: impl ExactSizeIterator<Item = &'w [u8]>,
+        texts: impl ExactSizeIterator<Item = &'w [u8]>,
         has_shared_names: bool,
     ) {
-        let fields = words.len() as u64 / 2;
+        let fields = texts.len() as u64 / 2;
         let (skipped, count, elements) = if has_shared_names {
             (1, 0, fields + 3)
         } else {
             (0, item_bytes(int(fields)), 2 * fields + 4)
         };
-        let words = words.skip(skipped).step_by(1 + skipped);
-        let words: usize = words.map(|word| item_bytes(item_of(word))).sum();
+        let texts = texts.skip(skipped).step_by(1 + skipped);
+        let texts: usize = texts.map(|text| item_bytes(item_of(text))).sum();
         let flags = item_bytes(Item::Int(0));
         let id = item_bytes(int(id.ms.wrapping_sub(self.first.ms)))
             + item_bytes(int(id.seq.wrapping_sub(self.first.seq)));
-        let bytes = flags + id + count + words + item_bytes(int(elements));
+        let bytes = flags + id + count + texts + item_bytes(int(elements));
         self.listpack_bytes = self.listpack_bytes.saturating_add(offset(bytes));
     }
 
-    /// Compares the field names and value lengths in `words` with those that the node stores once for its entries.
-    fn shared_with<'w>(&self, words: impl ExactSizeIterator<Item = &'w [u8]> + Clone) -> Shared {
+    /// Compares the field names and value lengths in `texts` with those that the node stores once for its entries.
+    fn shared_with<'w>(&self, texts: impl ExactSizeIterator<Item = &'w [u8]> + Clone) -> Shared {
         let mut shared = &self.data[BEGIN_BYTES..];
-        if take(&mut shared) != words.len() as u64 / 2 {
+        if take(&mut shared) != texts.len() as u64 / 2 {
             return Shared::Nothing;
         }
-        let mut names = words.clone().step_by(2);
+        let mut names = texts.clone().step_by(2);
         if !names.all(|name| take_text(&mut shared) == name) {
             return Shared::Nothing;
         }
-        let mut values = words.skip(1).step_by(2);
+        let mut values = texts.skip(1).step_by(2);
         if values.all(|value| take(&mut shared) == value.len() as u64) {
             Shared::NamesAndLengths
         } else {
@@ -569,7 +569,7 @@ impl<'a> Entry<'a> {
     }
 
     /// The names and values, one after the other.
-    pub fn words(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    pub fn texts(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         self.fields().flat_map(|(name, value)| [name, value])
     }
 }

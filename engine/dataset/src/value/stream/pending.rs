@@ -40,13 +40,13 @@ pub struct Pending {
     pub delivery: Delivery,
 }
 
-/// The bit of the sort key `Stored::turn` that is set while a consumer owns the entry, and cleared by XNACK.
+/// The bit of the sort key `Stored::sort_key` that is set while a consumer owns the entry, and cleared by XNACK.
 const IS_DELIVERED: u64 = 1 << 63;
 /// The consumer number of a pending entry that XNACK has released, so that no consumer owns it.
 const NO_CONSUMER: u32 = u32::MAX;
 
-/// The sort key (`Stored::turn`) of an entry that was delivered at `time_ms`.
-const fn turn_at(time_ms: u64) -> u64 {
+/// The sort key (`Stored::sort_key`) of an entry that was delivered at `time_ms`.
+const fn sort_key_at(time_ms: u64) -> u64 {
     IS_DELIVERED | time_ms
 }
 
@@ -55,7 +55,7 @@ const fn turn_at(time_ms: u64) -> u64 {
 struct Stored {
     /// The sort key for claiming. For an entry that a consumer owns: the delivery time with [`IS_DELIVERED`] set.
     /// For an entry released by XNACK: a serial number, so released entries sort first.
-    turn: u64,
+    sort_key: u64,
     id: StreamId,
     consumer: u32,
     count: u32,
@@ -63,7 +63,7 @@ struct Stored {
 
 impl Stored {
     const fn is_released(self) -> bool {
-        self.turn & IS_DELIVERED == 0
+        self.sort_key & IS_DELIVERED == 0
     }
 
     fn get(self) -> Pending {
@@ -74,7 +74,7 @@ impl Stored {
         let (consumer, time_ms) = if self.is_released() {
             (None, 0)
         } else {
-            (Some(self.consumer), self.turn & !IS_DELIVERED)
+            (Some(self.consumer), self.sort_key & !IS_DELIVERED)
         };
         Pending {
             id: self.id,
@@ -92,7 +92,7 @@ impl Stored {
 struct Page {
     /// One bit for each consumer that may have an entry here: see [`bit_of`].
     consumers: u64,
-    /// A lower bound of the sort key for claiming (`Stored::turn`) among the entries of this page.
+    /// A lower bound of the sort key for claiming (`Stored::sort_key`) among the entries of this page.
     earliest: u64,
     entries: Vec<Stored>,
 }
@@ -109,9 +109,9 @@ impl Page {
 
     fn note(&mut self, entry: Stored) {
         self.earliest = if self.entries.is_empty() {
-            entry.turn
+            entry.sort_key
         } else {
-            self.earliest.min(entry.turn)
+            self.earliest.min(entry.sort_key)
         };
         self.consumers |= bit_of(entry.consumer);
     }
@@ -120,8 +120,8 @@ impl Page {
     fn refresh(&mut self) {
         let entries = self.entries.iter();
         self.consumers = entries.fold(0, |bits, entry| bits | bit_of(entry.consumer));
-        let turns = self.entries.iter().map(|entry| entry.turn);
-        self.earliest = turns.min().unwrap_or(0);
+        let sort_keys = self.entries.iter().map(|entry| entry.sort_key);
+        self.earliest = sort_keys.min().unwrap_or(0);
     }
 }
 
@@ -131,7 +131,7 @@ pub struct PendingList {
     /// The pages. Each holds the ids from its own key up to, but not including, the key of the next page.
     pages: BTreeMap<StreamId, Page>,
     len: usize,
-    /// A lower bound of the sort key for claiming (`Stored::turn`) among all entries.
+    /// A lower bound of the sort key for claiming (`Stored::sort_key`) among all entries.
     earliest: u64,
     /// How many times XNACK has released an entry. It gives each release a serial number.
     releases: u64,
@@ -174,16 +174,16 @@ impl PendingList {
 
     /// Makes `id` pending with `delivery`. Returns the previous delivery if `id` was pending already.
     pub(super) fn insert(&mut self, id: StreamId, delivery: Delivery) -> Option<Delivery> {
-        let turn = match delivery.consumer {
-            Some(_) => turn_at(delivery.time_ms),
+        let sort_key = match delivery.consumer {
+            Some(_) => sort_key_at(delivery.time_ms),
             None => {
                 self.releases += 1;
                 self.releases
             }
         };
-        self.earliest = self.earliest.min(turn);
+        self.earliest = self.earliest.min(sort_key);
         let entry = Stored {
-            turn,
+            sort_key,
             id,
             consumer: delivery.consumer.unwrap_or(NO_CONSUMER),
             count: u32::try_from(delivery.count).unwrap_or(COUNT_MAX),
@@ -287,7 +287,7 @@ impl PendingList {
         time_ms: u64,
         range: RangeInclusive<StreamId>,
     ) -> impl Iterator<Item = Pending> {
-        let entries = self.select(range, move |page| page.earliest <= turn_at(time_ms));
+        let entries = self.select(range, move |page| page.earliest <= sort_key_at(time_ms));
         entries.filter(move |entry| entry.delivery.time_ms <= time_ms)
     }
 
@@ -307,7 +307,7 @@ impl PendingList {
     /// # Cost
     /// Constant if no entry is idle. Otherwise it checks each page, and the entries of some pages.
     pub(super) fn first_idle(&mut self, time_ms: u64, most: usize) -> Vec<Pending> {
-        let latest = turn_at(time_ms);
+        let latest = sort_key_at(time_ms);
         if self.earliest > latest {
             return Vec::new();
         }
@@ -315,14 +315,14 @@ impl PendingList {
         self.earliest = u64::MAX;
         for page in self.pages.values_mut() {
             let latest = match found.peek() {
-                // `found` is full. Later pages have higher ids, so only an entry with a lower sort key (`turn`) can
+                // `found` is full. Later pages have higher ids, so only an entry with a lower sort key (`sort_key`) can
                 // replace `last`.
-                Some(last) if found.len() == most => last.turn.saturating_sub(1),
+                Some(last) if found.len() == most => last.sort_key.saturating_sub(1),
                 _ => latest,
             };
             if page.earliest <= latest {
                 page.refresh();
-                for entry in page.entries.iter().filter(|entry| entry.turn <= latest) {
+                for entry in page.entries.iter().filter(|entry| entry.sort_key <= latest) {
                     found.push(*entry);
                     if found.len() > most {
                         found.pop();
@@ -400,7 +400,7 @@ impl PendingList {
                     0,
                     "an entry is hidden"
                 );
-                assert!(page.earliest <= entry.turn, "an old entry is hidden");
+                assert!(page.earliest <= entry.sort_key, "an old entry is hidden");
                 assert_eq!(
                     entry.consumer == NO_CONSUMER,
                     entry.is_released(),

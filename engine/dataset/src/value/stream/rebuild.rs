@@ -7,7 +7,7 @@
 use super::{Group, Groups, Pending, Producers, Stream, StreamId};
 use crate::value::Item;
 use crate::value::parts::{GroupPart, StreamPart};
-use crate::value::rebuild::{CommandSink, Word};
+use crate::value::rebuild::{Arg, CommandSink};
 use dovetail_base::number::Digits;
 
 /// The commands for this many nodes of a stream are written in one step.
@@ -16,16 +16,16 @@ const PART_NODES: usize = 4;
 const PART_COMMANDS: usize = 64;
 
 /// The arguments of a command: its `name` (with the subcommand after a space), the key, and the `arguments`.
-fn words<'a>(name: &'a str, arguments: &[&'a [u8]]) -> Vec<Word<'a>> {
-    let mut words = Vec::with_capacity(3 + arguments.len());
-    words.extend(name.split(' ').map(|word| text(word.as_bytes())));
-    words.push(Word::Key);
-    words.extend(arguments.iter().map(|word| text(word)));
-    words
+fn argv<'a>(name: &'a str, arguments: &[&'a [u8]]) -> Vec<Arg<'a>> {
+    let mut argv = Vec::with_capacity(3 + arguments.len());
+    argv.extend(name.split(' ').map(|arg| text(arg.as_bytes())));
+    argv.push(Arg::Key);
+    argv.extend(arguments.iter().map(|arg| text(arg)));
+    argv
 }
 
-fn text(text: &[u8]) -> Word<'_> {
-    Word::Item(Item::Bytes(text))
+fn text(text: &[u8]) -> Arg<'_> {
+    Arg::Item(Item::Bytes(text))
 }
 
 /// The text of `value`, capped at the largest number that commands accept.
@@ -50,7 +50,7 @@ pub(in crate::value) fn commands_from(
             Some(StreamPart::Placeholders(StreamId::MIN))
         }
         StreamPart::Placeholders(id) => Some(add_placeholders(groups, id, out)),
-        StreamPart::Group(number, place) => Some(add_groups(groups, number, place, out)),
+        StreamPart::Group(number, position) => Some(add_groups(groups, number, position, out)),
         StreamPart::Entries(id) => {
             if stream.is_empty() && groups.is_empty() {
                 create_empty(out);
@@ -73,7 +73,7 @@ pub(in crate::value) fn commands_from(
 
 /// Creates an empty stream: adds a dummy entry and trims it at once.
 fn create_empty(out: &mut dyn CommandSink) {
-    out.command(&words("XADD", &[b"MAXLEN", b"0", b"0-1", b"x", b"y"]));
+    out.command(&argv("XADD", &[b"MAXLEN", b"0", b"0-1", b"x", b"y"]));
 }
 
 /// Writes the commands that restore the stream's idempotent ids.
@@ -86,10 +86,10 @@ fn add_producers(producers: &Producers, now_ms: u64, out: &mut dyn CommandSink) 
         b"IDMP-MAXSIZE",
         ids.as_bytes(),
     ];
-    out.optional(&words("XCFGSET", &limits));
+    out.optional(&argv("XCFGSET", &limits));
     for (producer, ids) in producers.remembered(now_ms) {
         for (id, entry) in ids {
-            out.optional(&words(
+            out.optional(&argv(
                 "XIDMPRECORD",
                 &[producer, id, entry.text().as_bytes()],
             ));
@@ -102,7 +102,7 @@ fn set_counters(stream: &Stream, last: StreamId, more: &[&[u8]], out: &mut dyn C
     let last = last.text();
     let added = digits(stream.entries_added());
     let counters = [last.as_bytes(), b"ENTRIESADDED", added.as_bytes()];
-    out.command(&words("XSETID", &[&counters[..], more].concat()));
+    out.command(&argv("XSETID", &[&counters[..], more].concat()));
 }
 
 /// Writes XADD for the next ids from `from` on that are pending in a group. Returns where to continue.
@@ -115,7 +115,7 @@ fn add_placeholders(groups: &Groups, from: StreamId, out: &mut dyn CommandSink) 
     ids.sort_unstable();
     ids.dedup();
     for id in ids.iter().take(PART_COMMANDS) {
-        out.command(&words("XADD", &[id.text().as_bytes(), b"x", b"y"]));
+        out.command(&argv("XADD", &[id.text().as_bytes(), b"x", b"y"]));
     }
     match ids.get(PART_COMMANDS) {
         Some(next) => StreamPart::Placeholders(*next),
@@ -129,8 +129,8 @@ fn add_entries(stream: &Stream, from: StreamId, out: &mut dyn CommandSink) -> Op
     let end = last.map_or(StreamId::MAX, |(id, _)| *id);
     for entry in stream.range(from, end) {
         let id = entry.id.text();
-        let mut command = words("XADD", &[id.as_bytes()]);
-        command.extend(entry.words().map(text));
+        let mut command = argv("XADD", &[id.as_bytes()]);
+        command.extend(entry.texts().map(text));
         out.command(&command);
     }
     end.next()
@@ -141,22 +141,22 @@ fn add_entries(stream: &Stream, from: StreamId, out: &mut dyn CommandSink) -> Op
 fn add_groups(
     groups: &Groups,
     first: usize,
-    mut place: GroupPart,
+    mut position: GroupPart,
     out: &mut dyn CommandSink,
 ) -> StreamPart {
     let mut left = PART_COMMANDS;
     for (number, (name, group)) in groups.iter().enumerate().skip(first) {
         if left == 0 {
-            return StreamPart::Group(number, place);
+            return StreamPart::Group(number, position);
         }
-        if let Some(next) = add_to_group(name, group, place, &mut left, out) {
+        if let Some(next) = add_to_group(name, group, position, &mut left, out) {
             return StreamPart::Group(number, next);
         }
-        place = GroupPart::Consumers(0);
+        position = GroupPart::Consumers(0);
         left = left.saturating_sub(1);
     }
-    out.command(&words("XTRIM", &[b"MAXLEN", b"0"]));
-    out.command(&words("XSETID", &[b"0-0"]));
+    out.command(&argv("XTRIM", &[b"MAXLEN", b"0"]));
+    out.command(&argv("XSETID", &[b"0-0"]));
     // Not 0-0, which means the beginning of the stream's commands. No entry has that id.
     StreamPart::Entries(StreamId { ms: 0, seq: 1 })
 }
@@ -182,7 +182,7 @@ fn add_to_group(
                     return Some(GroupPart::Consumers(position));
                 }
                 *left -= 1;
-                out.command(&words("XGROUP CREATECONSUMER", &[name, &consumer.name]));
+                out.command(&argv("XGROUP CREATECONSUMER", &[name, &consumer.name]));
             }
         }
     }
@@ -205,7 +205,7 @@ fn create_group(name: &[u8], group: &Group, out: &mut dyn CommandSink) {
     let last = group.last_delivered.text();
     let read = group.entries_read.map_or(Digits::of(-1), digits);
     let arguments = [name, last.as_bytes(), b"ENTRIESREAD", read.as_bytes()];
-    out.command(&words("XGROUP CREATE", &arguments));
+    out.command(&argv("XGROUP CREATE", &arguments));
 }
 
 /// Writes the XCLAIM that gives a pending entry to its consumer.
@@ -216,7 +216,7 @@ fn claim(name: &[u8], group: &Group, pending: Pending, out: &mut dyn CommandSink
     let count = digits(delivery.count);
     out.command(&[
         text(b"XCLAIM"),
-        Word::Key,
+        Arg::Key,
         text(name),
         text(group.owner(delivery)),
         text(b"0"),

@@ -180,9 +180,9 @@ impl Stream {
         }
         let before = self.len;
         let all = live.checked_add(deleted).ok_or(InvalidValue::StreamNode)?;
-        let mut words = Vec::new();
+        let mut texts = Vec::new();
         for _ in 0..all {
-            self.load_entry(first, &names, &mut elements, &mut words)?;
+            self.load_entry(first, &names, &mut elements, &mut texts)?;
         }
         if elements.0.next().is_some() || self.len - before != live {
             return Err(InvalidValue::StreamNode);
@@ -195,28 +195,28 @@ impl Stream {
         first: StreamId,
         names: &[Text<'a>],
         elements: &mut Elements<'a>,
-        words: &mut Vec<Text<'a>>,
+        texts: &mut Vec<Text<'a>>,
     ) -> Result<(), InvalidValue> {
         let flags = elements.int()?;
         let id = StreamId {
             ms: first.ms.wrapping_add_signed(elements.int()?),
             seq: first.seq.wrapping_add_signed(elements.int()?),
         };
-        words.clear();
+        texts.clear();
         if flags & SHARED_NAMES != 0 {
             for name in names {
-                words.extend([*name, Text::of(elements.next()?)]);
+                texts.extend([*name, Text::of(elements.next()?)]);
             }
         } else {
             for _ in 0..elements.count()? {
-                words.extend([Text::of(elements.next()?), Text::of(elements.next()?)]);
+                texts.extend([Text::of(elements.next()?), Text::of(elements.next()?)]);
             }
         }
         let _elements = elements.count()?;
         if flags & DELETED != 0 {
             return Ok(());
         }
-        if id <= self.last_id || words.is_empty() {
+        if id <= self.last_id || texts.is_empty() {
             return Err(InvalidValue::StreamNode);
         }
         if self.tail.is_empty() && flags & SHARED_NAMES == 0 {
@@ -226,7 +226,7 @@ impl Stream {
             let shared: Vec<Text<'_>> = names.iter().flat_map(|name| [*name, empty]).collect();
             self.tail.start(shared.iter().map(Text::as_bytes));
         }
-        self.append(id, words.iter().map(Text::as_bytes), NO_LIMITS);
+        self.append(id, texts.iter().map(Text::as_bytes), NO_LIMITS);
         Ok(())
     }
 

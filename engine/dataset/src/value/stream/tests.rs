@@ -11,10 +11,10 @@ type Fields = Vec<(Vec<u8>, Vec<u8>)>;
 enum Step {
     /// Distances of time and sequence number, and the fields.
     Add(u64, u64, Fields),
-    /// The place of an entry, and whether it is deleted by its id.
+    /// The position of an entry, and whether it is deleted by its id.
     Remove(usize, bool),
     MaxLen(u64),
-    /// The place of an id among all that were ever added.
+    /// The position of an id among all that were ever added.
     MinId(usize),
     /// About this many entries are left.
     Nodes(u64, u64),
@@ -110,8 +110,8 @@ fn run(stream: &mut Stream, model: &mut BTreeMap<StreamId, Fields>, step: Step, 
             let Some(id) = next_id(stream.last_id(), ms, seq) else {
                 return;
             };
-            let words: Vec<&[u8]> = fields.iter().flat_map(|(f, v)| [&**f, &**v]).collect();
-            stream.append(id, words.into_iter(), limits);
+            let argv: Vec<&[u8]> = fields.iter().flat_map(|(f, v)| [&**f, &**v]).collect();
+            stream.append(id, argv.into_iter(), limits);
             model.insert(id, fields);
         }
         Step::Remove(at, by_id) => {
@@ -321,18 +321,18 @@ impl PendingModel {
 #[test]
 fn streams_are_small() {
     let mut stream = Stream::default();
-    let words = [b"temperature", &b"21.5"[..]];
+    let argv = [b"temperature", &b"21.5"[..]];
     let limits = Limits {
         bytes: 4096,
         entries: 100,
     };
-    stream.append(StreamId { ms: 1, seq: 0 }, words.into_iter(), limits);
+    stream.append(StreamId { ms: 1, seq: 0 }, argv.into_iter(), limits);
     assert!(size_of::<Stream>() <= 96, "{} bytes", size_of::<Stream>());
     assert!(stream.memory() <= 144, "{} bytes", stream.memory());
     let value = [b"abcdefghij"; 3];
     for seq in 1..10_000 {
-        let words = [b"a", &value[0][..], b"b", value[1], b"c", value[2]];
-        stream.append(StreamId { ms: 1, seq }, words.into_iter(), limits);
+        let argv = [b"a", &value[0][..], b"b", value[1], b"c", value[2]];
+        stream.append(StreamId { ms: 1, seq }, argv.into_iter(), limits);
     }
     let bytes = stream.memory() / 10_000;
     assert!(bytes <= 38, "{bytes} bytes for an entry of three fields");

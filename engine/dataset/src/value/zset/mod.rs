@@ -196,7 +196,7 @@ pub struct NewMembers {
 
 /// Creates a sorted set with one member, in the encoding that fits `expected`.
 pub fn create<'a>(
-    place: VacantEntry<'a, Value>,
+    vacant: VacantEntry<'a, Value>,
     (member, score): (&[u8], f64),
     expected: NewMembers,
     limits: &Limits,
@@ -210,11 +210,11 @@ pub fn create<'a>(
         let mut pack = Vec::with_capacity(EMPTY.len() + member.len() + 40);
         pack.extend_from_slice(&EMPTY);
         small::push(&mut pack, member, score);
-        return place.insert(TAG_ZSET, NewBody::Bytes(&pack), None);
+        return vacant.insert(TAG_ZSET, NewBody::Bytes(&pack), None);
     }
     let mut zset = Zset::new(limits.hasher.clone());
     zset.insert(member, score);
-    place.insert(TAG_ZSET, Value::Zset(Box::new(zset)).into_body(), None)
+    vacant.insert(TAG_ZSET, Value::Zset(Box::new(zset)).into_body(), None)
 }
 
 /// Converts the sorted set in `entry` to a tree if the `expected` members would exceed the limits of a listpack.

@@ -94,10 +94,10 @@ fn insert_into(model: &mut Model, member: &[u8], score: f64) -> Option<f64> {
 fn run(held: &mut Store<Value>, model: &mut Model, step: Step, limits: &Limits) {
     let mut entry = match held.entry(1, b"key") {
         Lookup::Occupied(entry) => entry,
-        Lookup::Vacant(place) => {
+        Lookup::Vacant(vacant) => {
             if let Step::Insert(member, score) = step {
                 create(
-                    place,
+                    vacant,
                     (&member, score),
                     new_members(1, member.len()),
                     limits,
@@ -229,10 +229,10 @@ fn a_sorted_set_becomes_a_listpack_again_only_when_stored_as_a_whole() {
     let limits = limits(3, 10);
     let mut held = Store::new(Rc::new(HeapPages));
     let encoding = |held: &Store<Value>| encoding_of(held.find(1, b"key").unwrap());
-    let Lookup::Vacant(place) = held.entry(1, b"key") else {
+    let Lookup::Vacant(vacant) = held.entry(1, b"key") else {
         panic!("the store is empty")
     };
-    let mut entry = create(place, (b"a", 1.0), new_members(1, 1), &limits);
+    let mut entry = create(vacant, (b"a", 1.0), new_members(1, 1), &limits);
     for member in [b"b", b"c"] {
         insert(&mut entry, member, 2.0, &limits);
     }

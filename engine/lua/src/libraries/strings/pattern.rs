@@ -23,7 +23,7 @@ pub(super) enum Capture<'a> {
 
 /// The state of a match in progress: its positions in the text and in the pattern, and its captures.
 #[derive(Clone, Copy, Default)]
-struct Place {
+struct MatchState {
     /// The next byte of the text.
     at: usize,
     /// The next item of the pattern.
@@ -34,9 +34,9 @@ struct Place {
     open: u32,
 }
 
-/// A backtracking point. `place` is the match state just after a quantified item that can also match another length.
+/// A backtracking point. `state` is the match state just after a quantified item that can also match another length.
 struct Choice {
-    place: Place,
+    state: MatchState,
     change: Change,
 }
 
@@ -57,7 +57,7 @@ pub(super) struct Matcher<'a> {
     /// The start and end offsets of each capture. A position capture `()` has no end.
     spans: [(usize, Option<usize>); CAPTURES_MAX],
     /// The state at the end of the last successful match.
-    last: Place,
+    last: MatchState,
     choices: Vec<Choice>,
     steps: Steps<'a>,
     done: usize,
@@ -74,7 +74,7 @@ impl<'a> Matcher<'a> {
             pattern: &pattern[usize::from(is_anchored)..],
             is_anchored,
             spans: [(0, None); CAPTURES_MAX],
-            last: Place::default(),
+            last: MatchState::default(),
             choices: Vec::new(),
             steps: Steps::new(lua),
             done: 0,
@@ -135,98 +135,98 @@ impl<'a> Matcher<'a> {
     }
 
     fn matches_at(&mut self, at: usize) -> mlua::Result<bool> {
-        let mut place = Place {
+        let mut state = MatchState {
             at,
-            ..Place::default()
+            ..MatchState::default()
         };
         self.choices.clear();
-        while place.item < self.pattern.len() {
+        while state.item < self.pattern.len() {
             self.count(1)?;
-            if !self.advance(&mut place)? {
+            if !self.advance(&mut state)? {
                 match self.go_back()? {
-                    Some(earlier) => place = earlier,
+                    Some(earlier) => state = earlier,
                     None => return Ok(false),
                 }
             }
         }
-        self.last = place;
+        self.last = state;
         Ok(true)
     }
 
     /// Backtracks to the last choice that has an alternative left. `None` if there is none.
-    fn go_back(&mut self) -> mlua::Result<Option<Place>> {
-        while let Some(Choice { mut place, change }) = self.choices.pop() {
+    fn go_back(&mut self) -> mlua::Result<Option<MatchState>> {
+        while let Some(Choice { mut state, change }) = self.choices.pop() {
             match &change {
-                Change::Fewer(least) if place.at > *least => place.at -= 1,
-                Change::More(class) if self.has_class(place.at, class.clone())? => place.at += 1,
+                Change::Fewer(least) if state.at > *least => state.at -= 1,
+                Change::More(class) if self.has_class(state.at, class.clone())? => state.at += 1,
                 _ => continue,
             }
-            self.choices.push(Choice { place, change });
-            return Ok(Some(place));
+            self.choices.push(Choice { state, change });
+            return Ok(Some(state));
         }
         Ok(None)
     }
 
     /// Matches one item of the pattern and moves past it. False if the text does not match.
     #[inline]
-    fn advance(&mut self, place: &mut Place) -> mlua::Result<bool> {
-        let (len, end) = match self.pattern[place.item..] {
-            [b'(', b')', ..] => (2, self.begin_capture(place, false)?),
-            [b'(', ..] => (1, self.begin_capture(place, true)?),
-            [b')', ..] => (1, self.end_capture(place)?),
-            [b'$'] => (1, (place.at == self.text.len()).then_some(place.at)),
-            [b'%', b'b', first, last, ..] => (4, self.balanced(place.at, first, last)?),
+    fn advance(&mut self, state: &mut MatchState) -> mlua::Result<bool> {
+        let (len, end) = match self.pattern[state.item..] {
+            [b'(', b')', ..] => (2, self.begin_capture(state, false)?),
+            [b'(', ..] => (1, self.begin_capture(state, true)?),
+            [b')', ..] => (1, self.end_capture(state)?),
+            [b'$'] => (1, (state.at == self.text.len()).then_some(state.at)),
+            [b'%', b'b', first, last, ..] => (4, self.balanced(state.at, first, last)?),
             [b'%', b'b', ..] => return Err(self.error("unbalanced pattern")),
             [b'%', b'f', b'[', ..] => {
-                let set = self.class_at(place.item + 2)?;
+                let set = self.class_at(state.item + 2)?;
                 self.count(set.len())?;
-                (2 + set.len(), self.frontier(place.at, set))
+                (2 + set.len(), self.frontier(state.at, set))
             }
             [b'%', b'f', ..] => return Err(self.error("missing '[' after '%f' in pattern")),
-            [b'%', digit @ b'0'..=b'9', ..] => (2, self.again(place, digit)?),
-            _ => return self.repeat(place),
+            [b'%', digit @ b'0'..=b'9', ..] => (2, self.again(state, digit)?),
+            _ => return self.repeat(state),
         };
-        place.item += len;
-        place.at = end.unwrap_or(place.at);
+        state.item += len;
+        state.at = end.unwrap_or(state.at);
         Ok(end.is_some())
     }
 
     /// Matches a class of bytes with its optional quantifier (`*`, `+`, `-` or `?`).
     #[inline]
-    fn repeat(&mut self, place: &mut Place) -> mlua::Result<bool> {
-        let class = self.class_at(place.item)?;
-        place.item = class.end;
+    fn repeat(&mut self, state: &mut MatchState) -> mlua::Result<bool> {
+        let class = self.class_at(state.item)?;
+        state.item = class.end;
         let (least, most) = match self.pattern.get(class.end) {
             Some(b'?') => (0, 1),
             Some(b'*') => (0, usize::MAX),
             Some(b'+') => (1, usize::MAX),
             Some(b'-') => {
-                place.item += 1;
+                state.item += 1;
                 self.count(class.len())?;
-                return self.choose(*place, Change::More(class));
+                return self.choose(*state, Change::More(class));
             }
             _ => {
-                place.at += 1;
-                return self.has_class(place.at - 1, class);
+                state.at += 1;
+                return self.has_class(state.at - 1, class);
             }
         };
-        place.item += 1;
-        let start = place.at;
-        while place.at - start < most && self.has_class(place.at, class.clone())? {
-            place.at += 1;
+        state.item += 1;
+        let start = state.at;
+        while state.at - start < most && self.has_class(state.at, class.clone())? {
+            state.at += 1;
         }
-        if place.at > start + least {
-            self.choose(*place, Change::Fewer(start + least))
+        if state.at > start + least {
+            self.choose(*state, Change::Fewer(start + least))
         } else {
-            Ok(place.at == start + least)
+            Ok(state.at == start + least)
         }
     }
 
-    fn choose(&mut self, place: Place, change: Change) -> mlua::Result<bool> {
+    fn choose(&mut self, state: MatchState, change: Change) -> mlua::Result<bool> {
         if self.choices.len() == CHOICES_MAX {
             return Err(self.error("pattern too complex"));
         }
-        self.choices.push(Choice { place, change });
+        self.choices.push(Choice { state, change });
         Ok(true)
     }
 
@@ -245,37 +245,41 @@ impl<'a> Matcher<'a> {
         Ok(self.text.get(at).is_some_and(|byte| is_in(class, *byte)))
     }
 
-    fn begin_capture(&mut self, place: &mut Place, is_open: bool) -> mlua::Result<Option<usize>> {
-        if place.captures == CAPTURES_MAX {
+    fn begin_capture(
+        &mut self,
+        state: &mut MatchState,
+        is_open: bool,
+    ) -> mlua::Result<Option<usize>> {
+        if state.captures == CAPTURES_MAX {
             return Err(self.error("too many captures"));
         }
-        self.spans[place.captures] = (place.at, None);
-        place.open |= u32::from(is_open) << place.captures;
-        place.captures += 1;
-        Ok(Some(place.at))
+        self.spans[state.captures] = (state.at, None);
+        state.open |= u32::from(is_open) << state.captures;
+        state.captures += 1;
+        Ok(Some(state.at))
     }
 
-    fn end_capture(&mut self, place: &mut Place) -> mlua::Result<Option<usize>> {
-        let Some(innermost) = place.open.checked_ilog2() else {
+    fn end_capture(&mut self, state: &mut MatchState) -> mlua::Result<Option<usize>> {
+        let Some(innermost) = state.open.checked_ilog2() else {
             return Err(self.error("invalid pattern capture"));
         };
-        place.open &= !(1 << innermost);
-        self.spans[innermost as usize].1 = Some(place.at);
-        Ok(Some(place.at))
+        state.open &= !(1 << innermost);
+        self.spans[innermost as usize].1 = Some(state.at);
+        Ok(Some(state.at))
     }
 
     /// `%1` to `%9`: matches the text of that capture again, and returns the end of the match.
-    fn again(&mut self, place: &Place, digit: u8) -> mlua::Result<Option<usize>> {
+    fn again(&mut self, state: &MatchState, digit: u8) -> mlua::Result<Option<usize>> {
         let index = usize::from(digit).wrapping_sub(usize::from(b'1'));
-        if index >= place.captures || place.open & 1 << index != 0 {
+        if index >= state.captures || state.open & 1 << index != 0 {
             return Err(self.error("invalid capture index"));
         }
         let (start, Some(end)) = self.spans[index] else {
             return Ok(None);
         };
         self.count(end - start)?;
-        let is_there = self.text[place.at..].starts_with(&self.text[start..end]);
-        Ok(is_there.then_some(place.at + end - start))
+        let is_there = self.text[state.at..].starts_with(&self.text[start..end]);
+        Ok(is_there.then_some(state.at + end - start))
     }
 
     /// `%b`: the end of a text that begins with `first` and ends with the `last` that balances it.

@@ -18,7 +18,7 @@ use std::ops::ControlFlow;
 pub(super) const DEFAULT_PATH: &[u8] = b".";
 
 /// Returns the path of a request of the form `COMMAND key [path]`.
-pub(super) fn path_word<'a>(args: &Args<'a>) -> &'a [u8] {
+pub(super) fn path_arg<'a>(args: &Args<'a>) -> &'a [u8] {
     args.try_get(2).unwrap_or(DEFAULT_PATH)
 }
 

@@ -1,7 +1,7 @@
 //! The commands that return values: `JSON.GET`, `JSON.MGET` and `JSON.RESP`.
 
 use super::access::{
-    DEFAULT_PATH, afford_reply, budget_of, follow, parse_path, path_word, read, utf8, with_values,
+    DEFAULT_PATH, afford_reply, budget_of, follow, parse_path, path_arg, read, utf8, with_values,
 };
 use super::errors::{FORMAT_NEEDS_RESP3, NO_PATH, WRONG_KEY_TYPE};
 use super::replies::{
@@ -166,17 +166,17 @@ fn print_object(
     budget: &PathBudget,
 ) -> Outcome {
     let mut is_legacy = true;
-    for word in request.paths() {
-        is_legacy &= parse_path(word)?.is_legacy();
+    for arg in request.paths() {
+        is_legacy &= parse_path(arg)?.is_legacy();
     }
     let mut seen = BTreeSet::new();
     printer.open(true);
-    for word in request.paths().filter(|word| seen.insert(*word)) {
+    for arg in request.paths().filter(|arg| seen.insert(*arg)) {
         if printer.is_cut() {
             break;
         }
-        printer.entry(Some(word));
-        print_matches(printer, &parse_path(word)?, root, budget, is_legacy)?;
+        printer.entry(Some(arg));
+        print_matches(printer, &parse_path(arg)?, root, budget, is_legacy)?;
     }
     printer.close(true);
     Ok(())
@@ -192,8 +192,8 @@ fn get_expanded(
 ) -> Outcome {
     let mark = reply.buf.mark();
     reply.array(1 + request.more_paths.len());
-    let outcome = request.paths().try_for_each(|word| {
-        with_values(&parse_path(word)?, root, budget, &mut |values| {
+    let outcome = request.paths().try_for_each(|arg| {
+        with_values(&parse_path(arg)?, root, budget, &mut |values| {
             afford_reply(budget, root, values)?;
             reply_each(reply, values, &write);
             Ok(())
@@ -246,7 +246,7 @@ pub(super) fn resp(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             reply.null();
             return Ok(());
         };
-        let path = parse_path(path_word(args))?;
+        let path = parse_path(path_arg(args))?;
         with_values(&path, root, &budget, &mut |values| {
             afford_reply(&budget, root, shown(values, path.is_legacy()))?;
             if path.is_legacy() {

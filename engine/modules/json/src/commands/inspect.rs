@@ -1,8 +1,8 @@
 //! The commands that describe values: their type, length, names and memory, and the index of an element.
 
 use super::access::{
-    DEFAULT_PATH, budget_of, is_legacy, parse_index, parse_json, parse_path, path_word,
-    position_of, read, scan_steps, with_matches,
+    DEFAULT_PATH, budget_of, is_legacy, parse_index, parse_json, parse_path, path_arg, position_of,
+    read, scan_steps, with_matches,
 };
 use super::errors::{EXPECTED_STRING, NO_ARRAY, NO_KEY, NO_OBJECT, NO_PATH, error};
 use super::replies::reply_each;
@@ -43,17 +43,17 @@ fn describe(
     write: &dyn Fn(&mut Reply<'_>, ValueRef<'_>) -> bool,
 ) -> Outcome {
     let key = ctx.key(args.get(1));
-    let word = path_word(args);
+    let arg = path_arg(args);
     let budget = budget_of(ctx, args);
     read(ctx, &key, &mut |root, reply| {
         let Some(root) = root else {
-            return if is_legacy(word) {
+            return if is_legacy(arg) {
                 fail(reply, &failures.no_key_legacy)
             } else {
                 fail(reply, &failures.no_key)
             };
         };
-        let path = parse_path(word)?;
+        let path = parse_path(arg)?;
         with_matches(&path, root, &budget, &mut |values| match values {
             _ if !path.is_legacy() => {
                 budget.spend(root, values.iter().map(|value| steps(*value)).sum())?;
@@ -206,7 +206,7 @@ fn reply_type(reply: &mut Reply<'_>, value: ValueRef<'_>) {
 /// Replies: the names of the types. RESP3 has one more array around that reply.
 pub(super) fn type_of(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
-    let word = path_word(args);
+    let arg = path_arg(args);
     let budget = budget_of(ctx, args);
     read(ctx, &key, &mut |root, reply| {
         let mut answer = |values: Option<&[ValueRef<'_>]>| {
@@ -214,17 +214,17 @@ pub(super) fn type_of(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
                 reply.array(1);
             }
             match values {
-                Some(values) if !is_legacy(word) => reply_each(reply, values, &reply_type),
+                Some(values) if !is_legacy(arg) => reply_each(reply, values, &reply_type),
                 Some([first, ..]) => reply_type(reply, *first),
                 _ => reply.null(),
             }
             Ok(())
         };
-        match (root, parse_path(word)) {
+        match (root, parse_path(arg)) {
             (Some(root), Ok(path)) => {
                 with_matches(&path, root, &budget, &mut |it| answer(Some(it)))
             }
-            (Some(_), Err(error)) if !is_legacy(word) => Err(error),
+            (Some(_), Err(error)) if !is_legacy(arg) => Err(error),
             _ => answer(None),
         }
     })

@@ -1,6 +1,6 @@
 //! The commands that remove values: `JSON.DEL` and `JSON.CLEAR`.
 
-use super::access::{budget_of, parse_path, path_word, peek};
+use super::access::{budget_of, parse_path, path_arg, peek};
 use super::change::{Targets, commit, keep_outermost, locate};
 use crate::document::edit::Action;
 use crate::document::packed::{self, Shape};
@@ -18,7 +18,7 @@ pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.integer(0);
         return Ok(());
     };
-    let mut matches = locate(&parse_path(path_word(args))?, root, &budget_of(ctx, args))?;
+    let mut matches = locate(&parse_path(path_arg(args))?, root, &budget_of(ctx, args))?;
     keep_outermost(&mut matches);
     let count = matches.len();
     let children = matches.iter().filter(|it| it.location.len() == 1).count();
@@ -40,7 +40,7 @@ pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies: the number of values that were not empty or zero before, not counting those inside another match.
 pub(super) fn clear(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
-    let mut matches = Targets::find(ctx, args, &key, path_word(args))?.matches;
+    let mut matches = Targets::find(ctx, args, &key, path_arg(args))?.matches;
     keep_outermost(&mut matches);
     let mut edits = Vec::new();
     for found in matches {

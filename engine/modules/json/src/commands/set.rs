@@ -64,7 +64,7 @@ pub(super) fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         condition,
     )?;
     let is_done = write.perform(ctx, &key, "json.set");
-    if is_done && args.iter_from(4).any(|word| is(word, "fpha")) {
+    if is_done && args.iter_from(4).any(|arg| is(arg, "fpha")) {
         // Servers before Redis 8.8 do not know the option.
         let json = text::text_of(ValueRef::packed(&value.bytes));
         ctx.propagate_as(&[args.get(0), key.bytes, args.get(2), &json]);
@@ -199,11 +199,11 @@ pub(super) fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut writes = Vec::with_capacity(args.len() / 3);
     for at in (1..args.len()).step_by(3) {
         let key = ctx.key(args.get(at));
-        let word = args.get(at + 1);
+        let arg = args.get(at + 1);
         let root = peek(ctx, &key)?;
         let value = parse_json(ctx, args.get(at + 2), "")?;
         budget.set_document(key.hash);
-        let write = plan_set(ctx, &budget, root, word, &value, Condition::Always)?;
+        let write = plan_set(ctx, &budget, root, arg, &value, Condition::Always)?;
         if !matches!(write, Write::Nothing) {
             writes.push((at, value));
         }
@@ -216,8 +216,8 @@ pub(super) fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut performed = vec![args.get(0)];
     for (at, value) in &writes {
         let key = ctx.key(args.get(*at));
-        let word = args.get(at + 1);
-        let plan = |root| plan_set(ctx, &paid, root, word, value, Condition::Always);
+        let arg = args.get(at + 1);
+        let plan = |root| plan_set(ctx, &paid, root, arg, value, Condition::Always);
         if let Ok(write) = peek(ctx, &key).and_then(plan)
             && write.perform(ctx, &key, "json.mset")
         {

@@ -53,11 +53,11 @@ impl UniqueNames {
 
 #[cold]
 fn without_duplicates(run: Run<'_>) -> Vec<u8> {
-    let mut places = std::collections::BTreeMap::new();
+    let mut positions = std::collections::BTreeMap::new();
     let mut entries: Vec<Entry<'_>> = Vec::new();
     for entry in run {
-        let place = *places.entry(entry.name).or_insert(entries.len());
-        match entries.get_mut(place) {
+        let position = *positions.entry(entry.name).or_insert(entries.len());
+        match entries.get_mut(position) {
             Some(earlier) => *earlier = entry,
             None => entries.push(entry),
         }

@@ -24,7 +24,7 @@ pub(super) fn commands(root: ValueRef<'_>, key: &[u8], from: Position, out: Out<
         return Rebuilt::Whole;
     };
     let mut walk = Walk::from(large, from.0);
-    while walk.place < from.0 + LONG_BYTES
+    while walk.offset < from.0 + LONG_BYTES
         && let Some(token) = walk.next()
     {
         match token {
@@ -41,7 +41,7 @@ pub(super) fn commands(root: ValueRef<'_>, key: &[u8], from: Position, out: Out<
     if walk.is_finished() {
         Rebuilt::Whole
     } else {
-        Rebuilt::Until(Position(walk.place, 0))
+        Rebuilt::Until(Position(walk.offset, 0))
     }
 }
 
@@ -72,9 +72,9 @@ fn begin(walk: &mut Walk<'_>, large: &Large, key: &[u8], out: Out<'_>) {
 fn add_entries(run: Run<'_>, key: &[u8], path: &[u8], out: Out<'_>) {
     let texts: Vec<_> = run.map(|it| text_of(ValueRef::packed(it.value))).collect();
     if !run.has_names {
-        let mut words = vec![&b"JSON.ARRAPPEND"[..], key, path];
-        words.extend(texts.iter().map(Vec::as_slice));
-        return out(&words);
+        let mut argv = vec![&b"JSON.ARRAPPEND"[..], key, path];
+        argv.extend(texts.iter().map(Vec::as_slice));
+        return out(&argv);
     }
     for (entry, json) in run.zip(&texts) {
         let path = [path, b"[\"", packed::body(entry.name), b"\"]"].concat();

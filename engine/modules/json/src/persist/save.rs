@@ -25,15 +25,15 @@ pub(super) fn save(
         out.text(&text::text_of(document.root()));
         return None;
     };
-    let Position(place, counted) = from;
+    let Position(offset, counted) = from;
     let mut text = Vec::new();
-    let next = print_part(root, place, &mut text);
+    let next = print_part(root, offset, &mut text);
     match (counted, next) {
         (WRITING, _) => {
             out.text_part(&text);
-            next.map(|place| Position(place, WRITING))
+            next.map(|offset| Position(offset, WRITING))
         }
-        (_, Some(place)) => Some(Position(place, counted + text.len())),
+        (_, Some(offset)) => Some(Position(offset, counted + text.len())),
         (_, None) => {
             out.begin_text(counted + text.len());
             Some(Position(0, WRITING))
@@ -41,14 +41,14 @@ pub(super) fn save(
     }
 }
 
-/// Prints the part of the text that begins at `place`, and returns the place of the next part.
-fn print_part(root: &Large, place: usize, out: &mut Vec<u8>) -> Option<usize> {
+/// Prints the part of the text that begins at `offset`, and returns the offset of the next part.
+fn print_part(root: &Large, offset: usize, out: &mut Vec<u8>) -> Option<usize> {
     let delimiters = |large: &Large| {
         large
             .container()
             .map_or([b'"'; 2], |it| text::brackets(it.has_names))
     };
-    let mut walk = Walk::from(root, place);
+    let mut walk = Walk::from(root, offset);
     while out.len() < PART_BYTES {
         let token = walk.next()?;
         if let Token::Open { position: 1.., .. } | Token::Entries { position: 1.., .. } = token {
@@ -64,5 +64,5 @@ fn print_part(root: &Large, place: usize, out: &mut Vec<u8>) -> Option<usize> {
             Token::Close(large) => out.push(delimiters(large)[1]),
         }
     }
-    (!walk.is_finished()).then_some(walk.place)
+    (!walk.is_finished()).then_some(walk.offset)
 }

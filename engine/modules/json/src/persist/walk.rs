@@ -1,7 +1,7 @@
 //! A walk over a large document in steps of bounded size, which can be interrupted and resumed.
 //!
-//! A *place* is a number that says how far the walk has come: the memory of all that lies behind it. Each node knows
-//! the memory of its descendants, so a walk finds a place again without entering the nodes before it.
+//! An *offset* is a number that says how far the walk has come: the memory of all that lies behind it. Each node knows
+//! the memory of its descendants, so a walk finds an offset again without entering the nodes before it.
 
 use crate::document::packed::Run;
 use crate::document::tree::{Body, Content, Large};
@@ -29,7 +29,7 @@ pub(super) struct OpenNode<'a> {
     pub(super) position: usize,
     /// The index of the next piece of a container, or of the next byte of a string.
     next: usize,
-    /// The value that [`Walk::place`] has when the walk has left this node.
+    /// The value that [`Walk::offset`] has when the walk has left this node.
     end: usize,
 }
 
@@ -40,20 +40,20 @@ pub(super) struct Walk<'a> {
     root: Option<&'a Large>,
     /// The open nodes, from the root down.
     pub(super) open: Vec<OpenNode<'a>>,
-    /// The current place: 0 at the beginning, and higher after each step.
-    pub(super) place: usize,
+    /// The current offset: 0 at the beginning, and higher after each step.
+    pub(super) offset: usize,
 }
 
 impl<'a> Walk<'a> {
-    /// Begins a walk at `place`, which is 0 or a place of an earlier walk over the unchanged tree.
-    pub(super) fn from(root: &'a Large, place: usize) -> Self {
+    /// Begins a walk at `offset`, which is 0 or an offset of an earlier walk over the unchanged tree.
+    pub(super) fn from(root: &'a Large, offset: usize) -> Self {
         let mut walk = Self {
             root: Some(root),
             open: Vec::new(),
-            place: 0,
+            offset: 0,
         };
-        while walk.place < place && walk.next().is_some() {
-            if walk.open.last().is_some_and(|node| node.end <= place) {
+        while walk.offset < offset && walk.next().is_some() {
+            if walk.open.last().is_some_and(|node| node.end <= offset) {
                 walk.leave();
             }
         }
@@ -63,7 +63,7 @@ impl<'a> Walk<'a> {
     /// Skips the rest of the innermost open node, and its [`Token::Close`].
     pub(super) fn leave(&mut self) {
         if let Some(node) = self.open.pop() {
-            self.place = node.end;
+            self.offset = node.end;
         }
     }
 
@@ -76,9 +76,9 @@ impl<'a> Walk<'a> {
             large,
             position,
             next: 0,
-            end: self.place + large.memory(),
+            end: self.offset + large.memory(),
         });
-        self.place += 1;
+        self.offset += 1;
         Token::Open { large, position }
     }
 }
@@ -99,7 +99,7 @@ impl<'a> Iterator for Walk<'a> {
                 let len = (STRING_STEP_BYTES..rest.len()).find(begins_character);
                 let characters = &rest[..len.unwrap_or(rest.len())];
                 node.next += characters.len();
-                self.place += characters.len();
+                self.offset += characters.len();
                 Some(Token::Characters(characters))
             }
             Content::Container(container) if node.next < container.pieces.len() => {
@@ -110,7 +110,7 @@ impl<'a> Iterator for Walk<'a> {
                 Some(match &piece.body {
                     Body::Large(child) => self.enter(child, position),
                     Body::Packed(bytes) => {
-                        self.place += piece.body.memory();
+                        self.offset += piece.body.memory();
                         let run = Run { bytes, has_names };
                         Token::Entries { run, position }
                     }

@@ -190,7 +190,7 @@ impl<C: Cover> FieldIndex for Keyed<C> {
 
     fn sizes(&self) -> Sizes {
         Sizes {
-            words: 0,
+            terms: 0,
             records: self.entries.len() as u64,
             bytes: (self.entries.bytes() + self.keys.bytes()) as u64,
         }

@@ -3,34 +3,34 @@
 //! | module | task |
 //! | --- | --- |
 //! | `blocks`, `sorted`, `search` | an array and an ordered list that grow without a pause; what all searches share |
-//! | `words` | text and tags: an ordered dictionary with the documents of each term, and the terms of each document |
-//! | `keyed`, `numbers`, [`places`] | ranges of numbers and circles on the earth, both as ranges of keys |
+//! | `inverted` | text and tags: an ordered dictionary with the documents of each term, and the terms of each document |
+//! | `keyed`, `numbers`, [`geo`] | ranges of numbers and circles on the earth, both as ranges of keys |
 //! | [`shapes`] | points and polygons |
 //! | [`vectors`] | `flat` compares all vectors, `hnsw` walks along a graph |
 
 #![forbid(unsafe_code)]
 
 mod blocks;
+pub mod geo;
+mod inverted;
 mod keyed;
 mod numbers;
-pub mod places;
 mod search;
 pub mod shapes;
 mod sorted;
 pub mod vectors;
-mod words;
 
 pub use blocks::Blocks;
-pub use words::selector;
+pub use inverted::selector;
 
 use dovetail_seam::index::IndexType;
 
 /// The backends that come with Dovetail.
 pub static INDEXES: &[&IndexType] = &[
-    &words::TEXT,
-    &words::TAGS,
+    &inverted::TEXT,
+    &inverted::TAGS,
     &numbers::NUMBERS,
-    &places::PLACES,
+    &geo::GEO,
     &shapes::SHAPES,
     &vectors::FLAT,
     &vectors::HNSW,

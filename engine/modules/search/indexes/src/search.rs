@@ -14,8 +14,8 @@ pub(crate) fn resume<T: Default + 'static>(from: &mut Resume) -> T {
 }
 
 /// Keeps the position at which the search continues.
-pub(crate) fn pause<T: 'static>(from: &mut Resume, place: T) -> Progress {
-    *from = Some(Box::new(place));
+pub(crate) fn pause<T: 'static>(from: &mut Resume, position: T) -> Progress {
+    *from = Some(Box::new(position));
     Progress::More
 }
 

@@ -45,14 +45,14 @@ impl Feed {
     /// Stores a batch. Returns the number that must be added to the total of the reply.
     pub(super) fn receive(&mut self, batch: Batch, costs: &mut Costs) -> Result<u64, CmdError> {
         let known = self.shards.iter().position(|it| it.0 == batch.from);
-        let place = known.unwrap_or(self.shards.len());
+        let position = known.unwrap_or(self.shards.len());
         match known {
-            Some(_) => self.shards[place].1 = batch.has_more,
+            Some(_) => self.shards[position].1 = batch.has_more,
             None => self.shards.push((batch.from, batch.has_more)),
         }
         if !batch.rows.is_empty() {
             costs.hold(batch.rows.len())?;
-            self.batches.push_back((place, batch.rows));
+            self.batches.push_back((position, batch.rows));
         }
         let hits = batch.hits.min(self.countable);
         self.countable -= hits;
@@ -65,12 +65,12 @@ impl Feed {
 
     pub(super) fn next_row(&mut self, row: &mut Row, costs: &mut Costs) -> Outcome {
         let damaged = || CmdError::fixed("ERR a shard has sent damaged rows");
-        let (place, batch) = self.batches.front().ok_or_else(damaged)?;
+        let (position, batch) = self.batches.front().ok_or_else(damaged)?;
         let mut rest = &batch[self.taken..];
         unpack(&mut rest, row).ok_or_else(damaged)?;
         // Interleave the sequences of the shards: each shard keeps its order, and no two rows get the same sequence.
         let sequence = row.sequence.wrapping_mul(self.shards.len() as u64);
-        row.sequence = sequence.wrapping_add(*place as u64);
+        row.sequence = sequence.wrapping_add(*position as u64);
         row.position = row.sequence;
         costs.copy(2 * row.bytes());
         self.taken = batch.len() - rest.len();

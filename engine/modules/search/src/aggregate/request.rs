@@ -69,13 +69,13 @@ pub(crate) struct Request<'a> {
 }
 
 /// A number that is not negative.
-fn natural(word: &[u8]) -> Option<usize> {
-    usize::try_from(parse_i64(word)?).ok()
+fn natural(arg: &[u8]) -> Option<usize> {
+    usize::try_from(parse_i64(arg)?).ok()
 }
 
 /// Reads the count after `keyword`, and then that many arguments.
-fn counted<'a>(words: &mut Options<'a>, keyword: &str) -> Result<Vec<&'a [u8]>, String> {
-    arguments::counted(words, ITEMS_MAX).map_err(|problem| bad(keyword, problem))
+fn counted<'a>(options: &mut Options<'a>, keyword: &str) -> Result<Vec<&'a [u8]>, String> {
+    arguments::counted(options, ITEMS_MAX).map_err(|problem| bad(keyword, problem))
 }
 
 /// A name without its `@`.
@@ -91,19 +91,19 @@ impl<'a> Request<'a> {
         rows_max: usize,
         budget: &Budget,
     ) -> Result<Self, String> {
-        let mut words = Options::from(args, from);
+        let mut options = Options::from(args, from);
         let mut request = Self {
-            query: words.next().ok_or("No query string provided")?,
+            query: options.next().ok_or("No query string provided")?,
             ..Self::default()
         };
-        while let Some(word) = words.peek() {
-            let at = words.position();
-            if request.matching.read_option(&mut words)? {
+        while let Some(arg) = options.peek() {
+            let at = options.position();
+            if request.matching.read_option(&mut options)? {
                 continue;
             }
-            words.skip(1);
-            if !request.read_word(word, &mut words, rows_max, budget)? {
-                return Err(unknown(word, at - from, "<main>"));
+            options.skip(1);
+            if !request.read_word(arg, &mut options, rows_max, budget)? {
+                return Err(unknown(arg, at - from, "<main>"));
             }
             if request.steps.len() > ITEMS_MAX {
                 return Err(format!("Cannot run more than {ITEMS_MAX} steps"));
@@ -116,42 +116,42 @@ impl<'a> Request<'a> {
         self.matching.timeout_ms
     }
 
-    /// Reads what follows `word`. Returns false if it is unknown.
+    /// Reads what follows `arg`. Returns false if it is unknown.
     fn read_word(
         &mut self,
-        word: &[u8],
-        words: &mut Options<'a>,
+        arg: &[u8],
+        options: &mut Options<'a>,
         rows_max: usize,
         budget: &Budget,
     ) -> Result<bool, String> {
-        let keyword = shown(word).to_ascii_uppercase();
+        let keyword = shown(arg).to_ascii_uppercase();
         match keyword.as_str() {
-            "LOAD" if words.take("*") => self.steps.push(Step::LoadAll),
+            "LOAD" if options.take("*") => self.steps.push(Step::LoadAll),
             "LOAD" => {
-                let paths = renamed(counted(words, "LOAD")?, "LOAD", bare)?;
+                let paths = renamed(counted(options, "LOAD")?, "LOAD", bare)?;
                 self.steps.push(Step::Load(paths));
             }
-            "GROUPBY" => self.steps.push(read_group(words)?),
+            "GROUPBY" => self.steps.push(read_group(options)?),
             "APPLY" | "FILTER" => {
-                let text = words.next().ok_or_else(|| bad("APPLY/FILTER", ABSENT))?;
+                let text = options.next().ok_or_else(|| bad("APPLY/FILTER", ABSENT))?;
                 budget
                     .reserve(Expression::parsed_bytes(text))
                     .map_err(refusal)?;
                 let expression = Expression::parse(text)?;
                 self.steps.push(match keyword.as_str() {
                     "FILTER" => Step::Filter(expression),
-                    _ if words.take("AS") => {
-                        Step::Apply(expression, words.next().ok_or("AS needs argument")?)
+                    _ if options.take("AS") => {
+                        Step::Apply(expression, options.next().ok_or("AS needs argument")?)
                     }
                     _ => Step::Apply(expression, text),
                 });
             }
-            "SORTBY" => self.arrange(rows_max, |step| step.read_sorting(words))?,
-            "LIMIT" => self.arrange(rows_max, |step| step.read_limit(words))?,
-            "WITHCURSOR" => self.paging = Some(read_paging(words)?),
+            "SORTBY" => self.arrange(rows_max, |step| step.read_sorting(options))?,
+            "LIMIT" => self.arrange(rows_max, |step| step.read_limit(options))?,
+            "WITHCURSOR" => self.paging = Some(read_paging(options)?),
             "ADDSCORES" => self.adds_scores = true,
             "WITHCOUNT" | "WITHOUTCOUNT" => self.counts_all = keyword == "WITHCOUNT",
-            "FORMAT" => read_format(words)?,
+            "FORMAT" => read_format(options)?,
             "RETURN" | "HIGHLIGHT" | "SUMMARIZE" => {
                 return Err(format!("{keyword} is not supported on FT.AGGREGATE"));
             }
@@ -186,7 +186,7 @@ impl<'a> Request<'a> {
 
 impl<'a> Arrange<'a> {
     /// Reads what follows `SORTBY`.
-    fn read_sorting(&mut self, words: &mut Options<'a>) -> Result<(), String> {
+    fn read_sorting(&mut self, options: &mut Options<'a>) -> Result<(), String> {
         if self.keys.is_some() {
             return Err(
                 "Multiple SORTBY steps are not allowed. Sort multiple fields in a single step"
@@ -194,21 +194,21 @@ impl<'a> Arrange<'a> {
             );
         }
         let keys = self.keys.insert(Vec::new());
-        for word in counted(words, "SORTBY")? {
-            match (word, keys.last_mut()) {
+        for arg in counted(options, "SORTBY")? {
+            match (arg, keys.last_mut()) {
                 ([b'@', name @ ..], _) => keys.push((name, false)),
-                (_, Some(key)) if is(word, "ASC") || is(word, "DESC") => key.1 = is(word, "DESC"),
+                (_, Some(key)) if is(arg, "ASC") || is(arg, "DESC") => key.1 = is(arg, "DESC"),
                 _ => {
-                    let word = shown(word);
-                    return Err(format!("MISSING ASC or DESC after sort field ({word})"));
+                    let arg = shown(arg);
+                    return Err(format!("MISSING ASC or DESC after sort field ({arg})"));
                 }
             }
         }
         if keys.len() > SORT_KEYS_MAX {
             return Err(format!("Cannot sort by more than {SORT_KEYS_MAX} fields"));
         }
-        if words.take("MAX") {
-            let most = words.next().and_then(natural);
+        if options.take("MAX") {
+            let most = options.next().and_then(natural);
             let most = most.ok_or_else(|| bad("MAX", MALFORMED))?;
             self.count = (most > 0).then_some(most);
         }
@@ -216,8 +216,8 @@ impl<'a> Arrange<'a> {
     }
 
     /// Reads what follows `LIMIT`.
-    fn read_limit(&mut self, words: &mut Options<'a>) -> Result<(), String> {
-        let pair = words.next().zip(words.next());
+    fn read_limit(&mut self, options: &mut Options<'a>) -> Result<(), String> {
+        let pair = options.next().zip(options.next());
         let (offset, count) = pair.ok_or("LIMIT requires two arguments")?;
         let numbers = natural(offset).zip(natural(count));
         let (offset, count) = numbers.ok_or("LIMIT needs two numeric arguments")?;
@@ -231,17 +231,17 @@ impl<'a> Arrange<'a> {
 }
 
 /// Reads what follows `WITHCURSOR`.
-fn read_paging(words: &mut Options<'_>) -> Result<Paging, String> {
+fn read_paging(options: &mut Options<'_>) -> Result<Paging, String> {
     let mut paging = Paging {
         count: 1000,
         idle: IDLE_MAX,
     };
-    let positive = |word, option| whole_number(word, 1..=usize::MAX).map_err(|it| bad(option, it));
+    let positive = |arg, option| whole_number(arg, 1..=usize::MAX).map_err(|it| bad(option, it));
     loop {
-        if words.take("COUNT") {
-            paging.count = positive(words.next(), "COUNT")?;
-        } else if words.take("MAXIDLE") {
-            let millis = positive(words.next(), "MAXIDLE")? as u64;
+        if options.take("COUNT") {
+            paging.count = positive(options.next(), "COUNT")?;
+        } else if options.take("MAXIDLE") {
+            let millis = positive(options.next(), "MAXIDLE")? as u64;
             paging.idle = Micros::from_millis(millis.min(IDLE_MAX.as_millis()));
         } else {
             return Ok(paging);
@@ -250,25 +250,25 @@ fn read_paging(words: &mut Options<'_>) -> Result<Paging, String> {
 }
 
 /// Reads what follows `GROUPBY`.
-fn read_group<'a>(words: &mut Options<'a>) -> Result<Step<'a>, String> {
-    let mut names = counted(words, "GROUPBY")?;
+fn read_group<'a>(options: &mut Options<'a>) -> Result<Step<'a>, String> {
+    let mut names = counted(options, "GROUPBY")?;
     for name in &mut names {
-        let word = *name;
-        *name = word.strip_prefix(b"@").ok_or_else(|| {
-            let name = shown(word);
+        let arg = *name;
+        *name = arg.strip_prefix(b"@").ok_or_else(|| {
+            let name = shown(arg);
             let problem = format!("Unknown property `{name}`. Did you mean `@{name}`?");
             bad("GROUPBY", &problem)
         })?;
     }
     let mut reducers = Vec::new();
-    while reducers.len() < ITEMS_MAX && words.take("REDUCE") {
-        let function = words.next().ok_or_else(|| bad("REDUCE", ABSENT))?;
+    while reducers.len() < ITEMS_MAX && options.take("REDUCE") {
+        let function = options.next().ok_or_else(|| bad("REDUCE", ABSENT))?;
         let function = shown(function);
-        let arguments = counted(words, &function)?;
-        let name = if words.take("AS") {
-            words.next().ok_or_else(|| bad("AS", ABSENT))?.to_vec()
+        let arguments = counted(options, &function)?;
+        let name = if options.take("AS") {
+            options.next().ok_or_else(|| bad("AS", ABSENT))?.to_vec()
         } else {
-            let list: Vec<_> = arguments.iter().map(|word| bare(word)).collect();
+            let list: Vec<_> = arguments.iter().map(|arg| bare(arg)).collect();
             let parts = [b"__generated_alias", function.as_bytes(), &list.join(&b',')];
             parts.concat().to_ascii_lowercase()
         };
@@ -280,8 +280,8 @@ fn read_group<'a>(words: &mut Options<'a>) -> Result<Step<'a>, String> {
 /// The reducer that is written as `title` with these `arguments`.
 fn reducer<'a>(title: &str, arguments: &[&'a [u8]], name: Vec<u8>) -> Result<Reduce<'a>, String> {
     let missing = || format!("Missing arguments for {title}");
-    let mut words = arguments.iter().copied().peekable();
-    let of = words.next().map(bare);
+    let mut argv = arguments.iter().copied().peekable();
+    let of = argv.next().map(bare);
     let mut by = None;
     let function = match title.to_ascii_uppercase().as_str() {
         "COUNT" if of.is_some() => return Err("Count accepts 0 values only".into()),
@@ -295,35 +295,35 @@ fn reducer<'a>(title: &str, arguments: &[&'a [u8]], name: Vec<u8>) -> Result<Red
         "TOLIST" => Function::List,
         "QUANTILE" | "RANDOM_SAMPLE" if of.is_none() => return Err(missing()),
         "QUANTILE" => {
-            let share = words.next().and_then(parse_double);
+            let share = argv.next().and_then(parse_double);
             let share = share.ok_or_else(|| bad(title, MALFORMED))?;
             if !(0.0..=1.0).contains(&share) {
                 return Err("Percentage must be between 0.0 and 1.0".into());
             }
             // The result is exact, which meets any resolution.
-            if matches!(words.next().map(natural), Some(None | Some(0))) {
+            if matches!(argv.next().map(natural), Some(None | Some(0))) {
                 return Err("Invalid resolution".into());
             }
             Function::Quantile(share)
         }
-        "RANDOM_SAMPLE" => match whole_number(words.next(), 0..=usize::MAX) {
+        "RANDOM_SAMPLE" => match whole_number(argv.next(), 0..=usize::MAX) {
             Ok(size @ ..=SAMPLE_MAX) => Function::Sample(size),
             Ok(_) => return Err("Sample size too large".into()),
             Err(problem) => return Err(bad("<sample size>", problem)),
         },
         "FIRST_VALUE" => {
-            if words.next_if(|word| is(word, "BY")).is_some() {
-                by = Some(bare(words.next().ok_or_else(missing)?));
+            if argv.next_if(|arg| is(arg, "BY")).is_some() {
+                by = Some(bare(argv.next().ok_or_else(missing)?));
             }
-            let direction = words.next_if(|word| is(word, "ASC") || is(word, "DESC"));
-            let is_descending = direction.is_some_and(|word| is(word, "DESC"));
+            let direction = argv.next_if(|arg| is(arg, "ASC") || is(arg, "DESC"));
+            let is_descending = direction.is_some_and(|arg| is(arg, "DESC"));
             Function::First { is_descending }
         }
         _ => return Err(format!("No such reducer: {title}")),
     };
-    match (words.len(), words.next()) {
+    match (argv.len(), argv.next()) {
         _ if of.is_none() && function != Function::Count => Err(missing()),
-        (left, Some(word)) => Err(unknown(word, arguments.len() - left, title)),
+        (left, Some(arg)) => Err(unknown(arg, arguments.len() - left, title)),
         _ => Ok(Reduce {
             function,
             of,

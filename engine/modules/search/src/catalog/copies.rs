@@ -35,12 +35,12 @@ impl Definition {
         })
     }
 
-    /// The reverse of [`Catalog::definition_words`].
-    pub(crate) fn from_words<'w>(
-        words: impl Iterator<Item = &'w [u8]>,
+    /// The reverse of [`Catalog::definition_args`].
+    pub(crate) fn from_args<'w>(
+        argv: impl Iterator<Item = &'w [u8]>,
         members: &Members,
     ) -> Option<Self> {
-        Self::read_from(&mut items_of(words)?, VERSION, members).ok()
+        Self::read_from(&mut items_of(argv)?, VERSION, members).ok()
     }
 
     /// An index that no catalog has.
@@ -51,18 +51,18 @@ impl Definition {
 }
 
 /// All that a shard gives a node that has got slots from it.
-pub(crate) struct Handover {
+pub(crate) struct CatalogCopy {
     pub(crate) definitions: Vec<Definition>,
     pub(crate) dictionaries: Vec<(Vec<u8>, Vec<Vec<u8>>)>,
 }
 
-impl Handover {
-    /// The reverse of [`Catalog::handover_words`].
-    pub(crate) fn from_words<'w>(
-        words: impl Iterator<Item = &'w [u8]>,
+impl CatalogCopy {
+    /// The reverse of [`Catalog::copy_args`].
+    pub(crate) fn from_args<'w>(
+        argv: impl Iterator<Item = &'w [u8]>,
         members: &Members,
     ) -> Option<Self> {
-        let items = &mut items_of(words)?;
+        let items = &mut items_of(argv)?;
         let definition = |items: &mut ItemReader| Definition::read_from(items, VERSION, members);
         Some(Self {
             definitions: list(items, definition).ok()?,
@@ -72,20 +72,20 @@ impl Handover {
 }
 
 /// One argument for each item: a letter for its kind, and then its value.
-fn words_of(items: Items) -> Vec<Vec<u8>> {
-    let word = |item| match item {
+fn args_of(items: Items) -> Vec<Vec<u8>> {
+    let arg = |item| match item {
         ModuleItem::Signed(it) | ModuleItem::Unsigned(it) => format!("u{it}").into_bytes(),
         ModuleItem::Float(it) => format!("f{it}").into_bytes(),
         ModuleItem::Double(it) => format!("d{it}").into_bytes(),
         ModuleItem::Text(it) => [b"t", &it[..]].concat(),
     };
-    items.0.into_iter().map(word).collect()
+    items.0.into_iter().map(arg).collect()
 }
 
-/// The reverse of [`words_of`].
-fn items_of<'w>(words: impl Iterator<Item = &'w [u8]>) -> Option<ItemReader> {
-    let item = |word: &[u8]| {
-        let (kind, rest) = word.split_first()?;
+/// The reverse of [`args_of`].
+fn items_of<'w>(argv: impl Iterator<Item = &'w [u8]>) -> Option<ItemReader> {
+    let item = |arg: &[u8]| {
+        let (kind, rest) = arg.split_first()?;
         Some(match (kind, std::str::from_utf8(rest)) {
             (b't', _) => ModuleItem::Text(rest.to_vec()),
             (b'u', Ok(number)) => ModuleItem::Unsigned(number.parse().ok()?),
@@ -94,7 +94,7 @@ fn items_of<'w>(words: impl Iterator<Item = &'w [u8]>) -> Option<ItemReader> {
             _ => return None,
         })
     };
-    Some(ItemReader::new(words.map(item).collect::<Option<_>>()?))
+    Some(ItemReader::new(argv.map(item).collect::<Option<_>>()?))
 }
 
 /// What the catalog remembers for copies.
@@ -145,34 +145,34 @@ impl Catalog {
     }
 
     /// The [`Definition`] of the index with `schema`, as the arguments of a request.
-    pub(crate) fn definition_words(&self, schema: &Schema) -> Vec<Vec<u8>> {
+    pub(crate) fn definition_args(&self, schema: &Schema) -> Vec<Vec<u8>> {
         let mut items = Items::default();
         self.add_definition(schema, &mut items);
-        words_of(items)
+        args_of(items)
     }
 
     /// All definitions and dictionaries, as the arguments of a request.
-    pub(super) fn handover_words(&self) -> Vec<Vec<u8>> {
+    pub(super) fn copy_args(&self) -> Vec<Vec<u8>> {
         let mut items = self.definitions();
         items.count(self.dictionaries.len());
-        for (name, words) in &self.dictionaries {
+        for (name, argv) in &self.dictionaries {
             items
                 .string(name)
-                .strings(&words.iter().cloned().collect::<Vec<_>>());
+                .strings(&argv.iter().cloned().collect::<Vec<_>>());
         }
-        words_of(items)
+        args_of(items)
     }
 
     /// Like [`Self::take_copy`] for each definition. Also adds the dictionaries that are missing.
-    pub(crate) fn take_handover(&mut self, ctx: &mut Ctx<'_>, handover: Handover) -> bool {
+    pub(crate) fn merge_copy(&mut self, ctx: &mut Ctx<'_>, copy: CatalogCopy) -> bool {
         let mut has_changed = false;
-        for definition in handover.definitions {
+        for definition in copy.definitions {
             has_changed |= self.take_copy(ctx, definition);
         }
-        for (name, words) in handover.dictionaries {
-            if !words.is_empty() && !self.dictionaries.contains_key(&name) {
-                dictionary_commands(&name, words.iter(), &mut |words| ctx.propagate_as(words));
-                self.dictionaries.entry(name).or_default().extend(words);
+        for (name, argv) in copy.dictionaries {
+            if !argv.is_empty() && !self.dictionaries.contains_key(&name) {
+                dictionary_commands(&name, argv.iter(), &mut |argv| ctx.propagate_as(argv));
+                self.dictionaries.entry(name).or_default().extend(argv);
                 has_changed = true;
             }
         }
@@ -189,7 +189,7 @@ impl Catalog {
             if self.copies.refuses(&name, now) {
                 return false;
             }
-            copy.schema.commands(&mut |words| ctx.propagate_as(words));
+            copy.schema.commands(&mut |argv| ctx.propagate_as(argv));
             self.define(ctx.keyspace, copy.schema, true);
             self.mark_rebuild(&name);
         }

@@ -16,9 +16,9 @@ pub(super) const FREE_STEPS: u64 = 3;
 pub(crate) struct Document<'d> {
     pub(crate) key: &'d [u8],
     pub(crate) score: f32,
-    /// See `Words::length`.
+    /// See `Terms::length`.
     pub(crate) length: u32,
-    /// See `Words::max_frequency`.
+    /// See `Terms::max_frequency`.
     pub(crate) max_frequency: u32,
     pub(crate) payload: Option<&'d [u8]>,
 }
@@ -158,19 +158,19 @@ impl Documents {
         }
     }
 
-    /// A hasher for [`Self::place_of`].
+    /// A hasher for [`Self::position_of`].
     pub(super) fn hasher(&self) -> impl Hasher + use<> {
         hasher(self.seed).build_hasher()
     }
 
     /// The sequence of a document, and the checksum of the values that it had when it got it.
-    pub(super) fn place_of(&self, doc: DocId) -> (u64, u32) {
+    pub(super) fn position_of(&self, doc: DocId) -> (u64, u32) {
         let checksum = self.records.get(doc).map_or(0, |it| it.checksum);
         (self.sequence_of(doc), checksum)
     }
 
     /// Gives `doc` this sequence, or else the next one.
-    pub(super) fn set_place(&mut self, doc: DocId, sequence: Option<u64>, checksum: u32) {
+    pub(super) fn set_position(&mut self, doc: DocId, sequence: Option<u64>, checksum: u32) {
         self.last_sequence += u64::from(sequence.is_none());
         *self.sequences.slot(doc) = sequence.unwrap_or(self.last_sequence);
         self.records.slot(doc).checksum = checksum;

@@ -5,7 +5,7 @@ use super::source::Values;
 use super::texts::Texts;
 use crate::schema::{Field, FieldKind};
 use crate::text;
-use dovetail_indexes::{Blocks, places, shapes};
+use dovetail_indexes::{Blocks, geo, shapes};
 use dovetail_seam::index::{DocId, DocSet, FieldIndex, Progress, Steps, Value};
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -97,7 +97,7 @@ impl FieldState {
             });
             self.set_string(doc, sorted.as_deref());
         }
-        let figures: Vec<_>;
+        let stats: Vec<_>;
         let indexed: Vec<_> = match field.kind {
             FieldKind::Text(_) => {
                 buffers.texts.add(field, values);
@@ -118,14 +118,14 @@ impl FieldState {
                 values.numbers.iter().copied().map(Value::Number).collect()
             }
             FieldKind::Geo => {
-                let place = |text| places::parse(text).map(Value::Place);
-                let places = values.strings().map(place);
-                places.collect::<Option<_>>().ok_or("Invalid geo string")?
+                let point = |text| geo::parse(text).map(Value::GeoPoint);
+                let points = values.strings().map(point);
+                points.collect::<Option<_>>().ok_or("Invalid geo string")?
             }
             FieldKind::Shape { .. } => {
                 let parsed: Result<_, _> = values.strings().map(shapes::parse).collect();
-                figures = parsed.map_err(|error| format!("Error indexing geoshape: {error}"))?;
-                figures.iter().map(Value::Shape).collect()
+                stats = parsed.map_err(|error| format!("Error indexing geoshape: {error}"))?;
+                stats.iter().map(Value::Shape).collect()
             }
             FieldKind::Vector(_, settings) => {
                 let vectors = values.strings().map(|it| vector(it, settings.bytes()));

@@ -151,9 +151,9 @@ impl Index {
     }
 
     /// Loads the documents, and perhaps their terms, into the CPU cache. The loads overlap.
-    pub(crate) fn prefetch(&self, docs: &[DocId], with_words: bool) {
+    pub(crate) fn prefetch(&self, docs: &[DocId], with_terms: bool) {
         docs.iter().for_each(|&doc| self.documents.prefetch(doc));
-        if with_words {
+        if with_terms {
             self.text.prefetch(docs);
         }
     }
@@ -414,7 +414,7 @@ impl Index {
         budget: &RowBudget,
     ) -> bool {
         let mut known = self.documents.doc_of(key);
-        let place = known.map(|doc| self.documents.place_of(doc));
+        let position = known.map(|doc| self.documents.position_of(doc));
         if let Some(doc) = known.take_if(|doc| self.disturbs_query(*doc, source, buffers)) {
             self.retire(doc);
         }
@@ -461,9 +461,9 @@ impl Index {
         self.documents.describe(doc, score, payload.as_deref());
         let checksum = self.finish_checksum(source, checksum);
         // A write that leaves the indexed values as they are, such as EXPIRE, must not move the document to another page.
-        let place = place.filter(|place| keeps_order || place.1 == checksum);
+        let position = position.filter(|position| keeps_order || position.1 == checksum);
         self.documents
-            .set_place(doc, place.map(|place| place.0), checksum);
+            .set_position(doc, position.map(|position| position.0), checksum);
         true
     }
 
@@ -479,10 +479,10 @@ impl Index {
         };
         let origin = (self.revision, analysis.language.number(), &*texts);
         if self.documents.replace_fingerprint(doc, origin) {
-            let words = texts.words(&analysis);
-            replace(self.text.as_mut(), doc, &words.values().collect::<Vec<_>>());
+            let terms = texts.terms(&analysis);
+            replace(self.text.as_mut(), doc, &terms.values().collect::<Vec<_>>());
             self.documents
-                .set_counts(doc, words.length(), words.max_frequency());
+                .set_counts(doc, terms.length(), terms.max_frequency());
         }
     }
 
@@ -693,7 +693,7 @@ impl Index {
             let read = source.read(field, &mut buffers.values, &budget);
             hash_field(at, &read, &buffers.values, &mut hasher);
         }
-        let (sequence, checksum) = self.documents.place_of(doc);
+        let (sequence, checksum) = self.documents.position_of(doc);
         sequence <= self.revised_at || checksum != self.finish_checksum(source, hasher)
     }
 

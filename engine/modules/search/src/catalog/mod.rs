@@ -33,7 +33,7 @@ mod versions;
 mod view;
 
 pub(crate) use claims::Claim;
-pub(crate) use copies::{Definition, Handover};
+pub(crate) use copies::{CatalogCopy, Definition};
 pub(crate) use cursors::{CURSORS_MAX, Cursor, Cursors, PART_IDS, Remainder};
 pub(crate) use documents::Document;
 pub(crate) use fields::Failures;
@@ -235,8 +235,8 @@ impl Catalog {
         }
         // The views of queries look at the index when a key is deleted.
         drop(index);
-        delete_documents(ctx, &shared.borrow(), spared, |ctx, words| {
-            ctx.propagate_as(words)
+        delete_documents(ctx, &shared.borrow(), spared, |ctx, argv| {
+            ctx.propagate_as(argv)
         });
         Progress::More
     }
@@ -362,8 +362,8 @@ impl ModuleState for Catalog {
         for (alias, name) in &self.aliases {
             out(&[b"FT._ALIASADDIFNX", alias, name]);
         }
-        for (name, words) in &self.dictionaries {
-            saved::dictionary_commands(name, words.iter(), out);
+        for (name, terms) in &self.dictionaries {
+            saved::dictionary_commands(name, terms.iter(), out);
         }
     }
 
@@ -382,9 +382,9 @@ impl ModuleState for Catalog {
         }
     }
 
-    fn handover(&self) -> Option<Vec<Vec<u8>>> {
+    fn copy_request(&self) -> Option<Vec<Vec<u8>>> {
         let has_any = !self.indexes.is_empty() || !self.dictionaries.is_empty();
-        has_any.then(|| [vec![b"FT._SHARDCOPY".to_vec()], self.handover_words()].concat())
+        has_any.then(|| [vec![b"FT._SHARDCOPY".to_vec()], self.copy_args()].concat())
     }
 
     fn is_ready(&self) -> bool {

@@ -10,7 +10,7 @@ use crate::schema::saved::{Items, VERSION, VERSIONS, list, string};
 use dovetail_base::number::parse_u64;
 use dovetail_command::module::CachePart;
 use dovetail_dataset::keyspace::Keyspace;
-use dovetail_dataset::rdb::{BlockPlace, ModuleBlock};
+use dovetail_dataset::rdb::{BlockPosition, ModuleBlock};
 use dovetail_dataset::value::module::Opaque;
 use dovetail_seam::value_type::{
     Damaged, ItemReader, ModuleId, ModuleItem, ModuleValue as _, TypeName,
@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 const INDEXES: ModuleId = ModuleId::new(TypeName::new("ft_index0"), VERSION);
 const DICTIONARIES: ModuleId = ModuleId::new(TypeName::new("scdtype00"), 1);
 /// The most terms in one FT.DICTADD of a rewritten AOF.
-const WORDS_IN_COMMAND: usize = 64;
+const TERMS_IN_COMMAND: usize = 64;
 
 /// Whether a block belongs to this module, in any version.
 fn is_ours(block: &ModuleBlock) -> bool {
@@ -46,21 +46,21 @@ impl Catalog {
     pub(crate) fn save(&self, keyspace: &mut Keyspace) {
         let mut dictionaries = Items::default();
         dictionaries.count(self.dictionaries.len());
-        for (name, words) in &self.dictionaries {
-            dictionaries.string(name).count(words.len());
-            for word in words {
-                dictionaries.string(word).double(1.0);
+        for (name, terms) in &self.dictionaries {
+            dictionaries.string(name).count(terms.len());
+            for term in terms {
+                dictionaries.string(term).double(1.0);
             }
         }
         let own = [
-            (INDEXES, BlockPlace::BeforeKeys, self.definitions().0),
-            (DICTIONARIES, BlockPlace::AfterKeys, dictionaries.0),
+            (INDEXES, BlockPosition::BeforeKeys, self.definitions().0),
+            (DICTIONARIES, BlockPosition::AfterKeys, dictionaries.0),
         ];
         // Leave out empty blocks, so that a server without the module can load the snapshot.
         let own = own.into_iter();
         let own = own.filter(|it| it.2 != [ModuleItem::Unsigned(0)]);
-        let own = own.map(|(id, place, items)| ModuleBlock {
-            place,
+        let own = own.map(|(id, position, items)| ModuleBlock {
+            position,
             data: Opaque::new(id, items),
             file_bytes: 0,
         });
@@ -117,11 +117,11 @@ impl Catalog {
     }
 
     fn load_dictionaries(&mut self, items: &mut ItemReader) -> Result<(), Damaged> {
-        let word = |items: &mut ItemReader| Ok((string(items)?, items.double()?).0);
-        let dictionaries = list(items, |items| Ok((string(items)?, list(items, word)?)))?;
+        let term = |items: &mut ItemReader| Ok((string(items)?, items.double()?).0);
+        let dictionaries = list(items, |items| Ok((string(items)?, list(items, term)?)))?;
         check_end(items)?;
-        for (name, words) in dictionaries.into_iter().filter(|it| !it.1.is_empty()) {
-            self.dictionaries.entry(name).or_default().extend(words);
+        for (name, terms) in dictionaries.into_iter().filter(|it| !it.1.is_empty()) {
+            self.dictionaries.entry(name).or_default().extend(terms);
         }
         Ok(())
     }
@@ -157,14 +157,14 @@ pub(super) fn read_label(label: &[u8]) -> Option<(usize, &[u8])> {
     Some((field, pieces.next()?))
 }
 
-/// Gives `out` the commands that add `words` to the dictionary `name`.
+/// Gives `out` the commands that add `terms` to the dictionary `name`.
 pub(super) fn dictionary_commands<'w>(
     name: &[u8],
-    words: impl Iterator<Item = &'w Vec<u8>>,
+    terms: impl Iterator<Item = &'w Vec<u8>>,
     out: &mut dyn FnMut(&[&[u8]]),
 ) {
-    let words: Vec<_> = words.map(Vec::as_slice).collect();
-    for some in words.chunks(WORDS_IN_COMMAND) {
+    let terms: Vec<_> = terms.map(Vec::as_slice).collect();
+    for some in terms.chunks(TERMS_IN_COMMAND) {
         out(&[&[b"FT.DICTADD".as_slice(), name], some].concat());
     }
 }

@@ -6,7 +6,7 @@ use dovetail_base::Micros;
 use dovetail_command::Options;
 use dovetail_command::module::ModuleState;
 use dovetail_dataset::keyspace::Keyspace;
-use dovetail_dataset::rdb::{BlockPlace, ModuleBlock};
+use dovetail_dataset::rdb::{BlockPosition, ModuleBlock};
 use dovetail_dataset::value::hash;
 use dovetail_dataset::value::module::Opaque;
 use dovetail_memory::HeapPages;
@@ -34,17 +34,17 @@ const REAL_INDEXES: &str = "3 'a~ 804635 6 'tt~ 1 't~ 1 11 0 0 d2 'u~ 0 1 5 1 65
 const REAL_DICTIONARIES: &str = "2 'd~ 2 'one~ d1 'two~ d1 'e~ 1 'x~ d1";
 
 fn items(text: &str) -> Vec<ModuleItem> {
-    let item = |word: &str| match word.split_at(1) {
+    let item = |arg: &str| match arg.split_at(1) {
         ("'", text) => ModuleItem::Text(text.replace('~', "\0").into()),
         ("d", number) => ModuleItem::Double(number.parse().unwrap()),
-        _ => ModuleItem::Unsigned(word.parse::<i64>().unwrap().cast_unsigned()),
+        _ => ModuleItem::Unsigned(arg.parse::<i64>().unwrap().cast_unsigned()),
     };
     text.split(' ').map(item).collect()
 }
 
 fn block(name: &str, version: u16, items: Vec<ModuleItem>) -> ModuleBlock {
     ModuleBlock {
-        place: BlockPlace::BeforeKeys,
+        position: BlockPosition::BeforeKeys,
         data: Opaque::new(ModuleId::new(TypeName::new(name), version), items),
         file_bytes: 0,
     }
@@ -72,22 +72,22 @@ impl Server {
     }
 
     /// Does what the handlers of the commands in a rewritten AOF do.
-    fn run(&mut self, words: &[&[u8]]) {
+    fn run(&mut self, argv: &[&[u8]]) {
         let catalog = &mut self.catalog;
-        let args = OwnedArgs::from_argv(words);
+        let args = OwnedArgs::from_argv(argv);
         let from = |first| Options::from(&args.args(), first);
-        let present = || catalog.resolve(words[1]).unwrap().borrow().schema().clone();
-        let schema = match words[0] {
+        let present = || catalog.resolve(argv[1]).unwrap().borrow().schema().clone();
+        let schema = match argv[0] {
             b"FT._ALIASADDIFNX" => {
-                return drop(catalog.aliases.insert(words[1].into(), words[2].into()));
+                return drop(catalog.aliases.insert(argv[1].into(), argv[2].into()));
             }
             b"FT._ALTERIFNX" => present().with_fields(&mut from(4), &catalog.members),
             b"FT.SYNUPDATE" => {
                 let mut schema = present();
-                schema.synonyms.add(words[2], words[4]);
+                schema.synonyms.add(argv[2], argv[4]);
                 Ok(schema)
             }
-            _ => Schema::parse(words[1], &mut from(2), &catalog.members),
+            _ => Schema::parse(argv[1], &mut from(2), &catalog.members),
         };
         catalog.define(&self.keyspace, schema.unwrap(), true);
     }
@@ -106,9 +106,9 @@ impl Server {
         };
         self.keyspace.db(DB).remove(&key);
         if let Some(n) = n.map(|n| n.to_string()) {
-            let words = [b"n", n.as_bytes()].into_iter();
-            self.keyspace.db(DB).create(&key, |place| {
-                hash::create(place, words, &limits);
+            let argv = [b"n", n.as_bytes()].into_iter();
+            self.keyspace.db(DB).create(&key, |vacant| {
+                hash::create(vacant, argv, &limits);
             });
         }
         self.catalog.key_changed(&self.keyspace, key.bytes);
@@ -130,8 +130,8 @@ fn definitions_are_saved_as_redis_saves_them() {
     let mut server = Server::loading(Vec::new());
     assert!(server.saved().is_empty());
     DEFINITIONS.iter().for_each(|line| server.say(line));
-    for words in ["g1 - boy", "g1 - child", "g2 - boy"] {
-        server.say(&format!("FT.SYNUPDATE a {words}"));
+    for argv in ["g1 - boy", "g1 - child", "g2 - boy"] {
+        server.say(&format!("FT.SYNUPDATE a {argv}"));
     }
     server.say("FT._ALIASADDIFNX al a");
     assert_eq!(server.saved(), [items(REAL_INDEXES)]);
@@ -149,9 +149,9 @@ fn blocks_of_redis_are_read_and_can_be_turned_into_commands() {
     assert_eq!(server.saved(), [indexes.clone(), dictionaries]);
     let mut rebuilt = Server::loading(Vec::new());
     let mut added = Vec::new();
-    server.catalog.commands(&mut |words| match words[0] {
-        b"FT.DICTADD" => added.push(words[1..].join(&b' ')),
-        _ => rebuilt.run(words),
+    server.catalog.commands(&mut |argv| match argv[0] {
+        b"FT.DICTADD" => added.push(argv[1..].join(&b' ')),
+        _ => rebuilt.run(argv),
     });
     assert_eq!(rebuilt.saved(), [indexes]);
     assert_eq!(added, [b"d one two".as_slice(), b"e x"]);
@@ -170,7 +170,7 @@ fn a_checksum_depends_on_the_definition_and_not_on_how_a_shard_has_got_it() {
     );
     let mut loaded = Server::loading(vec![block("ft_index0", 23, server.saved().remove(0))]);
     let mut rebuilt = Server::loading(Vec::new());
-    server.catalog.commands(&mut |words| rebuilt.run(words));
+    server.catalog.commands(&mut |argv| rebuilt.run(argv));
     for name in ["a", "b", "c", "d"] {
         assert_eq!(checksum(&server, name), checksum(&loaded, name), "{name}");
         assert_eq!(checksum(&server, name), checksum(&rebuilt, name), "{name}");
@@ -228,7 +228,7 @@ fn a_damaged_block_is_carried_or_gives_valid_indexes() {
                 assert_eq!(server.saved().concat().len(), len);
             }
             let mut rebuilt = Server::loading(Vec::new());
-            server.catalog.commands(&mut |words| rebuilt.run(words));
+            server.catalog.commands(&mut |argv| rebuilt.run(argv));
             server.write("p:1", Some(2));
             server.catalog.check(&server.keyspace);
         }

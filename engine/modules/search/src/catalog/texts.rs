@@ -4,7 +4,7 @@
 use super::source::Values;
 use crate::budget::RowBudget;
 use crate::schema::{Field, FieldKind};
-use crate::text::{Analysis, Synonyms, TextField, Words, normalize, spans};
+use crate::text::{Analysis, Synonyms, Terms, TextField, normalize, spans};
 use std::hash::{Hash, Hasher};
 
 /// The positions that are left out between two values of a text field, so that no phrase spans both.
@@ -16,7 +16,7 @@ pub(super) struct Texts {
     values: Values,
     /// Each field with the number of its values.
     fields: Vec<(TextField, usize)>,
-    words: Words,
+    terms: Terms,
 }
 
 impl Texts {
@@ -47,13 +47,13 @@ impl Texts {
         synonyms: &Synonyms,
         budget: &RowBudget,
     ) -> Result<(), String> {
-        let mut word = Vec::new();
+        let mut term = Vec::new();
         for text in self.values.strings().filter(|_| !synonyms.is_empty()) {
             for span in spans(text) {
-                word.clear();
-                normalize(&text[span], &mut word);
+                term.clear();
+                normalize(&text[span], &mut term);
                 synonyms
-                    .groups_of(&word)
+                    .groups_of(&term)
                     .iter()
                     .try_for_each(|it| budget.spend(16 + it.len()))?;
             }
@@ -62,18 +62,18 @@ impl Texts {
     }
 
     /// Splits the texts into terms.
-    pub(super) fn words(&mut self, analysis: &Analysis<'_>) -> &Words {
-        self.words.clear();
+    pub(super) fn terms(&mut self, analysis: &Analysis<'_>) -> &Terms {
+        self.terms.clear();
         let mut values = self.values.strings();
         for &(field, count) in &self.fields {
             for (position, value) in values.by_ref().take(count).enumerate() {
                 if position > 0 {
-                    self.words.skip_positions(GAP_BETWEEN_VALUES);
+                    self.terms.skip_positions(GAP_BETWEEN_VALUES);
                 }
-                self.words.add(analysis, field, value);
+                self.terms.add(analysis, field, value);
             }
         }
-        &self.words
+        &self.terms
     }
 }
 

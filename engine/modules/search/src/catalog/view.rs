@@ -12,7 +12,7 @@ use dovetail_command::cold::with_value;
 use dovetail_command::module::state;
 use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_dataset::keyspace::{Entry, Keyspace, ReadTime};
-use dovetail_seam::index::{Condition, DocId, DocSet, FieldIndex, Progress, Steps, Word};
+use dovetail_seam::index::{Condition, DocId, DocSet, FieldIndex, Progress, Steps, TermInfo};
 use std::borrow::Cow;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
@@ -186,32 +186,42 @@ impl Drop for View {
 pub(crate) struct Counter<'i>(Cow<'i, DocSet>);
 
 impl Counter<'_> {
-    /// The documents with `word`, which is one of `words`. Adds what it has cost to `steps`.
-    pub(crate) fn count(&self, words: &dyn FieldIndex, word: Word<'_>, steps: &mut u64) -> u64 {
+    /// The documents with `term`, which is one of `inverted`. Adds what it has cost to `steps`.
+    pub(crate) fn count(
+        &self,
+        inverted: &dyn FieldIndex,
+        term: TermInfo<'_>,
+        steps: &mut u64,
+    ) -> u64 {
         let others = &*self.0;
         if others.is_empty() {
-            return word.documents;
+            return term.documents;
         }
         let checking = others.len() * LOOKUP;
-        let finding = 20 + word.documents / DENSE;
+        let finding = 20 + term.documents / DENSE;
         *steps += checking.min(finding);
         if finding < checking {
-            return self.documents_with(words, word.text).len();
+            return self.documents_with(inverted, term.text).len();
         }
-        let has_word = |doc: &DocId| words.occurrences(*doc, word.id, None).is_some();
-        word.documents - others.iter().filter(has_word).count() as u64
+        let has_term = |doc: &DocId| inverted.occurrences(*doc, term.id, None).is_some();
+        term.documents - others.iter().filter(has_term).count() as u64
     }
 
     /// Whether [`Self::count`] is more than 0.
-    pub(crate) fn has(&self, words: &dyn FieldIndex, word: Word<'_>, steps: &mut u64) -> bool {
-        word.documents > self.0.len() || self.count(words, word, steps) > 0
+    pub(crate) fn has(
+        &self,
+        inverted: &dyn FieldIndex,
+        term: TermInfo<'_>,
+        steps: &mut u64,
+    ) -> bool {
+        term.documents > self.0.len() || self.count(inverted, term, steps) > 0
     }
 
     /// The documents that have exactly this term or tag.
-    pub(crate) fn documents_with(&self, words: &dyn FieldIndex, word: &[u8]) -> DocSet {
-        let word = Condition::Word(word.to_vec());
+    pub(crate) fn documents_with(&self, inverted: &dyn FieldIndex, term: &[u8]) -> DocSet {
+        let term = Condition::Term(term.to_vec());
         let mut found = DocSet::new();
-        let _done = words.find(&word, &mut None, &mut { Steps::ALL }, &mut found);
+        let _done = inverted.find(&term, &mut None, &mut { Steps::ALL }, &mut found);
         found - &*self.0
     }
 }

@@ -4,7 +4,7 @@ use super::batches::{self, ShardRequest};
 use super::building;
 use super::cluster::{self, Lookup, Round};
 use super::common::{self, SINCE};
-use super::turns::{self, Kept, Stop, Turn};
+use super::resumable::{self, Continuation, SliceResult, Stop};
 use crate::aggregate::{Aggregation, Page, Request, Side};
 use crate::catalog::{CURSORS_MAX, Catalog, Cursor, PART_IDS, SharedIndex};
 use dovetail_base::Micros;
@@ -61,9 +61,9 @@ impl Running {
         ctx: &mut Ctx<'_>,
         args: &Args<'_>,
         from: usize,
-        kept: &mut Kept,
-    ) -> Turn {
-        building::await_index(ctx, args.get(1), kept, |ctx| {
+        continuation: &mut Continuation,
+    ) -> SliceResult {
+        building::await_index(ctx, args.get(1), continuation, |ctx| {
             Request::read(args, from, usize::MAX, &ctx.budget(args))
                 .ok()?
                 .timeout_ms()
@@ -121,7 +121,7 @@ impl Running {
     pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>) -> Result<Progress, CmdError> {
         // The rules of the user may have changed since the last slice.
         common::check_use(ctx, self.aggregation.index.borrow().schema())?;
-        let mut steps = turns::steps(ctx, &self.aggregation.index);
+        let mut steps = resumable::steps(ctx, &self.aggregation.index);
         let progress = self.aggregation.advance(ctx, &mut self.page, &mut steps)?;
         if progress == Progress::More {
             self.aggregation.before_pause(ctx);
@@ -152,9 +152,9 @@ impl Running {
 
     /// Does the work of a time slice, and replies if the page is complete.
     fn run(mut self, ctx: &mut Ctx<'_>) -> Outcome {
-        match (self.turn(ctx), self.failure.clone()) {
+        match (self.run_slice(ctx), self.failure.clone()) {
             (Ok(()), None) => self.reply(ctx),
-            (Err(pause @ (Stop::UsedUp | Stop::Waits)), _) => return pause.outcome(ctx, self),
+            (Err(pause @ (Stop::Yield | Stop::Waits)), _) => return pause.outcome(ctx, self),
             (Err(Stop::Failed(error)), None)
                 if !self.aggregation.open_shards().is_empty() && module::may_suspend(ctx) =>
             {
@@ -172,7 +172,7 @@ impl Running {
     }
 
     /// Does the work of a time slice. After `Ok`, the page is complete.
-    fn turn(&mut self, ctx: &mut Ctx<'_>) -> Turn {
+    fn run_slice(&mut self, ctx: &mut Ctx<'_>) -> SliceResult {
         if self.aggregation.side == Side::Whole && !self.is_deleted && cluster::is_spread(ctx) {
             // A cursor from the time when this node was the only shard would miss the documents that have left.
             return Err(batches::GONE.into());
@@ -197,9 +197,9 @@ impl Running {
             )
         });
         match shard_request {
-            Some(_) if !module::may_suspend(ctx) => self.turn(ctx),
+            Some(_) if !module::may_suspend(ctx) => self.run_slice(ctx),
             None if is_done => Ok(()),
-            _ => Err(Stop::UsedUp),
+            _ => Err(Stop::Yield),
         }
     }
 
@@ -240,10 +240,10 @@ fn aggregate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
     }
     if !is_spread {
-        let mut kept: Kept = module::resume(ctx).flatten();
-        return match Running::await_index(ctx, args, 2, &mut kept) {
+        let mut continuation: Continuation = module::resume(ctx).flatten();
+        return match Running::await_index(ctx, args, 2, &mut continuation) {
             Ok(()) => Running::start(ctx, args, 2)?.run(ctx),
-            Err(stop) => stop.outcome(ctx, kept),
+            Err(stop) => stop.outcome(ctx, continuation),
         };
     }
     let mut lookup = module::resume(ctx).unwrap_or_else(|| Lookup::new(args.get(1)));
@@ -265,15 +265,15 @@ fn cursor(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     // No cursor has the id 0, and those of shards are not for clients.
     let id = if id < PART_IDS { id } else { 0 };
     match args.get(1) {
-        word if is(word, "READ") => read(ctx, args, id),
-        word if is(word, "DEL") => {
+        arg if is(arg, "READ") => read(ctx, args, id),
+        arg if is(arg, "DEL") => {
             let aggregation = take(ctx, id, CmdError::fixed("Cursor does not exist"))?;
             let mut running = Running::of(ctx, aggregation, None);
             running.is_deleted = true;
             running.run(ctx)
         }
         // Cursors are deleted as soon as they have been idle for too long, so there are none to collect.
-        word if is(word, "GC") => {
+        arg if is(arg, "GC") => {
             ctx.reply.integer(0);
             Ok(())
         }

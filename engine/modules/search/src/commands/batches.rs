@@ -7,7 +7,7 @@
 use super::aggregate::{Running, take};
 use super::cluster::{Answers, BAD_ANSWER, Round};
 use super::common;
-use super::turns::{Kept, Turn, pause, resumed};
+use super::resumable::{Continuation, SliceResult, pause, resumed};
 use crate::aggregate::{Aggregation, Batch, Page, Side};
 use crate::catalog::{Catalog, PART_IDS};
 use dovetail_base::Micros;
@@ -68,8 +68,8 @@ impl ShardRequest {
         let shard_request = Self::ALL[self as usize].1;
         aggregation.token = aggregation.token.wrapping_add(1);
         aggregation.asked_at = now;
-        let words = vec![b"ROWS".to_vec(), name, token.into(), shard_request.into()];
-        Round::new(words, Some(aggregation.open_shards()))
+        let argv = vec![b"ROWS".to_vec(), name, token.into(), shard_request.into()];
+        Round::new(argv, Some(aggregation.open_shards()))
     }
 }
 
@@ -82,10 +82,10 @@ pub(super) fn first_round(ctx: &mut Ctx<'_>, args: &Args<'_>, of: &mut Aggregati
     let [token, loads, dialect] = numbers.each_ref().map(String::as_bytes);
     let name = of.index.borrow().schema().name.clone();
     let head = [b"AGGREGATE", &name[..], token, loads, args.get(2)];
-    let scorer = config.default_scorer.word().as_bytes();
+    let scorer = config.default_scorer.keyword().as_bytes();
     let defaults = [b"DIALECT", dialect, b"SCORER", scorer];
-    let words = head.into_iter().chain(defaults).chain(args.iter_from(3));
-    Round::new(words.map(Vec::from).collect(), None)
+    let argv = head.into_iter().chain(defaults).chain(args.iter_from(3));
+    Round::new(argv.map(Vec::from).collect(), None)
 }
 
 /// Gives a coordinator the `answers` of a round.
@@ -120,11 +120,15 @@ fn cursor_id(ctx: &Ctx<'_>, args: &Args<'_>, later: u64) -> Result<u64, CmdError
 }
 
 /// `AGGREGATE index token loads query ...`: the first batch.
-pub(super) fn first_part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn {
+pub(super) fn first_part(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    continuation: &mut Continuation,
+) -> SliceResult {
     let id = cursor_id(ctx, args, 0)?;
-    Running::await_index(ctx, args, 4, kept)?;
-    if let Some(running) = resumed(kept) {
-        return work(ctx, running, id, kept);
+    Running::await_index(ctx, args, 4, continuation)?;
+    if let Some(running) = resumed(continuation) {
+        return work(ctx, running, id, continuation);
     }
     let catalog = state::<Catalog>(ctx);
     if catalog.borrow().cursors.len_with_parts() >= PARTS_MAX {
@@ -142,14 +146,18 @@ pub(super) fn first_part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) ->
         return Err(CmdError::fixed(text).into());
     }
     running.page = Page::for_batch(&ctx.reply, BATCH_BYTES);
-    work(ctx, running, id, kept)
+    work(ctx, running, id, continuation)
 }
 
 /// `ROWS index token shard_request`: a further batch, which may be empty.
-pub(super) fn next_part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn {
-    if let Some(running) = resumed(kept) {
+pub(super) fn next_part(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    continuation: &mut Continuation,
+) -> SliceResult {
+    if let Some(running) = resumed(continuation) {
         let cursor = cursor_id(ctx, args, 1)?;
-        return work(ctx, running, cursor, kept);
+        return work(ctx, running, cursor, continuation);
     }
     let shard_request = ShardRequest::ALL
         .into_iter()
@@ -168,13 +176,18 @@ pub(super) fn next_part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> 
     };
     running.page = Page::for_batch(&ctx.reply, bytes);
     let cursor = cursor_id(ctx, args, 1)?;
-    work(ctx, running, cursor, kept)
+    work(ctx, running, cursor, continuation)
 }
 
 /// Does one time slice of a batch. If more rows may follow the batch, the aggregation then waits as the cursor `id`.
-fn work(ctx: &mut Ctx<'_>, mut running: Running, id: u64, kept: &mut Kept) -> Turn {
+fn work(
+    ctx: &mut Ctx<'_>,
+    mut running: Running,
+    id: u64,
+    continuation: &mut Continuation,
+) -> SliceResult {
     match running.advance(ctx) {
-        Ok(Progress::More) => return pause(kept, running),
+        Ok(Progress::More) => return pause(continuation, running),
         Ok(Progress::Done) => running.page.reply_batch(&mut ctx.reply),
         Err(error) => {
             running.discard(ctx);

@@ -3,7 +3,7 @@
 //! A request that waits does slices of the build itself. So it needs no wakeup, and it takes no time from the build.
 
 use super::common;
-use super::turns::{Kept, Turn, pause, resumed};
+use super::resumable::{Continuation, SliceResult, pause, resumed};
 use crate::catalog::Catalog;
 use dovetail_base::Micros;
 use dovetail_command::module::{may_suspend, state};
@@ -20,8 +20,8 @@ const LOADING: CmdError =
 struct Deadline(Micros);
 
 /// Whether the request has found its index built, and has begun its own work.
-pub(super) fn has_begun(kept: &Kept) -> bool {
-    kept.as_ref().is_some_and(|it| !it.is::<Deadline>())
+pub(super) fn has_begun(continuation: &Continuation) -> bool {
+    continuation.as_ref().is_some_and(|it| !it.is::<Deadline>())
 }
 
 /// Returns `Ok` when the request may open the index with this name or alias. Call it first in each time slice.
@@ -29,14 +29,14 @@ pub(super) fn has_begun(kept: &Kept) -> bool {
 pub(super) fn await_index(
     ctx: &mut Ctx<'_>,
     name: &[u8],
-    kept: &mut Kept,
+    continuation: &mut Continuation,
     timeout_ms: impl FnOnce(&Ctx<'_>) -> Option<u64>,
-) -> Turn {
-    if has_begun(kept) {
+) -> SliceResult {
+    if has_begun(continuation) {
         return Ok(());
     }
     let catalog = state::<Catalog>(ctx);
-    let deadline = resumed::<Deadline>(kept);
+    let deadline = resumed::<Deadline>(continuation);
     let index = catalog.borrow().resolve(name);
     // The caller has its own error for an index that does not exist.
     let Some(index) = index.filter(|it| !it.borrow().is_whole()) else {
@@ -57,5 +57,5 @@ pub(super) fn await_index(
     if now >= deadline.0 || !may_suspend(ctx) {
         return Err(LOADING.into());
     }
-    pause(kept, deadline)
+    pause(continuation, deadline)
 }

@@ -30,12 +30,12 @@ pub(super) fn check_use(ctx: &Ctx<'_>, schema: &Schema) -> Outcome {
     if ctx.db != DbIndex(0) && !ctx.replays_records() {
         return Err(CmdError::fixed("Cannot use an index on db != 0"));
     }
-    check_rights(ctx, schema, false)
+    check_acl(ctx, schema, false)
 }
 
 /// Refuses a user who may not read all keys with the prefixes of `schema`. With `deletes`, the user must also be
 /// allowed to change them.
-pub(super) fn check_rights(ctx: &Ctx<'_>, schema: &Schema, deletes: bool) -> Outcome {
+pub(super) fn check_acl(ctx: &Ctx<'_>, schema: &Schema, deletes: bool) -> Outcome {
     let access = if deletes {
         KeyAccess::BOTH
     } else {

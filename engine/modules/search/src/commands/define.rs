@@ -116,8 +116,8 @@ fn unchanged(ctx: &mut Ctx<'_>, error: CmdError) -> Outcome {
 
 /// Ends a command that has changed a definition. It is propagated under the name `command`.
 fn changed(ctx: &mut Ctx<'_>, args: &Args<'_>, command: &str) -> Outcome {
-    let words = [command.as_bytes()].into_iter().chain(args.iter_from(1));
-    ctx.propagate_as(&words.collect::<Vec<_>>());
+    let argv = [command.as_bytes()].into_iter().chain(args.iter_from(1));
+    ctx.propagate_as(&argv.collect::<Vec<_>>());
     if ctx.server.is_loading() {
         state::<Catalog>(ctx).borrow().mark_rebuild(args.get(1));
     }
@@ -147,7 +147,7 @@ fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let schema = Schema::parse(name, &mut Options::from(args, 2), &catalog.borrow().members);
     let schema = schema.map_err(CmdError::text)?;
     refuse_phonetic(ctx, &schema.fields)?;
-    common::check_rights(ctx, &schema, schema.temporary_ms.is_some())?;
+    common::check_acl(ctx, &schema, schema.temporary_ms.is_some())?;
     if catalog.borrow().aliases.contains_key(name) {
         // The new index will get the queries for the alias of the same name. So the client must be allowed to use the
         // alias's index.
@@ -160,15 +160,15 @@ fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 fn alter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
-    let mut words = Options::from(args, 2);
-    let scans = !words.take("SKIPINITIALSCAN");
-    if !words.take("SCHEMA") {
+    let mut options = Options::from(args, 2);
+    let scans = !options.take("SKIPINITIALSCAN");
+    if !options.take("SCHEMA") {
         return Err(CmdError::fixed("ALTER must be followed by SCHEMA"));
     }
-    if !words.take("ADD") {
+    if !options.take("ADD") {
         return Err(CmdError::fixed("Unknown action passed to ALTER SCHEMA"));
     }
-    let mut first = words;
+    let mut first = options;
     let path = first.next().ok_or(CmdError::fixed("No fields provided"))?;
     let name = first.take("AS").then(|| first.next()).flatten();
     let name = name.unwrap_or(path);
@@ -177,7 +177,7 @@ fn alter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let schema = index
         .borrow()
         .schema()
-        .with_fields(&mut words, &catalog.borrow().members);
+        .with_fields(&mut options, &catalog.borrow().members);
     match schema.map_err(CmdError::text) {
         Ok(schema) => {
             refuse_phonetic(ctx, &schema.fields[index.borrow().schema().fields.len()..])?;
@@ -200,14 +200,14 @@ fn drop_index(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
     let name = index.borrow().schema().name.clone();
     let is_temporary = index.borrow().schema().temporary_ms.is_some();
-    let has = |option| args.try_get(2).is_some_and(|word| is(word, option));
+    let has = |option| args.try_get(2).is_some_and(|arg| is(arg, option));
     let deletes = if ctx.command_name().contains("dropindex") {
         has("DD")
     } else {
         !has("KEEPDOCS")
     };
     let deletes = (deletes || is_temporary) && !has("_FORCEKEEPDOCS");
-    common::check_rights(ctx, index.borrow().schema(), deletes)?;
+    common::check_acl(ctx, index.borrow().schema(), deletes)?;
     if deletes && cluster::is_behind(ctx) {
         return Ok(());
     }
@@ -223,7 +223,7 @@ fn drop_index(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     catalog
         .borrow_mut()
-        .drop_index(ctx, &name, deletes, |ctx, words| ctx.propagate_as(words));
+        .drop_index(ctx, &name, deletes, |ctx, argv| ctx.propagate_as(argv));
     common::definitions_changed(ctx);
     ctx.reply.ok();
     Ok(())
@@ -300,12 +300,12 @@ fn update_synonyms(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
     // Each term gets a copy of the name of the group, and compares it with those of its other groups.
     let bytes = args.len() as u64 * (ELEMENT_BYTES + args.get(2).len() as u64);
-    let groups = |word| {
+    let groups = |arg| {
         index
             .borrow()
             .schema()
             .synonyms
-            .groups_of(&lower(word))
+            .groups_of(&lower(arg))
             .len() as u64
     };
     let comparisons = args.iter_from(3).map(groups).sum::<u64>();
@@ -315,10 +315,10 @@ fn update_synonyms(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         bytes,
     )?;
     let mut schema = index.borrow().schema().clone();
-    let mut words = Options::from(args, 3);
-    let scans = !words.take("SKIPINITIALSCAN");
-    while let Some(word) = words.next() {
-        schema.synonyms.add(args.get(2), word);
+    let mut options = Options::from(args, 3);
+    let scans = !options.take("SKIPINITIALSCAN");
+    while let Some(arg) = options.next() {
+        schema.synonyms.add(args.get(2), arg);
     }
     (state::<Catalog>(ctx).borrow_mut()).define(ctx.keyspace, schema, scans);
     changed(ctx, args, "FT.SYNUPDATE")
@@ -329,8 +329,8 @@ fn dump_synonyms(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let index = index.borrow();
     let synonyms = index.schema().synonyms.iter();
     ctx.reply.map(synonyms.len());
-    for (word, groups) in synonyms {
-        ctx.reply.bulk(word);
+    for (arg, groups) in synonyms {
+        ctx.reply.bulk(arg);
         ctx.reply.bulks(groups);
     }
     Ok(())

@@ -2,8 +2,8 @@
 
 use super::cluster::{self, BAD_ANSWER};
 use super::common::{self, SINCE, UNKNOWN_INDEX};
-use super::figures::Figures;
-use super::turns::{self, Kept, Turn};
+use super::resumable::{self, Continuation, SliceResult};
+use super::stats::IndexStats;
 use crate::arguments::whole_number;
 use crate::catalog::{CURSORS_MAX, Catalog, Failures};
 use crate::schema::vector::{COMPONENTS, FLAT, METRICS, name_of};
@@ -100,30 +100,30 @@ fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if cluster::is_spread(ctx) {
         let gathered = cluster::gather(ctx, "INFO", args, Some(UNKNOWN_INDEX))?;
         if let Some((answers, Some(index))) = gathered {
-            let mut figures = Figures::default();
+            let mut stats = IndexStats::default();
             for (_, answer) in answers {
-                figures.add_answer(answer).ok_or(BAD_ANSWER)?;
+                stats.add_answer(answer).ok_or(BAD_ANSWER)?;
             }
-            describe(ctx, index.borrow().schema(), figures);
+            describe(ctx, index.borrow().schema(), stats);
         }
     } else if !cluster::is_behind(ctx) {
         let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
-        let figures = Figures::of(ctx, &index.borrow());
-        describe(ctx, index.borrow().schema(), figures);
+        let stats = IndexStats::of(ctx, &index.borrow());
+        describe(ctx, index.borrow().schema(), stats);
     }
     Ok(())
 }
 
-/// `INFO index`: the [`Figures`] of this shard.
-pub(super) fn info_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Kept) -> Turn {
+/// `INFO index`: the [`IndexStats`] of this shard.
+pub(super) fn info_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Continuation) -> SliceResult {
     let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
-    Figures::of(ctx, &index.borrow()).answer(&mut ctx.reply);
+    IndexStats::of(ctx, &index.borrow()).answer(&mut ctx.reply);
     Ok(())
 }
 
 /// Writes the reply of FT.INFO.
-fn describe(ctx: &mut Ctx<'_>, schema: &Schema, mut figures: Figures) {
-    figures
+fn describe(ctx: &mut Ctx<'_>, schema: &Schema, mut stats: IndexStats) {
+    stats
         .failures
         .resize_with(1 + schema.fields.len(), Failures::default);
     let catalog = state::<Catalog>(ctx);
@@ -133,17 +133,17 @@ fn describe(ctx: &mut Ctx<'_>, schema: &Schema, mut figures: Figures) {
     definition(map.member("index_definition"), schema);
     map.member("attributes").array(schema.fields.len());
     schema.fields.iter().for_each(|it| attribute(map.reply, it));
-    sizes(&mut map, &figures);
+    sizes(&mut map, &stats);
     map.member("hash_indexing_failures")
-        .unsigned(figures.failures[0].count);
+        .unsigned(stats.failures[0].count);
     map.member("total_indexing_time").double(0.0);
-    map.member("indexing").integer((figures.scans > 0).into());
+    map.member("indexing").integer((stats.scans > 0).into());
     // The share is only an estimate, because keys come and go. It stays below 1, which clients take for the end of the
     // scan.
-    let share = (figures.scanned as f64 / figures.keys.max(1) as f64).min(0.99);
+    let share = (stats.scanned as f64 / stats.keys.max(1) as f64).min(0.99);
     map.member("percent_indexed")
-        .double(if figures.scans > 0 { share } else { 1.0 });
-    map.member("number_of_uses").unsigned(figures.uses);
+        .double(if stats.scans > 0 { share } else { 1.0 });
+    map.member("number_of_uses").unsigned(stats.uses);
     map.member("cleaning").integer(0);
     garbage(map.member("gc_stats"));
     let mut cursors = Map::begin(map.member("cursor_stats"));
@@ -155,19 +155,19 @@ fn describe(ctx: &mut Ctx<'_>, schema: &Schema, mut figures: Figures) {
         .member("index_total")
         .count(open.count_of(&schema.name));
     cursors.end();
-    if let Some(words) = schema.stop_words.own_words() {
-        map.member("stopwords_list").bulks(words);
+    if let Some(argv) = schema.stop_words.own_words() {
+        map.member("stopwords_list").bulks(argv);
     }
     let mut dialects = Map::begin(map.member("dialect_stats"));
-    for (dialect, seen) in (1..).zip(figures.dialects) {
+    for (dialect, seen) in (1..).zip(stats.dialects) {
         dialects
             .member(&format!("dialect_{dialect}"))
             .integer((seen > 0).into());
     }
     dialects.end();
-    failures(&mut map, &figures.failures[0], figures.held_up > 0);
+    failures(&mut map, &stats.failures[0], stats.held_up > 0);
     map.member("field statistics").array(schema.fields.len());
-    for (field, own) in schema.fields.iter().zip(&figures.failures[1..]) {
+    for (field, own) in schema.fields.iter().zip(&stats.failures[1..]) {
         let mut statistics = begin_field(map.reply, field);
         failures(&mut statistics, own, false);
         statistics.end();
@@ -234,20 +234,20 @@ fn attribute(reply: &mut Reply<'_>, field: &Field) {
 }
 
 /// Writes the counts and the memory. Parts that Redis has and Dovetail has not are 0.
-fn sizes(map: &mut Map<'_, '_>, figures: &Figures) {
-    let inverted = &figures.inverted;
-    let [vectors, shapes, documents, sorted, keys] = figures.bytes;
+fn sizes(map: &mut Map<'_, '_>, stats: &IndexStats) {
+    let inverted = &stats.inverted;
+    let [vectors, shapes, documents, sorted, keys] = stats.bytes;
     let total = inverted.bytes + vectors + shapes + documents + sorted + keys;
     let megabytes = |bytes: u64| bytes as f64 / f64::from(1 << 20);
     let mean = |sum: u64, count: u64| match count {
         0 => f64::NAN,
         _ => sum as f64 / count as f64,
     };
-    let records_per_doc = mean(inverted.records, figures.documents);
+    let records_per_doc = mean(inverted.records, stats.documents);
     let bytes_per_record = mean(inverted.bytes, inverted.records);
-    map.member("num_docs").unsigned(figures.documents);
-    map.member("max_doc_id").unsigned(figures.last_sequence);
-    map.member("num_terms").unsigned(inverted.words);
+    map.member("num_docs").unsigned(stats.documents);
+    map.member("max_doc_id").unsigned(stats.last_sequence);
+    map.member("num_terms").unsigned(inverted.terms);
     map.member("num_records").unsigned(inverted.records);
     map.member("inverted_sz_mb")
         .double(megabytes(inverted.bytes));
@@ -305,17 +305,17 @@ fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if cluster::is_spread(ctx) {
         cluster::reply_union(ctx, "LIST", args, None, |to, index| name(to, index))
     } else {
-        turns::run(ctx, args, list_part)
+        resumable::run(ctx, args, list_part)
     }
 }
 
 /// `LIST ""`: the indexes of this node that the client may use.
-pub(super) fn list_part(ctx: &mut Ctx<'_>, _: &Args<'_>, _: &mut Kept) -> Turn {
+pub(super) fn list_part(ctx: &mut Ctx<'_>, _: &Args<'_>, _: &mut Continuation) -> SliceResult {
     let catalog = state::<Catalog>(ctx);
     let catalog = catalog.borrow();
     let may_use = |name: &&[u8]| {
         let index = catalog.resolve(name);
-        index.is_some_and(|it| common::check_rights(ctx, it.borrow().schema(), false).is_ok())
+        index.is_some_and(|it| common::check_acl(ctx, it.borrow().schema(), false).is_ok())
     };
     let names: Vec<_> = catalog.names().filter(may_use).collect();
     ctx.reply.set(names.len());
@@ -337,9 +337,9 @@ fn settings(config: &Search) -> [(&'static str, String); 9] {
         ("MAXEXPANSIONS", expansions.to_string()),
         ("MAXPREFIXEXPANSIONS", expansions.to_string()),
         ("TIMEOUT", config.timeout_ms.to_string()),
-        ("ON_TIMEOUT", config.on_timeout.word().to_owned()),
+        ("ON_TIMEOUT", config.on_timeout.keyword().to_owned()),
         ("DEFAULT_DIALECT", config.default_dialect.to_string()),
-        ("DEFAULT_SCORER", config.default_scorer.word().to_owned()),
+        ("DEFAULT_SCORER", config.default_scorer.keyword().to_owned()),
     ]
 }
 
@@ -375,9 +375,9 @@ fn config(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-fn set(config: &mut Search, option: &[u8], word: Option<&[u8]>) -> Result<(), &'static str> {
-    let value = word.unwrap_or_default();
-    let from = |least| whole_number(word, least..=usize::MAX).map(|it| it as u64);
+fn set(config: &mut Search, option: &[u8], arg: Option<&[u8]>) -> Result<(), &'static str> {
+    let value = arg.unwrap_or_default();
+    let from = |least| whole_number(arg, least..=usize::MAX).map(|it| it as u64);
     let most = || match parse_i64(value) {
         Some(..0) => Ok(-1),
         _ => from(0).map(u64::cast_signed),
@@ -390,7 +390,7 @@ fn set(config: &mut Search, option: &[u8], word: Option<&[u8]>) -> Result<(), &'
         b"TIMEOUT" => config.timeout_ms = from(0)?,
         b"ON_TIMEOUT" => {
             let mut policies = OnSearchTimeout::VALUES.iter();
-            let policy = policies.find(|it| is(value, it.word()));
+            let policy = policies.find(|it| is(value, it.keyword()));
             config.on_timeout = *policy.ok_or("Invalid ON_TIMEOUT value")?;
         }
         b"DEFAULT_DIALECT" => {

@@ -12,9 +12,9 @@
 //! | `spelling` | SPELLCHECK, DICT* |
 //! | `suggest` | SUG* |
 //! | `cluster` | _SHARD*, and how the other commands use all shards of a cluster |
-//! | `figures` | the counters of INFO |
+//! | `stats` | the counters of INFO |
 //! | `building` | how a request waits until its index is built |
-//! | `turns` | how a request spreads its work over several time slices |
+//! | `resumable` | how a request spreads its work over several time slices |
 //! | `common` | what the handlers share |
 
 mod aggregate;
@@ -23,14 +23,14 @@ mod building;
 mod cluster;
 mod common;
 mod define;
-mod figures;
 mod inspect;
 mod profile;
+mod resumable;
 mod search;
 mod spelling;
+mod stats;
 mod suggest;
 mod tags;
-mod turns;
 
 use dovetail_command::Spec;
 

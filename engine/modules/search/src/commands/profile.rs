@@ -3,8 +3,8 @@
 use super::aggregate::Running;
 use super::cluster;
 use super::common::SINCE;
+use super::resumable::{Continuation, SliceResult, pause, resumed};
 use super::search::Job;
-use super::turns::{Kept, Turn, pause, resumed};
 use crate::matching::{Search, begin_profile, named};
 use dovetail_command::options::is;
 use dovetail_command::rows::VARIES;
@@ -50,22 +50,23 @@ fn is_limited(args: &Args<'_>) -> bool {
     is(args.get(3), "limited")
 }
 
-fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn {
+fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, continuation: &mut Continuation) -> SliceResult {
     let query_at = 4 + usize::from(is_limited(args));
     if is(args.get(2), "search") {
-        let mut job = Job::run(ctx, args, query_at, None, kept)?;
+        let mut job = Job::run(ctx, args, query_at, None, continuation)?;
         job.page.finish(job.search.hits(), true, &mut ctx.reply);
         write(ctx, &job.search, &[], is_limited(args));
         return Ok(());
     }
-    Running::await_index(ctx, args, query_at, kept)?;
-    let mut running = resumed(kept).map_or_else(|| Running::start(ctx, args, query_at), Ok)?;
+    Running::await_index(ctx, args, query_at, continuation)?;
+    let mut running =
+        resumed(continuation).map_or_else(|| Running::start(ctx, args, query_at), Ok)?;
     let progress = match running.aggregation.paging {
         Some(_) => Err(CmdError::fixed("FT.PROFILE does not support cursor")),
         None => running.advance(ctx),
     };
     match progress {
-        Ok(Progress::More) => return pause(kept, running),
+        Ok(Progress::More) => return pause(continuation, running),
         Ok(Progress::Done) => {
             running.page.reply(true, &mut ctx.reply);
             let stages: Vec<_> = running.aggregation.stages().collect();

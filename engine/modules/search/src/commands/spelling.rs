@@ -3,7 +3,7 @@
 use super::building::{await_index, has_begun};
 use super::cluster::{self, Answers, BAD_ANSWER};
 use super::common::{self, SINCE, UNKNOWN_INDEX_CAPITAL};
-use super::turns::{self, Kept, Stop, Turn, pause, resumed};
+use super::resumable::{self, Continuation, SliceResult, Stop, pause, resumed};
 use crate::arguments::whole_number;
 use crate::budget::refusal;
 use crate::catalog::{Catalog, Counter, DENSE, Index, LOOKUP, View};
@@ -56,12 +56,12 @@ fn edit(ctx: &mut Ctx<'_>, args: &Args<'_>, change: fn(&mut Dictionary, &[u8]) -
     common::check_dictionary(ctx, args.get(1), KeyAccess::WRITE)?;
     let state = module::state::<Catalog>(ctx);
     let name = args.get(1);
-    let words = state.borrow_mut().dictionaries.remove(name);
-    let mut words = words.unwrap_or_default();
-    let changes = args.iter_from(2).filter(|it| change(&mut words, it));
+    let terms = state.borrow_mut().dictionaries.remove(name);
+    let mut terms = terms.unwrap_or_default();
+    let changes = args.iter_from(2).filter(|it| change(&mut terms, it));
     let count = changes.count();
-    if !words.is_empty() {
-        state.borrow_mut().dictionaries.insert(name.to_vec(), words);
+    if !terms.is_empty() {
+        state.borrow_mut().dictionaries.insert(name.to_vec(), terms);
     }
     if count > 0 {
         ctx.propagate_as(&args.iter_from(0).collect::<Vec<_>>());
@@ -73,33 +73,33 @@ fn edit(ctx: &mut Ctx<'_>, args: &Args<'_>, change: fn(&mut Dictionary, &[u8]) -
 
 /// FT.DICTADD on this node.
 pub(super) fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    edit(ctx, args, |words, word| {
-        !word.is_empty() && words.insert(word.to_vec())
+    edit(ctx, args, |terms, term| {
+        !term.is_empty() && terms.insert(term.to_vec())
     })
 }
 
 /// FT.DICTDEL on this node.
 pub(super) fn remove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    edit(ctx, args, |words, word| words.remove(word))
+    edit(ctx, args, |terms, term| terms.remove(term))
 }
 
 fn dump(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if cluster::is_spread(ctx) {
-        cluster::reply_union(ctx, "DICTDUMP", args, None, |to, word| to.bulk(word))
+        cluster::reply_union(ctx, "DICTDUMP", args, None, |to, term| to.bulk(term))
     } else {
-        turns::run(ctx, args, dump_part)
+        resumable::run(ctx, args, dump_part)
     }
 }
 
 /// `DICTDUMP dictionary`: the terms on this node.
-pub(super) fn dump_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Kept) -> Turn {
+pub(super) fn dump_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Continuation) -> SliceResult {
     common::check_dictionary(ctx, args.get(1), KeyAccess::READ)?;
     let state = module::state::<Catalog>(ctx);
     let catalog = state.borrow();
-    let words = catalog.dictionaries.get(args.get(1));
-    ctx.reply.set(words.map_or(0, Dictionary::len));
-    for word in words.into_iter().flatten() {
-        ctx.reply.bulk(word);
+    let terms = catalog.dictionaries.get(args.get(1));
+    ctx.reply.set(terms.map_or(0, Dictionary::len));
+    for term in terms.into_iter().flatten() {
+        ctx.reply.bulk(term);
     }
     Ok(())
 }
@@ -121,17 +121,17 @@ impl<'a> Options<'a> {
             distance: 1,
             ..Self::default()
         };
-        let up_to_four = |word| u8::try_from(whole_number(word, 1..=4).ok()?).ok();
-        let mut words = args.iter_from(3);
-        while let Some(word) = words.next() {
-            match word.to_ascii_uppercase().as_slice() {
-                b"DISTANCE" if words.len() == 0 => {
+        let up_to_four = |term| u8::try_from(whole_number(term, 1..=4).ok()?).ok();
+        let mut terms = args.iter_from(3);
+        while let Some(term) = terms.next() {
+            match term.to_ascii_uppercase().as_slice() {
+                b"DISTANCE" if terms.len() == 0 => {
                     return Err("DISTANCE arg is given but no DISTANCE comes after".into());
                 }
-                b"DISTANCE" => options.distance = up_to_four(words.next()).ok_or(BAD_DISTANCE)?,
-                b"DIALECT" => options.dialect = Some(up_to_four(words.next()).ok_or(BAD_DIALECT)?),
+                b"DISTANCE" => options.distance = up_to_four(terms.next()).ok_or(BAD_DISTANCE)?,
+                b"DIALECT" => options.dialect = Some(up_to_four(terms.next()).ok_or(BAD_DIALECT)?),
                 b"TERMS" => {
-                    let pair = words.next().zip(words.next());
+                    let pair = terms.next().zip(terms.next());
                     let (how, name) =
                         pair.ok_or("TERM arg is given but no TERM params comes after")?;
                     match how.to_ascii_uppercase().as_slice() {
@@ -143,7 +143,7 @@ impl<'a> Options<'a> {
                     }
                 }
                 b"FULLSCOREINFO" => options.shows_counts = true,
-                _ => return Err(format!("Unknown argument `{}`", word.escape_ascii())),
+                _ => return Err(format!("Unknown argument `{}`", term.escape_ascii())),
             }
         }
         Ok(options)
@@ -154,7 +154,7 @@ impl<'a> Options<'a> {
 struct Unknown {
     /// Its position among the nodes of the query.
     position: i64,
-    word: Vec<u8>,
+    term: Vec<u8>,
     fields: TextFields,
     /// Similar terms, each with the number of its documents.
     similar: BTreeMap<Vec<u8>, u64>,
@@ -163,7 +163,7 @@ struct Unknown {
 /// A check that has begun.
 #[derive(Default)]
 struct Check {
-    words: Vec<Unknown>,
+    terms: Vec<Unknown>,
     /// The number of nodes of the query so far.
     seen: i64,
     /// The dictionaries of the request that do not exist.
@@ -172,7 +172,7 @@ struct Check {
     total: u64,
     /// The terms of the included dictionaries, which may change while the check pauses.
     included: Vec<Box<[u8]>>,
-    /// The number of `words` whose search is done, and how far that of the next one has come.
+    /// The number of `terms` whose search is done, and how far that of the next one has come.
     done: usize,
     search: Similar,
 }
@@ -201,13 +201,13 @@ impl Similar {
         (budget, steps): (&Budget, &mut Steps),
     ) -> Result<Progress, String> {
         let is_near = selector(pattern);
-        while let Some(word) = included.get(self.compared) {
+        while let Some(term) = included.get(self.compared) {
             self.compared += 1;
-            if is_near(&lower(word)) {
-                keep(budget, word)?;
-                unknown.similar.insert(word.to_vec(), 0);
+            if is_near(&lower(term)) {
+                keep(budget, term)?;
+                unknown.similar.insert(term.to_vec(), 0);
             }
-            if !steps.spend(4 + word.len() as u64) {
+            if !steps.spend(4 + term.len() as u64) {
                 return Ok(Progress::More);
             }
         }
@@ -225,26 +225,26 @@ impl Similar {
         if self.has_all {
             return Ok(Progress::Done);
         }
-        let mut kept = Ok(());
+        let mut continuation = Ok(());
         let mut counting = 0;
-        let progress = text.words(pattern, &mut self.from, steps, &mut |word| {
-            if is_plain_word(word.text)
-                && let count @ 1.. = counter.count(text, word, &mut counting)
+        let progress = text.terms(pattern, &mut self.from, steps, &mut |term| {
+            if is_plain_word(term.text)
+                && let count @ 1.. = counter.count(text, term, &mut counting)
             {
-                kept = keep(budget, word.text);
-                if kept.is_err() {
+                continuation = keep(budget, term.text);
+                if continuation.is_err() {
                     return ControlFlow::Break(());
                 }
                 match unknown.fields {
-                    TextFields::MAX => _ = unknown.similar.insert(word.text.to_vec(), count),
-                    _ => self.uncounted.push((word.text.to_vec(), word.id)),
+                    TextFields::MAX => _ = unknown.similar.insert(term.text.to_vec(), count),
+                    _ => self.uncounted.push((term.text.to_vec(), term.id)),
                 }
             }
             ControlFlow::Continue(())
         });
         steps.spend(counting);
         self.has_all = progress == Progress::Done;
-        kept.map(|()| progress)
+        continuation.map(|()| progress)
     }
 
     /// Counts the documents that have the `uncounted` terms in the fields of `unknown`.
@@ -254,9 +254,9 @@ impl Similar {
         unknown: &mut Unknown,
         steps: &mut Steps,
     ) -> Progress {
-        while let Some((word, id)) = self.uncounted.last() {
+        while let Some((term, id)) = self.uncounted.last() {
             let (docs, count) = self.counting.get_or_insert_with(|| {
-                let docs = counter.documents_with(text, word);
+                let docs = counter.documents_with(text, term);
                 steps.spend(docs.len() / DENSE);
                 (docs.into_iter(), 0)
             });
@@ -268,7 +268,7 @@ impl Similar {
                 }
             }
             if *count > 0 {
-                unknown.similar.insert(word.clone(), *count);
+                unknown.similar.insert(term.clone(), *count);
             }
             self.counting = None;
             self.uncounted.pop();
@@ -278,9 +278,9 @@ impl Similar {
 }
 
 /// Takes the memory for a term that a check keeps.
-fn keep(budget: &Budget, word: &[u8]) -> Result<(), String> {
+fn keep(budget: &Budget, term: &[u8]) -> Result<(), String> {
     budget
-        .reserve(WORD_BYTES + word.len() as u64)
+        .reserve(WORD_BYTES + term.len() as u64)
         .map_err(refusal)
 }
 
@@ -288,12 +288,12 @@ impl Check {
     /// Adds the terms below `node` for which `is_known` is false.
     fn add(&mut self, node: &Node, is_known: &dyn Fn(&[u8]) -> bool) {
         self.seen += 1;
-        if let Test::Word(Pattern::Exact(word), fields) = &node.test
-            && !is_known(word)
+        if let Test::Term(Pattern::Exact(term), fields) = &node.test
+            && !is_known(term)
         {
-            self.words.push(Unknown {
+            self.terms.push(Unknown {
                 position: self.seen,
-                word: word.clone(),
+                term: term.clone(),
                 fields: *fields,
                 similar: BTreeMap::new(),
             });
@@ -303,33 +303,33 @@ impl Check {
 
     /// Removes the terms that one of the `excluded` dictionaries has in any case.
     fn exclude(&mut self, excluded: &[&Dictionary]) {
-        let mut left: BTreeSet<_> = self.words.iter().map(|it| it.word.clone()).collect();
+        let mut left: BTreeSet<_> = self.terms.iter().map(|it| it.term.clone()).collect();
         // A dictionary is sorted by the terms as they were added. So it takes one pass for all terms of the query.
-        for word in excluded.iter().copied().flatten() {
+        for term in excluded.iter().copied().flatten() {
             if left.is_empty() {
                 break;
             }
-            left.remove(&*lower(word));
+            left.remove(&*lower(term));
         }
-        self.words.retain(|it| left.contains(&it.word));
+        self.terms.retain(|it| left.contains(&it.term));
     }
 
     /// Looks for similar terms in the included dictionaries and in the index.
     fn advance(
         &mut self,
-        words: (&dyn FieldIndex, &Counter<'_>),
+        terms: (&dyn FieldIndex, &Counter<'_>),
         distance: u8,
         budget: &Budget,
         mut steps: Steps,
     ) -> Result<Progress, String> {
-        while let Some(unknown) = self.words.get_mut(self.done) {
+        while let Some(unknown) = self.terms.get_mut(self.done) {
             let search = &mut self.search;
-            let pattern = Pattern::Fuzzy(unknown.word.clone(), distance);
+            let pattern = Pattern::Fuzzy(unknown.term.clone(), distance);
             if search.compare_included(&self.included, &pattern, unknown, (budget, &mut steps))?
                 == Progress::More
-                || search.find_in_index(words, &pattern, unknown, (budget, &mut steps))?
+                || search.find_in_index(terms, &pattern, unknown, (budget, &mut steps))?
                     == Progress::More
-                || search.count_in_fields(words, unknown, &mut steps) == Progress::More
+                || search.count_in_fields(terms, unknown, &mut steps) == Progress::More
             {
                 return Ok(Progress::More);
             }
@@ -344,15 +344,15 @@ impl Check {
 
     /// Writes the answer of a shard: its total, the missing dictionaries, and for each term an array.
     fn answer(&self, reply: &mut Reply<'_>) {
-        reply.array(2 + self.words.len());
+        reply.array(2 + self.terms.len());
         reply.unsigned(self.total);
         reply.bulks(&self.missing);
-        for unknown in &self.words {
+        for unknown in &self.terms {
             reply.array(2 + 2 * unknown.similar.len());
             reply.integer(unknown.position);
-            reply.bulk(&unknown.word);
-            for (word, count) in &unknown.similar {
-                reply.bulk(word);
+            reply.bulk(&unknown.term);
+            for (term, count) in &unknown.similar {
+                reply.bulk(term);
                 reply.unsigned(*count);
             }
         }
@@ -362,7 +362,7 @@ impl Check {
     fn merged(answers: Answers) -> Option<Self> {
         let mut check = Self::default();
         let shards = answers.len();
-        let mut words = BTreeMap::<_, (usize, BTreeMap<_, u64>)>::new();
+        let mut terms = BTreeMap::<_, (usize, BTreeMap<_, u64>)>::new();
         let mut missing: Option<Dictionary> = None;
         for (_, answer) in &answers {
             let [Value::Integer(total), Value::Array(names), unknown @ ..] = elements(answer)?
@@ -379,27 +379,27 @@ impl Check {
             }
             missing = Some(lacking);
             for one in unknown {
-                let [Value::Integer(position), Value::Bulk(word), pairs @ ..] = elements(one)?
+                let [Value::Integer(position), Value::Bulk(term), pairs @ ..] = elements(one)?
                 else {
                     return None;
                 };
-                let (votes, similar) = words.entry((*position, word)).or_default();
+                let (votes, similar) = terms.entry((*position, term)).or_default();
                 *votes += 1;
                 for pair in pairs.chunks(2) {
-                    let [Value::Bulk(word), Value::Integer(count)] = pair else {
+                    let [Value::Bulk(term), Value::Integer(count)] = pair else {
                         return None;
                     };
-                    let sum = similar.entry(word.clone()).or_default();
+                    let sum = similar.entry(term.clone()).or_default();
                     *sum = sum.checked_add(u64::try_from(*count).ok()?)?;
                 }
             }
         }
         check.missing.extend(missing.into_iter().flatten());
-        for ((position, word), (votes, similar)) in words {
+        for ((position, term), (votes, similar)) in terms {
             if votes == shards {
-                check.words.push(Unknown {
+                check.terms.push(Unknown {
                     position,
-                    word: word.clone(),
+                    term: term.clone(),
                     fields: TextFields::MAX,
                     similar,
                 });
@@ -420,32 +420,32 @@ impl Check {
         if is_resp3 {
             reply.map(1 + usize::from(shows_counts));
         } else {
-            reply.array(self.words.len() + usize::from(shows_counts));
+            reply.array(self.terms.len() + usize::from(shows_counts));
         }
         if shows_counts {
             named("total_docs", reply).unsigned(total);
         }
         if is_resp3 {
-            named("results", reply).map(self.words.len());
+            named("results", reply).map(self.terms.len());
         }
         let whole = if shows_counts { 1 } else { total.max(1) };
-        for unknown in self.words {
+        for unknown in self.terms {
             if !is_resp3 {
                 reply.array(3);
                 reply.simple("TERM");
             }
-            reply.bulk(&unknown.word);
+            reply.bulk(&unknown.term);
             let mut similar = Vec::from_iter(unknown.similar);
             similar.sort_by_key(|it| std::cmp::Reverse(it.1));
             reply.array(similar.len());
-            for (word, count) in similar {
+            for (term, count) in similar {
                 reply.map(1);
                 if is_resp3 {
-                    reply.bulk(&word);
+                    reply.bulk(&term);
                 }
                 reply.double(count as f64 / whole as f64);
                 if !is_resp3 {
-                    reply.bulk(&word);
+                    reply.bulk(&term);
                 }
             }
         }
@@ -498,24 +498,24 @@ fn begin(
     };
     let included = existing(&options.included);
     let excluded = existing(&options.excluded);
-    check.add(&query::parse(query, &reading, budget)?.root, &|word| {
+    check.add(&query::parse(query, &reading, budget)?.root, &|term| {
         let text = index.text();
-        let word = Pattern::Exact(word.to_vec());
+        let term = Pattern::Exact(term.to_vec());
         let mut is_known = false;
-        let _done = text.words(&word, &mut None, &mut { Steps::ALL }, &mut |word| {
-            is_known = counter.has(text, word, &mut 0);
+        let _done = text.terms(&term, &mut None, &mut { Steps::ALL }, &mut |term| {
+            is_known = counter.has(text, term, &mut 0);
             ControlFlow::Break(())
         });
         is_known
     });
     check.exclude(&excluded);
-    if !check.words.is_empty() {
-        for word in included.into_iter().flatten() {
-            budget.add_input(ELEMENT_BYTES + word.len() as u64);
+    if !check.terms.is_empty() {
+        for term in included.into_iter().flatten() {
+            budget.add_input(ELEMENT_BYTES + term.len() as u64);
             budget
-                .reserve(ELEMENT_BYTES + word.len() as u64)
+                .reserve(ELEMENT_BYTES + term.len() as u64)
                 .map_err(refusal)?;
-            check.included.push(word.as_slice().into());
+            check.included.push(term.as_slice().into());
         }
     }
     Ok(check)
@@ -523,8 +523,8 @@ fn begin(
 
 fn check(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !cluster::is_spread(ctx) {
-        return cluster::run_alone(ctx, args, |ctx, args, kept| {
-            Ok(check_here(ctx, args, kept)?.reply(args, &mut ctx.reply)?)
+        return cluster::run_alone(ctx, args, |ctx, args, continuation| {
+            Ok(check_here(ctx, args, continuation)?.reply(args, &mut ctx.reply)?)
         });
     }
     let gathered = cluster::gather(ctx, "SPELLCHECK", args, Some(UNKNOWN_INDEX_CAPITAL))?;
@@ -535,16 +535,28 @@ fn check(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 /// `SPELLCHECK index query ...`: see [`Check::answer`].
-pub(super) fn check_part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn {
-    check_here(ctx, args, kept)?.answer(&mut ctx.reply);
+pub(super) fn check_part(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    continuation: &mut Continuation,
+) -> SliceResult {
+    check_here(ctx, args, continuation)?.answer(&mut ctx.reply);
     Ok(())
 }
 
 /// Does a slice of the check with the documents of this node, and returns it when it is done.
-fn check_here(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn<Check> {
+fn check_here(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    continuation: &mut Continuation,
+) -> SliceResult<Check> {
     // The name may stand for another index than in the last time slice, so each time slice looks whether it is built.
-    let mut earlier = if has_begun(kept) { kept.take() } else { None };
-    await_index(ctx, args.get(1), kept, |_| None)?;
+    let mut earlier = if has_begun(continuation) {
+        continuation.take()
+    } else {
+        None
+    };
+    await_index(ctx, args.get(1), continuation, |_| None)?;
     let shared = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX_CAPITAL)?;
     let options = Options::read(args)?;
     for name in options.included.iter().chain(&options.excluded) {
@@ -556,12 +568,12 @@ fn check_here(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn<Check
         .is_some_and(|it| !Rc::ptr_eq(&it.0.index, &shared))
     {
         // The index was replaced. Begin again, with the checks that a shard makes at the start.
-        return Err(Stop::UsedUp);
+        return Err(Stop::Yield);
     }
     let (view, check) = earlier.unzip();
     let view = view.unwrap_or_else(|| View::of(Rc::clone(&shared)));
     view.check()?;
-    let steps = turns::steps(ctx, &shared);
+    let steps = resumable::steps(ctx, &shared);
     let index = shared.borrow();
     let counter = view.counter(&index);
     let (mut check, budget) = match check {
@@ -569,11 +581,11 @@ fn check_here(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn<Check
         None => {
             let state = module::state::<Catalog>(ctx);
             let budget = common::query_budget(ctx, args);
-            let words = (&*index, &counter);
+            let terms = (&*index, &counter);
             let dialect = default_dialect(&ctx.config.search);
             let check = begin(
                 &state.borrow(),
-                words,
+                terms,
                 args.get(2),
                 &options,
                 dialect,
@@ -589,5 +601,5 @@ fn check_here(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn<Check
     drop(counter);
     drop(index);
     view.pin(ctx, false);
-    pause(kept, (view, (check, budget)))
+    pause(continuation, (view, (check, budget)))
 }

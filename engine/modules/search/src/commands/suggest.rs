@@ -57,15 +57,15 @@ fn suggestions_of(entry: Entry<'_>) -> Result<&Suggestions, CmdError> {
 fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut increments = false;
     let mut payload = [].as_slice();
-    let mut words = args.iter_from(4);
-    while let Some(word) = words.next() {
-        if is(word, "INCR") {
+    let mut rest = args.iter_from(4);
+    while let Some(arg) = rest.next() {
+        if is(arg, "INCR") {
             increments = true;
-        } else if is(word, "PAYLOAD") {
+        } else if is(arg, "PAYLOAD") {
             let missing = || CmdError::text(format!("Invalid payload: {ABSENT}"));
-            payload = words.next().ok_or_else(missing)?;
+            payload = rest.next().ok_or_else(missing)?;
         } else {
-            return Err(CmdError::quoting("Unknown argument `", word, "`"));
+            return Err(CmdError::quoting("Unknown argument `", arg, "`"));
         }
     }
     let invalid = || CmdError::text("ERR invalid score");
@@ -104,17 +104,17 @@ fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut with_scores = false;
     let mut with_payloads = false;
     let mut most = 5;
-    let mut words = args.iter_from(3);
-    while let Some(word) = words.next() {
-        match word.to_ascii_uppercase().as_slice() {
+    let mut rest = args.iter_from(3);
+    while let Some(arg) = rest.next() {
+        match arg.to_ascii_uppercase().as_slice() {
             b"FUZZY" => is_fuzzy = true,
             b"WITHSCORES" => with_scores = true,
             b"WITHPAYLOADS" => with_payloads = true,
             b"MAX" => {
                 let refusal = |why| CmdError::text(format!("MAX: {why}"));
-                most = whole_number(words.next(), 1..=0xffff_ffff).map_err(refusal)?;
+                most = whole_number(rest.next(), 1..=0xffff_ffff).map_err(refusal)?;
             }
-            _ => return Err(CmdError::quoting("Unrecognized argument: ", word, "")),
+            _ => return Err(CmdError::quoting("Unrecognized argument: ", arg, "")),
         }
     }
     let prefix = args.get(2);

@@ -3,7 +3,7 @@
 use super::building::await_index;
 use super::cluster;
 use super::common::{self, UNKNOWN_INDEX_CAPITAL as NO_INDEX};
-use super::turns::{self, Kept, Turn, pause, resumed};
+use super::resumable::{self, Continuation, SliceResult, pause, resumed};
 use crate::catalog::{Claim, View};
 use crate::matching::Rows;
 use crate::schema::FieldKind;
@@ -51,7 +51,7 @@ impl Walk {
         let all = Pattern::Prefix(Vec::new());
         let mut outcome = Ok(());
         let shown = self.view.counter_of_shown(&index);
-        let progress = tags.words(&all, &mut self.from, &mut steps, &mut |tag| {
+        let progress = tags.terms(&all, &mut self.from, &mut steps, &mut |tag| {
             if shown.has(tags, tag, &mut 0) {
                 let buf = &mut self.written.buf;
                 let protocol = Protocol::Resp2;
@@ -77,15 +77,19 @@ pub(super) fn tag_values(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 /// `TAGVALS index field`: the tags on this node.
-pub(super) fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn {
-    await_index(ctx, args.get(1), kept, |_| None)?;
-    let mut walk = resumed(kept).map_or_else(|| Walk::begin(ctx, args), Ok)?;
+pub(super) fn part(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    continuation: &mut Continuation,
+) -> SliceResult {
+    await_index(ctx, args.get(1), continuation, |_| None)?;
+    let mut walk = resumed(continuation).map_or_else(|| Walk::begin(ctx, args), Ok)?;
     // The rules of the user may have changed since the last slice.
     common::check_use(ctx, walk.view.index.borrow().schema())?;
-    let steps = turns::steps(ctx, &walk.view.index);
+    let steps = resumable::steps(ctx, &walk.view.index);
     if walk.collect_some(steps)? == Progress::More {
         walk.view.pin(ctx, false);
-        return pause(kept, walk);
+        return pause(continuation, walk);
     }
     ctx.reply.set(walk.written.len);
     ctx.reply.buf.append(&mut walk.written.buf);

@@ -3,7 +3,7 @@
 use super::time::{self, DAY, Date};
 use super::value::{Value, truncated};
 use crate::budget::RowBudget;
-use dovetail_indexes::places;
+use dovetail_indexes::geo;
 use dovetail_seam::index::Point;
 use std::ops::RangeInclusive;
 
@@ -323,6 +323,6 @@ fn geodistance(call: &Call<'_>) -> Outcome {
         _ => (None, None),
     };
     let ends = from.zip(to);
-    let metres = ends.map_or(f64::NAN, |(from, to)| places::metres(from, to));
+    let metres = ends.map_or(f64::NAN, |(from, to)| geo::metres(from, to));
     Ok(Value::Number((metres * 100.0).round() / 100.0))
 }

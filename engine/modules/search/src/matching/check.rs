@@ -1,6 +1,6 @@
 //! Checks whether one document matches a plan, and computes its score on the way.
 
-use super::plan::{Intersection, Kind, Part, Precision, Term, Union, words_of};
+use super::plan::{Intersection, Kind, Part, Precision, Term, Union, inverted_index};
 use super::scores::Scoring;
 use super::slop;
 use crate::catalog::{Index, LOOKUP};
@@ -12,7 +12,7 @@ use std::collections::binary_heap::PeekMut;
 use std::ops::Range;
 
 /// Where the parts that are being checked occur in the document. All checks of a search use the same memory.
-pub(super) struct Places {
+pub(super) struct Positions {
     positions: Vec<u32>,
     /// One range of `positions` for each part that has matched in the intersections and unions that are being checked.
     lists: Vec<Range<usize>>,
@@ -22,7 +22,7 @@ pub(super) struct Places {
     is_exhausted: bool,
 }
 
-impl Places {
+impl Positions {
     pub(super) const fn new(steps_max: u64) -> Self {
         Self {
             positions: Vec::new(),
@@ -46,7 +46,7 @@ impl Places {
 #[derive(Clone, Copy, Default)]
 pub(super) struct Needs {
     pub(super) score: bool,
-    /// Whether the part must append its positions, sorted, to [`Places::positions`].
+    /// Whether the part must append its positions, sorted, to [`Positions::positions`].
     positions: bool,
 }
 
@@ -61,7 +61,7 @@ impl Needs {
 pub(super) struct Check<'c> {
     pub(super) index: &'c Index,
     pub(super) scoring: &'c Scoring,
-    pub(super) places: &'c mut Places,
+    pub(super) scratch: &'c mut Positions,
     pub(super) doc: DocId,
     /// See [`Scoring::damping`].
     pub(super) damping: f64,
@@ -87,12 +87,12 @@ impl Check<'_> {
         if is_candidate && part.precision == Precision::Exact && !needs.score && !needs.positions {
             return Some(0.0);
         }
-        let positions = self.places.positions.len();
-        let lists = self.places.lists.len();
+        let positions = self.scratch.positions.len();
+        let lists = self.scratch.lists.len();
         let score = self.unweighted(part, is_candidate, needs);
-        self.places.lists.truncate(lists);
+        self.scratch.lists.truncate(lists);
         if score.is_none() || !needs.positions {
-            self.places.positions.truncate(positions);
+            self.scratch.positions.truncate(positions);
         }
         part.counter += u64::from(score.is_some() && part.precision == Precision::Unknown);
         Some(score? * part.weight)
@@ -102,8 +102,8 @@ impl Check<'_> {
     #[inline]
     pub(super) fn spend(&mut self, steps: u64) -> Option<()> {
         self.steps += steps;
-        if self.steps > self.places.steps_max {
-            self.places.is_exhausted = true;
+        if self.steps > self.scratch.steps_max {
+            self.scratch.is_exhausted = true;
             return None;
         }
         Some(())
@@ -112,17 +112,17 @@ impl Check<'_> {
     fn unweighted(&mut self, part: &mut Part, is_candidate: bool, needs: Needs) -> Option<f64> {
         self.spend(1)?;
         match &mut part.kind {
-            Kind::All => Some(self.scoring.word(1.0, 1, self.damping)),
+            Kind::All => Some(self.scoring.term(1.0, 1, self.damping)),
             Kind::Missing(field) => self.index.missing(*field).contains(self.doc).then_some(0.0),
             Kind::Word { term, idf, .. } if is_candidate && term.field.is_some() => {
-                Some(self.scoring.word(*idf, 1, self.damping))
+                Some(self.scoring.term(*idf, 1, self.damping))
             }
             Kind::Word {
                 term, fields, idf, ..
             } => {
                 let found = self.occurrences(term, needs.positions)?;
                 let is_in_fields = fields.is_none_or(|it| it & found.fields != 0);
-                is_in_fields.then(|| self.scoring.word(*idf, found.frequency, self.damping))
+                is_in_fields.then(|| self.scoring.term(*idf, found.frequency, self.damping))
             }
             Kind::Field {
                 field, condition, ..
@@ -135,7 +135,7 @@ impl Check<'_> {
                 let counts = matches!(condition, Condition::Range(..) | Condition::Circle(..))
                     && !self.scoring.scorer.is_standard();
                 Some(if counts {
-                    self.scoring.word(1.0, 1, self.damping)
+                    self.scoring.term(1.0, 1, self.damping)
                 } else {
                     0.0
                 })
@@ -164,11 +164,11 @@ impl Check<'_> {
         term: &Term,
         needs_positions: bool,
     ) -> Option<Occurrences> {
-        let words = words_of(self.index, term.field)?;
+        let inverted = inverted_index(self.index, term.field)?;
         self.steps += LOOKUP;
         let wants_positions = needs_positions && term.field.is_none();
-        let positions = wants_positions.then_some(&mut self.places.positions);
-        words.occurrences(self.doc, term.id, positions)
+        let positions = wants_positions.then_some(&mut self.scratch.positions);
+        inverted.occurrences(self.doc, term.id, positions)
     }
 
     fn intersection(
@@ -184,11 +184,11 @@ impl Check<'_> {
         }
         self.measure(&group);
         if all.asks_for_positions() {
-            let positions = self.places.positions.len() - group.first_position;
+            let positions = self.scratch.positions.len() - group.first_position;
             self.spend((positions * (all.parts.len() / 4)) as u64)?;
         }
-        let positions = &self.places.positions;
-        let lists = &mut self.places.lists[group.first_list..];
+        let positions = &self.scratch.positions;
+        let lists = &mut self.scratch.lists[group.first_list..];
         if all.asks_for_positions() && !slop::are_near(positions, lists, all.proximity) {
             return None;
         }
@@ -251,19 +251,19 @@ impl Check<'_> {
                 ..needs
             },
             has_slop,
-            first_position: self.places.positions.len(),
-            first_list: self.places.lists.len(),
+            first_position: self.scratch.positions.len(),
+            first_list: self.scratch.lists.len(),
             members: 0,
         }
     }
 
     /// Checks a part of a group, and notes where it occurs.
     fn member(&mut self, group: &mut Group, part: &mut Part, is_candidate: bool) -> Option<f64> {
-        let start = self.places.positions.len();
+        let start = self.scratch.positions.len();
         let score = self.part(part, is_candidate, group.needs)?;
-        let end = self.places.positions.len();
+        let end = self.scratch.positions.len();
         if start < end {
-            self.places.lists.push(start..end);
+            self.scratch.lists.push(start..end);
             self.spend(2 + (end - start) as u64)?;
         }
         group.members += 1;
@@ -272,15 +272,15 @@ impl Check<'_> {
 
     fn measure(&mut self, group: &Group) {
         if group.has_slop {
-            let lists = &self.places.lists[group.first_list..];
-            self.slop = slop::slop(&self.places.positions, lists, group.members);
+            let lists = &self.scratch.lists[group.first_list..];
+            self.slop = slop::slop(&self.scratch.positions, lists, group.members);
         }
     }
 
     /// Merges the positions of the parts of a group.
     fn close(&mut self, group: &Group, needs: Needs) {
         if needs.positions {
-            self.places.positions[group.first_position..].sort_unstable();
+            self.scratch.positions[group.first_position..].sort_unstable();
         }
     }
 }

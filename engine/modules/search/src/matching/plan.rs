@@ -15,7 +15,7 @@ use std::collections::BinaryHeap;
 use std::ops::ControlFlow;
 
 /// The most terms and tags into which a query is expanded.
-const WORDS_MAX: usize = 100_000;
+const TERMS_MAX: usize = 100_000;
 
 /// The documents of a set that are still to come, in the order of their numbers.
 pub(super) type Rest = <DocSet as IntoIterator>::IntoIter;
@@ -31,7 +31,7 @@ pub(super) struct Term {
 }
 
 /// The index of a tag field, or else that of all text.
-pub(super) fn words_of(index: &Index, field: Option<usize>) -> Option<&dyn FieldIndex> {
+pub(super) fn inverted_index(index: &Index, field: Option<usize>) -> Option<&dyn FieldIndex> {
     field.map_or(Some(index.text()), |it| index.field_index(it))
 }
 
@@ -60,7 +60,7 @@ impl Expansion {
     pub(super) fn of(root: &Node) -> Self {
         let mut all = Self::default();
         root.each_test(&mut |test| match test {
-            Test::Word(pattern, _) => all.patterns.push((None, pattern.clone())),
+            Test::Term(pattern, _) => all.patterns.push((None, pattern.clone())),
             Test::Tags { field, patterns } => {
                 all.patterns
                     .extend(patterns.iter().map(|it| (Some(*field), it.clone())));
@@ -85,26 +85,26 @@ impl Expansion {
             let before = self.terms.len();
             let mut counting = 0;
             let mut held = Ok(());
-            let words = words_of(index, *field).filter(|_| !is_short);
-            let progress = words.map_or(Progress::Done, |words| {
-                words.words(pattern, &mut self.from, steps, &mut |word| {
-                    if (takes_all || is_plain_word(word.text))
-                        && let documents @ 1.. = counter.count(words, word, &mut counting)
+            let inverted = inverted_index(index, *field).filter(|_| !is_short);
+            let progress = inverted.map_or(Progress::Done, |inverted| {
+                inverted.terms(pattern, &mut self.from, steps, &mut |token| {
+                    if (takes_all || is_plain_word(token.text))
+                        && let documents @ 1.. = counter.count(inverted, token, &mut counting)
                     {
-                        held = budget.hold((size_of::<Part>() + word.text.len()) as u64);
+                        held = budget.hold((size_of::<Part>() + token.text.len()) as u64);
                         if held.is_err() {
                             return ControlFlow::Break(());
                         }
                         let term = Term {
                             field: *field,
-                            text: word.text.to_vec(),
-                            id: word.id,
+                            text: token.text.to_vec(),
+                            id: token.id,
                             documents,
                         };
                         self.terms.push((self.next, term));
                         self.count += 1;
                     }
-                    if self.count < bounds.max_expansions && self.terms.len() <= WORDS_MAX {
+                    if self.count < bounds.max_expansions && self.terms.len() <= TERMS_MAX {
                         ControlFlow::Continue(())
                     } else {
                         ControlFlow::Break(())
@@ -112,8 +112,8 @@ impl Expansion {
                 })
             });
             held.map_err(refusal)?;
-            if self.terms.len() > WORDS_MAX {
-                return Err(format!("The query stands for more than {WORDS_MAX} words"));
+            if self.terms.len() > TERMS_MAX {
+                return Err(format!("The query stands for more than {TERMS_MAX} words"));
             }
             let may_go_on = steps.spend(counting + LOOKUP * (1 + self.terms.len() - before) as u64);
             if progress == Progress::More {
@@ -318,9 +318,9 @@ impl Builder<'_> {
         let mut part = match &node.test {
             Test::All => Part::new(Kind::All, all, all / DENSE, 0),
             Test::Nothing => Part::nothing(),
-            Test::Word(_, fields) => self.words(Some(*fields)),
+            Test::Term(_, fields) => self.terms(Some(*fields)),
             Test::Tags { patterns, .. } => {
-                Part::union(patterns.iter().map(|_| self.words(None)).collect(), false)
+                Part::union(patterns.iter().map(|_| self.terms(None)).collect(), false)
             }
             Test::Field {
                 field, condition, ..
@@ -363,7 +363,7 @@ impl Builder<'_> {
     }
 
     /// The union of the terms of the next pattern.
-    fn words(&mut self, fields: Option<TextFields>) -> Part {
+    fn terms(&mut self, fields: Option<TextFields>) -> Part {
         self.patterns += 1;
         let fields = fields.filter(|it| it & self.text_fields != self.text_fields);
         let mut parts = Vec::new();

@@ -105,10 +105,10 @@ pub(super) fn score(check: &mut Check<'_>, plan: &mut Part, reply: &mut Reply<'_
         return reply.null();
     };
     check.damping = scoring.damping(document.length);
-    let words = check.part(plan, false, Needs::SCORE).unwrap_or(0.0);
+    let terms = check.part(plan, false, Needs::SCORE).unwrap_or(0.0);
     let own = document.score;
     let slop = check.slop;
-    let product = format!("{words:.2} * document score {own:.2}");
+    let product = format!("{terms:.2} * document score {own:.2}");
     let text = match scoring.scorer {
         Scorer::Standard | Scorer::Normalized | Scorer::Tanh => {
             format!("Final BM25 : words BM25 {product}")
@@ -161,14 +161,14 @@ fn reason(check: &mut Check<'_>, part: &mut Part, length: u32) -> Option<Reason>
         }
         _ if score == 0.0 => return Some(irrelevant()),
         leaf => {
-            let (word, idf, f) = match leaf {
+            let (token, idf, f) = match leaf {
                 Kind::Word { term, idf, .. } => {
                     let found = check.occurrences(term, false)?;
                     (&term.text[..], *idf, found.frequency)
                 }
                 _ => (&b"*"[..], 1.0, 1),
             };
-            let word = String::from_utf8_lossy(word).replace(['\r', '\n'], " ");
+            let token = String::from_utf8_lossy(token).replace(['\r', '\n'], " ");
             let text = match scorer {
                 Scorer::DisMax => format!("DISMAX {score:.2} = Weight {weight:.2} * Frequency {f}"),
                 Scorer::TfIdf | Scorer::TfIdfByLength => {
@@ -178,7 +178,7 @@ fn reason(check: &mut Check<'_>, part: &mut Part, length: u32) -> Option<Reason>
                     "({score:.2} = Weight {weight:.2} * IDF {idf:.2} * F {f} / (F {f} + k1 1.2 * (1 - b 0.5 + b 0.5 * Average Len {mean:.2})))"
                 ),
                 _ => format!(
-                    "{word}: ({score:.2} = Weight {weight:.2} * IDF {idf:.2} * (F {f}.00 * (k1 1.2 + 1)) / (F {f}.00 + k1 1.2 * \
+                    "{token}: ({score:.2} = Weight {weight:.2} * IDF {idf:.2} * (F {f}.00 * (k1 1.2 + 1)) / (F {f}.00 + k1 1.2 * \
                      (1 - b 0.5 + b 0.5 * Doc Len {length} / Average Doc Len {mean:.2})))"
                 ),
             };

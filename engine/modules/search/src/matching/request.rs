@@ -1,6 +1,6 @@
 //! The options that FT.SEARCH and FT.AGGREGATE share: how the query is read and scored.
 
-use super::check::Places;
+use super::check::Positions;
 use super::plan::{Bounds, Part};
 use super::scorer::DocumentScorer;
 use super::scores::Scoring;
@@ -17,7 +17,7 @@ use dovetail_command::Ctx;
 use dovetail_command::budget::Budget;
 use dovetail_command::options::{Options, is};
 use dovetail_config::{Scorer, Search as Directives};
-use dovetail_indexes::places;
+use dovetail_indexes::geo;
 use dovetail_seam::index::{Condition, Point, TextFields};
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -53,82 +53,83 @@ pub(crate) fn default_dialect(config: &Directives) -> u8 {
 }
 
 /// Reads the value of `option`.
-fn value<'a>(words: &mut Options<'a>, option: &str) -> Result<&'a [u8], String> {
-    words.next().ok_or_else(|| bad(option, ABSENT))
+fn value<'a>(options: &mut Options<'a>, option: &str) -> Result<&'a [u8], String> {
+    options.next().ok_or_else(|| bad(option, ABSENT))
 }
 
 /// Reads a count, and then that many arguments. Unlike `arguments::counted`, it takes a negative count for malformed.
 pub(crate) fn read_list<'a>(
-    words: &mut Options<'a>,
+    options: &mut Options<'a>,
     option: &str,
 ) -> Result<Vec<&'a [u8]>, String> {
-    let count = parse_u64(value(words, option)?).ok_or_else(|| bad(option, MALFORMED))?;
-    (0..count).map(|_| value(words, option)).collect()
+    let count = parse_u64(value(options, option)?).ok_or_else(|| bad(option, MALFORMED))?;
+    (0..count).map(|_| value(options, option)).collect()
 }
 
 impl<'a> Request<'a> {
     /// Reads the next option with its values. Returns false, and reads nothing, if it is not one of the shared options.
-    pub(crate) fn read_option(&mut self, words: &mut Options<'a>) -> Result<bool, String> {
-        if words.take("dialect") {
-            let [digit @ b'1'..=b'4'] = words.next().ok_or("Need an argument for DIALECT")? else {
+    pub(crate) fn read_option(&mut self, options: &mut Options<'a>) -> Result<bool, String> {
+        if options.take("dialect") {
+            let [digit @ b'1'..=b'4'] = options.next().ok_or("Need an argument for DIALECT")?
+            else {
                 return Err(BAD_DIALECT.to_owned());
             };
             self.dialect = Some(digit - b'0');
-        } else if words.take("params") {
-            self.set_parameters(&read_list(words, "PARAMS")?)?;
-        } else if words.take("timeout") {
-            let timeout = words.next().ok_or("Need argument for TIMEOUT")?;
+        } else if options.take("params") {
+            self.set_parameters(&read_list(options, "PARAMS")?)?;
+        } else if options.take("timeout") {
+            let timeout = options.next().ok_or("Need argument for TIMEOUT")?;
             let timeout = parse_u64(timeout).ok_or("TIMEOUT requires a non negative integer")?;
             self.timeout_ms = Some(timeout);
-        } else if words.take("verbatim") {
+        } else if options.take("verbatim") {
             self.is_verbatim = true;
-        } else if words.take("nostopwords") {
+        } else if options.take("nostopwords") {
             self.keeps_stop_words = true;
-        } else if words.take("inorder") {
+        } else if options.take("inorder") {
             self.proximity.is_in_order = true;
-        } else if words.take("slop") {
-            let slop = parse_i64(value(words, "SLOP")?).ok_or_else(|| bad("SLOP", MALFORMED))?;
+        } else if options.take("slop") {
+            let slop = parse_i64(value(options, "SLOP")?).ok_or_else(|| bad("SLOP", MALFORMED))?;
             self.proximity.slop = u32::try_from(slop).ok();
-        } else if words.take("infields") {
+        } else if options.take("infields") {
             self.fields.clear();
-            self.fields.extend(read_list(words, "INFIELDS")?);
-        } else if words.take("inkeys") {
-            self.keys = Some(read_list(words, "INKEYS")?);
-        } else if words.take("language") {
-            let language = Language::from_name(value(words, "LANGUAGE")?);
+            self.fields.extend(read_list(options, "INFIELDS")?);
+        } else if options.take("inkeys") {
+            self.keys = Some(read_list(options, "INKEYS")?);
+        } else if options.take("language") {
+            let language = Language::from_name(value(options, "LANGUAGE")?);
             self.language = Some(language.ok_or("No such language")?);
-        } else if words.take("expander") {
-            let name = value(words, "EXPANDER")?;
+        } else if options.take("expander") {
+            let name = value(options, "EXPANDER")?;
             if !is(name, "default") {
                 return Err(format!("No such expander {}", shown(name)));
             }
-        } else if words.take("scorer") {
-            let name = value(words, "SCORER")?;
+        } else if options.take("scorer") {
+            let name = value(options, "SCORER")?;
             let unknown = || format!("No such scorer {}", shown(name));
             self.scorer = Some(Scorer::named(name).ok_or_else(unknown)?);
-        } else if words.take("bm25std_tanh_factor") {
-            let factor = parse_u64(value(words, "BM25STD_TANH_FACTOR")?);
+        } else if options.take("bm25std_tanh_factor") {
+            let factor = parse_u64(value(options, "BM25STD_TANH_FACTOR")?);
             let factor = factor.filter(|it| (1..=10_000).contains(it));
             self.tanh_factor =
                 Some(factor.ok_or("BM25STD_TANH_FACTOR must be between 1 and 10000 inclusive")?);
-        } else if words.take("payload") {
-            self.payload = value(words, "PAYLOAD")?;
+        } else if options.take("payload") {
+            self.payload = value(options, "PAYLOAD")?;
         } else {
             return Ok(false);
         }
         Ok(true)
     }
 
-    fn set_parameters(&mut self, words: &[&'a [u8]]) -> Result<(), String> {
+    fn set_parameters(&mut self, argv: &[&'a [u8]]) -> Result<(), String> {
         if !self.parameters.is_empty() {
             return Err(
                 "Multiple PARAMS are not allowed. Parameters can be defined only once".to_owned(),
             );
         }
-        if words.is_empty() || !words.len().is_multiple_of(2) {
+        if argv.is_empty() || !argv.len().is_multiple_of(2) {
             return Err("Parameters must be specified in PARAM VALUE pairs".to_owned());
         }
-        self.parameters = words.chunks_exact(2).map(|it| (it[0], it[1])).collect();
+        self.parameters = argv.chunks_exact(2).map(|it| (it[0], it[1])).collect();
         self.parameters.sort_unstable_by_key(|it| it.0);
         match self.parameters.windows(2).find(|it| it[0].0 == it[1].0) {
             Some(twice) => Err(format!("Duplicate parameter `{}`", shown(twice[0].0))),
@@ -137,13 +138,13 @@ impl<'a> Request<'a> {
     }
 
     /// Like [`Self::read_option`], for FILTER and GEOFILTER of FT.SEARCH.
-    pub(crate) fn read_filter(&mut self, words: &mut Options<'a>) -> Result<bool, String> {
-        if words.take("filter") {
-            let [field, low, high] = exactly(words, "FILTER")?;
+    pub(crate) fn read_filter(&mut self, options: &mut Options<'a>) -> Result<bool, String> {
+        if options.take("filter") {
+            let [field, low, high] = exactly(options, "FILTER")?;
             let range = Condition::Range(bound(low, "lower")?, bound(high, "upper")?);
             self.filters.push((field, range));
-        } else if words.take("geofilter") {
-            let [field, rest @ ..] = exactly::<5>(words, "GEOFILTER")?;
+        } else if options.take("geofilter") {
+            let [field, rest @ ..] = exactly::<5>(options, "GEOFILTER")?;
             self.filters.push((field, circle(rest)?));
         } else {
             return Ok(false);
@@ -218,7 +219,7 @@ impl<'a> Request<'a> {
             needs_scores: needs_scores && !scoring.is_void(),
             scoring,
             keys: self.keys.as_deref().map(docs),
-            places: Places::new(ctx.limits().steps),
+            scratch: Positions::new(ctx.limits().steps),
         };
         let bounds = Bounds {
             min_prefix: config.min_prefix,
@@ -236,32 +237,32 @@ impl<'a> Request<'a> {
 
 /// Reads the `N` values of `option`.
 fn exactly<'a, const N: usize>(
-    words: &mut Options<'a>,
+    options: &mut Options<'a>,
     option: &str,
 ) -> Result<[&'a [u8]; N], String> {
-    if words.left() < N {
+    if options.left() < N {
         return Err(format!("{option} requires {N} arguments"));
     }
-    Ok(std::array::from_fn(|_| words.next().unwrap_or_default()))
+    Ok(std::array::from_fn(|_| options.next().unwrap_or_default()))
 }
 
 /// The lower or upper bound of FILTER.
-fn bound(word: &[u8], which: &str) -> Result<Bound<f64>, String> {
-    let bound = match word {
+fn bound(arg: &[u8], which: &str) -> Result<Bound<f64>, String> {
+    let bound = match arg {
         [b'(', number @ ..] => parse_score(number).map(Bound::Excluded),
         number => parse_score(number).map(Bound::Included),
     };
-    bound.ok_or_else(|| format!("Bad {which} range: {}", shown(word)))
+    bound.ok_or_else(|| format!("Bad {which} range: {}", shown(arg)))
 }
 
 /// The circle of GEOFILTER.
 fn circle([x, y, radius, unit]: [&[u8]; 4]) -> Result<Condition, String> {
-    let number = |word, name| parse_score(word).ok_or_else(|| bad(name, MALFORMED));
+    let number = |arg, name| parse_score(arg).ok_or_else(|| bad(name, MALFORMED));
     let x = number(x, "<lon>")?;
     let y = number(y, "<lat>")?;
     let radius = number(radius, "<radius>")?;
     let metres = metres_in(unit).ok_or_else(|| format!("Unknown distance unit {}", shown(unit)))?;
-    if !places::is_on_map(Point { x, y }) {
+    if !geo::is_on_map(Point { x, y }) {
         return Err("Invalid GeoFilter lat/lon".to_owned());
     }
     if radius <= 0.0 {

@@ -1,6 +1,6 @@
 //! The scorer of single documents: whether they match, their scores, and their distances.
 
-use super::check::{Check, Needs, Places};
+use super::check::{Check, Needs, Positions};
 use super::plan::{Part, comparison};
 use super::scores::Scoring;
 use crate::catalog::Index;
@@ -12,7 +12,7 @@ pub(super) struct DocumentScorer {
     pub(super) needs_scores: bool,
     /// The documents of INKEYS.
     pub(super) keys: Option<DocSet>,
-    pub(super) places: Places,
+    pub(super) scratch: Positions,
 }
 
 impl DocumentScorer {
@@ -21,7 +21,7 @@ impl DocumentScorer {
         Check {
             index,
             scoring: &self.scoring,
-            places: &mut self.places,
+            scratch: &mut self.scratch,
             doc,
             damping: 1.0,
             slop: 1,
@@ -47,8 +47,8 @@ impl DocumentScorer {
             return (matches.map(|_| 0.0), check.steps);
         };
         check.damping = check.scoring.damping(document.length);
-        let words = check.part(plan, is_candidate, Needs::SCORE);
-        let score = words.map(|it| check.scoring.total(it, check.slop, &document));
+        let terms = check.part(plan, is_candidate, Needs::SCORE);
+        let score = terms.map(|it| check.scoring.total(it, check.slop, &document));
         (score, check.steps + 2)
     }
 }

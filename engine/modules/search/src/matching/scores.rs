@@ -52,7 +52,7 @@ impl Scoring {
 
     /// The score of one term.
     #[inline]
-    pub(super) fn word(&self, idf: f64, frequency: u32, damping: f64) -> f64 {
+    pub(super) fn term(&self, idf: f64, frequency: u32, damping: f64) -> f64 {
         let frequency = f64::from(frequency);
         match self.scorer {
             Scorer::Standard | Scorer::Normalized | Scorer::Tanh => {
@@ -80,18 +80,18 @@ impl Scoring {
             .then(|| pairs.map(|(a, b)| u64::from((a ^ b).count_ones())).sum())
     }
 
-    /// The score of a document whose terms have the score `words` together. It is never NaN.
+    /// The score of a document whose terms have the score `terms` together. It is never NaN.
     #[inline]
-    pub(super) fn total(&self, words: f64, slop: u32, document: &Document<'_>) -> f64 {
+    pub(super) fn total(&self, terms: f64, slop: u32, document: &Document<'_>) -> f64 {
         let own = f64::from(document.score);
         let score = match self.scorer {
-            Scorer::Standard | Scorer::Normalized => words * own,
-            Scorer::Tanh => (words * own / self.tanh_factor).tanh(),
-            Scorer::Bm25 => words * own / f64::from(slop),
+            Scorer::Standard | Scorer::Normalized => terms * own,
+            Scorer::Tanh => (terms * own / self.tanh_factor).tanh(),
+            Scorer::Bm25 => terms * own / f64::from(slop),
             Scorer::TfIdf | Scorer::TfIdfByLength => {
-                words * own / f64::from(self.norm(document)) / f64::from(slop)
+                terms * own / f64::from(self.norm(document)) / f64::from(slop)
             }
-            Scorer::DisMax => words,
+            Scorer::DisMax => terms,
             Scorer::DocScore => own,
             Scorer::Hamming => self
                 .different_bits(document)

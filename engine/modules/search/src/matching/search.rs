@@ -45,7 +45,7 @@ pub(crate) struct Search {
     is_calibrating: bool,
     is_only_counting: bool,
     /// Whether the query asks for terms of a text.
-    has_words: bool,
+    has_terms: bool,
     hits: u64,
 }
 
@@ -91,10 +91,10 @@ impl Candidates {
     }
 
     #[inline]
-    fn next_doc(&mut self, index: &Index, with_words: bool) -> Option<DocId> {
+    fn next_doc(&mut self, index: &Index, with_terms: bool) -> Option<DocId> {
         if self.batch.is_empty() {
             self.batch.extend(self.rest.by_ref().take(Self::BATCH));
-            index.prefetch(&self.batch, with_words);
+            index.prefetch(&self.batch, with_terms);
             self.batch.reverse();
         }
         self.batch.pop()
@@ -121,10 +121,10 @@ impl Search {
         scorer: DocumentScorer,
         budget: Budget,
     ) -> Self {
-        let mut has_words = false;
+        let mut has_terms = false;
         query
             .root
-            .each_test(&mut |test| has_words |= matches!(test, Test::Word(..)));
+            .each_test(&mut |test| has_terms |= matches!(test, Test::Term(..)));
         Self {
             view: Rc::new(View::of(index)),
             bounds,
@@ -133,7 +133,7 @@ impl Search {
             highest: None,
             is_calibrating: scorer.needs_scores && scorer.scoring.scorer == Scorer::Normalized,
             is_only_counting: false,
-            has_words,
+            has_terms,
             hits: 0,
             query,
             scorer,
@@ -183,7 +183,7 @@ impl Search {
         let mut check = self.scorer.check(index, doc);
         let mut terms = Vec::new();
         report::terms(&mut check, &mut self.run.plan, &mut terms);
-        check.places.verdict()?;
+        check.scratch.verdict()?;
         Ok((terms, check.steps))
     }
 
@@ -198,7 +198,7 @@ impl Search {
         let mut check = self.scorer.check(index, doc);
         report::score(&mut check, &mut self.run.plan, reply);
         *steps += check.steps;
-        Ok(check.places.verdict()?)
+        Ok(check.scratch.verdict()?)
     }
 
     /// Writes the parts of the query, with the numbers of their documents.
@@ -228,7 +228,7 @@ impl Search {
         while !matches!(stage, Stage::Done) {
             let next = self.work(&mut stage, (&index, keyspace), steps, visit);
             let next = next.map_err(CmdError::text)?;
-            self.scorer.places.verdict()?;
+            self.scorer.scratch.verdict()?;
             let Some(next) = next else {
                 self.run.stage = stage;
                 return Ok(Progress::More);
@@ -328,7 +328,7 @@ impl Search {
     ) -> Progress {
         let is_filter = self.query.knn.is_some();
         let is_scored = self.scorer.needs_scores && !is_filter;
-        while let Some(doc) = candidates.next_doc(index, self.has_words) {
+        while let Some(doc) = candidates.next_doc(index, self.has_terms) {
             let plan = &mut self.run.plan;
             let (score, mut cost) = self.scorer.scorer(index, plan, doc, true, is_scored);
             match score {

@@ -3,7 +3,7 @@
 //! An intersection begins with its rarest part. A further part is left to the check if the candidates are so few that
 //! checking them costs less than finding its documents.
 
-use super::plan::{Intersection, Kind, Part, Precision, Union, words_of};
+use super::plan::{Intersection, Kind, Part, Precision, Union, inverted_index};
 use crate::budget::refusal;
 use crate::catalog::Index;
 use dovetail_command::budget::Budget;
@@ -46,9 +46,9 @@ impl Finder<'_> {
             Kind::Word {
                 term, fields, from, ..
             } => {
-                let word = Condition::Word(term.text.clone());
-                let progress =
-                    words_of(index, term.field).map(|it| it.find(&word, from, self.steps, found));
+                let token = Condition::Term(term.text.clone());
+                let progress = inverted_index(index, term.field)
+                    .map(|it| it.find(&token, from, self.steps, found));
                 (progress != Some(Progress::More)).then_some(fields.is_none())
             }
             Kind::Field {

@@ -2,7 +2,7 @@
 
 use super::lexer::Kind;
 use super::parser::Parser;
-use super::words::{TERMS, is_expansion};
+use super::terms::{TERMS, is_expansion};
 use super::{Node, Proximity, Test};
 use crate::text::shown;
 use dovetail_base::number::{parse_double, parse_i64};

@@ -1,7 +1,7 @@
 //! The tree of a query as FT.EXPLAIN prints it.
 
 use super::ranges::RELATIONS;
-use super::words::is_expansion;
+use super::terms::is_expansion;
 use super::{Knn, Node, Proximity, Query, Test};
 use crate::expression::number_text;
 use crate::schema::Schema;
@@ -60,7 +60,7 @@ impl Printer<'_> {
         let line = match &node.test {
             Test::All => "<WILDCARD>".to_owned(),
             Test::Nothing => "<empty>".to_owned(),
-            Test::Word(pattern, fields) => self.prefix(*fields) + &pattern_text(pattern),
+            Test::Term(pattern, fields) => self.prefix(*fields) + &pattern_text(pattern),
             Test::Missing { field } => format!("ISMISSING{{{}}}", self.name(*field)),
             Test::Field {
                 field,
@@ -128,7 +128,7 @@ fn attributes(node: &Node) -> String {
         list = format!(" $weight: {};", number_text(node.weight));
     }
     match &node.test {
-        Test::Word(Pattern::Exact(_), _) if !list.is_empty() => {
+        Test::Term(Pattern::Exact(_), _) if !list.is_empty() => {
             return format!(" => {{{}}}", list.trim_start());
         }
         Test::And(_, proximity) if !proximity.is_phrase && *proximity != Proximity::default() => {
@@ -146,19 +146,19 @@ fn attributes(node: &Node) -> String {
 
 fn pattern_text(pattern: &Pattern) -> String {
     match pattern {
-        Pattern::Exact(word) if word.is_empty() => "\"\"".to_owned(),
-        Pattern::Exact(word) => shown(word).into_owned(),
-        Pattern::Prefix(word) => format!("PREFIX{{{}*}}", shown(word)),
-        Pattern::Suffix(word) => format!("SUFFIX{{*{}}}", shown(word)),
-        Pattern::Infix(word) => format!("INFIX{{*{}*}}", shown(word)),
-        Pattern::Wildcard(word) => format!("WILDCARD{{{}}}", shown(word)),
-        Pattern::Fuzzy(word, _) => format!("FUZZY{{{}}}", shown(word)),
+        Pattern::Exact(term) if term.is_empty() => "\"\"".to_owned(),
+        Pattern::Exact(term) => shown(term).into_owned(),
+        Pattern::Prefix(term) => format!("PREFIX{{{}*}}", shown(term)),
+        Pattern::Suffix(term) => format!("SUFFIX{{*{}}}", shown(term)),
+        Pattern::Infix(term) => format!("INFIX{{*{}*}}", shown(term)),
+        Pattern::Wildcard(term) => format!("WILDCARD{{{}}}", shown(term)),
+        Pattern::Fuzzy(term, _) => format!("FUZZY{{{}}}", shown(term)),
     }
 }
 
 fn condition_text(field: &str, condition: &Condition, distance_as: Option<&[u8]>) -> String {
     match condition {
-        Condition::Word(word) => shown(word).into_owned(),
+        Condition::Term(term) => shown(term).into_owned(),
         Condition::Range(lower, upper) => {
             let end = |bound: &Bound<f64>, infinity| match *bound {
                 Bound::Included(number) => (number, "<="),

@@ -25,7 +25,7 @@ const BYTE_STEPS: usize = 16;
 
 /// The options HIGHLIGHT and SUMMARIZE of a search.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Marking {
+pub(crate) struct Highlighter {
     highlight: Option<Highlight>,
     summary: Option<Summary>,
 }
@@ -54,16 +54,16 @@ struct Hit {
     position: usize,
 }
 
-impl Marking {
+impl Highlighter {
     /// The steps that a byte of a document allows a row that is marked.
     pub(crate) const ALLOWANCE: u64 = 2 * BYTE_STEPS as u64;
 
     /// Reads HIGHLIGHT or SUMMARIZE with its values. Returns false if the next word is neither.
-    pub(crate) fn read_option(&mut self, words: &mut Options<'_>) -> Result<bool, String> {
-        if words.take("HIGHLIGHT") {
-            self.highlight = Some(Highlight::read(words).ok_or("Bad arguments for HIGHLIGHT")?);
-        } else if words.take("SUMMARIZE") {
-            self.summary = Some(Summary::read(words).ok_or("Bad arguments for SUMMARIZE")?);
+    pub(crate) fn read_option(&mut self, options: &mut Options<'_>) -> Result<bool, String> {
+        if options.take("HIGHLIGHT") {
+            self.highlight = Some(Highlight::read(options).ok_or("Bad arguments for HIGHLIGHT")?);
+        } else if options.take("SUMMARIZE") {
+            self.summary = Some(Summary::read(options).ok_or("Bad arguments for SUMMARIZE")?);
         } else {
             return Ok(false);
         }
@@ -133,31 +133,31 @@ impl Marking {
 }
 
 /// Reads FIELDS with its names, if it is there.
-fn read_fields(words: &mut Options<'_>) -> Option<BTreeSet<Vec<u8>>> {
+fn read_fields(options: &mut Options<'_>) -> Option<BTreeSet<Vec<u8>>> {
     let mut fields = BTreeSet::new();
-    if words.take("FIELDS") {
-        for _ in 0..read_count(words)? {
-            fields.insert(words.next()?.to_vec());
+    if options.take("FIELDS") {
+        for _ in 0..read_count(options)? {
+            fields.insert(options.next()?.to_vec());
         }
     }
     Some(fields)
 }
 
-fn read_count(words: &mut Options<'_>) -> Option<usize> {
-    parse_u64(words.next()?)?.try_into().ok()
+fn read_count(options: &mut Options<'_>) -> Option<usize> {
+    parse_u64(options.next()?)?.try_into().ok()
 }
 
 /// Reads a tag or a separator.
-fn read_mark(words: &mut Options<'_>) -> Option<Vec<u8>> {
-    let mark = words.next()?;
+fn read_mark(options: &mut Options<'_>) -> Option<Vec<u8>> {
+    let mark = options.next()?;
     (mark.len() <= MAX_MARK_BYTES).then(|| mark.to_vec())
 }
 
 impl Highlight {
-    fn read(words: &mut Options<'_>) -> Option<Self> {
-        let fields = read_fields(words)?;
-        let (open, close) = if words.take("TAGS") {
-            (read_mark(words)?, read_mark(words)?)
+    fn read(options: &mut Options<'_>) -> Option<Self> {
+        let fields = read_fields(options)?;
+        let (open, close) = if options.take("TAGS") {
+            (read_mark(options)?, read_mark(options)?)
         } else {
             (b"<b>".to_vec(), b"</b>".to_vec())
         };
@@ -170,20 +170,20 @@ impl Highlight {
 }
 
 impl Summary {
-    fn read(words: &mut Options<'_>) -> Option<Self> {
+    fn read(options: &mut Options<'_>) -> Option<Self> {
         let mut summary = Self {
-            fields: read_fields(words)?,
+            fields: read_fields(options)?,
             fragments: 3,
             length: 20,
             separator: b"... ".to_vec(),
         };
         loop {
-            if words.take("FRAGS") {
-                summary.fragments = read_count(words)?;
-            } else if words.take("LEN") {
-                summary.length = read_count(words)?;
-            } else if words.take("SEPARATOR") {
-                summary.separator = read_mark(words)?;
+            if options.take("FRAGS") {
+                summary.fragments = read_count(options)?;
+            } else if options.take("LEN") {
+                summary.length = read_count(options)?;
+            } else if options.take("SEPARATOR") {
+                summary.separator = read_mark(options)?;
             } else {
                 return Some(summary);
             }
@@ -193,8 +193,8 @@ impl Summary {
     /// Writes the fragments with the most hits in the order of the text, or its beginning if it has no hit.
     fn write(&self, text: &[u8], hits: &[Hit], highlight: Option<&Highlight>, out: &mut Vec<u8>) {
         if hits.is_empty() {
-            let words = self.fragments.saturating_mul(self.length);
-            let limit = words.saturating_mul(WORD_BYTES);
+            let terms = self.fragments.saturating_mul(self.length);
+            let limit = terms.saturating_mul(WORD_BYTES);
             let last = text::spans(text).find(|it| it.end > limit);
             out.extend(squeezed(&text[..last.map_or(text.len(), |it| it.end)]));
             return;
@@ -204,7 +204,7 @@ impl Summary {
         fragments.sort_by_key(|it| Reverse(it.len()));
         fragments.truncate(self.fragments);
         fragments.sort_by_key(|it| it[0].position);
-        let words: Vec<_> = text::spans(text).collect();
+        let terms: Vec<_> = text::spans(text).collect();
         // `free` is the position of the first word that no fragment has written yet.
         let mut free = 0;
         for (index, hits) in fragments.iter().enumerate() {
@@ -213,14 +213,14 @@ impl Summary {
             let between = last - first + 1 - hits.len();
             let context = (self.length.saturating_sub(between) / 2).saturating_mul(WORD_BYTES);
             let next = fragments.get(index + 1);
-            let next = next.map_or(words.len(), |it| it[0].position);
-            let before = words[free..first].iter().rev();
-            let after = words[last + 1..next].iter();
-            let before = before.take_while(|it| words[first].start - it.start < context);
-            let after = after.take_while(|it| it.end - words[last].end <= context);
-            let start = words[first - before.count()].start;
+            let next = next.map_or(terms.len(), |it| it[0].position);
+            let before = terms[free..first].iter().rev();
+            let after = terms[last + 1..next].iter();
+            let before = before.take_while(|it| terms[first].start - it.start < context);
+            let after = after.take_while(|it| it.end - terms[last].end <= context);
+            let start = terms[first - before.count()].start;
             free = last + 1 + after.count();
-            let span = start..words[free - 1].end;
+            let span = start..terms[free - 1].end;
             let mut fragment = Vec::new();
             write_marked(text, span, hits, highlight, &mut fragment);
             out.extend(squeezed(&fragment).chain(self.separator.iter().copied()));
@@ -251,8 +251,8 @@ fn write_marked(
     if let Some(Highlight { open, close, .. }) = tags {
         for Hit { span, .. } in hits {
             let before = &text[part.start..span.start];
-            let word = &text[span.clone()];
-            for piece in [before, open, word, close] {
+            let term = &text[span.clone()];
+            for piece in [before, open, term, close] {
                 out.extend_from_slice(piece);
             }
             part.start = span.end;
@@ -269,26 +269,26 @@ fn hits(
     text: &[u8],
     budget: &RowBudget,
 ) -> Result<Vec<Hit>, String> {
-    let mut words = BTreeSet::new();
+    let mut terms = BTreeSet::new();
     let mut patterns = Vec::new();
-    collect(&query.root, &mut words, &mut patterns, budget)?;
+    collect(&query.root, &mut terms, &mut patterns, budget)?;
     let patterns = patterns.into_iter().take(MAX_PATTERNS);
     let selectors: Vec<_> = patterns.map(dovetail_indexes::selector).collect();
-    let has_marked = |mark: u8, rest: &[u8]| words.contains(&[&[mark], rest].concat()[..]);
-    let mut word = Vec::new();
+    let has_marked = |mark: u8, rest: &[u8]| terms.contains(&[&[mark], rest].concat()[..]);
+    let mut term = Vec::new();
     let mut hits = Vec::new();
     for (position, span) in text::spans(text).enumerate() {
-        word.clear();
-        text::normalize(&text[span.clone()], &mut word);
-        if word.is_empty() || schema.stop_words.contains(&word) {
+        term.clear();
+        text::normalize(&text[span.clone()], &mut term);
+        if term.is_empty() || schema.stop_words.contains(&term) {
             continue;
         }
-        let groups = schema.synonyms.groups_of(&word);
+        let groups = schema.synonyms.groups_of(&term);
         let group_steps = groups.iter().map(|it| 8 + it.len() / 8).sum::<usize>();
-        budget.spend(selectors.len() * (2 + word.len()) + group_steps)?;
-        let stem = || stems?.indexed_stem(&word);
-        if words.contains(&word[..])
-            || selectors.iter().any(|selects| selects(&word))
+        budget.spend(selectors.len() * (2 + term.len()) + group_steps)?;
+        let stem = || stems?.indexed_stem(&term);
+        if terms.contains(&term[..])
+            || selectors.iter().any(|selects| selects(&term))
             || groups.iter().any(|it| has_marked(SYNONYM_MARK, it))
             || stem().is_some_and(|it| has_marked(STEM_MARK, it.as_bytes()))
         {
@@ -301,16 +301,16 @@ fn hits(
 /// Collects the words and the other patterns that are not negated.
 fn collect<'q>(
     node: &'q Node,
-    words: &mut BTreeSet<&'q [u8]>,
+    terms: &mut BTreeSet<&'q [u8]>,
     patterns: &mut Vec<&'q Pattern>,
     budget: &RowBudget,
 ) -> Result<(), String> {
     budget.spend(10)?;
     match &node.test {
-        Test::Word(Pattern::Exact(word), _) => _ = words.insert(word),
-        Test::Word(pattern, _) => {
-            if let Pattern::Fuzzy(word, _) = pattern {
-                budget.spend(word.len())?;
+        Test::Term(Pattern::Exact(term), _) => _ = terms.insert(term),
+        Test::Term(pattern, _) => {
+            if let Pattern::Fuzzy(term, _) = pattern {
+                budget.spend(term.len())?;
             }
             patterns.push(pattern);
         }
@@ -318,7 +318,7 @@ fn collect<'q>(
         _ => node
             .parts()
             .iter()
-            .try_for_each(|it| collect(it, words, patterns, budget))?,
+            .try_for_each(|it| collect(it, terms, patterns, budget))?,
     }
     Ok(())
 }

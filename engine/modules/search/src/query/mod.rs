@@ -9,13 +9,13 @@ mod highlight;
 mod lexer;
 mod parser;
 mod ranges;
+mod terms;
 #[cfg(test)]
 mod tests;
 mod vectors;
-mod words;
 
 pub(crate) use explain::explain;
-pub(crate) use highlight::Marking;
+pub(crate) use highlight::Highlighter;
 pub(crate) use parser::parse;
 pub(crate) use ranges::metres_in;
 
@@ -62,7 +62,7 @@ impl Node {
 
     /// The text fields in which the node looks, if it asks only for terms, and for all of them in the same fields.
     fn common_fields(&self) -> Option<TextFields> {
-        if let Test::Word(_, fields) = self.test {
+        if let Test::Term(_, fields) = self.test {
             return Some(fields);
         }
         let mut each = self.parts().iter().map(Self::common_fields);
@@ -79,7 +79,7 @@ pub(crate) enum Test {
     /// An empty query, or a part that nothing can match.
     Nothing,
     /// A term that the pattern selects, in one of these text fields. Stems begin with `+`, groups of synonyms with `~`.
-    Word(Pattern, TextFields),
+    Term(Pattern, TextFields),
     /// `@field:{...}`: one of the patterns.
     Tags {
         field: usize,

@@ -6,7 +6,7 @@
 //! In dialect 1, a row of plain terms binds tightest, then `|`, `@field:`, "and", `-` and `~`.
 
 use super::lexer::{Kind, Lexer, Token};
-use super::words::PATTERNS;
+use super::terms::PATTERNS;
 use super::{Node, Query, Reading, Test};
 use crate::budget::refusal;
 use crate::schema::Field;
@@ -313,7 +313,7 @@ impl<'q> Parser<'q> {
             }
             Kind::Field if self.is_dialect_1() || self.scope.is_none() => self.in_field()?,
             Kind::Word if self.is_at_missing() => Some(self.missing()?.into()),
-            _ => self.words()?,
+            _ => self.terms()?,
         };
         self.depth -= 1;
         while self.kind() == Kind::Arrow && self.lexer.peek() == Kind::Mark(b'{') {

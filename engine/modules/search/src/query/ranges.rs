@@ -3,7 +3,7 @@
 use super::Test;
 use super::lexer::{Kind, Token};
 use super::parser::Parser;
-use super::words::TERMS;
+use super::terms::TERMS;
 use crate::text::shown;
 use dovetail_base::double::parse_bound;
 use dovetail_command::options::is;

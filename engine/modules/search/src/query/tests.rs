@@ -26,12 +26,12 @@ const PARAMETERS: &[(&[u8], &[u8])] = &[
 ];
 
 fn schema() -> Schema {
-    let words = OwnedArgs::from_argv(&SCHEMA.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+    let terms = OwnedArgs::from_argv(&SCHEMA.split(' ').map(str::as_bytes).collect::<Vec<_>>());
     let members = Members {
         seed: 0,
         types: dovetail_indexes::INDEXES.to_vec(),
     };
-    let mut schema = Schema::parse(b"i", &mut Options::from(&words.args(), 0), &members).unwrap();
+    let mut schema = Schema::parse(b"i", &mut Options::from(&terms.args(), 0), &members).unwrap();
     schema.synonyms.add(b"g1", b"boy");
     schema.synonyms.add(b"G2", b"boy");
     schema

@@ -4,7 +4,7 @@ use super::attributes::Attribute;
 use super::lexer::{Kind, Token};
 use super::parser::Parser;
 use super::ranges::{NUMBERS, invalid_number};
-use super::words::TERMS;
+use super::terms::TERMS;
 use super::{Knn, Node, Query, Test};
 use crate::expression::number_text;
 use crate::schema::vector::FLAT;

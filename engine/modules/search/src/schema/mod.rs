@@ -4,15 +4,15 @@
 //! | --- | --- |
 //! | `vector` | the attributes of a vector field |
 //! | `parse` | reads the arguments of FT.CREATE and FT.ALTER |
-//! | `words` | writes such arguments |
+//! | `describe` | writes such arguments |
 //! | `saved` | the form in snapshots |
 
+mod describe;
 mod parse;
 pub(crate) mod saved;
 pub(crate) mod vector;
-mod words;
 
-pub(crate) use words::surface_name;
+pub(crate) use describe::surface_name;
 
 use crate::expression::Expression;
 use crate::text::{Language, StopWords, Synonyms, shown};
@@ -258,7 +258,7 @@ impl Members {
             FieldKind::Text(_) => return None,
             FieldKind::Tag(_) => Kind::Tag,
             FieldKind::Numeric => Kind::Number,
-            FieldKind::Geo => Kind::Place,
+            FieldKind::Geo => Kind::Geo,
             FieldKind::Shape { is_spherical } => {
                 wanted.is_spherical = is_spherical;
                 Kind::Shape

@@ -7,7 +7,7 @@ use crate::arguments::{self, ABSENT, MALFORMED, counted, whole_number};
 use crate::expression::Expression;
 use crate::text::{Language, StopWords, shown};
 use dovetail_base::number::parse_double;
-use dovetail_command::Options as Words;
+use dovetail_command::Options as ArgReader;
 
 /// The longest time after TEMPORARY: about a century.
 pub(super) const IDLE_SECONDS_MAX: usize = u32::MAX as usize;
@@ -16,38 +16,38 @@ const PHONETIC_FORMAT: &str = "Matcher Format: <2 chars algorithm>:<2 chars lang
     metaphone (dm). Supported languages: English (en), French (fr), Portuguese (pt) and Spanish (es)";
 
 /// Reads a count, and copies that many arguments.
-fn owned_list(words: &mut Words<'_>) -> Result<Vec<Vec<u8>>, &'static str> {
-    counted(words, usize::MAX).map(|list| list.into_iter().map(Vec::from).collect())
+fn owned_list(options: &mut ArgReader<'_>) -> Result<Vec<Vec<u8>>, &'static str> {
+    counted(options, usize::MAX).map(|list| list.into_iter().map(Vec::from).collect())
 }
 
 impl Schema {
     /// Reads the arguments of FT.CREATE that follow the name of the index.
     pub(crate) fn parse(
         name: &[u8],
-        words: &mut Words<'_>,
+        options: &mut ArgReader<'_>,
         members: &Members,
     ) -> Result<Self, String> {
         let mut schema = Self::new(name);
-        while !words.take("SCHEMA") {
-            let option = words.next().ok_or("No schema found")?;
-            schema.read_option(option, words)?;
+        while !options.take("SCHEMA") {
+            let option = options.next().ok_or("No schema found")?;
+            schema.read_option(option, options)?;
         }
-        if words.left() == 0 {
+        if options.left() == 0 {
             return Err("Fields arguments are missing".into());
         }
-        schema.read_fields(words, members)?;
+        schema.read_fields(options, members)?;
         schema.options.max_text_fields |= schema.text_fields() > NARROW_TEXT_FIELDS;
         Ok(schema)
     }
 
-    /// This schema with the fields that follow in `words`.
+    /// This schema with the fields that follow in `options`.
     pub(crate) fn with_fields(
         &self,
-        words: &mut Words<'_>,
+        options: &mut ArgReader<'_>,
         members: &Members,
     ) -> Result<Self, String> {
         let mut schema = self.clone();
-        schema.read_fields(words, members)?;
+        schema.read_fields(options, members)?;
         if schema.text_fields() > NARROW_TEXT_FIELDS && !schema.options.max_text_fields {
             let error = "Cannot add more fields. Declare index with wide fields to allow adding unlimited fields";
             return Err(error.into());
@@ -55,15 +55,15 @@ impl Schema {
         Ok(schema)
     }
 
-    fn read_option(&mut self, option: &[u8], words: &mut Words<'_>) -> Result<(), String> {
+    fn read_option(&mut self, option: &[u8], options: &mut ArgReader<'_>) -> Result<(), String> {
         let name = shown(option).to_ascii_uppercase();
         let bad = |problem: &str| arguments::bad(&name, problem);
-        let mut value = || words.next().ok_or_else(|| bad(ABSENT));
+        let mut value = || options.next().ok_or_else(|| bad(ABSENT));
         match name.as_str() {
             "ON" => {
-                let word = value()?;
-                let invalid = || format!("Invalid rule type: {}", shown(word));
-                self.key_type = KeyType::from_name(word).ok_or_else(invalid)?;
+                let arg = value()?;
+                let invalid = || format!("Invalid rule type: {}", shown(arg));
+                self.key_type = KeyType::from_name(arg).ok_or_else(invalid)?;
             }
             "FILTER" => self.filter = Some(Expression::parse(value()?)?),
             "LANGUAGE" => {
@@ -77,14 +77,14 @@ impl Schema {
             "SCORE_FIELD" => self.score_field = Some(value()?.to_vec()),
             "PAYLOAD_FIELD" => self.payload_field = Some(value()?.to_vec()),
             "PREFIX" => {
-                self.prefixes = owned_list(words).map_err(bad)?;
+                self.prefixes = owned_list(options).map_err(bad)?;
                 if self.prefixes.is_empty() {
                     self.prefixes.push(Vec::new());
                 }
             }
-            "STOPWORDS" => self.stop_words = StopWords::own(owned_list(words).map_err(bad)?),
+            "STOPWORDS" => self.stop_words = StopWords::own(owned_list(options).map_err(bad)?),
             "TEMPORARY" => {
-                let seconds = whole_number(words.next(), 0..=IDLE_SECONDS_MAX).map_err(bad)?;
+                let seconds = whole_number(options.next(), 0..=IDLE_SECONDS_MAX).map_err(bad)?;
                 self.temporary_ms = Some(seconds as u64 * 1000);
             }
             "NOOFFSETS" => (self.options.no_offsets, self.options.no_highlight) = (true, true),
@@ -100,17 +100,21 @@ impl Schema {
         Ok(())
     }
 
-    fn read_fields(&mut self, words: &mut Words<'_>, members: &Members) -> Result<(), String> {
-        while let Some(path) = words.next() {
-            let name = if words.take("AS") {
-                words.next().ok_or("AS requires an argument")?
+    fn read_fields(
+        &mut self,
+        options: &mut ArgReader<'_>,
+        members: &Members,
+    ) -> Result<(), String> {
+        while let Some(path) = options.next() {
+            let name = if options.take("AS") {
+                options.next().ok_or("AS requires an argument")?
             } else {
                 path
             };
             let mut field = Field {
                 name: name.to_vec(),
                 path: path.to_vec(),
-                kind: self.read_kind(name, words, members)?,
+                kind: self.read_kind(name, options, members)?,
                 is_sortable: false,
                 is_unnormalized: false,
                 is_indexed: true,
@@ -118,8 +122,8 @@ impl Schema {
                 indexes_missing: false,
                 has_suffixes: false,
             };
-            while field.read_option(words)? {}
-            field.read_last_options(words, self.key_type);
+            while field.read_option(options)? {}
+            field.read_last_options(options, self.key_type);
             self.add(field)?;
         }
         Ok(())
@@ -129,12 +133,12 @@ impl Schema {
     fn read_kind(
         &self,
         name: &[u8],
-        words: &mut Words<'_>,
+        options: &mut ArgReader<'_>,
         members: &Members,
     ) -> Result<FieldKind, String> {
         let name = shown(name);
         let untyped = || format!("Field `{name}` does not have a type");
-        let kind = words.next().ok_or_else(untyped)?.to_ascii_uppercase();
+        let kind = options.next().ok_or_else(untyped)?.to_ascii_uppercase();
         Ok(match kind.as_slice() {
             b"TEXT" => FieldKind::Text(TextOptions {
                 number: None,
@@ -149,9 +153,9 @@ impl Schema {
             b"NUMERIC" => FieldKind::Numeric,
             b"GEO" => FieldKind::Geo,
             b"GEOSHAPE" => FieldKind::Shape {
-                is_spherical: words.take("SPHERICAL") || !words.take("FLAT"),
+                is_spherical: options.take("SPHERICAL") || !options.take("FLAT"),
             },
-            b"VECTOR" => vector::parse(words, members)?,
+            b"VECTOR" => vector::parse(options, members)?,
             _ => return Err(format!("Invalid field type for field `{name}`")),
         })
     }
@@ -159,52 +163,52 @@ impl Schema {
 
 impl Field {
     /// Reads one of the options that directly follow the type. Returns false if the next argument is none of them.
-    fn read_option(&mut self, words: &mut Words<'_>) -> Result<bool, String> {
-        let has_words = matches!(self.kind, FieldKind::Text(_) | FieldKind::Tag(_));
+    fn read_option(&mut self, options: &mut ArgReader<'_>) -> Result<bool, String> {
+        let has_terms = matches!(self.kind, FieldKind::Text(_) | FieldKind::Tag(_));
         match &mut self.kind {
-            FieldKind::Text(text) if words.take("NOSTEM") => text.has_stems = false,
-            FieldKind::Text(text) if words.take("WEIGHT") => {
-                let weight = words.next().and_then(parse_double);
+            FieldKind::Text(text) if options.take("NOSTEM") => text.has_stems = false,
+            FieldKind::Text(text) if options.take("WEIGHT") => {
+                let weight = options.next().and_then(parse_double);
                 text.weight = weight.ok_or_else(|| arguments::bad("weight", MALFORMED))?;
             }
-            FieldKind::Text(text) if words.take("PHONETIC") => {
-                let matcher = words.next().ok_or("PHONETIC requires an argument")?;
+            FieldKind::Text(text) if options.take("PHONETIC") => {
+                let matcher = options.next().ok_or("PHONETIC requires an argument")?;
                 if !matches!(matcher, b"dm:en" | b"dm:fr" | b"dm:pt" | b"dm:es") {
                     return Err(PHONETIC_FORMAT.into());
                 }
                 text.is_phonetic = true;
             }
-            FieldKind::Tag(tags) if words.take("SEPARATOR") => {
-                let word = words.next().ok_or("SEPARATOR requires an argument")?;
-                let &[byte] = word else {
-                    let word = shown(word);
+            FieldKind::Tag(tags) if options.take("SEPARATOR") => {
+                let arg = options.next().ok_or("SEPARATOR requires an argument")?;
+                let &[byte] = arg else {
+                    let arg = shown(arg);
                     return Err(format!(
-                        "Tag separator must be a single character. Got `{word}`"
+                        "Tag separator must be a single character. Got `{arg}`"
                     ));
                 };
                 tags.separator = (byte != 0).then_some(byte);
             }
-            FieldKind::Tag(tags) if words.take("CASESENSITIVE") => tags.is_case_sensitive = true,
-            _ if has_words && words.take("WITHSUFFIXTRIE") => self.has_suffixes = true,
-            _ if has_words && words.take("INDEXEMPTY") => self.indexes_empty = true,
-            _ if words.take("INDEXMISSING") => self.indexes_missing = true,
+            FieldKind::Tag(tags) if options.take("CASESENSITIVE") => tags.is_case_sensitive = true,
+            _ if has_terms && options.take("WITHSUFFIXTRIE") => self.has_suffixes = true,
+            _ if has_terms && options.take("INDEXEMPTY") => self.indexes_empty = true,
+            _ if options.take("INDEXMISSING") => self.indexes_missing = true,
             _ => return Ok(false),
         }
         Ok(true)
     }
 
     /// Reads SORTABLE, UNF and NOINDEX.
-    fn read_last_options(&mut self, words: &mut Words<'_>, key_type: KeyType) {
+    fn read_last_options(&mut self, options: &mut ArgReader<'_>, key_type: KeyType) {
         let is_exact = match self.kind {
             FieldKind::Vector(..) => return,
             FieldKind::Numeric => true,
             _ => self.is_case_sensitive() || key_type == KeyType::Json,
         };
         loop {
-            if words.take("SORTABLE") {
+            if options.take("SORTABLE") {
                 self.is_sortable = true;
-                self.is_unnormalized = words.take("UNF") || is_exact;
-            } else if words.take("NOINDEX") {
+                self.is_unnormalized = options.take("UNF") || is_exact;
+            } else if options.take("NOINDEX") {
                 self.is_indexed = false;
             } else {
                 return;

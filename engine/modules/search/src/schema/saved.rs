@@ -160,16 +160,16 @@ impl Schema {
             items.optional(text);
         }
         items.double(self.score).number(self.language.number());
-        if let Some(words) = self.stop_words.own_words() {
+        if let Some(terms) = self.stop_words.own_words() {
             items
-                .count(words.len())
+                .count(terms.len())
                 .0
-                .extend(words.iter().cloned().map(ModuleItem::Text));
+                .extend(terms.iter().cloned().map(ModuleItem::Text));
         }
         if !self.synonyms.is_empty() {
             items.count(self.synonyms.iter().len());
-            for (word, groups) in self.synonyms.iter() {
-                items.string(word).strings(groups);
+            for (term, groups) in self.synonyms.iter() {
+                items.string(term).strings(groups);
             }
         }
         items.number(self.temporary_ms.unwrap_or((-1000_i64).cast_unsigned()));
@@ -185,10 +185,10 @@ impl Schema {
         let mut kept = kept.unwrap_or_else(|_| self.clone());
         kept.fields.sort_by(|one, other| one.name.cmp(&other.name));
         let mut sum = 0_u64;
-        kept.commands(&mut |words| {
-            let hash = words
+        kept.commands(&mut |argv| {
+            let hash = argv
                 .iter()
-                .fold(0, |seed, word| xxh3_64_with_seed(word, seed));
+                .fold(0, |seed, term| xxh3_64_with_seed(term, seed));
             sum = sum.wrapping_add(hash);
         });
         sum
@@ -250,9 +250,9 @@ impl Schema {
             schema.stop_words = StopWords::own(list(items, ItemReader::text)?);
         }
         if flags & SYNONYMS != 0 {
-            for (word, groups) in list(items, |items| Ok((string(items)?, list(items, string)?)))? {
+            for (term, groups) in list(items, |items| Ok((string(items)?, list(items, string)?)))? {
                 for group in groups {
-                    schema.synonyms.add(&group, &word);
+                    schema.synonyms.add(&group, &term);
                 }
             }
         }
@@ -328,7 +328,7 @@ impl Field {
         let options = items.unsigned()?;
         let _position = items.unsigned()?;
         let has = |option: u64| options & option != 0;
-        let has_words = matches!(kind, TEXT | TAG);
+        let has_terms = matches!(kind, TEXT | TAG);
         let is_vector = kind == VECTOR;
         let kind = match kind {
             TEXT => {
@@ -361,9 +361,9 @@ impl Field {
             is_sortable,
             is_unnormalized: is_sortable && has(UNNORMALIZED),
             is_indexed: is_vector || !has(NOT_INDEXED),
-            indexes_empty: has_words && has(INDEXES_EMPTY),
+            indexes_empty: has_terms && has(INDEXES_EMPTY),
             indexes_missing: has(INDEXES_MISSING),
-            has_suffixes: has_words && has(SUFFIXES),
+            has_suffixes: has_terms && has(SUFFIXES),
         })
     }
 }

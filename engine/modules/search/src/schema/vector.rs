@@ -4,7 +4,7 @@ use super::{FieldKind, Members};
 use crate::arguments::{self, ABSENT, MALFORMED, OUT_OF_BOUNDS, whole_number};
 use crate::text::shown;
 use dovetail_base::number::parse_double;
-use dovetail_command::Options as Words;
+use dovetail_command::Options as ArgReader;
 use dovetail_command::options::is;
 use dovetail_seam::index::{Component, Metric, VectorSettings};
 use std::ops::RangeInclusive;
@@ -53,21 +53,21 @@ pub(crate) fn name_of<T: PartialEq>(table: &[(T, &'static str)], value: &T) -> &
     table[number_of(table, value)].1
 }
 
-/// The value that `word` names in `table`.
-fn choice<T: Copy>(word: Option<&[u8]>, table: &[(T, &str)]) -> Result<T, &'static str> {
-    let word = word.ok_or(ABSENT)?;
-    let found = table.iter().find(|it| is(word, it.1));
+/// The value that `arg` names in `table`.
+fn choice<T: Copy>(arg: Option<&[u8]>, table: &[(T, &str)]) -> Result<T, &'static str> {
+    let arg = arg.ok_or(ABSENT)?;
+    let found = table.iter().find(|it| is(arg, it.1));
     found.map(|it| it.0).ok_or(UNKNOWN)
 }
 
 /// Reads the arguments after VECTOR.
-pub(super) fn parse(words: &mut Words<'_>, members: &Members) -> Result<FieldKind, String> {
-    let algorithm = words
+pub(super) fn parse(options: &mut ArgReader<'_>, members: &Members) -> Result<FieldKind, String> {
+    let algorithm = options
         .next()
         .ok_or(ABSENT)
         .and_then(|name| members.algorithm(name).ok_or(UNKNOWN))
         .map_err(|problem| bad("algorithm", problem))?;
-    let count = whole_number(words.next(), 0..=usize::MAX);
+    let count = whole_number(options.next(), 0..=usize::MAX);
     let count = count.map_err(|problem| bad("number of parameters", problem))?;
     if count % 2 == 1 {
         return Err(format!(
@@ -79,8 +79,8 @@ pub(super) fn parse(words: &mut Words<'_>, members: &Members) -> Result<FieldKin
     let mut absent = vec!["TYPE", "DIM", "DISTANCE_METRIC"];
     for got in (0..count).step_by(2) {
         let short = || format!("Expected {count} parameters but got {got}");
-        let attribute = words.next().ok_or_else(short)?;
-        read_attribute(&mut settings, algorithm, attribute, words.next())?;
+        let attribute = options.next().ok_or_else(short)?;
+        read_attribute(&mut settings, algorithm, attribute, options.next())?;
         absent.retain(|name| !is(attribute, name));
     }
     match absent.first() {
@@ -96,17 +96,17 @@ fn read_attribute(
     settings: &mut VectorSettings,
     algorithm: &str,
     attribute: &[u8],
-    word: Option<&[u8]>,
+    arg: Option<&[u8]>,
 ) -> Result<(), String> {
     let title = algorithm.to_ascii_uppercase();
     let has_graph = algorithm != FLAT;
     let at = |what: &str, problem| bad(&format!("{title} index {what}"), problem);
-    let number = |what, bounds| whole_number(word, bounds).map_err(|it| at(what, it));
+    let number = |what, bounds| whole_number(arg, bounds).map_err(|it| at(what, it));
     match attribute.to_ascii_uppercase().as_slice() {
-        b"TYPE" => settings.component = choice(word, COMPONENTS).map_err(|it| at("type", it))?,
+        b"TYPE" => settings.component = choice(arg, COMPONENTS).map_err(|it| at("type", it))?,
         b"DIM" => settings.dimension = number("dim", DIMENSIONS)?,
         b"DISTANCE_METRIC" => {
-            settings.metric = choice(word, METRICS).map_err(|it| at("metric", it))?
+            settings.metric = choice(arg, METRICS).map_err(|it| at("metric", it))?
         }
         // These two are hints for reserving memory, and are only checked: the indexes grow in small blocks.
         b"INITIAL_CAP" => _ = number("initial cap", 0..=usize::MAX)?,
@@ -117,11 +117,11 @@ fn read_attribute(
         }
         b"EF_RUNTIME" if has_graph => settings.ef_runtime = number("efRuntime", EFFORTS)?,
         b"EPSILON" if has_graph => {
-            settings.epsilon = epsilon(word).map_err(|it| at("epsilon", it))?
+            settings.epsilon = epsilon(arg).map_err(|it| at("epsilon", it))?
         }
         _ => {
-            let place = format!("algorithm {title}");
-            return Err(arguments::bad(&place, &shown(attribute)));
+            let context = format!("algorithm {title}");
+            return Err(arguments::bad(&context, &shown(attribute)));
         }
     }
     Ok(())
@@ -131,7 +131,7 @@ fn bad(what: &str, problem: &str) -> String {
     arguments::bad(&format!("vector similarity {what}"), problem)
 }
 
-fn epsilon(word: Option<&[u8]>) -> Result<f64, &'static str> {
-    let share = parse_double(word.ok_or(ABSENT)?).ok_or(MALFORMED)?;
+fn epsilon(arg: Option<&[u8]>) -> Result<f64, &'static str> {
+    let share = parse_double(arg.ok_or(ABSENT)?).ok_or(MALFORMED)?;
     (share >= 0.0).then_some(share).ok_or(OUT_OF_BOUNDS)
 }

@@ -4,15 +4,15 @@
 
 mod language;
 mod lists;
+mod terms;
 #[cfg(test)]
 mod tests;
 mod tokenizer;
-mod words;
 
 pub(crate) use language::Language;
 pub(crate) use lists::{StopWords, Synonyms};
+pub(crate) use terms::{Analysis, Terms, TextField};
 pub(crate) use tokenizer::{is_escapable, is_plain, lower, normalize, spans, tags, unescape};
-pub(crate) use words::{Analysis, TextField, Words};
 
 /// Stands before a stem.
 pub(crate) const STEM_MARK: u8 = b'+';

@@ -10,7 +10,7 @@ const FIELD: TextField = TextField {
     indexes_empty: false,
 };
 
-fn add(words: &mut Words, language: &str, field: TextField, text: &str) {
+fn add(terms: &mut Terms, language: &str, field: TextField, text: &str) {
     let mut synonyms = Synonyms::default();
     synonyms.add(b"young", b"Boy");
     synonyms.add(b"young", b"kid");
@@ -19,23 +19,23 @@ fn add(words: &mut Words, language: &str, field: TextField, text: &str) {
         stop_words: &StopWords::default(),
         synonyms: &synonyms,
     };
-    words.add(&analysis, field, text.as_bytes());
+    terms.add(&analysis, field, text.as_bytes());
 }
 
 /// The words with their positions.
-fn listed(words: &Words) -> String {
+fn listed(terms: &Terms) -> String {
     let show = |value| match value {
-        Value::Word { word, position, .. } => {
-            format!("{}:{position}", String::from_utf8_lossy(word))
+        Value::Term { term, position, .. } => {
+            format!("{}:{position}", String::from_utf8_lossy(term))
         }
         _ => unreachable!(),
     };
-    words.values().map(show).collect::<Vec<_>>().join(" ")
+    terms.values().map(show).collect::<Vec<_>>().join(" ")
 }
 
 #[test]
 fn a_text_becomes_words_in_lower_case_with_their_stems() {
-    let mut words = Words::default();
+    let mut terms = Terms::default();
     for (text, expected) in [
         ("Running the RACE", "running:1 +run:1 race:2"),
         ("don't 3.14 x_y", "don:1 t:2 3:3 14:4 x_y:5"),
@@ -48,20 +48,20 @@ fn a_text_becomes_words_in_lower_case_with_their_stems() {
         ("boy", "boy:1 ~young:1"),
         ("", ""),
     ] {
-        words.clear();
-        add(&mut words, "english", FIELD, text);
-        assert_eq!(listed(&words), expected);
+        terms.clear();
+        add(&mut terms, "english", FIELD, text);
+        assert_eq!(listed(&terms), expected);
     }
 }
 
 #[test]
 fn a_remembered_stem_is_not_used_for_another_language() {
-    let mut words = Words::default();
+    let mut terms = Terms::default();
     for language in ["english", "German", "hindi"] {
-        add(&mut words, language, FIELD, "kinder");
-        words.skip_positions(10);
+        add(&mut terms, language, FIELD, "kinder");
+        terms.skip_positions(10);
     }
-    assert_eq!(listed(&words), "kinder:1 kinder:12 +kind:12 kinder:23");
+    assert_eq!(listed(&terms), "kinder:1 kinder:12 +kind:12 kinder:23");
 }
 
 #[test]
@@ -74,9 +74,9 @@ fn the_length_counts_plain_words_and_the_highest_frequency_counts_all() {
         (1e30, "dog dog", (u32::MAX, u32::MAX)),
         (1.0, "the", (0, 0)),
     ] {
-        let mut words = Words::default();
-        add(&mut words, "english", TextField { weight, ..FIELD }, text);
-        assert_eq!((words.length(), words.max_frequency()), expected, "{text}");
+        let mut terms = Terms::default();
+        add(&mut terms, "english", TextField { weight, ..FIELD }, text);
+        assert_eq!((terms.length(), terms.max_frequency()), expected, "{text}");
     }
 }
 
@@ -86,11 +86,11 @@ fn only_a_text_without_any_byte_is_the_empty_word() {
         indexes_empty: true,
         ..FIELD
     };
-    let mut words = Words::default();
+    let mut terms = Terms::default();
     for text in [" ", "the", ""] {
-        add(&mut words, "english", field, text);
+        add(&mut terms, "english", field, text);
     }
-    assert_eq!(listed(&words), ":1");
+    assert_eq!(listed(&terms), ":1");
 }
 
 #[test]

@@ -69,7 +69,10 @@ impl<const CELL: usize> Grid<CELL> {
     }
 
     /// The indexes of the cells of `item`, one for each row.
-    pub(crate) fn places<'i>(&self, item: &'i [u8]) -> impl Iterator<Item = usize> + use<'i, CELL> {
+    pub(crate) fn indexes<'i>(
+        &self,
+        item: &'i [u8],
+    ) -> impl Iterator<Item = usize> + use<'i, CELL> {
         let width = self.width;
         (0..self.depth)
             .map(move |row| row as usize * width as usize + (murmur32(item, row) % width) as usize)

@@ -102,9 +102,9 @@ impl<'a> Items<'a> {
     pub(super) fn propagate(&self, ctx: &mut Ctx<'_>, head: &[&[u8]], added: Added, is_new: bool) {
         let is_plain = self.first == AFTER_KEY && self.first + added.count == self.args.len();
         if ctx.propagation.is_recording() && (is_new || !is_plain) {
-            let mut words = head.to_vec();
-            words.extend(self.args.iter_from(self.first).take(added.count));
-            ctx.propagate_as(&words);
+            let mut argv = head.to_vec();
+            argv.extend(self.args.iter_from(self.first).take(added.count));
+            ctx.propagate_as(&argv);
         }
     }
 }

@@ -93,11 +93,11 @@ pub(super) fn write(tables: &mut Tables, cursor: i64, chunk: &[u8]) -> Result<bo
     let offset = start.ok_or(Misplaced::LowCursor)?.checked_sub(1);
     let found = offset.and_then(|offset| locate(tables, offset));
     let (index, start) = found.ok_or(Misplaced::Outside)?;
-    let place = tables[index].get_mut(start..start + chunk.len());
-    let place = place.ok_or(Misplaced::TooLong)?;
-    let differs = place != chunk;
+    let slot = tables[index].get_mut(start..start + chunk.len());
+    let slot = slot.ok_or(Misplaced::TooLong)?;
+    let differs = slot != chunk;
     if differs {
-        place.copy_from_slice(chunk);
+        slot.copy_from_slice(chunk);
     }
     Ok(differs)
 }

@@ -72,7 +72,7 @@ fn add_sample(
     policy: Option<DuplicatePolicy>,
     limits: Limits,
 ) -> Result<Option<Added>, CmdError> {
-    let default = ctx.config.series.duplicate_policy;
+    let default = ctx.config.timeseries.duplicate_policy;
     let mut updates = Vec::new();
     // Also returns true if IGNORE has dropped the sample although the series may be the destination of a rule.
     let mut add = |series: &mut Series, may_ignore: bool| {
@@ -131,7 +131,7 @@ fn propagate_add(
     let key = args.get(at);
     let time = digits.as_bytes();
     let value = args.get(at + 2);
-    match policy.map(|policy| policy.word().as_bytes()) {
+    match policy.map(|policy| policy.keyword().as_bytes()) {
         Some(policy) => ctx.propagate_as(&[b"TS.ADD", key, time, value, b"ON_DUPLICATE", policy]),
         None => ctx.propagate_as(&[b"TS.ADD", key, time, value]),
     }

@@ -11,7 +11,7 @@ use dovetail_command::CmdError;
 use dovetail_command::options::is;
 
 /// Some consecutive arguments of a request.
-pub(super) type Words<'w> = &'w [&'w [u8]];
+pub(super) type Argv<'w> = &'w [&'w [u8]];
 
 /// An error with the prefix that the time series module of Redis uses.
 #[cold]
@@ -25,26 +25,26 @@ pub(super) fn unparsable(name: &str) -> CmdError {
     error(&format!("Couldn't parse {name}"))
 }
 
-pub(super) fn position(words: Words<'_>, keyword: &str) -> Option<usize> {
-    words.iter().position(|word| is(word, keyword))
+pub(super) fn position(argv: Argv<'_>, keyword: &str) -> Option<usize> {
+    argv.iter().position(|arg| is(arg, keyword))
 }
 
 /// The arguments after the first `keyword`; `None` if it is missing.
-pub(super) fn after<'w>(words: Words<'w>, keyword: &str) -> Option<Words<'w>> {
-    position(words, keyword).map(|at| &words[at + 1..])
+pub(super) fn after<'w>(argv: Argv<'w>, keyword: &str) -> Option<Argv<'w>> {
+    position(argv, keyword).map(|at| &argv[at + 1..])
 }
 
 /// Calls `parse` with the arguments after the first `keyword`; `None` if the keyword is missing.
 pub(super) fn option<'w, T>(
-    words: Words<'w>,
+    argv: Argv<'w>,
     keyword: &str,
-    parse: fn(Words<'w>) -> Result<T, CmdError>,
+    parse: fn(Argv<'w>) -> Result<T, CmdError>,
 ) -> Result<Option<T>, CmdError> {
-    after(words, keyword).map(parse).transpose()
+    after(argv, keyword).map(parse).transpose()
 }
 
-pub(super) fn integer_at(words: Words<'_>, index: usize) -> Option<i64> {
-    parse_i64(words.get(index)?)
+pub(super) fn integer_at(argv: Argv<'_>, index: usize) -> Option<i64> {
+    parse_i64(argv.get(index)?)
 }
 
 /// Parses a timestamp: an integer of at least 0.
@@ -61,10 +61,9 @@ pub(super) fn parse_span(from: &[u8], to: &[u8]) -> Result<(u64, u64), CmdError>
 }
 
 /// Parses the arguments after AGGREGATION: an aggregator and the duration of a bucket.
-pub(super) fn parse_aggregation(words: Words<'_>) -> Result<Aggregation, CmdError> {
-    let duration = integer_at(words, 1).ok_or_else(|| unparsable("AGGREGATION"))?;
-    let aggregator =
-        Aggregator::parse(words[0]).ok_or_else(|| error("Unknown aggregation type"))?;
+pub(super) fn parse_aggregation(argv: Argv<'_>) -> Result<Aggregation, CmdError> {
+    let duration = integer_at(argv, 1).ok_or_else(|| unparsable("AGGREGATION"))?;
+    let aggregator = Aggregator::parse(argv[0]).ok_or_else(|| error("Unknown aggregation type"))?;
     let duration = u64::try_from(duration).ok().filter(|it| *it > 0);
     Ok(Aggregation {
         aggregator,
@@ -74,25 +73,21 @@ pub(super) fn parse_aggregation(words: Words<'_>) -> Result<Aggregation, CmdErro
 }
 
 /// Parses the arguments of TS.RANGE after its key. There are at least two. `command` is the name of the command.
-pub(super) fn parse_query(
-    words: Words<'_>,
-    order: Order,
-    command: &str,
-) -> Result<Query, CmdError> {
-    let (from, to) = parse_span(words[0], words[1])?;
-    let count = parse_count(words)?;
-    let bucketing = after(words, "AGGREGATION").map(|rest| parse_bucketing(words, rest, command));
+pub(super) fn parse_query(argv: Argv<'_>, order: Order, command: &str) -> Result<Query, CmdError> {
+    let (from, to) = parse_span(argv[0], argv[1])?;
+    let count = parse_count(argv)?;
+    let bucketing = after(argv, "AGGREGATION").map(|rest| parse_bucketing(argv, rest, command));
     let mut bucketing = bucketing.transpose()?;
-    if let Some(rest) = after(words, "ALIGN") {
+    if let Some(rest) = after(argv, "ALIGN") {
         let (align, open_end) = match rest {
             [] => return Err(CmdError::Arity(command.into())),
-            [word, ..] if is(word, "-") || is(word, "start") => {
-                (Some(from), (words[0] == b"-").then_some("start"))
+            [arg, ..] if is(arg, "-") || is(arg, "start") => {
+                (Some(from), (argv[0] == b"-").then_some("start"))
             }
-            [word, ..] if is(word, "+") || is(word, "end") => {
-                (Some(to), (words[1] == b"+").then_some("end"))
+            [arg, ..] if is(arg, "+") || is(arg, "end") => {
+                (Some(to), (argv[1] == b"+").then_some("end"))
             }
-            [word, ..] => (parse_time(word), None),
+            [arg, ..] => (parse_time(arg), None),
         };
         let align = align.ok_or_else(|| error("unknown ALIGN parameter"))?;
         let Some(bucketing) = &mut bucketing else {
@@ -109,41 +104,37 @@ pub(super) fn parse_query(
         from,
         to,
         order,
-        filter: parse_filter(words)?,
+        filter: parse_filter(argv)?,
         count,
         bucketing,
     })
 }
 
-fn parse_count(words: Words<'_>) -> Result<usize, CmdError> {
+fn parse_count(argv: Argv<'_>) -> Result<usize, CmdError> {
     // The argument after AGGREGATION is the aggregator `count`, not the option.
-    let is_option = |pair: Words<'_>| is(pair[1], "COUNT") && !is(pair[0], "AGGREGATION");
-    let Some(at) = words.windows(2).position(is_option) else {
+    let is_option = |pair: Argv<'_>| is(pair[1], "COUNT") && !is(pair[0], "AGGREGATION");
+    let Some(at) = argv.windows(2).position(is_option) else {
         return Ok(usize::MAX);
     };
     let missing = || error("COUNT argument is missing");
-    let count = parse_i64(words.get(at + 2).ok_or_else(missing)?);
+    let count = parse_i64(argv.get(at + 2).ok_or_else(missing)?);
     match usize::try_from(count.ok_or_else(|| unparsable("COUNT"))?) {
         Ok(count @ 1..) => Ok(count),
         _ => Err(error("Invalid COUNT value")),
     }
 }
 
-/// Parses AGGREGATION, whose arguments begin `rest`, and the options EMPTY and BUCKETTIMESTAMP among all `words`.
-fn parse_bucketing(
-    words: Words<'_>,
-    rest: Words<'_>,
-    command: &str,
-) -> Result<Bucketing, CmdError> {
+/// Parses AGGREGATION, whose arguments begin `rest`, and the options EMPTY and BUCKETTIMESTAMP among all `argv`.
+fn parse_bucketing(argv: Argv<'_>, rest: Argv<'_>, command: &str) -> Result<Bucketing, CmdError> {
     let aggregation = parse_aggregation(rest)?;
-    let distance = |later: Words<'_>| rest.len().saturating_sub(later.len());
-    let empty = after(words, "EMPTY");
+    let distance = |later: Argv<'_>| rest.len().saturating_sub(later.len());
+    let empty = after(argv, "EMPTY");
     if empty.is_some_and(|later| ![3, 5].contains(&distance(later))) {
         return Err(error(
             "EMPTY flag should be the 3rd or 5th flag after AGGREGATION flag",
         ));
     }
-    let offset = match after(words, "BUCKETTIMESTAMP") {
+    let offset = match after(argv, "BUCKETTIMESTAMP") {
         None => 0,
         Some(later) if ![3, 4].contains(&distance(later)) => {
             return Err(error(
@@ -151,9 +142,9 @@ fn parse_bucketing(
             ));
         }
         Some([]) => return Err(CmdError::Arity(command.into())),
-        Some([word, ..]) if is(word, "-") || is(word, "start") => 0,
-        Some([word, ..]) if is(word, "~") || is(word, "mid") => aggregation.duration / 2,
-        Some([word, ..]) if is(word, "+") || is(word, "end") => aggregation.duration,
+        Some([arg, ..]) if is(arg, "-") || is(arg, "start") => 0,
+        Some([arg, ..]) if is(arg, "~") || is(arg, "mid") => aggregation.duration / 2,
+        Some([arg, ..]) if is(arg, "+") || is(arg, "end") => aggregation.duration,
         Some(_) => return Err(error("unknown BUCKETTIMESTAMP parameter")),
     };
     Ok(Bucketing {
@@ -163,17 +154,17 @@ fn parse_bucketing(
     })
 }
 
-fn parse_filter(words: Words<'_>) -> Result<SampleFilter, CmdError> {
+fn parse_filter(argv: Argv<'_>) -> Result<SampleFilter, CmdError> {
     let mut filter = SampleFilter::default();
-    if let Some(rest) = after(words, "FILTER_BY_VALUE") {
+    if let Some(rest) = after(argv, "FILTER_BY_VALUE") {
         let [min, max, ..] = rest else {
             return Err(error("FILTER_BY_VALUE one or more arguments are missing"));
         };
         let min = parse_double(min).ok_or_else(|| unparsable("MIN"))?;
         filter.values = Some((min, parse_double(max).ok_or_else(|| unparsable("MAX"))?));
     }
-    if let Some(rest) = after(words, "FILTER_BY_TS") {
-        filter.times = rest.iter().map_while(|word| parse_time(word)).collect();
+    if let Some(rest) = after(argv, "FILTER_BY_TS") {
+        filter.times = rest.iter().map_while(|arg| parse_time(arg)).collect();
         if filter.times.is_empty() {
             return Err(error("FILTER_BY_TS one or more arguments are missing"));
         }

@@ -1,6 +1,6 @@
 //! Queries for all series whose labels match a filter: TS.QUERYINDEX, TS.MGET, TS.MRANGE and TS.MREVRANGE.
 
-use super::arguments::{Words, after, error, parse_query, position};
+use super::arguments::{Argv, after, error, parse_query, position};
 use super::filter::{Filter, Match, retain_readable};
 use super::links::Links;
 use super::read::{reply_newest, reply_rows, reply_selected, room_for};
@@ -33,11 +33,11 @@ const SELECTED_LABELS_MAX: usize = 50;
 enum Shown<'w> {
     All,
     /// The labels with these names, whether the series has them or not.
-    Selected(Words<'w>),
+    Selected(Argv<'w>),
 }
 
 impl<'w> Shown<'w> {
-    fn parse(options: Words<'w>) -> Result<Self, CmdError> {
+    fn parse(options: Argv<'w>) -> Result<Self, CmdError> {
         let shows_all = position(options, "WITHLABELS").is_some();
         let rest = match after(options, "SELECTED_LABELS") {
             None if shows_all => return Ok(Self::All),
@@ -261,8 +261,8 @@ struct Group<'k> {
 
 impl<'w> Grouping<'w> {
     /// Parses the arguments from GROUPBY on; there are none without that option.
-    fn parse(ctx: &Ctx<'_>, words: Words<'w>, query: &Query) -> Result<Option<Self>, CmdError> {
-        let (label, reducer) = match words {
+    fn parse(ctx: &Ctx<'_>, argv: Argv<'w>, query: &Query) -> Result<Option<Self>, CmdError> {
+        let (label, reducer) = match argv {
             [] => return Ok(None),
             [_, label, keyword, reducer] if is(keyword, "REDUCE") => {
                 (*label, Aggregator::parse(reducer))

@@ -3,7 +3,7 @@
 //! The AOF and the replicas get each new series as a TS.CREATE that names all settings, because their own defaults
 //! may differ.
 
-use super::arguments::{Words, after, error, integer_at, option, unparsable};
+use super::arguments::{Argv, after, error, integer_at, option, unparsable};
 use super::{edit_series, links};
 use crate::aggregate::{Aggregation, Aggregator};
 use crate::labels::{Label, Labels};
@@ -32,20 +32,20 @@ struct Settings<'w> {
 impl<'w> Settings<'w> {
     /// All arguments after LABELS are labels. As in Redis, an option among them also counts as an option: some client
     /// libraries send IGNORE there.
-    fn parse(ctx: &Ctx<'_>, words: Words<'w>) -> Result<Self, CmdError> {
+    fn parse(ctx: &Ctx<'_>, argv: Argv<'w>) -> Result<Self, CmdError> {
         Ok(Self {
-            labels: option(words, "LABELS", parse_labels)?,
-            retention: option(words, "RETENTION", parse_retention)?,
-            chunk_size: option(words, "CHUNK_SIZE", parse_chunk_size)?,
-            encoding: match after(words, "ENCODING") {
+            labels: option(argv, "LABELS", parse_labels)?,
+            retention: option(argv, "RETENTION", parse_retention)?,
+            chunk_size: option(argv, "CHUNK_SIZE", parse_chunk_size)?,
+            encoding: match after(argv, "ENCODING") {
                 Some([]) => return Err(ctx.arity_error()),
-                Some([word, ..]) => {
-                    Some(choose(word).ok_or_else(|| error("unknown ENCODING parameter"))?)
+                Some([arg, ..]) => {
+                    Some(choose(arg).ok_or_else(|| error("unknown ENCODING parameter"))?)
                 }
-                None => after(words, "UNCOMPRESSED").map(|_| ChunkEncoding::Uncompressed),
+                None => after(argv, "UNCOMPRESSED").map(|_| ChunkEncoding::Uncompressed),
             },
-            policy: option(words, "DUPLICATE_POLICY", parse_policy)?,
-            ignore: option(words, "IGNORE", parse_ignore)?,
+            policy: option(argv, "DUPLICATE_POLICY", parse_policy)?,
+            ignore: option(argv, "IGNORE", parse_ignore)?,
         })
     }
 
@@ -62,7 +62,7 @@ impl<'w> Settings<'w> {
 
     /// Stores an empty series with these settings, and otherwise the defaults, at the free `key`.
     fn create(&self, ctx: &mut Ctx<'_>, key: &Key<'_>) {
-        let defaults = &ctx.config.series;
+        let defaults = &ctx.config.timeseries;
         let encoding = self.encoding.unwrap_or(ChunkEncoding::Compressed);
         let mut series = Series::new(Samples::new(defaults.chunk_size_bytes / 8 * 8, encoding));
         series.retention = defaults.retention_ms;
@@ -89,10 +89,10 @@ fn propagate_creation(ctx: &mut Ctx<'_>, key: &Key<'_>, series: &Series) {
     let mut argv: Vec<&[u8]> = vec![b"TS.CREATE", key.bytes];
     argv.extend([b"RETENTION", retention.as_bytes()]);
     argv.extend([b"CHUNK_SIZE", chunk_size.as_bytes()]);
-    argv.extend([b"ENCODING", series.samples.encoding().word().as_bytes()]);
+    argv.extend([b"ENCODING", series.samples.encoding().keyword().as_bytes()]);
     argv.extend([b"IGNORE", ignored_time.as_bytes(), ignored_value.as_bytes()]);
     if let Some(policy) = series.policy {
-        argv.extend([b"DUPLICATE_POLICY", policy.word().as_bytes()]);
+        argv.extend([b"DUPLICATE_POLICY", policy.keyword().as_bytes()]);
     }
     argv.push(b"LABELS");
     argv.extend(series.labels.iter().flat_map(<[_; 2]>::from));
@@ -101,19 +101,19 @@ fn propagate_creation(ctx: &mut Ctx<'_>, key: &Key<'_>, series: &Series) {
 
 /// The value of an enum of the configuration that `arg` names.
 fn choose<T: Choice>(arg: &[u8]) -> Option<T> {
-    let index = T::WORDS.iter().position(|known| is(arg, known))?;
+    let index = T::KEYWORDS.iter().position(|known| is(arg, known))?;
     Some(T::VALUES[index])
 }
 
 /// Parses the argument after DUPLICATE_POLICY or ON_DUPLICATE.
-pub(super) fn parse_policy(words: Words<'_>) -> Result<DuplicatePolicy, CmdError> {
+pub(super) fn parse_policy(argv: Argv<'_>) -> Result<DuplicatePolicy, CmdError> {
     let missing = || unparsable("DUPLICATE_POLICY");
-    let word = words.first().ok_or_else(missing)?;
-    choose(word).ok_or_else(|| error("Unknown DUPLICATE_POLICY"))
+    let arg = argv.first().ok_or_else(missing)?;
+    choose(arg).ok_or_else(|| error("Unknown DUPLICATE_POLICY"))
 }
 
 /// Parses pairs of a name and a value. An odd argument at the end is ignored.
-fn parse_labels(words: Words<'_>) -> Result<Vec<Label<'_>>, CmdError> {
+fn parse_labels(argv: Argv<'_>) -> Result<Vec<Label<'_>>, CmdError> {
     let label = |&[name, value]: &[_; 2]| {
         let (name, value): Label<'_> = (name, value);
         // A filter could not name a value with these characters.
@@ -121,17 +121,17 @@ fn parse_labels(words: Words<'_>) -> Result<Vec<Label<'_>>, CmdError> {
             !name.is_empty() && !value.is_empty() && !value.iter().any(|it| b"(),".contains(it));
         is_valid.then_some((name, value))
     };
-    let labels: Option<_> = words.as_chunks().0.iter().map(label).collect();
+    let labels: Option<_> = argv.as_chunks().0.iter().map(label).collect();
     labels.ok_or_else(|| unparsable("LABELS"))
 }
 
-fn parse_retention(words: Words<'_>) -> Result<u64, CmdError> {
-    let retention = integer_at(words, 0).ok_or_else(|| unparsable("RETENTION"))?;
+fn parse_retention(argv: Argv<'_>) -> Result<u64, CmdError> {
+    let retention = integer_at(argv, 0).ok_or_else(|| unparsable("RETENTION"))?;
     u64::try_from(retention).map_err(|_| CmdError::fixed("TSDB: Couldn't parse RETENTION"))
 }
 
-fn parse_chunk_size(words: Words<'_>) -> Result<u32, CmdError> {
-    match u32::try_from(integer_at(words, 0).ok_or_else(|| unparsable("CHUNK_SIZE"))?) {
+fn parse_chunk_size(argv: Argv<'_>) -> Result<u32, CmdError> {
+    match u32::try_from(integer_at(argv, 0).ok_or_else(|| unparsable("CHUNK_SIZE"))?) {
         Ok(size @ 48..=1_048_576) if size % 8 == 0 => Ok(size),
         _ => Err(error(
             "CHUNK_SIZE value must be a multiple of 8 in the range [48 .. 1048576]",
@@ -139,9 +139,9 @@ fn parse_chunk_size(words: Words<'_>) -> Result<u32, CmdError> {
     }
 }
 
-fn parse_ignore(words: Words<'_>) -> Result<Ignore, CmdError> {
-    let value = words.get(1).and_then(|word| parse_double(word));
-    let (time, value) = integer_at(words, 0)
+fn parse_ignore(argv: Argv<'_>) -> Result<Ignore, CmdError> {
+    let value = argv.get(1).and_then(|arg| parse_double(arg));
+    let (time, value) = integer_at(argv, 0)
         .zip(value)
         .ok_or_else(|| unparsable("IGNORE"))?;
     match u64::try_from(time) {
@@ -152,8 +152,8 @@ fn parse_ignore(words: Words<'_>) -> Result<Ignore, CmdError> {
 
 pub(super) fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
-    let words = args.iter_from(2).collect::<Vec<_>>();
-    let settings = Settings::parse(ctx, &words)?;
+    let argv = args.iter_from(2).collect::<Vec<_>>();
+    let settings = Settings::parse(ctx, &argv)?;
     if ctx.keyspace.peek_db(ctx.db).peek(&key).is_some() {
         return Err(error("key already exists"));
     }
@@ -165,8 +165,8 @@ pub(super) fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 pub(super) fn alter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
-    let words = args.iter_from(2).collect::<Vec<_>>();
-    let settings = Settings::parse(ctx, &words)?;
+    let argv = args.iter_from(2).collect::<Vec<_>>();
+    let settings = Settings::parse(ctx, &argv)?;
     let db = ctx.keyspace.db(ctx.db);
     edit_series(db, &key, |series| settings.apply(series))?;
     if settings.labels.is_some() {
@@ -177,12 +177,12 @@ pub(super) fn alter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Creates the series for a sample whose `key` does not exist, with the options among `words`. Also creates the
+/// Creates the series for a sample whose `key` does not exist, with the options among `argv`. Also creates the
 /// destinations and rules of `ts-compaction-policy`.
-pub(super) fn create_for_sample(ctx: &mut Ctx<'_>, key: &Key<'_>, words: Words<'_>) -> Outcome {
-    let settings = Settings::parse(ctx, words)?;
+pub(super) fn create_for_sample(ctx: &mut Ctx<'_>, key: &Key<'_>, argv: Argv<'_>) -> Outcome {
+    let settings = Settings::parse(ctx, argv)?;
     settings.create(ctx, key);
-    for compaction in ctx.config.series.compactions() {
+    for compaction in ctx.config.timeseries.compactions() {
         add_compaction(ctx, key, &settings, compaction);
     }
     Ok(())
@@ -222,7 +222,7 @@ fn add_compaction(
     let settings = Settings {
         labels: Some(labels),
         retention: Some(compaction.retention_ms),
-        encoding: Some(ctx.config.series.encoding),
+        encoding: Some(ctx.config.timeseries.encoding),
         policy: settings.policy,
         ..Settings::default()
     };

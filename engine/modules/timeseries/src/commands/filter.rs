@@ -1,6 +1,6 @@
 //! Filters on labels, such as `room=(hall,cellar)`, and the search for the series that match them.
 
-use super::arguments::{Words, error};
+use super::arguments::{Argv, error};
 use super::hot_series;
 use crate::series::Series;
 use dovetail_acl::KeyAccess;
@@ -74,8 +74,8 @@ pub(super) struct Filter<'w>(Vec<Condition<'w>>);
 pub(super) type Match<'k> = (&'k [u8], &'k Series);
 
 impl<'w> Filter<'w> {
-    pub(super) fn parse(words: Words<'w>) -> Result<Self, CmdError> {
-        let conditions: Option<Vec<_>> = words.iter().map(|word| Condition::parse(word)).collect();
+    pub(super) fn parse(argv: Argv<'w>) -> Result<Self, CmdError> {
+        let conditions: Option<Vec<_>> = argv.iter().map(|arg| Condition::parse(arg)).collect();
         let conditions = conditions.ok_or_else(|| error("failed parsing labels"))?;
         if conditions.iter().any(|it| it.required_values().is_some()) {
             Ok(Self(conditions))

@@ -24,7 +24,7 @@ pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Err(ctx.arity_error());
     }
     let name = args.get(1);
-    let is_debug = args.try_get(2).is_some_and(|word| is(word, "DEBUG"));
+    let is_debug = args.try_get(2).is_some_and(|arg| is(arg, "DEBUG"));
     read_series(ctx, name, &|series, links, reply| {
         let samples = &series.samples;
         let oldest = series.visible().oldest_time();
@@ -37,9 +37,9 @@ pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         field(reply, "retentionTime").unsigned(series.retention);
         field(reply, "chunkCount").count(samples.chunks().len().max(1));
         field(reply, "chunkSize").unsigned(samples.chunk_size.into());
-        field(reply, "chunkType").simple(samples.encoding().word());
+        field(reply, "chunkType").simple(samples.encoding().keyword());
         match series.policy {
-            Some(policy) => field(reply, "duplicatePolicy").simple(policy.word()),
+            Some(policy) => field(reply, "duplicatePolicy").simple(policy.keyword()),
             None => field(reply, "duplicatePolicy").null(),
         }
         reply_labels(field(reply, "labels"), &series.labels);

@@ -67,7 +67,7 @@ pub(super) fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Err(ctx.arity_error());
     }
     read_series(ctx, args.get(1), &|series, links, reply| {
-        if args.try_get(2).is_some_and(|word| !is(word, "LATEST")) {
+        if args.try_get(2).is_some_and(|arg| !is(arg, "LATEST")) {
             return Err(error("wrong 3rd argument"));
         }
         reply_newest(reply, links.visible(args.get(1), series, args.len() > 2));

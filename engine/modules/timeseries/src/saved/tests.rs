@@ -63,11 +63,11 @@ fn loaded(version: u16, items: Vec<ModuleItem>) -> Result<Box<Series>, Damaged> 
 
 /// Parses items: integers, doubles with a point, `zeros` for 48 zero bytes, and other words as strings.
 fn items(text: &str) -> Vec<ModuleItem> {
-    let item = |word: &str| match (word.parse(), word.parse()) {
+    let item = |arg: &str| match (arg.parse(), arg.parse()) {
         (Ok(number), _) => ModuleItem::Unsigned(number),
         (_, Ok(number)) => ModuleItem::Double(number),
-        _ if word == "zeros" => ModuleItem::Text(vec![0; 48]),
-        _ => ModuleItem::Text(word.into()),
+        _ if arg == "zeros" => ModuleItem::Text(vec![0; 48]),
+        _ => ModuleItem::Text(arg.into()),
     };
     text.split_whitespace().map(item).collect()
 }

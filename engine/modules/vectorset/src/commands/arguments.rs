@@ -13,15 +13,15 @@ pub(super) const INVALID_VECTOR: CmdError = CmdError::fixed("ERR invalid vector 
 /// Any number above 0.
 pub(super) const POSITIVE: RangeInclusive<usize> = 1..=usize::MAX;
 
-/// `word` as an integer within `range`; `None` if it is missing or anything else.
-pub(super) fn number(word: Option<&[u8]>, range: RangeInclusive<usize>) -> Option<usize> {
-    let number = usize::try_from(parse_i64(word?)?).ok();
+/// `arg` as an integer within `range`; `None` if it is missing or anything else.
+pub(super) fn number(arg: Option<&[u8]>, range: RangeInclusive<usize>) -> Option<usize> {
+    let number = usize::try_from(parse_i64(arg?)?).ok();
     number.filter(|it| range.contains(it))
 }
 
 /// The value of the option EF.
-pub(super) fn ef(word: Option<&[u8]>) -> Result<usize, CmdError> {
-    number(word, 1..=1_000_000).ok_or(CmdError::fixed("ERR invalid EF"))
+pub(super) fn ef(arg: Option<&[u8]>) -> Result<usize, CmdError> {
+    number(arg, 1..=1_000_000).ok_or(CmdError::fixed("ERR invalid EF"))
 }
 
 /// Reads the option `keyword`, if it comes next and an argument follows it. Returns whether it did.

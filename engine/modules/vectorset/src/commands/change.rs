@@ -165,8 +165,8 @@ pub(super) fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     if !wanted.cas_at.is_empty() {
         let is_kept = |at: &usize| wanted.cas_at.binary_search(at).is_err();
-        let words = (0..args.len()).filter(is_kept).map(|at| args.get(at));
-        ctx.propagate_as(&words.collect::<Vec<_>>());
+        let argv = (0..args.len()).filter(is_kept).map(|at| args.get(at));
+        ctx.propagate_as(&argv.collect::<Vec<_>>());
     }
     Ok(())
 }

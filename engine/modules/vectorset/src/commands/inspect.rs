@@ -10,7 +10,7 @@ use dovetail_command::collections::{notify_key_miss, read_number};
 use dovetail_command::options::is;
 use dovetail_command::sample::SampleRequest;
 use dovetail_command::{CmdError, Ctx, Outcome};
-use dovetail_indexes::vectors::graph::Node;
+use dovetail_indexes::vectors::hnsw::Node;
 use dovetail_resp::{Args, Reply};
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -144,7 +144,7 @@ pub(super) fn random_members(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             || set.len(),
             |reply, rng| reply.bulk(set.name(any_node_from(0, set, rng))),
             |count, reply, rng| {
-                // This shuffles the beginning of the list of all nodes, and stores only the places that have changed.
+                // This shuffles the beginning of the list of all nodes, and stores only the positions that have changed.
                 let mut moved = BTreeMap::new();
                 for next in (0..).take(count) {
                     let drawn = any_node_from(next, set, rng);

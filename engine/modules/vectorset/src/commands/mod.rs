@@ -17,7 +17,7 @@ use dovetail_command::rows::{DELETE, FAST_GROW, FAST_READ, GROW, READ, UPDATE, V
 use dovetail_command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec, collections};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::module::boxed;
-use dovetail_indexes::vectors::graph::Near;
+use dovetail_indexes::vectors::hnsw::Near;
 use dovetail_resp::{Args, Reply};
 
 const SINCE: &str = "8.0.0";

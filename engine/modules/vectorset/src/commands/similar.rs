@@ -11,7 +11,7 @@ use dovetail_base::double::parse_score;
 use dovetail_command::budget::{Budget, OverBudget};
 use dovetail_command::options::Options;
 use dovetail_command::{CmdError, Ctx, Outcome};
-use dovetail_indexes::vectors::graph::{Filter, Near};
+use dovetail_indexes::vectors::hnsw::{Filter, Near};
 use dovetail_resp::{Args, Reply};
 
 const COUNT_DEFAULT: usize = 10;
@@ -78,7 +78,7 @@ fn expression(text: &[u8]) -> Result<Expression<'_>, CmdError> {
 impl<'a> Query<'a> {
     fn parse(mut options: Options<'a>) -> Result<Self, CmdError> {
         let mut query = Self::default();
-        let positive = |word, error| number(word, POSITIVE).ok_or(CmdError::fixed(error));
+        let positive = |arg, error| number(arg, POSITIVE).ok_or(CmdError::fixed(error));
         while options.left() > 0 {
             if options.take("withscores") {
                 query.with_scores = true;

@@ -45,8 +45,8 @@ pub struct ListLoader(List);
 
 impl ListLoader {
     /// Appends an element.
-    pub fn add(&mut self, word: &[u8], limits: Limits) {
-        self.0.push(End::Tail, word, limits);
+    pub fn add(&mut self, element: &[u8], limits: Limits) {
+        self.0.push(End::Tail, element, limits);
     }
 
     /// Appends the elements of a listpack. An empty listpack adds nothing.
@@ -65,7 +65,7 @@ impl ListLoader {
         let count = canonical.count;
         if !limits.allows(pack.file_bytes(), count) {
             for item in pack.iter() {
-                with_text(item, |word| self.add(word, limits));
+                with_text(item, |element| self.add(element, limits));
             }
             return Ok(());
         }

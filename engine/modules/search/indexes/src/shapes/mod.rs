@@ -1,7 +1,7 @@
 //! The geoshape index, for points and polygons. A search compares the bounding box of each geometry, and then the few
 //! geometries that are left.
 
-mod figure;
+mod geometry;
 mod ring;
 #[cfg(test)]
 mod tests;
@@ -15,7 +15,7 @@ use dovetail_seam::index::{
     Condition, DocId, DocSet, FieldIndex, IndexType, Kind, Progress, Relation, Resume, Shape,
     Sizes, Steps, Value,
 };
-use figure::Figure;
+use geometry::Geometry;
 use ring::Surface;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -31,7 +31,7 @@ pub(crate) static SHAPES: IndexType = IndexType {
             } else {
                 Surface::Plane
             },
-            figures: Blocks::default(),
+            geometries: Blocks::default(),
             docs: DocSet::new(),
             records: 0,
             bytes: 0,
@@ -43,50 +43,50 @@ pub(crate) static SHAPES: IndexType = IndexType {
 #[derive(Debug)]
 struct Shapes {
     surface: Surface,
-    figures: Blocks<Box<[Figure]>>,
+    geometries: Blocks<Box<[Geometry]>>,
     /// The documents that have geometries.
     docs: DocSet,
     /// The number of geometries, and their memory.
     records: usize,
     bytes: usize,
     /// The shape of the last condition with its geometry: a query may test many documents one by one.
-    asked: RefCell<Option<(Shape, Rc<Figure>)>>,
+    asked: RefCell<Option<(Shape, Rc<Geometry>)>>,
 }
 
-fn bytes_of(figures: &[Figure]) -> usize {
-    figures.iter().map(Figure::bytes).sum()
+fn bytes_of(geometries: &[Geometry]) -> usize {
+    geometries.iter().map(Geometry::bytes).sum()
 }
 
 impl Shapes {
-    fn figures_of(&self, doc: DocId) -> impl Iterator<Item = &Figure> {
-        self.figures.get(doc).into_iter().flatten()
+    fn geometries_of(&self, doc: DocId) -> impl Iterator<Item = &Geometry> {
+        self.geometries.get(doc).into_iter().flatten()
     }
 
     /// The relation and the geometry of `condition`.
-    fn prepare(&self, condition: &Condition) -> Option<(Relation, Rc<Figure>)> {
+    fn prepare(&self, condition: &Condition) -> Option<(Relation, Rc<Geometry>)> {
         let Condition::Shape(relation, shape) = condition else {
             return None;
         };
         let mut asked = self.asked.borrow_mut();
         asked.take_if(|(known, _)| known != shape);
-        let prepare = || (shape.clone(), Rc::new(Figure::new(shape, self.surface)));
+        let prepare = || (shape.clone(), Rc::new(Geometry::new(shape, self.surface)));
         Some((*relation, Rc::clone(&asked.get_or_insert_with(prepare).1)))
     }
 }
 
 impl FieldIndex for Shapes {
     fn insert(&mut self, doc: DocId, values: &[Value<'_>]) {
-        let figures = values.iter().filter_map(|value| match value {
-            Value::Shape(shape) => Some(Figure::new(shape, self.surface)),
+        let geometries = values.iter().filter_map(|value| match value {
+            Value::Shape(shape) => Some(Geometry::new(shape, self.surface)),
             _ => None,
         });
-        let new: Box<[Figure]> = figures.collect();
+        let new: Box<[Geometry]> = geometries.collect();
         if new.is_empty() {
             self.docs.remove(doc);
         } else {
             self.docs.insert(doc);
         }
-        let old = self.figures.slot(doc);
+        let old = self.geometries.slot(doc);
         self.records = self.records + new.len() - old.len();
         self.bytes = self.bytes + bytes_of(&new) - bytes_of(old);
         *old = new;
@@ -121,8 +121,8 @@ impl FieldIndex for Shapes {
             if !may_go_on {
                 return pause(from, doc);
             }
-            let mut figures = self.figures_of(doc);
-            if figures.any(|figure| figure.lies(relation, &given, steps)) {
+            let mut geometries = self.geometries_of(doc);
+            if geometries.any(|geometry| geometry.lies(relation, &given, steps)) {
                 found.insert(doc);
             }
             may_go_on = steps.spend(2);
@@ -135,29 +135,29 @@ impl FieldIndex for Shapes {
             return false;
         };
         let mut steps = Steps::ALL;
-        self.figures_of(doc)
-            .any(|figure| figure.lies(relation, &given, &mut steps))
+        self.geometries_of(doc)
+            .any(|geometry| geometry.lies(relation, &given, &mut steps))
     }
 
     fn sizes(&self) -> Sizes {
         Sizes {
-            words: 0,
+            terms: 0,
             records: self.records as u64,
-            bytes: (self.figures.bytes() + self.bytes) as u64,
+            bytes: (self.geometries.bytes() + self.bytes) as u64,
         }
     }
 
     fn drain(&mut self, steps: &mut Steps) -> Progress {
-        self.figures
-            .drain(steps, |figures| 5 + bytes_of(figures) as u64 / 256)
+        self.geometries
+            .drain(steps, |geometries| 5 + bytes_of(geometries) as u64 / 256)
     }
 
     fn check(&self) {
         let mut records = 0;
         let mut bytes = 0;
-        for (_, figures) in self.figures.iter() {
-            records += figures.len();
-            bytes += bytes_of(figures);
+        for (_, geometries) in self.geometries.iter() {
+            records += geometries.len();
+            bytes += bytes_of(geometries);
         }
         assert_eq!((records, bytes), (self.records, self.bytes));
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-const FIGURES: [(&str, &str); 13] = [
+const GEOMETRIES: [(&str, &str); 13] = [
     ("in", "POINT(2 2)"),
     ("edge", "POINT(0 2)"),
     ("top", "POINT(2 4)"),
@@ -22,14 +22,14 @@ const FIGURES: [(&str, &str); 13] = [
 ];
 
 fn lies(stored: &str, relation: Relation, given: &str, surface: Surface) -> bool {
-    let figure = |wkt: &str| Figure::new(&parse(wkt.as_bytes()).unwrap(), surface);
-    figure(stored).lies(relation, &figure(given), &mut Steps(0))
+    let geometry = |wkt: &str| Geometry::new(&parse(wkt.as_bytes()).unwrap(), surface);
+    geometry(stored).lies(relation, &geometry(given), &mut Steps(0))
 }
 
 /// The names of the geometries that lie so to the one with the name `given`.
 fn found(relation: Relation, given: &str, surface: Surface) -> String {
-    let (_, given) = FIGURES.iter().find(|(name, _)| *name == given).unwrap();
-    let found = FIGURES
+    let (_, given) = GEOMETRIES.iter().find(|(name, _)| *name == given).unwrap();
+    let found = GEOMETRIES
         .iter()
         .filter(|(_, wkt)| lies(wkt, relation, given, surface));
     found.map(|(name, _)| *name).collect::<Vec<_>>().join(" ")

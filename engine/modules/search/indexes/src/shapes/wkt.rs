@@ -1,6 +1,6 @@
 //! Reads points and polygons in the Well-Known Text (WKT) format.
 
-use super::figure::{cross, parts};
+use super::geometry::{cross, parts};
 use super::ring::{Location, Ring, Surface};
 use dovetail_seam::index::{Point, Shape};
 

@@ -8,11 +8,11 @@
 //! | `search` | a search that can pause; it chooses between a walk and comparing all |
 //! | `saved` | the links of the graph in snapshots |
 //! | `store` | the vectors of each document, in the list or in the graph |
-//! | [`graph`] | the graph, which vector sets use too |
+//! | [`hnsw`] | the graph, which vector sets use too |
 //! | `space` | the types of components, and the distances |
 //! | `rows` | an array that grows without a pause |
 
-pub mod graph;
+pub mod hnsw;
 mod rows;
 mod saved;
 mod search;
@@ -29,7 +29,7 @@ use dovetail_seam::index::{
     Condition, DocId, DocSet, FieldIndex, IndexType, Kind, Nearest, Progress, Resume, Settings,
     Sizes, Steps, Value, VectorSettings,
 };
-use graph::Graph;
+use hnsw::Hnsw;
 use saved::Restore;
 use search::{Question, Ranking, Search, WALK_STEPS};
 use space::Space;
@@ -45,7 +45,7 @@ pub static FLAT: IndexType = IndexType {
     open: |settings| open(settings, false),
 };
 
-/// Compares the vector of a search with those that a walk along a [`graph`] meets.
+/// Compares the vector of a search with those that a walk along a [`hnsw`] meets.
 pub static HNSW: IndexType = IndexType {
     name: "hnsw",
     kind: Kind::Vector,
@@ -276,7 +276,7 @@ impl FieldIndex for VectorIndex {
     }
 
     fn load_cache(&mut self, part: Rc<[u8]>) {
-        if self.store.graph().is_some_and(Graph::is_empty) {
+        if self.store.graph().is_some_and(Hnsw::is_empty) {
             let restore = self.restore.get_or_insert_with(|| Box::new(Restore::new()));
             restore.add_part(part);
         }

@@ -6,7 +6,7 @@
 //! search walks along it before it is checked, and a node that fails the check is linked anew.
 
 use super::Rows;
-use super::graph::{Graph, LEVEL_MAX, Measure as _, Node};
+use super::hnsw::{Hnsw, LEVEL_MAX, Measure as _, Node};
 use super::search::WALK_STEPS;
 use super::space::Space;
 use super::store::{Owner, Store};
@@ -46,7 +46,7 @@ pub(super) fn save(store: &Store, from: DocId, out: &mut Vec<u8>) -> Option<DocI
 
 /// Returns the number of its links. A link is saved once, with the later one of its nodes. Nodes go by their owners,
 /// because a removal between two parts changes their numbers.
-fn save_node(store: &Store, graph: &Graph<Space>, node: Node, out: &mut Vec<u8>) -> u64 {
+fn save_node(store: &Store, graph: &Hnsw<Space>, node: Node, out: &mut Vec<u8>) -> u64 {
     let count = |number: usize| u16::try_from(number).unwrap_or(u16::MAX).to_le_bytes();
     let name = |(doc, at): Owner| (u64::from(at) << 32 | u64::from(doc)).to_le_bytes();
     let owner = store.owner_of(node);

@@ -4,7 +4,7 @@
 //! compared in the order of their numbers, which no change of the index moves. As the distances come from that second
 //! phase only, a walk during which the graph has changed can miss a document, but cannot give a wrong one.
 
-use super::graph::{Node, Trail};
+use super::hnsw::{Node, Trail};
 use super::store::Store;
 use dovetail_seam::index::{DocId, DocSet, Progress, Steps};
 use std::collections::BinaryHeap;

@@ -4,7 +4,7 @@
 //! length and rounded to its type again. Redis does that too, so the distances have the same rounding errors.
 //! Invariant: sums are taken in a fixed order, so every machine finds the same distances and builds the same graph.
 
-use super::graph::Measure;
+use super::hnsw::Measure;
 use dovetail_seam::index::{Component, Metric};
 use std::ops::{Add, Mul, Sub};
 

@@ -4,7 +4,7 @@
 //! each owner the slot of its vector.
 
 use super::Rows;
-use super::graph::{Graph, Measure, Node};
+use super::hnsw::{Hnsw, Measure, Node};
 use super::space::Space;
 use crate::Blocks;
 use dovetail_base::rng::Rng;
@@ -31,7 +31,7 @@ pub(super) type Owner = (DocId, u32);
 pub(super) struct Store {
     space: Space,
     /// Without a graph, all vectors stay in the list.
-    graph: Option<Graph<Space>>,
+    graph: Option<Hnsw<Space>>,
     linked_owners: Rows<Owner>,
     list: Rows<u8>,
     listed_owners: Rows<Owner>,
@@ -51,7 +51,7 @@ impl Store {
     pub(super) fn new(space: Space, links: Option<usize>) -> Self {
         Self {
             space,
-            graph: links.map(|m| Graph::new(space.for_links(), m)),
+            graph: links.map(|m| Hnsw::new(space.for_links(), m)),
             linked_owners: Rows::new(1),
             list: Rows::new(space.bytes()),
             listed_owners: Rows::new(1),
@@ -67,7 +67,7 @@ impl Store {
         self.space
     }
 
-    pub(super) fn graph(&self) -> Option<&Graph<Space>> {
+    pub(super) fn graph(&self) -> Option<&Hnsw<Space>> {
         self.graph.as_ref()
     }
 
@@ -276,11 +276,11 @@ impl Store {
     }
 
     pub(super) fn sizes(&self) -> Sizes {
-        let vectors = self.list.memory() + self.graph().map_or(0, Graph::memory);
+        let vectors = self.list.memory() + self.graph().map_or(0, Hnsw::memory);
         let owners = self.listed_owners.memory() + self.linked_owners.memory();
         let slots = self.first.bytes() + self.further.len() * ENTRY_BYTES;
         Sizes {
-            words: 0,
+            terms: 0,
             records: (self.listed_owners.len() + self.linked_owners.len()) as u64,
             bytes: (vectors + owners + slots) as u64,
         }
@@ -288,7 +288,7 @@ impl Store {
 
     /// Frees a part of the store, after which it can only be freed further.
     pub(super) fn drain(&mut self, steps: &mut Steps) -> Progress {
-        while self.graph.as_mut().is_some_and(Graph::free_one)
+        while self.graph.as_mut().is_some_and(Hnsw::free_one)
             || self.list.drop_block()
             || self.listed_owners.drop_block()
             || self.linked_owners.drop_block()
@@ -303,8 +303,8 @@ impl Store {
 
     /// Asserts that owners and slots refer to each other.
     pub(super) fn check(&self) {
-        self.graph.iter().for_each(Graph::check);
-        assert_eq!(self.graph().map_or(0, Graph::len), self.linked_owners.len());
+        self.graph.iter().for_each(Hnsw::check);
+        assert_eq!(self.graph().map_or(0, Hnsw::len), self.linked_owners.len());
         assert_eq!(self.list.len(), self.listed_owners.len());
         let mut records = 0;
         let mut waiting = DocSet::new();

@@ -10,14 +10,14 @@ use dovetail_resp::Args;
 
 /// The first arguments of the internal command `name`, which this node sends for its client.
 pub(super) fn on_behalf(ctx: &Ctx<'_>, name: &str) -> Vec<Vec<u8>> {
-    let mut words = vec![name.into()];
+    let mut argv = vec![name.into()];
     if let Some(rules) = ctx
         .user()
         .and_then(|it| it.delegated_rules(ctx.command, DbIndex(0)))
     {
-        words.extend([b"FOR".into(), rules]);
+        argv.extend([b"FOR".into(), rules]);
     }
-    words
+    argv
 }
 
 /// Runs `handler` for another node, with the rules of that node's client. The handler gets the position of the first

@@ -6,7 +6,7 @@
 
 use super::super::common::SINCE;
 use super::super::define;
-use super::super::turns::{Stop, Turn};
+use super::super::resumable::{SliceResult, Stop};
 use super::caller::{on_behalf, run_for_node};
 use super::exchange::{BAD_ANSWER, aside, is_error, reachable};
 use super::lookup::Lookup;
@@ -36,15 +36,15 @@ const fn row(name: &'static str, flags: Flags) -> Spec {
 
 /// Runs the command that the arguments from `first` on name, on this shard alone.
 fn change_here(ctx: &mut Ctx<'_>, args: &Args<'_>, first: usize) -> Outcome {
-    let words = OwnedArgs::from_argv(&args.iter_from(first).collect::<Vec<_>>());
+    let argv = OwnedArgs::from_argv(&args.iter_from(first).collect::<Vec<_>>());
     let commands = ctx.commands;
     let outer = ctx.command;
     let inner = commands.find_full(args.get(first)).filter(|&it| {
-        commands.row(it).spec.accepts(&words.args()) && carrier(ctx, it) == ctx.command_name()
+        commands.row(it).spec.accepts(&argv.args()) && carrier(ctx, it) == ctx.command_name()
     });
     ctx.command = inner.ok_or(CmdError::Syntax)?;
     let outcome = if ctx.user().is_none_or(|it| it.may_run(ctx.command)) {
-        refuse_rival(ctx, &words.args()).and_then(|()| define::apply(ctx, &words.args()))
+        refuse_rival(ctx, &argv.args()).and_then(|()| define::apply(ctx, &argv.args()))
     } else {
         Err(CmdError::fixed("NOPERM User may not run this command"))
     };
@@ -89,8 +89,8 @@ pub(in super::super) fn change(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         None if super::is_spread(ctx) => Change::begin(ctx, args)?,
         None => return define::apply(ctx, args),
     };
-    let turn = change.advance(ctx, args);
-    turn.or_else(|stop| stop.outcome(ctx, change))
+    let result = change.advance(ctx, args);
+    result.or_else(|stop| stop.outcome(ctx, change))
 }
 
 /// A change that has begun.
@@ -125,7 +125,7 @@ impl Change {
         })
     }
 
-    fn advance(&mut self, ctx: &mut Ctx<'_>, args: &Args<'_>) -> Turn {
+    fn advance(&mut self, ctx: &mut Ctx<'_>, args: &Args<'_>) -> SliceResult {
         if let Some(own) = self.own.take() {
             return Ok(conclude(ctx, own)?);
         }
@@ -152,10 +152,10 @@ impl Change {
             return Ok(write(ctx, own)?);
         }
         self.own = Some(own);
-        let mut words = on_behalf(ctx, carrier(ctx, ctx.command));
-        words.extend([ctx.command_name().into(), subject]);
-        words.extend(args.iter_from(2).map(Vec::from));
-        let requests = others.map(|it| (it.id, words.clone())).collect();
+        let mut argv = on_behalf(ctx, carrier(ctx, ctx.command));
+        argv.extend([ctx.command_name().into(), subject]);
+        argv.extend(args.iter_from(2).map(Vec::from));
+        let requests = others.map(|it| (it.id, argv.clone())).collect();
         shards::ask(ctx, requests, Micros(0));
         Err(Stop::Waits)
     }

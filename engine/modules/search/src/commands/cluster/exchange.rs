@@ -1,6 +1,6 @@
 //! Fan-out: gets one answer from each shard, so that the answers cover each slot once.
 
-use super::super::turns::{Kept, Stop, Turn};
+use super::super::resumable::{Continuation, SliceResult, Stop};
 use super::caller::on_behalf;
 use super::part::{self, Expected};
 use dovetail_base::Micros;
@@ -79,7 +79,7 @@ pub(super) fn aside<T>(
 
 /// One request to the shards, which is repeated while they answer TRYAGAIN.
 pub(super) struct Exchange {
-    words: Vec<Vec<u8>>,
+    argv: Vec<Vec<u8>>,
     /// The checksum of the definition that the shards must have, if the request needs an index.
     definition: u64,
     /// The shards to ask; `None` for all.
@@ -102,8 +102,8 @@ enum Stage {
 struct Own {
     id: NodeId,
     expected: Expected,
-    words: OwnedArgs,
-    kept: Kept,
+    argv: OwnedArgs,
+    continuation: Continuation,
     reply: ReplyBuf,
     /// The bytes of `reply` that `reader` has got.
     parsed: usize,
@@ -111,15 +111,15 @@ struct Own {
 }
 
 impl Own {
-    fn advance(&mut self, ctx: &mut Ctx<'_>) -> Turn<Value> {
+    fn advance(&mut self, ctx: &mut Ctx<'_>) -> SliceResult<Value> {
         if self.reply.is_empty() {
-            let args = self.words.args();
-            let kept = &mut self.kept;
-            let slice = |ctx: &mut Ctx<'_>| part::slice(ctx, self.expected, &args, kept);
+            let args = self.argv.args();
+            let continuation = &mut self.continuation;
+            let slice = |ctx: &mut Ctx<'_>| part::slice(ctx, self.expected, &args, continuation);
             match aside(ctx, &mut self.reply, slice) {
                 Ok(()) if self.reply.is_cut() => return Err(CmdError::RESULT_TOO_LARGE.into()),
                 Err(Stop::Failed(error)) => return Ok(Value::Error(error.line().into_owned())),
-                turn => turn?,
+                result => result?,
             }
         }
         let mut next = [IoSlice::new(&[])];
@@ -129,17 +129,17 @@ impl Own {
         self.reader.push(bytes);
         match self.reader.pull() {
             Ok(Some(answer)) => Ok(answer),
-            Ok(None) if !bytes.is_empty() => Err(Stop::UsedUp),
+            Ok(None) if !bytes.is_empty() => Err(Stop::Yield),
             _ => Err(BAD_ANSWER.into()),
         }
     }
 }
 
 impl Exchange {
-    /// An exchange with `only` these shards, or with all. The `words` are those of a [`part`].
-    pub(super) const fn new(words: Vec<Vec<u8>>, only: Option<Vec<NodeId>>) -> Self {
+    /// An exchange with `only` these shards, or with all. The `argv` are those of a [`part`].
+    pub(super) const fn new(argv: Vec<Vec<u8>>, only: Option<Vec<NodeId>>) -> Self {
         Self {
-            words,
+            argv,
             definition: 0,
             only,
             deadline: None,
@@ -151,17 +151,17 @@ impl Exchange {
 
     /// The name that the request is about.
     pub(super) fn subject(&self) -> &[u8] {
-        &self.words[1]
+        &self.argv[1]
     }
 
     /// Sets the index that the request is about: its name, and the checksum of its definition.
     pub(super) fn set_subject(&mut self, name: &[u8], definition: u64) {
         self.definition = definition;
-        self.words[1] = name.to_vec();
+        self.argv[1] = name.to_vec();
     }
 
     /// Continues until all shards have answered. An answer may be an error. A further call after that asks again.
-    pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>) -> Turn<Answers> {
+    pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>) -> SliceResult<Answers> {
         match self.stage {
             Stage::Ask => {
                 if self.send(ctx)? {
@@ -199,7 +199,7 @@ impl Exchange {
                 return Err(CmdError::fixed(part::OTHER_SLOTS));
             }
         }
-        let head = if self.words[0] == b"COPY" {
+        let head = if self.argv[0] == b"COPY" {
             // This node copies a definition in its own name. Its client needs only permission to query the index.
             vec![b"FT._SHARD".to_vec()]
         } else {
@@ -208,15 +208,15 @@ impl Exchange {
         let mut requests = Vec::new();
         for shard in asked {
             if shard.is_myself {
-                let words: Vec<_> = self.words.iter().map(Vec::as_slice).collect();
+                let argv: Vec<_> = self.argv.iter().map(Vec::as_slice).collect();
                 self.own = Some(Own {
                     id: shard.id,
                     expected: Expected {
                         slots: shard.slots,
                         definition: self.definition,
                     },
-                    words: OwnedArgs::from_argv(&words),
-                    kept: None,
+                    argv: OwnedArgs::from_argv(&argv),
+                    continuation: None,
                     reply: ReplyBuf::new(),
                     parsed: 0,
                     reader: ValueReader::new(usize::MAX),
@@ -224,7 +224,7 @@ impl Exchange {
             } else {
                 let checksums =
                     [shard.slots, self.definition].map(|it| it.to_string().into_bytes());
-                requests.push((shard.id, [&head[..], &checksums, &self.words].concat()));
+                requests.push((shard.id, [&head[..], &checksums, &self.argv].concat()));
             }
         }
         let asks = !requests.is_empty();

@@ -1,11 +1,11 @@
 //! Finds the definition of an index, and copies it to shards that lack it, such as a new node.
 
 use super::super::common;
-use super::super::turns::{Kept, Turn};
+use super::super::resumable::{Continuation, SliceResult};
 use super::caller::refuse_all_but_nodes;
 use super::exchange::{Answers, BAD_ANSWER, Exchange, reachable, without_errors};
 use super::part::INTERNAL;
-use crate::catalog::{Catalog, Definition, Handover, SharedIndex};
+use crate::catalog::{Catalog, CatalogCopy, Definition, SharedIndex};
 use dovetail_command::acl::KeyAccess;
 use dovetail_command::module::{shards, state};
 use dovetail_command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
@@ -41,7 +41,10 @@ impl Lookup {
 
     /// Continues. Returns the index if any shard has it, after a check of the client's ACL rules. Use only its schema:
     /// the index may be an empty one that is not in the catalog.
-    pub(in super::super) fn advance(&mut self, ctx: &mut Ctx<'_>) -> Turn<Option<SharedIndex>> {
+    pub(in super::super) fn advance(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+    ) -> SliceResult<Option<SharedIndex>> {
         // A primary without slots does not learn of changes, so its own definitions may be out of date.
         if std::mem::take(&mut self.trusts_own) && !shards::served_slots(ctx).is_empty() {
             reachable(ctx)?;
@@ -65,21 +68,21 @@ impl Lookup {
     fn take_definition(&mut self, ctx: &Ctx<'_>, answers: Answers) -> Result<bool, CmdError> {
         let (lacking, having): (Answers, Answers) =
             answers.into_iter().partition(|it| it.1 == Value::Null);
-        let words = match having.into_iter().next() {
-            Some((_, Value::Array(words))) => words,
+        let argv = match having.into_iter().next() {
+            Some((_, Value::Array(argv))) => argv,
             Some(_) => return Err(BAD_ANSWER),
             None => return Ok(false),
         };
         let mut request = vec![b"COPY".to_vec(), self.exchange.subject().to_vec()];
-        for word in words {
-            let Value::Bulk(word) = word else {
+        for arg in argv {
+            let Value::Bulk(arg) = arg else {
                 return Err(BAD_ANSWER);
             };
-            request.push(word);
+            request.push(arg);
         }
         let catalog = state::<Catalog>(ctx);
         let members = &catalog.borrow().members;
-        let definition = Definition::from_words(request[2..].iter().map(Vec::as_slice), members);
+        let definition = Definition::from_args(request[2..].iter().map(Vec::as_slice), members);
         let definition = definition.ok_or(BAD_ANSWER)?;
         common::check_use(ctx, &definition.schema)?;
         self.found = Some(definition.into_empty_index(members));
@@ -91,22 +94,26 @@ impl Lookup {
 }
 
 /// `DEFINITION name`: the arguments of a [`Definition`], or null.
-pub(super) fn definition_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Kept) -> Turn {
+pub(super) fn definition_part(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    _: &mut Continuation,
+) -> SliceResult {
     let catalog = state::<Catalog>(ctx);
     let catalog = catalog.borrow();
     match catalog.resolve(args.get(1)) {
         Some(index) => {
             let index = index.borrow();
             common::check_use(ctx, index.schema())?;
-            ctx.reply.bulks(catalog.definition_words(index.schema()));
+            ctx.reply.bulks(catalog.definition_args(index.schema()));
         }
         None => ctx.reply.null(),
     }
     Ok(())
 }
 
-/// The row of the command that [`ModuleState::handover`](dovetail_command::module::ModuleState::handover) sends.
-pub(in super::super) const SPECS: &[Spec] = &[Spec::new("ft._shardcopy", -3, take_handover)
+/// The row of the command that [`ModuleState::copy_request`](dovetail_command::module::ModuleState::copy_request) sends.
+pub(in super::super) const SPECS: &[Spec] = &[Spec::new("ft._shardcopy", -3, shard_copy)
     .of(Group::Search, common::SINCE, "O(N) for N indexes")
     .flags(Flags::WRITE)
     .categories(INTERNAL)
@@ -115,18 +122,18 @@ pub(in super::super) const SPECS: &[Spec] = &[Spec::new("ft._shardcopy", -3, tak
         "Internal: gives a node of a cluster the definitions of search that it lacks.",
     )];
 
-fn take_handover(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+fn shard_copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     refuse_all_but_nodes(ctx)?;
     let catalog = state::<Catalog>(ctx);
-    let handover = Handover::from_words(args.iter_from(1), &catalog.borrow().members);
-    let handover = handover.ok_or(CmdError::Syntax)?;
-    for definition in &handover.definitions {
+    let copy = CatalogCopy::from_args(args.iter_from(1), &catalog.borrow().members);
+    let copy = copy.ok_or(CmdError::Syntax)?;
+    for definition in &copy.definitions {
         check_creator(ctx, definition)?;
     }
-    for (name, _) in &handover.dictionaries {
+    for (name, _) in &copy.dictionaries {
         common::check_dictionary(ctx, name, KeyAccess::WRITE)?;
     }
-    let has_changed = catalog.borrow_mut().take_handover(ctx, handover);
+    let has_changed = catalog.borrow_mut().merge_copy(ctx, copy);
     if has_changed {
         common::definitions_changed(ctx);
     }
@@ -138,15 +145,15 @@ fn take_handover(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn check_creator(ctx: &mut Ctx<'_>, definition: &Definition) -> Outcome {
     let command = ctx.command;
     ctx.command = ctx.commands.find_full(b"ft.create").unwrap_or(command);
-    let rights = common::check_rights(ctx, &definition.schema, true);
+    let rights = common::check_acl(ctx, &definition.schema, true);
     ctx.command = command;
     rights
 }
 
-/// `COPY name word ...`: takes a [`Definition`] that has this name or alias.
-pub(super) fn copy_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Kept) -> Turn {
+/// `COPY name arg ...`: takes a [`Definition`] that has this name or alias.
+pub(super) fn copy_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Continuation) -> SliceResult {
     let catalog = state::<Catalog>(ctx);
-    let definition = Definition::from_words(args.iter_from(2), &catalog.borrow().members);
+    let definition = Definition::from_args(args.iter_from(2), &catalog.borrow().members);
     let definition = definition.ok_or(CmdError::Syntax)?;
     if ctx.command_name() == "ft._shard" {
         check_creator(ctx, &definition)?;

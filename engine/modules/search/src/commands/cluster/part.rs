@@ -1,7 +1,7 @@
 //! `FT._SHARD`, by which a shard does its part of a query.
 
 use super::super::common::{self, SINCE};
-use super::super::turns::{self, Kept, Part, Stop, Turn};
+use super::super::resumable::{self, Continuation, SliceFn, SliceResult, Stop};
 use super::super::{batches, building, inspect, search, spelling, tags};
 use super::caller::run_for_node;
 use super::lookup;
@@ -35,7 +35,7 @@ pub(in super::super) const SPECS: &[Spec] = &[Spec::new("ft._shard", -5, shard)
 
 /// The subcommands. Each has its least number of arguments, and whether argument 1 names an index that must exist on
 /// the shard.
-const PARTS: &[(&str, usize, bool, Part)] = &[
+const PARTS: &[(&str, usize, bool, SliceFn)] = &[
     ("SEARCH", 4, true, search::part),
     ("AGGREGATE", 5, true, batches::first_part),
     ("ROWS", 4, false, batches::next_part),
@@ -76,12 +76,13 @@ fn run_part(ctx: &mut Ctx<'_>, args: &Args<'_>, first: usize) -> Outcome {
         slots: checksum(first)?,
         definition: checksum(first + 1)?,
     };
-    let (words, mut kept) = module::resume::<(OwnedArgs, Kept)>(ctx).unwrap_or_else(|| {
-        let words: Vec<_> = args.iter_from(first + 2).collect();
-        (OwnedArgs::from_argv(&words), None)
-    });
-    let turn = slice(ctx, expected, &words.args(), &mut kept);
-    turn.or_else(|stop| stop.outcome(ctx, (words, kept)))
+    let (argv, mut continuation) =
+        module::resume::<(OwnedArgs, Continuation)>(ctx).unwrap_or_else(|| {
+            let argv: Vec<_> = args.iter_from(first + 2).collect();
+            (OwnedArgs::from_argv(&argv), None)
+        });
+    let result = slice(ctx, expected, &argv.args(), &mut continuation);
+    result.or_else(|stop| stop.outcome(ctx, (argv, continuation)))
 }
 
 /// Does one time slice of the subcommand in `args`. Fails with TRYAGAIN unless this node has the `expected` slots.
@@ -89,15 +90,15 @@ pub(super) fn slice(
     ctx: &mut Ctx<'_>,
     expected: Expected,
     args: &Args<'_>,
-    kept: &mut Kept,
-) -> Turn {
+    continuation: &mut Continuation,
+) -> SliceResult {
     let mut parts = PARTS.iter();
     let found = parts.find(|it| is(args.get(0), it.0) && args.len() >= it.1);
     let &(_, _, needs_index, part) = found.ok_or(CmdError::Syntax)?;
     if expected.slots != shards::own_slots(ctx) || ctx.server.is_replica() {
         return Err(CmdError::fixed(OTHER_SLOTS).into());
     }
-    if needs_index && !building::has_begun(kept) {
+    if needs_index && !building::has_begun(continuation) {
         let catalog = state::<Catalog>(ctx);
         let index = catalog.borrow().resolve(args.get(1));
         // The coordinator has resolved any alias.
@@ -109,8 +110,8 @@ pub(super) fn slice(
         }
     }
     match follow_slots(ctx) {
-        Progress::More => Err(Stop::UsedUp),
-        Progress::Done => part(ctx, args, kept),
+        Progress::More => Err(Stop::Yield),
+        Progress::Done => part(ctx, args, continuation),
     }
 }
 
@@ -134,10 +135,10 @@ pub(in super::super) fn is_behind(ctx: &mut Ctx<'_>) -> bool {
 }
 
 /// Runs or continues `part` for a client, on a node that needs no other shards for the query.
-pub(in super::super) fn run_alone(ctx: &mut Ctx<'_>, args: &Args<'_>, part: Part) -> Outcome {
+pub(in super::super) fn run_alone(ctx: &mut Ctx<'_>, args: &Args<'_>, part: SliceFn) -> Outcome {
     if is_behind(ctx) {
         Ok(())
     } else {
-        turns::run(ctx, args, part)
+        resumable::run(ctx, args, part)
     }
 }

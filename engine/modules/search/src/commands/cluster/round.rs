@@ -1,7 +1,7 @@
 //! An exchange about an index, for a client that may use it.
 
 use super::super::common::{check_use, no_such_index};
-use super::super::turns::{Stop, Turn};
+use super::super::resumable::{SliceResult, Stop};
 use super::exchange::{Answers, BAD_ANSWER, Exchange, RETRY, is_error, without_errors};
 use super::lookup::Lookup;
 use super::part::{NO_INDEX, OTHER_INDEX, needs_index};
@@ -31,22 +31,22 @@ pub(in super::super) struct Round {
 }
 
 impl Round {
-    /// A round with `only` these shards, or with all. The `words` are a subcommand of `FT._SHARD`, a name, and
+    /// A round with `only` these shards, or with all. The `argv` are a subcommand of `FT._SHARD`, a name, and
     /// arguments.
-    pub(in super::super) fn new(words: Vec<Vec<u8>>, only: Option<Vec<NodeId>>) -> Self {
+    pub(in super::super) fn new(argv: Vec<Vec<u8>>, only: Option<Vec<NodeId>>) -> Self {
         Self {
-            lookup: needs_index(&words[0]).then(|| Lookup::new(&words[1])),
-            name: words[1].clone(),
+            lookup: needs_index(&argv[0]).then(|| Lookup::new(&argv[1])),
+            name: argv[1].clone(),
             has_copied: false,
             deadline: None,
             index: None,
-            missing: no_such_index(&words[1]),
-            exchange: Exchange::new(words, only),
+            missing: no_such_index(&argv[1]),
+            exchange: Exchange::new(argv, only),
         }
     }
 
     /// Continues until all shards have answered. Fails if any shard answers with an error.
-    pub(in super::super) fn advance(&mut self, ctx: &mut Ctx<'_>) -> Turn<Answers> {
+    pub(in super::super) fn advance(&mut self, ctx: &mut Ctx<'_>) -> SliceResult<Answers> {
         loop {
             if let Some(lookup) = &mut self.lookup {
                 let index = lookup.advance(ctx)?.ok_or_else(|| self.missing.clone())?;
@@ -103,8 +103,8 @@ pub(in super::super) fn gather(
 ) -> Result<Option<Gathered>, CmdError> {
     let mut round = module::resume(ctx).unwrap_or_else(|| {
         let head = [subcommand.as_bytes(), args.try_get(1).unwrap_or_default()];
-        let words = head.into_iter().chain(args.iter_from(args.len().min(2)));
-        let round = Round::new(words.map(Vec::from).collect(), None);
+        let argv = head.into_iter().chain(args.iter_from(args.len().min(2)));
+        let round = Round::new(argv.map(Vec::from).collect(), None);
         Round {
             missing: missing.unwrap_or(round.missing),
             ..round

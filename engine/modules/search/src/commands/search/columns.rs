@@ -4,7 +4,7 @@ use super::options::Options;
 use crate::budget::RowBudget;
 use crate::catalog::{Index, Source, View};
 use crate::expression::Value;
-use crate::query::{Marking, Query};
+use crate::query::{Highlighter, Query};
 use crate::schema::{Field, FieldKind, KeyType, Schema};
 use crate::text::{Language, shown};
 use dovetail_command::CmdError;
@@ -40,7 +40,7 @@ pub(super) struct Columns {
     sort: Option<Origin>,
     /// Whether the index lacks the values by which hits are sorted.
     sorts_by_key: bool,
-    marking: Marking,
+    highlighter: Highlighter,
     language: Language,
     dialect: u8,
     /// The limits of each row.
@@ -65,7 +65,7 @@ impl Columns {
         dialect: u8,
         limits: Limits,
     ) -> Result<Self, String> {
-        options.marking.check(schema)?;
+        options.highlighter.check(schema)?;
         let positions: BTreeMap<&[u8], usize> =
             distances.iter().map(Vec::as_slice).zip(0..).collect();
         let distance = |name: &[u8]| positions.get(name).copied();
@@ -100,7 +100,7 @@ impl Columns {
             named: named.collect(),
             content,
             sort,
-            marking: options.marking,
+            highlighter: options.highlighter,
             language: options.request.language(schema),
             dialect,
             limits,
@@ -130,8 +130,8 @@ impl Columns {
 
     /// The budget of a row.
     pub(super) const fn budget(&self) -> RowBudget {
-        if self.marking.is_used() {
-            RowBudget::with_rate(self.limits, Marking::ALLOWANCE)
+        if self.highlighter.is_used() {
+            RowBudget::with_rate(self.limits, Highlighter::ALLOWANCE)
         } else {
             RowBudget::new(self.limits)
         }
@@ -179,10 +179,10 @@ impl Columns {
         let schema = index.schema();
         let text = |name: &[u8], text: &[u8], reply: &mut Reply<'_>| {
             let mut marked = None;
-            if self.marking.is_used() {
-                marked = self
-                    .marking
-                    .apply((query, schema), self.language, name, text, budget)?;
+            if self.highlighter.is_used() {
+                marked =
+                    self.highlighter
+                        .apply((query, schema), self.language, name, text, budget)?;
             }
             reply.bulk(marked.as_deref().unwrap_or(text));
             Ok::<(), String>(())

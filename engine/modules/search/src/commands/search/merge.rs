@@ -1,13 +1,13 @@
 //! FT.SEARCH in a cluster: merges the best rows of all shards.
 //!
 //! A shard answers with its total, the count of KNN or -1, the width of a row, and three strings for each row: its key,
-//! its [`Place`], and its bytes in the protocol of the client. With KNN it sends all its nearest documents, because any
-//! of them may be among the nearest of the cluster.
+//! its [`OrderKey`], and its bytes in the protocol of the client. With KNN it sends all its nearest documents, because
+//! any of them may be among the nearest of the cluster.
 
 use super::super::cluster::{Answers, BAD_ANSWER, Round};
-use super::super::turns::{Stop, Turn};
+use super::super::resumable::{SliceResult, Stop};
 use super::options::Options;
-use super::ranking::{Place, is_by_distance};
+use super::ranking::{OrderKey, is_by_distance};
 use crate::catalog::Claim;
 use crate::matching::{Rows, SLICE};
 use dovetail_command::{CmdError, Ctx, Outcome, module};
@@ -33,9 +33,9 @@ struct Merge {
     /// The keys so far, to drop duplicates: while MIGRATE moves a key, two shards have it.
     keys: BTreeSet<Vec<u8>>,
     /// With KNN: the nearest rows so far. Here and below, the position of the shard decides the last ties.
-    nearest: BTreeMap<(Place, usize), (Place, Vec<u8>)>,
+    nearest: BTreeMap<(OrderKey, usize), (OrderKey, Vec<u8>)>,
     /// The best `offset + count` rows so far.
-    best: BTreeMap<(Place, usize), Vec<u8>>,
+    best: BTreeMap<(OrderKey, usize), Vec<u8>>,
     /// The number of rows that were taken from `best`, including the first `offset` ones, which are dropped.
     passed: usize,
     rows: Rows,
@@ -65,10 +65,10 @@ impl Merge {
     fn begin(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<Self, CmdError> {
         let options = Options::read(args, 2, &ctx.config.search).map_err(CmdError::text)?;
         let protocol: &[u8] = if ctx.reply.is_resp3() { b"3" } else { b"2" };
-        let words = [b"SEARCH", args.get(1), protocol].into_iter();
-        let words = words.chain(args.iter_from(2)).map(Vec::from);
+        let argv = [b"SEARCH", args.get(1), protocol].into_iter();
+        let argv = argv.chain(args.iter_from(2)).map(Vec::from);
         Ok(Self {
-            round: Some(Round::new(words.collect(), None)),
+            round: Some(Round::new(argv.collect(), None)),
             offset: options.offset,
             count: options.count,
             is_sorted: options.sort.is_some(),
@@ -110,7 +110,7 @@ impl Merge {
     }
 
     /// Moves rows from the answers to `nearest`, from there to `best`, and from there to the reply.
-    fn advance(&mut self, ctx: &mut Ctx<'_>) -> Turn {
+    fn advance(&mut self, ctx: &mut Ctx<'_>) -> SliceResult {
         if let Some(round) = &mut self.round {
             let answers = round.advance(ctx)?;
             let bytes = answers.iter().map(|it| bytes_of(&it.1)).sum();
@@ -121,10 +121,10 @@ impl Merge {
         while steps.spend(ROW_STEPS) {
             if !self.unseen.is_empty() {
                 self.take_row().ok_or(BAD_ANSWER)?;
-            } else if let Some(((near, shard), (place, row))) = self.nearest.pop_first() {
+            } else if let Some(((near, shard), (order_key, row))) = self.nearest.pop_first() {
                 let hits = usize::try_from(self.hits()).unwrap_or(usize::MAX);
                 let is_near = !self.is_sorted && is_by_distance(hits, self.offset, self.count);
-                self.rank_row((if is_near { near } else { place }, shard), row);
+                self.rank_row((if is_near { near } else { order_key }, shard), row);
             } else if let Some((_, row)) = self.best.pop_first() {
                 self.passed += 1;
                 if self.passed > self.offset {
@@ -139,7 +139,7 @@ impl Merge {
                 return Ok(());
             }
         }
-        Err(Stop::UsedUp)
+        Err(Stop::Yield)
     }
 
     /// Takes the next row of the last shard that has any. `None` if it is no row.
@@ -150,25 +150,25 @@ impl Merge {
             return self.unseen.pop().map(drop);
         };
         let three = [key, values.next()?, values.next()?];
-        let [Value::Bulk(key), Value::Bulk(places), Value::Bulk(row)] = three else {
+        let [Value::Bulk(key), Value::Bulk(order_keys), Value::Bulk(row)] = three else {
             return None;
         };
-        let (place, near) = Place::from_bytes(&places)?;
+        let (order_key, near) = OrderKey::from_bytes(&order_keys)?;
         if !self.keys.insert(key) {
             self.total = self.total.saturating_sub(1);
         } else if let Some(most) = self.neighbours {
-            self.nearest.insert((near, shard), (place, row));
+            self.nearest.insert((near, shard), (order_key, row));
             if self.nearest.len() > most {
                 self.nearest.pop_last();
             }
         } else {
-            self.rank_row((place, shard), row);
+            self.rank_row((order_key, shard), row);
         }
         Some(())
     }
 
-    fn rank_row(&mut self, place: (Place, usize), row: Vec<u8>) {
-        self.best.insert(place, row);
+    fn rank_row(&mut self, order_key: (OrderKey, usize), row: Vec<u8>) {
+        self.best.insert(order_key, row);
         if self.best.len() > self.offset.saturating_add(self.count) {
             self.best.pop_last();
         }

@@ -17,7 +17,7 @@ mod ranking;
 use super::building::await_index;
 use super::cluster;
 use super::common::{self, SINCE};
-use super::turns::{self, Kept, Stop, Turn, resumed};
+use super::resumable::{self, Continuation, SliceResult, Stop, resumed};
 use crate::matching::Search;
 use crate::query;
 use columns::Columns;
@@ -62,20 +62,24 @@ fn search(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if cluster::is_spread(ctx) {
         return merge::search(ctx, args);
     }
-    cluster::run_alone(ctx, args, |ctx, args, kept| {
-        let mut job = Job::run(ctx, args, 2, None, kept)?;
+    cluster::run_alone(ctx, args, |ctx, args, continuation| {
+        let mut job = Job::run(ctx, args, 2, None, continuation)?;
         job.page.finish(job.search.hits(), false, &mut ctx.reply);
         Ok(())
     })
 }
 
 /// `SEARCH index protocol query ...`: the rows of this shard, as [`merge`] needs them.
-pub(super) fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn {
+pub(super) fn part(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    continuation: &mut Continuation,
+) -> SliceResult {
     let protocol = match args.get(2) {
         b"3" => Protocol::Resp3,
         _ => Protocol::Resp2,
     };
-    let mut job = Job::run(ctx, args, 3, Some(protocol), kept)?;
+    let mut job = Job::run(ctx, args, 3, Some(protocol), continuation)?;
     job.page.answer(&job.search, &mut ctx.reply);
     Ok(())
 }
@@ -95,13 +99,13 @@ impl Job {
         args: &Args<'_>,
         query_at: usize,
         of_client: Option<Protocol>,
-        kept: &mut Kept,
-    ) -> Turn<Self> {
-        await_index(ctx, args.get(1), kept, |ctx| {
+        continuation: &mut Continuation,
+    ) -> SliceResult<Self> {
+        await_index(ctx, args.get(1), continuation, |ctx| {
             let options = Options::read(args, query_at, &ctx.config.search).ok()?;
             options.request.timeout_ms
         })?;
-        let mut job = match resumed::<Self>(kept) {
+        let mut job = match resumed::<Self>(continuation) {
             Some(job) => {
                 // The rules of the user may have changed since the last slice.
                 common::check_use(ctx, job.search.shared_view().index.borrow().schema())?;
@@ -109,15 +113,15 @@ impl Job {
             }
             None => Self::begin(ctx, args, query_at, of_client)?,
         };
-        let turn = job.advance(ctx);
-        if let Err(pause @ (Stop::UsedUp | Stop::Waits)) = turn {
+        let result = job.advance(ctx);
+        if let Err(pause @ (Stop::Yield | Stop::Waits)) = result {
             job.search
                 .shared_view()
                 .pin(ctx, job.page.columns.needs_values());
-            *kept = Some(Box::new(job));
+            *continuation = Some(Box::new(job));
             return Err(pause);
         }
-        turn.map(|()| job)
+        result.map(|()| job)
     }
 
     fn begin(
@@ -125,7 +129,7 @@ impl Job {
         args: &Args<'_>,
         query_at: usize,
         of_client: Option<Protocol>,
-    ) -> Turn<Self> {
+    ) -> SliceResult<Self> {
         let config = &ctx.config.search;
         let mut options = Options::read(args, query_at, config)?;
         let index = common::open(ctx, args.get(1), common::no_such_index)?;
@@ -165,12 +169,12 @@ impl Job {
         })
     }
 
-    fn advance(&mut self, ctx: &mut Ctx<'_>) -> Turn {
+    fn advance(&mut self, ctx: &mut Ctx<'_>) -> SliceResult {
         let search = &mut self.search;
         let ranking = &mut self.ranking;
         let page = &mut self.page;
         let view = search.shared_view();
-        let steps = &mut turns::steps(ctx, &view.index);
+        let steps = &mut resumable::steps(ctx, &view.index);
         let mut failure = None;
         let progress = search.advance(ctx.keyspace, steps, &mut |index, hit| {
             let cost = ranking.offer(
@@ -189,7 +193,7 @@ impl Job {
             progress? == Progress::More || ranking.sort(steps, &mut page.claim)? == Progress::More;
         page.claim.resize(ranking.bytes())?;
         if has_more {
-            return Err(Stop::UsedUp);
+            return Err(Stop::Yield);
         }
         let index = view.index.borrow();
         loop {
@@ -203,7 +207,7 @@ impl Job {
                 return Ok(());
             };
             if !steps.spend(page.add(&row, &index, ctx.keyspace, search)?) && !ranking.is_empty() {
-                return Err(Stop::UsedUp);
+                return Err(Stop::Yield);
             }
         }
     }

@@ -2,9 +2,9 @@
 
 use crate::arguments::{Renamed, read_format, renamed, unknown};
 use crate::matching::{Request, read_list};
-use crate::query::Marking;
+use crate::query::Highlighter;
 use dovetail_base::number::parse_u64;
-use dovetail_command::Options as Words;
+use dovetail_command::Options as ArgReader;
 use dovetail_config::Search as Directives;
 use dovetail_resp::Args;
 
@@ -15,7 +15,7 @@ const COUNT_DEFAULT: usize = 10;
 pub(super) struct Options<'a> {
     pub(super) request: Request<'a>,
     pub(super) extras: Extras,
-    pub(super) marking: Marking,
+    pub(super) highlighter: Highlighter,
     /// NOCONTENT, or `RETURN 0`.
     pub(super) has_no_content: bool,
     /// RETURN: what is loaded, and its name in the reply.
@@ -48,14 +48,14 @@ impl<'a> Options<'a> {
             count: COUNT_DEFAULT.min(rows_max),
             ..Self::default()
         };
-        let words = &mut Words::from(args, query_at + 1);
-        while let Some(option) = words.peek() {
-            let is_known = options.request.read_option(words)?
-                || options.request.read_filter(words)?
-                || options.marking.read_option(words)?
-                || options.read_own(words, rows_max)?;
+        let parser = &mut ArgReader::from(args, query_at + 1);
+        while let Some(option) = parser.peek() {
+            let is_known = options.request.read_option(parser)?
+                || options.request.read_filter(parser)?
+                || options.highlighter.read_option(parser)?
+                || options.read_own(parser, rows_max)?;
             if !is_known {
-                return Err(unknown(option, words.position() - query_at, "<main>"));
+                return Err(unknown(option, parser.position() - query_at, "<main>"));
             }
         }
         if options.extras.explains_scores && !options.extras.has_scores {
@@ -65,42 +65,42 @@ impl<'a> Options<'a> {
     }
 
     /// Reads the next option with its values. Returns false if it is no option of FT.SEARCH alone.
-    fn read_own(&mut self, words: &mut Words<'a>, rows_max: usize) -> Result<bool, String> {
-        if words.take("limit") {
-            self.read_limit(words, rows_max)?;
-        } else if words.take("return") {
-            let list = read_list(words, "RETURN")?;
+    fn read_own(&mut self, options: &mut ArgReader<'a>, rows_max: usize) -> Result<bool, String> {
+        if options.take("limit") {
+            self.read_limit(options, rows_max)?;
+        } else if options.take("return") {
+            let list = read_list(options, "RETURN")?;
             self.has_no_content |= list.is_empty();
             self.returned = Some(renamed(list, "RETURN", |path| path)?);
-        } else if words.take("sortby") {
-            let name = words.next().ok_or("Bad SORTBY arguments")?;
+        } else if options.take("sortby") {
+            let name = options.next().ok_or("Bad SORTBY arguments")?;
             if self.sort.replace(name).is_some() {
                 return Err("Multiple SORTBY steps are not allowed".to_owned());
             }
-            self.is_descending = !words.take("asc") && words.take("desc");
-        } else if words.take("nocontent") {
+            self.is_descending = !options.take("asc") && options.take("desc");
+        } else if options.take("nocontent") {
             self.has_no_content = true;
-        } else if words.take("withscores") {
+        } else if options.take("withscores") {
             self.extras.has_scores = true;
-        } else if words.take("explainscore") {
+        } else if options.take("explainscore") {
             self.extras.explains_scores = true;
-        } else if words.take("withpayloads") {
+        } else if options.take("withpayloads") {
             self.extras.has_payloads = true;
-        } else if words.take("withsortkeys") {
+        } else if options.take("withsortkeys") {
             self.extras.has_sort_keys = true;
-        } else if words.take("format") {
-            read_format(words)?;
+        } else if options.take("format") {
+            read_format(options)?;
         } else {
             // These two options change nothing, because the total is always exact.
-            return Ok(words.take("withcount") || words.take("withoutcount"));
+            return Ok(options.take("withcount") || options.take("withoutcount"));
         }
         Ok(true)
     }
 
-    fn read_limit(&mut self, words: &mut Words<'_>, most: usize) -> Result<(), String> {
-        let pair = words.next().zip(words.next());
+    fn read_limit(&mut self, options: &mut ArgReader<'_>, most: usize) -> Result<(), String> {
+        let pair = options.next().zip(options.next());
         let (offset, count) = pair.ok_or("LIMIT requires two arguments")?;
-        let number = |word| usize::try_from(parse_u64(word)?).ok();
+        let number = |arg| usize::try_from(parse_u64(arg)?).ok();
         let numbers = number(offset).zip(number(count));
         (self.offset, self.count) = numbers.ok_or("LIMIT needs two numeric arguments")?;
         if self.count > most {

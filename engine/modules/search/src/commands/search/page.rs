@@ -144,7 +144,7 @@ impl Page {
                 buf: &mut self.rows.buf,
                 protocol: Protocol::Resp2,
             };
-            for string in [key, &row.places(), &wrapped.buf.to_vec()] {
+            for string in [key, &row.order_keys(), &wrapped.buf.to_vec()] {
                 reply.bulk(string);
             }
             wrapped.buf.clear(usize::MAX);

@@ -56,10 +56,10 @@ impl Rank {
 
 /// Where a row belongs among those of all shards. The number decides ties.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place(Rank, u64);
+pub(super) struct OrderKey(Rank, u64);
 
-impl Place {
-    /// Reads [`Row::places`]: the position in the asked order, and that in the order of the distances.
+impl OrderKey {
+    /// Reads [`Row::order_keys`]: the position in the asked order, and that in the order of the distances.
     pub(super) fn from_bytes(bytes: &[u8]) -> Option<(Self, Self)> {
         let (tie, bytes) = bytes.split_first_chunk()?;
         let (distance, bytes) = bytes.split_first_chunk()?;
@@ -91,8 +91,8 @@ pub(super) struct Row {
 }
 
 impl Row {
-    /// What a coordinator needs to know to find the [`Place`] of the row.
-    pub(super) fn places(&self) -> Vec<u8> {
+    /// What a coordinator needs to know to find the [`OrderKey`] of the row.
+    pub(super) fn order_keys(&self) -> Vec<u8> {
         let (kind, rank): (_, &[u8]) = match &self.order.0 {
             Rank::Number(bits) => (b"#", &bits.to_le_bytes()),
             Rank::Ascending(text) => (b"<", text),

@@ -75,8 +75,8 @@ fn init_by_dimensions(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 fn init_by_probability(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = free_key(ctx, args, EXISTS)?;
-    let fraction = |word, invalid| {
-        let number = parse_score(args.get(word)).filter(|it| *it > 0.0 && *it < 1.0);
+    let fraction = |index, invalid| {
+        let number = parse_score(args.get(index)).filter(|it| *it > 0.0 && *it < 1.0);
         number.ok_or(CmdError::fixed(invalid))
     };
     let error = fraction(2, "CMS: invalid overestimation value")?;
@@ -144,10 +144,10 @@ fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let cells = width * depth;
     ctx.afford(args, sources as u64 * cells / 4, 8 * cells)?;
     let mut sum = Sum::new(cells)?;
-    for word in 3..3 + sources {
-        let weight = args.try_get(word + sources + 1).map_or(Some(1), parse_i64);
+    for index in 3..3 + sources {
+        let weight = args.try_get(index + sources + 1).map_or(Some(1), parse_i64);
         let weight = weight.ok_or(CmdError::fixed("CMS: invalid weight value"))?;
-        let sketch: &CountMin = source(ctx, args.get(word))?;
+        let sketch: &CountMin = source(ctx, args.get(index))?;
         if sketch.shape() != (width, depth) {
             return Err(CmdError::fixed("CMS: width/depth is not equal"));
         }
@@ -166,11 +166,11 @@ fn source_count(args: &Args<'_>) -> Result<usize, CmdError> {
     let count = parse_i64(args.get(2)).ok_or(CmdError::fixed("CMS: invalid numkeys"))?;
     let count = usize::try_from(count).ok().filter(|count| *count > 0);
     let count = count.ok_or(CmdError::fixed("CMS: Number of keys must be positive"))?;
-    let words = args.len() - 3;
-    match args.iter_from(3).position(|word| is(word, "weights")) {
-        None if words == count => Ok(count),
+    let arg_count = args.len() - 3;
+    match args.iter_from(3).position(|arg| is(arg, "weights")) {
+        None if arg_count == count => Ok(count),
         None => Err(CmdError::fixed("CMS: wrong number of keys")),
-        Some(keys) if keys == count && words == 2 * count + 1 => Ok(count),
+        Some(keys) if keys == count && arg_count == 2 * count + 1 => Ok(count),
         Some(_) => Err(CmdError::fixed("CMS: wrong number of keys/weights")),
     }
 }

@@ -51,11 +51,11 @@ impl CountMin {
     fn add(&mut self, item: &[u8], increment: u64) -> u32 {
         self.total = self.total.wrapping_add(increment);
         let increment = u32::try_from(increment).unwrap_or(u32::MAX);
-        let places = self.counters.places(item);
+        let indexes = self.counters.indexes(item);
         let cells = self.counters.cells_mut();
-        places.fold(u32::MAX, |least, place| {
-            let count = u32::from_le_bytes(cells[place]).saturating_add(increment);
-            cells[place] = count.to_le_bytes();
+        indexes.fold(u32::MAX, |least, index| {
+            let count = u32::from_le_bytes(cells[index]).saturating_add(increment);
+            cells[index] = count.to_le_bytes();
             least.min(count)
         })
     }
@@ -63,9 +63,9 @@ impl CountMin {
     /// Estimates how often `item` was counted.
     fn estimate(&self, item: &[u8]) -> u32 {
         let cells = self.counters.cells();
-        let places = self.counters.places(item);
-        places.fold(u32::MAX, |least, place| {
-            least.min(u32::from_le_bytes(cells[place]))
+        let indexes = self.counters.indexes(item);
+        indexes.fold(u32::MAX, |least, index| {
+            least.min(u32::from_le_bytes(cells[index]))
         })
     }
 }

@@ -147,7 +147,7 @@ fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let compression = match args.try_get(2) {
         None => DEFAULT_COMPRESSION,
-        Some(word) if is(word, "compression") => compression(args.get(3), Limit::of(ctx))?,
+        Some(arg) if is(arg, "compression") => compression(args.get(3), Limit::of(ctx))?,
         Some(_) => return Err(error(WRONG_KEYWORD)),
     };
     let digest = Box::new(Digest::new(compression));
@@ -195,9 +195,9 @@ fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if count > args.len() - 3 {
         return Err(arity());
     }
-    let find = |option| (3 + count..args.len()).find(|word| is(args.get(*word), option));
+    let find = |option| (3 + count..args.len()).find(|index| is(args.get(*index), option));
     let compression = find("compression")
-        .map(|word| compression(args.try_get(word + 1).ok_or_else(arity)?, Limit::of(ctx)))
+        .map(|index| compression(args.try_get(index + 1).ok_or_else(arity)?, Limit::of(ctx)))
         .transpose()?;
     let overrides = find("override").is_some();
     if args.len() > 3 + count && compression.is_none() && !overrides {

@@ -167,7 +167,7 @@ fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 3 {
         return Err(ctx.arity_error());
     }
-    if args.try_get(2).is_some_and(|word| !is(word, "withcount")) {
+    if args.try_get(2).is_some_and(|arg| !is(arg, "withcount")) {
         return Err(CmdError::fixed("WITHCOUNT keyword expected"));
     }
     read(ctx, args, &|sketch: &TopK, reply| {

@@ -50,7 +50,7 @@ impl Tally {
     }
 }
 
-/// A place in the heap.
+/// A position in the heap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Slot {
     tally: Tally,
@@ -97,7 +97,7 @@ impl TopK {
         let (count, mut has_changed) = self.count_in_cells(item, fingerprint, increment);
         let mut expelled = None;
         if count >= self.heap[0].tally.count {
-            let place = self.place_of(item, fingerprint).unwrap_or_else(|| {
+            let index = self.index_of(item, fingerprint).unwrap_or_else(|| {
                 expelled = self.heap[0].item.replace(item.into());
                 self.item_bytes += heap_bytes(item.len());
                 self.item_bytes -= heap_bytes(expelled.as_deref().map_or(0, <[u8]>::len));
@@ -105,8 +105,8 @@ impl TopK {
                 0
             });
             let tally = Tally { fingerprint, count };
-            has_changed |= std::mem::replace(&mut self.heap[place].tally, tally) != tally;
-            has_changed |= self.sink(place) != place;
+            has_changed |= std::mem::replace(&mut self.heap[index].tally, tally) != tally;
+            has_changed |= self.sink(index) != index;
         }
         Added {
             has_changed,
@@ -119,10 +119,10 @@ impl TopK {
         let mut highest = 0;
         let mut has_changed = false;
         let draws = self.decay.draws;
-        let places = self.cells.places(item);
+        let indexes = self.cells.indexes(item);
         let cells = self.cells.cells_mut();
-        for place in places {
-            let old = Tally::from_bytes(cells[place]);
+        for index in indexes {
+            let old = Tally::from_bytes(cells[index]);
             let decayed = if old.count == 0 || old.fingerprint == fingerprint {
                 Decayed::Taken(old.count.saturating_add(increment))
             } else {
@@ -135,7 +135,7 @@ impl TopK {
                     Tally { fingerprint, count }
                 }
             };
-            cells[place] = new.to_bytes();
+            cells[index] = new.to_bytes();
             has_changed |= new != old;
         }
         (highest, has_changed || self.decay.draws != draws)
@@ -162,7 +162,7 @@ impl TopK {
     }
 
     /// The index of `item` in the heap. The search begins at the end, where the frequent items are.
-    fn place_of(&self, item: &[u8], fingerprint: u32) -> Option<usize> {
+    fn index_of(&self, item: &[u8], fingerprint: u32) -> Option<usize> {
         self.heap.iter().rposition(|slot| {
             slot.tally.fingerprint == fingerprint && slot.item.as_deref() == Some(item)
         })
@@ -181,7 +181,7 @@ impl TopK {
 
     /// Whether `item` is one of the top k.
     fn contains(&self, item: &[u8]) -> bool {
-        self.place_of(item, fingerprint_of(item)).is_some()
+        self.index_of(item, fingerprint_of(item)).is_some()
     }
 
     /// Estimates how often `item` was added. As in Redis, the estimate for an item in the heap is 0 if its cells have
@@ -189,12 +189,12 @@ impl TopK {
     fn estimate(&self, item: &[u8]) -> u32 {
         let fingerprint = fingerprint_of(item);
         let cells = self.cells.cells();
-        let places = self.cells.places(item);
-        let tallies = places.map(|place| Tally::from_bytes(cells[place]));
+        let indexes = self.cells.indexes(item);
+        let tallies = indexes.map(|index| Tally::from_bytes(cells[index]));
         let own = tallies.filter(|tally| tally.fingerprint == fingerprint);
         let count = own.map(|tally| tally.count).max().unwrap_or(0);
         let has_decayed = (1..self.heap[0].tally.count).contains(&count)
-            && self.place_of(item, fingerprint).is_some();
+            && self.index_of(item, fingerprint).is_some();
         if has_decayed { 0 } else { count }
     }
 

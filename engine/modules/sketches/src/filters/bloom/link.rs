@@ -88,7 +88,7 @@ impl Link {
 
     /// The index of the byte and the mask of the bit that `hash` selects.
     #[inline]
-    fn place(&self, hash: u64) -> (usize, u8) {
+    fn locate(&self, hash: u64) -> (usize, u8) {
         let bit = self.modulus.reduce(hash);
         ((bit / 8) as usize, 1 << (bit % 8))
     }
@@ -98,7 +98,7 @@ impl Link {
     pub(super) fn contains(&self, table: &[u8], hash: impl Fn(u32) -> u64) -> bool {
         let mut missing = 0;
         for number in 0..self.hashes {
-            let (byte, mask) = self.place(hash(number));
+            let (byte, mask) = self.locate(hash(number));
             missing |= !table[byte] & mask;
             if (number + 1).is_multiple_of(TESTED_TOGETHER) && missing != 0 {
                 break;
@@ -112,7 +112,7 @@ impl Link {
         if table.len() > CACHED_BYTES {
             let hash = hashes();
             for number in 0..self.hashes.min(PREFETCHED_MAX) {
-                prefetch(&table[self.place(hash(number)).0]);
+                prefetch(&table[self.locate(hash(number)).0]);
             }
         }
     }
@@ -123,7 +123,7 @@ impl Link {
     pub(super) fn insert(&mut self, table: &mut [u8], hash: impl Fn(u32) -> u64) -> bool {
         let mut missing = 0;
         for number in 0..self.hashes {
-            let (byte, mask) = self.place(hash(number));
+            let (byte, mask) = self.locate(hash(number));
             missing |= !table[byte] & mask;
             table[byte] |= mask;
         }

@@ -83,9 +83,9 @@ impl Request {
             is_fixed: args.iter_from(4).any(|arg| is(arg, "nonscaling")),
             ..Self::default()
         };
-        let mut words = args.iter_from(4);
-        if words.any(|arg| is(arg, "expansion")) {
-            let arg = words.next().ok_or(CmdError::fixed("ERR no expansion"))?;
+        let mut rest = args.iter_from(4);
+        if rest.any(|arg| is(arg, "expansion")) {
+            let arg = rest.next().ok_or(CmdError::fixed("ERR no expansion"))?;
             if request.is_fixed {
                 return Err(CmdError::fixed("Nonscaling filters cannot expand"));
             }
@@ -252,7 +252,7 @@ fn propagate_valkey(ctx: &mut Ctx<'_>, key: &Key<'_>, capacity: u64, growth: Gro
         expansion => format!("EXPANSION {expansion}"),
     };
     let options = format!("CAPACITY {capacity} ERROR {error} TIGHTENING {tightening} {scaling}");
-    let mut words = vec![&b"BF.INSERT"[..], key.bytes, b"SEED", seed];
-    words.extend(options.split(' ').map(str::as_bytes));
-    ctx.propagate_as(&words);
+    let mut argv = vec![&b"BF.INSERT"[..], key.bytes, b"SEED", seed];
+    argv.extend(options.split(' ').map(str::as_bytes));
+    ctx.propagate_as(&argv);
 }

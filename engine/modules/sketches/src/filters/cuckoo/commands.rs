@@ -199,11 +199,11 @@ fn reserve(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let capacity = parse_i64(args.get(2)).ok_or(BAD_CAPACITY)?;
     let shape = shape_of(ctx, capacity, &|name, range| {
-        let mut words = args.iter_from(3);
-        if !words.any(|word| is(word, name)) {
+        let mut rest = args.iter_from(3);
+        if !rest.any(|arg| is(arg, name)) {
             return Ok(None);
         }
-        let number = words.next().and_then(parse_i64);
+        let number = rest.next().and_then(parse_i64);
         let number = number.ok_or_else(|| CmdError::text(format!("Couldn't parse {name}")))?;
         let low = range.start();
         let high = range.end();

@@ -171,9 +171,9 @@ impl Cuckoo {
         let newest = self.tables.len() - 1;
         let mut tables = self.tables.iter_mut().enumerate().rev();
         let layout = shape.layout(newest);
-        let has_place = tables.any(|(index, table)| shape.layout(index).insert(table, item))
+        let has_room = tables.any(|(index, table)| shape.layout(index).insert(table, item))
             || layout.displace(&mut self.tables[newest], item, shape.moves_max);
-        if !has_place {
+        if !has_room {
             if shape.expansion == 0 {
                 return Err(Refused::Full);
             }

@@ -11,20 +11,20 @@ use std::any::Any;
 /// Why a request has no result at the end of this time slice.
 pub(super) enum Stop {
     /// The steps of this time slice are used up.
-    UsedUp,
+    Yield,
     /// The handler has already called `Ctx::wait`, for example for cold values or for other nodes.
     Waits,
     Failed(CmdError),
 }
 
 /// The result of one time slice of work. `?` passes a pause up to the handler, as it does an error.
-pub(super) type Turn<T = ()> = Result<T, Stop>;
+pub(super) type SliceResult<T = ()> = Result<T, Stop>;
 
-/// The progress that a [`Part`] keeps from one time slice to the next.
-pub(super) type Kept = Option<Box<dyn Any>>;
+/// The progress that a [`SliceFn`] keeps from one time slice to the next.
+pub(super) type Continuation = Option<Box<dyn Any>>;
 
 /// Does one time slice of a query on this node. It writes to the reply only when it returns `Ok`.
-pub(super) type Part = fn(&mut Ctx<'_>, &Args<'_>, &mut Kept) -> Turn;
+pub(super) type SliceFn = fn(&mut Ctx<'_>, &Args<'_>, &mut Continuation) -> SliceResult;
 
 impl From<CmdError> for Stop {
     fn from(error: CmdError) -> Self {
@@ -42,8 +42,8 @@ impl Stop {
     /// The outcome that the handler must return. After a pause, the request runs again and can resume `progress`.
     pub(super) fn outcome<T: Any>(self, ctx: &mut Ctx<'_>, progress: T) -> Outcome {
         match self {
-            Self::UsedUp if !module::may_suspend(ctx) => return Err(OverBudget::Steps.into()),
-            Self::UsedUp => module::suspend(ctx, progress),
+            Self::Yield if !module::may_suspend(ctx) => return Err(OverBudget::Steps.into()),
+            Self::Yield => module::suspend(ctx, progress),
             Self::Waits => module::keep(ctx, progress),
             Self::Failed(error) => return Err(error),
         }
@@ -52,20 +52,20 @@ impl Stop {
 }
 
 /// Runs or continues `part` as the handler of a request.
-pub(super) fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, part: Part) -> Outcome {
-    let mut kept: Kept = module::resume(ctx).flatten();
-    part(ctx, args, &mut kept).or_else(|stop| stop.outcome(ctx, kept))
+pub(super) fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, part: SliceFn) -> Outcome {
+    let mut continuation: Continuation = module::resume(ctx).flatten();
+    part(ctx, args, &mut continuation).or_else(|stop| stop.outcome(ctx, continuation))
 }
 
 /// Ends a time slice whose steps are used up. In the next time slice, [`resumed`] returns `progress`.
-pub(super) fn pause<T>(kept: &mut Kept, progress: impl Any) -> Turn<T> {
-    *kept = Some(Box::new(progress));
-    Err(Stop::UsedUp)
+pub(super) fn pause<T>(continuation: &mut Continuation, progress: impl Any) -> SliceResult<T> {
+    *continuation = Some(Box::new(progress));
+    Err(Stop::Yield)
 }
 
 /// Takes the progress of the previous time slice. `None` in the first time slice.
-pub(super) fn resumed<T: Any>(kept: &mut Kept) -> Option<T> {
-    kept.take()?.downcast().ok().map(|it| *it)
+pub(super) fn resumed<T: Any>(continuation: &mut Continuation) -> Option<T> {
+    continuation.take()?.downcast().ok().map(|it| *it)
 }
 
 /// The steps of this time slice for a query of `index`. A request that cannot be suspended, as in a script, fails when

@@ -33,7 +33,7 @@ const REFUSALS_MAX: usize = 16;
 
 /// Vectors of one form, with links between near ones.
 #[derive(Clone, Debug)]
-pub struct Graph<F> {
+pub struct Hnsw<F> {
     vectors: Vectors<F>,
     links: Links,
     /// The node at which all searches begin: the first of those on the highest level. So it need not be saved. `None`
@@ -43,7 +43,7 @@ pub struct Graph<F> {
     marks: RefCell<Vec<u64>>,
 }
 
-impl<F: Measure> Graph<F> {
+impl<F: Measure> Hnsw<F> {
     /// An empty graph. A new node gets up to `m` links on each of its levels.
     pub fn new(form: F, m: usize) -> Self {
         let rows = Rows::new(form.bytes());

@@ -25,7 +25,7 @@ pub(super) struct Matcher<'p> {
 /// A test of whether `pattern` selects a term, for terms that are in no index.
 pub fn selector(pattern: &Pattern) -> impl Fn(&[u8]) -> bool {
     let matcher = Matcher::new(pattern);
-    move |word| matches!(matcher.judge(word), Verdict::Yes)
+    move |term| matches!(matcher.classify(term), Verdict::Yes)
 }
 
 /// The first character. Its first byte decides its length, also in text that is not UTF-8.
@@ -65,25 +65,25 @@ impl<'p> Matcher<'p> {
     }
 
     /// About the steps for fetching a term and judging it.
-    pub(super) fn steps(&self, word: &[u8]) -> u64 {
+    pub(super) fn steps(&self, term: &[u8]) -> u64 {
         let work = match self.pattern {
-            Pattern::Wildcard(text) => word.len() * (2 + text.len().min(128) / 16),
-            Pattern::Fuzzy(_, distance) => 4 * usize::from(*distance) * word.len(),
-            _ => word.len(),
+            Pattern::Wildcard(text) => term.len() * (2 + text.len().min(128) / 16),
+            Pattern::Fuzzy(_, distance) => 4 * usize::from(*distance) * term.len(),
+            _ => term.len(),
         };
         4 + work as u64 / 4
     }
 
-    pub(super) fn judge<'w>(&self, word: &'w [u8]) -> Verdict<'w> {
+    pub(super) fn classify<'w>(&self, term: &'w [u8]) -> Verdict<'w> {
         let is_selected = match self.pattern {
-            Pattern::Exact(text) => word == text,
-            Pattern::Prefix(text) => word.starts_with(text),
-            Pattern::Suffix(text) => word.ends_with(text),
+            Pattern::Exact(text) => term == text,
+            Pattern::Prefix(text) => term.starts_with(text),
+            Pattern::Suffix(text) => term.ends_with(text),
             Pattern::Infix(text) => {
-                text.len() <= word.len() && memchr::memmem::find(word, text).is_some()
+                text.len() <= term.len() && memchr::memmem::find(term, text).is_some()
             }
-            Pattern::Wildcard(text) => fits_wildcard(text, word),
-            Pattern::Fuzzy(_, distance) => return judge_fuzzy(&self.letters, *distance, word),
+            Pattern::Wildcard(text) => fits_wildcard(text, term),
+            Pattern::Fuzzy(_, distance) => return classify_fuzzy(&self.letters, *distance, term),
         };
         if is_selected {
             Verdict::Yes
@@ -93,15 +93,15 @@ impl<'p> Matcher<'p> {
     }
 }
 
-fn fits_wildcard(mut pattern: &[u8], mut word: &[u8]) -> bool {
+fn fits_wildcard(mut pattern: &[u8], mut term: &[u8]) -> bool {
     // What follows the last star, and the rest of the term at which that was tried.
     let mut retry = None;
     loop {
-        (pattern, word) = match (pattern, word) {
+        (pattern, term) = match (pattern, term) {
             ([], []) | ([b'*'], _) => return true,
-            ([b'*', rest @ ..], _) => *retry.insert((rest, word)),
+            ([b'*', rest @ ..], _) => *retry.insert((rest, term)),
             (_, []) => return false,
-            ([b'?', rest @ ..], _) => (rest, &word[first_letter(word).len()..]),
+            ([b'?', rest @ ..], _) => (rest, &term[first_letter(term).len()..]),
             ([b'\\', plain, rest @ ..], [byte, tail @ ..]) if plain == byte => (rest, tail),
             ([plain, rest @ ..], [byte, tail @ ..])
                 if plain == byte && (*plain != b'\\' || rest.is_empty()) =>
@@ -117,7 +117,7 @@ fn fits_wildcard(mut pattern: &[u8], mut word: &[u8]) -> bool {
 }
 
 /// Computes the table of Levenshtein row by row, but only the cells within `distance` of its diagonal.
-fn judge_fuzzy<'w>(pattern: &[u32], distance: u8, word: &'w [u8]) -> Verdict<'w> {
+fn classify_fuzzy<'w>(pattern: &[u32], distance: u8, term: &'w [u8]) -> Verdict<'w> {
     const FAR: usize = usize::MAX / 2;
     let distance = usize::from(distance).min(MAX_DISTANCE);
     // After `read` characters of the term, cell `at` has their distance to the first `read + at - distance` of the
@@ -129,7 +129,7 @@ fn judge_fuzzy<'w>(pattern: &[u32], distance: u8, word: &'w [u8]) -> Verdict<'w>
     let mut row: [usize; 2 * MAX_DISTANCE + 2] =
         std::array::from_fn(|at| length(0, at).unwrap_or(FAR));
     let mut read = 0;
-    for (letter, left) in letters(word) {
+    for (letter, left) in letters(term) {
         read += 1;
         let mut before = FAR;
         let mut least = FAR;
@@ -147,7 +147,7 @@ fn judge_fuzzy<'w>(pattern: &[u32], distance: u8, word: &'w [u8]) -> Verdict<'w>
         }
         // The last character may be cut off, and is then the beginning of other characters.
         if least > distance && left > 0 {
-            return Verdict::NoneBeginsWith(&word[..word.len() - left]);
+            return Verdict::NoneBeginsWith(&term[..term.len() - left]);
         }
     }
     let whole = (pattern.len() + distance).checked_sub(read);

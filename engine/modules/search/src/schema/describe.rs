@@ -8,17 +8,17 @@ use super::{Field, FieldKind, Options, Schema};
 struct Command(Vec<Vec<u8>>);
 
 impl Command {
-    fn word(&mut self, word: impl AsRef<[u8]>) -> &mut Self {
-        self.0.push(word.as_ref().to_vec());
+    fn arg(&mut self, arg: impl AsRef<[u8]>) -> &mut Self {
+        self.0.push(arg.as_ref().to_vec());
         self
     }
 
     fn number(&mut self, number: impl ToString) -> &mut Self {
-        self.word(number.to_string())
+        self.arg(number.to_string())
     }
 
-    fn list(&mut self, words: &[Vec<u8>]) {
-        self.number(words.len()).0.extend_from_slice(words);
+    fn list(&mut self, argv: &[Vec<u8>]) {
+        self.number(argv.len()).0.extend_from_slice(argv);
     }
 
     /// Gives the arguments to `out`, and begins the next command.
@@ -82,43 +82,43 @@ impl Field {
 
     fn write(&self, command: &mut Command) {
         command
-            .word(&self.path)
-            .word("AS")
-            .word(&self.name)
-            .word(self.kind.name());
+            .arg(&self.path)
+            .arg("AS")
+            .arg(&self.name)
+            .arg(self.kind.name());
         match self.kind {
             FieldKind::Text(text) => {
-                command.word("WEIGHT").number(text.weight);
+                command.arg("WEIGHT").number(text.weight);
                 if text.is_phonetic {
-                    command.word("PHONETIC").word("dm:en");
+                    command.arg("PHONETIC").arg("dm:en");
                 }
             }
             FieldKind::Tag(tags) => {
                 let separator = [tags.separator.unwrap_or(0)];
-                command.word("SEPARATOR").word(separator);
+                command.arg("SEPARATOR").arg(separator);
             }
             FieldKind::Numeric | FieldKind::Geo => {}
             FieldKind::Shape { is_spherical } => {
-                command.word(surface_name(is_spherical));
+                command.arg(surface_name(is_spherical));
             }
             FieldKind::Vector(algorithm, settings) => {
                 command
-                    .word(algorithm)
+                    .arg(algorithm)
                     .number(if algorithm == FLAT { 6 } else { 14 });
                 command
-                    .word("TYPE")
-                    .word(name_of(COMPONENTS, &settings.component));
-                command.word("DIM").number(settings.dimension);
+                    .arg("TYPE")
+                    .arg(name_of(COMPONENTS, &settings.component));
+                command.arg("DIM").number(settings.dimension);
                 command
-                    .word("DISTANCE_METRIC")
-                    .word(name_of(METRICS, &settings.metric));
+                    .arg("DISTANCE_METRIC")
+                    .arg(name_of(METRICS, &settings.metric));
                 if algorithm != FLAT {
-                    command.word("M").number(settings.links);
+                    command.arg("M").number(settings.links);
                     command
-                        .word("EF_CONSTRUCTION")
+                        .arg("EF_CONSTRUCTION")
                         .number(settings.ef_construction);
-                    command.word("EF_RUNTIME").number(settings.ef_runtime);
-                    command.word("EPSILON").number(settings.epsilon);
+                    command.arg("EF_RUNTIME").number(settings.ef_runtime);
+                    command.arg("EPSILON").number(settings.epsilon);
                 }
             }
         }
@@ -136,41 +136,41 @@ impl Schema {
     /// otherwise one that is named like an option would be taken for an option of the field before it.
     pub(crate) fn commands(&self, out: &mut dyn FnMut(&[&[u8]])) {
         let mut command = Command::default();
-        command.word("FT._CREATEIFNX").word(&self.name);
-        command.word("ON").word(self.key_type.name());
-        command.word("PREFIX").list(&self.prefixes);
-        command.word("LANGUAGE").word(self.language.name());
-        command.word("SCORE").number(self.score);
+        command.arg("FT._CREATEIFNX").arg(&self.name);
+        command.arg("ON").arg(self.key_type.name());
+        command.arg("PREFIX").list(&self.prefixes);
+        command.arg("LANGUAGE").arg(self.language.name());
+        command.arg("SCORE").number(self.score);
         let options = ["FILTER", "LANGUAGE_FIELD", "SCORE_FIELD", "PAYLOAD_FIELD"];
         for (option, value) in options.into_iter().zip(self.optional_texts()) {
             if let Some(value) = value {
-                command.word(option).word(value);
+                command.arg(option).arg(value);
             }
         }
-        if let Some(words) = self.stop_words.own_words() {
-            command.word("STOPWORDS").list(words);
+        if let Some(argv) = self.stop_words.own_words() {
+            command.arg("STOPWORDS").list(argv);
         }
         if let Some(ms) = self.temporary_ms {
-            command.word("TEMPORARY").number(ms / 1000);
+            command.arg("TEMPORARY").number(ms / 1000);
         }
         command
             .0
             .extend(self.options.names().into_iter().map(Vec::from));
         if self.options.skip_initial_scan {
-            command.word("SKIPINITIALSCAN");
+            command.arg("SKIPINITIALSCAN");
         }
-        command.word("SCHEMA");
+        command.arg("SCHEMA");
         for (position, field) in self.fields.iter().enumerate() {
             if position > 0 {
-                command.word("FT._ALTERIFNX").word(&self.name);
-                command.word("SCHEMA").word("ADD");
+                command.arg("FT._ALTERIFNX").arg(&self.name);
+                command.arg("SCHEMA").arg("ADD");
             }
             field.write(&mut command);
             command.send(out);
         }
-        for (word, groups) in self.synonyms.iter() {
+        for (arg, groups) in self.synonyms.iter() {
             for group in groups {
-                out(&[b"FT.SYNUPDATE", &self.name, group, b"SKIPINITIALSCAN", word]);
+                out(&[b"FT.SYNUPDATE", &self.name, group, b"SKIPINITIALSCAN", arg]);
             }
         }
     }

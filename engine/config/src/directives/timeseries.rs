@@ -8,7 +8,7 @@ use crate::setting::{Kind, Text};
 
 group! {
     /// The defaults of time series.
-    Series at series {
+    TimeSeries at timeseries {
         /// A new time series keeps samples that are up to this many milliseconds older than its newest
         /// one; 0 keeps all. The option RETENTION overrides it.
         retention_ms: u64 = 0,
@@ -72,7 +72,7 @@ pub struct Compaction {
     pub align_ms: u64,
 }
 
-impl Series {
+impl TimeSeries {
     /// The rules of `ts-compaction-policy`.
     #[must_use]
     pub fn compactions(&self) -> Vec<Compaction> {

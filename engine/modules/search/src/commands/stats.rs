@@ -8,7 +8,7 @@ use dovetail_seam::index::Sizes;
 
 /// The counters of one index.
 #[derive(Default)]
-pub(super) struct Figures {
+pub(super) struct IndexStats {
     pub(super) documents: u64,
     pub(super) last_sequence: u64,
     /// The terms and bytes of all fields but vectors and shapes, and the records of all fields.
@@ -28,7 +28,7 @@ pub(super) struct Figures {
     pub(super) failures: Vec<Failures>,
 }
 
-impl Figures {
+impl IndexStats {
     /// The counters of this node.
     pub(super) fn of(ctx: &Ctx<'_>, index: &Index) -> Self {
         let mut inverted = index.text().sizes();
@@ -71,7 +71,7 @@ impl Figures {
         let single = [
             &mut self.documents,
             &mut self.last_sequence,
-            &mut self.inverted.words,
+            &mut self.inverted.terms,
             &mut self.inverted.records,
             &mut self.inverted.bytes,
             &mut self.keys,

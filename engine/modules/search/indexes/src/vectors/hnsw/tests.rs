@@ -5,7 +5,7 @@ use crate::vectors::{encode, space::Space};
 use dovetail_base::rng::Rng;
 use dovetail_seam::index::{Component, Metric};
 
-type Graph = super::Graph<Space>;
+type Hnsw = super::Hnsw<Space>;
 
 const FORM: Space = Space::new(Component::Float32, Metric::L2, 4 * 24);
 
@@ -19,20 +19,20 @@ fn clustered(rng: &mut Rng) -> Vec<u8> {
     vector
 }
 
-fn filled(rng: &mut Rng, m: usize, count: usize) -> Graph {
-    let mut graph = Graph::new(FORM, m);
+fn filled(rng: &mut Rng, m: usize, count: usize) -> Hnsw {
+    let mut graph = Hnsw::new(FORM, m);
     for _ in 0..count {
         graph.insert(&clustered(rng), rng.bits(), 60);
     }
     graph
 }
 
-fn any_node(rng: &mut Rng, graph: &Graph) -> Node {
+fn any_node(rng: &mut Rng, graph: &Hnsw) -> Node {
     Node::try_from(rng.below(graph.len() as u64)).unwrap()
 }
 
 /// How many of the ten nearest vectors 100 searches find together.
-fn found_of_1000(rng: &mut Rng, graph: &Graph) -> usize {
+fn found_of_1000(rng: &mut Rng, graph: &Hnsw) -> usize {
     graph.check();
     let found = (0..100).map(|_| {
         let query = clustered(rng);
@@ -62,7 +62,7 @@ fn nearest_vectors_are_found_after_additions_replacements_and_removals() {
 #[test]
 fn links_stay_mutual_while_a_narrow_graph_grows_and_shrinks_to_nothing() {
     let rng = &mut Rng::new(2);
-    let mut graph = Graph::new(FORM, 2);
+    let mut graph = Hnsw::new(FORM, 2);
     for step in 0..4000 {
         match rng.below(if step % 400 < 200 { 3 } else { 12 }) {
             _ if graph.is_empty() => drop(graph.insert(&clustered(rng), rng.bits(), 4)),
@@ -84,10 +84,10 @@ fn groups_of_equal_vectors_stay_linked_to_each_other() {
         (16, 40, 8, 40),
     ] {
         let rng = &mut Rng::new(3);
-        let mut graph = Graph::new(FORM, m);
+        let mut graph = Hnsw::new(FORM, m);
         let count = groups * copies;
         let vectors: Vec<_> = (0..groups).map(|_| clustered(rng)).collect();
-        let reached = |graph: &Graph| graph.search(&vectors[0], (count, count), None).len();
+        let reached = |graph: &Hnsw| graph.search(&vectors[0], (count, count), None).len();
         for index in 0..count {
             graph.insert(&vectors[index / copies], rng.bits(), ef);
         }
@@ -114,7 +114,7 @@ fn a_filter_finds_only_accepted_nodes_within_its_effort() {
 
 #[test]
 fn loading_keeps_the_valid_links_and_drops_the_others() {
-    let mut graph = Graph::new(FORM, 2);
+    let mut graph = Hnsw::new(FORM, 2);
     let vector = clustered(&mut Rng::new(5));
     graph.load(&vector, &[vec![1, 1, 0, 9], vec![1]]);
     graph.load(&vector, &[vec![2, 0]]);
@@ -135,7 +135,7 @@ fn loading_keeps_the_valid_links_and_drops_the_others() {
 
 #[test]
 fn loading_links_a_node_whose_only_neighbour_has_too_many_links() {
-    let mut graph = Graph::new(FORM, 2);
+    let mut graph = Hnsw::new(FORM, 2);
     let vector = clustered(&mut Rng::new(6));
     graph.load(&vector, &[(1..=6).collect()]);
     for _ in 1..=6 {

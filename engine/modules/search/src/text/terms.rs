@@ -35,7 +35,7 @@ pub(crate) struct TextField {
 
 /// The words of a document, with their stems and synonyms. One value serves all documents, one after the other.
 #[derive(Debug, Default)]
-pub(crate) struct Words {
+pub(crate) struct Terms {
     bytes: Vec<u8>,
     occurrences: Vec<Occurrence>,
     /// The position of the last word.
@@ -47,7 +47,7 @@ pub(crate) struct Words {
     batch: Batch,
 }
 
-/// Words in `Words::bytes` with their hashes.
+/// Words in `Terms::bytes` with their hashes.
 type Batch = Vec<(Range<usize>, u64)>;
 
 /// Words whose hashes have the same [`set_of`], the newest first.
@@ -55,11 +55,11 @@ type Batch = Vec<(Range<usize>, u64)>;
 #[repr(align(128))]
 struct StemSet([KnownStem; STEM_WAYS]);
 
-/// A [`Value::Word`].
+/// A [`Value::Term`].
 #[derive(Debug)]
 struct Occurrence {
-    /// In `Words::bytes`.
-    word: Range<usize>,
+    /// In `Terms::bytes`.
+    term: Range<usize>,
     hash: u64,
     field: u8,
     position: u32,
@@ -79,7 +79,7 @@ struct KnownStem {
     bytes: [u8; 27],
 }
 
-impl Words {
+impl Terms {
     /// Begins the next document.
     pub(crate) fn clear(&mut self) {
         self.bytes.clear();
@@ -99,7 +99,7 @@ impl Words {
         )]
         let weight = (field.weight as u32).max(1);
         if text.is_empty() && field.indexes_empty {
-            self.count_word(weight);
+            self.count_term(weight);
             self.push(self.bytes.len(), field.number, weight);
         }
         // Most words need only lower case, which is quicker for the whole text. They stay in this copy.
@@ -112,13 +112,13 @@ impl Words {
         }
         let mut batch = std::mem::take(&mut self.batch);
         for span in spans(text) {
-            let mut word = offset + span.start..offset + span.end;
+            let mut term = offset + span.start..offset + span.end;
             if !is_all_plain && !is_plain(&text[span.clone()]) {
-                word.start = self.bytes.len();
+                term.start = self.bytes.len();
                 normalize(&text[span], &mut self.bytes);
-                word.end = self.bytes.len();
+                term.end = self.bytes.len();
             }
-            let bytes = &self.bytes[word.clone()];
+            let bytes = &self.bytes[term.clone()];
             if bytes.is_empty() || analysis.stop_words.contains(bytes) {
                 continue;
             }
@@ -130,7 +130,7 @@ impl Words {
                     .step_by(2)
                     .for_each(prefetch);
             }
-            batch.push((word, hash));
+            batch.push((term, hash));
             if batch.len() == BATCH {
                 self.add_batch(analysis, field, weight, &mut batch);
             }
@@ -147,17 +147,17 @@ impl Words {
         weight: u32,
         batch: &mut Batch,
     ) {
-        for (word, hash) in batch.drain(..) {
-            self.count_word(weight);
-            self.push_word(word.clone(), hash, field.number, weight);
+        for (term, hash) in batch.drain(..) {
+            self.count_term(weight);
+            self.push_word(term.clone(), hash, field.number, weight);
             let start = self.bytes.len();
-            if field.has_stems && self.write_stem(analysis.language, word.clone(), hash) {
+            if field.has_stems && self.write_stem(analysis.language, term.clone(), hash) {
                 self.push(start, field.number, 1);
             }
             if analysis.synonyms.is_empty() {
                 continue;
             }
-            for group in analysis.synonyms.groups_of(&self.bytes[word]) {
+            for group in analysis.synonyms.groups_of(&self.bytes[term]) {
                 let start = self.bytes.len();
                 self.bytes.push(SYNONYM_MARK);
                 self.bytes.extend_from_slice(group);
@@ -173,8 +173,8 @@ impl Words {
 
     /// All occurrences, in the order of their positions.
     pub(crate) fn values(&self) -> impl ExactSizeIterator<Item = Value<'_>> {
-        self.occurrences.iter().map(|it| Value::Word {
-            word: &self.bytes[it.word.clone()],
+        self.occurrences.iter().map(|it| Value::Term {
+            term: &self.bytes[it.term.clone()],
             field: it.field,
             position: it.position,
             weight: it.weight,
@@ -205,13 +205,13 @@ impl Words {
         }
         let mut weights: Vec<_> = weights.collect();
         weights.sort_unstable_by_key(|it| it.0);
-        let words = weights.chunk_by(|a, b| a.0 == b.0);
-        let sums = words.map(|same| same.iter().fold(0, |sum, it| it.1.saturating_add(sum)));
+        let terms = weights.chunk_by(|a, b| a.0 == b.0);
+        let sums = terms.map(|same| same.iter().fold(0, |sum, it| it.1.saturating_add(sum)));
         sums.max().unwrap_or(0)
     }
 
     /// Gives the next plain word its position, and its share of the length.
-    const fn count_word(&mut self, weight: u32) {
+    const fn count_term(&mut self, weight: u32) {
         self.skip_positions(1);
         self.length = self.length.saturating_add(weight);
     }
@@ -223,9 +223,9 @@ impl Words {
     }
 
     #[inline]
-    fn push_word(&mut self, word: Range<usize>, hash: u64, field: u8, weight: u32) {
+    fn push_word(&mut self, term: Range<usize>, hash: u64, field: u8, weight: u32) {
         self.occurrences.push(Occurrence {
-            word,
+            term,
             hash,
             field,
             position: self.position,
@@ -233,20 +233,20 @@ impl Words {
         });
     }
 
-    /// Appends the marked stem of `word`. Returns whether it is indexed with one.
+    /// Appends the marked stem of `term`. Returns whether it is indexed with one.
     #[inline]
-    fn write_stem(&mut self, language: Language, word: Range<usize>, hash: u64) -> bool {
+    fn write_stem(&mut self, language: Language, term: Range<usize>, hash: u64) -> bool {
         let set = &mut self.stems[set_of(hash)].0;
-        let word = &self.bytes[word];
+        let term = &self.bytes[term];
         let tag = hash.to_le_bytes()[4];
         let is_known =
-            |it: &&KnownStem| it.tag == tag && it.language == language && it.word() == word;
+            |it: &&KnownStem| it.tag == tag && it.language == language && it.term() == term;
         let found;
         let stem = if let Some(known) = set.iter().find(is_known) {
             known.stem()
         } else {
-            found = language.indexed_stem(word).unwrap_or_default();
-            if let Some(known) = KnownStem::new(language, tag, word, found.as_bytes()) {
+            found = language.indexed_stem(term).unwrap_or_default();
+            if let Some(known) = KnownStem::new(language, tag, term, found.as_bytes()) {
                 set.copy_within(..STEM_WAYS - 1, 1);
                 set[0] = known;
             }
@@ -262,7 +262,7 @@ impl Words {
 }
 
 impl KnownStem {
-    fn word(&self) -> &[u8] {
+    fn term(&self) -> &[u8] {
         &self.bytes[..self.word_end.into()]
     }
 
@@ -273,18 +273,18 @@ impl KnownStem {
     }
 
     /// `None` if they do not fit.
-    fn new(language: Language, tag: u8, word: &[u8], stem: &[u8]) -> Option<Self> {
-        let shared = word.iter().zip(stem).take_while(|(a, b)| a == b).count();
+    fn new(language: Language, tag: u8, term: &[u8], stem: &[u8]) -> Option<Self> {
+        let shared = term.iter().zip(stem).take_while(|(a, b)| a == b).count();
         let mut bytes = Self::default().bytes;
-        let end = word.len() + stem.len() - shared;
+        let end = term.len() + stem.len() - shared;
         bytes
-            .get_mut(word.len()..end)?
+            .get_mut(term.len()..end)?
             .copy_from_slice(&stem[shared..]);
-        bytes[..word.len()].copy_from_slice(word);
+        bytes[..term.len()].copy_from_slice(term);
         Some(Self {
             language,
             tag,
-            word_end: word.len().try_into().ok()?,
+            word_end: term.len().try_into().ok()?,
             shared: shared.try_into().ok()?,
             stem_end: end.try_into().ok()?,
             bytes,
@@ -294,9 +294,9 @@ impl KnownStem {
 
 /// FNV-1a, and a product that lets the last byte change the high bits too.
 #[inline]
-fn hash_of(word: &[u8]) -> u64 {
+fn hash_of(term: &[u8]) -> u64 {
     let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
-    word.iter()
+    term.iter()
         .fold(0xcbf2_9ce4_8422_2325, mix)
         .wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }

@@ -5,7 +5,7 @@ use dovetail_seam::index::{Point, Relation, Shape, Steps};
 
 /// A shape that is prepared for comparisons.
 #[derive(Debug)]
-pub(super) struct Figure {
+pub(super) struct Geometry {
     bounds: Bounds,
     form: Form,
 }
@@ -17,7 +17,7 @@ enum Form {
     Polygon(Box<[Ring]>),
 }
 
-impl Figure {
+impl Geometry {
     pub(super) fn new(shape: &Shape, surface: Surface) -> Self {
         match shape {
             Shape::Point(point) => {

@@ -11,29 +11,30 @@ use crc64fast::Digest;
 use std::fmt;
 
 /// The prefix of checksum lines. Other servers ignore them, because every line that begins with `#` is an annotation.
-pub(super) const SEAL_PREFIX: &[u8] = b"#DT:";
+pub(super) const CHECKSUM_PREFIX: &[u8] = b"#DT:";
 const CRC: &[u8] = b"crc=";
 const OPEN: &[u8] = b"open crc=";
 const LEN: &[u8] = b" len=";
 const CRC_DIGITS: usize = 16;
 /// The length of the shortest checksum line, including its line end.
-pub(super) const SEAL_BYTES_MIN: usize = 4 + 4 + CRC_DIGITS + 5 + 1 + 2;
+pub(super) const CHECKSUM_BYTES_MIN: usize = 4 + 4 + CRC_DIGITS + 5 + 1 + 2;
 
 const _: () = assert!(
-    SEAL_BYTES_MIN == SEAL_PREFIX.len() + CRC.len() + CRC_DIGITS + LEN.len() + "0\r\n".len(),
-    "a reader would not find the shortest seal inside a damaged record"
+    CHECKSUM_BYTES_MIN
+        == CHECKSUM_PREFIX.len() + CRC.len() + CRC_DIGITS + LEN.len() + "0\r\n".len(),
+    "a reader would not find the shortest checksum line inside a damaged record"
 );
 
 /// Writes the checksum lines of one file of the AOF.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Sealer {
+pub struct ChecksumWriter {
     /// The checksum in the last checksum line.
     previous: u64,
     /// Set if the file ends with bytes that no checksum covers. A `#DT:open` line must then precede the next batch.
     must_open: bool,
 }
 
-impl Sealer {
+impl ChecksumWriter {
     /// A checksum writer for an empty file.
     #[must_use]
     pub fn new() -> Self {
@@ -73,7 +74,7 @@ impl Sealer {
     }
 
     /// Appends a checksum line that covers `out[from..]`. That range must hold all bytes since the last checksum line.
-    pub fn seal(&mut self, out: &mut Vec<u8>, mut from: usize) {
+    pub fn append_line(&mut self, out: &mut Vec<u8>, mut from: usize) {
         if self.must_open {
             let line = format!("#DT:open crc={:016x}\r\n", self.previous);
             out.splice(from..from, line.bytes());
@@ -81,12 +82,12 @@ impl Sealer {
             self.must_open = false;
         }
         let batch = &out[from..];
-        debug_assert!(!batch.is_empty(), "the seal would cover nothing");
+        debug_assert!(!batch.is_empty(), "the checksum line would cover nothing");
         self.previous = crc(self.previous, batch);
         let line = format!("#DT:crc={:016x} len={}\r\n", self.previous, batch.len());
         debug_assert!(
-            line.len() >= SEAL_BYTES_MIN,
-            "a reader would not find this seal inside a damaged record"
+            line.len() >= CHECKSUM_BYTES_MIN,
+            "a reader would not find this checksum line inside a damaged record"
         );
         out.extend_from_slice(line.as_bytes());
     }
@@ -108,15 +109,15 @@ fn begin(previous: u64) -> Digest {
 /// A parsed `#DT:` line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Line {
-    Seal { crc: u64, len: u64 },
+    Checksum { crc: u64, len: u64 },
     Open { crc: u64 },
 }
 
 impl Line {
-    /// Parses a line that begins with [`SEAL_PREFIX`], given without its line end. `None` if it is not in the exact
+    /// Parses a line that begins with [`CHECKSUM_PREFIX`], given without its line end. `None` if it is not in the exact
     /// form that this server writes.
     pub(super) fn parse(line: &[u8]) -> Option<Self> {
-        let text = line.strip_prefix(SEAL_PREFIX)?;
+        let text = line.strip_prefix(CHECKSUM_PREFIX)?;
         if let Some(rest) = text.strip_prefix(OPEN) {
             let crc = hex(rest)?;
             return Some(Self::Open { crc });
@@ -127,7 +128,7 @@ impl Line {
         if len.len() > 1 && len[0] == b'0' {
             return None;
         }
-        Some(Self::Seal {
+        Some(Self::Checksum {
             crc: hex(digits)?,
             len: dovetail_base::number::parse_u64(len)?,
         })
@@ -145,7 +146,7 @@ fn hex(digits: &[u8]) -> Option<u64> {
 /// Why a checksum line is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum SealError {
+pub enum ChecksumError {
     /// The checksum in the line does not match the bytes that it covers.
     Checksum,
     /// The length in the line does not match the number of bytes since the previous checksum line.
@@ -158,7 +159,7 @@ pub enum SealError {
     Swallowed,
 }
 
-impl fmt::Display for SealError {
+impl fmt::Display for ChecksumError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(match self {
             Self::Checksum => "their checksum is wrong",
@@ -171,17 +172,17 @@ impl fmt::Display for SealError {
 }
 
 /// Verifies the bytes of an AOF file against its checksum lines.
-pub(super) struct SealChecker {
+pub(super) struct ChecksumVerifier {
     digest: Digest,
     /// The checksum in the last checksum line.
     pub(super) previous: u64,
     /// Offset after the last `#DT:` line.
     pub(super) since: u64,
     /// The number of valid checksum lines.
-    pub(super) seals: u64,
+    pub(super) checksums: u64,
 }
 
-impl fmt::Debug for SealChecker {
+impl fmt::Debug for ChecksumVerifier {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.debug_struct("SealChecker")
             .field("previous", &self.previous)
@@ -190,14 +191,14 @@ impl fmt::Debug for SealChecker {
     }
 }
 
-impl SealChecker {
+impl ChecksumVerifier {
     /// A checker for the bytes of a file from offset `at` on.
     pub(super) fn new(at: u64) -> Self {
         Self {
             digest: begin(0),
             previous: 0,
             since: at,
-            seals: 0,
+            checksums: 0,
         }
     }
 
@@ -210,22 +211,24 @@ impl SealChecker {
 
     /// Verifies a `#DT:` line, given without its line end. Its offsets in the file are `at` to `end`. Returns
     /// the number of bytes that it covers.
-    pub(super) fn line(&mut self, line: &[u8], at: u64, end: u64) -> Result<u64, SealError> {
+    pub(super) fn line(&mut self, line: &[u8], at: u64, end: u64) -> Result<u64, ChecksumError> {
         debug_assert!(
             self.since <= at && at < end,
             "the line is after the last one: {}, {at}, {end}",
             self.since
         );
-        let covered = match Line::parse(line).ok_or(SealError::Line)? {
-            Line::Open { crc } if crc != self.previous => return Err(SealError::Chain),
+        let covered = match Line::parse(line).ok_or(ChecksumError::Line)? {
+            Line::Open { crc } if crc != self.previous => return Err(ChecksumError::Chain),
             Line::Open { .. } => 0,
-            Line::Seal { len, .. } if len != at - self.since => return Err(SealError::Length),
-            Line::Seal { crc, .. } if crc != self.digest.sum64() => {
-                return Err(SealError::Checksum);
+            Line::Checksum { len, .. } if len != at - self.since => {
+                return Err(ChecksumError::Length);
             }
-            Line::Seal { crc, len } => {
+            Line::Checksum { crc, .. } if crc != self.digest.sum64() => {
+                return Err(ChecksumError::Checksum);
+            }
+            Line::Checksum { crc, len } => {
                 self.previous = crc;
-                self.seals += 1;
+                self.checksums += 1;
                 len
             }
         };
@@ -237,20 +240,20 @@ impl SealChecker {
     /// Whether `bytes`, which should be a single record at offset `at`, contain a real checksum line and not just a value
     /// that looks like one. A checksum line is real if its stated length equals its distance from the last checksum line of
     /// the file, or if it forms a valid chain with another checksum line in `bytes`.
-    pub(super) fn contains_seal(&self, bytes: &[u8], at: u64) -> bool {
+    pub(super) fn contains_checksum(&self, bytes: &[u8], at: u64) -> bool {
         debug_assert!(
             at >= self.since,
             "the record at {at} is before the last seal, which ends at {}",
             self.since
         );
         let mut before: Option<(u64, usize)> = None;
-        for start in memchr::memmem::find_iter(bytes, SEAL_PREFIX) {
+        for start in memchr::memmem::find_iter(bytes, CHECKSUM_PREFIX) {
             let line = &bytes[start..];
             let Some(end) = memchr::memchr(b'\n', &line[..line.len().min(128)]) else {
                 continue;
             };
             let line = line[..end].strip_suffix(b"\r").unwrap_or(&line[..end]);
-            let Some(Line::Seal { crc: found, len }) = Line::parse(line) else {
+            let Some(Line::Checksum { crc: found, len }) = Line::parse(line) else {
                 continue;
             };
             if at + start as u64 == self.since.saturating_add(len) {
@@ -275,20 +278,20 @@ mod tests {
     const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 
     #[test]
-    fn seals_have_the_expected_bytes() {
+    fn checksums_have_the_expected_bytes() {
         let mut out = Vec::new();
-        let mut sealer = Sealer::new();
+        let mut checksum_writer = ChecksumWriter::new();
         for expected in ["c8ee60829512760b", "5541b097f889a633"] {
             let from = out.len();
             out.extend_from_slice(PING);
-            sealer.seal(&mut out, from);
+            checksum_writer.append_line(&mut out, from);
             let line = format!("#DT:crc={expected} len=14\r\n");
             assert_eq!(out[from + PING.len()..], *line.as_bytes());
         }
-        sealer.skip();
+        checksum_writer.skip();
         let from = out.len();
         out.extend_from_slice(PING);
-        sealer.seal(&mut out, from);
+        checksum_writer.append_line(&mut out, from);
         let open = b"#DT:open crc=5541b097f889a633\r\n*1\r\n";
         assert!(out[from..].starts_with(open));
     }
@@ -298,7 +301,7 @@ mod tests {
         let good = b"#DT:crc=0123456789abcdef len=10".as_slice();
         let crc = 0x0123_4567_89ab_cdef;
         let len = 10;
-        assert_eq!(Line::parse(good), Some(Line::Seal { crc, len }));
+        assert_eq!(Line::parse(good), Some(Line::Checksum { crc, len }));
         let open = b"#DT:open crc=0123456789abcdef";
         assert_eq!(Line::parse(open), Some(Line::Open { crc }));
         let bad: [&[u8]; 9] = [

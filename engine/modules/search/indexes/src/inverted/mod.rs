@@ -1,9 +1,9 @@
 //! The inverted indexes for text and for tags: the documents of each term, and the terms of each document.
 
 mod dictionary;
+mod forward;
 mod pattern;
 mod postings;
-mod record;
 
 pub use pattern::selector;
 
@@ -13,10 +13,10 @@ use dictionary::Dictionary;
 use dovetail_memory::{heap_bytes, prefetch};
 use dovetail_seam::index::{
     Condition, DocId, DocSet, FieldIndex, IndexType, Kind, Occurrences, Pattern, Progress, Resume,
-    Sizes, Steps, TextFields, Value, Word,
+    Sizes, Steps, TermInfo, TextFields, Value,
 };
+use forward::{Occurrence, Record};
 use pattern::{Matcher, Verdict};
-use record::{Occurrence, Record};
 use std::ops::ControlFlow;
 
 /// The backend for text.
@@ -24,7 +24,7 @@ pub(crate) static TEXT: IndexType = IndexType {
     name: "text",
     kind: Kind::Text,
     is_exact: true,
-    open: |settings| Box::new(Words::new(Kind::Text, settings.seed)),
+    open: |settings| Box::new(InvertedIndex::new(Kind::Text, settings.seed)),
 };
 
 /// The backend for tags.
@@ -32,7 +32,7 @@ pub(crate) static TAGS: IndexType = IndexType {
     name: "tags",
     kind: Kind::Tag,
     is_exact: true,
-    open: |settings| Box::new(Words::new(Kind::Tag, settings.seed)),
+    open: |settings| Box::new(InvertedIndex::new(Kind::Tag, settings.seed)),
 };
 
 /// The steps for finding a term in the dictionary.
@@ -44,21 +44,21 @@ const BATCH: usize = 32;
 
 /// The bytes of a value of this kind, and its occurrence without the number of the term.
 #[inline]
-fn word_of<'v>(value: &Value<'v>, kind: Kind) -> Option<(&'v [u8], Occurrence)> {
+fn term_of<'v>(value: &Value<'v>, kind: Kind) -> Option<(&'v [u8], Occurrence)> {
     match (*value, kind) {
         (Value::Tag(tag), Kind::Tag) => Some((tag, Occurrence::default())),
         (
-            Value::Word {
-                word,
+            Value::Term {
+                term,
                 field,
                 position,
                 weight,
             },
             Kind::Text,
         ) => Some((
-            word,
+            term,
             Occurrence {
-                word: 0,
+                term: 0,
                 position,
                 weight,
                 field,
@@ -69,7 +69,7 @@ fn word_of<'v>(value: &Value<'v>, kind: Kind) -> Option<(&'v [u8], Occurrence)> 
 }
 
 #[derive(Debug)]
-struct Words {
+struct InvertedIndex {
     kind: Kind,
     dictionary: Dictionary,
     records: Blocks<Record>,
@@ -79,7 +79,7 @@ struct Words {
     record_bytes: usize,
 }
 
-impl Words {
+impl InvertedIndex {
     fn new(kind: Kind, seed: u64) -> Self {
         Self {
             kind,
@@ -95,17 +95,17 @@ impl Words {
         let mut all = Vec::with_capacity(values.len());
         let kind = self.kind;
         for batch in values.chunks(BATCH) {
-            let words = || batch.iter().filter_map(|value| word_of(value, kind));
+            let terms = || batch.iter().filter_map(|value| term_of(value, kind));
             let mut hashes = [0; BATCH];
             let mut count = 0;
-            for (hash, (text, _)) in hashes.iter_mut().zip(words()) {
+            for (hash, (text, _)) in hashes.iter_mut().zip(terms()) {
                 *hash = self.dictionary.hash(text);
                 count += 1;
             }
             self.dictionary.prefetch(&hashes[..count]);
-            for (&hash, (text, occurrence)) in hashes.iter().zip(words()) {
-                let word = self.dictionary.intern(hash, text);
-                all.push(Occurrence { word, ..occurrence });
+            for (&hash, (text, occurrence)) in hashes.iter().zip(terms()) {
+                let term = self.dictionary.intern(hash, text);
+                all.push(Occurrence { term, ..occurrence });
             }
         }
         Record::new(&all, self.kind == Kind::Text)
@@ -114,7 +114,7 @@ impl Words {
     /// The number of the term that `condition` asks for.
     fn wanted(&self, condition: &Condition) -> Option<u32> {
         match condition {
-            Condition::Word(text) => self.dictionary.id(text),
+            Condition::Term(text) => self.dictionary.id(text),
             _ => None,
         }
     }
@@ -125,7 +125,7 @@ impl Words {
         matcher: &Matcher<'_>,
         mut next: Vec<u8>,
         steps: &mut Steps,
-        visit: &mut dyn FnMut(Word<'_>) -> ControlFlow<()>,
+        visit: &mut dyn FnMut(TermInfo<'_>) -> ControlFlow<()>,
     ) -> Option<Vec<u8>> {
         let prefix = matcher.prefix();
         if next[..] < *prefix {
@@ -137,8 +137,8 @@ impl Words {
                     break;
                 }
                 let may_go_on = steps.spend(matcher.steps(text));
-                match matcher.judge(text) {
-                    Verdict::Yes => visit(self.dictionary.word(id)).continue_value()?,
+                match matcher.classify(text) {
+                    Verdict::Yes => visit(self.dictionary.info(id)).continue_value()?,
                     Verdict::No => {}
                     Verdict::NoneBeginsWith(hopeless) => {
                         // The first bytes that follow all terms with this beginning.
@@ -161,7 +161,7 @@ impl Words {
     }
 }
 
-impl FieldIndex for Words {
+impl FieldIndex for InvertedIndex {
     fn insert(&mut self, doc: DocId, values: &[Value<'_>]) {
         self.replace(doc, values);
     }
@@ -179,12 +179,12 @@ impl FieldIndex for Words {
         if *old == new {
             return;
         }
-        let is_added = |word: &u32| old.len() == 0 || old.find(*word).is_none();
-        for word in new.words().filter(is_added) {
-            self.dictionary.add(word, doc);
+        let is_added = |term: &u32| old.len() == 0 || old.find(*term).is_none();
+        for term in new.terms().filter(is_added) {
+            self.dictionary.add(term, doc);
         }
-        for word in old.words().filter(|&word| new.find(word).is_none()) {
-            self.dictionary.remove(word, doc);
+        for term in old.terms().filter(|&term| new.find(term).is_none()) {
+            self.dictionary.remove(term, doc);
         }
         self.pairs = self.pairs + new.len() - old.len();
         self.record_bytes = self.record_bytes + heap_bytes(new.bytes()) - heap_bytes(old.bytes());
@@ -192,8 +192,8 @@ impl FieldIndex for Words {
     }
 
     fn estimate(&self, condition: &Condition) -> u64 {
-        let word = self.wanted(condition);
-        word.map_or(0, |word| self.dictionary.postings(word).len())
+        let term = self.wanted(condition);
+        term.map_or(0, |term| self.dictionary.postings(term).len())
     }
 
     fn find(
@@ -203,29 +203,29 @@ impl FieldIndex for Words {
         steps: &mut Steps,
         found: &mut DocSet,
     ) -> Progress {
-        let next = self.wanted(condition).and_then(|word| {
-            let postings = self.dictionary.postings(word);
+        let next = self.wanted(condition).and_then(|term| {
+            let postings = self.dictionary.postings(term);
             postings.add_to(found, resume(from), steps)
         });
         next.map_or(Progress::Done, |next| pause(from, next))
     }
 
     fn matches(&self, doc: DocId, condition: &Condition) -> bool {
-        let word = self.wanted(condition);
-        word.is_some_and(|word| self.dictionary.postings(word).contains(doc))
+        let term = self.wanted(condition);
+        term.is_some_and(|term| self.dictionary.postings(term).contains(doc))
     }
 
-    fn words(
+    fn terms(
         &self,
         pattern: &Pattern,
         from: &mut Resume,
         steps: &mut Steps,
-        visit: &mut dyn FnMut(Word<'_>) -> ControlFlow<()>,
+        visit: &mut dyn FnMut(TermInfo<'_>) -> ControlFlow<()>,
     ) -> Progress {
         steps.spend(SEEK_STEPS);
         if let Pattern::Exact(text) = pattern {
             if let Some(id) = self.dictionary.id(text) {
-                let _is_the_last = visit(self.dictionary.word(id));
+                let _is_the_last = visit(self.dictionary.info(id));
             }
             return Progress::Done;
         }
@@ -236,11 +236,11 @@ impl FieldIndex for Words {
     fn occurrences(
         &self,
         doc: DocId,
-        word: u32,
+        term: u32,
         positions: Option<&mut Vec<u32>>,
     ) -> Option<Occurrences> {
         let record = self.records.get(doc)?;
-        let at = record.find(word)?;
+        let at = record.find(term)?;
         Some(match self.kind {
             Kind::Text => record.occurrences(at, positions),
             _ => Occurrences {
@@ -259,7 +259,7 @@ impl FieldIndex for Words {
     fn sizes(&self) -> Sizes {
         let records = self.records.bytes() + self.record_bytes;
         Sizes {
-            words: self.dictionary.len() as u64,
+            terms: self.dictionary.len() as u64,
             records: self.pairs as u64,
             bytes: (self.dictionary.bytes() + self.pairs * POSTING_BYTES + records) as u64,
         }
@@ -276,8 +276,8 @@ impl FieldIndex for Words {
         let mut pairs = 0;
         let mut bytes = 0;
         for (doc, record) in self.records.iter() {
-            let has_doc = |word| self.dictionary.postings(word).contains(doc);
-            assert!(record.words().all(has_doc));
+            let has_doc = |term| self.dictionary.postings(term).contains(doc);
+            assert!(record.terms().all(has_doc));
             pairs += record.len();
             bytes += heap_bytes(record.bytes());
         }

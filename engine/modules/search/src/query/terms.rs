@@ -20,7 +20,7 @@ const NEEDS_INDEXEMPTY: &str =
 /// Whether these alternatives are a term followed by its stems and synonyms.
 pub(super) fn is_expansion(parts: &[Node]) -> bool {
     matches!(parts.get(1).map(|it| &it.test),
-        Some(Test::Word(Pattern::Exact(word), _)) if !text::is_plain_word(word))
+        Some(Test::Term(Pattern::Exact(term), _)) if !text::is_plain_word(term))
 }
 
 /// A term of the query as the index has it.
@@ -30,10 +30,10 @@ fn plain(raw: &[u8]) -> Vec<u8> {
 
 impl<'q> Parser<'q> {
     /// A term, a pattern or a phrase. In dialect 1 also a row of terms.
-    pub(super) fn words(&mut self) -> Part {
+    pub(super) fn terms(&mut self) -> Part {
         match self.kind() {
             Kind::Mark(b'%') => self.fuzzy().map(Some),
-            Kind::Mark(b'"') => self.words_in_quotes().map(Some),
+            Kind::Mark(b'"') => self.terms_in_quotes().map(Some),
             Kind::Quoted => self.phrase().map(Some),
             kind if PATTERNS.contains(&kind) => {
                 let pattern = self.pattern(false)?;
@@ -127,8 +127,8 @@ impl<'q> Parser<'q> {
         }
         let token = self.take(TERMS)?;
         (0..distance).try_for_each(|_| self.require(b'%'))?;
-        let word = plain(self.value(token)?);
-        Ok(self.leaf(Pattern::Fuzzy(word, distance)))
+        let term = plain(self.value(token)?);
+        Ok(self.leaf(Pattern::Fuzzy(term, distance)))
     }
 
     /// A text in quotes, from dialect 2. It is split like a document, but keeps its stop words.
@@ -139,18 +139,18 @@ impl<'q> Parser<'q> {
         }
         let mut all = Vec::new();
         for span in text::spans(token.text) {
-            let mut word = Vec::new();
-            text::normalize(&token.text[span], &mut word);
-            self.use_room(word.len())?;
-            if !word.is_empty() {
-                all.push(self.leaf(Pattern::Exact(word)));
+            let mut term = Vec::new();
+            text::normalize(&token.text[span], &mut term);
+            self.use_room(term.len())?;
+            if !term.is_empty() {
+                all.push(self.leaf(Pattern::Exact(term)));
             }
         }
         Ok(phrase_of(all))
     }
 
     /// A phrase in dialect 1, where each quote is a token. In the others such a token is a quote that is never closed.
-    fn words_in_quotes(&mut self) -> Result<Node, String> {
+    fn terms_in_quotes(&mut self) -> Result<Node, String> {
         self.lexer.advance();
         if !self.is_dialect_1() || self.is_at_stop_word() {
             return Err(self.unexpected());
@@ -165,13 +165,13 @@ impl<'q> Parser<'q> {
 
     /// Terms side by side in dialect 1. Only in quotes may stop words and numbers follow the second term.
     fn row(&mut self, is_quoted: bool) -> Result<Vec<Node>, String> {
-        let word = if is_quoted {
+        let term = if is_quoted {
             Self::verbatim
         } else {
             Self::expanded
         };
         let first = self.take(TERMS)?;
-        let mut row = vec![word(self, first)?];
+        let mut row = vec![term(self, first)?];
         loop {
             let is_stop_word = self.is_at_stop_word();
             let belongs = match self.kind() {
@@ -184,7 +184,7 @@ impl<'q> Parser<'q> {
             }
             let token = self.lexer.advance();
             if !is_stop_word {
-                row.push(word(self, token)?);
+                row.push(term(self, token)?);
             }
         }
     }
@@ -198,8 +198,8 @@ impl<'q> Parser<'q> {
 
     /// Only the term of a token.
     fn verbatim(&mut self, token: Token<'q>) -> Result<Node, String> {
-        let word = self.word(token)?;
-        Ok(self.leaf(Pattern::Exact(word)))
+        let term = self.term(token)?;
+        Ok(self.leaf(Pattern::Exact(term)))
     }
 
     /// The term of a token, or one of its synonyms, or a term with the same stem, or that stem itself.
@@ -207,19 +207,19 @@ impl<'q> Parser<'q> {
         if self.is_verbatim || (token.kind == Kind::Number && !self.is_dialect_1()) {
             return self.verbatim(token);
         }
-        let word = self.word(token)?;
-        let groups = self.reading.schema.synonyms.groups_of(&word).iter();
+        let term = self.term(token)?;
+        let groups = self.reading.schema.synonyms.groups_of(&term).iter();
         let marked = groups.map(|it| [&[SYNONYM_MARK][..], it].concat());
         let mut others: Vec<_> = marked.collect();
-        if let Some(stem) = self.reading.language.stem(&word) {
+        if let Some(stem) = self.reading.language.stem(&term) {
             others.push([&[STEM_MARK], stem.as_bytes()].concat());
-            others.extend((stem.as_bytes() != word).then(|| stem.as_bytes().to_vec()));
+            others.extend((stem.as_bytes() != term).then(|| stem.as_bytes().to_vec()));
         }
-        let word = self.leaf(Pattern::Exact(word));
+        let term = self.leaf(Pattern::Exact(term));
         if others.is_empty() {
-            return Ok(word);
+            return Ok(term);
         }
-        let mut parts = vec![word];
+        let mut parts = vec![term];
         for other in others {
             self.use_room(other.len())?;
             parts.push(self.leaf(Pattern::Exact(other)));
@@ -228,20 +228,20 @@ impl<'q> Parser<'q> {
     }
 
     /// The term of a token. The empty one needs a field that can have it.
-    fn word(&mut self, token: Token<'q>) -> Result<Vec<u8>, String> {
-        let word = plain(self.value(token)?);
-        if word.is_empty()
+    fn term(&mut self, token: Token<'q>) -> Result<Vec<u8>, String> {
+        let term = plain(self.value(token)?);
+        if term.is_empty()
             && let Some(scope @ 1..) = self.scope
             && self.reading.schema.text_bits(|it| it.indexes_empty) & scope == 0
         {
             return Err(NEEDS_INDEXEMPTY.to_owned());
         }
-        Ok(word)
+        Ok(term)
     }
 
     /// Asks for `pattern` in the fields that are selected here.
     fn leaf(&self, pattern: Pattern) -> Node {
-        Test::Word(pattern, self.fields()).into()
+        Test::Term(pattern, self.fields()).into()
     }
 }
 

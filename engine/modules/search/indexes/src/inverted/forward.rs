@@ -19,7 +19,7 @@ const HEADER: usize = 6;
 /// A term at one position.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Occurrence {
-    pub(super) word: u32,
+    pub(super) term: u32,
     pub(super) position: u32,
     pub(super) weight: u32,
     pub(super) field: u8,
@@ -81,7 +81,7 @@ impl Record {
     /// The record of `all` occurrences, which are in the order of their positions.
     pub(super) fn new(all: &[Occurrence], has_details: bool) -> Self {
         // Plain numbers are sorted fastest: each has a term, and the index of its occurrence.
-        let key = |(at, one): (usize, &Occurrence)| u64::from(one.word) << 32 | at as u64;
+        let key = |(at, one): (usize, &Occurrence)| u64::from(one.term) << 32 | at as u64;
         let mut keys: Vec<_> = all.iter().enumerate().map(key).collect();
         keys.sort_unstable();
         let occurrence = |key: &u64| &all[narrow(key & 0xffff_ffff) as usize];
@@ -93,19 +93,19 @@ impl Record {
                 push_details(&mut details, same.iter().map(occurrence));
             }
         }
-        let Some(&(last_word, last_offset)) = cells.last() else {
+        let Some(&(last_term, last_offset)) = cells.last() else {
             return Self::default();
         };
         let bits = |number: u32| (u32::BITS - number.leading_zeros()).to_le_bytes()[0];
         let offset_bits = bits(last_offset);
-        let width = (bits(last_word) + offset_bits).div_ceil(8).max(2);
+        let width = (bits(last_term) + offset_bits).div_ceil(8).max(2);
         let len = HEADER + cells.len() * usize::from(width) + details.len();
         let mut bytes = vec![0; len];
         let mut end = len - details.len();
         bytes[end..].copy_from_slice(&details);
         // Each cell is written as the end of a `u64`, which is quicker than a copy of any length. So the last is first.
-        for &(word, offset) in cells.iter().rev() {
-            let cell = u64::from(word) << offset_bits | u64::from(offset);
+        for &(term, offset) in cells.iter().rev() {
+            let cell = u64::from(term) << offset_bits | u64::from(offset);
             bytes[end - 8..end].copy_from_slice(&(cell << (64 - 8 * width)).to_le_bytes());
             end -= usize::from(width);
         }
@@ -147,21 +147,21 @@ impl Record {
         (narrow(cell >> offset_bits), narrow(offset) as usize)
     }
 
-    pub(super) fn words(&self) -> impl Iterator<Item = u32> {
+    pub(super) fn terms(&self) -> impl Iterator<Item = u32> {
         (0..self.len()).map(|at| self.cell(at).0)
     }
 
     /// The cell of a term.
     #[inline]
-    pub(super) fn find(&self, word: u32) -> Option<usize> {
+    pub(super) fn find(&self, term: u32) -> Option<usize> {
         let mut at = 0;
         let mut left = self.len();
         while left > 1 {
             let middle = at + left / 2;
-            at = std::hint::select_unpredictable(self.cell(middle).0 <= word, middle, at);
+            at = std::hint::select_unpredictable(self.cell(middle).0 <= term, middle, at);
             left -= left / 2;
         }
-        (left == 1 && self.cell(at).0 == word).then_some(at)
+        (left == 1 && self.cell(at).0 == term).then_some(at)
     }
 
     /// Reads the details of the cell `at`.

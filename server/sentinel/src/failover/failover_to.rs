@@ -1,4 +1,4 @@
-//! The handover: in a failover that a client has requested, a working primary passes its role to the selected
+//! Coordinated failover (`SENTINEL FAILOVER ... COORDINATED`): a working primary passes its role to the selected
 //! replica.
 //!
 //! `FAILOVER TO`, which servers have since Redis 6.2, pauses the writes of all clients, waits until the replica has
@@ -23,7 +23,7 @@ const ROLE_PERIOD: Micros = Micros::from_millis(50);
 
 /// Why FAILOVER TO has not made the selected replica the primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Setback {
+pub(super) enum FailoverToError {
     /// The reason may be temporary: the replica has not connected to the primary yet, or was too slow to confirm the
     /// last writes.
     Refused,
@@ -35,12 +35,12 @@ pub(super) enum Setback {
 
 /// The state of a FAILOVER TO that was sent to the primary.
 #[derive(Debug)]
-pub(super) struct Handover {
+pub(super) struct FailoverTo {
     /// Whether the primary has accepted FAILOVER TO.
     is_accepted: bool,
 }
 
-impl Handover {
+impl FailoverTo {
     /// Sends FAILOVER TO, so that the primary passes its role to the replica `to`; `None` if it cannot be sent.
     pub(super) fn request(
         to: ReplicaId,
@@ -54,22 +54,22 @@ impl Handover {
         let pause = PAUSE_MAX.min(Micros(group.settings().down_after.0 / 2));
         let port = address.port.to_string();
         let millis = pause.as_millis().max(1).to_string();
-        let words = ["FAILOVER", "TO", &address.host, &port, "TIMEOUT", &millis];
-        let request = PendingRequest::Handover(epoch);
-        let is_sent = group.can_hand_over(state) && group.primary.send(request, &words, state);
+        let argv = ["FAILOVER", "TO", &address.host, &port, "TIMEOUT", &millis];
+        let request = PendingRequest::FailoverTo(epoch);
+        let is_sent = group.can_coordinate(state) && group.primary.send(request, &argv, state);
         is_sent.then_some(Self { is_accepted: false })
     }
 
     /// Handles the primary's reply to FAILOVER TO. Returns the reason if the primary has refused.
-    pub(super) fn note_reply(&mut self, value: &Value) -> Option<Setback> {
+    pub(super) fn note_reply(&mut self, value: &Value) -> Option<FailoverToError> {
         let Value::Error(why) = value else {
             self.is_accepted = true;
             return None;
         };
         if why.starts_with(b"NOPERM") || why.starts_with(b"ERR unknown command") {
-            Some(Setback::Impossible)
+            Some(FailoverToError::Impossible)
         } else {
-            Some(Setback::Refused)
+            Some(FailoverToError::Refused)
         }
     }
 
@@ -80,7 +80,7 @@ impl Handover {
         self.is_accepted && info.role == Some(Role::Primary) && !info.is_handing_over
     }
 
-    /// Polls the roles of the replica and the primary during FAILOVER TO. Returns a `Setback` once the wait has
+    /// Polls the roles of the replica and the primary during FAILOVER TO. Returns a `FailoverToError` once the wait has
     /// timed out.
     pub(super) fn poll_roles(
         &self,
@@ -88,12 +88,12 @@ impl Handover {
         waited: Micros,
         group: &mut Group,
         state: &mut SentinelState,
-    ) -> Option<Setback> {
-        if !self.is_accepted && !group.can_hand_over(state) && waited > PAUSE_MAX {
-            return Some(Setback::Impossible);
+    ) -> Option<FailoverToError> {
+        if !self.is_accepted && !group.can_coordinate(state) && waited > PAUSE_MAX {
+            return Some(FailoverToError::Impossible);
         }
         if waited > RESULT_WAIT {
-            return Some(Setback::NoResult);
+            return Some(FailoverToError::NoResult);
         }
         for server in [ServerId::Replica(to), ServerId::Primary] {
             if group.node(server).needs_info(ROLE_PERIOD, state) {

@@ -7,14 +7,14 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnbalancedQuotes;
 
-/// Removes quotes and escapes from the arguments of `line` in place, and calls `word` with the start and length
+/// Removes quotes and escapes from the arguments of `line` in place, and calls `arg` with the start and length
 /// of each.
 ///
 /// # Errors
 /// When quotes are unbalanced. A part of the line has changed then.
 pub(super) fn split_in_place(
     line: &mut [u8],
-    word: &mut dyn FnMut(usize, usize),
+    arg: &mut dyn FnMut(usize, usize),
 ) -> Result<(), UnbalancedQuotes> {
     let mut read = 0;
     loop {
@@ -30,7 +30,7 @@ pub(super) fn split_in_place(
             next > start && len <= next - start,
             "a word is not longer than its text"
         );
-        word(start, len);
+        arg(start, len);
         read = next;
     }
 }
@@ -41,10 +41,10 @@ pub(super) fn split_in_place(
 /// When quotes are unbalanced.
 pub fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, UnbalancedQuotes> {
     let mut copy = line.to_vec();
-    let mut places = Vec::new();
-    split_in_place(&mut copy, &mut |start, len| places.push((start, len)))?;
-    let word = |(start, len): (usize, usize)| copy[start..start + len].to_vec();
-    Ok(places.into_iter().map(word).collect())
+    let mut positions = Vec::new();
+    split_in_place(&mut copy, &mut |start, len| positions.push((start, len)))?;
+    let arg = |(start, len): (usize, usize)| copy[start..start + len].to_vec();
+    Ok(positions.into_iter().map(arg).collect())
 }
 
 const fn is_space(byte: u8) -> bool {
@@ -104,28 +104,27 @@ fn escape(code: u8, after: &[u8]) -> (u8, usize) {
 mod tests {
     use super::*;
 
-    fn words(line: &str) -> Vec<String> {
-        let words = split(line.as_bytes()).unwrap();
-        words
-            .into_iter()
+    fn argv(line: &str) -> Vec<String> {
+        let argv = split(line.as_bytes()).unwrap();
+        argv.into_iter()
             .map(|w| String::from_utf8(w).unwrap())
             .collect()
     }
 
     #[test]
     fn any_white_space_separates_words() {
-        assert_eq!(words("  set \t a  b "), ["set", "a", "b"]);
-        assert_eq!(words(""), Vec::<String>::new());
+        assert_eq!(argv("  set \t a  b "), ["set", "a", "b"]);
+        assert_eq!(argv(""), Vec::<String>::new());
     }
 
     #[test]
     fn double_quotes_support_escapes() {
-        assert_eq!(words(r#""a b" "\x41\n\"\\" """#), ["a b", "A\n\"\\", ""]);
+        assert_eq!(argv(r#""a b" "\x41\n\"\\" """#), ["a b", "A\n\"\\", ""]);
     }
 
     #[test]
     fn single_quotes_support_only_escaped_quotes() {
-        assert_eq!(words(r"'a\nb' 'it\'s'"), ["a\\nb", "it's"]);
+        assert_eq!(argv(r"'a\nb' 'it\'s'"), ["a\\nb", "it's"]);
     }
 
     #[test]
@@ -137,6 +136,6 @@ mod tests {
 
     #[test]
     fn quotes_may_start_inside_a_word() {
-        assert_eq!(words("ab\"cd\" e"), ["abcd", "e"]);
+        assert_eq!(argv("ab\"cd\" e"), ["abcd", "e"]);
     }
 }

@@ -8,9 +8,9 @@ use crate::keyed::{self, Cover};
 use dovetail_base::double::{after_space, parse_score};
 use dovetail_seam::index::{Condition, IndexType, Kind, Point, Value};
 
-pub(crate) static PLACES: IndexType = IndexType {
-    name: "places",
-    kind: Kind::Place,
+pub(crate) static GEO: IndexType = IndexType {
+    name: "geo",
+    kind: Kind::Geo,
     is_exact: true,
     open: keyed::open::<Bands>,
 };
@@ -33,7 +33,7 @@ pub fn parse(text: &[u8]) -> Option<Point> {
     let gap = memchr::memchr2(b',', b' ', text)?;
     let x = parse_score(&text[..gap])?;
     let y = parse_score(after_space(&text[gap + 1..]))?;
-    Some(Point { x, y }).filter(|&place| is_on_map(place))
+    Some(Point { x, y }).filter(|&point| is_on_map(point))
 }
 
 /// The distance along the surface of the earth.
@@ -49,8 +49,8 @@ pub fn metres(from: Point, to: Point) -> f64 {
 
 /// Whether `GEOADD` would accept this longitude and latitude.
 #[must_use]
-pub fn is_on_map(place: Point) -> bool {
-    place.x.abs() <= LONGITUDE_MAX && place.y.abs() <= LATITUDE_MAX
+pub fn is_on_map(point: Point) -> bool {
+    point.x.abs() <= LONGITUDE_MAX && point.y.abs() <= LATITUDE_MAX
 }
 
 /// The column or row of `degrees`, on an axis from `-max` to `max`.
@@ -96,21 +96,21 @@ impl Cover for Bands {
     const TEST_STEPS: Option<u64> = Some(8);
 
     fn key(value: &Value<'_>) -> Option<u64> {
-        let Value::Place(place) = *value else {
+        let Value::GeoPoint(point) = *value else {
             return None;
         };
-        let row = cell(place.y, LATITUDE_MAX);
-        Some(corner(row >> ROW_BITS, cell(place.x, LONGITUDE_MAX)) | row & ROW_MASK)
+        let row = cell(point.y, LATITUDE_MAX);
+        Some(corner(row >> ROW_BITS, cell(point.x, LONGITUDE_MAX)) | row & ROW_MASK)
     }
 
     fn meets(key: u64, condition: &Condition) -> bool {
         let band = key / corner(1, 0);
         let column = (key % corner(1, 0)) >> ROW_BITS;
-        let place = Point {
+        let point = Point {
             x: middle(column, LONGITUDE_MAX),
             y: middle(band << ROW_BITS | key & ROW_MASK, LATITUDE_MAX),
         };
-        circle(condition).is_some_and(|(centre, radius)| metres(centre, place) <= radius)
+        circle(condition).is_some_and(|(centre, radius)| metres(centre, point) <= radius)
     }
 
     fn of(condition: &Condition) -> Option<Self> {
@@ -173,7 +173,7 @@ mod tests {
         let palermo = parse(b"13.361389,38.115556").unwrap();
         let centre = parse(b"15,37").unwrap();
         assert_eq!(format!("{:.2}", metres(palermo, centre)), "190442.42");
-        let key = Bands::key(&Value::Place(palermo)).unwrap();
+        let key = Bands::key(&Value::GeoPoint(palermo)).unwrap();
         let is_within = |radius| Bands::meets(key, &Condition::Circle(centre, radius));
         assert!(is_within(190_442.429_848) && !is_within(190_442.429_847));
     }

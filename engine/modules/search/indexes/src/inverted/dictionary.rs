@@ -5,13 +5,13 @@ use super::postings::Postings;
 use crate::blocks::Blocks;
 use crate::sorted::{Entry, Position, Sorted};
 use dovetail_memory::{heap_bytes, prefetch};
-use dovetail_seam::index::{DocId, DocSet, Progress, Steps, Word};
+use dovetail_seam::index::{DocId, DocSet, Progress, Steps, TermInfo};
 use std::num::NonZeroU32;
 
 /// The longest term that needs no allocation.
 const INLINE_MAX: usize = 30;
 /// The hash table has this many buckets for each term, so most lookups read one term.
-const BUCKETS_PER_WORD: usize = 2;
+const BUCKETS_PER_TERM: usize = 2;
 
 /// The bytes of a term.
 #[derive(Debug)]
@@ -115,17 +115,17 @@ impl Dictionary {
 
     #[inline]
     fn term(&self, id: u32) -> &Term {
-        self.terms.get(id).expect("the number was given to a word")
+        self.terms.get(id).expect("the number was given to a term")
     }
 
     pub(super) fn postings(&self, id: u32) -> &Postings {
         &self.term(id).postings
     }
 
-    pub(super) fn word(&self, id: u32) -> Word<'_> {
+    pub(super) fn info(&self, id: u32) -> TermInfo<'_> {
         let Term { text, postings, .. } = self.term(id);
         let documents = postings.len();
-        Word {
+        TermInfo {
             text: text.bytes(),
             id,
             documents,
@@ -235,17 +235,17 @@ impl Dictionary {
     pub(super) fn intern(&mut self, hash: u32, text: &[u8]) -> u32 {
         let id = self
             .find(hash, text)
-            .unwrap_or_else(|| self.add_word(hash, text));
+            .unwrap_or_else(|| self.add_term(hash, text));
         self.postings(id).prefetch();
         id
     }
 
     #[inline(never)]
-    fn add_word(&mut self, hash: u32, text: &[u8]) -> u32 {
+    fn add_term(&mut self, hash: u32, text: &[u8]) -> u32 {
         let unused = i32::try_from(self.len()).expect("no memory holds 2^31 words");
         let id = self.free.min().unwrap_or(unused.cast_unsigned());
         self.free.remove(id);
-        while (self.bucket_count as usize) < BUCKETS_PER_WORD * self.len() {
+        while (self.bucket_count as usize) < BUCKETS_PER_TERM * self.len() {
             self.split_bucket();
         }
         let key = head(text);
