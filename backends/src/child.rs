@@ -15,6 +15,8 @@ use crate::sys::{Fd, clock, file, retry_interrupted, signal};
 use dovetail_base::Micros;
 use dovetail_seam::host::{ChildEnd, ChildProgress, HostError, Job, Output, ProgressReporter};
 use dovetail_seam::poller::{SystemError, Wake};
+use rustix::pipe::fcntl_setpipe_size;
+use rustix::process::{Signal, set_parent_process_death_signal, setpriority_process};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -38,7 +40,7 @@ const NICE: i32 = 5;
 const FAILURE_TEXT_BYTES: usize = 2048;
 /// Bytes read from the output pipe at a time, and the capacity of that pipe.
 const CHUNK_BYTES: usize = 256 << 10;
-const PIPE_BYTES: i32 = 1 << 20;
+const PIPE_BYTES: usize = 1 << 20;
 /// Chunks that may wait for the event loop. When the queue is full, the pipe fills and the child blocks.
 const CHUNKS_MAX: usize = 8;
 
@@ -109,7 +111,7 @@ impl Child {
             Output::Piped => Some(process::pipe(PipeMode::Blocking).map_err(refused)?),
         };
         let begun = clock::monotonic();
-        let parent = process::pid();
+        let parent = std::process::id();
         match process::fork().map_err(refused)? {
             Forked::Parent(pid) => {
                 let stopped = clock::monotonic().minus(begun);
@@ -136,7 +138,8 @@ impl Child {
                 let output = output.map(|(_, to)| to);
                 // If no replica waits for the result, leave the CPU to the parent.
                 if output.is_none() && !self.keeps_priority {
-                    process::set_nice(NICE);
+                    // A refusal leaves the priority as it is.
+                    let _ignored = setpriority_process(None, NICE);
                 }
                 run_child(parent, &progress, output, job)
             }
@@ -244,7 +247,7 @@ impl RunningChild {
 /// Kills the child `pid`, if it still runs, and waits for its end.
 pub(crate) fn kill_and_reap(pid: u32) {
     // Both calls fail only if the child has ended already.
-    let _ignored = process::kill(pid, libc::SIGKILL);
+    let _ignored = process::kill(pid);
     let _ignored = process::wait_for(pid);
 }
 
@@ -265,7 +268,8 @@ pub(crate) fn read_in_thread(from: Fd, wake: Option<Arc<dyn Wake>>) -> io::Resul
 
 /// Passes on the output of the child until the pipe ends or the receiver is dropped.
 fn read_all(from: &Fd, to: &SyncSender<Vec<u8>>, queued: &AtomicUsize, wake: &dyn Fn()) {
-    process::set_pipe_capacity(from.as_fd(), PIPE_BYTES);
+    // If the system refuses, the pipe keeps its capacity.
+    let _ignored = fcntl_setpipe_size(from, PIPE_BYTES);
     let mut buffer = vec![0; CHUNK_BYTES];
     loop {
         // Treat a read error like the end of the output: the exit status says what went wrong.
@@ -286,9 +290,9 @@ fn read_all(from: &Fd, to: &SyncSender<Vec<u8>>, queued: &AtomicUsize, wake: &dy
 /// ones.
 pub(crate) fn become_child(parent: u32, kept: &[BorrowedFd<'_>]) {
     // Failures are ignored here: the child also works without these settings.
-    process::die_with_parent();
+    let _ignored = set_parent_process_death_signal(Some(Signal::KILL));
     if std::os::unix::process::parent_id() != parent {
-        // The parent ended before `die_with_parent` took effect, so the kernel will not kill this child.
+        // The parent ended before that call took effect, so the kernel will not kill this child.
         process::exit_now(1);
     }
     let _ignored = signal::restore();
@@ -356,7 +360,7 @@ impl PipeReporter<'_> {
 
 impl ProgressReporter for PipeReporter<'_> {
     fn outlive_parent(&mut self) {
-        process::outlive_parent();
+        let _ignored = set_parent_process_death_signal(None);
     }
 
     fn begin_rewrite(&mut self) {
@@ -437,7 +441,7 @@ mod tests {
             Ok(())
         };
         let (_, pid) = child.start(job, Output::None).unwrap();
-        process::kill(pid, SIGKILL).unwrap();
+        process::kill(pid).unwrap();
         let (_, end) = end_of(&mut child);
         assert_eq!(end, ChildEnd::Killed(SIGKILL));
         child.start(&mut |_, _| Ok(()), Output::None).unwrap();

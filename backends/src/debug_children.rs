@@ -7,10 +7,11 @@
 
 use crate::child::{OutputQueue, become_child, kill_and_reap, read_in_thread};
 use crate::sys::process::{self, Forked, PipeMode};
-use crate::sys::{Fd, clock, file, retry_interrupted};
+use crate::sys::{Fd, clock, failed, file, retry_interrupted};
 use dovetail_base::{ConnId, Now};
 use dovetail_seam::host::{Conversation, DebugFork, DebugOutput, HostError};
 use dovetail_seam::poller::{SystemError, Wake};
+use rustix::fs::{OFlags, fcntl_setfl};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::sync::mpsc::TryRecvError;
@@ -68,9 +69,11 @@ impl DebugChildren {
         let refused = |fault: SystemError| HostError(fault.to_string());
         let (from_server, to_child) = process::pipe(PipeMode::NonBlocking).map_err(refused)?;
         let (from_child, to_server) = process::pipe(PipeMode::Blocking).map_err(refused)?;
-        process::let_reads_wait(from_server.as_fd()).map_err(refused)?;
+        // Only the child blocks: its end of the pipe loses `O_NONBLOCK`.
+        let blocking = fcntl_setfl(&from_server, OFlags::empty());
+        blocking.map_err(failed("fcntl")).map_err(refused)?;
         let begun = clock::monotonic();
-        let parent = process::pid();
+        let parent = std::process::id();
         match process::fork().map_err(refused)? {
             Forked::Child => {
                 // Close the parent's ends here: otherwise `become_child` would close descriptors that an `Fd` still

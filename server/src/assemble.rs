@@ -192,7 +192,7 @@ pub(crate) fn identity(config_file: Option<&PathBuf>, supervised: &str) -> Resul
     let mut run_id = [0_u8; RUN_ID_BYTES];
     entropy::fill(&mut run_id)?;
     Ok(ProcessInfo {
-        pid: system::pid(),
+        pid: std::process::id(),
         os: system::system_name(),
         executable: std::env::current_exe().map_or_else(|_| String::new(), |path| text(&path)),
         config_file: config_file.map_or_else(String::new, text),

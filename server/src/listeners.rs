@@ -6,7 +6,7 @@ use crate::config_file::reason;
 use crate::logging::Log;
 use anyhow::{Result, anyhow, bail};
 use dovetail_backends::poller::ListenSocket;
-use dovetail_backends::sys::socket::{self, Directions, Sharing};
+use dovetail_backends::sys::socket::{self, Sharing};
 use dovetail_backends::sys::{self, Fd, clock};
 use dovetail_base::{ListenerId, ListenerPurpose, Micros};
 use dovetail_config::{Addresses, Config};
@@ -212,8 +212,7 @@ impl Listeners {
     pub(crate) fn refuse_connections(&self) {
         let tcp = self.tcp.iter().map(|listener| &listener.socket);
         for socket in tcp.chain(self.unix.iter().map(|unix| &unix.socket)) {
-            // An error means that the socket does not listen any more.
-            let _ignored = socket::shutdown(socket.as_fd(), Directions::Both);
+            socket::shut_down(socket);
         }
     }
 

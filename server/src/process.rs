@@ -4,7 +4,7 @@ use crate::config_file::reason;
 use crate::logging::Log;
 use anyhow::{Result, bail};
 use dovetail_backends::sys::cpus::{self, CpuSet, Part};
-use dovetail_backends::sys::process::{self as system, HugePages};
+use dovetail_backends::sys::process as system;
 use dovetail_config::Config;
 use dovetail_seam::log_event::{self, LogLevel};
 use std::fs;
@@ -60,7 +60,7 @@ impl Drop for PidFile {
 /// When the limit is too low even for the reserved descriptors.
 pub(crate) fn reserve_descriptors(config: &mut Config, log: &Log) -> Result<()> {
     let wanted = wanted_descriptors(config);
-    let (before, _) = system::descriptor_limit()?;
+    let (before, _) = system::descriptor_limit();
     let granted = system::raise_descriptor_limit(wanted)?;
     if granted >= wanted {
         if before < wanted {
@@ -149,7 +149,7 @@ pub(crate) fn apply_kernel_settings(config: &Config) {
     // Disable huge pages only if the system setting is `always`. With `madvise`, only the key table uses them, as
     // intended.
     if config.process.disable_thp && is_unasked {
-        system::set_transparent_huge_pages(HugePages::Never);
+        system::disable_transparent_huge_pages();
     }
 }
 

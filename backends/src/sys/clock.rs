@@ -144,9 +144,7 @@ pub fn local_time(unix_secs: u64) -> LocalTime {
 
 /// Sleeps for `span`. A signal ends the sleep early.
 pub fn sleep_for(span: Micros) {
-    let span = super::epoll::timespec(span);
-    // SAFETY: the first pointer refers to a structure that outlives the call, the second may be null.
-    unsafe { libc::nanosleep(&raw const span, std::ptr::null_mut()) };
+    let _interrupted = rustix::thread::nanosleep(&super::timespec(span));
 }
 
 /// Nanoseconds since an unknown point, for measuring differences. Cheap.

@@ -4,8 +4,9 @@
 //! run on the CPUs of the event loop. A background thread switches to its own CPUs when it starts.
 
 use super::alloc::Account;
-use super::{checked, process};
+use super::{failed, process};
 use dovetail_seam::poller::SystemError;
+use rustix::thread::{self, sched_getaffinity, sched_setaffinity};
 use std::sync::OnceLock;
 use std::thread::{Builder, JoinHandle};
 
@@ -37,7 +38,7 @@ impl CpuSet {
             let (first, last): (usize, usize) =
                 (first.trim().parse().ok()?, last.trim().parse().ok()?);
             let step = step.trim().parse().ok().filter(|step| *step > 0)?;
-            if first > last || last >= libc::CPU_SETSIZE as usize {
+            if first > last || last >= thread::CpuSet::MAX_CPU {
                 return None;
             }
             all.extend((first..=last).step_by(step));
@@ -47,28 +48,18 @@ impl CpuSet {
 
     /// The CPUs that the calling thread may use.
     fn of_this_thread() -> Result<Self, SystemError> {
-        // SAFETY: all-zero bytes are an empty set.
-        let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
-        // SAFETY: the pointer refers to a writable set of this size.
-        let done = unsafe { libc::sched_getaffinity(0, size_of_val(&set), &raw mut set) };
-        checked("sched_getaffinity", done)?;
-        let all = 0..libc::CPU_SETSIZE as usize;
-        // SAFETY: the number is within the set.
-        let is_in = |cpu: &usize| unsafe { libc::CPU_ISSET(*cpu, &set) };
-        Ok(Self(all.filter(is_in).collect()))
+        let set = sched_getaffinity(None).map_err(failed("sched_getaffinity"))?;
+        let all = 0..thread::CpuSet::MAX_CPU;
+        Ok(Self(all.filter(|cpu| set.is_set(*cpu)).collect()))
     }
 
     /// Lets the calling thread use these CPUs only.
     fn enter(&self) -> Result<(), SystemError> {
-        // SAFETY: all-zero bytes are an empty set.
-        let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
+        let mut set = thread::CpuSet::new();
         for cpu in &self.0 {
-            // SAFETY: `parse` refuses numbers beyond the set.
-            unsafe { libc::CPU_SET(*cpu, &mut set) };
+            set.set(*cpu);
         }
-        // SAFETY: the pointer refers to a set of this size.
-        let done = unsafe { libc::sched_setaffinity(0, size_of_val(&set), &raw const set) };
-        checked("sched_setaffinity", done).map(drop)
+        sched_setaffinity(None, &set).map_err(failed("sched_setaffinity"))
     }
 }
 

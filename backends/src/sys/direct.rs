@@ -2,10 +2,11 @@
 
 use super::file::{self, Purpose};
 use super::inherited::{DESCRIPTORS_MAX, Inherited};
-use super::{checked, process};
+use super::{failed, process};
 use dovetail_seam::poller::SystemError;
+use rustix::fs::{FallocateFlags, OFlags, fallocate, fcntl_getfl, fcntl_setfl};
+use rustix::io::{Errno, fcntl_dupfd_cloexec};
 use std::fs::File;
-use std::os::fd::{AsRawFd, FromRawFd};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::Once;
@@ -40,22 +41,19 @@ impl DirectFile {
     fn of(fd: File, mode: IoMode) -> Result<Self, SystemError> {
         file::expect_regular(&fd)?;
         let flags = match mode {
-            IoMode::Direct => libc::O_DIRECT,
-            IoMode::Buffered => 0,
+            IoMode::Direct => OFlags::DIRECT,
+            IoMode::Buffered => OFlags::empty(),
         };
         // Both calls also clear `O_APPEND` and `O_NONBLOCK`. Some file systems have no direct I/O.
-        fcntl(&fd, libc::F_SETFL, flags).or_else(|_| fcntl(&fd, libc::F_SETFL, 0))?;
+        let set = fcntl_setfl(&fd, flags).or_else(|_| fcntl_setfl(&fd, OFlags::empty()));
+        let flags = set
+            .and_then(|()| fcntl_getfl(&fd))
+            .map_err(failed("fcntl"))?;
         // Without this flag each read checks the time of the last access. Only the owner of a file may set it.
-        let flags = fcntl(&fd, libc::F_GETFL, 0)?;
-        let _ignored = fcntl(&fd, libc::F_SETFL, flags | libc::O_NOATIME);
+        let _ignored = fcntl_setfl(&fd, flags | OFlags::NOATIME);
         // select(2) can only watch low descriptors. Leave those to sockets: move the file to a high one, if there is one.
-        let lowest = libc::c_int::try_from(libc::FD_SETSIZE).unwrap_or(0);
-        let fd = match fcntl(&fd, libc::F_DUPFD_CLOEXEC, lowest) {
-            // SAFETY: the descriptor has just been created, and no other value owns it.
-            Ok(high) => unsafe { File::from_raw_fd(high) },
-            Err(_) => fd,
-        };
-        Inherited::new(fd).map(Self)
+        let lowest = i32::try_from(super::select::LIMIT).unwrap_or(0);
+        Inherited::new(fcntl_dupfd_cloexec(&fd, lowest).map_or(fd, File::from)).map(Self)
     }
 
     pub(crate) const fn file(&self) -> &File {
@@ -75,17 +73,6 @@ impl DirectFile {
     }
 }
 
-fn fcntl(
-    fd: &File,
-    command: libc::c_int,
-    argument: libc::c_int,
-) -> Result<libc::c_int, SystemError> {
-    // SAFETY: the commands of this file take no pointers.
-    checked("fcntl", unsafe {
-        libc::fcntl(fd.as_raw_fd(), command, argument)
-    })
-}
-
 /// Converts the error of a read or write. It has no number if a call has transferred 0 bytes: the text is then `if_stuck`.
 fn transfer_error(op: &'static str, error: &std::io::Error, if_stuck: &'static str) -> SystemError {
     let errno = error.raw_os_error();
@@ -98,14 +85,9 @@ fn transfer_error(op: &'static str, error: &std::io::Error, if_stuck: &'static s
 pub(crate) fn allocate(path: &Path, bytes: u64) -> Result<(), SystemError> {
     let fd = file::open(path, Purpose::Append).or_else(|_| file::open(path, Purpose::Create))?;
     file::truncate(&fd, bytes)?;
-    // `truncate` has refused a length that does not fit.
-    let len = bytes.cast_signed();
-    // SAFETY: takes no pointers.
-    match checked("fallocate", unsafe {
-        libc::fallocate(fd.as_raw_fd(), 0, 0, len)
-    }) {
-        Err(fault) if !matches!(fault.errno, libc::EOPNOTSUPP | libc::ENOSYS) => Err(fault),
-        _ => Ok(()),
+    match fallocate(&fd, FallocateFlags::empty(), 0, bytes) {
+        Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
+        Err(errno) => Err(failed("fallocate")(errno)),
     }
 }
 
@@ -114,13 +96,12 @@ pub(crate) fn allocate(path: &Path, bytes: u64) -> Result<(), SystemError> {
 pub(crate) fn make_room_for_descriptors() {
     static RAISED: Once = Once::new();
     RAISED.call_once(|| {
-        if let Ok((now, most)) = process::descriptor_limit() {
-            let wanted = now
-                .saturating_add(FILES_MAX)
-                .min(most)
-                .min(DESCRIPTORS_MAX as u64);
-            // Without the higher limit, a file may fail to open, and the store then reports that.
-            let _ignored = process::set_descriptor_limit(wanted.max(now), most);
-        }
+        let (now, most) = process::descriptor_limit();
+        let wanted = now
+            .saturating_add(FILES_MAX)
+            .min(most)
+            .min(DESCRIPTORS_MAX as u64);
+        // Without the higher limit, a file may fail to open, and the store then reports that.
+        let _ignored = process::set_descriptor_limit(wanted.max(now), most);
     });
 }

@@ -1,7 +1,9 @@
 //! Random bytes from the kernel, for seeds and run ids.
 
-use super::{checked_len, retry_interrupted};
+use super::failed;
 use dovetail_seam::poller::SystemError;
+use rustix::io::retry_on_intr;
+use rustix::rand::{GetRandomFlags, getrandom};
 
 /// Fills `bytes` with random bytes.
 ///
@@ -10,12 +12,8 @@ use dovetail_seam::poller::SystemError;
 pub fn fill(bytes: &mut [u8]) -> Result<(), SystemError> {
     let mut done = 0;
     while done < bytes.len() {
-        let rest = &mut bytes[done..];
-        let at = rest.as_mut_ptr().cast();
-        let len = rest.len();
-        // SAFETY: pointer and length describe `rest`, which outlives the call.
-        done +=
-            retry_interrupted(|| checked_len("getrandom", unsafe { libc::getrandom(at, len, 0) }))?;
+        let got = retry_on_intr(|| getrandom(&mut bytes[done..], GetRandomFlags::empty()));
+        done += got.map_err(failed("getrandom"))?;
     }
     Ok(())
 }

@@ -1,10 +1,17 @@
 //! epoll(7): the kernel keeps a list of descriptors, each with interests and a token of the caller.
 
-use super::{Fd, checked, checked_count, checked_len};
+use super::{Fd, failed, last_error, timespec};
 use dovetail_base::Micros;
 use dovetail_seam::poller::SystemError;
+use rustix::buffer::spare_capacity;
+use rustix::event::Timespec;
+use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
+use std::fmt;
 use std::ops::BitOr;
-use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd};
+use std::os::fd::{AsRawFd as _, BorrowedFd};
+
+/// The longest timeout of `epoll_pwait`, which takes milliseconds in a C integer.
+const COARSE_TIMEOUT_MAX: Micros = Micros::from_millis(i32::MAX as u64);
 
 /// A set of socket events (readable, writable): those to watch for, or those that have occurred.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,9 +34,9 @@ impl Interest {
         write: false,
     };
 
-    /// Combines the C flags for reading and for writing, as far as this set has these events.
-    pub(super) fn flags<F: Default + BitOr<Output = F>>(self, read: F, write: F) -> F {
-        let flag = |is_set, flag| if is_set { flag } else { F::default() };
+    /// Selects among the flags for reading, for writing and for neither.
+    pub(super) fn flags<F: Copy + BitOr<Output = F>>(self, read: F, write: F, none: F) -> F {
+        let flag = |is_set, flag| if is_set { flag } else { none };
         flag(self.read, read) | flag(self.write, write)
     }
 }
@@ -44,52 +51,30 @@ pub struct Ready {
 }
 
 /// An epoll instance, with a buffer for its events.
-#[derive(Debug)]
 pub(crate) struct Epoll {
     fd: Fd,
-    events: Vec<libc::epoll_event>,
+    events: Vec<Event>,
     /// False once `epoll_pwait2` was refused: timeouts are then rounded up to milliseconds.
     has_fine_timeouts: bool,
 }
 
-/// Converts microseconds to the kernel's seconds and nanoseconds.
-pub(super) fn timespec(micros: Micros) -> libc::timespec {
-    let secs = micros.0 / 1_000_000;
-    let nanos = micros.0 % 1_000_000 * 1_000;
-    libc::timespec {
-        tv_sec: secs.try_into().unwrap_or(i64::MAX),
-        tv_nsec: libc::c_long::try_from(nanos).expect("less than a second of nanoseconds"),
+// SAFETY: the data of an event could be a pointer, but it is always a token here.
+unsafe impl Send for Epoll {}
+
+impl fmt::Debug for Epoll {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "Epoll({:?})", self.fd)
     }
 }
 
 impl Epoll {
     /// Creates an epoll instance. Each wait returns at most `batch` descriptors.
     pub(crate) fn new(batch: usize) -> Result<Self, SystemError> {
-        // SAFETY: takes no pointers.
-        let fd = checked("epoll_create1", unsafe {
-            libc::epoll_create1(libc::EPOLL_CLOEXEC)
-        })?;
-        // SAFETY: the descriptor has just been created, and no other value owns it.
-        let fd = unsafe { Fd::from_raw_fd(fd) };
         Ok(Self {
-            fd,
+            fd: epoll::create(CreateFlags::CLOEXEC).map_err(failed("epoll_create1"))?,
             events: Vec::with_capacity(batch.max(1)),
             has_fine_timeouts: true,
         })
-    }
-
-    fn control(
-        &self,
-        op: libc::c_int,
-        fd: BorrowedFd<'_>,
-        token: u64,
-        events: u32,
-    ) -> Result<(), SystemError> {
-        let mut event = libc::epoll_event { events, u64: token };
-        let at = &raw mut event;
-        // SAFETY: the pointer refers to an event that outlives the call.
-        let done = unsafe { libc::epoll_ctl(self.fd.as_raw_fd(), op, fd.as_raw_fd(), at) };
-        checked("epoll_ctl", done).map(drop)
     }
 
     /// Changes the events that `fd` is watched for, level-triggered. `Interest::NONE` means that it is not registered:
@@ -107,13 +92,14 @@ impl Epoll {
         was: Interest,
         wanted: Interest,
     ) -> Result<(), SystemError> {
-        let op = match (was, wanted) {
-            (Interest::NONE, _) => libc::EPOLL_CTL_ADD,
-            (_, Interest::NONE) => libc::EPOLL_CTL_DEL,
-            _ => libc::EPOLL_CTL_MOD,
+        let token = EventData::new_u64(token);
+        let events = wanted.flags(EventFlags::IN, EventFlags::OUT, EventFlags::empty());
+        let done = match (was, wanted) {
+            (Interest::NONE, _) => epoll::add(&self.fd, fd, token, events),
+            (_, Interest::NONE) => epoll::delete(&self.fd, fd),
+            _ => epoll::modify(&self.fd, fd, token, events),
         };
-        let events = wanted.flags(libc::EPOLLIN, libc::EPOLLOUT);
-        self.control(op, fd, token, events.cast_unsigned())
+        done.map_err(failed("epoll_ctl"))
     }
 
     /// Registers `fd` for reading, edge-triggered: each write to it is reported once, even if it is never read.
@@ -121,8 +107,8 @@ impl Epoll {
     /// # Errors
     /// When it is registered already, or the system's limit is reached.
     pub(crate) fn add_writes(&self, fd: BorrowedFd<'_>, token: u64) -> Result<(), SystemError> {
-        let events = libc::EPOLLIN | libc::EPOLLET;
-        self.control(libc::EPOLL_CTL_ADD, fd, token, events.cast_unsigned())
+        let events = EventFlags::IN | EventFlags::ET;
+        epoll::add(&self.fd, fd, EventData::new_u64(token), events).map_err(failed("epoll_ctl"))
     }
 
     /// Waits at most `timeout` (forever if `None`), and appends the ready descriptors to `ready`.
@@ -135,39 +121,21 @@ impl Epoll {
         ready: &mut Vec<Ready>,
     ) -> Result<(), SystemError> {
         self.events.clear();
-        let count = self.wait_for_events(timeout)?;
-        let count = count.min(self.events.capacity());
-        // SAFETY: the kernel has just written that many events.
-        unsafe { self.events.set_len(count) };
-        let failed = libc::EPOLLERR | libc::EPOLLHUP;
-        ready.extend(self.events.iter().map(|event| {
-            let events = event.events.cast_signed();
-            let can = Interest {
-                read: events & (libc::EPOLLIN | failed) != 0,
-                write: events & (libc::EPOLLOUT | failed) != 0,
-            };
-            Ready {
-                token: event.u64,
-                can,
-            }
+        self.wait_for_events(timeout)?;
+        let broken = EventFlags::ERR | EventFlags::HUP;
+        ready.extend(self.events.iter().map(|&Event { flags, data }| Ready {
+            token: data.u64(),
+            can: Interest {
+                read: flags.intersects(EventFlags::IN | broken),
+                write: flags.intersects(EventFlags::OUT | broken),
+            },
         }));
         Ok(())
     }
 
-    /// Lets the kernel write events into the spare capacity of `events`, and returns their number.
-    fn wait_for_events(&mut self, timeout: Option<Micros>) -> Result<usize, SystemError> {
-        let batch = libc::c_int::try_from(self.events.capacity()).unwrap_or(libc::c_int::MAX);
-        let epoll = self.fd.as_raw_fd();
-        let at = self.events.as_mut_ptr();
+    fn wait_for_events(&mut self, timeout: Option<Micros>) -> Result<(), SystemError> {
         if self.has_fine_timeouts {
-            let limit = timeout.map(timespec);
-            let until = limit.as_ref().map_or(std::ptr::null(), std::ptr::from_ref);
-            let no_mask = std::ptr::null::<libc::sigset_t>();
-            // musl, and glibc before 2.35, have no function for this call.
-            let call = libc::SYS_epoll_pwait2;
-            // SAFETY: `at` has room for `batch` events; `until` is null or outlives the call.
-            let count = unsafe { libc::syscall(call, epoll, at, batch, until, no_mask, 0_usize) };
-            match checked_len("epoll_wait", isize::try_from(count).unwrap_or(0)) {
+            match self.pwait2(timeout.map(timespec).as_ref()) {
                 // Kernels before 5.11 lack the call, and older filters of containers refuse it.
                 Err(fault) if matches!(fault.errno, libc::ENOSYS | libc::EPERM) => {
                     self.has_fine_timeouts = false;
@@ -175,12 +143,25 @@ impl Epoll {
                 other => return other,
             }
         }
-        let millis = timeout.map_or(-1, |timeout| {
-            libc::c_int::try_from(timeout.0.div_ceil(1_000)).unwrap_or(libc::c_int::MAX)
-        });
-        // SAFETY: `at` has room for `batch` events.
-        let count = unsafe { libc::epoll_wait(epoll, at, batch, millis) };
-        checked_count("epoll_wait", count)
+        let timeout = timeout.map(|timeout| timespec(timeout.min(COARSE_TIMEOUT_MAX)));
+        let done = epoll::wait(&self.fd, spare_capacity(&mut self.events), timeout.as_ref());
+        done.map(drop).map_err(failed("epoll_wait"))
+    }
+
+    /// Calls `epoll_pwait2` by its number: `rustix` chooses it only when it is compiled, and musl has no function for it.
+    fn pwait2(&mut self, timeout: Option<&Timespec>) -> Result<(), SystemError> {
+        let call = libc::SYS_epoll_pwait2;
+        let epoll = self.fd.as_raw_fd();
+        let at = self.events.as_mut_ptr();
+        let batch = libc::c_int::try_from(self.events.capacity()).unwrap_or(libc::c_int::MAX);
+        let until = timeout.map_or(std::ptr::null(), std::ptr::from_ref);
+        let no_mask = std::ptr::null::<libc::sigset_t>();
+        // SAFETY: `at` has room for `batch` events in the kernel's layout; `until` is null or outlives the call.
+        let count = unsafe { libc::syscall(call, epoll, at, batch, until, no_mask, 0_usize) };
+        let count = usize::try_from(count).map_err(|_| last_error("epoll_wait"))?;
+        // SAFETY: the kernel has just written that many events, at most `batch`.
+        unsafe { self.events.set_len(count) };
+        Ok(())
     }
 }
 

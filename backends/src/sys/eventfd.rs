@@ -1,9 +1,9 @@
 //! eventfd(2) as a waker: any thread or signal handler can wake the event loop.
 
-use super::epoll::Interest;
-use super::{Fd, checked, checked_len, poll};
+use super::{Fd, failed};
 use dovetail_seam::poller::{SystemError, Wake};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd};
+use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Wakes an event loop. Several wakes before [`Waker::take`] count as one.
@@ -22,13 +22,9 @@ impl Waker {
     /// # Errors
     /// When descriptors have run out.
     pub fn new() -> Result<Self, SystemError> {
-        // SAFETY: takes no pointers.
-        let fd = unsafe { libc::eventfd(0, libc::EFD_NONBLOCK | libc::EFD_CLOEXEC) };
-        let fd = checked("eventfd", fd)?;
-        // SAFETY: the descriptor has just been created, and no other value owns it.
-        let fd = unsafe { Fd::from_raw_fd(fd) };
+        let flags = EventfdFlags::NONBLOCK | EventfdFlags::CLOEXEC;
         Ok(Self {
-            fd,
+            fd: eventfd(0, flags).map_err(failed("eventfd"))?,
             woken: AtomicBool::new(false),
         })
     }
@@ -57,29 +53,22 @@ impl Waker {
     /// the caller sees that thread's work anyway. In the other order, such a wake would set the flag and its write
     /// would be consumed at once: the flag would stay set, and no later wake would work.
     pub fn reset(&self) -> bool {
-        let mut count = 0_u64;
-        let at = (&raw mut count).cast();
-        // SAFETY: the pointer refers to eight writable bytes.
-        let got = unsafe { libc::read(self.fd.as_raw_fd(), at, size_of::<u64>()) };
         // Ignore `EAGAIN`: an earlier call has emptied the eventfd already.
-        let _ = checked_len("read", got);
+        let _ = rustix::io::read(&self.fd, &mut [0; size_of::<u64>()]);
         self.take()
     }
 
     /// Blocks until the waker is woken or nudged, or a signal arrives. Then resets the waker.
     pub fn sleep(&self) {
-        let mut watched = [poll::Entry::new(self.fd.as_raw_fd(), Interest::READ)];
         // Only a signal can make this fail.
-        let _ = poll::wait(&mut watched, None);
+        let _ = poll(&mut [PollFd::new(&self.fd, PollFlags::IN)], None);
         self.reset();
     }
 
     /// Ends the wait of the thread that watches this waker. Unlike a wake, it causes no `Woken` event.
     pub fn nudge(&self) {
-        let count = 1_u64;
-        let at = (&raw const count).cast();
-        // SAFETY: the pointer refers to eight readable bytes; write(2) may be called by a handler.
-        let _ = unsafe { libc::write(self.fd.as_raw_fd(), at, size_of::<u64>()) };
+        // This fails only if the counter is full, and the eventfd is readable then.
+        let _ = rustix::io::write(&self.fd, &1_u64.to_ne_bytes());
     }
 
     /// Wakes without checking the flag. For signal handlers, which may interrupt [`Waker::reset`].
@@ -106,13 +95,8 @@ mod tests {
     use super::*;
 
     fn is_readable(waker: &Waker) -> bool {
-        let mut polled = [libc::pollfd {
-            fd: waker.fd.as_raw_fd(),
-            events: libc::POLLIN,
-            revents: 0,
-        }];
-        // SAFETY: the pointer refers to one entry.
-        unsafe { libc::poll(polled.as_mut_ptr(), 1, 0) == 1 }
+        let mut polled = [PollFd::new(&waker.fd, PollFlags::IN)];
+        poll(&mut polled, Some(&rustix::event::Timespec::default())) == Ok(1)
     }
 
     #[test]

@@ -1,18 +1,17 @@
 //! Files and directories. Most functions are those of `std::fs`, with errors that name the system call.
 
-use super::{checked, checked_len, retry_interrupted};
+use super::{checked, failed, retry_interrupted};
 use dovetail_seam::poller::SystemError;
-use std::ffi::CString;
+use rustix::fs::{Advice, Mode, OFlags};
 use std::fs::{self, DirBuilder, File, Metadata, Permissions, TryLockError};
-use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd};
-use std::os::unix::ffi::OsStrExt;
+use std::os::fd::{AsRawFd, BorrowedFd};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 
 /// Permissions of new files, before the umask.
-const FILE_MODE: libc::c_uint = 0o644;
+const FILE_MODE: Mode = Mode::from_raw_mode(0o644);
 /// Permissions of new directories, before the umask.
-const FOLDER_MODE: libc::mode_t = 0o755;
+const FOLDER_MODE: u32 = 0o755;
 
 /// The mode in which a file is opened. Writes always append to the end of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,32 +38,22 @@ fn converted<T>(op: &'static str, result: std::io::Result<T>) -> Result<T, Syste
 
 /// Opens the file at `path` without blocking, even if it is a named pipe.
 pub(crate) fn open(path: &Path, purpose: Purpose) -> Result<File, SystemError> {
-    let path = CString::new(path.as_os_str().as_bytes());
-    let path = path.map_err(|_| SystemError::new("open", libc::EINVAL))?;
-    let writing = libc::O_RDWR | libc::O_APPEND;
+    let writing = OFlags::RDWR | OFlags::APPEND;
     let flags = match purpose {
-        Purpose::Read => libc::O_RDONLY,
+        Purpose::Read => OFlags::RDONLY,
         Purpose::Append => writing,
-        Purpose::Create => writing | libc::O_CREAT | libc::O_TRUNC,
-        Purpose::CreateNew => writing | libc::O_CREAT | libc::O_EXCL,
-        Purpose::Folder => libc::O_RDONLY | libc::O_DIRECTORY,
-        Purpose::Keep => libc::O_PATH | libc::O_NOFOLLOW,
+        Purpose::Create => writing | OFlags::CREATE | OFlags::TRUNC,
+        Purpose::CreateNew => writing | OFlags::CREATE | OFlags::EXCL,
+        Purpose::Folder => OFlags::RDONLY | OFlags::DIRECTORY,
+        Purpose::Keep => OFlags::PATH | OFlags::NOFOLLOW,
     };
-    let flags = flags | libc::O_CLOEXEC | libc::O_NONBLOCK;
-    // SAFETY: the pointer refers to a terminated string that outlives the call.
-    let fd = checked("open", unsafe {
-        libc::open(path.as_ptr(), flags, FILE_MODE)
-    })?;
-    // SAFETY: the descriptor has just been created, and no other value owns it.
-    Ok(unsafe { File::from_raw_fd(fd) })
+    let fd = rustix::fs::open(path, flags | OFlags::CLOEXEC | OFlags::NONBLOCK, FILE_MODE);
+    fd.map(File::from).map_err(failed("open"))
 }
 
 /// Appends `bytes`, or as many of them as the system accepts, and returns how many.
 pub(crate) fn write(fd: BorrowedFd<'_>, bytes: &[u8]) -> Result<usize, SystemError> {
-    let at = bytes.as_ptr().cast();
-    let len = bytes.len();
-    // SAFETY: pointer and length describe `bytes`, which outlives the call.
-    checked_len("write", unsafe { libc::write(fd.as_raw_fd(), at, len) })
+    rustix::io::write(fd, bytes).map_err(failed("write"))
 }
 
 /// Appends all `bytes`, even if signals interrupt the writes.
@@ -77,10 +66,7 @@ pub(crate) fn write_all(fd: BorrowedFd<'_>, mut bytes: &[u8]) -> Result<(), Syst
 
 /// Reads the next bytes, from a pipe.
 pub(crate) fn read(fd: BorrowedFd<'_>, into: &mut [u8]) -> Result<usize, SystemError> {
-    let at = into.as_mut_ptr().cast();
-    let len = into.len();
-    // SAFETY: pointer and length describe `into`, which outlives the call.
-    checked_len("read", unsafe { libc::read(fd.as_raw_fd(), at, len) })
+    rustix::io::read(fd, into).map_err(failed("read"))
 }
 
 /// Reads from offset `from`, possibly less than `into` can hold; 0 is the end of the file.
@@ -149,8 +135,8 @@ pub(crate) fn sync_all(file: &File) -> Result<(), SystemError> {
 
 /// Tells the system that the file will be read from start to end, so that it reads ahead.
 pub(crate) fn expect_sequential(file: &File) {
-    // SAFETY: takes no pointers.
-    unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_SEQUENTIAL) };
+    // Without the advice, reading is only slower.
+    let _ignored = rustix::fs::fadvise(file, 0, None, Advice::Sequential);
 }
 
 /// Renames `from` to `to`, and replaces an existing file.

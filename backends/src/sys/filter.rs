@@ -29,10 +29,7 @@ fn install(number: libc::c_long, action: u32) {
         len: 4,
         filter: steps.as_mut_ptr(),
     };
-    let none: libc::c_ulong = 0;
-    let yes: libc::c_ulong = 1;
-    // SAFETY: takes no pointers.
-    unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, yes, none, none, none) };
+    rustix::thread::set_no_new_privs(true).unwrap();
     let mode = libc::c_ulong::from(libc::SECCOMP_MODE_FILTER);
     // SAFETY: the kernel copies the program and its four steps, which outlive the call.
     let done = unsafe { libc::prctl(libc::PR_SET_SECCOMP, mode, &raw const program) };

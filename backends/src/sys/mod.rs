@@ -1,7 +1,10 @@
-//! Thin, safe wrappers over system calls: the only `unsafe` code of this package.
+//! System calls: the only `unsafe` code of this package.
 //!
 //! An error has the name of the system call and the error number. An [`Fd`] or a `File` owns each descriptor, and all
 //! descriptors are close-on-exec.
+//!
+//! The calls go through `std` or `rustix`. `libc` remains where those have no safe function, and for pages and clocks
+//! (decision 0033).
 
 pub(crate) mod aligned;
 pub mod alloc;
@@ -27,7 +30,10 @@ pub mod signal;
 pub mod socket;
 pub mod title;
 
+use dovetail_base::Micros;
 use dovetail_seam::poller::SystemError;
+use rustix::event::Timespec;
+use rustix::io::Errno;
 
 /// A descriptor that is closed when dropped.
 pub type Fd = std::os::fd::OwnedFd;
@@ -41,6 +47,25 @@ fn last_error(op: &'static str) -> SystemError {
 /// Converts an error of the standard library or of another crate.
 pub(crate) fn system_error(op: &'static str, error: &std::io::Error) -> SystemError {
     SystemError::new(op, error.raw_os_error().unwrap_or(libc::EIO))
+}
+
+/// Converts an error of `rustix`, for `map_err`. `op` is the name of the system call.
+pub(crate) fn failed(op: &'static str) -> impl Fn(Errno) -> SystemError {
+    move |errno| SystemError::new(op, errno.raw_os_error())
+}
+
+/// Converts microseconds to the kernel's seconds and nanoseconds.
+const fn timespec(micros: Micros) -> Timespec {
+    Timespec {
+        tv_sec: (micros.0 / 1_000_000).cast_signed(),
+        tv_nsec: (micros.0 % 1_000_000 * 1_000).cast_signed(),
+    }
+}
+
+/// Like [`timespec`], for the C library.
+const fn c_timespec(micros: Micros) -> libc::timespec {
+    let Timespec { tv_sec, tv_nsec } = timespec(micros);
+    libc::timespec { tv_sec, tv_nsec }
 }
 
 /// Repeats the call while signals interrupt it.
@@ -67,16 +92,6 @@ fn checked(op: &'static str, returned: libc::c_int) -> Result<libc::c_int, Syste
 /// Like [`checked`], for calls that return a count.
 fn checked_count(op: &'static str, returned: libc::c_int) -> Result<usize, SystemError> {
     usize::try_from(returned).map_err(|_| last_error(op))
-}
-
-/// Like [`checked`], for calls that return a length.
-fn checked_len(op: &'static str, returned: isize) -> Result<usize, SystemError> {
-    usize::try_from(returned).map_err(|_| last_error(op))
-}
-
-/// The size of `T` as the type that socket calls use.
-fn socklen<T>() -> libc::socklen_t {
-    libc::socklen_t::try_from(size_of::<T>()).expect("socket structures are small")
 }
 
 /// Whether the call would have had to wait (`EAGAIN`).

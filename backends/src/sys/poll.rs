@@ -1,7 +1,9 @@
 //! poll(2): the caller keeps the list of descriptors, and the kernel scans all of it.
+//!
+//! The entries of `rustix` borrow their descriptors, so a poller could not keep its list from one wait to the next.
 
-use super::checked_count;
-use super::epoll::{Interest, timespec};
+use super::epoll::Interest;
+use super::{c_timespec, checked_count};
 use dovetail_base::Micros;
 use dovetail_seam::poller::SystemError;
 use std::os::fd::{AsRawFd as _, BorrowedFd, RawFd};
@@ -15,7 +17,7 @@ impl Entry {
     /// Watches `fd` for reading, writing or both.
     #[must_use]
     pub fn new(fd: RawFd, interest: Interest) -> Self {
-        let events = interest.flags(libc::POLLIN, libc::POLLOUT);
+        let events = interest.flags(libc::POLLIN, libc::POLLOUT, 0);
         Self(libc::pollfd {
             fd,
             events,
@@ -25,7 +27,7 @@ impl Entry {
 
     /// Changes the interests.
     pub fn set(&mut self, interest: Interest) {
-        self.0.events = interest.flags(libc::POLLIN, libc::POLLOUT);
+        self.0.events = interest.flags(libc::POLLIN, libc::POLLOUT, 0);
     }
 
     /// Whether the last wait found the descriptor ready.
@@ -58,7 +60,7 @@ pub fn is_over(socket: BorrowedFd<'_>) -> bool {
 /// # Errors
 /// `EINTR` when a signal interrupts the wait.
 pub fn wait(entries: &mut [Entry], timeout: Option<Micros>) -> Result<usize, SystemError> {
-    let limit = timeout.map(timespec);
+    let limit = timeout.map(c_timespec);
     let until = limit.as_ref().map_or(std::ptr::null(), std::ptr::from_ref);
     let count = libc::nfds_t::try_from(entries.len()).unwrap_or(libc::nfds_t::MAX);
     let at = entries.as_mut_ptr().cast();

@@ -1,9 +1,15 @@
 //! This process and its children: resource usage, limits, fork, pipes, and daemon mode.
 
-use super::{Fd, checked, last_error, retry_interrupted};
+use super::{Fd, checked, failed, last_error};
 use dovetail_seam::poller::SystemError;
-use std::ffi::CStr;
-use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd};
+use rustix::io::retry_on_intr;
+use rustix::pipe::{PipeFlags, pipe_with};
+use rustix::process::{
+    self, DumpableBehavior, Pid, Resource, Rlimit, Signal, WaitOptions, WaitStatus,
+};
+use rustix::{fs, stdio, thread};
+use std::num::NonZeroU64;
+use std::os::fd::{AsRawFd, BorrowedFd};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -62,6 +68,7 @@ pub fn page_bytes() -> usize {
     sysconf_value(libc::_SC_PAGESIZE)
 }
 
+/// Asks the C library, so that a test can imitate other page sizes.
 fn sysconf_value(name: libc::c_int) -> usize {
     // SAFETY: takes no pointers.
     usize::try_from(unsafe { libc::sysconf(name) }).unwrap_or(0)
@@ -70,56 +77,26 @@ fn sysconf_value(name: libc::c_int) -> usize {
 /// Kernel name, release and machine: `Linux 6.1.0 x86_64`.
 #[must_use]
 pub fn system_name() -> String {
-    // SAFETY: all-zero bytes are a valid value of this plain structure.
-    let mut names: libc::utsname = unsafe { std::mem::zeroed() };
-    // SAFETY: the pointer refers to a writable structure that outlives the call, which cannot fail.
-    unsafe { libc::uname(&raw mut names) };
-    [&names.sysname, &names.release, &names.machine]
-        .map(|field| {
-            let bytes: Vec<u8> = field
-                .iter()
-                .map(|c| c.to_ne_bytes()[0])
-                .take_while(|byte| *byte != 0)
-                .collect();
-            String::from_utf8_lossy(&bytes).into_owned()
-        })
-        .join(" ")
-}
-
-/// The id of this process.
-#[must_use]
-pub fn pid() -> u32 {
-    std::process::id()
+    let names = rustix::system::uname();
+    let parts = [names.sysname(), names.release(), names.machine()];
+    parts.map(|part| part.to_string_lossy()).join(" ")
 }
 
 /// How many descriptors the process may open: the soft limit and the hard limit.
-///
-/// # Errors
-/// Never on Linux.
-pub fn descriptor_limit() -> Result<(u64, u64), SystemError> {
-    let mut limit = libc::rlimit {
-        rlim_cur: 0,
-        rlim_max: 0,
-    };
-    // SAFETY: the pointer refers to a writable structure that outlives the call.
-    let done = unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) };
-    checked("getrlimit", done)?;
-    Ok((limit.rlim_cur, limit.rlim_max))
+#[must_use]
+pub fn descriptor_limit() -> (u64, u64) {
+    let limit = process::getrlimit(Resource::Nofile);
+    (
+        limit.current.unwrap_or(u64::MAX),
+        limit.maximum.unwrap_or(u64::MAX),
+    )
 }
 
 /// The bytes that the process may map: the lower of the soft limits on its address space and on its data. `None` without a limit.
 #[must_use]
 pub fn address_space_limit() -> Option<u64> {
-    let soft_limit = |resource| {
-        let mut limit = libc::rlimit {
-            rlim_cur: 0,
-            rlim_max: 0,
-        };
-        // SAFETY: the pointer refers to a writable structure that outlives the call.
-        let done = unsafe { libc::getrlimit(resource, &raw mut limit) };
-        (done == 0 && limit.rlim_cur != libc::RLIM_INFINITY).then_some(limit.rlim_cur)
-    };
-    let limits = [libc::RLIMIT_AS, libc::RLIMIT_DATA].map(soft_limit);
+    let limits =
+        [Resource::As, Resource::Data].map(|resource| process::getrlimit(resource).current);
     limits.into_iter().flatten().min()
 }
 
@@ -128,7 +105,7 @@ pub fn address_space_limit() -> Option<u64> {
 /// # Errors
 /// Never on Linux, short of a broken kernel.
 pub fn raise_descriptor_limit(wanted: u64) -> Result<u64, SystemError> {
-    let (now, most) = descriptor_limit()?;
+    let (now, most) = descriptor_limit();
     if now >= wanted {
         return Ok(now);
     }
@@ -145,19 +122,17 @@ pub fn raise_descriptor_limit(wanted: u64) -> Result<u64, SystemError> {
 /// # Errors
 /// `EPERM` when the hard limit would rise and the process has no privilege for that.
 pub fn set_descriptor_limit(now: u64, most: u64) -> Result<(), SystemError> {
-    let limit = libc::rlimit {
-        rlim_cur: now,
-        rlim_max: most,
+    let limit = Rlimit {
+        current: Some(now),
+        maximum: Some(most),
     };
-    // SAFETY: the pointer refers to a structure that outlives the call.
-    let done = unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) };
-    checked("setrlimit", done).map(drop)
+    process::setrlimit(Resource::Nofile, limit).map_err(failed("setrlimit"))
 }
 
 /// Sets how late the kernel may fire timers of this thread, in nanoseconds.
 pub fn set_timer_slack(nanos: u32) {
-    // SAFETY: takes no pointers.
-    unsafe { libc::prctl(libc::PR_SET_TIMERSLACK, libc::c_ulong::from(nanos)) };
+    // A refusal only makes timers less exact.
+    let _ignored = thread::set_current_timer_slack(NonZeroU64::new(nanos.into()));
 }
 
 /// Sets whether this thread is "patient": on waking up, it does not preempt another thread, but waits for a free
@@ -192,22 +167,11 @@ fn scheduling_policy() -> libc::c_long {
     unsafe { libc::syscall(libc::SYS_sched_getscheduler, 0) }
 }
 
-/// Sets whether the kernel may give this process transparent huge pages. Without them, less memory is copied
-/// while a forked child runs.
-pub fn set_transparent_huge_pages(wanted: HugePages) {
-    let disable = libc::c_ulong::from(wanted == HugePages::Never);
-    let none: libc::c_ulong = 0;
-    // SAFETY: takes no pointers. Kernels before 3.15 refuse, which leaves things as they are.
-    unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, disable, none, none, none) };
-}
-
-/// The setting for transparent huge pages in this process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HugePages {
-    /// As the system is configured.
-    AsConfigured,
-    /// Never, not even for memory with the advice `MADV_HUGEPAGE`.
-    Never,
+/// Disables transparent huge pages for this process, even for memory with the advice `MADV_HUGEPAGE`. Less memory is
+/// then copied while a forked child runs.
+pub fn disable_transparent_huge_pages() {
+    // Kernels before 3.15 refuse, which leaves things as they are.
+    let _ignored = thread::disable_transparent_huge_pages(true);
 }
 
 /// The result of `fork`: whether the code now runs in the parent or in the child.
@@ -242,13 +206,7 @@ pub fn exit_now(code: i32) -> ! {
     unsafe { libc::_exit(code) }
 }
 
-/// Sets the nice value of the calling thread. A higher value lowers its priority.
-pub(crate) fn set_nice(value: i32) {
-    // SAFETY: takes no pointers. The system may refuse, which leaves things as they are.
-    unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, value) };
-}
-
-/// Whether this process may call [`set_nice`] and [`set_patient`]. The system call filters of many services
+/// Whether this process may change its nice value and call [`set_patient`]. The system call filters of many services
 /// (seccomp, systemd's `SystemCallFilter=~@resources`) kill a process that does. If there is a filter, the first
 /// call forks a child to try them, so call this before the process has much memory.
 pub(crate) fn may_change_priority() -> bool {
@@ -257,39 +215,23 @@ pub(crate) fn may_change_priority() -> bool {
 }
 
 fn survives_change_of_priority() -> bool {
-    // SAFETY: takes no pointers.
-    let has_filter = unsafe { libc::prctl(libc::PR_GET_SECCOMP) } != 0;
-    if !has_filter {
+    if matches!(
+        thread::secure_computing_mode(),
+        Ok(thread::SecureComputingMode::Disabled)
+    ) {
         return true;
     }
     match fork() {
         Ok(Forked::Parent(pid)) => wait_for(pid) == Ok(Exit::Code(0)),
         Ok(Forked::Child) => {
             // A core dump of the killed child would look like a crash of the server.
-            // SAFETY: takes no pointers.
-            unsafe { libc::prctl(libc::PR_SET_DUMPABLE, 0) };
-            set_nice(1);
+            let _ignored = process::set_dumpable_behavior(DumpableBehavior::NotDumpable);
+            let _ignored = process::setpriority_process(None, 1);
             change_patience(true);
             exit_now(0)
         }
         Err(_) => false,
     }
-}
-
-/// Asks the kernel to kill this process when the thread that forked it ends.
-pub(crate) fn die_with_parent() {
-    set_signal_at_end_of_parent(libc::SIGKILL);
-}
-
-/// Undoes [`die_with_parent`]: this process keeps running when its parent ends.
-pub(crate) fn outlive_parent() {
-    set_signal_at_end_of_parent(0);
-}
-
-fn set_signal_at_end_of_parent(signal: libc::c_int) {
-    let signal = libc::c_ulong::from(signal.unsigned_abs());
-    // SAFETY: takes no pointers.
-    unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, signal) };
 }
 
 /// Closes all descriptors except `kept`, the standard ones and the files of cold values. A forked child calls this: it
@@ -324,7 +266,7 @@ fn close_each_except(kept: &[u32]) {
     };
     // The limit can be a billion, so it is used only without /proc.
     let Ok(listing) = std::fs::read_dir("/proc/self/fd") else {
-        let limit = descriptor_limit().map_or(0, |(now, _)| now);
+        let (limit, _) = descriptor_limit();
         return (0..u32::try_from(limit).unwrap_or(u32::MAX)).for_each(close);
     };
     let number = |entry: std::fs::DirEntry| entry.file_name().to_str()?.parse().ok();
@@ -347,31 +289,11 @@ pub enum PipeMode {
 /// # Errors
 /// When descriptors have run out.
 pub fn pipe(mode: PipeMode) -> Result<(Fd, Fd), SystemError> {
-    let mut ends = [0; 2];
     let flags = match mode {
-        PipeMode::Blocking => libc::O_CLOEXEC,
-        PipeMode::NonBlocking => libc::O_CLOEXEC | libc::O_NONBLOCK,
+        PipeMode::Blocking => PipeFlags::CLOEXEC,
+        PipeMode::NonBlocking => PipeFlags::CLOEXEC | PipeFlags::NONBLOCK,
     };
-    // SAFETY: the pointer refers to two writable integers that outlive the call.
-    checked("pipe2", unsafe { libc::pipe2(ends.as_mut_ptr(), flags) })?;
-    // SAFETY: the descriptor has just been created, and no other value owns it.
-    let read = unsafe { Fd::from_raw_fd(ends[0]) };
-    // SAFETY: as above.
-    let write = unsafe { Fd::from_raw_fd(ends[1]) };
-    Ok((read, write))
-}
-
-/// Makes reads from this end of a [`PipeMode::NonBlocking`] pipe block. Writes to the other end stay non-blocking.
-pub(crate) fn let_reads_wait(end: BorrowedFd<'_>) -> Result<(), SystemError> {
-    // SAFETY: takes no pointers.
-    let done = unsafe { libc::fcntl(end.as_raw_fd(), libc::F_SETFL, 0) };
-    checked("fcntl", done).map(drop)
-}
-
-/// Sets the capacity of a pipe. If the system refuses, the pipe keeps its capacity.
-pub(crate) fn set_pipe_capacity(pipe: BorrowedFd<'_>, bytes: i32) {
-    // SAFETY: takes no pointers.
-    unsafe { libc::fcntl(pipe.as_raw_fd(), libc::F_SETPIPE_SZ, bytes) };
+    pipe_with(flags).map_err(failed("pipe2"))
 }
 
 /// Bytes of memory that only this process has and that it has changed; 0 without /proc. For a forked child
@@ -391,13 +313,11 @@ pub(crate) fn private_dirty_bytes() -> u64 {
 /// # Errors
 /// When this process has no such child.
 pub fn wait_for(pid: u32) -> Result<Exit, SystemError> {
-    let mut status = 0;
-    retry_interrupted(|| {
-        // SAFETY: the pointer refers to a writable integer that outlives the call.
-        let done = unsafe { libc::waitpid(to_pid_t(pid), &raw mut status, 0) };
-        checked("waitpid", done)
-    })?;
-    Ok(exit_of(status))
+    loop {
+        if let Some(exit) = wait(pid, WaitOptions::empty())? {
+            return Ok(exit);
+        }
+    }
 }
 
 /// The exit status of a child process.
@@ -414,10 +334,14 @@ pub enum Exit {
 /// # Errors
 /// When this process has no such child.
 pub fn reap(pid: u32) -> Result<Option<Exit>, SystemError> {
-    let mut status = 0;
-    // SAFETY: the pointer refers to a writable integer that outlives the call.
-    let done = unsafe { libc::waitpid(to_pid_t(pid), &raw mut status, libc::WNOHANG) };
-    Ok((checked("waitpid", done)? != 0).then(|| exit_of(status)))
+    wait(pid, WaitOptions::NOHANG)
+}
+
+fn wait(pid: u32, options: WaitOptions) -> Result<Option<Exit>, SystemError> {
+    let ended = retry_on_intr(|| process::waitpid(Some(to_pid(pid)), options));
+    Ok(ended
+        .map_err(failed("waitpid"))?
+        .map(|(_, status)| exit_of(status)))
 }
 
 /// Reaps the ended children that this program has not started. The first process of a container inherits all
@@ -428,7 +352,7 @@ pub fn reap_others(is_own: &dyn Fn(u32) -> bool) {
     {}
 }
 
-/// The process id of a child that has ended. Does not reap it.
+/// The process id of a child that has ended. Does not reap it. The `waitid` of `rustix` does not return the id.
 fn ended_child() -> Option<u32> {
     // SAFETY: all-zero bytes are a valid value of this plain structure.
     let mut info: libc::siginfo_t = unsafe { std::mem::zeroed() };
@@ -441,25 +365,24 @@ fn ended_child() -> Option<u32> {
     u32::try_from(pid).ok().filter(|pid| *pid > 0)
 }
 
-const fn exit_of(status: i32) -> Exit {
-    if libc::WIFSIGNALED(status) {
-        Exit::Signal(libc::WTERMSIG(status))
-    } else {
-        Exit::Code(libc::WEXITSTATUS(status))
+fn exit_of(status: WaitStatus) -> Exit {
+    match status.terminating_signal() {
+        Some(signal) => Exit::Signal(signal),
+        None => Exit::Code(status.exit_status().unwrap_or_default()),
     }
 }
 
-/// Sends `signal` to process `pid`.
+/// Sends SIGKILL to process `pid`.
 ///
 /// # Errors
 /// When there is no such process.
-pub fn kill(pid: u32, signal: i32) -> Result<(), SystemError> {
-    // SAFETY: takes no pointers.
-    checked("kill", unsafe { libc::kill(to_pid_t(pid), signal) }).map(drop)
+pub fn kill(pid: u32) -> Result<(), SystemError> {
+    process::kill_process(to_pid(pid), Signal::KILL).map_err(failed("kill"))
 }
 
-fn to_pid_t(pid: u32) -> libc::pid_t {
-    libc::pid_t::try_from(pid).expect("the kernel counts processes with 22 bits")
+fn to_pid(pid: u32) -> Pid {
+    let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
+    pid.expect("a process id is positive, and has 22 bits")
 }
 
 /// Detaches from the terminal: begins a new session, and connects the standard descriptors to /dev/null.
@@ -467,20 +390,13 @@ fn to_pid_t(pid: u32) -> libc::pid_t {
 /// # Errors
 /// When the process is a process group leader, as one started by a shell is. A forked child never is.
 pub fn detach() -> Result<(), SystemError> {
-    // SAFETY: takes no pointers.
-    checked("setsid", unsafe { libc::setsid() })?;
-    const NULL: &CStr = c"/dev/null";
-    // SAFETY: the pointer refers to a terminated string.
-    let null = checked("open", unsafe { libc::open(NULL.as_ptr(), libc::O_RDWR) })?;
-    for standard in [libc::STDIN_FILENO, libc::STDOUT_FILENO, libc::STDERR_FILENO] {
-        // SAFETY: takes no pointers; no value owns the three standard descriptors.
-        checked("dup2", unsafe { libc::dup2(null, standard) })?;
-    }
-    if null > libc::STDERR_FILENO {
-        // SAFETY: the descriptor was opened above and is not used again.
-        unsafe { libc::close(null) };
-    }
-    Ok(())
+    process::setsid().map_err(failed("setsid"))?;
+    // The runtime of Rust has opened the standard descriptors, so this is another one.
+    let null =
+        fs::open(c"/dev/null", fs::OFlags::RDWR, fs::Mode::empty()).map_err(failed("open"))?;
+    stdio::dup2_stdin(&null).map_err(failed("dup2"))?;
+    stdio::dup2_stdout(&null).map_err(failed("dup2"))?;
+    stdio::dup2_stderr(&null).map_err(failed("dup2"))
 }
 
 #[cfg(test)]
@@ -541,8 +457,7 @@ mod tests {
     #[test]
     fn child_closes_descriptors_on_a_kernel_without_close_range() {
         let (kept, other) = pipe(PipeMode::Blocking).unwrap();
-        // SAFETY: takes no pointers.
-        let is_open = |fd: &Fd| unsafe { libc::fcntl(fd.as_raw_fd(), libc::F_GETFD) } >= 0;
+        let is_open = |fd: &Fd| rustix::io::fcntl_getfd(fd).is_ok();
         let Forked::Parent(pid) = fork().unwrap() else {
             refuse(libc::SYS_close_range, libc::ENOSYS);
             close_all_except(&[kept.as_fd()]);

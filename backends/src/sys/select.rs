@@ -1,7 +1,6 @@
 //! select(2): three bit sets of descriptors below [`LIMIT`].
 
-use super::checked_count;
-use super::epoll::timespec;
+use super::{c_timespec, checked_count};
 use dovetail_base::Micros;
 use dovetail_seam::poller::SystemError;
 
@@ -56,7 +55,7 @@ pub(crate) fn wait(
     writable: &mut Set,
     timeout: Option<Micros>,
 ) -> Result<usize, SystemError> {
-    let limit = timeout.map(timespec);
+    let limit = timeout.map(c_timespec);
     let until = limit.as_ref().map_or(std::ptr::null(), std::ptr::from_ref);
     let below = libc::c_int::try_from(below)
         .unwrap_or(libc::c_int::MAX)

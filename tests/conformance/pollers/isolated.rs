@@ -79,7 +79,7 @@ fn accepting_resumes_when_descriptors_are_free_again<P: SocketPoller>() {
     const WAITING: usize = 12;
     const ROOM: usize = 4;
     const ITERATIONS: usize = 300;
-    let (_, most) = process::descriptor_limit().unwrap();
+    let (_, most) = process::descriptor_limit();
     // Lower the limit before the poller accepts, because io_uring uses the limit at the time of the request.
     process::set_descriptor_limit(100, most).unwrap();
     let (mut fixture, at) = Fixture::<KernelSockets<P>>::new();
@@ -199,14 +199,14 @@ fn a_forked_child_does_not_keep_connections_open<P: SocketPoller>() {
     fixture.peer_sends(&mut other, b"still here");
     fixture.until_received(other_id, b"still here");
     fixture.run_idle_iterations();
-    process::kill(child, libc::SIGKILL).unwrap();
+    process::kill(child).unwrap();
     fixture.until("the child has ended", |_| {
         process::reap(child).unwrap().is_some()
     });
 }
 
 fn unix_and_ipv6_clients_are_served<P: SocketPoller>() {
-    let path = std::env::temp_dir().join(format!("dovetail-{}.sock", process::pid()));
+    let path = std::env::temp_dir().join(format!("dovetail-{}.sock", std::process::id()));
     let path = path.to_str().unwrap();
     let mut fixture = Fixture::<KernelSockets<P>>::bare();
     let listen_socket = socket::listen_unix(path, 0o700, 511).unwrap();

@@ -2,10 +2,11 @@
 
 use super::pool::{Lease, Pool};
 use super::{ACCEPT, CANCELLATION, HELD, TRY_SEND};
-use crate::sys::{Fd, socket};
+use crate::sys::Fd;
 use dovetail_resp::ReplyBuf;
 use io_uring::cqueue;
 use std::io::IoSlice;
+use std::os::fd::FromRawFd as _;
 
 /// The maximum number of buffers in one vectored send.
 const PIECES: usize = 64;
@@ -88,7 +89,10 @@ impl Header {
         let message: libc::msghdr = unsafe { std::mem::zeroed() };
         let mut header = Box::new(Self { message, pieces });
         header.message.msg_iov = header.pieces.as_mut_ptr();
-        socket::set_piece_count(&mut header.message, header.pieces.len());
+        // The type of this field depends on the C library.
+        header.message.msg_iovlen = u16::try_from(header.pieces.len())
+            .unwrap_or(u16::MAX)
+            .into();
         (header, described)
     }
 }
@@ -185,7 +189,8 @@ impl InFlight {
         }
         let outcome = match cqueue::buffer_select(entry.flags()) {
             _ if data & ACCEPT != 0 && result >= 0 => {
-                Outcome::Accepted(socket::adopt_accepted(result))
+                // SAFETY: the kernel has just created the descriptor, and returns it only once.
+                Outcome::Accepted(unsafe { Fd::from_raw_fd(result) })
             }
             Some(buffer) if result > 0 || (result == 0 && !self.pool.is_incremental) => {
                 // At the end of a stream (result 0), the kernel consumes the buffer in plain mode, but not in
