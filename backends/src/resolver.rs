@@ -79,7 +79,7 @@ impl Resolver {
 
     /// Returns the address of `name`, as far as it is known. Starts a lookup if the name is new or
     /// its answer has expired.
-    pub fn look_up(&mut self, name: &str) -> Answer {
+    pub fn resolve(&mut self, name: &str) -> Answer {
         let now = clock::monotonic();
         let mut rows = lock(&self.rows);
         rows.retain(|(_, row)| !row.is_expired(now));
@@ -172,13 +172,13 @@ mod tests {
     fn answer_wakes_the_loop_and_is_returned_by_the_next_call() {
         let (mut resolver, woken) =
             resolver(|name| (name == "here").then_some([10, 0, 0, 1].into()));
-        assert_eq!(resolver.look_up("here"), Answer::Pending);
+        assert_eq!(resolver.resolve("here"), Answer::Pending);
         wait(&woken);
         let address = Answer::Address([10, 0, 0, 1].into());
-        assert_eq!(resolver.look_up("here"), address);
-        assert_eq!(resolver.look_up("nowhere"), Answer::Pending);
+        assert_eq!(resolver.resolve("here"), address);
+        assert_eq!(resolver.resolve("nowhere"), Answer::Pending);
         wait(&woken);
-        assert_eq!(resolver.look_up("nowhere"), Answer::Unknown);
+        assert_eq!(resolver.resolve("nowhere"), Answer::Unknown);
     }
 
     #[test]

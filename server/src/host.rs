@@ -1,16 +1,15 @@
 //! The process as the engine sees it: log, signals, listeners, child processes, and the configuration file.
 
-use crate::config_file;
 use crate::listeners::Listeners;
 use crate::logging::{Log, Role};
 use crate::oom_score::{OomScore, Process};
-use crate::process;
 use crate::resources::Resources;
 use crate::restart::Invoked;
 use crate::supervisor::{self, LoadingReports, Supervisor};
 use crate::title::Title;
 use crate::tls::ServerTls;
 use crate::watchdog::Watchdog;
+use crate::{config_file, process};
 use dovetail_backends::child::Child;
 use dovetail_backends::debug_children::DebugChildren;
 use dovetail_backends::lazyfree::Lazyfree;
@@ -20,15 +19,16 @@ use dovetail_backends::resolver::{Answer, Resolver};
 use dovetail_backends::sys::alloc::Account;
 use dovetail_backends::sys::cpus::{self, Part};
 use dovetail_backends::sys::memory::MappedPages;
-use dovetail_backends::sys::process::{self as system, CpuScope};
+use dovetail_backends::sys::process::CpuScope;
 use dovetail_backends::sys::select::LIMIT;
-use dovetail_backends::sys::{alloc, clock, entropy, mallctl, signal};
+use dovetail_backends::sys::{alloc, clock, entropy, mallctl, process as system, signal};
 use dovetail_base::{ConnId, Endpoint, ListenerId, Micros};
 use dovetail_config::Config;
 use dovetail_seam::disk::Disk;
 use dovetail_seam::host::{
-    AllocatorRequest, AllocatorValue, ChildEnd, ChildProgress, DebugFork, DebugOutput, Host,
-    HostError, Job, Lookup, Output, ProcessStats, ProgressReporter, StopSignal, TlsCertificates,
+    AllocatorHost, AllocatorRequest, AllocatorValue, ChildEnd, ChildProgress, ConfigHost,
+    DebugFork, DebugOutput, ForkHost, HostError, Job, LogHost, Lookup, NetworkHost, Output,
+    ProcessHost, ProcessStats, ProgressReporter, StopSignal, TlsCertificates,
 };
 use dovetail_seam::log_event::{self, LogEvent, LogField, LogLevel};
 use dovetail_seam::poller::Poller as _;
@@ -183,7 +183,7 @@ fn exit_at_once(log: &Log) -> ! {
     std::process::exit(1)
 }
 
-impl Host for ServerHost {
+impl LogHost for ServerHost {
     fn log(&mut self, event: LogEvent, line: &str) {
         self.log.line(event, line);
     }
@@ -205,7 +205,9 @@ impl Host for ServerHost {
             let _ignored = self.apply_oom_score(&config);
         }
     }
+}
 
+impl ProcessHost for ServerHost {
     fn take_signals(&mut self) -> Vec<StopSignal> {
         match &mut self.stop_source {
             StopSource::Signals { interrupted } => signals(&self.log, interrupted),
@@ -238,139 +240,19 @@ impl Host for ServerHost {
         }
     }
 
-    fn has_lazy_free(&self) -> bool {
-        true
-    }
-
-    fn processors(&self) -> u32 {
-        let processors = match self.resources.cpu_percent() {
+    fn cpus(&self) -> u32 {
+        let cpus = match self.resources.cpu_percent() {
             0 => std::thread::available_parallelism().map_or(1, |count| count.get() as u64),
             percent => percent.div_ceil(100),
         };
-        u32::try_from(processors).unwrap_or(u32::MAX)
+        u32::try_from(cpus).unwrap_or(u32::MAX)
     }
 
-    fn lazy_free(&mut self, garbage: Box<dyn Send>) {
-        self.lazyfree.take(garbage);
+    fn cpu_wait_time(&mut self) -> Micros {
+        clock::cpu_wait_time()
     }
 
-    fn lazy_free_pending(&self) -> usize {
-        self.lazyfree.pending()
-    }
-
-    fn used_memory(&mut self) -> u64 {
-        u64::try_from(self.account.used() + self.pages.bytes()).unwrap_or(u64::MAX)
-    }
-
-    fn choose_poller(&mut self, name: &str) -> Result<&'static str, HostError> {
-        let chosen = choose(self.pollers, name).map_err(|why| HostError(why.to_string()))?;
-        check_room(chosen.entry.name, process::descriptors_in_use())?;
-        let line = format!("Poller: {chosen}");
-        self.log
-            .line(log_event::POLLER_CHOSEN.at(LogLevel::Verbose), &line);
-        Ok(chosen.entry.name)
-    }
-
-    fn max_connections(&self, name: &str) -> usize {
-        match name {
-            Select::NAME => LIMIT - usize::from(process::RESERVED_DESCRIPTORS),
-            _ => usize::MAX,
-        }
-    }
-
-    fn look_up(&mut self, name: &str, port: u16) -> Lookup {
-        match self.parse_endpoint(name, port) {
-            Ok(endpoint) => Lookup::Known(endpoint),
-            Err(_) => resolve(&mut self.resolver, name, port),
-        }
-    }
-
-    fn update_listeners(&mut self, config: &Config) -> Result<Vec<ListenerId>, HostError> {
-        let updated = self.listeners.borrow_mut().update_tcp(config, &self.log);
-        let Ok(closed) = updated else {
-            let new = &config.network;
-            let old = &self.applied.network;
-            let is_port = new.port != old.port
-                || new.metrics_port != old.metrics_port
-                || config.tls.tls_port != self.applied.tls.tls_port;
-            let (name, why) = if is_port {
-                ("port", "Unable to listen on this port. Check server logs.")
-            } else {
-                ("bind", "Failed to bind to specified addresses.")
-            };
-            let line = format!(
-                "Failed applying new configuration. Possibly related to new {name} setting. \
-                 Restoring previous settings."
-            );
-            self.log.line(log_event::LISTEN_FAILED, &line);
-            return Err(HostError(why.to_owned()));
-        };
-        self.applied.network = config.network.clone();
-        self.applied.tls = config.tls.clone();
-        self.show_title(config);
-        Ok(closed)
-    }
-
-    fn reconfigure(&mut self, config: &mut Config) -> Result<(), HostError> {
-        self.raise_descriptors(config)?;
-        let maxmemory = config.memory.maxmemory;
-        if maxmemory.is_auto && maxmemory.bytes == 0 {
-            // `maxmemory auto` was just set. Read the limits again: those of a container may have changed since the
-            // start.
-            self.resources = Resources::now();
-        }
-        self.resources.choose(config);
-        self.watch(config)?;
-        if self.has_new_oom_score(config) {
-            self.apply_oom_score(config)?;
-        }
-        if let Err(error) = self.change_directory(config) {
-            let applied = self.applied.clone();
-            // If the former score cannot be restored, the log has the reason.
-            let _ignored = self.apply_oom_score(&applied);
-            return Err(error);
-        }
-        self.log.apply(config);
-        self.show_title(config);
-        // Keep the old network and TLS settings: `update_listeners` applies those.
-        let network = std::mem::take(&mut self.applied.network);
-        let tls = std::mem::take(&mut self.applied.tls);
-        self.applied = config.clone();
-        self.applied.network = network;
-        self.applied.tls = tls;
-        Ok(())
-    }
-
-    fn update_certificates(&mut self, config: &Config) -> Result<(), HostError> {
-        self.tls.apply(&config.tls)
-    }
-
-    fn rewrite_config(&mut self, edit: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> Result<(), HostError> {
-        let Some(path) = &self.config_file else {
-            return Err(HostError(
-                "The server is running without a config file".to_owned(),
-            ));
-        };
-        if let Err(error) = config_file::rewrite(path, edit) {
-            let why = config_file::reason(&error);
-            let line = format!("CONFIG REWRITE failed: {why}");
-            self.log.line(log_event::CONFIG_REWRITE_FAILED, &line);
-            return Err(HostError(format!("Rewriting config file: {why}")));
-        }
-        let line = "CONFIG REWRITE executed with success.";
-        self.log.line(log_event::CONFIG_REWRITTEN, line);
-        Ok(())
-    }
-
-    fn read_acl_file(&mut self, path: &[u8]) -> Result<Vec<u8>, HostError> {
-        config_file::read_acl_file(path)
-    }
-
-    fn write_acl_file(&mut self, path: &[u8], text: &[u8]) -> Result<(), HostError> {
-        config_file::write_acl_file(path, text)
-    }
-
-    fn draw_secret(&mut self, bytes: &mut [u8]) -> Result<(), HostError> {
+    fn secure_random(&mut self, bytes: &mut [u8]) -> Result<(), HostError> {
         entropy::fill(bytes).map_err(|error| HostError(error.to_string()))
     }
 
@@ -378,36 +260,12 @@ impl Host for ServerHost {
         clock::sleep_for(Micros(micros));
     }
 
-    fn purge_memory(&mut self) {
-        alloc::purge();
-    }
-
-    fn allocator_report(&mut self) -> String {
-        alloc::report()
-    }
-
-    fn tidy_up(&mut self) {
+    fn cron(&mut self) {
         self.log.follow_rotation();
         // If the server is embedded in another program, that program reaps its own children.
         if matches!(self.stop_source, StopSource::Signals { .. }) {
             system::reap_others(&|pid| self.child.has(pid) || self.debug_children.has(pid));
         }
-    }
-
-    fn time_without_core(&mut self) -> Micros {
-        clock::time_without_core()
-    }
-
-    fn tls_certificates(&mut self) -> TlsCertificates {
-        self.tls.certificates()
-    }
-
-    fn ask_allocator(
-        &mut self,
-        name: &str,
-        request: AllocatorRequest,
-    ) -> Result<AllocatorValue, HostError> {
-        mallctl::ask(name, request).map_err(|error| HostError(error.reason()))
     }
 
     fn on_loading(&mut self, loaded: u64, total: u64) {
@@ -428,58 +286,6 @@ impl Host for ServerHost {
             self.log.line(log_event::READY, &line);
         }
         supervisor::log_failure(&self.log, self.supervisor.notify_ready());
-    }
-
-    fn fork(&mut self, job: &mut Job<'_>, output: Output) -> Result<(u64, u32), HostError> {
-        let score = self.oom_score;
-        let config = &self.applied;
-        let mut job = |disk: &mut dyn Disk, reporter: &mut dyn ProgressReporter| {
-            score.apply_to_child(config);
-            cpus::enter(Part::Save);
-            job(disk, reporter)
-        };
-        self.child.start(&mut job, output)
-    }
-
-    fn poll_child(&mut self) -> (ChildProgress, Option<ChildEnd>) {
-        self.child.poll_status()
-    }
-
-    fn take_child_output(&mut self) -> Option<Vec<u8>> {
-        self.child.take_output()
-    }
-
-    fn child_output_memory(&self) -> usize {
-        self.child.output_memory()
-    }
-
-    fn kill_child(&mut self) {
-        self.child.kill();
-    }
-
-    fn fork_debug_child(&mut self, client: ConnId) -> Result<DebugFork, HostError> {
-        let children = &mut self.debug_children;
-        let forked = self.log.with_file(|file| children.start(client, file))?;
-        if matches!(forked, DebugFork::Child(_)) {
-            self.oom_score.apply_to_child(&self.applied);
-        }
-        Ok(forked)
-    }
-
-    fn send_to_debug_child(&mut self, client: ConnId, bytes: &[u8]) -> usize {
-        self.debug_children.send(client, bytes)
-    }
-
-    fn end_input_of_debug_child(&mut self, client: ConnId) {
-        self.debug_children.end_input(client);
-    }
-
-    fn take_from_debug_child(&mut self, client: ConnId) -> DebugOutput {
-        self.debug_children.take_output(client)
-    }
-
-    fn end_debug_child(&mut self, client: ConnId) {
-        self.debug_children.end(client);
     }
 
     fn restart(&mut self, pause: Micros) -> HostError {
@@ -524,9 +330,213 @@ impl Host for ServerHost {
     }
 }
 
+impl AllocatorHost for ServerHost {
+    fn used_memory(&mut self) -> u64 {
+        u64::try_from(self.account.used() + self.pages.bytes()).unwrap_or(u64::MAX)
+    }
+
+    fn purge_memory(&mut self) {
+        alloc::purge();
+    }
+
+    fn malloc_stats(&mut self) -> String {
+        alloc::report()
+    }
+
+    fn mallctl(
+        &mut self,
+        name: &str,
+        request: AllocatorRequest,
+    ) -> Result<AllocatorValue, HostError> {
+        mallctl::ask(name, request).map_err(|error| HostError(error.reason()))
+    }
+
+    fn has_lazy_free(&self) -> bool {
+        true
+    }
+
+    fn lazy_free(&mut self, garbage: Box<dyn Send>) {
+        self.lazyfree.take(garbage);
+    }
+
+    fn lazy_free_pending(&self) -> usize {
+        self.lazyfree.pending()
+    }
+}
+
+impl ForkHost for ServerHost {
+    fn fork(&mut self, job: &mut Job<'_>, output: Output) -> Result<(u64, u32), HostError> {
+        let score = self.oom_score;
+        let config = &self.applied;
+        let mut job = |disk: &mut dyn Disk, reporter: &mut dyn ProgressReporter| {
+            score.apply_to_child(config);
+            cpus::enter(Part::Save);
+            job(disk, reporter)
+        };
+        self.child.start(&mut job, output)
+    }
+
+    fn take_child_output(&mut self) -> Option<Vec<u8>> {
+        self.child.take_output()
+    }
+
+    fn child_output_memory(&self) -> usize {
+        self.child.output_memory()
+    }
+
+    fn poll_child(&mut self) -> (ChildProgress, Option<ChildEnd>) {
+        self.child.poll_status()
+    }
+
+    fn kill_child(&mut self) {
+        self.child.kill();
+    }
+
+    fn fork_debug_child(&mut self, client: ConnId) -> Result<DebugFork, HostError> {
+        let children = &mut self.debug_children;
+        let forked = self.log.with_file(|file| children.start(client, file))?;
+        if matches!(forked, DebugFork::Child(_)) {
+            self.oom_score.apply_to_child(&self.applied);
+        }
+        Ok(forked)
+    }
+
+    fn send_to_debug_child(&mut self, client: ConnId, bytes: &[u8]) -> usize {
+        self.debug_children.send(client, bytes)
+    }
+
+    fn end_input_of_debug_child(&mut self, client: ConnId) {
+        self.debug_children.end_input(client);
+    }
+
+    fn take_from_debug_child(&mut self, client: ConnId) -> DebugOutput {
+        self.debug_children.take_output(client)
+    }
+
+    fn end_debug_child(&mut self, client: ConnId) {
+        self.debug_children.end(client);
+    }
+}
+
+impl NetworkHost for ServerHost {
+    fn choose_poller(&mut self, name: &str) -> Result<&'static str, HostError> {
+        let chosen = choose(self.pollers, name).map_err(|why| HostError(why.to_string()))?;
+        check_room(chosen.entry.name, process::descriptors_in_use())?;
+        let line = format!("Poller: {chosen}");
+        self.log
+            .line(log_event::POLLER_CHOSEN.at(LogLevel::Verbose), &line);
+        Ok(chosen.entry.name)
+    }
+
+    fn max_connections(&self, name: &str) -> usize {
+        match name {
+            Select::NAME => LIMIT - usize::from(process::RESERVED_DESCRIPTORS),
+            _ => usize::MAX,
+        }
+    }
+
+    fn resolve(&mut self, name: &str, port: u16) -> Lookup {
+        match self.parse_endpoint(name, port) {
+            Ok(endpoint) => Lookup::Known(endpoint),
+            Err(_) => resolve(&mut self.resolver, name, port),
+        }
+    }
+
+    fn update_listeners(&mut self, config: &Config) -> Result<Vec<ListenerId>, HostError> {
+        let updated = self.listeners.borrow_mut().update_tcp(config, &self.log);
+        let Ok(closed) = updated else {
+            let new = &config.network;
+            let old = &self.applied.network;
+            let is_port = new.port != old.port
+                || new.metrics_port != old.metrics_port
+                || config.tls.tls_port != self.applied.tls.tls_port;
+            let (name, why) = if is_port {
+                ("port", "Unable to listen on this port. Check server logs.")
+            } else {
+                ("bind", "Failed to bind to specified addresses.")
+            };
+            let line = format!(
+                "Failed applying new configuration. Possibly related to new {name} setting. \
+                 Restoring previous settings."
+            );
+            self.log.line(log_event::LISTEN_FAILED, &line);
+            return Err(HostError(why.to_owned()));
+        };
+        self.applied.network = config.network.clone();
+        self.applied.tls = config.tls.clone();
+        self.show_title(config);
+        Ok(closed)
+    }
+
+    fn update_certificates(&mut self, config: &Config) -> Result<(), HostError> {
+        self.tls.apply(&config.tls)
+    }
+
+    fn tls_certificates(&mut self) -> TlsCertificates {
+        self.tls.certificates()
+    }
+}
+
+impl ConfigHost for ServerHost {
+    fn reconfigure(&mut self, config: &mut Config) -> Result<(), HostError> {
+        self.raise_descriptors(config)?;
+        let maxmemory = config.memory.maxmemory;
+        if maxmemory.is_auto && maxmemory.bytes == 0 {
+            // `maxmemory auto` was just set. Read the limits again: those of a container may have changed since the
+            // start.
+            self.resources = Resources::now();
+        }
+        self.resources.choose(config);
+        self.watch(config)?;
+        if self.has_new_oom_score(config) {
+            self.apply_oom_score(config)?;
+        }
+        if let Err(error) = self.change_directory(config) {
+            let applied = self.applied.clone();
+            // If the former score cannot be restored, the log has the reason.
+            let _ignored = self.apply_oom_score(&applied);
+            return Err(error);
+        }
+        self.log.apply(config);
+        self.show_title(config);
+        // Keep the old network and TLS settings: `update_listeners` applies those.
+        let network = std::mem::take(&mut self.applied.network);
+        let tls = std::mem::take(&mut self.applied.tls);
+        self.applied = config.clone();
+        self.applied.network = network;
+        self.applied.tls = tls;
+        Ok(())
+    }
+
+    fn rewrite_config(&mut self, edit: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> Result<(), HostError> {
+        let Some(path) = &self.config_file else {
+            return Err(HostError(
+                "The server is running without a config file".to_owned(),
+            ));
+        };
+        if let Err(error) = config_file::rewrite(path, edit) {
+            let why = config_file::reason(&error);
+            let line = format!("CONFIG REWRITE failed: {why}");
+            self.log.line(log_event::CONFIG_REWRITE_FAILED, &line);
+            return Err(HostError(format!("Rewriting config file: {why}")));
+        }
+        let line = "CONFIG REWRITE executed with success.";
+        self.log.line(log_event::CONFIG_REWRITTEN, line);
+        Ok(())
+    }
+
+    fn read_acl_file(&mut self, path: &[u8]) -> Result<Vec<u8>, HostError> {
+        config_file::read_acl_file(path)
+    }
+
+    fn write_acl_file(&mut self, path: &[u8], text: &[u8]) -> Result<(), HostError> {
+        config_file::write_acl_file(path, text)
+    }
+}
+
 /// Looks up the address of the host `name` without waiting.
 pub(crate) fn resolve(resolver: &mut Resolver, name: &str, port: u16) -> Lookup {
-    match resolver.look_up(name) {
+    match resolver.resolve(name) {
         Answer::Address(ip) => Lookup::Known(Endpoint::Ip(SocketAddr::new(ip, port))),
         Answer::Pending => Lookup::Pending,
         Answer::Unknown => {

@@ -135,13 +135,13 @@ impl SentinelHost for HostProcess {
         self.log.line_with(event, line, fields);
     }
 
-    fn notices(&mut self) -> Vec<StopSignal> {
+    fn take_signals(&mut self) -> Vec<StopSignal> {
         self.log.follow_rotation();
         system::reap_others(&|pid| self.scripts.iter().any(|script| script.id() == pid));
         signals(&self.log, &mut self.interrupted)
     }
 
-    fn facts(&mut self) -> ProcessStats {
+    fn process_stats(&mut self) -> ProcessStats {
         ProcessStats {
             cpu: system::cpu_seconds(CpuScope::Process),
             cpu_children: system::cpu_seconds(CpuScope::Children),
@@ -149,7 +149,7 @@ impl SentinelHost for HostProcess {
         }
     }
 
-    fn look_up(&mut self, name: &str, port: u16) -> Lookup {
+    fn resolve(&mut self, name: &str, port: u16) -> Lookup {
         match name.parse::<IpAddr>() {
             Ok(ip) => Lookup::Known(Endpoint::Ip(SocketAddr::new(ip, port))),
             Err(_) => resolve(&mut self.resolver, name, port),
@@ -199,7 +199,7 @@ impl SentinelHost for HostProcess {
         config_file::write_acl_file(path, text)
     }
 
-    fn draw_secret(&mut self, bytes: &mut [u8]) -> Result<(), HostError> {
+    fn secure_random(&mut self, bytes: &mut [u8]) -> Result<(), HostError> {
         entropy::fill(bytes).map_err(|error| HostError(error.to_string()))
     }
 

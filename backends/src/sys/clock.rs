@@ -41,7 +41,7 @@ pub fn monotonic() -> Micros {
 
 /// The total time that this thread has waited for a CPU core while ready to run. 0 if the kernel does not say.
 #[must_use]
-pub fn time_without_core() -> Micros {
+pub fn cpu_wait_time() -> Micros {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     let nanos = text.split_whitespace().nth(1);
     let nanos: Option<u64> = nanos.and_then(|nanos| nanos.parse().ok());
@@ -249,9 +249,9 @@ mod tests {
 
     #[test]
     fn time_without_a_core_never_shrinks() {
-        let before = time_without_core();
+        let before = cpu_wait_time();
         std::thread::yield_now();
-        assert!(before <= time_without_core());
+        assert!(before <= cpu_wait_time());
     }
 
     #[test]

@@ -9,7 +9,7 @@ pub struct MemoryLimit {
     /// The limit in bytes; 0 is no limit.
     pub bytes: u64,
     /// Whether `maxmemory` is `auto`: the limit is derived from the memory available to the process. `bytes` is 0
-    /// until the host has computed it, before the start or in `Host::reconfigure`.
+    /// until the host has computed it, before the start or in `ConfigHost::reconfigure`.
     pub is_auto: bool,
 }
 

@@ -50,7 +50,7 @@ impl Cron {
         server.stats.counters.peak_memory = server.stats.counters.peak_memory.max(used);
         if server.stats.conditions.is_due(server.now.monotonic) {
             alerts::look(&mut server.ctx(), used);
-            server.host.tidy_up();
+            server.host.cron();
         }
         self.sample_rates(server);
         self.check_some_clients(server);

@@ -10,7 +10,9 @@ use dovetail_memory::HeapPages;
 use dovetail_resp::{ReplyBuf, Value, ValueReader};
 use dovetail_seam::disk::NullDisk;
 use dovetail_seam::eviction::{maxmemory_policies, tiered_policies};
-use dovetail_seam::host::{Host, HostError, ProcessInfo, ProcessStats, StopSignal};
+use dovetail_seam::host::{
+    AllocatorHost, ConfigHost, ForkHost, HostError, LogHost, NetworkHost, ProcessHost, ProcessInfo,
+};
 use dovetail_seam::log_event::LogEvent;
 use dovetail_seam::machine::{Action, Machine, Outbox};
 use dovetail_seam::persistence::backend_names;
@@ -25,52 +27,24 @@ pub struct NullHost;
 
 /// The system's error number for an operation that is not implemented (ENOSYS).
 const NOT_IMPLEMENTED: i32 = 38;
-/// The error for every call that [`NullHost`] refuses.
-const NO_PROCESS: &str = "this engine runs without a server process";
 
-impl Host for NullHost {
+impl LogHost for NullHost {
     fn log(&mut self, _event: LogEvent, _line: &str) {}
-
-    fn take_signals(&mut self) -> Vec<StopSignal> {
-        Vec::new()
-    }
-
-    fn process_stats(&mut self) -> ProcessStats {
-        ProcessStats::default()
-    }
-
-    fn choose_poller(&mut self, _name: &str) -> Result<&'static str, HostError> {
-        Err(HostError(NO_PROCESS.to_owned()))
-    }
-
-    fn parse_endpoint(&mut self, _name: &str, _port: u16) -> Result<Endpoint, HostError> {
-        Err(HostError(NO_PROCESS.to_owned()))
-    }
-
-    fn update_listeners(&mut self, _config: &Config) -> Result<Vec<ListenerId>, HostError> {
-        Err(HostError(NO_PROCESS.to_owned()))
-    }
-
-    fn reconfigure(&mut self, _config: &mut Config) -> Result<(), HostError> {
-        Ok(())
-    }
-
-    fn rewrite_config(&mut self, _edit: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> Result<(), HostError> {
-        Err(HostError(
-            "The server is running without a config file".to_owned(),
-        ))
-    }
-
-    fn sleep(&mut self, _micros: u64) {}
-
-    fn purge_memory(&mut self) {}
-
-    fn allocator_report(&mut self) -> String {
-        String::new()
-    }
-
-    fn crash(&mut self, _how: &str) {}
 }
+
+impl ProcessHost for NullHost {}
+
+impl AllocatorHost for NullHost {}
+
+impl ForkHost for NullHost {}
+
+impl NetworkHost for NullHost {
+    fn parse_endpoint(&mut self, _name: &str, _port: u16) -> Result<Endpoint, HostError> {
+        Err(HostError::no_process())
+    }
+}
+
+impl ConfigHost for NullHost {}
 
 impl EngineOptions {
     /// The minimal arguments for `Engine::new`: no disk, no process, and the default configuration.

@@ -34,11 +34,11 @@ pub trait SentinelHost: fmt::Debug {
     /// Changes the log level. The next [`Self::save`] writes it to the file.
     fn set_log_level(&mut self, _level: dovetail_config::LogLevel) {}
     /// Signals that have arrived since the last call.
-    fn notices(&mut self) -> Vec<StopSignal>;
+    fn take_signals(&mut self) -> Vec<StopSignal>;
     /// CPU time and memory that the process uses.
-    fn facts(&mut self) -> ProcessStats;
-    /// Resolves a hostname without blocking; see [`dovetail_seam::host::Host::look_up`].
-    fn look_up(&mut self, name: &str, port: u16) -> Lookup;
+    fn process_stats(&mut self) -> ProcessStats;
+    /// Resolves a hostname without blocking; see [`dovetail_seam::host::NetworkHost::resolve`].
+    fn resolve(&mut self, name: &str, port: u16) -> Lookup;
     /// The local IP address that a connection to `peer` would use.
     fn own_address(&mut self, peer: &Endpoint) -> Option<IpAddr>;
     /// Passes the text of the configuration file to `edit`, and replaces the file by the result, atomically and
@@ -65,7 +65,7 @@ pub trait SentinelHost: fmt::Debug {
     ///
     /// # Errors
     /// When there is no source of such bits.
-    fn draw_secret(&mut self, _bytes: &mut [u8]) -> Result<(), HostError> {
+    fn secure_random(&mut self, _bytes: &mut [u8]) -> Result<(), HostError> {
         Err(HostError("there is no source of secrets here".to_owned()))
     }
     /// Whether `path` is an executable file.

@@ -167,7 +167,7 @@ impl SentinelState {
 
     /// Resolves the host of an address without blocking.
     pub(crate) fn resolve_host(&mut self, address: &Address) -> Lookup {
-        let found = self.host.look_up(&address.host, address.port);
+        let found = self.host.resolve(&address.host, address.port);
         match &found {
             Lookup::Known(Endpoint::Ip(at)) => {
                 self.host_cache.remember(&address.host, Some(at.ip()));

@@ -15,7 +15,8 @@ use dovetail_base::ListenerId;
 use dovetail_base::rng::Rng;
 use dovetail_config::Config;
 use dovetail_seam::host::{
-    ChildEnd, ChildProgress, Host, HostError, Job, Output, ProcessStats, StopSignal,
+    AllocatorHost, ChildEnd, ChildProgress, ConfigHost, ForkHost, Host, HostError, Job, LogHost,
+    NetworkHost, Output, ProcessHost, ProcessStats, StopSignal,
 };
 use dovetail_seam::log_event::{LogEvent, LogLevel};
 use std::cell::RefCell;
@@ -184,12 +185,14 @@ impl SimHost {
 /// The error of calls that the simulation does not support.
 const NOT_HERE: &str = "not available in the simulation";
 
-impl Host for SimHost {
+impl LogHost for SimHost {
     fn log(&mut self, event: LogEvent, line: &str) {
         let _unmeasured = unmeasured();
         self.state().lines.push((event.level, line.to_owned()));
     }
+}
 
+impl ProcessHost for SimHost {
     fn take_signals(&mut self) -> Vec<StopSignal> {
         std::mem::take(&mut self.state().signals)
     }
@@ -202,57 +205,23 @@ impl Host for SimHost {
         }
     }
 
-    fn used_memory(&mut self) -> u64 {
-        let state = self.state();
-        state.used_memory + state.meter.as_ref().map_or(0, |meter| meter.used())
-    }
-
-    fn choose_poller(&mut self, _name: &str) -> Result<&'static str, HostError> {
-        Err(HostError(NOT_HERE.to_owned()))
-    }
-
-    fn update_listeners(&mut self, _config: &Config) -> Result<Vec<ListenerId>, HostError> {
-        Err(HostError(NOT_HERE.to_owned()))
-    }
-
-    fn reconfigure(&mut self, _config: &mut Config) -> Result<(), HostError> {
-        Ok(())
-    }
-
-    fn rewrite_config(&mut self, edit: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> Result<(), HostError> {
-        let state = self.state();
-        let path = state.config_file.as_ref();
-        let path = path.ok_or_else(|| HostError(NOT_HERE.to_owned()))?;
-        let old = state.disk.peek(path).unwrap_or_default();
-        state.disk.put_file(path, &edit(&old));
-        Ok(())
-    }
-
-    fn sleep(&mut self, _micros: u64) {}
-
-    fn purge_memory(&mut self) {}
-
-    fn allocator_report(&mut self) -> String {
-        String::new()
+    fn on_ready(&mut self, _config: &Config) {
+        self.state().is_ready = true;
     }
 
     fn crash(&mut self, how: &str) {
         panic!("the simulation does not support this crash: {how}");
     }
+}
 
-    fn on_ready(&mut self, _config: &Config) {
-        self.state().is_ready = true;
+impl AllocatorHost for SimHost {
+    fn used_memory(&mut self) -> u64 {
+        let state = self.state();
+        state.used_memory + state.meter.as_ref().map_or(0, |meter| meter.used())
     }
+}
 
-    fn take_child_output(&mut self) -> Option<Vec<u8>> {
-        let output = self.state().child.as_mut()?.take_output()?;
-        // The copy is in the memory of the parent.
-        let copy = output.clone();
-        let _unmeasured = unmeasured();
-        drop(output);
-        Some(copy)
-    }
-
+impl ForkHost for SimHost {
     fn fork(&mut self, job: &mut Job<'_>, _output: Output) -> Result<(u64, u32), HostError> {
         let mut state = self.state();
         let state = &mut *state;
@@ -270,6 +239,15 @@ impl Host for SimHost {
         state.child = Some(child);
         state.children += 1;
         Ok((100, 1_000_000 + state.children))
+    }
+
+    fn take_child_output(&mut self) -> Option<Vec<u8>> {
+        let output = self.state().child.as_mut()?.take_output()?;
+        // The copy is in the memory of the parent.
+        let copy = output.clone();
+        let _unmeasured = unmeasured();
+        drop(output);
+        Some(copy)
     }
 
     fn poll_child(&mut self) -> (ChildProgress, Option<ChildEnd>) {
@@ -291,5 +269,26 @@ impl Host for SimHost {
         if let Some(mut child) = state.child.take() {
             child.close_all(&mut state.disk);
         }
+    }
+}
+
+impl NetworkHost for SimHost {
+    fn choose_poller(&mut self, _name: &str) -> Result<&'static str, HostError> {
+        Err(HostError(NOT_HERE.to_owned()))
+    }
+
+    fn update_listeners(&mut self, _config: &Config) -> Result<Vec<ListenerId>, HostError> {
+        Err(HostError(NOT_HERE.to_owned()))
+    }
+}
+
+impl ConfigHost for SimHost {
+    fn rewrite_config(&mut self, edit: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> Result<(), HostError> {
+        let state = self.state();
+        let path = state.config_file.as_ref();
+        let path = path.ok_or_else(|| HostError(NOT_HERE.to_owned()))?;
+        let old = state.disk.peek(path).unwrap_or_default();
+        state.disk.put_file(path, &edit(&old));
+        Ok(())
     }
 }

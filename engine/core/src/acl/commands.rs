@@ -150,7 +150,7 @@ fn genpass(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         3 => Some(integer(args.get(2))?),
         _ => return Err(ctx.usage_error(args)),
     };
-    let password = replies::password(bits, |secret| ctx.host.draw_secret(secret));
+    let password = replies::password(bits, |secret| ctx.host.secure_random(secret));
     let password = password.map_err(|HostError(why)| CmdError::text(format!("ERR {why}")))?;
     let password = password.ok_or(replies::WRONG_PASSWORD_BITS)?;
     ctx.reply.bulk(password.as_bytes());

@@ -136,7 +136,7 @@ fn read_counters(ctx: &mut ServerCtx<'_>) -> Counters {
         cold_waits_running: readers.running + writers.running,
         cold_wait_us: readers.micros(now) + writers.micros(now),
         blocking_read_us: stats.jobs.nanos(Job::BlockingRead) / 1000,
-        without_core: ctx.host.time_without_core(),
+        without_core: ctx.host.cpu_wait_time(),
     }
 }
 

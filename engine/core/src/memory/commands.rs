@@ -283,7 +283,7 @@ fn diagnosis(ctx: &ServerCtx<'_>, usage: &Usage, rss: u64, mut lines: String) ->
 }
 
 fn malloc_stats(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
-    let report = ctx.host.allocator_report();
+    let report = ctx.host.malloc_stats();
     ctx.reply.verbatim("txt", report.as_bytes());
     Ok(())
 }

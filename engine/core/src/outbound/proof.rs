@@ -93,7 +93,7 @@ impl Proof {
     ) -> Result<(), String> {
         server
             .host
-            .draw_secret(&mut self.nonce)
+            .secure_random(&mut self.nonce)
             .map_err(|HostError(why)| why)?;
         let mut request = Vec::new();
         self.with_challenge(&server.config, |challenge, password| {

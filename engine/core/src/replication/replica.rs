@@ -252,7 +252,7 @@ fn connect_to_primary(server: &mut ServerState, links: &mut Links) {
     if name == LINK_HOST {
         return follow_link(server, links);
     }
-    match server.host.look_up(&name, port) {
+    match server.host.resolve(&name, port) {
         // The resolver wakes the event loop when it has the address. Check now and then anyway.
         Lookup::Pending => {
             primary.conn = PrimaryConn::Down(server.now.monotonic.plus(LOOKUP_PERIOD))

@@ -5,7 +5,6 @@ use super::replication::{
     acknowledge, attach_replica, follow_primary, info, rig_with, stream_position,
 };
 use super::*;
-use crate::embed::NullHost;
 use crate::replication::{FullResync, Stage};
 
 #[test]
@@ -144,7 +143,7 @@ fn a_replica_silent_while_loading_is_disconnected_after_repl_timeout() {
 fn changes_for_a_missing_database_do_not_go_into_another() {
     let mut parts = parts_with(&[]);
     parts.config.limits.databases = 1;
-    parts.host = Box::new(ResolvingHost(NullHost));
+    parts.host = Box::new(ResolvingHost);
     let mut rig = Rig::with(parts);
     let client = rig.connect();
     let primary = follow_primary(&mut rig, client);

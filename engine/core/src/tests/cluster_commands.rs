@@ -2,7 +2,6 @@
 
 use super::migrate::ResolvingHost;
 use super::{EngineOptions, Rig, parts_with};
-use crate::embed::NullHost;
 use dovetail_base::{Micros, Now};
 use dovetail_cluster::{BusOptions, ClusterBus, ClusterHost, ClusterRecord, NodeAddress, Settings};
 use dovetail_commands::FAMILIES;
@@ -62,7 +61,7 @@ fn node_of(host: Box<dyn ClusterHost>, record: ClusterRecord, databases: u32) ->
     let mut parts = EngineOptions::bare(FAMILIES, 1);
     parts.config.cluster.cluster_databases = databases;
     parts.config.cluster.cluster_enabled = true;
-    parts.host = Box::new(ResolvingHost(NullHost));
+    parts.host = Box::new(ResolvingHost);
     parts.cluster = Some(Box::new(ClusterBus::new(bus, now)));
     let mut rig = Rig::with(parts);
     rig.advance_ms(3_000);

@@ -4,7 +4,6 @@ use super::migrate::{ResolvingHost, begin};
 use super::replication::{acknowledge, attach_replica, follow_primary, stream_position};
 use super::units::{finish_scripts, slow_script};
 use super::*;
-use crate::embed::NullHost;
 use dovetail_seam::replication::{AckPolicy, AckPolicyEntry};
 
 /// A policy under which each write needs the acknowledgement of one replica. Most tests have none.
@@ -44,7 +43,7 @@ pub(super) fn rig_without_acknowledgements() -> (Rig, usize) {
         (b"busy-reply-threshold", b"1"),
     ]);
     parts.ack_policies = ONE_REPLICA;
-    parts.host = Box::new(ResolvingHost(NullHost));
+    parts.host = Box::new(ResolvingHost);
     let mut rig = Rig::with(parts);
     let client = rig.connect();
     (rig, client)

@@ -2,13 +2,14 @@
 
 use super::propagation::recorded;
 use super::*;
-use crate::embed::NullHost;
 use dovetail_base::DbIndex;
 use dovetail_dataset::keyspace::Evicted;
 use dovetail_seam::eviction::{
     Candidate, Candidates, EvictionPolicy, Locator, Pick, PolicyEntry, PolicyMemory, Touch, Victim,
 };
-use dovetail_seam::host::{Host, HostError, ProcessStats, StopSignal};
+use dovetail_seam::host::{
+    AllocatorHost, ConfigHost, ForkHost, LogHost, NetworkHost, ProcessHost, ProcessStats,
+};
 use dovetail_seam::log_event::LogEvent;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -27,57 +28,32 @@ pub(super) struct MemoryHost {
     lines: Rc<RefCell<Vec<String>>>,
 }
 
-impl Host for MemoryHost {
+impl LogHost for MemoryHost {
     fn log(&mut self, _event: LogEvent, line: &str) {
         self.lines.borrow_mut().push(line.to_owned());
     }
+}
 
-    fn take_signals(&mut self) -> Vec<StopSignal> {
-        Vec::new()
-    }
-
+impl ProcessHost for MemoryHost {
     fn process_stats(&mut self) -> ProcessStats {
         ProcessStats {
             used_memory: self.held.get(),
-            ..NullHost.process_stats()
+            ..ProcessStats::default()
         }
     }
+}
 
-    fn choose_poller(&mut self, name: &str) -> Result<&'static str, HostError> {
-        NullHost.choose_poller(name)
-    }
-
-    fn update_listeners(
-        &mut self,
-        config: &dovetail_config::Config,
-    ) -> Result<Vec<ListenerId>, HostError> {
-        NullHost.update_listeners(config)
-    }
-
-    fn reconfigure(&mut self, config: &mut dovetail_config::Config) -> Result<(), HostError> {
-        NullHost.reconfigure(config)
-    }
-
-    fn rewrite_config(&mut self, edit: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> Result<(), HostError> {
-        NullHost.rewrite_config(edit)
-    }
-
-    fn sleep(&mut self, micros: u64) {
-        NullHost.sleep(micros);
-    }
-
-    fn purge_memory(&mut self) {
-        NullHost.purge_memory();
-    }
-
-    fn allocator_report(&mut self) -> String {
-        NullHost.allocator_report()
-    }
-
-    fn crash(&mut self, how: &str) {
-        NullHost.crash(how);
+impl AllocatorHost for MemoryHost {
+    fn used_memory(&mut self) -> u64 {
+        self.held.get()
     }
 }
+
+impl ForkHost for MemoryHost {}
+
+impl NetworkHost for MemoryHost {}
+
+impl ConfigHost for MemoryHost {}
 
 /// Evicts random keys.
 struct EvictRandom;

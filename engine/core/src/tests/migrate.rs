@@ -2,68 +2,35 @@
 
 use super::propagation::recorded;
 use super::*;
-use crate::embed::{Embedded, NullHost};
+use crate::embed::Embedded;
 use dovetail_commands::FAMILIES;
 use dovetail_config::Permission;
-use dovetail_seam::host::{Host, HostError, ProcessStats, StopSignal};
+use dovetail_seam::host::{
+    AllocatorHost, ConfigHost, ForkHost, HostError, LogHost, NetworkHost, ProcessHost,
+};
 use dovetail_seam::log_event::LogEvent;
 use dovetail_seam::poller::SystemError;
 
 /// A host that can resolve the addresses of other servers.
-pub(super) struct ResolvingHost(pub(super) NullHost);
+pub(super) struct ResolvingHost;
 
-impl Host for ResolvingHost {
+impl LogHost for ResolvingHost {
+    fn log(&mut self, _event: LogEvent, _line: &str) {}
+}
+
+impl ProcessHost for ResolvingHost {}
+
+impl AllocatorHost for ResolvingHost {}
+
+impl ForkHost for ResolvingHost {}
+
+impl NetworkHost for ResolvingHost {
     fn parse_endpoint(&mut self, _name: &str, port: u16) -> Result<Endpoint, HostError> {
         Ok(Endpoint::Ip(([127, 0, 0, 1], port).into()))
     }
-
-    fn log(&mut self, event: LogEvent, line: &str) {
-        self.0.log(event, line);
-    }
-
-    fn take_signals(&mut self) -> Vec<StopSignal> {
-        self.0.take_signals()
-    }
-
-    fn process_stats(&mut self) -> ProcessStats {
-        self.0.process_stats()
-    }
-
-    fn choose_poller(&mut self, name: &str) -> Result<&'static str, HostError> {
-        self.0.choose_poller(name)
-    }
-
-    fn update_listeners(
-        &mut self,
-        config: &dovetail_config::Config,
-    ) -> Result<Vec<ListenerId>, HostError> {
-        self.0.update_listeners(config)
-    }
-
-    fn reconfigure(&mut self, config: &mut dovetail_config::Config) -> Result<(), HostError> {
-        self.0.reconfigure(config)
-    }
-
-    fn rewrite_config(&mut self, edit: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> Result<(), HostError> {
-        self.0.rewrite_config(edit)
-    }
-
-    fn sleep(&mut self, micros: u64) {
-        self.0.sleep(micros);
-    }
-
-    fn purge_memory(&mut self) {
-        self.0.purge_memory();
-    }
-
-    fn allocator_report(&mut self) -> String {
-        self.0.allocator_report()
-    }
-
-    fn crash(&mut self, how: &str) {
-        self.0.crash(how);
-    }
 }
+
+impl ConfigHost for ResolvingHost {}
 
 /// The output of a client that is blocked: nothing.
 const WAITS: &str = "";
@@ -74,7 +41,7 @@ const LOST_CONNECTING: &str = "-IOERR error or timeout connecting to the client\
 /// An engine with two clients and the keys a, b and c.
 fn rig_with(pairs: &[(&[u8], &[u8])]) -> (Rig, usize, usize) {
     let mut options = parts_with(pairs);
-    options.host = Box::new(ResolvingHost(NullHost));
+    options.host = Box::new(ResolvingHost);
     let mut rig = Rig::with(options);
     let one = rig.connect();
     let two = rig.connect();
@@ -577,7 +544,7 @@ fn migrate_is_refused_where_it_cannot_block() {
     assert_eq!(String::from_utf8_lossy(&answer), text);
     // Here the target is resolved, but there is no poller to connect with.
     let mut options = EngineOptions::bare(FAMILIES, 1);
-    options.host = Box::new(ResolvingHost(NullHost));
+    options.host = Box::new(ResolvingHost);
     let mut engine = Embedded::new(options, rig.now()).unwrap();
     engine.call(rig.now(), &[b"SET", b"k", b"v"]);
     let answer = engine.call(
@@ -614,7 +581,7 @@ fn migrate_fails_if_the_target_half_closes_the_connection() {
 #[test]
 fn a_half_closed_connection_still_gets_the_reply_of_debug_reload() {
     let mut options = parts_with(&[]);
-    options.host = Box::new(ResolvingHost(NullHost));
+    options.host = Box::new(ResolvingHost);
     options.config.security.enable_debug_command = Permission::Yes;
     let mut rig = Rig::with(options);
     let one = rig.connect();

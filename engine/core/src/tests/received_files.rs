@@ -5,7 +5,6 @@ use super::replication::info;
 use super::snapshot_loading::{await_snapshot, snapshot};
 use super::units::finish_scripts;
 use super::*;
-use crate::embed::NullHost;
 use dovetail_seam::disk::{Disk, DiskJob, DiskResult, FileId, FinishedSync, NullDisk, Open, Sync};
 use std::cell::RefCell;
 use std::path::Path;
@@ -93,7 +92,7 @@ const SLOW: &str = "local n = 0 while n < 1e6 do n = n + 1 end return redis.call
 
 fn rig() -> (Rig, usize) {
     let mut parts = parts_with(&[(b"busy-reply-threshold", b"1")]);
-    parts.host = Box::new(ResolvingHost(NullHost));
+    parts.host = Box::new(ResolvingHost);
     parts.disk = Rc::new(RefCell::new(FileDisk::default()));
     let mut rig = Rig::with(parts);
     let client = rig.connect();

@@ -3,14 +3,13 @@
 use super::migrate::ResolvingHost;
 use super::snapshot_loading::snapshot;
 use super::*;
-use crate::embed::NullHost;
 
 /// The replication id of the server that the test plays.
 pub(super) const HISTORY: &str = "0123456789012345678901234567890123456789";
 
 pub(super) fn rig_with(pairs: &[(&[u8], &[u8])]) -> (Rig, usize) {
     let mut parts = parts_with(pairs);
-    parts.host = Box::new(ResolvingHost(NullHost));
+    parts.host = Box::new(ResolvingHost);
     let mut rig = Rig::with(parts);
     let client = rig.connect();
     (rig, client)

@@ -7,7 +7,6 @@ use super::replication::{
 };
 use super::snapshot_loading::snapshot;
 use super::*;
-use crate::embed::NullHost;
 use dovetail_config::Rename;
 
 /// Sends a command as the primary, and ends the iteration.
@@ -343,7 +342,7 @@ fn rig_with_renames() -> (Rig, usize) {
             to: to.into(),
         });
     }
-    parts.host = Box::new(ResolvingHost(NullHost));
+    parts.host = Box::new(ResolvingHost);
     let mut rig = Rig::with(parts);
     let client = rig.connect();
     (rig, client)

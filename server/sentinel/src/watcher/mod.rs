@@ -89,7 +89,7 @@ impl Watcher {
     fn tick(&mut self) {
         let rate = TICKS_PER_SECOND_MIN + self.state.rng.below(TICKS_PER_SECOND_MIN);
         self.next_tick_at = self.state.time().plus(Micros(1_000_000 / rate));
-        if !self.state.host.notices().is_empty() {
+        if !self.state.host.take_signals().is_empty() {
             self.shut_down();
         }
         self.state.run_scripts();

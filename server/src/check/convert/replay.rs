@@ -13,11 +13,13 @@ use dovetail_backends::disk::SystemDisk;
 use dovetail_backends::persistence::files_in_manifest;
 use dovetail_backends::sys::memory::MappedPages;
 use dovetail_backends::sys::{clock, entropy};
-use dovetail_base::{ListenerId, Now};
+use dovetail_base::Now;
 use dovetail_config::{Config, RdbFormat, SavePoints, Text};
 use dovetail_core::EngineOptions;
-use dovetail_core::embed::{Embedded, NullHost};
-use dovetail_seam::host::{Host, HostError, ProcessStats, StopSignal};
+use dovetail_core::embed::Embedded;
+use dovetail_seam::host::{
+    AllocatorHost, ConfigHost, ForkHost, Host, LogHost, NetworkHost, ProcessHost,
+};
 use dovetail_seam::log_event::{LOAD_CARRIED, LogEvent, LogLevel};
 use dovetail_seam::persistence::{
     AofStart, FileRole, Format, PersistError, PersistResult, Persistence, PersistenceEntry,
@@ -112,54 +114,24 @@ pub(crate) fn replay_more(engine: &mut Embedded) -> Result<bool, String> {
 /// these data.
 struct ReplayHost;
 
-impl Host for ReplayHost {
+impl LogHost for ReplayHost {
     fn log(&mut self, event: LogEvent, line: &str) {
         if event.level == LogLevel::Warning && event != LOAD_CARRIED {
             // Nothing can be done if standard error is closed.
             let _ignored = writeln!(io::stderr(), "{line}");
         }
     }
-
-    fn take_signals(&mut self) -> Vec<StopSignal> {
-        NullHost.take_signals()
-    }
-
-    fn process_stats(&mut self) -> ProcessStats {
-        NullHost.process_stats()
-    }
-
-    fn choose_poller(&mut self, name: &str) -> Result<&'static str, HostError> {
-        NullHost.choose_poller(name)
-    }
-
-    fn update_listeners(&mut self, config: &Config) -> Result<Vec<ListenerId>, HostError> {
-        NullHost.update_listeners(config)
-    }
-
-    fn reconfigure(&mut self, config: &mut Config) -> Result<(), HostError> {
-        NullHost.reconfigure(config)
-    }
-
-    fn rewrite_config(&mut self, edit: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> Result<(), HostError> {
-        NullHost.rewrite_config(edit)
-    }
-
-    fn sleep(&mut self, micros: u64) {
-        NullHost.sleep(micros);
-    }
-
-    fn purge_memory(&mut self) {
-        NullHost.purge_memory();
-    }
-
-    fn allocator_report(&mut self) -> String {
-        NullHost.allocator_report()
-    }
-
-    fn crash(&mut self, how: &str) {
-        NullHost.crash(how);
-    }
 }
+
+impl ProcessHost for ReplayHost {}
+
+impl AllocatorHost for ReplayHost {}
+
+impl ForkHost for ReplayHost {}
+
+impl NetworkHost for ReplayHost {}
+
+impl ConfigHost for ReplayHost {}
 
 /// The files of the AOF that `settings` name, in the order in which they are loaded.
 fn files_of(disk: &SharedDisk, settings: &Settings) -> PersistResult<Vec<StoredFile>> {

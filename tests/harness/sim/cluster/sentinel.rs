@@ -258,15 +258,15 @@ impl SentinelHost for SimSentinelHost {
         }
     }
 
-    fn notices(&mut self) -> Vec<StopSignal> {
+    fn take_signals(&mut self) -> Vec<StopSignal> {
         Vec::new()
     }
 
-    fn facts(&mut self) -> ProcessStats {
+    fn process_stats(&mut self) -> ProcessStats {
         ProcessStats::default()
     }
 
-    fn look_up(&mut self, name: &str, port: u16) -> Lookup {
+    fn resolve(&mut self, name: &str, port: u16) -> Lookup {
         match name.parse() {
             Ok(ip) => Lookup::Known(Endpoint::Ip(SocketAddr::new(ip, port))),
             Err(_) => Lookup::Unknown(HostError(NOT_HERE.to_owned())),

@@ -65,7 +65,7 @@ pub(super) fn mallctl(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         Some(word) => AllocatorRequest::Set(integer(word)?),
         None => AllocatorRequest::Number,
     };
-    ask_allocator(ctx, args, request)
+    reply_to_mallctl(ctx, args, request)
 }
 
 /// Replies: the value of the allocator's key as text. With `VOID`: OK, after the allocator has run the action that
@@ -76,12 +76,16 @@ pub(super) fn mallctl_str(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         Some(_) => return refuse("ERR Texts of the allocator cannot be set"),
         None => AllocatorRequest::Text,
     };
-    ask_allocator(ctx, args, request)
+    reply_to_mallctl(ctx, args, request)
 }
 
-fn ask_allocator(ctx: &mut ServerCtx<'_>, args: &Args<'_>, request: AllocatorRequest) -> Outcome {
+fn reply_to_mallctl(
+    ctx: &mut ServerCtx<'_>,
+    args: &Args<'_>,
+    request: AllocatorRequest,
+) -> Outcome {
     let name = String::from_utf8_lossy(args.get(2));
-    let value = ctx.host.ask_allocator(&name, request);
+    let value = ctx.host.mallctl(&name, request);
     match value.map_err(|HostError(why)| CmdError::text(format!("ERR {why}")))? {
         AllocatorValue::Number(number) => ctx.reply.integer(number),
         AllocatorValue::Text(text) => ctx.reply.bulk(text.as_bytes()),

@@ -1,0 +1,106 @@
+//! Pollers, listeners, TLS certificates, and name resolution (DNS).
+
+use super::HostError;
+use dovetail_base::{Endpoint, ListenerId};
+use dovetail_config::Config;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+/// A certificate for encrypted connections.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Certificate {
+    /// The serial number of the certificate in hexadecimal digits.
+    pub serial: String,
+    /// When the certificate expires, in seconds since 1970.
+    pub expires_unix_secs: u64,
+}
+
+/// The certificates in use, for INFO.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TlsCertificates {
+    /// The certificate that this server shows to its clients.
+    pub server: Option<Certificate>,
+    /// The certificate that this server shows when it connects to other servers, if that is a separate one.
+    pub client: Option<Certificate>,
+    /// Of the trusted CA certificates, the one that expires first.
+    pub authority: Option<Certificate>,
+}
+
+/// The result of resolving the name of another server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Lookup {
+    /// The name has this address.
+    Known(Endpoint),
+    /// The name server has not answered yet. The host wakes the event loop when it has; then call again.
+    Pending,
+    /// The name could not be resolved.
+    Unknown(HostError),
+}
+
+/// Chooses pollers, opens listeners, and resolves the names of other servers.
+///
+/// ```
+/// use dovetail_base::Endpoint;
+/// use dovetail_seam::host::{Lookup, NetworkHost};
+///
+/// struct WithoutDns;
+///
+/// impl NetworkHost for WithoutDns {}
+///
+/// let local = Endpoint::Ip(([127, 0, 0, 1], 6379).into());
+/// assert_eq!(WithoutDns.resolve("localhost", 6379), Lookup::Known(local));
+/// assert!(matches!(WithoutDns.resolve("primary.example", 6379), Lookup::Unknown(_)));
+/// ```
+pub trait NetworkHost {
+    /// Checks that the poller `name` works on this machine, and returns its static name.
+    ///
+    /// # Errors
+    /// When the program has no such poller or the kernel does not support it.
+    fn choose_poller(&mut self, _name: &str) -> Result<&'static str, HostError> {
+        Err(HostError::no_process())
+    }
+    /// How many connections the poller called `name` can hold in this process.
+    fn max_connections(&self, _name: &str) -> usize {
+        usize::MAX
+    }
+    /// Parses the address of another server, given as an IP address or `localhost`.
+    ///
+    /// # Errors
+    /// For any other name: to resolve it, the event loop would have to wait for a name server.
+    fn parse_endpoint(&mut self, name: &str, port: u16) -> Result<Endpoint, HostError> {
+        let address = match name {
+            _ if name.eq_ignore_ascii_case("localhost") => Ok(IpAddr::V4(Ipv4Addr::LOCALHOST)),
+            _ => name.parse(),
+        };
+        let address = address.map_err(|_| {
+            HostError("host names are not resolved here; use an IP address".to_owned())
+        })?;
+        Ok(Endpoint::Ip(SocketAddr::new(address, port)))
+    }
+    /// Resolves any host name without waiting: [`Lookup::Pending`] until the name server has answered. The
+    /// answer is valid for a short time only, so ask before each connection.
+    fn resolve(&mut self, name: &str, port: u16) -> Lookup {
+        match self.parse_endpoint(name, port) {
+            Ok(endpoint) => Lookup::Known(endpoint),
+            Err(refusal) => Lookup::Unknown(refusal),
+        }
+    }
+    /// Opens the listeners that are new in `config`, and returns those that the engine must close. The poller
+    /// takes the new ones after the iteration.
+    ///
+    /// # Errors
+    /// When the process cannot listen on an address. All listeners stay as they were.
+    fn update_listeners(&mut self, _config: &Config) -> Result<Vec<ListenerId>, HostError> {
+        Err(HostError::no_process())
+    }
+    /// Reloads the certificates that `config` names, and uses them for new connections.
+    ///
+    /// # Errors
+    /// When they cannot be used. The old certificates stay in use.
+    fn update_certificates(&mut self, _config: &Config) -> Result<(), HostError> {
+        Ok(())
+    }
+    /// Returns the serial numbers and expire times of the TLS certificates in use, for INFO.
+    fn tls_certificates(&mut self) -> TlsCertificates {
+        TlsCertificates::default()
+    }
+}
