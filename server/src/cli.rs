@@ -1,7 +1,6 @@
 //! The command line: a configuration file, directives as options, `--version` and `--help`.
 
-use crate::command_line;
-use crate::entrypoint;
+use crate::{Backends, command_line, entrypoint};
 use anyhow::{Result, bail};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -114,8 +113,10 @@ fn parse_words(
     })
 }
 
-pub(crate) fn help() -> String {
-    command_line::server::command().render_help().to_string()
+pub(crate) fn help(backends: &Backends) -> String {
+    command_line::server::command_with(backends)
+        .render_help()
+        .to_string()
 }
 
 /// The output of `--version`, in the format of Redis, because tools parse it and compare `v=` with Redis versions.

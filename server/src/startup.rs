@@ -43,7 +43,7 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backen
     restart::pause();
     let done = cli::parse(words).and_then(|invocation| match invocation {
         Invocation::Version => print(&format!("{}\n", cli::version_line())),
-        Invocation::Help => print(&cli::help()),
+        Invocation::Help => print(&cli::help(&backends)),
         Invocation::Check(question, server) => {
             health::check(question, *server, &backends).map(|()| ExitCode::SUCCESS)
         }

@@ -47,10 +47,15 @@ Without FILE the defaults apply: port 6379 on this machine's own addresses. Snap
 working directory: after an hour with a change, 5 minutes with 100 or one minute with 10000 changes, and at the \
 end. The exit status is 0 after an orderly shutdown and 1 after an error.";
 
-/// The options of `dovetail-server`.
+/// The options of `dovetail-server`, with the built-in backends.
 #[must_use]
 pub fn command() -> Command {
-    let config = Backends::default().default_config();
+    command_with(&Backends::default())
+}
+
+/// The options of a server that has these `backends`.
+pub(crate) fn command_with(backends: &Backends) -> Command {
+    let config = backends.default_config();
     let rows = dovetail_config::all().filter(|row| {
         let is_here = matches!(row.effect, Effect::Live) && row.visibility != Visibility::Hidden;
         // The lines `sentinel ...` of a file are no option, but there is a flag with this name.
@@ -67,7 +72,7 @@ pub fn command() -> Command {
         .disable_version_flag(true)
         .max_term_width(100)
         .override_usage(USAGE)
-        .after_help(MORE)
+        .after_help(format!("{}\n{MORE}", backend_list(&config)))
         .arg(
             Arg::new("file")
                 .value_name("FILE")
@@ -92,6 +97,18 @@ pub fn command() -> Command {
         .arg(flag("help", "Print this help and exit").short('h'))
         .next_help_heading("Directives")
         .args(rows.map(|row| option(row, &config)))
+}
+
+/// The names of the backends, by the directive that selects them.
+fn backend_list(config: &Config) -> String {
+    let lines = dovetail_config::all().filter_map(|row| {
+        let Kind::Backend(selector) = row.kind else {
+            return None;
+        };
+        let names = config.backend_names(selector).join(", ");
+        Some(format!("  --{}: {names}\n", row.name))
+    });
+    format!("Backends:\n{}", lines.collect::<String>())
 }
 
 /// The option for a directive.
@@ -161,6 +178,18 @@ mod tests {
             assert!(known, "{name} is no directive that works");
         }
         command.debug_assert();
+    }
+
+    #[test]
+    fn help_lists_a_backend_of_another_crate() {
+        let mine = dovetail_seam::cold::ColdStoreEntry {
+            name: "mine",
+            ..dovetail_backends::cold::COLD_STORES[0]
+        };
+        let backends = Backends::default().with_cold_store(mine).unwrap();
+        let help = command_with(&backends).render_help().to_string();
+        let line = help.lines().find(|line| line.contains("--tiered-store:"));
+        assert!(line.is_some_and(|line| line.ends_with(", mine")), "{help}");
     }
 
     #[test]
