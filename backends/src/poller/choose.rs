@@ -1,19 +1,34 @@
 //! Finds a poller by name, and says why others are unavailable.
 
 use super::PollerEntry;
+use dovetail_seam::poller::SystemError;
 use std::fmt;
 
 /// The name that selects the first available poller.
 pub const AUTO: &str = dovetail_config::BackendName::AUTO;
+
+/// A poller that this kernel does not support.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Unavailable {
+    /// The name of the poller.
+    pub name: &'static str,
+    /// The error with which it has failed to open.
+    pub cause: SystemError,
+}
+
+fn describe(pollers: &[Unavailable]) -> String {
+    let text = |poller: &Unavailable| format!("{} unavailable: {}", poller.name, poller.cause);
+    pollers.iter().map(text).collect::<Vec<_>>().join("; ")
+}
 
 /// A selected poller.
 #[derive(Clone, Debug)]
 pub struct Chosen {
     /// The poller's row.
     pub entry: &'static PollerEntry,
-    /// With [`AUTO`]: for each preferred poller that was skipped, a text that says why. `None` if the poller was
+    /// With [`AUTO`]: the preferred pollers that were skipped. `None` if the poller was
     /// chosen by its name.
-    pub unavailable: Option<Vec<String>>,
+    pub unavailable: Option<Vec<Unavailable>>,
 }
 
 impl fmt::Display for Chosen {
@@ -23,18 +38,38 @@ impl fmt::Display for Chosen {
         match self.unavailable.as_deref() {
             None => Ok(()),
             Some([]) => out.write_str(" (auto)"),
-            Some(skipped) => write!(out, " (auto: {})", skipped.join("; ")),
+            Some(skipped) => write!(out, " (auto: {})", describe(skipped)),
         }
     }
 }
 
-/// Why no poller was selected, as a text for the operator.
+/// Why no poller was selected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PollerError(String);
+#[non_exhaustive]
+pub enum PollerError {
+    /// No poller has this name.
+    Unknown {
+        /// The name that was asked for.
+        name: String,
+        /// The names of all pollers.
+        known: Vec<&'static str>,
+    },
+    /// The kernel does not support the poller, or for [`AUTO`] any poller.
+    Unavailable(Vec<Unavailable>),
+}
 
 impl fmt::Display for PollerError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&self.0)
+        match self {
+            Self::Unknown { name, known } => {
+                let known = known.join(", ");
+                write!(
+                    out,
+                    "There is no poller '{name}'; choose one of {AUTO}, {known}"
+                )
+            }
+            Self::Unavailable(tried) => out.write_str(&describe(tried)),
+        }
     }
 }
 
@@ -48,20 +83,22 @@ pub fn choose(rows: &'static [PollerEntry], name: &str) -> Result<Chosen, Poller
     let is_auto = name == AUTO;
     let mut skipped = Vec::new();
     for entry in rows.iter().filter(|entry| is_auto || entry.name == name) {
-        let Err(fault) = (entry.probe)() else {
+        let Err(cause) = (entry.probe)() else {
             let unavailable = is_auto.then_some(skipped);
             return Ok(Chosen { entry, unavailable });
         };
-        skipped.push(format!("{} unavailable: {fault}", entry.name));
+        skipped.push(Unavailable {
+            name: entry.name,
+            cause,
+        });
     }
     if !skipped.is_empty() {
-        return Err(PollerError(skipped.join("; ")));
+        return Err(PollerError::Unavailable(skipped));
     }
-    let known: Vec<_> = rows.iter().map(|entry| entry.name).collect();
-    let known = known.join(", ");
-    Err(PollerError(format!(
-        "There is no poller '{name}'; choose one of {AUTO}, {known}"
-    )))
+    Err(PollerError::Unknown {
+        name: name.to_owned(),
+        known: rows.iter().map(|entry| entry.name).collect(),
+    })
 }
 
 #[cfg(test)]
@@ -69,7 +106,6 @@ mod tests {
     use super::*;
     use crate::poller::POLLERS;
     use dovetail_seam::event_loop::LoopEnd;
-    use dovetail_seam::poller::SystemError;
 
     const fn row(name: &'static str, probe: fn() -> Result<(), SystemError>) -> PollerEntry {
         PollerEntry {
