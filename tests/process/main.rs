@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod checking;
+mod cpus;
 mod debugging;
 mod drop_in;
 mod encrypted;
@@ -20,7 +21,6 @@ mod misbehaving;
 mod monitoring;
 mod oom_score;
 mod options;
-mod processors;
 mod rewrite;
 mod scripts;
 mod snapshots;

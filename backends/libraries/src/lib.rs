@@ -55,6 +55,38 @@ pub type RecordVisitor<'a> = dyn FnMut(u64, &[u8]) -> ControlFlow<()> + 'a;
 ///
 /// One thread writes while several others read. A failed write must leave the earlier records readable. It is repeated
 /// later with the same arguments, so it does no harm if it took effect in part.
+///
+/// ```
+/// use dovetail_libraries::{Library, Outcome, RecordVisitor};
+/// use std::{collections::BTreeMap, ops::Range, sync::RwLock};
+///
+/// #[derive(Default)]
+/// struct InMemory(RwLock<BTreeMap<u64, Vec<u8>>>);
+///
+/// impl Library for InMemory {
+///     fn append(&self, records: &mut dyn Iterator<Item = (u64, &[u8])>) -> Outcome {
+///         self.0.write().unwrap().extend(records.map(|(key, record)| (key, record.to_vec())));
+///         Ok(())
+///     }
+///
+///     fn remove(&self, keys: &[u64]) -> Outcome {
+///         self.0.write().unwrap().retain(|key, _| keys.binary_search(key).is_err());
+///         Ok(())
+///     }
+///
+///     fn range(&self, keys: Range<u64>, visit: &mut RecordVisitor<'_>) -> Outcome {
+///         let _ = self.0.read().unwrap().range(keys).try_for_each(|(key, record)| visit(*key, record));
+///         Ok(())
+///     }
+/// }
+///
+/// let library = InMemory::default();
+/// library.append(&mut [(1, &b"one"[..]), (2, b"two")].into_iter())?;
+/// let mut found = Vec::new();
+/// library.get(2, &mut |record| found = record.to_vec())?;
+/// assert_eq!(found, b"two");
+/// # Outcome::Ok(())
+/// ```
 pub trait Library: Send + Sync {
     /// Adds records. Their keys ascend, and are above those of all earlier successful calls.
     ///

@@ -36,6 +36,42 @@ const FULL_RECEIVES_MAX: u32 = 4;
 const WAKER_TOKEN: u64 = u64::MAX;
 
 /// Reports which descriptors are ready: epoll, poll or select.
+///
+/// ```
+/// use dovetail_backends::poller::readiness::{Readiness, ReadySource};
+/// use dovetail_backends::poller::{PollerEntry, epoll};
+/// use dovetail_backends::sys::epoll::{Interest, Ready};
+/// use dovetail_base::Micros;
+/// use dovetail_seam::poller::SystemError;
+/// use std::os::fd::BorrowedFd;
+///
+/// /// Calls epoll in a busy loop.
+/// struct Spinning(epoll::Source);
+///
+/// impl ReadySource for Spinning {
+///     const NAME: &'static str = "spinning";
+///
+///     fn open(expected: usize) -> Result<Self, SystemError> {
+///         epoll::Source::open(expected).map(Self)
+///     }
+///
+///     fn change(&mut self, fd: BorrowedFd<'_>, token: u64, was: Interest, wanted: Interest) -> Result<(), SystemError> {
+///         self.0.change(fd, token, was, wanted)
+///     }
+///
+///     fn wait(&mut self, _: Option<Micros>, ready: &mut Vec<Ready>) -> Result<(), SystemError> {
+///         self.0.wait(Some(Micros(0)), ready)
+///     }
+/// }
+///
+/// /// The row for `Backends::with_poller`.
+/// const SPINNING: PollerEntry = PollerEntry::of::<Readiness<Spinning>>();
+///
+/// let mut ready = Vec::new();
+/// Spinning::open(1)?.wait(None, &mut ready)?;
+/// assert!(ready.is_empty());
+/// # Ok::<(), SystemError>(())
+/// ```
 pub trait ReadySource: Sized {
     /// The name of the poller.
     const NAME: &'static str;

@@ -33,7 +33,7 @@ use dovetail_seam::poller::{
     WaitOptions, Wake,
 };
 use exchange::Sleeper;
-use io_thread::{DIRECT_BYTES, IoThread, Noted, served};
+use io_thread::{DIRECT_BYTES, Delivery, IoThread, served};
 use meter::Meter;
 use pool::IoThreadPool;
 use std::sync::Arc;
@@ -53,6 +53,19 @@ const OWN_PAUSE: Micros = Micros(100);
 
 /// A poller over real sockets, whose connections can move to another thread one by one. Input that arrives for a
 /// paused connection is buffered, and [`Poller::fill`] uses that input first.
+///
+/// ```
+/// use dovetail_backends::poller::{poll::Poll, threads::SystemPoller};
+/// use dovetail_seam::poller::{Event, Poller, WaitOptions, Wake};
+///
+/// let mut poller = Poll::open(1)?;
+/// // The waker belongs to the sockets, so it stays valid when they move to another poller.
+/// let waker = poller.sockets().waker();
+/// std::thread::spawn(move || waker.wake());
+/// poller.wait(WaitOptions::until_first_event(None))?;
+/// assert!(matches!(poller.next(), Some(Event::Woken)));
+/// # Ok::<(), dovetail_seam::poller::SystemError>(())
+/// ```
 pub trait SystemPoller: Poller<ListenSocket = ListenSocket, Sockets = Sockets> {
     /// The sockets of this poller.
     fn sockets(&mut self) -> &mut Sockets;
@@ -227,11 +240,11 @@ impl<P: SystemPoller> Threads<P> {
     }
 
     fn step(&mut self) -> Step {
-        while let Some(noted) = self.pool.next_note() {
-            match noted {
-                Noted::Bytes(conn, len) => return Step::Bytes(conn, len),
-                Noted::Event(event) => return Step::Event(self.own.sockets().deliver(event)),
-                Noted::UnknownEnd(conn) => drop(self.own.sockets().table.remove(conn)),
+        while let Some(delivery) = self.pool.next_completion() {
+            match delivery {
+                Delivery::Bytes(conn, len) => return Step::Bytes(conn, len),
+                Delivery::Event(event) => return Step::Event(self.own.sockets().deliver(event)),
+                Delivery::UnknownEnd(conn) => drop(self.own.sockets().table.remove(conn)),
             }
         }
         let Some(event) = self.own.next() else {
@@ -343,16 +356,16 @@ impl<P: SystemPoller> Poller for Threads<P> {
         for io_thread in &mut self.pool.io_threads {
             io_thread.hand_over();
         }
-        if !self.pool.take_notes(false)? {
+        if !self.pool.take_completions(false)? {
             self.event_loop.0.begin_sleep();
-            let has_notes = self.pool.take_notes(true)?;
-            if !has_notes {
+            let has_completions = self.pool.take_completions(true)?;
+            if !has_completions {
                 let timeout = Some(options.timeout.unwrap_or(LONGEST_WAIT).min(LONGEST_WAIT));
                 self.own.wait(WaitOptions::until_first_event(timeout))?;
             }
             self.event_loop.0.end_sleep();
-            if !has_notes {
-                return self.pool.take_notes(false).map(drop);
+            if !has_completions {
+                return self.pool.take_completions(false).map(drop);
             }
         }
         if now < self.own_due {
@@ -392,14 +405,14 @@ impl<P: SystemPoller> Poller for Threads<P> {
     #[inline]
     fn coming(&mut self) -> Option<ConnId> {
         let conn = self.pool.io_threads.get_mut(self.pool.at)?.coming()?;
-        if let Some(place) = self.pool.places.get(conn.index()) {
+        if let Some(place) = self.pool.placements.get(conn.index()) {
             prefetch(place);
         }
         Some(conn)
     }
 
     fn send(&mut self, id: ConnId, reply: &mut ReplyBuf) {
-        let Some(place) = served(&mut self.pool.places, id) else {
+        let Some(place) = served(&mut self.pool.placements, id) else {
             self.own_load.writes += u64::from(!reply.is_empty());
             self.own_due = Micros(0);
             return self.own.send(id, reply);
@@ -414,11 +427,11 @@ impl<P: SystemPoller> Poller for Threads<P> {
         }
         let io_thread = &mut self.pool.io_threads[place.io_thread];
         io_thread.writes += 1;
-        io_thread.orders.send(id, reply);
+        io_thread.requests.send(id, reply);
     }
 
     fn unsent(&self, id: ConnId) -> usize {
-        match self.pool.places.get(id.index()) {
+        match self.pool.placements.get(id.index()) {
             Some(place) if place.served == Some(id.generation) => place.unsent,
             _ => self.own.unsent(id),
         }
@@ -427,7 +440,7 @@ impl<P: SystemPoller> Poller for Threads<P> {
     fn fill(&mut self, id: ConnId, buffer: Vec<u8>, wanted: usize) {
         // Count the bytes of the large value now: no `Received` event will report them.
         self.received_bytes += wanted.saturating_sub(buffer.len()) as u64;
-        let Some(place) = served(&mut self.pool.places, id) else {
+        let Some(place) = served(&mut self.pool.placements, id) else {
             return self.own.fill(id, buffer, wanted);
         };
         if place.has_input_ended {
@@ -437,7 +450,7 @@ impl<P: SystemPoller> Poller for Threads<P> {
         let fill = Fill::new(buffer, wanted, &mut Vec::new());
         if fill.missing() > 0 {
             if fill.missing() >= DIRECT_BYTES {
-                self.pool.io_threads[place.io_thread].order(IoRequest::Hold(id));
+                self.pool.io_threads[place.io_thread].request(IoRequest::Hold(id));
             }
             place.fill = Some(Box::new(fill));
         } else {
@@ -448,20 +461,20 @@ impl<P: SystemPoller> Poller for Threads<P> {
     }
 
     fn pause(&mut self, id: ConnId, reading: Reading) {
-        match served(&mut self.pool.places, id) {
+        match served(&mut self.pool.placements, id) {
             Some(place) => {
-                self.pool.io_threads[place.io_thread].order(IoRequest::Pause(id, reading))
+                self.pool.io_threads[place.io_thread].request(IoRequest::Pause(id, reading))
             }
             None => self.own.pause(id, reading),
         }
     }
 
     fn close(&mut self, id: ConnId, how: Close) {
-        match served(&mut self.pool.places, id) {
+        match served(&mut self.pool.placements, id) {
             Some(place) => {
                 place.has_input_ended = true;
                 place.fill = None;
-                self.pool.io_threads[place.io_thread].order(IoRequest::Close(id, how));
+                self.pool.io_threads[place.io_thread].request(IoRequest::Close(id, how));
             }
             None => self.own.close(id, how),
         }

@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn processor_time_of_another_thread_can_be_read() {
+    fn cpu_time_of_another_thread_can_be_read() {
         let (told, stop) = std::sync::mpsc::channel::<()>();
         let thread = std::thread::spawn(move || {
             let begun = thread_time();
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn time_without_a_core_never_shrinks() {
+    fn cpu_wait_time_never_shrinks() {
         let before = cpu_wait_time();
         std::thread::yield_now();
         assert!(before <= cpu_wait_time());

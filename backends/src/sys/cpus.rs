@@ -142,14 +142,14 @@ mod tests {
     }
 
     #[test]
-    fn thread_uses_the_processors_that_it_enters() {
+    fn thread_uses_the_cpus_that_it_enters() {
         // A thread of its own, because the others must keep theirs.
         let thread = std::thread::spawn(|| {
             let all = CpuSet::of_this_thread().unwrap();
             let last = CpuSet(all.0.last().copied().into_iter().collect());
             last.enter().unwrap();
             assert_eq!(CpuSet::of_this_thread().unwrap(), last);
-            assert!(CpuSet(Vec::new()).enter().is_err(), "no processor is left");
+            assert!(CpuSet(Vec::new()).enter().is_err(), "no CPU is left");
             assert_eq!(CpuSet::of_this_thread().unwrap(), last);
         });
         thread.join().unwrap();

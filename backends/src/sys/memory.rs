@@ -153,10 +153,10 @@ struct HugeChunkSupply {
 impl HugeChunkSupply {
     /// Starts the thread and requests the first chunk. The thread ends when this value is dropped.
     fn start() -> Option<Self> {
-        let (wanted, orders) = sync_channel(1);
+        let (wanted, requests) = sync_channel(1);
         let (prepared, ready) = sync_channel(1);
         let work = move || {
-            while orders.recv().is_ok() && prepared.send(PreparedChunk::make()).is_ok() {}
+            while requests.recv().is_ok() && prepared.send(PreparedChunk::make()).is_ok() {}
         };
         spawn_background("huge-pages", Box::new(work)).ok()?;
         let supply = Self { ready, wanted };

@@ -19,6 +19,19 @@ pub enum ScriptEnd {
 }
 
 /// The process that runs a sentinel.
+///
+/// ```
+/// use dovetail_seam::host::HostError;
+/// use dovetail_sentinel::SentinelHost;
+///
+/// /// Runs the notification script for an event, if the script exists. Returns its process id.
+/// fn notify(host: &mut dyn SentinelHost, script: &str, event: &str) -> Result<Option<u32>, HostError> {
+///     if !host.is_script(script) {
+///         return Ok(None);
+///     }
+///     host.run_script(script, &[event.to_owned()]).map(Some)
+/// }
+/// ```
 pub trait SentinelHost: fmt::Debug {
     /// Writes one line to the log, if the configured log level includes its level.
     fn log(&mut self, event: LogEvent, line: &str);

@@ -68,6 +68,23 @@ pub struct Completion {
 ///
 /// Requests may run and end in any order: the log starts a request only after those that it depends on have ended.
 /// Each request ends exactly once, and the implementation then wakes the event loop.
+///
+/// ```
+/// use dovetail_backends::cold::value_log::{BlockIo, FileId, Operation, ReadsBy, Request, SystemIo};
+/// use dovetail_backends::sys::eventfd::Waker;
+/// use dovetail_seam::cold::ColdSettings;
+/// use std::sync::Arc;
+///
+/// let folder = std::env::temp_dir().join(format!("dovetail-block-io-{}", std::process::id()));
+/// let settings = ColdSettings { folder: folder.clone(), wake: Arc::new(Waker::new()?) };
+/// let mut io = SystemIo::new(settings, ReadsBy::Threads)?;
+/// assert!(io.open()?.is_empty());
+/// io.start(Request { token: 7, file: FileId(0), operation: Operation::Create });
+/// let completion = io.wait();
+/// assert_eq!((completion.request.token, completion.result), (7, Ok(())));
+/// # std::fs::remove_dir_all(folder)?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 pub trait BlockIo: fmt::Debug {
     /// Creates and locks the directory, and opens the files that an earlier log has left. Returns them with their
     /// lengths. It is the first call, and may wait for the disk.

@@ -278,7 +278,7 @@ mod tests {
 
     /// What two CPUs receive in a window, without a thread and with one, if the clients run there too. A request costs
     /// the server ten units of time, and a twelfth more with a thread.
-    fn on_two_processors(client_cost: u64) -> [u64; 2] {
+    fn on_two_cpus(client_cost: u64) -> [u64; 2] {
         let both = 2 * WINDOW.0;
         [
             (WINDOW.0 / 10).min(both / (10 + client_cost)),
@@ -287,17 +287,17 @@ mod tests {
     }
 
     #[test]
-    fn two_processors_are_enough_for_a_thread_if_the_clients_leave_room() {
+    fn two_cpus_are_enough_for_a_thread_if_the_clients_leave_room() {
         let mut balance = Balance::default();
-        run(&mut balance, LONG, on_two_processors(4), u64::MAX / 100);
+        run(&mut balance, LONG, on_two_cpus(4), u64::MAX / 100);
         assert_eq!(balance.server(), Server::Threads);
         let mut balance = Balance::default();
-        let shared = run(&mut balance, LONG, on_two_processors(10), u64::MAX / 100);
+        let shared = run(&mut balance, LONG, on_two_cpus(10), u64::MAX / 100);
         assert!(shared < LONG / 500);
     }
 
     #[test]
-    fn threads_end_when_other_programs_need_the_processors() {
+    fn threads_end_when_other_programs_need_the_cpus() {
         let mut balance = Balance::default();
         run(&mut balance, 500, [1000, 3000], 5000);
         run(&mut balance, LONG, [1000, 700], 5000);

@@ -13,14 +13,14 @@ const KEPT_BYTES: usize = 256 * 1024;
 /// than a new buffer for each.
 const COPIED_BYTES: usize = 2 * 1024;
 
-/// An order from the event loop to an I/O thread, about one of its connections. The ids are the engine's ids.
+/// A request from the event loop to an I/O thread, about one of its connections. The ids are the engine's ids.
 #[derive(Debug)]
 pub(super) enum IoRequest {
     /// Serve this connection from now on. An encrypted connection comes with its TLS session.
     Serve(Box<Conn>, Option<Box<Session>>),
-    /// Send this many bytes, taken next from [`Orders::copied`].
+    /// Send this many bytes, taken next from [`Requests::copied`].
     Send(ConnId, usize),
-    /// Send the next reply of [`Orders::replies`].
+    /// Send the next reply of [`Requests::replies`].
     SendWhole(ConnId),
     Pause(ConnId, Reading),
     /// Stop receiving and confirm with [`IoCompletion::Held`], because the event loop wants to pass a buffer for a large
@@ -33,9 +33,9 @@ pub(super) enum IoRequest {
     MakeRoom,
 }
 
-/// All orders from one iteration of the event loop to one thread, in order.
+/// All requests from one iteration of the event loop to one thread, in order.
 #[derive(Debug, Default)]
-pub(super) struct Orders {
+pub(super) struct Requests {
     pub(super) list: Vec<IoRequest>,
     /// All short replies, one after the other.
     pub(super) copied: Vec<u8>,
@@ -54,8 +54,8 @@ pub(super) enum Ending {
     Close,
 }
 
-impl Orders {
-    /// Adds an order to send `reply` on `conn`. Leaves `reply` empty.
+impl Requests {
+    /// Adds a request to send `reply` on `conn`. Leaves `reply` empty.
     pub(super) fn send(&mut self, conn: ConnId, reply: &mut ReplyBuf) {
         match reply.as_contiguous() {
             Some(bytes) if bytes.len() <= COPIED_BYTES => {
@@ -79,7 +79,7 @@ impl Orders {
     }
 }
 
-impl Batch for Orders {
+impl Batch for Requests {
     fn is_empty(&self) -> bool {
         self.list.is_empty() && self.ending.is_none()
     }
@@ -96,23 +96,23 @@ impl Batch for Orders {
     }
 }
 
-/// A report of an I/O thread about one of its connections. It is small, because each cache line that another
+/// A completion of an I/O thread about one of its connections. It is small, because each cache line that another
 /// CPU has written is a cache miss for the event loop.
 #[derive(Debug)]
 pub(super) enum IoCompletion {
-    /// The connection has received this many bytes. They come next in [`Notes::received`].
+    /// The connection has received this many bytes. They come next in [`Completions::received`].
     Received(ConnId, u32),
     /// The thread has stopped receiving from the connection until it gets [`IoRequest::GoOn`].
     Held(ConnId),
     Stalled(Box<Stalled>),
     Event(Box<Event<'static>>),
-    /// A placeholder for a report that the event loop has processed already.
+    /// A placeholder for a completion that the event loop has processed already.
     Done,
 }
 
 const _: () = assert!(
     size_of::<IoCompletion>() == 16,
-    "four notes share a cache line"
+    "four completions share a cache line"
 );
 
 /// Reports a full send buffer: the thread has got `taken` reply bytes so far, and `unsent` of them still wait.
@@ -123,10 +123,10 @@ pub(super) struct Stalled {
     pub(super) taken: u64,
 }
 
-/// A batch of reports from an I/O thread to the event loop: the events of its connections, in order, and the bytes
+/// A batch of completions from an I/O thread to the event loop: the events of its connections, in order, and the bytes
 /// that they received.
 #[derive(Debug, Default)]
-pub(super) struct Notes {
+pub(super) struct Completions {
     pub(super) list: Vec<IoCompletion>,
     /// All received bytes, one after the other.
     pub(super) received: Vec<u8>,
@@ -136,7 +136,7 @@ pub(super) struct Notes {
     pub(super) is_last: bool,
 }
 
-impl Notes {
+impl Completions {
     pub(super) fn add_received(&mut self, conn: ConnId, bytes: &[u8]) {
         self.received.extend_from_slice(bytes);
         let len = u32::try_from(bytes.len()).expect("pollers have smaller buffers");
@@ -165,7 +165,7 @@ impl Notes {
     }
 }
 
-impl Batch for Notes {
+impl Batch for Completions {
     fn is_empty(&self) -> bool {
         self.list.is_empty() && !self.is_last
     }

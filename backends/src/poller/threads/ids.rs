@@ -18,7 +18,7 @@ struct Served {
     machine_id: ConnId,
     /// The total bytes of replies that this thread has passed to its poller for the connection.
     taken: u64,
-    /// Input is paused until the event loop sends the order to resume.
+    /// Input is paused until the event loop sends the request to resume.
     is_held: bool,
     /// `Off` while the engine has paused reading from this connection.
     reading: Reading,
@@ -107,7 +107,7 @@ impl ConnIds {
         served.reading
     }
 
-    /// The connections whose input is paused until the event loop orders the thread to resume.
+    /// The connections whose input is paused until the event loop tells the thread to resume.
     pub(super) fn held(&self) -> Vec<ConnId> {
         let ids = self.poller_ids.iter().map(|(_, id)| *id);
         ids.filter(|id| {

@@ -1,6 +1,6 @@
-//! The event loop's side of an I/O thread: it sends orders to the thread, and processes the thread's reports.
+//! The event loop's side of an I/O thread: it sends requests to the thread, and processes the thread's completions.
 
-use super::batches::{IoCompletion, IoRequest, Notes, Orders};
+use super::batches::{Completions, IoCompletion, IoRequest, Requests};
 use super::exchange::Batch as _;
 use super::meter::Meter;
 use super::worker::{Queues, Thread, WAITING_BYTES_MAX};
@@ -11,7 +11,7 @@ use dovetail_base::{ConnId, Micros};
 use dovetail_seam::poller::{CallCounts, Event, ThreadLoad};
 use std::sync::Arc;
 
-/// A thread counts as hung if it has not taken its orders for this many windows of the load measurement. That is at
+/// A thread counts as hung if it has not taken its requests for this many windows of the load measurement. That is at
 /// least a minute, and more if the whole process was stopped meanwhile.
 const LEFT_MAX: u32 = 3000;
 
@@ -29,15 +29,15 @@ pub(super) struct IoThread {
     pub(super) thread: Option<Thread>,
     waker: Arc<Waker>,
     pub(super) queues: Arc<Queues>,
-    /// The orders collected in this iteration. `hand_over` sends them to the thread.
-    pub(super) orders: Orders,
-    /// The thread's batch of reports that the event loop is delivering to the engine.
-    pub(super) notes: Notes,
-    /// The index in `notes` of the next report to process.
+    /// The requests collected in this iteration. `hand_over` sends them to the thread.
+    pub(super) requests: Requests,
+    /// The thread's batch of completions that the event loop is delivering to the engine.
+    pub(super) completions: Completions,
+    /// The index in `completions` of the next completion to process.
     pub(super) at: usize,
-    /// The index in `notes` of the next report whose connection has not been prefetched into the cache.
+    /// The index in `completions` of the next completion whose connection has not been prefetched into the cache.
     ahead: usize,
-    /// The index in `notes.received` of the next byte to deliver to the engine.
+    /// The index in `completions.received` of the next byte to deliver to the engine.
     pub(super) from: usize,
     /// How many connections the thread serves.
     pub(super) connections: usize,
@@ -48,13 +48,13 @@ pub(super) struct IoThread {
     /// The number of replies that the thread was given.
     pub(super) writes: u64,
     meter: Meter,
-    /// How many checks in a row have found that the thread did not take its orders. Detects a hung thread.
+    /// How many checks in a row have found that the thread did not take its requests. Detects a hung thread.
     left: u32,
 }
 
 /// The event loop's record of a connection that an I/O thread may serve.
 #[derive(Debug, Default)]
-pub(super) struct Place {
+pub(super) struct Placement {
     /// The generation of the connection's id while an I/O thread serves it; otherwise `None`.
     pub(super) served: Option<u32>,
     /// The engine does not know the connection yet, because its TLS handshake is not complete.
@@ -77,8 +77,8 @@ impl IoThread {
             thread: Some(thread),
             waker,
             queues,
-            orders: Orders::default(),
-            notes: Notes::default(),
+            requests: Requests::default(),
+            completions: Completions::default(),
             at: 0,
             ahead: 0,
             from: 0,
@@ -91,29 +91,29 @@ impl IoThread {
         }
     }
 
-    /// Adds an order to those of this iteration.
-    pub(super) fn order(&mut self, order: IoRequest) {
-        self.orders.list.push(order);
+    /// Adds a request to those of this iteration.
+    pub(super) fn request(&mut self, request: IoRequest) {
+        self.requests.list.push(request);
     }
 
     /// Takes the next `len` received bytes of the batch.
     pub(super) fn take_bytes(&mut self, len: usize) -> &mut [u8] {
         self.from += len;
-        &mut self.notes.received[self.from - len..self.from]
+        &mut self.completions.received[self.from - len..self.from]
     }
 
-    /// Gives the thread the orders of this iteration.
+    /// Gives the thread the requests of this iteration.
     pub(super) fn hand_over(&mut self) {
-        if !self.orders.is_empty() {
-            self.queues.orders.put(&mut self.orders);
+        if !self.requests.is_empty() {
+            self.queues.requests.put(&mut self.requests);
             self.wake();
         }
     }
 
-    /// Checks whether the thread hangs: it has not taken its orders during the last [`LEFT_MAX`] calls. The event
+    /// Checks whether the thread hangs: it has not taken its requests during the last [`LEFT_MAX`] calls. The event
     /// loop must not wait for such a thread to end.
     pub(super) fn hangs(&mut self) -> bool {
-        self.left = if self.queues.orders.is_left() {
+        self.left = if self.queues.requests.is_left() {
             self.left + 1
         } else {
             0
@@ -142,24 +142,24 @@ impl IoThread {
         }
     }
 
-    /// Takes the thread's next batch of reports, once the last one is processed. Returns whether any reports wait.
-    pub(super) fn take_notes(&mut self, surely: bool) -> bool {
-        if self.at < self.notes.list.len() {
+    /// Takes the thread's next batch of completions, once the last one is processed. Returns whether any completions wait.
+    pub(super) fn take_completions(&mut self, surely: bool) -> bool {
+        if self.at < self.completions.list.len() {
             return true;
         }
-        self.notes.clear();
+        self.completions.clear();
         self.at = 0;
         self.ahead = 0;
         self.from = 0;
         let has_some = if surely {
-            self.queues.notes.take_surely(&mut self.notes)
+            self.queues.completions.take_surely(&mut self.completions)
         } else {
-            self.queues.notes.take(&mut self.notes)
+            self.queues.completions.take(&mut self.completions)
         };
-        if has_some && !self.notes.is_last {
-            self.calls = self.notes.calls;
+        if has_some && !self.completions.is_last {
+            self.calls = self.completions.calls;
         }
-        if self.notes.received.len() >= WAITING_BYTES_MAX {
+        if self.completions.received.len() >= WAITING_BYTES_MAX {
             // The I/O thread may be asleep because too much of its input was unread: wake it.
             self.wake();
         }
@@ -167,7 +167,7 @@ impl IoThread {
     }
 }
 
-impl Place {
+impl Placement {
     /// The connection's unsent reply bytes. The I/O thread has reported `unsent` when it had got `taken` bytes in
     /// total; this adds the bytes that were passed to it since.
     pub(super) fn unsent_after(&self, unsent: usize, taken: u64) -> usize {
@@ -176,13 +176,13 @@ impl Place {
 }
 
 /// The record of connection `id`, if an I/O thread serves it.
-pub(super) fn served(places: &mut [Place], id: ConnId) -> Option<&mut Place> {
-    let place = places.get_mut(id.index())?;
+pub(super) fn served(placements: &mut [Placement], id: ConnId) -> Option<&mut Placement> {
+    let place = placements.get_mut(id.index())?;
     (place.served == Some(id.generation)).then_some(place)
 }
 
-/// The result of processing one report (`IoCompletion`) of an I/O thread.
-pub(super) enum Noted {
+/// The result of processing one completion (`IoCompletion`) of an I/O thread.
+pub(super) enum Delivery {
     Event(Event<'static>),
     /// The connection has input: this many bytes, next in the I/O thread's batch.
     Bytes(ConnId, usize),
@@ -191,46 +191,46 @@ pub(super) enum Noted {
 }
 
 impl IoThread {
-    /// Looks ahead to a report with input, and returns its connection for prefetching. Returns each report only
+    /// Looks ahead to a completion with input, and returns its connection for prefetching. Returns each completion only
     /// once.
     pub(super) fn coming(&mut self) -> Option<ConnId> {
         self.ahead = self.ahead.max(self.at);
         while self.ahead < self.at + AHEAD {
-            let note = self.notes.list.get(self.ahead)?;
+            let completion = self.completions.list.get(self.ahead)?;
             self.ahead += 1;
-            if let IoCompletion::Received(conn, _) = note {
+            if let IoCompletion::Received(conn, _) = completion {
                 return Some(*conn);
             }
         }
         None
     }
 
-    /// Processes the thread's reports until one yields a result for the caller, and returns that result.
-    pub(super) fn next_note(&mut self, places: &mut [Place]) -> Option<Noted> {
-        while let Some(note) = self.notes.list.get_mut(self.at) {
+    /// Processes the thread's completions until one yields a result for the caller, and returns that result.
+    pub(super) fn next_completion(&mut self, placements: &mut [Placement]) -> Option<Delivery> {
+        while let Some(completion) = self.completions.list.get_mut(self.at) {
             self.at += 1;
-            if let IoCompletion::Received(conn, len) = *note {
-                if let Some(noted) = self.on_received(conn, len as usize, places) {
-                    return Some(noted);
+            if let IoCompletion::Received(conn, len) = *completion {
+                if let Some(delivery) = self.on_received(conn, len as usize, placements) {
+                    return Some(delivery);
                 }
                 continue;
             }
-            let noted = match std::mem::replace(note, IoCompletion::Done) {
+            let delivery = match std::mem::replace(completion, IoCompletion::Done) {
                 IoCompletion::Done | IoCompletion::Received(..) => None,
                 IoCompletion::Held(conn) => {
-                    self.on_held(conn, places);
+                    self.on_held(conn, placements);
                     None
                 }
-                IoCompletion::Stalled(stalled) => served(places, stalled.conn).map(|place| {
+                IoCompletion::Stalled(stalled) => served(placements, stalled.conn).map(|place| {
                     place.unsent = place.unsent_after(stalled.unsent, stalled.taken);
                     let conn = stalled.conn;
                     let unsent = place.unsent;
-                    Noted::Event(Event::Stalled { conn, unsent })
+                    Delivery::Event(Event::Stalled { conn, unsent })
                 }),
-                IoCompletion::Event(event) => self.on_event(*event, places),
+                IoCompletion::Event(event) => self.on_event(*event, placements),
             };
-            if noted.is_some() {
-                return noted;
+            if delivery.is_some() {
+                return delivery;
             }
         }
         None
@@ -238,42 +238,51 @@ impl IoThread {
 
     /// Passes the next `len` bytes of the batch to the engine, or appends them to the large value that it waits
     /// for.
-    fn on_received(&mut self, conn: ConnId, len: usize, places: &mut [Place]) -> Option<Noted> {
-        let place = served(places, conn).filter(|place| !place.has_input_ended);
+    fn on_received(
+        &mut self,
+        conn: ConnId,
+        len: usize,
+        placements: &mut [Placement],
+    ) -> Option<Delivery> {
+        let place = served(placements, conn).filter(|place| !place.has_input_ended);
         let Some(place) = place else {
             self.from += len;
             return None;
         };
         let Some(fill) = &mut place.fill else {
             self.reads += 1;
-            return Some(Noted::Bytes(conn, len));
+            return Some(Delivery::Bytes(conn, len));
         };
         let took = fill.missing().min(len);
         fill.buffer.extend_from_slice(self.take_bytes(took));
         if took < len {
-            // The large value is complete. Put the remaining bytes back as a report, to deliver them next.
+            // The large value is complete. Put the remaining bytes back as a completion, to deliver them next.
             self.at -= 1;
-            let rest = u32::try_from(len - took).expect("it was a part of a note");
-            self.notes.list[self.at] = IoCompletion::Received(conn, rest);
+            let rest = u32::try_from(len - took).expect("it was a part of a completion");
+            self.completions.list[self.at] = IoCompletion::Received(conn, rest);
         }
         let fill = place.fill.take_if(|fill| fill.missing() == 0)?;
         let buffer = fill.buffer;
-        Some(Noted::Event(Event::Filled { conn, buffer }))
+        Some(Delivery::Event(Event::Filled { conn, buffer }))
     }
 
-    /// Handles the note that the thread has stopped receiving from `conn`. The event loop now has all earlier input,
+    /// Handles the confirmation that the thread has stopped receiving from `conn`. The event loop now has all earlier input,
     /// so the thread can receive the rest of a large value itself.
-    fn on_held(&mut self, conn: ConnId, places: &mut [Place]) {
-        let place = served(places, conn).filter(|place| !place.has_input_ended);
+    fn on_held(&mut self, conn: ConnId, placements: &mut [Placement]) {
+        let place = served(placements, conn).filter(|place| !place.has_input_ended);
         if let Some(place) = place {
             let fill = place.fill.take_if(|fill| fill.missing() >= DIRECT_BYTES);
-            self.order(IoRequest::GoOn(conn, fill));
+            self.request(IoRequest::GoOn(conn, fill));
         }
     }
 
     /// Updates the record of the event's connection. Returns the event to pass on, or `None` to drop it.
-    fn on_event(&mut self, event: Event<'static>, places: &mut [Place]) -> Option<Noted> {
-        let place = served(places, conn_of(&event)?)?;
+    fn on_event(
+        &mut self,
+        event: Event<'static>,
+        placements: &mut [Placement],
+    ) -> Option<Delivery> {
+        let place = served(placements, conn_of(&event)?)?;
         match &event {
             Event::Accepted { .. } => place.is_unknown = false,
             Event::Filled { .. } if place.has_input_ended => return None,
@@ -287,12 +296,12 @@ impl IoThread {
             Event::Closed { conn, .. } => {
                 self.connections -= 1;
                 if std::mem::take(place).is_unknown {
-                    return Some(Noted::UnknownEnd(*conn));
+                    return Some(Delivery::UnknownEnd(*conn));
                 }
             }
             _ => {}
         }
-        Some(Noted::Event(event))
+        Some(Delivery::Event(event))
     }
 }
 
@@ -303,7 +312,7 @@ mod tests {
     use super::*;
     use std::sync::mpsc::channel;
 
-    /// A thread that takes its orders each time that it is told to go on.
+    /// A thread that takes its requests each time that it is told to go on.
     fn thread_on_call() -> (IoThread, impl Fn()) {
         let waker = || Arc::new(Waker::new().expect("an eventfd"));
         let queues = Queues::new(&Arc::new((Sleeper::default(), waker())));
@@ -312,8 +321,8 @@ mod tests {
         let thread_queues = Arc::clone(&queues);
         let thread = std::thread::spawn(move || {
             for () in calls {
-                let mut orders = Orders::default();
-                thread_queues.orders.take_surely(&mut orders);
+                let mut requests = Requests::default();
+                thread_queues.requests.take_surely(&mut requests);
                 report.send(()).expect("the test listens");
             }
             Ok(worker::Returned::default())
@@ -326,19 +335,19 @@ mod tests {
     }
 
     #[test]
-    fn thread_that_leaves_its_orders_for_a_minute_hangs() {
-        let (mut io_thread, take_orders) = thread_on_call();
+    fn thread_that_leaves_its_requests_for_a_minute_hangs() {
+        let (mut io_thread, take_requests) = thread_on_call();
         let looks = |io_thread: &mut IoThread, count| (0..count).any(|_| io_thread.hangs());
         // It has nothing to do.
         assert!(!looks(&mut io_thread, 2 * LEFT_MAX));
-        io_thread.orders.list.push(IoRequest::MakeRoom);
+        io_thread.requests.list.push(IoRequest::MakeRoom);
         io_thread.hand_over();
         assert!(!looks(&mut io_thread, LEFT_MAX));
-        take_orders();
-        io_thread.orders.list.push(IoRequest::MakeRoom);
+        take_requests();
+        io_thread.requests.list.push(IoRequest::MakeRoom);
         io_thread.hand_over();
         assert!(!looks(&mut io_thread, LEFT_MAX));
-        assert!(looks(&mut io_thread, 2), "it has left its orders");
+        assert!(looks(&mut io_thread, 2), "it has left its requests");
         assert!(
             io_thread.thread.is_none(),
             "the event loop does not wait for its end"

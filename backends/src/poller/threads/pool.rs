@@ -3,7 +3,7 @@
 
 use super::batches::IoRequest;
 use super::exchange::Sleeper;
-use super::io_thread::{IoThread, Noted, Place, served};
+use super::io_thread::{Delivery, IoThread, Placement, served};
 use super::worker::{self, FAILED, Queues, Setup};
 use crate::poller::sockets::{Conn, Pending, Phase, Sockets, conn_of};
 use crate::poller::tls::{Session, TlsState};
@@ -19,7 +19,7 @@ pub(super) struct IoThreadPool {
     /// Empty while the event loop serves all connections alone.
     pub(super) io_threads: Vec<IoThread>,
     /// For each connection slot: the thread that serves the connection, and the state of the connection.
-    pub(super) places: Vec<Place>,
+    pub(super) placements: Vec<Placement>,
     /// Events that are delivered before all others.
     pub(super) pending: VecDeque<Event<'static>>,
     /// The index of the I/O thread whose reports are being delivered.
@@ -61,23 +61,24 @@ impl IoThreadPool {
         let (io_thread, fewest) = io_threads
             .min_by_key(|(_, io_thread)| io_thread.connections)
             .expect("there are threads");
-        if self.places.len() <= conn.id.index() {
-            self.places.resize_with(conn.id.index() + 1, Place::default);
+        if self.placements.len() <= conn.id.index() {
+            self.placements
+                .resize_with(conn.id.index() + 1, Placement::default);
         }
         let (is_unknown, has_input_ended, not_encrypted) = match &session {
             Some(it) => (!it.is_known(), it.has_input_ended(), it.unsent()),
             None => (false, conn.phase != Phase::Open, 0),
         };
-        self.places[conn.id.index()] = Place {
+        self.placements[conn.id.index()] = Placement {
             served: Some(conn.id.generation),
             is_unknown,
             io_thread,
             has_input_ended,
             unsent: conn.output.unsent + not_encrypted,
-            ..Place::default()
+            ..Placement::default()
         };
         fewest.connections += 1;
-        fewest.order(IoRequest::Serve(Box::new(conn), session));
+        fewest.request(IoRequest::Serve(Box::new(conn), session));
     }
 
     /// Whether the event loop, which serves `own` connections, may keep one more. With a single I/O thread it keeps
@@ -90,7 +91,7 @@ impl IoThreadPool {
     /// Disconnects a client that has not finished its TLS handshake, to make room for new clients.
     pub(super) fn make_room(&mut self) {
         if let Some(most) = self.io_threads.iter_mut().max_by_key(|it| it.connections) {
-            most.order(IoRequest::MakeRoom);
+            most.request(IoRequest::MakeRoom);
         }
     }
 
@@ -99,7 +100,7 @@ impl IoThreadPool {
     pub(super) fn take_over(&mut self, sockets: &mut Sockets, encrypts: bool) {
         self.give_all_away(sockets, encrypts);
         for pending in std::mem::take(&mut sockets.pending) {
-            let mut has_moved = |id| served(&mut self.places, id).is_some();
+            let mut has_moved = |id| served(&mut self.placements, id).is_some();
             match pending {
                 // The buffered input has moved with the connection, and the I/O thread delivers it.
                 Pending::Resume(id) if has_moved(id) => {}
@@ -141,34 +142,34 @@ impl IoThreadPool {
         }
     }
 
-    /// Collects the next batch of reports from each I/O thread. Returns whether there are events to deliver. Without
+    /// Collects the next batch of completions from each I/O thread. Returns whether there are events to deliver. Without
     /// `surely`, it may miss a batch that was sent a moment ago.
-    pub(super) fn take_notes(&mut self, surely: bool) -> Result<bool, SystemError> {
+    pub(super) fn take_completions(&mut self, surely: bool) -> Result<bool, SystemError> {
         self.at = 0;
         let mut has_some = !self.pending.is_empty();
         for io_thread in &mut self.io_threads {
-            has_some |= io_thread.take_notes(surely);
-            if io_thread.notes.is_last {
+            has_some |= io_thread.take_completions(surely);
+            if io_thread.completions.is_last {
                 return Err(io_thread.wait_for_end().err().unwrap_or(FAILED));
             }
         }
         Ok(has_some)
     }
 
-    /// The next pending event, or else the next report of a thread.
+    /// The next pending event, or else the next completion of a thread.
     #[inline]
-    pub(super) fn next_note(&mut self) -> Option<Noted> {
+    pub(super) fn next_completion(&mut self) -> Option<Delivery> {
         if let Some(event) = self.pending.pop_front() {
-            return Some(Noted::Event(event));
+            return Some(Delivery::Event(event));
         }
         loop {
             match self
                 .io_threads
                 .get_mut(self.at)?
-                .next_note(&mut self.places)
+                .next_completion(&mut self.placements)
             {
                 None => self.at += 1,
-                noted => return noted,
+                delivery => return delivery,
             }
         }
     }

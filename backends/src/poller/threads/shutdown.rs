@@ -1,7 +1,7 @@
 //! Ends the I/O threads, and moves their connections and undelivered input back into one table.
 
-use super::batches::{Ending, IoCompletion, Notes};
-use super::io_thread::{IoThread, Place};
+use super::batches::{Completions, Ending, IoCompletion};
+use super::io_thread::{IoThread, Placement};
 use super::pool::IoThreadPool;
 use super::worker::{FAILED, Returned};
 use crate::poller::sockets::{Pending, Phase, Sockets, conn_of};
@@ -12,9 +12,9 @@ use dovetail_seam::poller::{Event, SystemError};
 type Early = [Vec<u8>];
 
 impl IoThread {
-    /// Orders the thread to end once it has carried out all earlier orders.
-    pub(super) fn order_end(&mut self, ending: Ending) {
-        self.orders.ending = Some(ending);
+    /// Tells the thread to end once it has carried out all earlier requests.
+    pub(super) fn request_end(&mut self, ending: Ending) {
+        self.requests.ending = Some(ending);
         self.hand_over();
     }
 
@@ -31,7 +31,7 @@ impl Drop for IoThread {
     /// Closes all connections of the thread, after it has sent the last replies.
     fn drop(&mut self) {
         if self.thread.is_some() {
-            self.order_end(Ending::Close);
+            self.request_end(Ending::Close);
             // The poller is being dropped, so an error cannot be reported.
             let _ignored = self.wait_for_end();
         }
@@ -42,12 +42,12 @@ impl IoThreadPool {
     /// Ends all threads, and puts their connections and events into `sockets`.
     pub(super) fn put_into(mut self, sockets: &mut Sockets) -> Result<(), SystemError> {
         for io_thread in &mut self.io_threads {
-            io_thread.order_end(Ending::Return);
+            io_thread.request_end(Ending::Return);
         }
         sockets
             .pending
             .extend(self.pending.into_iter().map(Pending::Event));
-        let mut early = vec![Vec::new(); self.places.len()];
+        let mut early = vec![Vec::new(); self.placements.len()];
         for mut io_thread in self.io_threads {
             let returned = io_thread.wait_for_end()?;
             for (conn, session) in returned.conns {
@@ -57,16 +57,16 @@ impl IoThreadPool {
                 sockets.table.put_back(conn);
             }
             sockets.pending.extend(returned.socket_events);
-            let mut waiting = Notes::default();
-            io_thread.queues.notes.take_surely(&mut waiting);
-            let mut present = std::mem::take(&mut io_thread.notes);
+            let mut waiting = Completions::default();
+            io_thread.queues.completions.take_surely(&mut waiting);
+            let mut present = std::mem::take(&mut io_thread.completions);
             present.list.drain(..io_thread.at);
             present.received.drain(..io_thread.from);
-            for notes in [present, waiting, returned.notes] {
-                keep_notes(notes, &self.places, sockets, &mut early);
+            for completions in [present, waiting, returned.completions] {
+                keep_completions(completions, &self.placements, sockets, &mut early);
             }
         }
-        for ((slot, place), early) in (0..).zip(self.places).zip(early) {
+        for ((slot, place), early) in (0..).zip(self.placements).zip(early) {
             if let Some(generation) = place.served {
                 keep_input(ConnId { slot, generation }, place, early, sockets);
             }
@@ -76,31 +76,37 @@ impl IoThreadPool {
     }
 }
 
-/// Saves a thread's undelivered reports: input goes to `early`, and other events to `sockets`.
-fn keep_notes(notes: Notes, places: &[Place], sockets: &mut Sockets, early: &mut Early) {
+/// Saves a thread's undelivered completions: input goes to `early`, and other events to `sockets`.
+fn keep_completions(
+    completions: Completions,
+    placements: &[Placement],
+    sockets: &mut Sockets,
+    early: &mut Early,
+) {
     let mut from = 0;
-    for note in notes.list {
-        let event = match note {
+    for completion in completions.list {
+        let event = match completion {
             // `Held` needs no action: a thread resumes all paused connections before it ends.
             IoCompletion::Done | IoCompletion::Held(_) => continue,
             IoCompletion::Received(conn, len) => {
-                let bytes = &notes.received[from..from + len as usize];
+                let bytes = &completions.received[from..from + len as usize];
                 from += len as usize;
                 early[conn.index()].extend_from_slice(bytes);
                 continue;
             }
             IoCompletion::Stalled(stalled) => Event::Stalled {
                 conn: stalled.conn,
-                unsent: places[stalled.conn.index()].unsent_after(stalled.unsent, stalled.taken),
+                unsent: placements[stalled.conn.index()]
+                    .unsent_after(stalled.unsent, stalled.taken),
             },
             IoCompletion::Event(event) => *event,
         };
-        keep_event(event, places, sockets);
+        keep_event(event, placements, sockets);
     }
 }
 
 /// Queues an event that the engine has not seen yet in `sockets`.
-fn keep_event(event: Event<'static>, places: &[Place], sockets: &mut Sockets) {
+fn keep_event(event: Event<'static>, placements: &[Placement], sockets: &mut Sockets) {
     let session = conn_of(&event).zip(sockets.tls.as_mut());
     let session = session.and_then(|(conn, tls)| tls.session(conn));
     match event {
@@ -115,7 +121,7 @@ fn keep_event(event: Event<'static>, places: &[Place], sockets: &mut Sockets) {
         },
         // The TLS connection has ended since it was accepted, so the engine need not learn of it.
         Event::Accepted { .. } if session.is_none() => {}
-        Event::Closed { conn, .. } if places[conn.index()].is_unknown => {
+        Event::Closed { conn, .. } if placements[conn.index()].is_unknown => {
             sockets.table.remove(conn);
         }
         event if session.is_some() => {
@@ -130,7 +136,7 @@ fn keep_event(event: Event<'static>, places: &[Place], sockets: &mut Sockets) {
 
 /// Puts the bytes `early` in front of the input that the thread's poller has buffered. If the connection has failed
 /// meanwhile they are dropped, as the kernel would drop them too.
-fn keep_input(id: ConnId, place: Place, mut early: Vec<u8>, sockets: &mut Sockets) {
+fn keep_input(id: ConnId, place: Placement, mut early: Vec<u8>, sockets: &mut Sockets) {
     if let Some(tls) = &mut sockets.tls
         && let Some(session) = tls.session(id)
     {

@@ -5,10 +5,10 @@
 //! batch. A large value is received into a buffer of the event loop, which travels to the thread and back. Before
 //! that, the thread pauses the input of the connection, and reports the pause after all bytes that it has received.
 //! Invariants: the thread receives nothing while the event loop has too much unread input, so that a flood stays in
-//! the kernel. The thread carries out orders even then.
+//! the kernel. The thread carries out requests even then.
 
 use super::SystemPoller;
-use super::batches::{Ending, IoCompletion, IoRequest, Notes, Orders};
+use super::batches::{Completions, Ending, IoCompletion, IoRequest, Requests};
 use super::exchange::{Batch as _, Mailbox, Sleeper};
 use super::ids::ConnIds;
 use crate::poller::sockets::{Conn, Fill, Pending, Sockets, detach};
@@ -30,8 +30,8 @@ pub(super) const WAITING_BYTES_MAX: usize = 128 * 1024;
 /// The queues between the event loop and one thread, and whether either of them sleeps.
 #[derive(Debug)]
 pub(super) struct Queues {
-    pub(super) orders: Mailbox<Orders>,
-    pub(super) notes: Mailbox<Notes>,
+    pub(super) requests: Mailbox<Requests>,
+    pub(super) completions: Mailbox<Completions>,
     /// The I/O thread's sleep flag, which tells the event loop when it must wake the thread.
     pub(super) thread: Sleeper,
     /// The event loop's sleep flag and waker, with which all I/O threads wake it.
@@ -43,8 +43,8 @@ pub(super) struct Queues {
 impl Queues {
     pub(super) fn new(event_loop: &Arc<(Sleeper, Arc<Waker>)>) -> Arc<Self> {
         Arc::new(Self {
-            orders: Mailbox::default(),
-            notes: Mailbox::default(),
+            requests: Mailbox::default(),
+            completions: Mailbox::default(),
             thread: Sleeper::default(),
             event_loop: Arc::clone(event_loop),
             opened: OnceLock::new(),
@@ -63,8 +63,8 @@ impl Queues {
 #[derive(Debug, Default)]
 pub(super) struct Returned {
     pub(super) conns: Vec<(Conn, Option<Box<Session>>)>,
-    /// The reports that the thread has not handed to the event loop yet.
-    pub(super) notes: Notes,
+    /// The completions that the thread has not handed to the event loop yet.
+    pub(super) completions: Completions,
     /// Events of encrypted sockets that the thread has taken from its poller and not decrypted yet. The event loop
     /// processes them.
     pub(super) socket_events: Vec<Pending>,
@@ -115,7 +115,7 @@ pub(super) const FAILED: SystemError =
 pub(super) const HANGS: SystemError =
     SystemError::described("a thread that serves connections does not answer");
 
-/// Opens a poller, and serves connections with it until the event loop orders the thread to end.
+/// Opens a poller, and serves connections with it until the event loop tells the thread to end.
 pub(super) fn serve<P: SystemPoller>(
     setup: Setup,
     tls: Option<Box<TlsState>>,
@@ -131,8 +131,8 @@ pub(super) fn serve<P: SystemPoller>(
         waker,
         queues,
         ids: ConnIds::default(),
-        orders: Orders::default(),
-        notes: Notes::default(),
+        requests: Requests::default(),
+        completions: Completions::default(),
         reply: ReplyBuf::new(),
         ending: None,
     }
@@ -155,9 +155,9 @@ struct ExitGuard(Arc<Queues>);
 impl Drop for ExitGuard {
     fn drop(&mut self) {
         self.0.opened.get_or_init(|| Err(FAILED));
-        self.0.notes.put(&mut Notes {
+        self.0.completions.put(&mut Completions {
             is_last: true,
-            ..Notes::default()
+            ..Completions::default()
         });
         self.0.wake_event_loop();
     }
@@ -168,8 +168,8 @@ struct Worker<P> {
     waker: Arc<Waker>,
     queues: Arc<Queues>,
     ids: ConnIds,
-    orders: Orders,
-    notes: Notes,
+    requests: Requests,
+    completions: Completions,
     reply: ReplyBuf,
     ending: Option<Ending>,
 }
@@ -178,8 +178,8 @@ impl<P: SystemPoller> Worker<P> {
     fn run(mut self) -> Result<Returned, SystemError> {
         let mut is_busy = false;
         loop {
-            if self.queues.orders.take(&mut self.orders) {
-                self.carry_out_orders();
+            if self.queues.requests.take(&mut self.requests) {
+                self.execute_requests();
             }
             self.deliver();
             match self.ending {
@@ -191,14 +191,14 @@ impl<P: SystemPoller> Worker<P> {
                 self.poller.wait(WaitOptions::AT_ONCE)?;
             } else {
                 self.queues.thread.begin_sleep();
-                let has_orders = self.queues.orders.take_surely(&mut self.orders);
-                if !has_orders {
+                let has_requests = self.queues.requests.take_surely(&mut self.requests);
+                if !has_requests {
                     self.poller.wait(WaitOptions::until_first_event(None))?;
                 }
                 self.queues.thread.end_sleep();
-                if has_orders {
+                if has_requests {
                     // Queue the replies and poll again: some pollers send only during their next wait.
-                    self.carry_out_orders();
+                    self.execute_requests();
                     is_busy = true;
                     continue;
                 }
@@ -207,19 +207,19 @@ impl<P: SystemPoller> Worker<P> {
         }
     }
 
-    fn carry_out_orders(&mut self) {
+    fn execute_requests(&mut self) {
         let Self {
             poller,
             ids,
-            orders,
-            notes,
+            requests,
+            completions,
             reply,
             ..
         } = self;
-        let mut copied = orders.copied.as_slice();
-        let mut replies = orders.replies.iter_mut();
-        for order in orders.list.drain(..) {
-            match order {
+        let mut copied = requests.copied.as_slice();
+        let mut replies = requests.replies.iter_mut();
+        for request in requests.list.drain(..) {
+            match request {
                 IoRequest::Serve(conn, session) => {
                     let machine_id = conn.id;
                     let reading = conn.reading;
@@ -235,11 +235,11 @@ impl<P: SystemPoller> Worker<P> {
                     let (bytes, rest) = copied.split_at(len);
                     copied = rest;
                     reply.tail().extend_from_slice(bytes);
-                    send(poller, ids, notes, machine_id, reply);
+                    send(poller, ids, completions, machine_id, reply);
                 }
                 IoRequest::SendWhole(machine_id) => {
-                    let reply = replies.next().expect("each order has its reply");
-                    send(poller, ids, notes, machine_id, reply);
+                    let reply = replies.next().expect("each request has its reply");
+                    send(poller, ids, completions, machine_id, reply);
                 }
                 IoRequest::Pause(machine_id, reading) => {
                     if let Some(id) = ids.poller_id(machine_id)
@@ -251,7 +251,7 @@ impl<P: SystemPoller> Worker<P> {
                 IoRequest::Hold(machine_id) => {
                     if let Some(id) = ids.poller_id(machine_id) {
                         ids.expect_large(id);
-                        hold(poller, ids, notes, id);
+                        hold(poller, ids, completions, id);
                     }
                 }
                 IoRequest::GoOn(machine_id, fill) => {
@@ -271,8 +271,8 @@ impl<P: SystemPoller> Worker<P> {
                 }
             }
         }
-        self.ending = orders.ending.take().or(self.ending);
-        orders.clear();
+        self.ending = requests.ending.take().or(self.ending);
+        requests.clear();
     }
 
     /// Takes the events of this iteration, and tells the event loop. Returns whether there were any.
@@ -282,10 +282,10 @@ impl<P: SystemPoller> Worker<P> {
             && let Some(event) = self.poller.next()
         {
             has_events = true;
-            if let Some(id) = note(event, &mut self.ids, &mut self.notes) {
-                hold(&mut self.poller, &mut self.ids, &mut self.notes, id);
+            if let Some(id) = add_completion(event, &mut self.ids, &mut self.completions) {
+                hold(&mut self.poller, &mut self.ids, &mut self.completions, id);
             }
-            if self.notes.received.len() >= BATCH_BYTES {
+            if self.completions.received.len() >= BATCH_BYTES {
                 self.deliver();
             }
         }
@@ -295,27 +295,31 @@ impl<P: SystemPoller> Worker<P> {
 
     /// Gives the batch to the event loop. Waits while the event loop has too much unread input.
     fn deliver(&mut self) {
-        while !self.notes.is_empty() && self.ending.is_none() {
-            self.notes.calls = self.poller.calls();
-            let Self { queues, notes, .. } = self;
-            if queues.notes.put_up_to(WAITING_BYTES_MAX, notes) {
+        while !self.completions.is_empty() && self.ending.is_none() {
+            self.completions.calls = self.poller.calls();
+            let Self {
+                queues,
+                completions,
+                ..
+            } = self;
+            if queues.completions.put_up_to(WAITING_BYTES_MAX, completions) {
                 return self.queues.wake_event_loop();
             }
             self.wait_for_room();
         }
     }
 
-    /// Waits until the event loop has taken the last batch or has sent orders. Carries out such orders.
+    /// Waits until the event loop has taken the last batch or has sent requests. Carries out such requests.
     fn wait_for_room(&mut self) {
         // Empty the eventfd first: old wakeups that the poller has not read would end the sleep at once.
         self.waker.reset();
         self.queues.thread.begin_sleep();
-        let has_orders = self.queues.orders.take_surely(&mut self.orders);
-        if !has_orders && !self.queues.notes.has_room(WAITING_BYTES_MAX) {
+        let has_requests = self.queues.requests.take_surely(&mut self.requests);
+        if !has_requests && !self.queues.completions.has_room(WAITING_BYTES_MAX) {
             self.waker.sleep();
         }
         self.queues.thread.end_sleep();
-        self.carry_out_orders();
+        self.execute_requests();
     }
 
     /// Returns all connections and undelivered events to the event loop.
@@ -323,16 +327,16 @@ impl<P: SystemPoller> Worker<P> {
         for id in self.ids.held() {
             go_on(&mut self.poller, &mut self.ids, id, None);
         }
-        gather(self.poller.release(), self.ids, self.notes)
+        gather(self.poller.release(), self.ids, self.completions)
     }
 }
 
 /// Collects the connections and events in the `sockets` of an ending thread, under the ids that the engine uses.
-fn gather(mut sockets: Sockets, mut ids: ConnIds, mut notes: Notes) -> Returned {
+fn gather(mut sockets: Sockets, mut ids: ConnIds, mut completions: Completions) -> Returned {
     let mut returned = Returned::default();
     let mut tls = sockets.tls.take();
     for event in tls.iter_mut().flat_map(|tls| tls.take_events()) {
-        note(event, &mut ids, &mut notes);
+        add_completion(event, &mut ids, &mut completions);
     }
     for pending in sockets.pending.drain(..) {
         let conn = pending.event_conn().zip(tls.as_mut());
@@ -343,7 +347,7 @@ fn gather(mut sockets: Sockets, mut ids: ConnIds, mut notes: Notes) -> Returned 
             if is_encrypted {
                 returned.socket_events.push(Pending::Event(event))
             } else {
-                notes.add_event(event)
+                completions.add_event(event)
             }
         }
     }
@@ -354,15 +358,15 @@ fn gather(mut sockets: Sockets, mut ids: ConnIds, mut notes: Notes) -> Returned 
             returned.conns.push((conn, session));
         }
     }
-    returned.notes = notes;
+    returned.completions = completions;
     returned
 }
 
-/// Sends a reply. If the kernel does not accept all of it, adds a report for the event loop to `notes`.
+/// Sends a reply. If the kernel does not accept all of it, adds a completion for the event loop to `completions`.
 fn send<P: SystemPoller>(
     poller: &mut P,
     ids: &mut ConnIds,
-    notes: &mut Notes,
+    completions: &mut Completions,
     machine_id: ConnId,
     reply: &mut ReplyBuf,
 ) {
@@ -374,15 +378,20 @@ fn send<P: SystemPoller>(
     poller.send(id, reply);
     let unsent = poller.unsent(id);
     if before == 0 && unsent > 0 {
-        notes.add_stalled(machine_id, unsent, taken);
+        completions.add_stalled(machine_id, unsent, taken);
     }
 }
 
-/// Stops receiving from a connection until the event loop orders it to resume.
-fn hold<P: SystemPoller>(poller: &mut P, ids: &mut ConnIds, notes: &mut Notes, id: ConnId) {
+/// Stops receiving from a connection until the event loop tells it to resume.
+fn hold<P: SystemPoller>(
+    poller: &mut P,
+    ids: &mut ConnIds,
+    completions: &mut Completions,
+    id: ConnId,
+) {
     if let Some(machine_id) = ids.hold(id) {
         poller.pause(id, Reading::Off);
-        notes.list.push(IoCompletion::Held(machine_id));
+        completions.list.push(IoCompletion::Held(machine_id));
     }
 }
 
@@ -396,19 +405,23 @@ fn go_on<P: SystemPoller>(poller: &mut P, ids: &mut ConnIds, id: ConnId, fill: O
     poller.pause(id, reading);
 }
 
-/// Adds a poller event to the reports for the event loop. Returns the connection if a large value seems to begin.
-fn note(event: Event<'_>, ids: &mut ConnIds, notes: &mut Notes) -> Option<ConnId> {
+/// Adds a poller event to the completions for the event loop. Returns the connection if a large value seems to begin.
+fn add_completion(
+    event: Event<'_>,
+    ids: &mut ConnIds,
+    completions: &mut Completions,
+) -> Option<ConnId> {
     match detach(event) {
         Err((conn, bytes)) => {
             let (machine_id, is_large) = ids.on_received(conn, bytes.len());
-            notes.add_received(machine_id, bytes);
+            completions.add_received(machine_id, bytes);
             return is_large.then_some(conn);
         }
         Ok(Event::Stalled { conn, unsent }) => {
-            notes.add_stalled(ids.machine_id(conn), unsent, ids.taken(conn));
+            completions.add_stalled(ids.machine_id(conn), unsent, ids.taken(conn));
         }
         Ok(Event::Woken) => {}
-        Ok(event) => notes.add_event(ids.with_machine_id(event)),
+        Ok(event) => completions.add_event(ids.with_machine_id(event)),
     }
     None
 }

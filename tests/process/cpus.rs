@@ -1,4 +1,4 @@
-//! Tests of the directives that name the processors of each part of the server.
+//! Tests of the directives that name the CPUs of each part of the server.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -6,15 +6,15 @@ use std::fs;
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::{Setup, one_poller, until};
 
-/// The processors that a thread may use, as the kernel writes them.
+/// The CPUs that a thread may use, as the kernel writes them.
 fn allowed(task: &str) -> Result<String> {
     let status = fs::read_to_string(format!("{task}/status"))?;
     let mut lines = status.lines();
     let list = lines.find_map(|line| line.strip_prefix("Cpus_allowed_list:"));
-    Ok(list.context("a list of processors")?.trim().to_owned())
+    Ok(list.context("a list of CPUs")?.trim().to_owned())
 }
 
-fn each_part_uses_its_processors(setup: &Setup) -> Result<()> {
+fn each_part_uses_its_cpus(setup: &Setup) -> Result<()> {
     if !setup.is_dovetail() {
         return Ok(());
     }
@@ -49,7 +49,7 @@ fn each_part_uses_its_processors(setup: &Setup) -> Result<()> {
     client.expect("SET k v", "+OK\r\n")?;
     client.expect("BGSAVE", "+Background saving started\r\n")?;
     let children = format!("/proc/{0}/task/{0}/children", server.pid());
-    until("a child with its own processors", || {
+    until("a child with its own CPUs", || {
         let text = fs::read_to_string(&children)?;
         let Some(child) = text.split_whitespace().next() else {
             return Ok(None);
@@ -71,6 +71,6 @@ fn wrong_lists_are_logged_and_have_no_effect(setup: &Setup) -> Result<()> {
 }
 
 one_poller!(
-    each_part_uses_its_processors,
+    each_part_uses_its_cpus,
     wrong_lists_are_logged_and_have_no_effect
 );
