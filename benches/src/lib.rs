@@ -36,7 +36,7 @@ use dovetail_seam::replication::{AckPolicy, AckPolicyEntry};
 
 pub use dovetail_backends as backends;
 pub use dovetail_base as base;
-pub use dovetail_libraries as libraries;
+pub use dovetail_embedded_stores as embedded_stores;
 pub use dovetail_resp as resp;
 pub use dovetail_seam as seam;
 pub use dovetail_server::{BackendError, Backends, LinkEntry, OpenLink};

@@ -17,7 +17,7 @@ pub(crate) static STORES: LazyLock<Vec<ColdStoreEntry>> = LazyLock::new(|| {
     let tables = [
         COLD_STORES,
         #[cfg(any(feature = "lmdb", feature = "redb"))]
-        dovetail_libraries::STORES,
+        dovetail_embedded_stores::STORES,
     ];
     tables.concat()
 });

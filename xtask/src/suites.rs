@@ -324,11 +324,11 @@ pub(crate) const SUITES: &[Suite] = &[
         &[
             (
                 Program::Cargo,
-                "clippy --package dovetail-libraries --all-features --all-targets -- -D warnings",
+                "clippy --package dovetail-embedded-stores --all-features --all-targets -- -D warnings",
             ),
             (
                 Program::Cargo,
-                "test --package dovetail-libraries --all-features",
+                "test --package dovetail-embedded-stores --all-features",
             ),
         ],
     )

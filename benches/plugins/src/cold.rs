@@ -1,10 +1,10 @@
 //! A store for cold values: one file of slots whose sizes are powers of two.
 //!
-//! It implements `Library`, whose methods may wait for the disk. `libraries::open` adds the threads, buffers, handles
+//! It implements `Library`, whose methods may wait for the disk. `embedded_stores::open` adds the threads, buffers, handles
 //! and checksums of a `ColdStore`. A store that does its own asynchronous I/O implements `ColdStore` directly; begin with
 //! `backends/src/cold/in_memory.rs` then.
 
-use dovetail_bench::libraries::{self, Kind, Library, Outcome, RecordVisitor};
+use dovetail_bench::embedded_stores::{self, Kind, Library, Outcome, RecordVisitor};
 use dovetail_bench::seam::cold::ColdStoreEntry;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -16,7 +16,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 /// The store, with the name that selects it on the command line: `compare cold=slots`.
 pub(crate) const STORE: ColdStoreEntry = ColdStoreEntry {
     name: "slots",
-    open: |settings| Ok(libraries::open(KIND, settings)),
+    open: |settings| Ok(embedded_stores::open(KIND, settings)),
 };
 
 const KIND: Kind = Kind {

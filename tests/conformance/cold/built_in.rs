@@ -1,6 +1,6 @@
 //! The cold stores of Dovetail.
 //!
-//! The stores that need a library have their rows in `backends/libraries/tests`, so that only a long run builds them.
+//! The stores that need a library have their rows in `backends/embedded_stores/tests`, so that only a long run builds them.
 
 use dovetail_backends::cold::COLD_STORES;
 use dovetail_backends::cold::value_log::{LogSizes, LogStore, ReadsBy, SystemIo};

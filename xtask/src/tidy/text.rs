@@ -29,7 +29,7 @@ const PLACES: &[&str] = &[
 const UNSAFE: &[&str] = &[
     "engine/memory/",
     "backends/src/lib.rs",
-    "backends/libraries/src/lmdb.rs",
+    "backends/embedded_stores/src/lmdb.rs",
 ];
 
 pub(super) fn check(file: &SourceFile, findings: &mut Vec<Finding>) {
@@ -108,7 +108,7 @@ mod tests {
     fn only_some_files_may_allow_unsafe_blocks() {
         let text = concat!("//! A.\n#[expect(unsafe", "_code)]\n");
         assert_eq!(findings("a.rs", text), [(2, "unsafe")]);
-        assert_eq!(findings("backends/libraries/src/lmdb.rs", text), []);
+        assert_eq!(findings("backends/embedded_stores/src/lmdb.rs", text), []);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dovetail_backends::sys::alloc::Counting;
-use dovetail_libraries::STORES;
+use dovetail_embedded_stores::STORES;
 use dovetail_seam::cold::ColdStoreEntry;
 
 /// With this allocator, the cases see the memory of the libraries, too.

@@ -57,7 +57,7 @@ pub type RecordVisitor<'a> = dyn FnMut(u64, &[u8]) -> ControlFlow<()> + 'a;
 /// later with the same arguments, so it does no harm if it took effect in part.
 ///
 /// ```
-/// use dovetail_libraries::{Library, Outcome, RecordVisitor};
+/// use dovetail_embedded_stores::{Library, Outcome, RecordVisitor};
 /// use std::{collections::BTreeMap, ops::Range, sync::RwLock};
 ///
 /// #[derive(Default)]
