@@ -7,10 +7,10 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::server::Programs;
 
-/// Starts servers, puts them under the same load, and compares their throughput, latency and cost.
+/// Starts servers, runs the same workload on each, and compares throughput, latency, CPU time and memory.
 ///
 /// Dovetail's server is expected next to this program. Other servers ("peers") are looked up in PATH and in the
-/// subdirectories of the directory in DOVETAIL_PEERS. Before the name of a subject or plan, `compare` may be left out:
+/// subdirectories of the directory in DOVETAIL_PEERS. Before the name of a benchmark or suite, `compare` may be left out:
 /// `dovetail-bench memory keys=5M`. `list` shows these names.
 #[derive(Debug, Parser)]
 #[command(name = "dovetail-bench", version, max_term_width = 100)]
@@ -23,18 +23,19 @@ pub(crate) struct CommandLine {
 /// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Task {
-    /// Compare parts of Dovetail with each other and with other servers, and write a page of charts
+    /// Compare Dovetail's backends with each other and with other servers, and write an HTML report
     Compare(Box<CompareArgs>),
-    /// List the plans, subjects, workloads, pollers and servers; or the words of some subjects or plans
+    /// List the suites, benchmarks, workloads, pollers and servers; or the parameters of some benchmarks or suites
     List {
-        /// Subjects or plans
+        /// Benchmarks or suites
         names: Vec<String>,
         #[command(flatten)]
         programs: Programs,
     },
     /// Write the tables and charts of the documentation from recorded runs
-    Figures {
-        /// The folder of the repository
+    #[command(alias = "figures")]
+    Docs {
+        /// The root of the repository
         #[arg(long, value_name = "DIR", default_value = ".")]
         root: PathBuf,
         /// Only compare the files with what would be written
@@ -50,13 +51,13 @@ pub(crate) enum Task {
         #[arg(long)]
         port: u16,
     },
-    /// Run Dovetail's server with the parts that another crate has added to this program
+    /// Run Dovetail's server with the backends that a plugin crate has added to this program
     Serve {
-        /// The options of the server, in which directives such as --poller can name the added parts
+        /// The options of the server, in which directives such as --poller can name the added backends
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         options: Vec<OsString>,
     },
-    /// `compare` with the name of a subject or plan.
+    /// `compare` with the name of a benchmark or suite.
     #[command(external_subcommand)]
     Named(Vec<OsString>),
 }
@@ -64,34 +65,34 @@ pub(crate) enum Task {
 /// The options of `compare`.
 #[derive(Debug, Args)]
 pub(crate) struct CompareArgs {
-    /// What to compare, and under which load, such as poller=epoll,io_uring workload=get,set clients=1,16; also names of
-    /// subjects and plans, and files that --json has written, whose results are added if they are comparable [default:
+    /// What to compare, and with which workload, such as poller=epoll,io_uring workload=get,set clients=1,16; also names of
+    /// benchmarks and suites, and files that --json has written, whose results are added if they are comparable [default:
     /// report]
-    #[arg(value_name = "WORD=VALUES")]
-    pub(crate) words: Vec<String>,
+    #[arg(value_name = "NAME=VALUES")]
+    pub(crate) params: Vec<String>,
     /// The servers.
     #[command(flatten)]
     pub(crate) programs: Programs,
-    /// Measure for this long; what does not fit is left out, and if there is time left, all is repeated [default: 10 for
+    /// Time limit; benchmarks that do not fit are skipped, and rounds are repeated until it is reached [default: 10 for
     /// report]
     #[arg(long, conflicts_with = "rounds")]
     pub(crate) minutes: Option<f64>,
-    /// Measure each row this many times [default: as `list` shows for the subject]
+    /// Measure each row this many times [default: as `list` shows for the benchmark]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rounds: Option<u32>,
-    /// A JSON file with a plan, in the form of benches/suites/report.json
-    #[arg(long, value_name = "FILE")]
-    pub(crate) plan: Option<PathBuf>,
-    /// Measure only these sections of the plan
+    /// A JSON file with a suite, in the form of benches/suites/report.json
+    #[arg(long, alias = "plan", value_name = "FILE")]
+    pub(crate) suite: Option<PathBuf>,
+    /// Measure only these sections of the suite
     #[arg(long = "name", value_name = "NAME", value_delimiter = ',')]
     pub(crate) names: Vec<String>,
-    /// The core of the servers [default: as the word `cores` says]
+    /// Pin the servers to this CPU core [default: by the parameter `cores`]
     #[arg(long, value_name = "CORE")]
     pub(crate) cpu_server: Option<usize>,
-    /// The core of the generator [default: as the word `cores` says]
+    /// Pin the load generator to this CPU core [default: by the parameter `cores`]
     #[arg(long, value_name = "CORE")]
     pub(crate) cpu_client: Option<usize>,
-    /// Seed of all random choices
+    /// Random seed
     #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,
     /// Directory for the data of the servers; it selects the disk [default: temporary files]
@@ -100,10 +101,10 @@ pub(crate) struct CompareArgs {
     /// Write all measurements to this JSON file
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
-    /// The page
+    /// Write the HTML report to this file
     #[arg(long, value_name = "FILE", default_value = "compare.html")]
     pub(crate) html: PathBuf,
-    /// Also write each chart as SVG, and each table as CSV and LaTeX, into this folder
+    /// Also write each chart as SVG, and each table as CSV and LaTeX, into this directory
     #[arg(long, value_name = "DIR")]
     pub(crate) export: Option<PathBuf>,
 }

@@ -1,10 +1,11 @@
-//! Benchmarks that compare Dovetail with other Redis-compatible servers, and its parts with each other.
+//! Benchmarks that compare Dovetail with other Redis-compatible servers, and its backends with each other.
 //!
-//! The program `dovetail-bench` is a [`Lab`] without additions. Another crate can add its own members of each
-//! seam, and then compares them with all others. `benches/plugins` is such a crate, and `cargo x lab FOLDER` copies it.
+//! The program `dovetail-bench` is a [`Lab`] without additions. Another crate can add its own backends for
+//! each seam, and then compares them with all others. `benches/plugins` is such a crate, and `cargo x lab FOLDER` copies it.
 
 #![forbid(unsafe_code)]
 
+mod aliases;
 mod args;
 mod benchmarks;
 mod compare;
@@ -48,7 +49,17 @@ use args::{CommandLine, Task};
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// All benchmarks, with the parts of another crate beside the built-in ones.
+/// All benchmarks, with the backends of another crate beside the built-in ones.
+///
+/// ```no_run
+/// use dovetail_bench::Lab;
+/// use dovetail_bench::seam::replication::ASYNCHRONOUS;
+///
+/// fn main() -> std::process::ExitCode {
+///     // `compare ack=quorum,mine` then measures both acknowledgement policies.
+///     Lab::new().ack("mine", ASYNCHRONOUS.open).run()
+/// }
+/// ```
 #[derive(Debug)]
 pub struct Lab {
     /// [`Self::run`] reports the first name that was refused.
@@ -70,7 +81,7 @@ impl From<Backends> for Lab {
 }
 
 impl Lab {
-    /// A lab with only Dovetail's built-in parts.
+    /// A lab with only Dovetail's built-in backends.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -140,8 +151,8 @@ impl Lab {
 
     /// Adds an index for vectors. It is measured in this process, as the built-in ones: `compare index=hnsw,NAME`.
     #[must_use]
-    pub fn index(self, member: &'static IndexType) -> Self {
-        self.with(|backends| backends.with_index(member))
+    pub fn index(self, index_type: &'static IndexType) -> Self {
+        self.with(|backends| backends.with_index(index_type))
     }
 
     fn with(self, add: impl FnOnce(Backends) -> Result<Backends, BackendError>) -> Self {
@@ -165,13 +176,13 @@ impl Lab {
 fn run(task: Task) -> Result<ExitCode> {
     match task {
         Task::Compare(args) => compare::run(&args)?,
-        Task::Named(words) => {
+        Task::Named(args) => {
             let compare = ["dovetail-bench", "compare"].map(Into::into);
-            return run(CommandLine::parse_from(compare.into_iter().chain(words)).task);
+            return run(CommandLine::parse_from(compare.into_iter().chain(args)).task);
         }
         Task::List { names, programs } if names.is_empty() => list::everything(&programs)?,
-        Task::List { names, .. } => list::words(&names)?,
-        Task::Figures { root, check } => report::docs::run(&root, check)?,
+        Task::List { names, .. } => list::parameters(&names)?,
+        Task::Docs { root, check } => report::docs::run(&root, check)?,
         Task::Null { poller, port } => null::serve(&poller, port)?,
         Task::Serve { options } => return Ok(plugins::serve(options)),
     }

@@ -1,5 +1,6 @@
-//! The parameters of the benchmarks. They are called words, and are given with their values: `clients=1,16 keys=5M`.
+//! The parameters of the benchmarks. They are given with their values: `clients=1,16 keys=5M`.
 
+use crate::aliases;
 use std::fmt;
 use std::time::Duration;
 
@@ -9,48 +10,51 @@ use serde::{Deserialize, Serialize};
 use crate::record::distinct;
 
 /// Parameters with their values, in the order in which they were given.
-pub(crate) type Words = Vec<(String, Vec<String>)>;
+pub(crate) type Parameters = Vec<(String, Vec<String>)>;
 
 /// Parses parameters of the form `NAME=VALUE,VALUE`. A text with a space, such as a command, is not split at commas;
 /// to give several such values, repeat the parameter.
-pub(crate) fn parse_words<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<Words> {
-    let mut words = Words::new();
+pub(crate) fn parse_parameters<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<Parameters> {
+    let mut params = Parameters::new();
     for text in texts {
         let parts = text.split_once('=');
-        let (word, list) =
-            parts.with_context(|| format!("'{text}' is not of the form WORD=VALUE,VALUE"))?;
+        let (param, list) =
+            parts.with_context(|| format!("'{text}' is not of the form NAME=VALUE,VALUE"))?;
+        let param = aliases::parameter(param);
         let is_one = list.contains(' ');
         let values = list.split(|letter| letter == ',' && !is_one);
-        let values: Vec<String> = values.map(str::to_owned).collect();
+        let values: Vec<String> = values
+            .map(|value| aliases::value(param, value).to_owned())
+            .collect();
         ensure!(
             !values.iter().any(String::is_empty),
             "'{text}' has an empty value"
         );
-        match words.iter_mut().find(|(known, _)| known == word) {
-            None => words.push((word.to_owned(), values)),
+        match params.iter_mut().find(|(known, _)| known == param) {
+            None => params.push((param.to_owned(), values)),
             Some((_, known)) if is_one => known.extend(values),
-            Some(_) => bail!("'{word}' is given twice: separate its values with commas"),
+            Some(_) => bail!("'{param}' is given twice: separate its values with commas"),
         }
     }
-    Ok(words)
+    Ok(params)
 }
 
-/// Formats parameters as `NAME=VALUE,VALUE` arguments: the inverse of [`parse_words`].
-pub(crate) fn texts_of(words: &Words) -> Vec<String> {
+/// Formats parameters as `NAME=VALUE,VALUE` arguments: the inverse of [`parse_parameters`].
+pub(crate) fn texts_of(params: &Parameters) -> Vec<String> {
     let mut texts = Vec::new();
-    for (word, values) in words {
+    for (param, values) in params {
         let is_alone = |value: &&str| value.contains(' ');
         let (alone, listed): (Vec<_>, Vec<_>) =
             values.iter().map(String::as_str).partition(is_alone);
-        texts.extend((!listed.is_empty()).then(|| format!("{word}={}", listed.join(","))));
-        texts.extend(alone.iter().map(|value| format!("{word}={value}")));
+        texts.extend((!listed.is_empty()).then(|| format!("{param}={}", listed.join(","))));
+        texts.extend(alone.iter().map(|value| format!("{param}={value}")));
     }
     texts
 }
 
-/// The values of the parameter `word`; empty if it is missing.
-pub(crate) fn values_of<'a>(words: &'a Words, word: &str) -> &'a [String] {
-    let found = words.iter().find(|(known, _)| known == word);
+/// The values of the parameter `param`; empty if it is missing.
+pub(crate) fn values_of<'a>(params: &'a Parameters, param: &str) -> &'a [String] {
+    let found = params.iter().find(|(known, _)| known == param);
     found.map_or(&[], |(_, values)| values)
 }
 
@@ -58,7 +62,7 @@ pub(crate) fn owned(texts: &[&str]) -> Vec<String> {
     texts.iter().map(|&text| text.to_owned()).collect()
 }
 
-/// Whether `name` can be the name of a server or a part: it has only letters, digits, `-`, `_` and `.`.
+/// Whether `name` can be the name of a server or a backend: it has only letters, digits, `-`, `_` and `.`.
 pub(crate) fn is_plain_name(name: &str) -> bool {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
     !name.is_empty() && name.chars().all(is_plain)
@@ -97,11 +101,11 @@ fn with_unit(value: f64) -> String {
 
 /// The definition of a parameter that a benchmark accepts.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Word {
+pub(crate) struct Parameter {
     /// The text before `=`.
     pub(crate) name: &'static str,
     /// The default values, separated by commas; empty if there are none.
-    pub(crate) usual: &'static str,
+    pub(crate) default: &'static str,
     pub(crate) help: &'static str,
     pub(crate) role: Role,
     /// The name of another parameter whose default values are dropped if this one is given.
@@ -125,18 +129,22 @@ pub(crate) enum Role {
 #[derive(Clone, Copy, Debug)]
 enum Values {
     /// The value must be a whole number between this minimum and this maximum.
-    Whole(f64, f64),
+    Integer(f64, f64),
     Number(f64, f64),
     /// The value must be one of the names that this function returns.
     OneOf(fn() -> Vec<&'static str>),
     Text,
 }
 
-impl Word {
-    pub(crate) const fn text(name: &'static str, usual: &'static str, help: &'static str) -> Self {
+impl Parameter {
+    pub(crate) const fn text(
+        name: &'static str,
+        default: &'static str,
+        help: &'static str,
+    ) -> Self {
         Self {
             name,
-            usual,
+            default,
             help,
             role: Role::Rows,
             replaces: "",
@@ -145,10 +153,14 @@ impl Word {
     }
 
     /// A parameter whose values are whole numbers above 0.
-    pub(crate) const fn whole(name: &'static str, usual: &'static str, help: &'static str) -> Self {
+    pub(crate) const fn integer(
+        name: &'static str,
+        default: &'static str,
+        help: &'static str,
+    ) -> Self {
         Self {
-            values: Values::Whole(1.0, u32::MAX as f64),
-            ..Self::text(name, usual, help)
+            values: Values::Integer(1.0, u32::MAX as f64),
+            ..Self::text(name, default, help)
         }
     }
 
@@ -162,7 +174,7 @@ impl Word {
     /// Allows only numbers from `least` to `most`. They may have decimals, unless the parameter takes whole numbers.
     pub(crate) const fn within(mut self, least: f64, most: f64) -> Self {
         self.values = match self.values {
-            Values::Whole(..) => Values::Whole(least, most),
+            Values::Integer(..) => Values::Integer(least, most),
             _ => Values::Number(least, most),
         };
         self
@@ -175,8 +187,8 @@ impl Word {
     }
 
     /// Sets the default values. `all` stands for all names that the parameter allows.
-    pub(crate) const fn usually(self, usual: &'static str) -> Self {
-        Self { usual, ..self }
+    pub(crate) const fn with_default(self, default: &'static str) -> Self {
+        Self { default, ..self }
     }
 
     pub(crate) const fn with_role(self, role: Role) -> Self {
@@ -196,8 +208,8 @@ impl Word {
         }
     }
 
-    pub(crate) fn usual_values(&self) -> Vec<String> {
-        owned(&match self.usual {
+    pub(crate) fn default_values(&self) -> Vec<String> {
+        owned(&match self.default {
             "all" => self.allowed_names(),
             list => list.split_terminator(',').collect(),
         })
@@ -205,7 +217,7 @@ impl Word {
 
     /// Validates the values, normalizes their spelling, and drops duplicates.
     pub(crate) fn checked(&self, values: &[String]) -> Result<Vec<String>> {
-        let values = values.iter().map(|text| self.usual_form(text));
+        let values = values.iter().map(|text| self.normalized(text));
         let checked = distinct(values.collect::<Result<Vec<_>>>()?);
         if self.role == Role::Setting && checked.len() > 1 {
             bail!("'{}' takes only one value", self.name);
@@ -213,29 +225,34 @@ impl Word {
         Ok(checked)
     }
 
-    fn usual_form(&self, text: &str) -> Result<String> {
-        let word = self.name;
-        let (least, most, is_whole) = match self.values {
-            Values::Whole(least, most) => (least, most, true),
+    fn normalized(&self, text: &str) -> Result<String> {
+        let param = self.name;
+        let (least, most, is_integer) = match self.values {
+            Values::Integer(least, most) => (least, most, true),
             Values::Number(least, most) => (least, most, false),
             Values::Text => return Ok(text.to_owned()),
             Values::OneOf(names) => {
                 let names = names();
                 let Some(&found) = names.iter().find(|it| it.eq_ignore_ascii_case(text)) else {
-                    bail!("unknown {word} '{text}'; known are {}", names.join(", "));
+                    bail!("unknown {param} '{text}'; known are {}", names.join(", "));
                 };
                 return Ok(found.to_owned());
             }
         };
         // Allow a small rounding error: in floating point, `1.1k` may not come out as exactly 1100.
         let whole = |value: f64| ((value - value.round()).abs() < 1e-3).then(|| value.round());
-        let value =
-            number(text).and_then(|value| if is_whole { whole(value) } else { Some(value) });
+        let value = number(text).and_then(|value| {
+            if is_integer {
+                whole(value)
+            } else {
+                Some(value)
+            }
+        });
         let Some(value) = value.filter(|value| (least..=most).contains(value)) else {
-            let kind = if is_whole { "whole number" } else { "number" };
+            let kind = if is_integer { "whole number" } else { "number" };
             let least = with_unit(least);
             let most = with_unit(most);
-            bail!("{word}={text} is not a {kind} from {least} to {most}");
+            bail!("{param}={text} is not a {kind} from {least} to {most}");
         };
         Ok(with_unit(value))
     }
@@ -244,92 +261,92 @@ impl Word {
 /// The parameters of one measurement, each with one validated value. A missing numeric parameter counts as 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<String>", into = "Vec<String>")]
-pub(crate) struct Load(pub(crate) Vec<(String, String)>);
+pub(crate) struct Scenario(pub(crate) Vec<(String, String)>);
 
-impl Load {
-    /// The value of the parameter `word`, if the load has it.
-    pub(crate) fn given(&self, word: &str) -> Option<&str> {
-        let found = self.0.iter().find(|(known, _)| known == word);
+impl Scenario {
+    /// The value of the parameter `param`, if the scenario has it.
+    pub(crate) fn given(&self, param: &str) -> Option<&str> {
+        let found = self.0.iter().find(|(known, _)| known == param);
         found.map(|(_, value)| value.as_str())
     }
 
-    /// The value of the parameter `word`; empty if there is none.
-    pub(crate) fn text_of(&self, word: &str) -> &str {
-        self.given(word).unwrap_or_default()
+    /// The value of the parameter `param`; empty if there is none.
+    pub(crate) fn text_of(&self, param: &str) -> &str {
+        self.given(param).unwrap_or_default()
     }
 
-    pub(crate) fn number_of(&self, word: &str) -> f64 {
-        number(self.text_of(word)).unwrap_or(0.0)
+    pub(crate) fn number_of(&self, param: &str) -> f64 {
+        number(self.text_of(param)).unwrap_or(0.0)
     }
 
-    pub(crate) fn whole_of(&self, word: &str) -> u32 {
-        rounded_down(self.number_of(word))
+    pub(crate) fn u32_of(&self, param: &str) -> u32 {
+        rounded_down(self.number_of(param))
     }
 
-    pub(crate) fn size_of(&self, word: &str) -> usize {
-        self.whole_of(word) as usize
+    pub(crate) fn usize_of(&self, param: &str) -> usize {
+        self.u32_of(param) as usize
     }
 
-    /// The value of the parameter `word`, which is in seconds, as a duration.
-    pub(crate) fn time_of(&self, word: &str) -> Duration {
-        Duration::from_secs_f64(self.number_of(word))
+    /// The value of the parameter `param`, which is in seconds, as a duration.
+    pub(crate) fn duration_of(&self, param: &str) -> Duration {
+        Duration::from_secs_f64(self.number_of(param))
     }
 
     /// A copy with only the parameters that `keep` selects.
     pub(crate) fn only(&self, keep: impl Fn(&str) -> bool) -> Self {
-        let kept = self.0.iter().filter(|(word, _)| keep(word));
+        let kept = self.0.iter().filter(|(param, _)| keep(param));
         Self(kept.cloned().collect())
     }
 
     /// A name for a table, such as `get, clients 16`. Only numeric values are preceded by the name of their
     /// parameter.
     pub(crate) fn short_name(&self) -> String {
-        let texts = self.0.iter().map(|(word, value)| match number(value) {
-            Some(_) => format!("{word} {value}"),
+        let texts = self.0.iter().map(|(param, value)| match number(value) {
+            Some(_) => format!("{param} {value}"),
             None => value.clone(),
         });
         texts.collect::<Vec<_>>().join(", ")
     }
 }
 
-impl From<Vec<String>> for Load {
+impl From<Vec<String>> for Scenario {
     fn from(texts: Vec<String>) -> Self {
         let pairs = texts.iter().filter_map(|text| text.split_once('='));
-        let pairs = pairs.map(|(word, value)| (word.to_owned(), value.to_owned()));
+        let pairs = pairs.map(|(param, value)| (param.to_owned(), value.to_owned()));
         Self(pairs.collect())
     }
 }
 
-impl From<Load> for Vec<String> {
-    fn from(load: Load) -> Self {
-        let text = |(word, value)| format!("{word}={value}");
-        load.0.into_iter().map(text).collect()
+impl From<Scenario> for Vec<String> {
+    fn from(scenario: Scenario) -> Self {
+        let text = |(param, value)| format!("{param}={value}");
+        scenario.0.into_iter().map(text).collect()
     }
 }
 
-impl fmt::Display for Load {
+impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&shell_line(&Vec::from(self.clone())))
     }
 }
 
-/// Joins `words` into a command line for a shell.
-pub(crate) fn shell_line(words: &[String]) -> String {
+/// Joins `args` into a command line for a shell.
+pub(crate) fn shell_line(args: &[String]) -> String {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_=,.:/+%@".contains(letter);
-    let quoted = words.iter().map(|word| {
-        if !word.is_empty() && word.chars().all(is_plain) {
-            word.clone()
+    let quoted = args.iter().map(|arg| {
+        if !arg.is_empty() && arg.chars().all(is_plain) {
+            arg.clone()
         } else {
-            format!("'{}'", word.replace('\'', "'\\''"))
+            format!("'{}'", arg.replace('\'', "'\\''"))
         }
     });
     quoted.collect::<Vec<_>>().join(" ")
 }
 
-/// Parses a load from a text such as `clients=1 keys=5`.
+/// Parses a scenario from a text such as `clients=1 keys=5`.
 #[cfg(test)]
-pub(crate) fn load(text: &str) -> Load {
-    Load::from(text.split(' ').map(str::to_owned).collect::<Vec<_>>())
+pub(crate) fn scenario(text: &str) -> Scenario {
+    Scenario::from(text.split(' ').map(str::to_owned).collect::<Vec<_>>())
 }
 
 #[cfg(test)]
@@ -337,18 +354,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_keep_their_commas_and_may_repeat_a_word() {
+    fn commands_keep_their_commas_and_may_repeat_a_parameter() {
         let texts = ["a=1,2", "a=EVAL x,y 0", "live=b=c:1"];
-        let words = parse_words(texts).unwrap();
-        assert_eq!(values_of(&words, "a"), ["1", "2", "EVAL x,y 0"]);
-        assert_eq!(texts_of(&words), texts);
+        let params = parse_parameters(texts).unwrap();
+        assert_eq!(values_of(&params, "a"), ["1", "2", "EVAL x,y 0"]);
+        assert_eq!(texts_of(&params), texts);
     }
 
     #[test]
     fn numbers_may_have_units_and_duplicates_are_dropped() {
-        let checked =
-            |word: Word, list: &'static str| word.checked(&word.usually(list).usual_values());
-        let keys = Word::whole("keys", "", "");
+        let checked = |param: Parameter, list: &'static str| {
+            param.checked(&param.with_default(list).default_values())
+        };
+        let keys = Parameter::integer("keys", "", "");
         assert_eq!(
             checked(keys, "5000000,5M,1.1k,1024").unwrap(),
             ["5M", "1100", "1024"]
@@ -360,8 +378,8 @@ mod tests {
     }
 
     #[test]
-    fn words_with_spaces_are_quoted() {
-        let words = ["a=b,c", "it's", "x y"].map(str::to_owned);
-        assert_eq!(shell_line(&words), "a=b,c 'it'\\''s' 'x y'");
+    fn arguments_with_spaces_are_quoted() {
+        let params = ["a=b,c", "it's", "x y"].map(str::to_owned);
+        assert_eq!(shell_line(&params), "a=b,c 'it'\\''s' 'x y'");
     }
 }

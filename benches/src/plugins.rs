@@ -22,7 +22,7 @@ pub(crate) fn install(backends: Result<Backends, BackendError>) -> Result<()> {
     let backends = backends?;
     check_names(&backends)?;
     let set = BACKENDS.set(backends);
-    set.map_err(|_| anyhow!("a program has one laboratory"))
+    set.map_err(|_| anyhow!("`Lab::run` may be called only once"))
 }
 
 fn check_names(backends: &Backends) -> Result<()> {
@@ -30,7 +30,7 @@ fn check_names(backends: &Backends) -> Result<()> {
     ensure_unique("policy", policies.chain(REFERENCES.map(|row| row.0)))?;
     let acks = backends.ack_policies().iter().map(|row| row.name);
     ensure_unique("ack", acks.chain([WAIT]))?;
-    ensure_unique("index", indexes::members(backends).map(|row| row.name))
+    ensure_unique("index", indexes::index_types(backends).map(|row| row.name))
 }
 
 fn ensure_unique(parameter: &str, names: impl Iterator<Item = &'static str>) -> Result<()> {

@@ -1,4 +1,4 @@
-//! Runs one round of a benchmark: measures every system under every load, in an order that changes between rounds.
+//! Runs one round of a benchmark: measures every system in every scenario, in an order that changes between rounds.
 
 use std::time::Instant;
 
@@ -8,19 +8,19 @@ use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
 
-use crate::parameters::{Load, Role, Word, Words, values_of};
+use crate::parameters::{Parameter, Parameters, Role, Scenario, values_of};
 use crate::record::{Row, Section};
-use crate::server::{Server, Stage, System};
+use crate::server::{Server, System, Testbed};
 
-/// A kind of benchmark, such as `requests` or `memory`.
+/// A benchmark, such as `requests` or `memory`.
 #[derive(Debug)]
-pub(crate) struct Subject {
+pub(crate) struct Benchmark {
     pub(crate) name: &'static str,
     pub(crate) title: &'static str,
     /// A description of the benchmark, for its users.
     pub(crate) text: &'static str,
-    /// The words (parameters) that the subject accepts, apart from those that choose servers.
-    pub(crate) words: &'static [Word],
+    /// The parameters that the benchmark accepts, apart from those that choose servers.
+    pub(crate) params: &'static [Parameter],
     /// True if the benchmark measures server processes; false if it measures code inside this process.
     pub(crate) has_servers: bool,
     /// The default number of rounds.
@@ -31,30 +31,30 @@ pub(crate) struct Subject {
 /// One round of a benchmark. The benchmark may change the parameters and the systems before it measures them.
 #[derive(Debug)]
 pub(crate) struct Round {
-    pub(crate) subject: &'static Subject,
+    pub(crate) benchmark: &'static Benchmark,
     /// All parameters with their values, including the defaults.
-    pub(crate) words: Words,
+    pub(crate) params: Parameters,
     pub(crate) systems: Vec<System>,
     /// Starts the servers, on their cores and in their directories.
-    pub(crate) stage: Stage,
+    pub(crate) testbed: Testbed,
     /// The number of this round, from 0.
     pub(crate) number: u32,
     /// The seed of all random choices. It is the same in all rounds.
     pub(crate) seed: u64,
-    /// The time limit of the round: loads that have not begun by then are skipped.
+    /// The time limit of the round: scenarios that have not begun by then are skipped.
     pub(crate) deadline: Option<Instant>,
-    /// The pairs of a load and a system name whose measurement has failed. Later rounds skip them.
-    pub(crate) failed: Vec<(Load, String)>,
+    /// The pairs of a scenario and a system name whose measurement has failed. Later rounds skip them.
+    pub(crate) failed: Vec<(Scenario, String)>,
     /// The results of this round: `rows`, `remarks` and `traces`.
-    pub(crate) found: Section,
+    pub(crate) results: Section,
 }
 
-/// One measurement: a system under a load.
+/// One measurement: a system in a scenario.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Trial<'a> {
     pub(crate) system: &'a System,
-    pub(crate) load: &'a Load,
-    pub(crate) stage: &'a Stage,
+    pub(crate) scenario: &'a Scenario,
+    pub(crate) testbed: &'a Testbed,
     /// The seed of all random choices. It is the same for all systems, and differs from round to round.
     pub(crate) seed: u64,
     /// True in the first round. Values that hardly vary are measured only then.
@@ -65,7 +65,7 @@ impl Trial<'_> {
     /// Starts the server to measure, without data, and with `options` added to its command line.
     pub(crate) fn start_server(&self, options: &[&str]) -> Result<Server> {
         let system = self.system.with_options(options.iter().copied());
-        self.stage.start_empty(&system)
+        self.testbed.start_empty(&system)
     }
 }
 
@@ -73,18 +73,18 @@ impl Trial<'_> {
 type Measure<'a, T> = dyn FnMut(Trial<'_>, &mut T, &mut Row) -> Result<()> + 'a;
 
 impl Round {
-    /// Replaces the values of the parameter `word`.
-    pub(crate) fn set_values(&mut self, word: &str, values: Vec<String>) {
-        self.words.retain(|(known, _)| known != word);
-        self.words.push((word.to_owned(), values));
+    /// Replaces the values of the parameter `param`.
+    pub(crate) fn set_values(&mut self, param: &str, values: Vec<String>) {
+        self.params.retain(|(known, _)| known != param);
+        self.params.push((param.to_owned(), values));
     }
 
-    /// Replaces each system by one copy for each value of the parameter `word`. [`System::variant`] holds that
+    /// Replaces each system by one copy for each value of the parameter `param`. [`System::variant`] holds that
     /// value.
-    pub(crate) fn split_systems_by(&mut self, word: &str) {
+    pub(crate) fn split_systems_by(&mut self, param: &str) {
         let mut all = Vec::new();
         for system in &self.systems {
-            for value in values_of(&self.words, word) {
+            for value in values_of(&self.params, param) {
                 let mut variant = system.clone();
                 variant.name = format!("{} {value}", system.name);
                 variant.variant.clone_from(value);
@@ -94,31 +94,31 @@ impl Round {
         self.systems = all;
     }
 
-    /// All combinations of the parameters' values. Loads that need the same data are adjacent.
-    pub(crate) fn loads(&self) -> Vec<Load> {
-        let mut words: Vec<&Word> = self.subject.words.iter().collect();
-        words.retain(|word| {
-            word.role != Role::List && !values_of(&self.words, word.name).is_empty()
+    /// All combinations of the parameters' values. Scenarios that need the same data are adjacent.
+    pub(crate) fn scenarios(&self) -> Vec<Scenario> {
+        let mut params: Vec<&Parameter> = self.benchmark.params.iter().collect();
+        params.retain(|param| {
+            param.role != Role::List && !values_of(&self.params, param.name).is_empty()
         });
-        let first = |word: &&Word| (word.name.to_owned(), String::new());
-        let mut loads = vec![Load(words.iter().map(first).collect())];
-        let mut places: Vec<usize> = (0..words.len()).collect();
-        places.sort_by_key(|&place| words[place].role != Role::Data);
-        for place in places {
-            let values = values_of(&self.words, words[place].name);
-            let with = |load: Load| {
+        let first = |param: &&Parameter| (param.name.to_owned(), String::new());
+        let mut scenarios = vec![Scenario(params.iter().map(first).collect())];
+        let mut positions: Vec<usize> = (0..params.len()).collect();
+        positions.sort_by_key(|&position| params[position].role != Role::Data);
+        for position in positions {
+            let values = values_of(&self.params, params[position].name);
+            let with = |scenario: Scenario| {
                 values.iter().map(move |value| {
-                    let mut load = load.clone();
-                    load.0[place].1.clone_from(value);
-                    load
+                    let mut scenario = scenario.clone();
+                    scenario.0[position].1.clone_from(value);
+                    scenario
                 })
             };
-            loads = loads.into_iter().flat_map(with).collect();
+            scenarios = scenarios.into_iter().flat_map(with).collect();
         }
-        loads
+        scenarios
     }
 
-    /// Measures every system under every load. An error ends only the measurements of one system under one load.
+    /// Measures every system in every scenario. An error ends only the measurements of one system in one scenario.
     pub(crate) fn measure_each(
         &mut self,
         mut measure: impl FnMut(Trial<'_>, &mut Row) -> Result<()>,
@@ -139,7 +139,7 @@ impl Round {
         })
     }
 
-    /// Like [`Self::measure_prepared`]. The result of `start` is used again for all loads that need the same data.
+    /// Like [`Self::measure_prepared`]. The result of `start` is used again for all scenarios that need the same data.
     pub(crate) fn measure_reusing<T>(
         &mut self,
         start: impl Fn(Trial<'_>) -> Result<T>,
@@ -150,8 +150,8 @@ impl Round {
         self.measure_prepared(&mut prepare, &mut measure)
     }
 
-    /// Like [`Self::measure_each`], but prepares all systems before it measures a load, so that their measurements
-    /// follow each other closely. If a load needs the same data as the previous load, `prepare` gets its own earlier
+    /// Like [`Self::measure_each`], but prepares all systems before it measures a scenario, so that their measurements
+    /// follow each other closely. If a scenario needs the same data as the previous scenario, `prepare` gets its own earlier
     /// result, such as a filled server, and can reuse it.
     pub(crate) fn measure_prepared<T>(
         &mut self,
@@ -162,29 +162,30 @@ impl Round {
             !self.systems.is_empty(),
             "nothing to measure: no server was found"
         );
-        let loads = self.loads();
-        let bar = progress(loads.len() * self.systems.len());
+        let scenarios = self.scenarios();
+        let bar = progress(scenarios.len() * self.systems.len());
         let mut kept: Vec<Option<T>> = self.systems.iter().map(|_| None).collect();
-        let mut data = Load::default();
-        for load in &loads {
+        let mut data = Scenario::default();
+        for scenario in &scenarios {
             if self.deadline.is_some_and(|end| Instant::now() > end) {
-                let remark = format!("no time was left for {load}");
-                self.found.remarks.push(remark);
+                let remark = format!("no time was left for {scenario}");
+                self.results.remarks.push(remark);
                 continue;
             }
-            let words = || self.subject.words.iter();
-            let is_data = |name: &str| words().any(|it| it.name == name && it.role == Role::Data);
-            if std::mem::replace(&mut data, load.only(is_data)) != data {
+            let params = || self.benchmark.params.iter();
+            let is_data = |name: &str| params().any(|it| it.name == name && it.role == Role::Data);
+            if std::mem::replace(&mut data, scenario.only(is_data)) != data {
                 kept.fill_with(|| None);
             }
             let order = order(self.systems.len(), self.number, self.seed);
             for &index in &order {
                 let earlier = kept[index].take();
-                kept[index] = self.attempt(load, index, &bar, |trial, _| prepare(trial, earlier));
+                kept[index] =
+                    self.attempt(scenario, index, &bar, |trial, _| prepare(trial, earlier));
             }
             for &index in &order {
                 if let Some(mut state) = kept[index].take() {
-                    let measured = self.attempt(load, index, &bar, |trial, row| {
+                    let measured = self.attempt(scenario, index, &bar, |trial, row| {
                         measure(trial, &mut state, row)
                     });
                     // After an error the server is not used again, because it may still be busy.
@@ -195,45 +196,50 @@ impl Round {
         }
         bar.finish_and_clear();
         // Tables list the systems in the order in which the user gave them.
-        let place = |row: &Row| {
+        let position = |row: &Row| {
             let system = self.systems.iter().position(|one| one.name == row.system);
-            (loads.iter().position(|load| *load == row.load), system)
+            (
+                scenarios
+                    .iter()
+                    .position(|scenario| *scenario == row.scenario),
+                system,
+            )
         };
-        self.found.rows.sort_by_cached_key(place);
+        self.results.rows.sort_by_cached_key(position);
         Ok(())
     }
 
-    /// Runs `step` for one system under a load, unless the system has failed under that load before. Stores the row,
+    /// Runs `step` for one system in a scenario, unless the system has failed in that scenario before. Stores the row,
     /// or the error as a remark.
     fn attempt<T>(
         &mut self,
-        load: &Load,
+        scenario: &Scenario,
         index: usize,
         bar: &ProgressBar,
         step: impl FnOnce(Trial<'_>, &mut Row) -> Result<T>,
     ) -> Option<T> {
         let system = &self.systems[index];
-        let key = (load.clone(), system.name.clone());
+        let key = (scenario.clone(), system.name.clone());
         if self.failed.contains(&key) {
             return None;
         }
-        let differing = load.only(|word| values_of(&self.words, word).len() > 1);
+        let differing = scenario.only(|param| values_of(&self.params, param).len() > 1);
         let name = format!("{} {differing}", system.name).trim_end().to_owned();
         bar.set_message(name.clone());
         let trial = Trial {
             system,
-            load,
-            stage: &self.stage,
+            scenario,
+            testbed: &self.testbed,
             seed: self.seed.wrapping_add(u64::from(self.number)),
             is_first: self.number == 0,
         };
-        let mut row = Row::new(load, system);
+        let mut row = Row::new(scenario, system);
         let result = step(trial, &mut row);
         match &result {
-            Ok(_) if row.figures.is_empty() => {}
-            Ok(_) => self.found.rows.push(row),
+            Ok(_) if row.metrics.is_empty() => {}
+            Ok(_) => self.results.rows.push(row),
             Err(error) => {
-                self.found.remarks.push(format!("{name}: {error:#}"));
+                self.results.remarks.push(format!("{name}: {error:#}"));
                 self.failed.push(key);
             }
         }
@@ -243,13 +249,13 @@ impl Round {
     /// Adds a detail to each row of this round. `value` computes it from that row and all rows, or returns `None`.
     pub(crate) fn derive_detail(
         &mut self,
-        what: &str,
+        label: &str,
         value: impl Fn(&Row, &[Row]) -> Option<f64>,
     ) {
-        let rows = &mut self.found.rows;
+        let rows = &mut self.results.rows;
         let values: Vec<Option<f64>> = rows.iter().map(|row| value(row, rows)).collect();
         for (row, value) in rows.iter_mut().zip(values) {
-            row.detail(what, value);
+            row.detail(label, value);
         }
     }
 }
@@ -278,22 +284,22 @@ fn progress(steps: usize) -> ProgressBar {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::parameters::parse_words;
+    use crate::parameters::parse_parameters;
     use crate::server::Kind;
 
-    fn round(words: &str) -> Round {
+    fn round(params: &str) -> Round {
         Round {
-            subject: &crate::benchmarks::requests::SUBJECT,
-            words: parse_words(words.split(' ')).unwrap(),
+            benchmark: &crate::benchmarks::requests::BENCHMARK,
+            params: parse_parameters(params.split(' ')).unwrap(),
             systems: ["a", "b"]
                 .map(|name| System::new(name, Kind::Peer, []))
                 .into(),
-            stage: Stage::default(),
+            testbed: Testbed::default(),
             number: 0,
             seed: 1,
             deadline: None,
             failed: Vec::new(),
-            found: Section::default(),
+            results: Section::default(),
         }
     }
 
@@ -306,9 +312,9 @@ mod tests {
             Ok(())
         };
         round.measure_prepared(&mut uses, &mut measure).unwrap();
-        let rows = round.found.rows.iter().step_by(2);
+        let rows = round.results.rows.iter().step_by(2);
         let rows =
-            rows.map(|row| format!("{} {} {:?}", row.system, row.load, row.value_of("uses")));
+            rows.map(|row| format!("{} {} {:?}", row.system, row.scenario, row.value_of("uses")));
         let expected = [
             "a clients=1 bytes=8 Some(1.0)",
             "a clients=2 bytes=8 Some(2.0)",
@@ -325,15 +331,15 @@ mod tests {
             let measured = round.measure_each(|trial, row| {
                 row.detail("x", 1.0);
                 ensure!(
-                    trial.system.name == "a" || trial.load.whole_of("clients") == 1,
+                    trial.system.name == "a" || trial.scenario.u32_of("clients") == 1,
                     "no"
                 );
                 Ok(())
             });
             measured.unwrap();
         }
-        assert_eq!(round.found.remarks, ["b clients=2: no"]);
-        assert_eq!(round.found.rows.len(), 6);
+        assert_eq!(round.results.remarks, ["b clients=2: no"]);
+        assert_eq!(round.results.rows.len(), 6);
     }
 
     #[test]

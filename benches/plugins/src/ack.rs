@@ -6,7 +6,7 @@ use dovetail_bench::seam::replication::{AckPolicy, AckPolicyEntry};
 /// The value of `replication-mode`, and the name in `compare ack=first-replica`.
 const NAME: &str = "first-replica";
 
-pub(crate) const ROW: AckPolicyEntry = AckPolicyEntry {
+pub(crate) const ENTRY: AckPolicyEntry = AckPolicyEntry {
     name: NAME,
     open: |_copies| Box::new(FirstReplica::default()),
 };

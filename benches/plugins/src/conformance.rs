@@ -1,12 +1,12 @@
 //! `cargo test` checks that the backends of this crate keep the contracts of their seams: one line for each.
 //!
-//! The index is left out, because it does only what the lab asks for. An index for a server gets a line with `index!`.
+//! The index is left out, because it does only what the benchmark asks for. An index for a server gets a line with `index!`.
 
 use crate::{ack, cold, persistence, policy, poller};
 use dovetail_bench::backends::poller::readiness::Readiness;
 
-dovetail_conformance::eviction_policy!(two_choices: policy::ROW);
-dovetail_conformance::ack_policy!(first_replica: ack::ROW => |_copies| 2);
-dovetail_conformance::persistence!(one_file: persistence::ROW => snapshots, log);
+dovetail_conformance::eviction_policy!(two_choices: policy::ENTRY);
+dovetail_conformance::ack_policy!(first_replica: ack::ENTRY => |_copies| 2);
+dovetail_conformance::persistence!(one_file: persistence::ENTRY => snapshots, log);
 dovetail_conformance::cold_store!(slots: cold::STORE => values, scans, files, no_child, no_keep);
 dovetail_conformance::poller!(spinning: Readiness<poller::Spinning>);

@@ -1,6 +1,6 @@
 //! An index for vectors: it chooses candidates by the signs of their components, and compares only those exactly.
 //!
-//! The lab gives each document one `FLOAT32` vector, asks for the cosine, and sets no limit of steps. This example relies on
+//! The benchmark gives each document one `FLOAT32` vector, asks for the cosine, and sets no limit of steps. This example relies on
 //! that. `server/examples/index` in Dovetail's folder keeps the whole contract, as an index in a server must.
 
 use std::collections::BTreeMap;
@@ -60,7 +60,7 @@ impl FieldIndex for Signs {
             .filter(|(doc, _)| search.among.is_none_or(|among| among.contains(**doc)))
             .map(|(&doc, (signs, vector))| ((signs ^ wanted).count_ones(), doc, vector))
             .collect();
-        // The lab raises the effort step by step, which gives the curve of recall against time.
+        // The benchmark raises the effort step by step, which gives the curve of recall against time.
         let effort = search.effort.unwrap_or(0).max(search.count);
         if effort < candidates.len() {
             candidates.select_nth_unstable(effort);
@@ -74,12 +74,12 @@ impl FieldIndex for Signs {
         Progress::Done
     }
 
-    /// The lab asks the allocator, so only memory from elsewhere must be counted here.
+    /// The benchmark asks the allocator, so only memory from elsewhere must be counted here.
     fn sizes(&self) -> Sizes {
         Sizes::default()
     }
 
-    // The lab does not call the rest.
+    // The benchmark does not call the rest.
 
     fn remove(&mut self, doc: DocId) {
         self.0.remove(&doc);

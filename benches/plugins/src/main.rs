@@ -1,4 +1,4 @@
-//! A member of each seam, compared with those of Dovetail. Change one, or add yours, and run one of these lines:
+//! A backend for each seam, compared with those of Dovetail. Change one, or add yours, and run one of these lines:
 //!
 //!     cargo run --release -- compare policy=lru,two-choices trace=web12
 //!     cargo run --release -- compare poller=epoll,spinning clients=1,16
@@ -31,10 +31,10 @@ use std::process::ExitCode;
 
 fn main() -> ExitCode {
     Lab::new()
-        .policy_entry(policy::ROW)
+        .policy_entry(policy::ENTRY)
         .poller::<Readiness<poller::Spinning>>()
-        .persistence(persistence::ROW.name, persistence::ROW.open)
-        .ack(ack::ROW.name, ack::ROW.open)
+        .persistence(persistence::ENTRY.name, persistence::ENTRY.open)
+        .ack(ack::ENTRY.name, ack::ENTRY.open)
         .link(link::NAME, link::open)
         .cold_store(cold::STORE)
         .index(&index::SIGNS)

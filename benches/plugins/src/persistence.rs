@@ -13,9 +13,9 @@ const NAME: &str = "one-file";
 const FILE: &str = "one-file.log";
 const SECOND: u64 = 1_000_000;
 
-pub(crate) const ROW: PersistenceEntry = PersistenceEntry { name: NAME, open };
+pub(crate) const ENTRY: PersistenceEntry = PersistenceEntry { name: NAME, open };
 
-/// The simplest append-only file: one file, which a rewrite replaces by a snapshot and the later changes. Unlike
+/// The simplest AOF: one file, which a rewrite replaces by a snapshot and the later changes. Unlike
 /// Dovetail's own, it blocks clients during each sync, saves only by a fork, and does not recover from a disk error.
 #[derive(Debug)]
 struct OneFile {
@@ -103,7 +103,7 @@ impl Persistence for OneFile {
         NAME
     }
 
-    /// Returns true: this example has an append-only file, so the engine passes all writes to `append`.
+    /// Returns true: this example has an AOF, so the engine passes all writes to `append`.
     fn keeps_log(&self) -> bool {
         true
     }

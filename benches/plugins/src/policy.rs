@@ -5,7 +5,7 @@ use dovetail_bench::seam::eviction::{
 };
 
 /// The name of the policy, and what the engine records for it.
-pub(crate) const ROW: PolicyEntry = PolicyEntry {
+pub(crate) const ENTRY: PolicyEntry = PolicyEntry {
     name: "two-choices",
     volatile_only: false,
     touch: Touch::FineClock,

@@ -1,4 +1,4 @@
-//! The parts of this crate are compared with those of Dovetail, as a user would do it.
+//! The backends of this crate are compared with those of Dovetail, as a user would do it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,11 +15,11 @@ fn folder(name: &str) -> PathBuf {
 }
 
 /// Runs one round of `compare` in a folder. Returns the record, or the error.
-fn compare(folder: &Path, words: &str, more: &[&str]) -> Result<String, String> {
+fn compare(folder: &Path, params: &str, more: &[&str]) -> Result<String, String> {
     let output = Command::new(env!("CARGO_BIN_EXE_dovetail-plugins"))
         .current_dir(folder)
         .args(["compare", "--rounds", "1", "--json", "record.json"])
-        .args(words.split(' '))
+        .args(params.split(' '))
         .args(more)
         .output()
         .expect("the program runs");
@@ -52,25 +52,25 @@ fn write_trace(folder: &Path, name: &str, times: usize) {
 }
 
 #[test]
-fn own_policy_replays_a_folder_of_traces_for_a_paper() {
+fn plugin_policy_replays_a_folder_of_traces_for_a_paper() {
     let folder = folder("policy");
     write_trace(&folder, "a.csv", 2);
     write_trace(&folder, "b.csv", 4);
-    let words = "policy=lru,two-choices traces=. columns=2 cache=50 --export paper";
+    let params = "policy=lru,two-choices traces=. columns=2 cache=50 --export paper";
     assert_measured(
-        &compare(&folder, words, &[]).unwrap(),
+        &compare(&folder, params, &[]).unwrap(),
         &["lru", "two-choices"],
     );
     let file = |name: &str| read(&folder, &format!("paper/eviction-{name}"));
     assert!(file("traces.csv").ends_with("a,200,100,50.0,0.0,10.0,\nb,400,100,25.0,0.0,10.0,\n"));
     // FIFO always misses. Belady keeps half of the keys, so it has 150 of 200 misses, and 250 of 400.
-    let misses = file("misses-of-fifo-s-over-all-traces.csv");
+    let misses = file("miss-ratio-of-fifo-over-all-traces.csv");
     assert!(
         misses.contains(",belady,2,68.75,62.50,62.50,68.75,75.00,75.00,0\n"),
         "{misses}"
     );
-    assert!(file("misses-of-fifo-s.tex").contains("two-choices"));
-    assert!(file("misses-of-fifo-s.svg").contains("two-choices"));
+    assert!(file("miss-ratio-of-fifo.tex").contains("two-choices"));
+    assert!(file("miss-ratio-of-fifo.svg").contains("two-choices"));
     let page = read(&folder, "compare.html");
     assert!(page.contains("<svg") && page.contains("<td>68.75</td>"));
 }
@@ -86,18 +86,18 @@ fn small_trace_in_the_current_folder_gets_a_reason() {
 }
 
 #[test]
-fn own_poller_serves_clients_beside_epoll() {
-    let words = "poller=epoll,spinning keys=1000 clients=2 seconds=0.1";
-    let record = compare(&folder("poller"), words, &[]).unwrap();
+fn plugin_poller_serves_clients_beside_epoll() {
+    let params = "poller=epoll,spinning keys=1000 clients=2 seconds=0.1";
+    let record = compare(&folder("poller"), params, &[]).unwrap();
     assert_measured(&record, &["dovetail-epoll", "dovetail-spinning"]);
 }
 
 #[test]
-fn own_persistence_and_link_get_the_writes() {
+fn plugin_persistence_and_link_get_the_writes() {
     let folder = folder("writes");
-    let words = "persistence=one-file-no link=to-file keys=1000 clients=2 seconds=0.1";
+    let params = "persistence=one-file-no link=to-file keys=1000 clients=2 seconds=0.1";
     // The files are kept if the server works in this folder. Its own one is one level below.
-    let record = compare(&folder, words, &["--dir", ".", "dir=.."]).unwrap();
+    let record = compare(&folder, params, &["--dir", ".", "dir=.."]).unwrap();
     assert!(record.contains("\"remarks\": []"), "{record}");
     for name in ["one-file.log", "changes.resp"] {
         assert!(read(&folder, name).contains("$3\r\nSET\r\n"), "{name}");
@@ -105,31 +105,27 @@ fn own_persistence_and_link_get_the_writes() {
 }
 
 #[test]
-fn own_ack_policy_releases_writes_that_replicas_have() {
-    let words = "ack=first-replica clients=2 seconds=0.1 repl-ack-timeout-ms=60000";
-    let record = compare(&folder("ack"), words, &[]).unwrap();
+fn plugin_ack_policy_releases_writes_that_replicas_have() {
+    let params = "ack=first-replica clients=2 seconds=0.1 repl-ack-timeout-ms=60000";
+    let record = compare(&folder("ack"), params, &[]).unwrap();
     assert_measured(&record, &["dovetail-60000 first-replica"]);
 }
 
 #[test]
-fn stores_go_through_all_parts_of_tiering() {
-    let words = "cold=none,log,slots keys=6k maxmemory=4M seconds=0.05 passes=1 replacements=1 duration=0.3 rate=2k --dir .";
-    let record = compare(&folder("tiering"), words, &[]).unwrap();
+fn stores_go_through_all_phases_of_tiering() {
+    let params = "cold=none,log,slots keys=6k maxmemory=4M seconds=0.05 passes=1 replacements=1 duration=0.3 rate=2k --dir .";
+    let record = compare(&folder("tiering"), params, &[]).unwrap();
     assert_measured(&record, &["dovetail-log", "dovetail-slots"]);
-    for figure in [
-        "CPU / none",
-        "bytes written for each byte spilled",
-        "checked replies",
-    ] {
-        assert!(record.contains(figure), "{figure}: {record}");
+    for metric in ["CPU vs cold=none", "write amplification", "checked replies"] {
+        assert!(record.contains(metric), "{metric}: {record}");
     }
 }
 
 #[test]
-fn own_index_is_drawn_beside_the_graph() {
+fn plugin_index_is_drawn_beside_the_graph() {
     let folder = folder("index");
-    let words = "index=hnsw,signs keys=200 dimension=8 links=4,8 --export paper";
-    assert_measured(&compare(&folder, words, &[]).unwrap(), &["hnsw", "signs"]);
+    let params = "index=hnsw,signs keys=200 dimension=8 M=4,8 --export paper";
+    assert_measured(&compare(&folder, params, &[]).unwrap(), &["hnsw", "signs"]);
     let chart = read(&folder, "paper/indexes-memory-against-recall.svg");
     assert!(chart.contains("hnsw") && chart.contains("signs"), "{chart}");
 }

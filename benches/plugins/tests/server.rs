@@ -12,7 +12,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 /// An empty folder.
 fn folder(name: &str) -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR"))
-        .join("own-server")
+        .join("plugins-server")
         .join(name);
     fs::remove_dir_all(&folder).ok();
     fs::create_dir_all(&folder).expect("the folder can be written");
@@ -33,7 +33,7 @@ fn wait_for<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
 /// The path of a socket must be short, so it is not in the folder.
 fn socket_of(folder: &Path) -> PathBuf {
     let name = folder.file_name().unwrap_or_default().display();
-    std::env::temp_dir().join(format!("own-{}-{name}", std::process::id()))
+    std::env::temp_dir().join(format!("plugins-{}-{name}", std::process::id()))
 }
 
 fn command(folder: &Path, options: &str) -> Command {

@@ -9,41 +9,46 @@ use crate::load::{
     Workload,
 };
 use crate::measure::Usage;
-use crate::parameters::{Load, Role, Word};
+use crate::parameters::{Parameter, Role, Scenario};
 use crate::record::Row;
 use crate::round::Trial;
 use crate::server::Server;
 
-pub(super) const WORKLOAD: Word = Word::text(
+pub(super) const WORKLOAD: Parameter = Parameter::text(
     "workload",
     "get",
-    "a name, a mix such as get:80+set:20, a command, or a recording",
+    "a name, a mix such as get:80+set:20, a command, or a file with MONITOR output",
 );
-pub(super) const CLIENTS: Word = Word::whole("clients", "50", "connections").within(1.0, 1e5);
-pub(super) const PIPELINE: Word = Word::whole(
+pub(super) const CLIENTS: Parameter =
+    Parameter::integer("clients", "50", "connections").within(1.0, 1e5);
+pub(super) const PIPELINE: Parameter = Parameter::integer(
     "pipeline",
     "1",
-    "requests that a client sends before it waits for the replies",
+    "pipeline depth: requests in flight per connection",
 )
 .within(1.0, 1e4);
-pub(super) const BYTES: Word = Word::whole("bytes", "16", "bytes of a value")
+pub(super) const BYTES: Parameter = Parameter::integer("bytes", "16", "value size in bytes")
     .within(0.0, 5e8)
     .with_role(Role::Data);
-pub(super) const KEYS: Word =
-    Word::whole("keys", "1M", "keys of the dataset").with_role(Role::Data);
-pub(super) const SECONDS: Word =
-    Word::text("seconds", "1", "length of a measurement").within(0.001, 1e6);
-pub(super) const RATE: Word = Word::whole("rate", "60k", "SETs per second");
-pub(super) const SYSCALLS: Word = Word::switch(
+pub(super) const KEYS: Parameter =
+    Parameter::integer("keys", "1M", "number of keys").with_role(Role::Data);
+pub(super) const SECONDS: Parameter =
+    Parameter::text("seconds", "1", "duration of a measurement").within(0.001, 1e6);
+pub(super) const RATE: Parameter = Parameter::integer("rate", "60k", "SETs per second");
+pub(super) const SYSCALLS: Parameter = Parameter::switch(
     "syscalls",
     "count system calls, in a separate run of the first round",
 );
-pub(super) const PROGRAM: Word =
-    Word::text("program", "redis-benchmark", "the path of redis-benchmark")
+pub(super) const PROGRAM: Parameter =
+    Parameter::text("program", "redis-benchmark", "the path of redis-benchmark")
         .with_role(Role::Setting);
-pub(super) const CORES: Word = Word::text("cores", "apart", "where servers and clients run")
-    .one_of(|| vec!["apart", "shared", "free"])
-    .with_role(Role::Setting);
+pub(super) const CORES: Parameter = Parameter::text(
+    "cores",
+    "separate",
+    "CPU pinning of server and load generator",
+)
+.one_of(|| vec!["separate", "shared", "free"])
+.with_role(Role::Setting);
 
 /// Shares of a core: a process counts as saturated above `SATURATED`, and as not saturated below `NOT_SATURATED`.
 const SATURATED: f64 = 0.95;
@@ -52,45 +57,61 @@ const NOT_SATURATED: f64 = 0.90;
 /// Writes `keys` strings whose length is the parameter `bytes`. Returns the client that has written them.
 pub(super) fn fill_strings(trial: Trial<'_>, server: &Server, keys: u32) -> Result<Client> {
     let mut client = server.client()?;
-    client.repeat_command(keys, SET, trial.load.size_of("bytes"))?;
+    client.repeat_command(keys, SET, trial.scenario.usize_of("bytes"))?;
     Ok(client)
 }
 
 /// Makes SET requests that overwrite the keys of [`fill_strings`], `depth` in each batch.
 pub(super) fn sets(trial: Trial<'_>, keys: u32, depth: usize) -> Result<Requests> {
-    Requests::of_command(SET, trial.load.size_of("bytes"), depth, keys, trial.seed)
+    Requests::of_command(
+        SET,
+        trial.scenario.usize_of("bytes"),
+        depth,
+        keys,
+        trial.seed,
+    )
 }
 
 /// A generator of SETs, configured by the parameters `clients`, `pipeline` and `keys`.
 pub(super) fn set_generator(trial: Trial<'_>, addr: SocketAddr) -> Result<Generator> {
-    let load = trial.load;
-    let requests = sets(trial, load.whole_of("keys"), load.size_of("pipeline"))?;
-    Generator::connect(addr, load.size_of("clients"), requests)
+    let scenario = trial.scenario;
+    let requests = sets(
+        trial,
+        scenario.u32_of("keys"),
+        scenario.usize_of("pipeline"),
+    )?;
+    Generator::connect(addr, scenario.usize_of("clients"), requests)
 }
 
 /// Parses the parameter `workload` of a measurement.
 pub(super) fn workload(trial: Trial<'_>) -> Result<Workload> {
-    Workload::parse(trial.load.text_of("workload"), trial.load.size_of("bytes"))
+    Workload::parse(
+        trial.scenario.text_of("workload"),
+        trial.scenario.usize_of("bytes"),
+    )
 }
 
 /// The requests of a workload, configured by the parameters `pipeline`, `keys` and `distribution`.
 pub(super) fn requests_of(trial: Trial<'_>, workload: &Workload) -> Result<Requests> {
-    let load = trial.load;
+    let scenario = trial.scenario;
     let seed = trial.seed;
-    let given = load.given("distribution").unwrap_or("uniform").parse()?;
+    let given = scenario
+        .given("distribution")
+        .unwrap_or("uniform")
+        .parse()?;
     let distribution = workload.distribution.unwrap_or(given);
-    let keys = KeyStream::new(distribution, load.whole_of("keys"), seed);
+    let keys = KeyStream::new(distribution, scenario.u32_of("keys"), seed);
     let mix = &workload.mix;
-    let depth = load.size_of("pipeline");
+    let depth = scenario.usize_of("pipeline");
     Ok(Requests::new(mix, workload.order, depth, keys, seed))
 }
 
 /// Writes data that a workload needs before its load starts.
-pub(super) fn preload(load: &Load, server: &Server, data: &(String, Times)) -> Result<()> {
+pub(super) fn preload(scenario: &Scenario, server: &Server, data: &(String, Times)) -> Result<()> {
     let (command, times) = data;
     let mut client = server.client()?;
-    let times = times.with_keys(load.whole_of("keys"));
-    client.repeat_command(times, command, load.size_of("bytes"))
+    let times = times.with_keys(scenario.u32_of("keys"));
+    client.repeat_command(times, command, scenario.usize_of("bytes"))
 }
 
 /// Connects the clients of a workload, and lets them warm up.
@@ -122,15 +143,15 @@ pub(super) fn put_outcome(trial: Trial<'_>, row: &mut Row, outcome: &Outcome, us
     let generator_s = outcome.generator_cpu_ns as f64 / 1e9;
     row.latency_details("", outcome.latencies.percentiles());
     let ticked = usage.user + usage.system;
-    row.detail("user us", cpu_us * usage.user / ticked);
-    row.detail("system us", cpu_us * usage.system / ticked);
-    row.detail("per sleep", requests / usage.sleeps);
-    row.detail("client us", 1e6 * generator_s / requests);
+    row.detail("user CPU us", cpu_us * usage.user / ticked);
+    row.detail("system CPU us", cpu_us * usage.system / ticked);
+    row.detail("ops/wakeup", requests / usage.sleeps);
+    row.detail("client CPU us", 1e6 * generator_s / requests);
     put_errors(row, &outcome.counts);
     let nils = outcome.counts.nils;
-    row.total("nils", (nils > 0).then_some(nils as f64));
+    row.total("nil replies", (nils > 0).then_some(nils as f64));
     let is_bound = generator_s / seconds > SATURATED && usage.cpu / seconds < NOT_SATURATED;
-    if is_bound && !trial.stage.pinning.is_shared() {
+    if is_bound && !trial.testbed.pinning.is_shared() {
         row.note("generator-bound");
     }
     cpu_us
@@ -148,15 +169,15 @@ pub(super) fn megabytes(bytes: u64) -> f64 {
     bytes as f64 / 1e6
 }
 
-/// The row of `table` whose name is the value of the parameter `word`.
+/// The row of `table` whose name is the value of the parameter `param`.
 pub(super) fn chosen<T>(
     trial: Trial<'_>,
-    word: &str,
+    param: &str,
     table: &'static [(&str, T)],
 ) -> Result<&'static T> {
-    let name = trial.load.text_of(word);
+    let name = trial.scenario.text_of(param);
     let row = table.iter().find(|row| row.0 == name);
-    Ok(&row.with_context(|| format!("unknown {word} '{name}'"))?.1)
+    Ok(&row.with_context(|| format!("unknown {param} '{name}'"))?.1)
 }
 
 /// Returns the bytes per item: `after` minus `before`, divided by `count`. `None` if a reading is missing.
@@ -168,30 +189,30 @@ pub(super) fn growth_of_each(
     Some(after.into()?.saturating_sub(before.into()?) as f64 / f64::from(count))
 }
 
-/// The figure `what` from the row with the same system and load as `row`, but with the parameter `word` set to
+/// The metric `label` from the row with the same system and load as `row`, but with the parameter `param` set to
 /// `value`.
 pub(super) fn value_with(
     row: &Row,
     all: &[Row],
-    word: &str,
+    param: &str,
     value: &str,
-    what: &str,
+    label: &str,
 ) -> Option<f64> {
-    let rest = |row: &Row| row.load.only(|other| other != word);
+    let rest = |row: &Row| row.scenario.only(|other| other != param);
     let is_alike = |other: &&Row| other.system == row.system && rest(other) == rest(row);
     let mut others = all.iter().filter(is_alike);
-    let other = others.find(|other| other.load.text_of(word) == value);
-    other?.value_of(what)
+    let other = others.find(|other| other.scenario.text_of(param) == value);
+    other?.value_of(label)
 }
 
-/// The figure `what` of each row that has the same load as `row` and that `is_wanted` accepts.
+/// The metric `label` of each row that has the same load as `row` and that `is_wanted` accepts.
 pub(super) fn values_beside<'a>(
     row: &'a Row,
     all: &'a [Row],
-    what: &'a str,
+    label: &'a str,
     is_wanted: impl Fn(&Row) -> bool + 'a,
 ) -> impl Iterator<Item = f64> + 'a {
-    let is_beside = move |other: &&Row| other.load == row.load && is_wanted(other);
+    let is_beside = move |other: &&Row| other.scenario == row.scenario && is_wanted(other);
     let others = all.iter().filter(is_beside);
-    others.filter_map(move |other| other.value_of(what))
+    others.filter_map(move |other| other.value_of(label))
 }

@@ -14,21 +14,21 @@ use super::common::{BYTES, CORES};
 use crate::load::documents::{array, nested, numbered};
 use crate::load::{Reply, encode};
 use crate::measure::Latencies;
-use crate::parameters::Word;
+use crate::parameters::Parameter;
 use crate::record::Row;
-use crate::round::{Subject, Trial};
+use crate::round::{Benchmark, Trial};
 use crate::server::Server;
 
-pub(super) static SUBJECT: Subject = Subject {
+pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "document",
-    title: "Pauses while a large JSON document changes",
-    text: "One client sets single values at random places of a document, another one sends a PING with each change.",
-    words: &[
-        Word::text("parts", "all", "what the document consists of")
-            .one_of(|| PARTS.iter().map(|row| row.0).collect()),
-        BYTES.usually("10M"),
-        Word::whole("changes", "300", "changes in a measurement"),
-        CORES.usually("shared").one_of(|| vec!["shared"]),
+    title: "Stalls while a large JSON document is updated",
+    text: "One client sets single values at random paths of a document, and another sends a PING with each update.",
+    params: &[
+        Parameter::text("elements", "all", "the elements of the document")
+            .one_of(|| LAYOUTS.iter().map(|row| row.0).collect()),
+        BYTES.with_default("10M"),
+        Parameter::integer("changes", "300", "updates per measurement"),
+        CORES.with_default("shared").one_of(|| vec!["shared"]),
     ],
     has_servers: true,
     rounds: 3,
@@ -41,12 +41,12 @@ const SETTLING: Duration = Duration::from_millis(300);
 /// The pause after each change.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// A kind of document: its name, the bytes of one part, the text of a document with n parts, and the path of a
-/// number in part n.
-type Parts = (&'static str, u32, fn(u32) -> String, fn(u32) -> String);
+/// A kind of document: its name, the bytes of one element, the text of a document with n elements, and the path of a
+/// number in element n.
+type Layout = (&'static str, u32, fn(u32) -> String, fn(u32) -> String);
 
 #[rustfmt::skip]
-const PARTS: &[Parts] = &[
+const LAYOUTS: &[Layout] = &[
     ("orders", 1_001, |all| array(all, |n| numbered(nested!(), n)), |n| format!("$[{n}].items[3].qty")),
     ("numbers", 8, |all| array(all, |n| (1_000_000 + n).to_string()), |n| format!("$[{n}]")),
     ("members", 20, object, |n| format!("$.m{n:08}")),
@@ -60,13 +60,13 @@ fn object(members: u32) -> String {
 }
 
 fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
-    let mut kinds = PARTS.iter();
-    let kind = kinds.find(|row| row.0 == trial.load.text_of("parts"));
-    let &(_, part_bytes, document, path) = kind.context("the kind of document is unknown")?;
-    let parts = (trial.load.whole_of("bytes") / part_bytes).max(1);
+    let mut kinds = LAYOUTS.iter();
+    let kind = kinds.find(|row| row.0 == trial.scenario.text_of("elements"));
+    let &(_, element_bytes, document, path) = kind.context("the kind of document is unknown")?;
+    let elements = (trial.scenario.u32_of("bytes") / element_bytes).max(1);
     let mut writer = server.client()?;
     let mut prober = server.client()?;
-    let text = document(parts);
+    let text = document(elements);
     writer.send_each(1, |_, out| encode(&["JSON.SET", "large", "$", &text], out))?;
     thread::sleep(SETTLING);
     let clock = server.process.busiest_thread()?;
@@ -74,10 +74,10 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let mut wall = Latencies::default();
     let mut rng = SmallRng::seed_from_u64(trial.seed);
     let mut last = clock.times()?.run_ns;
-    for _ in 0..trial.load.whole_of("changes") {
+    for _ in 0..trial.scenario.u32_of("changes") {
         // The numbers have 1 to 19 digits, so that most changes alter the size of the document.
         let value = (rng.random::<u64>() >> rng.random_range(1..64)).to_string();
-        let path = path(rng.random_range(0..parts));
+        let path = path(rng.random_range(0..elements));
         let mut request = Vec::new();
         encode(&["JSON.SET", "large", &path, &value], &mut request);
         let sent = Instant::now();
@@ -93,10 +93,10 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
         cpu.record(Duration::from_nanos(used), 1);
     }
     let cpu = cpu.percentiles();
-    for (which, us) in [("longest", cpu.max), ("median", cpu.p50)] {
-        let what = format!("{which} server CPU time for a change and a PING, us");
-        row.less(&what, us);
+    for (which, us) in [("max", cpu.max), ("p50", cpu.p50)] {
+        let label = format!("{which} server CPU time per update and PING, us");
+        row.lower_is_better(&label, us);
     }
-    row.highest("wall max us", wall.percentiles().max);
+    row.highest("max latency us", wall.percentiles().max);
     Ok(())
 }

@@ -15,28 +15,24 @@ use dovetail_seam::poller::{Endpoint, Event, SocketInfo};
 use super::common::{self, BYTES, CLIENTS, KEYS, PIPELINE, WORKLOAD};
 use crate::load::Request;
 use crate::measure::Stats;
-use crate::parameters::{Role, Word};
+use crate::parameters::{Parameter, Role};
 use crate::record::Row;
-use crate::round::{Subject, Trial};
+use crate::round::{Benchmark, Trial};
 
-pub(super) static SUBJECT: Subject = Subject {
+pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "engine",
-    title: "The engine alone",
-    text: "Chunks of requests are passed to the engine in the process of the lab, as a poller would pass them. Each client \
-        has one chunk in every iteration.",
-    words: &[
+    title: "Microbenchmark of the engine, without sockets",
+    text: "The engine runs in-process, and gets requests as it would from a poller: one pipeline per client in each \
+        event loop iteration.",
+    params: &[
         WORKLOAD
-            .usually("ping,get,set,incr,mset10,mget10,mixed80:20")
+            .with_default("ping,get,set,incr,mset10,mget10,mixed80:20")
             .with_role(Role::Data),
-        PIPELINE.usually("1,16,64"),
+        PIPELINE.with_default("1,16,64"),
         CLIENTS.with_role(Role::Data),
         BYTES,
         KEYS,
-        Word::whole(
-            "passes",
-            "20",
-            "measurements in a round, of which the fastest counts",
-        ),
+        Parameter::integer("passes", "20", "passes per round; the fastest counts"),
     ],
     has_servers: false,
     rounds: 1,
@@ -48,12 +44,12 @@ const REQUESTS: usize = 1 << 17;
 
 fn measure(trial: Trial<'_>, bench: &mut Bench, row: &mut Row) -> Result<()> {
     let mut requests = common::requests_of(trial, &common::workload(trial)?)?;
-    let mut chunks = vec![Vec::new(); REQUESTS / trial.load.size_of("pipeline")];
+    let mut chunks = vec![Vec::new(); REQUESTS / trial.scenario.usize_of("pipeline")];
     let batches = chunks.iter_mut().map(|chunk| requests.write_batch(chunk));
     let count = batches.sum::<u64>() as f64;
-    let passes = trial.load.whole_of("passes");
+    let passes = trial.scenario.u32_of("passes");
     let nanos = Stats::of((0..passes).map(|_| bench.timed_pass(&chunks) / count));
-    row.less("time per request in the fastest pass, ns", nanos.low);
+    row.lower_is_better("time per request in the fastest pass, ns", nanos.low);
     row.detail("median ns", nanos.median);
     row.detail("range %", 100.0 * nanos.spread());
     Ok(())
@@ -82,7 +78,7 @@ impl Bench {
     fn filled(trial: Trial<'_>) -> Result<Self> {
         let mut engine = Engine::new(options(trial.seed)).map_err(|why| anyhow!(why))?;
         let mut out = Outbox::default();
-        let connections = trial.load.whole_of("clients");
+        let connections = trial.scenario.u32_of("clients");
         engine.start(NOW, "none", &mut out);
         for slot in 0..connections {
             let here = Endpoint::Unix(String::new());
@@ -105,8 +101,8 @@ impl Bench {
             connections,
         };
         for (command, times) in common::workload(trial)?.preloads {
-            let request = Request::parse(&command, trial.load.size_of("bytes"))?;
-            for number in 0..times.with_keys(trial.load.whole_of("keys")) {
+            let request = Request::parse(&command, trial.scenario.usize_of("bytes"))?;
+            for number in 0..times.with_keys(trial.scenario.u32_of("keys")) {
                 let mut chunk = Vec::new();
                 request.write_numbered(number, &mut chunk);
                 bench.run_iteration(&mut [chunk]);

@@ -1,4 +1,4 @@
-//! The longest pauses of a growing server: how much CPU time it uses between two replies.
+//! The longest stalls of a growing server, as in rehashing: how much CPU time it uses between two replies.
 //!
 //! One connection fills the server in batches. With each batch another connection sends a GET (a
 //! "probe"). Generator and server share a core, so the server sleeps whenever its CPU time is read,
@@ -13,20 +13,21 @@ use anyhow::{Result, ensure};
 use super::common::{BYTES, CORES, KEYS, fill_strings};
 use crate::load::{ReplyCounts, Request, SET};
 use crate::measure::Latencies;
-use crate::parameters::Word;
+use crate::parameters::Parameter;
 use crate::record::Row;
-use crate::round::{Subject, Trial};
+use crate::round::{Benchmark, Trial};
 use crate::server::Server;
 
-pub(super) static SUBJECT: Subject = Subject {
+pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "growth",
-    title: "Pauses while the dataset grows",
-    text: "One client writes keys in batches, another one sends a GET with each batch.",
-    words: &[
-        KEYS.usually("8M"),
-        Word::whole("batch", "16", "writes between two measured GETs"),
+    title: "Stalls while the dataset grows (rehashing)",
+    text: "One client inserts keys in batches, and another sends a GET with each batch. A stall is the server's CPU \
+        time between two of these GETs.",
+    params: &[
+        KEYS.with_default("8M"),
+        Parameter::integer("batch", "16", "SETs between two measured GETs"),
         BYTES,
-        CORES.usually("shared").one_of(|| vec!["shared"]),
+        CORES.with_default("shared").one_of(|| vec!["shared"]),
     ],
     has_servers: true,
     rounds: 1,
@@ -42,10 +43,10 @@ const BEFORE: u32 = 10_000;
 const PROBE: &[u8] = b"*2\r\n$3\r\nGET\r\n$16\r\nkey:000000000007\r\n";
 
 fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
-    let all_keys = trial.load.whole_of("keys");
-    let batch = trial.load.whole_of("batch");
+    let all_keys = trial.scenario.u32_of("keys");
+    let batch = trial.scenario.u32_of("batch");
     ensure!(all_keys > BEFORE, "the probes begin after {BEFORE} keys");
-    let set = Request::parse(SET, trial.load.size_of("bytes"))?;
+    let set = Request::parse(SET, trial.scenario.usize_of("bytes"))?;
     let mut loader = fill_strings(trial, server, BEFORE)?;
     let mut prober = server.client()?;
     let clock = server.process.busiest_thread()?;
@@ -72,22 +73,19 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
         let now = clock.times()?.run_ns;
         let used = now - std::mem::replace(&mut last, now);
         cpu.record(Duration::from_nanos(used), 1);
-        let place = longest.partition_point(|&(longer, _)| longer >= used);
-        longest.insert(place, (used, keys));
+        let rank = longest.partition_point(|&(longer, _)| longer >= used);
+        longest.insert(rank, (used, keys));
         longest.truncate(LONGEST);
     }
     counts.ensure_found()?;
     let cpu = cpu.percentiles();
-    row.less("longest server CPU time between two replies, us", cpu.max);
-    row.less(
-        "99.9th percentile of the server CPU time between two replies, us",
-        cpu.p999,
-    );
+    row.lower_is_better("max stall in server CPU time, us", cpu.max);
+    row.lower_is_better("p99.9 stall in server CPU time, us", cpu.p999);
     row.detail("CPU p99 us", cpu.p99);
     row.detail("CPU p50 us", cpu.p50);
     let cpu_us = (last - begin) as f64 / 1e3;
     row.detail("CPU us/key", cpu_us / f64::from(keys - BEFORE));
-    row.highest("wall max us", wall.percentiles().max);
+    row.highest("max latency us", wall.percentiles().max);
     if trial.is_first {
         let text = |(nanos, keys): (u64, u32)| format!("{} us at {keys} keys", nanos / 1000);
         row.note(Vec::from_iter(longest.into_iter().map(text)).join(", "));

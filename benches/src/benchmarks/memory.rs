@@ -12,18 +12,18 @@ use super::common::{CORES, KEYS, growth_of_each};
 use crate::load::documents::{array, flat, nested, numbered};
 use crate::load::{Client, SET, encode, key_name, value};
 use crate::measure::Process;
-use crate::parameters::Word;
+use crate::parameters::Parameter;
 use crate::record::Row;
-use crate::round::{Subject, Trial};
+use crate::round::{Benchmark, Trial};
 use crate::server::Server;
 
-pub(super) static SUBJECT: Subject = Subject {
+pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "memory",
     title: "Memory per key",
-    text: "Each server is filled with keys of one shape. Names of keys have 16 bytes. Collections and documents get fewer \
-        keys, so that all data together are about as large as with strings.",
-    words: &[
-        Word::text("shape", "all", "the type and size of the values")
+    text: "Each server is filled with keys of one type and size (shape). Key names have 16 bytes. Collections and JSON \
+        documents get fewer keys, so that the dataset is about as large as with strings.",
+    params: &[
+        Parameter::text("shape", "all", "the type and size of the values")
             .one_of(|| SHAPES.iter().map(|shape| shape.0).collect()),
         KEYS,
         CORES,
@@ -33,12 +33,12 @@ pub(super) static SUBJECT: Subject = Subject {
     measure: |round| round.measure_on_new_servers(keys),
 };
 
-pub(super) static TRACKING: Subject = Subject {
+pub(super) static TRACKING: Benchmark = Benchmark {
     name: "tracking",
-    title: "Client-side caching",
-    text: "Memory that a server needs to remember which clients have read which keys.",
-    words: &[
-        Word::whole("clients", "1,10", "clients that each track all keys").within(1.0, 1e3),
+    title: "Memory of client-side caching",
+    text: "Memory of the server's tracking table, after clients with CLIENT TRACKING ON have read all keys.",
+    params: &[
+        Parameter::integer("clients", "1,10", "clients that each track all keys").within(1.0, 1e3),
         KEYS,
         CORES,
     ],
@@ -88,14 +88,14 @@ const SHAPES: &[Shape] = &[
 
 fn keys(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let mut shapes = SHAPES.iter();
-    let shape = shapes.find(|shape| shape.0 == trial.load.text_of("shape"));
+    let shape = shapes.find(|shape| shape.0 == trial.scenario.text_of("shape"));
     let &(_, command, elements, element) = shape.context("the shape is unknown")?;
     let divisor = match elements {
         1 => u32::try_from(element(0).len() / 16)?.max(1),
         2..=10 => elements,
         _ => elements / 2,
     };
-    let keys = (trial.load.whole_of("keys") / divisor).max(1);
+    let keys = (trial.scenario.u32_of("keys") / divisor).max(1);
     let long = value(100);
     let write = |key: u32, out: &mut Vec<u8>| {
         let arguments = match elements {
@@ -103,13 +103,13 @@ fn keys(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
             _ => (0..elements).map(element).collect::<Vec<_>>().join(" "),
         };
         let name = key_name(key);
-        let mut words = vec![command, &name];
-        words.extend(arguments.split(' ').map(|word| match word {
+        let mut args = vec![command, &name];
+        args.extend(arguments.split(' ').map(|arg| match arg {
             "#" => &long[..16],
             "##" => &long,
             other => other,
         }));
-        encode(&words, out);
+        encode(&args, out);
     };
     let mut client = server.client()?;
     let process = server.process;
@@ -121,9 +121,9 @@ fn keys(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let ((), usage) = process.usage_during(|| client.send_each(keys, write))?;
     let per_key = growth_of_each(resident, stable_resident_bytes(process)?, keys);
     let peak = process.peak_resident_bytes()?;
-    row.less("resident memory per key, bytes", per_key);
+    row.lower_is_better("RSS per key, bytes", per_key);
     let used = growth_of_each(used, client.used_memory()?, keys);
-    row.less("used_memory per key, bytes", used);
+    row.lower_is_better("used_memory per key, bytes", used);
     row.detail("keys", f64::from(keys));
     row.detail("peak B/key", growth_of_each(resident, peak, keys));
     row.detail("B/element", per_key.map(|it| it / f64::from(elements)));
@@ -138,8 +138,8 @@ fn keys(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
 /// Measures the memory for `CLIENT TRACKING ON`: one client after the other reads all keys. Each first reads them
 /// without tracking, so that buffers and access data do not count.
 fn tracking(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
-    let keys = trial.load.whole_of("keys");
-    let count = trial.load.whole_of("clients");
+    let keys = trial.scenario.u32_of("keys");
+    let count = trial.scenario.u32_of("clients");
     let mut control = server.client()?;
     let mut receiver = server.client()?;
     // By default, servers track at most a million keys.
@@ -164,9 +164,9 @@ fn tracking(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
         "the server tracks {items} reads instead of {expected}"
     );
     let resident = growth_of_each(resident, stable_resident_bytes(server.process)?, keys);
-    row.less("resident memory per tracked key, bytes", resident);
+    row.lower_is_better("RSS per tracked key, bytes", resident);
     let used = growth_of_each(used, control.used_memory()?, keys);
-    row.less("used_memory per tracked key, bytes", used);
+    row.lower_is_better("used_memory per tracked key, bytes", used);
     Ok(())
 }
 

@@ -1,8 +1,8 @@
-//! How long clients wait while the server does everything at once: writes of all types, expiry,
-//! eviction, an append-only file, snapshots and rewrites.
+//! Tail latency while the server does everything at once: writes of all types, expiry,
+//! eviction, an AOF, snapshots and rewrites.
 //!
-//! One server runs at a time. It is filled up to its memory limit. The load has a fixed rate and does not wait for
-//! replies. The clients whose waits are measured have their own connections.
+//! One server runs at a time. It is filled up to its memory limit. The load is an open loop: it has a fixed
+//! rate and does not wait for replies. The latency probes have their own connections.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -12,39 +12,39 @@ use anyhow::{Result, bail};
 use super::common::{CLIENTS, CORES, SECONDS, put_errors};
 use crate::load::{
     Client, Distribution, KeyStream, MixOrder, OpenLoop, Pace, Reply, ReplyCounts, Request,
-    Requests, Waits, Worker, wait_until,
+    Requests, Samples, Worker, wait_until,
 };
-use crate::parameters::Word;
+use crate::parameters::Parameter;
 use crate::record::Row;
-use crate::round::{Subject, Trial};
+use crate::round::{Benchmark, Trial};
 use crate::server::{Server, save, saves_in, saves_since};
 
-pub(super) static SUBJECT: Subject = Subject {
+pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "mix",
-    title: "Everything at once",
-    text: "Writes of all types arrive at a fixed rate, while the server expires and evicts keys, writes an append-only \
-        file, and makes snapshots and rewrites. Five clients that read and five that write measure how long they wait.",
-    words: &[
-        Word::whole(
+    title: "Tail latency under a mixed workload",
+    text: "Open loop: writes of all types arrive at a fixed rate, while the server expires and evicts keys, appends to \
+        the AOF, and runs snapshots and AOF rewrites. Five reading and five writing clients measure the latency.",
+    params: &[
+        Parameter::integer(
             "rate",
             "10k",
-            "commands per second, whether or not the earlier ones are answered",
+            "offered load in requests per second (open loop)",
         ),
         CLIENTS,
-        Word::whole(
+        Parameter::integer(
             "client-rate",
             "200",
-            "requests per second of each client whose waits are measured",
+            "requests per second of each latency probe",
         )
         .within(1.0, 1e4),
-        Word::whole(
+        Parameter::integer(
             "maxmemory",
             "256",
             "the memory limit in MB; the data would need about twice as much",
         )
         .within(16.0, 65_536.0),
-        SECONDS.usually("60"),
-        CORES.usually("free"),
+        SECONDS.with_default("60"),
+        CORES.with_default("free"),
     ],
     has_servers: true,
     rounds: 3,
@@ -107,7 +107,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 const HELD: f64 = 0.98;
 
 /// A row has a warning if the server had to wait for a core in more than this share of the time.
-const WITHOUT_CORE: f64 = 0.1;
+const MAX_RUN_QUEUE_SHARE: f64 = 0.1;
 
 /// Makes the requests for a mix of commands, with 1,000 keys for each MB of `maxmemory`. A string has about 2 KB on
 /// average, so the strings alone would need about twice the limit.
@@ -116,18 +116,18 @@ fn requests(trial: Trial<'_>, shares: &[Share], stream: u64) -> Result<Requests>
         |&(command, value_bytes, share): &Share| Ok((Request::parse(command, value_bytes)?, share));
     let mix = shares.iter().map(request).collect::<Result<Vec<_>>>()?;
     let seed = trial.seed.wrapping_mul(1_000).wrapping_add(stream);
-    let keys = 1_000 * trial.load.whole_of("maxmemory");
+    let keys = 1_000 * trial.scenario.u32_of("maxmemory");
     let keys = KeyStream::new(Distribution::Uniform, keys, seed);
     Ok(Requests::new(&mix, MixOrder::Shuffled, 1, keys, seed))
 }
 
-/// Starts a server and sends it the mix until it evicts keys. Then rewrites the append-only file, so that every
+/// Starts a server and sends it the mix until it evicts keys. Then rewrites the AOF, so that every
 /// measurement begins with a small one.
 fn start(trial: Trial<'_>) -> Result<Server> {
     let options = format!(
         "--appendonly yes --appendfsync everysec --auto-aof-rewrite-percentage 0 --maxmemory {}mb \
          --maxmemory-policy allkeys-lru --latency-monitor-threshold {}",
-        trial.load.whole_of("maxmemory"),
+        trial.scenario.u32_of("maxmemory"),
         LONG.as_millis()
     );
     let server = trial.start_server(&options.split(' ').collect::<Vec<_>>())?;
@@ -139,7 +139,7 @@ fn start(trial: Trial<'_>) -> Result<Server> {
         Ok(evicted_keys(&mut client)? > 0)
     })?;
     save(&mut client, "BGREWRITEAOF")?;
-    trial.stage.flush_page_cache();
+    trial.testbed.flush_page_cache();
     Ok(server)
 }
 
@@ -162,7 +162,7 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let begin = Instant::now();
     let (mut counts, classes) = run_load(trial, server, &mut client)?;
     let seconds = begin.elapsed().as_secs_f64();
-    let without_core = clock.times()?.since(times).wait_ns as f64 / 1e9 / seconds;
+    let run_queue_wait = clock.times()?.since(times).wait_ns as f64 / 1e9 / seconds;
     let events = latency_events(&client.call(&["LATENCY", "LATEST"])?)?;
     let cpu = process.usage()?.since(before).cpu;
     // Stop new saves and wait for the running one: a child's CPU time is counted only after it exits.
@@ -170,32 +170,32 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     client.configure("auto-aof-rewrite-percentage", "0")?;
     let saves = saves_since(&mut client, saves)?;
     let mut long = 0;
-    for (class, waits) in ["read", "write"].into_iter().zip(classes) {
-        let us = waits.latencies.percentiles();
-        long += waits.latencies.at_least(LONG);
-        let what = format!("99.9th percentile of the waits of clients that {class}, us");
-        row.less(&what, us.p999);
+    for (class, samples) in ["read", "write"].into_iter().zip(classes) {
+        let us = samples.latencies.percentiles();
+        long += samples.latencies.at_least(LONG);
+        let label = format!("p99.9 {class} latency, us");
+        row.lower_is_better(&label, us.p999);
         row.latency_details(&format!("{class} "), us);
-        counts.add(waits.counts);
+        counts.add(samples.counts);
     }
     let requests = counts.replies as f64;
     let evicted = evicted_keys(&mut client)? - evicted;
-    row.total("10 ms+", long as f64);
+    row.total("ops >= 10 ms", long as f64);
     row.detail("CPU us", 1e6 * cpu / requests);
     let children = process.usage()?.since(before).children;
-    row.detail("child us", 1e6 * children / requests);
-    row.detail("no core %", 100.0 * without_core);
+    row.detail("child CPU us", 1e6 * children / requests);
+    row.detail("run queue %", 100.0 * run_queue_wait);
     row.detail("evicted", evicted as f64);
     row.detail("saves", saves);
     for (event, longest) in events {
-        row.highest("named ms", longest);
+        row.highest("LATENCY max ms", longest);
         row.highest(&format!("{event} ms"), longest);
     }
     put_errors(row, &counts);
-    let is_slow = requests / seconds < HELD * trial.load.number_of("rate");
-    let is_busy = without_core > WITHOUT_CORE;
+    let is_slow = requests / seconds < HELD * trial.scenario.number_of("rate");
+    let is_busy = run_queue_wait > MAX_RUN_QUEUE_SHARE;
     let warnings = [
-        is_slow.then_some("the server did not hold the rate"),
+        is_slow.then_some("throughput is below the offered load"),
         is_busy.then_some("the machine was busy: do not compare"),
         (evicted == 0).then_some("a round without evictions"),
         (saves == Some(0.0)).then_some("a round without snapshots"),
@@ -210,26 +210,26 @@ fn run_load(
     trial: Trial<'_>,
     server: &Server,
     client: &mut Client,
-) -> Result<(ReplyCounts, [Waits; 2])> {
-    let load = trial.load;
+) -> Result<(ReplyCounts, [Samples; 2])> {
+    let scenario = trial.scenario;
     let mix = OpenLoop {
-        rate: load.whole_of("rate"),
-        connections: load.size_of("clients"),
+        rate: scenario.u32_of("rate"),
+        connections: scenario.usize_of("clients"),
         pause: Duration::ZERO,
     };
     let mix = mix.send_to(server.addr, requests(trial, MIX, 1)?)?;
-    let interval = Duration::from_secs(1) / load.whole_of("client-rate");
+    let interval = Duration::from_secs(1) / scenario.u32_of("client-rate");
     let commands = MEASURED.as_flattened();
     let mut classes = [Vec::new(), Vec::new()];
-    for (place, &command) in (0..).zip(commands) {
+    for (index, &command) in (0..).zip(commands) {
         // Stagger the clients' first requests, so that they do not all send at the same time.
-        let first = interval * place / u32::try_from(commands.len())?;
-        let requests = requests(trial, &[(command, 64, 1)], 2 + u64::from(place))?;
+        let first = interval * index / u32::try_from(commands.len())?;
+        let requests = requests(trial, &[(command, 64, 1)], 2 + u64::from(index))?;
         let pace = Pace::queuing(interval, first);
-        classes[place as usize % 2].push(pace.send_to(server.addr, requests)?);
+        classes[index as usize % 2].push(pace.send_to(server.addr, requests)?);
     }
     let begin = Instant::now();
-    let length = load.time_of("seconds");
+    let length = scenario.duration_of("seconds");
     let mut saves = 0;
     while begin.elapsed() < length && !mix.is_finished() {
         thread::sleep(PAUSE.min(length.saturating_sub(begin.elapsed())));
@@ -247,7 +247,7 @@ fn run_load(
     // Ask all workers to stop before waiting for any, because the wait for one may take long.
     mix.ask_to_stop();
     classes.iter().flatten().for_each(Worker::ask_to_stop);
-    let [reads, writes] = classes.map(Waits::of);
+    let [reads, writes] = classes.map(Samples::of);
     Ok((mix.finish()?, [reads?, writes?]))
 }
 

@@ -1,8 +1,7 @@
-//! The subjects, which are the kinds of benchmark. Each has its words (parameters), and a function that returns
-//! rows.
+//! The benchmarks. Each has its parameters, and a function that returns rows of metrics.
 
 mod cache;
-mod codec;
+
 mod common;
 mod document;
 mod engine;
@@ -23,35 +22,34 @@ mod tiering;
 mod tls;
 mod vectors;
 
-use crate::round::Subject;
+use crate::round::Benchmark;
 
-pub(crate) static BENCHMARKS: &[&Subject] = &[
-    &requests::SUBJECT,
-    &scale::SUBJECT,
-    &redis_benchmark::SUBJECT,
-    &tls::SUBJECT,
-    &engine::SUBJECT,
-    &memory::SUBJECT,
+pub(crate) static BENCHMARKS: &[&Benchmark] = &[
+    &requests::BENCHMARK,
+    &scale::BENCHMARK,
+    &redis_benchmark::BENCHMARK,
+    &tls::BENCHMARK,
+    &engine::BENCHMARK,
+    &memory::BENCHMARK,
     &memory::TRACKING,
-    &growth::SUBJECT,
-    &document::SUBJECT,
-    &search::SUBJECT,
-    &vectors::SUBJECT,
-    &indexes::SUBJECT,
-    &expiry::SUBJECT,
-    &mix::SUBJECT,
-    &eviction::SUBJECT,
-    &eviction::check::SUBJECT,
-    &cache::SUBJECT,
-    &tiering::SUBJECT,
+    &growth::BENCHMARK,
+    &document::BENCHMARK,
+    &search::BENCHMARK,
+    &vectors::BENCHMARK,
+    &indexes::BENCHMARK,
+    &expiry::BENCHMARK,
+    &mix::BENCHMARK,
+    &eviction::BENCHMARK,
+    &eviction::check::BENCHMARK,
+    &cache::BENCHMARK,
+    &tiering::BENCHMARK,
     &persistence::WRITES,
-    &snapshots::SUBJECT,
-    &persistence::RESTART,
-    &codec::SUBJECT,
-    &replication::costs::SYNC,
-    &replication::costs::STEADY,
-    &replication::costs::CUTS,
-    &replication::acks::SUBJECT,
-    &replication::acks::LOSS,
-    &replication::failover::SUBJECT,
+    &snapshots::BENCHMARK,
+    &persistence::RECOVERY,
+    &replication::costs::FULL_RESYNC,
+    &replication::costs::REPLICA_LAG,
+    &replication::costs::RECONNECT,
+    &replication::acks::BENCHMARK,
+    &replication::acks::WRITE_LOSS,
+    &replication::failover::BENCHMARK,
 ];

@@ -8,19 +8,19 @@ use std::process::Command;
 use anyhow::{Context as _, Result, bail};
 
 use super::common::{CLIENTS, CORES, PIPELINE, PROGRAM};
-use crate::parameters::Word;
+use crate::parameters::Parameter;
 use crate::record::Row;
-use crate::round::{Round, Subject, Trial};
+use crate::round::{Benchmark, Round, Trial};
 use crate::server::Server;
 
-pub(super) static SUBJECT: Subject = Subject {
-    name: "suite",
-    title: "The tests of redis-benchmark",
-    text: "The CPU time of the server stands next to the values that redis-benchmark prints.",
-    words: &[
-        Word::text("test", TESTS, "tests of redis-benchmark")
+pub(super) static BENCHMARK: Benchmark = Benchmark {
+    name: "redis-benchmark",
+    title: "The default tests of redis-benchmark",
+    text: "Throughput and latency as redis-benchmark reports them, with the server's CPU time per request.",
+    params: &[
+        Parameter::text("test", TESTS, "tests of redis-benchmark")
             .one_of(|| TESTS.split(',').chain(["XADD"]).collect()),
-        Word::whole("requests", "100k", "requests of a test"),
+        Parameter::integer("requests", "100k", "requests of a test"),
         CLIENTS,
         PIPELINE,
         PROGRAM,
@@ -46,8 +46,8 @@ fn round(round: &mut Round) -> Result<()> {
 }
 
 fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
-    let load = trial.load;
-    let test = trial.load.text_of("test");
+    let scenario = trial.scenario;
+    let test = trial.scenario.text_of("test");
     let test = match test.strip_prefix("LRANGE_") {
         // Pass LRANGE as an explicit command: with `-t`, redis-benchmark would fill the list during the measurement.
         Some(count) => {
@@ -59,14 +59,14 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
         None if test == "XADD" => "XADD stream * myfield VXK".to_owned(),
         None => format!("-t {}", test.to_lowercase()),
     };
-    let requests = load.whole_of("requests");
-    let depth = load.whole_of("pipeline");
+    let requests = scenario.u32_of("requests");
+    let depth = scenario.u32_of("pipeline");
     let options = format!("-p {} -n {requests} -P {depth} {test}", server.addr.port());
-    let run = || redis_benchmark(trial, &[], &options);
+    let run = || run_redis_benchmark(trial, &[], &options);
     let ([rate, p50_ms, p99_ms], usage) = server.process.usage_during(run)?;
     let cpu_us = 1e6 * usage.cpu / f64::from(requests);
-    row.less("server CPU time per request, us", cpu_us);
-    row.more("thousand requests per second", rate / 1e3);
+    row.lower_is_better("server CPU time per request, us", cpu_us);
+    row.higher_is_better("throughput, k ops/s", rate / 1e3);
     row.detail("p50 ms", p50_ms);
     row.detail("p99 ms", p99_ms);
     Ok(())
@@ -75,9 +75,13 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
 /// Runs redis-benchmark (the parameter `program`) with `clients` connections and the arguments `first` and
 /// `options`. Returns the requests per second, and the median and the 99th percentile of the latency in
 /// milliseconds.
-pub(super) fn redis_benchmark(trial: Trial<'_>, first: &[&str], options: &str) -> Result<[f64; 3]> {
-    let program = trial.load.text_of("program");
-    let clients = trial.load.whole_of("clients").to_string();
+pub(super) fn run_redis_benchmark(
+    trial: Trial<'_>,
+    first: &[&str],
+    options: &str,
+) -> Result<[f64; 3]> {
+    let program = trial.scenario.text_of("program");
+    let clients = trial.scenario.u32_of("clients").to_string();
     let mut command = Command::new(program);
     command.args(["-h", "127.0.0.1", "--csv", "-c", &clients]);
     let output = command.args(first).args(options.split(' ')).output();

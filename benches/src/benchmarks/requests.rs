@@ -9,36 +9,40 @@ use super::common::{self, BYTES, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, SYSCAL
 use crate::load::{Limit, Times, Workload};
 use crate::measure::COUNTER;
 use crate::null::can_answer;
-use crate::parameters::{Role, Word};
+use crate::parameters::{Parameter, Role};
 use crate::record::Row;
-use crate::round::{Round, Subject, Trial};
+use crate::round::{Benchmark, Round, Trial};
 use crate::server::{Kind, Server};
 
-pub(crate) static SUBJECT: Subject = Subject {
+pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: "requests",
-    title: "Requests over sockets",
-    text: "Each client sends its next requests when the last ones are answered; pipeline is how many it sends \
-        together. All keys exist before.",
-    words: &[
+    title: "Throughput, latency and CPU time per request",
+    text: "Closed loop over TCP: each connection sends its next pipeline when the previous one is answered. All keys \
+        are preloaded.",
+    params: &[
         WORKLOAD,
         CLIENTS,
         PIPELINE,
         BYTES,
         KEYS,
-        Word::text(
+        Parameter::text(
             "distribution",
             "uniform",
-            "how keys are chosen: uniform, zipf, or zipf:THETA",
+            "key distribution: uniform, zipf, or zipf:THETA",
         ),
-        Word::text(
+        Parameter::text(
             "preload",
             "",
-            "commands that are sent once for each key before, with ' ; ' between them",
+            "commands of the load phase, sent once per key; separated by ' ; '",
         )
         .with_role(Role::Setting),
-        SECONDS.usually("0.5"),
-        Word::whole("requests", "", "length of a measurement in requests").instead_of("seconds"),
-        Word::switch("null", "also measure the null responder"),
+        SECONDS.with_default("0.5"),
+        Parameter::integer("requests", "", "number of requests per measurement")
+            .instead_of("seconds"),
+        Parameter::switch(
+            "null",
+            "also measure the null responder, a server that stores nothing",
+        ),
         SYSCALLS,
         CORES,
     ],
@@ -69,7 +73,7 @@ fn round(round: &mut Round) -> Result<()> {
         }
         server.watched(|server| measure(trial, server, workload, row))
     })?;
-    round.derive_detail("/ null", against_null);
+    round.derive_detail("CPU vs null", against_null);
     Ok(())
 }
 
@@ -80,7 +84,7 @@ fn prepare(trial: Trial<'_>, earlier: Option<Filled>) -> Result<Filled> {
         Some(earlier) => (earlier.server, earlier.written),
         None => (trial.start_server(&[])?, Vec::new()),
     };
-    let of_user = trial.load.text_of("preload").split_terminator(" ; ");
+    let of_user = trial.scenario.text_of("preload").split_terminator(" ; ");
     let mut preloads = workload.preloads.clone();
     preloads.extend(of_user.map(|command| (command.to_owned(), Times::Keys)));
     if trial.system.kind.is_null() {
@@ -90,7 +94,7 @@ fn prepare(trial: Trial<'_>, earlier: Option<Filled>) -> Result<Filled> {
     }
     for preload in preloads {
         if matches!(preload.1, Times::Always(_)) || !written.contains(&preload) {
-            server.watched(|server| common::preload(trial.load, server, &preload))?;
+            server.watched(|server| common::preload(trial.scenario, server, &preload))?;
             written.push(preload);
         }
     }
@@ -102,29 +106,32 @@ fn prepare(trial: Trial<'_>, earlier: Option<Filled>) -> Result<Filled> {
 }
 
 fn measure(trial: Trial<'_>, server: &Server, workload: &Workload, row: &mut Row) -> Result<()> {
-    let load = trial.load;
-    let clients = trial.load.size_of("clients");
-    let limit = match load.whole_of("requests") {
-        0 => Limit::Time(load.time_of("seconds")),
+    let scenario = trial.scenario;
+    let clients = trial.scenario.usize_of("clients");
+    let limit = match scenario.u32_of("requests") {
+        0 => Limit::Time(scenario.duration_of("seconds")),
         requests => Limit::Requests(requests.into()),
     };
     let mut generator = common::warm_generator(trial, server.addr, workload, clients)?;
     let (outcome, usage) = server.process.usage_during(|| generator.run_until(limit))?;
     let cpu_us = common::put_outcome(trial, row, &outcome, usage);
-    row.less(CPU, cpu_us);
-    row.more("thousand requests per second", outcome.per_second() / 1e3);
+    row.lower_is_better(CPU, cpu_us);
+    row.higher_is_better("throughput, k ops/s", outcome.per_second() / 1e3);
     let p99 = outcome.latencies.percentiles().p99;
-    row.less("99 % of the replies come within, us", p99);
+    row.lower_is_better("p99 latency, us", p99);
     if trial.is_first
-        && load.text_of("syscalls") == "yes"
+        && scenario.text_of("syscalls") == "yes"
         && let Some(counter) = *COUNTER
     {
         let batches = COUNTED_BATCHES.max(COUNTED_BATCHES_EACH * clients);
-        let run =
-            || generator.run_until(Limit::Requests((batches * load.size_of("pipeline")) as u64));
+        let run = || {
+            generator.run_until(Limit::Requests(
+                (batches * scenario.usize_of("pipeline")) as u64,
+            ))
+        };
         let (outcome, calls) =
-            counter.calls_during(server.process, &[], &trial.stage.scratch()?.path, run)?;
-        row.detail("syscalls", calls as f64 / outcome.requests as f64);
+            counter.calls_during(server.process, &[], &trial.testbed.scratch()?.path, run)?;
+        row.detail("syscalls/op", calls as f64 / outcome.requests as f64);
     }
     Ok(())
 }

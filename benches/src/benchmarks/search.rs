@@ -1,6 +1,6 @@
 //! The costs of an index over hashes: building it, queries, writes, and how long other clients wait meanwhile.
 //!
-//! Each server gets the same documents and indexes them once. All parts then use that index.
+//! Each server gets the same documents and indexes them once. All phases then use that index.
 
 use std::sync::atomic::Ordering;
 use std::thread;
@@ -13,23 +13,28 @@ use rand::{Rng as _, SeedableRng as _};
 use super::common::{CORES, KEYS, SECONDS, chosen, growth_of_each};
 use crate::load::{Client, Reply, Worker, encode};
 use crate::measure::{Latencies, Percentiles};
-use crate::parameters::{Role, Word, rounded_down};
+use crate::parameters::{Parameter, Role, rounded_down};
 use crate::record::Row;
-use crate::round::{Subject, Trial};
+use crate::round::{Benchmark, Trial};
 use crate::server::Server;
 
-pub(super) static SUBJECT: Subject = Subject {
+pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "search",
-    title: "Search in hashes",
-    text: "Each hash has one of 1,000 tags, a sortable number, and a text of 20 words. A query returns ten of them.",
-    words: &[
-        Word::text("part", "all", "building the index, a query, or a write").one_of(|| {
+    title: "Search over hashes: indexing and queries",
+    text: "Each hash has one of 1,000 tags, a sortable number, and a text of 20 terms. A query returns ten hashes.",
+    params: &[
+        Parameter::text(
+            "phase",
+            "all",
+            "index build, full scan, a query, or a write",
+        )
+        .one_of(|| {
             let queries = QUERIES.iter().map(|it| it.0);
-            let reads = ["create", "walk"].into_iter().chain(queries);
+            let reads = ["create", "scan"].into_iter().chain(queries);
             reads.chain(["add", "replace"]).collect()
         }),
-        KEYS.usually("100k").within(10_000.0, 1e8),
-        SECONDS.usually("0.5").with_role(Role::Setting),
+        KEYS.with_default("100k").within(10_000.0, 1e8),
+        SECONDS.with_default("0.5").with_role(Role::Setting),
         CORES,
     ],
     has_servers: true,
@@ -44,7 +49,7 @@ pub(super) static SUBJECT: Subject = Subject {
 const CREATE: &str = "FT.CREATE,index,SCHEMA,tag,TAG,number,NUMERIC,SORTABLE,text,TEXT";
 const GROUP: &str = "FT.AGGREGATE,index,*,GROUPBY,1,@tag,REDUCE,COUNT,0,LIMIT,0,10";
 /// Queries that read a field of every document.
-const WALKS: [&str; 2] = [GROUP, "FT.SEARCH,index,*,SORTBY,tag"];
+const SCANS: [&str; 2] = [GROUP, "FT.SEARCH,index,*,SORTBY,tag"];
 const TAGS: u32 = 1000;
 const NUMBERS: u32 = 10_000;
 const VOCABULARY: f64 = 20_000.0;
@@ -55,7 +60,7 @@ const WRITES: u32 = 10_000;
 const PING_PAUSE: Duration = Duration::from_micros(200);
 const INFO_PAUSE: Duration = Duration::from_millis(50);
 
-/// A kind of query: its name, and its words for a number below [`TAGS`], separated by commas.
+/// A kind of query: its name, and its arguments for a number below [`TAGS`], separated by commas.
 type Query = (&'static str, fn(u32) -> String);
 
 #[rustfmt::skip]
@@ -64,23 +69,23 @@ const QUERIES: &[Query] = &[
     ("tag-range", |n| format!("FT.SEARCH,index,@tag:{{t{n}}} @number:[{n} ({}]", n + NUMBERS / 2)),
     ("range", |n| format!("FT.SEARCH,index,@number:[{n} ({}]", n + NUMBERS / 10)),
     ("range-sorted", |n| format!("FT.SEARCH,index,@number:[{n} ({}],SORTBY,number", n + NUMBERS / 10)),
-    ("word", |_| format!("FT.SEARCH,index,{}", word(11))),
-    ("two-words", |_| format!("FT.SEARCH,index,{} {}", word(11), word(22))),
-    ("prefix", |_| format!("FT.SEARCH,index,{}*", &word(11)[..2])),
-    ("fuzzy", |_| format!("FT.SEARCH,index,%{}%", word(17))),
+    ("term",  |_| format!("FT.SEARCH,index,{}", term(11))),
+    ("two-terms",  |_| format!("FT.SEARCH,index,{} {}", term(11), term(22))),
+    ("prefix", |_| format!("FT.SEARCH,index,{}*", &term(11)[..2])),
+    ("fuzzy", |_| format!("FT.SEARCH,index,%{}%", term(17))),
     ("groupby", |_| GROUP.to_owned()),
 ];
 
 /// What building the index has cost. Memory and CPU time are for one document.
 struct Built {
-    waits: Percentiles,
+    samples: Percentiles,
     cpu_us: f64,
     bytes: Option<f64>,
     hash_bytes: Option<f64>,
 }
 
-/// The word that is at this place in the order of frequencies.
-fn word(rank: u32) -> String {
+/// The term with this frequency rank.
+fn term(rank: u32) -> String {
     let bits = u64::from(rank).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let letters = bits.to_be_bytes().map(|it| char::from(b'a' + it % 26));
     letters[..6].iter().collect()
@@ -93,32 +98,32 @@ fn write(client: &mut Client, first: u32, count: u32, seed: u64) -> Result<()> {
         let key = format!("doc:{}", first + number);
         let tag = format!("t{}", rng.random_range(0..TAGS));
         let number = rng.random_range(0..NUMBERS).to_string();
-        // The frequency of a word falls with its rank, as by Zipf's law.
-        let words = [(); 20].map(|()| word(rounded_down(VOCABULARY.powf(rng.random()))));
-        let text = words.join(" ");
+        // The frequency of a term falls with its rank, as by Zipf's law.
+        let terms = [(); 20].map(|()| term(rounded_down(VOCABULARY.powf(rng.random()))));
+        let text = terms.join(" ");
         let request = ["HSET", &key, "tag", &tag, "number", &number, "text", &text];
         encode(&request, out);
     })
 }
 
-/// The words of a query. Without a limit of time, no server returns only a part of the results.
-fn words_of(query: &str) -> Vec<&str> {
+/// The arguments of a query. Without a timeout, no server returns only a part of the results.
+fn args_of(query: &str) -> Vec<&str> {
     let options = ["TIMEOUT", "0", "DIALECT", "2"];
     query.split(',').chain(options).collect()
 }
 
 /// Runs `work`, and returns how long another client has waited for each of its PINGs meanwhile.
-fn waits_during(server: &Server, work: impl FnOnce() -> Result<()>) -> Result<Percentiles> {
+fn ping_latency_during(server: &Server, work: impl FnOnce() -> Result<()>) -> Result<Percentiles> {
     let mut other = server.client()?;
     let pings = Worker::start(move |stop| {
-        let mut waits = Latencies::default();
+        let mut samples = Latencies::default();
         while !stop.load(Ordering::Relaxed) {
             let sent = Instant::now();
             other.call(&["PING"])?;
-            waits.record(sent.elapsed(), 1);
+            samples.record(sent.elapsed(), 1);
             thread::sleep(PING_PAUSE);
         }
-        Ok(waits.percentiles())
+        Ok(samples.percentiles())
     });
     work().and(pings.finish())
 }
@@ -137,7 +142,7 @@ fn info(client: &mut Client, name: &str) -> Result<i64> {
 /// Starts a server, writes the documents, and then builds the index.
 fn index(trial: Trial<'_>) -> Result<(Server, Built)> {
     let mut server = trial.start_server(&[])?;
-    let keys = trial.load.whole_of("keys");
+    let keys = trial.scenario.u32_of("keys");
     let built = server.watched(|server| {
         let mut client = server.client()?;
         let empty = client.used_memory()?;
@@ -150,15 +155,15 @@ fn index(trial: Trial<'_>) -> Result<(Server, Built)> {
             }
             Ok(())
         };
-        let watched = || waits_during(server, build);
-        let (waits, usage) = server.process.usage_during(watched)?;
+        let watched = || ping_latency_during(server, build);
+        let (samples, usage) = server.process.usage_during(watched)?;
         let indexed = info(&mut client, "num_docs")?;
         ensure!(
             indexed == i64::from(keys),
             "the index has {indexed} documents"
         );
         Ok(Built {
-            waits,
+            samples,
             cpu_us: 1e6 * usage.cpu / f64::from(keys),
             bytes: growth_of_each(filled, client.used_memory()?, keys),
             hash_bytes: growth_of_each(empty, filled, keys),
@@ -167,49 +172,49 @@ fn index(trial: Trial<'_>) -> Result<(Server, Built)> {
     Ok((server, built))
 }
 
-fn put_waits(row: &mut Row, waits: Percentiles) {
-    row.less("longest wait of another client, us", waits.max);
-    row.detail("wait p99 us", waits.p99);
+fn put_latency(row: &mut Row, samples: Percentiles) {
+    row.lower_is_better("max latency of a concurrent PING, us", samples.max);
+    row.detail("PING p99 us", samples.p99);
 }
 
 fn measure(trial: Trial<'_>, server: &Server, built: &Built, row: &mut Row) -> Result<()> {
     let process = server.process;
     let mut client = server.client()?;
-    match trial.load.text_of("part") {
+    match trial.scenario.text_of("phase") {
         "create" => {
-            put_waits(row, built.waits);
-            row.less("memory of the index for a document, bytes", built.bytes);
+            put_latency(row, built.samples);
+            row.lower_is_better("index memory per document, bytes", built.bytes);
             row.detail("hash bytes", built.hash_bytes);
             row.detail("CPU us/document", built.cpu_us);
         }
-        "walk" => {
-            let mut walks = WALKS.repeat(3).into_iter();
-            let walk = || walks.try_for_each(|it| client.call(&words_of(it)).map(drop));
-            put_waits(row, waits_during(server, walk)?);
+        "scan" => {
+            let mut scans = SCANS.repeat(3).into_iter();
+            let scan = || scans.try_for_each(|it| client.call(&args_of(it)).map(drop));
+            put_latency(row, ping_latency_during(server, scan)?);
         }
-        part @ ("add" | "replace") => {
-            let keys = trial.load.whole_of("keys");
-            let first = if part == "add" { keys } else { 0 };
+        phase @ ("add" | "replace") => {
+            let keys = trial.scenario.u32_of("keys");
+            let first = if phase == "add" { keys } else { 0 };
             let writes = || write(&mut client, first, WRITES, !trial.seed);
             let cpu_us = 1e6 * process.usage_during(writes)?.1.cpu;
-            row.less("CPU time of an HSET, us", cpu_us / f64::from(WRITES));
+            row.lower_is_better("CPU time per HSET, us", cpu_us / f64::from(WRITES));
         }
         _ => {
-            let query = chosen(trial, "part", QUERIES)?;
-            if let [Reply::Number(hits), ..] = client.call(&words_of(&query(0)))?.elements() {
+            let query = chosen(trial, "phase", QUERIES)?;
+            if let [Reply::Number(hits), ..] = client.call(&args_of(&query(0)))?.elements() {
                 row.detail("hits", *hits as f64);
             }
-            let end = Instant::now() + trial.load.time_of("seconds");
+            let end = Instant::now() + trial.scenario.duration_of("seconds");
             let mut sent = 0;
             let ((), usage) = process.usage_during(|| {
                 while sent == 0 || Instant::now() < end {
-                    let ask = |n, out: &mut _| encode(&words_of(&query((sent + n) % TAGS)), out);
+                    let ask = |n, out: &mut _| encode(&args_of(&query((sent + n) % TAGS)), out);
                     client.send_each(PIPELINE, ask)?;
                     sent += PIPELINE;
                 }
                 Ok(())
             })?;
-            row.less("CPU time of a query, us", 1e6 * usage.cpu / f64::from(sent));
+            row.lower_is_better("CPU time per query, us", 1e6 * usage.cpu / f64::from(sent));
         }
     }
     Ok(())

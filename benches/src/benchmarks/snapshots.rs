@@ -1,4 +1,4 @@
-//! The cost of a snapshot: CPU time, memory, and how long clients wait because of it.
+//! The cost of a snapshot: CPU time, copy-on-write memory, and the latency that fork adds.
 //!
 //! Every server is started and filled. It optionally makes a first snapshot while one client sends only PINGs. Then
 //! it makes one under steady SETs over all keys. The SETs are also measured for a second without a snapshot, so that
@@ -13,26 +13,26 @@ use anyhow::{Context as _, Result, ensure};
 use super::common::{BYTES, CORES, KEYS, RATE, fill_strings, megabytes, sets};
 use crate::load::{Client, KEY_BYTES, OpenLoop, Pace, Requests, Worker};
 use crate::measure::{Percentiles, Process, Usage};
-use crate::parameters::Word;
+use crate::parameters::Parameter;
 use crate::record::Row;
-use crate::round::{Subject, Trial};
+use crate::round::{Benchmark, Trial};
 use crate::server::{Server, save};
 
-pub(super) static SUBJECT: Subject = Subject {
+pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "snapshots",
-    title: "Snapshots while clients write",
-    text: "Each server is filled and makes a snapshot while clients write to random keys. The slowest SET is that \
-        of a client that sends one every 0.5 ms. The CPU time is that of the server and its children, without \
-        what the same writes cost before.",
-    words: &[
-        Word::whole("size", "", "bytes of all keys and values together")
+    title: "Snapshots under writes: fork and copy-on-write",
+    text: "Each server runs BGSAVE while clients write to random keys. The latency is that of a client that sends a SET \
+        every 0.5 ms. The CPU time is that of the server and its child processes, minus that of the same writes \
+        without a snapshot.",
+    params: &[
+        Parameter::integer("size", "", "dataset size in bytes, keys included")
             .within(1.0, 1e13)
             .instead_of("keys"),
         KEYS,
-        BYTES.usually("100"),
+        BYTES.with_default("100"),
         RATE.within(0.0, 1e9),
-        Word::switch("quiet", "first make a snapshot without writes"),
-        CORES.usually("free"),
+        Parameter::switch("quiet", "also measure a snapshot without writes, first"),
+        CORES.with_default("free"),
     ],
     has_servers: true,
     rounds: 5,
@@ -61,18 +61,18 @@ const PAUSE: Duration = Duration::from_millis(20);
 const PAUSE_TIMES: u32 = 4;
 
 fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
-    let load = trial.load;
-    let keys = match load.given("size") {
-        None => load.whole_of("keys"),
+    let scenario = trial.scenario;
+    let keys = match scenario.given("size") {
+        None => scenario.u32_of("keys"),
         Some(_) => {
-            let keys = load.number_of("size") / (KEY_BYTES + load.size_of("bytes")) as f64;
+            let keys = scenario.number_of("size") / (KEY_BYTES + scenario.usize_of("bytes")) as f64;
             let keys = keys.floor().to_string().parse();
             keys.context("the size has too many keys: use larger values")?
         }
     };
     ensure!(keys > 0, "the size is smaller than one key");
     let mut client = fill_strings(trial, server, keys)?;
-    if load.text_of("quiet") == "yes" {
+    if scenario.text_of("quiet") == "yes" {
         quiet(server, &mut client, row)?;
     }
     busy(trial, server, &mut client, keys, row)
@@ -96,15 +96,15 @@ fn quiet(server: &Server, client: &mut Client, row: &mut Row) -> Result<()> {
     let begin = Instant::now();
     let (_, usage) = server.process.usage_during(|| save(client, "BGSAVE"))?;
     row.detail("quiet wall s", begin.elapsed().as_secs_f64());
-    row.less("CPU time of the child without writes, s", usage.children);
-    row.less(
-        "longest PING at the start of a snapshot without writes, ms",
+    row.lower_is_better("CPU time of the child without writes, s", usage.children);
+    row.lower_is_better(
+        "max PING latency at the start of a snapshot without writes, ms",
         pings.finish()?,
     );
     let fork_us = client.info("stats")?.integer("latest_fork_usec");
     let fork_us = fork_us.ok().map(|us| us as f64);
-    row.less("time of the fork as the server reports it, us", fork_us);
-    row.detail("PING before ms", before_ms);
+    row.lower_is_better("fork time (latest_fork_usec), us", fork_us);
+    row.detail("baseline PING max ms", before_ms);
     row.detail("file MB", megabytes(server.data_bytes()));
     row.detail("RSS MB", megabytes(resident));
     Ok(())
@@ -118,7 +118,7 @@ fn busy(
     keys: u32,
     row: &mut Row,
 ) -> Result<()> {
-    let writer = OpenLoop::of_one_writer(trial.load.whole_of("rate"))
+    let writer = OpenLoop::of_one_writer(trial.scenario.u32_of("rate"))
         .send_to(server.addr, sets(trial, keys, 1)?)?;
     thread::sleep(WRITING);
     let ((), before) = observe(trial, server, keys, || {
@@ -135,23 +135,23 @@ fn busy(
     writer.finish()?.ensure_accepted()?;
     // Use user and system time, because the exact CPU time omits threads that have ended.
     let own_cpu = |observed: &Observed| observed.usage.user + observed.usage.system;
-    let usual_cpu = during.wall_s * own_cpu(&before) / before.wall_s;
-    let slowest_ms = during.waits_us.max / 1e3;
-    row.less("slowest SET during a snapshot, ms", slowest_ms);
-    let memory = "additional memory at the peak of a snapshot";
-    row.less(&format!("{memory}, MB"), extra / 1e6);
+    let baseline_cpu = during.wall_s * own_cpu(&before) / before.wall_s;
+    let slowest_ms = during.latency_us.max / 1e3;
+    row.lower_is_better("max SET latency during a snapshot, ms", slowest_ms);
+    let memory = "peak memory overhead (copy-on-write)";
+    row.lower_is_better(&format!("{memory}, MB"), extra / 1e6);
     let percent = 100.0 * extra / base as f64;
-    row.less(&format!("{memory}, % of the memory before"), percent);
-    let cpu = during.usage.children + (own_cpu(&during) - usual_cpu).max(0.0);
-    row.less("CPU time of a snapshot, s", cpu);
-    row.detail("child s", during.usage.children);
+    row.lower_is_better(&format!("{memory}, % of RSS"), percent);
+    let cpu = during.usage.children + (own_cpu(&during) - baseline_cpu).max(0.0);
+    row.lower_is_better("CPU time of a snapshot, s", cpu);
+    row.detail("child CPU s", during.usage.children);
     row.detail("wall s", during.wall_s);
     row.detail("k commands/s", written as f64 / during.wall_s / 1e3);
-    row.detail("p99.9 ms", during.waits_us.p999 / 1e3);
-    row.detail("before ms", before.waits_us.max / 1e3);
-    row.detail("base MB", megabytes(base));
+    row.detail("p99.9 ms", during.latency_us.p999 / 1e3);
+    row.detail("baseline max ms", before.latency_us.max / 1e3);
+    row.detail("baseline RSS MB", megabytes(base));
     let copied = info.integer("rdb_last_cow_size").ok();
-    row.detail("INFO MB", copied.map(megabytes));
+    row.detail("rdb_last_cow_size MB", copied.map(megabytes));
     Ok(())
 }
 
@@ -160,7 +160,7 @@ struct Observed {
     wall_s: f64,
     usage: Usage,
     /// How long single SETs waited.
-    waits_us: Percentiles,
+    latency_us: Percentiles,
 }
 
 fn observe<T>(
@@ -176,13 +176,13 @@ fn observe<T>(
     let begin = Instant::now();
     let (result, usage) = server.process.usage_during(work)?;
     let wall_s = begin.elapsed().as_secs_f64();
-    let waits = client.finish()?;
-    waits.counts.ensure_accepted()?;
-    ensure!(waits.counts.replies > 0, "no write was answered");
+    let samples = client.finish()?;
+    samples.counts.ensure_accepted()?;
+    ensure!(samples.counts.replies > 0, "no write was answered");
     let observed = Observed {
         wall_s,
         usage,
-        waits_us: waits.latencies.percentiles(),
+        latency_us: samples.latencies.percentiles(),
     };
     Ok((result, observed))
 }

@@ -11,26 +11,28 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, HandshakeKind, StreamOwned};
 
 use super::common::{CLIENTS, CORES, PROGRAM, chosen, growth_of_each};
-use super::redis_benchmark::redis_benchmark;
-use crate::parameters::Word;
+use super::redis_benchmark::run_redis_benchmark;
+use crate::parameters::Parameter;
 use crate::record::Row;
-use crate::round::{Round, Subject, Trial};
+use crate::round::{Benchmark, Round, Trial};
 use crate::server::{Certificate, Handshake, KeyExchange, Server, free_port};
 
-pub(super) static SUBJECT: Subject = Subject {
+pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "tls",
-    title: "Encrypted connections",
-    text: "TLS 1.3 with the same certificate and cipher for all servers. A resumed handshake uses a ticket of an earlier \
-        connection.",
-    words: &[
-        Word::text("test", "all", "what is measured").one_of(|| TESTS.map(|(name, _)| name).into()),
-        Word::whole(
+    title: "TLS: requests, handshakes and memory",
+    text: "TLS 1.3 with the same certificate and cipher suite for all servers. A resumed handshake uses a session \
+        ticket.",
+    params: &[
+        Parameter::text("test", "all", "tests to run")
+            .one_of(|| TESTS.map(|(name, _)| name).into()),
+        Parameter::integer(
             "requests",
             "50k",
             "requests of a test; ten times as many with pipelining, a fifth with 64 KiB",
         ),
-        Word::whole("handshakes", "2k", "handshakes of a test"),
-        Word::whole("idle", "500", "idle connections whose memory is measured").within(1.0, 1e4),
+        Parameter::integer("handshakes", "2k", "handshakes of a test"),
+        Parameter::integer("idle", "500", "idle connections whose memory is measured")
+            .within(1.0, 1e4),
         CLIENTS,
         PROGRAM,
         CORES,
@@ -68,12 +70,12 @@ const TESTS: [(&str, Test); 11] = [
 ];
 
 fn round(round: &mut Round) -> Result<()> {
-    let directory = round.stage.scratch()?;
+    let directory = round.testbed.scratch()?;
     let certificate = Certificate::create(&directory.path)?;
     let start = |trial: Trial<'_>| {
         let port = free_port()?;
         let system = trial.system.with_options(certificate.options(port));
-        Ok((trial.stage.start_empty(&system)?, port))
+        Ok((trial.testbed.start_empty(&system)?, port))
     };
     round.measure_reusing(start, |trial, (server, port), row| {
         server.watched(|server| measure(trial, server, *port, &certificate, row))
@@ -87,31 +89,31 @@ fn measure(
     certificate: &Certificate,
     row: &mut Row,
 ) -> Result<()> {
-    let load = trial.load;
+    let scenario = trial.scenario;
     let process = server.process;
     match *chosen(trial, "test", &TESTS)? {
         Test::Idle => {
             let before = process.resident_bytes()?;
-            let count = load.whole_of("idle");
+            let count = scenario.u32_of("idle");
             let client = certificate.client_config(Handshake::Full, KeyExchange::X25519)?;
             let connections = (0..count).map(|_| ping(port, &client));
             let connections = connections.collect::<Result<Vec<_>>>()?;
             let each = growth_of_each(before, process.resident_bytes()?, count);
-            row.less("resident memory of an encrypted connection, bytes", each);
+            row.lower_is_better("RSS per idle TLS connection, bytes", each);
             drop(connections);
         }
         Test::Requests(options, fifths) => {
-            let requests = (u64::from(load.whole_of("requests")) * u64::from(fifths) / 5).max(1);
+            let requests = (u64::from(scenario.u32_of("requests")) * u64::from(fifths) / 5).max(1);
             // Few keys, so that SET has written them all before GET reads them.
             let options = format!("-p {port} -n {requests} -r 1000 {options}");
             let tls = ["--tls", "--cacert", &certificate.file.to_string_lossy()];
-            let (_, usage) = process.usage_during(|| redis_benchmark(trial, &tls, &options))?;
+            let (_, usage) = process.usage_during(|| run_redis_benchmark(trial, &tls, &options))?;
             let cpu_us = 1e6 * usage.cpu / requests as f64;
-            row.less("server CPU time per encrypted request, us", cpu_us);
+            row.lower_is_better("server CPU time per TLS request, us", cpu_us);
         }
         Test::Handshakes(handshake, key_exchange) => {
             let client = certificate.client_config(handshake, key_exchange)?;
-            let count = load.whole_of("handshakes");
+            let count = scenario.u32_of("handshakes");
             ping(port, &client)?;
             let connect = |_| {
                 let kind = ping(port, &client)?.conn.handshake_kind();
@@ -121,8 +123,8 @@ fn measure(
                 Ok(())
             };
             let ((), usage) = process.usage_during(|| (0..count).try_for_each(connect))?;
-            row.less(
-                "server CPU time per encrypted connection with one PING, us",
+            row.lower_is_better(
+                "server CPU time per TLS handshake and PING, us",
                 1e6 * usage.cpu / f64::from(count),
             );
         }

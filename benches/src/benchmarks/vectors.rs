@@ -1,4 +1,4 @@
-//! Searches for the nearest vectors: their recall against their CPU time, and the memory of a vector.
+//! Approximate nearest neighbour (KNN) queries: their recall against their CPU time, and the memory of a vector.
 //!
 //! The benchmark finds the truly nearest vectors itself. Each search is then repeated with more and more candidates
 //! (`EF`), and the CPU time at the wanted recall is interpolated between the two nearest measurements.
@@ -13,17 +13,17 @@ use rand::{Rng as _, SeedableRng as _};
 use super::common::{CORES, KEYS, growth_of_each};
 use crate::load::{Client, Reply, encode};
 use crate::measure::Process;
-use crate::parameters::{Role, Word};
+use crate::parameters::{Parameter, Role};
 use crate::record::{Plot, Row};
-use crate::round::{Subject, Trial};
+use crate::round::{Benchmark, Trial};
 use crate::server::Server;
 
-pub(super) static SUBJECT: Subject = Subject {
+pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "vectors",
-    title: "Nearest vectors",
-    text: "Searches for the ten nearest vectors by their cosine, in a graph with M 16 that was built with EF 200.",
-    words: &[
-        Word::text("index", "q8", "a vector set, or FT.SEARCH over hashes")
+    title: "Vector search (KNN): recall, CPU time and memory",
+    text: "10-nearest-neighbour queries by cosine distance, in an HNSW graph with M 16 and EF_CONSTRUCTION 200.",
+    params: &[
+        Parameter::text("index", "q8", "a vector set, or FT.SEARCH over hashes")
             .one_of(|| vec!["q8", "noquant", SEARCH, FLAT]),
         DATA,
         VECTORS,
@@ -36,25 +36,29 @@ pub(super) static SUBJECT: Subject = Subject {
     measure: |round| round.measure_on_new_servers(measure),
 };
 
-pub(super) const DATA: Word = Word::text("data", "clustered", "how the vectors are distributed")
-    .one_of(|| vec!["clustered", "random"]);
-pub(super) const VECTORS: Word = KEYS.usually("100k").within(100.0, 1e8);
-pub(super) const DIMENSION: Word =
-    Word::whole("dimension", "100", "components of a vector").within(2.0, 32768.0);
-pub(super) const RECALL: Word =
-    Word::text("recall", "0.95", "the recall at which times are compared")
-        .within(0.01, 1.0)
-        .with_role(Role::Setting);
+pub(super) const DATA: Parameter =
+    Parameter::text("data", "clustered", "how the vectors are distributed")
+        .one_of(|| vec!["clustered", "random"]);
+pub(super) const VECTORS: Parameter = KEYS.with_default("100k").within(100.0, 1e8);
+pub(super) const DIMENSION: Parameter =
+    Parameter::integer("dimension", "100", "dimensions per vector").within(2.0, 32768.0);
+pub(super) const RECALL: Parameter = Parameter::text(
+    "recall",
+    "0.95",
+    "target recall@10, at which CPU times are compared",
+)
+.within(0.01, 1.0)
+.with_role(Role::Setting);
 
 /// The labels of results.
-pub(super) const MEMORY: &str = "memory of a vector, bytes";
-pub(super) const ADDING: &str = "CPU time of adding a vector, us";
-pub(super) const FOUND: &str = "recall: share of the nearest ten that is found, %";
+pub(super) const MEMORY: &str = "memory per vector, bytes";
+pub(super) const ADDING: &str = "CPU time per insert, us";
+pub(super) const FOUND: &str = "recall@10, %";
 /// The values of `index` that use FT.SEARCH: with a graph, and without one.
 const SEARCH: &str = "search";
 const FLAT: &str = "flat";
 /// A server counts as idle once it uses less than a tenth of a core during this time.
-const REST: Duration = Duration::from_millis(100);
+const IDLE_WINDOW: Duration = Duration::from_millis(100);
 /// The number of vectors that a search asks for.
 pub(super) const NEAREST: usize = 10;
 const QUERIES: usize = 1000;
@@ -75,9 +79,9 @@ pub(super) struct Data {
 }
 
 impl Data {
-    /// Makes the vectors that the words `keys`, `dimension` and `data` describe.
+    /// Makes the vectors that the parameters `keys`, `dimension` and `data` describe.
     pub(super) fn of(trial: Trial<'_>) -> Self {
-        let keys = trial.load.size_of("keys");
+        let keys = trial.scenario.usize_of("keys");
         let mut vectors = generate(trial, keys + QUERIES);
         let queries = vectors.split_off(keys);
         let truth = queries.iter().map(|it| nearest(it, &vectors)).collect();
@@ -110,10 +114,14 @@ impl Data {
                 break;
             }
         }
-        let time = time_at(&points, trial.load.number_of("recall"));
-        row.less("CPU time of a search at the recall, us", time);
-        row.detail("best recall", points.iter().map(|it| it.0).reduce(f64::max));
-        let mut plot = Plot::new("CPU time against recall", FOUND, "CPU time of a search, us");
+        let time = time_at(&points, trial.scenario.number_of("recall"));
+        row.lower_is_better("CPU time per query at the target recall, us", time);
+        row.detail("max recall", points.iter().map(|it| it.0).reduce(f64::max));
+        let mut plot = Plot::new(
+            "CPU time against recall",
+            FOUND,
+            "CPU time per KNN query, us",
+        );
         plot.is_log = true;
         points.iter_mut().for_each(|point| point.0 *= 100.0);
         let first = points[0].0;
@@ -123,18 +131,18 @@ impl Data {
 }
 
 fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
-    let keys = trial.load.whole_of("keys");
-    let index = trial.load.text_of("index");
+    let keys = trial.scenario.u32_of("keys");
+    let index = trial.scenario.text_of("index");
     let data = Data::of(trial);
     let process = server.process;
     let mut client = server.client()?;
     let empty = client.used_memory()?;
     let ((), usage) = process.usage_during(|| {
         fill(&mut client, index, &data.vectors)?;
-        await_rest(process)
+        await_cpu_idle(process)
     })?;
-    row.less(MEMORY, growth_of_each(empty, client.used_memory()?, keys));
-    row.less(ADDING, 1e6 * usage.cpu / f64::from(keys));
+    row.lower_is_better(MEMORY, growth_of_each(empty, client.used_memory()?, keys));
+    row.lower_is_better(ADDING, 1e6 * usage.cpu / f64::from(keys));
     data.sweep(trial, index == FLAT, row, |ef| {
         let (found, usage) =
             process.usage_during(|| search(&mut client, index, &data.queries, ef))?;
@@ -144,11 +152,11 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
 }
 
 /// Waits until the server has done the work that it has left for later, such as linking vectors.
-fn await_rest(process: Process) -> Result<()> {
+fn await_cpu_idle(process: Process) -> Result<()> {
     loop {
         let before = process.usage()?;
-        thread::sleep(REST);
-        if process.usage()?.since(before).cpu < REST.as_secs_f64() / 10.0 {
+        thread::sleep(IDLE_WINDOW);
+        if process.usage()?.since(before).cpu < IDLE_WINDOW.as_secs_f64() / 10.0 {
             return Ok(());
         }
     }
@@ -166,10 +174,10 @@ fn time_at(points: &[(f64, f64)], recall: f64) -> Option<f64> {
 /// Random vectors of length 1.
 fn generate(trial: Trial<'_>, count: usize) -> Vec<Vec<f32>> {
     let mut rng = SmallRng::seed_from_u64(trial.seed);
-    let dimension = trial.load.size_of("dimension");
+    let dimension = trial.scenario.usize_of("dimension");
     // The sum of twelve uniform numbers is nearly normal.
     let normal = |rng: &mut SmallRng| (0..12).map(|_| rng.random::<f32>()).sum::<f32>() - 6.0;
-    let centres: Vec<f32> = match trial.load.text_of("data") {
+    let centres: Vec<f32> = match trial.scenario.text_of("data") {
         "random" => vec![0.0; CENTRES * dimension],
         _ => (0..CENTRES * dimension).map(|_| normal(&mut rng)).collect(),
     };
@@ -207,14 +215,14 @@ pub(super) fn bytes_of(vector: &[f32]) -> Vec<u8> {
     vector.iter().flat_map(|it| it.to_le_bytes()).collect()
 }
 
-/// Appends a request. The `words` are separated by commas, and `vector` takes the place of the word `?`.
-fn write_request<'a>(words: &'a str, vector: &[f32], out: &mut Vec<u8>) {
+/// Appends a request. The `args` are separated by commas, and `vector` replaces the argument `?`.
+fn write_request<'a>(args: &'a str, vector: &[f32], out: &mut Vec<u8>) {
     let vector = bytes_of(vector);
-    let bytes = |word: &'a str| match word {
+    let bytes = |arg: &'a str| match arg {
         "?" => &vector[..],
-        _ => word.as_bytes(),
+        _ => arg.as_bytes(),
     };
-    encode(&words.split(',').map(bytes).collect::<Vec<_>>(), out);
+    encode(&args.split(',').map(bytes).collect::<Vec<_>>(), out);
 }
 
 /// Adds all vectors, each under its number.
@@ -228,11 +236,11 @@ fn fill(client: &mut Client, index: &str, vectors: &[Vec<f32>]) -> Result<()> {
         client.call(&create.split(' ').collect::<Vec<_>>())?;
     }
     client.send_each(u32::try_from(vectors.len())?, |number, out| {
-        let words = match index {
+        let args = match index {
             SEARCH | FLAT => format!("HSET,{number},v,?"),
             _ => format!("VADD,set,FP32,?,{number},{index}"),
         };
-        write_request(&words, &vectors[number as usize], out);
+        write_request(&args, &vectors[number as usize], out);
     })
 }
 
@@ -244,7 +252,7 @@ fn search(
     ef: u32,
 ) -> Result<Vec<Vec<usize>>> {
     // Without NOTHREAD, Redis starts a thread for each search, which takes more CPU time than the search.
-    let words = match index {
+    let args = match index {
         SEARCH => format!(
             "FT.SEARCH,index,*=>[KNN {NEAREST} @v $q EF_RUNTIME {ef}],NOCONTENT,PARAMS,2,q,?,DIALECT,2"
         ),
@@ -257,7 +265,7 @@ fn search(
     for batch in queries.chunks(PIPELINE) {
         let mut requests = Vec::new();
         for query in batch {
-            write_request(&words, query, &mut requests);
+            write_request(&args, query, &mut requests);
         }
         client.send_requests(&requests)?;
         for _ in batch {

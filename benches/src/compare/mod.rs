@@ -9,28 +9,28 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 
-use self::suite::Question;
+use self::suite::Invocation;
 use crate::args::CompareArgs;
 use crate::measure::{Machine, Process};
-use crate::parameters::{Load, parse_words, shell_line, texts_of, values_of};
+use crate::parameters::{Scenario, parse_parameters, shell_line, texts_of, values_of};
 use crate::record::{Record, Section};
 use crate::report::{export, overview, print_text, read_json, write_text};
 use crate::round::Round;
 use crate::server::variants;
-use crate::server::{Kind, Pinning, Stage, System};
+use crate::server::{Kind, Pinning, System, Testbed};
 
-/// The time limit in minutes for the plan `report` and for a plan from a file, unless the user gives a time or a
+/// The time limit in minutes for the suite `report` and for a suite from a file, unless the user gives a time or a
 /// number of rounds.
-const PLAN_MINUTES: f64 = 10.0;
+const SUITE_MINUTES: f64 = 10.0;
 
-/// One benchmark with its parameters (a `Question`), and the state of its rounds.
+/// One benchmark with its parameters (an `Invocation`), and the state of its rounds.
 #[derive(Debug)]
 struct Job {
-    question: Question,
+    invocation: Invocation,
     systems: Vec<System>,
     pinning: Pinning,
     /// The pairs of a load and a system name whose measurement has failed.
-    failed: Vec<(Load, String)>,
+    failed: Vec<(Scenario, String)>,
     /// Set once a round has failed as a whole or had no results. The benchmark then runs no more rounds.
     has_ended: bool,
 }
@@ -40,14 +40,14 @@ struct Job {
 /// Fails if a recorded run cannot be compared with this one, a server is replaced meanwhile, nothing could be measured, or
 /// a round of the only section fails. Other errors are shown in the tables and on the page.
 pub(crate) fn run(args: &CompareArgs) -> Result<()> {
-    let texts = args.words.iter().map(String::as_str);
+    let texts = args.params.iter().map(String::as_str);
     let (files, texts): (Vec<&str>, Vec<&str>) =
         texts.partition(|text| text.ends_with(".json") && !text.contains('='));
     let mut recorded = Vec::new();
     for file in files {
         recorded.push((file, Record::read_from(Path::new(file))?));
     }
-    let mut record = if texts.is_empty() && args.plan.is_none() && !recorded.is_empty() {
+    let mut record = if texts.is_empty() && args.suite.is_none() && !recorded.is_empty() {
         recorded.remove(0).1
     } else {
         let machine = Machine::describe();
@@ -85,44 +85,44 @@ fn save(args: &CompareArgs, record: &Record) -> Result<()> {
     write_text(&args.html, &overview::page(record))
 }
 
-/// Returns the benchmarks that a command line asks for. Arguments without `=` name plans or benchmarks.
-fn questions(args: &CompareArgs, texts: &[&str]) -> Result<Vec<Question>> {
-    let (words, names): (Vec<&str>, Vec<&str>) = texts.iter().partition(|text| text.contains('='));
-    let words = parse_words(words)?;
-    let mut entries = args.plan.as_deref().map_or(Ok(Vec::new()), read_json)?;
+/// Returns the benchmarks that a command line asks for. Arguments without `=` name suites or benchmarks.
+fn invocations(args: &CompareArgs, texts: &[&str]) -> Result<Vec<Invocation>> {
+    let (params, names): (Vec<&str>, Vec<&str>) = texts.iter().partition(|text| text.contains('='));
+    let params = parse_parameters(params)?;
+    let mut entries = args.suite.as_deref().map_or(Ok(Vec::new()), read_json)?;
     for name in names {
         entries.extend(suite::named(name)?);
     }
-    if entries.is_empty() && args.plan.is_none() {
-        entries = if words.is_empty() {
+    if entries.is_empty() && args.suite.is_none() {
+        entries = if params.is_empty() {
             suite::named(suite::REPORT)?
         } else {
-            vec![suite::selected_by(&words)]
+            vec![suite::selected_by(&params)]
         };
     }
-    let mut questions = suite::questions(entries, &words)?;
-    suite::keep_named(&mut questions, &args.names)?;
-    Ok(questions)
+    let mut invocations = suite::invocations(entries, &params)?;
+    suite::keep_named(&mut invocations, &args.names)?;
+    Ok(invocations)
 }
 
 /// Measures all rounds, and writes the files after each.
 fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Record> {
-    let questions = questions(args, texts)?;
-    let sections = questions.iter().map(|one| section(args, one)).collect();
+    let invocations = invocations(args, texts)?;
+    let sections = invocations.iter().map(|one| section(args, one)).collect();
     let mut record = Record {
         machine,
         systems: Vec::new(),
         sections,
     };
-    let has_times = questions.iter().all(|one| one.entry.seconds.is_some());
-    let usual = (has_times && args.rounds.is_none()).then_some(PLAN_MINUTES);
+    let has_times = invocations.iter().all(|one| one.entry.seconds.is_some());
+    let default = (has_times && args.rounds.is_none()).then_some(SUITE_MINUTES);
     let time_of = |minutes| Duration::try_from_secs_f64(60.0 * minutes).context("--minutes");
-    let time = args.minutes.or(usual).map(time_of).transpose()?;
+    let time = args.minutes.or(default).map(time_of).transpose()?;
     let end = time.map(|time| Instant::now() + time);
     let servers = args.programs.find_systems()?;
     let mut jobs = Vec::new();
-    for question in questions {
-        jobs.push(Job::new(args, question, &servers)?);
+    for invocation in invocations {
+        jobs.push(Job::new(args, invocation, &servers)?);
     }
     print_text(&overview::about(&record.machine).join("\n"));
     let is_single = jobs.len() == 1;
@@ -133,8 +133,8 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
         for (index, job) in jobs.iter_mut().enumerate() {
             let section = &record.sections[index];
             let systems = job.systems.len().max(1) as f64;
-            let expected = job.question.entry.seconds.map(|each| each * systems);
-            let rounds = args.rounds.unwrap_or(job.question.subject.rounds);
+            let expected = job.invocation.entry.seconds.map(|each| each * systems);
+            let rounds = args.rounds.unwrap_or(job.invocation.benchmark.rounds);
             let left = end.map(|end| end.saturating_duration_since(Instant::now()).as_secs_f64());
             let (fits, rest) = match left {
                 None => (number < rounds, format!("round {} of {rounds}", number + 1)),
@@ -170,38 +170,38 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
     Ok(record)
 }
 
-/// Creates the section of the report that will hold the results of `question`.
-fn section(args: &CompareArgs, question: &Question) -> Section {
-    let subject = question.subject;
-    let entry = &question.entry;
+/// Creates the section of the report that will hold the results of `invocation`.
+fn section(args: &CompareArgs, invocation: &Invocation) -> Section {
+    let benchmark = invocation.benchmark;
+    let entry = &invocation.entry;
     let options = args.machine_options();
-    let mut line = vec!["dovetail-bench".to_owned(), subject.name.to_owned()];
-    line.extend(texts_of(&question.given));
+    let mut line = vec!["dovetail-bench".to_owned(), benchmark.name.to_owned()];
+    line.extend(texts_of(&invocation.given));
     line.extend(args.rounds.map(|rounds| format!("--rounds={rounds}")));
     let minutes = args.minutes.filter(|_| entry.seconds.is_none());
     line.extend(minutes.map(|minutes| format!("--minutes={minutes}")));
     line.extend((args.seed != 1).then(|| format!("--seed={}", args.seed)));
     line.extend_from_slice(&options);
     Section {
-        name: question.section_name(),
-        title: entry.title.as_deref().unwrap_or(subject.title).to_owned(),
-        text: entry.text.as_deref().unwrap_or(subject.text).to_owned(),
+        name: invocation.section_name(),
+        title: entry.title.as_deref().unwrap_or(benchmark.title).to_owned(),
+        text: entry.text.as_deref().unwrap_or(benchmark.text).to_owned(),
         command: shell_line(&line),
-        subject: subject.name.to_owned(),
-        rivals: question.rival_words(),
+        benchmark: benchmark.name.to_owned(),
+        compared: invocation.compared_parameters(),
         options,
         ..Section::default()
     }
 }
 
 impl Job {
-    fn new(args: &CompareArgs, question: Question, servers: &[System]) -> Result<Self> {
-        let setting = |word| values_of(&question.words, word).concat();
+    fn new(args: &CompareArgs, invocation: Invocation, servers: &[System]) -> Result<Self> {
+        let setting = |param| values_of(&invocation.params, param).concat();
         let mut systems = Vec::new();
-        if question.subject.has_servers {
+        if invocation.benchmark.has_servers {
             systems = servers.to_vec();
             systems.retain(|system| !system.kind.is_null() || setting("null") == "yes");
-            systems = variants::combine(systems, &question.server_words())?;
+            systems = variants::combine(systems, &invocation.server_parameters())?;
         }
         let given = Pinning {
             server: args.cpu_server,
@@ -209,7 +209,7 @@ impl Job {
         };
         Ok(Self {
             pinning: given.completed(&setting("cores"))?,
-            question,
+            invocation,
             systems,
             failed: Vec::new(),
             has_ended: false,
@@ -226,38 +226,38 @@ impl Job {
         record: &mut Record,
         section: usize,
     ) -> Result<Result<()>> {
-        let subject = self.question.subject;
+        let benchmark = self.invocation.benchmark;
         let parent = args.dir.clone().unwrap_or_else(std::env::temp_dir);
-        let stage = Stage::new(self.pinning, parent);
+        let testbed = Testbed::new(self.pinning, parent);
         let mut systems = self.systems.clone();
-        if !subject.has_servers {
+        if !benchmark.has_servers {
             let version = concat!("dovetail ", env!("CARGO_PKG_VERSION"));
-            stage.note_version("dovetail-bench", version, Some(Process::own()));
+            testbed.note_version("dovetail-bench", version, Some(Process::current()));
             systems.push(System::new("dovetail", Kind::Dovetail(String::new()), []));
         }
         let mut round = Round {
-            subject,
-            words: self.question.words.clone(),
+            benchmark,
+            params: self.invocation.params.clone(),
             systems,
-            stage,
+            testbed,
             number,
             seed: args.seed,
             deadline,
             failed: std::mem::take(&mut self.failed),
-            found: Section::default(),
+            results: Section::default(),
         };
         let begin = Instant::now();
-        let measure = || (subject.measure)(&mut round);
+        let measure = || (benchmark.measure)(&mut round);
         let ended = self.pinning.on_client_core(measure)?;
         let error = ended.as_ref().err().map(|error| format!("{error:#}"));
-        round.found.remarks.extend(error);
-        self.has_ended = ended.is_err() || round.found.rows.is_empty();
+        round.results.remarks.extend(error);
+        self.has_ended = ended.is_err() || round.results.rows.is_empty();
         self.failed = round.failed;
         let section = &mut record.sections[section];
         section.seconds = begin.elapsed().as_secs_f64();
         section.runs += 1;
-        section.add_results(round.found);
-        for system in round.stage.into_versions() {
+        section.add_results(round.results);
+        for system in round.testbed.into_versions() {
             record.add_system(system)?;
         }
         Ok(ended)

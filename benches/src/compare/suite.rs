@@ -1,32 +1,32 @@
-//! Turns the command line into questions. A question is a subject (a kind of benchmark) with all its words
-//! (parameters such as `clients=16`).
+//! Turns the command line into invocations: benchmarks with all their parameters, such as `clients=16`.
 //!
-//! A plan is a list of subjects with words. The user's words override those of the plan.
+//! A suite is a list of benchmarks with parameters. The user's parameters override those of the suite.
 
+use crate::aliases;
 use anyhow::{Context as _, Result, bail, ensure};
 use serde::Deserialize;
 
 use crate::benchmarks::BENCHMARKS;
-use crate::parameters::{Role, Word, Words, parse_words, values_of};
-use crate::round::Subject;
+use crate::parameters::{Parameter, Parameters, Role, parse_parameters, values_of};
+use crate::round::Benchmark;
 use crate::server::variants::{self, SERVER};
 
-/// The default plan: the most important results of all benchmarks. It runs if the user gives no parameters.
+/// The default suite: the most important results of all benchmarks. It runs if the user gives no parameters.
 pub(crate) const REPORT: &str = "report";
 
-/// The plans besides `report`. Each has a name, and a command for each of its sections.
+/// The suites besides `report`. Each has a name, and a command for each of its sections.
 #[rustfmt::skip]
-pub(crate) const PLANS: &[(&str, &[&str])] = &[
+pub(crate) const SUITES: &[(&str, &[&str])] = &[
     ("wire", &["requests workload=ping,get,set,mixed80:20 pipeline=1,16,64 seconds=1 poller=all null=yes syscalls=yes"]),
-    ("persist", &["writes", "snapshots bytes=16 quiet=yes cores=apart", "restart", "codec"]),
+    ("persist", &["writes", "snapshots bytes=16 quiet=yes cores=separate", "recovery"]),
     ("expiry", &["expiry expiry-cycle=ordered,sampled"]),
     ("policy", &["eviction trace=web12,orm-busy,zipf,scan,shift cache=0.1,0.3,1,3,10,30"]),
-    ("replica", &["sync", "steady", "cuts", "acknowledgement clients=1,50 seconds=1", "loss", "failover"]),
+    ("replica", &["full-resync", "replica-lag", "reconnect", "acknowledgement clients=1,50 seconds=1", "write-loss", "failover"]),
     ("tiering", &["tiering cold=none,log server=dovetail"]),
     ("tiering-10g", &["tiering cold=none,log server=dovetail keys=10M maxmemory=1073741824 seconds=2 passes=5 \
-        part=fill,hot,cold,copy,snapshot,restart,replace"]),
-    ("tiering-hour", &["tiering cold=log server=dovetail keys=10M maxmemory=1073741824 part=soak duration=3600"]),
-    ("search-1m", &["search keys=1M part=create,walk"]),
+        phase=fill,hot,cold,resync,snapshot,restart,replace"]),
+    ("tiering-hour", &["tiering cold=log server=dovetail keys=10M maxmemory=1073741824 phase=soak duration=3600"]),
+    ("search-1m", &["search keys=1M phase=create,scan"]),
     ("types", &[
         "requests pipeline=16 seconds=0.3 workload=json-get,json-set,json-get-nested,json-set-nested,json-resize,\
             json-get-whole,json-set-whole,json-get-nested-whole,json-set-nested-whole,bf-add,bf-exists,ts-add,ts-range1000",
@@ -55,7 +55,7 @@ const SELECTED_BY: &[(&[&str], &str)] = &[
     (&["link"], "requests workload=set"),
 ];
 
-/// A section of a plan. A missing name, title or text is taken from its subject.
+/// A section of a suite. A missing name, title or text is taken from its benchmark.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Entry {
@@ -70,36 +70,36 @@ pub(crate) struct Entry {
 
 /// One benchmark to run, with all its parameters.
 #[derive(Clone, Debug)]
-pub(crate) struct Question {
+pub(crate) struct Invocation {
     pub(crate) entry: Entry,
-    pub(crate) subject: &'static Subject,
-    /// The parameters that the plan or the user has given.
-    pub(crate) given: Words,
+    pub(crate) benchmark: &'static Benchmark,
+    /// The parameters that the suite or the user has given.
+    pub(crate) given: Parameters,
     /// The given parameters, plus the default values of all others.
-    pub(crate) words: Words,
+    pub(crate) params: Parameters,
 }
 
-/// Returns the sections of the built-in plan `name`. Any other name gives one section, for that benchmark.
+/// Returns the sections of the built-in suite `name`. Any other name gives one section, for that benchmark.
 pub(crate) fn named(name: &str) -> Result<Vec<Entry>> {
     if name == REPORT {
         let text = include_str!("../../suites/report.json");
         return Ok(serde_json::from_str(text)?);
     }
-    Ok(match PLANS.iter().find(|(known, _)| *known == name) {
+    Ok(match SUITES.iter().find(|(known, _)| *known == name) {
         Some((_, commands)) => commands.iter().copied().map(entry).collect(),
         None => vec![entry(name)],
     })
 }
 
-/// Chooses the benchmark from the parameters, for a command line that names no subject or plan.
-pub(crate) fn selected_by(words: &Words) -> Entry {
-    let has = |word: &&str| !values_of(words, word).is_empty();
+/// Chooses the benchmark from the parameters, for a command line that names no benchmark or suite.
+pub(crate) fn selected_by(params: &Parameters) -> Entry {
+    let has = |param: &&str| !values_of(params, param).is_empty();
     let row = SELECTED_BY.iter().find(|(group, _)| group.iter().all(has));
     let command = row.map_or("requests", |(_, command)| command);
     // If the user compares Dovetail's own variants, leave out other servers by default: they take most of the time.
-    let is_part = |word: &str| word == "ack" || variants::is_known(word);
-    let compares_parts = words.iter().any(|(word, _)| is_part(word));
-    if compares_parts && !["eviction", "cache"].contains(&command) {
+    let is_backend = |param: &str| param == "ack" || variants::is_known(param);
+    let compares_backends = params.iter().any(|(param, _)| is_backend(param));
+    if compares_backends && !["eviction", "cache"].contains(&command) {
         entry(&format!("{command} {SERVER}=dovetail"))
     } else {
         entry(command)
@@ -113,105 +113,123 @@ fn entry(command: &str) -> Entry {
     }
 }
 
-/// The benchmarks to run for the entries of a plan. Each gets those of the user's parameters that it accepts.
-pub(crate) fn questions(entries: Vec<Entry>, words: &Words) -> Result<Vec<Question>> {
-    let questions = entries.into_iter().map(|entry| Question::new(entry, words));
-    let questions = questions.collect::<Result<Vec<_>>>()?;
-    let first = questions.first().context("the plan is empty")?;
-    for (word, _) in words {
-        let is_understood = questions.iter().any(|one| understands(one.subject, word));
-        ensure!(is_understood, unknown_word(first.subject, word));
+/// The benchmarks to run for the entries of a suite. Each gets those of the user's parameters that it accepts.
+pub(crate) fn invocations(entries: Vec<Entry>, params: &Parameters) -> Result<Vec<Invocation>> {
+    let invocations = entries
+        .into_iter()
+        .map(|entry| Invocation::new(entry, params));
+    let invocations = invocations.collect::<Result<Vec<_>>>()?;
+    let first = invocations.first().context("the suite is empty")?;
+    for (param, _) in params {
+        let is_understood = invocations
+            .iter()
+            .any(|one| understands(one.benchmark, param));
+        ensure!(is_understood, unknown_parameter(first.benchmark, param));
     }
-    Ok(questions)
+    Ok(invocations)
 }
 
-impl Question {
-    fn new(entry: Entry, of_user: &Words) -> Result<Self> {
+impl Invocation {
+    fn new(entry: Entry, of_user: &Parameters) -> Result<Self> {
         let mut texts = entry.command.split_whitespace();
-        let subject = subject(texts.next().unwrap_or_default())?;
-        let mut given = parse_words(texts)?;
-        if let Some((word, _)) = given.iter().find(|(word, _)| !understands(subject, word)) {
-            bail!(unknown_word(subject, word));
+        let benchmark = benchmark(texts.next().unwrap_or_default())?;
+        let mut given = parse_parameters(texts)?;
+        if let Some((param, _)) = given
+            .iter()
+            .find(|(param, _)| !understands(benchmark, param))
+        {
+            bail!(unknown_parameter(benchmark, param));
         }
-        let is_replaced = |name: &str, by: &Words| {
-            by.iter().any(|(word, _)| {
-                word == name || own_word(subject, word).is_some_and(|own| own.replaces == name)
+        let is_replaced = |name: &str, by: &Parameters| {
+            by.iter().any(|(param, _)| {
+                param == name
+                    || declared(benchmark, param).is_some_and(|spec| spec.replaces == name)
             })
         };
-        given.retain(|(word, _)| !is_replaced(word, of_user));
-        let understood = |(word, _): &&(String, _)| understands(subject, word);
+        given.retain(|(param, _)| !is_replaced(param, of_user));
+        let understood = |(param, _): &&(String, _)| understands(benchmark, param);
         given.extend(of_user.iter().filter(understood).cloned());
-        let mut words = given.clone();
-        let own = subject.words.iter();
-        let missing = own.filter(|word| !is_replaced(word.name, &given));
-        words.extend(missing.map(|word| (word.name.to_owned(), word.usual_values())));
-        for (word, values) in &mut words {
-            if let Some(own) = own_word(subject, word) {
-                *values = own.checked(values)?;
+        let mut params = given.clone();
+        let spec = benchmark.params.iter();
+        let missing = spec.filter(|param| !is_replaced(param.name, &given));
+        params.extend(missing.map(|param| (param.name.to_owned(), param.default_values())));
+        for (param, values) in &mut params {
+            if let Some(spec) = declared(benchmark, param) {
+                *values = spec.checked(values)?;
             }
         }
         Ok(Self {
             entry,
-            subject,
+            benchmark,
             given,
-            words,
+            params,
         })
     }
 
     pub(crate) fn section_name(&self) -> String {
         let name = self.entry.name.as_deref();
-        name.unwrap_or(self.subject.name).to_owned()
+        name.unwrap_or(self.benchmark.name).to_owned()
     }
 
     /// The given parameters that choose or configure servers: those that the benchmark itself does not define.
-    pub(crate) fn server_words(&self) -> Words {
-        let mut words = self.given.clone();
-        words.retain(|(word, _)| own_word(self.subject, word).is_none());
-        words
+    pub(crate) fn server_parameters(&self) -> Parameters {
+        let mut params = self.given.clone();
+        params.retain(|(param, _)| declared(self.benchmark, param).is_none());
+        params
     }
 
     /// The given parameters that list what is compared, such as `poller=epoll,io_uring`.
-    pub(crate) fn rival_words(&self) -> Words {
-        let mut words = self.given.clone();
-        let is_list = |own: &Word| own.role == Role::List;
-        words.retain(|(word, _)| own_word(self.subject, word).is_none_or(is_list));
-        words
+    pub(crate) fn compared_parameters(&self) -> Parameters {
+        let mut params = self.given.clone();
+        let is_list = |spec: &Parameter| spec.role == Role::List;
+        params.retain(|(param, _)| declared(self.benchmark, param).is_none_or(is_list));
+        params
     }
 }
 
-pub(crate) fn subject(name: &str) -> Result<&'static Subject> {
-    BENCHMARKS.iter().copied().find(|one| one.name == name).with_context(|| {
-        format!("'{name}' is not of the form WORD=VALUE,VALUE, and no subject or plan: see `dovetail-bench list`")
+pub(crate) fn benchmark(name: &str) -> Result<&'static Benchmark> {
+    let current = aliases::benchmark(name);
+    BENCHMARKS.iter().copied().find(|one| one.name == current).with_context(|| {
+        format!("'{name}' is not of the form NAME=VALUE,VALUE, and no benchmark or suite: see `dovetail-bench list`")
     })
 }
 
 /// Keeps only the sections with these names. Keeps all sections if `names` is empty.
-pub(crate) fn keep_named(questions: &mut Vec<Question>, names: &[String]) -> Result<()> {
-    let known: Vec<String> = questions.iter().map(Question::section_name).collect();
+pub(crate) fn keep_named(invocations: &mut Vec<Invocation>, names: &[String]) -> Result<()> {
+    let known: Vec<String> = invocations.iter().map(Invocation::section_name).collect();
+    // A section without a name of its own has that of its benchmark, which may have been renamed.
+    let current = |name: &String| {
+        if known.contains(name) {
+            name.clone()
+        } else {
+            aliases::benchmark(name).to_owned()
+        }
+    };
+    let names: Vec<String> = names.iter().map(current).collect();
     if let Some(name) = names.iter().find(|name| !known.contains(name)) {
         bail!("unknown section '{name}'; known are {}", known.join(", "));
     }
-    questions.retain(|question| names.is_empty() || names.contains(&question.section_name()));
+    invocations.retain(|invocation| names.is_empty() || names.contains(&invocation.section_name()));
     Ok(())
 }
 
-fn own_word(subject: &Subject, name: &str) -> Option<&'static Word> {
-    subject.words.iter().find(|word| word.name == name)
+fn declared(benchmark: &Benchmark, name: &str) -> Option<&'static Parameter> {
+    benchmark.params.iter().find(|param| param.name == name)
 }
 
-fn understands(subject: &Subject, word: &str) -> bool {
-    own_word(subject, word).is_some() || (subject.has_servers && variants::is_known(word))
+fn understands(benchmark: &Benchmark, param: &str) -> bool {
+    declared(benchmark, param).is_some() || (benchmark.has_servers && variants::is_known(param))
 }
 
-/// The error message for a parameter that the subject does not accept. It lists the valid ones.
-fn unknown_word(subject: &Subject, word: &str) -> String {
-    let own: Vec<&str> = subject.words.iter().map(|word| word.name).collect();
-    let title = subject.title;
-    let own = own.join(", ");
-    let mut text = format!("'{word}' does not belong to '{title}'. Its words are {own}.");
-    if subject.has_servers {
+/// The error message for a parameter that the benchmark does not accept. It lists the valid ones.
+fn unknown_parameter(benchmark: &Benchmark, param: &str) -> String {
+    let spec: Vec<&str> = benchmark.params.iter().map(|param| param.name).collect();
+    let title = benchmark.title;
+    let spec = spec.join(", ");
+    let mut text = format!("'{param}' is not a parameter of '{title}'. Its parameters are {spec}.");
+    if benchmark.has_servers {
         text += &format!(" {}", variants::help());
-        text.extend(variants::similar(word).map(|other| format!(" Did you mean {other}?")));
+        text.extend(variants::similar(param).map(|other| format!(" Did you mean {other}?")));
     }
     text
 }
@@ -221,29 +239,29 @@ mod tests {
     use super::*;
     use crate::parameters::texts_of;
 
-    /// The subject and the given words of each question.
-    fn asked(plan: &str, text: &str) -> Result<Vec<String>> {
-        let words = parse_words(text.split_whitespace())?;
-        let entries = if plan.is_empty() {
-            vec![selected_by(&words)]
+    /// The benchmark and the given parameters of each invocation.
+    fn asked(suite: &str, text: &str) -> Result<Vec<String>> {
+        let params = parse_parameters(text.split_whitespace())?;
+        let entries = if suite.is_empty() {
+            vec![selected_by(&params)]
         } else {
-            named(plan)?
+            named(suite)?
         };
         let line =
-            |one: &Question| format!("{} {}", one.subject.name, texts_of(&one.given).join(" "));
-        Ok(questions(entries, &words)?.iter().map(line).collect())
+            |one: &Invocation| format!("{} {}", one.benchmark.name, texts_of(&one.given).join(" "));
+        Ok(invocations(entries, &params)?.iter().map(line).collect())
     }
 
     #[test]
-    fn every_plan_and_every_subject_is_valid() {
-        let plans = PLANS.iter().map(|(name, _)| *name).chain([REPORT]);
-        for name in plans.chain(BENCHMARKS.iter().map(|subject| subject.name)) {
+    fn every_suite_and_every_benchmark_is_valid() {
+        let plans = SUITES.iter().map(|(name, _)| *name).chain([REPORT]);
+        for name in plans.chain(BENCHMARKS.iter().map(|benchmark| benchmark.name)) {
             asked(name, "").expect(name);
         }
     }
 
     #[test]
-    fn words_select_what_is_measured() {
+    fn parameters_select_what_is_measured() {
         for (text, begin) in [
             ("policy=lfu,s3fifo trace=zipf", "eviction"),
             ("policy=lfu server=redis", "cache"),
@@ -255,7 +273,7 @@ mod tests {
                 "snapshot=fork,slices size=1G,2G",
                 "snapshots server=dovetail",
             ),
-            ("cold=none,log part=hot", "tiering server=dovetail"),
+            ("cold=none,log phase=hot", "tiering server=dovetail"),
             ("index=flat,hnsw", "indexes"),
             ("link=none", "requests workload=set server=dovetail"),
             ("threads=1,2", "requests server=dovetail"),
@@ -267,29 +285,41 @@ mod tests {
     }
 
     #[test]
-    fn words_of_the_user_replace_those_of_a_plan_where_they_fit() {
+    fn parameters_of_the_user_replace_those_of_a_suite_where_they_fit() {
         assert_eq!(
             asked("policy", "traces=x cache=1").unwrap(),
             ["eviction traces=x cache=1"]
         );
         let persist = asked("persist", "bytes=9 source=aof").unwrap();
-        assert_eq!(persist[2..], ["restart bytes=9 source=aof", "codec "]);
+        assert_eq!(persist[2..], ["recovery bytes=9 source=aof"]);
+    }
+
+    #[test]
+    fn former_names_of_benchmarks_parameters_and_values_are_aliases() {
+        assert_eq!(
+            asked("cuts", "cut=2 cores=apart").unwrap(),
+            ["reconnect outage=2 cores=separate"]
+        );
+        assert_eq!(
+            asked("", "cold=log part=copy").unwrap(),
+            ["tiering server=dovetail cold=log phase=resync"]
+        );
     }
 
     #[test]
     fn sections_are_selected_by_name() {
-        let mut all = questions(named(REPORT).unwrap(), &Words::new()).unwrap();
+        let mut all = invocations(named(REPORT).unwrap(), &Parameters::new()).unwrap();
         assert!(keep_named(&mut all, &["nosuch".to_owned()]).is_err());
         keep_named(&mut all, &["tls".to_owned(), "strings".to_owned()]).unwrap();
         assert_eq!(
-            all.iter().map(Question::section_name).collect::<Vec<_>>(),
+            all.iter().map(Invocation::section_name).collect::<Vec<_>>(),
             ["strings", "tls"]
         );
     }
 
     #[test]
-    fn errors_name_the_words_that_would_be_right() {
-        for (plan, text, part) in [
+    fn errors_name_the_parameters_that_would_be_right() {
+        for (suite, text, part) in [
             ("epoll", "", "is not of the form"),
             ("", "poller=epoll,", "empty value"),
             ("", "poller=epoll poller=poll", "given twice"),
@@ -301,13 +331,13 @@ mod tests {
             (
                 "",
                 "snapshot=fork clients=1",
-                "Its words are size, keys, bytes, rate",
+                "Its parameters are size, keys, bytes, rate",
             ),
-            ("", "policy=lru poller=epoll", "'poller' does not belong"),
+            ("", "policy=lru poller=epoll", "'poller' is not a parameter"),
             ("memory", "shape=round", "known are str16, "),
-            ("cuts", "cut=61", "is not a number from 0 to 60"),
+            ("reconnect", "outage=61", "is not a number from 0 to 60"),
         ] {
-            let error = asked(plan, text).unwrap_err().to_string();
+            let error = asked(suite, text).unwrap_err().to_string();
             assert!(error.contains(part), "{text}: {error}");
         }
     }

@@ -19,7 +19,7 @@ pub(crate) use self::client::{Client, Fields, Reply, SET, encode};
 pub(crate) use self::generator::{Generator, Limit, Outcome, WARM_UP};
 pub(crate) use self::keys::{Distribution, KEY_BYTES, KeyStream, key_name};
 pub(crate) use self::open_loop::OpenLoop;
-pub(crate) use self::paced::{Pace, Waits};
+pub(crate) use self::paced::{Pace, Samples};
 pub(crate) use self::relay::Relay;
 pub(crate) use self::replies::ReplyCounts;
 pub(crate) use self::request::{MixOrder, Request, Requests, value};

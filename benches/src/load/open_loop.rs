@@ -1,4 +1,4 @@
-//! A load at a fixed rate that does not wait for replies.
+//! An open loop: a load at a fixed rate that does not wait for replies.
 //!
 //! One thread sends every request when it is due, over many connections in turn, whether or not the
 //! earlier requests are answered. So a slow server gets as many requests as a fast one.

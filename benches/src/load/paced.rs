@@ -1,7 +1,7 @@
-//! Clients whose waiting times are measured. Each has its own connection and thread, sends requests
+//! Latency probes without coordinated omission. Each has its own connection and thread, sends requests
 //! at a fixed rate, and has one request in flight.
 //!
-//! A wait begins when the request is due, not when it is sent. So if a reply comes late, the
+//! The latency counts from when the request is due, not when it is sent. So if a reply comes late, the
 //! requests that become due meanwhile have waited, too. Delays of the client itself do not count:
 //! a late wake-up, and the time in which its thread had no core.
 
@@ -19,24 +19,24 @@ use super::worker::Worker;
 use crate::measure::{Latencies, ThreadClock};
 
 /// The longest sleep, so that a client soon notices that it must stop.
-const NAP: Duration = Duration::from_millis(100);
+const MAX_SLEEP: Duration = Duration::from_millis(100);
 
-/// The waiting times that one or several clients have measured.
+/// The latencies that one or several clients have measured.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Waits {
+pub(crate) struct Samples {
     /// How long each request waited for its reply.
     pub(crate) latencies: Latencies,
     pub(crate) counts: ReplyCounts,
 }
 
-impl Waits {
+impl Samples {
     /// Stops the clients and merges their measurements.
     pub(crate) fn of(clients: Vec<Worker<Self>>) -> Result<Self> {
         let mut all = Self::default();
         for client in clients {
-            let waits = client.finish()?;
-            all.latencies.add(&waits.latencies);
-            all.counts.add(waits.counts);
+            let samples = client.finish()?;
+            all.latencies.add(&samples.latencies);
+            all.counts.add(samples.counts);
         }
         Ok(all)
     }
@@ -81,11 +81,11 @@ impl Pace {
         mut self,
         addr: SocketAddr,
         mut requests: Requests,
-    ) -> Result<Worker<Waits>> {
+    ) -> Result<Worker<Samples>> {
         let mut client = Client::connect(addr)?;
         Ok(Worker::start(move |stop| {
             let clock = ThreadClock::of_this_thread()?;
-            let mut waits = Waits::default();
+            let mut samples = Samples::default();
 
             let mut request = Vec::new();
             let begin = Instant::now();
@@ -95,11 +95,11 @@ impl Pace {
                     end = begin.elapsed();
                 }
                 if self.due >= end {
-                    return Ok(waits);
+                    return Ok(samples);
                 }
                 let early = self.due.saturating_sub(begin.elapsed());
                 if !early.is_zero() {
-                    thread::sleep(early.min(NAP));
+                    thread::sleep(early.min(MAX_SLEEP));
                     continue;
                 }
                 request.clear();
@@ -107,17 +107,17 @@ impl Pace {
                 let before = clock.times()?;
                 let sent = Instant::now();
                 client.send_requests(&request)?;
-                client.count_replies(1, &mut waits.counts)?;
+                client.count_replies(1, &mut samples.counts)?;
                 let took = sent.elapsed();
-                let without_core = Duration::from_nanos(clock.times()?.since(before).wait_ns);
-                let took = took.saturating_sub(without_core);
-                let wait = if self.skips_overdue {
+                let run_queue_wait = Duration::from_nanos(clock.times()?.since(before).wait_ns);
+                let took = took.saturating_sub(run_queue_wait);
+                let latency = if self.skips_overdue {
                     self.skip_until(begin.elapsed());
                     took
                 } else {
                     self.answered(took)
                 };
-                waits.latencies.record(wait, 1);
+                samples.latencies.record(latency, 1);
             }
         }))
     }
@@ -131,9 +131,9 @@ impl Pace {
     /// when the request was due until its reply.
     fn answered(&mut self, took: Duration) -> Duration {
         self.free = self.due.max(self.free) + took;
-        let wait = self.free - self.due;
+        let latency = self.free - self.due;
         self.due += self.interval;
-        wait
+        latency
     }
 }
 
@@ -150,8 +150,8 @@ mod tests {
     fn late_reply_delays_the_requests_that_are_due_meanwhile() {
         let mut schedule = Pace::queuing(MS(10), MS(3));
         let took = [1, 25, 1, 1, 1, 1];
-        let waits = took.map(|took| schedule.answered(MS(took)));
-        assert_eq!(waits, [1, 25, 16, 7, 1, 1].map(MS));
+        let samples = took.map(|took| schedule.answered(MS(took)));
+        assert_eq!(samples, [1, 25, 16, 7, 1, 1].map(MS));
         assert_eq!(schedule.due, MS(63));
         schedule.skip_until(MS(70));
         assert_eq!(schedule.due, MS(73));
@@ -180,22 +180,22 @@ mod tests {
             server.write_all(b"+PONG\r\n").unwrap();
             answered += 1;
         }
-        let waits = client.finish().unwrap();
+        let samples = client.finish().unwrap();
         assert!(answered > 10, "{answered}");
-        assert_eq!(waits.counts.replies, answered);
+        assert_eq!(samples.counts.replies, answered);
     }
 
     #[test]
     fn waits_of_several_clients_are_added() {
-        let client = |wait| {
+        let client = |latency| {
             Worker::start(move |_| {
-                let mut one = Waits::default();
-                one.latencies.record(MS(wait), 1);
+                let mut one = Samples::default();
+                one.latencies.record(MS(latency), 1);
                 one.counts.replies = 1;
                 Ok(one)
             })
         };
-        let all = Waits::of(vec![client(1), client(50)]).unwrap();
+        let all = Samples::of(vec![client(1), client(50)]).unwrap();
         assert_eq!((all.latencies.at_least(MS(10)), all.counts.replies), (1, 2));
         let points = all.latencies.percentiles();
         assert!(points.p50 < 1_010.0 && points.max >= 50_000.0, "{points:?}");

@@ -74,7 +74,7 @@ fn monitor(path: &str, bytes: &[u8]) -> Result<Recording> {
         if line.trim_ascii().is_empty() || line.trim_ascii() == b"OK" {
             continue;
         }
-        let Some((client, words)) = request(line) else {
+        let Some((client, args)) = request(line) else {
             bail!(
                 "{path}, line {number}: this is not a line of MONITOR, such as \
                  1339518083.107412 [0 127.0.0.1:60866] \"GET\" \"name\""
@@ -84,12 +84,12 @@ fn monitor(path: &str, bytes: &[u8]) -> Result<Recording> {
         if client.ends_with(b" lua") {
             continue;
         }
-        let name = String::from_utf8_lossy(&words[0]).to_ascii_lowercase();
+        let name = String::from_utf8_lossy(&args[0]).to_ascii_lowercase();
         if !is_usable(&name) {
             add_new(&mut left_out, [name]);
             continue;
         }
-        requests.push(Request::literal(&words));
+        requests.push(Request::literal(&args));
         if requests.len() == MAX_REQUESTS {
             break;
         }
@@ -97,7 +97,7 @@ fn monitor(path: &str, bytes: &[u8]) -> Result<Recording> {
     if !left_out.is_empty() {
         let names = left_out.join(", ");
         print_text(&format!(
-            "{path}: left out, because they block, change the server or belong to one client: {names}"
+            "{path}: skipped, because they block, administer the server or depend on connection state: {names}"
         ));
     }
     if requests.is_empty() {
@@ -110,8 +110,8 @@ fn monitor(path: &str, bytes: &[u8]) -> Result<Recording> {
 fn request(line: &[u8]) -> Option<(&[u8], Vec<Vec<u8>>)> {
     let from = line.iter().position(|&byte| byte == b'[')? + 1;
     let until = from + line[from..].windows(2).position(|pair| pair == b"] ")?;
-    let words = split_args::split(line[until + 2..].trim_ascii_end()).ok()?;
-    (!words.is_empty()).then_some((&line[from..until], words))
+    let args = split_args::split(line[until + 2..].trim_ascii_end()).ok()?;
+    (!args.is_empty()).then_some((&line[from..until], args))
 }
 
 /// Whether a command can be replayed: its result must depend only on the dataset.

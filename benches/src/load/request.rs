@@ -44,13 +44,13 @@ impl Request {
     /// number before it, and `__next__` a number that counts up (all with [`DIGITS`] digits). `__data__` becomes a
     /// value of `value_bytes` bytes. `__rand__` means `__key__`, as in redis-benchmark.
     pub(crate) fn parse(text: &str, value_bytes: usize) -> Result<Self> {
-        let words = words(text)?;
-        ensure!(!words.is_empty(), "an empty command");
+        let args = split_args(text)?;
+        ensure!(!args.is_empty(), "an empty command");
         let data = value(value_bytes);
         let mut request = Self::default();
-        request.add_text(&format!("*{}\r\n", words.len()));
-        for word in words {
-            let arg = Self::of_word(&word.replace("__rand__", "__key__"), &data)?;
+        request.add_text(&format!("*{}\r\n", args.len()));
+        for template in args {
+            let arg = Self::of_arg(&template.replace("__rand__", "__key__"), &data)?;
             request.add_text(&format!("${}\r\n", arg.bytes.len()));
             request.append(&arg);
             request.add_text("\r\n");
@@ -58,14 +58,14 @@ impl Request {
         Ok(request)
     }
 
-    /// The bytes of one argument: `word` with zeros for its placeholders, and `data` for `__data__`.
-    fn of_word(word: &str, data: &str) -> Result<Self> {
+    /// The bytes of one argument: `template` with zeros for its placeholders, and `data` for `__data__`.
+    fn of_arg(template: &str, data: &str) -> Result<Self> {
         let mut arg = Self::default();
-        let mut rest = word;
+        let mut rest = template;
         while let Some((before, after)) = rest.split_once("__") {
             arg.add_text(before);
             let Some((name, tail)) = after.split_once("__") else {
-                bail!("'{word}' has a placeholder that is not closed");
+                bail!("'{template}' has a placeholder that is not closed");
             };
             rest = tail;
             let placeholder = match (name, name.strip_prefix("rand:")) {
@@ -143,20 +143,20 @@ impl Request {
 }
 
 /// Splits a command at spaces, except within double or single quotes.
-fn words(text: &str) -> Result<Vec<String>> {
-    let mut words = Vec::new();
+fn split_args(text: &str) -> Result<Vec<String>> {
+    let mut args = Vec::new();
     let mut rest = text.trim_start();
     while let Some(first) = rest.chars().next() {
-        let (word, after) = match first {
+        let (template, after) = match first {
             '"' | '\'' => rest[1..]
                 .split_once(first)
                 .with_context(|| format!("a quote is not closed in '{text}'"))?,
             _ => rest.split_once(' ').unwrap_or((rest, "")),
         };
-        words.push(word.to_owned());
+        args.push(template.to_owned());
         rest = after.trim_start();
     }
-    Ok(words)
+    Ok(args)
 }
 
 /// Limits the bytes of requests that are encoded in advance. More would evict other data from the CPU caches.

@@ -95,13 +95,13 @@ const ENTRIES: Preloads = &[
     ("XGROUP CREATE entries group 0", Times::Fixed(1)),
 ];
 /// Writes eight HyperLogLogs of about a hundred thousand elements each.
-const ESTIMATES: Preloads = &[(
+const HYPERLOGLOGS: Preloads = &[(
     "PFADD estimate:__rand:8__ element:__key__",
     Times::Fixed(800_000),
 )];
 /// Adds a million geo members, with longitudes from 0 to 180 and latitudes from 0 to 85.
-const PLACES: Preloads = &[(
-    "GEOADD places __rand:180000000__e-6 __rand:85000000__e-6 member:__key__",
+const GEO_POINTS: Preloads = &[(
+    "GEOADD points __rand:180000000__e-6 __rand:85000000__e-6 member:__key__",
     Times::Fixed(1_000_000),
 )];
 /// Sets `maxmemory`, and writes more keys than fit. The server keeps this limit for the rest of the round.
@@ -175,9 +175,9 @@ const COMMANDS: &[(&str, &str, Preloads)] = &[
     ("xgroup-setid", "XGROUP SETID entries group __rand:99000__", ENTRIES),
     ("xreadgroup10", "XREADGROUP GROUP group consumer COUNT 10 STREAMS entries >", ENTRIES),
     ("pfcount8", "PFCOUNT estimate:000000000000 estimate:000000000001 estimate:000000000002 estimate:000000000003 \
-        estimate:000000000004 estimate:000000000005 estimate:000000000006 estimate:000000000007", ESTIMATES),
+        estimate:000000000004 estimate:000000000005 estimate:000000000006 estimate:000000000007", HYPERLOGLOGS),
     // The search finds about a hundred members.
-    ("geosearch100-1Mset", "GEOSEARCH places FROMLONLAT __rand:180000000__e-6 45 BYRADIUS 65 km", PLACES),
+    ("geosearch100-1Mset", "GEOSEARCH points FROMLONLAT __rand:180000000__e-6 45 BYRADIUS 65 km", GEO_POINTS),
     ("json-get", "JSON.GET user:__rand:100000__ $.email", USERS),
     ("json-set", "JSON.SET user:__rand:100000__ $.age 31", USERS),
     ("json-get-whole", "JSON.GET user:__rand:100000__", USERS),

@@ -75,7 +75,7 @@ impl Writers {
         connections: usize,
         acknowledged: Acknowledged,
     ) -> Result<Self> {
-        let waits = acknowledged == Acknowledged::ByWait;
+        let sends_wait = acknowledged == Acknowledged::ByWait;
         let writer = |index| {
             let mut request = Vec::new();
             encode(
@@ -83,7 +83,7 @@ impl Writers {
                 &mut request,
             );
             let number_at = request.len() - DIGITS - 2;
-            if waits {
+            if sends_wait {
                 encode(&["WAIT", "1", WAIT_MS], &mut request);
             }
             Writer {
@@ -98,7 +98,7 @@ impl Writers {
         Ok(Self {
             connections: Connections::open(addr, connections)?,
             writers: (0..connections).map(writer).collect(),
-            replies_per_write: 1 + u64::from(waits),
+            replies_per_write: 1 + u64::from(sends_wait),
         })
     }
 

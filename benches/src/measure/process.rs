@@ -52,7 +52,7 @@ impl Usage {
 }
 
 impl Process {
-    pub(crate) fn own() -> Self {
+    pub(crate) fn current() -> Self {
         Self(std::process::id())
     }
 
@@ -203,10 +203,10 @@ impl ThreadClock {
     pub(crate) fn times(&self) -> Result<ThreadTimes> {
         let mut text = [0; 96];
         let length = self.0.read_at(&mut text, 0)?;
-        let mut words = std::str::from_utf8(&text[..length])?.split(' ');
+        let mut fields = std::str::from_utf8(&text[..length])?.split(' ');
         let mut number = || {
-            let word = words.next().unwrap_or_default();
-            word.parse().context("schedstat has no times")
+            let field = fields.next().unwrap_or_default();
+            field.parse().context("schedstat has no times")
         };
         Ok(ThreadTimes {
             run_ns: number()?,
@@ -244,7 +244,7 @@ mod tests {
 
     #[test]
     fn values_of_this_process_can_be_read() {
-        let own = Process::own();
+        let own = Process::current();
         assert!(thread_cpu_ns() > 0 && own.usage().unwrap().cpu > 0.0);
         assert!(own.busiest_thread().is_ok());
         assert!(own.resident_bytes().unwrap() > 4096);
@@ -253,7 +253,7 @@ mod tests {
 
     #[test]
     fn memory_of_a_child_is_included() {
-        let own = Process::own();
+        let own = Process::current();
         let mut cat = Command::new("cat")
             .stdin(Stdio::piped())
             .stdout(Stdio::null())

@@ -52,8 +52,8 @@ impl SyscallCounter {
     ) -> Result<(T, u64)> {
         let report = scratch.join("syscalls");
         let command = format!("{} -p {} -o", self.command_for(calls), process.0);
-        let words: Vec<&str> = command.split(' ').collect();
-        let started = silent(&words).arg(&report).spawn();
+        let args: Vec<&str> = command.split(' ').collect();
+        let started = silent(&args).arg(&report).spawn();
         let mut counter = Running(started.context("starting the counter of system calls")?);
         let otherwise = "the counter of system calls does not attach";
         wait_until(TIMEOUT, otherwise, || {

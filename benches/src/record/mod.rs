@@ -2,17 +2,18 @@
 
 pub(crate) mod row;
 
+use crate::aliases;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::row::{Curve, Plot, Row, Shown};
+pub(crate) use self::row::{Curve, MetricKind, Plot, Row};
 use crate::measure::Machine;
-use crate::parameters::{Load, Words, shell_line, texts_of};
+use crate::parameters::{Parameters, Scenario, shell_line, texts_of};
 use crate::report::read_text;
 use crate::server::SystemVersion;
-use crate::trace::Facts;
+use crate::trace::TraceStats;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Record {
@@ -26,7 +27,7 @@ pub(crate) struct Record {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Section {
-    /// The short name of the section: that of the benchmark, or the one that a plan gives it.
+    /// The short name of the section: that of the benchmark, or the one that a suite gives it.
     pub(crate) name: String,
     pub(crate) title: String,
     /// A description of the measurement, for the reader of the results.
@@ -34,9 +35,11 @@ pub(crate) struct Section {
     /// The command that repeats the measurement.
     pub(crate) command: String,
     /// The kind of benchmark, such as `requests` or `memory`.
-    pub(crate) subject: String,
+    #[serde(alias = "subject")]
+    pub(crate) benchmark: String,
     /// The parameters that list what is compared, such as `poller=epoll,io_uring`.
-    pub(crate) rivals: Words,
+    #[serde(alias = "rivals")]
+    pub(crate) compared: Parameters,
     /// The command-line options of the run that choose the server programs, the CPU cores and the data directory.
     pub(crate) options: Vec<String>,
     /// The time of the last round, in seconds; 0 if there was none.
@@ -45,15 +48,17 @@ pub(crate) struct Section {
     pub(crate) runs: u32,
     pub(crate) rows: Vec<Row>,
     /// The traces that were replayed.
-    pub(crate) traces: Vec<Facts>,
+    pub(crate) traces: Vec<TraceStats>,
     /// Notes for the reader that explain why values are missing or cannot be compared.
     pub(crate) remarks: Vec<String>,
 }
 
 impl Record {
     pub(crate) fn read_from(path: &Path) -> Result<Self> {
-        let what = || format!("{} is not the record of a comparison", path.display());
-        serde_json::from_str(&read_text(path)?).with_context(what)
+        let context = || format!("{} is not a result file of --json", path.display());
+        let mut record: Self = serde_json::from_str(&read_text(path)?).with_context(context)?;
+        record.sections.iter_mut().for_each(aliases::upgrade);
+        Ok(record)
     }
 
     /// Adds the version of a server. Fails if a different program was recorded under the same name.
@@ -77,7 +82,7 @@ impl Record {
     }
 
     /// Adds the results of another run to the tables. Fails, and names the difference, if the runs differ in
-    /// machine, build, data or load.
+    /// machine, build, data or scenario.
     pub(crate) fn join_run(&mut self, other: Self) -> Result<()> {
         self.machine.ensure_same(&other.machine)?;
         for system in other.systems {
@@ -95,9 +100,10 @@ impl Record {
 }
 
 impl Section {
-    /// Adds a row. If a row for the same system and load exists, the results become further rounds of that row.
+    /// Adds a row. If a row for the same system and scenario exists, the results become further rounds of that row.
     pub(crate) fn add_row(&mut self, row: Row) {
-        let is_same = |known: &&mut Row| known.load == row.load && known.system == row.system;
+        let is_same =
+            |known: &&mut Row| known.scenario == row.scenario && known.system == row.system;
         match self.rows.iter_mut().find(is_same) {
             Some(known) => known.add_rounds(row),
             None => self.rows.push(row),
@@ -118,11 +124,11 @@ impl Section {
             other.options.join(" "),
             self.options.join(" ")
         );
-        ensure_common_load(&self.rows, &other.rows)?;
-        for (word, values) in std::mem::take(&mut other.rivals) {
-            match self.rivals.iter_mut().find(|(known, _)| *known == word) {
+        ensure_common_scenario(&self.rows, &other.rows)?;
+        for (param, values) in std::mem::take(&mut other.compared) {
+            match self.compared.iter_mut().find(|(known, _)| *known == param) {
                 Some((_, known)) => add_new(known, values),
-                None => self.rivals.push((word, values)),
+                None => self.compared.push((param, values)),
             }
         }
         self.runs = self.runs.min(other.runs);
@@ -130,14 +136,14 @@ impl Section {
         Ok(())
     }
 
-    /// The command that measures all systems under one load again.
-    pub(crate) fn command_for_load(&self, load: &Load) -> String {
-        let mut words = vec!["dovetail-bench".to_owned(), self.subject.clone()];
-        words.extend(texts_of(&self.rivals));
-        words.extend(Vec::from(load.clone()));
-        words.extend(["--rounds".to_owned(), self.runs.to_string()]);
-        words.extend_from_slice(&self.options);
-        shell_line(&words)
+    /// The command that measures all systems in one scenario again.
+    pub(crate) fn command_for_scenario(&self, scenario: &Scenario) -> String {
+        let mut args = vec!["dovetail-bench".to_owned(), self.benchmark.clone()];
+        args.extend(texts_of(&self.compared));
+        args.extend(Vec::from(scenario.clone()));
+        args.extend(["--rounds".to_owned(), self.runs.to_string()]);
+        args.extend_from_slice(&self.options);
+        shell_line(&args)
     }
 }
 
@@ -157,15 +163,20 @@ pub(crate) fn distinct<T: PartialEq>(items: impl IntoIterator<Item = T>) -> Vec<
     list
 }
 
-/// Fails if two runs have no load in common. The error names the parameters in which the most similar loads differ.
-fn ensure_common_load<'a>(here: &'a [Row], there: &'a [Row]) -> Result<()> {
-    let beside = |one: &Load, other: &Load| one.only(|word| one.given(word) != other.given(word));
-    let with_each = |one: &'a Row| there.iter().map(move |other| (&one.load, &other.load));
+/// Fails if two runs have no scenario in common. The error names the parameters in which the most similar scenarios differ.
+fn ensure_common_scenario<'a>(here: &'a [Row], there: &'a [Row]) -> Result<()> {
+    let beside =
+        |one: &Scenario, other: &Scenario| one.only(|param| one.given(param) != other.given(param));
+    let with_each = |one: &'a Row| {
+        there
+            .iter()
+            .map(move |other| (&one.scenario, &other.scenario))
+    };
     let pairs = here.iter().flat_map(with_each);
     let differences = pairs.map(|(one, other)| (beside(one, other), beside(other, one)));
     match differences.min_by_key(|(one, other)| one.0.len() + other.0.len()) {
         Some((one, other)) if one != other => {
-            bail!("the data or the load differ: '{other}' there, and '{one}' here")
+            bail!("the parameters differ: '{other}' there, and '{one}' here")
         }
         _ => Ok(()),
     }
@@ -179,8 +190,8 @@ mod tests {
     fn record(poller: &str, keys: u32) -> Record {
         let section = Section {
             name: "requests".to_owned(),
-            subject: "requests".to_owned(),
-            rivals: vec![("poller".to_owned(), vec![poller.to_owned()])],
+            benchmark: "requests".to_owned(),
+            compared: vec![("poller".to_owned(), vec![poller.to_owned()])],
             runs: 2,
             rows: vec![row(
                 &format!("clients=16 keys={keys}"),
@@ -203,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_loads_are_one_row_whose_command_has_all_rivals() {
+    fn equal_scenarios_are_one_row_whose_command_has_all_backends() {
         let mut both = record("epoll", 5);
         for poller in ["io_uring", "epoll"] {
             let text = serde_json::to_string(&record(poller, 5)).unwrap();
@@ -213,11 +224,14 @@ mod tests {
         let rounds: Vec<usize> = section
             .rows
             .iter()
-            .map(|row| row.figures[0].values.len())
+            .map(|row| row.metrics[0].values.len())
             .collect();
         assert_eq!(rounds, [4, 2]);
         let command = "dovetail-bench requests poller=epoll,io_uring clients=16 keys=5 --rounds 2";
-        assert_eq!(section.command_for_load(&section.rows[0].load), command);
+        assert_eq!(
+            section.command_for_scenario(&section.rows[0].scenario),
+            command
+        );
     }
 
     type Change = fn(&mut Record);
@@ -227,7 +241,7 @@ mod tests {
         let cases: [(Change, &str); 4] = [
             (
                 |other| *other = record("io_uring", 99),
-                "the data or the load differ: 'keys=99' there, and 'keys=5' here",
+                "the parameters differ: 'keys=99' there, and 'keys=5' here",
             ),
             (
                 |other| other.machine.cores = 64,

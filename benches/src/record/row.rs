@@ -1,20 +1,22 @@
-//! The result of a subject: a row with the figures of one system under one load.
+//! The result of a benchmark: a row with the metrics of one system in one scenario.
 
 use serde::{Deserialize, Serialize};
 
 use super::add_new;
 use crate::measure::{Percentiles, Stats};
-use crate::parameters::Load;
+use crate::parameters::Scenario;
 use crate::server::{Kind, System};
 
-/// The results of one system under one load, in all rounds so far.
+/// The results of one system in one scenario, in all rounds so far.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Row {
     /// The parameters of the measurement, such as `clients=16`.
-    pub(crate) load: Load,
+    #[serde(alias = "load")]
+    pub(crate) scenario: Scenario,
     pub(crate) system: String,
     pub(crate) kind: Kind,
-    pub(crate) figures: Vec<Figure>,
+    #[serde(alias = "figures")]
+    pub(crate) metrics: Vec<Metric>,
     /// Warnings, and results that are not numbers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) notes: Vec<String>,
@@ -23,26 +25,30 @@ pub(crate) struct Row {
     pub(crate) curves: Vec<Curve>,
 }
 
-/// One quantity, with its value in each round.
+/// One metric, with its value in each round.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Figure {
-    /// The name of the measured quantity, with its unit.
-    pub(crate) what: String,
-    /// Decides whether the report ranks the systems by this quantity or lists it as a detail.
-    pub(crate) shown: Shown,
+pub(crate) struct Metric {
+    /// The name of the metric, with its unit.
+    #[serde(alias = "what")]
+    pub(crate) label: String,
+    /// Decides whether the report ranks the systems by this metric or lists it as a detail.
+    #[serde(alias = "shown")]
+    pub(crate) kind: MetricKind,
     /// One value for each round.
     pub(crate) values: Vec<f64>,
 }
 
-/// How a figure is shown. `LessIsBetter` and `MoreIsBetter` get a chart and a table that compare the systems. The
+/// How a metric is shown. `LowerIsBetter` and `HigherIsBetter` get a chart and a table that compare the systems. The
 /// other variants get a column in the table of details, with one number for all rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Shown {
+pub(crate) enum MetricKind {
     /// Small values are better, as with a cost.
-    LessIsBetter,
+    #[serde(alias = "less-is-better")]
+    LowerIsBetter,
     /// Large values are better, as with a rate.
-    MoreIsBetter,
+    #[serde(alias = "more-is-better")]
+    HigherIsBetter,
     /// The table of details shows the median of all rounds.
     Median,
     /// The table of details shows the highest value of all rounds.
@@ -51,10 +57,10 @@ pub(crate) enum Shown {
     Sum,
 }
 
-impl Shown {
-    /// Whether the report ranks the systems by the figure.
+impl MetricKind {
+    /// Whether the report ranks the systems by the metric.
     pub(crate) fn is_ranked(self) -> bool {
-        matches!(self, Self::LessIsBetter | Self::MoreIsBetter)
+        matches!(self, Self::LowerIsBetter | Self::HigherIsBetter)
     }
 }
 
@@ -68,7 +74,7 @@ pub(crate) struct Curve {
     pub(crate) rounds: Vec<Vec<(f64, f64)>>,
 }
 
-/// A chart that a subject defines.
+/// A chart that a benchmark defines.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Plot {
     pub(crate) title: String,
@@ -101,55 +107,55 @@ impl Plot {
 }
 
 impl Row {
-    pub(crate) fn new(load: &Load, system: &System) -> Self {
+    pub(crate) fn new(scenario: &Scenario, system: &System) -> Self {
         Self {
-            load: load.clone(),
+            scenario: scenario.clone(),
             system: system.name.clone(),
             kind: system.kind.clone(),
-            figures: Vec::new(),
+            metrics: Vec::new(),
             notes: Vec::new(),
             curves: Vec::new(),
         }
     }
 
-    /// Adds a value of the figure `what`. Ignores a value that is missing or not finite, such as a ratio to 0.
-    fn put(&mut self, shown: Shown, what: &str, value: impl Into<Option<f64>>) {
+    /// Adds a value of the metric `label`. Ignores a value that is missing or not finite, such as a ratio to 0.
+    fn put(&mut self, kind: MetricKind, label: &str, value: impl Into<Option<f64>>) {
         let Some(value) = value.into().filter(|value| value.is_finite()) else {
             return;
         };
-        match self.figures.iter_mut().find(|known| known.what == what) {
+        match self.metrics.iter_mut().find(|known| known.label == label) {
             Some(known) => known.values.push(value),
-            None => self.figures.push(Figure {
-                what: what.to_owned(),
-                shown,
+            None => self.metrics.push(Metric {
+                label: label.to_owned(),
+                kind,
                 values: vec![value],
             }),
         }
     }
 
     /// Adds a value by which the systems are compared; lower is better.
-    pub(crate) fn less(&mut self, what: &str, value: impl Into<Option<f64>>) {
-        self.put(Shown::LessIsBetter, what, value);
+    pub(crate) fn lower_is_better(&mut self, label: &str, value: impl Into<Option<f64>>) {
+        self.put(MetricKind::LowerIsBetter, label, value);
     }
 
     /// Adds a value by which the systems are compared; higher is better.
-    pub(crate) fn more(&mut self, what: &str, value: impl Into<Option<f64>>) {
-        self.put(Shown::MoreIsBetter, what, value);
+    pub(crate) fn higher_is_better(&mut self, label: &str, value: impl Into<Option<f64>>) {
+        self.put(MetricKind::HigherIsBetter, label, value);
     }
 
     /// Adds a value to the table of details, which shows the median of all rounds.
-    pub(crate) fn detail(&mut self, what: &str, value: impl Into<Option<f64>>) {
-        self.put(Shown::Median, what, value);
+    pub(crate) fn detail(&mut self, label: &str, value: impl Into<Option<f64>>) {
+        self.put(MetricKind::Median, label, value);
     }
 
     /// Adds a value to the table of details, which shows the highest of all rounds.
-    pub(crate) fn highest(&mut self, what: &str, value: impl Into<Option<f64>>) {
-        self.put(Shown::Highest, what, value);
+    pub(crate) fn highest(&mut self, label: &str, value: impl Into<Option<f64>>) {
+        self.put(MetricKind::Highest, label, value);
     }
 
     /// Adds a value to the table of details, which shows the sum of all rounds.
-    pub(crate) fn total(&mut self, what: &str, value: impl Into<Option<f64>>) {
-        self.put(Shown::Sum, what, value);
+    pub(crate) fn total(&mut self, label: &str, value: impl Into<Option<f64>>) {
+        self.put(MetricKind::Sum, label, value);
     }
 
     /// Adds latencies as details. Their names begin with `prefix`.
@@ -178,22 +184,22 @@ impl Row {
         }
     }
 
-    /// The figure `what`, summarized over all rounds; `None` if the row does not have it.
-    pub(crate) fn value_of(&self, what: &str) -> Option<f64> {
-        let figure = self.figures.iter().find(|known| known.what == what)?;
-        let values = figure.values.iter().copied();
-        Some(match figure.shown {
-            Shown::Sum => values.sum(),
-            Shown::Highest => Stats::of(values).high,
+    /// The metric `label`, summarized over all rounds; `None` if the row does not have it.
+    pub(crate) fn value_of(&self, label: &str) -> Option<f64> {
+        let metric = self.metrics.iter().find(|known| known.label == label)?;
+        let values = metric.values.iter().copied();
+        Some(match metric.kind {
+            MetricKind::Sum => values.sum(),
+            MetricKind::Highest => Stats::of(values).high,
             _ => Stats::of(values).median,
         })
     }
 
     /// Adds the results of further rounds.
     pub(super) fn add_rounds(&mut self, again: Self) {
-        for figure in again.figures {
-            for value in figure.values {
-                self.put(figure.shown, &figure.what, value);
+        for metric in again.metrics {
+            for value in metric.values {
+                self.put(metric.kind, &metric.label, value);
             }
         }
         for curve in again.curves {
@@ -208,17 +214,19 @@ impl Row {
 /// Makes a row with values where lower is better. The system is a peer if its name begins with `redis`, else
 /// Dovetail.
 #[cfg(test)]
-pub(crate) fn row(load: &str, system: &str, what: &str, values: &[f64]) -> Row {
+pub(crate) fn row(scenario: &str, system: &str, label: &str, values: &[f64]) -> Row {
     let kind = if system.starts_with("redis") {
         Kind::Peer
     } else {
         Kind::Dovetail(system.to_owned())
     };
     let mut row = Row::new(
-        &crate::parameters::load(load),
+        &crate::parameters::scenario(scenario),
         &System::new(system, kind, []),
     );
-    values.iter().for_each(|&value| row.less(what, value));
+    values
+        .iter()
+        .for_each(|&value| row.lower_is_better(label, value));
     row
 }
 
@@ -227,7 +235,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rounds_become_one_number_as_the_figure_says() {
+    fn rounds_become_one_number_as_the_metric_says() {
         let mut all = row("a=1", "x", "", &[]);
         for value in [1.0, 2.0, 9.0, f64::NAN] {
             let mut one = row("a=1", "x", "median", &[value]);
@@ -236,7 +244,7 @@ mod tests {
             one.note("once");
             all.add_rounds(one);
         }
-        let values = ["median", "highest", "sum", "none"].map(|what| all.value_of(what));
+        let values = ["median", "highest", "sum", "none"].map(|label| all.value_of(label));
         assert_eq!(values, [Some(2.0), Some(9.0), Some(12.0), None]);
         assert_eq!(all.notes, ["once"]);
     }

@@ -1,4 +1,4 @@
-//! Bar charts as SVG: one group of bars for each load, and one bar for each server.
+//! Bar charts as SVG: one group of bars for each scenario, and one bar for each server.
 //!
 //! Positions are percentages of the width and the text has a fixed size, so a chart is readable at any
 //! width. On a page the style sheet gives the colours; a file of its own contains them.
@@ -19,7 +19,7 @@ const LETTER: usize = 7;
 /// The part of the width that the longest bar takes, in percent.
 const LONGEST: f64 = 50.0;
 
-/// The bars of one load.
+/// The bars of one scenario.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Group {
     pub(crate) title: String,
@@ -36,7 +36,7 @@ pub(crate) struct Bar {
     /// The lowest and the highest measurement, if the value is a median.
     pub(crate) range: Option<(f64, f64)>,
     /// True for Dovetail, whose bars have their own colour.
-    pub(crate) is_own: bool,
+    pub(crate) is_dovetail: bool,
 }
 
 /// The colours of an SVG file: for text, remarks, Dovetail's bars and the bars of other servers.
@@ -44,19 +44,19 @@ pub(super) type Theme = [&'static str; 4];
 pub(super) const LIGHT: Theme = ["#1f2328", "#59636e", "#0072b2", "#aeb8c2"];
 const DARK: Theme = ["#f0f6fc", "#9198a1", "#4db2ee", "#59636e"];
 
-/// One group of bars for each load. Its remark says how many times better Dovetail is than the best other server.
+/// One group of bars for each scenario. Its remark says how many times better Dovetail is than the best other server.
 pub(super) fn groups(comparison: &Comparison) -> Vec<Group> {
     let bar = |score: &Score| Bar {
         name: score.system.clone(),
         value: score.stats.median,
         range: (score.values.len() > 1).then_some((score.stats.low, score.stats.high)),
-        is_own: matches!(score.kind, Kind::Dovetail(_)),
+        is_dovetail: matches!(score.kind, Kind::Dovetail(_)),
     };
     let group = |line: &Line| Group {
-        title: line.load.short_name(),
+        title: line.scenario.short_name(),
         note: comparison
-            .advantage(line)
-            .map_or_else(String::new, |times| format!("{times:.2} x peer")),
+            .speedup(line)
+            .map_or_else(String::new, |times| format!("speedup {times:.2}x")),
         bars: line.scores.iter().map(bar).collect(),
     };
     comparison.lines.iter().map(group).collect()
@@ -104,7 +104,7 @@ impl Group {
             let range = bar.range.map_or_else(String::new, |_| {
                 format!("<line class=\"range\" stroke=\"#000\" x1=\"{low:.1}%\" x2=\"{high:.1}%\" y1=\"7\" y2=\"7\"/>")
             });
-            let class = if bar.is_own { "own" } else { "other" };
+            let class = if bar.is_dovetail { "dovetail" } else { "other" };
             let y = top + 11;
             let name = escape(&bar.name);
             let value = thousands(&number(bar.value));
@@ -140,7 +140,7 @@ pub(super) fn file(title: &str, about: &str, groups: &[Group], theme: Theme) -> 
     const HEAD: usize = 52;
     let heights = groups.iter().map(|group| group.height() + GAP);
     let height = HEAD + heights.sum::<usize>();
-    let [ink, soft, own, other] = theme;
+    let [ink, soft, dovetail, other] = theme;
     let title = escape(title);
     let about = escape(about);
     let mut out = format!(
@@ -148,7 +148,7 @@ pub(super) fn file(title: &str, about: &str, groups: &[Group], theme: Theme) -> 
          viewBox=\"0 0 {WIDTH} {height}\" role=\"img\" aria-label=\"{title}\">\n<style>\
          text{{font:13px system-ui,-apple-system,'Segoe UI',sans-serif;fill:{ink}}}\
          .head{{font-size:16px;font-weight:600}}.title{{font-weight:600}}.note{{fill:{soft}}}\
-         .own{{fill:{own}}}.other{{fill:{other}}}</style>\n\
+         .dovetail{{fill:{dovetail}}}.other{{fill:{other}}}</style>\n\
          <text class=\"head\" y=\"16\">{title}</text><text class=\"note\" y=\"35\">{about}</text>\n"
     );
     let mut top = HEAD;
@@ -166,11 +166,11 @@ mod tests {
     use super::*;
 
     fn group() -> Group {
-        let bar = |name: &str, value, is_own| Bar {
+        let bar = |name: &str, value, is_dovetail| Bar {
             name: name.to_owned(),
             value,
             range: None,
-            is_own,
+            is_dovetail,
         };
         Group {
             title: "get & set".to_owned(),
@@ -182,7 +182,7 @@ mod tests {
     #[test]
     fn longest_bar_leaves_space_for_its_value() {
         let svg = group().svg();
-        assert!(svg.contains("class=\"own\" width=\"25.0%\""), "{svg}");
+        assert!(svg.contains("class=\"dovetail\" width=\"25.0%\""), "{svg}");
         assert!(svg.contains("class=\"other\" width=\"50.0%\""), "{svg}");
         assert!(svg.contains("get &amp; set"), "{svg}");
     }

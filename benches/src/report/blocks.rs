@@ -6,7 +6,7 @@ use super::chart::Chart;
 use super::comparison::{Comparison, comparisons};
 use super::{Table, capital, curves, number, traces};
 use crate::measure::Stats;
-use crate::parameters::Load;
+use crate::parameters::Scenario;
 use crate::record::{Row, Section, distinct};
 use crate::server::Kind;
 
@@ -34,9 +34,9 @@ impl Block {
         }
     }
 
-    /// A block with a picture: line charts if the loads differ in a numeric parameter, and otherwise bars.
+    /// A block with a picture: line charts if the scenarios differ in a numeric parameter, and otherwise bars.
     fn of_comparison(comparison: &Comparison, table: Table) -> Self {
-        let mut block = Self::new(&comparison.what, Some(table));
+        let mut block = Self::new(&comparison.label, Some(table));
         match curves::of_comparison(comparison) {
             Some(charts) => block.charts = charts,
             None => block.bars = bars::groups(comparison),
@@ -45,23 +45,26 @@ impl Block {
     }
 }
 
-/// Shortens the rows of a section for display: the loads keep only the parameters in which they differ, and the
+/// Shortens the rows of a section for display: the scenarios keep only the parameters in which they differ, and the
 /// systems get short names. Also returns the parameters that all rows share.
-pub(super) fn shortened(section: &Section) -> (Vec<Row>, Load) {
+pub(super) fn shortened(section: &Section) -> (Vec<Row>, Scenario) {
     let mut rows = section.rows.clone();
-    let first = rows.first().map(|row| row.load.clone()).unwrap_or_default();
-    let is_common = |word: &str| {
+    let first = rows
+        .first()
+        .map(|row| row.scenario.clone())
+        .unwrap_or_default();
+    let is_common = |param: &str| {
         rows.iter()
-            .all(|row| row.load.given(word) == first.given(word))
+            .all(|row| row.scenario.given(param) == first.given(param))
     };
     let mut common = first.only(is_common);
     if common == first && !common.0.is_empty() {
-        // There is only one load. Its rows keep the first parameter, so that the load has a name.
+        // There is only one scenario. Its rows keep the first parameter, so that the scenario has a name.
         common.0.remove(0);
     }
     let prefix = common_prefix(&rows);
     for row in &mut rows {
-        row.load = row.load.only(|word| common.given(word).is_none());
+        row.scenario = row.scenario.only(|param| common.given(param).is_none());
         row.system.drain(..prefix);
     }
     (rows, common)
@@ -83,7 +86,7 @@ pub(super) fn blocks(section: &Section) -> Vec<Block> {
     let (rows, common) = shortened(section);
     let mut blocks = Vec::new();
     if !section.traces.is_empty() {
-        let table = traces::facts_table(&section.traces);
+        let table = traces::stats_table(&section.traces);
         blocks.push(Block::new("traces", Some(table)));
     }
     if let Some(all) = traces::over_traces(&rows, &common) {
@@ -98,7 +101,7 @@ pub(super) fn blocks(section: &Section) -> Vec<Block> {
             ..Block::of_comparison(&comparison, comparison.to_table())
         });
     }
-    for (title, charts) in curves::of_subject(&rows) {
+    for (title, charts) in curves::of_benchmark(&rows) {
         blocks.push(Block {
             charts,
             ..Block::new(&title, None)
@@ -110,33 +113,33 @@ pub(super) fn blocks(section: &Section) -> Vec<Block> {
     blocks
 }
 
-/// The caption of a comparison: the measured quantity, the number of measurements, and their range.
+/// The caption of a comparison: the metric, the number of measurements, and their range.
 fn caption(comparison: &Comparison) -> String {
     let runs = comparison.all_scores().map(|score| score.values.len());
-    let mut text = capital(&comparison.what);
-    if comparison.is_more_better {
-        text.push_str(", more is better");
+    let mut text = capital(&comparison.label);
+    if comparison.is_higher_better {
+        text.push_str(", higher is better");
     }
     if let Some(runs @ 2..) = runs.max() {
         let spread = Stats::of(comparison.all_scores().map(|score| score.stats.spread()));
         let percent = 100.0 * spread.median;
-        text += &format!("; median of {runs}, whose range is typically {percent:.0} %");
+        text += &format!("; median of {runs} rounds, with a typical range of {percent:.0} %");
     }
     text
 }
 
-/// A table with a line for each system under each load. It has all parameters of the load, and unrounded numbers.
-fn exact_values(comparison: &Comparison, common: &Load) -> Table {
-    let loads = comparison.lines.iter().map(|line| &line.load);
-    let pairs = loads.chain([common]).flat_map(|load| &load.0);
-    let words = distinct(pairs.map(|(word, _)| word.as_str()));
+/// A table with a line for each system in each scenario. It has all parameters of the scenario, and unrounded numbers.
+fn exact_values(comparison: &Comparison, common: &Scenario) -> Table {
+    let scenarios = comparison.lines.iter().map(|line| &line.scenario);
+    let pairs = scenarios.chain([common]).flat_map(|scenario| &scenario.0);
+    let params = distinct(pairs.map(|(param, _)| param.as_str()));
     let last = ["system", "median", "lowest", "highest", "rounds"];
-    let mut table = Table::new(&[&["row"], &words[..], &last].concat());
+    let mut table = Table::new(&[&["row"], &params[..], &last].concat());
     for line in &comparison.lines {
         for score in &line.scores {
-            let mut cells = vec![line.load.short_name()];
-            for word in &words {
-                let text = line.load.given(word).unwrap_or(common.text_of(word));
+            let mut cells = vec![line.scenario.short_name()];
+            for param in &params {
+                let text = line.scenario.given(param).unwrap_or(common.text_of(param));
                 let value = crate::parameters::number(text);
                 cells.push(value.map_or(text.to_owned(), |value| value.to_string()));
             }
@@ -152,9 +155,9 @@ fn exact_values(comparison: &Comparison, common: &Load) -> Table {
 
 /// The table of details: a line for each row, with its details and notes. `None` if no row has any.
 fn details(rows: &[Row]) -> Option<Table> {
-    let figures = rows.iter().flat_map(|row| &row.figures);
-    let figures = figures.filter(|one| !one.shown.is_ranked());
-    let columns = distinct(figures.map(|one| one.what.as_str()));
+    let metrics = rows.iter().flat_map(|row| &row.metrics);
+    let metrics = metrics.filter(|one| !one.kind.is_ranked());
+    let columns = distinct(metrics.map(|one| one.label.as_str()));
     let has_notes = rows.iter().any(|row| !row.notes.is_empty());
     let mut header = [&["", "system"], &columns[..]].concat();
     header.extend(has_notes.then_some("notes"));
@@ -165,8 +168,8 @@ fn details(rows: &[Row]) -> Option<Table> {
         Some(value) => number(value),
     };
     for row in rows {
-        let mut cells = vec![row.load.short_name(), row.system.clone()];
-        cells.extend(columns.iter().map(|what| cell(row.value_of(what))));
+        let mut cells = vec![row.scenario.short_name(), row.system.clone()];
+        cells.extend(columns.iter().map(|label| cell(row.value_of(label))));
         cells.extend(has_notes.then(|| row.notes.join("; ")));
         table.row(cells);
     }
@@ -199,9 +202,9 @@ mod tests {
     }
 
     #[test]
-    fn details_have_the_words_that_differ_and_the_notes() {
+    fn details_have_the_parameters_that_differ_and_the_notes() {
         let mut rows = ["w=get clients=1 keys=5", "w=set clients=2 keys=5"]
-            .map(|load| row(load, "a", "us", &[1.0]));
+            .map(|scenario| row(scenario, "a", "us", &[1.0]));
         rows[0].detail("p50", 1.2345);
         rows[1].note("INVALID");
         let section = Section {

@@ -71,19 +71,19 @@ pub(crate) struct Chart {
 
 impl Axis {
     /// The position of a value, from 0 to 1 within the range; `None` if it cannot be drawn.
-    fn place(&self, value: f64) -> Option<f64> {
+    fn fraction(&self, value: f64) -> Option<f64> {
         let (from, to) = self.range;
-        let place = if self.is_log {
+        let fraction = if self.is_log {
             (value / from).ln() / (to / from).ln()
         } else {
             (value - from) / (to - from)
         };
-        place.is_finite().then_some(place)
+        fraction.is_finite().then_some(fraction)
     }
 
-    /// The place and the escaped label of each tick that can be drawn.
+    /// The position and the escaped label of each tick that can be drawn.
     fn labels(&self) -> Vec<(f64, String)> {
-        let labelled = |tick| Some((self.place(tick)?, escape(&(self.label)(tick))));
+        let labelled = |tick| Some((self.fraction(tick)?, escape(&(self.label)(tick))));
         self.ticks().into_iter().filter_map(labelled).collect()
     }
 
@@ -135,9 +135,9 @@ impl Chart {
         }
         self.draw_grid(top, &mut out);
         if let Some(goal) = self.goal
-            && let Some(place @ 0.0..=1.0) = self.y.place(goal)
+            && let Some(fraction @ 0.0..=1.0) = self.y.fraction(goal)
         {
-            let y = top + self.height * (1.0 - place);
+            let y = top + self.height * (1.0 - fraction);
             let end = width - RIGHT;
             let text_y = y - 5.0;
             let label = escape(&(self.y.label)(goal));
@@ -180,7 +180,7 @@ impl Chart {
 
     /// The coordinates of a point in the picture; `None` if it is outside of the horizontal axis or cannot be drawn.
     fn position(&self, x: f64, y: f64, top: f64) -> Option<(f64, f64)> {
-        let (x, y) = self.x.place(x).zip(self.y.place(y))?;
+        let (x, y) = self.x.fraction(x).zip(self.y.fraction(y))?;
         if !(-1e-9..=1.0 + 1e-9).contains(&x) {
             return None;
         }
@@ -191,8 +191,8 @@ impl Chart {
     fn draw_grid(&self, top: f64, out: &mut String) {
         let bottom = top + self.height;
         let right = self.width - RIGHT;
-        for (place, label) in self.y.labels() {
-            let y = bottom - self.height * place;
+        for (fraction, label) in self.y.labels() {
+            let y = bottom - self.height * fraction;
             let text_x = LEFT - 8.0;
             let text_y = y + 4.0;
             *out += &format!(
@@ -200,8 +200,8 @@ impl Chart {
                  <text class=\"end\" x=\"{text_x}\" y=\"{text_y:.1}\">{label}</text>\n"
             );
         }
-        for (place, label) in self.x.labels() {
-            let x = LEFT + (right - LEFT) * place;
+        for (fraction, label) in self.x.labels() {
+            let x = LEFT + (right - LEFT) * fraction;
             let text_y = bottom + 17.0;
             *out += &format!(
                 "<path class=\"grid\" d=\"M{x:.1} {top}V{bottom}\"/>\

@@ -1,10 +1,10 @@
-//! Line charts: for comparisons whose loads differ in a numeric parameter, and for the curves that benchmarks
+//! Line charts: for comparisons whose scenarios differ in a numeric parameter, and for the curves that benchmarks
 //! record.
 
 use super::chart::{Axis, COLOURS, Chart, HALF, Series, WIDE, decades, micros, plain, short};
 use super::comparison::{Comparison, Line};
 use crate::measure::Stats;
-use crate::parameters::{Load, number};
+use crate::parameters::{Scenario, number};
 use crate::record::{Curve, Plot, Row, distinct};
 
 /// A parameter needs at least this many values to become the horizontal axis of a line chart.
@@ -17,22 +17,22 @@ const WIDE_RANGE: f64 = 20.0;
 /// combination of the other parameters. `None` if no parameter has enough values.
 pub(super) fn of_comparison(comparison: &Comparison) -> Option<Vec<Chart>> {
     let lines = || comparison.lines.iter();
-    let values = |word: &String| {
-        let values = lines().map(|line| number(line.load.given(word)?));
+    let values = |param: &String| {
+        let values = lines().map(|line| number(line.scenario.given(param)?));
         let mut values: Vec<f64> = values.collect::<Option<_>>()?;
         values.sort_by(f64::total_cmp);
         Some(distinct(values))
     };
-    let words = lines().next()?.load.0.iter();
-    let numbers = words.filter_map(|(word, _)| Some((word, values(word)?)));
+    let params = lines().next()?.scenario.0.iter();
+    let numbers = params.filter_map(|(param, _)| Some((param, values(param)?)));
     let most = numbers.max_by_key(|(_, values)| values.len());
-    let (word, values) = most.filter(|(_, values)| values.len() >= POINTS)?;
+    let (param, values) = most.filter(|(_, values)| values.len() >= POINTS)?;
     let first = values[0];
     let last = values[values.len() - 1];
     let x = Axis {
-        title: match word.as_str() {
-            "cache" => "cache, % of the size of all keys".to_owned(),
-            _ => word.clone(),
+        title: match param.as_str() {
+            "cache" => "cache size, % of the working set".to_owned(),
+            _ => param.clone(),
         },
         is_log: first > 0.0 && last / first >= WIDE_RANGE,
         range: (first, last),
@@ -40,11 +40,11 @@ pub(super) fn of_comparison(comparison: &Comparison) -> Option<Vec<Chart>> {
         label: short,
     };
     let y = from_zero("", comparison.all_scores().map(|score| score.stats.high));
-    let title = |line: &Line| line.load.only(|other| other != word).short_name();
+    let title = |line: &Line| line.scenario.only(|other| other != param).short_name();
     let chart = |name: String| {
         let series = |(colour, system): (usize, &str)| {
             let point =
-                |line: &Line| Some((line.load.number_of(word), line.score_of(system)?.stats));
+                |line: &Line| Some((line.scenario.number_of(param), line.score_of(system)?.stats));
             let shown = lines().filter(|line| title(line) == name);
             with_ranges(system, colour, shown.filter_map(point).collect())
         };
@@ -87,23 +87,25 @@ fn from_zero(title: &str, values: impl Iterator<Item = f64>) -> Axis {
 }
 
 /// Draws the curves that the rows contain. Returns groups of charts, each with its title.
-pub(super) fn of_subject(rows: &[Row]) -> Vec<(String, Vec<Chart>)> {
-    // Each curve with its system, and with the plot and the load that select its group of charts.
+pub(super) fn of_benchmark(rows: &[Row]) -> Vec<(String, Vec<Chart>)> {
+    // Each curve with its system, and with the plot and the scenario that select its group of charts.
     let mut curves = Vec::new();
     for row in rows {
         for curve in &row.curves {
             let plot = &curve.plot;
-            let load = row.load.only(|word| word != plot.x && word != plot.along);
-            curves.push((&row.system, curve, (plot, load)));
+            let scenario = row
+                .scenario
+                .only(|param| param != plot.x && param != plot.along);
+            curves.push((&row.system, curve, (plot, scenario)));
         }
     }
     let systems = distinct(rows.iter().map(|row| &row.system));
-    let group = |at: &(&Plot, Load)| {
+    let group = |at: &(&Plot, Scenario)| {
         let mut all = Vec::new();
         for (colour, &system) in systems.iter().enumerate() {
             for is_computed in [true, false] {
-                let own = curves.iter().filter(|(name, curve, place)| {
-                    *name == system && place == at && curve.is_computed == is_computed
+                let own = curves.iter().filter(|(name, curve, group_key)| {
+                    *name == system && group_key == at && curve.is_computed == is_computed
                 });
                 let parts: Vec<&Curve> = own.map(|(_, curve, _)| *curve).collect();
                 let points = parts.iter().flat_map(|curve| points_of(curve));
@@ -111,7 +113,7 @@ pub(super) fn of_subject(rows: &[Row]) -> Vec<(String, Vec<Chart>)> {
                 if is_computed {
                     // A computed line has the colour of the measured one, but is dashed.
                     line.colour += COLOURS;
-                    line.name += ", computed";
+                    line.name += ", projected";
                 }
                 if is_computed || line.points.len() > parts.len() {
                     line.ranges.clear();
@@ -119,12 +121,12 @@ pub(super) fn of_subject(rows: &[Row]) -> Vec<(String, Vec<Chart>)> {
                 all.extend((!line.points.is_empty()).then_some(line));
             }
         }
-        let (plot, load) = at;
-        let title = format!("{}, {}", plot.title, load.short_name());
+        let (plot, scenario) = at;
+        let title = format!("{}, {}", plot.title, scenario.short_name());
         (title.trim_end_matches(", ").to_owned(), charts(plot, all))
     };
-    let places = distinct(curves.iter().map(|it| &it.2));
-    places.into_iter().map(group).collect()
+    let group_keys = distinct(curves.iter().map(|it| &it.2));
+    group_keys.into_iter().map(group).collect()
 }
 
 /// The points of a curve: medians and ranges if all rounds have the same x values. Otherwise the points of the round
@@ -183,19 +185,19 @@ mod tests {
     use crate::report::comparison::comparisons;
 
     fn charts(clients: &[u32]) -> Option<Vec<Chart>> {
-        let loads = ["get", "set"].iter().flat_map(|name| {
+        let scenarios = ["get", "set"].iter().flat_map(|name| {
             clients
                 .iter()
                 .map(move |count| format!("workload={name} clients={count}"))
         });
-        let rows: Vec<Row> = loads
-            .map(|load| row(&load, "epoll", "us", &[1.0, 3.0]))
+        let rows: Vec<Row> = scenarios
+            .map(|scenario| row(&scenario, "epoll", "us", &[1.0, 3.0]))
             .collect();
         of_comparison(&comparisons(&rows)[0])
     }
 
     #[test]
-    fn each_other_word_has_its_own_chart() {
+    fn each_other_parameter_has_its_own_chart() {
         let charts = charts(&[64, 1, 16]).unwrap();
         let titles: Vec<&str> = charts.iter().map(|chart| chart.title.as_str()).collect();
         assert_eq!(titles, ["get", "set"]);
@@ -216,12 +218,12 @@ mod tests {
             x: "threads".to_owned(),
             ..Plot::default()
         };
-        let mut rows = ["threads=1", "threads=2"].map(|load| row(load, "a", "", &[]));
+        let mut rows = ["threads=1", "threads=2"].map(|scenario| row(scenario, "a", "", &[]));
         for value in [7.0, 9.0, 8.0] {
             rows[0].draw_curve(&plot, false, vec![(1.0, value)]);
             rows[1].draw_curve(&plot, false, vec![(value, value)]);
         }
-        let line = &of_subject(&rows)[0].1[0].series[0];
+        let line = &of_benchmark(&rows)[0].1[0].series[0];
         assert_eq!(line.points, [(1.0, 8.0), (8.0, 8.0)]);
         assert_eq!(line.ranges, [(7.0, 9.0), (8.0, 8.0)]);
     }

@@ -1,8 +1,8 @@
 //! The tables and charts of the documentation, written from recorded runs, so that they cannot differ.
 //!
-//! `docs/figures/earlier.json` has the tables of earlier measurements, and the choice of rows for charts
-//! and summaries. `docs/figures/run.json` is the record of a run of `compare`, and so are the files
-//! that [`SIDE_BY_SIDE`] names. In the documents, comments mark the places of the tables:
+//! `docs/tables/earlier.json` has the tables of earlier measurements, and the choice of rows for charts
+//! and summaries. `docs/tables/run.json` is the record of a run of `compare`, and so are the files
+//! that [`SIDE_BY_SIDE`] names. In the documents, comments mark where the tables go:
 //!
 //! ```text
 //! <!-- figure: memory -->
@@ -28,21 +28,21 @@ const BEGIN: &str = "<!-- figure: ";
 const END: &str = "<!-- end of figure -->";
 /// The name of the marker in a document where all tables of the last run are inserted.
 const RUN: &str = "run";
-/// The runs that are shown as one table with charts. Each name is that of a marker, and of `docs/figures/NAME.json`.
+/// The runs that are shown as one table with charts. Each name is that of a marker, and of `docs/tables/NAME.json`.
 const SIDE_BY_SIDE: [&str; 4] = ["tiering", "tiering-stores", "tiering-hour", "indexes"];
 
-/// The contents of `docs/figures/earlier.json`: the tables of earlier measurements.
+/// The contents of `docs/tables/earlier.json`: the tables of earlier measurements.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Earlier {
-    figures: Vec<Figure>,
+    tables: Vec<RecordedTable>,
     #[serde(default)]
     selections: Vec<Selection>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Figure {
+struct RecordedTable {
     name: String,
     date: String,
     machine: String,
@@ -64,7 +64,7 @@ struct Selection {
     systems: Vec<String>,
     /// True if all systems are Dovetail, such as clusters of different sizes. No speedup is computed then.
     #[serde(default)]
-    is_own: bool,
+    is_dovetail: bool,
     rows: Vec<Pick>,
 }
 
@@ -74,7 +74,7 @@ struct Selection {
 struct Pick {
     title: String,
     /// The name of the table to read from; `row` and `columns` select the values of the servers in it.
-    figure: String,
+    table: String,
     row: String,
     columns: Vec<String>,
 }
@@ -103,7 +103,7 @@ pub(crate) fn run(root: &Path, only_compare: bool) -> Result<()> {
     }
     if only_compare && !stale.is_empty() {
         let stale = stale.join(", ");
-        bail!("not up to date, run `cargo run -p dovetail-bench -- figures`: {stale}");
+        bail!("not up to date, run `cargo run -p dovetail-bench -- docs`: {stale}");
     }
     Ok(())
 }
@@ -118,20 +118,20 @@ fn generated(root: &Path) -> Result<Vec<(String, String)>> {
             side_by_side.push((name, "No run is recorded.".to_owned()));
             continue;
         }
-        let record: Record = read_json(&path)?;
+        let record = Record::read_from(&path)?;
         let mut text = measured_on(&record);
         for section in &record.sections {
             let table = markdown(&side_by_side::table(section));
             let charts = side_by_side::charts(name, section, &mut files);
-            let load = shortened(section).1;
-            text += &format!("\n`{load}`:\n\n{table}\n{charts}");
+            let scenario = shortened(section).1;
+            text += &format!("\n`{scenario}`:\n\n{table}\n{charts}");
         }
         side_by_side.push((name, text));
     }
     let recorded = Recorded {
         side_by_side,
         earlier: read_json(&root.join("docs/figures/earlier.json"))?,
-        run: read_json(&root.join("docs/figures/run.json"))?,
+        run: Record::read_from(&root.join("docs/figures/run.json"))?,
     };
     for name in DOCUMENTS {
         let new = recorded.fill(&read_text(&root.join(name))?);
@@ -150,9 +150,9 @@ impl Recorded {
         let mut out = String::with_capacity(document.len());
         let mut rest = document;
         while let Some((before, marked)) = rest.split_once(BEGIN) {
-            let (name, tail) = marked.split_once(" -->").context("a mark has no end")?;
+            let (name, tail) = marked.split_once(" -->").context("a marker has no end")?;
             let Some((_, after)) = tail.split_once(END) else {
-                bail!("the place of '{name}' has no end");
+                bail!("the marker '{name}' has no end");
             };
             let text = self.text(name)?;
             let text = text.trim_end();
@@ -174,29 +174,36 @@ impl Recorded {
         if let Some(selection) = selections.find(|one| one.name == name) {
             return self.summary(selection);
         }
-        let figure = self.figure(name)?;
-        let rows = [std::slice::from_ref(&figure.columns), &figure.rows].concat();
+        let recorded_table = self.recorded_table(name)?;
+        let rows = [
+            std::slice::from_ref(&recorded_table.columns),
+            &recorded_table.rows,
+        ]
+        .concat();
         let table = markdown(&Table { rows });
-        let Figure { date, machine, .. } = figure;
+        let RecordedTable { date, machine, .. } = recorded_table;
         Ok(format!("{table}\nMeasured on {date}: {machine}."))
     }
 
-    fn figure(&self, name: &str) -> Result<&Figure> {
-        let mut figures = self.earlier.figures.iter();
-        let figure = figures.find(|figure| figure.name == name);
-        figure.with_context(|| format!("there is no recorded table '{name}'"))
+    fn recorded_table(&self, name: &str) -> Result<&RecordedTable> {
+        let mut tables = self.earlier.tables.iter();
+        let recorded_table = tables.find(|recorded_table| recorded_table.name == name);
+        recorded_table.with_context(|| format!("there is no recorded table '{name}'"))
     }
 
     /// The values of one row of a selection, as they are written in its table.
     fn cells(&self, pick: &Pick) -> Result<Vec<&str>> {
-        let figure = self.figure(&pick.figure)?;
-        let row = figure.rows.iter().find(|row| row[0] == pick.row);
-        let row = row.with_context(|| format!("'{}' has no row '{}'", pick.figure, pick.row))?;
+        let recorded_table = self.recorded_table(&pick.table)?;
+        let row = recorded_table.rows.iter().find(|row| row[0] == pick.row);
+        let row = row.with_context(|| format!("'{}' has no row '{}'", pick.table, pick.row))?;
         let cell = |name: &String| {
-            let column = figure.columns.iter().position(|column| column == name);
+            let column = recorded_table
+                .columns
+                .iter()
+                .position(|column| column == name);
             let cell = column.and_then(|column| row.get(column));
             cell.map(String::as_str)
-                .with_context(|| format!("'{}' has no column '{name}'", pick.figure))
+                .with_context(|| format!("'{}' has no column '{name}'", pick.table))
         };
         pick.columns.iter().map(cell).collect()
     }
@@ -204,17 +211,17 @@ impl Recorded {
     fn summary(&self, selection: &Selection) -> Result<String> {
         let mut header = vec![""];
         header.extend(selection.systems.iter().map(String::as_str));
-        header.push("times better");
+        header.push("speedup");
         let mut table = Table::new(&header);
         let mut dates = Vec::new();
         for pick in &selection.rows {
             let cells = self.cells(pick)?;
             let mut row = vec![pick.title.clone()];
             row.extend(cells.iter().map(|&cell| cell.to_owned()));
-            let times = advantage(&values(&cells)?);
+            let times = speedup(&values(&cells)?);
             row.push(times.map_or_else(String::new, |times| format!("{times:.1}")));
             table.row(row);
-            dates.push(self.figure(&pick.figure)?.date.as_str());
+            dates.push(self.recorded_table(&pick.table)?.date.as_str());
         }
         dates.sort_unstable();
         dates.dedup();
@@ -228,15 +235,15 @@ impl Recorded {
             name: name.clone(),
             value,
             range: None,
-            is_own: index == 0 || selection.is_own,
+            is_dovetail: index == 0 || selection.is_dovetail,
         };
         let group = |pick: &Pick| {
             let values = values(&self.cells(pick)?)?;
-            let times = advantage(&values).filter(|_| !selection.is_own);
+            let times = speedup(&values).filter(|_| !selection.is_dovetail);
             let bars = selection.systems.iter().zip(values);
             Ok(Group {
                 title: pick.title.clone(),
-                note: times.map_or_else(String::new, |times| format!("{times:.1} times less")),
+                note: times.map_or_else(String::new, |times| format!("{times:.1}x lower")),
                 bars: bars.enumerate().map(bar).collect(),
             })
         };
@@ -254,7 +261,7 @@ fn values(cells: &[&str]) -> Result<Vec<f64>> {
 }
 
 /// Divides the smallest value of the other servers by the first value, which is Dovetail's.
-fn advantage(values: &[f64]) -> Option<f64> {
+fn speedup(values: &[f64]) -> Option<f64> {
     let (own, others) = values.split_first()?;
     ratio(others.iter().copied().min_by(f64::total_cmp)?, *own)
 }
@@ -286,7 +293,7 @@ fn run_text(record: &Record) -> String {
         text += &format!("\n### {title}\n\n{about}\n\n    {command}\n");
         for comparison in comparisons(&shortened(section).0) {
             let table = markdown(&comparison.to_table());
-            text.push_str(&format!("\n{}:\n\n{table}", capital(&comparison.what)));
+            text.push_str(&format!("\n{}:\n\n{table}", capital(&comparison.label)));
         }
     }
     text.trim_end().to_owned()
@@ -305,10 +312,10 @@ mod tests {
 
     fn recorded() -> Recorded {
         let earlier = r#"{
-            "figures": [{"name": "memory", "date": "2026-11-22", "machine": "two cores",
+            "tables": [{"name": "memory", "date": "2026-11-22", "machine": "two cores",
                 "columns": ["shape", "Dovetail", "Redis"], "rows": [["str16", "50", "1,000"]]}],
             "selections": [{"name": "short", "title": "t", "about": "a", "systems": ["Dovetail", "Redis"],
-                "rows": [{"title": "a string", "figure": "memory", "row": "str16",
+                "rows": [{"title": "a string", "table": "memory", "row": "str16",
                     "columns": ["Dovetail", "Redis"]}]}]
         }"#;
         Recorded {
@@ -325,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn marked_places_get_their_tables_and_other_text_stays() {
+    fn markers_get_their_tables_and_other_text_stays() {
         let old = "a\n<!-- figure: memory -->\nold\n<!-- end of figure -->\nb\n";
         let new = "a\n<!-- figure: memory -->\n| shape | Dovetail | Redis |\n| --- | --- | --- |\n\
             | str16 | 50 | 1,000 |\n\nMeasured on 2026-11-22: two cores.\n<!-- end of figure -->\nb\n";

@@ -10,12 +10,12 @@ use crate::server::Kind;
 use crate::trace::attribution;
 
 /// The text that tells the reader how the values were measured, and how to read them.
-const METHOD: &str = "All systems were measured in turn, in an order that changes, on the same machine and under the \
-    same load. Values are medians of all rounds; the percentage is half of their range, which lines over the bars and \
-    points show. \"best\" names the best system, and how many times better it is than the next one. Several names, or \
-    \"no difference\", mean that a difference is within the noise (Mann-Whitney test, 5 %). It takes four rounds to tell.";
-const X_PEER: &str = "\"x peer\" says how many times better Dovetail is than the best other server; above 1 it is better. \
-    If there are several servers of Dovetail, the first counts.";
+const METHOD: &str = "All systems ran interleaved, in a changing order, on the same machine and with the same workload. Values are \
+    medians of all rounds; the percentage is half of their range, and error bars go from minimum to maximum. \
+    \"best\" names the best system, with its speedup over the second best. Several names, or \"no difference\", \
+    mean that the difference is not significant (Mann-Whitney U test, 5 % level). The test needs four rounds.";
+const SPEEDUP: &str = "\"speedup\" is the ratio between Dovetail and the best other server (peer) in that metric; above 1, Dovetail \
+    is better. If several configurations of Dovetail ran, the first one counts.";
 
 /// A description of the machine, and warnings about it.
 pub(crate) fn about(machine: &Machine) -> Vec<String> {
@@ -25,17 +25,17 @@ pub(crate) fn about(machine: &Machine) -> Vec<String> {
     let cores = machine.cores;
     let kernel = &machine.kernel;
     let memory = machine.memory as f64 / 1e9;
-    let load = machine.load_average;
+    let average = machine.load_average;
     let mut lines = vec![format!(
         "{date}: {cpu}, {cores} cores, {memory:.0} GB of memory, Linux {kernel}, commit {commit}."
     )];
     if cfg!(debug_assertions) {
-        let text = "The lab was built without optimisation: these values only show that it works.";
+        let text = "This is a debug build: the results are not meaningful.";
         lines.push(text.to_owned());
     }
-    if load > 0.5 * cores as f64 {
+    if average > 0.5 * cores as f64 {
         lines.push(format!(
-            "Other programs used the machine, too (load average {load:.1}): compare ratios, not absolute values."
+            "Other programs used the machine, too (load average {average:.1}): compare ratios, not absolute values."
         ));
     }
     lines
@@ -51,7 +51,7 @@ fn versions(record: &Record) -> String {
 fn remarks(section: &Section) -> Vec<String> {
     let common = shortened(section).1;
     let mut lines = Vec::new();
-    lines.extend((!common.0.is_empty()).then(|| format!("The same in all rows: {common}.")));
+    lines.extend((!common.0.is_empty()).then(|| format!("Fixed parameters: {common}.")));
     let notice = section.traces.iter().find_map(|it| attribution(&it.trace));
     lines.extend(notice.map(str::to_owned));
     for text in &section.remarks {
@@ -76,7 +76,7 @@ pub(crate) fn page(record: &Record) -> String {
     let is_single = record.sections.len() == 1;
     let mut page = Page::new(match &record.sections[..] {
         [section] => &section.title,
-        _ => "Dovetail beside other servers",
+        _ => "Dovetail compared with other servers",
     });
     for line in about(&record.machine) {
         page.text(&line);
@@ -104,21 +104,21 @@ pub(crate) fn page(record: &Record) -> String {
     page.text(METHOD);
     let mut rows = measured.iter().flat_map(|one| &one.rows);
     if rows.any(|row| row.kind == Kind::Peer) {
-        page.text(X_PEER);
+        page.text(SPEEDUP);
     }
     page.render()
 }
 
-/// Makes the summary table: for each measured quantity, how many times better Dovetail is than the best other
+/// Makes the summary table: for each metric, how many times better Dovetail is than the best other
 /// server.
 fn overview(sections: &[&Section]) -> Table {
-    let mut table = Table::new(&["", "rows", "x peer: median", "worst", "best"]);
+    let mut table = Table::new(&["", "rows", "median speedup", "worst", "best"]);
     for section in sections {
         for comparison in comparisons(&section.rows) {
             let lines = comparison.lines.iter();
-            let ratios = Vec::from_iter(lines.filter_map(|line| comparison.advantage(line)));
+            let ratios = Vec::from_iter(lines.filter_map(|line| comparison.speedup(line)));
             if !ratios.is_empty() {
-                let title = format!("{}: {}", section.title, comparison.what);
+                let title = format!("{}: {}", section.title, comparison.label);
                 let mut cells = vec![title, ratios.len().to_string()];
                 let Stats { median, low, high } = Stats::of(ratios);
                 cells.extend([median, low, high].map(number));
@@ -138,10 +138,12 @@ fn add_section(page: &mut Page, section: &Section) {
     for group in blocks(section).chunk_by(|one, other| is_small(one) == is_small(other)) {
         page.blocks(group, is_small(&group[0]));
     }
-    let loads = distinct(section.rows.iter().map(|row| &row.load));
-    if loads.len() > 1 && !section.subject.is_empty() {
-        page.caption("To repeat a row");
-        let commands = loads.iter().map(|load| section.command_for_load(load));
+    let scenarios = distinct(section.rows.iter().map(|row| &row.scenario));
+    if scenarios.len() > 1 && !section.benchmark.is_empty() {
+        page.caption("To reproduce a row");
+        let commands = scenarios
+            .iter()
+            .map(|scenario| section.command_for_scenario(scenario));
         page.code(&commands.collect::<Vec<_>>().join("\n"));
     }
 }

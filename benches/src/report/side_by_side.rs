@@ -1,4 +1,4 @@
-//! A recorded run for the documentation, if it has many figures under one load: one table, and its charts as files.
+//! A recorded run for the documentation, if it has many metrics in one scenario: one table, and its charts as files.
 
 use super::bars;
 use super::blocks::shortened;
@@ -6,28 +6,31 @@ use super::comparison::comparisons;
 use super::export::file_name;
 use super::page::chart_file;
 use super::{Table, capital, curves, number, thousands};
-use crate::record::{Row, Section, Shown, distinct};
+use crate::record::{MetricKind, Row, Section, distinct};
 
-/// A table with a line for each figure, and a column for each system. The figures by which systems are ranked are bold.
+/// A table with a line for each metric, and a column for each system. The metrics by which systems are ranked are bold.
 pub(super) fn table(section: &Section) -> Table {
     let rows = shortened(section).0;
     let systems = distinct(rows.iter().map(|row| row.system.as_str()));
     let mut table = Table::new(&[&["", ""], &systems[..]].concat());
-    for load in distinct(rows.iter().map(|row| &row.load)) {
-        let rows: Vec<&Row> = rows.iter().filter(|row| row.load == *load).collect();
-        let figures = rows.iter().flat_map(|row| &row.figures);
-        let mut title = load.short_name();
-        for (what, shown) in distinct(figures.map(|one| (&one.what, one.shown))) {
+    for scenario in distinct(rows.iter().map(|row| &row.scenario)) {
+        let rows: Vec<&Row> = rows
+            .iter()
+            .filter(|row| row.scenario == *scenario)
+            .collect();
+        let metrics = rows.iter().flat_map(|row| &row.metrics);
+        let mut title = scenario.short_name();
+        for (label, kind) in distinct(metrics.map(|one| (&one.label, one.kind))) {
             let cell = |system: &&str| {
                 let row = rows.iter().find(|row| row.system == *system);
-                let value = row.and_then(|row| row.value_of(what));
-                value.map_or_else(String::new, |value| match shown {
-                    Shown::Sum => thousands(&value.to_string()),
+                let value = row.and_then(|row| row.value_of(label));
+                value.map_or_else(String::new, |value| match kind {
+                    MetricKind::Sum => thousands(&value.to_string()),
                     _ => thousands(&number(value)),
                 })
             };
-            let stars = if shown.is_ranked() { "**" } else { "" };
-            let name = format!("{stars}{what}{stars}");
+            let stars = if kind.is_ranked() { "**" } else { "" };
+            let name = format!("{stars}{label}{stars}");
             let names = [std::mem::take(&mut title), name];
             table.row(names.into_iter().chain(systems.iter().map(cell)).collect());
         }
@@ -35,7 +38,7 @@ pub(super) fn table(section: &Section) -> Table {
     table
 }
 
-/// Draws the figures that several systems have as bars, and the curves as lines. Returns the HTML that shows them in
+/// Draws the metrics that several systems have as bars, and the curves as lines. Returns the HTML that shows them in
 /// a document in `docs`, and adds their paths and texts to `files`. The names of the files begin with `name`.
 pub(super) fn charts(name: &str, section: &Section, files: &mut Vec<(String, String)>) -> String {
     let rows = shortened(section).0;
@@ -44,8 +47,8 @@ pub(super) fn charts(name: &str, section: &Section, files: &mut Vec<(String, Str
     for comparison in comparisons(&rows) {
         for mut group in bars::groups(&comparison) {
             let title = match comparison.lines.len() {
-                1 => capital(&comparison.what),
-                _ => format!("{}: {}", capital(&group.title), comparison.what),
+                1 => capital(&comparison.label),
+                _ => format!("{}: {}", capital(&group.title), comparison.label),
             };
             group.title = title;
             group.note = String::new();
@@ -59,7 +62,7 @@ pub(super) fn charts(name: &str, section: &Section, files: &mut Vec<(String, Str
              src=\"figures/{name}-light.svg\" width=\"400\" alt=\"The bold rows of the table as bars\"></picture>\n"
         );
     }
-    for (title, charts) in curves::of_subject(&rows) {
+    for (title, charts) in curves::of_benchmark(&rows) {
         for mut chart in charts {
             let file = file_name(&format!("{name} {title} {}", chart.title));
             let text = capital(&title);

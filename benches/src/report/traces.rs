@@ -1,35 +1,35 @@
-//! Summaries over all traces: their facts, and how each policy compares with FIFO and Belady.
+//! Summaries over all traces: their statistics, and how each policy compares with FIFO and Belady.
 
 use super::comparison::{Comparison, comparisons};
 use super::{Table, optional};
 use crate::benchmarks::eviction::{
     ABOVE_FIFO, AGAINST_FIFO, BELOW_BELADY, CPU, GAP, MEMORY, MOST_STEPS,
 };
-use crate::parameters::Load;
+use crate::parameters::Scenario;
 use crate::record::{Row, Section, distinct};
-use crate::trace::Facts;
+use crate::trace::TraceStats;
 
 /// A table with the statistics of each trace.
-pub(super) fn facts_table(all: &[Facts]) -> Table {
+pub(super) fn stats_table(all: &[TraceStats]) -> Table {
     let mut table = Table::new(&[
         "trace",
         "requests",
-        "keys",
-        "first requests, %",
-        "keys with one request, %",
-        "requests for the top tenth, %",
-        "bytes of all keys",
+        "unique keys",
+        "compulsory misses, %",
+        "one-hit wonders, %",
+        "requests to the top 10 % of keys, %",
+        "working set, bytes",
     ]);
     let percent = |part: usize, whole: usize| format!("{:.1}", 100.0 * part as f64 / whole as f64);
-    for facts in all {
-        let bytes = facts.bytes.map(|bytes| bytes.to_string());
+    for stats in all {
+        let bytes = stats.bytes.map(|bytes| bytes.to_string());
         table.row(vec![
-            facts.trace.clone(),
-            facts.requests.to_string(),
-            facts.keys.to_string(),
-            percent(facts.keys, facts.requests),
-            percent(facts.keys_once, facts.keys),
-            percent(facts.hot_requests, facts.requests),
+            stats.trace.clone(),
+            stats.requests.to_string(),
+            stats.keys.to_string(),
+            percent(stats.keys, stats.requests),
+            percent(stats.one_hit_wonders, stats.keys),
+            percent(stats.hot_requests, stats.requests),
             bytes.unwrap_or("-".to_owned()),
         ]);
     }
@@ -38,21 +38,23 @@ pub(super) fn facts_table(all: &[Facts]) -> Table {
 
 /// Compares the misses of each policy with those of FIFO, for each cache size. Each trace contributes one value: the
 /// median of its rounds. `None` unless several traces were measured.
-pub(super) fn over_traces(rows: &[Row], common: &Load) -> Option<Comparison> {
-    let what = format!("{AGAINST_FIFO}, over all traces");
+pub(super) fn over_traces(rows: &[Row], common: &Scenario) -> Option<Comparison> {
+    let label = format!("{AGAINST_FIFO}, over all traces");
     let mut merged = Section::default();
     for row in rows {
         let mut one = Row {
-            figures: Vec::new(),
+            metrics: Vec::new(),
             ..row.clone()
         };
-        one.load = row.load.only(|word| word != "trace");
-        one.load.0.extend(common.only(|word| word == "cache").0);
-        one.less(&what, row.value_of(AGAINST_FIFO));
+        one.scenario = row.scenario.only(|param| param != "trace");
+        one.scenario
+            .0
+            .extend(common.only(|param| param == "cache").0);
+        one.lower_is_better(&label, row.value_of(AGAINST_FIFO));
         merged.add_row(one);
     }
     // Sort by cache size: the first trace may lack the small sizes, which would then come last.
-    let size = |row: &Row| row.load.number_of("cache");
+    let size = |row: &Row| row.scenario.number_of("cache");
     merged.rows.sort_by(|a, b| size(a).total_cmp(&size(b)));
     let all = comparisons(&merged.rows).pop()?;
     let has_several = all.all_scores().any(|score| score.values.len() > 1);
@@ -62,7 +64,7 @@ pub(super) fn over_traces(rows: &[Row], common: &Load) -> Option<Comparison> {
 /// Makes a table with the mean and the percentiles of each policy's results from [`over_traces`].
 pub(super) fn distribution_table(all: &Comparison) -> Table {
     let mut table = Table::new(&[
-        "load",
+        "cache size",
         "policy",
         "traces",
         "mean",
@@ -81,10 +83,10 @@ pub(super) fn distribution_table(all: &Comparison) -> Table {
             let rank = |percent: usize| values[(count * percent).div_ceil(100).max(1) - 1];
             let mean = values.iter().sum::<f64>() / count as f64;
             let median = score.stats.median;
-            let figures = [mean, rank(0), rank(10), median, rank(90), rank(100)];
-            let mut cells = vec![line.load.short_name(), score.system.clone()];
+            let metrics = [mean, rank(0), rank(10), median, rank(90), rank(100)];
+            let mut cells = vec![line.scenario.short_name(), score.system.clone()];
             cells.push(count.to_string());
-            cells.extend(figures.map(|value| optional(Some(value))));
+            cells.extend(metrics.map(|value| optional(Some(value))));
             let worse = values.iter().filter(|&&value| value > 100.0);
             cells.push(worse.count().to_string());
             table.row(cells);
@@ -110,14 +112,14 @@ pub(super) fn summary_table(rows: &[Row]) -> Option<Table> {
     ]);
     for policy in distinct(rows.iter().map(|row| &row.system)) {
         let own = || rows.iter().filter(|row| row.system == *policy);
-        let all = |what: &'static str| own().filter_map(move |row| row.value_of(what));
+        let all = |label: &'static str| own().filter_map(move |row| row.value_of(label));
         let mean =
-            |what| Some(all(what).reduce(|sum, value| sum + value)? / all(what).count() as f64);
+            |label| Some(all(label).reduce(|sum, value| sum + value)? / all(label).count() as f64);
         let below = |row: &Row| row.value_of(BELOW_BELADY).unwrap_or(0.0);
         let worst = own().max_by(|one, other| below(one).total_cmp(&below(other)))?;
         let gained = mean(ABOVE_FIFO)?;
         let way = gained + mean(BELOW_BELADY)?;
-        let figures = [
+        let metrics = [
             mean(BELOW_BELADY),
             Some(below(worst)),
             (way > 0.0).then(|| 100.0 * gained / way),
@@ -127,8 +129,8 @@ pub(super) fn summary_table(rows: &[Row]) -> Option<Table> {
             all(MOST_STEPS).reduce(f64::max),
         ];
         let mut cells = vec![policy.clone()];
-        cells.extend(figures.map(optional));
-        let worst_at = (below(worst) > 0.0).then(|| worst.load.short_name());
+        cells.extend(metrics.map(optional));
+        let worst_at = (below(worst) > 0.0).then(|| worst.scenario.short_name());
         cells.push(worst_at.unwrap_or("-".to_owned()));
         table.row(cells);
     }
@@ -151,7 +153,7 @@ mod tests {
         };
         over_traces(
             &medians.map(row).collect::<Vec<_>>(),
-            &crate::parameters::load("cache=10"),
+            &crate::parameters::scenario("cache=10"),
         )
     }
 
@@ -165,11 +167,12 @@ mod tests {
 
     #[test]
     fn summary_has_mean_and_worst_values() {
-        let rows = [("trace=a", 10.0, 10.0), ("trace=b", 30.0, 0.0)].map(|(load, below, above)| {
-            let mut row = row(load, "lru", BELOW_BELADY, &[below]);
-            row.detail(ABOVE_FIFO, above);
-            row
-        });
+        let rows =
+            [("trace=a", 10.0, 10.0), ("trace=b", 30.0, 0.0)].map(|(scenario, below, above)| {
+                let mut row = row(scenario, "lru", BELOW_BELADY, &[below]);
+                row.detail(ABOVE_FIFO, above);
+                row
+            });
         assert_eq!(
             summary_table(&rows).unwrap().rows[1].join("|"),
             "lru|20.00|30.00|20.00|-|-|-|-|b"

@@ -72,8 +72,8 @@ impl Certificate {
             ("--tls-auth-clients", "no".to_owned()),
             ("--tls-ciphersuites", CIPHER_SUITE.to_owned()),
         ];
-        let words = options.map(|(name, value)| [name.to_owned(), value]);
-        words.into_iter().flatten().collect()
+        let args = options.map(|(name, value)| [name.to_owned(), value]);
+        args.into_iter().flatten().collect()
     }
 
     /// The settings of a client.

@@ -15,4 +15,4 @@ pub(crate) use self::process::{ScratchDir, Server, free_port};
 pub(crate) use self::programs::{Pinning, Running, silent, succeeds};
 pub(crate) use self::saves::{await_idle, save, saves_in, saves_since};
 pub(crate) use self::systems::{Kind, Programs, System};
-pub(crate) use self::testbed::{Stage, SystemVersion};
+pub(crate) use self::testbed::{SystemVersion, Testbed};

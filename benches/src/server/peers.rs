@@ -60,7 +60,7 @@ fn versioned_name(program: &Path) -> Option<String> {
 /// The version in a line such as `Redis server v=7.0.15 sha=00000000:0 malloc=...`.
 fn version_in(text: &str) -> Option<&str> {
     text.split_whitespace()
-        .find_map(|word| word.strip_prefix("v="))
+        .find_map(|arg| arg.strip_prefix("v="))
 }
 
 #[cfg(test)]
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn peer_needs_a_name_and_a_command() {
-        assert_eq!(parse("x=prog --flag").unwrap().words, ["prog", "--flag"]);
+        assert_eq!(parse("x=prog --flag").unwrap().command, ["prog", "--flag"]);
         for bad in ["prog", "=prog", "x=", "a/b=prog"] {
             assert!(parse(bad).is_err(), "{bad}");
         }

@@ -80,15 +80,15 @@ impl Server {
         let mut attempt = 1;
         loop {
             let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
-            let mut words = server_prefix(core);
-            words.extend(system.command_on(addr.port()));
+            let mut args = server_prefix(core);
+            args.extend(system.command_on(addr.port()));
             let log = File::create(directory.path.join(LOG))?;
-            let mut command = silent(&words);
+            let mut command = silent(&args);
             command.current_dir(&directory.path);
             command.stdout(log.try_clone()?).stderr(log);
             let begin = Instant::now();
             let child = command.spawn();
-            let child = child.with_context(|| format!("starting {}", words.join(" ")))?;
+            let child = child.with_context(|| format!("starting {}", args.join(" ")))?;
             let mut server = Self {
                 addr,
                 ready_after: Duration::ZERO,
@@ -150,7 +150,7 @@ impl Server {
         self.directory
     }
 
-    /// Stops the server with SHUTDOWN and `option`, which is SAVE or NOSAVE. With both, the append-only file is
+    /// Stops the server with SHUTDOWN and `option`, which is SAVE or NOSAVE. With both, the AOF is
     /// complete on disk. Returns the directory with its files.
     pub(crate) fn shut_down(mut self, option: &str) -> Result<ScratchDir> {
         // The server closes the connection, or replies with an error if it refuses to stop.

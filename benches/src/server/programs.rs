@@ -19,16 +19,16 @@ impl Drop for Running {
 }
 
 /// A program with its arguments, without any input or output.
-pub(crate) fn silent(words: &[impl AsRef<std::ffi::OsStr>]) -> Command {
-    let mut command = Command::new(&words[0]);
-    command.args(&words[1..]).stdin(Stdio::null());
+pub(crate) fn silent(args: &[impl AsRef<std::ffi::OsStr>]) -> Command {
+    let mut command = Command::new(&args[0]);
+    command.args(&args[1..]).stdin(Stdio::null());
     command.stdout(Stdio::null()).stderr(Stdio::null());
     command
 }
 
 /// Runs a program with its arguments, without any output. Returns whether it has succeeded.
-pub(crate) fn succeeds(words: &[&str]) -> bool {
-    silent(words).status().is_ok_and(|status| status.success())
+pub(crate) fn succeeds(args: &[&str]) -> bool {
+    silent(args).status().is_ok_and(|status| status.success())
 }
 
 /// Whether a program is found in `PATH`.
@@ -45,7 +45,7 @@ pub(crate) struct Pinning {
 }
 
 impl Pinning {
-    /// Chooses the cores that the user did not give, according to the parameter `cores`. `apart` puts the servers on
+    /// Chooses the cores that the user did not give, according to the parameter `cores`. `separate` puts the servers on
     /// core 0 and the generator on core 1, if there are two. `shared` puts both on one core, and `free` pins
     /// nothing.
     pub(crate) fn completed(self, cores: &str) -> Result<Self> {
@@ -61,7 +61,7 @@ impl Pinning {
                 server: shared,
                 client: shared,
             },
-            "apart" if online >= 2 => Self {
+            "separate" if online >= 2 => Self {
                 server: self.server.or(Some(0)),
                 client: self.client.or(Some(1)),
             },
@@ -74,7 +74,7 @@ impl Pinning {
         let Some(core) = self.client else {
             return Ok(work());
         };
-        let own = Process::own();
+        let own = Process::current();
         let run_on = |cores: &str| {
             let is_pinned = succeeds(&["taskset", "-c", "-p", cores, &own.0.to_string()]);
             ensure!(is_pinned, "cannot run on core {cores}");

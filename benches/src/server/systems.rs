@@ -12,7 +12,7 @@ use crate::plugins;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Kind {
-    /// Dovetail with the named poller, or the named part of Dovetail.
+    /// Dovetail with the named poller, or the named backend of Dovetail.
     Dovetail(String),
     /// A reference that is shown but not ranked: the null responder with the named poller, or a reference policy.
     Null(String),
@@ -32,7 +32,7 @@ pub(crate) struct System {
     pub(crate) name: String,
     pub(crate) kind: Kind,
     /// The program and its arguments, without poller and port. Empty for a system that this program does not start.
-    pub(crate) words: Vec<String>,
+    pub(crate) command: Vec<String>,
     /// Further options, which come after those that every server gets.
     options: Vec<String>,
     /// The address of a server that the user has started.
@@ -45,13 +45,13 @@ impl System {
     pub(crate) fn new<'a>(
         name: &str,
         kind: Kind,
-        words: impl IntoIterator<Item = &'a str>,
+        command: impl IntoIterator<Item = &'a str>,
     ) -> Self {
-        let words = words.into_iter().map(str::to_owned).collect();
+        let command = command.into_iter().map(str::to_owned).collect();
         Self {
             name: name.to_owned(),
             kind,
-            words,
+            command,
             options: Vec::new(),
             running_at: None,
             variant: String::new(),
@@ -72,19 +72,19 @@ impl System {
     /// the options of `redis-server` are appended: port, address, and no persistence.
     pub(crate) fn command_on(&self, port: u16) -> Vec<String> {
         let port = port.to_string();
-        let words = self.words.iter().map(|word| word.replace("{port}", &port));
-        let mut words: Vec<String> = words.collect();
-        if words == self.words {
-            let usual = ["--port", &port, "--bind", "127.0.0.1", "--save", ""];
+        let command = self.command.iter().map(|arg| arg.replace("{port}", &port));
+        let mut command: Vec<String> = command.collect();
+        if command == self.command {
+            let default = ["--port", &port, "--bind", "127.0.0.1", "--save", ""];
             let more = match &self.kind {
                 Kind::Null(poller) => vec!["--poller", poller, "--port", &port],
-                Kind::Dovetail(poller) => [&["--poller", poller][..], &usual].concat(),
-                Kind::Peer => [&usual[..], &["--appendonly", "no"]].concat(),
+                Kind::Dovetail(poller) => [&["--poller", poller][..], &default].concat(),
+                Kind::Peer => [&default[..], &["--appendonly", "no"]].concat(),
             };
-            words.extend(more.into_iter().map(str::to_owned));
+            command.extend(more.into_iter().map(str::to_owned));
         }
-        words.extend_from_slice(&self.options);
-        words
+        command.extend_from_slice(&self.options);
+        command
     }
 }
 
@@ -107,14 +107,14 @@ impl Programs {
         let beside = lab.with_file_name("dovetail-server");
         let lab = lab.to_string_lossy();
         let kind = || Kind::Dovetail("epoll".to_owned());
-        let dovetail = |words: &[&str]| System::new("dovetail", kind(), words.iter().copied());
+        let dovetail = |command: &[&str]| System::new("dovetail", kind(), command.iter().copied());
         let mut systems = Vec::new();
         if plugins::needs_server() {
-            // With added parts, this program also replaces `dovetail-server` for the built-in parts, because two
+            // With added backends, this program also replaces `dovetail-server` for the built-in backends, because two
             // programs that were built differently cannot be compared.
             ensure!(
                 self.server.is_none(),
-                "this program has parts of its own, so it is the server: use --peer instead of --server"
+                "this program has plugin backends, so it is the server: use --peer instead of --server"
             );
             systems.push(dovetail(&[&lab, "serve"]));
         } else if let Some(path) = self.server.as_ref().or(beside.is_file().then_some(&beside)) {
@@ -168,11 +168,11 @@ mod tests {
     fn extra_options_come_last() {
         let options = ["--appendonly", "yes"];
         for text in ["old=redis-server", "new=redis-server --port {port}"] {
-            let words = peers::parse(text)
+            let command = peers::parse(text)
                 .unwrap()
                 .with_options(options)
                 .command_on(7);
-            assert_eq!(words[words.len() - 2..], options, "{text}");
+            assert_eq!(command[command.len() - 2..], options, "{text}");
         }
     }
 }

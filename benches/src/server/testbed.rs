@@ -26,14 +26,14 @@ pub(crate) struct SystemVersion {
 
 /// Starts servers, and remembers their versions.
 #[derive(Debug, Default)]
-pub(crate) struct Stage {
+pub(crate) struct Testbed {
     pub(crate) pinning: Pinning,
     /// The directory below which the servers have their data.
     parent: PathBuf,
     versions: RefCell<Vec<SystemVersion>>,
 }
 
-impl Stage {
+impl Testbed {
     pub(crate) fn new(pinning: Pinning, parent: PathBuf) -> Self {
         Self {
             pinning,

@@ -11,7 +11,7 @@ use crate::plugins;
 /// The parameter that selects servers by a prefix of their names.
 pub(crate) const SERVER: &str = "server";
 /// The parameters that choose or configure the servers to compare. Any directive can be such a parameter, too.
-const WORDS: [&str; 7] = [
+const PARAMETERS: [&str; 7] = [
     SERVER,
     "poller",
     "link",
@@ -23,13 +23,15 @@ const WORDS: [&str; 7] = [
 
 /// The sentence that tells the user which parameters choose or configure servers.
 pub(crate) fn help() -> String {
-    let words = WORDS.join(", ");
-    format!("It can compare {words}, or any directive of Dovetail.")
+    let params = PARAMETERS.join(", ");
+    format!(
+        "To compare configurations, give several values for {params}, or any directive of Dovetail."
+    )
 }
 
-/// Whether the parameter `word` chooses or configures servers: it is a directive, or is listed in `WORDS`.
-pub(crate) fn is_known(word: &str) -> bool {
-    WORDS.contains(&word) || find(word.as_bytes()).is_some()
+/// Whether the parameter `param` chooses or configures servers: it is a directive, or is listed in `PARAMETERS`.
+pub(crate) fn is_known(param: &str) -> bool {
+    PARAMETERS.contains(&param) || find(param.as_bytes()).is_some()
 }
 
 /// The directive with the name that is most like `name`, for messages.
@@ -45,7 +47,7 @@ pub(crate) fn similar(name: &str) -> Option<&'static str> {
 
 /// The server options for a kind of persistence with a log: `aof-` plus a value of `appendfsync`, or `hybrid` (a log
 /// with a snapshot as its base). Empty for other kinds. Automatic rewrites are off: only the benchmark starts one.
-pub(crate) fn log_options(kind: &str) -> Vec<&str> {
+pub(crate) fn aof_options(kind: &str) -> Vec<&str> {
     let (sync, preamble) = match kind.strip_prefix("aof-") {
         Some(sync) => (sync, "no"),
         None if kind == "hybrid" => ("everysec", "yes"),
@@ -56,21 +58,21 @@ pub(crate) fn log_options(kind: &str) -> Vec<&str> {
     [&log[..], &base, &["--auto-aof-rewrite-percentage", "0"]].concat()
 }
 
-/// Makes a variant of each system for every combination of the values in `words` that the system supports. The
+/// Makes a variant of each system for every combination of the values in `params` that the system supports. The
 /// parameter `server` limits which systems are used.
 pub(crate) fn combine(
     mut systems: Vec<System>,
-    words: &[(String, Vec<String>)],
+    params: &[(String, Vec<String>)],
 ) -> Result<Vec<System>> {
-    let (chosen, mut varied): (Vec<_>, Vec<_>) = words.iter().partition(|it| it.0 == SERVER);
-    let usual = ("poller".to_owned(), vec!["epoll".to_owned()]);
+    let (chosen, mut varied): (Vec<_>, Vec<_>) = params.iter().partition(|it| it.0 == SERVER);
+    let default = ("poller".to_owned(), vec!["epoll".to_owned()]);
     if varied.is_empty() {
-        varied.push(&usual);
+        varied.push(&default);
     }
-    for (word, texts) in varied {
+    for (param, texts) in varied {
         let mut values = Vec::new();
         for text in texts {
-            values.extend(Value::parse(word, text)?);
+            values.extend(Value::parse(param, text)?);
         }
         for system in std::mem::take(&mut systems) {
             let before = systems.len();
@@ -107,25 +109,26 @@ enum Effect {
     /// The name of the value selects the poller of Dovetail and of the null responder.
     Poller,
     /// The value adds these options to Dovetail only.
-    Own(Vec<String>),
+    DovetailOnly(Vec<String>),
     /// The value adds these options to Dovetail and to the other servers.
     All(Vec<String>),
 }
 
 impl Value {
-    /// Parses one value of the parameter `word`. `poller=all` gives several.
-    fn parse(word: &str, text: &str) -> Result<Vec<Self>> {
-        let known: Vec<Self> = match word {
+    /// Parses one value of the parameter `param`. `poller=all` gives several.
+    fn parse(param: &str, text: &str) -> Result<Vec<Self>> {
+        let known: Vec<Self> = match param {
             "poller" => plugins::backends()
                 .pollers()
                 .iter()
                 .map(|row| Self::new(row.name, Effect::Poller))
                 .collect(),
-            "persistence" => kinds_of_persistence(),
+            "persistence" => persistence_modes(),
             "link" => {
                 let names = plugins::backends().links().iter().map(|row| row.name);
-                let links = names.map(|name| Self::own(name, &["--replication-link", name]));
-                [Self::own(BackendName::NONE, &[])]
+                let links =
+                    names.map(|name| Self::dovetail_only(name, &["--replication-link", name]));
+                [Self::dovetail_only(BackendName::NONE, &[])]
                     .into_iter()
                     .chain(links)
                     .collect()
@@ -133,17 +136,17 @@ impl Value {
             "snapshot" => return Self::of_directive("snapshot-method", text),
             "cold" => return Self::of_directive("tiered-store", text),
             "threads" => return Self::of_directive("io-threads", text),
-            _ => return Self::of_directive(word, text),
+            _ => return Self::of_directive(param, text),
         };
-        if (word, text) == ("poller", "all") {
+        if (param, text) == ("poller", "all") {
             let is_supported = |value: &Self| plugins::poller(&value.name).is_ok();
             return Ok(known.into_iter().filter(is_supported).collect());
         }
         let Some(found) = known.iter().find(|value| value.name == text) else {
             let names: Vec<&str> = known.iter().map(|value| value.name.as_str()).collect();
-            bail!("unknown {word} '{text}'; known are {}", names.join(", "));
+            bail!("unknown {param} '{text}'; known are {}", names.join(", "));
         };
-        if word == "poller" {
+        if param == "poller" {
             plugins::poller(text)?;
         }
         Ok(vec![found.clone()])
@@ -154,8 +157,8 @@ impl Value {
         Self { name, effect }
     }
 
-    fn own(name: &str, options: &[&str]) -> Self {
-        Self::new(name, Effect::Own(owned(options)))
+    fn dovetail_only(name: &str, options: &[&str]) -> Self {
+        Self::new(name, Effect::DovetailOnly(owned(options)))
     }
 
     fn of_directive(name: &str, value: &str) -> Result<Vec<Self>> {
@@ -165,7 +168,10 @@ impl Value {
         let set = row.set(&mut config, &[value.as_bytes()], Source::FirstLine);
         set.map_err(|error| anyhow!("{name} '{value}': {error}"))?;
         let shown = value.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
-        Ok(vec![Self::own(&shown, &[&format!("--{name}"), value])])
+        Ok(vec![Self::dovetail_only(
+            &shown,
+            &[&format!("--{name}"), value],
+        )])
     }
 
     /// The variant of `system` with this value; `None` if the system does not support it.
@@ -175,7 +181,7 @@ impl Value {
             (Effect::Poller, Kind::Dovetail(poller) | Kind::Null(poller)) => {
                 poller.clone_from(&self.name)
             }
-            (Effect::Own(options), Kind::Dovetail(_))
+            (Effect::DovetailOnly(options), Kind::Dovetail(_))
             | (Effect::All(options), Kind::Dovetail(_) | Kind::Peer) => {
                 variant = system.with_options(options)
             }
@@ -190,10 +196,10 @@ impl Value {
 pub(crate) const PERSISTENCE: [&str; 5] = ["none", "rdb", "aof-no", "aof-everysec", "aof-always"];
 
 /// The values of the parameter `persistence`, with those for the kinds that another crate has added.
-fn kinds_of_persistence() -> Vec<Value> {
+fn persistence_modes() -> Vec<Value> {
     let options = |kind| match kind {
         "rdb" => vec!["--save", "1 1"],
-        _ => log_options(kind),
+        _ => aof_options(kind),
     };
     let built_in = PERSISTENCE.map(|kind| Value::new(kind, Effect::All(owned(&options(kind)))));
     let mut known = built_in.to_vec();
@@ -201,7 +207,7 @@ fn kinds_of_persistence() -> Vec<Value> {
         for kind in &PERSISTENCE[1..] {
             let name = format!("{}-{}", added.name, kind.trim_start_matches("aof-"));
             let options = [options(kind), vec!["--persistence-backend", added.name]];
-            known.push(Value::own(&name, &options.concat()));
+            known.push(Value::dovetail_only(&name, &options.concat()));
         }
     }
     known
@@ -213,10 +219,10 @@ mod tests {
 
     fn systems(texts: &str) -> Result<Vec<System>> {
         let own = System::new("dovetail", Kind::Dovetail("epoll".to_owned()), ["server"]);
-        let words = crate::parameters::parse_words(texts.split_whitespace())?;
+        let params = crate::parameters::parse_parameters(texts.split_whitespace())?;
         combine(
             vec![own, System::new("redis", Kind::Peer, ["server"])],
-            &words,
+            &params,
         )
     }
 
@@ -248,11 +254,11 @@ mod tests {
 
     #[test]
     fn values_become_options_of_the_command() {
-        let words = systems("persistence=rdb poller=select").unwrap()[0].command_on(7);
-        assert_eq!(words[..3], ["server", "--poller", "select"]);
-        assert_eq!(words[words.len() - 4..], ["--save", "", "--save", "1 1"]);
+        let params = systems("persistence=rdb poller=select").unwrap()[0].command_on(7);
+        assert_eq!(params[..3], ["server", "--poller", "select"]);
+        assert_eq!(params[params.len() - 4..], ["--save", "", "--save", "1 1"]);
         assert!(
-            log_options("hybrid")
+            aof_options("hybrid")
                 .join(" ")
                 .contains("everysec --aof-use-rdb-preamble yes")
         );

@@ -1,7 +1,7 @@
 //! Reads Dovetail's own format of traces, `NAME.dvt`.
 //!
 //! All numbers are little-endian. The header has 32 bytes: `DVTRACE1`, the number of requests, the
-//! number of keys, and the total size of all keys' objects. Each request has 20 bytes: key (8),
+//! number of keys, and the total working set' objects. Each request has 20 bytes: key (8),
 //! size (4), seconds since the first request (4), 0 for a read or 1 for a write (1), zeros (3).
 //! Keys are numbered in the order of first appearance. Each key has one size; all sizes are 1 if
 //! the source has none. The reader checks every value.

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail, ensure};
 
 use self::foreign::Columns;
-pub(crate) use self::stats::Facts;
+pub(crate) use self::stats::TraceStats;
 use self::synthetic::{SHAPES, Synthetic};
 use self::zstd::Frames;
 use crate::record::add_new;
@@ -168,7 +168,7 @@ impl TraceSelection {
                 reader = Box::new(BufReader::new(Frames::new(reader)));
             }
             let mut trace = match Format::of(path) {
-                Some((_, Format::Own)) => format::parse(name, &mut reader)?,
+                Some((_, Format::Dvt)) => format::parse(name, &mut reader)?,
                 Some((_, Format::Csv)) => foreign::csv(&mut reader, self.columns)?,
                 Some((_, Format::OracleGeneral)) => foreign::oracle_general(&mut reader)?,
                 None => bail!("its name does not tell its format: {FILE_NAMES}"),
@@ -187,7 +187,7 @@ const FILE_NAMES: &str = "NAME.csv, NAME.oracleGeneral or NAME.dvt, each also wi
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
     /// Dovetail's own format, `.dvt`.
-    Own,
+    Dvt,
     /// Lines of text with columns.
     Csv,
     /// The binary format of the public collections of traces.
@@ -201,7 +201,7 @@ impl Format {
         let file = file.strip_suffix(".zst").unwrap_or(file);
         let file = file.strip_suffix(".bin").unwrap_or(file);
         match file.rsplit_once('.')? {
-            (name, "dvt") => Some((name.to_owned(), Self::Own)),
+            (name, "dvt") => Some((name.to_owned(), Self::Dvt)),
             (name, "csv") => Some((name.to_owned(), Self::Csv)),
             // Published file names may have further suffixes, as in `cluster52.oracleGeneral.sample10.zst`.
             _ => {
@@ -274,7 +274,7 @@ mod tests {
     #[test]
     fn name_of_a_file_tells_the_format_and_the_name_of_the_trace() {
         for (file, expected) in [
-            ("a/keys.dvt.zst", Some(("keys", Format::Own))),
+            ("a/keys.dvt.zst", Some(("keys", Format::Dvt))),
             ("w.1.csv", Some(("w.1", Format::Csv))),
             (
                 "w44.oracleGeneral.bin.zst",

@@ -6,20 +6,21 @@ use super::Trace;
 
 /// Statistics of a cache trace, which the report shows next to the results.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Facts {
+pub(crate) struct TraceStats {
     pub(crate) trace: String,
     pub(crate) requests: usize,
     /// The number of different keys.
     pub(crate) keys: usize,
     /// The number of keys that have only one request.
-    pub(crate) keys_once: usize,
+    #[serde(alias = "keys_once")]
+    pub(crate) one_hit_wonders: usize,
     /// The number of requests for the most requested tenth of the keys.
     pub(crate) hot_requests: usize,
     /// The size of all objects in bytes; `None` if they have no sizes.
     pub(crate) bytes: Option<u64>,
 }
 
-impl Facts {
+impl TraceStats {
     pub(crate) fn of(trace: &Trace) -> Self {
         let mut counts = vec![0_usize; trace.distinct()];
         for &key in &trace.keys {
@@ -30,7 +31,7 @@ impl Facts {
             trace: trace.name.clone(),
             requests: trace.keys.len(),
             keys: counts.len(),
-            keys_once: counts.iter().filter(|&&count| count == 1).count(),
+            one_hit_wonders: counts.iter().filter(|&&count| count == 1).count(),
             hot_requests: counts.iter().rev().take(counts.len().div_ceil(10)).sum(),
             bytes: trace.has_sizes().then(|| trace.footprint()),
         }
@@ -45,14 +46,14 @@ mod tests {
     fn rare_and_hot_keys_are_counted() {
         let keys: Vec<u32> = (0..20).chain([3, 3, 3, 9, 9, 5]).collect();
         let trace = Trace::of("t", &keys, &[2; 20]);
-        let expected = Facts {
+        let expected = TraceStats {
             trace: "t".to_owned(),
             requests: 26,
             keys: 20,
-            keys_once: 17,
+            one_hit_wonders: 17,
             hot_requests: 7,
             bytes: Some(40),
         };
-        assert_eq!(Facts::of(&trace), expected);
+        assert_eq!(TraceStats::of(&trace), expected);
     }
 }

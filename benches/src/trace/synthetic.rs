@@ -103,13 +103,13 @@ impl Synthetic {
         let mut rng = SmallRng::seed_from_u64(self.seed);
         let hot = (self.keys / HOT_FRACTION).max(1);
         let stay = self.requests.div_ceil(HOT_RANGES).max(1);
-        let mut place = 0;
+        let mut first_hot = 0;
         let draw = |at: usize| {
             if at.is_multiple_of(stay) {
-                place = rng.random_range(0..self.keys);
+                first_hot = rng.random_range(0..self.keys);
             }
             if rng.random_bool(HOT_SHARE) {
-                (place + rng.random_range(0..hot)) % self.keys
+                (first_hot + rng.random_range(0..hot)) % self.keys
             } else {
                 rng.random_range(0..self.keys)
             }

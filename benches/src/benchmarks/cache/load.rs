@@ -104,12 +104,12 @@ mod tests {
             let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
             let mut known = HashSet::new();
             while let Some(count) = lines.next() {
-                let words: usize = count[1..].parse().unwrap();
-                let mut word = || lines.by_ref().nth(1).unwrap();
-                let command = word();
-                let key = word();
-                if words == 3 {
-                    word();
+                let args: usize = count[1..].parse().unwrap();
+                let mut arg = || lines.by_ref().nth(1).unwrap();
+                let command = arg();
+                let key = arg();
+                if args == 3 {
+                    arg();
                 }
                 let reply = match (command.as_str(), known.contains(&key)) {
                     ("SET", _) if refused.is_some_and(|own| key_name(own) == key) => "-OOM no\r\n",

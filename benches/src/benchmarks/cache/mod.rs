@@ -13,52 +13,55 @@ use dovetail_backends::eviction::POLICIES;
 use self::load::CacheLoad;
 use super::common::{BYTES, CORES, PIPELINE, megabytes, put_errors, values_beside};
 use super::eviction::replay::Settings;
-use super::eviction::{self, COLUMNS, HITS, TRACE, TRACE_KEYS, TRACE_REQUESTS, TRACES, trace_of};
+use super::eviction::{
+    self, COLUMNS, HIT_RATIO, TRACE, TRACE_KEYS, TRACE_REQUESTS, TRACES, trace_of,
+};
 use crate::load::{Client, Reply, SET, value};
 use crate::measure::Process;
-use crate::parameters::{Role, Word, number, values_of};
+use crate::parameters::{Parameter, Role, number, values_of};
 use crate::record::Row;
-use crate::round::{Round, Subject, Trial};
+use crate::round::{Benchmark, Round, Trial};
 use crate::server::{Kind, System};
-use crate::trace::{Facts, Trace};
+use crate::trace::{Trace, TraceStats};
 
-pub(super) static SUBJECT: Subject = Subject {
+pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "cache",
-    title: "Servers as a cache",
-    text: "Each server gets the requests of a trace: GETs, and SETs of the keys that were missing. All have the \
-        same maxmemory, a share of what all keys take, and the same rate of requests.",
-    words: &[
-        Word::text(
+    title: "Hit ratios of servers as a look-aside cache",
+    text: "A trace is replayed against each server: a GET, and a SET after a miss. All servers get the same request \
+        rate and the same maxmemory, which is a share of the working set.",
+    params: &[
+        Parameter::text(
             "policy",
             "",
-            "values of maxmemory-policy, with or without allkeys-; otherwise all of Dovetail",
+            "values of maxmemory-policy, with or without allkeys-; default: all of Dovetail's",
         )
         .with_role(Role::List),
         TRACE,
-        Word::text(
+        Parameter::text(
             "share",
             "10",
-            "percent of the memory that all keys take in the best peer",
+            "maxmemory, in percent of what the working set takes in the most compact peer",
         )
         .within(0.0001, 1e4),
-        Word::whole("maxmemory", "", "the memory limit in bytes")
+        Parameter::integer("maxmemory", "", "the memory limit in bytes")
             .within(1.0, 1e13)
             .instead_of("share"),
-        BYTES.usually("200"),
-        PIPELINE.usually("16"),
-        Word::whole(
+        BYTES.with_default("200"),
+        PIPELINE.with_default("16"),
+        Parameter::integer(
             "rate",
             "",
-            "GETs per second; otherwise nine tenths of what the slowest server reaches",
+            "GETs per second; default: 90 % of the slowest server's throughput",
         ),
-        Word::whole("gets", "1M", "the most GETs of each trace").with_role(Role::Setting),
-        Word::text(
+        Parameter::integer("gets", "1M", "maximum number of GETs per trace")
+            .with_role(Role::Setting),
+        Parameter::text(
             "live",
             "",
             "running servers, as [NAME=]HOST:PORT; their keys are deleted",
         )
         .with_role(Role::List),
-        Word::switch("flush", "allow a running server that has keys"),
+        Parameter::switch("flush", "allow a running server that has keys"),
         TRACES,
         COLUMNS,
         TRACE_KEYS,
@@ -85,31 +88,31 @@ const SPEED: &str = "speed";
 fn round(round: &mut Round) -> Result<()> {
     let mut traces = eviction::load_traces(round)?;
     for trace in &mut traces {
-        trace.keys.truncate(round.loads()[0].size_of("gets"));
+        trace.keys.truncate(round.scenarios()[0].usize_of("gets"));
         // In this benchmark all values have the same length, so drop the object sizes of the trace.
         trace.sizes = vec![1; trace.keys.iter().max().map_or(0, |&most| most as usize + 1)];
     }
-    round.found.traces = traces.iter().map(Facts::of).collect();
-    let live = values_of(&round.words, "live");
-    if !live.is_empty() && values_of(&round.words, "server").is_empty() {
+    round.results.traces = traces.iter().map(TraceStats::of).collect();
+    let live = values_of(&round.params, "live");
+    if !live.is_empty() && values_of(&round.params, "server").is_empty() {
         round.systems.clear();
     }
     let running = live.iter().map(|text| running_server(text));
     round.systems.extend(running);
-    let policies = policies(values_of(&round.words, "policy"));
+    let policies = policies(values_of(&round.params, "policy"));
     round.measure_each(|trial, row| {
         with_cache(trial, |client, _| {
             fill(trial, client, trace_of(trial, &traces)?, row)
         })
     })?;
-    let sizes = std::mem::take(&mut round.found.rows);
+    let sizes = std::mem::take(&mut round.results.rows);
     if sizes.is_empty() {
         return Ok(());
     }
     round.measure_each(|trial, row| {
         let trace = trace_of(trial, &traces)?;
         let maxmemory = maxmemory(trial, &sizes)?;
-        if trial.load.given("rate").is_some() {
+        if trial.scenario.given("rate").is_some() {
             return Ok(());
         }
         // The server's highest rate of GETs is measured under the first policy that it accepts.
@@ -123,12 +126,12 @@ fn round(round: &mut Round) -> Result<()> {
             Ok(())
         })
     })?;
-    let speeds = std::mem::take(&mut round.found.rows);
+    let speeds = std::mem::take(&mut round.results.rows);
     round.set_values("policy", policies);
     round.split_systems_by("policy");
     round.measure_each(|trial, row| {
         let slowest = values_beside(row, &speeds, SPEED, |_| true).reduce(f64::min);
-        let rate = number(trial.load.text_of("rate")).or(slowest.map(|it| RATE_SHARE * it));
+        let rate = number(trial.scenario.text_of("rate")).or(slowest.map(|it| RATE_SHARE * it));
         let rate = rate.context("no server has any of the policies")?;
         let trace = trace_of(trial, &traces)?;
         let maxmemory = maxmemory(trial, &sizes)?;
@@ -143,12 +146,15 @@ fn round(round: &mut Round) -> Result<()> {
         row.detail("B/key", growth.map(|bytes| bytes / trace.distinct() as f64));
         Ok(())
     })?;
-    round.derive_detail("over peer", |row, all| {
-        let is_rival = |peer: &Row| {
+    round.derive_detail("points above best peer", |row, all| {
+        let is_same_policy_peer = |peer: &Row| {
             peer.kind == Kind::Peer
                 && peer.system.rsplit(' ').next() == row.system.rsplit(' ').next()
         };
-        Some(row.value_of(HITS)? - values_beside(row, all, HITS, is_rival).reduce(f64::max)?)
+        Some(
+            row.value_of(HIT_RATIO)?
+                - values_beside(row, all, HIT_RATIO, is_same_policy_peer).reduce(f64::max)?,
+        )
     });
     Ok(())
 }
@@ -194,7 +200,7 @@ fn with_cache(
     let mut client = Client::connect(addr).with_context(|| format!("connecting to {addr}"))?;
     let keys = client.call_for_number(&["DBSIZE"])?;
     ensure!(
-        keys == 0 || trial.load.text_of("flush") == "yes",
+        keys == 0 || trial.scenario.text_of("flush") == "yes",
         "it has {keys} keys, which would be deleted; flush=yes allows this"
     );
     let id = client.info("server")?.integer("process_id").ok();
@@ -202,7 +208,7 @@ fn with_cache(
     let process = id.map(u32::try_from).transpose()?.map(Process);
     let name = &trial.system.name;
     let version = client.product_version();
-    trial.stage.note_version(name, &version, process);
+    trial.testbed.note_version(name, &version, process);
     let mut settings = Vec::new();
     for name in ["maxmemory", "maxmemory-policy"] {
         match client.call(&["CONFIG", "GET", name])?.elements() {
@@ -224,7 +230,7 @@ fn fill(trial: Trial<'_>, client: &mut Client, trace: &Trace, row: &mut Row) -> 
     client.configure("maxmemory", "0")?;
     let empty = client.info("memory")?.integer("used_memory")?;
     let keys = u32::try_from(trace.distinct())?;
-    client.repeat_command(keys, SET, trial.load.size_of("bytes"))?;
+    client.repeat_command(keys, SET, trial.scenario.usize_of("bytes"))?;
     let full = client.info("memory")?.integer("used_memory")?;
     row.detail(EMPTY, empty as f64);
     row.detail(GROWTH, full.saturating_sub(empty) as f64);
@@ -234,17 +240,17 @@ fn fill(trial: Trial<'_>, client: &mut Client, trace: &Trace, row: &mut Row) -> 
 /// The default `maxmemory` for all servers: the memory of the empty reference server, plus a share of what all keys
 /// take in it. The reference is the other server that needs the least memory, or Dovetail if there is none.
 fn maxmemory(trial: Trial<'_>, sizes: &[Row]) -> Result<f64> {
-    if trial.load.given("maxmemory").is_some() {
-        return Ok(trial.load.number_of("maxmemory"));
+    if trial.scenario.given("maxmemory").is_some() {
+        return Ok(trial.scenario.number_of("maxmemory"));
     }
-    let rows = sizes.iter().filter(|row| row.load == *trial.load);
+    let rows = sizes.iter().filter(|row| row.scenario == *trial.scenario);
     let sizes = rows.filter_map(|row| {
-        let is_own = row.kind != Kind::Peer;
-        Some((is_own, row.value_of(GROWTH)?, row.value_of(EMPTY)?))
+        let is_dovetail = row.kind != Kind::Peer;
+        Some((is_dovetail, row.value_of(GROWTH)?, row.value_of(EMPTY)?))
     });
     let best = sizes.reduce(|one, other| if other < one { other } else { one });
     let (_, growth, empty) = best.context("no server could be filled")?;
-    Ok((empty + growth * trial.load.number_of("share") / 100.0).floor())
+    Ok((empty + growth * trial.scenario.number_of("share") / 100.0).floor())
 }
 
 fn limit(client: &mut Client, maxmemory: f64, policy: &str) -> Result<()> {
@@ -258,8 +264,8 @@ fn limit(client: &mut Client, maxmemory: f64, policy: &str) -> Result<()> {
 fn cache_load<'a>(trial: Trial<'_>, keys: &'a [u32], rate: f64) -> CacheLoad<'a> {
     CacheLoad {
         keys,
-        value: value(trial.load.size_of("bytes")),
-        depth: trial.load.size_of("pipeline"),
+        value: value(trial.scenario.usize_of("bytes")),
+        depth: trial.scenario.usize_of("pipeline"),
         rate,
     }
 }
@@ -279,9 +285,9 @@ fn measure(
     let answered = cache_load(trial, &trace.keys, rate).send_all(client)?;
     let requests = trace.keys.len() as f64;
     let both = usage()?.zip(before);
-    row.more(HITS, 100.0 * answered.hits as f64 / requests);
-    row.less(
-        "server CPU time per GET with the SETs of missing keys, us",
+    row.higher_is_better(HIT_RATIO, 100.0 * answered.hits as f64 / requests);
+    row.lower_is_better(
+        "server CPU time per GET, including SETs on a miss, us",
         both.map(|(after, before)| 1e6 * (after.cpu - before.cpu) / requests),
     );
     let keys = client.call_for_number(&["DBSIZE"])?;
@@ -289,11 +295,11 @@ fn measure(
     let evicted = evicted(client)?.saturating_sub(evicted_before);
     row.detail("evicted", evicted as f64);
     row.detail("used MB", client.used_memory()?.map(megabytes));
-    row.detail("krps", answered.rate / 1e3);
-    for (what, policy) in [("LRU %", "exact-lru"), ("best %", "belady")] {
+    row.detail("k ops/s", answered.rate / 1e3);
+    for (label, policy) in [("LRU hit %", "exact-lru"), ("Belady hit %", "belady")] {
         let outcome =
-            eviction::replay_named(policy, trace, keys.max(1), &Settings::USUAL, trial.seed)?;
-        row.detail(what, 100.0 * outcome.hits as f64 / requests);
+            eviction::replay_named(policy, trace, keys.max(1), &Settings::DEFAULT, trial.seed)?;
+        row.detail(label, 100.0 * outcome.hits as f64 / requests);
     }
     put_errors(row, &answered.refused);
     Ok(())
@@ -305,17 +311,17 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
-    use crate::parameters::Load;
-    use crate::server::Stage;
+    use crate::parameters::Scenario;
+    use crate::server::Testbed;
 
     fn error_with(text: &str) -> String {
         let system = &running_server(text);
-        let load = &Load::default();
-        let stage = &Stage::default();
+        let scenario = &Scenario::default();
+        let testbed = &Testbed::default();
         let trial = Trial {
             system,
-            load,
-            stage,
+            scenario,
+            testbed,
             seed: 1,
             is_first: true,
         };

@@ -90,9 +90,9 @@ impl LocatorMap {
 pub(super) struct Cache<'a> {
     trace: &'a Trace,
     key_access: Vec<KeyAccess>,
-    /// The position of each key in `residents`; [`NOT_CACHED`] if it is not there.
+    /// The position of each key in `cached_keys`; [`NOT_CACHED`] if it is not there.
     positions: Vec<u32>,
-    residents: Vec<u32>,
+    cached_keys: Vec<u32>,
     used: u64,
     access: AccessTracker,
     locators: LocatorMap,
@@ -110,7 +110,7 @@ impl<'a> Cache<'a> {
             trace,
             key_access: vec![KeyAccess::default(); keys],
             positions: vec![NOT_CACHED; keys],
-            residents: Vec::with_capacity(keys),
+            cached_keys: Vec::with_capacity(keys),
             used: 0,
             access,
             locators: LocatorMap::new(seed),
@@ -130,7 +130,7 @@ impl<'a> Cache<'a> {
         let secs = self.access.now_secs();
         if secs / AGING_SECS != self.aged {
             self.aged = secs / AGING_SECS;
-            for &key in &self.residents {
+            for &key in &self.cached_keys {
                 let fields = &self.key_access[key as usize];
                 fields.clock.set(refreshed_clock(fields.clock.get(), secs));
             }
@@ -153,8 +153,8 @@ impl<'a> Cache<'a> {
         let fields = &self.key_access[key as usize];
         fields.clock.set(initial_bits.clock);
         fields.mark.set(initial_bits.mark);
-        self.positions[key as usize] = u32::try_from(self.residents.len()).unwrap_or(NOT_CACHED);
-        self.residents.push(key);
+        self.positions[key as usize] = u32::try_from(self.cached_keys.len()).unwrap_or(NOT_CACHED);
+        self.cached_keys.push(key);
         self.used += u64::from(self.trace.size(key));
         self.shown(key)
     }
@@ -169,8 +169,8 @@ impl<'a> Cache<'a> {
             return false;
         };
         let hole = std::mem::replace(&mut self.positions[key as usize], NOT_CACHED);
-        let gone = self.residents.swap_remove(hole as usize);
-        if let Some(&moved) = self.residents.get(hole as usize) {
+        let gone = self.cached_keys.swap_remove(hole as usize);
+        if let Some(&moved) = self.cached_keys.get(hole as usize) {
             self.positions[moved as usize] = hole;
         }
         self.used -= u64::from(self.trace.size(gone));
@@ -190,7 +190,7 @@ impl<'a> Cache<'a> {
     fn resident(&self, locator: Locator) -> Option<u32> {
         let index = self.locators.key_of(locator);
         let position = *self.positions.get(index)?;
-        self.residents.get(position as usize).copied()
+        self.cached_keys.get(position as usize).copied()
     }
 }
 
@@ -200,7 +200,7 @@ impl Candidates for Cache<'_> {
     }
 
     fn count(&self) -> usize {
-        self.residents.len()
+        self.cached_keys.len()
     }
 
     fn find(&self, locator: Locator) -> Option<Candidate> {
@@ -214,9 +214,9 @@ impl Candidates for Cache<'_> {
     }
 
     fn sample(&mut self) -> Option<Candidate> {
-        let wide = u128::from(self.access.bits()) * self.residents.len() as u128;
+        let wide = u128::from(self.access.bits()) * self.cached_keys.len() as u128;
         let at = usize::try_from(wide >> 64).unwrap_or(0);
-        self.residents.get(at).map(|&key| self.shown(key))
+        self.cached_keys.get(at).map(|&key| self.shown(key))
     }
 
     /// Returns `None`: the keys of a trace have no TTL.
@@ -246,7 +246,7 @@ mod tests {
     #[test]
     fn added_keys_are_found_until_they_are_removed() {
         let trace = trace(100);
-        let mut cache = Cache::new(&trace, Touch::FineClock, &Settings::USUAL, 3);
+        let mut cache = Cache::new(&trace, Touch::FineClock, &Settings::DEFAULT, 3);
         let shown: Vec<_> = (0..100).map(|key| cache.insert(key)).collect();
         assert_eq!((cache.count(), cache.used()), (100, 200));
         for resident in shown.iter().step_by(2) {
@@ -265,7 +265,7 @@ mod tests {
     #[test]
     fn clock_of_an_unused_key_does_not_overflow() {
         let trace = trace(1);
-        let mut cache = Cache::new(&trace, Touch::FineClock, &Settings::USUAL, 3);
+        let mut cache = Cache::new(&trace, Touch::FineClock, &Settings::DEFAULT, 3);
         let locator = cache.insert(0).key;
         for hour in 0..24 * 30 {
             cache.set_now(hour * 3_600_000_000);

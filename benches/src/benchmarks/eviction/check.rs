@@ -9,15 +9,15 @@ use anyhow::{Result, ensure};
 use super::replay::Settings;
 use super::{COLUMNS, TRACE, TRACES, load_traces, replay_named, system_of, trace_of};
 use crate::record::Row;
-use crate::round::{Round, Subject};
+use crate::round::{Benchmark, Round};
 use crate::trace::Trace;
 
-pub(crate) static SUBJECT: Subject = Subject {
+pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: "hit-counts",
-    title: "Hits of eviction policies against known counts",
-    text: "The command fails if a policy has other hits than two independent implementations. Counts are known for web12, \
-        orm-busy, scarab-recs, corda-vault, cloudphysics-io and adaptsize-web; other traces are left out.",
-    words: &[TRACE.usually("web12,orm-busy"), TRACES, COLUMNS],
+    title: "Validation of eviction policies against known hit counts",
+    text: "Fails if a policy's hit count differs from that of two independent implementations. Counts are known for \
+        web12, orm-busy, scarab-recs, corda-vault, cloudphysics-io and adaptsize-web; other traces are skipped.",
+    params: &[TRACE.with_default("web12,orm-busy"), TRACES, COLUMNS],
     has_servers: false,
     rounds: 1,
     measure: round,
@@ -25,11 +25,11 @@ pub(crate) static SUBJECT: Subject = Subject {
 
 /// The policies whose hit counts must match exactly, in the order of their counts in [`KNOWN`].
 const EXACT: [&str; 5] = ["fifo", "exact-lru", "sieve", "exact-lfu", "belady"];
-/// The allowed error of S3-FIFO's hit rate, in percentage points: for traces without and with object sizes.
+/// The allowed error of S3-FIFO's hit ratio, in percentage points: for traces without and with object sizes.
 const S3FIFO_TOLERANCE: (f64, f64) = (0.5, 1.5);
 
 /// Known results: the name of a trace, its number of requests, the cache size, the hits of the [`EXACT`] policies,
-/// and the hit rate of S3-FIFO in percent.
+/// and the hit ratio of S3-FIFO in percent.
 type Known = (&'static str, usize, u64, [u32; 5], f64);
 
 #[rustfmt::skip]
@@ -56,7 +56,7 @@ fn round(round: &mut Round) -> Result<()> {
     let traces = load_traces(round)?;
     round.systems = EXACT.into_iter().chain(["s3fifo"]).map(system_of).collect();
     round.measure_each(|trial, row| compare(trace_of(trial, &traces)?, &trial.system.name, row))?;
-    let remarks = round.found.remarks.join("\n");
+    let remarks = round.results.remarks.join("\n");
     ensure!(round.failed.is_empty(), "{remarks}");
     Ok(())
 }
@@ -81,7 +81,7 @@ fn compare(trace: &Trace, policy: &str, row: &mut Row) -> Result<()> {
             None if trace.has_sizes() => (s3fifo * per_point, S3FIFO_TOLERANCE.1 * per_point),
             None => (s3fifo * per_point, S3FIFO_TOLERANCE.0 * per_point),
         };
-        let hits = replay_named(policy, trace, capacity, &Settings::USUAL, 1)?.hits as f64;
+        let hits = replay_named(policy, trace, capacity, &Settings::DEFAULT, 1)?.hits as f64;
         let text = format!("size {capacity}: {hits} hits, expected {expected:.0}");
         ensure!((hits - expected).abs() <= within, "WRONG at {text}");
         row.total("counts", 1.0);

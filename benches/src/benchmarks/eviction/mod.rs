@@ -1,4 +1,4 @@
-//! Hit rates of eviction policies: traces are replayed through all policies in this process.
+//! Hit ratios of eviction policies: traces are replayed through all policies in this process.
 //!
 //! Every request is an access, whether it reads or writes. A missing key is added after other keys
 //! were evicted to make room, unless its object is larger than the cache. The cache starts empty,
@@ -14,63 +14,68 @@ use anyhow::{Context as _, Result, bail};
 use self::reference::REFERENCES;
 use self::replay::{Outcome, Settings};
 use super::common::{CORES, values_beside};
-use crate::parameters::{Load, Role, Word, rounded_down, values_of};
+use crate::parameters::{Parameter, Role, Scenario, rounded_down, values_of};
 use crate::plugins;
 use crate::record::{Row, distinct};
-use crate::round::{Round, Subject, Trial};
+use crate::round::{Benchmark, Round, Trial};
 use crate::server::{Kind, System};
 use crate::trace::synthetic::Synthetic;
-use crate::trace::{Facts, Trace, TraceSelection};
+use crate::trace::{Trace, TraceSelection, TraceStats};
 
 /// The parameters that choose traces.
-pub(super) const TRACE: Word = Word::text(
+pub(super) const TRACE: Parameter = Parameter::text(
     "trace",
     "web12",
-    "files, traces of the folder, web12, orm-busy, or generated: zipf, scan, shift",
+    "files, traces in the directory, web12, orm-busy, or synthetic: zipf, scan, shift",
 )
 .with_role(Role::Data);
-pub(super) const TRACES: Word = Word::text(
+pub(super) const TRACES: Parameter = Parameter::text(
     "traces",
     "",
-    "a folder with traces: CSV, oracleGeneral or dvt",
+    "a directory with traces: CSV, oracleGeneral or dvt",
 )
 .with_role(Role::Setting)
 .instead_of("trace");
-pub(super) const COLUMNS: Word = Word::text(
+pub(super) const COLUMNS: Parameter = Parameter::text(
     "columns",
     "",
     "the columns of CSV files, from 1: KEY or KEY:SIZE",
 )
 .with_role(Role::Setting);
-pub(super) const TRACE_KEYS: Word =
-    Word::whole("keys", "", "keys of generated traces; otherwise 100k")
+pub(super) const TRACE_KEYS: Parameter =
+    Parameter::integer("keys", "", "keys of synthetic traces; default 100k")
         .within(1.0, 1e8)
         .with_role(Role::Setting);
-pub(super) const TRACE_REQUESTS: Word =
-    Word::whole("requests", "", "requests of generated traces; otherwise 1M")
+pub(super) const TRACE_REQUESTS: Parameter =
+    Parameter::integer("requests", "", "requests of synthetic traces; default 1M")
         .within(1.0, 1e9)
         .with_role(Role::Setting);
 
-pub(super) static SUBJECT: Subject = Subject {
+pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "eviction",
-    title: "Hit rates of eviction policies",
-    text: "Traces are replayed through the code of the policies, in the process of the lab. fifo evicts the \
-        oldest key, and belady knows the future: no policy can be better, unless objects have sizes. cache is the size of \
-        the cache, in percent of the size of all keys.",
-    words: &[
-        Word::text("policy", "all", "policies, in addition to fifo and belady")
+    title: "Hit ratios of eviction policies",
+    text: "Trace-driven simulation, in-process, with the policy code of the server. fifo and belady are baselines; \
+        belady is the offline optimum, unless objects have sizes. cache is the cache size in percent of the working \
+        set.",
+    params: &[
+        Parameter::text("policy", "all", "policies, in addition to fifo and belady")
             .one_of(policy_names)
             .with_role(Role::List),
         TRACE,
-        Word::text("cache", "1,3,10", "percent of the size of all keys").within(0.0001, 100.0),
-        Word::whole(
+        Parameter::text(
+            "cache",
+            "1,3,10",
+            "cache size, in percent of the working set",
+        )
+        .within(0.0001, 100.0),
+        Parameter::integer(
             "rate",
             "10k",
-            "requests per second: how fast time passes for access clocks and LFU counters",
+            "simulated requests per second, which drives the LRU clock and the LFU decay",
         ),
-        Word::whole("samples", "5", "maxmemory-samples").within(1.0, 64.0),
-        Word::whole("lfu-log-factor", "10", "how slowly LFU counters grow").within(0.0, 1e9),
-        Word::whole(
+        Parameter::integer("samples", "5", "maxmemory-samples").within(1.0, 64.0),
+        Parameter::integer("lfu-log-factor", "10", "how slowly LFU counters grow").within(0.0, 1e9),
+        Parameter::integer(
             "lfu-decay-time",
             "1",
             "minutes after which LFU counters decrease; 0 for never",
@@ -88,14 +93,14 @@ pub(super) static SUBJECT: Subject = Subject {
 };
 
 /// The labels of the results that the report also summarizes over all traces.
-pub(crate) const AGAINST_FIFO: &str = "misses, % of FIFO's";
+pub(crate) const AGAINST_FIFO: &str = "miss ratio, % of FIFO";
 pub(crate) const CPU: &str = "CPU time per request, ns";
-pub(crate) const MEMORY: &str = "memory of the policy per key, bytes";
-pub(crate) const ABOVE_FIFO: &str = "above FIFO";
-pub(crate) const BELOW_BELADY: &str = "below Belady";
-pub(crate) const GAP: &str = "gap %";
-pub(crate) const MOST_STEPS: &str = "steps";
-pub(super) const HITS: &str = "requests that find their key, %";
+pub(crate) const MEMORY: &str = "metadata per key, bytes";
+pub(crate) const ABOVE_FIFO: &str = "points above FIFO";
+pub(crate) const BELOW_BELADY: &str = "points below Belady";
+pub(crate) const GAP: &str = "gap closed %";
+pub(crate) const MOST_STEPS: &str = "max steps";
+pub(super) const HIT_RATIO: &str = "hit ratio, %";
 
 /// The names of all policies, except those that need keys with a TTL: traces have none.
 fn policy_names() -> Vec<&'static str> {
@@ -120,16 +125,16 @@ fn system_of(policy: &str) -> System {
 
 /// Loads the traces that the round's parameters choose, and sets the parameter `trace` to their names.
 pub(super) fn load_traces(round: &mut Round) -> Result<Vec<Trace>> {
-    let load = round.loads().remove(0);
-    let usual = Synthetic::default();
-    let whole = |word| load.given(word).map(|_| load.whole_of(word));
+    let scenario = round.scenarios().remove(0);
+    let default = Synthetic::default();
+    let whole = |param| scenario.given(param).map(|_| scenario.u32_of(param));
     let selection = TraceSelection {
-        folder: load.given("traces").map(Into::into),
-        names: values_of(&round.words, "trace").to_vec(),
-        columns: load.given("columns").map(str::parse).transpose()?,
+        folder: scenario.given("traces").map(Into::into),
+        names: values_of(&round.params, "trace").to_vec(),
+        columns: scenario.given("columns").map(str::parse).transpose()?,
         synthetic: Synthetic {
-            keys: whole("keys").unwrap_or(usual.keys),
-            requests: whole("requests").map_or(usual.requests, |count| count as usize),
+            keys: whole("keys").unwrap_or(default.keys),
+            requests: whole("requests").map_or(default.requests, |count| count as usize),
             seed: round.seed,
         },
     };
@@ -140,7 +145,7 @@ pub(super) fn load_traces(round: &mut Round) -> Result<Vec<Trace>> {
 
 /// Finds the trace that the measurement's parameter `trace` names.
 pub(super) fn trace_of<'a>(trial: Trial<'_>, traces: &'a [Trace]) -> Result<&'a Trace> {
-    let name = trial.load.text_of("trace");
+    let name = trial.scenario.text_of("trace");
     let trace = traces.iter().find(|trace| trace.name == name);
     trace.with_context(|| format!("the trace {name} was not loaded"))
 }
@@ -166,69 +171,69 @@ pub(super) fn replay_named(
     }
 }
 
-/// The parameter `cache`, in millionths of the size of all keys.
-fn millionths(load: &Load) -> u32 {
-    rounded_down((load.number_of("cache") * 1e4).round())
+/// The parameter `cache`, in millionths of the working set.
+fn millionths(scenario: &Scenario) -> u32 {
+    rounded_down((scenario.number_of("cache") * 1e4).round())
 }
 
 fn round(round: &mut Round) -> Result<()> {
     let traces = load_traces(round)?;
-    round.found.traces = traces.iter().map(Facts::of).collect();
-    let sizes: Vec<u32> = round.loads().iter().map(millionths).collect();
+    round.results.traces = traces.iter().map(TraceStats::of).collect();
+    let sizes: Vec<u32> = round.scenarios().iter().map(millionths).collect();
     for trace in &traces {
         let too_small = sizes.iter().filter(|&&size| trace.capacity(size).is_none());
         let remark = too_small.max().map(|&size| trace.why_too_small(size));
-        round.found.remarks.extend(remark);
+        round.results.remarks.extend(remark);
     }
-    let given = values_of(&round.words, "policy").iter();
+    let given = values_of(&round.params, "policy").iter();
     let policies = distinct(given.map(String::as_str).chain(["fifo", "belady"]));
     round.systems = policies.into_iter().map(system_of).collect();
     round.measure_each(|trial, row| measure(trial, trace_of(trial, &traces)?, row))?;
-    let of = |row: &Row, all: &[Row], policy: &str, what: &str| {
-        values_beside(row, all, what, |other| other.system == policy).next()
+    let of = |row: &Row, all: &[Row], policy: &str, label: &str| {
+        values_beside(row, all, label, |other| other.system == policy).next()
     };
     round.derive_detail(ABOVE_FIFO, |row, all| {
-        Some(row.value_of(HITS)? - of(row, all, "fifo", HITS)?)
+        Some(row.value_of(HIT_RATIO)? - of(row, all, "fifo", HIT_RATIO)?)
     });
     round.derive_detail(BELOW_BELADY, |row, all| {
-        Some(of(row, all, "belady", HITS)? - row.value_of(HITS)?)
+        Some(of(row, all, "belady", HIT_RATIO)? - row.value_of(HIT_RATIO)?)
     });
     round.derive_detail(GAP, |row, all| {
         Some(100.0 * row.value_of(ABOVE_FIFO)? / of(row, all, "belady", ABOVE_FIFO)?)
     });
     // Add each policy's CPU time above that of the policy `random`, which keeps no metadata.
-    round.derive_detail("+ns", |row, all| {
+    round.derive_detail("ns over random", |row, all| {
         Some(row.value_of(CPU)? - of(row, all, "random", CPU)?)
     });
-    for row in &mut round.found.rows {
+    for row in &mut round.results.rows {
         // The ratio to FIFO's misses never divides by zero: the first request is always a miss.
-        let both = row.value_of(HITS).zip(row.value_of(ABOVE_FIFO));
+        let both = row.value_of(HIT_RATIO).zip(row.value_of(ABOVE_FIFO));
         let misses = both.map(|(hits, above)| 100.0 * ((100.0 - hits) / (100.0 - hits + above)));
-        row.less(AGAINST_FIFO, misses);
+        row.lower_is_better(AGAINST_FIFO, misses);
         // The misses are shown right after the hits.
-        row.figures[1..].rotate_right(1);
+        row.metrics[1..].rotate_right(1);
     }
     Ok(())
 }
 
 fn measure(trial: Trial<'_>, trace: &Trace, row: &mut Row) -> Result<()> {
-    let load = trial.load;
+    let scenario = trial.scenario;
     let policy = trial.system.name.as_str();
-    let Some(capacity) = trace.capacity(millionths(load)) else {
+    let Some(capacity) = trace.capacity(millionths(scenario)) else {
         return Ok(());
     };
     let settings = Settings {
-        rate: load.whole_of("rate"),
-        samples: load.whole_of("samples"),
-        log_factor: load.whole_of("lfu-log-factor"),
-        decay_minutes: load.whole_of("lfu-decay-time"),
+        rate: scenario.u32_of("rate"),
+        samples: scenario.u32_of("samples"),
+        log_factor: scenario.u32_of("lfu-log-factor"),
+        decay_minutes: scenario.u32_of("lfu-decay-time"),
     };
     let outcome = replay_named(policy, trace, capacity, &settings, trial.seed)?;
     let requests = trace.keys.len() as f64;
-    row.more(HITS, 100.0 * outcome.hits as f64 / requests);
+    row.higher_is_better(HIT_RATIO, 100.0 * outcome.hits as f64 / requests);
     if trace.has_sizes() {
         let percent = 100.0 * outcome.hit_bytes as f64 / trace.bytes_asked() as f64;
-        row.more("requested bytes that are found, %", percent);
+        row.higher_is_better("byte hit ratio, %", percent);
     }
     row.detail("capacity", capacity as f64);
     row.detail("hits", outcome.hits as f64);
@@ -239,10 +244,10 @@ fn measure(trial: Trial<'_>, trace: &Trace, row: &mut Row) -> Result<()> {
             .iter()
             .any(|entry| entry.name == policy && entry.marks());
         let per_key = |bytes: u64| {
-            bytes as f64 / outcome.residents as f64 + if has_marks { 2.0 } else { 0.0 }
+            bytes as f64 / outcome.cached_keys as f64 + if has_marks { 2.0 } else { 0.0 }
         };
-        row.less(CPU, cost.run_ns as f64 / requests);
-        row.less(MEMORY, per_key(cost.bytes));
+        row.lower_is_better(CPU, cost.run_ns as f64 / requests);
+        row.lower_is_better(MEMORY, per_key(cost.bytes));
         row.detail("peak B/key", per_key(cost.bytes_peak));
         row.highest("p99.9 steps", cost.steps_p999 as f64);
         row.highest(MOST_STEPS, cost.steps_max as f64);

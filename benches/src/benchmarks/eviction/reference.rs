@@ -66,7 +66,7 @@ fn replay<O: EvictionOrder>(trace: &Trace, capacity: u64) -> Outcome {
             is_there[key as usize] = true;
         }
     }
-    outcome.residents = is_there.iter().filter(|&&is| is).count() as u64;
+    outcome.cached_keys = is_there.iter().filter(|&&is| is).count() as u64;
     outcome
 }
 
@@ -269,7 +269,7 @@ mod tests {
         for (name, replay) in REFERENCES {
             let outcome = replay(&trace, 8);
             assert_eq!((outcome.hits, outcome.hit_bytes), (2, 8), "{name}");
-            assert_eq!((outcome.residents, outcome.evictions), (2, 0));
+            assert_eq!((outcome.cached_keys, outcome.evictions), (2, 0));
         }
     }
 }

@@ -34,7 +34,7 @@ pub(crate) struct Settings {
 impl Settings {
     /// The defaults of the server, and a request rate low enough that each request gets its own value of the access
     /// clock.
-    pub(crate) const USUAL: Self = Self {
+    pub(crate) const DEFAULT: Self = Self {
         rate: 10_000,
         samples: 5,
         log_factor: 10,
@@ -49,7 +49,7 @@ pub(crate) struct Outcome {
     pub(crate) hit_bytes: u64,
     pub(crate) evictions: u64,
     /// Keys in the cache at the end.
-    pub(crate) residents: u64,
+    pub(crate) cached_keys: u64,
     /// The cost of the policy; `None` for reference policies.
     pub(crate) cost: Option<Cost>,
 }
@@ -151,7 +151,7 @@ impl Run<'_> {
             hits,
             hit_bytes,
             evictions: self.evictions,
-            residents: self.cache.count() as u64,
+            cached_keys: self.cache.count() as u64,
             cost: Some(Cost {
                 run_ns,
                 bytes,
@@ -215,7 +215,7 @@ mod tests {
     use super::*;
     use crate::trace::synthetic::{SHAPES, Synthetic};
 
-    const SETTINGS: Settings = Settings::USUAL;
+    const SETTINGS: Settings = Settings::DEFAULT;
 
     fn row(name: &str) -> &'static PolicyEntry {
         POLICIES.iter().find(|row| row.name == name).unwrap()
@@ -242,7 +242,7 @@ mod tests {
             let outcome = replay(row, &trace, 2_000, &SETTINGS, 1).unwrap();
             let misses = trace.keys.len() as u64 - outcome.hits;
             let name = row.name;
-            let left = outcome.evictions + outcome.residents;
+            let left = outcome.evictions + outcome.cached_keys;
             assert_eq!(misses, left, "{name}");
             assert!(outcome.hit_bytes > outcome.hits, "{}", row.name);
             let cost = outcome.cost.unwrap();
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn policy_that_needs_deadlines_fails_instead_of_looping() {
+    fn policy_that_needs_ttls_fails_instead_of_looping() {
         let error = replay(row("ttl"), &trace(), 100, &SETTINGS, 1).unwrap_err();
         assert!(error.to_string().contains("ttl"), "{error}");
     }

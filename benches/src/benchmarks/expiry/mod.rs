@@ -1,7 +1,7 @@
 //! Expiry of many keys at once: the latency of clients meanwhile, and how soon the keys and their
 //! memory are gone.
 //!
-//! Every server is started for each measurement, and filled well before the first deadline.
+//! Every server is started for each measurement, and filled well before the first expire time.
 
 mod probes;
 mod schedule;
@@ -16,26 +16,26 @@ use self::schedule::{Clock, Schedule, unix_ms};
 use self::watch::{BEFORE, PERMANENT_KEY, Watch};
 use super::common::{BYTES, CORES, KEYS, growth_of_each};
 use crate::load::{Client, encode, key_name, value};
-use crate::parameters::{Role, Word};
+use crate::parameters::{Parameter, Role};
 use crate::record::Row;
-use crate::round::{Round, Subject, Trial};
+use crate::round::{Benchmark, Round, Trial};
 use crate::server::Server;
 
-pub(super) static SUBJECT: Subject = Subject {
+pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "expiry",
-    title: "Expiry of many keys",
-    text: "While the keys expire, one client sends GETs of a key without a deadline, one after the other. Times are seconds \
-        after the last deadline; curves show the median round. The goals for keys that expire at the same time are a \
-        stall of 1 ms, a p99.9 of 300 us, and 2 s until a million keys are gone.",
-    words: &[
-        Word::text(
+    title: "Mass expiry",
+    text: "While the keys expire, one client sends GETs of a key without a TTL, in a closed loop. Times are seconds \
+        after the last expire time; curves show the median round. For keys that expire at the same time, the goals \
+        are a max stall of 1 ms, a p99.9 of 300 us, and a million keys deleted in 2 s.",
+    params: &[
+        Parameter::text(
             "spread",
             "0,5",
-            "seconds over which the keys expire; with 0 all in the same millisecond",
+            "TTL jitter in seconds; with 0, all keys expire in the same millisecond",
         )
         .within(0.0, 1e4),
         KEYS,
-        Word::whole(
+        Parameter::integer(
             "fields",
             "",
             "let hash fields expire instead of keys; each hash has this many",
@@ -58,7 +58,7 @@ const FILL_FACTOR: f64 = 2.5;
 /// Memory counts as free when at most this share of the keys' memory is still in use.
 const MEMORY_LEFT: f64 = 0.1;
 
-/// Measurements of the same keys without deadlines, for comparison.
+/// Measurements of the same keys without TTLs, for comparison.
 #[derive(Clone, Copy, Debug)]
 struct Baseline {
     /// How long it took to write the keys.
@@ -77,7 +77,7 @@ fn round(round: &mut Round) -> Result<()> {
 
 fn baseline(trial: Trial<'_>) -> Result<Baseline> {
     let server = trial.start_server(&[])?;
-    let keys = trial.load.whole_of("keys");
+    let keys = trial.scenario.u32_of("keys");
     let mut client = server.client()?;
     let used = client.used_memory()?;
     let resident = server.process.resident_bytes()?;
@@ -90,36 +90,40 @@ fn baseline(trial: Trial<'_>) -> Result<Baseline> {
     })
 }
 
-/// Writes all keys or fields, with the deadlines of a schedule if there is one.
+/// Writes all keys or fields, with the expire times of a schedule if there is one.
 fn write_items(trial: Trial<'_>, client: &mut Client, schedule: Option<Schedule>) -> Result<()> {
-    let data = value(trial.load.size_of("bytes"));
-    let fields = trial.load.whole_of("fields");
-    client.send_each(trial.load.whole_of("keys"), |number, out| {
+    let data = value(trial.scenario.usize_of("bytes"));
+    let fields = trial.scenario.u32_of("fields");
+    client.send_each(trial.scenario.u32_of("keys"), |number, out| {
         let key = key_name(number / fields.max(1));
         let field = number.checked_rem(fields).map(|it| format!("{it:012}"));
-        let deadline = schedule.map(|schedule| schedule.deadline(number).to_string());
-        let words: &[&str] = match (&field, &deadline) {
+        let expire_time = schedule.map(|schedule| schedule.expire_time(number).to_string());
+        let args: &[&str] = match (&field, &expire_time) {
             (None, None) => &["SET", &key, &data],
             (None, Some(at)) => &["SET", &key, &data, "PXAT", at],
             (Some(field), None) => &["HSET", &key, field, &data],
             (Some(field), Some(at)) => &["HSETEX", &key, "PXAT", at, "FIELDS", "1", field, &data],
         };
-        encode(words, out);
+        encode(args, out);
     })
 }
 
 fn measure(trial: Trial<'_>, server: &Server, baseline: Baseline, row: &mut Row) -> Result<()> {
-    let keys = trial.load.whole_of("keys");
+    let keys = trial.scenario.u32_of("keys");
     let process = server.process;
     let mut monitor = server.client()?;
     let prober = server.client()?;
-    monitor.call(&["SET", PERMANENT_KEY, &value(trial.load.size_of("bytes"))])?;
+    monitor.call(&[
+        "SET",
+        PERMANENT_KEY,
+        &value(trial.scenario.usize_of("bytes")),
+    ])?;
     let used = monitor.used_memory()?;
     let resident = process.resident_bytes()?;
     let lead = BEFORE + Duration::from_secs_f64(MARGIN_S) + baseline.fill.mul_f64(FILL_FACTOR);
     let schedule = Schedule {
         first_ms: unix_ms()? + u64::try_from(lead.as_millis())?,
-        spread_ms: u64::try_from(trial.load.time_of("spread").as_millis())?,
+        spread_ms: u64::try_from(trial.scenario.duration_of("spread").as_millis())?,
     };
     let clock = Clock::of(&schedule)?;
     write_items(trial, &mut monitor, Some(schedule))?;
@@ -127,17 +131,19 @@ fn measure(trial: Trial<'_>, server: &Server, baseline: Baseline, row: &mut Row)
     let full_resident = process.resident_bytes()?;
     let ahead = clock.first.saturating_duration_since(Instant::now());
     let ahead = ahead.checked_sub(BEFORE);
-    thread::sleep(ahead.context("writing the keys took too long: the first deadline has passed")?);
-    let watch = Watch::new(trial.load, process, [prober, monitor], schedule, clock)?;
+    thread::sleep(
+        ahead.context("writing the keys took too long: the first expire time has passed")?,
+    );
+    let watch = Watch::new(trial.scenario, process, [prober, monitor], schedule, clock)?;
     let when_free =
         |(empty, full): (u64, u64)| empty as f64 + MEMORY_LEFT * full.saturating_sub(empty) as f64;
     let when_free = used.zip(full_used).map(when_free);
     watch.until_all_are_gone(when_free, row)?;
     row.detail("B/key", baseline.used);
-    row.detail("with TTL", growth_of_each(used, full_used, keys));
+    row.detail("B/key with TTL", growth_of_each(used, full_used, keys));
     row.detail("RSS/key", baseline.resident);
     let per_key = |after| growth_of_each(resident, after, keys);
-    row.detail("RSS with TTL", per_key(full_resident));
-    row.detail("RSS kept", per_key(process.resident_bytes()?));
+    row.detail("RSS/key with TTL", per_key(full_resident));
+    row.detail("RSS/key afterwards", per_key(process.resident_bytes()?));
     Ok(())
 }

@@ -15,7 +15,7 @@ use crate::parameters::rounded_down;
 const DISTURBED_WAIT_NS: u64 = 50_000;
 
 /// The most intervals in a timeline. When more are needed, neighbouring intervals are merged.
-const MAX_PARTS: usize = 800;
+const MAX_BUCKETS: usize = 800;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Probe {
@@ -94,33 +94,33 @@ pub(crate) struct Timeline {
     /// The time at which the first interval begins, in seconds.
     start_s: f64,
     /// The length of an interval, in seconds.
-    part_s: f64,
+    bucket_s: f64,
     largest: Vec<f64>,
 }
 
 impl Timeline {
-    /// An empty timeline with intervals of `part_s` seconds.
-    pub(crate) fn new(start_s: f64, part_s: f64) -> Self {
+    /// An empty timeline with intervals of `bucket_s` seconds.
+    pub(crate) fn new(start_s: f64, bucket_s: f64) -> Self {
         Self {
             start_s,
-            part_s,
-            largest: Vec::with_capacity(MAX_PARTS),
+            bucket_s,
+            largest: Vec::with_capacity(MAX_BUCKETS),
         }
     }
 
     /// Adds a value, which must not be negative.
     pub(crate) fn add(&mut self, at: f64, value: f64) {
-        let part = |length: f64| rounded_down((at - self.start_s) / length) as usize;
-        while part(self.part_s) >= MAX_PARTS {
+        let bucket = |length: f64| rounded_down((at - self.start_s) / length) as usize;
+        while bucket(self.bucket_s) >= MAX_BUCKETS {
             let larger = |pair: &[f64]| pair.iter().copied().fold(0.0, f64::max);
             self.largest = self.largest.chunks(2).map(larger).collect();
-            self.part_s *= 2.0;
+            self.bucket_s *= 2.0;
         }
-        let part = part(self.part_s);
-        if self.largest.len() <= part {
-            self.largest.resize(part + 1, 0.0);
+        let bucket = bucket(self.bucket_s);
+        if self.largest.len() <= bucket {
+            self.largest.resize(bucket + 1, 0.0);
         }
-        self.largest[part] = self.largest[part].max(value);
+        self.largest[bucket] = self.largest[bucket].max(value);
     }
 
     /// The largest value of each interval that is not empty, with the time at the middle of the interval.
@@ -128,7 +128,7 @@ impl Timeline {
         let points = self.largest.iter().enumerate();
         points
             .filter(|(_, value)| **value > 0.0)
-            .map(|(part, &value)| (self.start_s + (part as f64 + 0.5) * self.part_s, value))
+            .map(|(bucket, &value)| (self.start_s + (bucket as f64 + 0.5) * self.bucket_s, value))
             .collect()
     }
 }
@@ -192,7 +192,7 @@ mod tests {
         timeline.add(-1.0, 1.0);
         timeline.add(9.2, 7.0);
         assert_eq!(timeline.points(), [(-0.75, 1.0), (9.25, 7.0)]);
-        timeline.add(-1.0 + 0.5 * MAX_PARTS as f64, 2.0);
+        timeline.add(-1.0 + 0.5 * MAX_BUCKETS as f64, 2.0);
         let points = timeline.points();
         assert_eq!(points[..2], [(-0.5, 1.0), (9.5, 7.0)]);
         assert_eq!(points.len(), 3);

@@ -1,7 +1,7 @@
 //! Measures one server while its keys expire.
 //!
-//! One connection sends GETs of a key without a deadline, one after the other, from one second
-//! before the first deadline until the keys and their memory are gone. From time to time a DBSIZE
+//! One connection sends GETs of a key without a TTL, one after the other, from one second
+//! before the first expire time until the keys and their memory are gone. From time to time a DBSIZE
 //! is sent together with a GET, on another connection. INFO memory is requested only between two
 //! GETs, and only after all keys are gone.
 
@@ -13,7 +13,7 @@ use super::probes::{Probe, Probes, Timeline};
 use super::schedule::{Clock, Schedule};
 use crate::load::{Client, Reply, ReplyCounts};
 use crate::measure::{Process, ThreadClock, ThreadTimes};
-use crate::parameters::Load;
+use crate::parameters::Scenario;
 use crate::record::{Plot, Row};
 
 /// The key that the measured GETs read. It has no TTL.
@@ -21,7 +21,7 @@ pub(super) const PERMANENT_KEY: &str = "stays:0000000000";
 const GET: &[u8] = b"*2\r\n$3\r\nGET\r\n$16\r\nstays:0000000000\r\n";
 const DBSIZE: &[u8] = b"*1\r\n$6\r\nDBSIZE\r\n";
 
-/// How long GETs are sent before the first deadline, for comparison.
+/// How long GETs are sent before the first expire time, for comparison.
 pub(super) const BEFORE: Duration = Duration::from_secs(1);
 /// How long GETs are measured after the last key is gone, in seconds.
 const AFTER_S: f64 = 0.5;
@@ -30,7 +30,7 @@ const AFTER_S: f64 = 0.5;
 const KEYS_EVERY_S: f64 = 0.01;
 const MEMORY_EVERY_S: f64 = 0.05;
 
-/// How long to wait for the last key after the last deadline: a fixed time, and an additional time
+/// How long to wait for the last key after the last expire time: a fixed time, and an additional time
 /// per key, in seconds.
 const EXPIRY_TIMEOUT_S: f64 = 20.0;
 const EXPIRY_TIMEOUT_PER_KEY_S: f64 = 6e-6;
@@ -42,7 +42,7 @@ const MEMORY_TIMEOUT_S: f64 = 5.0;
 const KEYS_LEFT: f64 = 0.01;
 
 /// The initial length of an interval in the timeline of latencies, in seconds.
-const TIMELINE_PART_S: f64 = 0.01;
+const TIMELINE_BUCKET_S: f64 = 0.01;
 
 /// The latency that no GET should exceed, in microseconds. The chart shows it as a line.
 const STALL_GOAL_US: f64 = 1e3;
@@ -55,7 +55,7 @@ const NO_KEY: f64 = 1e-9;
 const SHOWN: f64 = 1.2;
 const SHOWN_S: f64 = 0.5;
 
-/// Sends GETs and records their results. Times are in seconds since the first deadline.
+/// Sends GETs and records their results. Times are in seconds since the first expire time.
 #[derive(Debug)]
 pub(super) struct Watch {
     process: Process,
@@ -80,13 +80,13 @@ pub(super) struct Watch {
 impl Watch {
     /// Prepares the measurement, without sending any GET yet.
     pub(super) fn new(
-        load: &Load,
+        scenario: &Scenario,
         process: Process,
         [prober, monitor]: [Client; 2],
         schedule: Schedule,
         clock: Clock,
     ) -> Result<Self> {
-        let timeline = Timeline::new(-BEFORE.as_secs_f64(), TIMELINE_PART_S);
+        let timeline = Timeline::new(-BEFORE.as_secs_f64(), TIMELINE_BUCKET_S);
         Ok(Self {
             process,
             clocks: [process.busiest_thread()?, ThreadClock::of_this_thread()?],
@@ -95,8 +95,8 @@ impl Watch {
             monitor,
             clock,
             schedule,
-            items: load.number_of("keys"),
-            items_per_key: load.number_of("fields").max(1.0),
+            items: scenario.number_of("keys"),
+            items_per_key: scenario.number_of("fields").max(1.0),
             asked: f64::NEG_INFINITY,
             left: timeline.clone(),
             longest: timeline,
@@ -111,7 +111,7 @@ impl Watch {
     ) -> Result<()> {
         let process = self.process;
         let spread_s = self.schedule.spread_ms as f64 / 1e3;
-        let (before, usual) = process.usage_during(|| {
+        let (before, baseline) = process.usage_during(|| {
             let mut probes = Probes::new(self.read_clocks()?);
             while self.clock.at(Instant::now()) < 0.0 {
                 self.send_get(&mut probes)?;
@@ -139,25 +139,25 @@ impl Watch {
         let since_last = |at: f64| (at - spread_s).max(0.0);
         let cpu = during.cpu.percentiles();
         let mut wall = during.wall.percentiles();
-        row.less(
-            "longest CPU time between two replies while keys expire, ms",
+        row.lower_is_better(
+            "max stall in server CPU time during expiry, ms",
             cpu.max.max(after.cpu.percentiles().max) / 1e3,
         );
         let all_gone = (left == 0.0).then(|| since_last(at));
-        row.less("time until all expired keys are gone, s", all_gone);
+        row.lower_is_better("time to delete all expired keys, s", all_gone);
         row.detail("CPU p99.9 us", cpu.p999);
         wall.max = wall.max.max(after.wall.percentiles().max);
         row.latency_details("", wall);
-        row.detail("before", before.wall.percentiles().p999);
-        row.detail("99% s", most_gone.map(since_last));
-        row.detail("back s", back.map(since_last));
-        row.detail("overdue k", overdue / 1e3);
-        let of_gets = usual.cpu * during.count as f64 / before.count as f64;
+        row.detail("baseline p99.9 us", before.wall.percentiles().p999);
+        row.detail("99% deleted s", most_gone.map(since_last));
+        row.detail("memory freed s", back.map(since_last));
+        row.detail("max stale keys, k", overdue / 1e3);
+        let of_gets = baseline.cpu * during.count as f64 / before.count as f64;
         let of_expiry = (used.cpu - of_gets).max(0.0);
         row.detail("CPU us/key", 1e6 * of_expiry / self.items);
-        row.highest("not removed", (left > 0.0).then_some(left));
+        row.highest("not deleted", (left > 0.0).then_some(left));
         if during.disturbed as f64 > DISTURBED * during.count as f64 {
-            row.note("the generator was disturbed");
+            row.note("the load generator was preempted");
         }
         self.draw_curves(row, SHOWN * most_gone.unwrap_or(at) + SHOWN_S);
         Ok(())
@@ -166,18 +166,18 @@ impl Watch {
     fn draw_curves(&self, row: &mut Row, shown_until: f64) {
         let plot = |title: &str, y: &str, is_log| Plot {
             is_log,
-            ..Plot::new(title, "seconds since the first deadline", y)
+            ..Plot::new(title, "seconds since the first expire time", y)
         };
         let mut left = self.left.points();
         let whole = plot("keys left until the end", "keys left", true);
         row.draw_curve(&whole, false, left.clone());
         left.retain(|&(at, _)| at <= shown_until);
         row.draw_curve(&plot("keys left", "keys left", false), false, left);
-        let title = "the longest GET of each short period";
+        let title = "max GET latency over time";
         let longest = Plot {
             is_apart: true,
             goal: Some(STALL_GOAL_US),
-            ..plot(title, "wall time, us", true)
+            ..plot(title, "latency, us", true)
         };
         row.draw_curve(&longest, false, self.longest.points());
     }
@@ -230,7 +230,7 @@ impl Watch {
         self.prober.count_replies(1, &mut counts)?;
         let came = Instant::now();
         counts.ensure_accepted()?;
-        ensure!(counts.nils == 0, "the key without a deadline is gone");
+        ensure!(counts.nils == 0, "the key without a TTL is gone");
         let earlier = self.last;
         let probe = Probe {
             wall: came - sent,

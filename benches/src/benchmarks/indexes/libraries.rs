@@ -1,4 +1,4 @@
-//! The graphs of the libraries `hnsw_rs` and `usearch`, as far as the lab needs them.
+//! The graphs of the libraries `hnsw_rs` and `usearch`, as far as the benchmark needs them.
 //!
 //! They take one vector of 32 bits for each document, and find the nearest by their cosine, without a filter and in one
 //! step. The seam has no errors, so any other use panics. That is why no server has them.
@@ -12,8 +12,8 @@ use dovetail_seam::index::{
 use hnsw_rs::prelude::{DistDot, Hnsw};
 use usearch::{IndexOptions, MetricKind, ScalarKind};
 
-pub(super) static HNSW_RS: IndexType = member::<Hnsw<'static, f32, DistDot>>("hnsw_rs");
-pub(super) static USEARCH: IndexType = member::<usearch::Index>("usearch");
+pub(super) static HNSW_RS: IndexType = index_type::<Hnsw<'static, f32, DistDot>>("hnsw_rs");
+pub(super) static USEARCH: IndexType = index_type::<usearch::Index>("usearch");
 
 const LIMITS: &str = "the index of a library only adds single FLOAT32 vectors, and finds the nearest of all by their cosine";
 
@@ -83,7 +83,7 @@ impl Graph for usearch::Index {
     }
 }
 
-const fn member<G: Graph>(name: &'static str) -> IndexType {
+const fn index_type<G: Graph>(name: &'static str) -> IndexType {
     IndexType {
         name,
         kind: Kind::Vector,
@@ -103,7 +103,7 @@ fn open<G: Graph>(settings: &Settings) -> Box<dyn FieldIndex> {
     })
 }
 
-/// A [`Graph`] as a member of the seam.
+/// A [`Graph`] as a backend of the seam.
 struct Adapter<G> {
     graph: G,
     /// The candidates of a search that names no effort.

@@ -19,33 +19,34 @@ use super::vectors::{
 };
 use crate::Backends;
 use crate::measure::timed;
-use crate::parameters::{Load, Role, Word, values_of};
+use crate::parameters::{Parameter, Role, Scenario, values_of};
 use crate::plugins;
 use crate::record::{Plot, Row};
-use crate::round::{Round, Subject, Trial};
+use crate::round::{Benchmark, Round, Trial};
 use crate::server::{Kind, System};
 
-pub(super) static SUBJECT: Subject = Subject {
+pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "indexes",
-    title: "Indexes for vectors",
-    text: "Searches for the ten nearest vectors by their cosine, in the process of the lab. Graphs are built with EF 200, \
-        and links is their M.",
-    words: &[
-        Word::text(
+    title: "Vector indexes, in-process",
+    text: "10-nearest-neighbour queries by cosine distance, without a server. HNSW graphs are built with \
+        EF_CONSTRUCTION 200.",
+    params: &[
+        Parameter::text(
             "index",
             "all",
-            "indexes; those of libraries need the feature index-libraries",
+            "index types; those of other libraries need the feature index-libraries",
         )
         .one_of(|| {
-            members(plugins::backends())
-                .map(|member| member.name)
+            index_types(plugins::backends())
+                .map(|index_type| index_type.name)
                 .collect()
         })
         .with_role(Role::List),
         DATA,
-        VECTORS.usually("20k"),
+        VECTORS.with_default("20k"),
         DIMENSION,
-        Word::whole(LINKS, "8,16,32", "links of a vector in a graph").within(2.0, 128.0),
+        Parameter::integer(LINKS, "8,16,32", "neighbours per node of an HNSW graph")
+            .within(2.0, 128.0),
         RECALL,
         CORES,
     ],
@@ -54,7 +55,7 @@ pub(super) static SUBJECT: Subject = Subject {
     measure: round,
 };
 
-const LINKS: &str = "links";
+const LINKS: &str = "M";
 
 /// The indexes of libraries.
 static LIBRARIES: &[&IndexType] = &[
@@ -65,53 +66,54 @@ static LIBRARIES: &[&IndexType] = &[
 ];
 
 /// All indexes for vectors: those of Dovetail, of libraries, and of another crate.
-pub(crate) fn members(backends: &Backends) -> impl Iterator<Item = &'static IndexType> {
+pub(crate) fn index_types(backends: &Backends) -> impl Iterator<Item = &'static IndexType> {
     let all = INDEXES
         .iter()
         .chain(LIBRARIES)
         .chain(backends.added_indexes())
         .copied();
-    all.filter(|member| member.kind == index::Kind::Vector)
+    all.filter(|index_type| index_type.kind == index::Kind::Vector)
 }
 
 fn round(round: &mut Round) -> Result<()> {
     let system = |name: &String| {
-        if LIBRARIES.iter().any(|member| member.name == name) {
+        if LIBRARIES.iter().any(|index_type| index_type.name == name) {
             System::new(name, Kind::Peer, [])
         } else {
             System::new(name, Kind::Dovetail(name.clone()), [])
         }
     };
-    let names = values_of(&round.words, "index");
+    let names = values_of(&round.params, "index");
     round.systems = names.iter().map(system).collect();
     // The right answers take long to find, so all indexes and numbers of links share them.
-    let mut kept: Option<(Load, Data)> = None;
+    let mut kept: Option<(Scenario, Data)> = None;
     round.measure_each(|trial, row| {
-        let load = trial.load.only(|word| word != LINKS);
-        kept.take_if(|(earlier, _)| *earlier != load);
-        let (_, data) = kept.get_or_insert_with(|| (load, Data::of(trial)));
+        let scenario = trial.scenario.only(|param| param != LINKS);
+        kept.take_if(|(earlier, _)| *earlier != scenario);
+        let (_, data) = kept.get_or_insert_with(|| (scenario, Data::of(trial)));
         measure(trial, data, row)
     })
 }
 
 fn measure(trial: Trial<'_>, data: &Data, row: &mut Row) -> Result<()> {
-    let member = members(plugins::backends()).find(|member| member.name == trial.system.name);
-    let member = member.context("the index does not exist")?;
+    let index_type =
+        index_types(plugins::backends()).find(|index_type| index_type.name == trial.system.name);
+    let index_type = index_type.context("the index does not exist")?;
     let empty = Account::PROCESS.used();
-    let (index, cpu_ns) = timed(|| build(trial, member, &data.vectors));
+    let (index, cpu_ns) = timed(|| build(trial, index_type, &data.vectors));
     // The allocator does not see what a library in another language takes.
     let counted = Account::PROCESS.used().saturating_sub(empty) as u64;
     let keys = data.vectors.len() as f64;
     let memory = counted.max(index.sizes().bytes) as f64 / keys;
-    row.less(MEMORY, memory);
-    row.less(ADDING, cpu_ns / 1e3 / keys);
+    row.lower_is_better(MEMORY, memory);
+    row.lower_is_better(ADDING, cpu_ns / 1e3 / keys);
     let queries: Vec<_> = data.queries.iter().map(|it| bytes_of(it)).collect();
-    let recall = data.sweep(trial, member.is_exact, row, |ef| {
+    let recall = data.sweep(trial, index_type.is_exact, row, |ef| {
         let answers = queries.iter().map(|query| search(&*index, query, ef));
         let (found, cpu_ns) = timed(|| answers.collect());
         Ok((found, cpu_ns / 1e9))
     })?;
-    let x = format!("{FOUND}, with EF 10");
+    let x = format!("{FOUND}, at EF 10");
     let mut plot = Plot::new("Memory against recall", &x, MEMORY);
     plot.along = LINKS.to_owned();
     row.draw_curve(&plot, false, vec![(recall, memory)]);
@@ -119,15 +121,15 @@ fn measure(trial: Trial<'_>, data: &Data, row: &mut Row) -> Result<()> {
 }
 
 /// Makes an index with all `vectors`, which has no work left.
-fn build(trial: Trial<'_>, member: &IndexType, vectors: &[Vec<f32>]) -> Box<dyn FieldIndex> {
-    let mut index = (member.open)(&Settings {
+fn build(trial: Trial<'_>, index_type: &IndexType, vectors: &[Vec<f32>]) -> Box<dyn FieldIndex> {
+    let mut index = (index_type.open)(&Settings {
         seed: trial.seed,
         is_spherical: false,
         vector: Some(VectorSettings {
             component: Component::Float32,
-            dimension: trial.load.size_of("dimension"),
+            dimension: trial.scenario.usize_of("dimension"),
             metric: Metric::Cosine,
-            links: trial.load.size_of(LINKS),
+            links: trial.scenario.usize_of(LINKS),
             ef_construction: 200,
             ef_runtime: NEAREST,
             epsilon: 0.01,
@@ -162,23 +164,23 @@ fn search(index: &dyn FieldIndex, vector: &[u8], ef: u32) -> Vec<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::parameters::load;
-    use crate::server::Stage;
+    use crate::parameters::scenario;
+    use crate::server::Testbed;
 
     #[test]
     fn every_index_finds_the_nearest_of_a_few_vectors() {
-        let load = load("data=random keys=200 dimension=8 links=16 recall=0.95");
-        for member in members(&Backends::default()) {
+        let scenario = scenario("data=random keys=200 dimension=8 M=16 recall=0.95");
+        for index_type in index_types(&Backends::default()) {
             let trial = Trial {
-                system: &System::new(member.name, Kind::Peer, []),
-                load: &load,
-                stage: &Stage::default(),
+                system: &System::new(index_type.name, Kind::Peer, []),
+                scenario: &scenario,
+                testbed: &Testbed::default(),
                 seed: 1,
                 is_first: true,
             };
-            let mut row = Row::new(&load, trial.system);
+            let mut row = Row::new(&scenario, trial.system);
             measure(trial, &Data::of(trial), &mut row).unwrap();
-            assert!(row.value_of("best recall") > Some(0.95), "{row:?}");
+            assert!(row.value_of("max recall") > Some(0.95), "{row:?}");
             assert_eq!(row.curves.len(), 2, "{row:?}");
         }
     }

@@ -12,13 +12,13 @@ use crate::benchmarks::common::{self, CLIENTS, CORES, SECONDS};
 use crate::load::{
     Acknowledged, Client, Relay, Reply, WARM_UP, Worker, Writers, wait_until, writer_key,
 };
-use crate::parameters::{Role, Word};
+use crate::parameters::{Parameter, Role};
 use crate::plugins::{self, WAIT};
 use crate::record::Row;
-use crate::round::{Round, Subject, Trial};
+use crate::round::{Benchmark, Round, Trial};
 use crate::server::Kind;
 
-const ACK: Word = Word::text(
+const ACK: Parameter = Parameter::text(
     "ack",
     "async,wait,quorum,all",
     "when a write counts as acknowledged",
@@ -34,29 +34,29 @@ const ACK: Word = Word::text(
 })
 .with_role(Role::List);
 
-pub(crate) static SUBJECT: Subject = Subject {
+pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: "acknowledgement",
-    title: "Writes that replicas acknowledge",
+    title: "Write latency by acknowledgement policy",
     text: "A primary with two replicas. async: the primary has the write; wait: a WAIT 1 after it has reported a \
         replica; quorum and all: two or three of the three servers have it.",
-    words: &[ACK, CLIENTS, SECONDS.usually("0.5"), CORES],
+    params: &[ACK, CLIENTS, SECONDS.with_default("0.5"), CORES],
     has_servers: true,
     rounds: 5,
     measure: latency_round,
 };
 
-pub(crate) static LOSS: Subject = Subject {
-    name: "loss",
-    title: "Acknowledged writes that are lost",
-    text: "A primary with two replicas is killed during writes, and the replica with the largest offset is promoted. Data \
-        on their way to the replicas are lost, as when a whole machine fails.",
-    words: &[
+pub(crate) static WRITE_LOSS: Benchmark = Benchmark {
+    name: "write-loss",
+    title: "Acknowledged writes lost in a failover",
+    text: "A primary with two replicas is killed during writes, and the replica with the largest offset is promoted. \
+        Data in flight to the replicas are lost, as when a whole machine fails.",
+    params: &[
         ACK,
         CLIENTS,
-        Word::text(
+        Parameter::text(
             "delay",
             "5",
-            "milliseconds that data need to reach a replica",
+            "one-way network delay to a replica, in milliseconds",
         )
         .within(0.0, 1e3),
         SECONDS,
@@ -70,7 +70,7 @@ pub(crate) static LOSS: Subject = Subject {
     },
 };
 
-const LATENCY: &str = "half of the writes are acknowledged within, us";
+const LATENCY: &str = "p50 write latency, us";
 const REPLICAS: usize = 2;
 /// Parts of the error messages with which servers reject an unknown directive.
 const UNKNOWN_DIRECTIVE: &[&str] = &["Bad directive", "Module Configuration detected"];
@@ -91,7 +91,7 @@ fn start_primary(trial: Trial<'_>) -> Result<Group> {
     let text = started.as_ref().err().map(|error| format!("{error:#}"));
     if text.is_some_and(|text| UNKNOWN_DIRECTIVE.iter().any(|it| text.contains(it))) {
         bail!(
-            "not supported: this way of acknowledging needs the directives replication-mode and replication-copies, \
+            "not supported: this acknowledgement policy needs the directives replication-mode and replication-copies, \
             and the server does not know them"
         );
     }
@@ -103,7 +103,7 @@ fn connect_writers(trial: Trial<'_>, group: &Group) -> Result<Writers> {
         "wait" => Acknowledged::ByWait,
         _ => Acknowledged::ByReply,
     };
-    let clients = trial.load.size_of("clients");
+    let clients = trial.scenario.usize_of("clients");
     Writers::connect(group.primary.addr, clients, acknowledged)
 }
 
@@ -111,7 +111,7 @@ fn latency_round(round: &mut Round) -> Result<()> {
     round.split_systems_by("ack");
     round.measure_each(latency)?;
     // Other servers can wait for replicas only with WAIT, so compare all waiting modes with their `wait` rows.
-    round.derive_detail("x p50", |row, all| {
+    round.derive_detail("p50 speedup", |row, all| {
         let comparable = if row.system.ends_with(" async") {
             " async"
         } else {
@@ -134,7 +134,7 @@ fn latency(trial: Trial<'_>, row: &mut Row) -> Result<()> {
         writers.write_until(&|| begin.elapsed() >= span)
     };
     write(WARM_UP)?;
-    let written = write(trial.load.time_of("seconds"))?;
+    let written = write(trial.scenario.duration_of("seconds"))?;
     let refused = written.refused;
     let closed = written.closed_connections;
     ensure!(closed == 0, "the server closed a connection");
@@ -142,9 +142,9 @@ fn latency(trial: Trial<'_>, row: &mut Row) -> Result<()> {
         bail!("{refused} writes were not acknowledged: {refusal}");
     }
     let us = written.latencies.percentiles();
-    row.less(LATENCY, us.p50);
+    row.lower_is_better(LATENCY, us.p50);
     let per_second = written.count as f64 / written.elapsed.as_secs_f64();
-    row.more("acknowledged writes per second", per_second);
+    row.higher_is_better("throughput, acknowledged writes/s", per_second);
     row.latency_details("", us);
     Ok(())
 }
@@ -154,12 +154,15 @@ fn latency(trial: Trial<'_>, row: &mut Row) -> Result<()> {
 /// last acknowledged number minus the stored one.
 fn loss(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     let mut group = start_primary(trial)?;
-    let proxy = Relay::open(group.primary.addr, trial.load.time_of("delay") / 1000)?;
+    let proxy = Relay::open(
+        group.primary.addr,
+        trial.scenario.duration_of("delay") / 1000,
+    )?;
     group.add_replicas(trial, REPLICAS, Some(&proxy))?;
     let mut writers = connect_writers(trial, &group)?;
     let is_dead = proxy.is_cut();
     let writing = Worker::start(move |_| writers.write_until(&|| is_dead.load(Ordering::SeqCst)));
-    thread::sleep(trial.load.time_of("seconds"));
+    thread::sleep(trial.scenario.duration_of("seconds"));
     proxy.cut();
     group.primary.kill_now()?;
     let written = writing.finish()?;
@@ -179,10 +182,10 @@ fn loss(trial: Trial<'_>, row: &mut Row) -> Result<()> {
         };
         lost += f64::from(last.saturating_sub(stored));
     }
-    row.less("acknowledged writes that are lost", lost);
-    row.total("deaths", 1.0);
-    row.total("with loss", f64::from(lost > 0.0));
-    row.highest("worst", lost);
+    row.lower_is_better("acknowledged writes lost", lost);
+    row.total("kills", 1.0);
+    row.total("kills with loss", f64::from(lost > 0.0));
+    row.highest("max lost", lost);
     row.detail("acknowledged", written.count as f64);
     Ok(())
 }

@@ -12,33 +12,33 @@ use crate::benchmarks::common::{
 };
 use crate::load::{Client, Generator, Limit, OpenLoop, Relay, WARM_UP, Worker, wait_until};
 use crate::measure::Stats;
-use crate::parameters::Word;
+use crate::parameters::Parameter;
 use crate::record::Row;
-use crate::round::{Round, Subject, Trial};
+use crate::round::{Benchmark, Round, Trial};
 use crate::server::{Server, await_idle};
 
-pub(crate) static SYNC: Subject = Subject {
-    name: "sync",
+pub(crate) static FULL_RESYNC: Benchmark = Benchmark {
+    name: "full-resync",
     title: "Full resync of a new replica",
     text: "From REPLICAOF until the replica is connected and has all keys.",
-    words: &[KEYS.usually("200k,2M"), BYTES, CORES],
+    params: &[KEYS.with_default("200k,2M"), BYTES, CORES],
     has_servers: true,
     rounds: 2,
     measure: |round| round.measure_each(sync),
 };
 
-pub(crate) static STEADY: Subject = Subject {
-    name: "steady",
-    title: "Writes to a primary with replicas",
-    text: "First the primary gets SETs at a fixed rate, in bursts of one batch per client, so that all servers do the same \
-        work. Then it gets as many SETs as it can process.",
-    words: &[
-        Word::whole("replicas", "0,1,2", "replicas of the primary").within(0.0, 100.0),
-        RATE.usually("100k"),
+pub(crate) static REPLICA_LAG: Benchmark = Benchmark {
+    name: "replica-lag",
+    title: "Replica lag and the cost of replication",
+    text: "First the primary gets SETs at a fixed rate, in bursts of one pipeline per client, so that all servers do \
+        the same work. Then a closed loop measures its peak throughput.",
+    params: &[
+        Parameter::integer("replicas", "0,1,2", "replicas of the primary").within(0.0, 100.0),
+        RATE.with_default("100k"),
         CLIENTS,
-        PIPELINE.usually("16"),
+        PIPELINE.with_default("16"),
         BYTES,
-        KEYS.usually("100k"),
+        KEYS.with_default("100k"),
         SECONDS,
         CORES,
     ],
@@ -47,15 +47,20 @@ pub(crate) static STEADY: Subject = Subject {
     measure: steady_round,
 };
 
-pub(crate) static CUTS: Subject = Subject {
-    name: "cuts",
-    title: "Reconnects of a replica",
-    text: "The connection between a primary and its replica is cut for a moment during writes.",
-    words: &[
-        RATE.usually("5k,50k"),
-        Word::text("cut", "1", "seconds for which the connection is cut").within(0.0, 60.0),
+pub(crate) static RECONNECT: Benchmark = Benchmark {
+    name: "reconnect",
+    title: "Partial and full resyncs after a link outage",
+    text: "The link between a primary and its replica is interrupted during writes.",
+    params: &[
+        RATE.with_default("5k,50k"),
+        Parameter::text(
+            "outage",
+            "1",
+            "seconds for which the replication link is down",
+        )
+        .within(0.0, 60.0),
         BYTES,
-        KEYS.usually("100k"),
+        KEYS.with_default("100k"),
         CORES,
     ],
     has_servers: true,
@@ -74,7 +79,7 @@ const BEFORE_CUT: Duration = Duration::from_millis(200);
 
 fn sync(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     let group = Group::of_primary(trial, &[])?;
-    let replica = group.start_follower(trial)?;
+    let replica = group.start_replica(trial)?;
     let mut client = replica.client()?;
     let mut source = group.primary.client()?;
     let resync = || {
@@ -87,10 +92,10 @@ fn sync(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     };
     let watched = || replica.process.usage_during(resync);
     let ((wall_s, taken), given) = group.primary.process.usage_during(watched)?;
-    row.less("time of a full resync, s", wall_s);
+    row.lower_is_better("full resync time, s", wall_s);
     for (role, usage) in [("primary", given), ("replica", taken)] {
-        let what = format!("CPU time of the {role} and its children, s");
-        row.less(&what, usage.cpu + usage.children);
+        let label = format!("CPU time of the {role} and its children, s");
+        row.lower_is_better(&label, usage.cpu + usage.children);
     }
     row.detail("child CPU s", given.children);
     Ok(())
@@ -99,18 +104,18 @@ fn sync(trial: Trial<'_>, row: &mut Row) -> Result<()> {
 fn steady_round(round: &mut Round) -> Result<()> {
     round.measure_each(steady)?;
     let alone = |row: &Row, all: &[Row]| common::value_with(row, all, "replicas", "0", CPU);
-    round.derive_detail("feed us", |row, all| {
-        Some((row.value_of(CPU)? - alone(row, all)?) / row.load.number_of("replicas"))
+    round.derive_detail("CPU us/replica", |row, all| {
+        Some((row.value_of(CPU)? - alone(row, all)?) / row.scenario.number_of("replicas"))
     });
-    round.derive_detail("feed %", |row, all| {
-        Some(100.0 * row.value_of("feed us")? / alone(row, all)?)
+    round.derive_detail("CPU %/replica", |row, all| {
+        Some(100.0 * row.value_of("CPU us/replica")? / alone(row, all)?)
     });
     Ok(())
 }
 
 fn steady(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     let mut group = Group::of_primary(trial, &[])?;
-    group.add_replicas(trial, trial.load.size_of("replicas"), None)?;
+    group.add_replicas(trial, trial.scenario.usize_of("replicas"), None)?;
     let mut generator = common::set_generator(trial, group.primary.addr)?;
     generator.run_until(Limit::Time(WARM_UP))?;
     await_all(&group)?;
@@ -118,37 +123,40 @@ fn steady(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     let begin = Instant::now();
     let bursts = || write_bursts(trial, &mut generator);
     let (written, usage) = group.primary.process.usage_during(bursts)?;
-    row.less(CPU, 1e6 * usage.cpu / written);
-    row.detail("paced krps", written / begin.elapsed().as_secs_f64() / 1e3);
+    row.lower_is_better(CPU, 1e6 * usage.cpu / written);
+    row.detail(
+        "fixed rate k ops/s",
+        written / begin.elapsed().as_secs_f64() / 1e3,
+    );
     let lags = sampler.finish()?;
     if !lags.is_empty() {
         for (unit, at) in [("KB", 0), ("ms", 1)] {
             let lag = Stats::of(lags.iter().map(|lag| lag[at]));
-            row.detail(&format!("behind {unit}"), lag.median);
-            row.highest(&format!("worst {unit}"), lag.high);
+            row.detail(&format!("lag {unit}"), lag.median);
+            row.highest(&format!("max lag {unit}"), lag.high);
         }
     }
-    let outcome = generator.run_until(Limit::Time(trial.load.time_of("seconds")))?;
+    let outcome = generator.run_until(Limit::Time(trial.scenario.duration_of("seconds")))?;
     let end = Instant::now();
     await_all(&group)?;
     let then_ms = end.elapsed().as_secs_f64() * 1e3;
     let thousands = outcome.per_second() / 1e3;
-    row.more("thousand SETs per second without a limit", thousands);
-    row.detail("then ms", group.replicas.first().map(|_| then_ms));
+    row.higher_is_better("peak throughput, k SETs/s", thousands);
+    row.detail("catch-up ms", group.replicas.first().map(|_| then_ms));
     outcome.counts.ensure_accepted()
 }
 
 /// Sends SETs in bursts at the rate of the load. Returns their number.
 fn write_bursts(trial: Trial<'_>, generator: &mut Generator) -> Result<f64> {
-    let load = trial.load;
+    let scenario = trial.scenario;
     let begin = Instant::now();
     let mut written = 0.0;
-    while begin.elapsed() < load.time_of("seconds") {
+    while begin.elapsed() < scenario.duration_of("seconds") {
         // A limit of one request makes every client send exactly one batch.
         let outcome = generator.run_until(Limit::Requests(1))?;
         outcome.counts.ensure_accepted()?;
         written += outcome.requests as f64;
-        let due = Duration::from_secs_f64(written / load.number_of("rate"));
+        let due = Duration::from_secs_f64(written / scenario.number_of("rate"));
         thread::sleep(due.saturating_sub(begin.elapsed()));
     }
     Ok(written)
@@ -200,29 +208,29 @@ fn cut(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     group.add_replicas(trial, 1, Some(&proxy))?;
     let mut primary = group.primary.client()?;
     let mut replica = group.replicas[0].client()?;
-    let sets = common::sets(trial, trial.load.whole_of("keys"), 1)?;
+    let sets = common::sets(trial, trial.scenario.u32_of("keys"), 1)?;
     let writer =
-        OpenLoop::of_one_writer(trial.load.whole_of("rate")).send_to(group.primary.addr, sets)?;
+        OpenLoop::of_one_writer(trial.scenario.u32_of("rate")).send_to(group.primary.addr, sets)?;
     thread::sleep(BEFORE_CUT);
     let before = resyncs(&mut primary)?;
     let from = offset(&mut primary)?;
     proxy.cut();
-    thread::sleep(trial.load.time_of("cut"));
+    thread::sleep(trial.scenario.duration_of("outage"));
     let until = offset(&mut primary)?;
     proxy.restore();
     let begin = Instant::now();
     wait_until(SYNC_TIMEOUT, "the replica has not caught up", || {
         Ok(replica.has_primary()? && offset(&mut replica)? >= until)
     })?;
-    row.less(
-        "time from the end of the cut until the replica has caught up, s",
+    row.lower_is_better(
+        "catch-up time after the outage, s",
         begin.elapsed().as_secs_f64(),
     );
     writer.finish()?.ensure_accepted()?;
     let after = resyncs(&mut primary)?;
-    for (what, at) in [("partial", 0), ("full", 1)] {
+    for (label, at) in [("partial resyncs", 0), ("full resyncs", 1)] {
         let both = after[at].zip(before[at]);
-        row.total(what, both.map(|(now, then)| (now - then) as f64));
+        row.total(label, both.map(|(now, then)| (now - then) as f64));
     }
     row.detail("missed MB", megabytes(until.saturating_sub(from)));
     let backlog = primary.info("replication")?.integer("repl_backlog_size");

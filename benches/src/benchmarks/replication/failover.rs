@@ -12,22 +12,18 @@ use anyhow::{Context as _, Result};
 use super::group::Group;
 use crate::benchmarks::common::CORES;
 use crate::load::{Client, wait_until};
-use crate::parameters::Word;
+use crate::parameters::Parameter;
 use crate::record::Row;
-use crate::round::{Subject, Trial};
+use crate::round::{Benchmark, Trial};
 use crate::server::{Kind, Server, System};
 
-pub(crate) static SUBJECT: Subject = Subject {
+pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: "failover",
-    title: "Failover by three sentinels",
-    text: "A primary with two replicas is killed. The time ends when a write succeeds for a client that asks the sentinels \
-        for the address.",
-    words: &[
-        Word::whole(
-            "down-after",
-            "1k",
-            "milliseconds without a reply after which a primary is down",
-        ),
+    title: "Failover time with three sentinels",
+    text: "A primary with two replicas is killed. The downtime ends when a write succeeds for a client that asks the \
+        sentinels for the address.",
+    params: &[
+        Parameter::integer("down-after", "1k", "Sentinel's down-after-milliseconds"),
         CORES,
     ],
     has_servers: true,
@@ -63,13 +59,13 @@ fn measure(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     }
     let begin = Instant::now();
     group.primary.kill_now()?;
-    let timeout = TIMEOUT + trial.load.time_of("down-after") / 1000;
+    let timeout = TIMEOUT + trial.scenario.duration_of("down-after") / 1000;
     wait_until(timeout, "no new primary accepts writes", || {
         new_primary_accepts_write(&mut clients, old)
     })?;
     let seconds = begin.elapsed().as_secs_f64();
-    row.less("time without writes after the primary died, s", seconds);
-    row.highest("worst s", seconds);
+    row.lower_is_better("write downtime, s", seconds);
+    row.highest("max s", seconds);
     Ok(())
 }
 
@@ -77,17 +73,21 @@ fn measure(trial: Trial<'_>, row: &mut Row) -> Result<()> {
 fn start(trial: Trial<'_>, addr: SocketAddr) -> Result<Server> {
     let host = addr.ip();
     let port = addr.port();
-    let down_after = trial.load.whole_of("down-after");
-    let directory = trial.stage.scratch()?;
+    let down_after = trial.scenario.u32_of("down-after");
+    let directory = trial.testbed.scratch()?;
     let text = format!(
         "sentinel monitor {NAME} {host} {port} {QUORUM}\nsentinel down-after-milliseconds {NAME} {down_after}\n"
     );
     fs::write(directory.path.join(FILE), text)?;
-    let program = trial.system.words.first().context("the command is empty")?;
+    let program = trial
+        .system
+        .command
+        .first()
+        .context("the command is empty")?;
     let options = "--port {port} --bind 127.0.0.1 --sentinel".split(' ');
-    let words = [program, FILE].into_iter().chain(options);
-    let sentinel = System::new("sentinel", Kind::Peer, words);
-    Server::start(&sentinel, directory, trial.stage.pinning.server)
+    let args = [program, FILE].into_iter().chain(options);
+    let sentinel = System::new("sentinel", Kind::Peer, args);
+    Server::start(&sentinel, directory, trial.testbed.pinning.server)
 }
 
 /// Whether a sentinel has discovered all replicas and all other sentinels.

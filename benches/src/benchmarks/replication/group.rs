@@ -31,7 +31,7 @@ impl Group {
     pub(super) fn of_primary(trial: Trial<'_>, options: &[&str]) -> Result<Self> {
         let options = [&NO_SYNC_DELAY, options].concat();
         let primary = trial.start_server(&options)?;
-        fill_strings(trial, &primary, trial.load.whole_of("keys"))?;
+        fill_strings(trial, &primary, trial.scenario.u32_of("keys"))?;
         Ok(Self {
             primary,
             replicas: Vec::new(),
@@ -40,10 +40,10 @@ impl Group {
     }
 
     /// Starts a server that is to become a replica.
-    pub(super) fn start_follower(&self, trial: Trial<'_>) -> Result<Server> {
+    pub(super) fn start_replica(&self, trial: Trial<'_>) -> Result<Server> {
         let system = trial.system.with_options(&self.options);
-        let stage = trial.stage;
-        stage.start_in(&system, stage.scratch()?, stage.pinning.client)
+        let testbed = trial.testbed;
+        testbed.start_in(&system, testbed.scratch()?, testbed.pinning.client)
     }
 
     /// Starts replicas, which reach the primary through a proxy if there is one. Waits until all have the whole dataset.
@@ -54,7 +54,7 @@ impl Group {
         proxy: Option<&Relay>,
     ) -> Result<()> {
         for _ in 0..count {
-            let replica = self.start_follower(trial)?;
+            let replica = self.start_replica(trial)?;
             let addr = proxy.map_or(self.primary.addr, |proxy| proxy.addr);
             follow(trial, &mut replica.client()?, addr)?;
             self.replicas.push(replica);
@@ -69,7 +69,7 @@ impl Group {
 /// Makes a server a replica of the one at `addr`, and waits until it has all keys.
 pub(super) fn follow(trial: Trial<'_>, client: &mut Client, addr: SocketAddr) -> Result<()> {
     client.follow(addr)?;
-    let keys = u64::from(trial.load.whole_of("keys"));
+    let keys = u64::from(trial.scenario.u32_of("keys"));
     wait_until(SYNC_TIMEOUT, "the replica does not have all keys", || {
         Ok(client.has_primary()? && client.call_for_number(&["DBSIZE"])? == keys)
     })

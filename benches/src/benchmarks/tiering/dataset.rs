@@ -1,4 +1,4 @@
-//! The data of the measurement, a server that is filled with them, and the readings that several parts take.
+//! The data of the measurement, a server that is filled with them, and the readings that several phases take.
 
 use std::sync::atomic::Ordering;
 use std::thread;
@@ -30,10 +30,10 @@ pub(super) struct Filled {
     pub(super) server: Option<Server>,
     /// Whether the server was started with a `tiered-store`.
     pub(super) has_store: bool,
-    /// The figures that the benchmark took while it filled the server, because one fill serves all parts.
+    /// The metrics that the benchmark took while it filled the server, because one fill serves all phases.
     pub(super) fill: Fill,
-    /// The number of parts that have run, each pass counted.
-    pub(super) parts: u64,
+    /// The number of phases that have run, each pass counted.
+    pub(super) phases: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -48,9 +48,9 @@ pub(super) struct Fill {
 impl Filled {
     /// Starts a server, and writes version 0 of each key.
     pub(super) fn start(trial: Trial<'_>) -> Result<Self> {
-        let mut server = trial.stage.start_empty(&system(trial))?;
-        let keys = trial.load.whole_of("keys");
-        let bytes = trial.load.size_of("bytes");
+        let mut server = trial.testbed.start_empty(&system(trial))?;
+        let keys = trial.scenario.u32_of("keys");
+        let bytes = trial.scenario.usize_of("bytes");
         let fill = server.watched(|server| {
             let mut client = server.client()?;
             let empty = memory_without_buffers(&mut client);
@@ -65,14 +65,14 @@ impl Filled {
             server: Some(server),
             has_store: has_store(trial.system),
             fill,
-            parts: 0,
+            phases: 0,
         })
     }
 }
 
 fn has_store(system: &System) -> bool {
-    let words = system.command_on(0);
-    let option = words.windows(2).rfind(|pair| pair[0] == "--tiered-store");
+    let args = system.command_on(0);
+    let option = args.windows(2).rfind(|pair| pair[0] == "--tiered-store");
     option.is_some_and(|pair| pair[1] != "none")
 }
 
@@ -89,23 +89,23 @@ pub(super) fn system(trial: Trial<'_>) -> System {
 
 /// The parameter `maxmemory`, as the value of the directive.
 pub(super) fn maxmemory(trial: Trial<'_>) -> String {
-    trial.load.number_of("maxmemory").to_string()
+    trial.scenario.number_of("maxmemory").to_string()
 }
 
 /// Divides `bytes` by the parameter `maxmemory`.
 pub(super) fn of_maxmemory(trial: Trial<'_>, bytes: u64) -> f64 {
-    bytes as f64 / trial.load.number_of("maxmemory")
+    bytes as f64 / trial.scenario.number_of("maxmemory")
 }
 
-/// Adds the figure `peak memory WHEN / maxmemory` for a peak of `bytes`.
+/// Adds the metric `peak memory WHEN / maxmemory` for a peak of `bytes`.
 pub(super) fn put_peak(trial: Trial<'_>, row: &mut Row, when: &str, bytes: u64) {
-    let what = format!("peak memory {when} / maxmemory");
-    row.less(&what, of_maxmemory(trial, bytes));
+    let label = format!("peak memory {when} / maxmemory");
+    row.lower_is_better(&label, of_maxmemory(trial, bytes));
 }
 
 /// The bytes of all values.
 pub(super) fn value_bytes(trial: Trial<'_>) -> f64 {
-    trial.load.number_of("keys") * trial.load.number_of("bytes")
+    trial.scenario.number_of("keys") * trial.scenario.number_of("bytes")
 }
 
 /// Reads the field `tiered_NAME` of INFO.
@@ -165,8 +165,8 @@ pub(super) fn ensure_reply(key: u32, reply: &Reply, expected: &Reply) -> Result<
 
 /// Checks the number of keys, and the values of some of them.
 pub(super) fn check(trial: Trial<'_>, server: &Server) -> Result<()> {
-    let keys = trial.load.whole_of("keys");
-    let bytes = trial.load.size_of("bytes");
+    let keys = trial.scenario.u32_of("keys");
+    let bytes = trial.scenario.usize_of("bytes");
     let mut client = server.client()?;
     client.ensure_keys(keys)?;
     for key in (0..keys).step_by(keys.div_ceil(CHECKED_KEYS) as usize) {

@@ -1,4 +1,4 @@
-//! What the disk can do without a server: a plain reader with direct I/O, on a file as large as all values.
+//! What the disk can do without a server: a baseline with direct I/O, on a file as large as all values.
 
 use std::fs::File;
 use std::os::fd::{AsFd as _, BorrowedFd};
@@ -22,16 +22,16 @@ const PAGE: usize = 4096;
 /// The bytes of each write, and of each read from front to end.
 const BLOCK: usize = 4 << 20;
 
-/// The plain reader, and what it has found in this round.
+/// The raw disk baseline, and what it has found in this round.
 #[derive(Debug, Default)]
 pub(super) struct Disk {
-    file: Option<PlainFile>,
+    file: Option<RawFile>,
     /// The first result of [`Self::reads_per_second`].
     random: Option<f64>,
 }
 
 #[derive(Debug)]
-struct PlainFile {
+struct RawFile {
     file: Arc<File>,
     bytes: u64,
     /// The file is removed when this directory is dropped.
@@ -60,22 +60,22 @@ impl Disk {
         self.file = None;
     }
 
-    /// Reads the pages of one value at a time at random places, with `depth` reads in flight.
+    /// Reads the pages of one value at a time at random offsets, with `depth` reads in flight.
     pub(super) fn read_at_random(&mut self, trial: Trial<'_>, depth: usize) -> Result<Reads> {
-        let length = trial.load.size_of("bytes").next_multiple_of(PAGE);
-        let plain = self.file(trial)?;
+        let length = trial.scenario.usize_of("bytes").next_multiple_of(PAGE);
+        let raw = self.file(trial)?;
         let mut seeds = SmallRng::seed_from_u64(trial.seed ^ depth as u64);
         let begin = Instant::now();
         let read = |_| RandomRead {
-            file: Arc::clone(&plain.file),
-            places: plain.bytes / length as u64,
+            file: Arc::clone(&raw.file),
+            blocks: raw.bytes / length as u64,
             rng: SmallRng::from_rng(&mut seeds),
             memory: Vec::new(),
             length,
             begin,
         };
         let reads: Vec<RandomRead> = (0..depth).map(read).collect();
-        let end = begin + trial.load.time_of("seconds");
+        let end = begin + trial.scenario.duration_of("seconds");
         let latencies = match FileRing::open(u32::try_from(depth)?) {
             Ok(ring) => repeat_in_ring(ring, reads, end)?,
             Err(_) => repeat_in_threads(reads, end)?,
@@ -91,43 +91,43 @@ impl Disk {
         if let Some(known) = self.random {
             return Ok(known);
         }
-        let reads = self.read_at_random(trial, trial.load.size_of("depth"))?;
+        let reads = self.read_at_random(trial, trial.scenario.usize_of("depth"))?;
         Ok(*self.random.insert(reads.per_second))
     }
 
     /// Reads the file from front to end, and then copies it. Removes it afterwards.
     pub(super) fn speeds(&mut self, trial: Trial<'_>) -> Result<Speeds> {
-        let plain = self.file(trial)?;
+        let raw = self.file(trial)?;
         let mut memory = Vec::new();
         let mut pass = |copy: Option<File>| {
             let buffer = aligned(&mut memory, BLOCK);
             let begin = Instant::now();
-            for offset in (0..plain.bytes).step_by(BLOCK) {
-                plain.file.read_exact_at(buffer, offset)?;
+            for offset in (0..raw.bytes).step_by(BLOCK) {
+                raw.file.read_exact_at(buffer, offset)?;
                 if let Some(copy) = &copy {
                     copy.write_all_at(buffer, offset)?;
                 }
             }
             copy.iter().try_for_each(File::sync_all)?;
-            anyhow::Ok(plain.bytes as f64 / begin.elapsed().as_secs_f64())
+            anyhow::Ok(raw.bytes as f64 / begin.elapsed().as_secs_f64())
         };
         let speeds = Speeds {
             read: pass(None)?,
-            copy: pass(Some(create(&plain.directory.path.join("copy"))?))?,
+            copy: pass(Some(create(&raw.directory.path.join("copy"))?))?,
         };
         self.remove_file();
         Ok(speeds)
     }
 
     /// Returns the file. If it is missing, it is written.
-    fn file(&mut self, trial: Trial<'_>) -> Result<&PlainFile> {
-        if let Some(plain) = self.file.take() {
-            return Ok(self.file.insert(plain));
+    fn file(&mut self, trial: Trial<'_>) -> Result<&RawFile> {
+        if let Some(raw) = self.file.take() {
+            return Ok(self.file.insert(raw));
         }
-        let directory = trial.stage.scratch()?;
-        let file = create(&directory.path.join("plain"))?;
+        let directory = trial.testbed.scratch()?;
+        let file = create(&directory.path.join("raw"))?;
         let bytes =
-            u64::from(trial.load.whole_of("keys")) * u64::from(trial.load.whole_of("bytes"));
+            u64::from(trial.scenario.u32_of("keys")) * u64::from(trial.scenario.u32_of("bytes"));
         let mut rng = SmallRng::seed_from_u64(trial.seed);
         let mut memory = Vec::new();
         let buffer = aligned(&mut memory, BLOCK);
@@ -135,10 +135,10 @@ impl Disk {
         for offset in (0..bytes).step_by(BLOCK) {
             rng.fill_bytes(buffer);
             file.write_all_at(buffer, offset)
-                .context("writing the plain reader's file")?;
+                .context("writing the file of the disk baseline")?;
         }
         file.sync_all()?;
-        Ok(self.file.insert(PlainFile {
+        Ok(self.file.insert(RawFile {
             file: Arc::new(file),
             bytes,
             directory,
@@ -155,11 +155,11 @@ fn create(path: &Path) -> Result<File> {
     file.with_context(|| format!("opening {path} for direct I/O; --dir chooses another disk"))
 }
 
-/// A read that is repeated, each time at another random place.
+/// A read that is repeated, each time at another random offset.
 struct RandomRead {
     file: Arc<File>,
     /// The length of the file, divided by `length`.
-    places: u64,
+    blocks: u64,
     rng: SmallRng,
     memory: Vec<u8>,
     length: usize,
@@ -171,7 +171,7 @@ impl RandomRead {
     /// Starts the time of the next read, and returns its offset.
     fn next_offset(&mut self) -> u64 {
         self.begin = Instant::now();
-        self.rng.random_range(0..self.places) * self.length as u64
+        self.rng.random_range(0..self.blocks) * self.length as u64
     }
 }
 
@@ -196,7 +196,7 @@ fn repeat_in_ring(
         }
         ensure!(ring.wait(), "io_uring has failed");
         while let Some((read, is_complete)) = ring.pop() {
-            ensure!(is_complete, "the plain reader cannot read its file");
+            ensure!(is_complete, "the disk baseline cannot read its file");
             latencies.record(read.begin.elapsed(), 1);
             ready.push(read);
         }

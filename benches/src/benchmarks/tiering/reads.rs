@@ -1,4 +1,4 @@
-//! The parts `hot` and `cold`: GETs of values that are in memory, and of values that must be fetched.
+//! The phases `hot` and `cold`: GETs of values that are in memory, and of values that must be fetched.
 
 use std::net::SocketAddr;
 use std::thread;
@@ -11,7 +11,7 @@ use rand::{RngCore as _, SeedableRng as _};
 use super::dataset::tiered;
 use super::disk::Disk;
 use crate::load::{
-    Client, Generator, Limit, OpenLoop, Outcome, Pace, ReplyCounts, Requests, Waits, Worker,
+    Client, Generator, Limit, OpenLoop, Outcome, Pace, ReplyCounts, Requests, Samples, Worker,
     encode, key_name,
 };
 use crate::measure::Percentiles;
@@ -20,13 +20,13 @@ use crate::record::Row;
 use crate::round::Trial;
 use crate::server::Server;
 
-/// The names of the figures that are also compared with the server without a store.
-pub(super) const HOT_CPU: &str = "server CPU time of a hot GET, us";
-pub(super) const TAIL: &str = "p99.9 of hot GETs beside cold GETs, us";
+/// The names of the metrics that are also compared with the server without a store.
+pub(super) const HOT_CPU: &str = "server CPU time per hot GET, us";
+pub(super) const TAIL: &str = "hot GET p99.9 latency under cold load, us";
 
 /// One in this many keys belongs to the hot keys whose GETs are measured for CPU time.
-pub(super) const HOT_PART: u32 = 50;
-/// The readers whose waits are measured ask only for this many keys. So they read each key often, and it stays hot.
+pub(super) const HOT_FRACTION: u32 = 50;
+/// The readers whose latency is measured ask only for this many keys. So they read each key often, and it stays hot.
 pub(super) const WATCHED_KEYS: u32 = 200;
 /// The time from one request of these readers to the next.
 const INTERVAL: Duration = Duration::from_micros(250);
@@ -46,17 +46,17 @@ const PAUSE: Duration = Duration::from_micros(50);
 
 /// Measures the CPU time of GETs of hot values.
 pub(super) fn hot(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
-    let keys = trial.load.whole_of("keys") / HOT_PART;
+    let keys = trial.scenario.u32_of("keys") / HOT_FRACTION;
     let mut client = server.client()?;
     make_hot(&mut client, keys)?;
     let gets = gets(keys, HOT_PIPELINE, trial.seed)?;
     let run = read(trial, server, gets, HOT_CLIENTS)?;
-    row.less(HOT_CPU, run.cpu_us);
+    row.lower_is_better(HOT_CPU, run.cpu_us);
     row.detail("fetched %", 100.0 * run.fetched);
     Ok(())
 }
 
-/// Measures GETs of random keys beside the plain reader, and the waits of hot GETs without and with them.
+/// Measures GETs of random keys beside the raw disk baseline, and the latencies of hot GETs without and with them.
 pub(super) fn cold(
     trial: Trial<'_>,
     server: &Server,
@@ -64,58 +64,58 @@ pub(super) fn cold(
     disk: &mut Disk,
     row: &mut Row,
 ) -> Result<()> {
-    let keys = trial.load.whole_of("keys");
-    let depth = trial.load.size_of("depth");
+    let keys = trial.scenario.u32_of("keys");
+    let depth = trial.scenario.usize_of("depth");
     let mut seeds = SmallRng::seed_from_u64(trial.seed);
     let mut gets = |pipeline| gets(keys, pipeline, seeds.next_u64());
     let half = disk.reads_per_second(trial)? / 2.0;
-    // Returns the results of the plain reader and of the server, and the share of the GETs that count.
+    // Returns the results of the raw disk baseline and of the server, and the share of the GETs that count.
     let mut compare = |clients, pipeline| {
-        let plain = disk.read_at_random(trial, clients * pipeline)?;
+        let raw = disk.read_at_random(trial, clients * pipeline)?;
         let run = read(trial, server, gets(pipeline)?, clients)?;
         // Other servers fetch nothing, or do not say what they fetch, so all their GETs count.
         let fetched = if has_store { run.fetched } else { 1.0 };
-        anyhow::Ok((plain, run, fetched))
+        anyhow::Ok((raw, run, fetched))
     };
-    let (plain, run, _) = compare(1, 1)?;
+    let (raw, run, _) = compare(1, 1)?;
     let single = run.outcome.latencies.percentiles();
-    row.less("median of single cold GETs, us", single.p50);
-    row.detail("disk single p50 us", plain.median);
-    let (plain, run, fetched) = compare(depth, 1)?;
+    row.lower_is_better("cold GET p50 latency with one client, us", single.p50);
+    row.detail("disk QD1 p50 us", raw.median);
+    let (raw, run, fetched) = compare(depth, 1)?;
     let per_second = fetched * run.outcome.per_second();
-    let share = per_second / plain.per_second;
-    row.more("cold GETs per second / reads of the plain reader", share);
+    let share = per_second / raw.per_second;
+    row.higher_is_better("cold GET throughput / raw disk IOPS", share);
     row.detail("cold GETs/s", per_second);
-    row.detail("disk reads/s", plain.per_second);
+    row.detail("disk IOPS", raw.per_second);
     row.detail("cold p50 us", run.outcome.latencies.percentiles().p50);
-    row.detail("disk p50 us", plain.median);
+    row.detail("disk p50 us", raw.median);
     row.detail("cold CPU us", run.cpu_us);
     row.detail("fetched %", has_store.then_some(100.0 * fetched));
     row.detail("read B/fetch", run.read_bytes / fetched);
-    let (plain, run, fetched) = compare(depth, COLD_PIPELINE)?;
+    let (raw, run, fetched) = compare(depth, COLD_PIPELINE)?;
     let per_second = fetched * run.outcome.per_second();
-    row.more(
-        "pipelined cold GETs per second / reads of the plain reader",
-        per_second / plain.per_second,
+    row.higher_is_better(
+        "pipelined cold GET throughput / raw disk IOPS",
+        per_second / raw.per_second,
     );
     row.detail("pipelined GETs/s", per_second);
     row.detail("pipelined CPU us", run.cpu_us);
     make_hot(&mut server.client()?, WATCHED_KEYS)?;
-    let alone = hot_waits(trial, server.addr, None)?;
+    let alone = hot_latency(trial, server.addr, None)?;
     let load = OpenLoop {
         rate: rounded_down(half),
         connections: depth,
         pause: PAUSE,
     };
     let load = load.send_to(server.addr, gets(1)?)?;
-    let beside = hot_waits(trial, server.addr, Some(&load));
+    let beside = hot_latency(trial, server.addr, Some(&load));
     load.finish()?.ensure_found()?;
     let beside = beside?;
-    row.less(TAIL, beside.p999);
-    row.highest("beside max ms", beside.max / 1e3);
-    row.detail("beside GETs/s", half);
-    row.detail("alone p99.9 us", alone.p999);
-    row.highest("alone max ms", alone.max / 1e3);
+    row.lower_is_better(TAIL, beside.p999);
+    row.highest("loaded max ms", beside.max / 1e3);
+    row.detail("background GETs/s", half);
+    row.detail("unloaded p99.9 us", alone.p999);
+    row.highest("unloaded max ms", alone.max / 1e3);
     Ok(())
 }
 
@@ -132,13 +132,13 @@ pub(super) fn make_hot(client: &mut Client, keys: u32) -> Result<()> {
 }
 
 /// Starts a single reader of hot keys, which skips its overdue requests.
-pub(super) fn start_hot_reader(addr: SocketAddr, seed: u64) -> Result<Worker<Waits>> {
+pub(super) fn start_hot_reader(addr: SocketAddr, seed: u64) -> Result<Worker<Samples>> {
     Pace::skipping(INTERVAL).send_to(addr, gets(WATCHED_KEYS, 1, seed)?)
 }
 
-/// Measures the waits of the readers of hot keys. `load` is stopped together with them: if the server cannot keep
+/// Measures the latencies of the readers of hot keys. `load` is stopped together with them: if the server cannot keep
 /// up, they would otherwise wait for their overdue requests behind an ever longer queue.
-fn hot_waits(
+fn hot_latency(
     trial: Trial<'_>,
     addr: SocketAddr,
     load: Option<&Worker<ReplyCounts>>,
@@ -148,12 +148,12 @@ fn hot_waits(
         pace.send_to(addr, gets(WATCHED_KEYS, 1, trial.seed ^ u64::from(index))?)
     };
     let readers = (0..READERS).map(start).collect::<Result<Vec<_>>>()?;
-    thread::sleep(trial.load.time_of("seconds"));
+    thread::sleep(trial.scenario.duration_of("seconds"));
     load.into_iter().for_each(Worker::ask_to_stop);
     readers.iter().for_each(Worker::ask_to_stop);
-    let waits = Waits::of(readers)?;
-    waits.counts.ensure_found()?;
-    Ok(waits.latencies.percentiles())
+    let samples = Samples::of(readers)?;
+    samples.counts.ensure_found()?;
+    Ok(samples.latencies.percentiles())
 }
 
 /// GETs of random keys among the first `keys`.
@@ -183,7 +183,7 @@ fn read(trial: Trial<'_>, server: &Server, gets: Requests, clients: usize) -> Re
     let read_bytes = || process.fields_of("io")?.integer("read_bytes");
     let mut generator = Generator::connect(server.addr, clients, gets)?;
     let before = (fetches(&mut client), read_bytes()?);
-    let limit = Limit::Time(trial.load.time_of("seconds"));
+    let limit = Limit::Time(trial.scenario.duration_of("seconds"));
     let (outcome, usage) = process.usage_during(|| generator.run_until(limit))?;
     outcome.counts.ensure_found()?;
     let requests = outcome.requests as f64;

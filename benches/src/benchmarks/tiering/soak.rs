@@ -1,6 +1,6 @@
-//! The part `soak`: a long mix of reads, writes and deletions whose replies are all checked, beside a reader of hot keys.
+//! The phase `soak`: a long mix of reads, writes and deletions whose replies are all checked, beside a reader of hot keys.
 //!
-//! A second reader asks a null responder on the server's core, the *probe*. It stores nothing, so its waits show the
+//! A second reader asks a null responder on the server's core, the *control*. It stores nothing, so its latency shows the
 //! stalls of the machine itself.
 
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::dataset::{FOLDER, ensure_reply, of_maxmemory, value_reply, write_set};
-use super::reads::{HOT_PART, WATCHED_KEYS, make_hot, start_hot_reader};
+use super::reads::{HOT_FRACTION, WATCHED_KEYS, make_hot, start_hot_reader};
 use crate::load::{Client, Reply, Worker, encode, key_name};
 use crate::measure::Latencies;
 use crate::record::{Plot, Row};
@@ -29,13 +29,13 @@ const PERIODS: u32 = 60;
 /// Periods of at least this length are also printed when they end.
 const PRINTED: Duration = Duration::from_secs(5);
 /// No reader of hot keys should wait longer.
-const WAIT_GOAL: Duration = Duration::from_millis(20);
-const WAIT_GOAL_MS: f64 = 1e3 * WAIT_GOAL.as_secs_f64();
+const LATENCY_GOAL: Duration = Duration::from_millis(20);
+const LATENCY_GOAL_MS: f64 = 1e3 * LATENCY_GOAL.as_secs_f64();
 
 /// The charts: the title, the vertical axis, and the goal.
 const CHARTS: [(&str, &str, Option<f64>); 4] = [
-    ("longest wait of a hot GET", "ms", Some(WAIT_GOAL_MS)),
-    ("longest wait of the probe", "ms", None),
+    ("max hot GET latency", "ms", Some(LATENCY_GOAL_MS)),
+    ("max control latency", "ms", None),
     ("peak memory", "RSS / maxmemory", Some(1.1)),
     ("space on disk", "GB", None),
 ];
@@ -44,13 +44,17 @@ const CHARTS: [(&str, &str, Option<f64>); 4] = [
 pub(super) fn run(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let lab = std::env::current_exe()?;
     let null = Kind::Null("epoll".to_owned());
-    let null = System::new("probe", null, [&lab.to_string_lossy(), "null"]);
-    let probe = Server::start(&null, trial.stage.scratch()?, trial.stage.pinning.server)?;
+    let null = System::new("control", null, [&lab.to_string_lossy(), "null"]);
+    let control = Server::start(
+        &null,
+        trial.testbed.scratch()?,
+        trial.testbed.pinning.server,
+    )?;
     make_hot(&mut server.client()?, WATCHED_KEYS)?;
     let mixes = (0..CONNECTIONS).map(|index| Mix::start(trial, server.addr, index));
     let mixes = mixes.collect::<Result<Vec<_>>>()?;
     let begin = Instant::now();
-    let watched = watch(trial, server, &probe, &mixes, row);
+    let watched = watch(trial, server, &control, &mixes, row);
     mixes.iter().for_each(Worker::ask_to_stop);
     let checked = mixes.into_iter().map(Worker::finish).sum::<Result<u64>>()?;
     row.total("checked replies", checked as f64);
@@ -59,19 +63,19 @@ pub(super) fn run(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()
     watched
 }
 
-/// Records the waits, the memory and the space of each period, until the time is over or the mix has failed.
+/// Records the latency, the memory and the space of each period, until the time is over or the mix has failed.
 fn watch(
     trial: Trial<'_>,
     server: &Server,
-    probe: &Server,
+    control: &Server,
     mixes: &[Worker<u64>],
     row: &mut Row,
 ) -> Result<()> {
     let process = server.process;
-    let period = trial.load.time_of("duration") / PERIODS;
+    let period = trial.scenario.duration_of("duration") / PERIODS;
     let start_readers = || {
         let reader = start_hot_reader(server.addr, trial.seed)?;
-        anyhow::Ok([reader, start_hot_reader(probe.addr, trial.seed)?])
+        anyhow::Ok([reader, start_hot_reader(control.addr, trial.seed)?])
     };
     let mut readers = start_readers()?;
     let begin = Instant::now();
@@ -84,16 +88,16 @@ fn watch(
         let ended = std::mem::replace(&mut readers, start_readers()?).map(Worker::finish);
         let peak = of_maxmemory(trial, process.peak_resident_bytes()?);
         let mut point = [0.0, 0.0, peak, server.space_of(FOLDER) as f64 / 1e9];
-        for (index, waits) in ended.into_iter().enumerate() {
-            let waits = waits?;
-            waits.counts.ensure_found()?;
-            point[index] = waits.latencies.percentiles().max / 1e3;
-            all[index].add(&waits.latencies);
+        for (index, samples) in ended.into_iter().enumerate() {
+            let samples = samples?;
+            samples.counts.ensure_found()?;
+            point[index] = samples.latencies.percentiles().max / 1e3;
+            all[index].add(&samples.latencies);
         }
         if period >= PRINTED {
-            let [wait, stall, peak, space] = point;
+            let [latency, stall, peak, space] = point;
             print_text(&format!(
-                "{} s: longest wait {wait:.1} ms, of the probe {stall:.1} ms; {peak:.2} of maxmemory; {space:.2} GB on disk",
+                "{} s: max latency {latency:.1} ms, of the control {stall:.1} ms; {peak:.2} of maxmemory; {space:.2} GB on disk",
                 end.as_secs()
             ));
         }
@@ -109,16 +113,19 @@ fn watch(
     Ok(())
 }
 
-/// Adds the figures and the charts. `points` has the end of each period, and its value for each of [`CHARTS`].
-fn report(points: &[(f64, [f64; 4])], [hot, probe]: &[Latencies; 2], row: &mut Row) {
+/// Adds the metrics and the charts. `points` has the end of each period, and its value for each of [`CHARTS`].
+fn report(points: &[(f64, [f64; 4])], [hot, control]: &[Latencies; 2], row: &mut Row) {
     let values = |chart: usize| points.iter().map(move |(at, values)| (*at, values[chart]));
     let most = |chart| values(chart).map(|point| point.1).fold(0.0, f64::max);
-    row.less("longest wait of a hot GET in the soak, ms", most(0));
-    row.highest("probe max ms", most(1));
-    row.less("peak memory in the soak / maxmemory", most(2));
-    row.highest("most GB on disk", most(3));
-    for (name, waits) in [("soak", hot), ("probe", probe)] {
-        row.total(&format!("{name} 20 ms+"), waits.at_least(WAIT_GOAL) as f64);
+    row.lower_is_better("max hot GET latency in the soak, ms", most(0));
+    row.highest("control max ms", most(1));
+    row.lower_is_better("peak memory in the soak / maxmemory", most(2));
+    row.highest("peak GB on disk", most(3));
+    for (name, samples) in [("hot", hot), ("control", control)] {
+        row.total(
+            &format!("{name} GETs >= 20 ms"),
+            samples.at_least(LATENCY_GOAL) as f64,
+        );
     }
     for (chart, (title, y, goal)) in CHARTS.into_iter().enumerate() {
         let mut plot = Plot::new(title, "seconds", y);
@@ -140,15 +147,15 @@ struct Mix {
 impl Mix {
     /// Starts the connection with this index. Its result is the number of checked replies.
     fn start(trial: Trial<'_>, addr: SocketAddr, index: u32) -> Result<Worker<u64>> {
-        let count = (trial.load.whole_of("keys") - WATCHED_KEYS) / CONNECTIONS;
+        let count = (trial.scenario.u32_of("keys") - WATCHED_KEYS) / CONNECTIONS;
         let mix = Self {
             first_key: WATCHED_KEYS + index,
             keys: vec![(0, true); count as usize],
-            bytes: trial.load.size_of("bytes"),
+            bytes: trial.scenario.usize_of("bytes"),
             rng: SmallRng::seed_from_u64(trial.seed ^ u64::from(index) << 32),
         };
         let interval =
-            Duration::from_secs(1) * CONNECTIONS * PIPELINE / trial.load.whole_of("rate");
+            Duration::from_secs(1) * CONNECTIONS * PIPELINE / trial.scenario.u32_of("rate");
         let client = Client::connect(addr)?;
         Ok(Worker::start(move |stop| mix.run(client, interval, stop)))
     }
@@ -175,11 +182,11 @@ impl Mix {
     /// Appends a request: 60 % are GETs, 35 % SETs and 5 % DELs. Half of them go to a fiftieth of the keys. Returns
     /// the key and the expected reply.
     fn write_request(&mut self, out: &mut Vec<u8>) -> Result<(u32, Reply)> {
-        let part = if self.rng.random() { HOT_PART } else { 1 };
-        let places = u32::try_from(self.keys.len())?.div_ceil(part);
-        let place = self.rng.random_range(0..places);
-        let key = self.first_key + place * CONNECTIONS;
-        let (version, exists) = &mut self.keys[place as usize];
+        let fraction = if self.rng.random() { HOT_FRACTION } else { 1 };
+        let candidates = u32::try_from(self.keys.len())?.div_ceil(fraction);
+        let index = self.rng.random_range(0..candidates);
+        let key = self.first_key + index * CONNECTIONS;
+        let (version, exists) = &mut self.keys[index as usize];
         let reply = match self.rng.random_range(0..100) {
             0..60 => {
                 encode(&["GET", &key_name(key)], out);

@@ -1,4 +1,4 @@
-//! The parts `fill` and `replace`: the memory that cold keys need, and the writes and the space that a store needs.
+//! The phases `fill` and `replace`: the memory that cold keys need, and the writes and the space that a store needs.
 
 use std::time::{Duration, Instant};
 
@@ -22,7 +22,7 @@ const READINGS: u32 = 20;
 
 /// Reports how the server was filled. Then makes all values cold, and measures the memory that is still in use.
 pub(super) fn fill(trial: Trial<'_>, server: &Server, fill: Fill, row: &mut Row) -> Result<()> {
-    let keys = trial.load.whole_of("keys");
+    let keys = trial.scenario.u32_of("keys");
     let mut client = server.client()?;
     put_peak(trial, row, "while filling", fill.peak);
     row.detail("fill SETs/s", f64::from(keys) / fill.took.as_secs_f64());
@@ -33,15 +33,15 @@ pub(super) fn fill(trial: Trial<'_>, server: &Server, fill: Fill, row: &mut Row)
         Ok(tiered(&mut client, "hot_entries")? <= u64::from(keys / 100_000))
     })?;
     let each = growth_of_each(fill.empty, memory_without_buffers(&mut client), keys);
-    row.less("memory of a cold key, bytes", each);
+    row.lower_is_better("memory per cold key, bytes", each);
     client.configure("maxmemory", &maxmemory(trial))
 }
 
 /// Replaces random values. The first half of the SETs brings the store into a steady state, and the second is measured.
 pub(super) fn replace(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
-    let keys = trial.load.whole_of("keys");
-    let bytes = trial.load.size_of("bytes");
-    let half = trial.load.whole_of("replacements") * READINGS / 2;
+    let keys = trial.scenario.u32_of("keys");
+    let bytes = trial.scenario.usize_of("bytes");
+    let half = trial.scenario.u32_of("replacements") * READINGS / 2;
     let process = server.process;
     let mut client = server.client()?;
     let mut stream = KeyStream::new(Distribution::Uniform, keys, trial.seed);
@@ -78,12 +78,12 @@ pub(super) fn replace(trial: Trial<'_>, server: &Server, row: &mut Row) -> Resul
     let most = steady.fold(0.0, f64::max);
     if most > 0.0 {
         let written = per_byte(before, after);
-        row.less("bytes written for each byte spilled", written);
-        row.detail("written in the first half", per_byte(start, before));
-        row.less("most bytes on disk for each live byte", most);
-        let x = "SETs for each key";
-        let y = "bytes on disk for each live byte";
-        let mut plot = Plot::new("space under random replacement", x, y);
+        row.lower_is_better("write amplification", written);
+        row.detail("write amplification in warm-up", per_byte(start, before));
+        row.lower_is_better("peak space amplification", most);
+        let x = "SETs per key";
+        let y = "space amplification";
+        let mut plot = Plot::new("space under random overwrites", x, y);
         plot.goal = Some(1.5);
         row.draw_curve(&plot, false, space);
     }
