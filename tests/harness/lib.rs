@@ -1,4 +1,4 @@
-//! The test harness: servers, clients, comparisons with Redis, and the simulator.
+//! The test harness: comparisons with Redis, generators of commands, and the simulator. It re-exports the test kit.
 //!
 //! The subject is the server under test: the one that cargo has built, or the program named by `DOVETAIL_SERVER`. The
 //! oracle is a redis-server, whose replies are the expected ones. A test that needs more than Rust and a C compiler is
@@ -8,11 +8,8 @@
 
 pub mod ballast;
 pub mod case_language;
-pub mod certificates;
-pub mod client;
 pub mod compare;
 pub mod dataset;
-pub mod deadline;
 pub mod differences;
 pub mod durable;
 pub mod generate;
@@ -21,9 +18,7 @@ pub mod module_differences;
 pub mod nats;
 pub mod oracle;
 pub mod own_network;
-pub mod process;
 pub mod programs;
-pub mod proxy;
 pub mod replicas;
 pub mod scope;
 pub mod scores;
@@ -31,14 +26,11 @@ pub mod server_pair;
 pub mod setup;
 pub mod sim;
 pub mod tiered;
-pub mod value;
 pub mod writes;
 
-pub use client::{Address, Client};
-pub use deadline::{uninterrupted, until};
-pub use process::{Launch, Server};
+pub use dovetail_testkit::{Address, Client, Launch, Server, Value, uninterrupted, until};
+pub use dovetail_testkit::{certificates, client, deadline, process, proxy, value};
 pub use setup::Setup;
-pub use value::Value;
 
 /// The folder `tests`, which has the scripts and data of the tests.
 pub const SOURCES: &str = env!("CARGO_MANIFEST_DIR");

@@ -1,13 +1,14 @@
 //! The setup of a test case: the server under test and the poller that it uses.
 
 use std::env;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::LazyLock;
 
 use anyhow::{Context, Result, bail};
 use dovetail_backends::poller::io_uring::IoUring;
 use dovetail_seam::poller::Poller as _;
 
+use crate::process::is_dovetail;
 use crate::process::{Launch, Server};
 
 /// All pollers, oldest first.
@@ -195,14 +196,6 @@ fn chosen() -> Result<Option<Vec<String>>> {
         }
     }
     Ok(Some(names))
-}
-
-/// Whether this program is Dovetail, and not a redis-server.
-#[must_use]
-pub fn is_dovetail(program: &Path) -> bool {
-    program
-        .file_name()
-        .is_some_and(|name| name.to_string_lossy().starts_with("dovetail"))
 }
 
 /// Makes one test per poller of each function `fn(&Setup) -> anyhow::Result<()>` of the module. Plain `cargo test` runs

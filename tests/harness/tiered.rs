@@ -7,30 +7,12 @@ use std::env;
 
 use dovetail_backends::cold::InMemory;
 use dovetail_engine::EngineOptions;
-
-/// The variable with the store of all servers.
-const STORE: &str = "DOVETAIL_TIERED";
+use dovetail_testkit::process::TIERED;
 
 /// Whether all servers spill all their values.
 #[must_use]
 pub fn is_on() -> bool {
-    env::var_os(STORE).is_some()
-}
-
-/// The options that make a server program spill all values; none if the switch is off. The files of the store are in
-/// the folder of the server.
-#[must_use]
-pub fn options() -> Vec<(&'static str, String)> {
-    let Ok(store) = env::var(STORE) else {
-        return Vec::new();
-    };
-    vec![
-        ("tiered-store", store),
-        ("tiered-spill-all", "yes".to_owned()),
-        // Tiering changes this default.
-        ("snapshot-method", "fork".to_owned()),
-        ("tiered-min-value-size", "0".to_owned()),
-    ]
+    env::var_os(TIERED).is_some()
 }
 
 /// If the switch is on, makes an engine inside the test's process spill all values to the store `memory`. An engine

@@ -1,13 +1,10 @@
 //! The backends of this crate are chosen by name in a running server, beside the built-in ones.
 
 use std::fs;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
-use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+use dovetail_testkit::{Address, Client, Value, until};
 
 /// An empty folder.
 fn folder(name: &str) -> PathBuf {
@@ -20,13 +17,15 @@ fn folder(name: &str) -> PathBuf {
 }
 
 fn wait_for<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        if let Some(value) = attempt() {
-            return value;
-        }
-        assert!(Instant::now() < deadline, "waited in vain for {what}");
-        std::thread::sleep(Duration::from_millis(5));
+    until(what, || Ok(attempt())).expect("the event comes")
+}
+
+/// A reply as text. The elements of an array are joined by spaces.
+fn text_of(reply: &Value) -> String {
+    match reply {
+        Value::Array(items) => Vec::from_iter(items.iter().map(text_of)).join(" "),
+        Value::Integer(number) => number.to_string(),
+        _ => reply.text(),
     }
 }
 
@@ -59,7 +58,7 @@ fn refusal(folder: &Path, options: &str) -> String {
 struct Server {
     process: Child,
     socket: PathBuf,
-    client: BufReader<UnixStream>,
+    client: Client,
 }
 
 impl Server {
@@ -69,42 +68,20 @@ impl Server {
         let client = wait_for("the socket", || {
             let ended = process.try_wait().expect("it is a child");
             assert!(ended.is_none(), "the server has ended: see {folder:?}");
-            UnixStream::connect(&socket).ok()
+            Client::connect(&Address::Unix(socket.clone())).ok()
         });
-        let limited = client.set_read_timeout(Some(PATIENCE));
-        limited.expect("the socket is open");
+
         let mut server = Self {
             process,
             socket,
-            client: BufReader::new(client),
+            client,
         };
         server.await_info("loading", "0");
         server
     }
 
-    /// The reply as text. The elements of an array are joined by spaces.
     fn call(&mut self, request: &str) -> String {
-        writeln!(self.client.get_mut(), "{request}").expect("the server reads");
-        self.reply()
-    }
-
-    fn reply(&mut self) -> String {
-        let mut line = String::new();
-        let read = self.client.read_line(&mut line);
-        assert!(
-            read.expect("the server replies") > 0,
-            "the server has ended"
-        );
-        let (kind, rest) = line.trim_end().split_at(1);
-        match (kind, rest.parse::<usize>()) {
-            ("$", Ok(len)) => {
-                let mut bulk = vec![0; len + 2];
-                self.client.read_exact(&mut bulk).expect("a whole reply");
-                String::from_utf8_lossy(&bulk[..len]).into_owned()
-            }
-            ("*", Ok(len)) => Vec::from_iter((0..len).map(|_| self.reply())).join(" "),
-            _ => rest.to_owned(),
-        }
+        text_of(&self.client.say(request).expect("the server replies"))
     }
 
     fn set(&mut self, pairs: &str) {

@@ -7,12 +7,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use dovetail_testkit::Value;
+use dovetail_testkit::value::write_request;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::common::{BYTES, CORES};
 use crate::load::documents::{array, nested, numbered};
-use crate::load::{Reply, encode};
 use crate::measure::Latencies;
 use crate::parameters::Parameter;
 use crate::record::Row;
@@ -67,7 +68,9 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let mut writer = server.client()?;
     let mut prober = server.client()?;
     let text = document(elements);
-    writer.send_each(1, |_, out| encode(&["JSON.SET", "large", "$", &text], out))?;
+    writer.send_each(1, |_, out| {
+        write_request(&["JSON.SET", "large", "$", &text], out)
+    })?;
     thread::sleep(SETTLING);
     let clock = server.process.busiest_thread()?;
     let mut cpu = Latencies::default();
@@ -79,13 +82,13 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
         let value = (rng.random::<u64>() >> rng.random_range(1..64)).to_string();
         let path = path(rng.random_range(0..elements));
         let mut request = Vec::new();
-        encode(&["JSON.SET", "large", &path, &value], &mut request);
+        write_request(&["JSON.SET", "large", &path, &value], &mut request);
         let sent = Instant::now();
         writer.send_requests(&request)?;
         prober.call(&["PING"])?;
         wall.record(sent.elapsed(), 1);
         let reply = writer.answer()?;
-        let is_done = reply == Reply::Text(Some(b"OK".to_vec()));
+        let is_done = reply == Value::ok();
         ensure!(is_done, "JSON.SET of {path}: {reply:?}");
         thread::sleep(PAUSE);
         let now = clock.times()?.run_ns;

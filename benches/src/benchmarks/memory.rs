@@ -7,10 +7,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use dovetail_testkit::value::write_request;
 
 use super::common::{CORES, KEYS, growth_of_each};
 use crate::load::documents::{array, flat, nested, numbered};
-use crate::load::{Client, SET, encode, key_name, value};
+use crate::load::{Client, SET, key_name, value};
 use crate::measure::Process;
 use crate::parameters::Parameter;
 use crate::record::Row;
@@ -109,7 +110,7 @@ fn keys(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
             "##" => &long,
             other => other,
         }));
-        encode(&args, out);
+        write_request(&args, out);
     };
     let mut client = server.client()?;
     let process = server.process;
@@ -129,8 +130,8 @@ fn keys(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     row.detail("B/element", per_key.map(|it| it / f64::from(elements)));
     row.detail("CPU us/key", 1e6 * usage.cpu / f64::from(keys));
     let reply = client.ask(&["OBJECT", "ENCODING", &key_name(0)])?;
-    if let Ok(encoding) = reply.into_text() {
-        row.note(encoding);
+    if !reply.is_error() && !reply.is_null() {
+        row.note(reply.text());
     }
     client.ensure_keys(keys)
 }

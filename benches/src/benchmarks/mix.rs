@@ -8,11 +8,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use dovetail_testkit::Value;
 
 use super::common::{CLIENTS, CORES, SECONDS, put_errors};
 use crate::load::{
-    Client, Distribution, KeyStream, MixOrder, OpenLoop, Pace, Reply, ReplyCounts, Request,
-    Requests, Samples, Worker, wait_until,
+    Client, Distribution, KeyStream, MixOrder, OpenLoop, Pace, ReplyCounts, Request, Requests,
+    Samples, Worker, wait_until,
 };
 use crate::parameters::Parameter;
 use crate::record::Row;
@@ -237,10 +238,9 @@ fn run_load(
             let command = SAVES[saves as usize % SAVES.len()];
             saves += 1;
             // The server may just have begun to save for another reason.
-            if let Reply::Error(text) = client.ask(command)?
-                && !text.contains("in progress")
-            {
-                bail!("{}: {text}", command.join(" "));
+            let reply = client.ask(command)?;
+            if reply.is_error() && !reply.text().contains("in progress") {
+                bail!("{}: {}", command.join(" "), reply.text());
             }
         }
     }
@@ -252,11 +252,9 @@ fn run_load(
 }
 
 /// The name and the longest duration of each event in the reply to `LATENCY LATEST`. Newer servers add more numbers.
-fn latency_events(reply: &Reply) -> Result<Vec<(String, f64)>> {
-    let event = |row: &Reply| match row.elements() {
-        [name, _, _, Reply::Number(longest), ..] => {
-            Ok((name.clone().into_text()?, *longest as f64))
-        }
+fn latency_events(reply: &Value) -> Result<Vec<(String, f64)>> {
+    let event = |row: &Value| match row.elements() {
+        [name, _, _, Value::Integer(longest), ..] => Ok((name.text(), *longest as f64)),
         _ => bail!("LATENCY LATEST: unexpected event {row:?}"),
     };
     reply.elements().iter().map(event).collect()
@@ -276,10 +274,10 @@ mod tests {
 
     #[test]
     fn latency_events_have_a_name_and_the_longest_time() {
-        let mut event = vec![Reply::Text(Some(b"fork".to_vec()))];
-        event.extend([1, 12, 30, 5].map(Reply::Number));
-        let events = latency_events(&Reply::Many(vec![Reply::Many(event)]));
+        let mut event = vec![Value::bulk("fork")];
+        event.extend([1, 12, 30, 5].map(Value::Integer));
+        let events = latency_events(&Value::Array(vec![Value::Array(event)]));
         assert_eq!(events.unwrap(), [("fork".to_owned(), 30.0)]);
-        assert!(latency_events(&Reply::Many(vec![Reply::Number(1)])).is_err());
+        assert!(latency_events(&Value::Array(vec![Value::Integer(1)])).is_err());
     }
 }

@@ -3,11 +3,12 @@
 //! Servers are controlled only with directives, commands and INFO fields of Redis.
 
 use anyhow::{Context as _, Result, ensure};
+use dovetail_testkit::Value;
 
 use super::common::{
     self, BYTES, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, SYSCALLS, fill_strings, megabytes,
 };
-use crate::load::{Client, Limit, Reply, WARM_UP, key_name, value};
+use crate::load::{Client, Limit, WARM_UP, key_name, value};
 use crate::measure::COUNTER;
 use crate::parameters::{Parameter, Role};
 use crate::record::Row;
@@ -158,7 +159,7 @@ fn count_calls(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
         let scratch = trial.testbed.scratch()?;
         let mut count = |calls: &[&str]| {
             let run = || generator.run_until(Limit::Time(trial.scenario.duration_of("seconds")));
-            counter.calls_during(server.process, calls, &scratch.path, run)
+            counter.calls_during(server.process, calls, scratch.path(), run)
         };
         let (outcome, syncs) = count(&["fsync", "fdatasync"])?;
         row.detail("fsyncs/s", syncs as f64 / outcome.elapsed.as_secs_f64());
@@ -210,10 +211,7 @@ fn check(client: &mut Client, keys: u32, data: &str) -> Result<()> {
     for number in (0..keys).step_by(keys.div_ceil(CHECKED_KEYS) as usize) {
         let key = key_name(number);
         let reply = client.ask(&["GET", &key])?;
-        ensure!(
-            reply == Reply::Text(Some(data.into())),
-            "{key} holds {reply:?}"
-        );
+        ensure!(reply == Value::bulk(data), "{key} holds {reply:?}");
     }
     Ok(())
 }

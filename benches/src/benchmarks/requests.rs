@@ -130,7 +130,7 @@ fn measure(trial: Trial<'_>, server: &Server, workload: &Workload, row: &mut Row
             ))
         };
         let (outcome, calls) =
-            counter.calls_during(server.process, &[], &trial.testbed.scratch()?.path, run)?;
+            counter.calls_during(server.process, &[], trial.testbed.scratch()?.path(), run)?;
         row.detail("syscalls/op", calls as f64 / outcome.requests as f64);
     }
     Ok(())

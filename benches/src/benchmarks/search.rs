@@ -7,11 +7,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use dovetail_testkit::Value;
+use dovetail_testkit::value::write_request;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::common::{CORES, KEYS, SECONDS, chosen, growth_of_each};
-use crate::load::{Client, Reply, Worker, encode};
+use crate::load::{Client, Worker};
 use crate::measure::{Latencies, Percentiles};
 use crate::parameters::{Parameter, Role, rounded_down};
 use crate::record::Row;
@@ -102,7 +104,7 @@ fn write(client: &mut Client, first: u32, count: u32, seed: u64) -> Result<()> {
         let terms = [(); 20].map(|()| term(rounded_down(VOCABULARY.powf(rng.random()))));
         let text = terms.join(" ");
         let request = ["HSET", &key, "tag", &tag, "number", &number, "text", &text];
-        encode(&request, out);
+        write_request(&request, out);
     })
 }
 
@@ -131,11 +133,14 @@ fn ping_latency_during(server: &Server, work: impl FnOnce() -> Result<()>) -> Re
 /// A whole number in the reply to FT.INFO.
 fn info(client: &mut Client, name: &str) -> Result<i64> {
     let reply = client.call(&["FT.INFO", "index"])?;
-    let wanted = Reply::Text(Some(name.into()));
-    let pair = reply.elements().chunks_exact(2).find(|it| it[0] == wanted);
+
+    let pair = reply
+        .elements()
+        .chunks_exact(2)
+        .find(|it| it[0].text() == name);
     match pair.with_context(|| format!("FT.INFO has no {name}"))?[1].clone() {
-        Reply::Number(number) => Ok(number),
-        other => Ok(other.into_text()?.parse()?),
+        Value::Integer(number) => Ok(number),
+        other => Ok(other.text().parse()?),
     }
 }
 
@@ -201,14 +206,15 @@ fn measure(trial: Trial<'_>, server: &Server, built: &Built, row: &mut Row) -> R
         }
         _ => {
             let query = chosen(trial, "phase", QUERIES)?;
-            if let [Reply::Number(hits), ..] = client.call(&args_of(&query(0)))?.elements() {
+            if let [Value::Integer(hits), ..] = client.call(&args_of(&query(0)))?.elements() {
                 row.detail("hits", *hits as f64);
             }
             let end = Instant::now() + trial.scenario.duration_of("seconds");
             let mut sent = 0;
             let ((), usage) = process.usage_during(|| {
                 while sent == 0 || Instant::now() < end {
-                    let ask = |n, out: &mut _| encode(&args_of(&query((sent + n) % TAGS)), out);
+                    let ask =
+                        |n, out: &mut _| write_request(&args_of(&query((sent + n) % TAGS)), out);
                     client.send_each(PIPELINE, ask)?;
                     sent += PIPELINE;
                 }

@@ -7,6 +7,11 @@ use std::net::TcpStream;
 use std::sync::Arc;
 
 use anyhow::{Result, bail, ensure};
+use dovetail_testkit::certificates::{Certificates, cryptography};
+use dovetail_testkit::process::free_port;
+use rustls::CipherSuite;
+use rustls::client::Resumption;
+use rustls::crypto::ring::kx_group;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, HandshakeKind, StreamOwned};
 
@@ -15,7 +20,7 @@ use super::redis_benchmark::run_redis_benchmark;
 use crate::parameters::Parameter;
 use crate::record::Row;
 use crate::round::{Benchmark, Round, Trial};
-use crate::server::{Certificate, Handshake, KeyExchange, Server, free_port};
+use crate::server::Server;
 
 pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "tls",
@@ -41,6 +46,25 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     rounds: 4,
     measure: round,
 };
+
+/// The only cipher suite, so that all servers do the same work.
+const CIPHER_SUITE: &str = "TLS_AES_128_GCM_SHA256";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Handshake {
+    Full,
+    /// Resumes a session with the ticket of an earlier connection. The first handshake is a full one.
+    Resumed,
+}
+
+/// The elliptic curve for the key exchange. It decides most of the cost of a handshake.
+#[derive(Clone, Copy, Debug)]
+enum KeyExchange {
+    /// The default of OpenSSL 3.0.
+    X25519,
+    /// The NIST curve that many organisations require.
+    P384,
+}
 
 #[derive(Clone, Copy, Debug)]
 enum Test {
@@ -70,15 +94,16 @@ const TESTS: [(&str, Test); 11] = [
 ];
 
 fn round(round: &mut Round) -> Result<()> {
-    let directory = round.testbed.scratch()?;
-    let certificate = Certificate::create(&directory.path)?;
+    let certificates = Certificates::new()?;
     let start = |trial: Trial<'_>| {
         let port = free_port()?;
-        let system = trial.system.with_options(certificate.options(port));
+        let system = trial
+            .system
+            .with_options(server_options(&certificates, port));
         Ok((trial.testbed.start_empty(&system)?, port))
     };
     round.measure_reusing(start, |trial, (server, port), row| {
-        server.watched(|server| measure(trial, server, *port, &certificate, row))
+        server.watched(|server| measure(trial, server, *port, &certificates, row))
     })
 }
 
@@ -86,7 +111,7 @@ fn measure(
     trial: Trial<'_>,
     server: &Server,
     port: u16,
-    certificate: &Certificate,
+    certificates: &Certificates,
     row: &mut Row,
 ) -> Result<()> {
     let scenario = trial.scenario;
@@ -95,7 +120,7 @@ fn measure(
         Test::Idle => {
             let before = process.resident_bytes()?;
             let count = scenario.u32_of("idle");
-            let client = certificate.client_config(Handshake::Full, KeyExchange::X25519)?;
+            let client = client_config(certificates, Handshake::Full, KeyExchange::X25519)?;
             let connections = (0..count).map(|_| ping(port, &client));
             let connections = connections.collect::<Result<Vec<_>>>()?;
             let each = growth_of_each(before, process.resident_bytes()?, count);
@@ -106,13 +131,13 @@ fn measure(
             let requests = (u64::from(scenario.u32_of("requests")) * u64::from(fifths) / 5).max(1);
             // Few keys, so that SET has written them all before GET reads them.
             let options = format!("-p {port} -n {requests} -r 1000 {options}");
-            let tls = ["--tls", "--cacert", &certificate.file.to_string_lossy()];
+            let tls = ["--tls", "--cacert", &certificates.text("ca.crt")];
             let (_, usage) = process.usage_during(|| run_redis_benchmark(trial, &tls, &options))?;
             let cpu_us = 1e6 * usage.cpu / requests as f64;
             row.lower_is_better("server CPU time per TLS request, us", cpu_us);
         }
         Test::Handshakes(handshake, key_exchange) => {
-            let client = certificate.client_config(handshake, key_exchange)?;
+            let client = client_config(certificates, handshake, key_exchange)?;
             let count = scenario.u32_of("handshakes");
             ping(port, &client)?;
             let connect = |_| {
@@ -130,6 +155,41 @@ fn measure(
         }
     }
     Ok(())
+}
+
+/// The options with which a server encrypts the connections of `port`.
+fn server_options(certificates: &Certificates, port: u16) -> Vec<String> {
+    let options = [
+        ("--tls-port", port.to_string()),
+        ("--tls-cert-file", certificates.text("server.crt")),
+        ("--tls-key-file", certificates.text("server.key")),
+        // Not `ca.crt`: OpenSSL would build a chain with it in each handshake, which is work that rustls does not do.
+        ("--tls-ca-cert-file", certificates.text("server.crt")),
+        ("--tls-auth-clients", "no".to_owned()),
+        ("--tls-ciphersuites", CIPHER_SUITE.to_owned()),
+    ];
+    let args = options.map(|(name, value)| [name.to_owned(), value]);
+    args.into_iter().flatten().collect()
+}
+
+fn client_config(
+    certificates: &Certificates,
+    handshake: Handshake,
+    key_exchange: KeyExchange,
+) -> Result<Arc<ClientConfig>> {
+    let mut provider = cryptography();
+    provider.kx_groups = vec![match key_exchange {
+        KeyExchange::X25519 => kx_group::X25519,
+        KeyExchange::P384 => kx_group::SECP384R1,
+    }];
+    provider
+        .cipher_suites
+        .retain(|suite| suite.suite() == CipherSuite::TLS13_AES_128_GCM_SHA256);
+    let mut config = certificates.client_with(None, &[&rustls::version::TLS13], provider)?;
+    if handshake == Handshake::Full {
+        config.resumption = Resumption::disabled();
+    }
+    Ok(Arc::new(config))
 }
 
 /// Opens an encrypted connection and waits for the reply to a PING.

@@ -7,11 +7,14 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use dovetail_testkit::Value;
+use dovetail_testkit::value::write_request;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::common::{CORES, KEYS, growth_of_each};
-use crate::load::{Client, Reply, encode};
+use crate::load::Client;
+use crate::load::texts;
 use crate::measure::Process;
 use crate::parameters::{Parameter, Role};
 use crate::record::{Plot, Row};
@@ -216,13 +219,13 @@ pub(super) fn bytes_of(vector: &[f32]) -> Vec<u8> {
 }
 
 /// Appends a request. The `args` are separated by commas, and `vector` replaces the argument `?`.
-fn write_request<'a>(args: &'a str, vector: &[f32], out: &mut Vec<u8>) {
+fn write_command<'a>(args: &'a str, vector: &[f32], out: &mut Vec<u8>) {
     let vector = bytes_of(vector);
     let bytes = |arg: &'a str| match arg {
         "?" => &vector[..],
         _ => arg.as_bytes(),
     };
-    encode(&args.split(',').map(bytes).collect::<Vec<_>>(), out);
+    write_request(&args.split(',').map(bytes).collect::<Vec<_>>(), out);
 }
 
 /// Adds all vectors, each under its number.
@@ -240,7 +243,7 @@ fn fill(client: &mut Client, index: &str, vectors: &[Vec<f32>]) -> Result<()> {
             SEARCH | FLAT => format!("HSET,{number},v,?"),
             _ => format!("VADD,set,FP32,?,{number},{index}"),
         };
-        write_request(&args, &vectors[number as usize], out);
+        write_command(&args, &vectors[number as usize], out);
     })
 }
 
@@ -265,7 +268,7 @@ fn search(
     for batch in queries.chunks(PIPELINE) {
         let mut requests = Vec::new();
         for query in batch {
-            write_request(&args, query, &mut requests);
+            write_command(&args, query, &mut requests);
         }
         client.send_requests(&requests)?;
         for _ in batch {
@@ -277,8 +280,8 @@ fn search(
 }
 
 /// The names in a reply, as numbers. `None` if it has none.
-fn numbers(reply: &Reply) -> Option<Vec<usize>> {
-    let numbers = Vec::from_iter(reply.texts().iter().flat_map(|it| it.parse::<usize>()));
+fn numbers(reply: &Value) -> Option<Vec<usize>> {
+    let numbers = Vec::from_iter(texts(reply).iter().flat_map(|it| it.parse::<usize>()));
     (!numbers.is_empty()).then_some(numbers)
 }
 

@@ -1,15 +1,15 @@
-//! A blocking client that sends single commands and fills a server with keys.
+//! The test kit's blocking client, with the commands that the benchmarks need: INFO, CONFIG SET, and filling a server.
 
-use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use dovetail_testkit::{Address, Value};
 
 use super::replies::{ReplyCounts, Scanner};
 use super::request::Request;
 
-/// How long the client waits for a connection or a reply.
+/// How long the client waits for a reply.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// When it fills a server, the client sends this many bytes of requests before it reads the replies. The replies
@@ -18,39 +18,6 @@ const CHUNK_BYTES: usize = 32 * 1024;
 
 /// The command that writes one key of a dataset of strings.
 pub(crate) const SET: &str = "SET key:__key__ __data__";
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Reply {
-    /// A simple or bulk string; `None` for nil.
-    Text(Option<Vec<u8>>),
-    Number(i64),
-    Error(String),
-    Many(Vec<Self>),
-}
-
-impl Reply {
-    /// The elements of an array reply; empty for any other reply.
-    pub(crate) fn elements(&self) -> &[Self] {
-        match self {
-            Self::Many(elements) => elements,
-            _ => &[],
-        }
-    }
-
-    /// The strings among the elements of an array reply.
-    pub(crate) fn texts(&self) -> Vec<String> {
-        let elements = self.elements().iter().cloned();
-        elements.flat_map(Self::into_text).collect()
-    }
-
-    /// The text of a string reply. Fails for any other reply.
-    pub(crate) fn into_text(self) -> Result<String> {
-        match self {
-            Self::Text(Some(bytes)) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
-            other => bail!("expected a string, the server answered {other:?}"),
-        }
-    }
-}
 
 /// Lines of the form `name:value`, as `INFO` and the files of `/proc` have them.
 #[derive(Clone, Debug, Default)]
@@ -72,34 +39,30 @@ impl Fields {
 
 #[derive(Debug)]
 pub(crate) struct Client {
-    stream: BufReader<TcpStream>,
+    connection: dovetail_testkit::Client,
     scanner: Scanner,
 }
 
 impl Client {
-    pub(crate) fn connect(addr: SocketAddr) -> io::Result<Self> {
-        let stream = TcpStream::connect_timeout(&addr, TIMEOUT)?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        stream.set_write_timeout(Some(TIMEOUT))?;
+    pub(crate) fn connect(addr: SocketAddr) -> Result<Self> {
         Ok(Self {
-            stream: BufReader::with_capacity(64 * 1024, stream),
+            connection: dovetail_testkit::Client::connect_with_timeout(
+                &Address::Tcp(addr),
+                TIMEOUT,
+            )?,
             scanner: Scanner::default(),
         })
     }
 
     /// Sends one command and reads its reply, which may be an error.
-    pub(crate) fn ask(&mut self, args: &[&str]) -> Result<Reply> {
-        let mut request = Vec::new();
-        encode(args, &mut request);
-        self.send_requests(&request)?;
-        self.answer()
+    pub(crate) fn ask(&mut self, args: &[&str]) -> Result<Value> {
+        self.connection.call(args)
     }
 
     /// Sends one command, and fails if the reply is an error.
-    pub(crate) fn call(&mut self, args: &[&str]) -> Result<Reply> {
+    pub(crate) fn call(&mut self, args: &[&str]) -> Result<Value> {
         match self.ask(args)? {
-            Reply::Error(text) => bail!("{}: {text}", args.join(" ")),
+            reply if reply.is_error() => bail!("{}: {}", args.join(" "), reply.text()),
             reply => Ok(reply),
         }
     }
@@ -107,7 +70,7 @@ impl Client {
     /// Sends one command, and fails unless the reply is a number.
     pub(crate) fn call_for_number(&mut self, args: &[&str]) -> Result<u64> {
         match self.call(args)? {
-            Reply::Number(number) => Ok(u64::try_from(number)?),
+            Value::Integer(number) => Ok(u64::try_from(number)?),
             other => bail!("{}: unexpected reply {other:?}", args.join(" ")),
         }
     }
@@ -119,7 +82,7 @@ impl Client {
 
     /// A section of `INFO`.
     pub(crate) fn info(&mut self, section: &str) -> Result<Fields> {
-        Ok(Fields(self.call(&["INFO", section])?.into_text()?))
+        Ok(Fields(self.call(&["INFO", section])?.text()))
     }
 
     /// Reads `used_memory` from INFO; `None` if the server does not report it.
@@ -161,23 +124,19 @@ impl Client {
     }
 
     /// Sends encoded requests, and does not wait for their replies.
-    pub(crate) fn send_requests(&mut self, requests: &[u8]) -> io::Result<()> {
-        self.stream.get_mut().write_all(requests)
+    pub(crate) fn send_requests(&mut self, requests: &[u8]) -> Result<()> {
+        self.connection.send_raw(requests)
     }
 
-    pub(crate) fn answer(&mut self) -> Result<Reply> {
-        self.read_reply(0)
+    pub(crate) fn answer(&mut self) -> Result<Value> {
+        self.connection.read()
     }
 
-    /// Reads and counts the next `replies` replies.
+    /// Reads and counts the next `replies` replies, without decoding them.
     pub(crate) fn count_replies(&mut self, replies: u64, counts: &mut ReplyCounts) -> Result<()> {
         let mut missing = replies;
         while missing > 0 {
-            let bytes = self.stream.fill_buf()?;
-            ensure!(!bytes.is_empty(), "the server closed the connection");
-            let taken = bytes.len();
-            let came = self.scanner.feed(bytes, counts)?;
-            self.stream.consume(taken);
+            let came = self.scanner.feed(self.connection.read_raw()?, counts)?;
             missing = missing.saturating_sub(came);
         }
         Ok(())
@@ -217,64 +176,41 @@ impl Client {
         self.call(&["REPLCONF", "capa", "eof"])?;
         self.call(&["REPLCONF", "rdb-only", "1"])?;
         self.send_requests(b"SYNC\r\n")?;
-        let mut line = String::new();
-        while line.trim().is_empty() {
-            ensure!(self.stream.read_line(&mut line)? > 0, "no snapshot comes");
-        }
-        let mark = line.trim().strip_prefix("$EOF:");
-        let mark = mark.with_context(|| format!("a snapshot begins with {line:?}"))?;
+        // The primary sends line feeds until the snapshot begins with the line `$EOF:MARK`. It ends with the same mark.
         let mut tail = Vec::new();
-        while !tail.ends_with(mark.as_bytes()) {
-            let bytes = self.stream.fill_buf()?;
-            let len = bytes.len();
-            ensure!(len > 0, "the snapshot is incomplete");
+        let mark = loop {
+            tail.extend_from_slice(self.connection.read_raw()?);
+            let start = tail.trim_ascii_start();
+            if let Some(end) = start.iter().position(|&byte| byte == b'\r') {
+                let mark = start[..end].strip_prefix(b"$EOF:");
+                let line = start[..end].escape_ascii();
+                break mark
+                    .with_context(|| format!("a snapshot begins with {line}"))?
+                    .to_vec();
+            }
+        };
+        // The mark in the first line is not the end.
+        tail.drain(..tail.len() - tail.trim_ascii_start().len() + b"$EOF:".len() + mark.len());
+        while !tail.ends_with(&mark) {
+            let bytes = self
+                .connection
+                .read_raw()
+                .context("the snapshot is incomplete")?;
             tail.drain(..tail.len().saturating_sub(mark.len()));
-            tail.extend_from_slice(&bytes[len.saturating_sub(mark.len())..]);
-            self.stream.consume(len);
+            tail.extend_from_slice(&bytes[bytes.len().saturating_sub(mark.len())..]);
         }
         Ok(())
     }
-
-    fn read_reply(&mut self, depth: usize) -> Result<Reply> {
-        let mut line = String::new();
-        let read = self.stream.read_line(&mut line);
-        read.context("reading a reply")?;
-        let line = line.strip_suffix("\r\n");
-        let line = line.context("the server closed the connection")?;
-        let (kind, body) = line.split_at_checked(1).context("an empty reply line")?;
-        match kind {
-            "+" => Ok(Reply::Text(Some(body.as_bytes().to_vec()))),
-            "-" => Ok(Reply::Error(body.to_owned())),
-            ":" => Ok(Reply::Number(body.parse()?)),
-            "$" | "*" if body == "-1" => Ok(Reply::Text(None)),
-            "$" => {
-                let mut bytes = vec![0; body.parse::<usize>()? + 2];
-                self.stream.read_exact(&mut bytes)?;
-                bytes.truncate(bytes.len() - 2);
-                Ok(Reply::Text(Some(bytes)))
-            }
-            "*" if depth < 8 => {
-                let elements = (0..body.parse::<usize>()?).map(|_| self.read_reply(depth + 1));
-                Ok(Reply::Many(elements.collect::<Result<_>>()?))
-            }
-            _ => bail!("not a RESP reply: {line:?}"),
-        }
-    }
 }
 
-/// Appends `args` to `out` as a RESP request.
-pub(crate) fn encode(args: &[impl AsRef<[u8]>], out: &mut Vec<u8>) {
-    out.extend_from_slice(format!("*{}\r\n", args.len()).as_bytes());
-    for arg in args.iter().map(AsRef::as_ref) {
-        out.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
-        out.extend_from_slice(arg);
-        out.extend_from_slice(b"\r\n");
-    }
+/// The strings among the elements of an array reply.
+pub(crate) fn texts(reply: &Value) -> Vec<String> {
+    let strings = reply.elements().iter().filter(|it| it.bytes().is_some());
+    strings.map(Value::text).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use std::net::TcpListener;
 
     use super::*;
 
@@ -286,27 +222,5 @@ mod tests {
         assert_eq!(fields.field("used_memory"), Some("7"));
         assert_eq!(fields.integer("VmRSS").unwrap(), 16);
         assert!(fields.integer("used").is_err());
-    }
-
-    #[test]
-    fn replies_of_every_kind_are_read() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let addr = listener.local_addr().unwrap();
-        let server = std::thread::spawn(move || {
-            let (mut peer, _) = listener.accept().unwrap();
-            peer.write_all(b"*4\r\n+a\r\n:-5\r\n$-1\r\n*1\r\n-ERR x\r\n$2\r\nok\r\n")
-                .unwrap();
-        });
-        let mut client = Client::connect(addr).unwrap();
-        let many = vec![
-            Reply::Text(Some(b"a".to_vec())),
-            Reply::Number(-5),
-            Reply::Text(None),
-            Reply::Many(vec![Reply::Error("ERR x".to_owned())]),
-        ];
-        assert_eq!(client.read_reply(0).unwrap(), Reply::Many(many));
-        assert_eq!(client.read_reply(0).unwrap().into_text().unwrap(), "ok");
-        assert!(client.read_reply(0).is_err());
-        server.join().unwrap();
     }
 }

@@ -10,8 +10,8 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
+use dovetail_testkit::value::write_request;
 
-use super::client::encode;
 use super::connections::{Arrival, Connections, LONG_WAIT, ensure_answers};
 use super::replies::ReplyCounts;
 use super::request::Requests;
@@ -82,7 +82,7 @@ impl Generator {
     /// subscribers have every message. The run then counts deliveries, not requests.
     pub(crate) fn subscribe(&mut self, channel: &str) -> Result<()> {
         for index in 1..self.pending.len() {
-            encode(&["SUBSCRIBE", channel], self.connections.output_of(index));
+            write_request(&["SUBSCRIBE", channel], self.connections.output_of(index));
             self.connections.send_output(index);
             self.pending[index].0 = 1;
         }

@@ -8,19 +8,19 @@ mod keys;
 mod open_loop;
 mod paced;
 mod recorded;
-mod relay;
+
 mod replies;
 mod request;
 mod worker;
 pub(crate) mod workload;
 mod writers;
 
-pub(crate) use self::client::{Client, Fields, Reply, SET, encode};
+pub(crate) use self::client::{Client, Fields, SET, texts};
 pub(crate) use self::generator::{Generator, Limit, Outcome, WARM_UP};
 pub(crate) use self::keys::{Distribution, KEY_BYTES, KeyStream, key_name};
 pub(crate) use self::open_loop::OpenLoop;
 pub(crate) use self::paced::{Pace, Samples};
-pub(crate) use self::relay::Relay;
+
 pub(crate) use self::replies::ReplyCounts;
 pub(crate) use self::request::{MixOrder, Request, Requests, value};
 pub(crate) use self::worker::{Worker, wait_until};

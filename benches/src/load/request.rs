@@ -2,11 +2,11 @@
 //! numbers.
 
 use anyhow::{Context as _, Result, bail, ensure};
+use dovetail_testkit::value::write_request;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng as _};
 
-use super::client::encode;
 use super::keys::{DIGITS, Distribution, KeyStream, gcd, write_digits};
 
 /// A number in a request that is filled in anew each time the request is sent.
@@ -34,7 +34,7 @@ impl Request {
     /// A request without placeholders.
     pub(crate) fn literal(args: &[impl AsRef<[u8]>]) -> Self {
         let mut request = Self::default();
-        encode(args, &mut request.bytes);
+        write_request(args, &mut request.bytes);
         request
     }
 

@@ -33,7 +33,7 @@ impl<T: Send + 'static> Worker<T> {
 
     /// Tells the thread to stop, and does not wait for it.
     pub(crate) fn ask_to_stop(&self) {
-        self.stop.store(true, Ordering::Relaxed);
+        self.stop.store(true, Ordering::SeqCst);
     }
 
     /// Stops the thread and returns the result of its work.

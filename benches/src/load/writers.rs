@@ -9,8 +9,8 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use dovetail_testkit::value::write_request;
 
-use super::client::encode;
 use super::connections::{Arrival, Connections, LONG_WAIT, ensure_answers};
 use super::keys::{DIGITS, write_digits};
 use super::replies::ReplyCounts;
@@ -78,13 +78,13 @@ impl Writers {
         let sends_wait = acknowledged == Acknowledged::ByWait;
         let writer = |index| {
             let mut request = Vec::new();
-            encode(
+            write_request(
                 &["SET", &writer_key(index), &"0".repeat(DIGITS)],
                 &mut request,
             );
             let number_at = request.len() - DIGITS - 2;
             if sends_wait {
-                encode(&["WAIT", "1", WAIT_MS], &mut request);
+                write_request(&["WAIT", "1", WAIT_MS], &mut request);
             }
             Writer {
                 request,

@@ -1,7 +1,6 @@
 //! The server processes that are measured: how they are found, started, pinned to cores, and
 //! stopped.
 
-mod certificate;
 mod peers;
 mod process;
 mod programs;
@@ -10,8 +9,7 @@ mod systems;
 mod testbed;
 pub(crate) mod variants;
 
-pub(crate) use self::certificate::{Certificate, Handshake, KeyExchange};
-pub(crate) use self::process::{ScratchDir, Server, free_port};
+pub(crate) use self::process::Server;
 pub(crate) use self::programs::{Pinning, Running, silent, succeeds};
 pub(crate) use self::saves::{await_idle, save, saves_in, saves_since};
 pub(crate) use self::systems::{Kind, Programs, System};

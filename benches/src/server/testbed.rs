@@ -5,10 +5,11 @@ use std::fs;
 use std::path::PathBuf;
 
 use anyhow::Result;
+use dovetail_testkit::process::TempDir;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::process::{ScratchDir, Server};
+use super::process::Server;
 use super::programs::{Pinning, succeeds};
 use super::systems::System;
 use crate::measure::Process;
@@ -43,8 +44,8 @@ impl Testbed {
     }
 
     /// Creates an empty directory on the disk that is measured.
-    pub(crate) fn scratch(&self) -> Result<ScratchDir> {
-        ScratchDir::create_in(&self.parent)
+    pub(crate) fn scratch(&self) -> Result<TempDir> {
+        TempDir::new_in(&self.parent)
     }
 
     /// Starts a server without data, on the servers' core.
@@ -56,7 +57,7 @@ impl Testbed {
     pub(crate) fn start_in(
         &self,
         system: &System,
-        directory: ScratchDir,
+        directory: TempDir,
         core: Option<usize>,
     ) -> Result<Server> {
         let server = Server::start(system, directory, core)?;

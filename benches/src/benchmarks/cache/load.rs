@@ -8,8 +8,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use dovetail_testkit::Value;
+use dovetail_testkit::value::write_request;
 
-use crate::load::{Client, Reply, ReplyCounts, encode, key_name};
+use crate::load::{Client, ReplyCounts, key_name};
 
 /// The client sleeps only if its next request is due later than this: a sleep is too imprecise for shorter waits.
 const SHORT: Duration = Duration::from_micros(100);
@@ -48,24 +50,27 @@ impl CacheLoad<'_> {
             let sets = missed.len();
             let from = at;
             for key in missed.drain(..) {
-                encode(&["SET", &key_name(key), &self.value], &mut requests);
+                write_request(&["SET", &key_name(key), &self.value], &mut requests);
             }
             while at < self.keys.len()
                 && at - from < self.depth
                 && !self.keys[from..at].contains(&self.keys[at])
             {
-                encode(&["GET", &key_name(self.keys[at])], &mut requests);
+                write_request(&["GET", &key_name(self.keys[at])], &mut requests);
                 at += 1;
             }
             await_time(begin + Duration::from_secs_f64(from as f64 / self.rate));
             client.send_requests(&requests)?;
             for got in std::iter::repeat_n(None, sets).chain(self.keys[from..at].iter().map(Some)) {
                 match (client.answer()?, got) {
-                    (Reply::Error(error), _) => {
+                    (Value::Error(error), _) => {
                         answered.refused.errors += 1;
-                        answered.refused.first_error.get_or_insert(error);
+                        answered
+                            .refused
+                            .first_error
+                            .get_or_insert_with(|| String::from_utf8_lossy(&error).into_owned());
                     }
-                    (Reply::Text(None), Some(&key)) => missed.push(key),
+                    (Value::NullBulk, Some(&key)) => missed.push(key),
                     (_, got) => answered.hits += u64::from(got.is_some()),
                 }
             }

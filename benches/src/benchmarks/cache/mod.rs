@@ -16,7 +16,7 @@ use super::eviction::replay::Settings;
 use super::eviction::{
     self, COLUMNS, HIT_RATIO, TRACE, TRACE_KEYS, TRACE_REQUESTS, TRACES, trace_of,
 };
-use crate::load::{Client, Reply, SET, value};
+use crate::load::{Client, SET, value};
 use crate::measure::Process;
 use crate::parameters::{Parameter, Role, number, values_of};
 use crate::record::Row;
@@ -212,7 +212,7 @@ fn with_cache(
     let mut settings = Vec::new();
     for name in ["maxmemory", "maxmemory-policy"] {
         match client.call(&["CONFIG", "GET", name])?.elements() {
-            [_, value] => settings.push((name, value.clone().into_text()?)),
+            [_, value] => settings.push((name, value.text())),
             other => bail!("CONFIG GET {name}: {other:?}"),
         }
     }
@@ -254,9 +254,10 @@ fn maxmemory(trial: Trial<'_>, sizes: &[Row]) -> Result<f64> {
 }
 
 fn limit(client: &mut Client, maxmemory: f64, policy: &str) -> Result<()> {
-    if let Reply::Error(error) = client.ask(&["CONFIG", "SET", "maxmemory-policy", policy])? {
+    let reply = client.ask(&["CONFIG", "SET", "maxmemory-policy", policy])?;
+    if reply.is_error() {
         // Cut off the list of all valid names that some servers append to the error.
-        bail!("{}", error.split(" - ").next().unwrap_or_default());
+        bail!("{}", reply.text().split(" - ").next().unwrap_or_default());
     }
     client.configure("maxmemory", &maxmemory.to_string())
 }

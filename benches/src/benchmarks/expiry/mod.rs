@@ -11,11 +11,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
+use dovetail_testkit::value::write_request;
 
 use self::schedule::{Clock, Schedule, unix_ms};
 use self::watch::{BEFORE, PERMANENT_KEY, Watch};
 use super::common::{BYTES, CORES, KEYS, growth_of_each};
-use crate::load::{Client, encode, key_name, value};
+use crate::load::{Client, key_name, value};
 use crate::parameters::{Parameter, Role};
 use crate::record::Row;
 use crate::round::{Benchmark, Round, Trial};
@@ -104,7 +105,7 @@ fn write_items(trial: Trial<'_>, client: &mut Client, schedule: Option<Schedule>
             (Some(field), None) => &["HSET", &key, field, &data],
             (Some(field), Some(at)) => &["HSETEX", &key, "PXAT", at, "FIELDS", "1", field, &data],
         };
-        encode(args, out);
+        write_request(args, out);
     })
 }
 

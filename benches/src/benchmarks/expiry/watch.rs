@@ -8,10 +8,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
+use dovetail_testkit::Value;
 
 use super::probes::{Probe, Probes, Timeline};
 use super::schedule::{Clock, Schedule};
-use crate::load::{Client, Reply, ReplyCounts};
+use crate::load::{Client, ReplyCounts};
 use crate::measure::{Process, ThreadClock, ThreadTimes};
 use crate::parameters::Scenario;
 use crate::record::{Plot, Row};
@@ -244,7 +245,7 @@ impl Watch {
         if !asks {
             return Ok(None);
         }
-        let Reply::Number(keys) = self.monitor.answer()? else {
+        let Value::Integer(keys) = self.monitor.answer()? else {
             bail!("the server did not reply to DBSIZE with a number");
         };
         self.asked = self.clock.at(sent);

@@ -6,12 +6,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use dovetail_testkit::Value;
+use dovetail_testkit::proxy::Proxy;
 
 use super::group::{Group, offset};
 use crate::benchmarks::common::{self, CLIENTS, CORES, SECONDS};
-use crate::load::{
-    Acknowledged, Client, Relay, Reply, WARM_UP, Worker, Writers, wait_until, writer_key,
-};
+use crate::load::{Acknowledged, Client, WARM_UP, Worker, Writers, wait_until, writer_key};
 use crate::parameters::{Parameter, Role};
 use crate::plugins::{self, WAIT};
 use crate::record::Row;
@@ -154,15 +154,16 @@ fn latency(trial: Trial<'_>, row: &mut Row) -> Result<()> {
 /// last acknowledged number minus the stored one.
 fn loss(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     let mut group = start_primary(trial)?;
-    let proxy = Relay::open(
-        group.primary.addr,
+    let proxy = Proxy::with_delay(
+        group.primary.addr.port(),
         trial.scenario.duration_of("delay") / 1000,
     )?;
     group.add_replicas(trial, REPLICAS, Some(&proxy))?;
     let mut writers = connect_writers(trial, &group)?;
-    let is_dead = proxy.is_cut();
-    let writing = Worker::start(move |_| writers.write_until(&|| is_dead.load(Ordering::SeqCst)));
+    let writing = Worker::start(move |stop| writers.write_until(&|| stop.load(Ordering::SeqCst)));
     thread::sleep(trial.scenario.duration_of("seconds"));
+    writing.ask_to_stop();
+    proxy.refuse(true);
     proxy.cut();
     group.primary.kill_now()?;
     let written = writing.finish()?;
@@ -177,8 +178,8 @@ fn loss(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     let mut lost = 0.0;
     for (writer, &last) in written.last.iter().enumerate() {
         let stored = match promoted.call(&["GET", &writer_key(writer)])? {
-            Reply::Text(None) => 0,
-            reply => reply.into_text()?.parse()?,
+            Value::NullBulk => 0,
+            reply => reply.text().parse()?,
         };
         lost += f64::from(last.saturating_sub(stored));
     }

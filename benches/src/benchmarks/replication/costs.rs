@@ -5,12 +5,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use dovetail_testkit::proxy::Proxy;
 
 use super::group::{Group, SYNC_TIMEOUT, follow, offset};
 use crate::benchmarks::common::{
     self, BYTES, CLIENTS, CORES, KEYS, PIPELINE, RATE, SECONDS, megabytes,
 };
-use crate::load::{Client, Generator, Limit, OpenLoop, Relay, WARM_UP, Worker, wait_until};
+use crate::load::{Client, Generator, Limit, OpenLoop, WARM_UP, Worker, wait_until};
 use crate::measure::Stats;
 use crate::parameters::Parameter;
 use crate::record::Row;
@@ -204,7 +205,7 @@ fn sample_lag(group: &Group) -> Result<Worker<Vec<[f64; 2]>>> {
 
 fn cut(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     let mut group = Group::of_primary(trial, &[])?;
-    let proxy = Relay::open(group.primary.addr, Duration::ZERO)?;
+    let proxy = Proxy::with_delay(group.primary.addr.port(), Duration::ZERO)?;
     group.add_replicas(trial, 1, Some(&proxy))?;
     let mut primary = group.primary.client()?;
     let mut replica = group.replicas[0].client()?;
@@ -214,10 +215,11 @@ fn cut(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     thread::sleep(BEFORE_CUT);
     let before = resyncs(&mut primary)?;
     let from = offset(&mut primary)?;
+    proxy.refuse(true);
     proxy.cut();
     thread::sleep(trial.scenario.duration_of("outage"));
     let until = offset(&mut primary)?;
-    proxy.restore();
+    proxy.refuse(false);
     let begin = Instant::now();
     wait_until(SYNC_TIMEOUT, "the replica has not caught up", || {
         Ok(replica.has_primary()? && offset(&mut replica)? >= until)

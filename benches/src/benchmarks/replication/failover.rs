@@ -11,6 +11,7 @@ use anyhow::{Context as _, Result};
 
 use super::group::Group;
 use crate::benchmarks::common::CORES;
+use crate::load::texts;
 use crate::load::{Client, wait_until};
 use crate::parameters::Parameter;
 use crate::record::Row;
@@ -78,7 +79,7 @@ fn start(trial: Trial<'_>, addr: SocketAddr) -> Result<Server> {
     let text = format!(
         "sentinel monitor {NAME} {host} {port} {QUORUM}\nsentinel down-after-milliseconds {NAME} {down_after}\n"
     );
-    fs::write(directory.path.join(FILE), text)?;
+    fs::write(directory.path().join(FILE), text)?;
     let program = trial
         .system
         .command
@@ -92,7 +93,7 @@ fn start(trial: Trial<'_>, addr: SocketAddr) -> Result<Server> {
 
 /// Whether a sentinel has discovered all replicas and all other sentinels.
 fn has_discovered_all(client: &mut Client) -> Result<bool> {
-    let fields = client.ask(&["SENTINEL", "MASTER", NAME])?.texts();
+    let fields = texts(&client.ask(&["SENTINEL", "MASTER", NAME])?);
     let has = |name: &str, count: usize| {
         let mut pairs = fields.windows(2);
         pairs.any(|pair| pair[0] == name && pair[1].parse() == Ok(count))
@@ -105,7 +106,7 @@ fn new_primary_accepts_write(sentinels: &mut [Client], old: SocketAddr) -> Resul
     for sentinel in sentinels {
         let reply = sentinel.ask(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", NAME])?;
         // The new primary may not be ready yet, or the sentinels may have closed its connections.
-        if let Ok(addr) = reply.texts().join(":").parse::<SocketAddr>()
+        if let Ok(addr) = texts(&reply).join(":").parse::<SocketAddr>()
             && addr != old
             && let Ok(mut client) = Client::connect(addr)
             && client.call(&["SET", "after", "failover"]).is_ok()

@@ -5,9 +5,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::Result;
+use dovetail_testkit::proxy::Proxy;
 
 use crate::benchmarks::common::fill_strings;
-use crate::load::{Client, Fields, Relay, wait_until};
+use crate::load::{Client, Fields, wait_until};
 use crate::parameters::owned;
 use crate::round::Trial;
 use crate::server::Server;
@@ -51,11 +52,12 @@ impl Group {
         &mut self,
         trial: Trial<'_>,
         count: usize,
-        proxy: Option<&Relay>,
+        proxy: Option<&Proxy>,
     ) -> Result<()> {
         for _ in 0..count {
             let replica = self.start_replica(trial)?;
-            let addr = proxy.map_or(self.primary.addr, |proxy| proxy.addr);
+            let mut addr = self.primary.addr;
+            addr.set_port(proxy.map_or(addr.port(), Proxy::port));
             follow(trial, &mut replica.client()?, addr)?;
             self.replicas.push(replica);
         }

@@ -5,10 +5,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use dovetail_testkit::Value;
 use rand::rngs::SmallRng;
 use rand::{RngCore as _, SeedableRng as _};
 
-use crate::load::{Client, Reply, Worker, key_name};
+use crate::load::{Client, Worker, key_name};
 use crate::measure::Process;
 use crate::record::Row;
 use crate::round::Trial;
@@ -138,16 +139,16 @@ pub(super) fn write_set(key: u32, version: u32, bytes: usize, out: &mut Vec<u8>)
 }
 
 /// The reply to a GET of a key that has this version of its value.
-pub(super) fn value_reply(key: u32, version: u32, bytes: usize) -> Reply {
+pub(super) fn value_reply(key: u32, version: u32, bytes: usize) -> Value {
     let mut value = Vec::new();
     write_value(key, version, bytes, &mut value);
-    Reply::Text(Some(value))
+    Value::Bulk(value)
 }
 
 /// Fails unless a reply about `key` is the expected one.
-pub(super) fn ensure_reply(key: u32, reply: &Reply, expected: &Reply) -> Result<()> {
-    let short = |reply: &Reply| match reply {
-        Reply::Text(Some(bytes)) => {
+pub(super) fn ensure_reply(key: u32, reply: &Value, expected: &Value) -> Result<()> {
+    let short = |reply: &Value| match reply {
+        Value::Bulk(bytes) => {
             let start = bytes[..bytes.len().min(8)].escape_ascii();
             format!("{} bytes that begin with \"{start}\"", bytes.len())
         }
@@ -206,7 +207,7 @@ mod tests {
         for reply in [
             value_reply(2, 2, 64),
             value_reply(1, 1, 64),
-            Reply::Text(None),
+            Value::NullBulk,
         ] {
             let error = ensure_reply(1, &reply, &expected).unwrap_err();
             assert!(error.to_string().contains("key:000000000001"), "{error}");

@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use dovetail_backends::sys::file_ring::{FileRing, Transfer, Transferable};
+use dovetail_testkit::process::TempDir;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, RngCore as _, SeedableRng as _};
 
 use crate::load::Worker;
 use crate::measure::Latencies;
 use crate::round::Trial;
-use crate::server::ScratchDir;
 
 /// Direct I/O needs addresses, offsets and lengths that are multiples of this.
 const PAGE: usize = 4096;
@@ -35,7 +35,7 @@ struct RawFile {
     file: Arc<File>,
     bytes: u64,
     /// The file is removed when this directory is dropped.
-    directory: ScratchDir,
+    directory: TempDir,
 }
 
 /// The bytes per second of going through the file from front to end.
@@ -113,7 +113,7 @@ impl Disk {
         };
         let speeds = Speeds {
             read: pass(None)?,
-            copy: pass(Some(create(&raw.directory.path.join("copy"))?))?,
+            copy: pass(Some(create(&raw.directory.path().join("copy"))?))?,
         };
         self.remove_file();
         Ok(speeds)
@@ -125,7 +125,7 @@ impl Disk {
             return Ok(self.file.insert(raw));
         }
         let directory = trial.testbed.scratch()?;
-        let file = create(&directory.path.join("raw"))?;
+        let file = create(&directory.path().join("raw"))?;
         let bytes =
             u64::from(trial.scenario.u32_of("keys")) * u64::from(trial.scenario.u32_of("bytes"));
         let mut rng = SmallRng::seed_from_u64(trial.seed);

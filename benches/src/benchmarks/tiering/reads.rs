@@ -5,6 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::Result;
+use dovetail_testkit::value::write_request;
 use rand::rngs::SmallRng;
 use rand::{RngCore as _, SeedableRng as _};
 
@@ -12,7 +13,7 @@ use super::dataset::tiered;
 use super::disk::Disk;
 use crate::load::{
     Client, Generator, Limit, OpenLoop, Outcome, Pace, ReplyCounts, Requests, Samples, Worker,
-    encode, key_name,
+    key_name,
 };
 use crate::measure::Percentiles;
 use crate::parameters::rounded_down;
@@ -123,7 +124,9 @@ pub(super) fn cold(
 pub(super) fn make_hot(client: &mut Client, keys: u32) -> Result<()> {
     for pass in 1..=WARMING.1 {
         let before = fetches(client);
-        client.send_each(keys, |key, out| encode(&["GET", &key_name(key)], out))?;
+        client.send_each(keys, |key, out| {
+            write_request(&["GET", &key_name(key)], out)
+        })?;
         if pass >= WARMING.0 && fetches(client) == before {
             break;
         }

@@ -9,12 +9,14 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use dovetail_testkit::Value;
+use dovetail_testkit::value::write_request;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::dataset::{FOLDER, ensure_reply, of_maxmemory, value_reply, write_set};
 use super::reads::{HOT_FRACTION, WATCHED_KEYS, make_hot, start_hot_reader};
-use crate::load::{Client, Reply, Worker, encode, key_name};
+use crate::load::{Client, Worker, key_name};
 use crate::measure::Latencies;
 use crate::record::{Plot, Row};
 use crate::report::print_text;
@@ -166,7 +168,7 @@ impl Mix {
         let mut requests = Vec::new();
         while !stop.load(Ordering::Relaxed) {
             requests.clear();
-            let expected = (0..PIPELINE).map(|_| self.write_request(&mut requests));
+            let expected = (0..PIPELINE).map(|_| self.next_request(&mut requests));
             let expected = expected.collect::<Result<Vec<_>>>()?;
             client.send_requests(&requests)?;
             for (key, reply) in expected {
@@ -181,7 +183,7 @@ impl Mix {
 
     /// Appends a request: 60 % are GETs, 35 % SETs and 5 % DELs. Half of them go to a fiftieth of the keys. Returns
     /// the key and the expected reply.
-    fn write_request(&mut self, out: &mut Vec<u8>) -> Result<(u32, Reply)> {
+    fn next_request(&mut self, out: &mut Vec<u8>) -> Result<(u32, Value)> {
         let fraction = if self.rng.random() { HOT_FRACTION } else { 1 };
         let candidates = u32::try_from(self.keys.len())?.div_ceil(fraction);
         let index = self.rng.random_range(0..candidates);
@@ -189,22 +191,22 @@ impl Mix {
         let (version, exists) = &mut self.keys[index as usize];
         let reply = match self.rng.random_range(0..100) {
             0..60 => {
-                encode(&["GET", &key_name(key)], out);
+                write_request(&["GET", &key_name(key)], out);
                 if *exists {
                     value_reply(key, *version, self.bytes)
                 } else {
-                    Reply::Text(None)
+                    Value::NullBulk
                 }
             }
             60..95 => {
                 *version = version.wrapping_add(1);
                 *exists = true;
                 write_set(key, *version, self.bytes, out);
-                Reply::Text(Some(b"OK".to_vec()))
+                Value::ok()
             }
             _ => {
-                encode(&["DEL", &key_name(key)], out);
-                Reply::Number(std::mem::take(exists).into())
+                write_request(&["DEL", &key_name(key)], out);
+                Value::Integer(std::mem::take(exists).into())
             }
         };
         Ok((key, reply))

@@ -1,4 +1,4 @@
-//! A TCP proxy that simulates a bad network between two real servers: it can close, silence, slow down or
+//! A TCP proxy that simulates a bad network between two real servers: it can close, silence, delay, slow down or
 //! corrupt connections in each direction.
 //!
 //! Shape: a listener, and two threads per connection, one for each [`Direction`]. [`ProxyConditions`]
@@ -17,6 +17,8 @@ use crate::uninterrupted;
 
 /// The largest number of bytes that are forwarded at once.
 const PIECE_BYTES: usize = 16 * 1024;
+/// The same for a proxy with a delay. Each piece waits for the delay, so small ones would limit the bandwidth.
+const DELAYED_PIECE_BYTES: usize = 256 * 1024;
 
 /// The direction in which bytes travel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +64,8 @@ impl ProxyConditions {
 
 #[derive(Debug, Default)]
 struct Shared {
+    delay: Duration,
+    piece_bytes: usize,
     conditions: Mutex<[ProxyConditions; 2]>,
     changed: Condvar,
     open: Mutex<Vec<[TcpStream; 2]>>,
@@ -85,9 +89,25 @@ impl Proxy {
     /// # Errors
     /// When no port is free.
     pub fn to(target: u16) -> Result<Self> {
+        Self::start(target, Duration::ZERO, PIECE_BYTES)
+    }
+
+    /// Starts a proxy that delays all data by `delay`, and by up to twice that under load. A cut loses the data in flight.
+    ///
+    /// # Errors
+    /// When no port is free.
+    pub fn with_delay(target: u16, delay: Duration) -> Result<Self> {
+        Self::start(target, delay, DELAYED_PIECE_BYTES)
+    }
+
+    fn start(target: u16, delay: Duration, piece_bytes: usize) -> Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("a port for a proxy")?;
         let port = listener.local_addr()?.port();
-        let shared = Arc::new(Shared::default());
+        let shared = Arc::new(Shared {
+            delay,
+            piece_bytes,
+            ..Shared::default()
+        });
         let own = Arc::clone(&shared);
         thread::spawn(move || own.accept(&listener, target));
         Ok(Self { port, shared })
@@ -169,7 +189,13 @@ impl Shared {
         client.set_nodelay(true)?;
         server.set_nodelay(true)?;
         let ends = [client.try_clone()?, server.try_clone()?];
-        lock(&self.open).push(ends);
+        let mut open = lock(&self.open);
+        // Checked again under the lock: `refuse` and `cut` may have run since the accept, and must miss no connection.
+        if self.refuses.load(Ordering::SeqCst) {
+            return Ok(());
+        }
+        open.push(ends);
+        drop(open);
         self.accepted.fetch_add(1, Ordering::SeqCst);
         let ways = [
             (
@@ -197,7 +223,7 @@ impl Shared {
         mut from: &TcpStream,
         mut to: &TcpStream,
     ) -> std::io::Result<()> {
-        let mut piece = vec![0; PIECE_BYTES];
+        let mut piece = vec![0; self.piece_bytes];
         let mut carried = 0;
         let mut is_silenced = false;
         loop {
@@ -207,6 +233,9 @@ impl Shared {
             }
             if is_silenced {
                 continue;
+            }
+            if !self.delay.is_zero() {
+                thread::sleep(self.delay);
             }
             let conditions = self.wait_for_passage(direction);
             let mut bytes = &mut piece[..len];
@@ -262,4 +291,38 @@ fn close(ends: &[TcpStream; 2]) {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Address, Client};
+
+    /// The port of an echo server, which serves one connection after the other.
+    fn echo() -> std::io::Result<u16> {
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        let port = listener.local_addr()?.port();
+        thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                std::io::copy(&mut &stream, &mut &stream).unwrap_or_default();
+            }
+        });
+        Ok(port)
+    }
+
+    #[test]
+    fn after_a_cut_only_new_connections_work_and_only_if_they_are_not_refused() {
+        let proxy = Proxy::with_delay(echo().unwrap(), Duration::from_millis(1)).unwrap();
+        let connect = || Client::connect(&Address::local(proxy.port())).unwrap();
+        let answers = |client: &mut Client| client.say("PING").is_ok();
+        let mut before = connect();
+        assert!(answers(&mut before));
+        proxy.refuse(true);
+        proxy.cut();
+        assert!(!answers(&mut before));
+        assert!(!answers(&mut connect()));
+        proxy.refuse(false);
+        assert!(answers(&mut connect()));
+        assert!(!answers(&mut before));
+    }
 }

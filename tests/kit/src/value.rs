@@ -192,6 +192,15 @@ impl Value {
         }
     }
 
+    /// The elements of an array, set or push, without a copy; empty for other types.
+    #[must_use]
+    pub fn elements(&self) -> &[Self] {
+        match self {
+            Self::Array(items) | Self::Set(items) | Self::Push(items) => items,
+            _ => &[],
+        }
+    }
+
     /// True for either kind of error reply.
     #[must_use]
     pub fn is_error(&self) -> bool {
@@ -249,16 +258,21 @@ fn escaped(bytes: &[u8]) -> String {
 /// Encodes a command as an array of bulk strings.
 pub fn request<A: AsRef<[u8]>>(args: &[A]) -> Vec<u8> {
     let mut out = Vec::new();
-    line(&mut out, b'*', args.len().to_string().as_bytes());
-    for arg in args {
-        blob(&mut out, b'$', arg.as_ref());
-    }
+    write_request(args, &mut out);
     out
+}
+
+/// Appends a command to `out`, as an array of bulk strings.
+pub fn write_request<A: AsRef<[u8]>>(args: &[A], out: &mut Vec<u8>) {
+    line(out, b'*', args.len().to_string().as_bytes());
+    for arg in args {
+        blob(out, b'$', arg.as_ref());
+    }
 }
 
 /// A command as a user would type it.
 pub fn shown<A: AsRef<[u8]>>(args: &[A]) -> String {
-    let words: Vec<String> = args
+    let args: Vec<String> = args
         .iter()
         .map(|arg| {
             let bytes = arg.as_ref();
@@ -271,7 +285,7 @@ pub fn shown<A: AsRef<[u8]>>(args: &[A]) -> String {
             }
         })
         .collect();
-    words.join(" ")
+    args.join(" ")
 }
 
 fn line(out: &mut Vec<u8>, mark: u8, text: &[u8]) {
@@ -311,7 +325,7 @@ struct Decoder<'a> {
     at: usize,
 }
 
-impl Decoder<'_> {
+impl<'a> Decoder<'a> {
     fn bad<T>(&self, what: &'static str) -> Result<T, Stop> {
         Err(Stop::Bad(Malformed { at: self.at, what }))
     }
@@ -325,11 +339,11 @@ impl Decoder<'_> {
         };
         self.at += 1;
         match mark {
-            b'+' => Ok(Value::Simple(self.line()?)),
-            b'-' => Ok(Value::Error(self.line()?)),
+            b'+' => Ok(Value::Simple(self.line()?.to_vec())),
+            b'-' => Ok(Value::Error(self.line()?.to_vec())),
             b':' => Ok(Value::Integer(self.number()?)),
-            b',' => Ok(Value::Double(self.line()?)),
-            b'(' => Ok(Value::BigNumber(self.line()?)),
+            b',' => Ok(Value::Double(self.line()?.to_vec())),
+            b'(' => Ok(Value::BigNumber(self.line()?.to_vec())),
             b'#' => self.boolean(),
             b'_' => self.null(),
             b'$' => Ok(self.blob()?.map_or(Value::NullBulk, Value::Bulk)),
@@ -357,7 +371,7 @@ impl Decoder<'_> {
     }
 
     fn boolean(&mut self) -> Result<Value, Stop> {
-        match self.line()?.as_slice() {
+        match self.line()? {
             b"t" => Ok(Value::Boolean(true)),
             b"f" => Ok(Value::Boolean(false)),
             _ => self.bad("a boolean is t or f"),
@@ -380,7 +394,7 @@ impl Decoder<'_> {
         Ok(Value::Array(self.many(depth)?))
     }
 
-    fn line(&mut self) -> Result<Vec<u8>, Stop> {
+    fn line(&mut self) -> Result<&'a [u8], Stop> {
         let rest = &self.bytes[self.at..];
         let Some(end) = rest.iter().position(|b| *b == b'\n') else {
             return Err(Stop::Cut);
@@ -391,18 +405,19 @@ impl Decoder<'_> {
         if rest[..end - 1].contains(&b'\r') {
             return self.bad("CR inside a line");
         }
-        let text = rest[..end - 1].to_vec();
         self.at += end + 1;
-        Ok(text)
+        Ok(&rest[..end - 1])
     }
 
     fn number(&mut self) -> Result<i64, Stop> {
         let text = self.line()?;
-        let parsed = std::str::from_utf8(&text)
+        let parsed = std::str::from_utf8(text)
             .ok()
             .and_then(|t| t.parse::<i64>().ok());
+        // `parse` also accepts a plus sign, leading zeros and `-0`.
+        let is_canonical = matches!(text, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
         match parsed {
-            Some(number) if number.to_string().as_bytes() == text => Ok(number),
+            Some(number) if is_canonical => Ok(number),
             _ => self.bad("not a canonical integer"),
         }
     }
@@ -482,6 +497,7 @@ mod tests {
         for wire in [
             &b":01\r\n"[..],
             b":+1\r\n",
+            b":-0\r\n",
             b"$03\r\nabc\r\n",
             b":\r\n",
             b"#x\r\n",

@@ -3,7 +3,7 @@
 
 use std::env;
 use std::fs::{self, File, OpenOptions};
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::net::TcpListener;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,6 @@ use anyhow::{Context, Result, bail};
 
 use crate::client::{Address, Client};
 use crate::deadline::{TIMEOUT, until};
-use crate::setup::is_dovetail;
 use crate::value::Value;
 
 /// A temporary folder. It is removed when this value is dropped, unless the test has failed.
@@ -30,12 +29,26 @@ impl TempDir {
     /// # Errors
     /// When it cannot be created.
     pub fn new() -> Result<Self> {
+        Self::new_in(&env::temp_dir())
+    }
+
+    /// Creates a new temporary folder in `parent`, and so on its disk.
+    ///
+    /// # Errors
+    /// When it cannot be created, or `parent` does not exist.
+    pub fn new_in(parent: &Path) -> Result<Self> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let name = format!("dovetail-tests-{}-{number}", std::process::id());
-        let path = env::temp_dir().join(name);
-        fs::create_dir_all(&path).with_context(|| format!("making {}", path.display()))?;
-        Ok(Self { path })
+        let parent = std::path::absolute(parent)?;
+        loop {
+            let number = NEXT.fetch_add(1, Ordering::Relaxed);
+            let path = parent.join(format!("dovetail-tmp-{}-{number}", std::process::id()));
+            match fs::create_dir(&path) {
+                Ok(()) => return Ok(Self { path }),
+                // A failed test with the same process id has left it behind.
+                Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+                Err(error) => return Err(error).context(format!("making {}", path.display())),
+            }
+        }
     }
 
     /// Its path.
@@ -66,6 +79,31 @@ pub fn free_port() -> Result<u16> {
 const IO_THREADS: &str = "DOVETAIL_IO_THREADS";
 /// The variable with the poller of all servers.
 const POLLER: &str = "DOVETAIL_POLLER";
+/// The variable with the cold store to which all servers spill all their values.
+pub const TIERED: &str = "DOVETAIL_TIERED";
+
+/// Whether this program is Dovetail, and not a redis-server.
+#[must_use]
+pub fn is_dovetail(program: &Path) -> bool {
+    program
+        .file_name()
+        .is_some_and(|name| name.to_string_lossy().starts_with("dovetail"))
+}
+
+/// The options that make a server program spill all values; none without [`TIERED`]. The files of the store are
+/// in the folder of the server.
+fn tiered_options() -> Vec<(&'static str, String)> {
+    let Ok(store) = env::var(TIERED) else {
+        return Vec::new();
+    };
+    vec![
+        ("tiered-store", store),
+        ("tiered-spill-all", "yes".to_owned()),
+        // Tiering changes this default.
+        ("snapshot-method", "fork".to_owned()),
+        ("tiered-min-value-size", "0".to_owned()),
+    ]
+}
 
 /// Whether several threads serve the clients of each server.
 #[must_use]
@@ -106,7 +144,7 @@ impl Launch {
                 .option("io-threads", &threads)
                 .option("io-threads-always-active", "yes");
         }
-        for (name, value) in crate::tiered::options() {
+        for (name, value) in tiered_options() {
             launch = launch.option(name, &value);
         }
         launch
@@ -144,9 +182,9 @@ impl Launch {
     /// Adds `--name value`. A value with spaces becomes several arguments.
     #[must_use]
     pub fn option(mut self, name: &str, value: &str) -> Self {
-        let words = value.split(' ').map(str::to_owned).collect();
+        let args = value.split(' ').map(str::to_owned).collect();
         self.options.retain(|(known, _)| known != name);
-        self.options.push((name.to_owned(), words));
+        self.options.push((name.to_owned(), args));
         self
     }
 
@@ -216,34 +254,22 @@ impl Launch {
     /// # Errors
     /// When the program cannot be run.
     pub fn spawn_in(&self, dir: TempDir, port: u16) -> Result<Server> {
-        let log = dir.path().join("stdout.log");
         let mut command = self.command(&dir, port)?;
-        let out = append(&log)?;
-        command.stdout(out.try_clone()?).stderr(out);
         command.stdin(if self.stdin.is_some() {
             Stdio::piped()
         } else {
             Stdio::null()
         });
-        let mut child = command
-            .spawn()
-            .with_context(|| format!("starting the server {}", self.program.display()))?;
-        if let (Some(bytes), Some(mut pipe)) = (&self.stdin, child.stdin.take()) {
+        let mut server = Server::spawn(command, dir, port)?;
+        if let (Some(bytes), Some(mut pipe)) = (&self.stdin, server.child.stdin.take()) {
             pipe.write_all(bytes)
                 .context("feeding the server's standard input")?;
         }
-        Ok(Server {
-            child,
-            port,
-            log,
-            dir: Some(dir),
-            ended: None,
-        })
+        Ok(server)
     }
 
     fn command(&self, dir: &TempDir, port: u16) -> Result<Command> {
         let mut command = Command::new(&self.program);
-        command.current_dir(dir.path());
         command.envs(self.environment.iter().cloned());
         if let Some(file) = &self.file {
             if let Some(text) = &self.text {
@@ -256,8 +282,8 @@ impl Launch {
         }
         command.arg("--port").arg(port.to_string());
         command.arg("--dir").arg(dir.path());
-        for (name, words) in &self.options {
-            command.arg(format!("--{name}")).args(words);
+        for (name, args) in &self.options {
+            command.arg(format!("--{name}")).args(args);
         }
         Ok(command)
     }
@@ -282,6 +308,25 @@ pub struct Server {
 }
 
 impl Server {
+    /// Runs any command in `dir` as the server that will listen on `port`, and does not wait. Its output goes to the log.
+    ///
+    /// # Errors
+    /// When the program cannot be run.
+    pub fn spawn(mut command: Command, dir: TempDir, port: u16) -> Result<Self> {
+        let log = dir.path().join("stdout.log");
+        let out = append(&log)?;
+        command.current_dir(dir.path());
+        let child = command.stdout(out.try_clone()?).stderr(out).spawn();
+        let program = command.get_program().display();
+        Ok(Self {
+            child: child.with_context(|| format!("starting the server {program}"))?,
+            port,
+            log,
+            dir: Some(dir),
+            ended: None,
+        })
+    }
+
     /// Waits until the server has loaded its data and answers PING.
     ///
     /// # Errors
@@ -327,6 +372,12 @@ impl Server {
     #[must_use]
     pub fn log(&self) -> String {
         String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned()
+    }
+
+    /// The file with its output.
+    #[must_use]
+    pub fn log_path(&self) -> &Path {
+        &self.log
     }
 
     /// Its TCP address.
@@ -390,6 +441,15 @@ impl Server {
             bail!("kill -{name} {} failed", self.pid());
         }
         Ok(())
+    }
+
+    /// Sends SIGKILL, and does not wait for the end.
+    ///
+    /// # Errors
+    /// When the server has already ended.
+    pub fn send_kill(&mut self) -> Result<()> {
+        self.assert_alive()?;
+        Ok(self.child.kill()?)
     }
 
     /// Its exit status, if it has ended.

@@ -15,6 +15,9 @@ use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use crate::deadline::{TIMEOUT, until};
 use crate::value::{Value, escape, request};
 
+/// The most bytes of one read from a socket.
+const READ_BYTES: usize = 64 * 1024;
+
 /// The address of a server.
 #[derive(Clone, Debug)]
 pub enum Address {
@@ -42,14 +45,14 @@ enum Stream {
 }
 
 impl Stream {
-    fn open(address: &Address) -> std::io::Result<Self> {
+    fn open(address: &Address, timeout: Duration) -> std::io::Result<Self> {
         match address {
-            Address::Tcp(address) => Ok(Self::Tcp(open_tcp(address)?)),
+            Address::Tcp(address) => Ok(Self::Tcp(open_tcp(address, timeout)?)),
             Address::Tls(address, config) => {
                 let host = ServerName::from(address.ip());
                 let tls = ClientConnection::new(Arc::clone(config), host);
                 let tls = tls.map_err(std::io::Error::other)?;
-                let mut stream = StreamOwned::new(tls, open_tcp(address)?);
+                let mut stream = StreamOwned::new(tls, open_tcp(address, timeout)?);
                 while stream.conn.is_handshaking() {
                     stream.conn.complete_io(&mut stream.sock)?;
                 }
@@ -57,8 +60,8 @@ impl Stream {
             }
             Address::Unix(path) => {
                 let stream = UnixStream::connect(path)?;
-                stream.set_read_timeout(Some(TIMEOUT))?;
-                stream.set_write_timeout(Some(TIMEOUT))?;
+                stream.set_read_timeout(Some(timeout))?;
+                stream.set_write_timeout(Some(timeout))?;
                 Ok(Self::Unix(stream))
             }
         }
@@ -95,28 +98,30 @@ impl Stream {
         }
     }
 
-    fn set_read_timeout(&self, patience: Duration) -> std::io::Result<()> {
+    fn set_read_timeout(&self, timeout: Duration) -> std::io::Result<()> {
         match self {
-            Self::Tcp(stream) => stream.set_read_timeout(Some(patience)),
-            Self::Unix(stream) => stream.set_read_timeout(Some(patience)),
-            Self::Tls(stream) => stream.sock.set_read_timeout(Some(patience)),
+            Self::Tcp(stream) => stream.set_read_timeout(Some(timeout)),
+            Self::Unix(stream) => stream.set_read_timeout(Some(timeout)),
+            Self::Tls(stream) => stream.sock.set_read_timeout(Some(timeout)),
         }
     }
 }
 
-fn open_tcp(address: &SocketAddr) -> std::io::Result<TcpStream> {
+fn open_tcp(address: &SocketAddr, timeout: Duration) -> std::io::Result<TcpStream> {
     let stream = TcpStream::connect(address)?;
     stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    stream.set_write_timeout(Some(TIMEOUT))?;
+    stream.set_read_timeout(Some(timeout))?;
+    stream.set_write_timeout(Some(timeout))?;
     Ok(stream)
 }
 
 /// A connection to a server.
 pub struct Client {
     stream: Stream,
-    input: Vec<u8>,
+    /// `buffer[taken..filled]` is received and not yet read. The rest stays allocated, so a read copies and clears nothing.
+    buffer: Vec<u8>,
     taken: usize,
+    filled: usize,
 }
 
 impl fmt::Debug for Client {
@@ -133,11 +138,21 @@ impl Client {
     /// # Errors
     /// When the connection is refused.
     pub fn connect(address: &Address) -> Result<Self> {
-        let stream = Stream::open(address).with_context(|| format!("connecting to {address:?}"))?;
+        Self::connect_with_timeout(address, TIMEOUT)
+    }
+
+    /// Connects. Each later read or write fails after `timeout`.
+    ///
+    /// # Errors
+    /// When the connection is refused.
+    pub fn connect_with_timeout(address: &Address, timeout: Duration) -> Result<Self> {
+        let stream =
+            Stream::open(address, timeout).with_context(|| format!("connecting to {address:?}"))?;
         Ok(Self {
             stream,
-            input: Vec::new(),
+            buffer: Vec::new(),
             taken: 0,
+            filled: 0,
         })
     }
 
@@ -188,6 +203,18 @@ impl Client {
         }
     }
 
+    /// Takes all bytes that have arrived, without decoding them, and waits for at least one.
+    ///
+    /// # Errors
+    /// When that takes too long, or the connection closes.
+    pub fn read_raw(&mut self) -> Result<&[u8]> {
+        if self.unread().is_empty() && self.fill()? == 0 {
+            bail!("the server closed the connection");
+        }
+        let from = std::mem::replace(&mut self.taken, self.filled);
+        Ok(&self.buffer[from..self.filled])
+    }
+
     /// Reads `count` replies.
     ///
     /// # Errors
@@ -205,23 +232,23 @@ impl Client {
         self.read()
     }
 
-    /// Sends a command and reads one reply. `words` are separated by single spaces.
+    /// Sends a command and reads one reply. The arguments in `line` are separated by single spaces.
     ///
     /// # Errors
     /// As `call`.
-    pub fn say(&mut self, words: &str) -> Result<Value> {
-        self.call(&words.split(' ').collect::<Vec<_>>())
+    pub fn say(&mut self, line: &str) -> Result<Value> {
+        self.call(&line.split(' ').collect::<Vec<_>>())
     }
 
     /// Sends a command and checks that the reply has exactly these bytes.
     ///
     /// # Errors
     /// As `call`, and when the reply differs.
-    pub fn expect(&mut self, words: &str, reply: &str) -> Result<()> {
-        let got = self.say(words)?.encode();
+    pub fn expect(&mut self, line: &str, reply: &str) -> Result<()> {
+        let got = self.say(line)?.encode();
         if got != reply.as_bytes() {
             bail!(
-                "{words}: got {}, want {}",
+                "{line}: got {}, want {}",
                 escape(&got),
                 escape(reply.as_bytes())
             );
@@ -263,7 +290,7 @@ impl Client {
             }
         }
         let rest = self.unread().to_vec();
-        self.taken = self.input.len();
+        self.taken = self.filled;
         Ok(rest)
     }
 
@@ -302,16 +329,16 @@ impl Client {
     ///
     /// # Errors
     /// When the connection is gone.
-    pub fn set_timeout(&mut self, patience: Duration) -> Result<()> {
+    pub fn set_timeout(&mut self, timeout: Duration) -> Result<()> {
         self.stream
-            .set_read_timeout(patience)
+            .set_read_timeout(timeout)
             .context("setting the read timeout")
     }
 
     /// The bytes received and not yet read.
     #[must_use]
     pub fn unread(&self) -> &[u8] {
-        &self.input[self.taken..]
+        &self.buffer[self.taken..self.filled]
     }
 
     /// This side's TCP address as CLIENT LIST shows it; empty for a unix socket.
@@ -330,10 +357,7 @@ impl Client {
         match Value::decode(self.unread()) {
             Ok(Some((value, length))) => {
                 self.taken += length;
-                if self.taken == self.input.len() {
-                    self.input.clear();
-                    self.taken = 0;
-                }
+
                 Ok(Some(value))
             }
             Ok(None) => Ok(None),
@@ -348,11 +372,19 @@ impl Client {
 
     /// Receives all available bytes, and waits for at least one. Returns 0 if the connection is closed.
     fn fill(&mut self) -> Result<usize> {
-        let mut chunk = vec![0; 64 * 1024];
+        if self.taken > 0 {
+            self.buffer.copy_within(self.taken..self.filled, 0);
+            self.filled -= self.taken;
+            self.taken = 0;
+        }
+        let end = self.filled + READ_BYTES;
+        if self.buffer.len() < end {
+            self.buffer.resize(end, 0);
+        }
         loop {
-            match self.stream.read(&mut chunk) {
+            match self.stream.read(&mut self.buffer[self.filled..end]) {
                 Ok(count) => {
-                    self.input.extend_from_slice(&chunk[..count]);
+                    self.filled += count;
                     return Ok(count);
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -374,4 +406,29 @@ fn was_reset(error: &anyhow::Error) -> bool {
             ErrorKind::ConnectionReset | ErrorKind::BrokenPipe | ErrorKind::UnexpectedEof
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn replies_that_span_several_reads_arrive_in_order() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut client = Client::connect(&Address::Tcp(listener.local_addr().unwrap())).unwrap();
+        let replies = [
+            Value::ok(),
+            Value::Bulk(vec![b'x'; 3 * READ_BYTES]),
+            Value::Integer(-5),
+        ];
+        let mut bytes: Vec<u8> = replies.iter().flat_map(Value::encode).collect();
+        bytes.push(b'!');
+        let server = std::thread::spawn(move || listener.accept()?.0.write_all(&bytes));
+        assert_eq!(client.read_many(3).unwrap(), replies);
+        assert_eq!(client.read_raw().unwrap(), b"!");
+        assert!(client.read_raw().is_err());
+        server.join().unwrap().unwrap();
+    }
 }

@@ -1,4 +1,4 @@
-//! Certificates for tests of encrypted connections: an authority of its own, and what it has issued.
+//! Certificates for tests of encrypted connections: a certificate authority (CA), and what it has issued.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ pub enum Validity {
     Expired,
 }
 
-/// An authority, with its files in a folder: `ca.crt`, and for each name `<name>.crt` and `<name>.key`.
+/// A CA, with its files in a folder: `ca.crt`, and for each name `<name>.crt` and `<name>.key`.
 #[derive(Debug)]
 pub struct Certificates {
     dir: TempDir,
@@ -33,7 +33,7 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// A new authority that has issued certificates for `server` and `client`.
+    /// A new CA that has issued certificates for `server` and `client`.
     ///
     /// # Errors
     /// When the files cannot be written.
@@ -108,7 +108,7 @@ impl Certificates {
             .option("tls-ca-cert-file", &self.text("ca.crt"))
     }
 
-    /// The settings of a client that trusts this authority, and presents the certificate `name`.
+    /// The settings of a client that trusts this CA, and presents the certificate `name`.
     ///
     /// # Errors
     /// When a file is missing.
@@ -125,26 +125,42 @@ impl Certificates {
         name: Option<&str>,
         versions: &[&'static SupportedProtocolVersion],
     ) -> Result<Arc<ClientConfig>> {
+        self.client_with(name, versions, cryptography())
+            .map(Arc::new)
+    }
+
+    /// The same for a client with only the cipher suites and key exchange groups of `provider`.
+    ///
+    /// # Errors
+    /// When a file is missing.
+    pub fn client_with(
+        &self,
+        name: Option<&str>,
+        versions: &[&'static SupportedProtocolVersion],
+        provider: CryptoProvider,
+    ) -> Result<ClientConfig> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(self.path("ca.crt"))?)?;
-        let builder = ClientConfig::builder_with_provider(Arc::new(cryptography()))
+        let builder = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_protocol_versions(versions)?
             .with_root_certificates(roots);
-        Ok(Arc::new(match name {
+        Ok(match name {
             None => builder.with_no_client_auth(),
             Some(name) => {
                 let certificate = CertificateDer::from_pem_file(self.path(&format!("{name}.crt")))?;
                 let key = PrivateKeyDer::from_pem_file(self.path(&format!("{name}.key")))?;
                 builder.with_client_auth_cert(vec![certificate], key)?
             }
-        }))
+        })
     }
 }
 
+/// All cipher suites and key exchange groups.
+#[must_use]
 #[expect(
     deprecated,
     reason = "the server uses the same implementation: see decision 0013"
 )]
-fn cryptography() -> CryptoProvider {
+pub fn cryptography() -> CryptoProvider {
     ring::default_provider()
 }
