@@ -23,6 +23,18 @@ pub enum ReadResult {
 }
 
 /// The other side of a connection. Its calls never block.
+///
+/// ```
+/// use dovetail_backends::poller::epoll::Epoll;
+/// use dovetail_conformance::pollers::environment::{Environment, KernelSockets, Peer, ReadResult};
+///
+/// let mut environment = KernelSockets::<Epoll>::new();
+/// let (_listener, address) = environment.listen();
+/// let mut peer = environment.connect(&address).unwrap();
+/// assert_eq!(peer.write(b"PING\r\n"), 6);
+/// // No poller serves the listener, so no reply comes.
+/// assert_eq!(peer.read(&mut Vec::new()), ReadResult::Nothing);
+/// ```
 pub trait Peer {
     /// Writes bytes; returns how many were accepted.
     fn write(&mut self, bytes: &[u8]) -> usize;
@@ -34,7 +46,17 @@ pub trait Peer {
     fn reset(self);
 }
 
-/// Creates pollers of one kind, and peers that connect to them.
+/// Creates pollers of one kind, and peers that connect to them. [`poller!`](crate::poller) uses [`KernelSockets`].
+///
+/// ```
+/// use dovetail_backends::poller::epoll::Epoll;
+/// use dovetail_conformance::pollers::environment::{Environment, KernelSockets};
+///
+/// let mut environment = KernelSockets::<Epoll>::new();
+/// let _poller: Epoll = environment.open();
+/// let (_listener, address) = environment.listen();
+/// assert!(environment.connect(&address).is_some());
+/// ```
 pub trait Environment {
     /// How many times random traffic is sent, each time with another seed.
     const SOAK_SEEDS: u64 = 3;
@@ -62,7 +84,15 @@ pub trait Environment {
     }
 }
 
-/// A poller over the kernel's sockets.
+/// A poller over the kernel's sockets. Each such poller implements this trait automatically.
+///
+/// ```
+/// use dovetail_backends::poller::epoll::Epoll;
+/// use dovetail_conformance::pollers::environment::SocketPoller;
+///
+/// fn fits_the_suite<P: SocketPoller>() {}
+/// fits_the_suite::<Epoll>();
+/// ```
 pub trait SocketPoller: Poller<ListenSocket = ListenSocket, Sockets = Sockets> {}
 impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> SocketPoller for P {}
 
