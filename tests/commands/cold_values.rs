@@ -15,7 +15,7 @@ fn start(setup: &Setup) -> Result<(Server, Client)> {
 }
 
 /// The number that INFO shows as `name`.
-fn figure(client: &mut Client, name: &str) -> Result<u64> {
+fn metric(client: &mut Client, name: &str) -> Result<u64> {
     let info = client.say("INFO everything")?.text();
     let mut lines = info.lines();
     let text = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
@@ -29,7 +29,7 @@ fn fill(client: &mut Client, commands: &[&str], cold: u64) -> Result<()> {
         ensure!(!reply.is_error(), "{command}: {reply}");
     }
     until("the values are cold", || {
-        Ok((figure(client, "tiered_entries")? == cold).then_some(()))
+        Ok((metric(client, "tiered_entries")? == cold).then_some(()))
     })
 }
 
@@ -45,14 +45,14 @@ fn sort_waits_for_the_keys_of_its_patterns(setup: &Setup) -> Result<()> {
     let sorted = "*3\r\n$1\r\nB\r\n$-1\r\n$1\r\nA\r\n";
     fill(&mut client, &data, 6)?;
     client.expect(sort, sorted)?;
-    ensure!(figure(&mut client, "tiered_blocking_reads")? == 0);
-    ensure!(figure(&mut client, "keyspace_hits")? == 1);
+    ensure!(metric(&mut client, "tiered_blocking_reads")? == 0);
+    ensure!(metric(&mut client, "keyspace_hits")? == 1);
     // A transaction cannot wait, so it reads the five values at once.
     fill(&mut client, &[], 6)?;
     client.expect("MULTI", "+OK\r\n")?;
     client.expect(sort, "+QUEUED\r\n")?;
     client.expect("EXEC", &format!("*1\r\n{sorted}"))?;
-    ensure!(figure(&mut client, "tiered_blocking_reads")? >= 5);
+    ensure!(metric(&mut client, "tiered_blocking_reads")? >= 5);
     Ok(())
 }
 
@@ -66,7 +66,7 @@ fn migrate_sends_cold_values_without_stopping_other_clients(setup: &Setup) -> Re
         101,
     )?;
     let digest = client.say("DEBUG DIGEST")?;
-    let reads = figure(&mut client, "tiered_blocking_reads")?;
+    let reads = metric(&mut client, "tiered_blocking_reads")?;
     let keys: String = (0..100).map(|number| format!(" key:{number}")).collect();
     let migrate = format!(
         "MIGRATE 127.0.0.1 {} \"\" 0 60000 KEYS long{keys}",
@@ -78,7 +78,7 @@ fn migrate_sends_cold_values_without_stopping_other_clients(setup: &Setup) -> Re
         .collect();
     ensure!(client.call(&words)? == Value::ok());
     ensure!(target.client()?.say("DEBUG DIGEST")? == digest);
-    ensure!(figure(&mut client, "tiered_blocking_reads")? == reads);
+    ensure!(metric(&mut client, "tiered_blocking_reads")? == reads);
     client.expect("DBSIZE", ":0\r\n")
 }
 
@@ -158,12 +158,12 @@ fn a_value_that_is_too_long_for_the_store_does_not_keep_others_hot(setup: &Setup
     let server = launch.option("tiered-policy", "lru").start()?;
     let mut client = server.client()?;
     client.expect("SETRANGE long 9000000 x", ":9000001\r\n")?;
-    let limit = figure(&mut client, "used_memory")? + (1 << 20);
+    let limit = metric(&mut client, "used_memory")? + (1 << 20);
     client.expect(&format!("CONFIG SET maxmemory {limit}"), "+OK\r\n")?;
     for number in 0..300 {
         client.expect(&format!("SETRANGE k{number} 10000 x"), ":10001\r\n")?;
     }
-    ensure!(figure(&mut client, "tiered_entries")? > 0);
+    ensure!(metric(&mut client, "tiered_entries")? > 0);
     Ok(())
 }
 
@@ -181,7 +181,7 @@ fn questions_about_a_key_leave_its_value_cold(setup: &Setup) -> Result<()> {
     client.expect("CONFIG SET tiered-policy lru", "+OK\r\n")?;
     let untracked = "-ERR tiered-policy is neither auto nor lfu, access frequency not tracked.\r\n";
     client.expect("OBJECT FREQ k", untracked)?;
-    ensure!(figure(&mut client, "tiered_total_fetches")? == 0);
+    ensure!(metric(&mut client, "tiered_total_fetches")? == 0);
     Ok(())
 }
 
@@ -217,7 +217,7 @@ fn a_long_pipeline_of_cold_reads_does_not_overflow_the_query_buffer(setup: &Setu
     let mut reader = server.client()?;
     reader.send_raw(format!("STRLEN {key}\r\n").repeat(REQUESTS).as_bytes())?;
     reader.finish_sending()?;
-    ensure!(figure(&mut client, "blocked_clients")? == 0);
+    ensure!(metric(&mut client, "blocked_clients")? == 0);
     let replies = reader.read_to_close()?;
     ensure!(
         replies == b":1\r\n".repeat(REQUESTS),

@@ -8,7 +8,7 @@ use dovetail_tests::value::Value;
 use dovetail_tests::{Client, Setup, each_poller, until};
 
 /// The number after `name:` in a reply.
-fn figure(text: &str, name: &str) -> Result<u64> {
+fn metric(text: &str, name: &str) -> Result<u64> {
     let (_, rest) = text
         .split_once(&format!("{name}:"))
         .with_context(|| format!("no {name} in {text}"))?;
@@ -59,12 +59,12 @@ fn debug_object_describes_every_value(setup: &Setup) -> Result<()> {
     for (key, length) in [("text", 6), ("number", 2), ("hash", 13)] {
         let text = client.say(&format!("DEBUG OBJECT {key}"))?.text();
         ensure!(
-            figure(&text, "serializedlength")? == length,
+            metric(&text, "serializedlength")? == length,
             "{key}: {text}"
         );
     }
     let text = client.say("DEBUG OBJECT large:set")?.text();
-    ensure!(figure(&text, "serializedlength")? > 600, "{text}");
+    ensure!(metric(&text, "serializedlength")? > 600, "{text}");
     Ok(())
 }
 
@@ -98,19 +98,19 @@ fn debug_htstats_describes_hash_tables(setup: &Setup) -> Result<()> {
     for key in ["large:hash", "large:set", "large:zset"] {
         let text = client.say(&format!("DEBUG HTSTATS-KEY {key}"))?.text();
         ensure!(
-            figure(&text, " number of elements")? == 600,
+            metric(&text, " number of elements")? == 600,
             "{key}: {text}"
         );
-        ensure!(figure(&text, " table size")? > 1, "{key}: {text}");
-        ensure!(figure(&text, " max chain length")? > 0, "{key}: {text}");
+        ensure!(metric(&text, " table size")? > 1, "{key}: {text}");
+        ensure!(metric(&text, " max chain length")? > 0, "{key}: {text}");
     }
     let error =
         "-ERR The value stored at the specified key is not represented using an hash table\r\n";
     client.expect("DEBUG HTSTATS-KEY hash", error)?;
     let text = client.say("DEBUG HTSTATS 0")?.text();
-    ensure!(figure(&text, " number of elements")? == 7, "{text}");
-    ensure!(figure(&text, " table size")? > 0, "{text}");
-    ensure!(figure(&text, " max chain length")? > 0, "{text}");
+    ensure!(metric(&text, " number of elements")? == 7, "{text}");
+    ensure!(metric(&text, " table size")? > 0, "{text}");
+    ensure!(metric(&text, " max chain length")? > 0, "{text}");
     Ok(())
 }
 
@@ -159,8 +159,8 @@ fn debug_sdslen_shows_spare_room(setup: &Setup) -> Result<()> {
     client.expect(&format!("APPEND k {long}"), ":10005\r\n")?;
     client.expect("APPEND k x", ":10006\r\n")?;
     let text = client.say("DEBUG SDSLEN k")?.text();
-    ensure!(figure(&text, "val_sds_len")? == 10_006, "{text}");
-    ensure!(figure(&text, "val_sds_avail")? > 0, "{text}");
+    ensure!(metric(&text, "val_sds_len")? == 10_006, "{text}");
+    ensure!(metric(&text, "val_sds_avail")? > 0, "{text}");
     Ok(())
 }
 
@@ -173,7 +173,7 @@ fn debug_shows_the_memory_of_clients_and_of_the_allocator(setup: &Setup) -> Resu
     // The server may still have the connection with which the test has waited for its start.
     until("the server knows this client alone", || {
         let text = client.say("DEBUG CLIENT-EVICTION")?.text();
-        let clients = text.lines().map(|line| figure(line, "clients"));
+        let clients = text.lines().map(|line| metric(line, "clients"));
         Ok((clients.sum::<Result<u64>>()? == 1).then_some(()))
     })?;
     let allocated = client.say("DEBUG MALLCTL stats.allocated")?;

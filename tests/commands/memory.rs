@@ -22,7 +22,7 @@ fn number(text: &str, name: &str) -> Result<i64> {
 }
 
 /// The bytes in use for data, without those of clients. Other threads, such as those of a store for cold values, may
-/// allocate while the server reads the two figures. So the result counts only if it comes twice.
+/// allocate while the server reads the two metrics. So the result counts only if it comes twice.
 fn data_bytes(client: &mut Client) -> Result<i64> {
     let mut seen = BTreeSet::new();
     until("the memory of the data is steady", || {

@@ -131,13 +131,13 @@ fn info_debug_describes_the_event_loop(setup: &Setup) -> Result<()> {
     let mut client = server.client()?;
     client.expect("DEBUG SLEEP 0.05", "+OK\r\n")?;
     client.expect("SET k v", "+OK\r\n")?;
-    let figure = |client: &mut Client, name: &str| -> Result<u64> {
+    let metric = |client: &mut Client, name: &str| -> Result<u64> {
         Ok(field(client, "debug", name)?.parse()?)
     };
     for name in ["eventloop_duration_aof_sum", "eventloop_duration_cron_sum"] {
-        until(name, || Ok((figure(&mut client, name)? > 0).then_some(())))?;
+        until(name, || Ok((metric(&mut client, name)? > 0).then_some(())))?;
     }
-    ensure!(figure(&mut client, "eventloop_cmd_per_cycle_max")? > 0);
+    ensure!(metric(&mut client, "eventloop_cmd_per_cycle_max")? > 0);
     let all = client.say("INFO everything")?.text();
     ensure!(!all.contains("# Debug"), "only on request");
     Ok(())

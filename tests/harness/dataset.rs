@@ -12,7 +12,7 @@ use crate::setup::is_long;
 use crate::value::{Value, shown};
 
 /// The words of a command.
-pub type Words = Vec<Vec<u8>>;
+pub type Args = Vec<Vec<u8>>;
 
 /// An expiry time in the far future.
 pub const FAR_DEADLINE: &str = "33177117420000";
@@ -22,12 +22,12 @@ pub const COMPRESSIBLE: &str = "round and round and round and round and round an
 
 /// A command of these words.
 #[must_use]
-pub fn command(words: &[&str]) -> Words {
+pub fn command(words: &[&str]) -> Args {
     words.iter().map(|word| word.as_bytes().to_vec()).collect()
 }
 
 /// A command that begins with `head`, followed by the words of `word(0)` to `word(count - 1)`.
-pub fn many(head: &[&str], count: u32, word: impl Fn(u32) -> Vec<Vec<u8>>) -> Words {
+pub fn many(head: &[&str], count: u32, word: impl Fn(u32) -> Vec<Vec<u8>>) -> Args {
     let mut words = command(head);
     words.extend((0..count).flat_map(word));
     words
@@ -54,7 +54,7 @@ fn paired(n: u32) -> Vec<Vec<u8>> {
     ]
 }
 
-fn strings() -> Vec<Words> {
+fn strings() -> Vec<Args> {
     let bytes: Vec<u8> = (0..=255).collect();
     let long: Vec<u8> = (0..=255).cycle().take(100_000).collect();
     let mut all = vec![
@@ -84,7 +84,7 @@ fn strings() -> Vec<Words> {
     all
 }
 
-fn collections() -> Vec<Words> {
+fn collections() -> Vec<Args> {
     vec![
         many(&["RPUSH", "list"], 20, numbered("element")),
         many(&["RPUSH", "long list"], 3000, numbered("element")),
@@ -112,8 +112,8 @@ fn collections() -> Vec<Words> {
 
 /// Streams: with several nodes, with deleted entries, and without entries; with groups that have entries pending.
 #[must_use]
-pub fn streams() -> Vec<Words> {
-    let mut all: Vec<Words> = [
+pub fn streams() -> Vec<Args> {
+    let mut all: Vec<Args> = [
         "XADD stream 1-1 a 1 b 2",
         "XADD stream 1-2 a 3 b 4",
         "XADD stream 5-0 z q",
@@ -306,7 +306,7 @@ const CHANGES: &[&str] = &[
 /// When a command fails.
 pub fn change(server: &Server) -> Result<()> {
     let mut client = server.client()?;
-    let words: Vec<Words> = CHANGES
+    let words: Vec<Args> = CHANGES
         .iter()
         .map(|words| command(&words.split(' ').collect::<Vec<_>>()))
         .collect();
@@ -383,7 +383,7 @@ fn serve_blocked(server: &Server, client: &mut Client) -> Result<()> {
     Ok(())
 }
 
-fn run(client: &mut Client, commands: &[Words]) -> Result<()> {
+fn run(client: &mut Client, commands: &[Args]) -> Result<()> {
     for words in commands {
         let reply = client.call(words)?;
         let failed = reply.is_error() || reply.is_null() && words[0] == b"EXEC";

@@ -13,7 +13,7 @@ use dovetail_dataset::rdb::{
 };
 use dovetail_dataset::value::restore::Limits;
 use dovetail_memory::HeapPages;
-use dovetail_tests::dataset::{FAR_DEADLINE, Words, command, many, numbered, streams};
+use dovetail_tests::dataset::{Args, FAR_DEADLINE, command, many, numbered, streams};
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::process::{TempDir, free_port};
 use dovetail_tests::setup::ShortError;
@@ -33,8 +33,8 @@ fn paired(n: u32) -> Vec<Vec<u8>> {
 }
 
 /// Commands that create keys of all types and encodings in two databases.
-fn dataset() -> Vec<Words> {
-    let mut all: Vec<Words> = vec![
+fn dataset() -> Vec<Args> {
+    let mut all: Vec<Args> = vec![
         command(&["SELECT", "0"]),
         command(&["SET", "empty", ""]),
         command(&["SET", "word", "value"]),

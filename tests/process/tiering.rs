@@ -128,9 +128,9 @@ fn memory_commands_describe_cold_values_without_fetching_them(setup: &Setup) -> 
         ("tiered.index", "mem_tiered_index"),
     ] {
         let pair = stats.chunks(2).find(|pair| pair[0].text() == name);
-        let figure = pair.and_then(|pair| pair[1].integer()).context(name)?;
+        let metric = pair.and_then(|pair| pair[1].integer()).context(name)?;
         ensure!(
-            figure > 0 && figure.to_string() == field(client, in_info)?,
+            metric > 0 && metric.to_string() == field(client, in_info)?,
             "{name}"
         );
     }

@@ -161,7 +161,7 @@ pub fn values_and_conditions_of_other_kinds_are_ignored(backend: Backend) {
     fixture.index.check();
 }
 
-/// The words that `pattern` selects, each with its number and the number of its documents.
+/// The terms that `pattern` selects, each with its number and the number of its documents.
 fn terms(fixture: &mut Fixture, has_changes: bool, pattern: &Pattern) -> Vec<(String, u32, u64)> {
     let mut terms = Vec::new();
     fixture.search(has_changes, |index, from, steps| {
@@ -177,7 +177,7 @@ fn terms(fixture: &mut Fixture, has_changes: bool, pattern: &Pattern) -> Vec<(St
     terms
 }
 
-/// The words of the model that `pattern` selects, and their documents but those in `without`.
+/// The terms of the model that `pattern` selects, and their documents but those in `without`.
 fn expected_terms<'r>(
     fixture: &'r Fixture,
     pattern: &Pattern,

@@ -10,7 +10,7 @@ pub(super) const DIMENSION: usize = 4;
 /// A [`Value`] that owns its parts.
 #[derive(Clone, Debug)]
 pub(super) enum OwnedValue {
-    /// The word, its field, its position and its weight.
+    /// The term, its field, its position and its weight.
     Term(String, u8, u32, u32),
     Tag(String),
     Number(f64),
@@ -69,7 +69,7 @@ impl OwnedValue {
     }
 }
 
-/// The metres between two places, from the straight line through the earth.
+/// The metres between two geo points, from the straight line through the earth.
 fn arc(from: Point, to: Point) -> f64 {
     let [from, to] = [from, to].map(|geo_point| {
         let x = geo_point.x.to_radians();

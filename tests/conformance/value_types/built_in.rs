@@ -326,7 +326,7 @@ fn long_series() -> Sample {
     ))
 }
 
-/// A vector set of `count` elements. Each VADD has the words `before` and `after` around its vector and element.
+/// A vector set of `count` elements. Each VADD has the arguments `before` and `after` around its vector and element.
 fn vectors_with(count: usize, before: &str, after: &str) -> Sample {
     let add = |rest: &str| format!("VADD k {before}VALUES 3 {rest} {after}; ");
     Sample::new(

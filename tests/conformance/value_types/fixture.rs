@@ -25,10 +25,10 @@ pub(super) struct Fixture(Embedded);
 impl Fixture {
     /// An engine without keys. Engines with different seeds have different hash tables and random numbers.
     pub(super) fn empty(sample: &Sample, seed: u64) -> Self {
-        let mut parts = dovetail_engine::options(seed);
-        parts.modules = sample.modules;
-        parts.config.security.enable_debug_command = Permission::Yes;
-        Self(Embedded::new(parts, NOW).unwrap())
+        let mut options = dovetail_engine::options(seed);
+        options.modules = sample.modules;
+        options.config.security.enable_debug_command = Permission::Yes;
+        Self(Embedded::new(options, NOW).unwrap())
     }
 
     /// An engine with the value of `sample` at [`KEY`].
@@ -44,8 +44,8 @@ impl Fixture {
 
     /// Runs a command, which may fail.
     pub(super) fn call(&mut self, command: &[Vec<u8>]) -> Value {
-        let words: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-        let reply = self.0.call(NOW, &words);
+        let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+        let reply = self.0.call(NOW, &args);
         Value::decode(&reply).unwrap().expect("a whole reply").0
     }
 
@@ -56,7 +56,7 @@ impl Fixture {
         reply
     }
 
-    /// Like [`Self::must`], for words that are separated by spaces.
+    /// Like [`Self::must`], for arguments that are separated by spaces.
     pub(super) fn say(&mut self, line: &str) -> Value {
         self.must(&words(line))
     }

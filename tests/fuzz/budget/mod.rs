@@ -159,7 +159,7 @@ fn start(scale: Scale) -> Result<Server> {
     launch.start()
 }
 
-#[expect(clippy::print_stderr, reason = "the figures of a run")]
+#[expect(clippy::print_stderr, reason = "the metrics of a run")]
 fn report(costs: &mut [Cost]) {
     let show = |cost: &Cost| {
         let millis = cost.wait.as_millis();
@@ -182,7 +182,7 @@ fn report(costs: &mut [Cost]) {
 }
 
 #[test]
-#[expect(clippy::print_stderr, reason = "the figures of a run")]
+#[expect(clippy::print_stderr, reason = "the metrics of a run")]
 fn no_request_ends_the_server_takes_its_memory_or_holds_other_clients() -> Result<()> {
     let scale = if is_long() { LARGE } else { SMALL };
     let seed = seed()?;

@@ -98,15 +98,15 @@ impl Rig {
     }
 
     /// A number from INFO.
-    pub(super) fn figure(&mut self, name: &str) -> u64 {
-        self.node.figure(self.conn, name)
+    pub(super) fn metric(&mut self, name: &str) -> u64 {
+        self.node.metric(self.conn, name)
     }
 
     /// Lets time pass until a number from INFO has this value.
     pub(super) fn until(&mut self, name: &str, expected: u64) {
         let has_it = (0..1_000).any(|_| {
             self.pass(Micros::from_millis(20));
-            self.figure(name) == expected
+            self.metric(name) == expected
         });
         assert!(has_it, "{name} never becomes {expected}");
     }
@@ -159,11 +159,11 @@ fn the_reads_of_a_pipeline_overlap_and_clients_share_them() {
     rig.stall(true);
     let first = rig.send(&["GET k1", "GET k2", "MGET k3 k4"]);
     let second = rig.send(&["GET k2"]);
-    assert_eq!(rig.figure("tiered_pending_read_cnt"), 4);
+    assert_eq!(rig.metric("tiered_pending_read_cnt"), 4);
     rig.stall(false);
     assert_eq!(rig.replies(first)[..2], [value(1), value(2)]);
     assert_eq!(rig.replies(second), [value(2)]);
-    assert_eq!(rig.figure("tiered_total_fetches"), 4);
+    assert_eq!(rig.metric("tiered_total_fetches"), 4);
 }
 
 #[test]
@@ -221,7 +221,7 @@ fn commands_that_need_no_value_read_nothing() {
     ];
     let conn = rig.send(&commands.map(|pair| pair.0));
     assert_eq!(rig.replies(conn), commands.map(|pair| pair.1));
-    assert_eq!(rig.figure("tiered_total_fetches"), 0);
+    assert_eq!(rig.metric("tiered_total_fetches"), 0);
     assert_eq!(rig.cold.stats().reads, reads);
     rig.stall(false);
     rig.expect_values(0..1);
@@ -232,10 +232,10 @@ fn a_value_is_written_again_only_after_a_change() {
     let mut rig = Rig::with_cold_keys("");
     rig.expect_values(0..10);
     rig.spill_all();
-    assert_eq!(rig.figure("tiered_total_stashes"), 10);
+    assert_eq!(rig.metric("tiered_total_stashes"), 10);
     rig.ask("SETRANGE k0 0 x");
     rig.spill_all();
-    assert_eq!(rig.figure("tiered_total_stashes"), 11);
+    assert_eq!(rig.metric("tiered_total_stashes"), 11);
     assert_eq!(rig.ask("GETRANGE k0 0 1"), Value::bulk("x0"));
 }
 
@@ -251,12 +251,12 @@ fn spilling_and_fetching_are_no_changes() {
     assert_eq!(conns.map(|conn| rig.replies(conn).len()), [1, 3, 2, 3]);
     let changes = |rig: &mut Rig| {
         let offset = rig.node.engine.propagation().end_offset();
-        (offset, rig.figure("rdb_changes_since_last_save"))
+        (offset, rig.metric("rdb_changes_since_last_save"))
     };
     let before = changes(&mut rig);
     rig.spill_all();
     rig.expect_values(0..10);
-    assert_eq!(rig.figure("tiered_total_fetches"), 10);
+    assert_eq!(rig.metric("tiered_total_fetches"), 10);
     assert_eq!(changes(&mut rig), before);
     assert_eq!(conns.map(|conn| rig.replies(conn).len()), [0; 4]);
     assert!(!rig.node.ask(watching, "EXEC").is_null());
@@ -283,7 +283,7 @@ fn at_the_limit_of_the_disk_noeviction_refuses_writes_until_keys_are_deleted() {
 fn at_the_limit_of_the_disk_a_policy_evicts_about_as_much_as_is_written() {
     let mut rig = Rig::new("tiered-max-disk 500kb\nmaxmemory-policy allkeys-lru");
     rig.fill(0..400);
-    let kept = 400 - rig.figure("evicted_keys");
+    let kept = 400 - rig.metric("evicted_keys");
     assert!((110..170).contains(&kept), "{kept} keys are left");
     assert!(rig.cold.used() < 550 << 10, "{}", rig.cold.used());
 }
@@ -341,12 +341,12 @@ fn small_values_stay_in_memory_and_are_evicted_or_refused_as_without_a_store() {
         let commands: Vec<String> = (0..2_000).map(small).collect();
         let replies = rig.node.ask_all(rig.conn, &commands);
         let is_refused = replies.iter().any(Value::is_error);
-        let has_evicted = rig.figure("evicted_keys") > 0;
+        let has_evicted = rig.metric("evicted_keys") > 0;
         assert_eq!(
             (is_refused, has_evicted),
             (policy == "noeviction", policy != "noeviction")
         );
-        assert_eq!(rig.figure("tiered_total_stashes"), 0);
+        assert_eq!(rig.metric("tiered_total_stashes"), 0);
     }
 }
 
@@ -363,9 +363,9 @@ fn each_policy_keeps_the_values_in_memory_that_are_used_all_the_time() {
             rig.node
                 .advance(rig.node.now.plus(Micros::from_millis(500)));
         }
-        assert!(rig.figure("tiered_entries") > 100, "{policy}");
+        assert!(rig.metric("tiered_entries") > 100, "{policy}");
         // Without a preference, about 12 of the uses would find their value cold.
-        let fetches = rig.figure("tiered_total_fetches");
+        let fetches = rig.metric("tiered_total_fetches");
         assert!(fetches <= 2, "{policy}: {fetches} values were fetched");
     }
 }
@@ -401,7 +401,7 @@ fn a_request_for_more_values_than_fit_into_memory_is_answered() {
         assert!(rig.node.take_replies(conn) == [expected.clone()]);
     }
     assert!(
-        rig.figure("tiered_entries") > 120,
+        rig.metric("tiered_entries") > 120,
         "the values stay in memory"
     );
 }

@@ -24,7 +24,7 @@ fn lost_counters(lines: &str) -> usize {
     for round in 0..100 {
         let counts = ask_all(&mut rig, increments());
         lost += counts.iter().filter(|it| it.integer() == Some(1)).count();
-        if rig.figure("evicted_keys") >= 500 {
+        if rig.metric("evicted_keys") >= 500 {
             return lost - COUNTERS;
         }
         let ttls = (0..COUNTERS).map(|it| format!("EXPIRE n{it} 2000000"));
@@ -77,7 +77,7 @@ fn volatile_ttl_evicts_exactly_the_keys_that_expire_first() {
         rig.fill(number..number + 1);
         rig.ask(&format!("EXPIRE k{number} {}", 1_000 + number));
     }
-    let evicted = usize::try_from(rig.figure("evicted_keys")).expect("few keys");
+    let evicted = usize::try_from(rig.metric("evicted_keys")).expect("few keys");
     assert!(evicted > 100, "{evicted} keys are evicted");
     rig.expect_values(evicted..300);
 }

@@ -53,7 +53,7 @@ fn a_script_fetches_its_declared_keys_only_as_far_as_it_needs_them() {
         let replies = ask_within_memory(&mut rig, &[vec![request]]);
         assert_eq!(replies, [Value::Integer(sum)]);
         if command == "exists" {
-            assert!(rig.figure("tiered_total_fetches") < 10);
+            assert!(rig.metric("tiered_total_fetches") < 10);
         }
     }
 }
@@ -80,7 +80,7 @@ fn a_command_whose_values_do_not_fit_together_is_refused_before_it_reads_any() {
     let mut rig = with_long_values("");
     let reply = rig.ask(&format!("MGET {}", all_keys()));
     assert!(reply.text().starts_with("OOM the cold values"), "{reply}");
-    assert_eq!(rig.figure("tiered_total_fetches"), 0);
+    assert_eq!(rig.metric("tiered_total_fetches"), 0);
     let reply = rig.ask(&format!("BITOP OR both{}", " k0 k1".repeat(KEYS / 2)));
     assert_eq!(reply, Value::Integer(VALUE_BYTES));
 }

@@ -526,9 +526,9 @@ impl Life {
     /// Checks that the store takes values, and that memory is within its limit unless all values are cold.
     fn check_memory(&mut self, run: &mut Run) -> Result<(), String> {
         let conn = self.server.connect();
-        let mut figure = |name| self.server.figure(conn, name);
-        let used = figure("used_memory").saturating_sub(figure("mem_not_counted_for_evict"));
-        if used > self.maxmemory + EXCESS_BYTES_MAX && figure("tiered_hot_entries") > 0 {
+        let mut metric = |name| self.server.metric(conn, name);
+        let used = metric("used_memory").saturating_sub(metric("mem_not_counted_for_evict"));
+        if used > self.maxmemory + EXCESS_BYTES_MAX && metric("tiered_hot_entries") > 0 {
             return Err(format!("{used} bytes are used of {}", self.maxmemory));
         }
         // The memory of the new connection may have spilled values, which keep the store busy until they are written.

@@ -389,7 +389,7 @@ impl Node {
     }
 
     /// A number from INFO.
-    pub(super) fn figure(&mut self, conn: ConnId, name: &str) -> u64 {
+    pub(super) fn metric(&mut self, conn: ConnId, name: &str) -> u64 {
         let sections = if name.starts_with("tiered") {
             "INFO tiered"
         } else {

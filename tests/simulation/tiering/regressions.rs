@@ -33,7 +33,7 @@ fn a_value_that_is_too_long_for_the_store_does_not_keep_others_in_memory() {
     let mut rig = Rig::new("tiered-policy exact-lru\ntiered-max-disk 500kb\nmaxmemory 1mb");
     rig.ask("SETRANGE long 600000 end");
     rig.fill(0..120);
-    assert!(rig.figure("tiered_entries") > 0);
+    assert!(rig.metric("tiered_entries") > 0);
     rig.expect_values(0..120);
 }
 
@@ -58,7 +58,7 @@ fn the_buffers_for_a_snapshot_of_cold_values_take_no_room_from_hot_ones() {
     let mut rig = Rig::with_cold_keys("");
     assert_eq!(rig.ask("SAVE"), Value::ok());
     rig.fill(10..30);
-    assert_eq!(rig.figure("tiered_hot_entries"), 20);
+    assert_eq!(rig.metric("tiered_hot_entries"), 20);
 }
 
 #[test]
@@ -72,13 +72,13 @@ fn the_buffers_of_a_save_in_slices_evict_no_key() {
             rig.node.disks.files.set_job_steps(3..=3);
             assert!(!rig.ask(command).is_error());
             let mut least_hot = u64::MAX;
-            while rig.figure("rdb_bgsave_in_progress") + rig.figure("aof_rewrite_in_progress") > 0 {
+            while rig.metric("rdb_bgsave_in_progress") + rig.metric("aof_rewrite_in_progress") > 0 {
                 rig.fill(0..1);
-                least_hot = least_hot.min(rig.figure("tiered_hot_entries"));
+                least_hot = least_hot.min(rig.metric("tiered_hot_entries"));
                 rig.pass(Micros::from_millis(1));
             }
             let case = format!("{command}, compression {compression}");
-            assert_eq!(rig.figure("evicted_keys"), 0, "{case}");
+            assert_eq!(rig.metric("evicted_keys"), 0, "{case}");
             assert!((20..300).contains(&least_hot), "{case}: {least_hot} hot");
         }
     }

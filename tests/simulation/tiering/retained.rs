@@ -23,7 +23,7 @@ fn expect_no_harm(rig: &mut Rig, case: &str) {
         let used = rig.cold.used();
         assert!(used < DISK_BYTES + DISK_BYTES / 10, "{case}: {used} bytes");
     }
-    assert_eq!(rig.figure("evicted_keys"), 0, "{case}");
+    assert_eq!(rig.metric("evicted_keys"), 0, "{case}");
     rig.expect_values(0..KEYS);
 }
 

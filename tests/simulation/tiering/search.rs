@@ -30,7 +30,7 @@ fn no_write_is_refused_and_no_key_is_evicted_while_a_value_can_be_spilled() {
             for number in 0..150 {
                 assert_eq!(rig.set(number), Value::ok(), "{policy}, key {number}");
             }
-            assert_eq!(rig.figure("evicted_keys"), 0, "{policy}");
+            assert_eq!(rig.metric("evicted_keys"), 0, "{policy}");
         }
     }
 }
@@ -42,9 +42,9 @@ fn a_value_is_found_at_once_when_it_no_longer_has_to_stay() {
         rig.ask("CONFIG SET maxmemory 100kb");
         for number in 0..20 {
             assert!(rig.set(0).is_error(), "{policy}");
-            let cold = rig.figure("tiered_entries");
+            let cold = rig.metric("tiered_entries");
             rig.ask(&format!("HPERSIST h{number} FIELDS 1 field"));
-            assert_eq!(rig.figure("tiered_entries"), cold + 1, "{policy}");
+            assert_eq!(rig.metric("tiered_entries"), cold + 1, "{policy}");
         }
     }
 }
