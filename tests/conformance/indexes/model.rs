@@ -153,7 +153,7 @@ impl Random {
         all[self.below(u32::try_from(all.len()).unwrap()) as usize]
     }
 
-    /// Short words are frequent and long ones rare; some share a long beginning.
+    /// Short terms are frequent and long ones rare; some share a long beginning.
     fn term(&mut self) -> String {
         let letters = [
             "a", "b", "\0", "\u{e8}", "\u{e9}", "\u{20ac}", "*", "?", "\\",
