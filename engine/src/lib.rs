@@ -30,7 +30,7 @@ pub use dovetail_seam as seam;
 #[cfg(feature = "search")]
 pub use dovetail_search as search;
 
-pub use dovetail_core::{Engine, EngineOptions, embed};
+pub use dovetail_core::{Engine, EngineOptions, StartError, embed};
 #[cfg(feature = "search")]
 pub use dovetail_search::INDEXES;
 

@@ -183,7 +183,7 @@ fn engine(
         clock_ns: clock::clock_ns,
         open_debugger: Some(open_for_debugger),
     };
-    Engine::new(options).map_err(|reason| anyhow!(reason))
+    Ok(Engine::new(options)?)
 }
 
 /// The facts about this process that INFO shows, with a new random run id.

@@ -4,7 +4,7 @@ use std::net::{SocketAddr, TcpListener};
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::process::free_port;
-use dovetail_tests::{Address, Client, Setup, each_poller};
+use dovetail_tests::{Address, Client, Setup, each_poller, one_poller};
 
 fn a_port_in_use_stops_the_start(setup: &Setup) -> Result<()> {
     let taken = TcpListener::bind(("127.0.0.1", 0))?;
@@ -74,6 +74,41 @@ fn bind_and_port_can_change_at_runtime(setup: &Setup) -> Result<()> {
     ensure!(refused.is_error(), "{refused}");
     Client::connect(&Address::local(other))?.expect("PING", "+PONG\r\n")
 }
+
+/// Whichever of two directives fails, the other one has no effect either.
+fn a_config_set_that_fails_changes_nothing(setup: &Setup) -> Result<()> {
+    let server = setup
+        .launch()
+        .option("slowlog-log-slower-than", "-1")
+        .start()?;
+    let mut client = server.client()?;
+    // A file stands where the folder of the AOF should be.
+    let obstacle = server.dir().join("appendonlydir");
+    std::fs::write(&obstacle, "")?;
+    let set = format!(
+        "CONFIG SET port {} slowlog-log-slower-than 0 appendonly yes",
+        free_port()?
+    );
+    let refused = client.say(&set)?.text();
+    ensure!(refused.contains("argument 'appendonly'"), "{refused}");
+    server.client()?.expect("PING", "+PONG\r\n")?;
+    client.expect("SLOWLOG LEN", ":0\r\n")?;
+
+    std::fs::remove_file(obstacle)?;
+    let taken = TcpListener::bind(("127.0.0.1", 0))?;
+    let set = format!(
+        "CONFIG SET appendonly yes port {}",
+        taken.local_addr()?.port()
+    );
+    let refused = client.say(&set)?.text();
+    ensure!(refused.contains("argument 'port'"), "{refused}");
+    let info = client.say("INFO persistence")?.text();
+    ensure!(info.contains("aof_enabled:0"), "{info}");
+    ensure!(info.contains("aof_rewrite_in_progress:0"), "{info}");
+    Ok(())
+}
+
+one_poller!(a_config_set_that_fails_changes_nothing);
 
 each_poller!(
     a_port_in_use_stops_the_start,

@@ -17,6 +17,8 @@ pub struct Directive {
     pub kind: Kind,
     /// Says whether CONFIG SET may change the directive, or it can be set only at start.
     pub mutability: Mutability,
+    /// What must be applied again after CONFIG SET has changed the directive; see [`Changes::affect`](crate::Changes::affect).
+    pub(super) applies: &'static [Apply],
     /// Says whether CONFIG GET and the generated documents show the directive.
     pub visibility: Visibility,
     /// Says whether the server implements the directive, ignores it, or refuses all values but the default.
@@ -73,6 +75,34 @@ pub enum Mutability {
     StartOnly,
     /// The directive can be set at start, and by CONFIG SET if `enable-protected-configs` allows it.
     Protected,
+}
+
+/// Something that was set up from directives, and must be set up again when CONFIG SET changes them (the `apply`
+/// functions of Redis). Most directives need nothing: they are read on each use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Apply {
+    /// The poller of the event loop.
+    Poller,
+    /// The listening sockets.
+    Listeners,
+    /// The options for new connections.
+    SocketOptions,
+    /// The number of I/O threads.
+    IoThreads,
+    /// The TLS certificates, which are read from their files again.
+    Certificates,
+    /// Settings of the process that the system may refuse, such as the limit of file descriptors.
+    Process,
+    /// The place where the dataset is stored. It cannot change while the dataset is loaded.
+    Storage,
+    /// The persistence backend.
+    PersistenceBackend,
+    /// How far a replica may fall behind.
+    ReplicaBuffers,
+    /// What the cluster bus does, and tells other nodes.
+    ClusterBus,
+    /// The password of the default user.
+    DefaultUser,
 }
 
 /// Says whether CONFIG GET and the generated documents show a directive.
@@ -232,7 +262,8 @@ macro_rules! visibility {
 ///
 /// Each directive is `field: type = default, "name" | "alias"..., kind, mutability, effect[, visibility];`.
 /// Its doc comment documents the field and is also the description in the generated documents. The effect
-/// `Missing` has its advice in parentheses, `Later` its reason.
+/// `Missing` has its advice in parentheses, `Later` its reason. The mutability has in parentheses what CONFIG SET must
+/// [`Apply`]: `Mutable(Listeners)`.
 macro_rules! group {
     (
         $(#[doc = $group_doc:literal])+
@@ -241,7 +272,7 @@ macro_rules! group {
                 $(#[doc = $doc:literal])+
                 $field:ident: $type:ty = $default:expr,
                 $name:literal $(| $alias:literal)*,
-                $kind:expr, $mutability:ident, $effect:ident $(($advice:expr))?
+                $kind:expr, $mutability:ident $(($($apply:ident),+))?, $effect:ident $(($advice:expr))?
                 $(, $visibility:ident)?;
             )+
         }
@@ -267,6 +298,7 @@ macro_rules! group {
                 aliases: &[$($alias),*],
                 kind: $kind,
                 mutability: crate::Mutability::$mutability,
+                applies: &[$($(crate::Apply::$apply),+)?],
                 visibility: crate::directive::visibility!($($visibility)?),
                 effect: crate::Effect::$effect $(($advice))?,
                 doc: &[$($doc),+],

@@ -2,7 +2,7 @@
 
 use super::backend::Selector;
 use super::choice::Locality;
-use super::directive::{Directive, Mutability, Visibility};
+use super::directive::{Apply, Directive, Mutability, Visibility};
 use super::error::{ConfigError, SetError, UnknownBackend};
 use super::setting::{Kind, Source};
 use super::{Config, all, find};
@@ -12,6 +12,9 @@ use dovetail_base::glob::{self, CaseFold};
 #[derive(Clone, Debug)]
 pub struct Changes {
     before: Box<Config>,
+    /// The directives of the request, each with the name or alias that the client used.
+    given: Vec<(&'static str, &'static Directive)>,
+    /// Those of them whose value has changed.
     rows: Vec<(&'static str, &'static Directive)>,
 }
 
@@ -22,14 +25,39 @@ impl Changes {
         self.rows.is_empty()
     }
 
-    /// Whether the value of the directive `name` changed. `name` is its name in the table, not an alias.
+    /// Whether a directive has changed whose row names `apply`.
     #[must_use]
-    pub fn contains(&self, name: &str) -> bool {
+    pub fn affect(&self, apply: Apply) -> bool {
+        self.rows
+            .iter()
+            .any(|(_, row)| row.applies.contains(&apply))
+    }
+
+    /// Whether the request sets a directive whose row names `apply`, even to the value that it had.
+    #[must_use]
+    pub fn mention(&self, apply: Apply) -> bool {
+        self.given
+            .iter()
+            .any(|(_, row)| row.applies.contains(&apply))
+    }
+
+    /// Whether the request sets the directive `name`. That is its name in the table, not an alias.
+    #[must_use]
+    pub fn is_given(&self, name: &str) -> bool {
         debug_assert!(
             find(name.as_bytes()).is_some_and(|(_, row)| row.name == name),
             "the table has no directive {name}"
         );
-        self.rows.iter().any(|(_, row)| row.name == name)
+        self.given.iter().any(|(_, row)| row.name == name)
+    }
+
+    /// The error for a failure of `apply`. It names the directive that is the most likely cause.
+    #[must_use]
+    pub fn failure(&self, apply: Apply, reason: String) -> SetError {
+        let mut candidates = self.rows.iter().chain(&self.given);
+        let first = candidates.clone().next();
+        let suspect = candidates.find(|(_, row)| row.applies.contains(&apply));
+        SetError::refused(suspect.or(first).map_or("", |(name, _)| name), reason)
     }
 
     /// The changed directives in the order of the request, each with the name or alias that the client used.
@@ -44,8 +72,8 @@ impl Changes {
     }
 
     /// Undoes the change, after the server failed to apply a new value such as a port.
-    pub fn revert(self, config: &mut Config) {
-        *config = *self.before;
+    pub fn revert(&self, config: &mut Config) {
+        config.clone_from(&self.before);
     }
 }
 
@@ -144,9 +172,14 @@ impl Config {
                 .and_then(|()| row.check_feature(&next))
                 .map_err(|reason| SetError::Failed { name, reason })?;
         }
+        let given = rows.clone();
         rows.retain(|(_, row)| !row.has_same_value(self, &next));
         let before = Box::new(std::mem::replace(self, next));
-        Ok(Changes { before, rows })
+        Ok(Changes {
+            before,
+            given,
+            rows,
+        })
     }
 }
 

@@ -38,7 +38,7 @@ pub use choice::{
     RdbVersionCheck, SanitizePayload, Scorer, SnapshotMethod, Supervision, SyslogFacility,
     TlsAuthClients, TlsClientUser,
 };
-pub use directive::{Directive, Effect, Mutability, Visibility};
+pub use directive::{Apply, Directive, Effect, Mutability, Visibility};
 pub use directives::cluster::Cluster;
 pub use directives::encodings::Encodings;
 pub use directives::limits::Limits;

@@ -9,20 +9,25 @@ use crate::blocking::{
     announce_own_changes, answer_unblocked_clients, continue_computation, next_end_of_wait,
     retry_due_clients, unblock_satisfied_waits,
 };
-use crate::client::{WritePause, close_marked_connections, limit_clients};
+use crate::client::{
+    Clients, WritePause, close_marked_connections, has_clients_to_close, limit_clients,
+};
 use crate::cluster::next_bus_tick;
 use crate::evict::{check_memory_limit, evict_in_background, has_eviction_work};
 use crate::memory::{free_memory, has_memory_to_free};
 use crate::modules::{next_module_work, work_for_modules};
 use crate::persistence::{
-    begin_due_save, check_save, keep_cold_values, next_log_write, run_scheduled_log_switch,
-    write_log, write_snapshot_slice,
+    begin_due_save, check_save, next_log_write, run_scheduled_log_switch, write_log,
+    write_snapshot_slice,
 };
 use crate::replication::execute_received;
 use crate::scripting::{next_relay, relay_to_children, run_script_slice};
-use crate::server_state::{ServerState, Shutdown};
-use crate::shutdown::{begin_last_save, continue_shutdown, next_shutdown_step};
-use crate::{AT_ONCE, Engine, NEVER};
+use crate::shutdown::{
+    begin_deferred_shutdown, begin_last_save, continue_shutdown, finish_shutdown,
+    next_deferred_shutdown, next_shutdown_step,
+};
+use crate::stats::Counter;
+use crate::{AT_ONCE, Engine, NEVER, alerts, client, stats, tracking};
 use dovetail_base::Micros;
 use dovetail_seam::machine::Outbox;
 
@@ -47,12 +52,14 @@ const HOOKS: &[Hook] = &[
     Hook {
         when: BETWEEN_SCRIPTS,
         run: |engine| {
-            if engine.signals.due(&engine.server) == AT_ONCE {
+            if next_deferred_shutdown(&engine.server.shutdown, &engine.server.persistence)
+                == AT_ONCE
+            {
                 execute_received(&mut engine.server);
-                engine.signals.tick(&mut engine.server);
+                begin_deferred_shutdown(&mut engine.server);
             }
         },
-        due: |engine| engine.signals.due(&engine.server),
+        due: |engine| next_deferred_shutdown(&engine.server.shutdown, &engine.server.persistence),
     },
     // This row only sets a wakeup time. Replication links are served before all hooks, like the events of sockets.
     Hook {
@@ -93,12 +100,12 @@ const HOOKS: &[Hook] = &[
     Hook {
         when: BETWEEN_SCRIPTS,
         run: |engine| engine.requests.resume_yielded(&mut engine.server),
-        due: |engine| at_once_if(engine.server.clients.postponed.wants_slice()),
+        due: |engine| at_once_if(engine.server.clients.postponed().wants_slice()),
     },
     Hook {
         when: BETWEEN_SCRIPTS,
         run: Engine::run_cron,
-        due: |engine| engine.cron.due(),
+        due: |engine| engine.server.cron.due(),
     },
     Hook {
         when: BETWEEN_SCRIPTS,
@@ -131,8 +138,8 @@ const HOOKS: &[Hook] = &[
     },
     Hook {
         when: BETWEEN_SCRIPTS,
-        run: |engine| free_memory(&mut engine.server),
-        due: |engine| at_once_if(has_memory_to_free(&engine.server)),
+        run: |engine| free_memory(&mut engine.server.keyspace, &mut *engine.server.host),
+        due: |engine| at_once_if(has_memory_to_free(&engine.server.keyspace)),
     },
     Hook {
         when: BETWEEN_SCRIPTS,
@@ -154,7 +161,7 @@ const HOOKS: &[Hook] = &[
     Hook {
         when: BETWEEN_SCRIPTS,
         run: Engine::make_changes,
-        due: |engine| at_once_if(may_leave_primary(&engine.server)),
+        due: |engine| at_once_if(may_leave_primary(&engine.server.clients)),
     },
     Hook {
         when: ALWAYS,
@@ -162,7 +169,7 @@ const HOOKS: &[Hook] = &[
             announce_own_changes(&mut engine.server);
             write_log(&mut engine.server);
         },
-        due: |engine| next_log_write(&engine.server),
+        due: |engine| next_log_write(&engine.server.persistence),
     },
     // The target of a slot migration must see the dataset after all changes of this iteration.
     Hook {
@@ -216,16 +223,7 @@ const HOOKS: &[Hook] = &[
                 engine.on_closed(conn);
             }
         },
-        due: |engine| {
-            let server = &engine.server;
-            at_once_if(
-                !server.clients.to_close.is_empty()
-                    || server
-                        .outputs
-                        .limit
-                        .has_work(&server.clients, &server.config),
-            )
-        },
+        due: |engine| at_once_if(has_clients_to_close(&engine.server)),
     },
 ];
 
@@ -238,13 +236,8 @@ impl Engine {
         let server = &mut self.server;
         self.replicator.detect_stall(server);
         self.requests.run_cross_client_batch(server);
-        if server.is_shutting_down() {
-            server.pending.shutdown = Shutdown::Done;
-            if let Some(bus) = &mut server.cluster {
-                bus.finish(server.now);
-            }
-            keep_cold_values(server);
-            return;
+        if server.shutdown.is_requested() {
+            return finish_shutdown(server);
         }
         if server.scripts.busy.is_some() {
             self.continue_slow_script();
@@ -252,12 +245,7 @@ impl Engine {
         let server = &mut self.server;
         if server.scripts.busy.is_none() {
             server.keyspace.set_now(server.now);
-            let stats = &mut server.stats.counters;
-            stats.iterations += 1;
-            stats.counters = out.counters;
-            if out.wants_threads {
-                stats.thread_loads.clone_from(&out.thread_loads);
-            }
+            server.stats.count_iteration(out);
             self.requests.count_iteration(server.now.monotonic);
         }
         server.budget.renew();
@@ -311,7 +299,7 @@ impl Engine {
     fn make_changes(&mut self) {
         let server = &mut self.server;
         self.replicator.make_changes(server);
-        if may_leave_primary(server) {
+        if may_leave_primary(&server.clients) {
             execute_received(server);
             self.requests.resume_after_changes(server);
         }
@@ -320,11 +308,17 @@ impl Engine {
     /// Runs the periodic work of all features, `hz` times a second.
     fn run_cron(&mut self) {
         let server = &mut self.server;
-        if !self.cron.begin_cycle(server) {
+        if !server
+            .cron
+            .begin_cycle(server.now.monotonic, &server.config)
+        {
             return;
         }
         let begun = (server.clock_ns)();
-        self.cron.update_stats_and_check_clients(server);
+        alerts::on_cron(server);
+        stats::on_cron(server);
+        client::on_cron(server);
+        tracking::on_cron(server);
         self.expiry.on_cron(server);
         self.defrag.on_cron(server);
         if !server.is_loading() {
@@ -334,7 +328,10 @@ impl Engine {
             }
             begin_due_save(&mut server.ctx());
         }
-        server.stats.counters.cron_nanos += (server.clock_ns)().saturating_sub(begun);
+        server.stats.add(
+            Counter::CronNanos,
+            (server.clock_ns)().saturating_sub(begun),
+        );
     }
 
     /// Loads some more of the dataset, or all of it again for DEBUG RELOAD.
@@ -376,9 +373,8 @@ impl Engine {
 }
 
 /// Whether a request waits for the primary's changes, and they may run now. MIGRATE must not find its keys changed.
-fn may_leave_primary(server: &ServerState) -> bool {
-    server.clients.postponed.awaits_changes()
-        && !server.clients.has_write_pause(WritePause::Migration)
+fn may_leave_primary(clients: &Clients) -> bool {
+    clients.postponed().awaits_changes() && !clients.has_write_pause(WritePause::Migration)
 }
 
 fn at_once_if(has_work: bool) -> Micros {

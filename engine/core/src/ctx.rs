@@ -2,14 +2,19 @@
 //!
 //! [`ServerCtx`] is the [`Ctx`] of data commands with a concrete type in its last field. So it coerces to theirs for free.
 
+use crate::blocking::Blocked;
 use crate::client::{Clients, Session, SessionFlags};
 use crate::cluster::shards;
 use crate::cluster::slot_migration::state::SlotMigrations;
+use crate::cron::Cron;
 use crate::dispatch::Effects;
 use crate::memory::transient_bytes;
+use crate::migrate::RequestedMigration;
+use crate::outbound::Outgoing;
 use crate::persistence::{PersistenceRestriction, PersistenceState};
 use crate::pubsub::Pubsub;
 use crate::replication::{Replication, ReplicationRestriction};
+use crate::shutdown::Shutdown;
 use crate::stats::Stats;
 use crate::tracking::Tracking;
 use crate::transaction::Multi;
@@ -26,6 +31,8 @@ use dovetail_dataset::rdb::VerifyChecksum;
 use dovetail_lua::Scripts;
 use dovetail_resp::{Args, OwnedArgs, Reply, ReplyBuf};
 use dovetail_seam::host::ProcessInfo;
+use dovetail_seam::machine::Outbox;
+use dovetail_seam::outbound::OutboundConnections;
 use std::rc::Rc;
 
 /// What the handler of a server command gets.
@@ -50,6 +57,14 @@ pub struct Subsystems<'a> {
     pub(crate) effects: &'a mut Effects,
     pub(crate) persistence: &'a mut PersistenceState,
     pub(crate) replication: &'a mut Replication,
+    pub(crate) blocked: &'a mut Blocked,
+    pub(crate) shutdown: &'a mut Shutdown,
+    pub(crate) cron: &'a mut Cron,
+    pub(crate) migrate: &'a mut RequestedMigration,
+    /// The connections that the engine has opened to other servers.
+    pub(crate) outbound: &'a mut OutboundConnections<Outgoing>,
+    /// The actions that the event loop is asked to carry out.
+    pub(crate) out: &'a mut Outbox,
     /// Pub/sub and MONITOR messages for the connection that runs the command. They are sent after its reply, or after the
     /// whole reply of EXEC.
     pub(crate) own_messages: ReplyBuf,
@@ -62,12 +77,6 @@ impl std::fmt::Debug for Subsystems<'_> {
 }
 
 impl Subsystems<'_> {
-    /// Returns the effects for a handler to set, and notes that the dispatcher has work to do.
-    pub(crate) fn effects(&mut self) -> &mut Effects {
-        self.effects.any = true;
-        self.effects
-    }
-
     fn cluster_view(&self) -> Option<&ClusterView> {
         self.cluster.as_deref().map(ClusterBus::present_view)
     }
@@ -138,6 +147,12 @@ pub(crate) fn nested<'b>(
             effects: server.effects,
             persistence: server.persistence,
             replication: server.replication,
+            blocked: server.blocked,
+            shutdown: server.shutdown,
+            cron: server.cron,
+            migrate: server.migrate,
+            outbound: server.outbound,
+            out: server.out,
             own_messages: ReplyBuf::new(),
         },
     }
@@ -155,14 +170,16 @@ pub(crate) trait Caller {
 
 impl Caller for ServerCtx<'_> {
     fn session(&mut self) -> &mut Session {
-        let conn = self.server.clients.get_mut(self.conn);
-        &mut conn
-            .expect("a command runs for a connection that is there")
-            .session
+        let session = self.server.clients.session_mut(self.conn);
+        session.expect("a command runs for a connection that is there")
     }
 
     fn multi(&self) -> Option<&Multi> {
-        self.server.clients.session(self.conn)?.multi.as_deref()
+        self.server
+            .clients
+            .session(self.conn)?
+            .transaction()
+            .multi()
     }
 
     fn select(&mut self, db: DbIndex) {
@@ -172,19 +189,19 @@ impl Caller for ServerCtx<'_> {
             db.0
         );
         self.db = db;
-        self.session().db = db;
+        self.session().select(db);
     }
 }
 
 impl Server for Subsystems<'_> {
     fn user(&self, conn: ConnId) -> Option<&Rc<User>> {
-        self.clients.session(conn)?.user.as_ref()
+        self.clients.session(conn)?.user()
     }
 
     fn request_number(&self, conn: ConnId) -> u64 {
         self.clients
             .session(conn)
-            .map_or(0, |session| session.commands)
+            .map_or(0, |session| session.commands())
     }
 
     fn may_block(&self, conn: ConnId) -> bool {
@@ -210,28 +227,27 @@ impl Server for Subsystems<'_> {
     }
 
     fn wait(&mut self, wait: Wait) {
-        let former = self.effects().wait.replace(wait);
-        debug_assert!(former.is_none(), "the command waits for {former:?} already");
+        self.effects.wait(wait);
     }
 
     fn retry_as(&mut self, request: OwnedArgs) {
-        self.effects().retry_as = Some(request);
+        self.effects.retry_as(request);
     }
 
     fn earlier_ns(&self) -> u64 {
-        self.effects.computed_ns
+        self.effects.computed_ns()
     }
 
     fn set_earlier_ns(&mut self, nanos: u64) {
-        self.effects().computed_ns = nanos;
+        self.effects.set_computed_ns(nanos);
     }
 
     fn continuations(&self) -> &Continuations {
-        &self.clients.continuations
+        self.clients.continuations()
     }
 
     fn continuations_mut(&mut self) -> &mut Continuations {
-        &mut self.clients.continuations
+        self.clients.continuations_mut()
     }
 
     fn take_computation(&mut self, conn: ConnId) -> Option<Box<Computation>> {
@@ -246,9 +262,9 @@ impl Server for Subsystems<'_> {
     }
 
     fn note_cold_wait(&mut self, conn: ConnId, has_started: bool, now: Now) {
-        self.stats.tiered.readers.begin(now.monotonic);
+        self.stats.tiered_mut().begin_read_wait(now.monotonic);
         if let Some(conn) = self.clients.get_mut(conn) {
-            conn.session.note_cold_wait(has_started);
+            conn.session_mut().note_cold_wait(has_started);
         }
     }
 

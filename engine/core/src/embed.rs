@@ -1,7 +1,7 @@
 //! The embedded engine: a library without sockets and a process, for one caller.
 
 use crate::commands::SERVER_FAMILIES;
-use crate::{Engine, EngineOptions};
+use crate::{Engine, EngineOptions, StartError};
 use dovetail_base::{ConnId, ListenerId, Now};
 use dovetail_command::Spec;
 use dovetail_config::{Config, Selector, UnknownBackend};
@@ -98,7 +98,7 @@ impl Embedded {
     ///
     /// # Errors
     /// As [`Engine::new`].
-    pub fn new(options: EngineOptions, now: Now) -> Result<Self, String> {
+    pub fn new(options: EngineOptions, now: Now) -> Result<Self, StartError> {
         let mut engine = Engine::new(options)?;
         let mut out = Outbox::default();
         engine.start(now, "none", &mut out);

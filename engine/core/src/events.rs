@@ -6,9 +6,10 @@ use crate::client::{
 };
 use crate::cluster::{is_for_bus, on_slot_source_closed};
 use crate::outbound::{ConnectionEvent, Purpose, outbound_event};
+use crate::process::use_poller;
 use crate::replication::forget_replica;
+use crate::shutdown::handle_signals;
 use dovetail_base::{ConnId, ListenerPurpose};
-use dovetail_seam::log_event;
 use dovetail_seam::machine::{Action, ConnectTicket, Machine as _};
 use dovetail_seam::poller::{CertificateUsers, Close, Event, SocketInfo};
 
@@ -16,33 +17,20 @@ impl Engine {
     /// Prepares the engine when an event loop starts: at startup, and again after a switch to another poller.
     pub(crate) fn on_start(&mut self, poller: &'static str) {
         let server = &mut self.server;
-        let before = std::mem::replace(&mut server.stats.counters.poller, poller);
-        let options = server.host.socket_options(&server.config);
-        server.out.actions.push(Action::Options(options));
-        let most = server.host.max_connections(poller);
-        server.clients.supported = most;
-        let wanted = server.config.limits.maxclients as usize;
-        if most < wanted {
-            let line =
-                format!("The poller {poller} supports only {most} clients; maxclients is {wanted}");
-            server.host.log(log_event::POLLER_LIMIT, &line);
+        let is_first = server.stats.poller().is_empty();
+        use_poller(&mut server.ctx(), poller);
+        if !is_first {
+            return;
         }
-        if before.is_empty() {
-            server.stats.counters.started = server.now.monotonic;
-            server.stats.counters.started_unix_secs = server.now.unix_secs();
-            let facts = server.host.process_stats();
-            server.stats.counters.startup_memory = facts.used_memory;
-            server
-                .replication
-                .set_available_memory(facts.available_memory);
-            server.keyspace.set_now(server.now);
-            server.host.check_io_threads(&server.config);
-            if let Some(loaded) = self.loader.begin_loading(server) {
-                self.replicator.on_loaded(server, loaded);
-            }
-        } else if before != poller {
-            let line = format!("Now using the poller {poller}");
-            server.host.log(log_event::POLLER_CHOSEN, &line);
+        let facts = server.host.process_stats();
+        server.stats.start(server.now, facts.used_memory);
+        server
+            .replication
+            .set_available_memory(facts.available_memory);
+        server.keyspace.set_now(server.now);
+        server.host.check_io_threads(&server.config);
+        if let Some(loaded) = self.loader.begin_loading(server) {
+            self.replicator.on_loaded(server, loaded);
         }
     }
 
@@ -82,11 +70,11 @@ impl Engine {
                     certificate_users.as_deref(),
                 );
             }
-            Event::AcceptFailed { error, .. } => return on_accept_failed(server, error),
-            Event::Woken => return self.signals.on_woken(server),
+            Event::AcceptFailed { error, .. } => return on_accept_failed(&mut *server.host, error),
+            Event::Woken => return handle_signals(server),
             Event::EndOfInput { conn } => on_end_of_input(server, conn),
             Event::Stalled { conn, unsent } => on_stalled(server, conn, unsent),
-            Event::Drained { conn } => on_drained(server, conn),
+            Event::Drained { conn } => on_drained(&mut server.clients, server.now, conn),
             Event::Closed { conn, .. } => self.on_closed(conn),
             Event::Connected { .. } | Event::Received { .. } => {}
         }
@@ -148,7 +136,7 @@ impl Engine {
             .close_unwanted(&mut self.server.out.actions);
         while let Some((ticket, failed, error)) = self.server.outbound.next_failed() {
             let event = ConnectionEvent::Ended(Some(error.to_string()));
-            self.on_outbound_event(failed.purpose, ticket, event);
+            self.on_outbound_event(failed.purpose(), ticket, event);
         }
     }
 

@@ -195,23 +195,23 @@ impl Eviction {
         self.is_out_of_memory = false;
         self.last_excess_bytes = 0;
         if let Some(since) = self.since.take() {
-            let over = ctx.now.monotonic.minus(since);
-            ctx.server.stats.counters.over_limit_us += over.0;
-            ctx.server.stats.counters.over_limit_since = None;
+            ctx.server
+                .stats
+                .note_below_limit(ctx.now.monotonic.minus(since));
         }
     }
 
     /// Like [`Self::evict_keys`], and tells the latency monitor how long it took, if the monitor is on.
     fn evict_and_measure(&mut self, ctx: &mut ServerCtx<'_>, steps: u32, excess: u64) -> Room {
-        if ctx.server.stats.latency.threshold_ms() == 0 {
+        if ctx.server.stats.latency().threshold_ms() == 0 {
             return self.evict_keys(ctx, steps, excess, Means::Any);
         }
         let begun = (ctx.clock_ns)();
         let room = self.evict_keys(ctx, steps, excess, Means::Any);
         let taken = (ctx.clock_ns)().saturating_sub(begun);
-        let now = ctx.now.unix_secs();
-        let latency = &mut ctx.server.stats.latency;
-        latency.note("eviction-cycle", taken / 1000, now);
+        ctx.server
+            .stats
+            .note_latency("eviction-cycle", taken / 1000, ctx.now);
         room
     }
 
@@ -288,7 +288,7 @@ impl Eviction {
         self.is_pending = true;
         self.last_excess_bytes = excess;
         let since = *self.since.get_or_insert(now);
-        ctx.server.stats.counters.over_limit_since = Some(since);
+        ctx.server.stats.note_over_limit(since);
         Room::Pending
     }
 
@@ -371,9 +371,8 @@ fn free_one(
 /// Returns that time in nanoseconds.
 pub(super) fn note_time(ctx: &mut ServerCtx<'_>, job: Job, event: &'static str, begun: u64) -> u64 {
     let nanos = (ctx.clock_ns)().saturating_sub(begun);
-    ctx.server.stats.counters.jobs.add(job, nanos);
-    let now = ctx.now.unix_secs();
-    ctx.server.stats.latency.note(event, nanos / 1000, now);
+    ctx.server.stats.add_job_nanos(job, nanos);
+    ctx.server.stats.note_latency(event, nanos / 1000, ctx.now);
     nanos
 }
 

@@ -9,9 +9,9 @@
 use crate::ctx::ServerCtx;
 use crate::pubsub::pass_on_changes;
 use crate::server_state::{ServerState, TimeSlice, cron_period};
-use crate::stats::Job;
+use crate::stats::{Counter, Job, Stats};
 use dovetail_base::DbIndex;
-use dovetail_config::ExpiryCycle;
+use dovetail_config::{Changes, ExpiryCycle, SetError};
 use dovetail_dataset::keyspace::expire::Sampled;
 
 /// The budget of steps through the expiry index for each key that is to be removed.
@@ -124,8 +124,7 @@ impl Expiry {
         let taken = slice.finish(server);
         server
             .stats
-            .latency
-            .note("expire-cycle", taken / 1000, server.now.unix_secs());
+            .note_latency("expire-cycle", taken / 1000, server.now);
     }
 
     /// All databases, beginning with the one that is next in turn.
@@ -155,7 +154,9 @@ impl Expiry {
                 }
             }
         }
-        server.stats.counters.expire_cut_short += u64::from(self.has_more_due);
+        server
+            .stats
+            .add(Counter::ExpireTimeCapReached, u64::from(self.has_more_due));
     }
 
     /// How long a slice may take that begins at `begun`, in nanoseconds.
@@ -188,9 +189,9 @@ impl Expiry {
                 looked = looked + drawn.0;
                 stale = stale + drawn.1;
                 if (server.clock_ns)() >= ends && drawn.1 > 0 {
-                    server.stats.counters.expire_cut_short += 1;
+                    server.stats.add(Counter::ExpireTimeCapReached, 1);
                     self.from = index.index() + 1;
-                    end_sampling(server, looked, stale);
+                    end_sampling(&mut server.stats, looked, stale);
                     return;
                 }
                 if drawn.1 * STALE_SHARE <= drawn.0 {
@@ -198,7 +199,7 @@ impl Expiry {
                 }
             }
         }
-        end_sampling(server, looked, stale);
+        end_sampling(&mut server.stats, looked, stale);
     }
 
     /// Removes expired elements of values until none is left, or the monotonic clock reaches `ends`. Elements expire in
@@ -215,7 +216,7 @@ impl Expiry {
                 if (server.clock_ns)() >= ends {
                     // Begin with the next database next time, so that this one does not starve the others.
                     self.from = index.index() + 1;
-                    server.stats.counters.expire_cut_short += 1;
+                    server.stats.add(Counter::ExpireTimeCapReached, 1);
                     return;
                 }
             }
@@ -233,12 +234,14 @@ fn tell_modules(server: &mut ServerState) {
 /// Tells the latency monitor how long it took to destroy the largest value of an expired or evicted key since
 /// the last cycle. While the monitor is off, nothing is measured.
 fn report_slow_removals(server: &mut ServerState) {
-    let latency = &mut server.stats.latency;
-    let clock_ns = (latency.threshold_ms() > 0).then_some(server.clock_ns);
+    let clock_ns = (server.stats.latency().threshold_ms() > 0).then_some(server.clock_ns);
     let slowest = server.keyspace.time_removals(clock_ns);
-    let seconds = server.now.unix_secs();
-    latency.note("expire-del", slowest.expired_ns / 1000, seconds);
-    latency.note("eviction-del", slowest.evicted_ns / 1000, seconds);
+    server
+        .stats
+        .note_latency("expire-del", slowest.expired_ns / 1000, server.now);
+    server
+        .stats
+        .note_latency("eviction-del", slowest.evicted_ns / 1000, server.now);
 }
 
 /// Whether expired keys are removed actively. Not on a replica: its primary sends a DEL for each.
@@ -278,14 +281,13 @@ fn draw_keys(server: &mut ServerState, index: DbIndex) -> (u32, u32) {
     (looked, stale)
 }
 
-fn end_sampling(server: &mut ServerState, looked: u32, stale: u32) {
+fn end_sampling(stats: &mut Stats, looked: u32, stale: u32) {
     let share = if looked == 0 {
         0.0
     } else {
         f64::from(stale) / f64::from(looked)
     };
-    let known = &mut server.stats.counters.expire_stale_share;
-    *known = *known * 0.95 + share * 0.05;
+    stats.note_stale_share(share);
 }
 
 /// Tells the keyspace whether this server removes expired keys itself. Call it after a change of role or
@@ -295,4 +297,25 @@ pub(crate) fn update_expiry(ctx: &mut ServerCtx<'_>) {
     let has_own_keys =
         ctx.server.replication.is_replica() && !ctx.config.replication.replica_read_only;
     ctx.keyspace.note_own_expire_times(has_own_keys);
+}
+
+/// Applies CONFIG SET to the databases: encodings, eviction policy, notifications, and whether keys expire.
+pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, _changes: &Changes) -> Result<(), SetError> {
+    ctx.keyspace
+        .set_notify(ctx.config.observe.notify_keyspace_events);
+    ctx.keyspace.configure(ctx.config);
+    update_expiry(ctx);
+    Ok(())
+}
+
+/// Asserts that expired keys are kept exactly when they must be: on a replica, while
+/// clients are paused, and during an import.
+pub(crate) fn check(server: &ServerState) {
+    let is_importing =
+        server.config.replication.import_mode || server.migrations.has_arriving_keys();
+    assert_eq!(
+        server.keyspace.keeps_expired,
+        server.clients.is_paused() || server.replication.is_replica() || is_importing,
+        "whether expired keys stay"
+    );
 }

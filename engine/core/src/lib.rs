@@ -29,11 +29,13 @@ mod migrate;
 mod modules;
 mod outbound;
 mod persistence;
+mod process;
 mod pubsub;
 mod replication;
 mod scripting;
 mod server_state;
 mod shutdown;
+mod start_error;
 mod stats;
 #[cfg(test)]
 mod tests;
@@ -43,11 +45,12 @@ mod transaction;
 
 pub use crate::persistence::SnapshotCheck;
 pub use ctx::{ServerCtx, ServerHandler, ServerSpec, Subsystems, server_spec};
-pub use dispatch::effects::Publication;
 pub use dovetail_command::ctx::MonotonicClock;
 pub use http::endpoint::HttpEndpoint;
 pub use http::status::HTTP_ENDPOINTS;
+pub use pubsub::Publication;
 pub use pubsub::subscriptions::Topic;
+pub use start_error::StartError;
 
 /// The replica's side of PSYNC, for a replication link that follows a primary.
 pub mod psync {
@@ -69,7 +72,6 @@ use crate::stats::log_slow_replies;
 use crate::tiering::StoreDriver;
 use check::check_server;
 use cluster::Node;
-use cron::Cron;
 use dovetail_base::{ConnId, Micros, Now};
 use dovetail_cluster::ClusterBus;
 use dovetail_command::{Module, Propagation, Spec};
@@ -88,8 +90,7 @@ use dovetail_seam::replication::{AckPolicyEntry, ReplicationLink};
 use expire::Expiry;
 use migrate::Migrator;
 use replication::Replicator;
-use server_state::{ServerState, Shutdown};
-use shutdown::Signals;
+use server_state::ServerState;
 use std::rc::Rc;
 
 /// A deadline that is never reached.
@@ -141,7 +142,7 @@ pub struct EngineOptions {
 
 impl std::fmt::Debug for EngineOptions {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        out.debug_struct("Parts")
+        out.debug_struct("EngineOptions")
             .field("seed", &self.seed)
             .finish_non_exhaustive()
     }
@@ -152,7 +153,6 @@ pub struct Engine {
     server: ServerState,
     acceptor: Acceptor,
     requests: Requests,
-    cron: Cron,
     expiry: Expiry,
     defrag: Defrag,
     store_driver: StoreDriver,
@@ -163,7 +163,6 @@ pub struct Engine {
     fanouts: Fanouts,
     migrator: Migrator,
     http_clients: HttpClients,
-    signals: Signals,
 }
 
 impl std::fmt::Debug for Engine {
@@ -178,18 +177,16 @@ impl Engine {
     /// Creates an engine with an empty dataset.
     ///
     /// # Errors
-    /// If a `rename-command` directive or the ACL rules of a user are invalid, or a directive names a backend that
-    /// `options` lack.
-    pub fn new(mut options: EngineOptions) -> Result<Self, String> {
+    /// If the configuration cannot be used with these options; see [`StartError`].
+    pub fn new(mut options: EngineOptions) -> Result<Self, StartError> {
         options
             .register_backends()
-            .map_err(|error| error.to_string())?;
+            .map_err(StartError::UnknownBackend)?;
         Ok(Self {
             http_clients: HttpClients::new(options.http_endpoints),
             server: ServerState::new(options)?,
             acceptor: Acceptor::default(),
             requests: Requests::default(),
-            cron: Cron::default(),
             expiry: Expiry::default(),
             defrag: Defrag::default(),
             store_driver: StoreDriver::default(),
@@ -199,7 +196,6 @@ impl Engine {
             node: Node::default(),
             fanouts: Fanouts::default(),
             migrator: Migrator::default(),
-            signals: Signals::default(),
         })
     }
 
@@ -238,10 +234,7 @@ impl Engine {
     /// The error that ended the engine, if there was one.
     #[must_use]
     pub fn failure(&self) -> Option<&str> {
-        match &self.server.pending.shutdown {
-            Shutdown::Failed(why) => Some(why),
-            _ => None,
-        }
+        self.server.shutdown.failure()
     }
 
     /// Whether the engine needs another iteration without new events: a script is suspended, a long result is being
@@ -251,15 +244,15 @@ impl Engine {
         let server = &self.server;
         is_script_ready(server)
             || server.clients.computation().is_some()
-            || server.clients.postponed.is_woken()
-            || server.clients.postponed.wants_slice()
+            || server.clients.postponed().is_woken()
+            || server.clients.postponed().wants_slice()
             || modules::next_module_work(server) == AT_ONCE
             || server
                 .keyspace
                 .tier()
                 .is_some_and(|tier| tier.pending_reads() > 0)
-            || server.clients.awaiting_store > 0
-            || server.pending.migration.is_some()
+            || server.clients.awaiting_store() > 0
+            || server.migrate.is_requested()
             || server.outbound.has_work()
     }
 
@@ -322,16 +315,15 @@ impl Machine for Engine {
 
     fn wait_options(&mut self, now: Now) -> WaitOptions {
         let server = &mut self.server;
-        if server.stats.counters.iterations > 0 && server.scripts.busy.is_none() {
+        if server.stats.iterations() > 0 && server.scripts.busy.is_none() {
             server
                 .stats
-                .counters
                 .end_iteration(now.monotonic.minus(server.now.monotonic));
-            if server.stats.late.is_watching() {
+            if server.stats.slow_replies().is_watching() {
                 log_slow_replies(server, now);
             }
         }
-        let sleep = if is_script_ready(server) || server.is_shutting_down() {
+        let sleep = if is_script_ready(server) || server.shutdown.is_requested() {
             Micros(0)
         } else {
             self.next_hook_due().minus(now.monotonic)
@@ -348,17 +340,14 @@ impl Machine for Engine {
 
     fn is_finished(&self) -> bool {
         let bus = self.server.cluster.as_deref();
-        matches!(
-            self.server.pending.shutdown,
-            Shutdown::Done | Shutdown::Failed(_)
-        ) || bus.is_some_and(ClusterBus::is_finished)
+        self.server.shutdown.is_finished() || bus.is_some_and(ClusterBus::is_finished)
     }
 
     fn check(&self) {
         self.check_without_data();
         let server = &self.server;
         server.keyspace.check_data();
-        if server.pending.shutdown == Shutdown::Running && !server.is_loading() {
+        if server.shutdown.is_running() && !server.is_loading() {
             for state in server.modules.iter() {
                 state.borrow().check(&server.keyspace);
             }
@@ -370,14 +359,13 @@ impl Machine for Engine {
 
     fn check_without_data(&self) {
         // The last iteration before the process ends may leave work undone.
-        if self.server.pending.shutdown == Shutdown::Running {
+        if self.server.shutdown.is_running() {
             check_server(&self.server);
             self.requests.check();
             self.loader.check(&self.server);
             self.migrator.check(&self.server);
             self.fanouts.check(&self.server);
             self.http_clients.check();
-            self.signals.check(&self.server);
         }
     }
 }

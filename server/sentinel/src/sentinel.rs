@@ -11,7 +11,7 @@ use crate::state::{Network, SentinelState};
 use crate::watcher::Watcher;
 use dovetail_base::{ConnId, Now};
 use dovetail_config::Config as ServerConfig;
-use dovetail_core::{Engine, EngineOptions, Publication, Topic};
+use dovetail_core::{Engine, EngineOptions, Publication, StartError, Topic};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::ProcessInfo;
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
@@ -47,16 +47,16 @@ impl Sentinel {
     ///
     /// # Errors
     /// When the ACL rules of a user are invalid, with the reason.
-    pub fn new(parts: SentinelOptions, now: Now) -> Result<Self, String> {
-        let network = network(&parts.server);
-        let state = SentinelState::new(parts.host, &parts.config, network, parts.seed, now);
-        let watcher = Rc::new(RefCell::new(Watcher::new(&parts.config, state)));
+    pub fn new(options: SentinelOptions, now: Now) -> Result<Self, StartError> {
+        let network = network(&options.server);
+        let state = SentinelState::new(options.host, &options.config, network, options.seed, now);
+        let watcher = Rc::new(RefCell::new(Watcher::new(&options.config, state)));
         let engine = Engine::new(EngineOptions {
-            config: for_clients(parts.server),
+            config: for_clients(options.server),
             host: Box::new(EngineHost(Rc::clone(&watcher))),
-            identity: parts.identity,
+            identity: options.identity,
             server_families: FAMILIES,
-            ..EngineOptions::bare(&[], parts.seed)
+            ..EngineOptions::bare(&[], options.seed)
         })?;
         watcher.borrow_mut().save_state();
         Ok(Self { watcher, engine })

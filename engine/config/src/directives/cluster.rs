@@ -87,7 +87,7 @@ group! {
         /// What the server does when it cannot write that file: `sync` ends the server. `best-effort` logs the error and
         /// continues, but the node does not vote until the file can be written.
         cluster_config_save_behavior: ClusterConfigSave = ClusterConfigSave::Sync,
-        "cluster-config-save-behavior", choice::<ClusterConfigSave>(), Mutable, Live;
+        "cluster-config-save-behavior", choice::<ClusterConfigSave>(), Mutable(ClusterBus), Live;
 
         /// Number of databases of a node. `databases` has no effect there.
         cluster_databases: u32 = 1,
@@ -95,7 +95,7 @@ group! {
 
         /// A node that does not answer for this many milliseconds counts as failed.
         cluster_node_timeout_ms: u64 = 15_000,
-        "cluster-node-timeout", LONG, Mutable, Live;
+        "cluster-node-timeout", LONG, Mutable(ClusterBus), Live;
 
         /// Port for connections between nodes (the cluster bus); 0 is `port` plus 10000, or with `tls-cluster` the
         /// `tls-port` plus 10000. The addresses are those of `bind`.
@@ -104,117 +104,117 @@ group! {
 
         /// Whether the server refuses all commands on keys while some hash slots have no node.
         cluster_require_full_coverage: bool = true,
-        "cluster-require-full-coverage", Kind::Bool, Mutable, Live;
+        "cluster-require-full-coverage", Kind::Bool, Mutable(ClusterBus), Live;
 
         /// Whether the server answers reads while the cluster is down.
         cluster_allow_reads_when_down: bool = false,
-        "cluster-allow-reads-when-down", Kind::Bool, Mutable, Live;
+        "cluster-allow-reads-when-down", Kind::Bool, Mutable(ClusterBus), Live;
 
         /// Whether sharded pub/sub works while the cluster is down.
         cluster_allow_pubsubshard_when_down: bool = true,
-        "cluster-allow-pubsubshard-when-down", Kind::Bool, Mutable, Live;
+        "cluster-allow-pubsubshard-when-down", Kind::Bool, Mutable(ClusterBus), Live;
 
         /// Whether a replica may move to another primary that has no replicas.
         cluster_allow_replica_migration: bool = true,
-        "cluster-allow-replica-migration", Kind::Bool, Mutable, Live;
+        "cluster-allow-replica-migration", Kind::Bool, Mutable(ClusterBus), Live;
 
         /// Number of replicas that must stay with a primary when one of its replicas moves to another
         /// primary.
         cluster_migration_barrier: u32 = 1,
-        "cluster-migration-barrier", COUNT, Mutable, Live;
+        "cluster-migration-barrier", COUNT, Mutable(ClusterBus), Live;
 
         /// Whether this replica never replaces its primary automatically.
         cluster_replica_no_failover: bool = false,
-        "cluster-replica-no-failover" | "cluster-slave-no-failover", Kind::Bool, Mutable, Live;
+        "cluster-replica-no-failover" | "cluster-slave-no-failover", Kind::Bool, Mutable(ClusterBus), Live;
 
         /// A replica does not replace its primary if it was disconnected from it for longer than this many
         /// node timeouts; 0 is no limit.
         cluster_replica_validity_factor: u32 = 10,
         "cluster-replica-validity-factor" | "cluster-slave-validity-factor", COUNT,
-        Mutable, Live;
+        Mutable(ClusterBus), Live;
 
         /// Maximum time of a manual failover, in milliseconds.
         cluster_manual_failover_timeout_ms: u32 = 5000,
-        "cluster-manual-failover-timeout", int(1, i32::MAX as i64), Mutable, Live;
+        "cluster-manual-failover-timeout", int(1, i32::MAX as i64), Mutable(ClusterBus), Live;
 
         /// Maximum number of unsent bytes on a connection between cluster nodes; 0 is no limit.
         cluster_link_sendbuf_limit: u64 = 0,
-        "cluster-link-sendbuf-limit", MEMORY, Mutable, Live;
+        "cluster-link-sendbuf-limit", MEMORY, Mutable(ClusterBus), Live;
 
         /// IP address that this node announces to the cluster; empty announces the real one.
         cluster_announce_ip: Text = Text::default(),
         "cluster-announce-ip",
         Kind::Checked { shape: "IP address", check: check_ip },
-        Mutable, Live;
+        Mutable(ClusterBus), Live;
 
         /// IPv4 address of this node that the cluster reports to clients.
         cluster_announce_client_ipv4: Text = Text::default(),
         "cluster-announce-client-ipv4",
         Kind::Checked { shape: "IPv4 address", check: check_ipv4 },
-        Mutable, Live;
+        Mutable(ClusterBus), Live;
 
         /// IPv6 address of this node that the cluster reports to clients.
         cluster_announce_client_ipv6: Text = Text::default(),
         "cluster-announce-client-ipv6",
         Kind::Checked { shape: "IPv6 address", check: check_ipv6 },
-        Mutable, Live;
+        Mutable(ClusterBus), Live;
 
         /// Port that this node announces to the cluster; 0 announces the real one.
         cluster_announce_port: u16 = 0,
-        "cluster-announce-port", PORT, Mutable, Live;
+        "cluster-announce-port", PORT, Mutable(ClusterBus), Live;
 
         /// TLS port that this node announces to the cluster; 0 announces the real one.
         cluster_announce_tls_port: u16 = 0,
-        "cluster-announce-tls-port", PORT, Mutable, Live;
+        "cluster-announce-tls-port", PORT, Mutable(ClusterBus), Live;
 
         /// Cluster bus port that this node announces to the cluster; 0 announces the real one.
         cluster_announce_bus_port: u16 = 0,
-        "cluster-announce-bus-port", PORT, Mutable, Live;
+        "cluster-announce-bus-port", PORT, Mutable(ClusterBus), Live;
 
         /// Port of this node that the cluster reports to clients; 0 reports the announced port.
         cluster_announce_client_port: u16 = 0,
-        "cluster-announce-client-port", PORT, Mutable, Live;
+        "cluster-announce-client-port", PORT, Mutable(ClusterBus), Live;
 
         /// TLS port of this node that the cluster reports to clients; 0 reports the announced TLS port.
         cluster_announce_client_tls_port: u16 = 0,
-        "cluster-announce-client-tls-port", PORT, Mutable, Live;
+        "cluster-announce-client-tls-port", PORT, Mutable(ClusterBus), Live;
 
         /// Host name that this node announces to the cluster.
         cluster_announce_hostname: Text = Text::default(),
         "cluster-announce-hostname",
-        Kind::Checked { shape: "host name", check: check_hostname }, Mutable, Live;
+        Kind::Checked { shape: "host name", check: check_hostname }, Mutable(ClusterBus), Live;
 
         /// Name of this node for log messages.
         cluster_announce_human_nodename: Text = Text::default(),
-        "cluster-announce-human-nodename", Kind::Text, Mutable, Live;
+        "cluster-announce-human-nodename", Kind::Text, Mutable(ClusterBus), Live;
 
         /// Which address of a node the cluster reports to clients: its IP address, its host name, or none.
         cluster_preferred_endpoint_type: EndpointType = EndpointType::Ip,
-        "cluster-preferred-endpoint-type", choice::<EndpointType>(), Mutable, Live;
+        "cluster-preferred-endpoint-type", choice::<EndpointType>(), Mutable(ClusterBus), Live;
 
         /// Nodes at these addresses get `masterauth` without a proof that they know it, which Redis and Valkey cannot give.
         /// IP addresses or subnets in one string, such as `"10.0.1.7 10.0.2.0/24"`. Not needed with `tls-cluster yes`.
         cluster_trusted_networks: Text = Text::default(),
         "cluster-trusted-networks",
-        Kind::Checked { shape: "IP addresses or subnets", check: check_subnets }, Mutable, Live;
+        Kind::Checked { shape: "IP addresses or subnets", check: check_subnets }, Mutable(ClusterBus), Live;
 
         /// After CLUSTER FORGET, a node cannot join the cluster again for this many seconds.
         cluster_blacklist_ttl_secs: u64 = 60,
-        "cluster-blacklist-ttl", LONG, Mutable, Live;
+        "cluster-blacklist-ttl", LONG, Mutable(ClusterBus), Live;
 
         /// Percentage of commands that a server outside of a cluster compares with what a cluster allows. INFO counts those
         /// that it would refuse in `cluster_incompatible_ops`; 0 checks none.
         cluster_compatibility_sample_ratio: u32 = 0,
-        "cluster-compatibility-sample-ratio", int(0, 100), Mutable, Live;
+        "cluster-compatibility-sample-ratio", int(0, 100), Mutable(ClusterBus), Live;
 
         /// Number of slot migrations that the slot migration log keeps.
         cluster_slot_migration_log_max_len: u64 = 1000,
-        "cluster-slot-migration-log-max-len" | "cluster-slot-migration-max-archived-tasks", LONG, Mutable, Live;
+        "cluster-slot-migration-log-max-len" | "cluster-slot-migration-max-archived-tasks", LONG, Mutable(ClusterBus), Live;
 
         /// Whether the server collects statistics for each hash slot. Redis names the kinds of statistics; any of them means
         /// `yes` here, which counts processor time and network bytes.
         cluster_slot_stats_enabled: SlotStats = SlotStats::default(),
-        "cluster-slot-stats-enabled", Kind::Choices(SlotStats::KEYWORDS), Mutable, Live;
+        "cluster-slot-stats-enabled", Kind::Choices(SlotStats::KEYWORDS), Mutable(ClusterBus), Live;
 
         /// Maximum number of bytes that a slot migration may still have to send when it pauses writes to finish; -1 is no
         /// limit. If there are more for a second, it pauses them nevertheless.
@@ -224,12 +224,12 @@ group! {
 
         /// How long the source of moving slots may stop writes to them, in milliseconds.
         cluster_slot_migration_write_pause_timeout_ms: u64 = 10_000,
-        "cluster-slot-migration-write-pause-timeout", LONG, Mutable,
+        "cluster-slot-migration-write-pause-timeout", LONG, Mutable(ClusterBus),
         Later("writes go on as soon as a move has failed");
 
         /// How long the target of moving slots may take to catch up with the buffered changes, in milliseconds.
         cluster_slot_migration_sync_buffer_drain_timeout_ms: u64 = 60_000,
-        "cluster-slot-migration-sync-buffer-drain-timeout", LONG, Mutable,
+        "cluster-slot-migration-sync-buffer-drain-timeout", LONG, Mutable(ClusterBus),
         Later("this server moves slots in another way"), Hidden;
     }
 }

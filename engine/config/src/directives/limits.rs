@@ -13,7 +13,7 @@ group! {
         /// open files. Connections that have not finished their TLS handshake do not count: they give way to clients.
         /// So do up to 10,000 clients that have left while their requests wait, for example for the end of a pause.
         maxclients: u32 = 10_000,
-        "maxclients", int(1, u32::MAX as i64), Mutable, Live;
+        "maxclients", int(1, u32::MAX as i64), Mutable(Process, SocketOptions), Live;
 
         /// How many more clients of this machine may connect when `maxclients` is reached, to find out why and to
         /// help. They may use only commands about the server and connections, such as INFO, CLIENT and CONFIG.
@@ -37,7 +37,7 @@ group! {
         output_buffer: OutputLimits = STANDARD_OUTPUT_LIMITS,
         "client-output-buffer-limit",
         Kind::List { shape: "class, hard limit, soft limit, soft seconds; for one or more classes" },
-        Mutable, Live;
+        Mutable(ReplicaBuffers), Live;
 
         /// Maximum number of bytes of a single argument of a request.
         proto_max_bulk_len: u64 = 512 << 20,

@@ -27,7 +27,7 @@ group! {
         /// The system interface with which the server waits for socket events. `auto` picks the best
         /// one that the system supports. CONFIG SET changes it without closing any connection.
         poller: BackendName = BackendName::AUTO.into(),
-        "poller", Kind::Backend(Selector::Poller), Mutable, Live;
+        "poller", Kind::Backend(Selector::Poller), Mutable(Poller), Live;
 
         /// With at least this many active connections, the event loop waits a moment for more requests
         /// and then serves them together. 0, the default, turns this off. The benefit depends on the
@@ -45,22 +45,22 @@ group! {
         /// accepts clients on this machine only; with `requirepass`, users or `protected-mode no` it listens
         /// on `* -::*`, which is every address.
         bind: Addresses = Addresses::this_machine(),
-        "bind", Kind::List { shape: "up to 16 addresses" }, Mutable, Live;
+        "bind", Kind::List { shape: "up to 16 addresses" }, Mutable(Listeners), Live;
 
         /// The TCP port to listen on; 0 for none.
         port: u16 = 6379,
-        "port", PORT, Mutable, Live;
+        "port", PORT, Mutable(Listeners, ClusterBus), Live;
 
         /// TCP port for monitoring over HTTP; 0 for none. `/` is a page for browsers, `/metrics` has the
         /// figures for Prometheus, and `/livez` and `/readyz` are for health checks. Visitors need no
         /// password. They see no keys, no values, and no arguments of commands.
         metrics_port: u16 = 0,
-        "metrics-port", PORT, Mutable, Live;
+        "metrics-port", PORT, Mutable(Listeners), Live;
 
         /// Addresses on which `metrics-port` listens, written as for `bind`. By default only programs on this
         /// machine can connect. Everybody who can connect sees the figures of the server.
         metrics_bind: Addresses = Addresses::this_machine(),
-        "metrics-bind", Kind::List { shape: "up to 16 addresses" }, Mutable, Live;
+        "metrics-bind", Kind::List { shape: "up to 16 addresses" }, Mutable(Listeners), Live;
 
         /// Path of a unix socket to listen on as well; empty for none.
         unixsocket: Text = Text::default(),
@@ -86,7 +86,7 @@ group! {
         /// After this many seconds without traffic the system checks whether the client is still
         /// reachable; 0 never checks.
         tcp_keepalive_secs: u32 = 300,
-        "tcp-keepalive", COUNT, Mutable, Live;
+        "tcp-keepalive", COUNT, Mutable(SocketOptions), Live;
 
         /// The server disconnects a client that sends nothing for this many seconds; 0 never does. This
         /// does not apply to subscribers, replicas and blocked clients.
@@ -96,12 +96,12 @@ group! {
         /// How many new connections the event loop accepts per iteration. The limit keeps the server
         /// responsive for connected clients while many new ones arrive.
         max_new_connections_per_cycle: u32 = 10,
-        "max-new-connections-per-cycle", int(1, 1000), Mutable, Live;
+        "max-new-connections-per-cycle", int(1, 1000), Mutable(SocketOptions), Live;
 
         /// How many new TLS connections the event loop accepts per iteration. Their handshakes cost
         /// much CPU time, so the limit is lower than for other connections.
         max_new_tls_connections_per_cycle: u32 = 1,
-        "max-new-tls-connections-per-cycle", int(1, 1000), Mutable, Live;
+        "max-new-tls-connections-per-cycle", int(1, 1000), Mutable(SocketOptions), Live;
 
         /// How often per second background tasks run, such as expiring keys and closing idle clients.
         /// Values below 1 become 1, values above 500 become 500.
@@ -121,7 +121,7 @@ group! {
         /// work only while that one is busy all the time, and only if clients are served faster with them. `auto`
         /// allows as many as there are processors, up to 16.
         io_threads: OrAuto<u32> = OrAuto(Some(1)),
-        "io-threads", Kind::OrAuto(&int(1, 128)), Mutable, Live;
+        "io-threads", Kind::OrAuto(&int(1, 128)), Mutable(IoThreads, SocketOptions), Live;
 
         /// Whether the I/O threads also read requests.
         io_threads_do_reads: bool = false,
@@ -130,7 +130,7 @@ group! {
         /// Local IP address from which the server connects to other servers, such as its primary. Empty, or
         /// an address that this machine does not have: the system chooses it.
         bind_source_addr: SourceAddress = SourceAddress(None),
-        "bind-source-addr", Kind::Text, Mutable, Live;
+        "bind-source-addr", Kind::Text, Mutable(SocketOptions), Live;
 
         /// Mark on all sockets that the system can use for routing and filtering; 0 for none.
         socket_mark_id: u32 = 0,
@@ -163,7 +163,7 @@ group! {
         /// Name of the availability zone of this server, for clients that prefer a server nearby.
         availability_zone: Text = Text::default(),
         "availability-zone",
-        Kind::Checked { shape: "name without spaces and commas", check: check_zone }, Mutable, Live;
+        Kind::Checked { shape: "name without spaces and commas", check: check_zone }, Mutable(ClusterBus), Live;
 
         /// Number of pipelined commands that the server parses ahead.
         lookahead: u32 = 16,

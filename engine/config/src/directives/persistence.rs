@@ -106,13 +106,13 @@ group! {
 
         /// Whether the server records every write in the append-only file.
         appendonly: bool = false,
-        "appendonly", Kind::Bool, Mutable, Live;
+        "appendonly", Kind::Bool, Mutable(Storage, PersistenceBackend), Live;
 
         /// The backend that stores the dataset. `auto` is `rdb` with `appendonly no`, else `hybrid` or `aof` as
         /// `aof-use-rdb-preamble` says. Any other name sets these two directives to what its backend does.
         /// When CONFIG SET switches from one append-only log to another, both are written until the new one is complete.
         backend: BackendName = BackendName::AUTO.into(),
-        "persistence-backend", Kind::Backend(Selector::Persistence), Mutable, Live;
+        "persistence-backend", Kind::Backend(Selector::Persistence), Mutable(Storage, PersistenceBackend), Live;
 
         /// Prefix of the file names of the append-only file.
         appendfilename: Text = Text::from("appendonly.aof"),

@@ -50,7 +50,7 @@ group! {
     Process at process {
         /// Working directory. The server reads and writes files with relative names here.
         dir: Text = Text::from("./"),
-        "dir", Kind::PlainText, Protected, Live;
+        "dir", Kind::PlainText, Protected(Process, Storage), Live;
 
         /// Whether the server runs in the background, detached from its terminal.
         daemonize: bool = false,
@@ -98,12 +98,12 @@ group! {
         /// Whether the server adjusts its out-of-memory score, by which the kernel chooses a process to
         /// kill when memory runs out.
         oom_score_adj: OomScoreAdj = OomScoreAdj::No,
-        "oom-score-adj", choice::<OomScoreAdj>(), Mutable, Live;
+        "oom-score-adj", choice::<OomScoreAdj>(), Mutable(Process), Live;
 
         /// The out-of-memory scores of a primary, of a replica, and of a background child process.
         oom_score_adj_values: OomScores = OomScores([0, 200, 800]),
         "oom-score-adj-values", Kind::List { shape: "three integers from -2000 to 2000" },
-        Mutable, Live;
+        Mutable(Process), Live;
 
         /// Whether the server turns transparent huge pages off for its process when the kernel uses them
         /// for all memory. When the kernel uses them on request only, the server requests them for its

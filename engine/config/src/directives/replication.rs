@@ -88,7 +88,7 @@ group! {
         /// duration of snapshots: at least 1mb, at most 1% of the memory, and above 64mb never more than the
         /// dataset uses.
         repl_backlog_size: OrAuto<u64> = OrAuto(None),
-        "repl-backlog-size", Kind::OrAuto(&memory(1)), Mutable, Live;
+        "repl-backlog-size", Kind::OrAuto(&memory(1)), Mutable(ReplicaBuffers), Live;
 
         /// The primary frees the replication backlog when it has had no replica for this many seconds; 0
         /// never frees it.

@@ -69,7 +69,7 @@ group! {
     Security at security {
         /// Password that clients must send with AUTH before other commands; empty requires none.
         requirepass: Secret = Secret::default(),
-        "requirepass", Kind::Secret, Mutable, Live;
+        "requirepass", Kind::Secret, Mutable(DefaultUser), Live;
 
         /// Whether CONFIG SET may change protected directives, such as `dir`: `no`, `yes`, or `local` for
         /// clients on this machine only.

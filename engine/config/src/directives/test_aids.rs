@@ -28,7 +28,7 @@ group! {
 
         /// Whether the threads of `io-threads` serve all clients also if there is little to do.
         io_threads_always_active: bool = false,
-        "io-threads-always-active", Kind::Bool, Mutable, Live, Hidden;
+        "io-threads-always-active", Kind::Bool, Mutable(SocketOptions), Live, Hidden;
 
         /// The protocol version of clients that do not send HELLO.
         client_default_resp: u32 = 2,
@@ -55,12 +55,12 @@ group! {
 
         /// The longest time between two pings to a cluster node, in milliseconds. 0 chooses it by the size of the cluster.
         cluster_ping_interval_ms: u32 = 0,
-        "cluster-ping-interval", Kind::Clamped { low: 0, high: i32::MAX as i64 }, Mutable,
+        "cluster-ping-interval", Kind::Clamped { low: 0, high: i32::MAX as i64 }, Mutable(ClusterBus),
         Live, Hidden;
 
         /// The percentage of the nodes of a cluster about which each message of the bus tells.
         cluster_message_gossip_perc: u32 = 10,
-        "cluster-message-gossip-perc", int(1, 100), Mutable, Later("the server chooses that number"), Hidden;
+        "cluster-message-gossip-perc", int(1, 100), Mutable(ClusterBus), Later("the server chooses that number"), Hidden;
 
         /// A text that tests add to the reports of crashes.
         debug_context: Text = Text::default(),

@@ -15,110 +15,110 @@ group! {
         /// `tls-auth-clients` is `no`, also `tls-ca-cert-file` or `tls-ca-cert-dir`. With `port 0` the server accepts
         /// encrypted connections only.
         tls_port: u16 = 0,
-        "tls-port", PORT, Mutable, Live;
+        "tls-port", PORT, Mutable(Certificates, Listeners, ClusterBus), Live;
 
         /// File with the server's certificate in the format PEM, followed by those of intermediate authorities.
         tls_cert_file: Text = Text::default(),
-        "tls-cert-file", Kind::Text, Mutable, Live;
+        "tls-cert-file", Kind::Text, Mutable(Certificates), Live;
 
         /// File with the private key of the server's certificate: RSA, ECDSA or Ed25519.
         tls_key_file: Text = Text::default(),
-        "tls-key-file", Kind::Text, Mutable, Live;
+        "tls-key-file", Kind::Text, Mutable(Certificates), Live;
 
         /// Password of the private key.
         tls_key_file_pass: Secret = Secret::default(),
-        "tls-key-file-pass", Kind::Secret, Mutable, Live;
+        "tls-key-file-pass", Kind::Secret, Mutable(Certificates), Live;
 
         /// File with the certificate that this server uses for connections to other servers; empty for
         /// `tls-cert-file`.
         tls_client_cert_file: Text = Text::default(),
-        "tls-client-cert-file", Kind::Text, Mutable, Live;
+        "tls-client-cert-file", Kind::Text, Mutable(Certificates), Live;
 
         /// File with the private key of that certificate.
         tls_client_key_file: Text = Text::default(),
-        "tls-client-key-file", Kind::Text, Mutable, Live;
+        "tls-client-key-file", Kind::Text, Mutable(Certificates), Live;
 
         /// Password of that private key.
         tls_client_key_file_pass: Secret = Secret::default(),
-        "tls-client-key-file-pass", Kind::Secret, Mutable, Live;
+        "tls-client-key-file-pass", Kind::Secret, Mutable(Certificates), Live;
 
         /// File with the certificates of trusted certificate authorities.
         tls_ca_cert_file: Text = Text::default(),
-        "tls-ca-cert-file", Kind::Text, Mutable, Live;
+        "tls-ca-cert-file", Kind::Text, Mutable(Certificates), Live;
 
         /// Directory with the certificates of trusted certificate authorities.
         tls_ca_cert_dir: Text = Text::default(),
-        "tls-ca-cert-dir", Kind::Text, Mutable, Live;
+        "tls-ca-cert-dir", Kind::Text, Mutable(Certificates), Live;
 
         /// File with Diffie-Hellman parameters.
         tls_dh_params_file: Text = Text::default(),
-        "tls-dh-params-file", Kind::Text, Mutable, Missing(NO_DH);
+        "tls-dh-params-file", Kind::Text, Mutable(Certificates), Missing(NO_DH);
 
         /// Whether clients must present a certificate; `optional` verifies one if the client presents it.
         tls_auth_clients: TlsAuthClients = TlsAuthClients::Yes,
-        "tls-auth-clients", choice::<TlsAuthClients>(), Mutable, Live;
+        "tls-auth-clients", choice::<TlsAuthClients>(), Mutable(Certificates), Live;
 
         /// Which field of a client's certificate is its user name: `CN` or `URI`, the alternative names of this kind.
         /// The client is logged in as the first of these users who is on, without a password. If there is none, it
         /// stays the default user.
         tls_auth_clients_user: TlsClientUser = TlsClientUser::Off,
-        "tls-auth-clients-user", choice::<TlsClientUser>(), Mutable, Live;
+        "tls-auth-clients-user", choice::<TlsClientUser>(), Mutable(Certificates), Live;
 
         /// Whether this server connects to its primary with TLS. `replicaof` then names the TLS port. For a sentinel:
         /// whether it connects to servers and other sentinels with TLS.
         tls_replication: bool = false,
-        "tls-replication", Kind::Bool, Mutable, Live;
+        "tls-replication", Kind::Bool, Mutable(Certificates), Live;
 
         /// Whether nodes of a cluster connect to each other with TLS, and MIGRATE to the other server. Each node then
         /// needs a certificate of an authority that the others trust.
         tls_cluster: bool = false,
-        "tls-cluster", Kind::Bool, Mutable, Live;
+        "tls-cluster", Kind::Bool, Mutable(Certificates, ClusterBus), Live;
 
         /// Whether this server checks that the certificate of another server contains the host name or address by
         /// which it connects. Otherwise it accepts every certificate of a trusted authority, as Redis does. Turn it
         /// on if that authority also issues certificates to others. Sentinel connects by address, so certificates
         /// then need the addresses.
         tls_check_hostnames: bool = false,
-        "tls-check-hostnames", Kind::Bool, Mutable, Live;
+        "tls-check-hostnames", Kind::Bool, Mutable(Certificates), Live;
 
         /// Allowed versions of TLS, separated by spaces: `TLSv1.2` and `TLSv1.3`, which are also the default.
         tls_protocols: Text = Text::default(),
-        "tls-protocols", Kind::Text, Mutable, Live;
+        "tls-protocols", Kind::Text, Mutable(Certificates), Live;
 
         /// Allowed ciphers of TLS 1.2, as OpenSSL names them; empty allows all that are secure.
         tls_ciphers: Text = Text::default(),
-        "tls-ciphers", Kind::Text, Mutable, Live;
+        "tls-ciphers", Kind::Text, Mutable(Certificates), Live;
 
         /// Allowed cipher suites of TLS 1.3; empty allows all.
         tls_ciphersuites: Text = Text::default(),
-        "tls-ciphersuites", Kind::Text, Mutable, Live;
+        "tls-ciphersuites", Kind::Text, Mutable(Certificates), Live;
 
         /// Allowed groups for the exchange of keys, separated by colons: `X25519`, `P-256` and `P-384`; empty allows all.
         tls_groups: Text = Text::default(),
-        "tls-groups", Kind::Text, Mutable, Live;
+        "tls-groups", Kind::Text, Mutable(Certificates), Live;
 
         /// Whether the server chooses the cipher by its own order of preference, not by that of the client.
         tls_prefer_server_ciphers: bool = false,
-        "tls-prefer-server-ciphers", Kind::Bool, Mutable, Live;
+        "tls-prefer-server-ciphers", Kind::Bool, Mutable(Certificates), Live;
 
         /// Whether clients may resume a TLS session.
         tls_session_caching: bool = true,
-        "tls-session-caching", Kind::Bool, Mutable, Live;
+        "tls-session-caching", Kind::Bool, Mutable(Certificates), Live;
 
         /// Number of TLS sessions that the server keeps for clients to resume; 0 is no limit.
         tls_session_cache_size: u32 = 20_480,
-        "tls-session-cache-size", COUNT, Mutable,
+        "tls-session-cache-size", COUNT, Mutable(Certificates),
         Later("clients keep their sessions themselves, in encrypted tickets");
 
         /// For how many seconds a client can resume a TLS session, at least. The server forgets the key after twice
         /// this time.
         tls_session_cache_timeout_secs: u32 = 300,
-        "tls-session-cache-timeout", COUNT, Mutable, Live;
+        "tls-session-cache-timeout", COUNT, Mutable(Certificates), Live;
 
         /// How often the server checks whether certificate and key files have changed, in seconds; 0 never checks. It
         /// uses new ones for new connections. If they are wrong, it logs a warning and keeps the old ones.
         tls_auto_reload_interval_secs: u32 = 60,
-        "tls-auto-reload-interval", COUNT, Mutable, Live;
+        "tls-auto-reload-interval", COUNT, Mutable(Certificates), Live;
     }
 }
 

@@ -254,7 +254,7 @@ fn changes_list_the_changed_directives_and_can_be_reverted() {
     let mut config = Config::default();
     let pairs: [(&[u8], &[u8]); 2] = [(b"timeout", b"5"), (b"hz", b"10")];
     let changes = config.set(&pairs, Locality::Local).unwrap();
-    assert!(changes.contains("timeout") && !changes.contains("hz") && !changes.is_empty());
+    assert!(changes.is_given("hz") && !changes.is_empty());
     assert_eq!(
         changes.iter().map(|(name, _)| name).collect::<Vec<_>>(),
         ["timeout"]
@@ -308,4 +308,21 @@ fn set_refuses_values_that_need_a_missing_feature() {
     let pairs: [(&[u8], &[u8]); 2] = [(b"timeout", b"5"), (b"rdb-del-sync-files", b"yes")];
     config.set(&pairs, Locality::Local).unwrap_err();
     assert_eq!(config, Config::default());
+}
+
+#[test]
+fn a_row_names_what_must_be_applied_and_gets_the_blame() {
+    let mut config = Config::default();
+    let pairs: [(&[u8], &[u8]); 3] = [(b"hz", b"20"), (b"port", b"1"), (b"tls-cert-file", b"")];
+    let changes = config.set(&pairs, Locality::Local).unwrap();
+    assert!(changes.affect(Apply::Listeners) && !changes.affect(Apply::Poller));
+    assert!(changes.mention(Apply::Certificates) && !changes.affect(Apply::Certificates));
+    for (apply, name) in [
+        (Apply::Listeners, "port"),
+        (Apply::Certificates, "tls-cert-file"),
+        (Apply::Process, "hz"),
+    ] {
+        let failure = changes.failure(apply, String::new());
+        assert_eq!(failure, SetError::refused(name, String::new()));
+    }
 }

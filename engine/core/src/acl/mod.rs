@@ -3,4 +3,4 @@
 pub(crate) mod commands;
 mod users;
 
-pub(crate) use users::{apply_requirepass, log_denial, note_denial};
+pub(crate) use users::{apply_config, log_denial, note_denial};

@@ -1,24 +1,18 @@
 //! Applies changed users to their clients, and writes the ACL log.
 
-use crate::client::describe;
+use crate::client::{describe, kill_client};
 use crate::ctx::ServerCtx;
+use crate::stats::Counter;
 use dovetail_acl::{Denied, DeniedFor, DeniedIn};
 use dovetail_command::acl::{Denial, Request};
+use dovetail_config::{Apply, Changes, SetError};
 
 /// Applies changed ACL rules to all clients; call it after any change of the users. Closes clients whose user is
 /// gone, or may no longer receive their subscriptions, MONITOR output or replication stream.
 pub(crate) fn update_users(ctx: &mut ServerCtx<'_>) {
-    let lost = ctx.server.clients.update_users(ctx.acl);
-    if !lost.is_empty() {
-        ctx.server.effects().kill.extend(lost);
+    for conn in ctx.server.clients.update_users(ctx.acl) {
+        kill_client(ctx, conn);
     }
-}
-
-/// Makes the password in `requirepass` the only one of the default user.
-pub(crate) fn apply_requirepass(ctx: &mut ServerCtx<'_>) {
-    let password = ctx.config.security.requirepass.expose();
-    ctx.acl.set_default_password(password);
-    update_users(ctx);
 }
 
 /// Adds a denied request to the statistics and to ACL LOG.
@@ -44,20 +38,30 @@ pub(crate) fn note_denial(
 /// Adds a denied request or login to the statistics and to ACL LOG.
 #[cold]
 pub(crate) fn log_denial(ctx: &mut ServerCtx<'_>, denied: Denied) {
-    let stats = &mut ctx.server.stats.counters;
     let counter = match denied.reason {
-        DeniedFor::Login => &mut stats.auth_failures,
-        DeniedFor::Certificate => &mut stats.denied_certificates,
-        DeniedFor::Command => &mut stats.denied_commands,
-        DeniedFor::Key => &mut stats.denied_keys,
-        DeniedFor::Channel => &mut stats.denied_channels,
-        DeniedFor::Database => &mut stats.denied_databases,
+        DeniedFor::Login => Counter::AuthFailures,
+        DeniedFor::Certificate => Counter::DeniedCertificates,
+        DeniedFor::Command => Counter::DeniedCommands,
+        DeniedFor::Key => Counter::DeniedKeys,
+        DeniedFor::Channel => Counter::DeniedChannels,
+        DeniedFor::Database => Counter::DeniedDatabases,
     };
-    *counter += 1;
+    ctx.server.stats.add(counter, 1);
     let conn = ctx.server.clients.get(ctx.conn);
     let client =
         conn.map(|conn| describe::describe(conn, ctx.server.tracking, ctx.commands, ctx.now));
     let most = ctx.config.security.acllog_max_len;
     let client = client.unwrap_or_default();
     ctx.acl.log.note(denied, client, ctx.now, most);
+}
+
+/// Applies CONFIG SET. A new `requirepass` becomes the only password of the default user.
+pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result<(), SetError> {
+    let security = &ctx.config.security;
+    ctx.acl.log.limit(security.acllog_max_len);
+    if changes.affect(Apply::DefaultUser) {
+        ctx.acl.set_default_password(security.requirepass.expose());
+        update_users(ctx);
+    }
+    Ok(())
 }

@@ -1,19 +1,15 @@
 //! CONFIG GET, SET and REWRITE: reads and changes settings, and writes them back to the configuration file.
 
 use super::row;
-use crate::acl::apply_requirepass;
-use crate::cluster::await_cluster;
 use crate::ctx::{ServerCtx, ServerHandler, ServerSpec, container, help};
-use crate::expire::update_expiry;
-use crate::replication::roles;
+use crate::{acl, cluster, expire, persistence, process, replication, stats};
 use dovetail_base::glob::{CaseFold, is_pattern, matches_within};
 use dovetail_command::budget::ELEMENT_BYTES;
 use dovetail_command::ctx::HostError;
-use dovetail_command::options::is;
 use dovetail_command::rows::{ADMIN, ALL_NODES};
 use dovetail_command::{CmdError, Group, Outcome};
 use dovetail_config::{
-    Changes, Config, Directive, Effect, Kind, Mutability, SetError, Visibility, find, matching,
+    Apply, Changes, Config, Directive, Effect, Kind, Mutability, SetError, Visibility, matching,
 };
 use dovetail_resp::Args;
 use dovetail_seam::log_event;
@@ -166,8 +162,7 @@ fn flags_of(row: &Directive) -> String {
 
 fn resetstat(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     super::info::collect_lookup_counts(ctx);
-    ctx.server.stats.reset();
-    ctx.server.stats.tiered.reset(ctx.now.monotonic);
+    ctx.server.stats.reset(ctx.now.monotonic);
     if let Some(tier) = ctx.keyspace.tier() {
         tier.reset_stats();
     }
@@ -209,9 +204,21 @@ pub(super) fn rewrite_quietly(ctx: &mut ServerCtx<'_>, rewrite: Rewrite) -> Resu
         .rewrite_config(&mut |old| rewrite(config, old, Some(&users)))
 }
 
-/// Directives that say where the dataset is stored. They may not change while the dataset is being loaded, or is
-/// about to be replaced by another dataset.
-const REFUSED_WHILE_LOADING: &[&str] = &["appendonly", "persistence-backend", "dir"];
+/// Makes a feature follow the configuration. It is called with the old values again if a later one fails.
+type ApplyConfig = fn(&mut ServerCtx<'_>, &Changes) -> Result<(), SetError>;
+
+/// The features that react to CONFIG SET. Those that can fail come first, and of these the listeners last: a closed
+/// listener cannot be opened again in the same iteration.
+const FEATURES: &[ApplyConfig] = &[
+    process::apply_config,
+    persistence::apply_config,
+    process::update_listeners,
+    expire::apply_config,
+    stats::apply_config,
+    replication::apply_config,
+    cluster::apply_config,
+    acl::apply_config,
+];
 
 /// Effects: the new values are applied before the reply. If one of them fails, all values are reverted.
 fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
@@ -220,62 +227,45 @@ fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     }
     let argv: Vec<&[u8]> = args.iter_from(2).collect();
     let pairs: Vec<(&[u8], &[u8])> = argv.chunks(2).map(|pair| (pair[0], pair[1])).collect();
-    let needs_dataset = |name| REFUSED_WHILE_LOADING.iter().any(|it| is(name, it));
-    debug_assert!(
-        REFUSED_WHILE_LOADING
-            .iter()
-            .all(|name| find(name.as_bytes()).is_some_and(|(_, row)| row.aliases.is_empty())),
-        "a client could set the directive by its alias"
-    );
-    let is_loading =
-        ctx.server.persistence.is_loading() || ctx.server.persistence.is_async_loading();
-    if is_loading && pairs.iter().any(|(name, _)| needs_dataset(name)) {
-        return Err(CmdError::LOADING);
-    }
     let locality = super::locality(ctx);
     let refused = |error: SetError| CmdError::text(format!("ERR {error}"));
     let changes = ctx.config.set(&pairs, locality).map_err(refused)?;
-    let is_given = |directive: &str| pairs.iter().any(|(name, _)| is(name, directive));
-    if let Err((name, why)) = ctx.server.persistence.follow_backend(ctx.config, &is_given) {
+    let persistence = &ctx.server.persistence;
+    if changes.mention(Apply::Storage)
+        && (persistence.is_loading() || persistence.is_async_loading())
+    {
+        changes.revert(ctx.config);
+        return Err(CmdError::LOADING);
+    }
+    if let Err((name, why)) = persistence.follow_backend(ctx.config, &|name| changes.is_given(name))
+    {
         changes.revert(ctx.config);
         return Err(refused(SetError::refused(name, why)));
     }
     // Setting the name of a certificate file again asks the server to read the file again.
-    let sets_tls = pairs
-        .iter()
-        .any(|(name, _)| name.to_ascii_lowercase().starts_with(b"tls-"));
-    if changes.is_empty() && !sets_tls {
-        ctx.reply.ok();
-        return Ok(());
+    if !changes.is_empty() || changes.mention(Apply::Certificates) {
+        apply(ctx, &changes).map_err(refused)?;
+        log_ignored(ctx, &changes);
     }
-    let poller = match apply_to_process(ctx, &changes, sets_tls) {
-        Ok(poller) => poller,
-        Err((name, HostError(why))) => {
-            changes.revert(ctx.config);
-            // The process may have applied some values already: apply the old ones again.
-            if let Err(HostError(why)) = ctx.host.reconfigure(ctx.config) {
-                let line = format!("Cannot restore the old configuration: {why}");
+    ctx.reply.ok();
+    Ok(())
+}
+
+/// Applies the new values to all features, or else the old ones again.
+fn apply(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result<(), SetError> {
+    for (index, feature) in FEATURES.iter().enumerate() {
+        let Err(error) = feature(ctx, changes) else {
+            continue;
+        };
+        changes.revert(ctx.config);
+        // The feature that has failed may have applied some of its values.
+        for feature in &FEATURES[..=index] {
+            if let Err(SetError::Failed { reason, .. }) = feature(ctx, changes) {
+                let line = format!("Cannot restore the old configuration: {reason}");
                 ctx.host.log(log_event::CONFIG_RESTORE_FAILED, &line);
             }
-            if sets_tls {
-                // Ignore errors: if the old certificate files cannot be read any more, the loaded certificates stay
-                // in use.
-                let _ignored = ctx.host.update_certificates(ctx.config);
-            }
-            let asked = find(pairs[0].0).map_or("", |(name, _)| name);
-            let name = if name.is_empty() { asked } else { name };
-            return Err(refused(SetError::refused(name, why)));
         }
-    };
-    if poller.is_some() {
-        ctx.server.effects().switch_poller = poller;
-    }
-    apply_to_engine(ctx, &changes);
-    log_ignored(ctx, &changes);
-    if changes.contains("appendonly") || changes.contains("persistence-backend") {
-        ctx.server.effects().switch_log = Some(changes);
-    } else {
-        ctx.reply.ok();
+        return Err(error);
     }
     Ok(())
 }
@@ -288,102 +278,4 @@ fn log_ignored(ctx: &mut ServerCtx<'_>, changes: &Changes) {
             ctx.host.log(log_event::SETTING_IGNORED, &line);
         }
     }
-}
-
-/// Directives that say where the server listens.
-const OF_LISTENERS: [&str; 5] = ["port", "bind", "metrics-port", "metrics-bind", "tls-port"];
-
-/// Applies the changed directives that affect the process, which may fail. Returns the new poller if its directive
-/// has changed.
-///
-/// # Errors
-/// The directive that failed, and the reason.
-fn apply_to_process(
-    ctx: &mut ServerCtx<'_>,
-    changes: &Changes,
-    sets_tls: bool,
-) -> Result<Option<&'static str>, (&'static str, HostError)> {
-    let blame = |suspects: &[&str]| {
-        debug_assert!(
-            suspects
-                .iter()
-                .all(|name| find(name.as_bytes()).is_some_and(|(_, row)| row.name == *name)),
-            "the error would name another directive, because one of these does not exist: {suspects:?}"
-        );
-        let suspect = changes.iter().find(|(_, row)| suspects.contains(&row.name));
-        let suspect = suspect.or_else(|| changes.iter().next());
-        suspect.map_or("", |(name, _)| name)
-    };
-    let mut poller = None;
-    if changes.contains("poller") {
-        let name = ctx.config.network.poller.as_str();
-        let chosen = ctx.host.choose_poller(name);
-        poller = Some(chosen.map_err(|why| ("poller", why))?);
-    }
-    let done = ctx.host.reconfigure(ctx.config);
-    let suspects = ["maxclients", "oom-score-adj-values", "oom-score-adj", "dir"];
-    done.map_err(|why| (blame(&suspects), why))?;
-    if sets_tls {
-        let done = ctx.host.update_certificates(ctx.config);
-        done.map_err(|why| (blame(&[]), why))?;
-    }
-    if sets_tls || OF_LISTENERS.iter().any(|name| changes.contains(name)) {
-        let closed = ctx.host.update_listeners(ctx.config);
-        let closed = closed.map_err(|why| (blame(&OF_LISTENERS), why))?;
-        ctx.server.effects().close_listeners = Some(closed);
-    }
-    Ok(poller)
-}
-
-/// Whether a change of the directive `name` affects the cluster bus or the other nodes.
-fn concerns_cluster(name: &str) -> bool {
-    let others = ["port", "tls-port", "tls-cluster", "availability-zone"];
-    name.starts_with("cluster-") || others.contains(&name)
-}
-
-/// Applies the changes to the engine, which cannot fail. Directives that are read from the
-/// configuration on each use need nothing here.
-fn apply_to_engine(ctx: &mut ServerCtx<'_>, changes: &Changes) {
-    ctx.keyspace
-        .set_notify(ctx.config.observe.notify_keyspace_events);
-    ctx.keyspace.configure(ctx.config);
-    ctx.server.stats.apply(ctx.config);
-    ctx.server.persistence.apply(ctx.config);
-    update_expiry(ctx);
-    ctx.server.replication.apply(ctx.config);
-    ctx.server
-        .replication
-        .update_restriction(ctx.now.monotonic, ctx.config);
-    if ctx.server.replication.waits_for_acks() {
-        roles::start_streaming(ctx);
-    }
-    let of_sockets = [
-        "tcp-keepalive",
-        "max-new-connections-per-cycle",
-        "max-new-tls-connections-per-cycle",
-        "maxclients",
-        "bind-source-addr",
-        "io-threads",
-        "io-threads-always-active",
-    ];
-    if of_sockets.iter().any(|name| changes.contains(name)) {
-        ctx.server.effects().apply_socket_options = true;
-    }
-    if changes.contains("io-threads") {
-        ctx.host.check_io_threads(ctx.config);
-    }
-    if changes.iter().any(|(_, row)| concerns_cluster(row.name)) {
-        await_cluster(ctx);
-        if let Some(bus) = &mut ctx.server.cluster {
-            bus.configure(ctx.config);
-        }
-    }
-    if changes.contains("client-output-buffer-limit") || changes.contains("repl-backlog-size") {
-        ctx.server.replication.forget_overruns();
-    }
-    if changes.contains("requirepass") {
-        apply_requirepass(ctx);
-    }
-    let most = ctx.config.security.acllog_max_len;
-    ctx.acl.log.limit(most);
 }

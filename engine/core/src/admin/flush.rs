@@ -2,7 +2,7 @@
 
 use super::row;
 use crate::ctx::{ServerCtx, ServerSpec};
-use crate::persistence::save_context;
+use crate::persistence::save_empty_snapshot;
 use dovetail_base::DbIndex;
 use dovetail_command::options::{existing_db, is, is_flush_mode, parse_as};
 use dovetail_command::rows::{ALL_SHARDS, FAST_READ, FAST_WRITE, PER_KEY};
@@ -57,14 +57,7 @@ fn flushall(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         "FLUSHALL leaves no key"
     );
     finish(ctx, is_lazy);
-    // Stop a running snapshot, because it still has the removed keys. Replicas that wait for it will ask again.
-    let (persistence, mut context) = save_context(ctx);
-    persistence.kill_snapshot(&mut context);
-    // Save an empty snapshot over the old one, but not while the append-only file is being loaded: the
-    // existing snapshot may have later changes.
-    if !persistence.is_loading() && !persistence.save_points(context.config).is_empty() {
-        drop(persistence.save_blocking(&mut context));
-    }
+    save_empty_snapshot(ctx);
     Ok(())
 }
 

@@ -1,8 +1,7 @@
 //! TIME, MONITOR and MODULE.
 
 use super::row;
-use crate::client::SessionFlags;
-use crate::ctx::{Caller as _, ServerCtx, ServerSpec, container, help, server_spec};
+use crate::ctx::{ServerCtx, ServerSpec, container, help, server_spec};
 use dovetail_command::rows::{ADMIN, FAST_ANY_STATE, UNORDERED, VARIES};
 use dovetail_command::{Flags, Group, Outcome, module, refuse};
 use dovetail_resp::Args;
@@ -40,15 +39,10 @@ fn module_list(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
 }
 
 fn monitor(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
-    let conn = ctx.conn;
-    let session = ctx.session();
-    if session.flags.intersects(SessionFlags::EXECUTING) {
+    if !ctx.may_block() {
         return refuse("ERR MONITOR isn't allowed for DENY BLOCKING client");
     }
-    session.flags.set(SessionFlags::MONITOR);
-    if !ctx.server.clients.monitors.contains(&conn) {
-        ctx.server.clients.monitors.push(conn);
-    }
+    ctx.server.clients.add_monitor(ctx.conn);
     ctx.reply.ok();
     Ok(())
 }

@@ -12,7 +12,7 @@ const RECENT: usize = 60;
 
 /// A problem that exists now and that an operator should look at.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Condition {
+pub(crate) struct Alert {
     /// Its name, which never changes, because alerts use it.
     pub(crate) name: &'static str,
     /// The message for operators: the problem and the numbers that show it.
@@ -21,8 +21,8 @@ pub(crate) struct Condition {
 
 /// The problems that exist now and that an operator should look at, the most severe first.
 #[derive(Debug, Default)]
-pub(crate) struct Conditions {
-    present: Vec<Condition>,
+pub(crate) struct Alerts {
+    present: Vec<Alert>,
     next_look: Micros,
     /// The counters at each check of the last minute.
     history: VecDeque<Counters>,
@@ -49,10 +49,10 @@ pub(crate) struct Counters {
     pub(super) without_core: Micros,
 }
 
-impl Conditions {
+impl Alerts {
     /// The problems that exist now, the most severe first.
     #[must_use]
-    pub(crate) fn present(&self) -> &[Condition] {
+    pub(crate) fn present(&self) -> &[Alert] {
         &self.present
     }
 
@@ -63,7 +63,7 @@ impl Conditions {
     }
 
     /// Begins a check with the present counters. Returns the counters of a minute ago.
-    pub(crate) fn begin_check(&mut self, now: Counters) -> Counters {
+    pub(super) fn begin_check(&mut self, now: Counters) -> Counters {
         self.next_look = now.at.plus(PERIOD);
         let before = *self.history.front().unwrap_or(&now);
         self.history.push_back(now);
@@ -74,7 +74,7 @@ impl Conditions {
     }
 
     /// Stores the problems that a check has found. Returns those of the check before it.
-    pub(crate) fn end_check(&mut self, present: Vec<Condition>) -> Vec<Condition> {
+    pub(super) fn end_check(&mut self, present: Vec<Alert>) -> Vec<Alert> {
         std::mem::replace(&mut self.present, present)
     }
 }

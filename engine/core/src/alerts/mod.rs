@@ -8,17 +8,18 @@
 mod history;
 mod tiering;
 
-pub(crate) use history::Conditions;
+pub(crate) use history::Alerts;
 
 use crate::ctx::ServerCtx;
 use crate::memory::reason_to_stop_replica;
 use crate::persistence::PersistenceRestriction;
 use crate::replication::{ReplicationRestriction, replica_address};
-use crate::stats::Job;
+use crate::server_state::ServerState;
+use crate::stats::{Counter, Gauge, Job};
 use dovetail_base::Micros;
 use dovetail_seam::cold::Refusal;
 use dovetail_seam::log_event;
-use history::{Condition, Counters};
+use history::{Alert, Counters};
 
 /// The operator is warned about a TLS certificate that expires within this many seconds.
 const RENEWAL_SECS: u64 = 14 * 24 * 3600;
@@ -81,7 +82,7 @@ pub(crate) fn names() -> impl Iterator<Item = &'static str> {
 }
 
 /// Checks which conditions hold, and logs those that have begun or ended. `used_memory` is in bytes.
-pub(crate) fn look(ctx: &mut ServerCtx<'_>, used_memory: u64) {
+fn look(ctx: &mut ServerCtx<'_>, used_memory: u64) {
     let has_tls = ctx.config.tls.tls_port != 0;
     let certificates = has_tls.then(|| ctx.host.tls_certificates());
     let certificates = certificates
@@ -90,7 +91,7 @@ pub(crate) fn look(ctx: &mut ServerCtx<'_>, used_memory: u64) {
     let certificate = certificates.flatten().map(|it| it.expires_unix_secs).min();
     let now = read_counters(ctx);
     let replica_stop = reason_to_stop_replica(ctx);
-    let before = ctx.server.stats.conditions.begin_check(now);
+    let before = ctx.server.stats.alerts_mut().begin_check(now);
     let view = Look {
         ctx,
         now,
@@ -100,10 +101,10 @@ pub(crate) fn look(ctx: &mut ServerCtx<'_>, used_memory: u64) {
         replica_stop,
     };
     let holds =
-        |(name, check): &(&'static str, Check)| check(&view).map(|text| Condition { name, text });
-    let present: Vec<Condition> = CHECKS.iter().filter_map(holds).collect();
-    let past = ctx.server.stats.conditions.end_check(present.clone());
-    let lacks = |all: &[Condition], one: &Condition| all.iter().all(|it| it.name != one.name);
+        |(name, check): &(&'static str, Check)| check(&view).map(|text| Alert { name, text });
+    let present: Vec<Alert> = CHECKS.iter().filter_map(holds).collect();
+    let past = ctx.server.stats.alerts_mut().end_check(present.clone());
+    let lacks = |all: &[Alert], one: &Alert| all.iter().all(|it| it.name != one.name);
     for begun in present.iter().filter(|it| lacks(&past, it)) {
         let line = format!("Needs a look ({}): {}", begun.name, begun.text);
         ctx.host.log(log_event::CONDITION_BEGAN, &line);
@@ -115,27 +116,27 @@ pub(crate) fn look(ctx: &mut ServerCtx<'_>, used_memory: u64) {
 }
 
 fn read_counters(ctx: &mut ServerCtx<'_>) -> Counters {
-    let stats = &ctx.server.stats.counters;
-    let mut errors = stats.errors_by_prefix.iter();
+    let stats = &ctx.server.stats;
+    let mut errors = stats.errors_by_prefix().iter();
     let out_of_memory = errors.find(|(prefix, _)| **prefix == *"OOM");
-    let readers = &ctx.server.stats.tiered.readers;
-    let writers = &ctx.server.stats.tiered.writers;
+    let readers = ctx.server.stats.tiered().readers();
+    let writers = ctx.server.stats.tiered().writers();
     let tier = ctx.keyspace.tier();
     let now = ctx.now.monotonic;
     Counters {
         at: now,
         out_of_memory: out_of_memory.map_or(0, |(_, count)| *count),
-        rejected_connections: stats.rejected_connections,
-        ack_timeouts: stats.ack_timeouts,
-        ended_clients: stats.evicted_clients,
+        rejected_connections: stats.counter(Counter::RejectedConnections),
+        ack_timeouts: stats.counter(Counter::AckTimeouts),
+        ended_clients: stats.counter(Counter::EvictedClients),
         delayed_writes: ctx.server.persistence.progress().delayed_fsyncs,
-        busy_us: stats.iteration_us,
+        busy_us: stats.counter(Counter::IterationMicros),
         cold_read_errors: tier.map_or(0, |tier| tier.stats().read_errors),
-        cold_write_failures: ctx.server.stats.tiered.write_failures,
-        cold_waits: readers.begun + writers.begun,
-        cold_waits_running: readers.running + writers.running,
+        cold_write_failures: ctx.server.stats.tiered().write_failures(),
+        cold_waits: readers.begun() + writers.begun(),
+        cold_waits_running: readers.running() + writers.running(),
         cold_wait_us: readers.micros(now) + writers.micros(now),
-        blocking_read_us: stats.jobs.nanos(Job::BlockingRead) / 1000,
+        blocking_read_us: stats.job_nanos(Job::BlockingRead) / 1000,
         without_core: ctx.host.cpu_wait_time(),
     }
 }
@@ -249,19 +250,19 @@ fn replica_stopped(view: &Look<'_, '_>) -> Option<String> {
     // The reason may quote arguments, which HTTP clients must not see.
     let primary = view.ctx.server.replication.primary()?;
     let text = "This replica cannot execute a change of its primary, and needs a full resync. INFO and the log say why";
-    primary.stop_reason.is_some().then(|| text.to_owned())
+    primary.stop_reason().is_some().then(|| text.to_owned())
 }
 
 fn primary_lost(view: &Look<'_, '_>) -> Option<String> {
     let primary = view.ctx.server.replication.primary()?;
     // The first connection attempt and a full resync take time, so report them only after a failure: then they will
     // probably fail again.
-    if (primary.is_syncing() || !primary.was_online) && !primary.has_failed() {
+    if (primary.is_syncing() || !primary.was_online()) && !primary.has_failed() {
         return None;
     }
     let secs = primary.down_secs(view.ctx.now.monotonic)?;
-    let host = primary.host.to_text();
-    let port = primary.port;
+    let host = primary.host().to_text();
+    let port = primary.port();
     Some(format!(
         "No changes from the primary {host}:{port} for {secs} s, so the data may be old. The log says why"
     ))
@@ -273,7 +274,7 @@ fn log_failed(view: &Look<'_, '_>) -> Option<String> {
 }
 
 fn save_failed(view: &Look<'_, '_>) -> Option<String> {
-    let why = view.ctx.server.persistence.snapshots().failure.as_ref()?;
+    let why = view.ctx.server.persistence.snapshots().failure()?;
     Some(format!("The last snapshot has failed: {why}"))
 }
 
@@ -327,7 +328,7 @@ fn replica_behind(view: &Look<'_, '_>) -> Option<String> {
         .servers()
         .filter_map(|replica| {
             let address = replica_address(replica, ctx.server.clients).unwrap_or_default();
-            let port = replica.port;
+            let port = replica.port();
             let secs = replica.lag_secs(now);
             match replica.is_follower() {
                 false => Some(format!("{address}:{port} is receiving a full copy")),
@@ -360,7 +361,7 @@ fn slow_commands(view: &Look<'_, '_>) -> Option<String> {
         return None;
     }
     let now = view.ctx.now.unix_secs();
-    let entries = view.ctx.server.stats.slowlog.iter();
+    let entries = view.ctx.server.stats.slowlog().iter();
     let recent = entries.take_while(|entry| now.saturating_sub(entry.unix_secs) < 60);
     let (count, slowest) = recent.fold((0, 0), |(count, slowest), entry| {
         (count + 1, entry.amount.max(slowest))
@@ -369,4 +370,14 @@ fn slow_commands(view: &Look<'_, '_>) -> Option<String> {
         let millis = slowest / 1000;
         format!("{count} slow commands in the last minute, the slowest took {millis} ms: see SLOWLOG GET")
     })
+}
+
+/// Notes the peak of memory. About once a second, checks the alerts and lets the host do its own periodic work.
+pub(crate) fn on_cron(server: &mut ServerState) {
+    let used = server.used_memory();
+    server.stats.raise(Gauge::PeakMemory, used);
+    if server.stats.alerts().is_due(server.now.monotonic) {
+        look(&mut server.ctx(), used);
+        server.host.cron();
+    }
 }

@@ -2,6 +2,7 @@
 
 use super::Look;
 use crate::memory::memory_of_keys;
+use crate::stats::Gauge;
 use dovetail_seam::cold::Refusal;
 
 /// The operator is warned when the values take this percentage of `tiered-max-disk`. A store is full at about two
@@ -76,7 +77,7 @@ pub(super) fn keys_fill_memory(view: &Look<'_, '_>) -> Option<String> {
     let ctx = view.ctx;
     ctx.keyspace.tier()?;
     let others =
-        ctx.server.stats.counters.startup_memory + ctx.keyspace.policy_memory().sum() as u64;
+        ctx.server.stats.gauge(Gauge::StartupMemory) + ctx.keyspace.policy_memory().sum() as u64;
     let fixed = memory_of_keys(ctx) + others;
     let percent = (fixed * 100).checked_div(ctx.config.memory.maxmemory.bytes)?;
     (percent >= KEYS_PERCENT).then(|| {

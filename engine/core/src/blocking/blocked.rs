@@ -10,7 +10,6 @@
 use crate::NEVER;
 use crate::client::{Clients, SessionFlags};
 use crate::ctx::{Caller as _, ServerCtx};
-use crate::dispatch::UnblockReason;
 use dovetail_base::map::{Map, hasher};
 use dovetail_base::{ConnId, DbIndex, Micros, Now};
 use dovetail_command::CommandId;
@@ -19,6 +18,19 @@ use dovetail_dataset::keyspace::{Keyspace, Waiter};
 use dovetail_dataset::value::Kind;
 use dovetail_resp::{Args, OwnedArgs};
 use std::collections::BTreeSet;
+
+/// Why a blocked client is unblocked; it decides the reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum UnblockReason {
+    /// CLIENT UNBLOCK TIMEOUT: the same reply as after the client's own timeout.
+    Timeout,
+    /// CLIENT UNBLOCK ERROR: the error `UNBLOCKED`.
+    Error,
+    /// Enough replicas or disks have the client's writes.
+    Satisfied,
+    /// The server has become a primary or a replica.
+    RoleChange,
+}
 
 /// One blocked client.
 #[derive(Debug)]
@@ -108,49 +120,8 @@ impl Blocked {
         }
     }
 
-    /// Blocks the client of the running command. A client that blocks again after a retry keeps its position in the
-    /// queues.
-    pub(crate) fn block(
-        &mut self,
-        ctx: &mut ServerCtx<'_>,
-        on: BlockedOn,
-        deadline: Option<Micros>,
-        command: CommandId,
-        args: &Args<'_>,
-    ) {
-        if self.waiting.contains_key(&ctx.conn) {
-            return self.wait_on(ctx.conn, on);
-        }
-        debug_assert!(
-            deadline.is_none_or(|deadline| deadline > ctx.now.monotonic),
-            "the client would time out before it waits"
-        );
-        ctx.server.clients.block(ctx.conn, deadline.is_some());
-        let db = ctx.db;
-        let args = OwnedArgs::copy_of(args);
-        let session = ctx.session();
-        session.blocked_args_bytes = args.memory();
-        let on = match on {
-            BlockedOn::SlotChange { arrived, .. } => BlockedOn::SlotChange {
-                offset: session.last_write_offset,
-                arrived,
-            },
-            on => on,
-        };
-        let waiting = BlockedClient {
-            on,
-            deadline: deadline.unwrap_or(NEVER),
-            ticket: 0,
-            db,
-            command,
-            args,
-        };
-        ctx.server.clients.update_memory(ctx.conn);
-        self.add(ctx.conn, waiting, ctx.keyspace);
-    }
-
     /// The kinds of key changes that wake `conn`; `None` if it is not blocked on keys.
-    pub(crate) fn wake_of(&self, conn: ConnId) -> Option<WakeOn> {
+    pub(super) fn wake_of(&self, conn: ConnId) -> Option<WakeOn> {
         self.waiting.get(&conn)?.wake()
     }
 
@@ -161,12 +132,12 @@ impl Blocked {
     }
 
     /// Whether a client waits for entries of a consumer group.
-    pub(crate) const fn has_group_waits(&self) -> bool {
+    pub(super) const fn has_group_waits(&self) -> bool {
         self.group_waits > 0
     }
 
     /// Lets the next requests of an unblocked client run at the end of this iteration. The client has its reply already.
-    pub(crate) fn resume_later(&mut self, conn: ConnId, clients: &mut Clients, now: Now) {
+    pub(super) fn resume_later(&mut self, conn: ConnId, clients: &mut Clients, now: Now) {
         clients.unblock(conn, now.monotonic);
         self.to_resume.push(conn);
     }
@@ -234,7 +205,7 @@ impl Blocked {
 
     /// Takes the clients whose retry time is reached, earliest first. A command that blocks again sets its next
     /// retry time itself.
-    pub(crate) fn take_due(&mut self, now: Now) -> Vec<ConnId> {
+    pub(super) fn take_due(&mut self, now: Now) -> Vec<ConnId> {
         let mut due = Vec::new();
         while let Some((at, _, conn)) = self.retry_at.first().copied()
             && at <= now.monotonic
@@ -390,7 +361,7 @@ impl Blocked {
 
     /// Asserts that no client is still blocked on a key that could serve it. Streams are an exception: the client
     /// may have read their entries already.
-    pub(crate) fn check_served(&self, clients: &Clients, keyspace: &Keyspace) {
+    pub(super) fn check_served(&self, clients: &Clients, keyspace: &Keyspace) {
         for waiter in self.waiters() {
             let wake = self.waiting.get(&waiter.conn).and_then(BlockedClient::wake);
             let wake = wake
@@ -407,7 +378,7 @@ impl Blocked {
                 matches!(wake, WakeOn::Elements(..)) && found.is_some_and(|it| it.is_cold())
             };
             let is_served = wake.is_some_and(|wake| !is_uncounted(&wake) && wake.accepts(found));
-            let flags = clients.get(waiter.conn).map(|conn| conn.session.flags);
+            let flags = clients.get(waiter.conn).map(|conn| conn.session().flags());
             let over = SessionFlags::UNBLOCKED | SessionFlags::CLOSING;
             assert!(
                 !is_served || flags.is_none_or(|flags| flags.intersects(over)),
@@ -441,4 +412,44 @@ impl Blocked {
         }
         over
     }
+}
+
+/// Blocks the client of the running command. A client that blocks again after a retry keeps its position in the
+/// queues.
+pub(crate) fn block_client(
+    ctx: &mut ServerCtx<'_>,
+    on: BlockedOn,
+    deadline: Option<Micros>,
+    command: CommandId,
+    args: &Args<'_>,
+) {
+    if ctx.server.blocked.waiting.contains_key(&ctx.conn) {
+        return ctx.server.blocked.wait_on(ctx.conn, on);
+    }
+    debug_assert!(
+        deadline.is_none_or(|deadline| deadline > ctx.now.monotonic),
+        "the client would time out before it waits"
+    );
+    ctx.server.clients.block(ctx.conn, deadline.is_some());
+    let db = ctx.db;
+    let args = OwnedArgs::copy_of(args);
+    let session = ctx.session();
+    session.hold_args(args.memory());
+    let on = match on {
+        BlockedOn::SlotChange { arrived, .. } => BlockedOn::SlotChange {
+            offset: session.last_write_offset(),
+            arrived,
+        },
+        on => on,
+    };
+    let waiting = BlockedClient {
+        on,
+        deadline: deadline.unwrap_or(NEVER),
+        ticket: 0,
+        db,
+        command,
+        args,
+    };
+    ctx.server.clients.update_memory(ctx.conn);
+    ctx.server.blocked.add(ctx.conn, waiting, ctx.keyspace);
 }

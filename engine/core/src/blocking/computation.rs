@@ -1,6 +1,7 @@
 //! Long computations on strings, in time slices between the requests of other clients; see `dovetail_command::computation`.
 
-use crate::client::SessionFlags;
+use crate::client::{Clients, SessionFlags};
+use crate::replication::Replication;
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::Job;
 use dovetail_base::ConnId;
@@ -13,12 +14,12 @@ const STEPS_MAX: u32 = 32;
 
 /// Runs a slice of the running computation. If it is complete, its client continues in this iteration.
 pub(crate) fn continue_computation(server: &mut ServerState) {
-    if is_computing_for(server, PRIMARY)
-        && (server.clients.has_result_for(PRIMARY) || !has_postponed_change(server))
+    if is_computing_for(&server.clients, PRIMARY)
+        && (server.clients.has_result_for(PRIMARY) || !has_postponed_change(&server.replication))
     {
         // Cancel the computation for the primary's command: its result cannot be used, because writes are paused or
         // the connection was lost.
-        cancel_computation(server, PRIMARY);
+        cancel_computation(&mut server.clients, PRIMARY);
     }
     if server
         .clients
@@ -34,37 +35,37 @@ pub(crate) fn continue_computation(server: &mut ServerState) {
         computation.nanos += (server.clock_ns)().saturating_sub(begun);
         let client = computation.client;
         if computation.is_complete && client != PRIMARY {
-            server.clients.postponed.wake_first(client);
+            server.clients.wake_paused_after(client);
         }
     }
     slice.finish(server);
 }
 
 /// Whether a command from the primary waits for the result of a long computation, such as a large BITOP.
-fn has_postponed_change(server: &ServerState) -> bool {
-    let stream = server.replication.received();
-    stream.is_some_and(|stream| stream.postponed.is_some())
+fn has_postponed_change(replication: &Replication) -> bool {
+    let stream = replication.received();
+    stream.is_some_and(|stream| stream.postponed().is_some())
 }
 
 /// Whether a client waits for the result of the running computation.
-fn is_computing_for(server: &ServerState, client: ConnId) -> bool {
-    let running = server.clients.computation();
+fn is_computing_for(clients: &Clients, client: ConnId) -> bool {
+    let running = clients.computation();
     running.is_some_and(|computation| computation.client == client)
 }
 
 /// Ends the computation of a client that has disconnected.
-pub(crate) fn cancel_computation(server: &mut ServerState, client: ConnId) {
-    if is_computing_for(server, client) {
-        drop(server.clients.end_computation());
-        server.clients.postponed.wake();
+pub(crate) fn cancel_computation(clients: &mut Clients, client: ConnId) {
+    if is_computing_for(clients, client) {
+        drop(clients.end_computation());
+        clients.wake_paused();
     }
 }
 
 /// Discards the result of a long computation that a resumed client has not used, because its request was refused or
 /// must wait for a pause.
-pub(crate) fn drop_unused_result(server: &mut ServerState, client: ConnId) {
-    if server.clients.has_result_for(client) {
-        drop(server.clients.end_computation());
+pub(crate) fn drop_unused_result(clients: &mut Clients, client: ConnId) {
+    if clients.has_result_for(client) {
+        drop(clients.end_computation());
     }
 }
 
@@ -78,7 +79,7 @@ pub(crate) fn check_computation(server: &ServerState) {
     }
     let client = server.clients.get(computation.client);
     assert!(
-        client.is_some_and(|conn| conn.session.flags.intersects(SessionFlags::PAUSED)),
+        client.is_some_and(|conn| conn.session().has(SessionFlags::PAUSED)),
         "no client waits for the result that is being computed"
     );
     assert!(

@@ -6,14 +6,52 @@ mod reply_kind;
 mod unblock;
 mod wake;
 
-pub(crate) use blocked::Blocked;
-pub(crate) use computation::{
-    cancel_computation, check_computation, continue_computation, drop_unused_result,
-};
-pub(crate) use reply_kind::{
-    ReplyStart, classify_reply, end_late_reply, note_reply_start, queue_shows_nothing,
-};
+pub(crate) use blocked::{Blocked, UnblockReason, block_client};
+pub(crate) use computation::{cancel_computation, continue_computation, drop_unused_result};
+pub(crate) use reply_kind::{classify_reply, end_late_reply, note_reply_start};
 pub(crate) use unblock::{
     answer_unblocked_clients, finish_blocked_command, unblock_satisfied_waits,
 };
 pub(crate) use wake::{announce_own_changes, next_end_of_wait, retry_due_clients};
+
+use crate::client::SessionFlags;
+use crate::server_state::ServerState;
+use computation::check_computation;
+
+/// Asserts that something will unblock each blocked client.
+pub(crate) fn check(server: &ServerState) {
+    server.blocked.check(&server.clients);
+    check_computation(server);
+    if let Some(script) = &server.suspended_script {
+        assert!(
+            server
+                .clients
+                .has_flag(script.conn(), SessionFlags::BLOCKED),
+            "{:?} runs requests although its script has not ended",
+            script.conn()
+        );
+    }
+    let by_script = server.suspended_script.is_some();
+    let reloading = server
+        .persistence
+        .reloading_client()
+        .and_then(|conn| server.clients.get(conn));
+    assert_eq!(
+        server.clients.count_flagged(SessionFlags::BLOCKED),
+        server.blocked.len()
+            + server.debug_children.len()
+            + usize::from(by_script)
+            + usize::from(reloading.is_some()),
+        "a client is blocked, but nothing will unblock it"
+    );
+    if !by_script && !server.is_loading_any() && !server.clients.is_paused() {
+        server
+            .blocked
+            .check_served(&server.clients, &server.keyspace);
+    }
+    assert_eq!(
+        (server.scripts.is_running, server.scripts.busy.is_some()),
+        (by_script, by_script),
+        "whether a script is running, and whether it blocks the server"
+    );
+}

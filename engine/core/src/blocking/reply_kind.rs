@@ -7,17 +7,30 @@ use crate::pubsub::send_own_messages;
 use dovetail_command::spec::Traits;
 use dovetail_command::table::Row;
 use dovetail_command::{CommandId, Group};
-use dovetail_resp::Mark;
+use dovetail_resp::{Args, Mark};
 
 /// The state before a command's reply is written.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReplyStart {
     /// The offset of the client's last write.
-    pub(crate) last_write: u64,
+    pub(super) last_write: u64,
     /// The length of the connection's replies, in bytes.
-    pub(crate) reply_bytes: usize,
+    pub(super) reply_bytes: usize,
     /// The command is EXEC, and none of the queued commands shows data.
-    pub(crate) is_exec_without_data: bool,
+    pub(super) is_exec_without_data: bool,
+}
+
+impl ReplyStart {
+    /// The state for a command that began in an earlier iteration, when the client's last write ended at `last_write`.
+    pub(crate) const fn with_last_write(self, last_write: u64) -> Self {
+        Self { last_write, ..self }
+    }
+
+    /// Notes that the command is EXEC, with `args`.
+    pub(crate) fn note_exec(&mut self, ctx: &ServerCtx<'_>, args: &Args<'_>) {
+        // An EXEC with arguments has conditions on keys, so its reply reveals data.
+        self.is_exec_without_data = args.len() == 1 && queue_shows_nothing(ctx);
+    }
 }
 
 /// Call before a command's reply is written. Returns what [`classify_reply`] needs, or `None` if
@@ -27,7 +40,7 @@ pub(crate) fn note_reply_start(ctx: &mut ServerCtx<'_>) -> Option<ReplyStart> {
     // Check even on a replica: if it is promoted in this iteration, its earlier replies of the iteration wait as well.
     let may_wait = ctx.server.persistence.has_log() || ctx.server.replication.would_wait_for_acks();
     may_wait.then(|| ReplyStart {
-        last_write: ctx.session().last_write_offset,
+        last_write: ctx.session().last_write_offset(),
         reply_bytes: ctx.reply.buf.len(),
         is_exec_without_data: false,
     })
@@ -59,7 +72,7 @@ fn classify_noted_reply(ctx: &mut ServerCtx<'_>, command: CommandId, start: Repl
     let Some(conn) = ctx.server.clients.get_mut(ctx.conn) else {
         return;
     };
-    if conn.session.flags.intersects(SessionFlags::SILENT) {
+    if conn.session().has(SessionFlags::SILENT) {
         // Nothing to classify: this client's reply is suppressed.
         return;
     }
@@ -68,10 +81,10 @@ fn classify_noted_reply(ctx: &mut ServerCtx<'_>, command: CommandId, start: Repl
         "replies before this one were taken back"
     );
     debug_assert!(
-        start.last_write <= conn.session.last_write_offset,
+        start.last_write <= conn.session().last_write_offset(),
         "the client's last write has moved back"
     );
-    if conn.session.last_write_offset != start.last_write {
+    if conn.session().last_write_offset() != start.last_write {
         let place = start.reply_bytes..end;
         ctx.server.clients.note_write_reply(ctx.conn, place);
         return;
@@ -79,20 +92,20 @@ fn classify_noted_reply(ctx: &mut ServerCtx<'_>, command: CommandId, start: Repl
     if ctx.server.replication.would_wait_for_acks()
         && (start.is_exec_without_data || shows_nothing(ctx.commands.row(command)))
     {
-        conn.delayed.note_unrelated(end - start.reply_bytes);
+        conn.delayed_mut().note_unrelated(end - start.reply_bytes);
     }
 }
 
 /// Whether the reply to EXEC shows no data: no queued command shows any, and no key is watched. Sentinel promotes a
 /// replica with such a transaction, so its reply must not be delayed.
-pub(crate) fn queue_shows_nothing(ctx: &ServerCtx<'_>) -> bool {
+fn queue_shows_nothing(ctx: &ServerCtx<'_>) -> bool {
     let watches = ctx
         .server
         .clients
         .session(ctx.conn)
-        .is_some_and(|it| !it.watched.is_empty());
+        .is_some_and(|it| !it.transaction().watched().is_empty());
     ctx.multi().filter(|_| !watches).is_some_and(|multi| {
-        let mut rows = multi.queue.iter().map(|it| ctx.commands.row(it.command));
+        let mut rows = multi.queue().iter().map(|it| ctx.commands.row(it.command));
         rows.all(shows_nothing)
     })
 }

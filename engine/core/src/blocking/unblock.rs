@@ -2,10 +2,12 @@
 
 use super::blocked::BlockedClient;
 use super::reply_kind::{end_late_reply, note_reply_start};
+use crate::blocking::UnblockReason;
 use crate::cluster::cluster_state;
 use crate::ctx::{Caller as _, ServerCtx};
-use crate::dispatch::{SHUTDOWN_FAILED, UnblockReason, WAITAOF_NEEDS_LOG};
+use crate::replication::wait::WAITAOF_NEEDS_LOG;
 use crate::server_state::ServerState;
+use crate::shutdown::SHUTDOWN_FAILED;
 use crate::stats::{CommandStart, finish_command};
 use dovetail_base::ConnId;
 use dovetail_command::ctx::BlockedOn;
@@ -120,7 +122,7 @@ fn end_blocked_command(ctx: &mut ServerCtx<'_>, waiting: &BlockedClient, how: Wa
         ..
     } = how
     {
-        ctx.session().last_write_offset = end;
+        ctx.session().note_write(end);
     }
     let outcome = reply_to_waiting(ctx, &waiting.on, how);
     let args = waiting.args.args();
@@ -140,7 +142,9 @@ fn reply_to_waiting(ctx: &mut ServerCtx<'_>, on: &BlockedOn, how: WaitEnd) -> Ou
     let reply = &mut ctx.reply;
     let mut outcome = Ok(());
     let is_satisfied = matches!(how, WaitEnd::Unblocked(UnblockReason::Satisfied));
-    ctx.server.migrations.has_misled_replicas |= on.completes_import() && !is_satisfied;
+    if on.completes_import() && !is_satisfied {
+        ctx.server.migrations.note_abandoned_import();
+    }
     match (how, on) {
         (
             WaitEnd::Finished {

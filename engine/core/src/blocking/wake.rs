@@ -36,7 +36,7 @@ impl Dispatcher<'_> {
             let keyspace = &*self.ctx.keyspace;
             let entry = keyspace.peek_db(db).peek(&key);
             let is_useful = entry.is_some_and(unblocks_clients);
-            if !is_useful && !self.blocked.has_group_waits() {
+            if !is_useful && !self.ctx.server.blocked.has_group_waits() {
                 return;
             }
             let Some((ticket, conn)) = keyspace.peek_db(db).next_waiter(key.bytes, from) else {
@@ -44,16 +44,16 @@ impl Dispatcher<'_> {
             };
             from = ticket + 1;
             debug_assert!(
-                self.blocked.wake_of(conn).is_some(),
+                self.ctx.server.blocked.wake_of(conn).is_some(),
                 "{conn:?} stands in the queue of a key but is not blocked"
             );
-            let group = match self.blocked.wake_of(conn) {
+            let group = match self.ctx.server.blocked.wake_of(conn) {
                 Some(WakeOn::Group { readers, .. }) if idle_groups.contains(&readers) => continue,
                 Some(WakeOn::Group { readers, .. }) => Some(readers),
                 Some(wake) if wake.accepts(entry) => None,
                 _ => continue,
             };
-            if self.retry(conn) && self.blocked.wake_of(conn).is_some() {
+            if self.retry(conn) && self.ctx.server.blocked.wake_of(conn).is_some() {
                 idle_groups.extend(group);
             }
         }
@@ -72,14 +72,14 @@ impl Dispatcher<'_> {
             return false;
         }
         let (Some((command, args)), Some(other)) = (
-            self.blocked.request_of(conn),
+            self.ctx.server.blocked.request_of(conn),
             clients.conn_to_write_to(conn),
         ) else {
             return false;
         };
-        let mut output = std::mem::take(&mut other.output);
-        let db = other.session.db;
-        let protocol = other.session.protocol;
+        let mut output = std::mem::take(other.output_mut());
+        let db = other.session().db();
+        let protocol = other.session().protocol();
         let mut nested = self.nested(
             conn,
             db,
@@ -94,8 +94,8 @@ impl Dispatcher<'_> {
         self.ctx.measured_ns = measured_ns;
         if let Some(other) = self.ctx.server.clients.get_mut(conn) {
             // Messages that the client has got meanwhile follow its reply.
-            output.append(&mut other.output);
-            other.output = output;
+            output.append(other.output_mut());
+            *other.output_mut() = output;
         }
         true
     }
@@ -107,13 +107,14 @@ impl Dispatcher<'_> {
         let flow = self.run(Source::Blocked, command, args);
         let ctx = &mut self.ctx;
         if let Err(error) = &flow {
-            ctx.server.stats.commands[usize::from(command)].rejected += 1;
+            ctx.server.stats.count_rejected(command);
             reply_with_error(ctx, error);
         }
         end_late_reply(ctx, command, mark, reply_start);
         if flow != Ok(Flow::Blocked) {
-            self.blocked.remove(ctx.conn, ctx.keyspace);
-            self.blocked
+            ctx.server.blocked.remove(ctx.conn, ctx.keyspace);
+            ctx.server
+                .blocked
                 .resume_later(ctx.conn, ctx.server.clients, ctx.now);
         }
     }
@@ -144,12 +145,12 @@ pub(crate) fn next_end_of_wait(server: &ServerState) -> Micros {
     let clients = &server.clients;
     if server.blocked.has_work(server.now)
         || clients.computation().is_some()
-        || clients.postponed.is_woken()
+        || clients.postponed().is_woken()
     {
         return AT_ONCE;
     }
     let retry = Some(server.blocked.next_retry()).filter(|at| *at != NEVER && may_retry(server));
-    let pause = clients.pause.map_or(NEVER, |pause| pause.until);
+    let pause = clients.pause().map_or(NEVER, |pause| pause.until);
     server
         .blocked
         .deadline()

@@ -4,10 +4,14 @@ use super::close::close_abandoned;
 use super::connection::Conn;
 use super::session::SessionFlags;
 use crate::acl::log_denial;
+use crate::client::Clients;
 use crate::server_state::ServerState;
-use dovetail_acl::{Denied, DeniedFor, DeniedIn};
+use crate::stats::{Counter, Stats};
+use dovetail_acl::{Acl, Denied, DeniedFor, DeniedIn};
 use dovetail_base::{ConnId, Micros};
+use dovetail_config::Config;
 use dovetail_resp::Reply;
+use dovetail_seam::host::Host;
 use dovetail_seam::log_event;
 use dovetail_seam::poller::{CertificateUsers, SocketInfo, SystemError};
 
@@ -47,7 +51,7 @@ impl Acceptor {
             .flags
             .put(SessionFlags::IN_CLUSTER, server.cluster.is_some());
         let most = server.clients.places(server.config.limits.maxclients);
-        close_abandoned(server, most);
+        close_abandoned(&mut server.clients, &mut server.out, most);
         let mut is_full = server.clients.counted() >= most;
         if is_full {
             self.warn_of_maxclients(server);
@@ -57,7 +61,7 @@ impl Acceptor {
                 is_full = false;
             }
         }
-        let is_stranger = is_refused_by_protected_mode(server, &conn);
+        let is_stranger = is_refused_by_protected_mode(&server.config, &server.acl, &conn);
         server.clients.add(conn);
         if is_full || is_stranger {
             let text = if is_full {
@@ -65,10 +69,10 @@ impl Acceptor {
             } else {
                 PROTECTED_MODE_ERROR
             };
-            server.stats.counters.rejected_connections += 1;
-            refuse_connection(server, id, text);
+            server.stats.add(Counter::RejectedConnections, 1);
+            refuse_connection(&mut server.stats, &mut server.clients, id, text);
         } else {
-            server.stats.counters.connections += 1;
+            server.stats.add(Counter::Connections, 1);
             if let Some(users) = certificate_users {
                 log_in_by_certificate(server, id, users);
             }
@@ -122,16 +126,14 @@ fn log_in_by_certificate(server: &mut ServerState, id: ConnId, users: &Certifica
 }
 
 /// Whether `protected-mode` refuses this client: without a required login, only local clients may connect.
-fn is_refused_by_protected_mode(server: &ServerState, conn: &Conn) -> bool {
-    server.config.network.protected_mode
-        && !server.acl.default_user().needs_login()
-        && !conn.session.is_local()
+fn is_refused_by_protected_mode(config: &Config, acl: &Acl, conn: &Conn) -> bool {
+    config.network.protected_mode && !acl.default_user().needs_login() && !conn.session.is_local()
 }
 
 /// Replies with an error and closes the connection.
-fn refuse_connection(server: &mut ServerState, id: ConnId, text: &str) {
-    server.stats.counters.count_error(text);
-    if let Some(conn) = server.clients.conn_to_write_to(id) {
+fn refuse_connection(stats: &mut Stats, clients: &mut Clients, id: ConnId, text: &str) {
+    stats.count_error(text);
+    if let Some(conn) = clients.conn_to_write_to(id) {
         let protocol = conn.session.protocol;
         Reply {
             buf: &mut conn.output,
@@ -139,11 +141,11 @@ fn refuse_connection(server: &mut ServerState, id: ConnId, text: &str) {
         }
         .error(text.as_bytes());
     }
-    server.clients.close_after_reply(id);
+    clients.close_after_reply(id);
 }
 
 /// Logs that a listener could not accept a connection.
-pub(crate) fn on_accept_failed(server: &mut ServerState, error: SystemError) {
+pub(crate) fn on_accept_failed(host: &mut dyn Host, error: SystemError) {
     let line = format!("Error accepting a client connection: {error}");
-    server.host.log(log_event::ACCEPT_FAILED, &line);
+    host.log(log_event::ACCEPT_FAILED, &line);
 }

@@ -2,8 +2,12 @@
 
 use super::connection::Conn;
 use super::memory::EXEMPT;
+use super::postponed::Awaited;
 use super::session::{Session, SessionFlags};
 use super::table::Clients;
+use crate::server_state::ServerState;
+use crate::tiering::Fetching;
+use dovetail_resp::ReplyBuf;
 
 impl Clients {
     /// Asserts that indexes and counts agree with the connections.
@@ -50,7 +54,7 @@ impl Clients {
             );
         }
         for conn in self.all() {
-            conn.session.check();
+            conn.session.check_modes();
             conn.input.check();
             conn.delayed.check();
         }
@@ -72,44 +76,6 @@ impl Clients {
 }
 
 impl Session {
-    /// Asserts that flags and sizes agree with the state that they describe.
-    fn check(&self) {
-        let id = self.client_id;
-        assert_eq!(
-            self.flags.intersects(SessionFlags::PUBSUB),
-            self.subscriptions.is_some(),
-            "whether client {id} has subscriptions"
-        );
-        if let Some(subs) = &self.subscriptions {
-            assert_ne!(
-                self.subscription_counts(),
-                (0, 0, 0),
-                "client {id} is in subscribed mode without a subscription"
-            );
-            let sets = [&subs.channels, &subs.patterns, &subs.shard_channels];
-            let names = sets.into_iter().flatten();
-            assert_eq!(
-                subs.names_bytes,
-                names.map(|name| name.len()).sum::<usize>(),
-                "the size of the names that client {id} is subscribed to"
-            );
-        }
-        assert_eq!(
-            self.watched_bytes,
-            self.watched.iter().map(|key| key.key.len()).sum::<usize>(),
-            "the size of the keys that client {id} watches"
-        );
-        assert_eq!(
-            self.flags.intersects(SessionFlags::MULTI),
-            self.multi.is_some(),
-            "whether client {id} is in a transaction"
-        );
-        if let Some(multi) = &self.multi {
-            multi.check();
-        }
-        self.check_modes();
-    }
-
     /// Asserts that flags which exclude each other are not both set.
     fn check_modes(&self) {
         let id = self.client_id;
@@ -132,6 +98,54 @@ impl Session {
         assert!(
             !has(SessionFlags::REPLY_OFF) || !has(SessionFlags::REPLY_SKIP_NEXT),
             "client {id} gets no replies, so none can be skipped"
+        );
+    }
+}
+
+/// Asserts that the clients agree with their users, their buffers and the things that they wait for.
+pub(crate) fn check(server: &ServerState) {
+    server.clients.check();
+    if server.scripts.busy.is_none() {
+        // Skip this while a script is suspended: the MULTI queue around it still counts as memory of its client.
+        let spare = server.outputs.spare.iter().map(ReplyBuf::capacity);
+        server.clients.check_memory(spare.sum());
+    }
+    server.clients.check_users(&server.acl);
+    check_postponed_clients(server);
+    check_delayed_replies(server);
+    assert!(
+        server.outputs.spare.iter().all(ReplyBuf::is_empty),
+        "a client would get the reply of another one"
+    );
+}
+
+fn check_postponed_clients(server: &ServerState) {
+    let clients = &server.clients;
+    assert_eq!(
+        Fetching::waiting_clients(server),
+        clients.awaiting_store,
+        "a request that waits for the store would never run again"
+    );
+    let is_debugged = server
+        .scripts
+        .busy
+        .as_ref()
+        .is_some_and(|it| it.is_debugged);
+    let has_reason = clients.postponed.is_woken() || clients.may_delay() || is_debugged;
+    assert!(
+        has_reason || clients.awaiting(Awaited::EndOfPause).next().is_none(),
+        "clients wait for the end of a pause that is over"
+    );
+}
+
+fn check_delayed_replies(server: &ServerState) {
+    for conn in server.clients.all() {
+        assert!(
+            conn.delayed.is_empty()
+                || conn.drops_output()
+                || server.outputs.delayed.contains(&conn.id),
+            "delayed replies of {:?} will never be sent",
+            conn.id
         );
     }
 }

@@ -6,16 +6,19 @@
 
 use super::reply::is_close_delayed;
 use super::session::SessionFlags;
-use crate::blocking::cancel_computation;
-use crate::dispatch::UnblockReason;
+use crate::blocking::{Blocked, UnblockReason, cancel_computation};
+use crate::client::Clients;
+use crate::ctx::ServerCtx;
 use crate::pubsub::drop_subscriptions;
+use crate::replication::reconnect_to_primary;
 use crate::scripting::end_debug_child;
 use crate::server_state::ServerState;
 use crate::tracking::forget_caching_client;
 use dovetail_base::ConnId;
+use dovetail_base::ids::PRIMARY;
 use dovetail_command::ctx::BlockedOn;
 use dovetail_seam::log_event::{self, LogLevel};
-use dovetail_seam::machine::Action;
+use dovetail_seam::machine::{Action, Outbox};
 use dovetail_seam::poller::Close;
 
 /// Removes a client that has disconnected, and returns its flags. `None` if it is no client, or cannot be removed yet.
@@ -23,12 +26,12 @@ pub(crate) fn remove_client(server: &mut ServerState, id: ConnId) -> Option<Sess
     let runs_script = server
         .suspended_script
         .as_ref()
-        .is_some_and(|it| it.conn == id);
+        .is_some_and(|it| it.conn() == id);
     let is_server = id.is_link() || server.clients.has_flag(id, SessionFlags::REPLICA);
     let goes_on = !is_server && !server.clients.is_closing(id) && has_requests_left(server, id);
     if runs_script || goes_on {
         server.clients.detach(id);
-        end_wait_for_acks(server, id);
+        end_wait_for_acks(&mut server.blocked, id);
         return None;
     }
     cancel_waits_and_subscriptions(server, id);
@@ -37,7 +40,7 @@ pub(crate) fn remove_client(server: &mut ServerState, id: ConnId) -> Option<Sess
         !conn.session.flags.intersects(SessionFlags::EXECUTING),
         "{id:?} is removed in the middle of its transaction or script"
     );
-    for watched in &conn.session.watched {
+    for watched in conn.session.transaction().watched() {
         server.keyspace.db(watched.db).unwatch(&watched.key, id);
     }
     if conn.session.flags.intersects(SessionFlags::TRACKING) {
@@ -57,14 +60,13 @@ pub(crate) fn remove_client(server: &mut ServerState, id: ConnId) -> Option<Sess
 fn cancel_waits_and_subscriptions(server: &mut ServerState, id: ConnId) {
     drop_subscriptions(&mut server.clients, &mut server.pubsub, id);
     let waited = server.blocked.forget(id, &mut server.keyspace);
-    server.migrations.has_misled_replicas |= waited.is_some_and(|on| on.completes_import());
-    cancel_computation(server, id);
+    if waited.is_some_and(|on| on.completes_import()) {
+        server.migrations.note_abandoned_import();
+    }
+    cancel_computation(&mut server.clients, id);
     end_debug_child(server, id);
     server.clients.cancel_wait(id);
-    let conn = server.clients.get_mut(id);
-    if conn.is_some_and(|conn| conn.session.flags.take(SessionFlags::MONITOR)) {
-        server.clients.monitors.retain(|monitor| *monitor != id);
-    }
+    server.clients.remove_monitor(id);
 }
 
 /// Whether a client has requests that must still run, although it sends no more. A blocked command alone does not count.
@@ -85,11 +87,10 @@ fn has_requests_left(server: &ServerState, id: ConnId) -> bool {
 }
 
 /// Ends WAIT or WAITAOF like a timeout, because it might hold back the requests behind it forever.
-fn end_wait_for_acks(server: &mut ServerState, id: ConnId) {
-    if let Some(BlockedOn::Replicas { .. } | BlockedOn::Durability { .. }) =
-        server.blocked.awaited_by(id)
+fn end_wait_for_acks(blocked: &mut Blocked, id: ConnId) {
+    if let Some(BlockedOn::Replicas { .. } | BlockedOn::Durability { .. }) = blocked.awaited_by(id)
     {
-        server.blocked.unblock(id, UnblockReason::Timeout);
+        blocked.unblock(id, UnblockReason::Timeout);
     }
 }
 
@@ -115,19 +116,19 @@ fn close_if_peer_finished(server: &mut ServerState, id: ConnId) {
         }
     } else if server.clients.may_delay() || server.clients.has_flag(id, SessionFlags::BLOCKED) {
         // A half-close looks like a close. During a long wait, it is more likely a client that has timed out.
-        end_wait_for_acks(server, id);
+        end_wait_for_acks(&mut server.blocked, id);
         server.clients.abandon(id);
     }
 }
 
 /// Closes the sockets of abandoned clients until fewer than `most` connections count towards `maxclients`. Their requests
 /// still run.
-pub(super) fn close_abandoned(server: &mut ServerState, most: usize) {
-    while server.clients.counted() >= most
-        && let Some(id) = server.clients.oldest_abandoned()
+pub(super) fn close_abandoned(clients: &mut Clients, out: &mut Outbox, most: usize) {
+    while clients.counted() >= most
+        && let Some(id) = clients.oldest_abandoned()
     {
-        server.clients.detach(id);
-        server.out.actions.push(Action::Close(id, Close::Now));
+        clients.detach(id);
+        out.actions.push(Action::Close(id, Close::Now));
     }
 }
 
@@ -166,4 +167,18 @@ pub(crate) fn close_marked_connections(server: &mut ServerState) -> Vec<ConnId> 
         }
     }
     gone
+}
+
+/// Closes a connection without sending its remaining replies, as CLIENT KILL does.
+pub(crate) fn kill_client(ctx: &mut ServerCtx<'_>, conn: ConnId) {
+    if conn == ctx.conn {
+        // A client that kills itself still gets the reply.
+        ctx.server.clients.close_after_reply(conn);
+        ctx.server.effects.recheck_client();
+    } else if conn == PRIMARY {
+        reconnect_to_primary(ctx);
+    } else {
+        ctx.server.clients.close_now(conn);
+        drop_subscriptions(ctx.server.clients, ctx.server.pubsub, conn);
+    }
 }

@@ -55,7 +55,7 @@ impl Clients {
 
     /// Marks the queue for computations as empty. Called before the waiting clients retry in the order of their
     /// arrival.
-    pub(crate) const fn clear_computation_queue(&mut self) {
+    pub(super) const fn clear_computation_queue(&mut self) {
         self.computations.has_queue = false;
     }
 

@@ -6,7 +6,7 @@
 use super::delayed_replies::DelayedReplies;
 use super::input::Input;
 use super::memory::ClientMemory;
-use super::session::Session;
+use super::session::{Session, SessionFlags};
 
 use dovetail_base::{ConnId, Endpoint, Micros};
 use dovetail_resp::ReplyBuf;
@@ -21,21 +21,21 @@ pub(crate) const OUTPUT_UNCHECKED_BYTES: usize = 16 * 1024;
 #[repr(C)]
 pub(crate) struct Conn {
     /// Replies that wait for the append-only file or for replicas.
-    pub(crate) delayed: DelayedReplies,
+    pub(super) delayed: DelayedReplies,
     /// The poller's identifier of the connection.
-    pub(crate) id: ConnId,
+    pub(super) id: ConnId,
     /// Bytes of an incomplete request.
-    pub(crate) input: Input,
+    pub(super) input: Input,
     /// The bytes of output that were passed to the poller, but are not written to the socket yet.
-    pub(crate) unsent: usize,
+    pub(super) unsent: usize,
     /// Whether the connection is listed in `Clients::with_replies`, because it got replies in this iteration.
     pub(super) has_replies: bool,
     /// Whether the poller was told to close it.
-    pub(crate) closing: bool,
+    pub(super) closing: bool,
     /// Replies that were not passed to the poller yet.
-    pub(crate) output: ReplyBuf,
+    pub(super) output: ReplyBuf,
     /// The settings and statistics of the client.
-    pub(crate) session: Session,
+    pub(super) session: Session,
     /// The part of `unsent` that may be shared with the dataset.
     pub(super) unsent_shared: usize,
     /// Since when the output has exceeded the soft limit of `client-output-buffer-limit`; `NEVER` if it does not.
@@ -69,10 +69,65 @@ impl Conn {
         Box::new(Self::new(id, 0, no_socket(""), now))
     }
 
+    /// The poller's identifier of the connection.
+    #[inline]
+    pub(crate) const fn id(&self) -> ConnId {
+        self.id
+    }
+
+    /// The settings and statistics of the client.
+    #[inline]
+    pub(crate) const fn session(&self) -> &Session {
+        &self.session
+    }
+
+    /// The received bytes that have not run yet.
+    #[inline]
+    pub(crate) const fn input(&self) -> &Input {
+        &self.input
+    }
+
+    /// The session, to change it.
+    #[inline]
+    pub(crate) const fn session_mut(&mut self) -> &mut Session {
+        &mut self.session
+    }
+
+    /// The output, to write to. The caller has got this connection from `Clients::conn_to_write_to`, so it will be sent.
+    pub(crate) const fn output_mut(&mut self) -> &mut ReplyBuf {
+        &mut self.output
+    }
+
+    /// The delayed replies, to note what the newest reply waits for.
+    #[inline]
+    pub(crate) const fn delayed_mut(&mut self) -> &mut DelayedReplies {
+        &mut self.delayed
+    }
+
+    /// The unread input, for the script debugger, which reads its own commands.
+    pub(crate) const fn input_mut(&mut self) -> &mut Input {
+        &mut self.input
+    }
+
+    /// Whether the connection is closed without sending the rest of its output.
+    pub(crate) const fn drops_output(&self) -> bool {
+        self.closing || self.session.flags.intersects(SessionFlags::CLOSE_ASAP)
+    }
+
     /// Length of all output that was not sent: new, delayed, or held by the poller.
     #[must_use]
     pub(crate) fn output_bytes(&self) -> usize {
         self.output.len() + self.delayed.bytes() + self.unsent
+    }
+
+    /// Replies that wait for the append-only file or for replicas.
+    pub(crate) const fn delayed(&self) -> &DelayedReplies {
+        &self.delayed
+    }
+
+    /// The bytes of output that were passed to the poller, but are not written to the socket yet.
+    pub(crate) const fn unsent(&self) -> usize {
+        self.unsent
     }
 }
 
@@ -96,7 +151,7 @@ mod tests {
     #[test]
     fn fields_of_every_request_share_three_cache_lines() {
         let first = offset_of!(Conn, id);
-        let last = offset_of!(Conn, session) + offset_of!(Session, multi);
+        let last = offset_of!(Conn, session) + offset_of!(Session, transaction);
         assert_eq!(last / 64 - first / 64, 2);
         // `Clients::prefetch` names a field in each of them.
         let output = offset_of!(Conn, output);

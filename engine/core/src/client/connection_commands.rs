@@ -2,10 +2,12 @@
 //!
 //! Not here: CLIENT (`client::commands`).
 
-use super::modes::{stop_tracking, unsubscribe_all, unwatch_all};
 use super::session::SessionFlags;
 use crate::acl::log_denial;
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, server_spec};
+use crate::pubsub::drop_subscriptions;
+use crate::tracking::stop_tracking;
+use crate::transaction::discard_transaction;
 use bytes::Bytes;
 use dovetail_acl::{DEFAULT_USER, Denied, DeniedFor, DeniedIn};
 use dovetail_base::DbIndex;
@@ -93,7 +95,7 @@ fn authenticate(ctx: &mut ServerCtx<'_>, user: &[u8], password: &[u8], args: &Ar
         if conn.is_some_and(|conn| !conn.session.may_go_on(ctx.acl)) {
             // Close the connection: the new user may not receive what the previous user has subscribed to.
             ctx.server.clients.close_after_reply(ctx.conn);
-            ctx.server.effects();
+            ctx.server.effects.recheck_client();
         }
         return Ok(());
     }
@@ -221,15 +223,13 @@ fn ping(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 fn quit(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     ctx.reply.ok();
     ctx.server.clients.close_after_reply(ctx.conn);
-    ctx.server.effects();
+    ctx.server.effects.recheck_client();
     Ok(())
 }
 
 fn reset(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     let conn = ctx.conn;
     let session = ctx.session();
-    session.multi = None;
-    session.flags.clear(SessionFlags::MULTI);
     session.flags.clear(SessionFlags::NO_TOUCH);
     session.flags.clear(SessionFlags::NO_EVICT);
     // CLIENT REPLY SKIP still applies to the reply of RESET, so its flag stays.
@@ -239,27 +239,16 @@ fn reset(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     session.flags.clear(SessionFlags::ASKING_STATE);
     session.name = Bytes::new();
     session.protocol = Protocol::Resp2;
-    if session.flags.intersects(SessionFlags::MONITOR) {
-        session.flags.clear(SessionFlags::MONITOR);
-        ctx.server
-            .clients
-            .monitors
-            .retain(|monitor| *monitor != conn);
-    }
-    unwatch_all(ctx);
-    unsubscribe_all(ctx);
+    ctx.server.clients.remove_monitor(conn);
+    discard_transaction(ctx);
+    drop_subscriptions(ctx.server.clients, ctx.server.pubsub, conn);
     stop_tracking(ctx, conn);
     ctx.server.clients.update_memory(conn);
     ctx.keyspace.set_touching(true);
     ctx.reply.protocol = Protocol::Resp2;
     ctx.select(DbIndex(0));
     let default = Rc::clone(ctx.acl.default_user());
-    let session = ctx.session();
-    session.log_out(&default);
-    debug_assert!(
-        session.subscriptions.is_none() && session.watched.is_empty(),
-        "the connection is not like a new one"
-    );
+    ctx.session().log_out(&default);
     ctx.reply.simple("RESET");
     Ok(())
 }

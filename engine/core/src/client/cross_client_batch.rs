@@ -169,7 +169,7 @@ fn run_chunk(
     measured_ns: u64,
 ) -> u64 {
     let id = chunk.conn;
-    if server.clients.is_closing(id) || server.is_shutting_down() {
+    if server.clients.is_closing(id) || server.shutdown.is_requested() {
         return measured_ns;
     }
     debug_assert!(
@@ -192,7 +192,12 @@ fn run_chunk(
         _ => chunk.end,
     };
     if from < chunk.end {
-        keep_input(server, id, &coalesced.bytes[from..chunk.end]);
+        keep_input(
+            &mut server.stats,
+            &mut server.clients,
+            id,
+            &coalesced.bytes[from..chunk.end],
+        );
     }
     check_input_limit(server, id);
     measured_ns

@@ -64,7 +64,7 @@ impl DelayedReplies {
 
     /// The bytes of the delayed replies that may be shared with the dataset instead of copied.
     #[must_use]
-    pub(crate) const fn spliced(&self) -> usize {
+    pub(super) const fn spliced(&self) -> usize {
         self.spliced
     }
 
@@ -85,7 +85,7 @@ impl DelayedReplies {
 
     /// Whether all `bytes` of this iteration's output are independent of the dataset, and so need not wait for replicas.
     #[must_use]
-    pub(crate) const fn is_unrelated(&self, bytes: usize) -> bool {
+    pub(super) const fn is_unrelated(&self, bytes: usize) -> bool {
         debug_assert!(
             self.unrelated_bytes <= bytes,
             "more bytes of the output are known than it has"
@@ -100,13 +100,13 @@ impl DelayedReplies {
 
     /// Whether this iteration's output must wait for a newer `nodes.conf` than version `saved`, which is on disk.
     #[must_use]
-    pub(crate) const fn awaits_cluster(&self, saved: u64) -> bool {
+    pub(super) const fn awaits_cluster(&self, saved: u64) -> bool {
         self.cluster_version > saved
     }
 
     /// Whether the connection has got a reply to a write command in the current iteration.
     #[must_use]
-    pub(crate) fn has_new_write_replies(&self) -> bool {
+    pub(super) fn has_new_write_replies(&self) -> bool {
         !self.iteration_write_replies.is_empty()
     }
 
@@ -120,7 +120,7 @@ impl DelayedReplies {
 
     /// Discards the notes about this iteration's output, because that output is sent without a delay.
     #[inline]
-    pub(crate) fn clear_iteration(&mut self) {
+    pub(super) fn clear_iteration(&mut self) {
         self.iteration_write_replies.clear();
         self.unrelated_bytes = 0;
         self.cluster_version = 0;
@@ -189,7 +189,7 @@ impl DelayedReplies {
     /// replicas have not acknowledged the write in time. Two kinds keep waiting: replies whose own write is not on
     /// disk yet (after offset `logged`), and acknowledged ones (before offset `released`) that wait only for
     /// `nodes.conf`. Returns whether a write got the error.
-    pub(crate) fn time_out(
+    pub(super) fn time_out(
         &mut self,
         before: Micros,
         logged: u64,
@@ -210,7 +210,7 @@ impl DelayedReplies {
 
     /// Ends the wait of replies whose own write lies after offset `logged`, because the AOF cannot be written. Each
     /// reply to a write is replaced by `error`.
-    pub(crate) fn refuse_unlogged(&mut self, logged: u64, error: &[u8]) {
+    pub(super) fn refuse_unlogged(&mut self, logged: u64, error: &[u8]) {
         let is_logged = |batch: &Batch| batch.own_offset <= logged;
         let first = self.batches.iter().take_while(|batch| is_logged(batch));
         self.refuse(first.count()..self.batches.len(), error);

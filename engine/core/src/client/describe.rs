@@ -2,6 +2,7 @@
 
 use super::connection::Conn;
 use super::session::SessionFlags;
+use crate::pubsub::Topic;
 use crate::tracking::Tracking;
 use dovetail_base::Now;
 use dovetail_command::CommandTable;
@@ -16,9 +17,11 @@ pub(crate) fn describe(
     now: Now,
 ) -> String {
     let session = &conn.session;
-    let (channels, patterns, shards) = session.subscription_counts();
-    let multi = session.multi.as_ref();
-    let queued = multi.map_or(-1, |multi| multi.queue.len().cast_signed());
+    let channels = session.subscriptions.count(Topic::Channel);
+    let patterns = session.subscriptions.count(Topic::Pattern);
+    let shards = session.subscriptions.count(Topic::Shard);
+    let multi = session.transaction().multi();
+    let queued = multi.map_or(-1, |multi| multi.queue().len().cast_signed());
     let command = match session.last_command {
         u16::MAX => "NULL",
         row => &commands.row(row).full_name,
@@ -41,10 +44,10 @@ pub(crate) fn describe(
         session.flag_letters(),
         if redirects { " capa=r" } else { "" },
         session.db.0,
-        session.watched.len(),
+        session.transaction().watched().len(),
         conn.input.len(),
         conn.input.room(),
-        conn.input.words_memory() + session.blocked_args_bytes,
+        conn.input.args_memory() + session.blocked_args_bytes,
         multi.map_or(0, |multi| multi.memory()),
         conn.output.capacity(),
         conn.output.capacity(),

@@ -3,6 +3,7 @@
 use super::describe::describe;
 use super::table::Clients;
 use crate::server_state::ServerState;
+use crate::stats::Counter;
 use dovetail_base::ConnId;
 use dovetail_config::{ClientClass, Config, MemoryOrPercent};
 use dovetail_seam::log_event::{self, LogLevel};
@@ -95,7 +96,7 @@ fn evict_clients(server: &mut ServerState) {
             );
             server.host.log(log_event::CLIENT_EVICTED, &text);
         }
-        server.stats.counters.evicted_clients += 1;
+        server.stats.add(Counter::EvictedClients, 1);
         server.clients.close_now(id);
         if !is_exceeded(server) {
             return;
@@ -141,4 +142,13 @@ fn limited_memory(clients: &Clients, config: &Config) -> usize {
     } else {
         clients.limited_memory()
     }
+}
+
+/// Whether connections must be closed in the next iteration: they are marked, or use too much memory.
+pub(crate) fn has_clients_to_close(server: &ServerState) -> bool {
+    !server.clients.to_close.is_empty()
+        || server
+            .outputs
+            .limit
+            .has_work(&server.clients, &server.config)
 }

@@ -2,19 +2,22 @@
 
 use super::pause::PauseScope;
 use crate::admin::{InfoFields, View};
+use crate::stats::Gauge;
 use dovetail_cluster::ClusterBus;
 
 pub(crate) fn clients(view: &View<'_, '_>, out: &mut InfoFields) {
     counts(view, out);
     let all = view.ctx.server.clients.all();
-    let watching = all.filter(|conn| !conn.session.watched.is_empty()).count();
+    let watching = all
+        .filter(|conn| !conn.session.transaction().watched().is_empty())
+        .count();
     out.put("watching_clients", watching);
 }
 
 /// Writes the client counters that are available without iterating over the connections.
 pub(crate) fn counts(view: &View<'_, '_>, out: &mut InfoFields) {
     let ctx = view.ctx;
-    let stats = &ctx.server.stats.counters;
+    let stats = &ctx.server.stats;
     let watched: usize = ctx.keyspace.iter().map(|db| db.watched_keys()).sum();
     let waited: usize = ctx.keyspace.iter().map(|db| db.blocking_keys()).sum();
     let replicas = ctx.server.replication.replicas().count();
@@ -23,11 +26,17 @@ pub(crate) fn counts(view: &View<'_, '_>, out: &mut InfoFields) {
     let connections = bus.map_or(0, ClusterBus::connections);
     out.put("cluster_connections", connections);
     out.put("maxclients", ctx.config.limits.maxclients);
-    out.put("client_recent_max_input_buffer", stats.recent_max_input);
-    out.put("client_recent_max_output_buffer", stats.recent_max_output);
+    out.put(
+        "client_recent_max_input_buffer",
+        stats.gauge(Gauge::RecentMaxInput),
+    );
+    out.put(
+        "client_recent_max_output_buffer",
+        stats.gauge(Gauge::RecentMaxOutput),
+    );
     out.put("blocked_clients", view.blocked_clients());
     out.put("tracking_clients", ctx.server.tracking.clients());
-    out.put("pubsub_clients", ctx.server.pubsub.subscribers);
+    out.put("pubsub_clients", ctx.server.pubsub.clients());
     out.put("clients_in_timeout_table", ctx.server.clients.with_timeout);
     out.put("total_watched_keys", watched);
     out.put("total_blocking_keys", waited);

@@ -1,21 +1,21 @@
 //! The query buffer: the received bytes of an incomplete request.
 
-use dovetail_resp::Parser;
+use dovetail_resp::{Args, Limits, Parser, Stop};
 
 /// The incomplete input of a connection.
 #[derive(Debug, Default)]
 pub(crate) struct Input {
     /// The buffered input: an incomplete request, or complete ones that cannot run yet. `None` if there is none.
-    pub(crate) partial: Option<Box<Partial>>,
+    pub(super) partial: Option<Box<Partial>>,
 }
 
 /// Received bytes, and the parser's state.
 #[derive(Debug, Default)]
 pub(crate) struct Partial {
     /// Bytes that were received but not executed.
-    pub(crate) bytes: Vec<u8>,
+    pub(super) bytes: Vec<u8>,
     /// Remembers the position in the incomplete request. Its spans refer to `bytes`.
-    pub(crate) parser: Parser,
+    pub(super) parser: Parser,
     /// The length of a large argument that is being received into a separate buffer, held by the poller. 0 if there
     /// is none.
     pub(super) filling: usize,
@@ -43,6 +43,53 @@ impl Input {
         );
     }
 
+    /// Adds received bytes.
+    pub(crate) fn append(&mut self, bytes: &[u8]) {
+        self.partial
+            .get_or_insert_default()
+            .bytes
+            .extend_from_slice(bytes);
+    }
+
+    /// Offers the buffered bytes to `take`, if there are any, and removes as many as it returns.
+    pub(crate) fn drain_into(&mut self, take: impl FnOnce(&[u8]) -> usize) {
+        if let Some(partial) = &mut self.partial {
+            let taken = take(&partial.bytes);
+            partial.bytes.drain(..taken);
+        }
+        self.partial.take_if(|partial| partial.bytes.is_empty());
+    }
+
+    /// Removes the next request, and passes its arguments to `read`. `Ok(None)` if it is not complete yet.
+    ///
+    /// # Errors
+    /// When the input is no request within `limits`. It is dropped then.
+    pub(crate) fn take_request<T>(
+        &mut self,
+        limits: &Limits,
+        read: impl FnOnce(&Args<'_>) -> T,
+    ) -> Result<Option<T>, Stop> {
+        let Some(mut partial) = self.partial.take() else {
+            return Ok(None);
+        };
+        let Partial { bytes, parser, .. } = &mut *partial;
+        let request = match parser.advance(bytes, limits) {
+            Stop::Request => {
+                let range = parser.finish();
+                let (spans, large) = parser.argv();
+                let request = read(&Args::new(bytes, &spans[range], large));
+                let end = parser.position();
+                parser.cut(end);
+                bytes.drain(..end);
+                Some(request)
+            }
+            Stop::NeedMore => None,
+            other => return Err(other),
+        };
+        self.partial = Some(partial).filter(|partial| !partial.bytes.is_empty());
+        Ok(request)
+    }
+
     /// Number of buffered bytes.
     #[must_use]
     pub(crate) fn len(&self) -> usize {
@@ -67,7 +114,7 @@ impl Input {
 
     /// Memory for the parsed arguments of the incomplete request.
     #[must_use]
-    pub(crate) fn words_memory(&self) -> usize {
+    pub(super) fn args_memory(&self) -> usize {
         self.partial
             .as_ref()
             .map_or(0, |partial| partial.parser.memory())

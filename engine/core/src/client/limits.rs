@@ -3,11 +3,13 @@
 use super::input::Partial;
 use super::postponed::Awaited;
 use super::session::SessionFlags;
+use crate::client::Clients;
 use crate::replication::note_overrun;
 use crate::server_state::ServerState;
-use dovetail_base::{ConnId, Micros};
+use crate::stats::{Counter, Gauge, Stats};
+use dovetail_base::{ConnId, Micros, Now};
 use dovetail_seam::log_event;
-use dovetail_seam::machine::Action;
+use dovetail_seam::machine::{Action, Outbox};
 use dovetail_seam::poller::Reading;
 
 /// A hard cap on `client-query-buffer-limit`, because the parser counts offsets in 32 bits.
@@ -15,6 +17,8 @@ const INPUT_BYTES_MAX: u64 = 2 << 30;
 /// The poller stops reading from a client that waits for cold values when it has more input than this. It goes on at
 /// half of it.
 const WAITING_INPUT_BYTES_MAX: usize = 128 << 10;
+/// The least number of connections that a cron cycle checks.
+const CLIENTS_PER_CYCLE_MIN: usize = 16;
 /// Unsent output that an unauthenticated client may have.
 const UNAUTHENTICATED_OUTPUT_BYTES: u64 = 1024;
 
@@ -29,13 +33,13 @@ pub(crate) fn on_stalled(server: &mut ServerState, id: ConnId, unsent: usize) {
 }
 
 /// Notes that the poller has sent the remaining output of a connection.
-pub(crate) fn on_drained(server: &mut ServerState, id: ConnId) {
-    if let Some(conn) = server.clients.get_mut(id) {
+pub(crate) fn on_drained(clients: &mut Clients, now: Now, id: ConnId) {
+    if let Some(conn) = clients.get_mut(id) {
         conn.unsent = 0;
-        conn.session.last_active = server.now.monotonic;
+        conn.session.last_active = now.monotonic;
         conn.over_soft_limit_since = Micros::NEVER;
     }
-    server.clients.update_memory(id);
+    clients.update_memory(id);
 }
 
 /// Closes a connection whose incomplete requests, with those queued by MULTI, are larger than
@@ -49,10 +53,10 @@ pub(super) fn check_input_limit(server: &mut ServerState, id: ConnId) {
     let Some(conn) = server.clients.get(id) else {
         return;
     };
-    let multi = conn.session.multi.as_ref();
+    let multi = conn.session.transaction().multi();
     let held = conn.input.len() + multi.map_or(0, |multi| multi.memory());
     if held as u64 > limit {
-        server.stats.counters.query_limit_closes += 1;
+        server.stats.add(Counter::QueryLimitCloses, 1);
         let reason =
             format!("unfinished requests of {held} bytes are over client-query-buffer-limit");
         server.log_and_close(id, log_event::CLIENT_DROPPED, &reason);
@@ -61,8 +65,8 @@ pub(super) fn check_input_limit(server: &mut ServerState, id: ConnId) {
 
 /// Stops reading from a client whose requests pile up while it waits for the store for cold values, and resumes when they
 /// have run. Otherwise a client that sends faster than the disk works would fill the memory, and then be disconnected.
-pub(super) fn pace_input(server: &mut ServerState, id: ConnId) {
-    let Some(conn) = server.clients.get_mut(id) else {
+pub(super) fn pace_input(clients: &mut Clients, out: &mut Outbox, id: ConnId) {
+    let Some(conn) = clients.get_mut(id) else {
         return;
     };
     if conn.session.flags.intersects(SessionFlags::GONE) {
@@ -77,7 +81,7 @@ pub(super) fn pace_input(server: &mut ServerState, id: ConnId) {
         _ => return,
     };
     flags.put(SessionFlags::INPUT_STOPPED, reading == Reading::Off);
-    server.out.actions.push(Action::Pause(id, reading));
+    out.actions.push(Action::Pause(id, reading));
 }
 
 /// Closes a connection whose unsent output is over its `client-output-buffer-limit`.
@@ -109,7 +113,7 @@ pub(crate) fn check_output_limit(server: &mut ServerState, id: ConnId) {
     let soft_time = Micros::from_secs(limit.soft_secs);
     let too_long = server.now.monotonic.minus(conn.over_soft_limit_since) > soft_time;
     if over_hard || too_long {
-        server.stats.counters.output_limit_closes += 1;
+        server.stats.add(Counter::OutputLimitCloses, 1);
         let reason = format!("output of {used} bytes is over client-output-buffer-limit");
         server.log_and_close(id, log_event::CLIENT_DROPPED, &reason);
         note_overrun(server, id);
@@ -117,7 +121,7 @@ pub(crate) fn check_output_limit(server: &mut ServerState, id: ConnId) {
 }
 
 /// Whether a client has sent nothing for longer than `timeout`, and waits for nothing.
-pub(crate) fn is_idle(server: &ServerState, id: ConnId) -> bool {
+fn is_idle(server: &ServerState, id: ConnId) -> bool {
     let timeout = u64::from(server.config.network.timeout_secs);
     let Some(conn) = server.clients.get(id) else {
         return false;
@@ -133,21 +137,47 @@ pub(crate) fn is_idle(server: &ServerState, id: ConnId) -> bool {
 }
 
 /// Stores bytes received from a blocked connection, to run later. The connection must have no stored input yet.
-pub(super) fn keep_input(server: &mut ServerState, id: ConnId, bytes: &[u8]) {
+pub(super) fn keep_input(stats: &mut Stats, clients: &mut Clients, id: ConnId, bytes: &[u8]) {
     let partial = Partial {
         bytes: bytes.to_vec(),
         ..Partial::default()
     };
-    store_partial(server, id, Box::new(partial));
+    store_partial(stats, clients, id, Box::new(partial));
 }
 
 /// Stores input that has not run yet in its connection.
-pub(super) fn store_partial(server: &mut ServerState, id: ConnId, partial: Box<Partial>) {
-    let stats = &mut server.stats.counters;
-    stats.recent_max_input = stats.recent_max_input.max(partial.bytes.len());
-    if let Some(conn) = server.clients.get_mut(id) {
+pub(super) fn store_partial(
+    stats: &mut Stats,
+    clients: &mut Clients,
+    id: ConnId,
+    partial: Box<Partial>,
+) {
+    stats.raise(Gauge::RecentMaxInput, partial.bytes.len() as u64);
+    if let Some(conn) = clients.get_mut(id) {
         debug_assert!(conn.input.is_empty(), "other input of {id:?} would be lost");
         conn.input.partial = Some(partial);
-        server.clients.update_memory(id);
+        clients.update_memory(id);
+    }
+}
+
+/// Checks some of the connections, so that all are checked once a second (`clientsCron` in Redis):
+/// closes idle ones and those over their output limits.
+pub(crate) fn on_cron(server: &mut ServerState) {
+    let slots = server.clients.slots();
+    let hz = usize::try_from(server.config.network.hz).map_or(10, |hz| hz.max(1));
+    let share = (slots / hz).max(CLIENTS_PER_CYCLE_MIN).min(slots);
+    for _ in 0..share {
+        let slot = (server.clients.cron_slot + 1) % slots;
+        server.clients.cron_slot = slot;
+        let Some(conn) = server.clients.at(slot) else {
+            continue;
+        };
+        let id = conn.id;
+        if is_idle(server, id) {
+            let reason = "idle for longer than the timeout";
+            server.log_and_close(id, log_event::CLIENT_IDLE, reason);
+        } else if conn.unsent > 0 {
+            check_output_limit(server, id);
+        }
     }
 }

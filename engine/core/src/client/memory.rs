@@ -131,7 +131,7 @@ impl Clients {
     /// Bytes of this iteration's replies.
     #[must_use]
     #[inline]
-    pub(crate) fn replies(&self) -> usize {
+    pub(super) fn replies(&self) -> usize {
         self.totals.replies
     }
 
@@ -154,26 +154,26 @@ impl Clients {
     /// Updates the count of this iteration's replies: a connection's reply buffer grew from `before` to `now`
     /// bytes.
     #[inline]
-    pub(crate) fn note_replies(&mut self, before: usize, now: usize) {
+    pub(super) fn note_replies(&mut self, before: usize, now: usize) {
         // `before` may contain bytes that were never counted, so the sum must not become negative.
         self.totals.replies = (self.totals.replies + now).saturating_sub(before);
     }
 
     /// Resets the byte count of this iteration's replies, after they were passed to the poller.
     #[inline]
-    pub(crate) fn forget_replies(&mut self) {
+    pub(super) fn forget_replies(&mut self) {
         self.totals.replies = 0;
     }
 
     /// Counts an empty buffer that is kept for reuse.
     #[inline]
-    pub(crate) fn note_spare(&mut self, bytes: usize) {
+    pub(super) fn note_spare(&mut self, bytes: usize) {
         self.totals.spare += bytes;
     }
 
     /// Subtracts an empty buffer from the spare bytes, because it is in use again.
     #[inline]
-    pub(crate) fn note_spare_used(&mut self, bytes: usize) {
+    pub(super) fn note_spare_used(&mut self, bytes: usize) {
         debug_assert!(
             bytes <= self.totals.spare,
             "a spare buffer has grown since it was counted"
@@ -184,13 +184,13 @@ impl Clients {
     /// The client memory that `maxmemory-clients auto` limits: the bytes that `maxmemory` does not count already.
     #[must_use]
     #[inline]
-    pub(crate) fn memory_beyond_data(&self) -> usize {
+    pub(super) fn memory_beyond_data(&self) -> usize {
         self.totals.beyond_data
     }
 
     /// The bytes that count towards `maxmemory-clients` if it is not `auto`.
     #[must_use]
-    pub(crate) fn limited_memory(&self) -> usize {
+    pub(super) fn limited_memory(&self) -> usize {
         debug_assert!(
             self.totals.closing <= self.totals.kept,
             "connections that are being closed have more memory than all together"
@@ -231,7 +231,7 @@ impl Clients {
     ///
     /// # Panics
     /// When a total is wrong.
-    pub(crate) fn check_memory(&self, spare_bytes: usize) {
+    pub(super) fn check_memory(&self, spare_bytes: usize) {
         let mut kept = 0;
         let mut shared = 0;
         let mut queued = 0;
@@ -275,7 +275,10 @@ impl Conn {
                 + self.unsent
                 + session.memory(),
             shared: self.delayed.spliced() + self.unsent_shared.min(self.unsent),
-            queued: session.multi.as_ref().map_or(0, |multi| multi.memory()),
+            queued: session
+                .transaction()
+                .multi()
+                .map_or(0, |multi| multi.memory()),
             closing,
             evictable: !closing && !session.flags.intersects(EXEMPT),
         }

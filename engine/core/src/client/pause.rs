@@ -67,3 +67,12 @@ pub(crate) fn resume_writes(ctx: &mut ServerCtx<'_>, by: WritePause) {
     }
     ctx.keyspace.keeps_expired = ctx.keeps_expired();
 }
+
+/// Begins or replaces the pause of CLIENT PAUSE. `None` ends it.
+pub(super) fn set_client_pause(ctx: &mut ServerCtx<'_>, pause: Option<Pause>) {
+    ctx.server.clients.pause = pause;
+    ctx.keyspace.keeps_expired = ctx.keeps_expired();
+    if pause.is_none() {
+        ctx.server.clients.postponed.wake();
+    }
+}

@@ -44,14 +44,14 @@ impl Postponed {
     }
 
     /// Like [`Self::wake`], but moves `conn` to the front, so that its request runs first.
-    pub(crate) fn wake_first(&mut self, conn: ConnId) {
+    pub(super) fn wake_first(&mut self, conn: ConnId) {
         self.paused.retain(|other| *other != conn);
         self.paused.insert(0, conn);
         self.wake();
     }
 
     /// Moves `conn` behind the other paused clients, if it is one of them.
-    pub(crate) fn move_to_end(&mut self, conn: ConnId) {
+    pub(super) fn move_to_end(&mut self, conn: ConnId) {
         if let Some(at) = self.paused.iter().position(|other| *other == conn) {
             self.paused[at..].rotate_left(1);
         }
@@ -64,7 +64,7 @@ impl Postponed {
     }
 
     /// Removes and returns all paused clients, so that the caller can run their requests again.
-    pub(crate) fn take_paused(&mut self) -> Vec<ConnId> {
+    pub(super) fn take_paused(&mut self) -> Vec<ConnId> {
         self.is_woken = false;
         std::mem::take(&mut self.paused)
     }
@@ -76,7 +76,7 @@ impl Postponed {
     }
 
     /// Removes and returns the client whose request gets the next slice.
-    pub(crate) fn take_next_slice(&mut self) -> Option<ConnId> {
+    pub(super) fn take_next_slice(&mut self) -> Option<ConnId> {
         self.slices.pop_front()
     }
 
@@ -87,7 +87,7 @@ impl Postponed {
     }
 
     /// Removes and returns the clients that wait for the changes of the primary.
-    pub(crate) fn take_after_changes(&mut self) -> Vec<ConnId> {
+    pub(super) fn take_after_changes(&mut self) -> Vec<ConnId> {
         std::mem::take(&mut self.after_changes)
     }
 }
@@ -177,7 +177,7 @@ impl Clients {
     }
 
     /// Ends the wait of a client that disconnects, and drops the progress of its request.
-    pub(crate) fn cancel_wait(&mut self, id: ConnId) {
+    pub(super) fn cancel_wait(&mut self, id: ConnId) {
         self.postponed.paused.retain(|other| *other != id);
         self.postponed.slices.retain(|other| *other != id);
         self.postponed.after_changes.retain(|other| *other != id);

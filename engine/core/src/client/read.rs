@@ -11,8 +11,8 @@ use super::limits::{check_input_limit, keep_input, pace_input, store_partial};
 use super::postponed::Awaited;
 use super::session::SessionFlags;
 use crate::blocking::drop_unused_result;
-use crate::server_state::{ServerState, Shutdown, TimeSlice};
-use crate::stats::{Job, begin_fetched_requests, begin_late_requests, end_late_requests};
+use crate::server_state::{ServerState, TimeSlice};
+use crate::stats::{Counter, Job, begin_fetched_requests, begin_late_requests, end_late_requests};
 use crate::tiering::Fetching;
 use bytes::Bytes;
 use dovetail_base::{ConnId, Micros};
@@ -88,8 +88,8 @@ impl Requests {
         bytes: &mut [u8],
     ) -> Origin {
         let now = server.now;
-        server.stats.counters.bytes_in += bytes.len() as u64;
-        server.stats.counters.reads += 1;
+        server.stats.add(Counter::BytesIn, bytes.len() as u64);
+        server.stats.add(Counter::Reads, 1);
         let may_batch = self.coalesced.may_take(server, id, bytes);
         if !may_batch {
             self.run_cross_client_batch(server);
@@ -102,9 +102,9 @@ impl Requests {
         session.bytes_in += bytes.len() as u64;
         self.activity.note_activity(&mut session.last_iteration);
         let sends_none = session.flags.intersects(SessionFlags::NO_REQUESTS) || conn.closing;
-        if sends_none || matches!(server.pending.shutdown, Shutdown::Requested(_)) {
+        if sends_none || server.shutdown.is_requested() {
             let is_over = session.flags.intersects(SessionFlags::CLOSING) || conn.closing;
-            return if is_over || server.is_shutting_down() {
+            return if is_over || server.shutdown.is_requested() {
                 Origin::Client
             } else {
                 Origin::SlotSource
@@ -113,7 +113,7 @@ impl Requests {
         let waits = session.flags.intersects(SessionFlags::WAITING);
         match conn.input.partial.take() {
             None if waits => {
-                keep_input(server, id, bytes);
+                keep_input(&mut server.stats, &mut server.clients, id, bytes);
                 check_input_limit(server, id);
             }
             None if may_batch && self.coalesced.collect_chunk(server, id, bytes) => {}
@@ -131,9 +131,9 @@ impl Requests {
                 );
                 partial.bytes.extend_from_slice(bytes);
                 if waits {
-                    store_partial(server, id, partial);
+                    store_partial(&mut server.stats, &mut server.clients, id, partial);
                     check_input_limit(server, id);
-                    pace_input(server, id);
+                    pace_input(&mut server.clients, &mut server.out, id);
                 } else {
                     self.run_partial(server, id, *partial);
                 }
@@ -196,7 +196,7 @@ impl Requests {
         for conn in server.clients.postponed.take_paused() {
             begin_late_requests(server, conn);
             self.retry(server, conn);
-            drop_unused_result(server, conn);
+            drop_unused_result(&mut server.clients, conn);
         }
         if let Some(served) = served {
             // Be fair: otherwise one client could start every long computation while the others wait.
@@ -210,7 +210,7 @@ impl Requests {
             if server.clients.awaits(conn, Awaited::Store) {
                 begin_fetched_requests(server, conn);
                 self.retry(server, conn);
-                pace_input(server, conn);
+                pace_input(&mut server.clients, &mut server.out, conn);
             }
         }
     }
@@ -245,7 +245,7 @@ impl Requests {
     fn retry(&mut self, server: &mut ServerState, conn: ConnId) {
         server.clients.unblock(conn, server.now.monotonic);
         self.resume_client(server, conn);
-        end_late_requests(server, conn);
+        end_late_requests(&mut server.stats, &mut server.clients, conn);
         let ended = server.clients.get(conn).map(|it| it.session.commands);
         let unfinished = &mut server.clients.continuations;
         unfinished.drop_ended(conn, ended.unwrap_or(u64::MAX));
@@ -253,7 +253,7 @@ impl Requests {
 
     /// Continues a request whose large argument has been received completely.
     pub(crate) fn on_filled(&mut self, server: &mut ServerState, id: ConnId, buffer: Vec<u8>) {
-        server.stats.counters.reads += 1;
+        server.stats.add(Counter::Reads, 1);
         let Some(conn) = server.clients.get_mut(id) else {
             return;
         };
@@ -262,7 +262,7 @@ impl Requests {
             return;
         };
         let new_bytes = buffer.len().saturating_sub(partial.early) as u64;
-        server.stats.counters.bytes_in += new_bytes;
+        server.stats.add(Counter::BytesIn, new_bytes);
         conn.session.bytes_in += new_bytes;
         let len = std::mem::take(&mut partial.filling);
         debug_assert_eq!(
@@ -291,7 +291,7 @@ impl Requests {
     }
 
     fn run_partial(&mut self, server: &mut ServerState, id: ConnId, partial: Partial) {
-        if server.is_shutting_down() {
+        if server.shutdown.is_requested() {
             return;
         }
         debug_assert_eq!(partial.filling, 0, "a large word is still being received");
@@ -348,7 +348,12 @@ impl Requests {
             parser,
             ..Partial::default()
         };
-        store_partial(server, id, Box::new(partial));
+        store_partial(
+            &mut server.stats,
+            &mut server.clients,
+            id,
+            Box::new(partial),
+        );
     }
 
     /// Runs every complete request of `bytes`.
@@ -421,7 +426,7 @@ impl Requests {
             };
             reply.error(&error.line());
         }
-        server.stats.counters.count_error("ERR");
+        server.stats.count_error("ERR");
         if error == ProtocolError::Encrypted {
             self.log_tls_client(server, id);
         }
@@ -481,7 +486,8 @@ fn receive_large_word(
         wanted: len + 2,
     });
     store_partial(
-        server,
+        &mut server.stats,
+        &mut server.clients,
         id,
         Box::new(Partial {
             bytes: kept,

@@ -4,8 +4,9 @@
 use super::connection::{Conn, OUTPUT_UNCHECKED_BYTES};
 use super::limits::check_output_limit;
 use super::session::SessionFlags;
+use crate::replication::Replication;
 use crate::server_state::ServerState;
-use crate::stats::RequestTimes;
+use crate::stats::{Counter, Gauge, RequestTimes};
 use dovetail_base::{ConnId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::machine::Machine as _;
@@ -38,7 +39,7 @@ fn send_delayed_replies(
                 .delayed
                 .time_out(overdue, logged, released, TOO_FEW_REPLICAS)
         {
-            server.stats.counters.ack_timeouts += 1;
+            server.stats.add(Counter::AckTimeouts, 1);
         }
         if let Some(error) = &unlogged {
             conn.delayed.refuse_unlogged(logged, error.as_bytes());
@@ -117,7 +118,10 @@ fn delay_replies(server: &mut ServerState, id: ConnId, until: u64) {
         let own = conn.session.last_write_offset;
         conn.delayed.push(now, until, own, replies);
         server.clients.update_memory(id);
-        server.stats.late.sample(id, RequestTimes::default());
+        server
+            .stats
+            .slow_replies()
+            .sample(id, RequestTimes::default());
     }
 }
 
@@ -130,9 +134,9 @@ pub(super) fn is_close_delayed(server: &ServerState, id: ConnId) -> bool {
 }
 
 /// Whether `id` is a replica that is still in its resync, so that its output is a snapshot and not the stream.
-fn is_sending_snapshot_to(server: &ServerState, id: ConnId) -> bool {
-    let mut rows = server.replication.replicas().iter();
-    let row = rows.find(|row| row.conn == id);
+fn is_sending_snapshot_to(replication: &Replication, id: ConnId) -> bool {
+    let mut rows = replication.replicas().iter();
+    let row = rows.find(|row| row.conn() == id);
     row.is_some_and(|row| !row.is_follower())
 }
 
@@ -205,11 +209,11 @@ fn send_replies(
     conn.session.bytes_out += bytes as u64;
     let is_replica = conn.session.flags.intersects(SessionFlags::REPLICA);
     if is_replica {
-        server.stats.counters.repl_bytes_out += bytes as u64;
+        server.stats.add(Counter::ReplBytesOut, bytes as u64);
     }
-    server.stats.counters.bytes_out += bytes as u64;
-    server.stats.counters.writes += 1;
-    server.stats.counters.recent_max_output = server.stats.counters.recent_max_output.max(bytes);
+    server.stats.add(Counter::BytesOut, bytes as u64);
+    server.stats.add(Counter::Writes, 1);
+    server.stats.raise(Gauge::RecentMaxOutput, bytes as u64);
     let was_unsent = conn.unsent;
     let shared = output.spliced();
     conn.unsent = send(id, &mut output);
@@ -233,7 +237,7 @@ fn send_replies(
         };
         conn.unsent_shared = before + shared;
         if is_replica
-            && is_sending_snapshot_to(server, id)
+            && is_sending_snapshot_to(&server.replication, id)
             && let Some(conn) = server.clients.get_mut(id)
         {
             // A snapshot shares no memory with the dataset.

@@ -1,13 +1,13 @@
 //! The settings, modes and statistics of a connection.
 
 use super::postponed::Awaited;
-use crate::transaction::Multi;
+use crate::pubsub::Subscriptions;
+use crate::transaction::Transaction;
 use bytes::Bytes;
 use dovetail_acl::User;
-use dovetail_base::map::Set;
 use dovetail_base::{DbIndex, Micros};
+use dovetail_command::CommandId;
 use dovetail_config::ClientClass;
-use dovetail_dataset::keyspace::Watched;
 use dovetail_resp::Protocol;
 use dovetail_seam::poller::{Endpoint, SocketInfo};
 use std::net::IpAddr;
@@ -206,89 +206,57 @@ pub(crate) enum ReplyMode {
     Skip,
 }
 
-/// The subscriptions of a connection.
-#[derive(Debug)]
-pub(crate) struct Subscriptions {
-    /// Channels.
-    pub(crate) channels: Set<Bytes>,
-    /// Patterns.
-    pub(crate) patterns: Set<Bytes>,
-    /// Shard channels.
-    pub(crate) shard_channels: Set<Bytes>,
-    /// Length of all these names in bytes.
-    pub(crate) names_bytes: usize,
-}
-
-impl Subscriptions {
-    /// Memory of the subscriptions in bytes.
-    #[must_use]
-    pub(crate) fn memory(&self) -> usize {
-        let sets = [&self.channels, &self.patterns, &self.shard_channels];
-        let places: usize = sets.into_iter().map(Set::capacity).sum();
-        debug_assert!(
-            places > 0 || self.names_bytes == 0,
-            "the size of the names counts subscriptions that have ended"
-        );
-        // The hash set needs one more byte for each entry.
-        size_of::<Self>() + places * (size_of::<Bytes>() + 1) + self.names_bytes
-    }
-}
-
 /// The part of a connection that commands read and change. The first fields are those that every request uses: one cache
 /// line.
 #[derive(Debug)]
 #[repr(C)]
 pub(crate) struct Session {
     /// The modes of the connection, such as MULTI or MONITOR.
-    pub(crate) flags: SessionFlags,
+    pub(super) flags: SessionFlags,
     /// The selected database.
-    pub(crate) db: DbIndex,
+    pub(super) db: DbIndex,
     /// The protocol of the replies.
-    pub(crate) protocol: Protocol,
+    pub(super) protocol: Protocol,
     /// What the postponed request of the client waits for.
     pub(super) awaited: Option<Awaited>,
     /// The command table index of the client's last command. `u16::MAX` before the first one.
-    pub(crate) last_command: u16,
+    pub(super) last_command: u16,
     /// When the client last sent something.
-    pub(crate) last_active: Micros,
+    pub(super) last_active: Micros,
     /// Number of bytes received.
-    pub(crate) bytes_in: u64,
+    pub(super) bytes_in: u64,
     /// Number of bytes passed to the poller.
     pub(super) bytes_out: u64,
     /// Number of commands run.
-    pub(crate) commands: u64,
+    pub(super) commands: u64,
     /// The last iteration in which the client sent something. Used to count active connections.
     pub(super) last_iteration: u64,
-    /// The transaction between MULTI and EXEC.
-    pub(crate) multi: Option<Box<Multi>>,
+    /// The state of MULTI and WATCH.
+    pub(super) transaction: Transaction,
     /// The offset in `dovetail_command::propagation` at which the client's last write ends.
-    pub(crate) last_write_offset: u64,
+    pub(super) last_write_offset: u64,
     /// CLIENT ID, a counter that begins at 1.
-    pub(crate) client_id: u64,
-    /// The keys that the client watches.
-    pub(crate) watched: Vec<Watched>,
-    /// Length of the watched keys' names in bytes.
-    pub(crate) watched_bytes: usize,
+    pub(super) client_id: u64,
     /// Memory for the arguments of a blocking command.
-    pub(crate) blocked_args_bytes: usize,
+    pub(super) blocked_args_bytes: usize,
     /// The last request that has waited for cold values, as its value of `commands`, and how often it has waited.
     cold_waits: (u64, u8),
     /// Memory for the prefixes of CLIENT TRACKING.
-    pub(crate) prefixes_bytes: usize,
+    pub(super) prefixes_bytes: usize,
     /// The subscriptions of the client.
-    pub(crate) subscriptions: Option<Box<Subscriptions>>,
+    pub(super) subscriptions: Subscriptions,
     /// When the connection was accepted.
-    pub(crate) created: Micros,
+    pub(super) created: Micros,
     /// Both addresses and the file descriptor.
-    pub(crate) socket_info: SocketInfo,
+    pub(super) socket_info: SocketInfo,
     /// CLIENT SETNAME. Empty if not set.
-    pub(crate) name: Bytes,
+    pub(super) name: Bytes,
     /// CLIENT SETINFO LIB-NAME.
     pub(super) lib_name: Bytes,
     /// CLIENT SETINFO LIB-VER.
     pub(super) lib_ver: Bytes,
     /// The user whose rules apply; `None` for the connections of the server itself.
-    pub(crate) user: Option<Rc<User>>,
+    pub(super) user: Option<Rc<User>>,
 }
 
 impl Session {
@@ -309,12 +277,10 @@ impl Session {
             cold_waits: (0, 0),
             last_iteration: 0,
             last_write_offset: 0,
-            multi: None,
-            watched: Vec::new(),
-            watched_bytes: 0,
+            transaction: Transaction::default(),
             blocked_args_bytes: 0,
             prefixes_bytes: 0,
-            subscriptions: None,
+            subscriptions: Subscriptions::default(),
             created: now,
             socket_info,
             name: Bytes::new(),
@@ -324,14 +290,121 @@ impl Session {
         }
     }
 
+    /// Whether any of `flags` is set.
+    #[inline]
+    pub(crate) const fn has(&self, flags: SessionFlags) -> bool {
+        self.flags.intersects(flags)
+    }
+
+    /// Sets `flags`.
+    #[inline]
+    pub(crate) const fn set_flags(&mut self, flags: SessionFlags) {
+        self.flags.set(flags);
+    }
+
+    /// Clears `flags`.
+    #[inline]
+    pub(crate) const fn clear_flags(&mut self, flags: SessionFlags) {
+        self.flags.clear(flags);
+    }
+
+    /// Sets or clears `flags`.
+    pub(crate) const fn put_flags(&mut self, flags: SessionFlags, on: bool) {
+        self.flags.put(flags, on);
+    }
+
+    /// Clears `flags`, and returns whether any of them was set.
+    pub(crate) const fn take_flags(&mut self, flags: SessionFlags) -> bool {
+        self.flags.take(flags)
+    }
+
+    /// The state of MULTI and WATCH.
+    #[inline]
+    pub(crate) const fn transaction(&self) -> &Transaction {
+        &self.transaction
+    }
+
+    /// The subscriptions of the client.
+    #[inline]
+    pub(crate) const fn subscriptions(&self) -> &Subscriptions {
+        &self.subscriptions
+    }
+
+    /// The state of MULTI and WATCH, for `transaction` to change.
+    pub(crate) const fn transaction_mut(&mut self) -> &mut Transaction {
+        &mut self.transaction
+    }
+
+    /// The subscriptions, for `pubsub` to change.
+    pub(crate) const fn subscriptions_mut(&mut self) -> &mut Subscriptions {
+        &mut self.subscriptions
+    }
+
+    /// Selects a database.
+    pub(crate) const fn select(&mut self, db: DbIndex) {
+        self.db = db;
+    }
+
+    /// Counts a request that begins.
+    #[inline]
+    pub(crate) const fn begin_request(&mut self) {
+        self.commands += 1;
+    }
+
+    /// Undoes the beginning of a request that is postponed, and so will begin again.
+    pub(crate) const fn rewind_request(&mut self) {
+        if self.flags.take(SessionFlags::ASKED) {
+            self.flags.set(SessionFlags::ASKING);
+        }
+        self.commands -= 1;
+    }
+
+    /// Notes the command that runs now, for CLIENT LIST.
+    #[inline]
+    pub(crate) const fn note_command(&mut self, command: CommandId) {
+        self.last_command = command;
+    }
+
+    /// Notes that the client's last write ends at `offset`. Its replies and WAIT wait for that offset.
+    #[inline]
+    pub(crate) const fn note_write(&mut self, offset: u64) {
+        self.last_write_offset = offset;
+    }
+
+    /// Notes that the client is active, and has sent `bytes`.
+    pub(crate) const fn note_input(&mut self, bytes: usize, now: Micros) {
+        self.last_active = now;
+        self.bytes_in += bytes as u64;
+    }
+
+    /// Counts the arguments of a blocking command as memory of the client, until it is unblocked.
+    pub(crate) const fn hold_args(&mut self, bytes: usize) {
+        self.blocked_args_bytes = bytes;
+    }
+
+    /// Notes CLIENT TRACKING ON, whose new prefixes take `prefixes_bytes`.
+    pub(crate) const fn start_tracking(&mut self, is_broadcast: bool, prefixes_bytes: usize) {
+        self.flags.clear(SessionFlags::TRACKING_STATE);
+        self.flags.set(SessionFlags::TRACKING);
+        self.flags
+            .put(SessionFlags::TRACKING_BROADCAST, is_broadcast);
+        self.prefixes_bytes += prefixes_bytes;
+    }
+
+    /// Notes CLIENT TRACKING OFF.
+    pub(crate) const fn stop_tracking(&mut self) {
+        self.flags.clear(SessionFlags::TRACKING_STATE);
+        self.prefixes_bytes = 0;
+    }
+
     /// Logs the client in as `user`. The caller has checked a password, a certificate or the like.
-    pub(crate) fn log_in(&mut self, user: &Rc<User>) {
+    pub(super) fn log_in(&mut self, user: &Rc<User>) {
         self.flags.clear(SessionFlags::UNAUTHENTICATED);
         self.follow_rules_of(user);
     }
 
     /// Resets the client to the default user, like a new connection. It may then have to log in.
-    pub(crate) fn log_out(&mut self, default: &Rc<User>) {
+    pub(super) fn log_out(&mut self, default: &Rc<User>) {
         let needs_login = default.needs_login();
         self.flags.put(SessionFlags::UNAUTHENTICATED, needs_login);
         self.follow_rules_of(default);
@@ -346,7 +419,7 @@ impl Session {
 
     /// The name of the user, as CLIENT LIST shows it.
     #[must_use]
-    pub(crate) fn user_name(&self) -> &[u8] {
+    pub(super) fn user_name(&self) -> &[u8] {
         match &self.user {
             Some(user) => user.name(),
             None => b"(superuser)",
@@ -357,15 +430,12 @@ impl Session {
     /// blocking command.
     #[must_use]
     pub(crate) fn memory(&self) -> usize {
-        let multi = self.multi.as_ref().map_or(0, |multi| multi.memory());
-        let subscriptions = self.subscriptions.as_ref().map_or(0, |subs| subs.memory());
-        debug_assert!(
-            !self.watched.is_empty() || self.watched_bytes == 0,
-            "the size of the watched keys counts keys that are not watched any more"
-        );
-        let watched = self.watched.capacity() * size_of::<Watched>() + self.watched_bytes;
         let names = self.name.len() + self.lib_name.len() + self.lib_ver.len();
-        multi + subscriptions + watched + names + self.blocked_args_bytes + self.prefixes_bytes
+        self.transaction.memory()
+            + self.subscriptions.memory()
+            + names
+            + self.blocked_args_bytes
+            + self.prefixes_bytes
     }
 
     /// Whether this is the internal connection that runs the changes from this server's primary.
@@ -382,7 +452,7 @@ impl Session {
 
     /// Whether the client uses a unix socket.
     #[must_use]
-    pub(crate) fn is_unix(&self) -> bool {
+    pub(super) fn is_unix(&self) -> bool {
         matches!(self.socket_info.local, Endpoint::Unix(_))
     }
 
@@ -424,20 +494,8 @@ impl Session {
         }
     }
 
-    /// The number of channels, patterns and shard channels.
-    #[must_use]
-    pub(crate) fn subscription_counts(&self) -> (usize, usize, usize) {
-        self.subscriptions.as_ref().map_or((0, 0, 0), |subs| {
-            (
-                subs.channels.len(),
-                subs.patterns.len(),
-                subs.shard_channels.len(),
-            )
-        })
-    }
-
     /// Applies CLIENT REPLY.
-    pub(crate) fn set_reply_mode(&mut self, mode: ReplyMode) {
+    pub(super) fn set_reply_mode(&mut self, mode: ReplyMode) {
         self.flags.clear(
             SessionFlags::REPLY_OFF | SessionFlags::REPLY_SKIP_NEXT | SessionFlags::REPLY_SKIP,
         );
@@ -465,7 +523,7 @@ impl Session {
 
     /// The `flags` field of CLIENT LIST.
     #[must_use]
-    pub(crate) fn flag_letters(&self) -> String {
+    pub(super) fn flag_letters(&self) -> String {
         let table = [
             (SessionFlags::REPLICA, 'S'),
             (SessionFlags::PRIMARY, 'M'),
@@ -500,5 +558,60 @@ impl Session {
             letters.push('N');
         }
         letters
+    }
+
+    /// The offset in `dovetail_command::propagation` at which the client's last write ends.
+    pub(crate) const fn last_write_offset(&self) -> u64 {
+        self.last_write_offset
+    }
+
+    /// The modes of the connection, such as MULTI or MONITOR.
+    pub(crate) const fn flags(&self) -> SessionFlags {
+        self.flags
+    }
+
+    /// The user whose rules apply; `None` for the connections of the server itself.
+    pub(crate) const fn user(&self) -> Option<&Rc<User>> {
+        self.user.as_ref()
+    }
+
+    /// Number of commands run.
+    pub(crate) const fn commands(&self) -> u64 {
+        self.commands
+    }
+
+    /// Both addresses and the file descriptor.
+    pub(crate) const fn socket_info(&self) -> &SocketInfo {
+        &self.socket_info
+    }
+
+    /// The command table index of the client's last command. `u16::MAX` before the first one.
+    pub(crate) const fn last_command(&self) -> u16 {
+        self.last_command
+    }
+
+    /// CLIENT SETNAME. Empty if not set.
+    pub(crate) const fn name(&self) -> &Bytes {
+        &self.name
+    }
+
+    /// CLIENT ID, a counter that begins at 1.
+    pub(crate) const fn client_id(&self) -> u64 {
+        self.client_id
+    }
+
+    /// The protocol of the replies.
+    pub(crate) const fn protocol(&self) -> Protocol {
+        self.protocol
+    }
+
+    /// The selected database.
+    pub(crate) const fn db(&self) -> DbIndex {
+        self.db
+    }
+
+    /// When the client last sent something.
+    pub(crate) const fn last_active(&self) -> Micros {
+        self.last_active
     }
 }

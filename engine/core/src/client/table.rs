@@ -6,10 +6,13 @@ use super::memory::{EXEMPT, MemoryTotals};
 use super::pause::{HeldSlots, Pause, WritePause};
 use super::postponed::Postponed;
 use super::session::{Session, SessionFlags};
-use dovetail_base::ConnId;
+use dovetail_base::ids::PRIMARY;
 use dovetail_base::map::{Map, map};
+use dovetail_base::{ConnId, Micros};
 use dovetail_command::continuation::Continuations;
 use dovetail_memory::prefetch;
+use dovetail_resp::ReplyBuf;
+use dovetail_seam::poller::SocketInfo;
 use std::collections::VecDeque;
 use std::ops::Range;
 
@@ -31,19 +34,19 @@ pub(crate) struct Clients {
     /// serves all connections because it is rarely read: only when replies must be delayed.
     write_replies: Vec<(ConnId, Range<usize>)>,
     /// Connections to close at the end of the iteration, after their replies were collected.
-    pub(crate) to_close: Vec<ConnId>,
+    pub(super) to_close: Vec<ConnId>,
     /// Number of blocked connections, including those that wait for the end of a pause.
-    pub(crate) blocked: usize,
+    pub(super) blocked: usize,
     /// The number of blocked connections that only wait for the store for cold values.
-    pub(crate) awaiting_store: usize,
+    pub(super) awaiting_store: usize,
     /// The number of blocked connections that have a timeout.
     pub(super) with_timeout: usize,
     /// The running CLIENT PAUSE.
-    pub(crate) pause: Option<Pause>,
+    pub(super) pause: Option<Pause>,
     /// The clients whose next request is postponed, for example by CLIENT PAUSE.
-    pub(crate) postponed: Postponed,
+    pub(super) postponed: Postponed,
     /// The requests that do long work in slices.
-    pub(crate) continuations: Continuations,
+    pub(super) continuations: Continuations,
     /// A bit for each running [`WritePause`].
     write_pauses: u8,
     /// How many running operations may postpone commands: each pause of writes counts, and so does a long
@@ -52,7 +55,7 @@ pub(crate) struct Clients {
     held_slots: Option<HeldSlots>,
     pub(super) computations: Computations,
     /// Connections that use MONITOR.
-    pub(crate) monitors: Vec<ConnId>,
+    pub(super) monitors: Vec<ConnId>,
     /// Connections without a slot in the poller: closed ones whose requests still wait, and the internal ones
     /// on which the server runs commands itself.
     #[expect(
@@ -66,8 +69,10 @@ pub(crate) struct Clients {
     abandoned: VecDeque<ConnId>,
     /// Memory totals of all connections.
     pub(super) totals: MemoryTotals,
+    /// The slot that the cron has checked last.
+    pub(super) cron_slot: usize,
     /// The number of connections that the current poller supports.
-    pub(crate) supported: usize,
+    supported: usize,
 }
 
 impl Clients {
@@ -96,8 +101,14 @@ impl Clients {
             gone: 0,
             abandoned: VecDeque::new(),
             totals: MemoryTotals::default(),
+            cron_slot: 0,
             supported: usize::MAX,
         }
+    }
+
+    /// Sets the number of connections that the poller supports.
+    pub(crate) const fn set_supported(&mut self, connections: usize) {
+        self.supported = connections;
     }
 
     /// How many ordinary clients may be connected: `maxclients`, or fewer if the poller does not support that many.
@@ -113,7 +124,7 @@ impl Clients {
     }
 
     /// Notes that a client whose requests wait has probably stopped waiting for their replies.
-    pub(crate) fn abandon(&mut self, id: ConnId) {
+    pub(super) fn abandon(&mut self, id: ConnId) {
         if let Some(conn) = self.get_mut(id)
             && !conn.session.flags.intersects(SessionFlags::ABANDONED)
         {
@@ -124,18 +135,18 @@ impl Clients {
 
     /// The oldest abandoned client with an open socket, if [`Self::detach`] would make room for a new client.
     #[must_use]
-    pub(crate) fn oldest_abandoned(&self) -> Option<ConnId> {
+    pub(super) fn oldest_abandoned(&self) -> Option<ConnId> {
         self.abandoned
             .front()
             .copied()
             .filter(|_| self.gone < GONE_MAX)
     }
 
-    /// Notes that the byte range `place` of this iteration's output of `conn` is the reply to a write command.
+    /// Notes that the byte range `range` of this iteration's output of `conn` is the reply to a write command.
     #[inline]
-    pub(crate) fn note_write_reply(&mut self, conn: ConnId, place: Range<usize>) {
-        debug_assert!(place.start <= place.end, "a reply ends before it begins");
-        self.write_replies.push((conn, place));
+    pub(crate) fn note_write_reply(&mut self, conn: ConnId, range: Range<usize>) {
+        debug_assert!(range.start <= range.end, "a reply ends before it begins");
+        self.write_replies.push((conn, range));
     }
 
     /// The first client that has run a write command in this iteration.
@@ -147,18 +158,18 @@ impl Clients {
     /// Hands each connection the positions of its replies to writes from this iteration. Call it before replies are
     /// delayed.
     pub(crate) fn assign_write_replies(&mut self) {
-        for (conn, place) in std::mem::take(&mut self.write_replies) {
+        for (conn, range) in std::mem::take(&mut self.write_replies) {
             if let Some(conn) = self.get_mut(conn)
                 && !conn.session.flags.intersects(SessionFlags::GONE)
             {
-                conn.delayed.note_write_reply(place);
+                conn.delayed.note_write_reply(range);
             }
         }
     }
 
     /// Clears the positions of this iteration's replies to writes, because none of these replies is delayed.
     #[inline]
-    pub(crate) fn forget_write_replies(&mut self) {
+    pub(super) fn forget_write_replies(&mut self) {
         self.write_replies.clear();
         self.write_replies.shrink_to(WRITE_REPLIES_KEPT);
     }
@@ -197,7 +208,7 @@ impl Clients {
     }
 
     /// Frees the slot of a closed connection and drops its replies, but keeps the client until its requests have run.
-    pub(crate) fn detach(&mut self, id: ConnId) {
+    pub(super) fn detach(&mut self, id: ConnId) {
         let row = self.rows.get_mut(id.index());
         let gone = row.and_then(|row| row.take_if(|conn| conn.id == id));
         self.gone += usize::from(gone.is_some());
@@ -323,6 +334,81 @@ impl Clients {
         self.get(id).map(|conn| &conn.session)
     }
 
+    /// Like [`Self::session`], to change it.
+    #[inline]
+    pub(crate) fn session_mut(&mut self, id: ConnId) -> Option<&mut Session> {
+        self.get_mut(id).map(|conn| &mut conn.session)
+    }
+
+    /// Sets the address that CLIENT LIST shows for the primary.
+    pub(crate) fn set_primary_address(&mut self, socket_info: SocketInfo) {
+        if let Some(session) = self.session_mut(PRIMARY) {
+            session.socket_info = socket_info;
+        }
+    }
+
+    /// Gives the connection to the primary a CLIENT ID, so that CLIENT LIST shows it.
+    pub(crate) fn on_primary_connected(&mut self, now: Micros) {
+        let client_id = self.take_client_id();
+        if let Some(session) = self.session_mut(PRIMARY) {
+            session.client_id = client_id;
+            session.created = now;
+        }
+    }
+
+    /// Hides the connection to the primary from CLIENT LIST.
+    pub(crate) fn on_primary_disconnected(&mut self) {
+        if let Some(session) = self.session_mut(PRIMARY) {
+            session.client_id = 0;
+        }
+    }
+
+    /// Lets a connection see all commands (MONITOR).
+    pub(crate) fn add_monitor(&mut self, id: ConnId) {
+        if let Some(session) = self.session_mut(id)
+            && !session.has(SessionFlags::MONITOR)
+        {
+            session.set_flags(SessionFlags::MONITOR);
+            self.monitors.push(id);
+        }
+    }
+
+    /// Ends the MONITOR of a connection, if it has one.
+    pub(super) fn remove_monitor(&mut self, id: ConnId) {
+        if self
+            .session_mut(id)
+            .is_some_and(|session| session.take_flags(SessionFlags::MONITOR))
+        {
+            self.monitors.retain(|monitor| *monitor != id);
+        }
+    }
+
+    /// The requests that do long work in slices, for their handlers to change.
+    pub(crate) const fn continuations_mut(&mut self) -> &mut Continuations {
+        &mut self.continuations
+    }
+
+    /// Makes the paused requests run again at the end of this iteration. Call it when a pause has ended.
+    pub(crate) const fn wake_paused(&mut self) {
+        self.postponed.wake();
+    }
+
+    /// Like [`Self::wake_paused`], and the request of `first` runs before the others.
+    pub(crate) fn wake_paused_after(&mut self, first: ConnId) {
+        self.postponed.wake_first(first);
+    }
+
+    /// Adds a message to the output of a connection, and counts its memory. Does nothing if the connection is closed.
+    #[inline]
+    pub(crate) fn write_message(&mut self, id: ConnId, write: impl FnOnce(&mut ReplyBuf)) {
+        if let Some(conn) = self.conn_to_write_to(id) {
+            let before = conn.output.capacity();
+            write(&mut conn.output);
+            let now = conn.output.capacity();
+            self.note_replies(before, now);
+        }
+    }
+
     /// All client connections, by CLIENT ID. The connection to the primary is included, and so are closed ones whose
     /// requests still wait.
     #[must_use]
@@ -369,13 +455,13 @@ impl Clients {
     }
 
     /// Pauses all writes until [`Self::resume_writes`].
-    pub(crate) const fn pause_writes(&mut self, by: WritePause) {
+    pub(super) const fn pause_writes(&mut self, by: WritePause) {
         self.delaying += !self.has_write_pause(by) as u32;
         self.write_pauses |= by.bit();
     }
 
     /// Ends the pause of write commands that the operation `by` has requested.
-    pub(crate) const fn resume_writes(&mut self, by: WritePause) {
+    pub(super) const fn resume_writes(&mut self, by: WritePause) {
         self.delaying -= self.has_write_pause(by) as u32;
         self.write_pauses &= !by.bit();
         self.postponed.wake();
@@ -408,7 +494,7 @@ impl Clients {
     }
 
     /// Handles the end of a client's input: closes the connection once all its requests are answered.
-    pub(crate) fn half_close(&mut self, id: ConnId) {
+    pub(super) fn half_close(&mut self, id: ConnId) {
         self.mark_to_close(id, SessionFlags::HALF_CLOSED);
     }
 
@@ -444,7 +530,7 @@ impl Clients {
     }
 
     /// Closes a connection whose wait has ended, if the client has already closed its sending side.
-    pub(crate) fn close_if_half_closed(&mut self, id: ConnId) {
+    pub(super) fn close_if_half_closed(&mut self, id: ConnId) {
         let conn = self.get(id);
         if conn.is_some_and(|conn| conn.session.flags.intersects(SessionFlags::HALF_CLOSED)) {
             self.to_close.push(id);
@@ -485,5 +571,35 @@ impl Clients {
             self.with_replies.push(id);
         }
         Some(conn)
+    }
+
+    /// Number of blocked connections, including those that wait for the end of a pause.
+    pub(crate) const fn blocked(&self) -> usize {
+        self.blocked
+    }
+
+    /// The number of blocked connections that only wait for the store for cold values.
+    pub(crate) const fn awaiting_store(&self) -> usize {
+        self.awaiting_store
+    }
+
+    /// The clients whose next request is postponed, for example by CLIENT PAUSE.
+    pub(crate) const fn postponed(&self) -> &Postponed {
+        &self.postponed
+    }
+
+    /// The running CLIENT PAUSE.
+    pub(crate) const fn pause(&self) -> Option<Pause> {
+        self.pause
+    }
+
+    /// The requests that do long work in slices.
+    pub(crate) const fn continuations(&self) -> &Continuations {
+        &self.continuations
+    }
+
+    /// Connections that use MONITOR.
+    pub(crate) fn monitors(&self) -> &[ConnId] {
+        &self.monitors
     }
 }

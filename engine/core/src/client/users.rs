@@ -4,6 +4,7 @@
 
 use super::session::{Session, SessionFlags};
 use super::table::Clients;
+use crate::pubsub::Topic;
 use dovetail_acl::Acl;
 use dovetail_base::{ConnId, DbIndex};
 use std::rc::Rc;
@@ -43,7 +44,7 @@ impl Clients {
     ///
     /// # Panics
     /// When a client has outdated rules.
-    pub(crate) fn check_users(&self, acl: &Acl) {
+    pub(super) fn check_users(&self, acl: &Acl) {
         for conn in self.all() {
             let Some(user) = &conn.session.user else {
                 continue;
@@ -76,7 +77,7 @@ impl Session {
     /// Whether the user's rules still allow everything that is pushed to the connection: messages of its
     /// subscriptions, MONITOR output, and the replication stream.
     #[must_use]
-    pub(crate) fn may_go_on(&self, acl: &Acl) -> bool {
+    pub(super) fn may_go_on(&self, acl: &Acl) -> bool {
         let Some(user) = self.user.as_ref().filter(|user| !user.is_unrestricted()) else {
             return true;
         };
@@ -84,11 +85,9 @@ impl Session {
             acl.command(name.as_bytes())
                 .is_some_and(|it| user.may_run(it))
         };
-        let listens_to_allowed = self.subscriptions.as_ref().is_none_or(|subs| {
-            let channels = subs.channels.iter().chain(&subs.shard_channels);
-            user.may_listen(channels, subs.patterns.iter())
-        });
-        listens_to_allowed
+        let names = |topic| self.subscriptions.names(topic);
+        let channels = names(Topic::Channel).chain(names(Topic::Shard));
+        user.may_listen(channels, names(Topic::Pattern))
             && (!self.flags.intersects(SessionFlags::MONITOR) || may_run("monitor"))
             && (!self.flags.intersects(SessionFlags::REPLICA)
                 || may_run("psync")

@@ -157,6 +157,22 @@ struct Collection {
     not_before: Micros,
 }
 
+/// The fanouts that begin at the end of this iteration.
+#[derive(Debug, Default)]
+pub(crate) struct FanoutQueue {
+    /// Each with its client, and the number of that client's request.
+    requests: Vec<(ConnId, u64, Box<Fanout>)>,
+    /// The nodes that have got slots from this one, and have not been sent the states of the modules yet.
+    pub(super) new_owners: Vec<NodeId>,
+}
+
+impl FanoutQueue {
+    /// Asks other nodes for the request number `request` of `client`.
+    pub(crate) fn push(&mut self, client: ConnId, request: u64, fanout: Box<Fanout>) {
+        self.requests.push((client, request, fanout));
+    }
+}
+
 /// Asks other nodes for the handlers of clients.
 #[derive(Debug, Default)]
 pub(crate) struct Fanouts {
@@ -171,10 +187,10 @@ impl Fanouts {
     /// Begins the fanouts of this iteration, gives up hopeless calls, and lets the clients go on that have all answers.
     pub(crate) fn tick(&mut self, server: &mut ServerState) {
         let now = server.now.monotonic;
-        for (client, request, fanout) in std::mem::take(&mut server.pending.fanouts) {
-            self.begin_inquiry(server, client, request, *fanout);
+        for (client, request, fanout) in std::mem::take(&mut server.fanouts.requests) {
+            self.begin_fanout(server, client, request, *fanout);
         }
-        for node in std::mem::take(&mut server.pending.migration_targets) {
+        for node in std::mem::take(&mut server.fanouts.new_owners) {
             let states = server.modules.iter();
             let requests: Vec<_> = states.filter_map(|it| it.borrow().copy_request()).collect();
             for words in requests {
@@ -197,7 +213,7 @@ impl Fanouts {
                 let answers = std::mem::take(&mut it.answers);
                 server
                     .clients
-                    .continuations
+                    .continuations_mut()
                     .keep_answers(*client, it.request, answers);
             }
             !is_over
@@ -207,7 +223,7 @@ impl Fanouts {
 
     /// When [`Self::tick`] must run next, if no event comes before.
     pub(crate) fn due(&self, server: &ServerState) -> Micros {
-        if !server.pending.fanouts.is_empty() || !server.pending.migration_targets.is_empty() {
+        if !server.fanouts.requests.is_empty() || !server.fanouts.new_owners.is_empty() {
             return AT_ONCE;
         }
         let complete = self.collections.values().filter(|it| it.missing == 0);
@@ -216,15 +232,14 @@ impl Fanouts {
         times.min().unwrap_or(NEVER).min(self.idle.deadline())
     }
 
-    fn begin_inquiry(
+    fn begin_fanout(
         &mut self,
         server: &mut ServerState,
         client: ConnId,
         request: u64,
         asked: Fanout,
     ) {
-        let limit = &server.outputs.limit;
-        let (room, _) = limit.output_room(client, &server.clients, &server.config);
+        let room = server.output_room(client);
         let collection = Collection {
             request,
             answers: asked
@@ -346,16 +361,16 @@ impl Fanouts {
     /// Asserts that each client that asks will go on, and that no connection is forgotten.
     pub(crate) fn check(&self, server: &ServerState) {
         for client in server.clients.awaiting(crate::client::Awaited::Nodes) {
-            let mut ordered = server.pending.fanouts.iter();
+            let mut queued = server.fanouts.requests.iter();
             assert!(
-                self.collections.contains_key(&client) || ordered.any(|it| it.0 == client),
+                self.collections.contains_key(&client) || queued.any(|it| it.0 == client),
                 "{client:?} waits for answers that nobody collects"
             );
         }
         let missing: usize = self.collections.values().map(|it| it.missing).sum();
         let asked = self.calls.values().filter(|it| it.asker.is_some());
         assert_eq!(missing, asked.count(), "the answers that are missing");
-        let purposes = server.outbound.iter().map(|(_, it)| it.purpose);
+        let purposes = server.outbound.iter().map(|(_, it)| it.purpose());
         assert_eq!(
             purposes.filter(|it| *it == Purpose::Fanout).count(),
             self.calls.len() + self.idle.len(),

@@ -15,21 +15,21 @@ mod slot_cleanup;
 pub(crate) mod slot_migration;
 
 pub(crate) use commands::{await_cluster, cluster_state};
-pub(crate) use fanout::Fanouts;
+pub(crate) use fanout::{FanoutQueue, Fanouts};
 pub(crate) use redirect::client_side;
 pub(crate) use slot_migration::import::on_slot_source_closed;
 pub(crate) use slot_migration::state::SlotMigrations;
 
 use crate::client::WritePause;
-use crate::dispatch::{Publication, as_server};
-use crate::pubsub::{Topic, deliver};
+use crate::ctx::ServerCtx;
+use crate::pubsub::{Publication, Topic, deliver};
 use crate::replication::{DataLossPolicy, execute_received, primary_in_cluster, roles};
-use crate::server_state::{ServerState, Shutdown};
+use crate::server_state::ServerState;
 use crate::shutdown::shut_down_now;
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::Micros;
 use dovetail_cluster::{ClusterView, NodeId, PublishedText, ReplicationStatus};
-use dovetail_config::ShutdownOptions;
+use dovetail_config::{Apply, Changes, SetError, ShutdownOptions};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Machine as _;
 use dovetail_seam::poller::Event;
@@ -60,7 +60,7 @@ impl Node {
     pub(crate) fn delete_keys(&mut self, server: &mut ServerState) {
         let is_view_current = self.next_view(server) == NEVER;
         self.slot_cleanup.delete_lost_keys(server, is_view_current);
-        if next_slot_flush(server) != NEVER {
+        if next_slot_flush(&server.migrations, &server.clients) != NEVER {
             continue_slot_flush(server);
             self.hold_slots(server);
         }
@@ -71,7 +71,7 @@ impl Node {
         let is_view_current = self.next_view(server) == NEVER;
         self.slot_cleanup
             .due(server, is_view_current)
-            .min(next_slot_flush(server))
+            .min(next_slot_flush(&server.migrations, &server.clients))
     }
 
     /// Lets the cluster bus do its work at the end of an iteration.
@@ -86,7 +86,7 @@ impl Node {
                 self.next_tick = AT_ONCE;
             }
             if let Some(why) = bus.failure()
-                && !matches!(server.pending.shutdown, Shutdown::Failed(_))
+                && server.shutdown.failure().is_none()
             {
                 end_without_bus(server, why);
             }
@@ -123,10 +123,7 @@ impl Node {
         }
         let before = self.view.replace(Rc::clone(&view));
         if let Some(before) = &before {
-            server
-                .pending
-                .migration_targets
-                .extend(new_shards(before, &view));
+            server.fanouts.new_owners.extend(new_shards(before, &view));
         }
         self.follow_slot_owners(server);
         self.follow_role(server, before.as_deref(), &view);
@@ -145,7 +142,7 @@ impl Node {
     ) {
         let primary = primary_in_cluster(server);
         let present = server.replication.primary();
-        let was_online = present.is_some_and(|present| present.was_online);
+        let was_online = present.is_some_and(|present| present.was_online());
         let id = view.me().primary;
         let is_successor = before.is_some_and(|before| {
             before
@@ -177,7 +174,8 @@ impl Node {
         if !has_moved && id.is_some() {
             server.migrations.leave_imports(server.now.unix_ms());
         }
-        as_server(server, |ctx| match primary {
+        let ctx = &mut server.ctx();
+        match primary {
             Some((host, port)) => {
                 // A primary with a new address may have restarted and lost data, so do not discard data to follow
                 // it.
@@ -189,7 +187,7 @@ impl Node {
                 roles::become_replica_of(ctx, host, port, data_loss_policy);
             }
             None => roles::become_primary(ctx),
-        });
+        }
         server.replication.inherit_primary(had_data, contact);
     }
 }
@@ -247,7 +245,7 @@ fn end_without_bus(server: &mut ServerState, why: String) {
         ..ShutdownOptions::default()
     };
     shut_down_now(server, options);
-    server.pending.shutdown = Shutdown::Failed(why);
+    server.shutdown.fail(why);
 }
 
 /// The replication state of this node, which the bus reports to the other nodes.
@@ -291,4 +289,15 @@ fn pass_on(server: &mut ServerState, text: PublishedText) {
         message: text.message.into(),
     };
     deliver(&mut server.ctx(), &publication);
+}
+
+/// Applies CONFIG SET to the bus. The reply waits until `nodes.conf` has the change.
+pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result<(), SetError> {
+    if changes.affect(Apply::ClusterBus) {
+        await_cluster(ctx);
+        if let Some(bus) = &mut ctx.server.cluster {
+            bus.configure(ctx.config);
+        }
+    }
+    Ok(())
 }

@@ -1,10 +1,10 @@
 //! Redirects blocked clients and unsubscribes shard subscribers when this node no longer serves their hash slots.
 
 use crate::blocking::finish_blocked_command;
-use crate::client::{SessionFlags, unsubscribe};
+use crate::client::SessionFlags;
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::{each_key, judge_slots};
-use crate::pubsub::Topic;
+use crate::pubsub::{Topic, unsubscribe};
 use crate::server_state::ServerState;
 use dovetail_base::Endpoint;
 use dovetail_base::hash_slot::slot_of;
@@ -41,7 +41,7 @@ pub(super) fn end_shard_subscriptions(server: &mut ServerState) {
         for conn in server.pubsub.subscribers(Topic::Shard, &name).to_vec() {
             server.as_client(conn, |dispatcher| {
                 unsubscribe(&mut dispatcher.ctx, Topic::Shard, &name);
-                let (_, _, left) = dispatcher.ctx.session().subscription_counts();
+                let left = dispatcher.ctx.session().subscriptions().count(Topic::Shard);
                 let reply = &mut dispatcher.ctx.reply;
                 reply.push(3);
                 reply.bulk(b"sunsubscribe");
@@ -59,7 +59,7 @@ fn redirection_of_blocked(
     command: CommandId,
     args: &Args<'_>,
 ) -> Option<CmdError> {
-    let flags = ctx.session().flags;
+    let flags = ctx.session().flags();
     let view = ctx.server.cluster.as_deref()?.view();
     let mut is_here = view.is_ok;
     each_key(ctx, command, args, &mut |key| {
@@ -83,7 +83,7 @@ pub(crate) fn client_side(ctx: &ServerCtx<'_>) -> ClientSide {
     };
     ClientSide {
         preferred: ctx.config.cluster.cluster_preferred_endpoint_type,
-        uses_tls: conn.is_some_and(|conn| conn.session.flags.intersects(SessionFlags::ENCRYPTED)),
-        uses_ipv6: conn.is_some_and(|conn| is_v6(&conn.session.socket_info.peer)),
+        uses_tls: conn.is_some_and(|conn| conn.session().has(SessionFlags::ENCRYPTED)),
+        uses_ipv6: conn.is_some_and(|conn| is_v6(&conn.session().socket_info().peer)),
     }
 }

@@ -4,6 +4,8 @@ use super::redirect::{end_shard_subscriptions, redirect_blocked_clients};
 use super::slot_migration::jobs::{TICK, hide_arriving_keys};
 use super::slot_migration::table::SlotEvent;
 use crate::blocking::finish_blocked_command;
+use crate::client::Clients;
+use crate::cluster::SlotMigrations;
 use crate::dispatch::flush_propagation;
 use crate::pubsub::{Topic, pass_on_changes};
 use crate::server_state::{Pace, ServerState, TimeSlice};
@@ -266,8 +268,8 @@ fn delete_some_lost_keys(server: &mut ServerState, slice: &mut TimeSlice) {
 }
 
 /// When the next keys of a running CLUSTER FLUSHSLOT must be deleted.
-pub(super) fn next_slot_flush(server: &ServerState) -> Micros {
-    if server.migrations.flushes.is_empty() || server.clients.are_writes_paused() {
+pub(super) fn next_slot_flush(migrations: &SlotMigrations, clients: &Clients) -> Micros {
+    if migrations.flushes.is_empty() || clients.are_writes_paused() {
         NEVER
     } else {
         AT_ONCE

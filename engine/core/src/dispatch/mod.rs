@@ -16,7 +16,7 @@
 
 mod apply_effects;
 mod checks;
-pub(crate) mod effects;
+mod effects;
 mod postpone;
 mod propagate;
 pub(crate) mod refuse;
@@ -29,11 +29,8 @@ mod whole_replies;
 pub(crate) use checks::rules::is_allowed_by_rules;
 pub(crate) use checks::slots::{ScriptSlots, judge_slots};
 pub(crate) use checks::{ScriptLimits, Source, check_maxmemory};
-pub(crate) use effects::{
-    BackgroundSave, Effects, Publication, RESTART_FAILED, Reload, SHUTDOWN_FAILED, UnblockReason,
-    WAITAOF_NEEDS_LOG,
-};
-pub(crate) use propagate::{end_record, flush_propagation, flush_units, update_recording};
+pub(crate) use effects::Effects;
+pub(crate) use propagate::{check, end_record, flush_propagation, flush_units, update_recording};
 pub(crate) use refuse::refuse;
 pub(crate) use replay::{ReplayError, find_command, replay_change, replay_logged, shown};
 pub(crate) use request_info::{
@@ -41,16 +38,14 @@ pub(crate) use request_info::{
 };
 pub(crate) use whole_replies::are_replies_whole;
 
+use crate::cluster::FanoutQueue;
 use crate::ctx::{ServerCtx, call_handler, nested};
 use crate::scripting::SuspendedScript;
 
-use crate::blocking::Blocked;
 use crate::client::SessionFlags;
 use crate::evict::Eviction;
-use crate::outbound::Outgoing;
 use crate::pubsub::pass_on_changes;
 use crate::scripting::ScriptEnd;
-use crate::server_state::{PendingWork, ServerState};
 use crate::stats::{CommandStart, feed_monitors, finish_command, show_script_to_monitors};
 use crate::tiering::{Fetching, fetch_now};
 use crate::tracking::{note_read_keys, prefetch_read_key};
@@ -58,8 +53,6 @@ use checks::admit;
 use dovetail_base::{ConnId, DbIndex};
 use dovetail_command::{CmdError, CommandId};
 use dovetail_resp::{Args, Reply};
-use dovetail_seam::machine::Outbox;
-use dovetail_seam::outbound::OutboundConnections;
 use propagate::{begin_record, expire_elements_before};
 use reply_limit::run_with_reply_limit;
 
@@ -79,7 +72,6 @@ pub(crate) enum Flow {
 /// Runs commands on behalf of one connection.
 pub(crate) struct Dispatcher<'a> {
     pub(crate) ctx: ServerCtx<'a>,
-    pub(crate) blocked: &'a mut Blocked,
     pub(crate) eviction: &'a mut Eviction,
     pub(crate) fetching: &'a mut Fetching,
     /// The suspended slow script, which runs one slice per iteration. It is taken out of this field during a slice; then
@@ -87,15 +79,11 @@ pub(crate) struct Dispatcher<'a> {
     pub(crate) suspended_script: &'a mut Option<Box<SuspendedScript>>,
     /// The clients that debug a script in a child process.
     pub(crate) debug_children: &'a mut Vec<ConnId>,
-    /// The connections that the engine has opened to other servers.
-    pub(crate) outbound: &'a mut OutboundConnections<Outgoing>,
-    /// The actions that the event loop is asked to carry out.
-    pub(crate) out: &'a mut Outbox,
-    pub(crate) pending: &'a mut PendingWork,
+    pub(crate) fanouts: &'a mut FanoutQueue,
 }
 
 impl Dispatcher<'_> {
-    /// A runner for a command that runs inside the present one.
+    /// A dispatcher for a command that runs inside the present one.
     pub(crate) fn nested<'b>(
         &'b mut self,
         conn: ConnId,
@@ -104,14 +92,11 @@ impl Dispatcher<'_> {
     ) -> Dispatcher<'b> {
         Dispatcher {
             ctx: nested(&mut self.ctx, conn, db, reply),
-            blocked: self.blocked,
             eviction: self.eviction,
             fetching: self.fetching,
             suspended_script: self.suspended_script,
             debug_children: self.debug_children,
-            outbound: self.outbound,
-            out: self.out,
-            pending: self.pending,
+            fanouts: self.fanouts,
         }
     }
 
@@ -139,7 +124,7 @@ impl Dispatcher<'_> {
 
     /// Runs a command that has passed `checks`.
     fn run_admitted(&mut self, source: Source<'_>, command: CommandId, args: &Args<'_>) -> Flow {
-        let is_shown = !self.ctx.server.clients.monitors.is_empty()
+        let is_shown = !self.ctx.server.clients.monitors().is_empty()
             && !matches!(source, Source::Blocked | Source::Import);
         if is_shown {
             show_script_to_monitors(&mut self.ctx, command, args);
@@ -177,7 +162,7 @@ impl Dispatcher<'_> {
         let spec = row.spec;
         debug_assert!(
             spec.accepts(args),
-            "{} reads words that the request does not have",
+            "{} reads arguments that the request does not have",
             spec.name
         );
         debug_assert!(
@@ -197,6 +182,7 @@ impl Dispatcher<'_> {
             call_handler(ctx, row.run, args)
         };
         if ctx.server.effects.run_script {
+            ctx.server.effects.run_script = false;
             match self.run_script(command, args, start.began_ns) {
                 ScriptEnd::Over(outcome) => result = outcome,
                 ScriptEnd::Suspended => return Flow::Halt,
@@ -213,7 +199,6 @@ impl Dispatcher<'_> {
                     .saturating_sub(ctx.server.effects.computed_ns);
                 ctx.server
                     .stats
-                    .counters
                     .count_earlier(ctx.server.effects.computed_ns);
             }
             finish_command(ctx, command, args, result, start);
@@ -228,11 +213,4 @@ impl Dispatcher<'_> {
         }
         Flow::Continue
     }
-}
-
-/// Runs `act` as the server itself, without a client (to change the role, for example), and applies its effects.
-pub(crate) fn as_server(server: &mut ServerState, act: impl FnOnce(&mut ServerCtx<'_>)) {
-    let mut dispatcher = server.own_dispatcher();
-    act(&mut dispatcher.ctx);
-    dispatcher.apply_own_effects();
 }

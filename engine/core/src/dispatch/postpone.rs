@@ -1,7 +1,7 @@
 //! Postpones a request that cannot finish yet. Other clients are served meanwhile, and later it runs from the start.
 
 use super::Flow;
-use crate::client::{Awaited, SessionFlags};
+use crate::client::Awaited;
 use crate::ctx::{Caller as _, ServerCtx};
 use dovetail_base::ids::PRIMARY;
 use dovetail_command::computation::Computation;
@@ -9,11 +9,7 @@ use dovetail_command::computation::Computation;
 /// Makes the current request wait for `awaited`, and undoes what the start of the request has changed in the session.
 pub(super) fn postpone(ctx: &mut ServerCtx<'_>, awaited: Awaited) -> Flow {
     ctx.server.clients.postpone(ctx.conn, awaited);
-    let session = ctx.session();
-    if session.flags.take(SessionFlags::ASKED) {
-        session.flags.set(SessionFlags::ASKING);
-    }
-    session.commands -= 1;
+    ctx.session().rewind_request();
     if let Some(client) = ctx.server.tracking.get_mut(ctx.conn) {
         client.postpone_request();
     }
@@ -31,7 +27,7 @@ pub(super) fn wait_for_computation(ctx: &mut ServerCtx<'_>, computation: Box<Com
     }
     if !has_begun && ctx.server.clients.computation().is_none() {
         // Wake the client here: no other computation is running whose end would resume it.
-        ctx.server.clients.postponed.wake();
+        ctx.server.clients.wake_paused();
     }
     postpone(ctx, Awaited::EndOfPause)
 }

@@ -3,12 +3,14 @@
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::persistence::PersistenceState;
 use crate::replication::Replication;
+use crate::server_state::ServerState;
 use dovetail_base::{DbIndex, Now};
 use dovetail_command::keys::keys_of;
 use dovetail_command::spec::Flags;
 use dovetail_command::{CommandId, KeyFlags, Propagation};
 use dovetail_dataset::keyspace::ElementUse;
 use dovetail_resp::Args;
+use dovetail_seam::replication::ChangeTargets;
 
 /// Begins to propagate the changes of a command. Returns the number of changes before it, or `None` if
 /// neither the AOF nor a replica wants changes.
@@ -49,7 +51,7 @@ pub(crate) fn end_record(
     ctx.propagation.end_command(db, args, is_needed);
     if is_needed {
         let end = ctx.propagation.end_offset();
-        ctx.session().last_write_offset = end;
+        ctx.session().note_write(end);
     }
     if !writes && row.spec.keys.is_empty() {
         ctx.propagation.end_unit_of_removals();
@@ -145,4 +147,37 @@ pub(crate) fn flush_units(
     }
     replication.send_changes(batch);
     propagation.clear();
+}
+
+/// Asserts that no effect is left over, and that every change is in the AOF and in the replication stream
+/// before a reply can show it.
+pub(crate) fn check(server: &ServerState) {
+    server.effects.check();
+    server.persistence.check(server.propagation.end_offset());
+    if server.is_loading() || server.scripts.busy.is_some() {
+        return;
+    }
+    server.propagation.check();
+    assert_eq!(
+        server.propagation.targets,
+        ChangeTargets::ALL,
+        "the log or the replicas would miss the next changes"
+    );
+    if server.replication.streams() {
+        let end = server.propagation.end_offset();
+        assert_eq!(
+            server.replication.stream_offset(end),
+            server.replication.backlog().end(),
+            "replies would wait for the wrong offset of the replication stream"
+        );
+    }
+    let has_reader = server.persistence.keeps_log() || server.replication.has_active_link();
+    assert!(
+        !has_reader || (server.propagation.is_recording() && server.keyspace.records_removed),
+        "changes are not recorded, but the log or replicas need them"
+    );
+    assert!(
+        !has_reader || server.propagation.complete_units().is_empty(),
+        "changes of this iteration are neither in the log nor in the replication stream"
+    );
 }

@@ -3,10 +3,11 @@
 use super::Flow;
 use super::checks::slots::is_redirection;
 use super::request_info::runs_queue;
-use crate::client::{SessionFlags, unwatch_all};
+use crate::client::SessionFlags;
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::stats::{error_text, reply_with_error};
 use crate::tracking::begin_tracked_request;
+use crate::transaction::discard_transaction;
 use dovetail_command::table::LookupError;
 use dovetail_command::{CmdError, CommandId, opaque};
 use dovetail_resp::{Args, HTTP_WARNING, is_http};
@@ -41,21 +42,17 @@ pub(super) fn disconnect_replica(
 /// Replies with an error instead of running the command. Inside MULTI, EXEC will fail because of it.
 #[cold]
 pub(crate) fn refuse(ctx: &mut ServerCtx<'_>, command: CommandId, error: &CmdError) -> Flow {
-    ctx.server.stats.commands[usize::from(command)].rejected += 1;
+    ctx.server.stats.count_rejected(command);
     if runs_queue(ctx, command) {
         return refuse_exec(ctx, command, error);
     }
-    mark_transaction_failed(ctx);
+    ctx.session().transaction_mut().abort();
     send_refusal(ctx, Some(command), error)
 }
 
 /// Refuses an EXEC, which ends the transaction if there is one.
 fn refuse_exec(ctx: &mut ServerCtx<'_>, command: CommandId, error: &CmdError) -> Flow {
-    let session = ctx.session();
-    session.multi = None;
-    session.flags.clear(SessionFlags::MULTI);
-    unwatch_all(ctx);
-    ctx.server.clients.update_memory(ctx.conn);
+    discard_transaction(ctx);
     debug_assert!(
         runs_queue(ctx, command),
         "only EXEC ends a transaction that is refused"
@@ -74,23 +71,13 @@ fn send_refusal(ctx: &mut ServerCtx<'_>, command: Option<CommandId>, error: &Cmd
     let mark = ctx.reply.buf.mark();
     reply_with_error(ctx, error);
     let session = ctx.session();
-    if session
-        .flags
-        .intersects(SessionFlags::REPLY_OFF | SessionFlags::REPLY_SKIP_NEXT)
-    {
-        session.flags.clear(SessionFlags::REPLY_SKIP_NEXT);
+    if session.has(SessionFlags::REPLY_OFF | SessionFlags::REPLY_SKIP_NEXT) {
+        session.clear_flags(SessionFlags::REPLY_SKIP_NEXT);
         ctx.reply.buf.truncate(mark);
-    } else if session.flags.intersects(SessionFlags::REPLICA) {
+    } else if session.has(SessionFlags::REPLICA) {
         return disconnect_replica(ctx, command, &[b"-", &*error.line()].concat());
     }
     Flow::Continue
-}
-
-fn mark_transaction_failed(ctx: &mut ServerCtx<'_>) {
-    let session = ctx.session();
-    if let Some(multi) = &mut session.multi {
-        multi.broken = true;
-    }
 }
 
 /// Refuses a request for an unknown command, or with the wrong number of arguments.
@@ -100,7 +87,7 @@ pub(super) fn refuse_malformed(
     command: Result<CommandId, LookupError>,
     args: &Args<'_>,
 ) -> Flow {
-    let flags = ctx.session().flags;
+    let flags = ctx.session().flags();
     if flags.intersects(SessionFlags::CLOSING) {
         return Flow::Halt;
     }
@@ -117,7 +104,7 @@ pub(super) fn refuse_malformed(
             let hint = format!("'. Try {container} HELP.");
             let sub = args.get(1);
             let sub = &sub[..sub.len().min(UNKNOWN_WORDS_BYTES)];
-            mark_transaction_failed(ctx);
+            ctx.session().transaction_mut().abort();
             send_refusal(
                 ctx,
                 None,
@@ -129,7 +116,7 @@ pub(super) fn refuse_malformed(
             if is_http(name) {
                 return close_http(ctx);
             }
-            mark_transaction_failed(ctx);
+            ctx.session().transaction_mut().abort();
             // In Sentinel mode, give no hint: the command may be valid, but only on data servers.
             let hint = ctx.host.sentinel().is_none().then(|| hint_for(ctx, args));
             let error = unknown_command(args, hint.flatten());

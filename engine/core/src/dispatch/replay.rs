@@ -34,7 +34,7 @@ pub(crate) fn replay_change(
     command: CommandId,
     args: &Args<'_>,
 ) -> Result<(), ReplayError> {
-    let failures = |ctx: &ServerCtx<'_>| ctx.server.stats.commands[usize::from(command)].failed;
+    let failures = |ctx: &ServerCtx<'_>| ctx.server.stats.commands()[usize::from(command)].failed;
     blaming_store(dispatcher, |dispatcher| {
         let before = failures(&dispatcher.ctx);
         dispatcher
@@ -101,6 +101,7 @@ fn run_logged(
     let mut has_script_failed = false;
     // Redis 6 and older propagate a script itself, not its changes.
     if ctx.server.effects.run_script {
+        ctx.server.effects.run_script = false;
         let begun = ctx.measured_ns;
         match dispatcher.run_script(command, args, begun) {
             ScriptEnd::Over(ended) => outcome = ended.map_err(ReplayError::Failed),

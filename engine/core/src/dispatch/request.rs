@@ -9,7 +9,7 @@ use super::postpone::postpone;
 use super::refuse::{disconnect_replica, refuse, refuse_malformed};
 use super::request_info::runs_queue;
 use super::{Dispatcher, Flow};
-use crate::blocking::{classify_reply, note_reply_start, queue_shows_nothing};
+use crate::blocking::{classify_reply, note_reply_start};
 use crate::client::{Awaited, SessionFlags};
 use crate::ctx::Caller as _;
 use crate::pubsub::send_own_messages;
@@ -32,17 +32,17 @@ impl Dispatcher<'_> {
         let Some(conn) = self.ctx.server.clients.get_mut(self.ctx.conn) else {
             return Flow::Halt;
         };
-        let flags = conn.session.flags;
+        let flags = conn.session().flags();
         debug_assert!(
             !flags.intersects(SessionFlags::WAITING),
             "a request overtakes the one before it"
         );
-        conn.session.commands += 1;
+        conn.session_mut().begin_request();
         let command = match command {
             Ok(command) if self.ctx.commands.row(command).spec.accepts(args) => command,
             faulty => return refuse_malformed(&mut self.ctx, faulty, args),
         };
-        conn.session.last_command = command;
+        conn.session_mut().note_command(command);
         if flags.intersects(SessionFlags::MODES) || has_special_mode(&self.ctx, command) {
             return self.handle_with_all_checks(flags, command, args);
         }
@@ -123,7 +123,8 @@ impl Dispatcher<'_> {
             let flow = queue_command(ctx, command, args);
             send_own_messages(ctx);
             if let Some(conn) = ctx.server.clients.get_mut(ctx.conn) {
-                conn.delayed.note_unrelated(ctx.reply.buf.len() - before);
+                conn.delayed_mut()
+                    .note_unrelated(ctx.reply.buf.len() - before);
             }
             return flow;
         }
@@ -172,28 +173,27 @@ impl Dispatcher<'_> {
         let before = ctx.reply.buf.len();
         if flags.intersects(SessionFlags::REPLY_SKIP_NEXT) {
             let session = ctx.session();
-            session.flags.clear(SessionFlags::REPLY_SKIP_NEXT);
-            session.flags.set(SessionFlags::REPLY_SKIP);
+            session.clear_flags(SessionFlags::REPLY_SKIP_NEXT);
+            session.set_flags(SessionFlags::REPLY_SKIP);
         }
         let mut reply_start = note_reply_start(ctx);
         if let Some(start) = &mut reply_start
             && runs_queue(ctx, command)
         {
-            // An EXEC with arguments has conditions on keys, so its reply reveals data.
-            start.is_exec_without_data = args.len() == 1 && queue_shows_nothing(ctx);
+            start.note_exec(ctx, args);
         }
         let flow = self.run_admitted(Source::Client, command, args);
         let ctx = &mut self.ctx;
         if flow == Flow::Postponed {
             let session = ctx.session();
-            if session.flags.take(SessionFlags::REPLY_SKIP) {
-                session.flags.set(SessionFlags::REPLY_SKIP_NEXT);
+            if session.take_flags(SessionFlags::REPLY_SKIP) {
+                session.set_flags(SessionFlags::REPLY_SKIP_NEXT);
             }
             send_own_messages(ctx);
             return flow;
         }
         classify_reply(ctx, command, reply_start);
-        let flags = ctx.session().flags;
+        let flags = ctx.session().flags();
         if flags.intersects(SessionFlags::SILENT) {
             // Replies to SUBSCRIBE and the like are messages, which CLIENT REPLY OFF does not suppress.
             let traits = ctx.commands.row(command).spec.traits;
@@ -201,7 +201,7 @@ impl Dispatcher<'_> {
                 ctx.reply.buf.truncate(mark);
             }
             if !flags.intersects(SessionFlags::BLOCKED) {
-                ctx.session().flags.clear(SessionFlags::REPLY_SKIP);
+                ctx.session().clear_flags(SessionFlags::REPLY_SKIP);
             }
         }
         send_own_messages(ctx);

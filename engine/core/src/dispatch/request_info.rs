@@ -23,7 +23,7 @@ const DECLARED: Flags = Flags::WRITE
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestFlags {
     /// The flags that at least one of the commands has.
-    pub(crate) any: Flags,
+    pub(super) any: Flags,
     /// The flags that all commands have.
     pub(super) all: Flags,
 }
@@ -41,6 +41,11 @@ impl RequestFlags {
             any: self.any.union(other.any),
             all: self.all.common(other.all),
         }
+    }
+
+    /// The flags that at least one of the commands has.
+    pub(crate) const fn any(&self) -> Flags {
+        self.any
     }
 }
 
@@ -80,7 +85,7 @@ pub(crate) fn commands_of_exec<'c>(
     command: CommandId,
 ) -> &'c [QueuedCommand] {
     let multi = runs_queue(ctx, command).then(|| ctx.multi()).flatten();
-    multi.map_or(&[], |multi| &multi.queue)
+    multi.map_or(&[], |multi| multi.queue())
 }
 
 /// Whether the command is EXEC.

@@ -5,6 +5,7 @@ use super::request::Request;
 use super::response::{Response, Status};
 use super::server::HttpServer;
 use crate::server_state::ServerState;
+use crate::stats::Counter;
 use dovetail_base::{ConnId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{Event, SocketInfo};
@@ -62,7 +63,10 @@ impl HttpClients {
         server: &mut ServerState,
         send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize,
     ) {
-        server.stats.counters.bytes_out += self.http.send_output(server.now.monotonic, send) as u64;
+        server.stats.add(
+            Counter::BytesOut,
+            self.http.send_output(server.now.monotonic, send) as u64,
+        );
     }
 
     /// When [`Self::tick`] must run next.

@@ -130,7 +130,7 @@ impl HttpServer {
     }
 
     /// Handles the end of an HTTP client's input. The HTTP client may still wait for a response.
-    pub(crate) fn on_finished(&mut self, now: Micros, conn: ConnId, actions: &mut Vec<Action>) {
+    pub(super) fn on_finished(&mut self, now: Micros, conn: ConnId, actions: &mut Vec<Action>) {
         if let Some(connection) = self.connections.get_mut(&conn) {
             connection.has_finished = true;
             if connection.stage == Stage::Reading {
@@ -212,7 +212,7 @@ impl HttpServer {
 
     /// The oldest waiting request, or why it was refused. `None` if there is none, or if the pause after the last
     /// response is not over.
-    pub(crate) fn next_request(
+    pub(super) fn next_request(
         &mut self,
         now: Micros,
     ) -> Option<(ConnId, Result<Request, Status>)> {

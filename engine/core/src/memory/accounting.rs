@@ -40,7 +40,7 @@ pub(crate) fn transient_bytes(
     });
     let snapshots = persistence.save_memory() + unsent_snapshot_bytes(clients, replication);
     let bytes = clients.transient_memory() + records + snapshots + cold;
-    bytes as u64 + clients.continuations.pool.bytes() + keyspace.flushed_memory()
+    bytes as u64 + clients.continuations().pool.bytes() + keyspace.flushed_memory()
 }
 
 /// The bytes of the snapshots that are in the output of replicas.
@@ -50,8 +50,8 @@ fn unsent_snapshot_bytes(clients: &Clients, replication: &Replication) -> usize 
     let syncing = replication
         .replicas()
         .iter()
-        .filter(|it| it.stage != Stage::Online);
-    let sent = syncing.map(|it| clients.shared_memory_of(it.conn)).max();
+        .filter(|it| it.stage() != Stage::Online);
+    let sent = syncing.map(|it| clients.shared_memory_of(it.conn())).max();
     sent.unwrap_or(0)
 }
 

@@ -4,6 +4,7 @@ use super::accounting::{facts, memory_of_keys};
 use crate::admin::{human, ratio, row};
 use crate::client::SessionFlags;
 use crate::ctx::{ServerCtx, ServerHandler, ServerSpec, container, help, server_spec};
+use crate::stats::Gauge;
 use dovetail_command::ctx::ProcessStats;
 use dovetail_command::options::is;
 use dovetail_command::rows::{ALL_SHARDS, PER_SHARD};
@@ -84,7 +85,7 @@ pub(crate) struct Usage {
 
 impl Usage {
     pub(crate) fn of(ctx: &ServerCtx<'_>, facts: &ProcessStats) -> Self {
-        let stats = &ctx.server.stats.counters;
+        let stats = &ctx.server.stats;
         let sum = |of: fn(&Db) -> usize| ctx.keyspace.iter().map(of).sum::<usize>() as u64;
         let [allocated, active, resident, muzzy] = facts.allocator;
         // The keyspace allocates whole pages. Only the used part of them counts as allocated.
@@ -105,8 +106,8 @@ impl Usage {
         );
         Self {
             used: facts.used_memory,
-            startup: stats.startup_memory,
-            peak: stats.peak_memory.max(facts.used_memory),
+            startup: stats.gauge(Gauge::StartupMemory),
+            peak: stats.gauge(Gauge::PeakMemory).max(facts.used_memory),
             clients: ctx.server.clients.memory() as u64,
             links: ctx
                 .server
@@ -122,7 +123,7 @@ impl Usage {
             tables: sum(|db| db.store().table_memory() + db.store().groups_memory()),
             expire_times: sum(|db| db.store().expire_times_memory()),
             scripts: scripts as u64,
-            tracked_keys: ctx.server.tracking.read_keys.memory() as u64,
+            tracked_keys: ctx.server.tracking.read_keys().memory() as u64,
             keys: sum(Db::len),
             idle,
             allocator: [allocated, active, resident, muzzy],
@@ -191,7 +192,7 @@ impl Usage {
 fn doctor(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     let facts = facts(ctx);
     let usage = Usage::of(ctx, &facts);
-    let problems = ctx.server.stats.conditions.present().iter();
+    let problems = ctx.server.stats.alerts().present().iter();
     let problems = problems.filter(|it| it.name.starts_with("tiered-"));
     let problems = problems.map(|it| format!("* Tiering: {}.\n", it.text));
     let text = diagnosis(ctx, &usage, facts.rss, problems.collect()) + &where_values_are(ctx);
@@ -447,7 +448,7 @@ fn bytes_of(db: &Db, entry: Entry<'_>) -> usize {
 /// The capacity of the long string at the key `arg`; see [`string::capacity`].
 pub(crate) fn string_capacity(ctx: &mut ServerCtx<'_>, arg: &[u8]) -> Option<usize> {
     let conn = ctx.server.clients.get(ctx.conn);
-    let touching = conn.is_none_or(|conn| !conn.session.flags.intersects(SessionFlags::NO_TOUCH));
+    let touching = conn.is_none_or(|conn| !conn.session().has(SessionFlags::NO_TOUCH));
     // This must not update the access time of the key.
     ctx.keyspace.set_touching(false);
     let key = ctx.key(arg);

@@ -9,7 +9,7 @@
 
 use crate::NEVER;
 use crate::server_state::{ServerState, TimeSlice};
-use crate::stats::Job;
+use crate::stats::{Counter, Gauge, Job};
 use dovetail_base::{DbIndex, Micros};
 use dovetail_config::Memory;
 
@@ -129,7 +129,9 @@ impl Defrag {
             return;
         }
         let cpu_percent = cpu_percent(config, if is_tiered { u64::MAX } else { percent });
-        server.stats.counters.defrag_running = cpu_percent;
+        server
+            .stats
+            .set(Gauge::DefragCpuPercent, cpu_percent.into());
         self.pass = Some(Pass {
             next_slice: now,
             db: DbIndex(0),
@@ -157,14 +159,14 @@ impl Defrag {
             return;
         }
         if !server.config.memory.activedefrag {
-            server.stats.counters.defrag_running = 0;
+            server.stats.set(Gauge::DefragCpuPercent, 0);
             *self = Self::default();
             return;
         }
         let is_over = run_slice(server, &mut pass);
         self.pass = (!is_over).then_some(pass);
         if is_over {
-            server.stats.counters.defrag_running = 0;
+            server.stats.set(Gauge::DefragCpuPercent, 0);
             let idle = server.keyspace.idle_memory();
             let has_failed = idle > pass.idle_before * LITTLE_PERCENT / 100;
             let pause = if is_tiered(server) {
@@ -198,7 +200,7 @@ fn run_slice(server: &mut ServerState, pass: &mut Pass) -> bool {
     while pass.db.index() < server.keyspace.count() {
         let mut steps = STEPS_PER_BATCH;
         let (moved, is_done) = server.keyspace.compact(pass.db, &mut steps);
-        server.stats.counters.defrag_moved += moved as u64;
+        server.stats.add(Counter::DefragHits, moved as u64);
         pass.db.0 += u32::from(is_done);
         if !work.goes_on() {
             break;

@@ -2,6 +2,7 @@
 
 use super::commands::Usage;
 use crate::admin::{InfoFields, View, human, ratio};
+use crate::stats::Gauge;
 
 /// Writes the `memory` section of INFO: memory use by purpose, and the allocator's statistics.
 pub(crate) fn memory(view: &View<'_, '_>, out: &mut InfoFields) {
@@ -74,7 +75,7 @@ fn allocator(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
 
 fn buffers(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
     let keyspace = &view.ctx.keyspace;
-    let stats = &view.ctx.server.stats.counters;
+    let stats = &view.ctx.server.stats;
     out.put("mem_not_counted_for_evict", usage.transient);
     out.put("mem_replication_backlog", usage.backlog);
     let changes = usage.backlog + usage.replicas;
@@ -89,7 +90,10 @@ fn buffers(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
     }
     out.put("mem_allocator", &view.ctx.server.identity.allocator);
     out.put("mem_overhead_db_hashtable_rehashing", 0);
-    out.put("active_defrag_running", stats.defrag_running);
+    out.put(
+        "active_defrag_running",
+        stats.gauge(Gauge::DefragCpuPercent),
+    );
     out.put("mem_tracked_keys", usage.tracked_keys);
     // Memory that the databases have reserved for future values. It counts as resident memory, but not in
     // `used_memory`.

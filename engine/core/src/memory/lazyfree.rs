@@ -1,6 +1,5 @@
 //! Lazy freeing (lazyfree): frees deleted values in small steps, and returns empty pages to the system.
 
-use crate::server_state::ServerState;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_seam::host::Host;
 
@@ -12,16 +11,16 @@ const FREE_PER_ITERATION: u32 = 512;
 const RETURNED_BYTES_PER_ITERATION: usize = 128 << 10;
 
 /// Frees some deleted values, and returns some empty pages to the system.
-pub(crate) fn free_memory(server: &mut ServerState) {
-    if server.keyspace.pending_free() > 0 {
-        free_discarded(&mut server.keyspace, &mut *server.host, FREE_PER_ITERATION);
+pub(crate) fn free_memory(keyspace: &mut Keyspace, host: &mut dyn Host) {
+    if keyspace.pending_free() > 0 {
+        free_discarded(keyspace, host, FREE_PER_ITERATION);
     }
-    server.keyspace.return_pages(RETURNED_BYTES_PER_ITERATION);
+    keyspace.return_pages(RETURNED_BYTES_PER_ITERATION);
 }
 
 /// Whether [`free_memory`] has work.
-pub(crate) fn has_memory_to_free(server: &ServerState) -> bool {
-    server.keyspace.pending_free() > 0 || server.keyspace.has_pages_to_return()
+pub(crate) fn has_memory_to_free(keyspace: &Keyspace) -> bool {
+    keyspace.pending_free() > 0 || keyspace.has_pages_to_return()
 }
 
 /// Frees up to `pieces` pieces of deleted values. Hands very large values to the host's thread, if it has

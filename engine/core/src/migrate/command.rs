@@ -2,6 +2,7 @@
 
 use super::request::{Migration, OnConflict, SourceKeys};
 use crate::admin::generic_row;
+use crate::client::{WritePause, pause_writes};
 use crate::ctx::{ServerCtx, ServerSpec};
 use bytes::Bytes;
 use dovetail_base::Micros;
@@ -137,8 +138,10 @@ fn migrate(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         on_conflict: options.on_conflict,
         timeout: Micros::from_millis(timeout_ms.unwrap_or(TIMEOUT_MS)),
     };
-    let effects = ctx.server.effects();
-    effects.migrate = Some(Box::new(migration));
-    effects.wait = Some(Wait::Event(BlockedOn::Migration, None));
+    pause_writes(ctx, WritePause::Migration);
+    ctx.server.migrate.0 = Some((Box::new(migration), ctx.conn));
+    ctx.server
+        .effects
+        .wait(Wait::Event(BlockedOn::Migration, None));
     Ok(())
 }

@@ -11,7 +11,8 @@
 pub(crate) mod command;
 mod request;
 
-pub(crate) use request::Migration;
+use request::Migration;
+pub(crate) use request::RequestedMigration;
 
 use crate::AT_ONCE;
 use crate::blocking::finish_blocked_command;
@@ -22,6 +23,7 @@ use crate::outbound::{
 };
 use crate::pubsub::pass_on_changes;
 use crate::server_state::ServerState;
+use crate::stats::Gauge;
 use crate::tiering::{HeldValue, fetch_soon};
 use bytes::Bytes;
 use dovetail_aof::write;
@@ -242,8 +244,8 @@ pub(crate) struct Migrator {
 
 impl Migrator {
     /// Begins the migration that a client has asked for in this iteration.
-    fn begin_ordered(&mut self, server: &mut ServerState) {
-        let Some((asked, conn)) = server.pending.migration.take() else {
+    fn begin_requested(&mut self, server: &mut ServerState) {
+        let Some((asked, conn)) = server.migrate.0.take() else {
             return;
         };
         debug_assert!(!asked.keys.is_empty(), "there is nothing to migrate");
@@ -264,7 +266,7 @@ impl Migrator {
 
     /// Asserts that writes and the client wait exactly while a migration runs.
     pub(crate) fn check(&self, server: &ServerState) {
-        let is_running = self.running.is_some() || server.pending.migration.is_some();
+        let is_running = self.running.is_some() || server.migrate.is_requested();
         assert_eq!(
             server.clients.has_write_pause(WritePause::Migration),
             is_running,
@@ -324,7 +326,7 @@ impl Migrator {
 
     /// When [`Self::tick`] must run next, if no event comes before.
     pub(crate) fn due(&self, server: &ServerState) -> Micros {
-        if server.pending.migration.is_some() {
+        if server.migrate.is_requested() {
             return AT_ONCE;
         }
         let Some(migrating) = &self.running else {
@@ -338,11 +340,13 @@ impl Migrator {
 
     /// Continues the migration, and closes connections that were idle for too long.
     pub(crate) fn tick(&mut self, server: &mut ServerState) {
-        self.begin_ordered(server);
+        self.begin_requested(server);
         self.advance_migration(server);
         self.idle.close_overdue(server, IDLE_CONNECTIONS_MAX);
         let connections = self.idle.len() + usize::from(self.running.is_some());
-        server.stats.counters.migration_connections = connections;
+        server
+            .stats
+            .set(Gauge::MigrateConnections, connections as u64);
     }
 
     /// Sends more keys, checks the timeout, and ends the migration when it is complete or has failed.
@@ -386,7 +390,7 @@ impl Migrator {
             && let Some(end) = self.end_migration(server, &migrating)
             && let Some(conn) = server.clients.get_mut(migrating.conn)
         {
-            conn.session.last_write_offset = end;
+            conn.session_mut().note_write(end);
         }
     }
 

@@ -1,7 +1,7 @@
 //! The parsed arguments of MIGRATE.
 
 use bytes::Bytes;
-use dovetail_base::{DbIndex, Endpoint, Micros};
+use dovetail_base::{ConnId, DbIndex, Endpoint, Micros};
 
 /// What this server does with the keys once the other server has them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,4 +42,15 @@ pub(crate) struct Migration {
     pub(super) on_conflict: OnConflict,
     /// How long this server waits for data from the other one.
     pub(super) timeout: Micros,
+}
+
+/// The MIGRATE that a client has sent in this iteration. It begins at the end of the iteration.
+#[derive(Debug, Default)]
+pub(crate) struct RequestedMigration(pub(super) Option<(Box<Migration>, ConnId)>);
+
+impl RequestedMigration {
+    /// Whether there is one.
+    pub(crate) const fn is_requested(&self) -> bool {
+        self.0.is_some()
+    }
 }

@@ -35,8 +35,15 @@ pub(crate) enum Purpose {
 /// What the engine stores with a connection.
 #[derive(Debug)]
 pub(crate) struct Outgoing {
-    pub(crate) purpose: Purpose,
+    purpose: Purpose,
     proof: Option<Box<Proof>>,
+}
+
+impl Outgoing {
+    /// The feature that has opened the connection.
+    pub(crate) const fn purpose(&self) -> Purpose {
+        self.purpose
+    }
 }
 
 impl From<Purpose> for Outgoing {

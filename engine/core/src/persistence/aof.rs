@@ -3,15 +3,13 @@
 
 use super::bgsave::{save_context, start_save};
 use crate::NEVER;
-use crate::acl::apply_requirepass;
-use crate::client::SessionFlags;
-use crate::ctx::{Caller as _, ServerCtx};
+use crate::ctx::ServerCtx;
 use crate::dispatch::{flush_propagation, flush_units, update_recording};
+use crate::persistence::PersistenceState;
 use crate::server_state::ServerState;
-use crate::stats::{note_disk_time, reply_with_error};
+use crate::stats::{Counter, note_disk_time};
 use dovetail_base::Micros;
-use dovetail_command::CmdError;
-use dovetail_config::{BackendName, Changes, Config};
+use dovetail_config::{Apply, BackendName, Changes, Config, SetError};
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::SaveKind;
 
@@ -42,72 +40,57 @@ pub(crate) fn write_log(server: &mut ServerState) {
     );
     let warning = server.persistence.advance(now, &server.config);
     let taken = (server.clock_ns)().saturating_sub(begun);
-    server.stats.counters.log_nanos += taken;
+    server.stats.add(Counter::AofNanos, taken);
     report_log_write(server, taken / 1000, was_syncing);
-    note_disk_time(server, taken / 1000);
+    note_disk_time(&mut server.stats, &server.clients, taken / 1000);
     if let Some((event, line)) = warning {
         server.host.log(event, &line);
     }
 }
 
 /// When [`write_log`] must run next, if no event comes before.
-pub(crate) fn next_log_write(server: &ServerState) -> Micros {
-    server.persistence.progress().next_deadline.unwrap_or(NEVER)
+pub(crate) fn next_log_write(persistence: &PersistenceState) -> Micros {
+    persistence.progress().next_deadline.unwrap_or(NEVER)
 }
 
 /// Tells the latency monitor how long writing the append-only file took, and whether an fsync or a save was running.
 fn report_log_write(server: &mut ServerState, micros: u64, was_syncing: bool) {
-    let now = server.now;
     let meanwhile = match server.persistence.running_save() {
         _ if was_syncing => "aof-write-pending-fsync",
         Some(_) => "aof-write-active-child",
         None => "aof-write-alone",
     };
-    let latency = &mut server.stats.latency;
-    latency.note("aof-write", micros, now.unix_secs());
-    latency.note(meanwhile, micros, now.unix_secs());
+    server.stats.note_latency("aof-write", micros, server.now);
+    server.stats.note_latency(meanwhile, micros, server.now);
     let sync = std::mem::take(&mut server.persistence.slowest_sync);
-    latency.note("aof-fsync-always", sync.0, now.unix_secs());
+    server
+        .stats
+        .note_latency("aof-fsync-always", sync.0, server.now);
 }
 
-/// Runs CONFIG SET appendonly or persistence-backend, and replies. If the backend cannot be switched, undoes all
-/// `changes` of that command.
-pub(crate) fn switch_log(ctx: &mut ServerCtx<'_>, changes: Changes) {
-    if ctx.session().flags.intersects(SessionFlags::EXECUTING) {
+/// Applies CONFIG SET: passes the settings to the backend, and switches to another one if that is asked for.
+pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result<(), SetError> {
+    ctx.server.persistence.apply(ctx.config);
+    if !changes.affect(Apply::PersistenceBackend) {
+        return Ok(());
+    }
+    if !ctx.may_block() {
         // The AOF must not begin inside a transaction: turn it on or off at the end of the iteration.
         ctx.server.persistence.switch_scheduled = true;
         if ctx.config.persistence.appendonly && !ctx.server.persistence.keeps_log() {
             let line = "AOF was enabled during a transaction. An AOF background was scheduled to start \
-                            when possible.";
+                        when possible.";
             ctx.host.log(log_event::REWRITE_SCHEDULED, line);
         }
-        return ctx.reply.ok();
+        return Ok(());
     }
-    let directive = if changes.contains("persistence-backend") {
-        "persistence-backend"
-    } else {
-        "appendonly"
-    };
     let action = describe_switch(ctx.config, "turn on AOF", "turn off AOF");
-    let Err(why) = try_switch(ctx) else {
-        return ctx.reply.ok();
-    };
-    let has_new_password = changes.contains("requirepass");
-    changes.revert(ctx.config);
-    if has_new_password {
-        apply_requirepass(ctx);
-    }
-    if let Err(refusal) = ctx.host.reconfigure(ctx.config) {
-        let line = format!("Cannot restore the old configuration: {refusal}");
-        ctx.host.log(log_event::CONFIG_RESTORE_FAILED, &line);
-    }
-    ctx.server.persistence.apply(ctx.config);
-    ctx.keyspace.configure(ctx.config);
-    ctx.server.replication.apply(ctx.config);
-    let text = format!(
-        "ERR CONFIG SET failed (possibly related to argument '{directive}') - Unable to {action}: {why}"
-    );
-    reply_with_error(ctx, &CmdError::text(text));
+    try_switch(ctx).map_err(|why| {
+        changes.failure(
+            Apply::PersistenceBackend,
+            format!("Unable to {action}: {why}"),
+        )
+    })
 }
 
 /// Begins a new AOF after a full resync: the old one belongs to the dataset that was replaced.

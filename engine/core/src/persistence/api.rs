@@ -1,7 +1,7 @@
 //! What other features may read of persistence, and ask of it. They never write its fields.
 
 use super::state::{LoadProgress, PersistenceState, SaveHistory};
-use dovetail_config::ShutdownOptions;
+use dovetail_base::ConnId;
 use dovetail_dataset::rdb::VerifyChecksum;
 
 impl PersistenceState {
@@ -19,6 +19,11 @@ impl PersistenceState {
     /// Whether another dataset is being loaded while the old one is served.
     pub(crate) const fn is_async_loading(&self) -> bool {
         self.is_async_loading
+    }
+
+    /// The client that waits for DEBUG RELOAD or DEBUG LOADAOF.
+    pub(crate) fn reloading_client(&self) -> Option<ConnId> {
+        self.requested_reload.map(|(_, conn)| conn)
     }
 
     /// The results of RDB snapshots.
@@ -64,20 +69,5 @@ impl PersistenceState {
     /// For DEBUG AOF-FLUSH-SLEEP: how long to sleep before each write to the AOF.
     pub(crate) const fn set_flush_delay_us(&mut self, micros: u64) {
         self.flush_delay_us = micros;
-    }
-
-    /// Keeps a shutdown until the first rewrite has made the AOF complete.
-    pub(crate) const fn defer_shutdown(&mut self, options: ShutdownOptions) {
-        self.shutdown_after_rewrite = Some(options);
-    }
-
-    /// Whether such a shutdown waits.
-    pub(crate) const fn has_deferred_shutdown(&self) -> bool {
-        self.shutdown_after_rewrite.is_some()
-    }
-
-    /// Takes that shutdown, to carry it out or to abort it.
-    pub(crate) const fn take_deferred_shutdown(&mut self) -> Option<ShutdownOptions> {
-        self.shutdown_after_rewrite.take()
     }
 }

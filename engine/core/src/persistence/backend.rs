@@ -194,7 +194,7 @@ impl PersistenceState {
     ///
     /// # Errors
     /// When the files are damaged or cannot be read, or this program lacks the backend that has written them.
-    pub(crate) fn stored_at_start(&mut self, config: &Config) -> Result<StoredFiles, String> {
+    pub(super) fn stored_at_start(&mut self, config: &Config) -> Result<StoredFiles, String> {
         let marker = Marker::of(config);
         let mut note = None;
         if self.keeps_log() {
@@ -228,18 +228,18 @@ impl PersistenceState {
 
     /// Whether `config` selects another backend than the one in use.
     #[must_use]
-    pub(crate) fn needs_switch(&self, config: &Config) -> bool {
+    pub(super) fn needs_switch(&self, config: &Config) -> bool {
         config.persistence.appendonly != self.keeps_log()
             || selected(self.backends, config).name != self.name()
     }
 
     /// Notes that the backend which `config` selects is in use.
-    pub(crate) fn confirm_selection(&mut self, config: &Config) {
+    pub(super) fn confirm_selection(&mut self, config: &Config) {
         self.selection = Selection::of(config);
     }
 
     /// After a failed switch: makes `config` select what it did at the last [`Self::confirm_selection`].
-    pub(crate) fn restore_selection(&mut self, config: &mut Config) {
+    pub(super) fn restore_selection(&mut self, config: &mut Config) {
         config.persistence.backend = self.selection.backend.clone();
         config.persistence.appendonly = self.selection.appendonly;
         config.persistence.aof_use_rdb_preamble = self.selection.has_preamble;
@@ -253,7 +253,7 @@ impl PersistenceState {
     ///
     /// # Errors
     /// When the new files cannot be created. The old backend stays in use.
-    pub(crate) fn switch(
+    pub(super) fn switch(
         &mut self,
         now: Now,
         offset: u64,
@@ -329,7 +329,7 @@ impl PersistenceState {
     ///
     /// # Errors
     /// When the new files cannot be created. The old AOF stays in use.
-    pub(crate) fn restart_log(
+    pub(super) fn restart_log(
         &mut self,
         now: Now,
         offset: u64,

@@ -248,7 +248,7 @@ impl PersistenceState {
     }
 
     /// Continues a save that runs without a child process, for as long as `goes_on` returns true.
-    pub(crate) fn write_slice(
+    pub(super) fn write_slice(
         &mut self,
         now: Micros,
         keyspace: &mut Keyspace,

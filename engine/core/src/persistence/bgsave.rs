@@ -2,12 +2,10 @@
 
 use super::save::{FinishedSave, SaveContext};
 use super::state::{PersistenceState, RunningSave};
-use crate::client::SessionFlags;
-use crate::ctx::{Caller as _, ServerCtx};
-use crate::dispatch::{BackgroundSave, flush_propagation};
+use crate::ctx::ServerCtx;
+use crate::dispatch::flush_propagation;
 use crate::server_state::{ServerState, TimeSlice};
-use crate::stats::{Job, reply_with_error};
-use dovetail_command::CmdError;
+use crate::stats::Job;
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::persistence::SaveKind;
 
@@ -39,56 +37,7 @@ pub(crate) fn report_fork(ctx: &mut ServerCtx<'_>) {
         return;
     }
     let micros = ctx.server.persistence.last_fork_us;
-    let now = ctx.now.unix_secs();
-    ctx.server.stats.latency.note("fork", micros, now);
-}
-
-/// Runs BGSAVE or BGREWRITEAOF, and replies.
-pub(crate) fn begin_background(ctx: &mut ServerCtx<'_>, what: BackgroundSave) {
-    let is_executing = ctx.session().flags.intersects(SessionFlags::EXECUTING);
-    let under_way = ctx
-        .server
-        .persistence
-        .running_save()
-        .map(|save| save.purpose());
-    let persistence = &mut ctx.server.persistence;
-    let answer = match (what, under_way) {
-        (BackgroundSave::Save | BackgroundSave::ScheduledSave, Some(SaveKind::Snapshot)) => {
-            Err(CmdError::fixed("ERR Background save already in progress"))
-        }
-        (BackgroundSave::Save, Some(_)) if !is_executing => Err(CmdError::fixed(
-            "ERR Another child process is active (AOF?): can't BGSAVE right now. Use BGSAVE \
-                 SCHEDULE in order to schedule a BGSAVE whenever possible.",
-        )),
-        (BackgroundSave::LogRewrite, Some(SaveKind::Base)) => Err(CmdError::fixed(
-            "ERR Background append only file rewriting already in progress",
-        )),
-        (BackgroundSave::LogRewrite, _) if is_executing || under_way.is_some() => {
-            persistence.rewrite_scheduled = true;
-            Ok("Background append only file rewriting scheduled")
-        }
-        (BackgroundSave::LogRewrite, _) => match start_save(ctx, SaveKind::Base) {
-            Ok(()) => Ok("Background append only file rewriting started"),
-            Err(_) => Err(CmdError::fixed(
-                "ERR Can't execute an AOF background rewriting. Please check the server logs \
-                     for more information.",
-            )),
-        },
-        _ if is_executing || under_way.is_some() => {
-            persistence.snapshot_scheduled = true;
-            Ok("Background saving scheduled")
-        }
-        _ => match start_save(ctx, SaveKind::Snapshot) {
-            Ok(()) => Ok("Background saving started"),
-            Err(why) => Err(CmdError::text(format!(
-                "ERR Can't save in background: {why}"
-            ))),
-        },
-    };
-    match answer {
-        Ok(line) => ctx.reply.simple(line),
-        Err(error) => reply_with_error(ctx, &error),
-    }
+    ctx.server.stats.note_latency("fork", micros, ctx.now);
 }
 
 /// Cancels the background save, if there is one, because the process is about to end and will save newer data
@@ -131,8 +80,7 @@ pub(crate) fn check_save(server: &mut ServerState) -> Option<FinishedSave> {
         .is_some_and(|save| save.purpose == SaveKind::Base)
     {
         let micros = ended.taken_over_in.0;
-        let now = ctx.now.unix_secs();
-        ctx.server.stats.latency.note("aof-rename", micros, now);
+        ctx.server.stats.note_latency("aof-rename", micros, ctx.now);
     }
     Some(ended)
 }
@@ -172,4 +120,16 @@ pub(crate) fn save_context<'c>(
         position: ctx.server.replication.position(),
     };
     (ctx.server.persistence, context)
+}
+
+/// Makes the snapshot follow FLUSHALL.
+pub(crate) fn save_empty_snapshot(ctx: &mut ServerCtx<'_>) {
+    // Stop a running snapshot, because it still has the removed keys. Replicas that wait for it will ask again.
+    let (persistence, mut context) = save_context(ctx);
+    persistence.kill_snapshot(&mut context);
+    // Save an empty snapshot over the old one, but not while the append-only file is being loaded: the
+    // existing snapshot may have later changes.
+    if !persistence.is_loading() && !persistence.save_points(context.config).is_empty() {
+        drop(persistence.save_blocking(&mut context));
+    }
 }

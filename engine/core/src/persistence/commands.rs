@@ -1,14 +1,15 @@
 //! Saving: SAVE, BGSAVE, BGREWRITEAOF, LASTSAVE.
 
-use super::bgsave::save_context;
+use super::bgsave::{save_context, start_save};
+use super::state::RunningSave;
 use crate::admin::row;
 use crate::ctx::{ServerCtx, ServerSpec};
-use crate::dispatch::{BackgroundSave, flush_propagation};
-use dovetail_command::options::is;
+use crate::dispatch::flush_propagation;
 use dovetail_command::rows::{FAST_ANY_STATE, PER_KEY, VARIES};
 use dovetail_command::spec::Categories;
-use dovetail_command::{CmdError, Flags, Outcome, refuse};
+use dovetail_command::{CmdError, Flags, Options, Outcome, refuse};
 use dovetail_resp::Args;
+use dovetail_seam::persistence::SaveKind;
 
 const SAVES: Flags = Flags::ADMIN
     .union(Flags::NOSCRIPT)
@@ -34,19 +35,57 @@ pub(crate) const SPECS: &[ServerSpec] = &[
 
 /// Replies: that the rewrite was started, or will start after the current save.
 fn bgrewriteaof(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
-    ctx.server.effects().background_save = Some(BackgroundSave::LogRewrite);
+    let running = running_save(ctx);
+    if running == Some(SaveKind::Base) {
+        return refuse("ERR Background append only file rewriting already in progress");
+    }
+    // A save must not begin in the middle of a transaction.
+    if running.is_some() || !ctx.may_block() {
+        ctx.server.persistence.rewrite_scheduled = true;
+        ctx.reply
+            .simple("Background append only file rewriting scheduled");
+        return Ok(());
+    }
+    start_save(ctx, SaveKind::Base).map_err(|_| {
+        "ERR Can't execute an AOF background rewriting. Please check the server logs for more information."
+    })?;
+    ctx.reply
+        .simple("Background append only file rewriting started");
     Ok(())
 }
 
 /// Replies: that the save was started, or will start after the current one.
 fn bgsave(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    let what = match (args.len(), args.try_get(1)) {
-        (1, _) => BackgroundSave::Save,
-        (2, Some(word)) if is(word, "schedule") => BackgroundSave::ScheduledSave,
-        _ => return Err(CmdError::Syntax),
-    };
-    ctx.server.effects().background_save = Some(what);
+    let mut options = Options::from(args, 1);
+    let may_schedule = options.take("schedule");
+    options.end()?;
+    let running = running_save(ctx);
+    if running == Some(SaveKind::Snapshot) {
+        return refuse("ERR Background save already in progress");
+    }
+    // A save must not begin in the middle of a transaction.
+    if (running.is_some() && may_schedule) || !ctx.may_block() {
+        ctx.server.persistence.snapshot_scheduled = true;
+        ctx.reply.simple("Background saving scheduled");
+        return Ok(());
+    }
+    if running.is_some() {
+        return refuse(
+            "ERR Another child process is active (AOF?): can't BGSAVE right now. Use BGSAVE SCHEDULE in order to \
+             schedule a BGSAVE whenever possible.",
+        );
+    }
+    start_save(ctx, SaveKind::Snapshot)
+        .map_err(|why| CmdError::text(format!("ERR Can't save in background: {why}")))?;
+    ctx.reply.simple("Background saving started");
     Ok(())
+}
+
+fn running_save(ctx: &ServerCtx<'_>) -> Option<SaveKind> {
+    ctx.server
+        .persistence
+        .running_save()
+        .map(RunningSave::purpose)
 }
 
 /// Replies: unix seconds of the last successful save; before the first one, the start of the server.

@@ -88,7 +88,10 @@ fn serves_slots(ctx: &ServerCtx<'_>) -> bool {
 /// Writes the final snapshot if one is wanted. Returns whether this shutdown has saved all changes in a snapshot. An
 /// earlier snapshot does not count, because an operator may have replaced its file.
 fn save_before_shutdown(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> Result<bool, ()> {
-    let has_last_save = ctx.server.replication.has_last_save()
+    let has_last_save = ctx
+        .server
+        .shutdown
+        .has_last_save(ctx.server.replication.backlog().end())
         && ctx
             .server
             .persistence

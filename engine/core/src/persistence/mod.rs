@@ -19,14 +19,15 @@ mod state;
 mod write_dataset;
 
 pub(crate) use aof::{
-    next_log_write, restart_log, run_scheduled_log_switch, switch_log, write_log,
+    apply_config, next_log_write, restart_log, run_scheduled_log_switch, write_log,
 };
 pub(crate) use bgsave::{
-    begin_background, begin_due_save, cancel_running_save, check_save, report_fork, save_context,
-    start_save, write_snapshot_slice,
+    begin_due_save, cancel_running_save, check_save, report_fork, save_context,
+    save_empty_snapshot, start_save, write_snapshot_slice,
 };
 pub(crate) use exit::{keep_cold_values, prepare_shutdown};
 pub(crate) use load::end::record_expired;
+pub(crate) use load::reload::{Reload, request_reload};
 pub use load::snapshot::SnapshotCheck;
 pub(crate) use load::snapshot::check_snapshot;
 pub(crate) use load::{Loaded, Loader, receiving_options};

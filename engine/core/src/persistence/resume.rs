@@ -175,7 +175,7 @@ impl PersistenceState {
     ///
     /// # Errors
     /// Why the next start must load the stored files. No resume file is left then.
-    pub(crate) fn write_resume_file(
+    pub(super) fn write_resume_file(
         &mut self,
         context: &mut SaveContext<'_>,
         nonce: u64,

@@ -31,7 +31,7 @@ pub(crate) struct SaveContext<'w> {
     /// The states of modules.
     pub(super) modules: &'w ModuleStates,
     /// The configuration.
-    pub(crate) config: &'w Config,
+    pub(super) config: &'w Config,
     /// The host process.
     pub(super) host: &'w mut dyn Host,
     /// The current time.
@@ -44,11 +44,23 @@ pub(crate) struct SaveContext<'w> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FinishedSave {
     /// The file that was written. `None` for a snapshot that was streamed to replicas.
-    pub(crate) save: Option<Save>,
+    pub(super) save: Option<Save>,
     /// The error, if the save failed.
-    pub(crate) failure: Option<String>,
+    pub(super) failure: Option<String>,
     /// How long it took to put the finished file in place under its final name.
     pub(super) taken_over_in: Micros,
+}
+
+impl FinishedSave {
+    /// The file that was written. `None` for a snapshot that was streamed to replicas.
+    pub(crate) const fn save(&self) -> Option<&Save> {
+        self.save.as_ref()
+    }
+
+    /// The error, if the save failed.
+    pub(crate) fn failure(&self) -> Option<&str> {
+        self.failure.as_deref()
+    }
 }
 
 impl std::fmt::Debug for SaveContext<'_> {
@@ -145,7 +157,7 @@ impl PersistenceState {
     /// # Errors
     /// Why the save failed. The error is also logged, and the previous snapshot file remains. Unlike a failed
     /// background save, this does not make the server refuse writes, because the caller gets the error.
-    pub(crate) fn save_blocking(&mut self, context: &mut SaveContext<'_>) -> Result<(), String> {
+    pub(super) fn save_blocking(&mut self, context: &mut SaveContext<'_>) -> Result<(), String> {
         debug_assert!(
             !self.is_saving_snapshot(),
             "a child is writing into the same file"
@@ -192,7 +204,7 @@ impl PersistenceState {
     }
 
     /// Updates the progress of the save in the background. Returns the result once it has ended.
-    pub(crate) fn poll_save(&mut self, context: &mut SaveContext<'_>) -> Option<FinishedSave> {
+    pub(super) fn poll_save(&mut self, context: &mut SaveContext<'_>) -> Option<FinishedSave> {
         let end = self.poll_end(context)?;
         let running = self.running.take()?;
         if running.is_in_slices() {
@@ -383,7 +395,7 @@ impl PersistenceState {
     }
 
     /// Kills a running snapshot because its data is obsolete, even one that is streamed to replicas.
-    pub(crate) fn kill_snapshot(&mut self, context: &mut SaveContext<'_>) {
+    pub(super) fn kill_snapshot(&mut self, context: &mut SaveContext<'_>) {
         if self.is_saving_snapshot() {
             let line = "Cancelling the running snapshot, because its data are obsolete";
             context.log(log_event::SAVE_KILLED, line);
@@ -392,7 +404,7 @@ impl PersistenceState {
     }
 
     /// Kills a running rewrite, because its append-only file is switched off, or belongs to a dataset that is replaced.
-    pub(crate) fn kill_rewrite(&mut self, context: &mut SaveContext<'_>) {
+    pub(super) fn kill_rewrite(&mut self, context: &mut SaveContext<'_>) {
         self.rewrite_scheduled = false;
         if let Some(running) = self.running.as_ref().filter(|_| self.is_rewriting()) {
             let line = match running.by {

@@ -7,7 +7,8 @@
 //! of file operations (the backend).
 
 use super::resume::Resuming;
-use super::{aof_position, backend, resume, write_dataset};
+use super::{Reload, aof_position, backend, resume, write_dataset};
+use dovetail_base::ConnId;
 
 use super::backend::{Selection, Transition};
 use super::forkless::Slices;
@@ -51,11 +52,11 @@ pub(crate) enum PersistenceRestriction {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SaveHistory {
     /// When the last successful save ended, in unix seconds.
-    pub(crate) last_good_unix_secs: u64,
+    pub(super) last_good_unix_secs: u64,
     /// When the last save began.
     pub(super) last_try: Option<Micros>,
     /// The error of the last save. `None` if it succeeded.
-    pub(crate) failure: Option<String>,
+    pub(super) failure: Option<String>,
     /// Duration of the last save in seconds.
     pub(super) last_secs: Option<u64>,
     /// Number of successful saves.
@@ -77,6 +78,16 @@ impl SaveHistory {
             self.failure.is_none() || self.last_try.is_some(),
             "the failed save would be tried again at once, because its time is not known"
         );
+    }
+
+    /// The error of the last save. `None` if it succeeded.
+    pub(crate) fn failure(&self) -> Option<&str> {
+        self.failure.as_deref()
+    }
+
+    /// When the last successful save ended, in unix seconds.
+    pub(crate) const fn last_good_unix_secs(&self) -> u64 {
+        self.last_good_unix_secs
     }
 }
 
@@ -138,9 +149,21 @@ pub(crate) struct LoadProgress {
     /// When loading began, on the monotonic clock.
     pub(super) since: Micros,
     /// Size of all files in bytes.
-    pub(crate) total: u64,
+    pub(super) total: u64,
     /// Bytes loaded so far.
-    pub(crate) loaded: u64,
+    pub(super) loaded: u64,
+}
+
+impl LoadProgress {
+    /// Bytes loaded so far.
+    pub(crate) const fn loaded(&self) -> u64 {
+        self.loaded
+    }
+
+    /// Size of all files in bytes.
+    pub(crate) const fn total(&self) -> u64 {
+        self.total
+    }
 }
 
 /// The state of persistence.
@@ -183,8 +206,8 @@ pub(crate) struct PersistenceState {
     /// Whether another dataset is being loaded while the old one is served.
     pub(super) is_async_loading: bool,
     /// A shutdown that a signal has requested, and that waits until the first rewrite has made the append-only file
-    /// complete.
-    pub(super) shutdown_after_rewrite: Option<ShutdownOptions>,
+    /// A DEBUG RELOAD or DEBUG LOADAOF that runs at the end of the iteration, and its client.
+    pub(super) requested_reload: Option<(Reload, ConnId)>,
     /// How many keys the last load has stored, and how many it found expired, for INFO.
     pub(super) last_load: LoadCounts,
     /// How long the last fork blocked the process, in microseconds.
@@ -247,7 +270,7 @@ impl PersistenceState {
             rewrites: SaveHistory::default(),
             load: None,
             is_async_loading: false,
-            shutdown_after_rewrite: None,
+            requested_reload: None,
             last_load: LoadCounts::default(),
             last_fork_us: 0,
             forks: 0,
@@ -322,7 +345,7 @@ impl PersistenceState {
 
     /// Whether a snapshot is being written in the background.
     #[must_use]
-    pub(crate) fn is_saving_snapshot(&self) -> bool {
+    pub(super) fn is_saving_snapshot(&self) -> bool {
         self.running_save()
             .is_some_and(|running| running.purpose() == SaveKind::Snapshot)
     }
@@ -371,7 +394,7 @@ impl PersistenceState {
     }
 
     /// Notes that the dataset was loaded from its files: `changes` is the change counter afterwards.
-    pub(crate) const fn mark_saved(&mut self, changes: u64) {
+    pub(super) const fn mark_saved(&mut self, changes: u64) {
         self.saved_changes = changes;
     }
 
@@ -379,7 +402,7 @@ impl PersistenceState {
     ///
     /// # Errors
     /// When the files are damaged or incomplete, or cannot be read.
-    pub(crate) fn stored(&mut self) -> PersistResult<StoredFiles> {
+    pub(super) fn stored(&mut self) -> PersistResult<StoredFiles> {
         self.store.find_files()
     }
 
@@ -387,7 +410,7 @@ impl PersistenceState {
     ///
     /// # Errors
     /// As [`Self::stored`].
-    pub(crate) fn stored_log(&mut self, config: &Config) -> PersistResult<StoredFiles> {
+    pub(super) fn stored_log(&mut self, config: &Config) -> PersistResult<StoredFiles> {
         if self.keeps_log() {
             return self.store.find_files();
         }
@@ -399,7 +422,7 @@ impl PersistenceState {
     ///
     /// # Errors
     /// When the file does not exist or cannot be opened.
-    pub(crate) fn snapshot_part(&mut self, config: &Config) -> Result<Vec<StoredFile>, String> {
+    pub(super) fn snapshot_part(&mut self, config: &Config) -> Result<Vec<StoredFile>, String> {
         let path = folder(config).join(config.persistence.dbfilename.to_text());
         let len = resume::with_file(&mut *self.disk.borrow_mut(), &path, |disk, file| {
             disk.len(file)
@@ -517,7 +540,7 @@ impl PersistenceState {
     }
 
     /// Sets the progress of loading. `None` when it has ended.
-    pub(crate) fn set_loading(&mut self, load: Option<LoadProgress>, config: &Config) {
+    pub(super) fn set_loading(&mut self, load: Option<LoadProgress>, config: &Config) {
         self.load = load;
         self.update_restriction(config);
     }
@@ -659,7 +682,7 @@ impl PersistenceState {
     ///
     /// # Errors
     /// Those of the disk.
-    pub(crate) fn write_log_position(
+    pub(super) fn write_log_position(
         &mut self,
         position: StreamPosition,
         config: &Config,
@@ -673,7 +696,7 @@ impl PersistenceState {
     }
 
     /// The replication position at which `log` ends, if that was stored. It is returned once.
-    pub(crate) fn take_log_position(
+    pub(super) fn take_log_position(
         &mut self,
         log: &[StoredFile],
         config: &Config,

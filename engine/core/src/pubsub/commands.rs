@@ -1,13 +1,12 @@
 //! The pub/sub commands: SUBSCRIBE, PUBLISH and the others, for channels, patterns and shard channels.
 
+use super::deliver::{Publication, deliver};
+use super::subscriber;
 use super::subscriptions::Topic;
-use crate::client::{Subscriptions, modes, set_of, subscribed_names, update_subscribed};
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, container, help, server_spec};
-use crate::dispatch::Publication;
 use bytes::Bytes;
 use dovetail_aof::write::command as write_command;
 use dovetail_base::glob::{self, CaseFold};
-use dovetail_base::map;
 use dovetail_cluster::message::Published;
 use dovetail_command::rows::{ANY_STATE, CLIENTS_ONLY};
 use dovetail_command::scan::NameFilter;
@@ -185,13 +184,12 @@ fn send(ctx: &mut ServerCtx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
         .pubsub
         .receivers(topic, args.get(1), &ctx.budget(args))?;
     if receivers > 0 {
-        let channel = args.keep(1);
-        let message = args.keep(2);
-        ctx.server.effects().publish.push(Publication {
+        let publication = Publication {
             topic,
-            channel,
-            message,
-        });
+            channel: args.keep(1),
+            message: args.keep(2),
+        };
+        deliver(ctx, &publication);
     }
     if let Some(bus) = ctx.server.cluster.as_deref_mut() {
         // The cluster bus also delivers the message to the replicas.
@@ -205,8 +203,8 @@ fn send(ctx: &mut ServerCtx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
             Topic::Shard => b"SPUBLISH",
             _ => b"PUBLISH",
         };
-        let words = [name, args.get(1), args.get(2)];
-        write_command(ctx.server.replication.for_replicas_only(), words);
+        let argv = [name, args.get(1), args.get(2)];
+        write_command(ctx.server.replication.for_replicas_only(), argv);
     }
     ctx.reply.count(receivers);
     Ok(())
@@ -214,11 +212,11 @@ fn send(ctx: &mut ServerCtx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
 
 /// The subscription count that a (un)subscribe reply shows: channels plus patterns, or else shard channels.
 fn total(ctx: &mut ServerCtx<'_>, topic: Topic) -> usize {
-    let (channels, patterns, shards) = ctx.session().subscription_counts();
+    let subscriptions = ctx.session().subscriptions();
     if topic == Topic::Shard {
-        shards
+        subscriptions.count(Topic::Shard)
     } else {
-        channels + patterns
+        subscriptions.count(Topic::Channel) + subscriptions.count(Topic::Pattern)
     }
 }
 
@@ -242,20 +240,7 @@ fn add_all(ctx: &mut ServerCtx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
     let seed = ctx.rng.bits();
     for index in 1..args.len() {
         let name = args.keep(index);
-        let conn = ctx.conn;
-        let subs = ctx.session().subscriptions.get_or_insert_with(|| {
-            Box::new(Subscriptions {
-                channels: map::set(seed),
-                patterns: map::set(seed),
-                shard_channels: map::set(seed),
-                names_bytes: 0,
-            })
-        });
-        if set_of(subs, topic).insert(name.clone()) {
-            subs.names_bytes += name.len();
-            ctx.server.pubsub.subscribe(topic, &name, conn);
-        }
-        update_subscribed(ctx);
+        subscriber::subscribe(ctx, topic, &name, seed);
         debug_assert!(
             total(ctx, topic) > 0,
             "the confirmation says that there is no subscription"
@@ -267,17 +252,17 @@ fn add_all(ctx: &mut ServerCtx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
 
 /// Unsubscribes from the names in `args`, or without names from everything of the kind `topic`. Confirms each one.
 fn remove_named(ctx: &mut ServerCtx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
-    let all = (args.len() == 1).then(|| subscribed_names(ctx, topic));
+    let all = (args.len() == 1).then(|| ctx.session().subscriptions().sorted_names(topic));
     if all.as_ref().is_some_and(Vec::is_empty) {
         confirm(ctx, topic, false, None);
     }
     let names = all.iter().flatten().map(|name| &name[..]);
     for name in names.chain(args.iter_from(1)) {
-        modes::unsubscribe(ctx, topic, name);
+        subscriber::unsubscribe(ctx, topic, name);
         confirm(ctx, topic, false, Some(name));
     }
     debug_assert!(
-        all.is_none() || subscribed_names(ctx, topic).is_empty(),
+        all.is_none() || ctx.session().subscriptions().count(topic) == 0,
         "a subscription of this kind is left"
     );
     Ok(())

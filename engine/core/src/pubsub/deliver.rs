@@ -1,13 +1,23 @@
 //! Messages for subscribers: PUBLISH and keyspace notifications.
 
-use super::subscriptions::{Pubsub, Topic};
-use crate::client::{Clients, SessionFlags};
+use super::subscriptions::Topic;
+use crate::client::SessionFlags;
 use crate::ctx::ServerCtx;
-use crate::dispatch::Publication;
 use bytes::Bytes;
 use dovetail_base::{ConnId, DbIndex};
 use dovetail_dataset::keyspace::{EventClasses, KeyEvent};
 use dovetail_resp::{Protocol, Reply, ReplyBuf};
+
+/// A message to be delivered to the subscribers of a channel.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Publication {
+    /// Whether the channel is a normal one or a shard channel.
+    pub topic: Topic,
+    /// The channel.
+    pub channel: Bytes,
+    /// The message.
+    pub message: Bytes,
+}
 
 /// One message, encoded for each protocol when it is first needed.
 #[derive(Default)]
@@ -79,13 +89,13 @@ fn deliver_about(
 fn send_to_all(
     ctx: &mut ServerCtx<'_>,
     subscribers: &[ConnId],
-    words: &[&Bytes],
+    elements: &[&Bytes],
     about: Option<(DbIndex, &[u8])>,
 ) {
     let write = |reply: &mut Reply<'_>| {
-        reply.push(words.len());
-        for word in words {
-            reply.bulk_shared(word);
+        reply.push(elements.len());
+        for element in elements {
+            reply.bulk_shared(element);
         }
     };
     let mut encoded = EncodedMessage::default();
@@ -94,14 +104,14 @@ fn send_to_all(
             continue;
         };
         debug_assert!(
-            conn.session.flags.intersects(SessionFlags::PUBSUB),
+            conn.session().has(SessionFlags::PUBSUB),
             "{subscriber:?} gets a message but has no subscription"
         );
-        if about.is_some_and(|(db, key)| !conn.session.may_read(db, key)) {
+        if about.is_some_and(|(db, key)| !conn.session().may_read(db, key)) {
             continue;
         }
         // Use the session's protocol, not that of the running reply: a script may have chosen another one.
-        let protocol = conn.session.protocol;
+        let protocol = conn.session().protocol();
         send_message(ctx, *subscriber, encoded.in_protocol(protocol, &write));
     }
 }
@@ -113,13 +123,12 @@ pub(crate) fn send_message(ctx: &mut ServerCtx<'_>, to: ConnId, message: &ReplyB
     // itself only through CLIENT TRACKING REDIRECT.
     if to == ctx.conn && ctx.server.clients.has_flag(to, SessionFlags::SLOW_PATH) {
         ctx.server.own_messages.append_copy(message);
-    } else if let Some(conn) = ctx.server.clients.conn_to_write_to(to) {
+    } else {
         // If `to` is the client whose command is running, the message follows the replies to its whole batch of
         // requests.
-        let before = conn.output.capacity();
-        conn.output.append_copy(message);
-        let now = conn.output.capacity();
-        ctx.server.clients.note_replies(before, now);
+        ctx.server
+            .clients
+            .write_message(to, |output| output.append_copy(message));
     }
 }
 
@@ -153,35 +162,6 @@ pub(super) fn publish_event(ctx: &mut ServerCtx<'_>, event: &KeyEvent) {
     if wanted.contains(EventClasses::KEYEVENT) {
         let message = publish("keyevent", event.event.as_bytes(), &event.key);
         deliver_about(ctx, &message, about);
-    }
-}
-
-/// Ends the subscriptions of a connection that is closed or will be.
-pub(crate) fn drop_subscriptions(clients: &mut Clients, pubsub: &mut Pubsub, id: ConnId) {
-    let Some(conn) = clients.get_mut(id) else {
-        return;
-    };
-    let Some(subs) = conn.session.subscriptions.take() else {
-        return;
-    };
-    debug_assert!(
-        conn.session.flags.intersects(SessionFlags::PUBSUB),
-        "{id:?} has subscriptions but was not counted as a subscriber"
-    );
-    conn.session.flags.clear(SessionFlags::PUBSUB);
-    pubsub.subscribers -= 1;
-    clients.update_memory(id);
-    let sets = [
-        (Topic::Channel, subs.channels),
-        (Topic::Pattern, subs.patterns),
-        (Topic::Shard, subs.shard_channels),
-    ];
-    for (topic, names) in sets {
-        let mut names: Vec<_> = names.into_iter().collect();
-        names.sort_unstable();
-        for name in names {
-            pubsub.unsubscribe(topic, &name, id);
-        }
     }
 }
 

@@ -3,10 +3,11 @@
 pub(crate) mod commands;
 mod deliver;
 mod notify;
+mod subscriber;
 pub(crate) mod subscriptions;
 
-pub(crate) use deliver::{
-    EncodedMessage, deliver, drop_subscriptions, send_message, send_own_messages,
-};
+pub use deliver::Publication;
+pub(crate) use deliver::{EncodedMessage, deliver, send_message, send_own_messages};
 pub(crate) use notify::pass_on_changes;
+pub(crate) use subscriber::{Subscriptions, check, drop_subscriptions, unsubscribe};
 pub(crate) use subscriptions::{Pubsub, Topic};

@@ -19,7 +19,7 @@ pub(crate) fn pass_on_changes(ctx: &mut ServerCtx<'_>) {
         match change {
             Change::Watched(conn) => {
                 if let Some(conn) = ctx.server.clients.get_mut(conn) {
-                    conn.session.flags.set(SessionFlags::DIRTY_WATCH);
+                    conn.session_mut().set_flags(SessionFlags::DIRTY_WATCH);
                 }
             }
             Change::Event(event) => {

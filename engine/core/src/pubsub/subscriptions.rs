@@ -30,7 +30,7 @@ pub enum Topic {
 #[derive(Debug)]
 struct Subscribers {
     /// A sequence number, given when the name got its first subscriber. Patterns are matched in this order.
-    place: u64,
+    sequence: u64,
     conns: Vec<ConnId>,
 }
 
@@ -42,9 +42,9 @@ pub(crate) struct Pubsub {
     shards: Map<Bytes, Subscribers>,
     /// The patterns, sorted by when they got their first subscriber.
     order: BTreeMap<u64, Bytes>,
-    next_place: u64,
+    next_sequence: u64,
     /// Number of connections with at least one subscription.
-    pub(crate) subscribers: usize,
+    pub(super) clients: usize,
 }
 
 impl Pubsub {
@@ -56,8 +56,8 @@ impl Pubsub {
             patterns: map(seed),
             shards: map(seed),
             order: BTreeMap::new(),
-            next_place: 0,
-            subscribers: 0,
+            next_sequence: 0,
+            clients: 0,
         }
     }
 
@@ -78,7 +78,7 @@ impl Pubsub {
     }
 
     /// Adds the subscriber `conn` to `name`. It must not be subscribed yet.
-    pub(crate) fn subscribe(&mut self, topic: Topic, name: &Bytes, conn: ConnId) {
+    pub(super) fn subscribe(&mut self, topic: Topic, name: &Bytes, conn: ConnId) {
         if let Some(subscribers_of_name) = self.table_mut(topic).get_mut(name) {
             debug_assert_ne!(
                 subscribers_of_name.conns.last(),
@@ -88,19 +88,19 @@ impl Pubsub {
             subscribers_of_name.conns.push(conn);
             return;
         }
-        let place = self.next_place;
+        let sequence = self.next_sequence;
         let conns = vec![conn];
-        self.next_place += 1;
+        self.next_sequence += 1;
         if topic == Topic::Pattern {
-            let other = self.order.insert(place, name.clone());
+            let other = self.order.insert(sequence, name.clone());
             debug_assert!(other.is_none(), "the pattern {other:?} has the same place");
         }
         self.table_mut(topic)
-            .insert(name.clone(), Subscribers { place, conns });
+            .insert(name.clone(), Subscribers { sequence, conns });
     }
 
     /// Removes the subscriber `conn` from `name`.
-    pub(crate) fn unsubscribe(&mut self, topic: Topic, name: &[u8], conn: ConnId) {
+    pub(super) fn unsubscribe(&mut self, topic: Topic, name: &[u8], conn: ConnId) {
         let table = self.table_mut(topic);
         let Some(subscribers_of_name) = table.get_mut(name) else {
             return;
@@ -114,10 +114,10 @@ impl Pubsub {
             "{conn:?} was subscribed more than once"
         );
         if subscribers_of_name.conns.is_empty() {
-            let place = subscribers_of_name.place;
+            let sequence = subscribers_of_name.sequence;
             table.remove(name);
             if topic == Topic::Pattern {
-                let pattern = self.order.remove(&place);
+                let pattern = self.order.remove(&sequence);
                 debug_assert!(
                     pattern.is_some_and(|pattern| pattern == name),
                     "messages would still be compared with a pattern that has no subscriber"
@@ -135,7 +135,7 @@ impl Pubsub {
     }
 
     /// The patterns that match `channel`, with their subscribers.
-    pub(crate) fn matching(&self, channel: &[u8]) -> impl Iterator<Item = (&Bytes, &[ConnId])> {
+    pub(super) fn matching(&self, channel: &[u8]) -> impl Iterator<Item = (&Bytes, &[ConnId])> {
         self.order
             .values()
             .filter(move |pattern| glob::matches(pattern, channel, CaseFold::Sensitive))
@@ -146,7 +146,7 @@ impl Pubsub {
     ///
     /// # Errors
     /// When matching the patterns takes too many steps.
-    pub(crate) fn receivers(
+    pub(super) fn receivers(
         &self,
         topic: Topic,
         channel: &[u8],
@@ -201,16 +201,26 @@ impl Pubsub {
         );
         if topic == Topic::Pattern {
             assert!(
-                self.order.keys().all(|place| *place < self.next_place),
+                self.order
+                    .keys()
+                    .all(|sequence| *sequence < self.next_sequence),
                 "a new pattern would replace an older one"
             );
-            let place = |name: &Bytes| self.patterns.get(name).map(|listed| listed.place);
+            let sequence = |name: &Bytes| self.patterns.get(name).map(|listed| listed.sequence);
             assert!(
                 self.order.len() == self.patterns.len()
-                    && self.order.iter().all(|(at, name)| place(name) == Some(*at)),
+                    && self
+                        .order
+                        .iter()
+                        .all(|(at, name)| sequence(name) == Some(*at)),
                 "the order of the patterns differs from their table"
             );
         }
+    }
+
+    /// Number of connections with at least one subscription.
+    pub(crate) const fn clients(&self) -> usize {
+        self.clients
     }
 }
 

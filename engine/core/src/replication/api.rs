@@ -1,13 +1,14 @@
 //! What other features may read of replication, and ask of it. They never write its fields.
 
 use super::backlog::Backlog;
-use super::failover::state::PendingShutdown;
 use super::history::{History, ReplicationId};
 use super::primary_state::Primary;
 use super::replicas::Replicas;
+use super::roles::start_streaming;
 use super::state::{Fence, Replication, ResyncCounts};
+use crate::ctx::ServerCtx;
 use dovetail_base::{ConnId, DbIndex, Micros};
-use dovetail_config::Config;
+use dovetail_config::{Apply, Changes, Config, SetError};
 use dovetail_seam::replication::ReplicationLink;
 
 impl Replication {
@@ -73,11 +74,6 @@ impl Replication {
         self.resyncs = ResyncCounts::default();
     }
 
-    /// Ends the backoff of replicas whose full resyncs have exceeded the output limit, because a limit has changed.
-    pub(crate) fn forget_overruns(&mut self) {
-        self.overruns.clear();
-    }
-
     /// Starts a new replication ID and forgets the previous one, so that replicas need a full resync.
     pub(crate) fn reset_history(&mut self, id: ReplicationId) {
         self.history = History::new(id);
@@ -123,33 +119,6 @@ impl Replication {
         self.sealed_offset = None;
     }
 
-    /// Whether a FAILOVER waits for its target to catch up.
-    pub(crate) const fn awaits_failover_target(&self) -> bool {
-        self.pending_failover.is_some()
-    }
-
-    /// Ends that wait. Returns whether there was one.
-    pub(crate) fn cancel_failover_wait(&mut self) -> bool {
-        self.pending_failover.take().is_some()
-    }
-
-    /// The shutdown that waits for the replicas.
-    pub(crate) const fn pending_shutdown(&self) -> Option<PendingShutdown> {
-        self.pending_shutdown
-    }
-
-    /// Ends that wait.
-    pub(crate) const fn take_pending_shutdown(&mut self) -> Option<PendingShutdown> {
-        self.pending_shutdown.take()
-    }
-
-    /// Notes that the final snapshot of that shutdown begins, with all changes so far.
-    pub(crate) fn note_last_save(&mut self) {
-        if let Some(shutdown) = &mut self.pending_shutdown {
-            shutdown.saved_at = Some(self.backlog.end());
-        }
-    }
-
     /// Begins to copy all changes for slot migrations.
     pub(crate) fn begin_slot_feed(&mut self) {
         self.slot_changes = Some(Vec::new());
@@ -193,7 +162,39 @@ impl Replication {
 /// What only tests look at.
 #[cfg(test)]
 impl Replication {
-    pub(crate) const fn replicas_mut(&mut self) -> &mut Replicas {
-        &mut self.replicas
+    /// The offset that `conn` has acknowledged, also before it has asked for a sync.
+    pub(crate) fn acked_offset_of(&mut self, conn: ConnId) -> Option<u64> {
+        self.replicas.get_mut(conn).map(|row| row.acked_offset)
     }
+
+    /// Puts the replica `conn` into `stage` of a full resync that has begun at its present offset.
+    pub(crate) fn pretend_resync(
+        &mut self,
+        conn: ConnId,
+        stage: super::Stage,
+        wants_snapshot_only: bool,
+    ) {
+        let replica = self.replicas.get_mut(conn).expect("it is a replica");
+        replica.stage = stage;
+        replica.wants_snapshot_only = wants_snapshot_only;
+        replica.full_resync = Some(super::replicas::FullResync {
+            offset: replica.sent_offset,
+            allowance: 0,
+        });
+    }
+}
+
+/// Applies CONFIG SET.
+pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result<(), SetError> {
+    let replication = &mut *ctx.server.replication;
+    replication.apply(ctx.config);
+    replication.update_restriction(ctx.now.monotonic, ctx.config);
+    if changes.affect(Apply::ReplicaBuffers) {
+        // A full resync that has exceeded the old limit may succeed now, so the backoff ends.
+        replication.overruns.clear();
+    }
+    if replication.waits_for_acks() {
+        start_streaming(ctx);
+    }
+    Ok(())
 }

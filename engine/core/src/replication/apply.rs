@@ -16,8 +16,8 @@ use crate::client::SessionFlags;
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::{Dispatcher, ReplayError, Source, find_command, replay_change, shown};
 use crate::memory::reason_to_stop_replica;
-use crate::server_state::{ServerState, Shutdown};
-use crate::stats::error_text;
+use crate::server_state::ServerState;
+use crate::stats::{Counter, error_text};
 use crate::tiering::{ReadAhead, is_store_refusing};
 use dovetail_aof::{AofItem, Reader};
 use dovetail_base::Micros;
@@ -119,7 +119,7 @@ pub(crate) fn execute_received(server: &mut ServerState) {
         "the dataset of a suspended script must not change"
     );
     if server.replication.has_unexecuted_changes() {
-        cancel_computation(server, PRIMARY);
+        cancel_computation(&mut server.clients, PRIMARY);
         run_stream(server, None);
     }
 }
@@ -157,7 +157,7 @@ fn run_stream(server: &mut ServerState, follower: Option<&mut Follower>) {
         server.replication.last_change = Some(executed);
     }
     if let Some(conn) = server.clients.get(PRIMARY) {
-        server.replication.db = conn.session.db;
+        server.replication.db = conn.session().db();
     }
     match done {
         Ok(()) => return_stream(server, stream),
@@ -246,7 +246,7 @@ fn apply_commands(
         };
         let arg = args.get(0);
         if arg.eq_ignore_ascii_case(b"replconf") {
-            if has_word(&args, 1, b"getack") {
+            if has_arg(&args, 1, b"getack") {
                 stream.ack_requested_at = Some(start);
             }
         } else if arg.eq_ignore_ascii_case(b"multi") {
@@ -278,13 +278,12 @@ fn apply_lone_change(
         dispatcher
             .ctx
             .session()
-            .flags
-            .set(SessionFlags::LONE_CHANGE);
+            .set_flags(SessionFlags::LONE_CHANGE);
     }
     let changes = dispatcher.ctx.keyspace.change_count();
     let done = apply_command(dispatcher, command, args);
     if let Some(conn) = dispatcher.ctx.server.clients.get_mut(PRIMARY) {
-        conn.session.flags.clear(SessionFlags::LONE_CHANGE);
+        conn.session_mut().clear_flags(SessionFlags::LONE_CHANGE);
     }
     done.map_err(|why| StreamError {
         start,
@@ -369,8 +368,8 @@ fn apply_command(
     args: &Args<'_>,
 ) -> Result<(), String> {
     let session = dispatcher.ctx.session();
-    session.commands += 1;
-    session.last_command = command;
+    session.begin_request();
+    session.note_command(command);
     let done = replay_change(dispatcher, Source::Primary, command, args);
     if let Some(word) = dispatcher.ctx.server.scripts.unknown_command.take() {
         return Err(format!(
@@ -392,13 +391,8 @@ fn apply_command(
             ));
         }
         Err(ReplayError::Refused(error)) => {
-            dispatcher.ctx.server.stats.commands[usize::from(command)].failed += 1;
-            dispatcher
-                .ctx
-                .server
-                .stats
-                .counters
-                .count_error(&error.to_string());
+            dispatcher.ctx.server.stats.count_failed(command, 1);
+            dispatcher.ctx.server.stats.count_error(&error.to_string());
             error
         }
     };
@@ -428,7 +422,7 @@ fn may_skip(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>, error: &Cm
 /// Counts a change that [`may_skip`] allows to skip, and logs it unless another one was logged a moment ago.
 #[cold]
 fn report_skipped_change(ctx: &mut ServerCtx<'_>, args: &Args<'_>, error: &CmdError) {
-    ctx.server.stats.counters.failed_changes += 1;
+    ctx.server.stats.add(Counter::FailedChanges, 1);
     if ctx.now.monotonic < ctx.server.replication.next_skip_log {
         return;
     }
@@ -454,7 +448,7 @@ fn report_failed_command(
     args: &Args<'_>,
     error: &CmdError,
 ) -> Result<(), String> {
-    dispatcher.ctx.server.stats.counters.failed_changes += 1;
+    dispatcher.ctx.server.stats.add(Counter::FailedChanges, 1);
     let name = shown(args.get(0));
     if let Some(reason) = opaque::reason_for_error(&dispatcher.ctx, command, args, error) {
         return Err(format!(
@@ -473,7 +467,7 @@ fn report_failed_command(
         .log(log_event::PRIMARY_COMMAND_FAILED, &line);
     let behavior = dispatcher.ctx.config.replication.propagation_error_behavior;
     if behavior != PropagationError::Ignore {
-        dispatcher.pending.shutdown = Shutdown::Failed(line);
+        dispatcher.ctx.server.shutdown.fail(line);
     }
     let row = dispatcher.ctx.commands.row(command);
     let changes_data = row.flags.intersects(Flags::WRITE)
@@ -490,14 +484,14 @@ fn report_failed_command(
 
 /// The source of the script that this command adds to the script cache, if it adds one.
 fn sent_script<'a>(args: &Args<'a>) -> Option<&'a [u8]> {
-    if has_word(args, 0, b"script") && has_word(args, 1, b"load") {
+    if has_arg(args, 0, b"script") && has_arg(args, 1, b"load") {
         return args.try_get(2);
     }
-    args.try_get(1).filter(|_| has_word(args, 0, b"eval"))
+    args.try_get(1).filter(|_| has_arg(args, 0, b"eval"))
 }
 
 /// Whether the argument at `index` is `arg`, in upper or lower case.
-pub(crate) fn has_word(args: &Args<'_>, index: usize, arg: &[u8]) -> bool {
+pub(crate) fn has_arg(args: &Args<'_>, index: usize, arg: &[u8]) -> bool {
     args.try_get(index)
         .is_some_and(|it| it.eq_ignore_ascii_case(arg))
 }

@@ -97,7 +97,7 @@ impl Backlog {
 
     /// Whether the backlog has everything after `offset`, so that a replica can continue from there.
     #[must_use]
-    pub(crate) fn covers(&self, offset: u64) -> bool {
+    pub(super) fn covers(&self, offset: u64) -> bool {
         (self.begin..=self.end()).contains(&offset)
     }
 

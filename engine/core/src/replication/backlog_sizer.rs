@@ -69,7 +69,7 @@ impl BacklogSizer {
 
     /// The bytes that were written since the last sample, to a stream of length `end`.
     #[must_use]
-    pub(crate) fn newest_bytes(&self, end: u64) -> u64 {
+    pub(super) fn newest_bytes(&self, end: u64) -> u64 {
         end.saturating_sub(self.last_sample.0)
     }
 }

@@ -1,7 +1,7 @@
 //! REPLICAOF, ROLE, and the commands that replicas and primaries send to each other, such as PSYNC and REPLCONF.
 
 use super::data_loss::DataLossPolicy;
-use super::failover::state::FailoverPhase;
+use super::failover::FailoverPhase;
 use super::handshake::COMPLETE;
 use super::history::ReplicationId;
 use super::primary_state::PrimaryConn;
@@ -55,7 +55,7 @@ pub(crate) const SPECS: &[ServerSpec] = &[
             "<host port | NO ONE>",
             "Makes this server a replica of another, or a primary.",
         ),
-    server_spec("failover", -1, failover::command::failover)
+    server_spec("failover", -1, failover::failover)
         .traits(Traits::LEAVES_PRIMARY)
         .of(Group::Server, "6.2.0", "O(1)")
         .flags(Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::STALE))
@@ -104,7 +104,7 @@ fn replicaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.ok();
         return Ok(());
     }
-    if ctx.session().flags.intersects(SessionFlags::REPLICA) {
+    if ctx.session().has(SessionFlags::REPLICA) {
         return refuse("ERR Command is not valid when client is a replica.");
     }
     let number = parse_u64(port).and_then(|port| u16::try_from(port).ok());
@@ -151,7 +151,7 @@ fn role(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
         ctx.reply.bulk(b"slave");
         ctx.reply.bulk(primary.host.as_bytes());
         ctx.reply.integer(i64::from(primary.port));
-        ctx.reply.bulk(primary.conn.word().as_bytes());
+        ctx.reply.bulk(primary.conn.name().as_bytes());
         let offset = i64::try_from(offset).unwrap_or(i64::MAX);
         ctx.reply.integer(if has_data { offset } else { -1 });
         return Ok(());
@@ -368,7 +368,7 @@ fn replica_name(ctx: &mut ServerCtx<'_>) -> String {
 }
 
 fn start_sync(ctx: &mut ServerCtx<'_>, stage: Stage) -> Outcome {
-    if ctx.session().flags.intersects(SessionFlags::REPLICA) {
+    if ctx.session().has(SessionFlags::REPLICA) {
         // Ignore a repeated SYNC or PSYNC: this client is already a replica.
         return Ok(());
     }
@@ -378,7 +378,7 @@ fn start_sync(ctx: &mut ServerCtx<'_>, stage: Stage) -> Outcome {
         .replicas
         .get_mut(ctx.conn)
         .map_or(0, |row| row.port);
-    let peer = ctx.session().socket_info.peer.clone();
+    let peer = ctx.session().socket_info().peer.clone();
     if let Some(primary) = ctx.server.replication.primary.as_deref()
         && !primary.is_online()
         // Exception: this server's own primary may sync from it, to get back data that the primary has lost.
@@ -411,7 +411,7 @@ fn start_sync(ctx: &mut ServerCtx<'_>, stage: Stage) -> Outcome {
     row.stage = stage;
     row.sync_since = now;
     row.last_heard = now;
-    ctx.session().flags.set(SessionFlags::REPLICA);
+    ctx.session().set_flags(SessionFlags::REPLICA);
     ctx.server.clients.update_memory(conn);
     Ok(())
 }

@@ -3,10 +3,13 @@
 use super::failover::on_failover_target_lost;
 use super::history::ReplicationId;
 use super::primary_state::{FailureKind, PrimaryConn};
-use crate::dispatch::as_server;
+use crate::client::Clients;
+use crate::ctx::ServerCtx;
 use crate::memory::reason_to_stop_replica;
+use crate::replication::Replication;
 use crate::server_state::ServerState;
 use dovetail_seam::log_event::{self, LogLevel};
+use dovetail_seam::poller::Close;
 
 const NO_ROOM: &str = "The snapshot of the primary does not fit: memory is full, and the store takes no cold values. Raise \
                        maxmemory or tiered-max-disk, or repair the disk. The pauses between attempts grow";
@@ -40,9 +43,9 @@ impl PrimaryLost {
 }
 
 /// Closes the connections of all replicas of this server.
-pub(super) fn disconnect_replicas(server: &mut ServerState) {
-    for id in server.replication.replicas.conns(&|_| true) {
-        server.clients.close_now(id);
+pub(super) fn disconnect_replicas(replication: &Replication, clients: &mut Clients) {
+    for id in replication.replicas.conns(&|_| true) {
+        clients.close_now(id);
     }
 }
 
@@ -59,12 +62,10 @@ pub(super) fn on_primary_lost(server: &mut ServerState, lost: &PrimaryLost) {
         _ => lost,
     };
     let (connection, is_news) = primary.fail(now.monotonic, lost.kind, &lost.line);
-    as_server(server, |ctx| {
-        ctx.server.effects().close_primaries.push(connection)
-    });
+    close_primary_conn(&mut server.ctx(), connection);
     if !lost.keeps_place {
         // This server's replication history ends here, so its own replicas need a full resync too.
-        disconnect_replicas(server);
+        disconnect_replicas(&server.replication, &mut server.clients);
         let id = ReplicationId::draw(&mut server.rng);
         server.replication.end_stream(id);
     }
@@ -76,4 +77,31 @@ pub(super) fn on_primary_lost(server: &mut ServerState, lost: &PrimaryLost) {
     server.host.log(event, &lost.line);
     server.update_restriction();
     on_failover_target_lost(server);
+}
+
+/// Closes the connection to a former primary, and removes a half-received snapshot.
+pub(super) fn close_primary_conn(ctx: &mut ServerCtx<'_>, left: PrimaryConn) {
+    let server = &mut ctx.server;
+    server.clients.on_primary_disconnected();
+    if let Some(ticket) = left.ticket() {
+        server
+            .outbound
+            .close(ticket, Close::Now, &mut server.out.actions);
+    }
+    if let PrimaryConn::Receiving(_, receiving) = left
+        && let Some(file) = receiving.file
+    {
+        let disk = server.persistence.disk();
+        disk.borrow_mut().close(file.id);
+        disk.borrow_mut().start_removal(&file.path);
+    }
+}
+
+/// Closes the connection to the primary. The server then connects again.
+pub(crate) fn reconnect_to_primary(ctx: &mut ServerCtx<'_>) {
+    let server = &mut ctx.server;
+    let primary = server.replication.primary();
+    if let Some(ticket) = primary.and_then(|primary| primary.conn.ticket()) {
+        server.outbound.disconnect(ticket, &mut server.out.actions);
+    }
 }

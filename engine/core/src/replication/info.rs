@@ -18,7 +18,7 @@ pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
         None => out.put("role", "master"),
     }
     replicas(view, out);
-    out.put("master_failover_state", replication.failover().word());
+    out.put("master_failover_state", replication.failover().name());
     let history = &replication.history;
     out.put("master_replid", history.id);
     let before = history.previous.unwrap_or((ReplicationId::NONE, 0));
@@ -82,7 +82,7 @@ fn replicas(view: &View<'_, '_>, out: &mut InfoFields) {
         let line = format!(
             "ip={address},port={},state={},offset={},lag={},type=replica",
             replica.port,
-            replica.stage.word().unwrap_or_default(),
+            replica.stage.name().unwrap_or_default(),
             replica.acked_offset,
             replica.lag_secs(now),
         );

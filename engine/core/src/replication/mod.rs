@@ -11,6 +11,7 @@ mod api;
 mod apply;
 mod backlog;
 mod backlog_sizer;
+mod check;
 pub(crate) mod commands;
 mod data_loss;
 mod disconnect;
@@ -31,7 +32,6 @@ mod replicas;
 mod restart;
 mod restart_check;
 mod resync;
-mod role_change;
 pub(crate) mod roles;
 mod snapshot_receiver;
 mod stall;
@@ -40,21 +40,21 @@ mod sync_refusal;
 mod timers;
 pub(crate) mod wait;
 
-pub(crate) use apply::{execute_received, has_word};
+pub(crate) use api::apply_config;
+pub(crate) use apply::{execute_received, has_arg};
+pub(crate) use check::check;
 pub use data_loss::{Ancestors, DataLossPolicy, DatasetSummary};
-pub(crate) use failover::state::{FailoverPhase, Promotion};
+pub(crate) use disconnect::reconnect_to_primary;
+pub(crate) use failover::FailoverPhase;
 pub use handshake::{Handshake, ReplicaInfo, Step};
 pub use history::ReplicationId;
 pub(crate) use links::Links;
 pub(crate) use primary::note_overrun;
 pub(crate) use primary_state::{Primary, PrimaryConn};
 pub(crate) use received_stream::Stream;
-#[cfg(test)]
-pub(crate) use replicas::FullResync;
 pub(crate) use replicas::{Replica, SnapshotParts, Stage};
 pub(crate) use restart::primary_in_cluster;
 pub(crate) use resync::forget_replica;
-pub(crate) use role_change::{abort_shutdown, apply_role_change};
 pub(crate) use roles::replica_address;
 pub use snapshot_receiver::{ReceiveState, SnapshotEnd, SnapshotReceiver};
 pub(crate) use state::{Replication, ReplicationRestriction, StreamPosition};
@@ -108,7 +108,7 @@ impl Replicator {
                 expired,
             } => {
                 begin_role(server, place.map(|place| *place), has_log);
-                record_expired(server, &expired);
+                record_expired(&mut server.propagation, &server.config, &expired);
                 server.host.on_ready(&server.config);
             }
             Loaded::Snapshot { db, open_slots } => {
@@ -152,10 +152,8 @@ impl Replicator {
         }
         continue_after_stall(server, &mut self.sender);
         continue_restart_check(server);
-        if server.replication.pending_failover.is_some()
-            || server.replication.pending_shutdown.is_some()
-        {
-            note_final_offset(server);
+        if server.replication.pending_failover.is_some() || server.shutdown.pending().is_some() {
+            note_final_offset(&server.clients, &mut server.replication);
             continue_failover(server);
         }
     }
@@ -211,10 +209,11 @@ impl Replicator {
             return AT_ONCE;
         }
         let due = next_failover_step(server)
-            .min(next_stall_wakeup(server))
+            .min(next_stall_wakeup(&server.replication))
             .min(next_restart_check(server));
         if server.replication.primary.is_some() || !server.replication.replicas.is_empty() {
-            due.min(self.next_second).min(next_contact(server))
+            due.min(self.next_second)
+                .min(next_contact(&server.replication))
         } else {
             due
         }

@@ -3,11 +3,13 @@
 use super::history::ReplicationId;
 use super::replicas::{Replica, Stage};
 use super::roles::replica_name;
-use crate::client::{WritePause, check_output_limit};
+use crate::client::{Clients, WritePause, check_output_limit};
 use crate::dispatch::update_recording;
+use crate::replication::Replication;
 use crate::server_state::ServerState;
 use dovetail_aof::write::command;
 use dovetail_base::{ConnId, Micros};
+use dovetail_seam::host::Host;
 use dovetail_seam::log_event;
 
 /// A replica gets more changes only while it has fewer unsent bytes than this, and at most this many at a time.
@@ -73,7 +75,7 @@ impl Sender {
             let read = server
                 .replication
                 .backlog
-                .read(place, WINDOW_BYTES, &mut conn.output);
+                .read(place, WINDOW_BYTES, conn.output_mut());
             debug_assert!(
                 place < read && read <= end,
                 "{id:?} has the changes up to {place} and was sent those up to {read}"
@@ -83,7 +85,7 @@ impl Sender {
             }
             self.has_more_to_send |= read < end;
         }
-        update_unsent_bytes(server);
+        update_unsent_bytes(&mut server.replication, &mut server.clients);
     }
 
     /// Appends commands that are only for replicas, such as PING, after the changes of this iteration.
@@ -94,7 +96,7 @@ impl Sender {
         }
         if let Some(script) = &server.suspended_script {
             // A script is suspended. Send only GETACK: other commands, such as its PUBLISH, must follow its changes.
-            let client = script.conn;
+            let client = script.conn();
             if std::mem::take(&mut server.replication.wants_acks) {
                 request_acks_before_script(server, client);
             }
@@ -129,15 +131,15 @@ impl Sender {
 }
 
 /// Logs why and closes the connection of a replica.
-pub(super) fn drop_replica(server: &mut ServerState, id: ConnId, line: &str) {
-    server.host.log(log_event::REPLICA_DROPPED, line);
-    server.clients.close_now(id);
+pub(super) fn drop_replica(host: &mut dyn Host, clients: &mut Clients, id: ConnId, line: &str) {
+    host.log(log_event::REPLICA_DROPPED, line);
+    clients.close_now(id);
 }
 
 /// Updates, for each replica, how many bytes of changes are still unsent in its connection's buffers.
-fn update_unsent_bytes(server: &mut ServerState) {
-    for row in server.replication.replicas.iter_mut() {
-        let conn = server.clients.get(row.conn);
+fn update_unsent_bytes(replication: &mut Replication, clients: &mut Clients) {
+    for row in replication.replicas.iter_mut() {
+        let conn = clients.get(row.conn);
         row.unsent_bytes = match row.stage {
             Stage::Online => conn.map_or(0, |conn| conn.output_bytes() as u64),
             _ => 0,
@@ -154,9 +156,10 @@ fn request_acks_before_script(server: &mut ServerState, client: ConnId) {
     let begin = server.propagation.start_offset();
     server.propagation.skip_bytes(request.len());
     if let Some(conn) = server.clients.get_mut(client)
-        && conn.session.last_write_offset > begin
+        && conn.session().last_write_offset() > begin
     {
-        conn.session.last_write_offset += request.len() as u64;
+        let end = conn.session().last_write_offset() + request.len() as u64;
+        conn.session_mut().note_write(end);
     }
 }
 
@@ -171,9 +174,9 @@ pub(super) fn check_replicas(server: &mut ServerState) {
         let Some(conn) = server.clients.get(row.conn) else {
             continue;
         };
-        let active = conn.session.last_active.max(row.last_heard);
+        let active = conn.session().last_active().max(row.last_heard);
         let is_silent = server.now.monotonic.minus(active) > timeout;
-        let replica = conn.session.peer_text();
+        let replica = conn.session().peer_text();
         match row.stage {
             Stage::WaitingForSnapshot(_) | Stage::WaitingForFile(_) => {
                 server.append_output(row.conn, b"\n");
@@ -183,11 +186,11 @@ pub(super) fn check_replicas(server: &mut ServerState) {
                 if is_silent && !server.has_output_room(row.conn, WINDOW_BYTES) =>
             {
                 let line = format!("Disconnecting timedout replica (full sync): {replica}");
-                drop_replica(server, row.conn, &line);
+                drop_replica(&mut *server.host, &mut server.clients, row.conn, &line);
             }
             Stage::Loading | Stage::Online if is_silent => {
                 let line = format!("Disconnecting timedout replica (streaming sync): {replica}");
-                drop_replica(server, row.conn, &line);
+                drop_replica(&mut *server.host, &mut server.clients, row.conn, &line);
             }
             _ => {}
         }

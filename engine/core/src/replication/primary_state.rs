@@ -1,7 +1,7 @@
 //! What a replica knows about its primary, and the state of the connection to it.
 
 use super::data_loss::{Ancestors, DataLossPolicy, DatasetSummary, SyncRefusal};
-use super::failover::state::Promotion;
+use super::failover::Promotion;
 use super::handshake::Handshake;
 use super::history::ReplicationId;
 use super::received_stream::Stream;
@@ -20,7 +20,7 @@ pub(crate) struct Receiving {
     /// Finds the end of the snapshot and checks it.
     pub(super) receiver: SnapshotReceiver,
     /// The temporary file. `None` if the snapshot is loaded while it arrives.
-    pub(crate) file: Option<ReceivedFile>,
+    pub(super) file: Option<ReceivedFile>,
     /// The replication ID and offset of the snapshot. `None` after a plain SYNC, which does not
     /// report them.
     place: Option<(ReplicationId, u64)>,
@@ -30,9 +30,9 @@ pub(crate) struct Receiving {
 #[derive(Debug)]
 pub(crate) struct ReceivedFile {
     /// The file.
-    pub(crate) id: FileId,
+    pub(super) id: FileId,
     /// The path of the file.
-    pub(crate) path: PathBuf,
+    pub(super) path: PathBuf,
     /// Parses the snapshot while it arrives, so that the old dataset is discarded only if the new one can be loaded.
     pub(super) check: PushReader,
     /// The number of keys that `check` has found.
@@ -81,7 +81,7 @@ impl PrimaryConn {
 
     /// The state's name in ROLE.
     #[must_use]
-    pub(crate) const fn word(&self) -> &'static str {
+    pub(crate) const fn name(&self) -> &'static str {
         match self {
             Self::Down(_) => "connect",
             Self::Connecting(_) => "connecting",
@@ -149,29 +149,29 @@ pub(crate) struct Loan {
 #[derive(Debug)]
 pub(crate) struct Primary {
     /// The configured host name or address.
-    pub(crate) host: Text,
+    pub(super) host: Text,
     /// The port.
-    pub(crate) port: u16,
+    pub(super) port: u16,
     /// The resolved address. `None` until the name is resolved.
     pub(super) peer: Option<Endpoint>,
     /// The connection.
-    pub(crate) conn: PrimaryConn,
+    pub(super) conn: PrimaryConn,
     /// When the primary last sent something.
-    pub(crate) last_heard: Micros,
+    pub(super) last_heard: Micros,
     /// Since when the replica has not been online.
     pub(super) down_since: Micros,
     /// When the replica last came online.
     online_since: Micros,
     /// Why this replica cannot execute the next change. The next connection then asks for a full resync.
-    pub(crate) stop_reason: Option<String>,
+    pub(super) stop_reason: Option<String>,
     /// The changes that were received and not executed when the connection ended. The next connection waits for them.
     pub(super) leftover: Option<Box<Stream>>,
     /// Whether this replica has completed a sync with this primary since it was configured. If so, it still has
     /// every write that it has acknowledged.
-    pub(crate) was_online: bool,
+    pub(super) was_online: bool,
     /// In a cluster: when this replica last heard from its previous primary. Set only while it still has the data of
     /// that primary.
-    pub(crate) predecessor_contact: Option<Micros>,
+    pub(super) predecessor_contact: Option<Micros>,
     /// When the next acknowledgement (REPLCONF ACK) is due.
     pub(super) next_ack: Micros,
     /// Set from the end of a full resync until the primary sends something.
@@ -180,7 +180,7 @@ pub(crate) struct Primary {
     /// Changes that arrived while the snapshot was being loaded. They are executed after it.
     unapplied: Vec<u8>,
     /// During a FAILOVER: the state of this server's request that its new primary promote itself.
-    pub(crate) promotion: Promotion,
+    pub(super) promotion: Promotion,
     /// How much of its own data this replica may lose when it syncs with the primary.
     pub(super) data_loss_policy: DataLossPolicy,
     /// The `run_id` of the primary process that this replica followed last.
@@ -232,7 +232,7 @@ impl Primary {
     ///
     /// # Errors
     /// Which data the primary lacks, if this replica keeps its own and does not follow.
-    pub(crate) fn end_handshake(
+    pub(super) fn end_handshake(
         &mut self,
         dataset_summary: &DatasetSummary,
         place: (ReplicationId, u64),
@@ -280,7 +280,7 @@ impl Primary {
     /// Whether the primary has lost data that this replica can give back. The replica then offers them instead of
     /// syncing.
     #[must_use]
-    pub(crate) fn needs_data(&self) -> bool {
+    pub(super) fn needs_data(&self) -> bool {
         let refusal = self.refusal.as_ref();
         refusal.is_some_and(|refusal| refusal.is_offer)
     }
@@ -319,7 +319,7 @@ impl Primary {
 
     /// Whether the primary has the IP address of `peer` and listens on `port`.
     #[must_use]
-    pub(crate) fn is_served_by(&self, peer: &Endpoint, port: u16) -> bool {
+    pub(super) fn is_served_by(&self, peer: &Endpoint, port: u16) -> bool {
         match (&self.peer, peer) {
             (Some(Endpoint::Ip(own)), Endpoint::Ip(other)) => {
                 own.ip().to_canonical() == other.ip().to_canonical() && own.port() == port
@@ -329,7 +329,7 @@ impl Primary {
     }
 
     /// Notes that the connection `ticket` to `peer` is being opened. A replication link has no `peer`.
-    pub(crate) fn begin_connecting(
+    pub(super) fn begin_connecting(
         &mut self,
         ticket: ConnectTicket,
         peer: Option<Endpoint>,
@@ -343,7 +343,7 @@ impl Primary {
     }
 
     /// Ends the handshake: the next byte from the primary belongs to its snapshot.
-    pub(crate) fn begin_receiving(
+    pub(super) fn begin_receiving(
         &mut self,
         receiver: SnapshotReceiver,
         file: Option<ReceivedFile>,
@@ -362,7 +362,7 @@ impl Primary {
     }
 
     /// Notes that the snapshot is complete and will replace the dataset. Returns the connection and what was received.
-    pub(crate) fn end_receiving(&mut self) -> Option<(ConnectTicket, Box<Receiving>)> {
+    pub(super) fn end_receiving(&mut self) -> Option<(ConnectTicket, Box<Receiving>)> {
         let loading = PrimaryConn::Loading(self.conn.ticket()?, self.conn.snapshot_place());
         let PrimaryConn::Receiving(ticket, receiving) = std::mem::replace(&mut self.conn, loading)
         else {
@@ -375,12 +375,12 @@ impl Primary {
     }
 
     /// Keeps changes that arrive while the snapshot is being loaded, until [`Self::go_online`].
-    pub(crate) fn keep_early_changes(&mut self, bytes: &[u8]) {
+    pub(super) fn keep_early_changes(&mut self, bytes: &[u8]) {
         self.unapplied.extend_from_slice(bytes);
     }
 
     /// Begins to read the primary's changes, from `offset` on.
-    pub(crate) fn go_online(&mut self, ticket: ConnectTicket, offset: u64, now: Micros) {
+    pub(super) fn go_online(&mut self, ticket: ConnectTicket, offset: u64, now: Micros) {
         debug_assert!(
             self.unapplied.is_empty() || matches!(self.conn, PrimaryConn::Loading(..)),
             "these changes belong to another connection"
@@ -394,7 +394,7 @@ impl Primary {
     }
 
     /// Notes that the snapshot at `offset` is loaded. The connection may have ended meanwhile.
-    pub(crate) fn end_loading(&mut self, offset: u64, now: Micros) {
+    pub(super) fn end_loading(&mut self, offset: u64, now: Micros) {
         self.stop_reason = None;
         self.awaits_first_change = true;
         self.next_ack = now.plus(FIRST_ACK_PERIOD);
@@ -413,7 +413,7 @@ impl Primary {
 
     /// The received changes: those of the present connection, or those that the last one has left.
     #[must_use]
-    pub(crate) fn stream(&self) -> Option<&Stream> {
+    pub(super) fn stream(&self) -> Option<&Stream> {
         match &self.conn {
             PrimaryConn::Online(_, stream) => Some(stream),
             _ => self.leftover.as_deref(),
@@ -421,7 +421,7 @@ impl Primary {
     }
 
     /// Like [`Self::stream`], to execute the changes.
-    pub(crate) fn stream_mut(&mut self) -> Option<&mut Stream> {
+    pub(super) fn stream_mut(&mut self) -> Option<&mut Stream> {
         match &mut self.conn {
             PrimaryConn::Online(_, stream) => Some(stream),
             _ => self.leftover.as_deref_mut(),
@@ -430,7 +430,7 @@ impl Primary {
 
     /// Disconnects, and schedules the next attempt at `again`. Returns the old connection, which the caller
     /// closes. The received changes stay: this replica may have their only copy.
-    pub(crate) fn disconnect(&mut self, now: Micros, again: Micros) -> PrimaryConn {
+    pub(super) fn disconnect(&mut self, now: Micros, again: Micros) -> PrimaryConn {
         debug_assert!(now <= again, "the next attempt to connect is in the past");
         if let PrimaryConn::Online(_, stream) = &mut self.conn {
             self.down_since = now;
@@ -487,7 +487,7 @@ impl Primary {
     /// The time between two acknowledgements. After a diskless snapshot, Redis and Valkey hold back their changes until
     /// an acknowledgement arrives after their child has ended. So it is short while no change has come.
     #[must_use]
-    pub(crate) fn ack_period(&self, now: Micros) -> Micros {
+    pub(super) fn ack_period(&self, now: Micros) -> Micros {
         if self.is_online() && self.awaits_first_change {
             Micros(now.minus(self.online_since).0 / 4).clamp(FIRST_ACK_PERIOD, ACK_PERIOD)
         } else {
@@ -497,7 +497,7 @@ impl Primary {
 
     /// Whether the replica receives changes.
     #[must_use]
-    pub(crate) const fn is_online(&self) -> bool {
+    pub(super) const fn is_online(&self) -> bool {
         matches!(self.conn, PrimaryConn::Online(..))
     }
 
@@ -514,5 +514,36 @@ impl Primary {
     #[must_use]
     pub(crate) fn down_secs(&self, now: Micros) -> Option<u64> {
         (!self.is_online()).then(|| now.minus(self.down_since).as_secs())
+    }
+
+    /// Why this replica cannot execute the next change. The next connection then asks for a full resync.
+    pub(crate) fn stop_reason(&self) -> Option<&str> {
+        self.stop_reason.as_deref()
+    }
+
+    /// Whether this replica has completed a sync with this primary since it was configured. If so, it still has
+    /// every write that it has acknowledged.
+    pub(crate) const fn was_online(&self) -> bool {
+        self.was_online
+    }
+
+    /// The configured host name or address.
+    pub(crate) const fn host(&self) -> &Text {
+        &self.host
+    }
+
+    /// The port.
+    pub(crate) const fn port(&self) -> u16 {
+        self.port
+    }
+
+    /// The connection.
+    pub(crate) const fn conn(&self) -> &PrimaryConn {
+        &self.conn
+    }
+
+    /// When the primary last sent something.
+    pub(crate) const fn last_heard(&self) -> Micros {
+        self.last_heard
     }
 }

@@ -89,7 +89,7 @@ impl Follower {
             return;
         };
         set_reading(server, ticket, Reading::Off);
-        disconnect_replicas(server);
+        disconnect_replicas(&server.replication, &mut server.clients);
         let Some(ReceivedFile { id, path, .. }) = receiving.file else {
             return loader.add_bytes(&[]);
         };
@@ -156,7 +156,7 @@ impl Follower {
     ) {
         server.replication.db = db;
         if let Some(conn) = server.clients.get_mut(PRIMARY) {
-            conn.session.db = db;
+            conn.session_mut().select(db);
         }
         // If the connection was lost while loading, the next one continues from the snapshot's offset.
         if let Some(&PrimaryConn::Loading(ticket, place)) = server.replication.primary_conn() {

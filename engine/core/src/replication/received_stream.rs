@@ -13,7 +13,7 @@ pub(crate) struct Stream {
     /// An unfinished transaction: the offset of its MULTI, and the commands so far.
     pub(super) queue: Option<(u64, Vec<OwnedArgs>)>,
     /// The primary's command that waits for a long computation, such as a large BITOP: its offset and its arguments.
-    pub(crate) postponed: Option<(u64, OwnedArgs)>,
+    pub(super) postponed: Option<(u64, OwnedArgs)>,
     /// The offset of the primary's last GETACK, until it is answered.
     pub(super) ack_requested_at: Option<u64>,
     /// Reading from the connection is paused, because too many bytes are waiting.
@@ -67,7 +67,7 @@ impl Stream {
 
     /// Number of received bytes that are not in the backlog yet.
     #[must_use]
-    pub(crate) fn pending_bytes(&self) -> usize {
+    pub(super) fn pending_bytes(&self) -> usize {
         self.pending.len()
     }
 
@@ -79,7 +79,7 @@ impl Stream {
 
     /// Whether complete changes may have been received that are not executed yet.
     #[must_use]
-    pub(crate) const fn has_unexecuted(&self) -> bool {
+    pub(super) const fn has_unexecuted(&self) -> bool {
         self.has_news() || (self.waits_for_store && !self.pending.is_empty())
     }
 
@@ -104,6 +104,11 @@ impl Stream {
              to {}",
             backlog.end()
         );
+    }
+
+    /// The primary's command that waits for a long computation, such as a large BITOP: its offset and its arguments.
+    pub(crate) const fn postponed(&self) -> Option<&(u64, OwnedArgs)> {
+        self.postponed.as_ref()
     }
 }
 

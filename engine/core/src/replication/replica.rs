@@ -16,7 +16,9 @@ use crate::outbound::{
     server_login, set_reading,
 };
 use crate::persistence::Loader;
+use crate::replication::Replication;
 use crate::server_state::ServerState;
+use crate::stats::Counter;
 use crate::tiering::ReadAhead;
 use dovetail_aof::write::command;
 use dovetail_base::Micros;
@@ -151,10 +153,9 @@ impl Follower {
         let done = match event {
             ConnectionEvent::Open => return on_open(server, ticket),
             ConnectionEvent::Received(bytes) => {
-                server.stats.counters.repl_bytes_in += bytes.len() as u64;
+                server.stats.add(Counter::ReplBytesIn, bytes.len() as u64);
                 if let Some(conn) = server.clients.get_mut(PRIMARY) {
-                    conn.session.last_active = now.monotonic;
-                    conn.session.bytes_in += bytes.len() as u64;
+                    conn.session_mut().note_input(bytes.len(), now.monotonic);
                 }
                 self.on_primary_bytes(server, loader, ticket, bytes)
             }
@@ -222,8 +223,8 @@ impl Follower {
 }
 
 /// When the next attempt to connect to the primary is due, or the next acknowledgement.
-pub(super) fn next_contact(server: &ServerState) -> Micros {
-    let Some(primary) = server.replication.primary.as_deref() else {
+pub(super) fn next_contact(replication: &Replication) -> Micros {
+    let Some(primary) = replication.primary.as_deref() else {
         return NEVER;
     };
     match primary.conn {
@@ -260,13 +261,11 @@ fn connect_to_primary(server: &mut ServerState, links: &mut Links) {
         Lookup::Known(peer) => {
             let line = format!("Connecting to MASTER {name}:{port}");
             server.host.log(log_event::PRIMARY_CONNECTING, &line);
-            if let Some(conn) = server.clients.get_mut(PRIMARY) {
-                conn.session.socket_info = SocketInfo {
-                    peer: peer.clone(),
-                    local: Endpoint::Ip(([0, 0, 0, 0], 0).into()),
-                    descriptor: -1,
-                };
-            }
+            server.clients.set_primary_address(SocketInfo {
+                peer: peer.clone(),
+                local: Endpoint::Ip(([0, 0, 0, 0], 0).into()),
+                descriptor: -1,
+            });
             let target = Target {
                 peer: peer.clone(),
                 tls_host: server.config.tls.tls_replication.then_some(name),
@@ -305,9 +304,7 @@ fn follow_link(server: &mut ServerState, links: &mut Links) {
     if let Some(primary) = server.replication.primary.as_deref_mut() {
         primary.begin_connecting(ticket, None, server.now.monotonic);
     }
-    if let Some(conn) = server.clients.get_mut(PRIMARY) {
-        conn.session.socket_info = no_socket(LINK_HOST);
-    }
+    server.clients.set_primary_address(no_socket(LINK_HOST));
     let line = "Following the log between the servers";
     server.host.log(log_event::PRIMARY_CONNECTING, line);
     server.outbound.on_open(conn);
@@ -316,11 +313,7 @@ fn follow_link(server: &mut ServerState, links: &mut Links) {
 
 /// Begins the handshake, now that the connection to the primary is open.
 fn on_open(server: &mut ServerState, ticket: ConnectTicket) {
-    let client_id = server.clients.take_client_id();
-    if let Some(conn) = server.clients.get_mut(PRIMARY) {
-        conn.session.client_id = client_id;
-        conn.session.created = server.now.monotonic;
-    }
+    server.clients.on_primary_connected(server.now.monotonic);
     let settings = &server.config.replication;
     let introduction = ReplicaInfo {
         auth_args: server_login(&server.config),
@@ -367,7 +360,7 @@ fn apply_handshake_step(
                 let line = format!("Master replication ID changed to {id}");
                 server.host.log(log_event::REPLICATION_ID_CHANGED, &line);
                 // This server's own replicas learn the new id when they reconnect.
-                disconnect_replicas(server);
+                disconnect_replicas(&server.replication, &mut server.clients);
             }
             let line = "MASTER <-> REPLICA sync: Master accepted a Partial Resynchronization.";
             server.host.log(log_event::PRIMARY_SYNCED, line);

@@ -77,7 +77,7 @@ impl Stage {
     /// The replica's `state` in INFO. As in Redis, only a transfer from a file is `send_bulk`, and a replica is
     /// `online` once it has received the snapshot. `None` before the replica has requested a sync.
     #[must_use]
-    pub(crate) const fn word(self) -> Option<&'static str> {
+    pub(crate) const fn name(self) -> Option<&'static str> {
         match self {
             Self::Handshaking => None,
             Self::PsyncRequested(_)
@@ -101,7 +101,7 @@ impl Stage {
 
     /// Whether the replica has been assigned an offset in the replication stream: true once its snapshot has begun.
     #[must_use]
-    pub(crate) const fn has_offset(self) -> bool {
+    pub(super) const fn has_offset(self) -> bool {
         self.save_number().is_some()
             || matches!(self, Self::ReceivingFile(_) | Self::Loading | Self::Online)
     }
@@ -111,24 +111,24 @@ impl Stage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FullResync {
     /// The offset of the snapshot.
-    pub(crate) offset: u64,
+    pub(super) offset: u64,
     /// So many bytes of changes do not count towards the output limit, because the last attempt has exceeded it.
-    pub(crate) allowance: u64,
+    pub(super) allowance: u64,
 }
 
 /// One replica.
 #[derive(Clone, Debug)]
 pub(crate) struct Replica {
     /// The connection of the replica.
-    pub(crate) conn: ConnId,
+    pub(super) conn: ConnId,
     /// The progress of the synchronization.
-    pub(crate) stage: Stage,
+    pub(super) stage: Stage,
     /// When the replica requested the sync.
     pub(super) sync_since: Micros,
     /// The full resync that is not over yet.
-    pub(crate) full_resync: Option<FullResync>,
+    pub(super) full_resync: Option<FullResync>,
     /// The port on which the replica listens. 0 if unknown.
-    pub(crate) port: u16,
+    pub(super) port: u16,
     /// The announced address. If it is empty, the address of the connection is used.
     pub(super) address: Bytes,
     /// The replica can receive a snapshot whose length is not known in advance (`capa eof`).
@@ -136,24 +136,24 @@ pub(crate) struct Replica {
     /// The replica accepts a new replication ID in the reply to PSYNC (`capa psync2`).
     pub(super) supports_psync2: bool,
     /// The replica can read the expire times of hash fields and set members in a snapshot (`capa element-deadlines`).
-    pub(crate) reads_element_expire_times: bool,
+    pub(super) reads_element_expire_times: bool,
     /// The modules that the replica has announced. Only Dovetail announces any.
     pub(super) modules: Vec<Box<[u8]>>,
     /// The module types for which the primary has checked whether the replica can hold them.
     pub(super) checked_types: Vec<TypeName>,
     /// The replica executes CLUSTER SETSLOT in the replication stream, as Valkey does since version 8.
-    pub(crate) follows_slot_changes: bool,
+    pub(super) follows_slot_changes: bool,
     /// The replica wants a snapshot but no changes after it.
-    pub(crate) wants_snapshot_only: bool,
+    pub(super) wants_snapshot_only: bool,
     /// Whether the replica wants the function libraries, the keys, or both in its snapshot.
     pub(super) parts: SnapshotParts,
     /// The stream up to this offset has been written to the output of the replica's connection.
-    pub(crate) sent_offset: u64,
+    pub(super) sent_offset: u64,
     /// How many of the bytes before `sent_offset` are still in the connection's buffers, not written to the socket
     /// yet.
     pub(super) unsent_bytes: u64,
     /// The replica has acknowledged everything before this offset.
-    pub(crate) acked_offset: u64,
+    pub(super) acked_offset: u64,
     /// The replica has everything before this offset on disk. `None` if it has no append-only file.
     pub(super) durable_offset: Option<u64>,
     /// When the replica last sent something.
@@ -186,7 +186,7 @@ impl Replica {
     }
 
     /// Notes a capability that the replica has announced with REPLCONF. Unknown ones are ignored.
-    pub(crate) fn add_capability(&mut self, name: &[u8]) {
+    pub(super) fn add_capability(&mut self, name: &[u8]) {
         self.supports_eof |= name.eq_ignore_ascii_case(b"eof");
         self.supports_psync2 |= name.eq_ignore_ascii_case(b"psync2");
         self.reads_element_expire_times |= name.eq_ignore_ascii_case(b"element-deadlines");
@@ -207,7 +207,7 @@ impl Replica {
     /// The offset from which on the backlog must be kept for this replica. `None` if it needs no changes yet, or
     /// none at all.
     #[must_use]
-    pub(crate) fn needed_offset(&self) -> Option<u64> {
+    pub(super) fn needed_offset(&self) -> Option<u64> {
         (self.stage.has_offset() && !self.wants_snapshot_only).then_some(self.sent_offset)
     }
 
@@ -215,6 +215,36 @@ impl Replica {
     #[must_use]
     pub(crate) fn lag_secs(&self, now: Micros) -> u64 {
         now.minus(self.last_heard).as_secs()
+    }
+
+    /// The port on which the replica listens. 0 if unknown.
+    pub(crate) const fn port(&self) -> u16 {
+        self.port
+    }
+
+    /// The connection of the replica.
+    pub(crate) const fn conn(&self) -> ConnId {
+        self.conn
+    }
+
+    /// The replica executes CLUSTER SETSLOT in the replication stream, as Valkey does since version 8.
+    pub(crate) const fn follows_slot_changes(&self) -> bool {
+        self.follows_slot_changes
+    }
+
+    /// The replica can read the expire times of hash fields and set members in a snapshot (`capa element-deadlines`).
+    pub(crate) const fn reads_element_expire_times(&self) -> bool {
+        self.reads_element_expire_times
+    }
+
+    /// The progress of the synchronization.
+    pub(crate) const fn stage(&self) -> Stage {
+        self.stage
+    }
+
+    /// The replica has acknowledged everything before this offset.
+    pub(crate) const fn acked_offset(&self) -> u64 {
+        self.acked_offset
     }
 }
 

@@ -16,10 +16,11 @@ use super::stall::sentinel_clients;
 use super::state::StreamPosition;
 use crate::NEVER;
 use crate::client::WritePause;
-use crate::dispatch::{as_server, flush_propagation, update_recording};
+use crate::dispatch::{flush_propagation, update_recording};
+use crate::replication::Replication;
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
-use dovetail_config::{AppendFsync, Text};
+use dovetail_config::{AppendFsync, Config, Text};
 use dovetail_dataset::keyspace::Db;
 use dovetail_seam::log_event;
 use dovetail_seam::replication::{LINK_HOST, LinkStatus};
@@ -74,7 +75,8 @@ pub(super) fn continue_restart_check(server: &mut ServerState) {
 
 /// Whether a restarted primary can stop waiting: enough replicas have reported their data, or the time is up.
 fn has_heard_replicas(server: &ServerState, check: &RestartCheck) -> bool {
-    let missing = witnesses(server).saturating_sub(server.replication.replicas.iter().count());
+    let missing = witnesses(&server.replication, &server.config)
+        .saturating_sub(server.replication.replicas.iter().count());
     check.has_heard_enough(server.now.monotonic, missing, awaits_log(server, check))
 }
 
@@ -133,14 +135,12 @@ fn has_arbiter(server: &ServerState) -> bool {
 fn borrow_data(server: &mut ServerState, offer: &Offer) {
     flush_propagation(&mut server.ctx());
     server.replication.return_to_previous_id();
-    as_server(server, |ctx| {
-        roles::become_replica_of(
-            ctx,
-            offer.host.clone(),
-            offer.port,
-            DataLossPolicy::Everything,
-        )
-    });
+    roles::become_replica_of(
+        &mut server.ctx(),
+        offer.host.clone(),
+        offer.port,
+        DataLossPolicy::Everything,
+    );
     if let Some(primary) = server.replication.primary.as_deref_mut() {
         primary.loan = Some(Loan {
             id: offer.id,
@@ -179,7 +179,7 @@ fn continue_loan(server: &mut ServerState) {
     };
     server.host.log(event, line);
     execute_received(server);
-    as_server(server, roles::become_primary);
+    roles::become_primary(&mut server.ctx());
     server.replication.must_compare = !has_all;
 }
 
@@ -219,12 +219,11 @@ pub(super) fn next_restart_check(server: &ServerState) -> Micros {
 }
 
 /// How many servers must report their data to be sure that at least one of them has every acknowledged write.
-fn witnesses(server: &ServerState) -> usize {
-    match server.replication.min_acks() {
+fn witnesses(replication: &Replication, config: &Config) -> usize {
+    match replication.min_acks() {
         0 => 1,
         // One more than the replicas that may lack a write.
-        acks => server
-            .config
+        acks => config
             .replication
             .replication_copies
             .saturating_sub(acks)
@@ -268,9 +267,7 @@ pub(super) fn begin_role(server: &mut ServerState, place: Option<StreamPosition>
     let end = server.propagation.end_offset();
     server.replication.align(end);
     if let Some((host, port)) = replicaof {
-        as_server(server, |ctx| {
-            roles::become_replica_of(ctx, host, port, DataLossPolicy::Nothing)
-        });
+        roles::become_replica_of(&mut server.ctx(), host, port, DataLossPolicy::Nothing);
         let line = "Before turning into a replica, using my own master parameters to synthesize \
                             a cached master: I may be able to synchronize with the new master with just \
                             a partial transfer.";

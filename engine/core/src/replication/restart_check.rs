@@ -64,7 +64,7 @@ impl RestartCheck {
     }
 
     /// Records that another server has data that this one has lost.
-    pub(crate) fn add_offer(&mut self, now: Micros, offer: Offer) {
+    pub(super) fn add_offer(&mut self, now: Micros, offer: Offer) {
         self.others_due.get_or_insert(now.plus(WAIT_FOR_OTHERS));
         let is_same = |known: &Offer| (&known.host, known.port) == (&offer.host, offer.port);
         self.offers.retain(|known| !is_same(known));
@@ -76,7 +76,7 @@ impl RestartCheck {
     /// Whether the wait is over: the time is up, or the `missing` number of servers have made an offer. While this
     /// server `awaits_log`, only the time counts. After the first offer, other servers get some time for theirs.
     #[must_use]
-    pub(crate) fn has_heard_enough(&self, now: Micros, missing: usize, awaits_log: bool) -> bool {
+    pub(super) fn has_heard_enough(&self, now: Micros, missing: usize, awaits_log: bool) -> bool {
         let waited = now.minus(self.since);
         let is_over = if awaits_log {
             waited >= WAIT_FOR_LOG
@@ -98,14 +98,14 @@ impl RestartCheck {
 
     /// Whether the server at `host` has reported that it has data which this server has lost.
     #[must_use]
-    pub(crate) fn has_offer_of(&self, host: &str) -> bool {
+    pub(super) fn has_offer_of(&self, host: &str) -> bool {
         let mut offers = self.offers.iter();
         offers.any(|offer| offer.host.as_bytes() == host.as_bytes())
     }
 
     /// The offer with the most data.
     #[must_use]
-    pub(crate) fn best_offer(&self) -> Option<&Offer> {
+    pub(super) fn best_offer(&self) -> Option<&Offer> {
         self.offers.iter().max_by_key(|offer| offer.offset)
     }
 }

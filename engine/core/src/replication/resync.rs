@@ -11,8 +11,12 @@ use super::primary_state::Primary;
 use super::replicas::{FileTransfer, FullResync, Replica, SnapshotParts, Stage, SyncCommand};
 use super::roles;
 use super::timers::Deadlines;
+use crate::client::Clients;
 use crate::dispatch::flush_propagation;
-use crate::persistence::{FinishedSave, check_save, report_fork, save_context, start_save};
+use crate::persistence::{
+    FinishedSave, PersistenceState, check_save, report_fork, save_context, start_save,
+};
+use crate::replication::Replication;
 use crate::server_state::ServerState;
 use bytes::Bytes;
 use dovetail_base::{ConnId, Micros};
@@ -113,7 +117,8 @@ impl Snapshots {
             .iter()
             .filter(|row| matches!(row.stage, Stage::WaitingForSnapshot(_)))
             .filter(|row| {
-                retry_after_overrun(server, row).is_none_or(|at| at <= server.now.monotonic)
+                retry_after_overrun(&server.clients, &server.replication, row)
+                    .is_none_or(|at| at <= server.now.monotonic)
             })
             .cloned()
             .collect();
@@ -171,7 +176,7 @@ impl Snapshots {
                 Ok(()) => self.promise_snapshot(server, &row, is_sent),
                 Err(why) => {
                     let line = format!("BGSAVE for replication failed: {why}");
-                    drop_replica(server, row.conn, &line);
+                    drop_replica(&mut *server.host, &mut server.clients, row.conn, &line);
                 }
             }
         }
@@ -191,10 +196,11 @@ impl Snapshots {
             let line = format!("$EOF:{mark}\r\n");
             server.append_output(row.conn, line.as_bytes());
         }
-        let allowance = retry_after_overrun(server, row).map_or(0, |_| {
-            let available = server.host.process_stats().available_memory;
-            available.saturating_sub(server.used_memory()) / FREE_MEMORY_SHARE
-        });
+        let allowance =
+            retry_after_overrun(&server.clients, &server.replication, row).map_or(0, |_| {
+                let available = server.host.process_stats().available_memory;
+                available.saturating_sub(server.used_memory()) / FREE_MEMORY_SHARE
+            });
         if let Some(known) = server.replication.replicas.get_mut(row.conn) {
             known.sent_offset = offset;
             known.full_resync = Some(FullResync { offset, allowance });
@@ -273,14 +279,14 @@ impl Snapshots {
             return;
         }
         self.holds_writes_since = None;
-        for id in diskless_receivers(server) {
+        for id in diskless_receivers(&server.persistence, &server.replication) {
             self.prefers_file = true;
             let line = format!(
                 "Disconnecting replica {}: the cold values that its snapshot keeps have filled the store, and writes \
                  wait. The next full resync uses a file. More space for tiering avoids this",
                 replica_name(server, id)
             );
-            drop_replica(server, id, &line);
+            drop_replica(&mut *server.host, &mut server.clients, id, &line);
         }
     }
 
@@ -321,7 +327,7 @@ impl Snapshots {
 
     /// Passes the child's output on to all receiving replicas, as fast as the slowest one accepts it.
     fn forward_child_output(&mut self, server: &mut ServerState) {
-        let receivers = diskless_receivers(server);
+        let receivers = diskless_receivers(&server.persistence, &server.replication);
         debug_assert!(
             !receivers.is_empty(),
             "the snapshot is read although no replica wants it"
@@ -340,7 +346,7 @@ impl Snapshots {
             self.has_more_to_send = true;
             for id in &receivers {
                 if let Some(conn) = server.clients.conn_to_write_to(*id) {
-                    conn.output.splice(piece.clone());
+                    conn.output_mut().splice(piece.clone());
                 }
             }
         }
@@ -353,10 +359,10 @@ impl Snapshots {
         server: &mut ServerState,
         ended: &FinishedSave,
     ) {
-        match &ended.save {
-            None => self.end_diskless_transfer(server, ended.failure.as_deref()),
+        match ended.save() {
+            None => self.end_diskless_transfer(server, ended.failure()),
             Some(save) if save.purpose == SaveKind::Snapshot => {
-                begin_sending_file(server, save, ended.failure.as_deref());
+                begin_sending_file(server, save, ended.failure());
             }
             Some(_) => {}
         }
@@ -366,7 +372,7 @@ impl Snapshots {
         let Some(mark) = self.eof_mark.take() else {
             return;
         };
-        let receivers = diskless_receivers(server);
+        let receivers = diskless_receivers(&server.persistence, &server.replication);
         if let Some(why) = failure {
             let line = format!("Background transfer error: {why}");
             server.host.log(log_event::REPLICA_SNAPSHOT_FAILED, &line);
@@ -381,7 +387,7 @@ impl Snapshots {
                 row.stage = Stage::Loading;
                 row.last_heard = server.now.monotonic;
             }
-            close_if_snapshot_only(server, *id);
+            close_if_snapshot_only(&mut server.replication, &mut server.clients, *id);
         }
         let line = format!(
             "Diskless rdb transfer, done reading from pipe, {} replicas still up.",
@@ -401,11 +407,11 @@ impl Snapshots {
         };
         if let Some(why) = failure {
             let line = format!("Read error sending DB to replica: {why}");
-            return drop_replica(server, id, &line);
+            return drop_replica(&mut *server.host, &mut server.clients, id, &line);
         }
         copying.at += wanted;
         if let Some(conn) = server.clients.conn_to_write_to(id) {
-            conn.output.splice(Bytes::from(piece));
+            conn.output_mut().splice(Bytes::from(piece));
         }
         server
             .replication
@@ -421,7 +427,7 @@ impl Snapshots {
         server
             .host
             .log_with(log_event::REPLICA_SYNCED, &line, &fields);
-        close_if_snapshot_only(server, id);
+        close_if_snapshot_only(&mut server.replication, &mut server.clients, id);
     }
 }
 
@@ -439,7 +445,7 @@ fn drop_replicas_without_snapshot(server: &mut ServerState) {
     });
     for id in abandoned {
         let line = "The snapshot for a replica was cancelled: disconnecting it, so that it asks for another";
-        drop_replica(server, id, line);
+        drop_replica(&mut *server.host, &mut server.clients, id, line);
     }
 }
 
@@ -451,9 +457,13 @@ pub(super) fn replica_name(server: &ServerState, id: ConnId) -> String {
 }
 
 /// The earliest time for the next snapshot of a replica whose last full resync has exceeded the output limit.
-fn retry_after_overrun(server: &ServerState, row: &Replica) -> Option<Micros> {
-    let name = roles::replica_name(row, &server.clients);
-    server.replication.overruns.retry_at(&name)
+fn retry_after_overrun(
+    clients: &Clients,
+    replication: &Replication,
+    row: &Replica,
+) -> Option<Micros> {
+    let name = roles::replica_name(row, clients);
+    replication.overruns.retry_at(&name)
 }
 
 /// Why a replica needs a full resync; `None` if a partial one is possible. `place` is its replication id and offset.
@@ -517,9 +527,9 @@ fn accept_partial_resync(server: &mut ServerState, id: ConnId, offset: u64, supp
     server.update_restriction();
 }
 
-fn diskless_receivers(server: &ServerState) -> Vec<ConnId> {
-    let stage = Stage::ReceivingSnapshot(server.persistence.saves_begun());
-    server.replication.replicas.conns(&|row| row.stage == stage)
+fn diskless_receivers(persistence: &PersistenceState, replication: &Replication) -> Vec<ConnId> {
+    let stage = Stage::ReceivingSnapshot(persistence.saves_begun());
+    replication.replicas.conns(&|row| row.stage == stage)
 }
 
 fn begin_sending_file(server: &mut ServerState, save: &Save, failure: Option<&str>) {
@@ -527,7 +537,9 @@ fn begin_sending_file(server: &mut ServerState, save: &Save, failure: Option<&st
     for id in server.replication.replicas.conns(&|row| row.stage == stage) {
         let opened = match failure {
             Some(why) => Err(why.to_owned()),
-            None => open_snapshot_file(server, save).map_err(|error| error.to_string()),
+            None => {
+                open_snapshot_file(&server.persistence, save).map_err(|error| error.to_string())
+            }
         };
         match opened {
             Ok(copying) => {
@@ -538,14 +550,14 @@ fn begin_sending_file(server: &mut ServerState, save: &Save, failure: Option<&st
             }
             Err(why) => {
                 let line = format!("SYNC failed. Can't open/stat DB after BGSAVE: {why}");
-                drop_replica(server, id, &line);
+                drop_replica(&mut *server.host, &mut server.clients, id, &line);
             }
         }
     }
 }
 
-fn open_snapshot_file(server: &ServerState, save: &Save) -> DiskResult<FileTransfer> {
-    let disk = server.persistence.disk();
+fn open_snapshot_file(persistence: &PersistenceState, save: &Save) -> DiskResult<FileTransfer> {
+    let disk = persistence.disk();
     let mut disk = disk.borrow_mut();
     let file = disk.open(&save.target, Open::Read)?;
     let len = disk.len(file).inspect_err(|_| disk.close(file))?;
@@ -553,10 +565,10 @@ fn open_snapshot_file(server: &ServerState, save: &Save) -> DiskResult<FileTrans
 }
 
 /// Closes the connection of a client that asked only for the snapshot, such as `redis-cli --rdb`.
-fn close_if_snapshot_only(server: &mut ServerState, id: ConnId) {
-    let row = server.replication.replicas.get_mut(id);
+fn close_if_snapshot_only(replication: &mut Replication, clients: &mut Clients, id: ConnId) {
+    let row = replication.replicas.get_mut(id);
     if row.is_some_and(|row| row.wants_snapshot_only) {
-        server.clients.close_after_reply(id);
+        clients.close_after_reply(id);
     }
 }
 

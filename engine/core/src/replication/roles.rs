@@ -1,26 +1,25 @@
 //! Changes of the server's role: becoming a primary, becoming a replica, and fencing.
 //!
-//! Not here: connections, blocked clients and snapshots. The dispatcher handles them after the command
-//! ([`Effects::close_primaries`], `Effects::role_changed`). Before the command, it executes the changes that a replica has
-//! received.
-//!
-//! [`Effects::close_primaries`]: crate::dispatch::Effects::close_primaries
+//! Before a command changes the role, the dispatcher executes the changes that a replica has received.
 
 use super::data_loss::DataLossPolicy;
-use super::failover::state::PendingShutdown;
+use super::disconnect::close_primary_conn;
+use super::failover::abort_failover;
 use super::history::{History, ReplicationId};
 use super::primary_state::Primary;
 use super::replicas::Replica;
 use super::restart_check::RestartCheck;
 use super::state::Fence;
-use crate::client::{Clients, SessionFlags, WritePause, pause_writes};
+use crate::blocking::UnblockReason;
+use crate::client::{Clients, Conn, SessionFlags};
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::{flush_propagation, update_recording};
 use crate::expire::update_expiry;
 use dovetail_base::Micros;
+use dovetail_base::ids::PRIMARY;
+use dovetail_command::ctx::BlockedOn;
 use dovetail_command::{CmdError, refuse};
-use dovetail_config::{ReplicaOf, ShutdownOptions, Text};
-use dovetail_seam::log_event;
+use dovetail_config::{ReplicaOf, Text};
 use dovetail_seam::poller::Endpoint;
 use dovetail_seam::replication::LINK_HOST;
 
@@ -113,7 +112,7 @@ pub(crate) fn fence(ctx: &mut ServerCtx<'_>, epoch: u64) -> Result<(), CmdError>
     let promised = ctx.server.replication.fence.epoch;
     if epoch < promised {
         let text = format!("FENCED this server has already accepted the newer epoch {promised}");
-        ctx.session().flags.set(SessionFlags::DIRTY_WATCH);
+        ctx.session().set_flags(SessionFlags::DIRTY_WATCH);
         return Err(CmdError::text(text));
     }
     let now = ctx.now.monotonic;
@@ -125,66 +124,18 @@ pub(crate) fn fence(ctx: &mut ServerCtx<'_>, epoch: u64) -> Result<(), CmdError>
             );
         }
         let connection = primary.disconnect(now, Micros::NEVER);
-        ctx.server.effects().close_primaries.push(connection);
+        close_primary_conn(ctx, connection);
     }
     // If this server has begun a FAILOVER of its own, cancel it: Sentinel chooses the new primary now.
-    ctx.server.effects().abort_failover = ctx.server.replication.pending_failover.is_some();
+    if ctx.server.replication.pending_failover.is_some() {
+        abort_failover(ctx);
+    }
     ctx.server.replication.fence = Fence {
         epoch,
         is_active: true,
     };
     ctx.server.replication.update_restriction(now, ctx.config);
     Ok(())
-}
-
-/// Makes SHUTDOWN wait if a replica lacks some changes or, in a cluster, if a replica can take over as primary.
-/// Returns whether the shutdown waits.
-pub(crate) fn defer_shutdown(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> bool {
-    let timeout = u64::from(ctx.config.process.shutdown_timeout_secs);
-    flush_propagation(ctx);
-    // While a slow script blocks the server, nothing is sent to replicas: waiting would be useless.
-    if options.now
-        || timeout == 0
-        || ctx.server.scripts.busy.is_some()
-        || ctx.server.replication.is_replica()
-    {
-        return false;
-    }
-    let end = ctx.server.replication.backlog.end();
-    // A replica that is still loading a snapshot could not take over in time.
-    let has_follower = ctx
-        .server
-        .replication
-        .replicas
-        .servers()
-        .any(Replica::is_follower);
-    let bus = ctx.server.cluster.as_mut().filter(|_| has_follower);
-    let hands_over = bus.is_some_and(|bus| bus.offer_takeover());
-    if !hands_over && ctx.server.replication.lagging(end).next().is_none() {
-        return false;
-    }
-    if ctx.server.replication.pending_shutdown.is_none() {
-        let line = "Waiting for replicas before shutting down.";
-        ctx.host.log(log_event::STOP_WAITS, line);
-        schedule_shutdown(ctx, options, Micros::from_secs(timeout));
-    }
-    true
-}
-
-/// Stops writes, and ends the server after `timeout` or when all replicas have all changes. SHUTDOWN ABORT
-/// cancels that.
-pub(crate) fn schedule_shutdown(
-    ctx: &mut ServerCtx<'_>,
-    options: ShutdownOptions,
-    timeout: Micros,
-) {
-    pause_writes(ctx, WritePause::Shutdown);
-    let deadline = ctx.now.monotonic.plus(timeout);
-    ctx.server.replication.pending_shutdown = Some(PendingShutdown {
-        options,
-        deadline,
-        saved_at: None,
-    });
 }
 
 /// Starts writing changes to the backlog. Called when a replica connects, or when replies must wait for replicas.
@@ -217,9 +168,54 @@ fn finish_role_change(ctx: &mut ServerCtx<'_>, left: Option<Box<Primary>>) {
         .replication
         .update_restriction(ctx.now.monotonic, ctx.config);
     update_expiry(ctx);
-    ctx.server.effects().role_changed = true;
     if let Some(left) = left {
-        ctx.server.effects().close_primaries.push(left.conn);
+        close_primary_conn(ctx, left.conn);
+    }
+    update_connections(ctx);
+}
+
+/// Closes the connections and ends the blocked commands that cannot continue in the new role.
+fn update_connections(ctx: &mut ServerCtx<'_>) {
+    let is_replica = ctx.server.replication.is_replica();
+    if !is_replica {
+        // After a promotion, disconnect the replicas, so that they reconnect and learn the new replication id. After
+        // a demotion they stay connected: their data is valid until this server receives other data.
+        let rows = ctx.server.replication.replicas.iter().map(|row| row.conn);
+        // `PSYNC ... FAILOVER` makes this server the primary. The connection that sent it becomes a replica.
+        let replicas: Vec<_> = rows.filter(|conn| *conn != ctx.conn).collect();
+        for conn in replicas {
+            ctx.server.clients.close_now(conn);
+        }
+    } else {
+        // Unblock all clients: they wait for writes, which a replica does not accept. Only callers of SHUTDOWN keep
+        // waiting: in a cluster, the shutdown itself has caused this demotion.
+        let blocked = &mut *ctx.server.blocked;
+        for conn in blocked.waiting_for(&|on| *on != BlockedOn::Shutdown) {
+            blocked.unblock(conn, UnblockReason::RoleChange);
+        }
+        // As a replica, this server gets no acknowledgements and cannot know whether these
+        // writes are safe: close the connections.
+        ctx.server.clients.assign_write_replies();
+        let clients = ctx.server.clients.in_order().into_iter();
+        let unsure = clients.filter(|conn| conn.delayed().has_changes());
+        for conn in unsure.map(|conn| conn.id()).collect::<Vec<_>>() {
+            ctx.server.clients.close_now(conn);
+        }
+        if ctx.server.clients.has_flag(ctx.conn, SessionFlags::CLOSING) {
+            ctx.server.effects.recheck_client();
+        }
+    }
+    match (is_replica, ctx.server.clients.get(PRIMARY).is_some()) {
+        (true, false) => {
+            let mut conn = Conn::internal(PRIMARY, ctx.now.monotonic);
+            conn.session_mut().set_flags(SessionFlags::PRIMARY);
+            // The primary's commands must never block, just like those inside a transaction.
+            conn.session_mut().set_flags(SessionFlags::EXECUTING);
+            conn.session_mut().select(ctx.server.replication.db);
+            ctx.server.clients.add_detached(conn);
+        }
+        (false, true) => drop(ctx.server.clients.remove(PRIMARY)),
+        _ => {}
     }
 }
 
@@ -230,7 +226,7 @@ pub(crate) fn replica_address(replica: &Replica, clients: &Clients) -> Option<St
         return Some(String::from_utf8_lossy(&replica.address).into_owned());
     }
     let conn = clients.get(replica.conn)?;
-    Some(match &conn.session.socket_info.peer {
+    Some(match &conn.session().socket_info().peer {
         Endpoint::Ip(address) => address.ip().to_canonical().to_string(),
         Endpoint::Unix(_) if replica.conn.is_link() => LINK_HOST.to_owned(),
         Endpoint::Unix(_) => String::new(),

@@ -14,6 +14,7 @@ use super::replicas::Replica;
 use super::state::Stall;
 use crate::NEVER;
 use crate::client::Conn;
+use crate::replication::Replication;
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
 use dovetail_seam::log_event;
@@ -90,18 +91,18 @@ pub(super) fn continue_after_stall(server: &mut ServerState, sender: &mut Sender
 /// Whether Sentinel has sent something in this iteration. The first iteration after the suspension does not count: it handles
 /// what was sent before or during the suspension.
 fn has_sentinel_spoken(server: &ServerState, since: Micros) -> bool {
-    let has_spoken = |conn: &Conn| conn.session.last_active == server.now.monotonic;
+    let has_spoken = |conn: &Conn| conn.session().last_active() == server.now.monotonic;
     server.now.monotonic > since && sentinel_clients(server).any(has_spoken)
 }
 
 /// The connections of Sentinel processes.
 pub(super) fn sentinel_clients(server: &ServerState) -> impl Iterator<Item = &Conn> {
     let conns = (0..server.clients.slots()).filter_map(|slot| server.clients.at(slot));
-    conns.filter(|conn| conn.session.is_sentinel())
+    conns.filter(|conn| conn.session().is_sentinel())
 }
 
 /// When a primary whose process was frozen accepts writes again, even if it hears from no other server.
-pub(super) fn next_stall_wakeup(server: &ServerState) -> Micros {
-    let stalled = server.replication.stalled.as_ref();
+pub(super) fn next_stall_wakeup(replication: &Replication) -> Micros {
+    let stalled = replication.stalled.as_ref();
     stalled.map_or(NEVER, |stall| stall.since.plus(WAIT))
 }

@@ -12,7 +12,7 @@
 use super::backlog::Backlog;
 use super::backlog_sizer::BacklogSizer;
 use super::data_loss::Ancestors;
-use super::failover::state::{FailoverPhase, PendingFailover, PendingShutdown, Promotion};
+use super::failover::{FailoverPhase, PendingFailover, Promotion};
 use super::history::{History, ReplicationId};
 use super::overruns::Overruns;
 use super::primary_state::{Primary, PrimaryConn};
@@ -80,22 +80,51 @@ pub(crate) struct Stall {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Fence {
     /// The newest Sentinel epoch that this server has accepted. It refuses older ones.
-    pub(crate) epoch: u64,
+    pub(super) epoch: u64,
     /// Whether the failover of that epoch is in progress.
-    pub(crate) is_active: bool,
+    pub(super) is_active: bool,
+}
+
+impl Fence {
+    /// Whether the failover of that epoch is in progress.
+    pub(crate) const fn is_active(&self) -> bool {
+        self.is_active
+    }
+
+    /// The newest Sentinel epoch that this server has accepted. It refuses older ones.
+    pub(crate) const fn epoch(&self) -> u64 {
+        self.epoch
+    }
 }
 
 /// Counts of resyncs, for INFO.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ResyncCounts {
     /// Full resyncs.
-    pub(crate) full: u64,
+    pub(super) full: u64,
     /// Partial resyncs.
-    pub(crate) partial: u64,
+    pub(super) partial: u64,
     /// Requests for a partial resync that had to be refused.
-    pub(crate) refused: u64,
+    pub(super) refused: u64,
     /// Why the last full resync was necessary.
     pub(super) last_reason: String,
+}
+
+impl ResyncCounts {
+    /// Full resyncs.
+    pub(crate) const fn full(&self) -> u64 {
+        self.full
+    }
+
+    /// Partial resyncs.
+    pub(crate) const fn partial(&self) -> u64 {
+        self.partial
+    }
+
+    /// Requests for a partial resync that had to be refused.
+    pub(crate) const fn refused(&self) -> u64 {
+        self.refused
+    }
 }
 
 /// The replication state of this server.
@@ -123,8 +152,6 @@ pub(crate) struct Replication {
     pub(super) primary: Option<Box<Primary>>,
     /// A FAILOVER that waits for its target.
     pub(super) pending_failover: Option<PendingFailover>,
-    /// A shutdown that waits for the replicas.
-    pub(super) pending_shutdown: Option<PendingShutdown>,
     /// The end offset of the replication stream, fixed while writes are paused for a failover or shutdown. Replicas
     /// must reach it.
     pub(super) sealed_offset: Option<u64>,
@@ -210,7 +237,6 @@ impl Replication {
             last_change: None,
             primary: None,
             pending_failover: None,
-            pending_shutdown: None,
             sealed_offset: None,
             fence: Fence::default(),
             stalled: None,
@@ -275,7 +301,7 @@ impl Replication {
     }
 
     /// Like [`Self::primary_conn`], to change the connection.
-    pub(crate) fn primary_conn_mut(&mut self) -> Option<&mut PrimaryConn> {
+    pub(super) fn primary_conn_mut(&mut self) -> Option<&mut PrimaryConn> {
         Some(&mut self.primary.as_mut()?.conn)
     }
 
@@ -294,7 +320,7 @@ impl Replication {
     /// How many keys the primary's snapshot must have to be allowed to replace this server's data. There is no minimum
     /// if the snapshot continues this server's replication history.
     #[must_use]
-    pub(crate) fn snapshot_keys_min(&self) -> u64 {
+    pub(super) fn snapshot_keys_min(&self) -> u64 {
         let place = self.primary_conn().and_then(PrimaryConn::snapshot_place);
         let is_continued = place.is_some_and(|(id, offset)| self.history.continues(id, offset));
         match &self.primary {
@@ -325,16 +351,10 @@ impl Replication {
         self.replicas.iter().filter(is_behind)
     }
 
-    /// Whether a shutdown has begun its snapshot, and the stream has not grown since, so that the snapshot has all changes.
-    #[must_use]
-    pub(crate) fn has_last_save(&self) -> bool {
-        self.pending_shutdown.and_then(|it| it.saved_at) == Some(self.backlog.end())
-    }
-
     /// Whether PSYNC and SYNC must wait, because this restarted primary may have lost data that its replicas still
     /// have.
     #[must_use]
-    pub(crate) fn delays_replicas(&self) -> bool {
+    pub(super) fn delays_replicas(&self) -> bool {
         let check = self.restart_check.as_ref();
         check.is_some_and(|check| check.holds_writes || check.gives_way_since.is_some())
     }
@@ -392,13 +412,13 @@ impl Replication {
 
     /// Whether `replication-mode` is `async`.
     #[must_use]
-    pub(crate) fn is_async(&self) -> bool {
+    pub(super) fn is_async(&self) -> bool {
         self.ack_policy.name() == ASYNCHRONOUS.name
     }
 
     /// The fewest replicas that have a write when its reply is sent.
     #[must_use]
-    pub(crate) fn min_acks(&self) -> u32 {
+    pub(super) fn min_acks(&self) -> u32 {
         self.ack_policy.min_acks()
     }
 
@@ -422,7 +442,7 @@ impl Replication {
     /// The longest stall of the process that is tolerated. After a longer one, a primary refuses writes until it
     /// knows that it is still the primary. `None`: no limit.
     #[must_use]
-    pub(crate) fn stall_guard(&self, config: &Config) -> Option<Micros> {
+    pub(super) fn stall_guard(&self, config: &Config) -> Option<Micros> {
         // If replies do not wait for replicas, a failover can lose writes anyway, so `auto` turns the guard off.
         let chosen = if self.waits_for_acks() {
             STALL_GUARD_MS
@@ -511,7 +531,7 @@ impl Replication {
     }
 
     /// Handles an acknowledgement (REPLCONF ACK) of a replica.
-    pub(crate) fn acknowledge(
+    pub(super) fn acknowledge(
         &mut self,
         conn: ConnId,
         now: Micros,
@@ -545,7 +565,7 @@ impl Replication {
     }
 
     /// Notes how much of a snapshot file the replica `conn` has been sent. After the last byte, the replica is online.
-    pub(crate) fn note_file_sent(&mut self, conn: ConnId, transfer: FileTransfer, now: Micros) {
+    pub(super) fn note_file_sent(&mut self, conn: ConnId, transfer: FileTransfer, now: Micros) {
         if let Some(row) = self.replicas.get_mut(conn) {
             row.stage = Stage::ReceivingFile(transfer);
             row.last_heard = now;
@@ -557,7 +577,7 @@ impl Replication {
     }
 
     /// Removes a replica whose connection was closed.
-    pub(crate) fn remove_replica(&mut self, conn: ConnId, now: Micros) {
+    pub(super) fn remove_replica(&mut self, conn: ConnId, now: Micros) {
         if let Some(replica) = self.replicas.remove(conn) {
             self.ack_policy.on_replica_gone(conn);
             // Some clients send REPLCONF and never ask for changes: they do not keep the backlog alive.
@@ -586,7 +606,7 @@ impl Replication {
     /// The offset and database at the end of the stream, if the replica `conn` has been sent all of it. Otherwise
     /// `None`, because its output may stop in the middle of a change.
     #[must_use]
-    pub(crate) fn boundary_for(&self, conn: ConnId) -> Option<Boundary> {
+    pub(super) fn boundary_for(&self, conn: ConnId) -> Option<Boundary> {
         let offset = self.backlog.end();
         let db = self.db;
         let has_all =
@@ -606,7 +626,7 @@ impl Replication {
     }
 
     /// Maps `end`, the offset of the next propagated change, to the current end of the replication stream.
-    pub(crate) fn align(&mut self, end: u64) {
+    pub(super) fn align(&mut self, end: u64) {
         self.log_to_stream_offset = self.backlog.end().wrapping_sub(end);
     }
 
@@ -626,7 +646,7 @@ impl Replication {
 
     /// Replaces the stream by that of the primary, whose snapshot is at `offset` of the stream `id`. `is_known` is
     /// false if the primary has not reported that position, and `id` is only a random one.
-    pub(crate) fn adopt_snapshot(&mut self, id: ReplicationId, offset: u64, is_known: bool) {
+    pub(super) fn adopt_snapshot(&mut self, id: ReplicationId, offset: u64, is_known: bool) {
         self.history = History::new(id);
         self.ancestors = self
             .primary
@@ -639,7 +659,7 @@ impl Replication {
     }
 
     /// Continues the stream under another replication ID.
-    pub(crate) fn change_id(&mut self, id: ReplicationId) {
+    pub(super) fn change_id(&mut self, id: ReplicationId) {
         let end = self.backlog.end();
         if id != self.history.id {
             self.ancestors.add(self.history.id, end);
@@ -649,7 +669,7 @@ impl Replication {
 
     /// Restores the previous replication ID if this server has made no changes since the ID changed. It can then
     /// continue the stream of a server that still has that ID.
-    pub(crate) fn return_to_previous_id(&mut self) {
+    pub(super) fn return_to_previous_id(&mut self) {
         if let Some((id, end)) = self.history.previous
             && end == self.backlog.end()
         {
@@ -658,7 +678,7 @@ impl Replication {
     }
 
     /// Ends the stream. Later changes belong to a new one with the replication ID `id`.
-    pub(crate) fn end_stream(&mut self, id: ReplicationId) {
+    pub(super) fn end_stream(&mut self, id: ReplicationId) {
         self.history = History::new(id);
         self.backlog = Backlog::new(self.backlog.end());
         self.last_change = None;
@@ -684,7 +704,7 @@ impl Replication {
     }
 
     /// Measures the write rate, for `repl-backlog-size auto`. Call it about once a second.
-    pub(crate) fn sample_stream(&mut self, now: Micros, used_memory: u64) {
+    pub(super) fn sample_stream(&mut self, now: Micros, used_memory: u64) {
         let dataset = used_memory.saturating_sub(self.backlog.memory() as u64);
         self.backlog_sizer.sample(now, self.backlog.end(), dataset);
     }

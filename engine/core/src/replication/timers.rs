@@ -5,6 +5,8 @@
 //! gets the hashes and sets without expire times, and the expire times follow as commands, in small steps. Meanwhile the
 //! server tells the replica to remove the elements that expire.
 
+use crate::client::Clients;
+use crate::replication::Replication;
 use crate::server_state::ServerState;
 use dovetail_base::DbIndex;
 use dovetail_base::number::Digits;
@@ -51,7 +53,9 @@ impl Deadlines {
 
     /// Whether [`Self::send_some`] has something to do: to send expire times, or to give up because there is no stream.
     pub(crate) fn has_work(&self, server: &ServerState) -> bool {
-        self.walk.is_some() && (!has_deadline_stream(server) || !must_deadlines_wait(server))
+        self.walk.is_some()
+            && (!has_deadline_stream(server)
+                || !must_deadlines_wait(&server.replication, &server.clients))
     }
 
     /// Propagates some expire times of elements as commands. It reads their current values, so it can run at any time
@@ -64,7 +68,7 @@ impl Deadlines {
             return;
         }
         for _ in 0..STEPS_PER_ITERATION {
-            if must_deadlines_wait(server) {
+            if must_deadlines_wait(&server.replication, &server.clients) {
                 break;
             }
             if let Some(mut found) = walk.found.pop() {
@@ -104,8 +108,8 @@ fn has_deadline_stream(server: &ServerState) -> bool {
 
 /// Whether sending the expire times of elements must wait: while no replica is connected (one may come back and resume
 /// from the backlog), and while writes are paused (in a failover the stream must stop growing).
-fn must_deadlines_wait(server: &ServerState) -> bool {
-    server.replication.replicas.is_empty() || server.clients.are_writes_paused()
+fn must_deadlines_wait(replication: &Replication, clients: &Clients) -> bool {
+    replication.replicas.is_empty() || clients.are_writes_paused()
 }
 
 /// Propagates the expire times of some elements of a key. Returns the next cursor, 0 at the end.

@@ -2,11 +2,14 @@
 
 use crate::admin::generic_row;
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec};
-use crate::dispatch::WAITAOF_NEEDS_LOG;
 use dovetail_command::ctx::BlockedOn;
 use dovetail_command::options::{integer, integer_within, parse_as, timeout_deadline};
 use dovetail_command::{Categories, CmdError, Flags, Outcome, Server as _, Wait, refuse};
 use dovetail_resp::Args;
+
+/// The error of WAITAOF when it should wait for the local disk and there is no append-only file.
+pub(crate) const WAITAOF_NEEDS_LOG: &str =
+    "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.";
 
 const fn waiter(
     name: &'static str,
@@ -36,7 +39,7 @@ fn wait(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     refuse_on_replica(ctx, "WAIT")?;
     let wanted = integer(args.get(1))?;
     let deadline = timeout_deadline(ctx, args.get(2))?;
-    let offset = match ctx.session().last_write_offset {
+    let offset = match ctx.session().last_write_offset() {
         0 => 0,
         end => ctx.server.replication.stream_offset(end),
     };
@@ -73,7 +76,7 @@ fn waitaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if local > 0 && !ctx.config.persistence.appendonly {
         return refuse(WAITAOF_NEEDS_LOG);
     }
-    let offset = ctx.session().last_write_offset;
+    let offset = ctx.session().last_write_offset();
     let is_durable = ctx.server.persistence.keeps_log()
         && ctx.server.persistence.progress().durable_offset >= offset;
     let there = ctx.server.replication.stream_offset(offset);

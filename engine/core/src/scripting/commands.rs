@@ -113,7 +113,7 @@ pub(super) enum Access {
 
 fn evaluate(ctx: &mut ServerCtx<'_>, args: &Args<'_>, access: Access) -> Outcome {
     let outcome = find_or_compile(ctx, args, access);
-    let flags = ctx.session().flags;
+    let flags = ctx.session().flags();
     if outcome.is_err()
         && flags.intersects(SessionFlags::DEBUGGER)
         && !flags.intersects(SessionFlags::EXECUTING)
@@ -138,7 +138,7 @@ fn find_or_compile(ctx: &mut ServerCtx<'_>, args: &Args<'_>, access: Access) -> 
 }
 
 fn evaluate_cached(ctx: &mut ServerCtx<'_>, args: &Args<'_>, access: Access) -> Outcome {
-    if ctx.session().flags.intersects(SessionFlags::DEBUGGER) {
+    if ctx.session().has(SessionFlags::DEBUGGER) {
         return refuse("ERR Please use EVAL instead of EVALSHA for debugging");
     }
     let missing = "NOSCRIPT No matching script. Please use EVAL.";
@@ -204,7 +204,7 @@ pub(super) fn prepare_run(
         keys,
         read_only,
     });
-    ctx.server.effects.run_script = true;
+    ctx.server.effects.run_script();
     Ok(())
 }
 
@@ -214,7 +214,7 @@ pub(super) fn error_line(line: Vec<u8>) -> CmdError {
 
 fn debug(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let conn = ctx.server.clients.get(ctx.conn);
-    let has_unsent = conn.is_some_and(|conn| conn.unsent > 0);
+    let has_unsent = conn.is_some_and(|conn| conn.unsent() > 0);
     if has_unsent || !ctx.reply.buf.is_empty() {
         // The client could mistake a pending reply for output of the debugger.
         return refuse("ERR SCRIPT DEBUG must be called outside a pipeline");
@@ -229,8 +229,8 @@ fn debug(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         return refuse("ERR The Lua debugger is not available");
     }
     let session = ctx.session();
-    session.flags.clear(SessionFlags::DEBUGGER);
-    session.flags.set(mode);
+    session.clear_flags(SessionFlags::DEBUGGER);
+    session.set_flags(mode);
     ctx.reply.ok();
     Ok(())
 }

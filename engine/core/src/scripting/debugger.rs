@@ -9,13 +9,13 @@
 
 use super::eval::{RunningScript, SuspendedScript, time_of_slice};
 use crate::NEVER;
-use crate::client::{Partial, SessionFlags};
+use crate::client::{Clients, SessionFlags};
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::server_state::ServerState;
 use dovetail_base::{ConnId, Micros};
 use dovetail_lua::{ArgBuffer, KillReason, Resume, ScriptRun};
-use dovetail_resp::{Args, LARGE_ARG_BYTES, Limits, Stop};
-use dovetail_seam::host::DebugOutput;
+use dovetail_resp::{LARGE_ARG_BYTES, Limits};
+use dovetail_seam::host::{DebugOutput, Host};
 use dovetail_seam::log_event;
 
 /// The longest command for the debugger, in bytes.
@@ -55,15 +55,14 @@ impl SuspendedScript {
 
 /// Whether this script must run in the debugger, because its client has turned on SCRIPT DEBUG.
 pub(super) fn is_debugged(ctx: &mut ServerCtx<'_>, run: &ScriptRun) -> bool {
-    let flags = ctx.session().flags;
+    let flags = ctx.session().flags();
     flags.intersects(SessionFlags::DEBUGGER) && run.is_script() && !ctx.replays_records()
 }
 
 /// Adds bytes to the input of the client that debugs its script.
 pub(super) fn add_input(ctx: &mut ServerCtx<'_>, bytes: &[u8]) {
     if let Some(conn) = ctx.server.clients.get_mut(ctx.conn) {
-        let partial = conn.input.partial.get_or_insert_default();
-        partial.bytes.extend_from_slice(bytes);
+        conn.input_mut().append(bytes);
     }
 }
 
@@ -73,7 +72,7 @@ pub(super) fn next_debugger_step(
     script: &mut SuspendedScript,
 ) -> Option<Resume> {
     let running = &mut script.running;
-    let is_gone = ctx.session().flags.intersects(SessionFlags::GONE);
+    let is_gone = ctx.session().has(SessionFlags::GONE);
     let debugging = running.debugging.as_mut()?;
     debugging.waits = false;
     if !debugging.is_stopped {
@@ -114,45 +113,32 @@ pub(super) fn next_debugger_step(
 
 /// Whether the client has closed its sending side, so that no more debugger commands can come.
 fn has_input_ended(ctx: &mut ServerCtx<'_>) -> bool {
-    let flags = ctx.session().flags;
+    let flags = ctx.session().flags();
     flags.intersects(SessionFlags::HALF_CLOSED)
 }
 
-/// Moves the next command that the client has sent for the debugger to `words`. Returns false if there is none,
+/// Moves the next command that the client has sent for the debugger to `argv`. Returns false if there is none,
 /// and an error if the input is no command.
-fn take_debugger_command(ctx: &mut ServerCtx<'_>, words: &mut ArgBuffer) -> Result<bool, ()> {
+fn take_debugger_command(ctx: &mut ServerCtx<'_>, argv: &mut ArgBuffer) -> Result<bool, ()> {
     let Some(conn) = ctx.server.clients.get_mut(ctx.conn) else {
-        return Ok(false);
-    };
-    let Some(mut partial) = conn.input.partial.take() else {
         return Ok(false);
     };
     let limits = Limits {
         arg_bytes_max: LARGE_ARG_BYTES as u64 - 1,
         authenticated: true,
     };
-    let Partial { bytes, parser, .. } = &mut *partial;
-    let is_complete = match parser.advance(bytes, &limits) {
-        Stop::Request => true,
-        Stop::NeedMore if bytes.len() <= COMMAND_BYTES_MAX => false,
-        _ => return Err(()),
-    };
-    if is_complete {
-        let range = parser.finish();
-        let (spans, large) = parser.argv();
-        words.clear();
-        for word in Args::new(bytes, &spans[range], large).iter_from(0) {
-            if !words.push(word) {
-                return Err(());
-            }
+    let fits = conn.input_mut().take_request(&limits, |args| {
+        argv.clear();
+        args.iter_from(0).all(|arg| argv.push(arg))
+    });
+    let is_complete = match fits {
+        Ok(Some(true)) => true,
+        Ok(None) if conn.input().len() <= COMMAND_BYTES_MAX => false,
+        _ => {
+            conn.input_mut().drain_into(<[u8]>::len);
+            return Err(());
         }
-        let end = parser.position();
-        parser.cut(end);
-        bytes.drain(..end);
-    }
-    if !bytes.is_empty() {
-        conn.input.partial = Some(partial);
-    }
+    };
     ctx.server.clients.update_memory(ctx.conn);
     Ok(is_complete)
 }
@@ -182,31 +168,28 @@ pub(super) fn end_debugging(ctx: &mut ServerCtx<'_>, running: &RunningScript) {
     transcript.send(&mut ctx.reply);
     ctx.server.clients.close_after_reply(ctx.conn);
     // Resume the other clients, whose requests were postponed during the debugging session.
-    ctx.server.clients.postponed.wake();
+    ctx.server.clients.wake_paused();
 }
 
 /// Relays bytes in both directions between clients and the processes forked for their SCRIPT DEBUG sessions.
 pub(crate) fn relay_to_children(server: &mut ServerState) {
     for id in server.debug_children.clone() {
-        relay_input(server, id);
+        relay_input(&mut server.clients, &mut *server.host, id);
         relay_output(server, id);
     }
 }
 
-fn relay_input(server: &mut ServerState, id: ConnId) {
-    let Some(conn) = server.clients.get_mut(id) else {
+fn relay_input(clients: &mut Clients, host: &mut dyn Host, id: ConnId) {
+    let Some(conn) = clients.get_mut(id) else {
         return;
     };
-    if let Some(mut partial) = conn.input.partial.take() {
-        let taken = server.host.send_to_debug_child(id, &partial.bytes);
-        partial.bytes.drain(..taken);
-        conn.input.partial = Some(partial).filter(|partial| !partial.bytes.is_empty());
+    conn.input_mut()
+        .drain_into(|bytes| host.send_to_debug_child(id, bytes));
+    let is_over = conn.session().has(SessionFlags::HALF_CLOSED);
+    if is_over && conn.input().is_empty() {
+        host.end_input_of_debug_child(id);
     }
-    let is_over = conn.session.flags.intersects(SessionFlags::HALF_CLOSED);
-    if is_over && conn.input.is_empty() {
-        server.host.end_input_of_debug_child(id);
-    }
-    server.clients.update_memory(id);
+    clients.update_memory(id);
 }
 
 /// When to retry passing input to a process forked for SCRIPT DEBUG that has not read it yet.
@@ -216,7 +199,7 @@ pub(crate) fn next_relay(server: &ServerState) -> Micros {
         server
             .clients
             .get(id)
-            .is_some_and(|conn| !conn.input.is_empty())
+            .is_some_and(|conn| !conn.input().is_empty())
     };
     if clients.any(|id| has_input(*id)) {
         server.now.monotonic.plus(RELAY_AGAIN)

@@ -13,7 +13,7 @@ use super::debugger::{
     Debugging, add_input, end_debugging, is_debugged, next_debugger_step, note_pause, show_stop,
 };
 use super::reply::{pass_on_result, sort_elements};
-use crate::blocking::{ReplyStart, end_late_reply, note_reply_start};
+use crate::blocking::{end_late_reply, note_reply_start};
 use crate::client::SessionFlags;
 use crate::ctx::{Caller as _, ServerCtx, Subsystems};
 use crate::dispatch::{
@@ -21,7 +21,7 @@ use crate::dispatch::{
 };
 use crate::server_state::ServerState;
 use crate::stats::{CommandStart, finish_command, reply_with_error};
-use crate::transaction::{InterruptedTransaction, TransactionStart, begin_unit, end_unit};
+use crate::transaction::{InterruptedTransaction, begin_unit, end_unit};
 use bytes::Bytes;
 use dovetail_base::{ConnId, DbIndex, Now};
 use dovetail_command::budget::request_input;
@@ -95,14 +95,26 @@ impl RunningScript {
 pub(crate) struct SuspendedScript {
     pub(super) running: RunningScript,
     /// The client that called the script and is blocked until it ends.
-    pub(crate) conn: ConnId,
+    pub(super) conn: ConnId,
     /// The EVAL command, for the statistics and the slow log.
     command: CommandId,
     args: OwnedArgs,
     /// The transaction that continues after the script.
-    pub(crate) transaction: Option<InterruptedTransaction>,
+    pub(super) transaction: Option<InterruptedTransaction>,
     /// Messages for the client itself, which are sent after its reply.
     own_messages: ReplyBuf,
+}
+
+impl SuspendedScript {
+    /// Keeps the transaction that this script is part of, until the script has ended.
+    pub(crate) fn interrupt(&mut self, transaction: InterruptedTransaction) {
+        self.transaction = Some(transaction);
+    }
+
+    /// The client that called the script and is blocked until it ends.
+    pub(crate) const fn conn(&self) -> ConnId {
+        self.conn
+    }
 }
 
 /// Why the Lua VM has stopped running.
@@ -133,7 +145,7 @@ impl Dispatcher<'_> {
         run: ScriptRun,
         begun: u64,
     ) -> ScriptEnd {
-        let flags = self.ctx.session().flags;
+        let flags = self.ctx.session().flags();
         if flags.intersects(SessionFlags::EXECUTING) {
             let text = "ERR A script cannot be debugged inside a transaction";
             return ScriptEnd::Over(Err(CmdError::fixed(text)));
@@ -156,8 +168,7 @@ impl Dispatcher<'_> {
                 self.ctx.server.persistence.note_fork(stopped_us);
                 self.ctx.server.clients.block(self.ctx.conn, false);
                 self.debug_children.push(self.ctx.conn);
-                // Set this so that the executor checks the effects, and notices that the client is blocked.
-                self.ctx.server.effects.any = true;
+                self.ctx.server.effects.recheck_client();
                 ScriptEnd::Over(Ok(()))
             }
             Err(refusal) => {
@@ -238,7 +249,6 @@ impl Dispatcher<'_> {
         args: &Args<'_>,
         begun: u64,
     ) -> ScriptEnd {
-        self.ctx.server.effects.run_script = false;
         debug_assert!(
             self.ctx.server.scripts.busy.is_none() && !self.ctx.server.scripts.is_running,
             "only one script runs at a time"
@@ -280,8 +290,8 @@ impl Dispatcher<'_> {
             ScriptSlots::Any
         };
         let session = self.ctx.session();
-        let last_write = session.last_write_offset;
-        let is_inside_unit = session.flags.intersects(SessionFlags::EXECUTING);
+        let last_write = session.last_write_offset();
+        let is_inside_unit = session.has(SessionFlags::EXECUTING);
         if !is_inside_unit {
             // Pass no flags: the script might never write, so the checks for writing are made at its first write.
             begin_unit(&mut self.ctx, Flags::none());
@@ -387,7 +397,7 @@ impl Dispatcher<'_> {
         let mut nested = self.nested(self.ctx.conn, self.ctx.db, reply);
         nested.ctx.propagation.targets = buffers.change_targets.get();
         // Do not count hot keys here: the request that has called the script counts its keys.
-        let counting = nested.ctx.server.stats.hot_keys.pause();
+        let counting = nested.ctx.server.stats.hot_keys_mut().pause();
         let called = nested.call_from_script(running.script_limits(), &words.args());
         if let Err(error) = &called {
             reply_with_error(&mut nested.ctx, error);
@@ -414,7 +424,7 @@ impl Dispatcher<'_> {
         if !own_messages.is_empty() {
             ctx.server.own_messages.append(&mut own_messages);
         }
-        ctx.server.stats.hot_keys.resume(counting);
+        ctx.server.stats.hot_keys_mut().resume(counting);
         ctx.propagation.targets = ChangeTargets::ALL;
         buffers.reply.replace(buf);
         buffers.argv.replace(words);
@@ -441,7 +451,7 @@ impl Dispatcher<'_> {
         };
         let ran = self.run(Source::Script(limits), command, args);
         let ctx = &mut self.ctx;
-        ran.inspect_err(|_| ctx.server.stats.commands[usize::from(command)].rejected += 1)?;
+        ran.inspect_err(|_| ctx.server.stats.count_rejected(command))?;
         if ctx.reply.buf.is_cut() {
             ctx.reply.buf.clear(REPLY_KEPT_BYTES);
             reply_with_error(ctx, &CmdError::RESULT_TOO_LARGE);
@@ -522,7 +532,7 @@ impl Dispatcher<'_> {
         self.ctx.server.scripts.is_running = false;
         self.ctx.db = running.db;
         let session = self.ctx.session();
-        session.db = running.db;
+        session.select(running.db);
         if !running.is_inside_unit {
             end_unit(&mut self.ctx);
         }
@@ -614,7 +624,7 @@ impl Dispatcher<'_> {
     /// afterwards.
     fn finish_suspended_script(&mut self, suspended: SuspendedScript, driven: &VmEnd, now: Now) {
         // Unblock the client before its transaction continues: another slow script there may block it again.
-        self.ctx.session().flags.clear(SessionFlags::UNBLOCKED);
+        self.ctx.session().clear_flags(SessionFlags::UNBLOCKED);
         let was_waiting = self.ctx.server.clients.end_wait(self.ctx.conn);
         debug_assert!(was_waiting, "the client of a suspended script is blocked");
         let SuspendedScript {
@@ -628,8 +638,7 @@ impl Dispatcher<'_> {
         let reply_start = note_reply_start(&mut self.ctx);
         let mut last_write = running.last_write;
         if let Some(transaction) = &mut transaction {
-            last_write = transaction.last_write;
-            self.ctx.reply.buf.append(&mut transaction.reply);
+            last_write = transaction.resume_reply(self.ctx.reply.buf);
         }
         let start = CommandStart {
             began_ns: running.begun,
@@ -644,22 +653,15 @@ impl Dispatcher<'_> {
             let changes = self.ctx.keyspace.change_count();
             end_record(&mut self.ctx, command, &args.args(), changes, start.db);
         }
-        if let Some(InterruptedTransaction { multi, next, .. }) = transaction {
-            let start = TransactionStart {
-                last_write,
-                output: mark,
-            };
-            self.run_queue(multi, next, start);
+        if let Some(transaction) = transaction {
+            self.resume_transaction(transaction, mark);
         }
         if self.ctx.server.scripts.busy.is_none() {
             self.ctx.now = now;
             self.ctx.keyspace.set_now(now);
-            let reply_start = reply_start.map(|start| ReplyStart {
-                last_write,
-                ..start
-            });
+            let reply_start = reply_start.map(|start| start.with_last_write(last_write));
             end_late_reply(&mut self.ctx, command, mark, reply_start);
-            self.ctx.session().flags.clear(SessionFlags::REPLY_SKIP);
+            self.ctx.session().clear_flags(SessionFlags::REPLY_SKIP);
             self.serve_ready_keys();
         }
     }
@@ -688,7 +690,7 @@ pub(crate) fn run_script_slice(server: &mut ServerState) -> Option<ConnId> {
         return None;
     }
     if let Some(row) = server.clients.get_mut(conn) {
-        row.session.last_active = server.now.monotonic;
+        row.session_mut().note_input(0, server.now.monotonic);
     }
     Some(conn)
 }

@@ -43,10 +43,12 @@ pub(super) fn pass_on_result(
 /// and one for all errors that the script made itself.
 fn count_nested(ctx: &mut ServerCtx<'_>, command: CommandId, nested: &NestedErrors) {
     let stats = &mut *ctx.server.stats;
-    stats.commands[usize::from(command)].failed +=
-        nested.counted + u64::from(!nested.uncounted.is_empty());
+    stats.count_failed(
+        command,
+        nested.counted + u64::from(!nested.uncounted.is_empty()),
+    );
     for word in &nested.uncounted {
-        stats.counters.count_error(&String::from_utf8_lossy(word));
+        stats.count_error(&String::from_utf8_lossy(word));
     }
 }
 
@@ -59,7 +61,7 @@ fn reply_with_script_error(
     counted: bool,
 ) -> Outcome {
     if counted {
-        ctx.server.stats.commands[usize::from(command)].failed += 1;
+        ctx.server.stats.count_failed(command, 1);
         ctx.reply.error(&line);
         return Ok(());
     }

@@ -3,38 +3,38 @@
 //! A feature keeps its own state to itself, and gets the [`ServerState`] when it has an event or its hook runs. Commands see the
 //! same state through a [`ServerCtx`].
 
-mod output;
 mod slice;
 
 pub(crate) use slice::{Pace, TimeSlice, cron_period};
 
-use crate::EngineOptions;
 use crate::blocking::Blocked;
-use crate::client::{Clients, SessionFlags, WritePause, pause_writes, resume_writes};
-use crate::cluster::SlotMigrations;
+use crate::client::{Clients, Outputs, SessionFlags, WritePause, pause_writes, resume_writes};
+use crate::cluster::{FanoutQueue, SlotMigrations};
+use crate::cron::Cron;
 use crate::ctx::{ServerCtx, Subsystems};
-use crate::dispatch::{Dispatcher, Effects, Reload};
+use crate::dispatch::{Dispatcher, Effects};
 use crate::evict::Eviction;
-use crate::migrate::Migration;
+use crate::migrate::RequestedMigration;
 use crate::outbound::Outgoing;
 use crate::persistence::PersistenceState;
 use crate::pubsub::Pubsub;
 use crate::replication::{Replication, ReplicationId};
 use crate::scripting::SuspendedScript;
+use crate::shutdown::Shutdown;
 use crate::stats::Stats;
 use crate::tiering::Fetching;
 use crate::tracking::Tracking;
+use crate::{EngineOptions, StartError};
 use dovetail_acl::Acl;
 use dovetail_base::crc64::checksum;
 use dovetail_base::ids::PRIMARY;
 use dovetail_base::rng::Rng;
 use dovetail_base::{ConnId, Micros, Now};
-use dovetail_cluster::{ClusterBus, NodeId};
+use dovetail_cluster::ClusterBus;
 use dovetail_command::ctx::MonotonicClock;
-use dovetail_command::module::shards::Fanout;
 use dovetail_command::module::{self, ModuleStates};
 use dovetail_command::{CommandTable, Propagation};
-use dovetail_config::{Config, ShutdownOptions};
+use dovetail_config::Config;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::keyspace::cold::Tier;
 use dovetail_lua::Scripts;
@@ -45,7 +45,6 @@ use dovetail_seam::host::{Host, HostError, ProcessInfo};
 use dovetail_seam::log_event::LogLevel;
 use dovetail_seam::machine::Outbox;
 use dovetail_seam::outbound::OutboundConnections;
-use output::Outputs;
 use slice::Budget;
 use std::path::Path;
 use std::rc::Rc;
@@ -55,36 +54,6 @@ const INTERNAL: ConnId = ConnId {
     slot: u32::MAX,
     generation: u32::MAX,
 };
-
-/// The state of the shutdown of the process.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Shutdown {
-    /// There is no shutdown.
-    #[default]
-    Running,
-    /// The process ends after this iteration.
-    Requested(ShutdownOptions),
-    /// The event loop may end.
-    Done,
-    /// The event loop ends because of this error.
-    Failed(String),
-}
-
-/// The work that commands leave for other features, which do it at the end of the iteration.
-#[derive(Debug, Default)]
-pub(crate) struct PendingWork {
-    /// A MIGRATE that has not begun yet, and its client.
-    pub(crate) migration: Option<(Box<Migration>, ConnId)>,
-    /// The fanouts that have not begun yet, each with its client and the number of that client's request.
-    pub(crate) fanouts: Vec<(ConnId, u64, Box<Fanout>)>,
-    /// The nodes that have got slots from this one, and have not been sent the states of the modules yet.
-    pub(crate) migration_targets: Vec<NodeId>,
-    /// A DEBUG RELOAD or DEBUG LOADAOF, and its client.
-    pub(crate) reload: Option<(Reload, ConnId)>,
-    /// Whether DEBUG PAUSE-CRON has stopped the periodic work.
-    pub(crate) is_cron_paused: bool,
-    pub(crate) shutdown: Shutdown,
-}
 
 /// The shared state of the engine: everything that a feature may use besides its own state.
 pub(crate) struct ServerState {
@@ -113,8 +82,6 @@ pub(crate) struct ServerState {
     pub(crate) propagation: Propagation,
     pub(crate) persistence: PersistenceState,
     pub(crate) replication: Replication,
-
-    // The following fields are documented in `Dispatcher`.
     pub(crate) blocked: Blocked,
     pub(crate) eviction: Eviction,
     pub(crate) fetching: Fetching,
@@ -122,7 +89,10 @@ pub(crate) struct ServerState {
     pub(crate) debug_children: Vec<ConnId>,
     pub(crate) outbound: OutboundConnections<Outgoing>,
     pub(crate) out: Outbox,
-    pub(crate) pending: PendingWork,
+    pub(crate) shutdown: Shutdown,
+    pub(crate) cron: Cron,
+    pub(crate) migrate: RequestedMigration,
+    pub(crate) fanouts: FanoutQueue,
 
     pub(crate) outputs: Outputs,
     /// The primary's snapshot is being loaded while the old dataset is still served.
@@ -132,34 +102,33 @@ pub(crate) struct ServerState {
 }
 
 impl ServerState {
-    /// Creates a world with an empty dataset.
-    ///
-    /// # Errors
-    /// If a `rename-command` directive or the ACL rules of a user are invalid.
-    pub(crate) fn new(options: EngineOptions) -> Result<Self, String> {
-        let commands = command_table(&options)?;
+    /// Creates a server with an empty dataset.
+    pub(crate) fn new(options: EngineOptions) -> Result<Self, StartError> {
+        let commands =
+            command_table(&options).map_err(|why| StartError::RenameCommand(why.to_owned()))?;
         let mut config = options.config;
         let mut host = options.host;
         let seed = options.seed;
-        let acl = users(&commands, &config, &mut *host)?;
+        let acl = users(&commands, &config, &mut *host).map_err(StartError::Acl)?;
         let mut rng = Rng::new(seed);
         let tracking = Tracking::new(seed, Rc::clone(&options.pages));
         let is_node = options.cluster.is_some();
         let pages = options.pages;
         let mut keyspace = empty_keyspace(&config, is_node, rng.bits(), pages, options.policies);
-        keyspace.set_module_types(module::types_of(options.modules)?);
+        keyspace.set_module_types(module::types_of(options.modules).map_err(StartError::Modules)?);
         let mut persistence = PersistenceState::new(
             options.persistence,
             options.disk,
             &mut config,
             options.identity.pid,
-        )?;
+        )
+        .map_err(StartError::Persistence)?;
         if let Some(mut store) = options.cold {
             let limits = keyspace.limits(&config.encodings);
             let program = Path::new(&options.identity.executable);
             persistence
                 .start_cold_store(&mut *store, &config, program, &limits.modules)
-                .map_err(|why| format!("Can't start the store for cold values: {why}"))?;
+                .map_err(|why| StartError::ColdStore(why.to_string()))?;
             let min_bytes = config.tiered.min_value_size as usize;
             Tier::attach(&mut keyspace, store, min_bytes, limits);
         }
@@ -199,7 +168,10 @@ impl ServerState {
             debug_children: Vec::new(),
             outbound: OutboundConnections::default(),
             out: Outbox::default(),
-            pending: PendingWork::default(),
+            shutdown: Shutdown::default(),
+            cron: Cron::default(),
+            migrate: RequestedMigration::default(),
+            fanouts: FanoutQueue::default(),
             outputs: Outputs::default(),
             is_loading_beside: false,
             no_replies: ReplyBuf::new(),
@@ -211,12 +183,12 @@ impl ServerState {
         self.lend(INTERNAL, None, 0).ctx
     }
 
-    /// A runner for the server itself, without a client.
+    /// A dispatcher for the server itself, without a client.
     pub(crate) fn own_dispatcher(&mut self) -> Dispatcher<'_> {
         self.lend(INTERNAL, None, (self.clock_ns)())
     }
 
-    /// A runner for the commands of `conn`, which writes their replies to `replies`.
+    /// A dispatcher for the commands of `conn`, which writes their replies to `replies`.
     pub(crate) fn dispatcher<'a>(
         &'a mut self,
         conn: ConnId,
@@ -225,7 +197,7 @@ impl ServerState {
         self.lend(conn, Some(replies), (self.clock_ns)())
     }
 
-    /// Calls `run` with a runner for a client. The replies are sent to the client.
+    /// Calls `run` with a dispatcher for a client. The replies are sent to the client.
     pub(crate) fn as_client<T>(
         &mut self,
         id: ConnId,
@@ -247,8 +219,8 @@ impl ServerState {
     ) -> Dispatcher<'a> {
         let (db, protocol, touching) = match self.clients.get(conn) {
             Some(row) => {
-                let no_touch = row.session.flags.intersects(SessionFlags::NO_TOUCH);
-                (row.session.db, row.session.protocol, !no_touch)
+                let no_touch = row.session().has(SessionFlags::NO_TOUCH);
+                (row.session().db(), row.session().protocol(), !no_touch)
             }
             None => Default::default(),
         };
@@ -288,17 +260,20 @@ impl ServerState {
                     effects: &mut self.effects,
                     persistence: &mut self.persistence,
                     replication: &mut self.replication,
+                    blocked: &mut self.blocked,
+                    shutdown: &mut self.shutdown,
+                    cron: &mut self.cron,
+                    migrate: &mut self.migrate,
+                    outbound: &mut self.outbound,
+                    out: &mut self.out,
                     own_messages: ReplyBuf::new(),
                 },
             },
-            blocked: &mut self.blocked,
             eviction: &mut self.eviction,
             fetching: &mut self.fetching,
             suspended_script: &mut self.suspended_script,
             debug_children: &mut self.debug_children,
-            outbound: &mut self.outbound,
-            out: &mut self.out,
-            pending: &mut self.pending,
+            fanouts: &mut self.fanouts,
         }
     }
 
@@ -348,7 +323,7 @@ impl ServerState {
     /// computation. They run before the next long computation begins.
     pub(crate) fn must_stream_wait(&self) -> bool {
         self.scripts.busy.is_some()
-            || (self.clients.pause.is_some() && self.replication.is_replica())
+            || (self.clients.pause().is_some() && self.replication.is_replica())
             // The write pause after a restart does not count: it holds back only clients, while the server gets its
             // lost changes back.
             || self.clients.has_other_write_pause(WritePause::RestartCheck)
@@ -377,11 +352,6 @@ impl ServerState {
     pub(crate) fn has_keys_in(&self, slot: u16) -> bool {
         let mut dbs = self.keyspace.iter().filter(|db| !db.is_empty());
         dbs.any(|db| db.count_in_slot(slot) > 0)
-    }
-
-    /// Whether the process ends after this iteration: no further request is run.
-    pub(crate) fn is_shutting_down(&self) -> bool {
-        matches!(self.pending.shutdown, Shutdown::Requested(_))
     }
 }
 

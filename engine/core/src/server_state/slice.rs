@@ -102,7 +102,7 @@ impl TimeSlice {
     /// Ends the slice, and adds its time to the statistics of its job. Returns that time in nanoseconds.
     pub(crate) fn finish(self, server: &mut ServerState) -> u64 {
         let nanos = (self.clock_ns)().saturating_sub(self.begun);
-        server.stats.counters.jobs.add(self.job, nanos);
+        server.stats.add_job_nanos(self.job, nanos);
         server.budget.busy_now |= u32::from(self.is_used_up) << self.job as u32;
         nanos
     }

@@ -1,7 +1,8 @@
 //! SHUTDOWN: ends the process.
 
+use super::{SHUTDOWN_FAILED, abort_shutdown, wait_for_replicas};
 use crate::ctx::{ServerCtx, ServerSpec, server_spec};
-use crate::replication::roles;
+use crate::persistence::prepare_shutdown;
 use dovetail_command::ctx::BlockedOn;
 use dovetail_command::options::is;
 use dovetail_command::rows::ADMIN;
@@ -9,6 +10,7 @@ use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, Flags, Group, Outcome, Server as _, Wait, refuse};
 use dovetail_config::ShutdownOptions;
 use dovetail_resp::Args;
+use dovetail_seam::log_event;
 
 pub(crate) const SPECS: &[ServerSpec] = &[server_spec("shutdown", -1, shutdown)
     .traits(Traits::SAVES_UNLESS_NOSAVE.union(Traits::LEAVES_PRIMARY))
@@ -37,20 +39,24 @@ fn shutdown(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         return Err(CmdError::Syntax);
     }
     if abort {
-        let waits_for_log = ctx.server.persistence.take_deferred_shutdown().is_some();
-        if ctx.server.replication.pending_shutdown().is_none() && !waits_for_log {
+        let waits_for_log = ctx.server.shutdown.after_rewrite.take().is_some();
+        if ctx.server.shutdown.pending().is_none() && !waits_for_log {
             return refuse("ERR No shutdown in progress.");
         }
-        ctx.server.effects().abort_shutdown = true;
+        ctx.host
+            .log(log_event::STOP_ABORTED, "Shutdown manually aborted.");
+        abort_shutdown(ctx);
         ctx.reply.ok();
-    } else if roles::defer_shutdown(ctx, options) {
+    } else if wait_for_replicas(ctx, options) {
         debug_assert!(
-            ctx.server.replication.pending_shutdown().is_some(),
+            ctx.server.shutdown.pending().is_some(),
             "the client would wait for a shutdown that never comes"
         );
         ctx.server.wait(Wait::Event(BlockedOn::Shutdown, None));
     } else {
-        ctx.server.effects().shutdown = Some(options);
+        prepare_shutdown(ctx, options).map_err(|()| SHUTDOWN_FAILED)?;
+        ctx.server.shutdown.request();
+        ctx.server.effects.recheck_client();
     }
     Ok(())
 }

@@ -1,11 +1,19 @@
 //! Graceful shutdown: after a signal, or after SHUTDOWN has waited for the replicas.
 
 pub(crate) mod command;
+mod state;
 
-use crate::client::{Requests, WritePause, resume_writes};
-use crate::persistence::{RunningSave, cancel_running_save, prepare_shutdown, start_save};
-use crate::replication::{abort_shutdown, replica_address, roles};
-use crate::server_state::{ServerState, Shutdown};
+pub(crate) use state::Shutdown;
+
+use crate::client::{Requests, WritePause, pause_writes, resume_writes};
+use crate::ctx::ServerCtx;
+use crate::dispatch::flush_propagation;
+use crate::persistence::{
+    PersistenceState, RunningSave, cancel_running_save, keep_cold_values, prepare_shutdown,
+    start_save,
+};
+use crate::replication::{Replica, replica_address};
+use crate::server_state::ServerState;
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::Micros;
 use dovetail_cluster::ClusterBus;
@@ -13,79 +21,82 @@ use dovetail_config::ShutdownOptions;
 use dovetail_seam::host::StopSignal;
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::SaveKind;
+use state::PendingShutdown;
 
-/// Handles the signals that end the process.
-#[derive(Debug, Default)]
-pub(crate) struct Signals {
-    /// The shutdown that a signal has asked for while a script was suspended, or changes of the primary were waiting.
-    deferred: Option<ShutdownOptions>,
+/// The error of SHUTDOWN when the process cannot end.
+pub(crate) const SHUTDOWN_FAILED: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
+
+/// Handles the signals that the host has received, after it has woken the event loop.
+pub(crate) fn handle_signals(server: &mut ServerState) {
+    for signal in server.host.take_signals() {
+        let (name, options) = match signal {
+            StopSignal::Terminate => ("SIGTERM", server.config.process.shutdown_on_sigterm),
+            StopSignal::Interrupt => ("SIGINT", server.config.process.shutdown_on_sigint),
+        };
+        let line = format!("Received {name} scheduling shutdown...");
+        server.host.log(log_event::STOP_REQUESTED, &line);
+        if let Some(script) = &mut server.suspended_script
+            && !options.nosave
+        {
+            // A debugged script might never end.
+            script.detach_debugger();
+            // The script has made only some of its changes: a snapshot now would be inconsistent.
+            server.shutdown.deferred = Some(options);
+        } else if server.scripts.busy.is_none() && server.replication.has_unexecuted_changes() {
+            server.shutdown.deferred = Some(options);
+        } else if server.shutdown.is_running() {
+            shut_down_by_signal(server, options);
+        }
+    }
 }
 
-impl Signals {
-    /// Handles the signals that the host has received, after it has woken the event loop.
-    pub(crate) fn on_woken(&mut self, server: &mut ServerState) {
-        for signal in server.host.take_signals() {
-            let (name, options) = match signal {
-                StopSignal::Terminate => ("SIGTERM", server.config.process.shutdown_on_sigterm),
-                StopSignal::Interrupt => ("SIGINT", server.config.process.shutdown_on_sigint),
-            };
-            let line = format!("Received {name} scheduling shutdown...");
-            server.host.log(log_event::STOP_REQUESTED, &line);
-            if let Some(script) = &mut server.suspended_script
-                && !options.nosave
-            {
-                // A debugged script might never end.
-                script.detach_debugger();
-                // The script has made only some of its changes: a snapshot now would be inconsistent.
-                self.deferred = Some(options);
-            } else if server.scripts.busy.is_none() && server.replication.has_unexecuted_changes() {
-                self.deferred = Some(options);
-            } else if server.pending.shutdown == Shutdown::Running {
-                shut_down_by_signal(server, options);
-            }
-        }
+/// Begins a shutdown that was waiting for a script, for the primary's changes, or for the AOF's first base file to be
+/// written.
+pub(crate) fn begin_deferred_shutdown(server: &mut ServerState) {
+    if let Some(options) = server.shutdown.deferred.take() {
+        shut_down_by_signal(server, options);
     }
+    if has_awaited_base(&server.shutdown, &server.persistence)
+        && let Some(options) = server.shutdown.after_rewrite.take()
+    {
+        shut_down_by_signal(server, options);
+    }
+}
 
-    /// Begins a shutdown that was waiting for a script, for the primary's changes, or for the AOF's first base file to be
-    /// written.
-    pub(crate) fn tick(&mut self, server: &mut ServerState) {
-        if let Some(options) = self.deferred.take() {
-            shut_down_by_signal(server, options);
-        }
-        if has_awaited_base(server)
-            && let Some(options) = server.persistence.take_deferred_shutdown()
-        {
-            shut_down_by_signal(server, options);
-        }
+/// When [`begin_deferred_shutdown`] must run next.
+pub(crate) fn next_deferred_shutdown(
+    shutdown: &Shutdown,
+    persistence: &PersistenceState,
+) -> Micros {
+    if shutdown.deferred.is_some() || has_awaited_base(shutdown, persistence) {
+        AT_ONCE
+    } else {
+        NEVER
     }
+}
 
-    /// When [`Self::tick`] must run next.
-    pub(crate) fn due(&self, server: &ServerState) -> Micros {
-        if self.deferred.is_some() || has_awaited_base(server) {
-            AT_ONCE
-        } else {
-            NEVER
-        }
-    }
-
-    /// Asserts that a shutdown waits for a script only while a script is running.
-    pub(crate) fn check(&self, server: &ServerState) {
-        assert!(
-            self.deferred.is_none() || server.scripts.busy.is_some(),
-            "a signal has asked for a shutdown, but nothing will begin it"
-        );
-    }
+/// Asserts that writes are paused exactly while a shutdown waits for replicas, and that one waits for a script only while a script is running.
+pub(crate) fn check(server: &ServerState) {
+    assert_eq!(
+        server.clients.has_write_pause(WritePause::Shutdown),
+        server.shutdown.pending.is_some(),
+        "whether writes are paused for a shutdown"
+    );
+    assert!(
+        server.shutdown.deferred.is_none() || server.scripts.busy.is_some(),
+        "a signal has asked for a shutdown, but nothing will begin it"
+    );
 }
 
 /// Whether a shutdown was waiting for the AOF's first base file, and that file is written now.
-fn has_awaited_base(server: &ServerState) -> bool {
-    server.persistence.has_deferred_shutdown() && !server.persistence.progress().needs_base
+fn has_awaited_base(shutdown: &Shutdown, persistence: &PersistenceState) -> bool {
+    shutdown.after_rewrite.is_some() && !persistence.progress().needs_base
 }
 
 /// When [`continue_shutdown`] must run next, if no event comes before.
 pub(crate) fn next_shutdown_step(server: &ServerState) -> Micros {
-    match server.replication.pending_shutdown() {
-        Some(_) if server.pending.is_cron_paused || is_saving_for_shutdown(server) => NEVER,
+    match server.shutdown.pending() {
+        Some(_) if server.cron.is_paused() || is_saving_for_shutdown(server) => NEVER,
         Some(_) if has_handed_over(server) => AT_ONCE,
         Some(ending) => ending.deadline,
         None => NEVER,
@@ -101,22 +112,84 @@ fn shut_down_by_signal(server: &mut ServerState, options: ShutdownOptions) {
         let line = "Writing initial AOF. The server stops when the log is complete, or at once after \
                         SHUTDOWN FORCE.";
         server.host.log(log_event::STOP_WAITS, line);
-        server.persistence.defer_shutdown(options);
+        server.shutdown.after_rewrite = Some(options);
         return;
     }
-    if server.pending.is_cron_paused && server.replication.pending_shutdown().is_none() {
-        roles::schedule_shutdown(&mut server.ctx(), options, Micros(0));
+    if server.cron.is_paused() && server.shutdown.pending().is_none() {
+        schedule_shutdown(&mut server.ctx(), options, Micros(0));
         return;
     }
-    if !roles::defer_shutdown(&mut server.ctx(), options) {
+    if !wait_for_replicas(&mut server.ctx(), options) {
         shut_down_now(server, options);
     }
+}
+
+/// Makes SHUTDOWN wait if a replica lacks some changes or, in a cluster, if a replica can take over as primary.
+/// Returns whether the shutdown waits.
+fn wait_for_replicas(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> bool {
+    let timeout = u64::from(ctx.config.process.shutdown_timeout_secs);
+    flush_propagation(ctx);
+    // While a slow script blocks the server, nothing is sent to replicas: waiting would be useless.
+    if options.now
+        || timeout == 0
+        || ctx.server.scripts.busy.is_some()
+        || ctx.server.replication.is_replica()
+    {
+        return false;
+    }
+    let end = ctx.server.replication.backlog().end();
+    // A replica that is still loading a snapshot could not take over in time.
+    let has_follower = ctx
+        .server
+        .replication
+        .replicas()
+        .servers()
+        .any(Replica::is_follower);
+    let bus = ctx.server.cluster.as_mut().filter(|_| has_follower);
+    let hands_over = bus.is_some_and(|bus| bus.offer_takeover());
+    if !hands_over && ctx.server.replication.lagging(end).next().is_none() {
+        return false;
+    }
+    if ctx.server.shutdown.pending.is_none() {
+        let line = "Waiting for replicas before shutting down.";
+        ctx.host.log(log_event::STOP_WAITS, line);
+        schedule_shutdown(ctx, options, Micros::from_secs(timeout));
+    }
+    true
+}
+
+/// Pauses writes, and ends the server after `timeout` or when all replicas have all changes. SHUTDOWN ABORT
+/// cancels that.
+fn schedule_shutdown(ctx: &mut ServerCtx<'_>, options: ShutdownOptions, timeout: Micros) {
+    pause_writes(ctx, WritePause::Shutdown);
+    ctx.server.shutdown.pending = Some(PendingShutdown {
+        options,
+        deadline: ctx.now.monotonic.plus(timeout),
+        saved_at: None,
+    });
+}
+
+/// Aborts a shutdown that waits for replicas. Clients that called SHUTDOWN get an error.
+fn abort_shutdown(ctx: &mut ServerCtx<'_>) {
+    if ctx.server.shutdown.pending.take().is_some() {
+        ctx.server.blocked.fail_shutdown_callers();
+        resume_writes(ctx, WritePause::Shutdown);
+    }
+}
+
+/// Does the last work of the process, at the end of the iteration in which the shutdown was requested.
+pub(crate) fn finish_shutdown(server: &mut ServerState) {
+    server.shutdown.finish();
+    if let Some(bus) = &mut server.cluster {
+        bus.finish(server.now);
+    }
+    keep_cold_values(server);
 }
 
 /// Saves the dataset if needed, and ends the process after this iteration.
 pub(crate) fn shut_down_now(server: &mut ServerState, options: ShutdownOptions) {
     if prepare_shutdown(&mut server.ctx(), options).is_ok() {
-        server.pending.shutdown = Shutdown::Requested(options);
+        server.shutdown.request();
     } else {
         let line = "Errors trying to shut down the server. Check the logs for more information.";
         server.host.log(log_event::STOP_REFUSED, line);
@@ -132,23 +205,33 @@ fn has_handed_over(server: &ServerState) -> bool {
 /// that wait ends. Containers, for example, are killed after ten seconds.
 pub(crate) fn begin_last_save(server: &mut ServerState) {
     let is_sealed = server.replication.sealed_offset().is_some();
-    let Some(ending) = server.replication.pending_shutdown() else {
+    let Some(ending) = server.shutdown.pending() else {
         return;
     };
     let is_wanted = server
         .persistence
         .saves_at_end(ending.options, &server.config);
-    if !is_wanted || !is_sealed || ending.saved_at.is_some() || server.pending.is_cron_paused {
+    if !is_wanted || !is_sealed || ending.saved_at.is_some() || server.cron.is_paused() {
         return;
     }
     // Do not cancel an AOF rewrite for the snapshot: the AOF may need the new base file, and has all changes anyway.
     if server.persistence.is_rewriting() {
         return;
     }
-    server.replication.note_last_save();
+    server.shutdown.pending = Some(PendingShutdown {
+        saved_at: Some(server.replication.backlog().end()),
+        ..ending
+    });
     cancel_running_save(&mut server.ctx());
     // `start_save` logs any error. The save is then tried again just before the process ends.
     let _logged = start_save(&mut server.ctx(), SaveKind::Snapshot);
+}
+
+/// Whether the final snapshot has begun, and has all changes so far.
+fn has_last_save(server: &ServerState) -> bool {
+    server
+        .shutdown
+        .has_last_save(server.replication.backlog().end())
 }
 
 /// Whether the final snapshot of a shutdown is being written, and will have all changes.
@@ -156,24 +239,24 @@ fn is_saving_for_shutdown(server: &ServerState) -> bool {
     let running = server.persistence.running_save();
     let is_file =
         |save: &RunningSave| save.purpose() == SaveKind::Snapshot && !save.is_for_replicas();
-    server.replication.has_last_save() && running.is_some_and(is_file)
+    has_last_save(server) && running.is_some_and(is_file)
 }
 
 /// Ends the process if all replicas have all changes or the time is up. In a cluster, a replica takes over first.
 pub(crate) fn continue_shutdown(server: &mut ServerState, requests: &mut Requests) {
     let now = server.now;
-    if server.replication.pending_shutdown().is_none() || server.pending.is_cron_paused {
+    if server.shutdown.pending().is_none() || server.cron.is_paused() {
         return;
     }
     if has_handed_over(server) {
-        return end_after_handover(server, requests);
+        return end_after_takeover(server, requests);
     }
     let bus = server.cluster.as_deref();
     let is_handing_over = bus.is_some_and(ClusterBus::is_handing_over);
-    let replication = &server.replication;
-    let Some((ending, offset)) = replication
-        .pending_shutdown()
-        .zip(replication.sealed_offset())
+    let Some((ending, offset)) = server
+        .shutdown
+        .pending
+        .zip(server.replication.sealed_offset())
     else {
         return;
     };
@@ -192,10 +275,10 @@ pub(crate) fn continue_shutdown(server: &mut ServerState, requests: &mut Request
     }
     for row in &lagging {
         let address = replica_address(row, &server.clients).unwrap_or_default();
-        let port = row.port;
-        let behind = offset - row.acked_offset;
+        let port = row.port();
+        let behind = offset - row.acked_offset();
         let lag = row.lag_secs(now.monotonic);
-        let state = row.stage.word().unwrap_or_default();
+        let state = row.stage().name().unwrap_or_default();
         let line = format!(
             "Lagging replica {address}:{port} reported offset {behind} behind master, lag={lag}, state={state}."
         );
@@ -205,22 +288,19 @@ pub(crate) fn continue_shutdown(server: &mut ServerState, requests: &mut Request
     let line = format!("{good} of {count} replicas are in sync when shutting down.");
     server.host.log(log_event::STOP_WAITS, &line);
     let mut options = ending.options;
-    if server.replication.has_last_save()
-        && server.persistence.has_saved(server.keyspace.change_count())
-    {
+    if has_last_save(server) && server.persistence.has_saved(server.keyspace.change_count()) {
         options.save = false;
         options.nosave = true;
     }
     shut_down_now(server, options);
-    if !server.is_shutting_down() {
-        let mut dispatcher = server.own_dispatcher();
-        abort_shutdown(&mut dispatcher.ctx, dispatcher.blocked);
+    if !server.shutdown.is_requested() {
+        abort_shutdown(&mut server.ctx());
     }
 }
 
 /// Redirects the clients with postponed writes to the new primary, and then ends the process.
-fn end_after_handover(server: &mut ServerState, requests: &mut Requests) {
-    let Some(ending) = server.replication.take_pending_shutdown() else {
+fn end_after_takeover(server: &mut ServerState, requests: &mut Requests) {
+    let Some(ending) = server.shutdown.pending.take() else {
         return;
     };
     let line = "A replica has taken over: the server can end.";
@@ -228,7 +308,7 @@ fn end_after_handover(server: &mut ServerState, requests: &mut Requests) {
     resume_writes(&mut server.ctx(), WritePause::Shutdown);
     requests.resume_postponed(server);
     shut_down_now(server, ending.options);
-    if !server.is_shutting_down() {
+    if !server.shutdown.is_requested() {
         server.blocked.fail_shutdown_callers();
     }
 }

@@ -1,5 +1,6 @@
 //! Updates commandstats, errorstats and the slow log after each command.
 
+use super::counters::Counter;
 use super::hotkeys::sample::count_keys;
 use super::redact::redacted;
 use super::slowlog::log::{EntryLimits, LoggedRun, RunCost};
@@ -50,16 +51,14 @@ pub(crate) fn finish_command(
     let measured_ns = (ctx.clock_ns)();
     let nanos = measured_ns.saturating_sub(start.began_ns);
     ctx.measured_ns = measured_ns;
-    let stats = &mut *ctx.server.stats;
-    stats.counters.commands += 1;
-    stats.record(command, nanos);
+    ctx.server.stats.record(command, nanos);
     if let Err(error) = result {
-        ctx.server.stats.commands[usize::from(command)].failed += 1;
+        ctx.server.stats.count_failed(command, 1);
         reply_with_failure(ctx, command, args, &error);
     }
     debug_assert!(
         !spec.flags.intersects(ACCESSES_KEYS)
-            || ctx.server.effects.any
+            || ctx.server.effects.any()
             || ctx.reply.buf.is_cut()
             || ctx.reply.buf.len() > start.reply_bytes,
         "{} has no reply: the client would take the next one for it",
@@ -71,7 +70,7 @@ pub(crate) fn finish_command(
         reply_bytes: ctx.reply.buf.len().saturating_sub(start.reply_bytes),
     };
     let stats = &*ctx.server.stats;
-    if stats.hot_keys.is_counted(stats.counters.commands) {
+    if stats.hot_keys.is_counted(stats.counter(Counter::Commands)) {
         count_keys(ctx, command, args, cost);
     }
     if ctx.server.stats.exceeds_threshold(cost) && !spec.flags.intersects(Flags::SKIP_SLOWLOG) {
@@ -102,7 +101,6 @@ pub(crate) fn reply_with_error(ctx: &mut ServerCtx<'_>, error: &CmdError) {
     let line = error.line();
     ctx.server
         .stats
-        .counters
         .count_error(&String::from_utf8_lossy(&line));
     ctx.reply.error(&line);
 }
@@ -123,10 +121,10 @@ fn report_run(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>, cost
             ..cost
         },
         unix_secs: ctx.now.unix_secs(),
-        client: conn.session.peer_text(),
-        name: &conn.session.name,
+        client: conn.session().peer_text(),
+        name: conn.session().name(),
         is_fast: ctx.commands.row(command).flags.intersects(Flags::FAST),
-        stalled_ns: cost.nanos.saturating_sub(ctx.server.effects.computed_ns),
+        stalled_ns: cost.nanos.saturating_sub(ctx.server.effects.computed_ns()),
     };
     let client = (!ctx.replays_records()).then_some(ctx.conn);
     ctx.server.stats.note(&request, client);

@@ -115,7 +115,7 @@ impl Histogram {
     /// Cumulative counts for LATENCY HISTOGRAM, as pairs of an upper limit in microseconds and a count. The
     /// limits are powers of two; limits without new durations are omitted.
     #[must_use]
-    pub(crate) fn by_micros(&self) -> Vec<(u64, u64)> {
+    pub(super) fn by_micros(&self) -> Vec<(u64, u64)> {
         let mut found = Vec::new();
         let mut bound = 1_u64;
         let mut seen = 0;

@@ -1,5 +1,6 @@
 //! The `stats`, `commandstats`, `errorstats`, `latencystats`, `keyspace` and `debug` sections of INFO.
 
+use super::counters::{Counter, Gauge};
 use super::jobs::Job;
 use crate::admin::{InfoFields, View};
 use crate::pubsub::Topic;
@@ -17,29 +18,44 @@ pub(crate) fn stats(view: &View<'_, '_>, out: &mut InfoFields) {
 }
 
 fn traffic(view: &View<'_, '_>, out: &mut InfoFields) {
-    let stats = &view.ctx.server.stats.counters;
+    let stats = &view.ctx.server.stats;
     let kilobytes = |bytes: u64| format!("{:.2}", bytes as f64 / 1024.0);
-    out.put("total_connections_received", stats.connections);
-    out.put("total_commands_processed", stats.commands);
-    out.put("instantaneous_ops_per_sec", stats.ops_rate.mean());
-    out.put("total_net_input_bytes", stats.bytes_in);
-    out.put("total_net_output_bytes", stats.bytes_out);
-    out.put("total_net_repl_input_bytes", stats.repl_bytes_in);
-    out.put("total_net_repl_output_bytes", stats.repl_bytes_out);
+    out.put(
+        "total_connections_received",
+        stats.counter(Counter::Connections),
+    );
+    out.put("total_commands_processed", stats.counter(Counter::Commands));
+    out.put("instantaneous_ops_per_sec", stats.rates.commands.mean());
+    out.put("total_net_input_bytes", stats.counter(Counter::BytesIn));
+    out.put("total_net_output_bytes", stats.counter(Counter::BytesOut));
+    out.put(
+        "total_net_repl_input_bytes",
+        stats.counter(Counter::ReplBytesIn),
+    );
+    out.put(
+        "total_net_repl_output_bytes",
+        stats.counter(Counter::ReplBytesOut),
+    );
     let rates = [
-        ("instantaneous_input_kbps", &stats.in_rate),
-        ("instantaneous_output_kbps", &stats.out_rate),
-        ("instantaneous_input_repl_kbps", &stats.repl_in_rate),
-        ("instantaneous_output_repl_kbps", &stats.repl_out_rate),
+        ("instantaneous_input_kbps", &stats.rates.bytes_in),
+        ("instantaneous_output_kbps", &stats.rates.bytes_out),
+        ("instantaneous_input_repl_kbps", &stats.rates.repl_bytes_in),
+        (
+            "instantaneous_output_repl_kbps",
+            &stats.rates.repl_bytes_out,
+        ),
     ];
     for (name, rate) in rates {
         out.put(name, kilobytes(rate.mean()));
     }
-    out.put("rejected_connections", stats.rejected_connections);
+    out.put(
+        "rejected_connections",
+        stats.counter(Counter::RejectedConnections),
+    );
     let served = view.ctx.server.replication.resyncs();
-    out.put("sync_full", served.full);
-    out.put("sync_partial_ok", served.partial);
-    out.put("sync_partial_err", served.refused);
+    out.put("sync_full", served.full());
+    out.put("sync_partial_ok", served.partial());
+    out.put("sync_partial_err", served.refused());
 }
 
 fn keys(view: &View<'_, '_>, out: &mut InfoFields) {
@@ -48,20 +64,23 @@ fn keys(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("expired_subkeys", keyspace.expired_elements);
     out.put("expired_keys", keyspace.expired);
     let backlog = ctx.keyspace.overdue();
-    let stats = &ctx.server.stats.counters;
+    let stats = &ctx.server.stats;
     let stale = stale_percent(view, backlog);
-    let millis = |job| stats.jobs.nanos(job) / 1_000_000;
+    let millis = |job| stats.job_nanos(job) / 1_000_000;
     out.put("expired_stale_perc", format_args!("{stale:.2}"));
-    out.put("expired_time_cap_reached_count", stats.expire_cut_short);
+    out.put(
+        "expired_time_cap_reached_count",
+        stats.counter(Counter::ExpireTimeCapReached),
+    );
     out.put("expire_cycle_cpu_milliseconds", millis(Job::Expiry));
     out.put("expire_backlog", backlog.keys);
     out.put("expire_oldest_overdue_ms", backlog.overdue_ms);
     out.put("evicted_keys", keyspace.evicted);
-    out.put("evicted_clients", stats.evicted_clients);
+    out.put("evicted_clients", stats.counter(Counter::EvictedClients));
     out.put("evicted_scripts", view.ctx.server.scripts.evicted);
     let since = stats.over_limit_since;
     let current = since.map_or(0, |since| ctx.now.monotonic.minus(since).0);
-    let total = stats.over_limit_us + current;
+    let total = stats.counter(Counter::OverLimitMicros) + current;
     out.put("total_eviction_exceeded_time", total / 1000);
     out.put("current_eviction_exceeded_time", current / 1000);
     out.put("keyspace_hits", keyspace.hits);
@@ -77,47 +96,59 @@ fn keys(view: &View<'_, '_>, out: &mut InfoFields) {
         view.ctx.server.persistence.last_fork_us(),
     );
     out.put("total_forks", view.ctx.server.persistence.forks());
-    out.put("migrate_cached_sockets", stats.migration_connections);
+    out.put(
+        "migrate_cached_sockets",
+        stats.gauge(Gauge::MigrateConnections),
+    );
     out.put("slave_expires_tracked_keys", 0);
-    out.put("active_defrag_hits", stats.defrag_moved);
+    out.put("active_defrag_hits", stats.counter(Counter::DefragHits));
     out.put("active_defrag_misses", 0);
-    out.put("active_defrag_key_hits", stats.defrag_moved);
+    out.put("active_defrag_key_hits", stats.counter(Counter::DefragHits));
     out.put("active_defrag_key_misses", 0);
     out.put("total_active_defrag_time", millis(Job::Defrag));
     out.put("current_active_defrag_time", 0);
-    out.put("tracking_total_keys", ctx.server.tracking.read_keys.len());
+    out.put("tracking_total_keys", ctx.server.tracking.read_keys().len());
     out.put(
         "tracking_total_items",
-        ctx.server.tracking.read_keys.pairs(),
+        ctx.server.tracking.read_keys().pairs(),
     );
     out.put(
         "tracking_total_prefixes",
-        ctx.server.tracking.broadcasts.len(),
+        ctx.server.tracking.broadcasts().len(),
     );
 }
 
 fn replies(view: &View<'_, '_>, out: &mut InfoFields) {
-    let stats = &view.ctx.server.stats.counters;
-    out.put("unexpected_error_replies", stats.failed_changes);
-    out.put("total_error_replies", stats.errors);
+    let stats = &view.ctx.server.stats;
+    out.put(
+        "unexpected_error_replies",
+        stats.counter(Counter::FailedChanges),
+    );
+    out.put("total_error_replies", stats.counter(Counter::Errors));
     out.put("dump_payload_sanitizations", 0);
-    out.put("total_reads_processed", stats.reads);
-    out.put("total_writes_processed", stats.writes);
-    let calls = &stats.counters.calls;
+    out.put("total_reads_processed", stats.counter(Counter::Reads));
+    out.put("total_writes_processed", stats.counter(Counter::Writes));
+    let calls = &stats.loop_counters().calls;
     out.put("io_threaded_reads_processed", calls.threaded_events);
     out.put("io_threaded_writes_processed", calls.threaded_replies);
 }
 
 /// Writes the counters of the event loop and the poller. They mean the same for every kind of poller.
 fn event_loop(view: &View<'_, '_>, out: &mut InfoFields) {
-    let stats = &view.ctx.server.stats.counters;
-    let counters = &stats.counters;
+    let stats = &view.ctx.server.stats;
+    let counters = stats.loop_counters();
     let per_wait = counters.events as f64 / counters.waits.max(1) as f64;
-    out.put("eventloop_cycles", stats.iterations);
-    out.put("eventloop_duration_sum", stats.iteration_us);
-    out.put("eventloop_duration_cmd_sum", stats.command_nanos / 1000);
-    let cycles = stats.iteration_rate.mean();
-    let micros = stats.iteration_time_rate.mean();
+    out.put("eventloop_cycles", stats.iterations());
+    out.put(
+        "eventloop_duration_sum",
+        stats.counter(Counter::IterationMicros),
+    );
+    out.put(
+        "eventloop_duration_cmd_sum",
+        stats.counter(Counter::CommandNanos) / 1000,
+    );
+    let cycles = stats.rates.iterations.mean();
+    let micros = stats.rates.iteration_us.mean();
     out.put("instantaneous_eventloop_cycles_per_sec", cycles);
     out.put("instantaneous_eventloop_duration_usec", micros);
     out.put("poller_waits", counters.waits);
@@ -130,30 +161,51 @@ fn event_loop(view: &View<'_, '_>, out: &mut InfoFields) {
 
 /// Writes the `debug` section of INFO: event loop timings for developers.
 pub(crate) fn debug(view: &View<'_, '_>, out: &mut InfoFields) {
-    let stats = &view.ctx.server.stats.counters;
-    out.put("eventloop_duration_aof_sum", stats.log_nanos / 1000);
-    out.put("eventloop_duration_cron_sum", stats.cron_nanos / 1000);
+    let stats = &view.ctx.server.stats;
+    out.put(
+        "eventloop_duration_aof_sum",
+        stats.counter(Counter::AofNanos) / 1000,
+    );
+    out.put(
+        "eventloop_duration_cron_sum",
+        stats.counter(Counter::CronNanos) / 1000,
+    );
     for &(job, name) in Job::ALL {
-        out.put(name, stats.jobs.nanos(job) / 1000);
+        out.put(name, stats.job_nanos(job) / 1000);
     }
-    out.put("eventloop_duration_max", stats.iteration_us_max);
-    out.put("eventloop_cmd_per_cycle_max", stats.iteration_commands_max);
+    out.put("eventloop_duration_max", stats.iteration.micros_max);
+    out.put("eventloop_cmd_per_cycle_max", stats.iteration.commands_max);
 }
 
 fn limits(view: &View<'_, '_>, out: &mut InfoFields) {
-    let stats = &view.ctx.server.stats.counters;
-    let query = stats.query_limit_closes;
-    let output = stats.output_limit_closes;
+    let stats = &view.ctx.server.stats;
+    let query = stats.counter(Counter::QueryLimitCloses);
+    let output = stats.counter(Counter::OutputLimitCloses);
     out.put("client_query_buffer_limit_disconnections", query);
     out.put("client_output_buffer_limit_disconnections", output);
     out.put("reply_buffer_shrinks", 0);
     out.put("reply_buffer_expands", 0);
-    out.put("acl_access_denied_auth", stats.auth_failures);
-    out.put("acl_access_denied_cmd", stats.denied_commands);
-    out.put("acl_access_denied_key", stats.denied_keys);
-    out.put("acl_access_denied_channel", stats.denied_channels);
-    out.put("acl_access_denied_tls_cert", stats.denied_certificates);
-    out.put("acl_access_denied_db", stats.denied_databases);
+    out.put(
+        "acl_access_denied_auth",
+        stats.counter(Counter::AuthFailures),
+    );
+    out.put(
+        "acl_access_denied_cmd",
+        stats.counter(Counter::DeniedCommands),
+    );
+    out.put("acl_access_denied_key", stats.counter(Counter::DeniedKeys));
+    out.put(
+        "acl_access_denied_channel",
+        stats.counter(Counter::DeniedChannels),
+    );
+    out.put(
+        "acl_access_denied_tls_cert",
+        stats.counter(Counter::DeniedCertificates),
+    );
+    out.put(
+        "acl_access_denied_db",
+        stats.counter(Counter::DeniedDatabases),
+    );
     if let Some(commands) = view.ctx.server.stats.incompatible_commands() {
         out.put("cluster_incompatible_ops", commands);
     }
@@ -190,14 +242,7 @@ pub(crate) fn hotkeys(view: &View<'_, '_>, out: &mut InfoFields) {
 
 /// Writes the `errorstats` section of INFO: the number of error replies for each prefix, such as ERR.
 pub(crate) fn errorstats(view: &View<'_, '_>, out: &mut InfoFields) {
-    let mut errors: Vec<_> = view
-        .ctx
-        .server
-        .stats
-        .counters
-        .errors_by_prefix
-        .iter()
-        .collect();
+    let mut errors: Vec<_> = view.ctx.server.stats.errors_by_prefix().iter().collect();
     errors.sort_unstable();
     for (prefix, count) in errors {
         // Errors such as "CMS: key does not exist" have no code. In INFO, `:` ends a name and `#` begins a comment.
@@ -248,7 +293,7 @@ pub(crate) fn keyspace(view: &View<'_, '_>, out: &mut InfoFields) {
 fn stale_percent(view: &View<'_, '_>, backlog: Overdue) -> f64 {
     let ctx = view.ctx;
     if ctx.config.memory.expiry_cycle == ExpiryCycle::Sampled {
-        return ctx.server.stats.counters.expire_stale_share * 100.0;
+        return ctx.server.stats.expire_stale_share * 100.0;
     }
     let all: usize = ctx.keyspace.iter().map(Db::with_ttl).sum();
     backlog.keys as f64 * 100.0 / all.max(1) as f64

@@ -2,6 +2,7 @@
 
 mod commandstats;
 mod counters;
+mod event_loop;
 mod histogram;
 pub(crate) mod hotkeys;
 pub(crate) mod info;
@@ -16,9 +17,10 @@ pub(crate) mod slowlog;
 mod state;
 
 pub(crate) use commandstats::{CommandStart, error_text, finish_command, reply_with_error};
-pub(crate) use counters::CommandStats;
+pub(crate) use counters::{CommandStats, Counter, Gauge};
+pub(crate) use event_loop::on_cron;
 pub(crate) use histogram::Histogram;
-pub(crate) use hotkeys::sample::{age_hot_keys, count_if_incompatible};
+pub(crate) use hotkeys::sample::count_if_incompatible;
 pub(crate) use jobs::Job;
 pub(crate) use monitor::{feed_monitors, show_script_to_monitors};
 pub(crate) use slow_reply_log::{
@@ -26,4 +28,4 @@ pub(crate) use slow_reply_log::{
     note_disk_time,
 };
 pub(crate) use slowlog::log::{RequestTimes, SlowEntry};
-pub(crate) use state::Stats;
+pub(crate) use state::{Stats, apply_config};

@@ -49,13 +49,13 @@ pub(crate) fn show_script_to_monitors(
 #[cold]
 fn write_to_monitors(ctx: &mut ServerCtx<'_>, args: &Args<'_>, origin: Option<&str>) {
     let line = monitor_line(ctx, args, origin);
-    for monitor in ctx.server.clients.monitors.clone() {
+    for monitor in ctx.server.clients.monitors().to_vec() {
         let conn = ctx.server.clients.get(monitor);
-        if conn.is_none_or(|conn| conn.session.flags.intersects(SessionFlags::REPLY_OFF)) {
+        if conn.is_none_or(|conn| conn.session().has(SessionFlags::REPLY_OFF)) {
             continue;
         }
         debug_assert!(
-            conn.is_some_and(|conn| conn.session.flags.intersects(SessionFlags::MONITOR)),
+            conn.is_some_and(|conn| conn.session().has(SessionFlags::MONITOR)),
             "{monitor:?} would see the commands of all clients"
         );
         if monitor == ctx.conn {
@@ -63,11 +63,10 @@ fn write_to_monitors(ctx: &mut ServerCtx<'_>, args: &Args<'_>, origin: Option<&s
                 .own_messages
                 .tail()
                 .extend_from_slice(line.as_bytes());
-        } else if let Some(conn) = ctx.server.clients.conn_to_write_to(monitor) {
-            let before = conn.output.capacity();
-            conn.output.tail().extend_from_slice(line.as_bytes());
-            let now = conn.output.capacity();
-            ctx.server.clients.note_replies(before, now);
+        } else {
+            ctx.server.clients.write_message(monitor, |output| {
+                output.tail().extend_from_slice(line.as_bytes())
+            });
         }
     }
 }
@@ -76,10 +75,10 @@ fn monitor_line(ctx: &mut ServerCtx<'_>, args: &Args<'_>, origin: Option<&str>) 
     let now = ctx.now.unix_us;
     let secs = now / 1_000_000;
     let micros = now % 1_000_000;
-    let from = match &ctx.session().socket_info.peer {
+    let from = match &ctx.session().socket_info().peer {
         _ if origin.is_some() => origin.unwrap_or_default().to_owned(),
         Endpoint::Unix(_) => {
-            let Endpoint::Unix(path) = &ctx.session().socket_info.local else {
+            let Endpoint::Unix(path) = &ctx.session().socket_info().local else {
                 return String::new();
             };
             format!("unix:{path}")

@@ -59,7 +59,7 @@ impl SlowReplies {
 
     /// Whether a wait of `micros` microseconds makes a reply late.
     #[must_use]
-    pub(crate) const fn is_late(&self, micros: u64) -> bool {
+    pub(super) const fn is_late(&self, micros: u64) -> bool {
         micros >= self.limit
     }
 
@@ -90,7 +90,7 @@ impl SlowReplies {
     }
 
     /// Adds the time that the event loop spent writing to disk before it could send the replies of this iteration.
-    pub(crate) fn add_disk_time(&mut self, micros: u64) {
+    pub(super) fn add_disk_time(&mut self, micros: u64) {
         for watched in self.watched.iter_mut().filter(|it| it.until.is_none()) {
             watched.times.disk += micros;
         }
@@ -99,7 +99,7 @@ impl SlowReplies {
     /// Removes the timed requests whose replies are sent in this iteration, and returns the late ones. The propagated
     /// changes end at offset `end`, are on disk up to `logged`, and hold back no replies up to `released`.
     /// `is_delayed` says whether a client has delayed replies.
-    pub(crate) fn take_answered(
+    pub(super) fn take_answered(
         &mut self,
         now: Micros,
         end: u64,

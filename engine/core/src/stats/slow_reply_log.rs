@@ -2,53 +2,54 @@
 
 use super::slow_replies::Watched;
 use super::slowlog::log::{EntryLimits, LoggedRun, RequestTimes, RunCost, SlowEntry};
-use crate::client::SessionFlags;
+use crate::client::{Clients, SessionFlags};
 use crate::server_state::ServerState;
+use crate::stats::Stats;
 use dovetail_base::{ConnId, Now};
 use dovetail_resp::OwnedArgs;
 
 /// Notes how long the requests of a paused client have waited. Call it just before the client is resumed.
 pub(crate) fn begin_late_requests(server: &mut ServerState, client: ConnId) {
     let conn = server.clients.get(client);
-    let since = conn.map_or(server.now.monotonic, |conn| conn.session.last_active);
-    server.stats.late.paused = server.now.monotonic.minus(since).0;
+    let since = conn.map_or(server.now.monotonic, |conn| conn.session().last_active());
+    server.stats.slow_replies.paused = server.now.monotonic.minus(since).0;
 }
 
 /// Like [`begin_late_requests`], for a client that has waited for the store for cold values.
 pub(crate) fn begin_fetched_requests(server: &mut ServerState, client: ConnId) {
     begin_late_requests(server, client);
-    let late = &mut server.stats.late;
-    late.for_store = std::mem::take(&mut late.paused);
+    let slow_replies = &mut server.stats.slow_replies;
+    slow_replies.for_store = std::mem::take(&mut slow_replies.paused);
 }
 
 /// Records a late reply for a client whose postponed requests have now run, if they had waited too long.
-pub(crate) fn end_late_requests(server: &mut ServerState, client: ConnId) {
-    let queue = std::mem::take(&mut server.stats.late.paused);
-    let disk = std::mem::take(&mut server.stats.late.for_store);
-    let conn = server.clients.get(client);
-    let has_run = conn.is_some_and(|it| !it.session.flags.intersects(SessionFlags::PAUSED));
+pub(crate) fn end_late_requests(stats: &mut Stats, clients: &mut Clients, client: ConnId) {
+    let queue = std::mem::take(&mut stats.slow_replies.paused);
+    let disk = std::mem::take(&mut stats.slow_replies.for_store);
+    let conn = clients.get(client);
+    let has_run = conn.is_some_and(|it| !it.session().has(SessionFlags::PAUSED));
     // In a pipeline of cold reads, the next request is waiting already when the last one has run.
-    if (has_run || disk > 0) && server.stats.late.is_late(queue + disk) {
+    if (has_run || disk > 0) && stats.slow_replies.is_late(queue + disk) {
         let times = RequestTimes {
             queue,
             disk,
             ..RequestTimes::default()
         };
-        server.stats.late.sample(client, times);
+        stats.slow_replies.sample(client, times);
     }
 }
 
 /// Notes that writing the append-only file has taken `micros` microseconds. The replies of this iteration have waited for
 /// that.
-pub(crate) fn note_disk_time(server: &mut ServerState, micros: u64) {
-    let late = &mut server.stats.late;
-    if late.is_late(micros)
-        && let Some(writer) = server.clients.first_writer()
+pub(crate) fn note_disk_time(stats: &mut Stats, clients: &Clients, micros: u64) {
+    let slow_replies = &mut stats.slow_replies;
+    if slow_replies.is_late(micros)
+        && let Some(writer) = clients.first_writer()
     {
-        late.sample(writer, RequestTimes::default());
+        slow_replies.sample(writer, RequestTimes::default());
     }
-    if late.is_watching() {
-        late.add_disk_time(micros);
+    if slow_replies.is_watching() {
+        slow_replies.add_disk_time(micros);
     }
 }
 
@@ -64,30 +65,30 @@ pub(crate) fn log_slow_replies(server: &mut ServerState, now: Now) {
     let clients = &server.clients;
     let is_delayed = |client| {
         let conn = clients.get(client);
-        conn.is_some_and(|conn| !conn.delayed.is_empty())
+        conn.is_some_and(|conn| !conn.delayed().is_empty())
     };
     let reached = (logged, logged.min(server.replication.released()));
-    let late = &mut server.stats.late;
+    let slow_replies = &mut server.stats.slow_replies;
     for Watched {
         client,
         entry,
         times,
         ..
-    } in late.take_answered(now.monotonic, end, reached, &is_delayed)
+    } in slow_replies.take_answered(now.monotonic, end, reached, &is_delayed)
     {
         let Some(mut entry) = entry.or_else(|| last_request(server, client)) else {
             continue;
         };
         entry.amount = times.total();
         entry.times = times;
-        server.stats.late.log.add(entry);
+        server.stats.slow_replies.log.add(entry);
     }
 }
 
 /// A slow log entry for a client's last request. It has only the command name: the arguments are gone by now.
 fn last_request(server: &ServerState, client: ConnId) -> Option<SlowEntry> {
-    let session = &server.clients.get(client)?.session;
-    let command = session.last_command;
+    let session = server.clients.session(client)?;
+    let command = session.last_command();
     if usize::from(command) >= server.commands.len() {
         return None;
     }
@@ -103,7 +104,7 @@ fn last_request(server: &ServerState, client: ConnId) -> Option<SlowEntry> {
         },
         unix_secs: server.now.unix_secs(),
         client: session.peer_text(),
-        name: &session.name,
+        name: session.name(),
         is_fast: false,
         stalled_ns: 0,
     };

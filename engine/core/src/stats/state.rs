@@ -1,41 +1,57 @@
 //! Statistics, slow logs and the latency monitor.
 
-use super::counters::{CommandStats, ServerCounters};
+use super::counters::{CommandStats, Counter, Counters, ErrorCounts, Gauge, Gauges, Rates};
+use super::event_loop::{IterationStats, LoopStats};
 use super::hotkeys::tracker::HotKeys;
+use super::jobs::{Job, JobTimes};
 use super::latency::monitor::LatencyMonitor;
 use super::slot_usage::SlotUsages;
 use super::slow_replies::SlowReplies;
 use super::slowlog::log::{LoggedRun, RequestTimes, RunCost, SlowEntry, SlowLog};
-use crate::alerts::Conditions;
+use crate::alerts::Alerts;
+use crate::ctx::ServerCtx;
 use crate::tiering::TieredRequests;
-use dovetail_base::ConnId;
-use dovetail_config::Config;
+use dovetail_base::{ConnId, Micros, Now};
+use dovetail_command::CommandId;
+use dovetail_config::{Changes, Config, SetError};
 
 /// All statistics and logs.
 #[derive(Debug)]
 pub(crate) struct Stats {
-    /// Counters of the server.
-    pub(crate) counters: ServerCounters,
+    /// When the engine started.
+    started: Now,
+    pub(super) counters: Counters,
+    gauges: Gauges,
+    pub(super) rates: Rates,
+    pub(super) errors: ErrorCounts,
+    pub(super) event_loop: LoopStats,
+    pub(super) iteration: IterationStats,
+    /// Time spent on background work.
+    jobs: JobTimes,
+    /// Since when memory has exceeded `maxmemory`.
+    pub(super) over_limit_since: Option<Micros>,
+    /// Moving average of the share of expired keys among sampled keys with an expire time.
+    pub(super) expire_stale_share: f64,
     /// Counters of each command, indexed like the command table.
-    pub(crate) commands: Vec<CommandStats>,
+    pub(super) commands: Vec<CommandStats>,
     /// Counters of the requests that need cold values.
-    pub(crate) tiered: TieredRequests,
+    pub(super) tiered: TieredRequests,
     /// The current problems that an operator should look at.
-    pub(crate) conditions: Conditions,
+    alerts: Alerts,
     /// The slow log.
-    pub(crate) slowlog: SlowLog,
+    pub(super) slowlog: SlowLog,
     /// The log of slow replies.
-    pub(crate) late: SlowReplies,
+    pub(super) slow_replies: SlowReplies,
     /// The log of commands with large requests.
     pub(super) large_requests: SlowLog,
     /// The log of commands with large replies.
     pub(super) large_replies: SlowLog,
     /// The latency monitor.
-    pub(crate) latency: LatencyMonitor,
+    pub(super) latency: LatencyMonitor,
     /// The keys that are used most.
-    pub(crate) hot_keys: HotKeys,
+    pub(super) hot_keys: HotKeys,
     /// The counters for CLUSTER SLOT-STATS. `None` unless `cluster-slot-stats-enabled` is on.
-    pub(crate) slot_usages: Option<SlotUsages>,
+    pub(super) slot_usages: Option<SlotUsages>,
     /// The percentage of commands that are sampled to check whether a cluster would refuse them.
     compatibility_samples: u64,
     /// The duration, request size and reply size from which on a command is logged. Reaching one of them is enough.
@@ -51,12 +67,21 @@ impl Stats {
     #[must_use]
     pub(crate) fn new(commands: usize) -> Self {
         Self {
-            counters: ServerCounters::default(),
+            started: Now::default(),
+            counters: Counters::default(),
+            gauges: Gauges::default(),
+            rates: Rates::default(),
+            errors: ErrorCounts::default(),
+            event_loop: LoopStats::default(),
+            iteration: IterationStats::default(),
+            jobs: JobTimes::default(),
+            over_limit_since: None,
+            expire_stale_share: 0.0,
             commands: (0..commands).map(|_| CommandStats::default()).collect(),
             tiered: TieredRequests::default(),
-            conditions: Conditions::default(),
+            alerts: Alerts::default(),
             slowlog: SlowLog::default(),
-            late: SlowReplies::default(),
+            slow_replies: SlowReplies::default(),
             large_requests: SlowLog::default(),
             large_replies: SlowLog::default(),
             latency: LatencyMonitor::default(),
@@ -73,13 +98,161 @@ impl Stats {
         }
     }
 
+    /// Notes the time and the memory in use when the engine starts.
+    pub(crate) const fn start(&mut self, now: Now, used_memory: u64) {
+        self.started = now;
+        self.set(Gauge::StartupMemory, used_memory);
+    }
+
+    /// When the engine started.
+    pub(crate) const fn started(&self) -> Now {
+        self.started
+    }
+
+    /// The value of a counter.
+    #[inline]
+    pub(crate) const fn counter(&self, counter: Counter) -> u64 {
+        self.counters.get(counter)
+    }
+
+    /// Adds `amount` to a counter.
+    #[inline]
+    pub(crate) const fn add(&mut self, counter: Counter, amount: u64) {
+        self.counters.add(counter, amount);
+    }
+
+    /// The value of a gauge.
+    pub(crate) const fn gauge(&self, gauge: Gauge) -> u64 {
+        self.gauges[gauge as usize]
+    }
+
+    /// Sets a gauge.
+    pub(crate) const fn set(&mut self, gauge: Gauge, value: u64) {
+        self.gauges[gauge as usize] = value;
+    }
+
+    /// Sets a gauge that holds a maximum, if `value` is greater.
+    #[inline]
+    pub(crate) fn raise(&mut self, gauge: Gauge, value: u64) {
+        self.set(gauge, self.gauge(gauge).max(value));
+    }
+
+    /// Counts an error reply. `line` is its text without the leading `-`.
+    #[cold]
+    pub(crate) fn count_error(&mut self, line: &str) {
+        self.add(Counter::Errors, 1);
+        self.errors.count(line);
+    }
+
+    /// The number of error replies with each prefix, such as `ERR`.
+    pub(crate) fn errors_by_prefix(&self) -> &[(Box<str>, u64)] {
+        &self.errors.by_prefix
+    }
+
+    /// The counters of each command, indexed like the command table.
+    pub(crate) fn commands(&self) -> &[CommandStats] {
+        &self.commands
+    }
+
+    /// Counts a call that was refused before it ran.
+    pub(crate) fn count_rejected(&mut self, command: CommandId) {
+        self.commands[usize::from(command)].rejected += 1;
+    }
+
+    /// Counts `failures` of a command that has run.
+    pub(crate) fn count_failed(&mut self, command: CommandId, failures: u64) {
+        self.commands[usize::from(command)].failed += failures;
+    }
+
+    /// The nanoseconds of all slices of a job.
+    pub(crate) const fn job_nanos(&self, job: Job) -> u64 {
+        self.jobs.nanos(job)
+    }
+
+    /// Adds the nanoseconds of a slice of a job.
+    pub(crate) const fn add_job_nanos(&mut self, job: Job, nanos: u64) {
+        self.jobs.add(job, nanos);
+    }
+
+    /// Notes that memory has been over `maxmemory` since `since`.
+    pub(crate) const fn note_over_limit(&mut self, since: Micros) {
+        self.over_limit_since = Some(since);
+    }
+
+    /// Notes that memory is below `maxmemory` again, after it was over it for `duration`.
+    pub(crate) const fn note_below_limit(&mut self, duration: Micros) {
+        self.add(Counter::OverLimitMicros, duration.0);
+        self.over_limit_since = None;
+    }
+
+    /// Notes the share of expired keys among those that a cycle of active expiry has sampled.
+    pub(crate) fn note_stale_share(&mut self, share: f64) {
+        self.expire_stale_share = self.expire_stale_share * 0.95 + share * 0.05;
+    }
+
+    /// Reports to the latency monitor that `event` has taken `micros`.
+    pub(crate) fn note_latency(&mut self, event: &'static str, micros: u64, now: Now) {
+        self.latency.note(event, micros, now.unix_secs());
+    }
+
+    /// The latency monitor.
+    pub(crate) const fn latency(&self) -> &LatencyMonitor {
+        &self.latency
+    }
+
+    /// The slow log.
+    pub(crate) const fn slowlog(&self) -> &SlowLog {
+        &self.slowlog
+    }
+
+    /// The timing of replies that wait.
+    pub(crate) const fn slow_replies(&mut self) -> &mut SlowReplies {
+        &mut self.slow_replies
+    }
+
+    /// The keys that are used most.
+    pub(crate) const fn hot_keys(&self) -> &HotKeys {
+        &self.hot_keys
+    }
+
+    /// Like [`Self::hot_keys`], to pause the counting.
+    pub(crate) const fn hot_keys_mut(&mut self) -> &mut HotKeys {
+        &mut self.hot_keys
+    }
+
+    /// The counters for CLUSTER SLOT-STATS. `None` unless `cluster-slot-stats-enabled` is on.
+    pub(crate) const fn slot_usages(&self) -> Option<&SlotUsages> {
+        self.slot_usages.as_ref()
+    }
+
+    /// The counters of the requests that need cold values.
+    pub(crate) const fn tiered(&self) -> &TieredRequests {
+        &self.tiered
+    }
+
+    /// Like [`Self::tiered`], to count.
+    #[inline]
+    pub(crate) const fn tiered_mut(&mut self) -> &mut TieredRequests {
+        &mut self.tiered
+    }
+
+    /// The current problems that an operator should look at.
+    pub(crate) const fn alerts(&self) -> &Alerts {
+        &self.alerts
+    }
+
+    /// Like [`Self::alerts`], for their check.
+    pub(crate) const fn alerts_mut(&mut self) -> &mut Alerts {
+        &mut self.alerts
+    }
+
     /// Applies the thresholds in `config`.
     pub(crate) fn apply(&mut self, config: &Config) {
         let observe = &config.observe;
         self.slowlog_micros = u64::try_from(observe.slowlog_log_slower_than_us).unwrap_or(u64::MAX);
         let slow_max = usize::try_from(observe.slowlog_max_len).unwrap_or(usize::MAX);
         self.slowlog.set_len_max(slow_max);
-        self.late.configure(self.slowlog_micros, slow_max);
+        self.slow_replies.configure(self.slowlog_micros, slow_max);
         let requests_max = observe.commandlog_large_request_max_len;
         self.large_requests
             .set_len_max(usize::try_from(requests_max).unwrap_or(usize::MAX));
@@ -123,20 +296,23 @@ impl Stats {
 
     /// Whether the current command is among those that `cluster-compatibility-sample-ratio` selects for a check.
     #[must_use]
-    pub(crate) const fn samples_compatibility(&self) -> bool {
+    pub(super) const fn samples_compatibility(&self) -> bool {
         // 61 and 100 have no common divisor, so the samples are spread evenly.
-        self.counters.commands.wrapping_mul(61) % 100 < self.compatibility_samples
+        self.counter(Counter::Commands).wrapping_mul(61) % 100 < self.compatibility_samples
     }
 
     /// Counts the current command as one that a cluster would refuse, if the command is sampled.
     pub(crate) const fn count_incompatible(&mut self) {
-        self.counters.incompatible_commands += self.samples_compatibility() as u64;
+        self.add(
+            Counter::IncompatibleCommands,
+            self.samples_compatibility() as u64,
+        );
     }
 
     /// How many sampled commands a cluster would have refused; `None` if sampling is off.
     #[must_use]
-    pub(crate) fn incompatible_commands(&self) -> Option<u64> {
-        (self.compatibility_samples > 0).then_some(self.counters.incompatible_commands)
+    pub(super) fn incompatible_commands(&self) -> Option<u64> {
+        (self.compatibility_samples > 0).then_some(self.counter(Counter::IncompatibleCommands))
     }
 
     /// Asserts that the counters agree with each other, and that the logs are in order.
@@ -147,7 +323,7 @@ impl Stats {
         let calls = self.commands.iter().map(|command| command.calls);
         assert_eq!(
             calls.sum::<u64>(),
-            self.counters.commands,
+            self.counter(Counter::Commands),
             "the calls of all commands together"
         );
         for command in &self.commands {
@@ -158,12 +334,12 @@ impl Stats {
                 command.calls
             );
         }
-        self.counters.check();
+        self.errors.check(self.counter(Counter::Errors));
         self.latency.check();
         self.hot_keys.check();
         let logs = [
             &self.slowlog,
-            &self.late.log,
+            &self.slow_replies.log,
             &self.large_requests,
             &self.large_replies,
         ];
@@ -175,7 +351,8 @@ impl Stats {
     /// Counts a call of `command` that took `nanos`.
     #[inline]
     pub(crate) fn record(&mut self, command: u16, nanos: u64) {
-        self.counters.command_nanos += nanos;
+        self.add(Counter::Commands, 1);
+        self.add(Counter::CommandNanos, nanos);
         let stats = &mut self.commands[usize::from(command)];
         stats.calls += 1;
         stats.nanos += nanos;
@@ -187,7 +364,7 @@ impl Stats {
     /// Whether a call reaches a threshold for logging, and so must be passed to [`Self::note`].
     #[inline]
     #[must_use]
-    pub(crate) fn exceeds_threshold(&self, cost: RunCost) -> bool {
+    pub(super) fn exceeds_threshold(&self, cost: RunCost) -> bool {
         cost.nanos >= self.thresholds.nanos
             || cost.request_bytes >= self.thresholds.request_bytes
             || cost.reply_bytes >= self.thresholds.reply_bytes
@@ -205,10 +382,10 @@ impl Stats {
                 let times = RequestTimes {
                     queue: self.queue_micros(request),
                     execution: micros - reading,
-                    disk: self.late.for_store + reading,
+                    disk: self.slow_replies.for_store + reading,
                     ..RequestTimes::default()
                 };
-                self.late.watch(client, Some(entry.clone()), times);
+                self.slow_replies.watch(client, Some(entry.clone()), times);
             }
             self.slowlog.add(entry);
         }
@@ -233,21 +410,35 @@ impl Stats {
     /// commands of this iteration.
     fn queue_micros(&self, request: &LoggedRun<'_>) -> u64 {
         let in_slices = request.cost.nanos.saturating_sub(request.stalled_ns);
-        let paused = self.late.paused.saturating_sub(in_slices / 1000);
+        let paused = self.slow_replies.paused.saturating_sub(in_slices / 1000);
         let others = self
-            .counters
             .iteration_command_nanos()
             .saturating_sub(request.stalled_ns);
         paused + others / 1000
     }
 
     /// Resets what CONFIG RESETSTAT resets.
-    pub(crate) fn reset(&mut self) {
-        self.counters.reset();
+    pub(crate) fn reset(&mut self, now: Micros) {
+        self.counters = Counters::default();
+        self.rates = Rates::default();
+        self.errors = ErrorCounts::default();
+        self.iteration = IterationStats::default();
+        self.jobs = JobTimes::default();
+        self.over_limit_since = None;
+        self.expire_stale_share = 0.0;
+        self.set(Gauge::RecentMaxInput, 0);
+        self.set(Gauge::RecentMaxOutput, 0);
+        self.tiered.reset(now);
         self.hot_keys.restart_count();
         self.slot_usages = self.slot_usages.take().map(|_| SlotUsages::default());
         for command in &mut self.commands {
             *command = CommandStats::default();
         }
     }
+}
+
+/// Applies CONFIG SET.
+pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, _changes: &Changes) -> Result<(), SetError> {
+    ctx.server.stats.apply(ctx.config);
+    Ok(())
 }

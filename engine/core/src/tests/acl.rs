@@ -261,8 +261,8 @@ fn a_restricted_default_user_does_not_restrict_the_server() {
     );
     let refused = "-NOPERM User default has no permissions to run the 'ping' command\r\n";
     assert_eq!(rig.run(client, &["PING"]), refused);
-    let session = &rig.engine.server.clients.get(PRIMARY).unwrap().session;
-    assert!(session.user.is_none() && !session.flags.intersects(SessionFlags::RESTRICTED));
+    let session = rig.engine.server.clients.session(PRIMARY).unwrap();
+    assert!(session.user().is_none() && !session.has(SessionFlags::RESTRICTED));
 }
 
 #[test]
@@ -367,7 +367,7 @@ fn an_acl_file_that_cannot_be_read_stops_the_start() {
     let mut options = EngineOptions::bare(FAMILIES, 1);
     options.config.security.aclfile = Text::from("users.acl");
     assert_eq!(
-        Engine::new(options).unwrap_err(),
+        Engine::new(options).unwrap_err().to_string(),
         "Aborting Redis startup because of ACL errors: Error loading ACLs, opening file 'users.acl': there are no \
          files here"
     );

@@ -5,7 +5,7 @@ use super::replication::{
     acknowledge, attach_replica, follow_primary, info, rig_with, stream_position,
 };
 use super::*;
-use crate::replication::{FullResync, Stage};
+use crate::replication::Stage;
 
 #[test]
 fn no_command_of_the_primary_blocks_or_ends_the_replica() {
@@ -39,7 +39,7 @@ fn no_command_of_the_primary_blocks_or_ends_the_replica() {
     rig.end_iteration();
     assert_eq!(rig.run(client, &["GET a"]), "$1\r\n1\r\n");
     assert_eq!(info(&mut rig, client, "master_link_status"), "up");
-    assert_eq!(rig.engine.server.clients.blocked, 0);
+    assert_eq!(rig.engine.server.clients.blocked(), 0);
 }
 
 #[test]
@@ -128,10 +128,7 @@ fn a_replica_silent_while_loading_is_disconnected_after_repl_timeout() {
     rig.engine
         .server
         .replication
-        .replicas_mut()
-        .get_mut(id)
-        .unwrap()
-        .stage = Stage::Loading;
+        .pretend_resync(id, Stage::Loading, false);
     for _ in 0..100 {
         rig.advance_ms(1_000);
         rig.run(client, &["PING"]);
@@ -206,19 +203,10 @@ fn a_snapshot_does_not_count_for_a_replicas_output_limit() {
         ]);
         let replica = attach_replica(&mut rig, 7001);
         let conn = rig.peers[replica].id;
-        let row = rig
-            .engine
+        rig.engine
             .server
             .replication
-            .replicas_mut()
-            .get_mut(conn)
-            .unwrap();
-        row.stage = stage;
-        row.wants_snapshot_only = wants_snapshot_only;
-        row.full_resync = Some(FullResync {
-            offset: row.sent_offset,
-            allowance: 0,
-        });
+            .pretend_resync(conn, stage, wants_snapshot_only);
         let unsent = 2 << 20;
         rig.event(Event::Stalled { conn, unsent });
         rig.advance_ms(1_000);
@@ -231,15 +219,10 @@ fn no_changes_are_kept_for_a_client_that_wants_only_a_snapshot() {
     let (mut rig, client) = rig_with(&[(b"repl-backlog-size", b"100kb")]);
     let replica = attach_replica(&mut rig, 7001);
     let id = rig.peers[replica].id;
-    let row = rig
-        .engine
+    rig.engine
         .server
         .replication
-        .replicas_mut()
-        .get_mut(id)
-        .unwrap();
-    row.stage = Stage::Loading;
-    row.wants_snapshot_only = true;
+        .pretend_resync(id, Stage::Loading, true);
     write(&mut rig, client, 20);
     assert!(rig.engine.server.replication.backlog().len() < 200_000);
 }

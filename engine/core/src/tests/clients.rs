@@ -1,6 +1,7 @@
 //! Effects of clients on each other: pauses, kills, messages, blocking, limits.
 
 use super::{Rig, parts_with, wire};
+use crate::stats::Counter;
 use dovetail_seam::machine::Machine as _;
 use dovetail_seam::poller::{Close, Event};
 
@@ -79,7 +80,7 @@ fn client_pause_all_holds_back_every_command() {
         (rig.received(one), rig.received(two)),
         ("+OK\r\n".into(), "+QUEUED\r\n".into())
     );
-    assert_eq!(rig.engine.server.clients.blocked, 0);
+    assert_eq!(rig.engine.server.clients.blocked(), 0);
 }
 
 #[test]
@@ -93,7 +94,7 @@ fn client_pause_write_holds_back_queueing_and_exec_of_writes() {
     rig.run(one, &["CLIENT PAUSE 100 WRITE"]);
     assert_eq!(rig.run(two, &["GET k", "EXEC", "PING"]), "+QUEUED\r\n");
     assert_eq!(rig.run(three, &["GET k", "SET k 2", "EXEC"]), "+QUEUED\r\n");
-    assert_eq!(rig.engine.server.clients.blocked, 2);
+    assert_eq!(rig.engine.server.clients.blocked(), 2);
     let answer = rig.run(one, &["GET k", "CLIENT UNPAUSE", "GET k"]);
     assert_eq!(answer, "$-1\r\n+OK\r\n$-1\r\n");
     assert_eq!(rig.received(two), "*2\r\n+OK\r\n$1\r\n1\r\n+PONG\r\n");
@@ -140,7 +141,7 @@ fn unblocking_a_client_twice_has_one_effect() {
     );
     assert_eq!(rig.run(two, &["CLIENT UNBLOCK 1"]), ":1\r\n");
     assert_eq!(rig.received(one), ":0\r\n+PONG\r\n");
-    assert_eq!(rig.engine.server.clients.blocked, 0);
+    assert_eq!(rig.engine.server.clients.blocked(), 0);
 }
 
 #[test]
@@ -157,7 +158,7 @@ fn a_killed_client_receives_no_further_messages() {
     ];
     assert_eq!(rig.run(two, &lines), ":1\r\n:0\r\n:0\r\n$0\r\n\r\n");
     assert_eq!(rig.peers[one].closed, Some(Close::Now));
-    assert_eq!(rig.engine.server.pubsub.subscribers, 0);
+    assert_eq!(rig.engine.server.pubsub.clients(), 0);
 }
 
 #[test]
@@ -190,7 +191,7 @@ fn blocked_and_paused_clients_can_be_killed() {
         (String::new(), String::new())
     );
     assert_eq!(rig.run(three, &["EXISTS k"]), ":0\r\n");
-    assert_eq!(rig.engine.server.clients.blocked, 0);
+    assert_eq!(rig.engine.server.clients.blocked(), 0);
 }
 
 #[test]
@@ -210,13 +211,13 @@ fn a_disconnected_subscriber_is_not_counted() {
     let mut rig = Rig::new();
     let one = rig.connect();
     rig.run(one, &["SUBSCRIBE a b", "PSUBSCRIBE *", "SSUBSCRIBE s"]);
-    assert_eq!(rig.engine.server.pubsub.subscribers, 1);
+    assert_eq!(rig.engine.server.pubsub.clients(), 1);
     let conn = rig.peers[one].id;
     rig.event(Event::Closed {
         conn,
         result: Ok(()),
     });
-    assert_eq!(rig.engine.server.pubsub.subscribers, 0);
+    assert_eq!(rig.engine.server.pubsub.clients(), 0);
 }
 
 #[test]
@@ -251,7 +252,7 @@ fn a_half_closed_connection_does_not_stay_blocked() {
         rig.run(observer, &["PUBLISH c x", "RPUSH l x", "LLEN l"]),
         ":0\r\n:1\r\n:1\r\n"
     );
-    assert_eq!(rig.engine.server.clients.blocked, 0);
+    assert_eq!(rig.engine.server.clients.blocked(), 0);
     assert!(all.iter().all(|peer| rig.received(*peer).is_empty()));
     for peer in all {
         let conn = rig.peers[peer].id;
@@ -263,7 +264,7 @@ fn a_half_closed_connection_does_not_stay_blocked() {
     assert_eq!(
         (
             rig.engine.server.clients.len(),
-            rig.engine.server.clients.blocked
+            rig.engine.server.clients.blocked()
         ),
         (1, 0)
     );
@@ -311,7 +312,10 @@ fn output_over_the_hard_limit_closes() {
     assert!(!rig.is_closed(three));
     rig.advance_ms(1200);
     assert!(rig.is_closed(three));
-    assert_eq!(rig.engine.server.stats.counters.output_limit_closes, 2);
+    assert_eq!(
+        rig.engine.server.stats.counter(Counter::OutputLimitCloses),
+        2
+    );
 }
 
 #[test]
@@ -370,7 +374,7 @@ fn active_connections_are_counted_once_per_period() {
         }
         rig.advance_ms(3);
         if round == 30 {
-            rig.engine.server.stats.reset();
+            rig.engine.server.stats.reset(dovetail_base::Micros(0));
         }
         if round > 0 {
             let now = rig.now();
@@ -459,7 +463,7 @@ fn a_blocked_command_times_out_during_a_pause_and_a_paused_one_starts_after_it()
         assert_eq!(rig.received(two), "");
         rig.advance_ms(1);
         assert_eq!(rig.received(two), "*-1\r\n");
-        assert_eq!(rig.engine.server.clients.blocked, 0);
+        assert_eq!(rig.engine.server.clients.blocked(), 0);
     }
 }
 
@@ -490,7 +494,7 @@ fn a_suspended_script_does_not_count_itself_as_blocked_client() {
         rig.send(one, &wire(words));
     }
     rig.end_iteration();
-    assert!(rig.engine.is_busy() && !rig.engine.server.effects.any);
+    assert!(rig.engine.is_busy() && !rig.engine.server.effects.any());
     while rig.engine.is_busy() {
         rig.end_iteration();
     }
@@ -526,7 +530,7 @@ fn slow_scripts_in_a_transaction_leave_no_client_blocked() {
     assert!(answer.contains(":1\r\n:1\r\n:0\r\n$"), "{answer}");
     assert!(answer.contains("\r\nblocked_clients:0\r\n"), "{answer}");
     assert!(answer.ends_with("\r\n:1\r\n"), "{answer}");
-    assert_eq!(rig.engine.server.clients.blocked, 1);
+    assert_eq!(rig.engine.server.clients.blocked(), 1);
 }
 
 #[test]

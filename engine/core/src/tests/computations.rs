@@ -85,7 +85,7 @@ fn others_read_and_write_while_a_long_result_is_computed() {
     assert!(iterations > 5, "{iterations}");
     let bits = BITS.map(|bit| format!("GETBIT d {bit}"));
     assert_eq!(rig.run(two, &[&bits[0], &bits[1]]), ":1\r\n:1\r\n");
-    assert_eq!(rig.engine.server.clients.blocked, 0);
+    assert_eq!(rig.engine.server.clients.blocked(), 0);
 }
 
 #[test]
@@ -251,7 +251,7 @@ fn a_computation_outlives_the_connection_of_its_client() {
     assert_eq!(rig.wait_for(two).0, LEN);
     assert!(rig.is_closed(two));
     assert_eq!(rig.run(three, &["STRLEN d"]), LEN);
-    assert_eq!(rig.engine.server.clients.blocked, 0);
+    assert_eq!(rig.engine.server.clients.blocked(), 0);
 }
 
 #[test]

@@ -87,7 +87,7 @@ fn delayed_replies_take_no_memory_with_client_reply_off() {
             .clients
             .get(id)
             .unwrap()
-            .delayed
+            .delayed()
             .has_changes()
     );
 }

@@ -1,6 +1,7 @@
 //! Requests that arrive in pieces, are large or invalid, or must wait.
 
 use super::{Rig, parts_with, wire};
+use crate::stats::Counter;
 use dovetail_base::rng::Rng;
 use dovetail_resp::LARGE_ARG_BYTES;
 
@@ -94,8 +95,12 @@ fn large_arguments_can_be_queued_in_a_transaction() {
     }
     let expected = "+OK\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n*3\r\n+OK\r\n:32769\r\n$5\r\nsmall\r\n";
     assert_eq!(rig.received(one), expected);
-    let stats = &rig.engine.server.stats.counters;
-    assert_eq!(stats.bytes_in, bytes.len() as u64, "bytes are counted once");
+    let stats = &rig.engine.server.stats;
+    assert_eq!(
+        stats.counter(Counter::BytesIn),
+        bytes.len() as u64,
+        "bytes are counted once"
+    );
 }
 
 #[test]

@@ -177,7 +177,7 @@ fn during_migrate_writes_wait_and_reads_continue() {
     assert_eq!(rig.answer(other, "+OK\r\n+OK\r\n", one), "+OK\r\n+PONG\r\n");
     assert_eq!(rig.received(two), "+OK\r\n$1\r\nx\r\n");
     assert_eq!(rig.received(three), "*1\r\n+OK\r\n");
-    assert_eq!(rig.engine.server.clients.blocked, 0);
+    assert_eq!(rig.engine.server.clients.blocked(), 0);
 }
 
 /// The metric in INFO.
@@ -503,7 +503,7 @@ fn migrate_continues_if_its_client_disconnects_and_ends_if_it_is_unblocked() {
         rig.run(two, &["KEYS *", "SET x y"]),
         "*1\r\n$1\r\nc\r\n+OK\r\n"
     );
-    assert_eq!(rig.engine.server.clients.blocked, 0);
+    assert_eq!(rig.engine.server.clients.blocked(), 0);
 }
 
 #[test]
@@ -566,7 +566,7 @@ fn a_half_closed_connection_still_gets_the_reply_of_migrate() {
     rig.end_iteration();
     assert_eq!(rig.received(two), "+OK\r\n");
     assert!(rig.is_closed(one) && rig.is_closed(two));
-    assert_eq!(rig.engine.server.clients.blocked, 0);
+    assert_eq!(rig.engine.server.clients.blocked(), 0);
 }
 
 #[test]

@@ -196,6 +196,9 @@ fn the_progress_of_a_request_that_cannot_go_on_is_dropped() {
         rig.run(admin, &[command]);
         settle(&mut rig);
         assert!(rig.is_closed(client) || rig.received(client).starts_with("-NOPERM"));
-        assert_eq!(rig.engine.server.clients.continuations.clients().count(), 0);
+        assert_eq!(
+            rig.engine.server.clients.continuations().clients().count(),
+            0
+        );
     }
 }

@@ -578,13 +578,12 @@ fn an_acknowledgement_before_the_sync_counts_for_no_write() {
     let replica = rig.connect();
     rig.run(replica, &["REPLCONF listening-port 7002"]);
     acknowledge(&mut rig, replica, u64::MAX);
-    let row = rig
+    let acked = rig
         .engine
         .server
         .replication
-        .replicas_mut()
-        .get_mut(rig.peers[replica].id);
-    assert_eq!(row.map(|row| row.acked_offset), Some(0));
+        .acked_offset_of(rig.peers[replica].id);
+    assert_eq!(acked, Some(0));
 }
 
 #[test]

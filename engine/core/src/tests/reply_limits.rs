@@ -2,6 +2,7 @@
 
 use super::evict::MemoryHost;
 use super::*;
+use crate::stats::Counter;
 use dovetail_config::MemoryOrPercent;
 
 const TOO_LARGE: &str =
@@ -89,7 +90,10 @@ fn a_reply_without_end_needs_no_memory_and_closes_its_client() {
         rig.end_iteration();
         assert!(rig.received(client).is_empty(), "{request:.20}");
         assert_eq!(rig.peers[client].closed, Some(Close::Now), "{request:.20}");
-        assert_eq!(rig.engine.server.stats.counters.output_limit_closes, 1);
+        assert_eq!(
+            rig.engine.server.stats.counter(Counter::OutputLimitCloses),
+            1
+        );
         assert_eq!(rig.run(other, &["PING"]), "+PONG\r\n");
     }
 }
@@ -177,5 +181,5 @@ fn clients_that_do_not_read_are_closed_unless_the_dataset_has_what_they_wait_for
     rig.run(deaf, &["LRANGE l 0 -1"]);
     rig.end_iteration();
     assert!(rig.is_closed(deaf) && !rig.is_closed(slow) && !rig.is_closed(other));
-    assert_eq!(rig.engine.server.stats.counters.evicted_clients, 1);
+    assert_eq!(rig.engine.server.stats.counter(Counter::EvictedClients), 1);
 }

@@ -99,7 +99,7 @@ fn a_blocked_consumer_times_out_although_entries_will_be_idle_later() {
     assert_eq!(rig.received(two), "*-1\r\n");
     rig.advance_ms(1000);
     assert_eq!(rig.received(two), "");
-    assert_eq!(rig.engine.server.clients.blocked, 0);
+    assert_eq!(rig.engine.server.clients.blocked(), 0);
 }
 
 #[test]

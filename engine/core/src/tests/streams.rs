@@ -56,7 +56,7 @@ fn every_waiting_reader_gets_a_new_entry_but_one_of_each_group() {
     assert_eq!(rig.received(clients[4]), "");
     rig.run(clients[0], &["XADD s 1-3 a next"]);
     assert_eq!(rig.received(clients[4]), entry("1-3", "next"));
-    assert_eq!(rig.engine.server.clients.blocked, 0);
+    assert_eq!(rig.engine.server.clients.blocked(), 0);
 }
 
 #[test]

@@ -354,15 +354,15 @@ fn the_table_never_has_more_keys_than_the_limit() {
     let (mut rig, client, writer) = rig_and_clients("on");
     rig.run(writer, &["CONFIG SET tracking-table-max-keys 3"]);
     let told = rig.run(client, &["MGET a b c d", "GET e"]);
-    assert_eq!(rig.engine.server.tracking.read_keys.len(), 3);
+    assert_eq!(rig.engine.server.tracking.read_keys().len(), 3);
     assert_eq!(told.matches("invalidate").count(), 2, "{told}");
     rig.run(writer, &["CONFIG SET tracking-table-max-keys 1"]);
     rig.advance_ms(200);
-    assert_eq!(rig.engine.server.tracking.read_keys.len(), 1);
+    assert_eq!(rig.engine.server.tracking.read_keys().len(), 1);
     assert_eq!(rig.received(client).matches("invalidate").count(), 2);
     rig.run(writer, &["CONFIG SET tracking-table-max-keys 0"]);
     rig.run(client, &["MGET a b c d e"]);
-    assert_eq!(rig.engine.server.tracking.read_keys.len(), 5);
+    assert_eq!(rig.engine.server.tracking.read_keys().len(), 5);
 }
 
 #[test]

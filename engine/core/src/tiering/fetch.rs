@@ -81,7 +81,7 @@ impl Fetching {
                 .find(key.hash, key.bytes)
                 .is_some_and(|it| it.is_cold())
         {
-            ctx.server.stats.tiered.begin_request(true);
+            ctx.server.stats.tiered_mut().begin_request(true);
             return Values::Hot;
         }
         self.ask_for_all(ctx, eviction, command, args)
@@ -100,7 +100,11 @@ impl Fetching {
         };
         if eviction.end_wait_for_store() {
             self.writers.push(ctx.conn);
-            ctx.server.stats.tiered.writers.begin(ctx.now.monotonic);
+            ctx.server
+                .stats
+                .tiered_mut()
+                .writers
+                .begin(ctx.now.monotonic);
             return Values::Awaited;
         }
         // The result of a long computation would be lost if its request waited again.
@@ -136,15 +140,19 @@ impl Fetching {
                 fetch(db, key.bytes, handle);
             }
         });
-        ctx.server.stats.tiered.misses += u64::from(has_started && waits == 0);
+        ctx.server.stats.tiered_mut().misses += u64::from(has_started && waits == 0);
         if let Some(handle) = last.filter(|_| failure.is_none() && waits < WAITS_MAX) {
             tier.wait_for(handle, ctx.conn);
-            ctx.server.stats.tiered.readers.begin(ctx.now.monotonic);
+            ctx.server
+                .stats
+                .tiered_mut()
+                .readers
+                .begin(ctx.now.monotonic);
             ctx.session().note_cold_wait(has_started);
             return Values::Awaited;
         }
         let has_keys = !ctx.commands.row(command).spec.keys.is_empty() || runs_queue(ctx, command);
-        ctx.server.stats.tiered.begin_request(has_keys);
+        ctx.server.stats.tiered_mut().begin_request(has_keys);
         let result = match (last, failure) {
             (None, _) => Ok(()),
             (_, Some(error)) => Err(error),
@@ -165,7 +173,7 @@ impl Fetching {
             return ready;
         };
         tiering.finish_fetches(&mut ready, &mut this.failures);
-        let counts = &mut server.stats.tiered;
+        let counts = server.stats.tiered_mut();
         let now = server.now.monotonic;
         counts.readers.end(ready.len(), now);
         if has_room || this.can_resume_writers(server.keyspace.tier()) {
@@ -227,7 +235,7 @@ pub(crate) fn fetch_now(
         let used = ctx.host.used_memory();
         let fetched = make_hot(ctx, args.get(word));
         let nanos = note_time(ctx, Job::BlockingRead, "tiered-blocking-read", begun);
-        ctx.server.stats.tiered.add_blocking_read(nanos);
+        ctx.server.stats.tiered_mut().add_blocking_read(nanos);
         fetched?;
         let bytes = ctx.host.used_memory().saturating_sub(used);
         demand.add(ctx, bytes)?;
@@ -302,7 +310,7 @@ pub(crate) fn fetch_ahead(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Ar
         each_cold(ctx, ctx.db, command, args, &mut |_, _, handle| {
             has_started |= tier.fetch_ahead(ctx.db, handle);
         });
-        ctx.server.stats.tiered.misses += u64::from(has_started);
+        ctx.server.stats.tiered_mut().misses += u64::from(has_started);
     }
 }
 

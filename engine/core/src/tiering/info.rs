@@ -68,7 +68,7 @@ fn traffic(tier: &Tier, out: &mut InfoFields) {
 }
 
 fn requests(ctx: &ServerCtx<'_>, tier: &Tier, out: &mut InfoFields) {
-    let requests = &ctx.server.stats.tiered;
+    let requests = ctx.server.stats.tiered();
     let now = ctx.now.monotonic;
     let readers = &requests.readers;
     let writers = &requests.writers;

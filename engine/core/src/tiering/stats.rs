@@ -6,9 +6,9 @@ use dovetail_base::Micros;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Waits {
     /// The number of waits that have begun.
-    pub(crate) begun: u64,
+    pub(super) begun: u64,
     /// The number of waits that have not ended. The wait of a client that disconnects ends as if it had stayed.
-    pub(crate) running: u64,
+    pub(super) running: u64,
     /// The sum of the durations of all waits up to the time `counted`, in microseconds.
     micros: u64,
     counted: Micros,
@@ -46,21 +46,31 @@ impl Waits {
         self.micros = 0;
         self.counted = now;
     }
+
+    /// The number of waits that have begun.
+    pub(crate) const fn begun(&self) -> u64 {
+        self.begun
+    }
+
+    /// The number of waits that have not ended. The wait of a client that disconnects ends as if it had stayed.
+    pub(crate) const fn running(&self) -> u64 {
+        self.running
+    }
 }
 
 /// How tiering affects the requests of clients.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct TieredRequests {
     /// The requests with keys that have run.
-    pub(crate) all: u64,
+    pub(super) all: u64,
     /// The requests for which the store has begun to read a value. Each is part of `all` once it has run.
-    pub(crate) misses: u64,
+    pub(super) misses: u64,
     /// The waits for a cold value.
-    pub(crate) readers: Waits,
+    pub(super) readers: Waits,
     /// The waits for memory, while the disk is behind with the values that were spilled.
-    pub(crate) writers: Waits,
+    pub(super) writers: Waits,
     /// How often the store has changed from working to being unable to write.
-    pub(crate) write_failures: u64,
+    pub(super) write_failures: u64,
     /// The last request that has made all clients wait for reads, as its value of `all`, and the nanoseconds of these
     /// reads.
     blocking: (u64, u64),
@@ -68,7 +78,7 @@ pub(crate) struct TieredRequests {
 
 impl TieredRequests {
     /// Adds the time of a read for which all clients have waited to the running request.
-    pub(crate) fn add_blocking_read(&mut self, nanos: u64) {
+    pub(super) fn add_blocking_read(&mut self, nanos: u64) {
         self.blocking = (self.all, self.blocking_nanos() + nanos);
     }
 
@@ -77,6 +87,11 @@ impl TieredRequests {
     pub(crate) const fn blocking_nanos(&self) -> u64 {
         let (request, nanos) = self.blocking;
         if request == self.all { nanos } else { 0 }
+    }
+
+    /// Counts a client that begins to wait for a cold value.
+    pub(crate) fn begin_read_wait(&mut self, now: Micros) {
+        self.readers.begin(now);
     }
 
     /// Counts a request that is about to run.
@@ -97,6 +112,31 @@ impl TieredRequests {
         self.blocking = (0, 0);
         self.readers.reset(now);
         self.writers.reset(now);
+    }
+
+    /// The waits for a cold value.
+    pub(crate) const fn readers(&self) -> &Waits {
+        &self.readers
+    }
+
+    /// The waits for memory, while the disk is behind with the values that were spilled.
+    pub(crate) const fn writers(&self) -> &Waits {
+        &self.writers
+    }
+
+    /// How often the store has changed from working to being unable to write.
+    pub(crate) const fn write_failures(&self) -> u64 {
+        self.write_failures
+    }
+
+    /// The requests with keys that have run.
+    pub(crate) const fn all(&self) -> u64 {
+        self.all
+    }
+
+    /// The requests for which the store has begun to read a value. Each is part of `all` once it has run.
+    pub(crate) const fn misses(&self) -> u64 {
+        self.misses
     }
 }
 

@@ -57,7 +57,7 @@ impl StoreDriver {
         match (tier.refusal(), self.has_failed) {
             (Some(Refusal::Failed(error)), false) => {
                 self.has_failed = true;
-                server.stats.tiered.write_failures += 1;
+                server.stats.tiered_mut().write_failures += 1;
                 let line = format!(
                     "Can't write cold values: {error}. They stay in memory, and writes are refused while \
                      memory is full. Free some space in tiered-dir, or repair its disk"

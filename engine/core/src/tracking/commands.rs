@@ -1,7 +1,8 @@
 //! CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO: client-side caching.
 
+use super::invalidate::{stop_tracking, update_tracking};
 use super::table::{self, Exception, Mode};
-use crate::client::{SessionFlags, stop_tracking, update_tracking};
+use crate::client::SessionFlags;
 use crate::ctx::{Caller as _, ServerCtx};
 use dovetail_command::options::{choice, is};
 use dovetail_command::{CmdError, Options, Outcome, refuse};
@@ -131,25 +132,20 @@ fn start(ctx: &mut ServerCtx<'_>, mode: Mode, request: &TrackingOptions<'_>) {
         prefixes => prefixes,
     };
     let conn = ctx.conn;
-    let session = ctx.session();
-    session.flags.clear(SessionFlags::TRACKING_STATE);
-    session.flags.set(SessionFlags::TRACKING);
-    let is_broadcast = mode == Mode::Broadcast;
-    let flag = SessionFlags::TRACKING_BROADCAST;
-    session.flags.put(flag, is_broadcast);
-    let client_id = session.client_id;
+    let client_id = ctx.session().client_id();
     let memory = ctx
         .server
         .tracking
         .start(conn, client_id, options, prefixes);
-    ctx.session().prefixes_bytes += memory;
+    ctx.session()
+        .start_tracking(mode == Mode::Broadcast, memory);
     ctx.server.clients.update_memory(conn);
     update_tracking(ctx);
 }
 
 pub(crate) fn caching(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let conn = ctx.conn;
-    let flags = ctx.session().flags;
+    let flags = ctx.session().flags();
     let Some(client) = ctx.server.tracking.get_mut(conn) else {
         return refuse(
             "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode \
@@ -184,7 +180,7 @@ pub(crate) fn getredir(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
 }
 
 pub(crate) fn trackinginfo(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
-    let flags = ctx.session().flags;
+    let flags = ctx.session().flags();
     let is_broken = flags.intersects(SessionFlags::TRACKING_REDIRECT_LOST);
     let client = ctx.server.tracking.get(ctx.conn);
     let mode = client.map(|client| client.options.mode);

@@ -7,9 +7,10 @@
 
 use super::broadcasts::{Broadcast, ChangedKeys, Writer};
 use super::table::CHANNEL;
-use crate::client::{SessionFlags, stop_tracking};
+use crate::client::SessionFlags;
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::pubsub::{EncodedMessage, send_message};
+use crate::server_state::ServerState;
 use dovetail_base::ids::LOADER;
 use dovetail_base::{ConnId, DbIndex};
 use dovetail_command::keys::keys_of;
@@ -29,7 +30,7 @@ struct ChangedKey<'k> {
 /// Notes a new request of a client that caches keys, because CLIENT CACHING applies to one request only. `command`
 /// is `None` if the request is malformed.
 pub(crate) fn begin_tracked_request(ctx: &mut ServerCtx<'_>, command: Option<CommandId>) {
-    if ctx.session().flags.intersects(SessionFlags::MULTI) {
+    if ctx.session().has(SessionFlags::MULTI) {
         return;
     }
     let is_about_client = command.is_some_and(|command| {
@@ -191,7 +192,7 @@ pub(crate) fn send_broadcasts(ctx: &mut ServerCtx<'_>) {
         let keys = list_changed(&changed, |_, _| true);
         send_changed_keys(ctx, &all_told, Some(&keys));
         for (client, writer) in others {
-            let session = ctx.server.clients.get(client).map(|conn| &conn.session);
+            let session = ctx.server.clients.session(client);
             let keys = list_changed(&changed, |key, by| {
                 Some(by) != writer && session.is_some_and(|it| it.may_read(key.db, key.name))
             });
@@ -205,7 +206,7 @@ pub(crate) fn send_broadcasts(ctx: &mut ServerCtx<'_>) {
 
 /// Whether the ACL rules allow a client to learn the names of these keys.
 fn may_be_told(ctx: &ServerCtx<'_>, conn: ConnId, keys: &[ChangedKey<'_>]) -> bool {
-    let session = ctx.server.clients.get(conn).map(|conn| &conn.session);
+    let session = ctx.server.clients.session(conn);
     let may_read = |key: &ChangedKey<'_>| session.is_some_and(|it| it.may_read(key.db, key.name));
     !ctx.server.clients.has_flag(conn, SessionFlags::RESTRICTED) || keys.iter().all(may_read)
 }
@@ -221,8 +222,8 @@ fn send_changed_keys(ctx: &mut ServerCtx<'_>, clients: &[ConnId], keys: Option<&
         let Some(conn) = ctx.server.clients.get(receiver) else {
             continue;
         };
-        let protocol = conn.session.protocol;
-        let is_subscribed = conn.session.flags.intersects(SessionFlags::PUBSUB);
+        let protocol = conn.session().protocol();
+        let is_subscribed = conn.session().has(SessionFlags::PUBSUB);
         // In RESP2, only a subscribed connection can distinguish an invalidation message from a reply.
         if protocol != Protocol::Resp3 && !(is_redirected && is_subscribed) {
             continue;
@@ -253,9 +254,9 @@ fn receiver_for(ctx: &mut ServerCtx<'_>, client: ConnId) -> Option<(ConnId, bool
     {
         return Some((receiver, true));
     }
-    let session = &mut ctx.server.clients.get_mut(client)?.session;
-    session.flags.set(SessionFlags::TRACKING_REDIRECT_LOST);
-    let protocol = session.protocol;
+    let session = ctx.server.clients.session_mut(client)?;
+    session.set_flags(SessionFlags::TRACKING_REDIRECT_LOST);
+    let protocol = session.protocol();
     if protocol == Protocol::Resp3 {
         let mut encoded = EncodedMessage::default();
         let message = encoded.in_protocol(protocol, &|reply| {
@@ -315,4 +316,32 @@ fn reads_unnamed_keys(spec: &CommandInfo, args: &Args<'_>) -> bool {
     let is_pattern = |arg: &[u8]| is(arg, "by") || is(arg, "get");
     let mut keys = spec.keys.iter();
     keys.any(|keys| keys.find == Find::Unknown) && args.iter_from(2).any(is_pattern)
+}
+
+/// Shrinks the tracking table a little, after `tracking-table-max-keys` was lowered.
+pub(crate) fn on_cron(server: &mut ServerState) {
+    const FORGOTTEN_PER_CYCLE: usize = 4096;
+    if server.tracking.is_on() {
+        limit_read_keys(&mut server.ctx(), FORGOTTEN_PER_CYCLE);
+    }
+}
+
+/// Ends client-side caching for a connection, which may be closed already.
+pub(crate) fn stop_tracking(ctx: &mut ServerCtx<'_>, conn: ConnId) {
+    if ctx.server.tracking.get(conn).is_none() {
+        return;
+    }
+    ctx.server.tracking.stop(conn);
+    if let Some(session) = ctx.server.clients.session_mut(conn) {
+        session.stop_tracking();
+    }
+    ctx.server.clients.update_memory(conn);
+    update_tracking(ctx);
+}
+
+/// Makes the databases record changed keys if any client uses CLIENT TRACKING, and stops the recording if none does.
+pub(super) fn update_tracking(ctx: &mut ServerCtx<'_>) {
+    let has_cached_keys = ctx.server.tracking.is_on();
+    ctx.keyspace.note_all_changes(has_cached_keys);
+    ctx.keyspace.records_removed = has_cached_keys || ctx.propagation.is_recording();
 }

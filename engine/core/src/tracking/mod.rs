@@ -8,6 +8,6 @@ mod table;
 
 pub(crate) use invalidate::{
     announce_change, announce_replaced, begin_tracked_request, forget_caching_client,
-    limit_read_keys, note_read_keys, prefetch_read_key, send_broadcasts,
+    note_read_keys, on_cron, prefetch_read_key, send_broadcasts, stop_tracking,
 };
-pub(crate) use table::Tracking;
+pub(crate) use table::{Tracking, check};

@@ -187,7 +187,7 @@ impl ReadKeys {
     }
 
     /// Forgets all keys of a database.
-    pub(crate) fn clear_db(&mut self, db: DbIndex) {
+    pub(super) fn clear_db(&mut self, db: DbIndex) {
         if let Some(db) = self.dbs.get_mut(db.index()) {
             *db = None;
         }

@@ -9,6 +9,8 @@
 
 use super::broadcasts::Broadcasts;
 use super::read_keys::{ReadKeys, ReaderNumber};
+use crate::client::SessionFlags;
+use crate::server_state::ServerState;
 
 use dovetail_base::map::{Map, map};
 use dovetail_base::{ConnId, DbIndex};
@@ -75,7 +77,7 @@ pub(crate) struct CachingClient {
 
 impl CachingClient {
     /// The prefixes of broadcast mode, sorted.
-    pub(crate) fn prefixes(&self) -> impl ExactSizeIterator<Item = &[u8]> {
+    pub(super) fn prefixes(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         self.prefixes.iter().map(AsRef::as_ref)
     }
 
@@ -85,13 +87,13 @@ impl CachingClient {
 
     /// Whether the client may have cached keys: it uses BCAST, or has read a tracked key.
     #[must_use]
-    pub(crate) fn has_cached_keys(&self) -> bool {
+    pub(super) fn has_cached_keys(&self) -> bool {
         self.is_broadcast() || !self.dbs.is_empty()
     }
 
     /// Whether a CLIENT CACHING YES or NO applies to the current or the next request.
     #[must_use]
-    pub(crate) fn has_exception(&self) -> bool {
+    pub(super) fn has_exception(&self) -> bool {
         self.exception != Exception::None
     }
 
@@ -131,9 +133,9 @@ pub(crate) struct Tracking {
     /// Finds a client by its reader number, the short id under which `read_keys` stores it.
     by_number: Map<ReaderNumber, ConnId>,
     /// The keys that clients have read.
-    pub(crate) read_keys: ReadKeys,
+    pub(super) read_keys: ReadKeys,
     /// The prefixes of clients in broadcast mode.
-    pub(crate) broadcasts: Broadcasts,
+    pub(super) broadcasts: Broadcasts,
 }
 
 impl Tracking {
@@ -217,7 +219,7 @@ impl Tracking {
 
     /// Ends tracking for a client. The keys that it has read stay in the table until they change; when the last
     /// client stops, the table is cleared.
-    pub(crate) fn stop(&mut self, conn: ConnId) {
+    pub(super) fn stop(&mut self, conn: ConnId) {
         let Some(client) = self.clients.remove(&conn) else {
             return;
         };
@@ -245,7 +247,7 @@ impl Tracking {
 
     /// Removes and returns the clients that have read `key`. `by` is the client that has changed the key: if it uses
     /// NOLOOP, it stays a reader and is not returned.
-    pub(crate) fn take_readers(
+    pub(super) fn take_readers(
         &mut self,
         db: DbIndex,
         key: &Key<'_>,
@@ -263,7 +265,7 @@ impl Tracking {
 
     /// Forgets all keys of these databases, and returns the clients that may have cached some, by CLIENT ID. Clients
     /// that have read only other databases are left out, because they would drop their cache for nothing.
-    pub(crate) fn take_readers_of_dbs(&mut self, dbs: &[DbIndex]) -> Vec<ConnId> {
+    pub(super) fn take_readers_of_dbs(&mut self, dbs: &[DbIndex]) -> Vec<ConnId> {
         for db in dbs {
             self.read_keys.clear_db(*db);
         }
@@ -301,6 +303,16 @@ impl Tracking {
         self.read_keys.check();
         self.broadcasts.check();
     }
+
+    /// The keys that clients have read.
+    pub(crate) const fn read_keys(&self) -> &ReadKeys {
+        &self.read_keys
+    }
+
+    /// The prefixes of clients in broadcast mode.
+    pub(crate) const fn broadcasts(&self) -> &Broadcasts {
+        &self.broadcasts
+    }
 }
 
 /// Assigns a free reader number to a client: the lower half of its CLIENT ID, or the next free number if that is
@@ -317,6 +329,20 @@ fn take_number(
     }
     taken.insert(number, conn);
     number
+}
+
+/// Asserts that the table agrees with the clients and the databases.
+pub(crate) fn check(server: &ServerState) {
+    server.tracking.check();
+    assert_eq!(
+        server.tracking.clients(),
+        server.clients.count_flagged(SessionFlags::TRACKING),
+        "the number of clients that cache keys"
+    );
+    assert!(
+        !server.tracking.is_on() || server.keyspace.records_removed,
+        "clients would cache keys that have expired"
+    );
 }
 
 #[cfg(test)]

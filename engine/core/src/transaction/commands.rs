@@ -2,8 +2,8 @@
 //!
 //! Not here: queueing commands and running the queue (`exec`).
 
-use super::queue::Multi;
-use crate::client::{SessionFlags, unwatch_all};
+use super::state::{Multi, discard_transaction, unwatch_all};
+use crate::client::SessionFlags;
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, server_spec};
 use dovetail_command::options::{choice, is};
 use dovetail_command::rows::{CLIENTS_ONLY, PER_KEY};
@@ -64,11 +64,11 @@ pub(crate) const SPECS: &[ServerSpec] = &[
 
 fn discard(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     let session = ctx.session();
-    if session.multi.is_none() {
+    if session.transaction().multi().is_none() {
         return refuse("ERR DISCARD without MULTI");
     }
     debug_assert!(
-        session.flags.intersects(SessionFlags::MULTI),
+        session.has(SessionFlags::MULTI),
         "commands after MULTI were run and not queued"
     );
     discard_transaction(ctx);
@@ -87,36 +87,27 @@ fn exec(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         );
     }
     let session = ctx.session();
-    let Some(multi) = &session.multi else {
+    let Some(multi) = session.transaction().multi() else {
         return refuse("ERR EXEC without MULTI");
     };
     let is_broken = multi.broken;
     debug_assert!(
-        session.flags.intersects(SessionFlags::MULTI),
+        session.has(SessionFlags::MULTI),
         "commands after MULTI were run and not queued"
     );
     if is_broken {
         discard_transaction(ctx);
         return refuse("EXECABORT Transaction discarded because of previous errors.");
     }
-    let is_dirty = session.flags.intersects(SessionFlags::DIRTY_WATCH) || watched_key_expired(ctx);
+    let is_dirty = session.has(SessionFlags::DIRTY_WATCH) || watched_key_expired(ctx);
     if !is_dirty && conditions_hold(ctx, args).inspect_err(|_| discard_transaction(ctx))? {
         unwatch_all(ctx);
-        ctx.server.effects().run_transaction = true;
+        ctx.server.effects.run_transaction();
     } else {
         discard_transaction(ctx);
         ctx.reply.null_array();
     }
     Ok(())
-}
-
-/// Ends the transaction without running its commands.
-fn discard_transaction(ctx: &mut ServerCtx<'_>) {
-    let session = ctx.session();
-    session.multi = None;
-    session.flags.clear(SessionFlags::MULTI);
-    unwatch_all(ctx);
-    ctx.server.clients.update_memory(ctx.conn);
 }
 
 /// Whether each argument of EXEC belongs to a condition: `NX key`, `XX key`, `IFEQ key value` or `IFNE key value`.
@@ -151,15 +142,15 @@ fn conditions_hold(ctx: &ServerCtx<'_>, args: &Args<'_>) -> Result<bool, CmdErro
 
 fn multi(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     let session = ctx.session();
-    if session.multi.is_some() {
+    if session.transaction().multi().is_some() {
         return refuse("ERR MULTI calls can not be nested");
     }
     debug_assert!(
-        !session.flags.intersects(SessionFlags::EXECUTING),
+        !session.has(SessionFlags::EXECUTING),
         "EXEC and scripts run no MULTI"
     );
-    session.multi = Some(Box::<Multi>::default());
-    session.flags.set(SessionFlags::MULTI);
+    session.transaction_mut().multi = Some(Box::<Multi>::default());
+    session.set_flags(SessionFlags::MULTI);
     ctx.server.clients.update_memory(ctx.conn);
     ctx.reply.ok();
     Ok(())
@@ -172,7 +163,7 @@ fn unwatch(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
 }
 
 fn watch(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    if ctx.session().multi.is_some() {
+    if ctx.session().transaction().multi().is_some() {
         return refuse("ERR WATCH inside MULTI is not allowed");
     }
     for arg in args.iter_from(1) {
@@ -181,8 +172,7 @@ fn watch(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         let key = ctx.key(arg);
         if let Some(was_there) = ctx.keyspace.watch(db, &key, conn) {
             let session = ctx.session();
-            session.watched_bytes += arg.len();
-            session.watched.push(Watched {
+            session.transaction_mut().watch(Watched {
                 db,
                 key: arg.into(),
                 was_there,
@@ -190,7 +180,7 @@ fn watch(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         }
     }
     debug_assert!(
-        !ctx.session().watched.is_empty(),
+        !ctx.session().transaction().watched().is_empty(),
         "EXEC would not notice changes of the keys"
     );
     ctx.server.clients.update_memory(ctx.conn);
@@ -199,17 +189,11 @@ fn watch(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 /// Whether a key that existed at the time of WATCH has since expired, and is not removed yet.
-fn watched_key_expired(ctx: &mut ServerCtx<'_>) -> bool {
-    let watched = std::mem::take(&mut ctx.session().watched);
-    let expired = watched.iter().any(|watched| {
+fn watched_key_expired(ctx: &ServerCtx<'_>) -> bool {
+    let session = ctx.server.clients.session(ctx.conn);
+    let mut watched = session.iter().flat_map(|it| it.transaction().watched());
+    watched.any(|watched| {
         let key = ctx.keyspace.key(&watched.key);
         watched.was_there && ctx.keyspace.peek_db(watched.db).peek(&key).is_none()
-    });
-    let session = ctx.session();
-    debug_assert!(
-        session.watched.is_empty(),
-        "keys that were watched meanwhile are lost"
-    );
-    session.watched = watched;
-    expired
+    })
 }

@@ -1,6 +1,6 @@
 //! Transactions: queueing commands after MULTI, and running them at EXEC.
 
-use super::queue::{Multi, QueuedCommand};
+use super::state::{Multi, QueuedCommand};
 use crate::client::SessionFlags;
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::{Dispatcher, Flow, Source, flags_of_all, refuse};
@@ -14,55 +14,72 @@ use dovetail_resp::{Args, Mark, OwnedArgs, ReplyBuf};
 
 /// The client's state before EXEC.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct TransactionStart {
+struct TransactionStart {
     /// The offset of the client's last write.
-    pub(crate) last_write: u64,
+    last_write: u64,
     /// The position in the client's output at which the reply to EXEC begins.
-    pub(crate) output: Mark,
+    output: Mark,
 }
 
 /// A transaction that continues when its slow script has ended.
 #[derive(Debug)]
 pub(crate) struct InterruptedTransaction {
-    pub(crate) multi: Box<Multi>,
+    multi: Box<Multi>,
     /// The index of the next command.
-    pub(crate) next: usize,
+    next: usize,
     /// The offset of the client's last write before EXEC.
-    pub(crate) last_write: u64,
+    last_write: u64,
     /// The first part of EXEC's reply. It must not be sent alone: an error may still replace the whole reply.
-    pub(crate) reply: ReplyBuf,
+    reply: ReplyBuf,
+}
+
+impl InterruptedTransaction {
+    /// Writes the first part of EXEC's reply to `output`. Returns the offset of the client's last write before EXEC.
+    pub(crate) fn resume_reply(&mut self, output: &mut ReplyBuf) -> u64 {
+        output.append(&mut self.reply);
+        self.last_write
+    }
 }
 
 impl Dispatcher<'_> {
     /// Runs the queued commands after EXEC has allowed it. Their replies form one array.
     pub(crate) fn run_transaction(&mut self) {
         let session = self.ctx.session();
-        let Some(multi) = session.multi.take() else {
+        let Some(multi) = session.transaction_mut().multi.take() else {
             return;
         };
-        session.flags.clear(SessionFlags::MULTI);
+        session.clear_flags(SessionFlags::MULTI);
         debug_assert!(!multi.broken, "a transaction runs that lacks a command");
         debug_assert!(
-            session.watched.is_empty(),
+            session.transaction().watched().is_empty(),
             "changes by this transaction would count for the next one"
         );
         let start = TransactionStart {
-            last_write: session.last_write_offset,
+            last_write: session.last_write_offset(),
             output: self.ctx.reply.buf.mark(),
         };
-        let flags = flags_of_all(&self.ctx, &multi.queue).any;
+        let flags = flags_of_all(&self.ctx, &multi.queue).any();
         begin_unit(&mut self.ctx, flags);
         self.ctx.reply.array(multi.queue.len());
         self.ctx.propagation.begin_unit();
         self.run_queue(multi, 0, start);
     }
 
+    /// Runs the commands that follow a slow script. The reply to EXEC begins at `output`.
+    pub(crate) fn resume_transaction(&mut self, transaction: InterruptedTransaction, output: Mark) {
+        let start = TransactionStart {
+            last_write: transaction.last_write,
+            output,
+        };
+        self.run_queue(transaction.multi, transaction.next, start);
+    }
+
     /// Runs the queued commands from index `next` on.
-    pub(crate) fn run_queue(&mut self, multi: Box<Multi>, next: usize, start: TransactionStart) {
+    fn run_queue(&mut self, multi: Box<Multi>, next: usize, start: TransactionStart) {
         debug_assert!(next <= multi.queue.len(), "a queue has no command {next}");
         for (index, queued) in multi.queue.iter().enumerate().skip(next) {
             let args = queued.args.args();
-            self.ctx.session().last_command = queued.command;
+            self.ctx.session().note_command(queued.command);
             let followed = followed_primary(&self.ctx, queued.command);
             if let Err(error) = self.run(Source::Transaction, queued.command, &args) {
                 reply_with_error(&mut self.ctx, &error);
@@ -71,7 +88,7 @@ impl Dispatcher<'_> {
                 forget_history_before(&mut self.ctx, &multi.queue[index + 1..]);
             }
             if let Some(suspended) = self.suspended_script {
-                suspended.transaction = Some(InterruptedTransaction {
+                suspended.interrupt(InterruptedTransaction {
                     multi,
                     next: index + 1,
                     last_write: start.last_write,
@@ -92,23 +109,23 @@ pub(crate) fn begin_unit(ctx: &mut ServerCtx<'_>, flags: Flags) {
     let is_stale = ctx.server.replication.has_stale_data();
     let session = ctx.session();
     debug_assert!(
-        !session.flags.intersects(SessionFlags::UNIT),
+        !session.has(SessionFlags::UNIT),
         "the end of this unit would also end the one around it"
     );
-    session.flags.set(SessionFlags::EXECUTING);
+    session.set_flags(SessionFlags::EXECUTING);
     let may_write = flags.intersects(Flags::WRITE);
-    session.flags.put(SessionFlags::MAY_WRITE, may_write);
-    session.flags.put(SessionFlags::DATA_IS_STALE, is_stale);
+    session.put_flags(SessionFlags::MAY_WRITE, may_write);
+    session.put_flags(SessionFlags::DATA_IS_STALE, is_stale);
 }
 
 /// Ends the transaction or the script.
 pub(crate) fn end_unit(ctx: &mut ServerCtx<'_>) {
     let session = ctx.session();
     debug_assert!(
-        session.flags.intersects(SessionFlags::EXECUTING),
+        session.has(SessionFlags::EXECUTING),
         "a transaction or a script ends that has not begun"
     );
-    session.flags.clear(SessionFlags::UNIT);
+    session.clear_flags(SessionFlags::UNIT);
 }
 
 /// Queues a command of a transaction.
@@ -125,10 +142,10 @@ pub(crate) fn queue_command(ctx: &mut ServerCtx<'_>, command: CommandId, args: &
     };
     let session = ctx.session();
     debug_assert!(
-        session.multi.is_some(),
+        session.transaction().multi().is_some(),
         "a command is lost: there is no transaction to queue it in"
     );
-    if let Some(multi) = &mut session.multi
+    if let Some(multi) = &mut session.transaction_mut().multi
         && !multi.broken
     {
         multi.db = selected.or(multi.db);
@@ -140,8 +157,8 @@ pub(crate) fn queue_command(ctx: &mut ServerCtx<'_>, command: CommandId, args: &
     }
     let session = ctx.session();
     let silent = SessionFlags::REPLY_OFF | SessionFlags::REPLY_SKIP_NEXT;
-    if session.flags.intersects(silent) {
-        session.flags.clear(SessionFlags::REPLY_SKIP_NEXT);
+    if session.has(silent) {
+        session.clear_flags(SessionFlags::REPLY_SKIP_NEXT);
     } else {
         ctx.reply.raw(b"+QUEUED\r\n");
     }
@@ -155,7 +172,7 @@ fn forget_history_before(ctx: &mut ServerCtx<'_>, rest: &[QueuedCommand]) {
     let is_read_only = ctx.config.replication.replica_read_only;
     if ctx.server.replication.is_replica()
         && is_read_only
-        && flags_of_all(ctx, rest).any.intersects(writes)
+        && flags_of_all(ctx, rest).any().intersects(writes)
     {
         roles::forget_history(ctx);
     }

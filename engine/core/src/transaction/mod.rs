@@ -2,9 +2,7 @@
 
 pub(crate) mod commands;
 mod exec;
-mod queue;
+mod state;
 
-pub(crate) use exec::{
-    InterruptedTransaction, TransactionStart, begin_unit, end_unit, queue_command,
-};
-pub(crate) use queue::{Multi, QueuedCommand};
+pub(crate) use exec::{InterruptedTransaction, begin_unit, end_unit, queue_command};
+pub(crate) use state::{Multi, QueuedCommand, Transaction, check, discard_transaction};

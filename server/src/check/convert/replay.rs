@@ -98,7 +98,7 @@ pub(crate) fn begin_replay(
         persistence: &[READ_ONLY],
         ..dovetail_engine::options(seed)
     };
-    Embedded::new(options, clock::now())
+    Embedded::new(options, clock::now()).map_err(|error| error.to_string())
 }
 
 /// Loads the next part of the AOF. Returns whether all is loaded, or why a server refuses the AOF.

@@ -2,17 +2,24 @@
 
 use crate::admin::config;
 use crate::ctx::ServerCtx;
-use crate::dispatch::RESTART_FAILED;
+use crate::persistence::prepare_shutdown;
 use dovetail_base::Micros;
 use dovetail_command::ctx::HostError;
 use dovetail_command::options::integer;
 use dovetail_command::{CmdError, Outcome, refuse};
-use dovetail_config::Config;
+use dovetail_config::{Config, ShutdownOptions};
 use dovetail_resp::Args;
 use dovetail_seam::log_event;
 
+const RESTART_FAILED: &str = "ERR failed to restart the server. Check server logs.";
+
 pub(super) fn crash_and_recover(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    let HostError(why) = ctx.host.restart(pause(args)?);
+    exec_again(ctx, pause(args)?)
+}
+
+/// Starts the program again after `pause`. Returns only if that fails.
+fn exec_again(ctx: &mut ServerCtx<'_>, pause: Micros) -> Outcome {
+    let HostError(why) = ctx.host.restart(pause);
     let line = format!("Can't restart: {why}");
     ctx.host.log(log_event::RESTART_FAILED, &line);
     refuse(RESTART_FAILED)
@@ -25,8 +32,8 @@ pub(super) fn restart(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         let done = config::rewrite_quietly(ctx, Config::rewrite);
         done.map_err(|_| CmdError::fixed(RESTART_FAILED))?;
     }
-    ctx.server.effects().restart = Some(pause);
-    Ok(())
+    prepare_shutdown(ctx, ShutdownOptions::default()).map_err(|()| RESTART_FAILED)?;
+    exec_again(ctx, pause)
 }
 
 /// Parses the optional delay of DEBUG RESTART or CRASH-AND-RECOVER, in milliseconds.

@@ -11,7 +11,7 @@ mod switches;
 
 use super::{digest, row};
 use crate::ctx::{ServerCtx, ServerHandler, ServerSpec};
-use crate::dispatch::Reload;
+use crate::persistence::{Reload, request_reload};
 use crate::replication::ReplicationId;
 use dovetail_base::Micros;
 use dovetail_base::glob::{self, CaseFold};
@@ -172,22 +172,18 @@ const SUBS: &[Sub] = &[
 ];
 
 fn loadaof(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
-    ctx.server.effects().reload = Some(Reload {
-        save_first: false,
-        from_log: true,
-    });
-    Ok(())
+    request_reload(ctx, Reload::Aof)
 }
 
 fn reload(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let mut options = Options::from(args, 2);
-    let save_first = !options.take("nosave");
+    let reload = if options.take("nosave") {
+        Reload::StoredSnapshot
+    } else {
+        Reload::NewSnapshot
+    };
     options.end()?;
-    ctx.server.effects().reload = Some(Reload {
-        save_first,
-        from_log: false,
-    });
-    Ok(())
+    request_reload(ctx, reload)
 }
 
 fn debug(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
@@ -265,7 +261,7 @@ fn log(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn pause_cron(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    ctx.server.effects().pause_cron = Some(is_on(args.get(2)));
+    ctx.server.cron.set_paused(is_on(args.get(2)));
     ctx.reply.ok();
     Ok(())
 }

@@ -9,7 +9,7 @@ mod server;
 use super::row;
 use crate::ctx::{ServerCtx, ServerSpec};
 use crate::memory::facts;
-use crate::stats::CommandStats;
+use crate::stats::{CommandStats, Gauge};
 use crate::{client, memory, persistence, replication, stats, tiering};
 use dovetail_command::Outcome;
 use dovetail_command::ctx::{ProcessStats, TlsCertificates};
@@ -40,8 +40,7 @@ impl<'a, 'c> View<'a, 'c> {
     pub(crate) fn of(ctx: &'a mut ServerCtx<'c>) -> Self {
         collect_lookup_counts(ctx);
         let facts = facts(ctx);
-        let stats = &mut ctx.server.stats.counters;
-        stats.peak_memory = stats.peak_memory.max(facts.used_memory);
+        ctx.server.stats.raise(Gauge::PeakMemory, facts.used_memory);
         let certificates = ctx.host.tls_certificates();
         Self {
             ctx,
@@ -54,13 +53,13 @@ impl<'a, 'c> View<'a, 'c> {
     /// count: the one that runs a slow script, and those that wait for cold values.
     pub(crate) fn blocked_clients(&self) -> usize {
         let busy = usize::from(self.ctx.server.scripts.busy.is_some());
-        self.ctx.server.clients.blocked - busy - self.ctx.server.clients.awaiting_store
+        self.ctx.server.clients.blocked() - busy - self.ctx.server.clients.awaiting_store()
     }
 
     /// The name and the statistics of each command that was called or rejected.
     pub(crate) fn used_commands(&self) -> impl Iterator<Item = (&str, &CommandStats)> {
         let rows = self.ctx.commands.rows().map(|(_, row)| &*row.full_name);
-        let all = rows.zip(&self.ctx.server.stats.commands[..]);
+        let all = rows.zip(self.ctx.server.stats.commands());
         all.filter(|(_, stats)| stats.calls + stats.rejected + stats.failed > 0)
     }
 }
@@ -174,7 +173,7 @@ pub(crate) fn counters(view: &View<'_, '_>) -> String {
 
 /// Writes an INFO field for each current problem that needs an operator's attention, the worst first.
 fn conditions(view: &View<'_, '_>, out: &mut InfoFields) {
-    for condition in view.ctx.server.stats.conditions.present() {
+    for condition in view.ctx.server.stats.alerts().present() {
         out.put(condition.name, &condition.text);
     }
 }

@@ -1,14 +1,15 @@
 //! The `server`, `threads`, `tls` and `cpu` sections of INFO.
 
 use super::{InfoFields, View};
+use crate::stats::Counter;
 
 /// Writes the `server` section of INFO: version, process, uptime and listeners.
 pub(super) fn server(view: &View<'_, '_>, out: &mut InfoFields) {
     let ctx = view.ctx;
-    let stats = &ctx.server.stats.counters;
+    let stats = &ctx.server.stats;
     let network = &ctx.config.network;
     let identity = ctx.server.identity;
-    let uptime = ctx.now.monotonic.minus(stats.started).as_secs();
+    let uptime = ctx.now.monotonic.minus(stats.started().monotonic).as_secs();
     out.put("redis_version", ctx.config.process.redis_version);
     out.put("server_name", "dovetail");
     out.put("dovetail_version", env!("CARGO_PKG_VERSION"));
@@ -25,7 +26,7 @@ pub(super) fn server(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("os", &identity.os);
     out.put("arch_bits", usize::BITS);
     out.put("monotonic_clock", "POSIX clock_gettime");
-    out.put("multiplexing_api", stats.poller);
+    out.put("multiplexing_api", stats.poller());
     out.put("process_id", identity.pid);
     out.put("process_supervised", &identity.supervised);
     out.put("run_id", &identity.run_id);
@@ -44,10 +45,10 @@ pub(super) fn server(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("lru_clock", ctx.now.unix_secs() & 0x00ff_ffff);
     out.put("executable", &identity.executable);
     out.put("config_file", &identity.config_file);
-    let io_threads = stats.counters.calls.io_threads;
+    let io_threads = stats.loop_counters().calls.io_threads;
     out.put("io_threads_active", u8::from(io_threads > 0));
-    if let Some(ending) = ctx.server.replication.pending_shutdown() {
-        let left = ending.deadline.minus(ctx.now.monotonic);
+    if let Some(ending) = ctx.server.shutdown.pending() {
+        let left = ending.deadline().minus(ctx.now.monotonic);
         out.put("shutdown_in_milliseconds", left.as_millis());
     }
     out.put("availability_zone", network.availability_zone.to_text());
@@ -76,15 +77,15 @@ fn listeners(view: &View<'_, '_>, out: &mut InfoFields) {
 
 /// Writes an `io_thread_N` field of INFO for each I/O thread. Thread 0 also runs the commands.
 pub(super) fn threads(view: &View<'_, '_>, out: &mut InfoFields) {
-    let stats = &view.ctx.server.stats.counters;
-    if stats.thread_loads.is_empty() {
+    let stats = &view.ctx.server.stats;
+    if stats.thread_loads().is_empty() {
         let clients = view.ctx.server.clients.len();
-        let reads = stats.reads;
-        let writes = stats.writes;
+        let reads = stats.counter(Counter::Reads);
+        let writes = stats.counter(Counter::Writes);
         let line = format!("clients={clients},reads={reads},writes={writes}");
         out.put("io_thread_0", line);
     }
-    for (index, load) in stats.thread_loads.iter().enumerate() {
+    for (index, load) in stats.thread_loads().iter().enumerate() {
         out.put(
             format_args!("io_thread_{index}"),
             format_args!(

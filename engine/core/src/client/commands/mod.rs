@@ -3,11 +3,12 @@
 mod filter;
 mod modes;
 
+use super::close::kill_client;
 use super::describe;
-use super::pause::{Pause, PauseScope};
+use super::pause::{Pause, PauseScope, set_client_pause};
 use super::session::SessionFlags;
+use crate::blocking::UnblockReason;
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, container, help, server_spec};
-use crate::dispatch::UnblockReason;
 use crate::tracking::commands as tracking;
 use dovetail_base::{ConnId, Micros};
 use dovetail_command::options::{choice, integer, is, timeout_millis};
@@ -177,14 +178,16 @@ fn kill(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         let mut all = ctx.server.clients.in_order().into_iter();
         let found = all.find(|conn| conn.session.peer_text().as_bytes() == args.get(2));
         let found = found.ok_or("ERR No such client")?.id;
-        ctx.server.effects().kill.push(found);
+        kill_client(ctx, found);
         ctx.reply.ok();
         return Ok(());
     }
     let filter = Filter::parse(ctx, args, true)?;
     let victims = matching(ctx, &filter);
     ctx.reply.count(victims.len());
-    ctx.server.effects().kill.extend(victims);
+    for victim in victims {
+        kill_client(ctx, victim);
+    }
     Ok(())
 }
 
@@ -218,7 +221,7 @@ fn pause(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             scope = PauseScope::All;
         }
     }
-    ctx.server.effects().pause = Some(Some(Pause { until, scope }));
+    set_client_pause(ctx, Some(Pause { until, scope }));
     ctx.reply.ok();
     Ok(())
 }
@@ -241,7 +244,7 @@ fn unblock(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         conn.session.flags.set(SessionFlags::UNBLOCKED);
         let id = conn.id;
         debug_assert_ne!(id, ctx.conn, "a client that runs a command is not blocked");
-        ctx.server.effects().unblock.push((id, reason));
+        ctx.server.blocked.unblock(id, reason);
         ctx.reply.integer(1);
     } else {
         ctx.reply.integer(0);
@@ -250,7 +253,7 @@ fn unblock(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn unpause(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
-    ctx.server.effects().pause = Some(None);
+    set_client_pause(ctx, None);
     ctx.reply.ok();
     Ok(())
 }

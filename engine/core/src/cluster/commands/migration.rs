@@ -248,7 +248,7 @@ pub(super) fn sync_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     }
     ctx.server.migrations.has_news = true;
     let flags = SessionFlags(SessionFlags::SLOT_SOURCE.0 | SessionFlags::NO_EVICT.0);
-    ctx.session().flags.set(flags);
+    ctx.session().set_flags(flags);
     ctx.server.clients.update_memory(conn);
     ctx.reply.ok();
     Ok(())

@@ -282,7 +282,7 @@ fn readwrite(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
 
 fn set_flag(ctx: &mut ServerCtx<'_>, flag: SessionFlags, is_on: bool) -> Outcome {
     require_cluster(ctx)?;
-    ctx.session().flags.put(flag, is_on);
+    ctx.session().put_flags(flag, is_on);
     ctx.reply.ok();
     Ok(())
 }
@@ -348,6 +348,6 @@ pub(crate) fn await_cluster(ctx: &mut ServerCtx<'_>) {
     if let Some(bus) = ctx.server.cluster.as_deref()
         && let Some(conn) = ctx.server.clients.get_mut(ctx.conn)
     {
-        conn.delayed.await_cluster(bus.next_version());
+        conn.delayed_mut().await_cluster(bus.next_version());
     }
 }

@@ -37,7 +37,7 @@ pub(super) fn nodeauth(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         );
         return refuse("WRONGPASS invalid username-password pair or user is disabled.");
     };
-    let is_encrypted = ctx.session().flags.intersects(SessionFlags::ENCRYPTED);
+    let is_encrypted = ctx.session().has(SessionFlags::ENCRYPTED);
     let address = own_ip(ctx).map(|ip| SocketAddr::new(ip, view.me().port(is_encrypted)));
     let id = view.me().id;
     let address = address.map(|it| it.to_string()).unwrap_or_default();

@@ -21,7 +21,7 @@ type Row = (u16, [u64; METRICS.len()]);
 
 fn row(ctx: &ServerCtx<'_>, slot: u16) -> Row {
     let keys = ctx.keyspace.iter().map(|db| db.count_in_slot(slot) as u64);
-    let usages = ctx.server.stats.slot_usages.as_ref();
+    let usages = ctx.server.stats.slot_usages();
     let usage = usages.map(|usages| usages.of(slot)).unwrap_or_default();
     let micros = usage.nanos / 1_000;
     let figures = [keys.sum(), micros, usage.bytes_in, usage.bytes_out];
@@ -33,7 +33,7 @@ pub(super) fn slot_stats(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let view = bus(ctx)?.newest_view();
     let mine = view.me().primary.unwrap_or(view.me().id);
     let is_mine = |slot: &u16| view.owner(*slot).is_some_and(|owner| owner.id == mine);
-    let known = match ctx.server.stats.slot_usages {
+    let known = match ctx.server.stats.slot_usages() {
         Some(_) => &METRICS[..],
         None => &METRICS[..1],
     };

@@ -154,7 +154,7 @@ pub(super) fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         .replication
         .replicas()
         .servers()
-        .all(|it| it.follows_slot_changes);
+        .all(|it| it.follows_slot_changes());
     let waits = can_follow && ctx.server.replication.has_followers() && ctx.may_block();
     // Complete an import only after the replicas know of it. Otherwise a failure of this node could leave the slot
     // without an owner.

@@ -12,6 +12,7 @@ use dovetail_base::number::parse_u64;
 use dovetail_command::Flags;
 use dovetail_command::keys::keys_of;
 use dovetail_command::spec::{KeyFlags, Traits};
+use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::value::module::linked_keys;
 use dovetail_resp::Args;
 
@@ -112,7 +113,7 @@ impl Exports {
         let linked = if self.all.iter().all(|it| it.transfer.is_complete()) {
             Vec::new()
         } else {
-            keys_linked_with(server, *db, named.clone())
+            keys_linked_with(&server.keyspace, *db, named.clone())
         };
         let keys = named.chain(linked.iter().map(|name| &**name)).map(|name| {
             let key = server.keyspace.key(name);
@@ -142,13 +143,13 @@ impl Exports {
 /// The keys that a write to one of the keys `names` can change too, such as the destination of a time series. Only
 /// those in the same hash slot are returned.
 fn keys_linked_with<'n>(
-    server: &ServerState,
+    keyspace: &Keyspace,
     db: DbIndex,
     names: impl Iterator<Item = &'n [u8]>,
 ) -> Vec<Box<[u8]>> {
-    let store = server.keyspace.peek_db(db).store();
+    let store = keyspace.peek_db(db).store();
     let mut all = Vec::new();
-    for key in names.map(|name| server.keyspace.key(name)) {
+    for key in names.map(|name| keyspace.key(name)) {
         let linked = store.find(key.hash, key.bytes).map(linked_keys);
         let linked = linked.into_iter().flatten();
         all.extend(linked.filter(|name| slot_of(name) == key.slot()));

@@ -20,7 +20,7 @@ use dovetail_aof::write;
 use dovetail_base::{DbIndex, Micros};
 use dovetail_cluster::{ClusterView, NodeId, SlotSet};
 use dovetail_command::key_commands::{StringBatch, write_key_part};
-use dovetail_dataset::keyspace::Entry;
+use dovetail_dataset::keyspace::{Entry, Keyspace};
 use dovetail_dataset::value::module::linked_keys;
 use dovetail_dataset::value::parts::PartStart;
 use dovetail_resp::{Args, ValueReader};
@@ -346,11 +346,11 @@ fn copy_keys(server: &mut ServerState, export: &mut Export) -> Result<(), String
     }
     let most = export.queue.len() + export.key_budget();
     let mut slice = TimeSlice::begin(server, Job::SlotExport).limited(SLICE_NANOS, STEPS_MAX);
-    let mut is_hot = hold_next_value(server, export)?;
+    let mut is_hot = hold_next_value(&mut server.keyspace, export)?;
     while is_hot && export.queue.len() < most {
         match export.transfer.next_step() {
             Step::Nothing => break,
-            Step::Read(place) => copy_keys_at(server, export, place, most),
+            Step::Read(place) => copy_keys_at(&server.keyspace, export, place, most),
             Step::Send {
                 key: (db, key),
                 from,
@@ -370,7 +370,7 @@ fn copy_keys(server: &mut ServerState, export: &mut Export) -> Result<(), String
                 }
             }
         }
-        is_hot = hold_next_value(server, export)?;
+        is_hot = hold_next_value(&mut server.keyspace, export)?;
         if !slice.goes_on() {
             break;
         }
@@ -388,12 +388,12 @@ fn copy_keys(server: &mut ServerState, export: &mut Export) -> Result<(), String
 ///
 /// # Errors
 /// When it cannot be read.
-fn hold_next_value(server: &mut ServerState, export: &mut Export) -> Result<bool, String> {
+fn hold_next_value(keyspace: &mut Keyspace, export: &mut Export) -> Result<bool, String> {
     let Some((db, name)) = export.transfer.next_key() else {
         export.value.release();
         return Ok(true);
     };
-    let held = export.value.hold(&mut server.keyspace, db, name);
+    let held = export.value.hold(keyspace, db, name);
     held.map_err(|error| String::from_utf8_lossy(&error.line()).into_owned())
 }
 
@@ -414,7 +414,12 @@ fn end_copy(server: &mut ServerState, export: &mut Export) {
         Settling::Asked(at) if now.monotonic.minus(at) < SETTLING_MAX => {}
         Settling::Asked(_) | Settling::Done => {
             export.send(b"SNAPSHOT-EOF");
-            enter_stage(server, export.name, Stage::Following);
+            enter_stage(
+                &mut server.migrations,
+                server.now,
+                export.name,
+                Stage::Following,
+            );
             hide_arriving_keys(server);
         }
     }
@@ -422,12 +427,12 @@ fn end_copy(server: &mut ServerState, export: &mut Export) {
 
 /// Adds the next keys of a slot to the queue until it has `most` bytes. Keys with cold values follow when these
 /// have been fetched.
-fn copy_keys_at(server: &ServerState, export: &mut Export, place: Place, most: usize) {
-    let db = server.keyspace.peek_db(place.db);
+fn copy_keys_at(keyspace: &Keyspace, export: &mut Export, place: Place, most: usize) {
+    let db = keyspace.peek_db(place.db);
     let mut strings = StringBatch::default();
     let cursor = db.scan_slot(place.slot, place.cursor, KEYS_PER_STEP, &mut |entry| {
         if entry.is_cold() || export.queue.len() + strings.bytes() >= most {
-            fetch_soon(&server.keyspace, place.db, entry.key());
+            fetch_soon(keyspace, place.db, entry.key());
             let key = entry.key().to_vec();
             export.transfer.send_later((place.db, key));
         } else if !strings.add(entry) {
@@ -438,7 +443,7 @@ fn copy_keys_at(server: &ServerState, export: &mut Export, place: Place, most: u
         export.select(place.db);
         strings.write(&mut export.queue);
     }
-    export.transfer.advance(cursor, server.keyspace.count());
+    export.transfer.advance(cursor, keyspace.count());
 }
 
 /// Pauses writes to the slots and sends the last changes, if the target has asked for the pause.
@@ -453,7 +458,12 @@ fn pause_if_asked(server: &mut ServerState, export: &mut Export) {
     if is_ready && !export.is_final() {
         export.send(b"PAUSED");
         export.paused_at = Some(server.now.monotonic);
-        enter_stage(server, export.name, Stage::Paused);
+        enter_stage(
+            &mut server.migrations,
+            server.now,
+            export.name,
+            Stage::Paused,
+        );
     }
 }
 
@@ -486,7 +496,7 @@ fn give_queue(server: &mut ServerState, export: &mut Export) {
 /// Marks an export as successful and logs it, now that the target owns the slots.
 fn complete_export(server: &mut ServerState, export: &mut Export) {
     export.is_over = true;
-    server.pending.migration_targets.push(export.target);
+    server.fanouts.new_owners.push(export.target);
     let pause = export
         .paused_at
         .map_or(Micros(0), |since| server.now.monotonic.minus(since));

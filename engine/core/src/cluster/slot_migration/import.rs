@@ -16,7 +16,7 @@ use crate::cluster::slot_cleanup::empty_slot_now;
 use crate::dispatch::{
     Dispatcher, ReplayError, Source, check_maxmemory, find_command, replay_change,
 };
-use crate::replication::has_word;
+use crate::replication::has_arg;
 use crate::server_state::{Pace, ServerState, TimeSlice};
 use crate::stats::{Job, error_text};
 use crate::tiering::ReadAhead;
@@ -97,7 +97,7 @@ impl Imports {
         };
         job.enter(Stage::Copying, now.unix_ms());
         let slots = job.slots.clone();
-        announce_import(server, name);
+        announce_import(&server.migrations, &mut server.replication, name);
         // Delete old keys in these slots. They may be left from an earlier export or from an interrupted migration.
         for slot in slots.iter() {
             empty_slot_now(server, slot);
@@ -105,7 +105,7 @@ impl Imports {
         if server.clients.get(IMPORTER).is_none() {
             let mut importer = Conn::internal(IMPORTER, now.monotonic);
             // Imported commands must never block, just like those inside a transaction.
-            importer.session.flags.set(SessionFlags::EXECUTING);
+            importer.session_mut().set_flags(SessionFlags::EXECUTING);
             server.clients.add_detached(importer);
         }
         self.all.push(Import {
@@ -140,7 +140,7 @@ impl Imports {
             let job = server.migrations.find(import.name);
             let stage = job.map_or(Stage::Failed, |job| job.stage);
             let why = job.map_or_else(String::new, |job| job.message.clone());
-            announce_end(server, import.name, stage, &why);
+            announce_end(&mut server.replication, import.name, stage, &why);
             if stage == Stage::Succeeded {
                 server.clients.close_after_reply(import.conn);
             } else {
@@ -228,7 +228,7 @@ fn execute_slice(server: &mut ServerState, import: &mut Import) -> Result<(), St
     server.keyspace.suspend_expiry(true);
     let notify = server.keyspace.set_notify(EventClasses::NONE);
     if let Some(conn) = server.clients.get_mut(IMPORTER) {
-        conn.session.db = import.db;
+        conn.session_mut().select(import.db);
     }
     let mut slice = TimeSlice::begin(server, Job::SlotImport).limited(SLICE_NANOS, STEPS_MAX);
     let mut replies = ReplyBuf::new();
@@ -245,7 +245,7 @@ fn execute_slice(server: &mut ServerState, import: &mut Import) -> Result<(), St
     server.keyspace.suspend_expiry(false);
     server.keyspace.set_notify(notify);
     if let Some(conn) = server.clients.get(IMPORTER) {
-        import.db = conn.session.db;
+        import.db = conn.session().db();
     }
     done
 }
@@ -268,7 +268,7 @@ fn execute_imported(dispatcher: &mut Dispatcher<'_>, import: &mut Import) -> Res
         let AofItem::Command { args, .. } = item else {
             continue;
         };
-        let is = |index: usize, word: &[u8]| has_word(&args, index, word);
+        let is = |index: usize, word: &[u8]| has_arg(&args, index, word);
         // Skip MULTI and EXEC: clients cannot see the imported keys yet, so atomicity does not matter.
         if is(0, b"multi") || is(0, b"exec") || is(0, b"ping") {
             continue;
@@ -342,7 +342,7 @@ fn continue_import(server: &mut ServerState, import: &mut Import) -> Result<(), 
     }
     for _ in 0..std::mem::take(&mut import.acks) {
         answer_source(server, import.conn, b"ACK");
-        note_ack(server, import.name);
+        note_ack(&mut server.migrations, server.now, import.name);
     }
     if import.is_granted {
         return take_slots_over(server, import);
@@ -362,7 +362,7 @@ fn continue_import(server: &mut ServerState, import: &mut Import) -> Result<(), 
         {
             return Ok(());
         }
-        let name = server.clients.peer_text(replica.conn);
+        let name = server.clients.peer_text(replica.conn());
         return Err(format!(
             "the replica {name} of this node has not got all keys in time"
         ));
@@ -379,10 +379,10 @@ fn continue_import(server: &mut ServerState, import: &mut Import) -> Result<(), 
     // If replies to writes wait for the AOF, the answer to the source must wait for it too.
     let end = server.propagation.last_record_end();
     if let Some(conn) = server.clients.get_mut(import.conn) {
-        conn.session.last_write_offset = end;
+        conn.session_mut().note_write(end);
     }
     answer_source(server, import.conn, word);
-    enter_stage(server, import.name, stage);
+    enter_stage(&mut server.migrations, server.now, import.name, stage);
     Ok(())
 }
 

@@ -1,9 +1,10 @@
 //! Helpers that the exports, imports and import requests of hash slots share.
 
 use super::state::{Operation, Stage};
+use crate::cluster::SlotMigrations;
 use crate::server_state::ServerState;
 use dovetail_aof::write::command;
-use dovetail_base::Micros;
+use dovetail_base::{Micros, Now};
 use dovetail_cluster::{NodeId, SlotSet};
 use dovetail_seam::log_event;
 
@@ -29,16 +30,16 @@ pub(super) fn fail_move(server: &mut ServerState, name: NodeId, why: &str) {
 }
 
 /// Sets the stage of the migration `name`, if that migration is still running.
-pub(super) fn enter_stage(server: &mut ServerState, name: NodeId, stage: Stage) {
-    if let Some(job) = server.migrations.find_running(name) {
-        job.enter(stage, server.now.unix_ms());
+pub(super) fn enter_stage(migrations: &mut SlotMigrations, now: Now, name: NodeId, stage: Stage) {
+    if let Some(job) = migrations.find_running(name) {
+        job.enter(stage, now.unix_ms());
     }
 }
 
 /// Records the current time as that of the last `ACK` from the other node of the migration `name`.
-pub(super) fn note_ack(server: &mut ServerState, name: NodeId) {
-    if let Some(job) = server.migrations.find_running(name) {
-        job.acked_ms = server.now.unix_ms();
+pub(super) fn note_ack(migrations: &mut SlotMigrations, now: Now, name: NodeId) {
+    if let Some(job) = migrations.find_running(name) {
+        job.acked_ms = now.unix_ms();
     }
 }
 

@@ -172,11 +172,11 @@ impl Node {
                 server
                     .migrations
                     .end(name, Stage::Succeeded, "", server.now.unix_ms());
-                announce_end(server, name, Stage::Succeeded, "");
+                announce_end(&mut server.replication, name, Stage::Succeeded, "");
             } else {
                 let why = "the primary of this node has failed";
                 fail_move(server, name, why);
-                announce_end(server, name, Stage::Failed, why);
+                announce_end(&mut server.replication, name, Stage::Failed, why);
             }
         }
         // Replicas take the end of a migration to mean that its keys are deleted. This node may still keep the keys, so

@@ -7,7 +7,8 @@
 use super::import::Imports;
 use super::jobs::{write_establish, write_sync};
 use super::state::Stage;
-use crate::replication::Replica;
+use crate::cluster::SlotMigrations;
+use crate::replication::{Replica, Replication};
 use crate::server_state::ServerState;
 use dovetail_aof::write::command;
 use dovetail_cluster::{NodeId, OpenSlot};
@@ -20,7 +21,7 @@ impl Imports {
             .replication
             .replicas()
             .servers()
-            .all(|it| it.reads_element_expire_times)
+            .all(|it| it.reads_element_expire_times())
         {
             announce_former_migrations(server);
         } else {
@@ -29,33 +30,37 @@ impl Imports {
         // Go on only if each replica runs Dovetail or is getting a snapshot: other servers do not tolerate a
         // repeated announcement.
         let may_hear =
-            |row: &Replica| row.reads_element_expire_times || row.stage.save_number().is_some();
+            |row: &Replica| row.reads_element_expire_times() || row.stage().save_number().is_some();
         if !server.replication.replicas().servers().all(may_hear) {
             return;
         }
         for import in &self.all {
-            announce_import(server, import.name);
+            announce_import(&server.migrations, &mut server.replication, import.name);
         }
     }
 }
 
-fn tell_replicas(server: &mut ServerState, argv: &[&[u8]]) {
-    if server.replication.streams() {
-        write_sync(server.replication.for_replicas_only(), argv);
+fn tell_replicas(replication: &mut Replication, argv: &[&[u8]]) {
+    if replication.streams() {
+        write_sync(replication.for_replicas_only(), argv);
     }
 }
 
 /// Tells the replicas that the slots of the job `name` begin to arrive.
-pub(super) fn announce_import(server: &mut ServerState, name: NodeId) {
-    if let Some(job) = server.migrations.find(name)
-        && server.replication.streams()
+pub(super) fn announce_import(
+    migrations: &SlotMigrations,
+    replication: &mut Replication,
+    name: NodeId,
+) {
+    if let Some(job) = migrations.find(name)
+        && replication.streams()
     {
-        write_establish(server.replication.for_replicas_only(), job);
+        write_establish(replication.for_replicas_only(), job);
     }
 }
 
 /// Tells the replicas that the import `name` has ended in `stage`.
-pub(super) fn announce_end(server: &mut ServerState, name: NodeId, stage: Stage, why: &str) {
+pub(super) fn announce_end(replication: &mut Replication, name: NodeId, stage: Stage, why: &str) {
     let state = match stage {
         Stage::Succeeded => b"SUCCESS".as_slice(),
         Stage::Cancelled => b"CANCELLED",
@@ -65,7 +70,7 @@ pub(super) fn announce_end(server: &mut ServerState, name: NodeId, stage: Stage,
     let why = why.as_bytes();
     let head: [&[u8]; 3] = [b"FINISH", b"STATE", state];
     let rest: [&[u8]; 4] = [b"NAME", &id, b"MESSAGE", why];
-    tell_replicas(server, &[&head[..], &rest].concat());
+    tell_replicas(replication, &[&head[..], &rest].concat());
 }
 
 /// Tells the replicas that run Dovetail which slots are migrating or importing, and which keys of other nodes are
@@ -93,7 +98,7 @@ fn announce_former_migrations(server: &mut ServerState) {
         }
     }
     let argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
-    tell_replicas(server, &argv);
+    tell_replicas(&mut server.replication, &argv);
 }
 
 /// Tells the replicas which slots migrate key by key. If a replica replaces this node, it must redirect clients to the
@@ -106,7 +111,7 @@ fn announce_open_slots(server: &mut ServerState) {
         .replication
         .replicas()
         .servers()
-        .all(|it| it.follows_slot_changes);
+        .all(|it| it.follows_slot_changes());
     if !can_follow || !server.replication.streams() {
         return;
     }

@@ -174,7 +174,7 @@ impl Job {
     }
 
     /// Sets the stage of the migration, and the time of that change.
-    pub(crate) fn enter(&mut self, stage: Stage, unix_ms: u64) {
+    pub(in crate::cluster) fn enter(&mut self, stage: Stage, unix_ms: u64) {
         debug_assert!(!self.stage.is_over(), "a job ends only once");
         self.stage = stage;
         self.updated_ms = unix_ms;
@@ -191,7 +191,7 @@ pub(crate) struct SlotMigrations {
     pub(in crate::cluster) has_news: bool,
     /// Whether the running imports must be announced to the replicas again, because they were told that this node
     /// takes over a slot, and that takeover failed.
-    pub(crate) has_misled_replicas: bool,
+    pub(in crate::cluster) has_misled_replicas: bool,
     /// For each hash slot, whether a migration has left keys on this node that it does not serve.
     pub(in crate::cluster) slots: SlotTable,
     /// Slots that clients empty with CLUSTER FLUSHSLOT. The first one is in progress.
@@ -199,6 +199,11 @@ pub(crate) struct SlotMigrations {
 }
 
 impl SlotMigrations {
+    /// Notes that a client no longer waits to complete an import, of which the replicas were told already.
+    pub(crate) const fn note_abandoned_import(&mut self) {
+        self.has_misled_replicas = true;
+    }
+
     /// All jobs, the latest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Job> {
         self.jobs.iter()
@@ -216,12 +221,12 @@ impl SlotMigrations {
     }
 
     /// The jobs that have not ended, for modification.
-    pub(crate) fn running_mut(&mut self) -> impl Iterator<Item = &mut Job> {
+    pub(in crate::cluster) fn running_mut(&mut self) -> impl Iterator<Item = &mut Job> {
         self.jobs.iter_mut().filter(|job| !job.stage.is_over())
     }
 
     /// The job with this name, if it has not ended.
-    pub(crate) fn find_running(&mut self, name: NodeId) -> Option<&mut Job> {
+    pub(in crate::cluster) fn find_running(&mut self, name: NodeId) -> Option<&mut Job> {
         self.running_mut().find(|job| job.name == name)
     }
 
@@ -240,7 +245,7 @@ impl SlotMigrations {
 
     /// A running job that moves one of these slots.
     #[must_use]
-    pub(crate) fn overlapping(&self, slots: &SlotSet) -> Option<&Job> {
+    pub(in crate::cluster) fn overlapping(&self, slots: &SlotSet) -> Option<&Job> {
         let mut running = self.running();
         running.find(|job| job.slots.iter().any(|slot| slots.has(slot)))
     }
@@ -283,7 +288,7 @@ impl SlotMigrations {
     /// Ends all imports because this node now follows another primary. Keeps the imported keys until that primary
     /// decides about them: the former primary may have taken the slots over, and then this node may have the only
     /// copy.
-    pub(crate) fn leave_imports(&mut self, unix_ms: u64) {
+    pub(in crate::cluster) fn leave_imports(&mut self, unix_ms: u64) {
         let arriving = self.running().filter(|job| job.has_keys());
         let arriving: SlotSet = arriving.flat_map(|job| job.slots.iter()).collect();
         self.fail_imports("this node follows another primary now", unix_ms);
@@ -291,7 +296,7 @@ impl SlotMigrations {
     }
 
     /// Marks `slot` as empty before its keys arrive: no keys of an earlier migration remain.
-    pub(crate) fn expect_keys(&mut self, slot: u16) {
+    pub(in crate::cluster) fn expect_keys(&mut self, slot: u16) {
         self.has_news |= self.slots.apply(SlotEvent::Emptied, [slot]);
     }
 

@@ -73,25 +73,25 @@ impl SlotTable {
 
     /// Whether the keys stored here for `slot` are left over from a migration, and this node does not own them.
     #[must_use]
-    pub(crate) fn is_foreign(&self, slot: u16) -> bool {
+    pub(in crate::cluster) fn is_foreign(&self, slot: u16) -> bool {
         matches!(self.state(slot), SlotState::Emptying | SlotState::Orphaned)
     }
 
     /// The slots whose keys belong to another node, and are being deleted.
     #[must_use]
-    pub(crate) const fn emptying(&self) -> &SlotSet {
+    pub(in crate::cluster) const fn emptying(&self) -> &SlotSet {
         &self.emptying
     }
 
     /// The slots whose keys are left from an interrupted migration, and stay until the owner shows that it has them.
     #[must_use]
-    pub(crate) const fn orphaned(&self) -> &SlotSet {
+    pub(in crate::cluster) const fn orphaned(&self) -> &SlotSet {
         &self.orphaned
     }
 
     /// The slots that this node has taken over, although `nodes.conf` does not say so yet.
     #[must_use]
-    pub(crate) const fn adopted(&self) -> &SlotSet {
+    pub(in crate::cluster) const fn adopted(&self) -> &SlotSet {
         &self.adopted
     }
 
@@ -113,7 +113,7 @@ impl SlotTable {
     }
 
     /// Resets the `Emptying` and `Orphaned` slots to `Settled`, because the primary will announce their state again.
-    pub(crate) fn forget_foreign(&mut self) {
+    pub(in crate::cluster) fn forget_foreign(&mut self) {
         let foreign: Vec<u16> = self.emptying.iter().chain(self.orphaned.iter()).collect();
         self.apply(SlotEvent::Emptied, foreign);
     }

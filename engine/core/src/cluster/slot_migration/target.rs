@@ -3,8 +3,10 @@
 use super::export::{Export, Settling};
 use super::jobs::{enter_stage, fail_move, note_ack, write_establish};
 use super::state::Stage;
+use crate::cluster::SlotMigrations;
 use crate::outbound::{ConnectionEvent, cause_text, server_login, write_login};
 use crate::server_state::ServerState;
+use dovetail_config::Config;
 use dovetail_resp::Value;
 
 /// Handles an event of the connection to a target.
@@ -16,7 +18,7 @@ pub(super) fn on_target_event(
     export.heard_at = server.now.monotonic;
     let name = export.name;
     match event {
-        ConnectionEvent::Open => greet_target(server, export),
+        ConnectionEvent::Open => greet_target(&server.migrations, &server.config, export),
         ConnectionEvent::Drained => {}
         // The target has permission to take over, so it probably owns the slots. Ask it now instead of waiting for
         // its next heartbeat.
@@ -46,9 +48,9 @@ pub(super) fn on_target_event(
 }
 
 /// Sends the target AUTH, if needed, and the `ESTABLISH` message that begins the migration.
-fn greet_target(server: &ServerState, export: &mut Export) {
-    if let Some(job) = server.migrations.find(export.name) {
-        let has_login = write_login(&mut export.queue, &server_login(&server.config));
+fn greet_target(migrations: &SlotMigrations, config: &Config, export: &mut Export) {
+    if let Some(job) = migrations.find(export.name) {
+        let has_login = write_login(&mut export.queue, &server_login(config));
         export.missing_replies += 1 + usize::from(has_login);
         write_establish(&mut export.queue, job);
     }
@@ -68,29 +70,29 @@ fn on_target_value(server: &mut ServerState, export: &mut Export, value: Value) 
         export.missing_replies -= 1;
         if export.missing_replies == 0 {
             export.send(b"ACK");
-            enter_stage(server, name, Stage::Copying);
+            enter_stage(&mut server.migrations, server.now, name, Stage::Copying);
         }
         return;
     }
-    match word_of(value).as_deref() {
+    match arg_of(value).as_deref() {
         Some(b"ACK") => {
             if matches!(export.settling, Settling::Asked(_)) {
                 export.settling = Settling::Done;
             }
-            note_ack(server, name);
+            note_ack(&mut server.migrations, server.now, name);
         }
         Some(b"REQUEST-PAUSE") => export.pause_asked_at = Some(server.now.monotonic),
         Some(b"REQUEST-FAILOVER") if export.is_final() && export.granted_at.is_none() => {
             export.granted_at = Some(server.now.monotonic);
             export.send(b"FAILOVER-GRANTED");
-            enter_stage(server, name, Stage::Granted);
+            enter_stage(&mut server.migrations, server.now, name, Stage::Granted);
         }
         _ => fail_move(server, name, "the target has sent an unexpected message"),
     }
 }
 
 /// Extracts `WORD` from the target's message `CLUSTER SYNCSLOTS WORD`, in upper case. `None` for any other message.
-fn word_of(value: Value) -> Option<Vec<u8>> {
+fn arg_of(value: Value) -> Option<Vec<u8>> {
     let Value::Array(words) = value else {
         return None;
     };

@@ -101,18 +101,18 @@ impl Transfer {
 
     /// The slot of the key that is partly sent. Clients must not write to that slot.
     #[must_use]
-    pub(crate) fn begun_slot(&self) -> Option<u16> {
+    pub(in crate::cluster) fn begun_slot(&self) -> Option<u16> {
         self.begun.as_ref().map(|((_, key), _)| slot_of(key))
     }
 
     /// Notes that a key was sent whose value is linked with other keys of its slot.
-    pub(crate) fn note_linked(&mut self, key: &[u8]) {
+    pub(in crate::cluster) fn note_linked(&mut self, key: &[u8]) {
         self.linked_slot = Some(slot_of(key));
     }
 
     /// The slot in which the target may have only some of several linked keys. Clients must not write to that slot.
     #[must_use]
-    pub(crate) fn half_linked_slot(&self) -> Option<u16> {
+    pub(in crate::cluster) fn half_linked_slot(&self) -> Option<u16> {
         let has_missing = |slot: u16| self.missing.keys().any(|(_, key)| slot_of(key) == slot);
         self.linked_slot
             .filter(|slot| self.unread.last() == Some(slot) || has_missing(*slot))
@@ -120,7 +120,7 @@ impl Transfer {
 
     /// The key of the next step, if that is a [`Step::Send`].
     #[must_use]
-    pub(crate) fn next_key(&self) -> Option<(DbIndex, &[u8])> {
+    pub(in crate::cluster) fn next_key(&self) -> Option<(DbIndex, &[u8])> {
         let begun = self.begun.as_ref().map(|(key, _)| key);
         let (db, name) = begun.or_else(|| self.missing.keys().next())?;
         Some((*db, name))
@@ -159,12 +159,12 @@ impl Transfer {
     }
 
     /// Queues a key that the scan has passed, but that was not sent yet.
-    pub(crate) fn send_later(&mut self, key: KeyName) {
+    pub(in crate::cluster) fn send_later(&mut self, key: KeyName) {
         self.missing.insert(key, false);
     }
 
     /// Notes that the key is partly sent, and that its next part begins at `from`.
-    pub(crate) fn continue_later(&mut self, key: KeyName, from: PartStart) {
+    pub(in crate::cluster) fn continue_later(&mut self, key: KeyName, from: PartStart) {
         debug_assert!(
             self.begun.is_none(),
             "the rest of another key would be lost"
@@ -174,7 +174,7 @@ impl Transfer {
 
     /// Returns whether to forward a command that has changed `keys`: only if the target node already has all of
     /// them.
-    pub(crate) fn needs_change(&mut self, keys: &[ChangedKey<'_>]) -> bool {
+    pub(in crate::cluster) fn needs_change(&mut self, keys: &[ChangedKey<'_>]) -> bool {
         let is_begun = |((db, name), _): &(KeyName, PartStart)| {
             let mut keys = keys.iter();
             keys.any(|key| key.place.db == *db && key.name == name)

@@ -120,7 +120,7 @@ pub(crate) fn admit(
         Source::Script(limits) => admit_script(ctx, limits, command, args),
         // The ACL rules may have changed since the client was blocked.
         Source::Blocked => {
-            let flags = ctx.session().flags;
+            let flags = ctx.session().flags();
             check_rules(ctx, flags, command, args)
         }
         Source::Client => Err(CmdError::fixed(
@@ -141,7 +141,7 @@ pub(crate) fn has_special_mode(ctx: &ServerCtx<'_>, command: CommandId) -> bool 
     };
     ctx.server.replication.may_restrict(may_write)
         || ctx.server.clients.may_delay()
-        || !ctx.server.clients.monitors.is_empty()
+        || !ctx.server.clients.monitors().is_empty()
         || ctx.server.scripts.busy.is_some()
         || ctx.server.persistence.restriction() != PersistenceRestriction::None
 }
@@ -227,7 +227,7 @@ fn check_operator(ctx: &mut ServerCtx<'_>, command: CommandId) -> Result<(), Cmd
     }
     let places = ctx.server.clients.places(ctx.config.limits.maxclients);
     if ctx.server.clients.counted() <= places {
-        ctx.session().flags.clear(SessionFlags::OPERATOR);
+        ctx.session().clear_flags(SessionFlags::OPERATOR);
         return Ok(());
     }
     ctx.server.clients.close_after_reply(ctx.conn);
@@ -345,7 +345,7 @@ fn check_memory(
 /// Whether this command must wait for a pause (such as CLIENT PAUSE) to end, even if MULTI would only queue it.
 fn must_wait_for_pause(ctx: &ServerCtx<'_>, request: RequestFlags) -> bool {
     let now = ctx.now.monotonic;
-    let pause = ctx.server.clients.pause.filter(|pause| pause.until > now);
+    let pause = ctx.server.clients.pause().filter(|pause| pause.until > now);
     if pause.is_some_and(|pause| pause.scope == PauseScope::All) {
         return true;
     }
@@ -385,20 +385,20 @@ fn leaves_primary(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> b
         "replicaof" | "slaveof" => match parse_u64(arg(2)).map(u16::try_from) {
             Some(Ok(port)) => {
                 let is_same = primary.is_some_and(|it| {
-                    it.port == port && it.host.as_bytes().eq_ignore_ascii_case(arg(1))
+                    it.port() == port && it.host().as_bytes().eq_ignore_ascii_case(arg(1))
                 });
-                !is_same || fence.is_active
+                !is_same || fence.is_active()
             }
             _ => is(arg(1), "no") && is(arg(2), "one"),
         },
         "failover" if args.len() == 3 && is(arg(1), "fence") => {
-            parse_u64(arg(2)).is_some_and(|epoch| epoch >= fence.epoch)
+            parse_u64(arg(2)).is_some_and(|epoch| epoch >= fence.epoch())
         }
         "failover" => is(arg(1), "abort") && replication.failover() != FailoverPhase::None,
         "psync" => {
             is(arg(3), "failover")
                 && ReplicationId::parse(arg(1)) == Some(replication.id())
-                && !fence.is_active
+                && !fence.is_active()
         }
         "shutdown" => {
             let mut options = ShutdownOptions::default();
@@ -466,7 +466,7 @@ fn admit_script(
         // The script is being replayed. This command was allowed in the original run, so it must run now too.
         return Ok(());
     }
-    let unit = ctx.session().flags;
+    let unit = ctx.session().flags();
     debug_assert!(
         unit.intersects(SessionFlags::EXECUTING),
         "outside of a unit, each command of a script would be admitted on its own"
@@ -490,7 +490,7 @@ fn admit_script(
         return Err(CmdError::fixed(error));
     }
     if writes {
-        ctx.session().flags.set(SessionFlags::MAY_WRITE);
+        ctx.session().set_flags(SessionFlags::MAY_WRITE);
     }
     Ok(())
 }

@@ -34,7 +34,7 @@ pub(super) fn check_rules_at_exec(
     command: CommandId,
     args: &Args<'_>,
 ) -> Result<(), CmdError> {
-    let flags = ctx.session().flags;
+    let flags = ctx.session().flags();
     match denial(ctx, flags, command, args, DeniedIn::Transaction) {
         None => Ok(()),
         Some((_, denial, _)) => Err(error_at_exec(denial)),
@@ -54,16 +54,16 @@ pub(super) fn denial<'r, 'c: 'r>(
         return None;
     }
     let conn = ctx.server.clients.get(ctx.conn)?;
-    let user = conn.session.user.as_ref()?;
+    let user = conn.session().user()?;
     let row = ctx.commands.row(command);
     // A queued SELECT applies to the commands queued after it, but not to EXEC itself: the SELECT has not run yet.
     let is_queued = !row.spec.traits.intersects(Traits::RUNS_INSIDE_MULTI);
-    let multi = conn.session.multi.as_ref().filter(|_| is_queued);
+    let multi = conn.session().transaction().multi().filter(|_| is_queued);
     let request = Request {
         command,
         row,
         args,
-        db: multi.and_then(|multi| multi.db).unwrap_or(ctx.db),
+        db: multi.and_then(|multi| multi.db()).unwrap_or(ctx.db),
     };
     let denial = request.denial(user)?;
     let user = Rc::clone(user);

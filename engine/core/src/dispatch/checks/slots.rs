@@ -133,9 +133,9 @@ fn take_asking(ctx: &mut ServerCtx<'_>, flags: SessionFlags) -> bool {
         return false;
     }
     let session = ctx.session();
-    let is_new = session.flags.take(SessionFlags::ASKING);
+    let is_new = session.take_flags(SessionFlags::ASKING);
     let applies = is_new || flags.intersects(SessionFlags::MULTI);
-    session.flags.put(SessionFlags::ASKED, applies);
+    session.put_flags(SessionFlags::ASKED, applies);
     applies
 }
 

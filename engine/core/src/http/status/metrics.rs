@@ -10,7 +10,7 @@ use crate::alerts;
 use crate::ctx::ServerCtx;
 use crate::memory::Usage;
 use crate::replication::{Replica, replica_address};
-use crate::stats::{CommandStats, Histogram};
+use crate::stats::{CommandStats, Counter, Histogram};
 use crate::tiering::{STATES, state};
 use dovetail_base::Micros;
 use std::fmt::{Display, Write as _};
@@ -152,7 +152,7 @@ fn identity(view: &View<'_, '_>, info: &Fields<'_>, out: &mut MetricText) {
     let help = "The version, the role and the process of this server.";
     out.metric("redis_instance_info", "gauge", help);
     out.sample(&labels, 1);
-    let started = ctx.server.stats.counters.started_unix_secs;
+    let started = ctx.server.stats.started().unix_secs();
     let help = "When the server started, in unix time.";
     out.gauge("redis_start_time_seconds", help, started);
     let config = &ctx.config;
@@ -316,7 +316,7 @@ fn errors(view: &View<'_, '_>, out: &mut MetricText) {
     let help = "Number of error replies by their first word.";
     out.metric("redis_errors_total", "counter", help);
     let mut others = 0;
-    for (prefix, count) in &view.ctx.server.stats.counters.errors_by_prefix {
+    for (prefix, count) in view.ctx.server.stats.errors_by_prefix() {
         match ERROR_CODES.binary_search(&&**prefix) {
             Ok(_) => out.sample(&[("err", prefix)], count),
             Err(_) => others += count,
@@ -330,9 +330,9 @@ fn errors(view: &View<'_, '_>, out: &mut MetricText) {
 /// Writes the metrics of SLOWLOG and of the latency monitor.
 fn slow_events(view: &View<'_, '_>, out: &mut MetricText) {
     let stats = &view.ctx.server.stats;
-    let newest = stats.slowlog.iter().next();
+    let newest = stats.slowlog().iter().next();
     let help = "Number of entries in the slow log.";
-    out.gauge("redis_slowlog_length", help, stats.slowlog.len());
+    out.gauge("redis_slowlog_length", help, stats.slowlog().len());
     let help = "The number of its newest entry.";
     out.gauge(
         "redis_slowlog_last_id",
@@ -345,7 +345,7 @@ fn slow_events(view: &View<'_, '_>, out: &mut MetricText) {
         help,
         seconds(newest.map_or(0, |entry| entry.amount)),
     );
-    let events = stats.latency.events().iter();
+    let events = stats.latency().events().iter();
     let events = events.filter_map(|times| Some((times.event, times.samples.last()?)));
     let events: Vec<_> = events.collect();
     let help = "When the latency monitor last recorded this event, in unix time.";
@@ -368,8 +368,8 @@ fn replicas(view: &View<'_, '_>, out: &mut MetricText) {
         out.metric(name, "gauge", help);
         for replica in ctx.server.replication.replicas().servers() {
             let ip = replica_address(replica, ctx.server.clients).unwrap_or_default();
-            let port = replica.port.to_string();
-            let state = replica.stage.word().unwrap_or_default();
+            let port = replica.port().to_string();
+            let state = replica.stage().name().unwrap_or_default();
             let labels = [
                 ("slave_ip", &*ip),
                 ("slave_port", &port),
@@ -382,7 +382,7 @@ fn replicas(view: &View<'_, '_>, out: &mut MetricText) {
     gauge("redis_connected_slave_lag_seconds", help, Replica::lag_secs);
     let help = "The offset that a replica has acknowledged.";
     gauge("redis_connected_slave_offset_bytes", help, |it, _| {
-        it.acked_offset
+        it.acked_offset()
     });
 }
 
@@ -417,10 +417,10 @@ fn primary(view: &View<'_, '_>, info: &Fields<'_>, out: &mut MetricText) {
 /// Writes the metrics with the prefix `dovetail_`, which Redis does not have.
 fn own(view: &View<'_, '_>, out: &mut MetricText) {
     let ctx = view.ctx;
-    let stats = &view.ctx.server.stats.counters;
+    let stats = &view.ctx.server.stats;
     let labels = [
         ("version", env!("CARGO_PKG_VERSION")),
-        ("poller", stats.poller),
+        ("poller", stats.poller()),
     ];
     let help = "The version, and how the server waits for sockets.";
     out.metric("dovetail_info", "gauge", help);
@@ -430,7 +430,7 @@ fn own(view: &View<'_, '_>, out: &mut MetricText) {
     out.gauge("dovetail_ready", help, u8::from(is_ready));
     let help = "1 for each condition at which an operator should look.";
     out.metric("dovetail_condition", "gauge", help);
-    let present = ctx.server.stats.conditions.present();
+    let present = ctx.server.stats.alerts().present();
     for name in alerts::names() {
         let holds = present.iter().any(|it| it.name == name);
         out.sample(&[("name", name)], u8::from(holds));
@@ -443,11 +443,11 @@ fn own(view: &View<'_, '_>, out: &mut MetricText) {
     let help = "Keys that have expired and still take memory.";
     let value = ctx.keyspace.overdue().keys;
     out.gauge("dovetail_expired_keys_waiting", help, value);
-    let percent = ctx.server.stats.hot_keys.hottest_percent();
+    let percent = ctx.server.stats.hot_keys().hottest_percent();
     let help = "The part of all uses of keys that the hottest key gets. HOTKEYS LIST names it.";
     let ratio = format!("{}.{:02}", percent / 100, percent % 100);
     out.gauge("dovetail_hottest_key_ratio", help, ratio);
-    let counters = &stats.counters;
+    let counters = stats.loop_counters();
     let help = "How many times the event loop has waited.";
     out.counter("dovetail_poller_waits_total", help, counters.waits);
     let help = "Events that the event loop has handled.";
@@ -456,7 +456,7 @@ fn own(view: &View<'_, '_>, out: &mut MetricText) {
     let value = counters.calls.syscalls;
     out.counter("dovetail_poller_syscalls_total", help, value);
     let help = "Time that the event loop has worked, without waiting.";
-    let value = seconds(stats.iteration_us);
+    let value = seconds(stats.counter(Counter::IterationMicros));
     out.counter("dovetail_loop_busy_seconds_total", help, value);
     certificates(view, out);
 }

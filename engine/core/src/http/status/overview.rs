@@ -8,7 +8,7 @@ use crate::admin::View;
 use crate::ctx::ServerCtx;
 use crate::memory::Usage;
 use crate::replication::replica_address;
-use crate::stats::SlowEntry;
+use crate::stats::{Counter, SlowEntry};
 use crate::tiering::state;
 use dovetail_resp::OwnedArgs;
 
@@ -40,15 +40,18 @@ pub(super) fn write(ctx: &mut ServerCtx<'_>) -> String {
 
 fn server(view: &View<'_, '_>, json: &mut JsonText) {
     let ctx = view.ctx;
-    let stats = &view.ctx.server.stats.counters;
+    let stats = &view.ctx.server.stats;
     let state = readiness::obstacle(ctx).unwrap_or("ready");
     json.name("version").text(env!("CARGO_PKG_VERSION"));
     json.name("state").text(state);
-    json.name("poller").text(stats.poller);
+    json.name("poller").text(stats.poller());
     json.numbers(&[
         ("port", u64::from(ctx.config.network.port)),
         ("unix_us", ctx.now.unix_us),
-        ("uptime_us", ctx.now.monotonic.minus(stats.started).0),
+        (
+            "uptime_us",
+            ctx.now.monotonic.minus(stats.started().monotonic).0,
+        ),
     ]);
     if let Some(certificate) = &view.certificates.server {
         let expires = certificate.expires_unix_secs;
@@ -59,21 +62,21 @@ fn server(view: &View<'_, '_>, json: &mut JsonText) {
 /// Writes the current problems that need an operator's attention, the worst first.
 fn conditions(view: &View<'_, '_>, json: &mut JsonText) {
     json.name("conditions").open('[');
-    for condition in view.ctx.server.stats.conditions.present() {
+    for condition in view.ctx.server.stats.alerts().present() {
         json.text(&condition.text);
     }
     json.close(']');
 }
 
 fn event_loop(view: &View<'_, '_>, json: &mut JsonText) {
-    let stats = &view.ctx.server.stats.counters;
-    let counters = &stats.counters;
+    let stats = &view.ctx.server.stats;
+    let counters = stats.loop_counters();
     json.name("loop").open('{').numbers(&[
-        ("turns", stats.iterations),
-        ("busy_us", stats.iteration_us),
-        ("commands_us", stats.command_nanos / 1000),
-        ("log_us", stats.log_nanos / 1000),
-        ("cron_us", stats.cron_nanos / 1000),
+        ("turns", stats.iterations()),
+        ("busy_us", stats.counter(Counter::IterationMicros)),
+        ("commands_us", stats.counter(Counter::CommandNanos) / 1000),
+        ("log_us", stats.counter(Counter::AofNanos) / 1000),
+        ("cron_us", stats.counter(Counter::CronNanos) / 1000),
         ("waits", counters.waits),
         ("events", counters.events),
         ("syscalls", counters.calls.syscalls),
@@ -82,22 +85,25 @@ fn event_loop(view: &View<'_, '_>, json: &mut JsonText) {
 }
 
 fn totals(view: &View<'_, '_>, json: &mut JsonText) {
-    let stats = &view.ctx.server.stats.counters;
+    let stats = &view.ctx.server.stats;
     let keys = &view.ctx.keyspace.stats;
-    let commands = view.ctx.server.stats.commands.iter();
+    let commands = view.ctx.server.stats.commands().iter();
     let refused: u64 = commands.map(|it| it.rejected).sum();
     json.name("totals").open('{').numbers(&[
-        ("requests", stats.commands + refused),
-        ("errors", stats.errors),
-        ("bytes_in", stats.bytes_in),
-        ("bytes_out", stats.bytes_out),
+        ("requests", stats.counter(Counter::Commands) + refused),
+        ("errors", stats.counter(Counter::Errors)),
+        ("bytes_in", stats.counter(Counter::BytesIn)),
+        ("bytes_out", stats.counter(Counter::BytesOut)),
         ("hits", keys.hits),
         ("misses", keys.misses),
         ("expired", keys.expired),
         ("evicted", keys.evicted),
-        ("connections", stats.connections),
-        ("rejected_connections", stats.rejected_connections),
-        ("evicted_clients", stats.evicted_clients),
+        ("connections", stats.counter(Counter::Connections)),
+        (
+            "rejected_connections",
+            stats.counter(Counter::RejectedConnections),
+        ),
+        ("evicted_clients", stats.counter(Counter::EvictedClients)),
     ]);
     json.close('}');
 }
@@ -109,7 +115,7 @@ fn clients(view: &View<'_, '_>, json: &mut JsonText) {
         ("connected", connected as u64),
         ("max", u64::from(ctx.config.limits.maxclients)),
         ("blocked", view.blocked_clients() as u64),
-        ("subscribed", ctx.server.pubsub.subscribers as u64),
+        ("subscribed", ctx.server.pubsub.clients() as u64),
         ("tracking", ctx.server.tracking.clients() as u64),
     ]);
     json.close('}');
@@ -155,7 +161,7 @@ fn databases(view: &View<'_, '_>, json: &mut JsonText) {
     }
     json.close(']');
     // Do not show the name of the hottest key, because `metrics-port` needs no password.
-    let percent = view.ctx.server.stats.hot_keys.hottest_percent();
+    let percent = view.ctx.server.stats.hot_keys().hottest_percent();
     json.name("hottest_key_percent").value(percent);
 }
 
@@ -184,7 +190,7 @@ fn slow_log(view: &View<'_, '_>, json: &mut JsonText) {
     let threshold = ctx.config.observe.slowlog_log_slower_than_us;
     json.name("slow_threshold_us").value(threshold);
     json.name("slow").open('[');
-    for entry in ctx.server.stats.slowlog.iter().take(SLOW_ENTRIES) {
+    for entry in ctx.server.stats.slowlog().iter().take(SLOW_ENTRIES) {
         json.open('{')
             .name("command")
             .text(command_name(ctx, entry));
@@ -212,11 +218,11 @@ fn replication(view: &View<'_, '_>, json: &mut JsonText) {
     let end = replication.backlog().end();
     if let Some(primary) = replication.primary() {
         json.name("primary").open('{');
-        json.name("host").text(&primary.host.to_text());
-        json.name("link").text(primary.conn.word());
+        json.name("host").text(&primary.host().to_text());
+        json.name("link").text(primary.conn().name());
         json.numbers(&[
-            ("port", u64::from(primary.port)),
-            ("silent_secs", now.minus(primary.last_heard).as_secs()),
+            ("port", u64::from(primary.port())),
+            ("silent_secs", now.minus(primary.last_heard()).as_secs()),
         ]);
         json.close('}');
     }
@@ -225,11 +231,11 @@ fn replication(view: &View<'_, '_>, json: &mut JsonText) {
         let address = replica_address(replica, ctx.server.clients).unwrap_or_default();
         json.open('{').name("address").text(&address);
         json.name("state")
-            .text(replica.stage.word().unwrap_or_default());
+            .text(replica.stage().name().unwrap_or_default());
         json.numbers(&[
-            ("port", u64::from(replica.port)),
+            ("port", u64::from(replica.port())),
             ("lag_secs", replica.lag_secs(now)),
-            ("behind_bytes", end.saturating_sub(replica.acked_offset)),
+            ("behind_bytes", end.saturating_sub(replica.acked_offset())),
         ]);
         json.close('}');
     }
@@ -265,13 +271,14 @@ fn persistence(view: &View<'_, '_>, json: &mut JsonText) {
     json.name("log_failed").value(has_log_failed);
     json.name("saving")
         .value(persistence.running_save().is_some());
-    json.name("save_failed").value(snapshots.failure.is_some());
+    json.name("save_failed")
+        .value(snapshots.failure().is_some());
     json.numbers(&[
-        ("saved_unix_secs", snapshots.last_good_unix_secs),
+        ("saved_unix_secs", snapshots.last_good_unix_secs()),
         ("unsaved_changes", unsaved),
     ]);
     if let Some(load) = persistence.load() {
-        json.numbers(&[("load_bytes", load.loaded), ("load_total", load.total)]);
+        json.numbers(&[("load_bytes", load.loaded()), ("load_total", load.total())]);
     }
     json.close('}');
 }

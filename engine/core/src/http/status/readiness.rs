@@ -9,19 +9,19 @@ use crate::replication::PrimaryConn;
 /// `replica-serve-stale-data` forbids that. One that cannot execute a change is not ready: its primary goes on without it.
 pub(super) fn obstacle(ctx: &ServerCtx<'_>) -> Option<&'static str> {
     let replication = &ctx.server.replication;
-    if replication.pending_shutdown().is_some() {
+    if ctx.server.shutdown.pending().is_some() {
         return Some("stopping");
     }
     if let Some(primary) = replication.primary() {
         if primary.is_syncing() {
             return Some("syncing");
         }
-        if primary.stop_reason.is_some() {
+        if primary.stop_reason().is_some() {
             return Some("stopped");
         }
         let is_loading = ctx.server.persistence.is_loading();
-        let lacks_data = !primary.was_online || replication.has_stale_data();
-        if !is_loading && !matches!(primary.conn, PrimaryConn::Online(..)) && lacks_data {
+        let lacks_data = !primary.was_online() || replication.has_stale_data();
+        if !is_loading && !matches!(primary.conn(), PrimaryConn::Online(..)) && lacks_data {
             return Some("connecting");
         }
     }

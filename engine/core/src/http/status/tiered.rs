@@ -13,7 +13,7 @@ type Row = (&'static str, u64, &'static str);
 pub(super) fn gauges(ctx: &ServerCtx<'_>, tier: &Tier) -> [Row; 9] {
     let counts = ctx.keyspace.cold_counts();
     let sizes = tier.sizes();
-    let requests = &ctx.server.stats.tiered;
+    let requests = ctx.server.stats.tiered();
     [
         ("cold_values", counts.cold as u64, "Values that are only on disk."),
         ("hot_values", counts.movable as u64, "Values in memory that are large enough to be moved to disk."),
@@ -23,7 +23,7 @@ pub(super) fn gauges(ctx: &ServerCtx<'_>, tier: &Tier) -> [Row; 9] {
         ("max_disk_bytes", ctx.config.tiered.max_disk, "The value of tiered-max-disk; 0 is no limit."),
         ("unwritten_bytes", sizes.waiting_bytes, "The bytes of spilled values that wait for the disk."),
         ("keys_memory_bytes", memory_of_keys(ctx), "An estimate of the memory that all keys and their tables take."),
-        ("waiting_clients", requests.readers.running + requests.writers.running, "Clients that wait for the disk."),
+        ("waiting_clients", requests.readers().running() + requests.writers().running(), "Clients that wait for the disk."),
     ]
 }
 
@@ -31,25 +31,25 @@ pub(super) fn gauges(ctx: &ServerCtx<'_>, tier: &Tier) -> [Row; 9] {
 pub(super) fn counters(ctx: &ServerCtx<'_>, tier: &Tier) -> [Row; 16] {
     let stats = tier.stats();
     let (written, copied) = tier.disk_traffic();
-    let requests = &ctx.server.stats.tiered;
+    let requests = ctx.server.stats.tiered();
     let now = ctx.now.monotonic;
-    let blocked = ctx.server.stats.counters.jobs.nanos(Job::BlockingRead) / 1000;
+    let blocked = ctx.server.stats.job_nanos(Job::BlockingRead) / 1000;
     [
-        ("requests", requests.all, "Requests with keys."),
-        ("misses", requests.misses, "Requests for which a value was read from disk."),
+        ("requests", requests.all(), "Requests with keys."),
+        ("misses", requests.misses(), "Requests for which a value was read from disk."),
         ("spills", stats.written, "Values that were moved to disk by writing them."),
         ("skipped_spills", stats.unchanged, "Values that left memory without a write, because they had a copy."),
         ("fetches", stats.fetched, "Values that were brought back into memory."),
         ("spilled_bytes", stats.written_bytes, "The bytes of the values that were given to the store."),
         ("written_bytes", written, "The bytes that the store has written, including those that it has copied."),
         ("copied_bytes", copied, "The bytes that the store has copied to reclaim space."),
-        ("read_waits", requests.readers.begun, "Waits of a client for a cold value."),
-        ("read_wait_us", requests.readers.micros(now), "The time that clients have waited for cold values."),
-        ("write_waits", requests.writers.begun, "Waits of a client for memory, while the disk was behind."),
-        ("write_wait_us", requests.writers.micros(now), "The time that clients have waited for memory."),
+        ("read_waits", requests.readers().begun(), "Waits of a client for a cold value."),
+        ("read_wait_us", requests.readers().micros(now), "The time that clients have waited for cold values."),
+        ("write_waits", requests.writers().begun(), "Waits of a client for memory, while the disk was behind."),
+        ("write_wait_us", requests.writers().micros(now), "The time that clients have waited for memory."),
         ("blocking_reads", stats.blocking_reads, "Reads for which all clients had to wait."),
         ("blocking_read_us", blocked, "The time that all clients have waited for the values of one command."),
         ("read_errors", stats.read_errors, "Reads of cold values that have failed."),
-        ("write_errors", requests.write_failures, "How often the store has become unable to write."),
+        ("write_errors", requests.write_failures(), "How often the store has become unable to write."),
     ]
 }

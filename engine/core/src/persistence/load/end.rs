@@ -2,10 +2,13 @@
 
 use super::opaque::install_blocks;
 use super::{LoadReason, Loaded, Loading, cancel_obsolete_save, seconds};
-use crate::server_state::{ServerState, Shutdown};
+use crate::server_state::ServerState;
+use crate::shutdown::Shutdown;
 use dovetail_base::DbIndex;
 use dovetail_base::ids::LOADER;
+use dovetail_command::Propagation;
 use dovetail_command::propagation::RemovalCommand;
+use dovetail_config::Config;
 use dovetail_dataset::keyspace::{KeyName, LoadCounts};
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{AofStart, FileRole};
@@ -44,7 +47,7 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
         server.keyspace.change_count(),
     );
     if let Err(error) = begun {
-        fail_loading(server, &error.to_string());
+        fail_loading(&mut server.shutdown, &error.to_string());
         return None;
     }
     // A snapshot's replication id and offset are valid only if no AOF is loaded after it: the AOF's changes are not
@@ -70,9 +73,8 @@ fn end_loading_beside(server: &mut ServerState) {
 }
 
 /// Ends the process, because its dataset cannot be loaded.
-pub(super) fn fail_loading(server: &mut ServerState, why: &str) {
-    server.pending.shutdown =
-        Shutdown::Failed(format!("Fatal error loading the DB, exiting: {why}"));
+pub(super) fn fail_loading(shutdown: &mut Shutdown, why: &str) {
+    shutdown.fail(format!("Fatal error loading the DB, exiting: {why}"));
 }
 
 /// Logs what was loaded, and returns to normal operation.
@@ -128,11 +130,11 @@ pub(super) fn reset_after_loading(server: &mut ServerState, loading: &Loading) {
 
 /// Propagates a DEL for each expired key that loading has skipped. This could not be done earlier, because no changes
 /// are propagated while loading.
-pub(crate) fn record_expired(server: &mut ServerState, keys: &[KeyName]) {
-    if server.propagation.is_recording() {
-        let by = RemovalCommand::of(server.config.memory.lazyfree_lazy_expire);
+pub(crate) fn record_expired(propagation: &mut Propagation, config: &Config, keys: &[KeyName]) {
+    if propagation.is_recording() {
+        let by = RemovalCommand::of(config.memory.lazyfree_lazy_expire);
         for (db, key) in keys {
-            server.propagation.record_removal(*db, key, by);
+            propagation.record_removal(*db, key, by);
         }
     }
 }

@@ -8,7 +8,7 @@
 mod aof;
 pub(crate) mod end;
 mod opaque;
-mod reload;
+pub(super) mod reload;
 mod resume;
 pub(crate) mod snapshot;
 mod source;
@@ -17,7 +17,9 @@ mod spilling;
 use super::bgsave::save_context;
 use super::state::{LoadProgress, snapshot_file};
 use crate::client::Conn;
-use crate::replication::{Ancestors, Primary, PrimaryConn, ReplicationId, StreamPosition};
+use crate::replication::{
+    Ancestors, Primary, PrimaryConn, Replication, ReplicationId, StreamPosition,
+};
 use crate::server_state::ServerState;
 use crate::tiering::{ReadAhead, is_store_refusing};
 use crate::{AT_ONCE, NEVER};
@@ -181,7 +183,9 @@ impl Loader {
     /// Begins to load the stored dataset when the server starts. If nothing is stored, loading ends at once.
     pub(crate) fn begin_loading(&mut self, server: &mut ServerState) -> Option<Loaded> {
         let stored = server.persistence.stored_at_start(&server.config);
-        let stored = stored.map_err(|why| fail_loading(server, &why)).ok()?;
+        let stored = stored
+            .map_err(|why| fail_loading(&mut server.shutdown, &why))
+            .ok()?;
         for note in &stored.notes {
             server.host.log(log_event::LOAD_NOTE, note);
         }
@@ -195,7 +199,7 @@ impl Loader {
         }
         match open_part(server, &mut loading) {
             Ok(()) => self.loading = Some(loading),
-            Err(why) => fail_loading(server, &why),
+            Err(why) => fail_loading(&mut server.shutdown, &why),
         }
         None
     }
@@ -265,7 +269,7 @@ impl Loader {
             let lacks_room = it.needs_room && is_store_refusing(&server.keyspace);
             !it.needs_input && !lacks_room && !it.ahead.is_waiting(&server.keyspace)
         });
-        if can_go_on || may_reload(server) {
+        if can_go_on || may_reload(&server.persistence, &server.clients) {
             AT_ONCE
         } else {
             NEVER
@@ -308,7 +312,7 @@ impl Loader {
                 self.loading = Some(loading);
                 return None;
             }
-            Ok(true) if is_beside && !has_whole_snapshot(server) => {
+            Ok(true) if is_beside && !has_whole_snapshot(&server.replication) => {
                 "it has more data after its end".to_owned()
             }
             Ok(true) => {
@@ -328,7 +332,7 @@ impl Loader {
                 flush_all(server);
             }
             LoadReason::Start | LoadReason::Reload => {
-                fail_loading(server, &why);
+                fail_loading(&mut server.shutdown, &why);
                 return None;
             }
         }
@@ -358,8 +362,8 @@ pub(crate) fn receiving_options(server: &ServerState) -> rdb::ReadOptions {
 }
 
 /// Whether the primary's snapshot was received completely.
-fn has_whole_snapshot(server: &ServerState) -> bool {
-    let conn = server.replication.primary_conn();
+fn has_whole_snapshot(replication: &Replication) -> bool {
+    let conn = replication.primary_conn();
     matches!(conn, Some(PrimaryConn::Loading(..)))
 }
 

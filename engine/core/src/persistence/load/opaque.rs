@@ -3,9 +3,10 @@
 
 use super::Loading;
 use crate::server_state::ServerState;
-use dovetail_command::module;
 use dovetail_command::opaque::describe;
+use dovetail_command::{CommandTable, module};
 use dovetail_dataset::value::module::StoredType;
+use dovetail_seam::host::Host;
 use dovetail_seam::log_event;
 use dovetail_seam::value_type::ModuleValue as _;
 
@@ -13,13 +14,13 @@ use dovetail_seam::value_type::ModuleValue as _;
 const LINES_MAX: usize = 32;
 
 /// Logs a line for each opaque type of values.
-pub(super) fn log_carried(server: &mut ServerState, loading: &Loading) {
+pub(super) fn log_carried(commands: &CommandTable, host: &mut dyn Host, loading: &Loading) {
     for (carried, keys) in loading.carried.iter().take(LINES_MAX) {
-        let what = describe(server.commands.modules(), *carried);
+        let what = describe(commands.modules(), *carried);
         let line = format!(
             "Kept unchanged: values of {what}. Keys: {keys}. They can be saved, moved and deleted, but not used"
         );
-        server.host.log(log_event::LOAD_CARRIED, &line);
+        host.log(log_event::LOAD_CARRIED, &line);
     }
 }
 

@@ -3,26 +3,52 @@
 use super::end::{end_loading, fail_loading, record_expired};
 use super::{LoadReason, Loader, flush_all, load_slice, new_loading, open_part};
 use crate::blocking::announce_own_changes;
-use crate::dispatch::Reload;
+use crate::client::Clients;
+use crate::ctx::ServerCtx;
+use crate::persistence::PersistenceState;
 use crate::persistence::aof::write_log;
 use crate::persistence::bgsave::save_context;
-use crate::server_state::{ServerState, Shutdown};
+use crate::server_state::ServerState;
 use crate::stats::reply_with_error;
 use dovetail_base::ConnId;
-use dovetail_command::CmdError;
+use dovetail_command::{CmdError, Outcome, refuse};
+
+/// What the dataset is loaded from again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reload {
+    /// DEBUG RELOAD: a snapshot that is saved first.
+    NewSnapshot,
+    /// DEBUG RELOAD NOSAVE: the stored snapshot.
+    StoredSnapshot,
+    /// DEBUG LOADAOF.
+    Aof,
+}
+
+/// Blocks the client until the dataset is loaded again, at the end of this iteration.
+pub(crate) fn request_reload(ctx: &mut ServerCtx<'_>, reload: Reload) -> Outcome {
+    if ctx.server.persistence.requested_reload.is_some() || !ctx.may_block() {
+        return refuse(
+            "ERR the dataset cannot be reloaded inside a transaction or script, or twice at once",
+        );
+    }
+    ctx.server.clients.block(ctx.conn, false);
+    ctx.server.effects.recheck_client();
+    ctx.server.persistence.requested_reload = Some((reload, ctx.conn));
+    Ok(())
+}
 
 impl Loader {
     /// Runs DEBUG RELOAD or DEBUG LOADAOF at the end of the iteration, and replies. Returns the client, whose next requests
     /// may run.
     pub(crate) fn run_requested_reload(&self, server: &mut ServerState) -> Option<ConnId> {
-        if !may_reload(server) {
+        if !may_reload(&server.persistence, &server.clients) {
             return None;
         }
-        let (reload, conn) = server.pending.reload.take()?;
+        let (reload, conn) = server.persistence.requested_reload.take()?;
         announce_own_changes(server);
         write_log(server);
         let done = self.try_reload(server, reload);
-        if matches!(server.pending.shutdown, Shutdown::Failed(_)) {
+        if server.shutdown.failure().is_some() {
             return None;
         }
         if server.clients.conn_to_write_to(conn).is_some() {
@@ -42,14 +68,14 @@ impl Loader {
         if self.loading.is_some() {
             return Err("the dataset of the master is being loaded".to_owned());
         }
-        if reload.save_first {
+        if reload == Reload::NewSnapshot {
             let mut ctx = server.ctx();
             let (persistence, mut context) = save_context(&mut ctx);
             // A child that is saving a snapshot would write to the same file as the reload.
             persistence.kill_snapshot(&mut context);
             persistence.save_blocking(&mut context)?;
         }
-        let parts = if reload.from_log {
+        let parts = if reload == Reload::Aof {
             let stored = server.persistence.stored_log(&server.config);
             stored.map_err(|error| error.to_string())?.files
         } else {
@@ -72,7 +98,7 @@ impl Loader {
                 }
             }
             if let Err(why) = done {
-                fail_loading(server, &why);
+                fail_loading(&mut server.shutdown, &why);
                 return Err(why);
             }
         }
@@ -81,12 +107,16 @@ impl Loader {
             .persistence
             .mark_saved(server.keyspace.change_count());
         server.set_recording(is_recording);
-        record_expired(server, &loading.expired_names);
+        record_expired(
+            &mut server.propagation,
+            &server.config,
+            &loading.expired_names,
+        );
         Ok(())
     }
 }
 
 /// Whether DEBUG RELOAD or DEBUG LOADAOF waits to be run, and may run now.
-pub(super) fn may_reload(server: &ServerState) -> bool {
-    server.pending.reload.is_some() && !server.clients.are_writes_paused()
+pub(super) fn may_reload(persistence: &PersistenceState, clients: &Clients) -> bool {
+    persistence.requested_reload.is_some() && !clients.are_writes_paused()
 }

@@ -11,6 +11,7 @@ use dovetail_base::DbIndex;
 use dovetail_dataset::keyspace::cold::{HandleSet, Tiering};
 use dovetail_dataset::keyspace::{Expired, LoadCounts};
 use dovetail_dataset::rdb::{ReadOptions, VerifyChecksum};
+use dovetail_seam::host::Host;
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{AofEnd, StoredFile};
 
@@ -49,7 +50,11 @@ impl Resume {
 /// Begins the load at the start: of the resume file if it can be used, and else of the files `stored`.
 pub(super) fn begin_first_load(server: &mut ServerState, stored: Vec<StoredFile>) -> Box<Loading> {
     let found = server.persistence.resuming.found.take();
-    let found = found.and_then(|found| found.map_err(|why| log_refusal(server, &why)).ok());
+    let found = found.and_then(|found| {
+        found
+            .map_err(|why| log_refusal(&mut *server.host, &why))
+            .ok()
+    });
     let Some(found) = found else {
         return new_loading(server, stored, LoadReason::Start);
     };
@@ -93,14 +98,14 @@ pub(super) fn finish_resuming(server: &ServerState, loading: &mut Loading) {
 
 /// Discards what `failed` has loaded of the resume file, and begins to load the stored files.
 pub(super) fn fall_back(server: &mut ServerState, failed: &mut Loading, why: &str) -> Box<Loading> {
-    log_refusal(server, why);
+    log_refusal(&mut *server.host, why);
     let stored = failed.resume.take().map(|resume| resume.end(server));
     flush_all(server);
     reset_after_loading(server, failed);
     new_loading(server, stored.unwrap_or_default(), LoadReason::Start)
 }
 
-fn log_refusal(server: &mut ServerState, why: &str) {
+fn log_refusal(host: &mut dyn Host, why: &str) {
     let line = format!("The resume file is not used, so all values are loaded again: {why}");
-    server.host.log(log_event::LOAD_NOTE, &line);
+    host.log(log_event::LOAD_NOTE, &line);
 }

@@ -17,7 +17,7 @@ use dovetail_cluster::{NodeId, OpenSlot};
 use dovetail_command::module::CachePart;
 use dovetail_dataset::keyspace::{Duplicate, Expired, LoadCounts};
 use dovetail_dataset::rdb::{Batch, CACHE_FIELD_PREFIX, Event, PushReader, ReadOptions, Reader};
-use dovetail_lua::{Functions, Loader};
+use dovetail_lua::{Functions, Loader, Scripts};
 use dovetail_seam::host::Host;
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::persistence::FileRole;
@@ -133,7 +133,7 @@ pub(super) fn load_keys(
             }
             Event::Resize { keys, .. } => {
                 let left = file.len.saturating_sub(offset);
-                let reserved = keys_that_fit(server, keys);
+                let reserved = keys_that_fit(&server.keyspace, &server.config, keys);
                 server.keyspace.reserve_keys(part.db, reserved, left);
                 if loading.resume.is_none() {
                     loading.spilling.announce(part.db, keys);
@@ -226,7 +226,7 @@ fn read_aux_field(
             let db = number().and_then(|db| u32::try_from(db).ok());
             place.db = db.filter(|db| (*db as usize) < server.keyspace.count());
         }
-        b"lua" => load_stored_script(server, value),
+        b"lua" => load_stored_script(&mut server.scripts, &mut *server.host, value),
         _ => {}
     }
     if let Some(line) = aux_line(name, value, server.keyspace.now()) {
@@ -235,11 +235,11 @@ fn read_aux_field(
 }
 
 /// Redis 6 and older store their scripts in snapshots: the commands that follow may call them.
-fn load_stored_script(server: &mut ServerState, source: &[u8]) {
-    if let Err(error) = server.scripts.load(source) {
+fn load_stored_script(scripts: &mut Scripts, host: &mut dyn Host, source: &[u8]) {
+    if let Err(error) = scripts.load(source) {
         let error = String::from_utf8_lossy(&error).into_owned();
         let line = format!("Skipped a script in the snapshot: {error}");
-        server.host.log(log_event::LOAD_PART_SKIPPED, &line);
+        host.log(log_event::LOAD_PART_SKIPPED, &line);
     }
 }
 
@@ -253,7 +253,7 @@ pub(super) fn end_snapshot(
         loading.expired_names.len() as u64 <= loading.expired,
         "replicas would delete keys that have not expired"
     );
-    log_carried(server, loading);
+    log_carried(&server.commands, &mut *server.host, loading);
     // During an asynchronous load, the old dataset keeps its blocks until it is replaced.
     if loading.reason != LoadReason::PrimaryStream {
         install_blocks(server, loading);

@@ -11,6 +11,8 @@ use crate::memory::reason_to_stop_replica;
 use crate::server_state::ServerState;
 use crate::tiering::is_store_behind;
 use dovetail_base::DbIndex;
+use dovetail_config::Config;
+use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::keyspace::cold::{Spilled, Tiering};
 use dovetail_dataset::rdb::Batch;
 use dovetail_seam::cold::Refusal;
@@ -106,8 +108,8 @@ impl Spilling {
 }
 
 /// Limits the number of keys for which a table is reserved to as many as `maxmemory` can hold, if tiering is on.
-pub(super) fn keys_that_fit(server: &ServerState, keys: u64) -> u64 {
-    match (server.keyspace.tier(), server.config.memory.maxmemory.bytes) {
+pub(super) fn keys_that_fit(keyspace: &Keyspace, config: &Config, keys: u64) -> u64 {
+    match (keyspace.tier(), config.memory.maxmemory.bytes) {
         (Some(_), limit @ 1..) => keys.min(limit / (2 * COLD_KEY_BYTES)),
         _ => keys,
     }

@@ -3,6 +3,7 @@
 use crate::ctx::ServerCtx;
 use crate::dispatch::first_slot;
 use crate::server_state::ServerState;
+use crate::stats::Counter;
 use crate::stats::slot_usage::SlotUsage;
 use crate::stats::slowlog::log::RunCost;
 use dovetail_base::hash_slot::slot_of;
@@ -54,7 +55,7 @@ pub(in crate::stats) fn count_keys(
     } else {
         cost
     };
-    let number = ctx.server.stats.counters.commands;
+    let number = ctx.server.stats.counter(Counter::Commands);
     let share = ctx.server.stats.hot_keys.count(number, keys, cost, ctx.rng);
     visit(&mut |word| {
         let key = ctx.keyspace.key(args.get(word));
@@ -75,9 +76,10 @@ pub(in crate::stats) fn count_keys(
 
 /// Ages the hot-key counts, so that old requests weigh less, and ends a HOTKEYS session whose time is over.
 pub(crate) fn age_hot_keys(server: &mut ServerState) {
+    let commands = server.stats.counter(Counter::Commands);
     let hot_keys = &mut server.stats.hot_keys;
     let now = server.now.monotonic;
-    hot_keys.tick(server.stats.counters.commands, now);
+    hot_keys.tick(commands, now);
     if hot_keys.is_session_over(now) {
         hot_keys.stop_session(now, server.host.process_stats().cpu);
     }

@@ -94,7 +94,7 @@ impl TopKeys {
     }
 
     /// Reduces every weight by an eighth, so that recent additions count more than old ones.
-    pub(crate) fn fade(&mut self) {
+    pub(in crate::stats) fn fade(&mut self) {
         let faded = |weight: u64| weight - weight.div_ceil(8);
         self.total = faded(self.total);
         for at in (0..self.ids.len()).rev() {
@@ -117,7 +117,7 @@ impl TopKeys {
     /// The keys with the highest weights, heaviest first: at most `most` keys, each with a weight of at least
     /// `least`.
     #[must_use]
-    pub(crate) fn top(&self, least: u64, most: usize) -> Vec<TopKey<'_>> {
+    pub(in crate::stats) fn top(&self, least: u64, most: usize) -> Vec<TopKey<'_>> {
         let keys = self.weights.iter().zip(&self.keys);
         let mut keys: Vec<_> = keys
             .map(|(weight, key)| TopKey {

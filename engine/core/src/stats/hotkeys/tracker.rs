@@ -94,12 +94,12 @@ impl HotKeys {
     /// number.
     #[inline]
     #[must_use]
-    pub(crate) const fn is_counted(&self, command: u64) -> bool {
+    pub(in crate::stats) const fn is_counted(&self, command: u64) -> bool {
         command >= self.next
     }
 
     /// With `shows_all`, makes [`Self::is_counted`] true for every command, for statistics that must see them all.
-    pub(crate) fn show_all(&mut self, shows_all: bool) {
+    pub(in crate::stats) fn show_all(&mut self, shows_all: bool) {
         self.shows_all = shows_all;
         self.schedule();
     }
@@ -180,7 +180,7 @@ impl HotKeys {
 
     /// The keys that each get at least one in a hundred requests now, the hottest one first.
     #[must_use]
-    pub(crate) fn hottest(&self, now: Micros) -> Vec<HotKey<'_>> {
+    pub(in crate::stats) fn hottest(&self, now: Micros) -> Vec<HotKey<'_>> {
         let least = self
             .recent
             .total()
@@ -212,13 +212,18 @@ impl HotKeys {
     }
 
     /// Begins a session. It replaces the one before.
-    pub(crate) fn start_session(&mut self, options: SessionOptions, now: Now, cpu: [f64; 2]) {
+    pub(in crate::stats) fn start_session(
+        &mut self,
+        options: SessionOptions,
+        now: Now,
+        cpu: [f64; 2],
+    ) {
         self.session = Some(Box::new(Session::new(options, now, cpu)));
         self.schedule();
     }
 
     /// Ends the session. Its results are kept. Returns false if none is running.
-    pub(crate) fn stop_session(&mut self, now: Micros, cpu: [f64; 2]) -> bool {
+    pub(in crate::stats) fn stop_session(&mut self, now: Micros, cpu: [f64; 2]) -> bool {
         let session = self.session.as_mut().filter(|session| session.is_active());
         let Some(session) = session else { return false };
         session.end = Some(session.usage(now, cpu));
@@ -228,7 +233,7 @@ impl HotKeys {
 
     /// Whether the HOTKEYS session has reached its DURATION.
     #[must_use]
-    pub(crate) fn is_session_over(&self, now: Micros) -> bool {
+    pub(in crate::stats) fn is_session_over(&self, now: Micros) -> bool {
         let session = self.session.as_ref().filter(|session| session.is_active());
         session.is_some_and(|session| {
             let duration = session.options.duration;
@@ -339,7 +344,7 @@ impl Session {
 
     /// The resources that the process has used during the session. `cpu` is its CPU time since it started.
     #[must_use]
-    pub(crate) fn usage(&self, now: Micros, cpu: [f64; 2]) -> SessionUsage {
+    pub(in crate::stats) fn usage(&self, now: Micros, cpu: [f64; 2]) -> SessionUsage {
         self.end.unwrap_or_else(|| SessionUsage {
             duration: now.minus(self.started.monotonic),
             cpu: [0, 1].map(|at| cpu[at] - self.cpu_at_start[at]),
@@ -348,14 +353,14 @@ impl Session {
 
     /// The keys whose commands have taken the most time, in nanoseconds.
     #[must_use]
-    pub(crate) fn by_cpu(&self) -> Option<Vec<TopKey<'_>>> {
+    pub(in crate::stats) fn by_cpu(&self) -> Option<Vec<TopKey<'_>>> {
         let top = self.by_cpu.as_ref();
         top.map(|top| top.top(1000, self.options.count))
     }
 
     /// The keys whose commands had the most bytes, and the bytes of all keys together.
     #[must_use]
-    pub(crate) fn by_net(&self) -> Option<(Vec<TopKey<'_>>, u64)> {
+    pub(in crate::stats) fn by_net(&self) -> Option<(Vec<TopKey<'_>>, u64)> {
         let top = self.by_net.as_ref();
         top.map(|top| (top.top(1, self.options.count), top.total()))
     }

@@ -27,7 +27,7 @@ pub(crate) struct LatencyMonitor {
 
 impl LatencyMonitor {
     /// Sets the threshold. 0 turns the monitor off.
-    pub(crate) fn set_threshold(&mut self, millis: u64) {
+    pub(in crate::stats) fn set_threshold(&mut self, millis: u64) {
         self.threshold_ms = millis;
     }
 

@@ -107,7 +107,7 @@ fn get(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 fn times(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let count = optional_count(ctx, args)?;
     let reply = &mut ctx.reply;
-    let log = &ctx.server.stats.late.log;
+    let log = &ctx.server.stats.slow_replies.log;
     reply.array(log.len().min(count));
     for entry in log.iter().take(count) {
         reply.map(10);
@@ -136,7 +136,7 @@ fn len(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
 
 fn reset(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     ctx.server.stats.slowlog.clear();
-    ctx.server.stats.late.log.clear();
+    ctx.server.stats.slow_replies.log.clear();
     ctx.reply.ok();
     Ok(())
 }

@@ -129,7 +129,7 @@ pub(crate) struct SlowLog {
 
 impl SlowLog {
     /// Sets the maximum number of entries.
-    pub(crate) fn set_len_max(&mut self, len: usize) {
+    pub(in crate::stats) fn set_len_max(&mut self, len: usize) {
         self.len_max = len;
         self.entries.truncate(len);
     }

@@ -1,7 +1,9 @@
 //! The output of connections: the buffers that replies are written to, and closing a connection with a reason.
 
-use super::ServerState;
-use crate::client::{ClientLimit, SessionFlags};
+use super::eviction::ClientLimit;
+use super::session::SessionFlags;
+use crate::server_state::ServerState;
+use crate::stats::Counter;
 use dovetail_base::ConnId;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::log_event::{self, LogEvent, LogValue};
@@ -15,20 +17,35 @@ const SPARES_MAX: usize = 1024;
 #[derive(Debug, Default)]
 pub(crate) struct Outputs {
     /// Empty buffers, for the next connections that get a reply.
-    pub(crate) spare: Vec<ReplyBuf>,
+    pub(super) spare: Vec<ReplyBuf>,
     /// The connections whose replies wait for the AOF or for replicas.
-    pub(crate) delayed: Vec<ConnId>,
-    pub(crate) limit: ClientLimit,
+    pub(super) delayed: Vec<ConnId>,
+    pub(super) limit: ClientLimit,
+}
+
+impl Outputs {
+    /// Whether a reply waits for the AOF or for replicas.
+    pub(crate) const fn has_delayed_replies(&self) -> bool {
+        !self.delayed.is_empty()
+    }
 }
 
 impl ServerState {
+    /// How many bytes of replies a connection may get in this iteration.
+    pub(crate) fn output_room(&self, id: ConnId) -> usize {
+        self.outputs
+            .limit
+            .output_room(id, &self.clients, &self.config)
+            .0
+    }
+
     /// Closes a connection whose replies were truncated because they exceeded the output limit.
     #[cold]
     fn close_after_cut(&mut self, id: ConnId, output: ReplyBuf) {
         drop(output);
         // Otherwise the allocator would keep the pages of this buffer, and use new pages for the next buffer.
         self.host.purge_memory();
-        self.stats.counters.output_limit_closes += 1;
+        self.stats.add(Counter::OutputLimitCloses, 1);
         let (room, directive) = self
             .outputs
             .limit
@@ -38,7 +55,7 @@ impl ServerState {
     }
 
     /// Logs why and closes a connection at the end of the iteration, without sending its replies.
-    pub(crate) fn log_and_close(&mut self, id: ConnId, event: LogEvent, reason: &str) {
+    pub(super) fn log_and_close(&mut self, id: ConnId, event: LogEvent, reason: &str) {
         if let Some(conn) = self.clients.get(id) {
             if self.is_level_logged(event.level) {
                 let peer = conn.session.peer_text();
@@ -71,11 +88,7 @@ impl ServerState {
     /// Takes the connection's output buffer, or a spare one if that is empty, to write replies to.
     pub(crate) fn take_output(&mut self, id: ConnId) -> ReplyBuf {
         let mut output = self.take_unlimited_output(id);
-        let (room, _) = self
-            .outputs
-            .limit
-            .output_room(id, &self.clients, &self.config);
-        output.limit(room);
+        output.limit(self.output_room(id));
         output
     }
 
@@ -124,7 +137,7 @@ impl ServerState {
     }
 
     /// Keeps an output buffer for reuse, unless it is large or enough are kept.
-    pub(crate) fn keep_spare_buffer(&mut self, mut output: ReplyBuf) {
+    pub(super) fn keep_spare_buffer(&mut self, mut output: ReplyBuf) {
         if self.outputs.spare.len() < SPARES_MAX {
             output.clear(SPARE_BYTES_MAX);
             debug_assert!(

@@ -1,0 +1,68 @@
+//! Keeps the process and the event loop as the configuration says: poller, listeners, socket options, certificates.
+
+use crate::ctx::ServerCtx;
+use dovetail_config::{Apply, Changes, SetError};
+use dovetail_seam::host::HostError;
+use dovetail_seam::log_event;
+use dovetail_seam::machine::Action;
+
+/// Prepares for an event loop with `poller`: at startup, and again after a switch to another poller.
+pub(crate) fn use_poller(ctx: &mut ServerCtx<'_>, poller: &'static str) {
+    let before = ctx.server.stats.poller();
+    ctx.server.stats.set_poller(poller);
+    update_socket_options(ctx);
+    let supported = ctx.host.max_connections(poller);
+    ctx.server.clients.set_supported(supported);
+    let wanted = ctx.config.limits.maxclients as usize;
+    if supported < wanted {
+        let line = format!(
+            "The poller {poller} supports only {supported} clients; maxclients is {wanted}"
+        );
+        ctx.host.log(log_event::POLLER_LIMIT, &line);
+    }
+    if !before.is_empty() && before != poller {
+        let line = format!("Now using the poller {poller}");
+        ctx.host.log(log_event::POLLER_CHOSEN, &line);
+    }
+}
+
+/// Applies CONFIG SET to the process and the poller.
+pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result<(), SetError> {
+    if changes.affect(Apply::Poller) {
+        let poller = ctx.host.choose_poller(ctx.config.network.poller.as_str());
+        let poller = poller.map_err(|HostError(why)| changes.failure(Apply::Poller, why))?;
+        // Naming the current poller cancels a switch that was asked for earlier in this iteration.
+        ctx.server.out.switch_to = (poller != ctx.server.stats.poller()).then_some(poller);
+    }
+    let done = ctx.host.reconfigure(ctx.config);
+    done.map_err(|HostError(why)| changes.failure(Apply::Process, why))?;
+    if changes.mention(Apply::Certificates) {
+        let done = ctx.host.update_certificates(ctx.config);
+        done.map_err(|HostError(why)| changes.failure(Apply::Certificates, why))?;
+    }
+    if changes.affect(Apply::SocketOptions) {
+        update_socket_options(ctx);
+    }
+    if changes.affect(Apply::IoThreads) {
+        ctx.host.check_io_threads(ctx.config);
+    }
+    Ok(())
+}
+
+/// Opens the listeners that CONFIG SET has added, and closes those that it has removed.
+pub(crate) fn update_listeners(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result<(), SetError> {
+    // The event loop also learns in this way that it may have to encrypt.
+    if changes.affect(Apply::Listeners) || changes.mention(Apply::Certificates) {
+        let closed = ctx.host.update_listeners(ctx.config);
+        let closed = closed.map_err(|HostError(why)| changes.failure(Apply::Listeners, why))?;
+        let out = &mut ctx.server.out;
+        out.actions.extend(closed.into_iter().map(Action::Unlisten));
+        out.listeners_changed = true;
+    }
+    Ok(())
+}
+
+fn update_socket_options(ctx: &mut ServerCtx<'_>) {
+    let options = ctx.host.socket_options(ctx.config);
+    ctx.server.out.actions.push(Action::Options(options));
+}

@@ -1,0 +1,145 @@
+//! The subscriptions of one client. They always agree with the tables of [`Pubsub`], and with the client's flag.
+
+use super::subscriptions::{Pubsub, Topic};
+use crate::client::{Clients, SessionFlags};
+use crate::ctx::{Caller as _, ServerCtx};
+use bytes::Bytes;
+use dovetail_base::ConnId;
+use dovetail_base::map::{self, Set};
+
+const TOPICS: [Topic; 3] = [Topic::Channel, Topic::Pattern, Topic::Shard];
+
+/// The channels, patterns and shard channels of a client. Without any, it takes no memory.
+#[derive(Debug, Default)]
+pub(crate) struct Subscriptions(Option<Box<Names>>);
+
+#[derive(Debug)]
+struct Names {
+    /// Indexed by [`Topic`].
+    sets: [Set<Bytes>; 3],
+    /// The length of all these names.
+    bytes: usize,
+}
+
+impl Subscriptions {
+    /// The names of one kind, in no order.
+    pub(crate) fn names(&self, topic: Topic) -> impl Iterator<Item = &Bytes> + Clone {
+        self.0
+            .iter()
+            .flat_map(move |names| &names.sets[topic as usize])
+    }
+
+    /// The number of subscriptions of one kind.
+    pub(crate) fn count(&self, topic: Topic) -> usize {
+        self.0
+            .as_ref()
+            .map_or(0, |names| names.sets[topic as usize].len())
+    }
+
+    /// Their memory in bytes.
+    pub(crate) fn memory(&self) -> usize {
+        self.0.as_ref().map_or(0, |names| {
+            let capacity: usize = names.sets.iter().map(Set::capacity).sum();
+            // The hash set needs one more byte for each entry.
+            size_of::<Names>() + capacity * (size_of::<Bytes>() + 1) + names.bytes
+        })
+    }
+
+    /// The names of one kind, sorted, so that the order of replies does not depend on hashes.
+    pub(super) fn sorted_names(&self, topic: Topic) -> Vec<Bytes> {
+        let mut names: Vec<Bytes> = self.names(topic).cloned().collect();
+        names.sort_unstable();
+        names
+    }
+}
+
+/// Subscribes the client to `name`, unless it is subscribed already. `seed` is for hashing.
+pub(super) fn subscribe(ctx: &mut ServerCtx<'_>, topic: Topic, name: &Bytes, seed: u64) {
+    let session = ctx.session();
+    let is_first = !session.has(SessionFlags::PUBSUB);
+    session.set_flags(SessionFlags::PUBSUB);
+    let names = session.subscriptions_mut().0.get_or_insert_with(|| {
+        Box::new(Names {
+            sets: TOPICS.map(|_| map::set(seed)),
+            bytes: 0,
+        })
+    });
+    if names.sets[topic as usize].insert(name.clone()) {
+        names.bytes += name.len();
+        ctx.server.pubsub.subscribe(topic, name, ctx.conn);
+    }
+    ctx.server.pubsub.clients += usize::from(is_first);
+    ctx.server.clients.update_memory(ctx.conn);
+}
+
+/// Removes one subscription of the client, if it exists.
+pub(crate) fn unsubscribe(ctx: &mut ServerCtx<'_>, topic: Topic, name: &[u8]) {
+    let Some(names) = &mut ctx.session().subscriptions_mut().0 else {
+        return;
+    };
+    if !names.sets[topic as usize].remove(name) {
+        return;
+    }
+    names.bytes -= name.len();
+    let is_last = names.sets.iter().all(Set::is_empty);
+    ctx.server.pubsub.unsubscribe(topic, name, ctx.conn);
+    if is_last {
+        drop_subscriptions(ctx.server.clients, ctx.server.pubsub, ctx.conn);
+    } else {
+        ctx.server.clients.update_memory(ctx.conn);
+    }
+}
+
+/// Ends all subscriptions of a connection without a reply: for RESET, or because it is closed.
+pub(crate) fn drop_subscriptions(clients: &mut Clients, pubsub: &mut Pubsub, id: ConnId) {
+    let Some(session) = clients.session_mut(id) else {
+        return;
+    };
+    if !session.take_flags(SessionFlags::PUBSUB) {
+        return;
+    }
+    let subscriptions = std::mem::take(session.subscriptions_mut());
+    pubsub.clients -= 1;
+    clients.update_memory(id);
+    for topic in TOPICS {
+        for name in subscriptions.sorted_names(topic) {
+            pubsub.unsubscribe(topic, &name, id);
+        }
+    }
+}
+
+/// Asserts that the tables agree with the subscriptions of the clients.
+pub(crate) fn check(pubsub: &Pubsub, clients: &Clients) {
+    for conn in clients.all() {
+        let id = conn.id();
+        let names = &conn.session().subscriptions().0;
+        assert_eq!(
+            conn.session().has(SessionFlags::PUBSUB),
+            names.is_some(),
+            "whether {id:?} has subscriptions"
+        );
+        if let Some(names) = names {
+            assert!(
+                !names.sets.iter().all(Set::is_empty),
+                "{id:?} is in subscribed mode without a subscription"
+            );
+            assert_eq!(
+                names.bytes,
+                names.sets.iter().flatten().map(Bytes::len).sum::<usize>(),
+                "the size of the names that {id:?} is subscribed to"
+            );
+        }
+    }
+    for topic in TOPICS {
+        let subscriptions = clients.all().flat_map(|conn| {
+            let names = conn.session().subscriptions().names(topic);
+            names.map(|name| (conn.id(), name))
+        });
+        pubsub.check(topic, &subscriptions.collect::<Vec<_>>());
+    }
+    assert_eq!(
+        pubsub.clients,
+        clients.count_flagged(SessionFlags::PUBSUB),
+        "the number of clients with subscriptions"
+    );
+}

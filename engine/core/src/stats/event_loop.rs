@@ -1,0 +1,118 @@
+//! Statistics of the event loop and its poller.
+
+use super::counters::{Counter, Gauge};
+use super::hotkeys::sample::age_hot_keys;
+use super::state::Stats;
+use crate::server_state::ServerState;
+use dovetail_base::Micros;
+use dovetail_seam::machine::{LoopCounters, Outbox};
+use dovetail_seam::poller::ThreadLoad;
+
+/// The time between two samples of the rates, such as operations per second.
+const SAMPLE_PERIOD: Micros = Micros::from_millis(100);
+/// After this many samples, the largest recent buffers of clients are forgotten.
+const SAMPLES_OF_RECENT: u32 = 64;
+
+/// What the event loop has done since the start. CONFIG RESETSTAT keeps it.
+#[derive(Debug, Default)]
+pub(super) struct LoopStats {
+    poller: &'static str,
+    iterations: u64,
+    counters: LoopCounters,
+    thread_loads: Vec<ThreadLoad>,
+    samples: u32,
+    next_sample: Micros,
+}
+
+/// The longest and the fullest iteration, and where the present one began.
+#[derive(Debug, Default)]
+pub(super) struct IterationStats {
+    pub(super) micros_max: u64,
+    pub(super) commands_max: u64,
+    /// [`Counter::Commands`] at the end of the last iteration.
+    commands_before: u64,
+    /// [`Counter::CommandNanos`] at the end of the last iteration.
+    nanos_before: u64,
+}
+
+impl Stats {
+    /// The name of the poller. Empty until the event loop starts.
+    pub(crate) const fn poller(&self) -> &'static str {
+        self.event_loop.poller
+    }
+
+    /// Notes that an event loop with this poller starts.
+    pub(crate) const fn set_poller(&mut self, poller: &'static str) {
+        self.event_loop.poller = poller;
+    }
+
+    /// The number of iterations since the start.
+    pub(crate) const fn iterations(&self) -> u64 {
+        self.event_loop.iterations
+    }
+
+    /// The waits, events and system calls of the poller.
+    pub(crate) const fn loop_counters(&self) -> &LoopCounters {
+        &self.event_loop.counters
+    }
+
+    /// The load of each I/O thread. Empty with `io-threads 1`.
+    pub(crate) fn thread_loads(&self) -> &[ThreadLoad] {
+        &self.event_loop.thread_loads
+    }
+
+    /// Counts an iteration, with what the event loop reports in `out`.
+    #[inline]
+    pub(crate) fn count_iteration(&mut self, out: &Outbox) {
+        self.event_loop.iterations += 1;
+        self.event_loop.counters = out.counters;
+        if out.wants_threads {
+            self.event_loop.thread_loads.clone_from(&out.thread_loads);
+        }
+    }
+
+    /// Counts the time and the commands of an iteration that has ended.
+    #[inline]
+    pub(crate) fn end_iteration(&mut self, taken: Micros) {
+        self.add(Counter::IterationMicros, taken.0);
+        let commands = self.counter(Counter::Commands);
+        let before = &self.iteration;
+        self.iteration = IterationStats {
+            micros_max: before.micros_max.max(taken.0),
+            commands_max: before.commands_max.max(commands - before.commands_before),
+            commands_before: commands,
+            nanos_before: self.counter(Counter::CommandNanos),
+        };
+    }
+
+    /// Excludes `nanos` from the command time of this iteration, because that part of a command was computed in earlier
+    /// iterations.
+    pub(crate) const fn count_earlier(&mut self, nanos: u64) {
+        self.iteration.nanos_before += nanos;
+    }
+
+    /// How long the commands of this iteration have taken so far, in nanoseconds.
+    pub(super) const fn iteration_command_nanos(&self) -> u64 {
+        self.counter(Counter::CommandNanos)
+            .saturating_sub(self.iteration.nanos_before)
+    }
+}
+
+/// The periodic work of statistics: samples the rates and ages the hot keys.
+pub(crate) fn on_cron(server: &mut ServerState) {
+    let now = server.now.monotonic;
+    if now < server.stats.event_loop.next_sample {
+        return;
+    }
+    age_hot_keys(server);
+    let stats = &mut server.stats;
+    stats.event_loop.next_sample = now.plus(SAMPLE_PERIOD);
+    stats
+        .rates
+        .sample(&stats.counters, stats.event_loop.iterations, now);
+    if stats.event_loop.samples == 0 {
+        stats.set(Gauge::RecentMaxInput, 0);
+        stats.set(Gauge::RecentMaxOutput, 0);
+    }
+    stats.event_loop.samples = (stats.event_loop.samples + 1) % SAMPLES_OF_RECENT;
+}

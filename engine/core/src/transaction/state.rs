@@ -1,0 +1,158 @@
+//! What a client has for transactions: the queue between MULTI and EXEC, and the keys that it watches.
+
+use crate::client::{Clients, SessionFlags};
+use crate::ctx::{Caller as _, ServerCtx};
+use dovetail_base::DbIndex;
+use dovetail_dataset::keyspace::Watched;
+use dovetail_resp::OwnedArgs;
+
+/// A queued command.
+#[derive(Debug)]
+pub(crate) struct QueuedCommand {
+    /// The row of the command in the command table.
+    pub(crate) command: u16,
+    /// The arguments of the command.
+    pub(crate) args: OwnedArgs,
+}
+
+/// The queue of a transaction.
+#[derive(Debug, Default)]
+pub(crate) struct Multi {
+    /// The queued commands, in order.
+    pub(super) queue: Vec<QueuedCommand>,
+    /// Whether a command could not be queued. EXEC then replies with EXECABORT.
+    pub(super) broken: bool,
+    /// The database that the next command will use, if a queued SELECT changes it.
+    pub(super) db: Option<DbIndex>,
+    /// Memory of the queued arguments in bytes.
+    args_bytes: usize,
+}
+
+impl Multi {
+    /// Appends a command.
+    pub(crate) fn push(&mut self, queued: QueuedCommand) {
+        debug_assert!(
+            !self.broken,
+            "EXEC will refuse the transaction, so its queue must not grow"
+        );
+        self.args_bytes += queued.args.memory();
+        self.queue.push(queued);
+    }
+
+    /// Asserts that the memory of the arguments is the sum over the queue.
+    pub(crate) fn check(&self) {
+        let sizes = self.queue.iter().map(|queued| queued.args.memory());
+        assert_eq!(
+            self.args_bytes,
+            sizes.sum::<usize>(),
+            "the memory of the arguments that MULTI has queued"
+        );
+    }
+
+    /// Memory of the queue in bytes.
+    #[must_use]
+    pub(crate) fn memory(&self) -> usize {
+        size_of::<Self>() + self.queue.capacity() * size_of::<QueuedCommand>() + self.args_bytes
+    }
+
+    /// The queued commands, in order.
+    pub(crate) fn queue(&self) -> &[QueuedCommand] {
+        &self.queue
+    }
+
+    /// The database that the next command will use, if a queued SELECT changes it.
+    pub(crate) const fn db(&self) -> Option<DbIndex> {
+        self.db
+    }
+}
+
+/// The state of one client.
+#[derive(Debug, Default)]
+pub(crate) struct Transaction {
+    /// The queue between MULTI and EXEC.
+    pub(super) multi: Option<Box<Multi>>,
+    /// The keys of WATCH.
+    watched: Vec<Watched>,
+    /// The length of their names.
+    watched_bytes: usize,
+}
+
+impl Transaction {
+    /// The queue, if the client is between MULTI and EXEC.
+    #[inline]
+    pub(crate) fn multi(&self) -> Option<&Multi> {
+        self.multi.as_deref()
+    }
+
+    /// The keys that the client watches.
+    pub(crate) fn watched(&self) -> &[Watched] {
+        &self.watched
+    }
+
+    /// Makes EXEC fail, because a command could not be queued.
+    pub(crate) fn abort(&mut self) {
+        if let Some(multi) = &mut self.multi {
+            multi.broken = true;
+        }
+    }
+
+    /// The memory of the queue and of the watched keys, in bytes.
+    pub(crate) fn memory(&self) -> usize {
+        let watched = self.watched.capacity() * size_of::<Watched>() + self.watched_bytes;
+        self.multi().map_or(0, Multi::memory) + watched
+    }
+
+    pub(super) fn watch(&mut self, watched: Watched) {
+        self.watched_bytes += watched.key.len();
+        self.watched.push(watched);
+    }
+}
+
+/// Ends the client's transaction without running its commands, and unwatches all keys.
+pub(crate) fn discard_transaction(ctx: &mut ServerCtx<'_>) {
+    let session = ctx.session();
+    session.transaction_mut().multi = None;
+    session.clear_flags(SessionFlags::MULTI);
+    unwatch_all(ctx);
+    ctx.server.clients.update_memory(ctx.conn);
+}
+
+/// Stops watching all keys.
+pub(super) fn unwatch_all(ctx: &mut ServerCtx<'_>) {
+    let session = ctx.session();
+    session.clear_flags(SessionFlags::DIRTY_WATCH);
+    let transaction = session.transaction_mut();
+    if transaction.watched.is_empty() {
+        return;
+    }
+    transaction.watched_bytes = 0;
+    for watched in std::mem::take(&mut transaction.watched) {
+        ctx.keyspace.db(watched.db).unwatch(&watched.key, ctx.conn);
+    }
+    ctx.server.clients.update_memory(ctx.conn);
+}
+
+/// Asserts that flags and sizes agree with the state of each client.
+pub(crate) fn check(clients: &Clients) {
+    for conn in clients.all() {
+        let id = conn.id();
+        let transaction = conn.session().transaction();
+        assert_eq!(
+            transaction.watched_bytes,
+            transaction
+                .watched
+                .iter()
+                .map(|it| it.key.len())
+                .sum::<usize>(),
+            "the size of the keys that {id:?} watches"
+        );
+        assert_eq!(
+            conn.session().has(SessionFlags::MULTI),
+            transaction.multi.is_some(),
+            "whether {id:?} is in a transaction"
+        );
+        if let Some(multi) = transaction.multi() {
+            multi.check();
+        }
+    }
+}
