@@ -293,7 +293,8 @@ mod tests {
 
     #[test]
     fn unix_client_with_the_longest_path_is_accepted() {
-        let prefix = format!("/tmp/dovetail-socket-{}-", std::process::id());
+        let prefix = std::env::temp_dir().join(format!("dovetail-{}-", std::process::id()));
+        let prefix = prefix.to_str().unwrap();
         let longest = format!("{prefix:x<PATH_BYTES$}");
         let refusal = listen_unix(&longest, 0, 8).unwrap_err();
         assert_eq!(refusal.errno, libc::ENAMETOOLONG);
