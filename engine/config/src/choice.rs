@@ -131,7 +131,7 @@ choices! {
         /// None.
         No = "no",
     }
-    /// The value of `appendfsync`: when the server syncs the append-only file to disk.
+    /// The value of `appendfsync`: when the server fsyncs the append-only file to disk.
     AppendFsync {
         /// Once per second.
         EverySec = "everysec",
@@ -171,7 +171,7 @@ choices! {
         Fork = "fork",
         /// The server itself, in small steps between the requests of clients.
         Slices = "slices",
-        /// A child process, unless memory or processor cores are scarce or the system refuses to fork.
+        /// A child process, unless memory or CPU cores are scarce or the system refuses to fork.
         Auto = "auto",
     }
     /// The value of `rdb-version-check`: how the server treats a snapshot with a newer RDB version than it knows.

@@ -36,7 +36,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .keys(&[Keys::first(UPDATE)])
         .doc(
             "key [NX|XX] [CH] longitude latitude member [longitude latitude member ...]",
-            "Adds places to a sorted set, or moves them.",
+            "Adds geo points to a sorted set, or moves them.",
         )
         .history(&[("6.2.0", "`CH`, `NX` and `XX`.")]),
     row("geopos", -2, "3.2.0", Flags::READONLY, |ctx, args| {

@@ -45,7 +45,7 @@ struct Subnet {
 }
 
 impl Subnet {
-    /// The subnets in `text`, which spaces separate; `None` for a word that is none.
+    /// The subnets in `text`, which spaces separate; `None` for text that is no subnet.
     fn all_in(text: &str) -> impl Iterator<Item = Option<Self>> {
         text.split_ascii_whitespace().map(|arg| {
             let mut parts = arg.splitn(2, '/');
@@ -212,7 +212,7 @@ group! {
         "cluster-slot-migration-log-max-len" | "cluster-slot-migration-max-archived-tasks", LONG, Mutable(ClusterBus), Live;
 
         /// Whether the server collects statistics for each hash slot. Redis names the kinds of statistics; any of them means
-        /// `yes` here, which counts processor time and network bytes.
+        /// `yes` here, which counts CPU time and network bytes.
         cluster_slot_stats_enabled: SlotStats = SlotStats::default(),
         "cluster-slot-stats-enabled", Kind::Choices(SlotStats::KEYWORDS), Mutable(ClusterBus), Live;
 
@@ -222,12 +222,12 @@ group! {
         "slot-migration-max-failover-repl-bytes" | "cluster-slot-migration-handoff-max-lag-bytes",
         Kind::SignedMemory, Mutable, Live;
 
-        /// How long the source of moving slots may stop writes to them, in milliseconds.
+        /// How long the source of a slot migration may pause writes to its slots, in milliseconds.
         cluster_slot_migration_write_pause_timeout_ms: u64 = 10_000,
         "cluster-slot-migration-write-pause-timeout", LONG, Mutable(ClusterBus),
         Later("writes go on as soon as a move has failed");
 
-        /// How long the target of moving slots may take to catch up with the buffered changes, in milliseconds.
+        /// How long the target of a slot migration may take to catch up with the buffered changes, in milliseconds.
         cluster_slot_migration_sync_buffer_drain_timeout_ms: u64 = 60_000,
         "cluster-slot-migration-sync-buffer-drain-timeout", LONG, Mutable(ClusterBus),
         Later("this server moves slots in another way"), Hidden;

@@ -18,10 +18,10 @@ group! {
         maxmemory: MemoryLimit = MemoryLimit { bytes: 0, is_auto: false },
         "maxmemory", Kind::OrAuto(&memory(0)), Mutable, Live;
 
-        /// Which keys the server evicts at the memory limit: those not used for the longest time (lru,
-        /// exact-lru), those used least often (lfu, hyperbolic, wtinylfu), old keys that were not used
+        /// Which keys the server evicts at the memory limit: the least recently used (lru,
+        /// exact-lru), the least frequently used (lfu, hyperbolic, wtinylfu), old keys that were not used
         /// again (sieve, s3fifo), those that expire soonest (ttl), or random ones. `allkeys` policies
-        /// consider every key, `volatile` policies only keys with an expiry time. `noeviction` evicts
+        /// consider every key, `volatile` policies only keys with a TTL. `noeviction` evicts
         /// nothing and refuses writes.
         maxmemory_policy: BackendName = "noeviction".into(),
         "maxmemory-policy", Kind::Backend(Selector::MaxmemoryPolicy), Mutable, Live;
@@ -34,28 +34,28 @@ group! {
         maxmemory_eviction_tenacity: u32 = 10,
         "maxmemory-eviction-tenacity", int(0, 100), Mutable, Live;
 
-        /// How slowly the access counter of a key grows (LFU policies). A higher factor needs more
+        /// How slowly the LFU counter of a key grows (LFU policies). A higher factor needs more
         /// accesses.
         lfu_log_factor: u32 = 10,
         "lfu-log-factor", COUNT, Mutable, Live;
 
-        /// After how many minutes without access the access counter of a key decreases by one (LFU
+        /// After how many minutes without access the LFU counter of a key decreases by one (LFU
         /// policies); 0 never decreases it.
         lfu_decay_time_minutes: u32 = 1,
         "lfu-decay-time", COUNT, Mutable, Live;
 
-        /// How the server finds expired keys that no client accesses: `ordered` removes them in the order
+        /// How active expiry finds expired keys that no client accesses: `ordered` removes them in the order
         /// of their expiry times; `sampled` checks random keys, so some expired keys stay longer.
         expiry_cycle: ExpiryCycle = ExpiryCycle::Ordered,
         "expiry-cycle", choice::<ExpiryCycle>(), Mutable, Live;
 
-        /// The server extends every time to live by a random part, up to this percentage. Keys that are
+        /// The server extends every TTL by a random part, up to this percentage. Keys that are
         /// set together then do not all expire at the same moment.
         expire_jitter_percent: u32 = 0,
         "expire-jitter", int(0, 100), Mutable, Live;
 
-        /// How much CPU time the server spends on removing expired keys that no client accesses, from 1
-        /// to 10.
+        /// How much CPU time the server spends on active expiry, which removes expired keys that no client accesses,
+        /// from 1 to 10.
         active_expire_effort: u32 = 1,
         "active-expire-effort", int(1, 10), Mutable, Live;
 
@@ -81,7 +81,7 @@ group! {
         lazyfree_lazy_user_flush: bool = false,
         "lazyfree-lazy-user-flush", Kind::Bool, Mutable, Live;
 
-        /// Whether the server uses idle time to finish resizing hash tables.
+        /// Whether the server uses idle time to finish rehashing.
         activerehashing: bool = true,
         "activerehashing", Kind::Bool, Mutable,
         Later("the table of keys grows in small steps and needs no idle time");
@@ -127,8 +127,8 @@ group! {
         Later("the allocator returns memory without such a thread");
 
         /// Seed of the hash function of keys. Servers of the same version with the same seed return keys in the same order,
-        /// so clients can go on with a SCAN after a failover. Keep it secret: who knows it can choose keys that make the
-        /// server slow. If it is empty, the server draws a new one at each start.
+        /// so clients can go on with a SCAN after a failover. Keep it secret: an attacker who knows it can choose keys
+        /// that make the server slow. If it is empty, the server draws a new one at each start.
         hash_seed: Secret = Secret::default(),
         "hash-seed", Kind::Secret, StartOnly, Live;
 

@@ -24,7 +24,7 @@ fn check_zone(name: &[u8]) -> Result<(), ConfigError> {
 group! {
     /// Listening, connections and the event loop.
     Network at network {
-        /// The system interface with which the server waits for socket events. `auto` picks the best
+        /// The I/O multiplexing backend with which the server waits for socket events. `auto` picks the best
         /// one that the system supports. CONFIG SET changes it without closing any connection.
         poller: BackendName = BackendName::AUTO.into(),
         "poller", Kind::Backend(Selector::Poller), Mutable(Poller), Live;
@@ -52,13 +52,13 @@ group! {
         "port", PORT, Mutable(Listeners, ClusterBus), Live;
 
         /// TCP port for monitoring over HTTP; 0 for none. `/` is a page for browsers, `/metrics` has the
-        /// figures for Prometheus, and `/livez` and `/readyz` are for health checks. Visitors need no
+        /// metrics for Prometheus, and `/livez` and `/readyz` are for health checks. HTTP clients need no
         /// password. They see no keys, no values, and no arguments of commands.
         metrics_port: u16 = 0,
         "metrics-port", PORT, Mutable(Listeners), Live;
 
         /// Addresses on which `metrics-port` listens, written as for `bind`. By default only programs on this
-        /// machine can connect. Everybody who can connect sees the figures of the server.
+        /// machine can connect. Every client that can connect sees the metrics of the server.
         metrics_bind: Addresses = Addresses::this_machine(),
         "metrics-bind", Kind::List { shape: "up to 16 addresses" }, Mutable(Listeners), Live;
 
@@ -83,8 +83,8 @@ group! {
         tcp_backlog: u32 = 511,
         "tcp-backlog", COUNT, StartOnly, Live;
 
-        /// After this many seconds without traffic the system checks whether the client is still
-        /// reachable; 0 never checks.
+        /// After this many seconds without traffic the system sends TCP keepalive probes to the
+        /// client; 0 sends none.
         tcp_keepalive_secs: u32 = 300,
         "tcp-keepalive", COUNT, Mutable(SocketOptions), Live;
 
@@ -119,7 +119,7 @@ group! {
 
         /// How many threads receive requests and send replies, including the one that runs the commands. The others
         /// work only while that one is busy all the time, and only if clients are served faster with them. `auto`
-        /// allows as many as there are processors, up to 16.
+        /// allows as many as there are CPUs, up to 16.
         io_threads: OrAuto<u32> = OrAuto(Some(1)),
         "io-threads", Kind::OrAuto(&int(1, 128)), Mutable(IoThreads, SocketOptions), Live;
 

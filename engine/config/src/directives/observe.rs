@@ -37,7 +37,7 @@ group! {
         latency_tracking: bool = true,
         "latency-tracking", Kind::Bool, Mutable, Live;
 
-        /// The percentiles of command durations that INFO latencystats shows.
+        /// The latency percentiles (such as p99) that INFO latencystats shows.
         latency_tracking_info_percentiles: Percentiles = Percentiles(vec![50.0, 99.0, 99.9]),
         "latency-tracking-info-percentiles", Kind::List { shape: "numbers from 0 to 100" },
         Mutable, Live;

@@ -47,10 +47,10 @@ group! {
         save: SavePoints = SavePoints::standard(),
         "save", Kind::List { shape: "pairs of seconds and changes" }, Mutable, Live;
 
-        /// Who writes snapshots in the background: a child process with a copy of the memory (fork), or the server
-        /// itself in short slices between the requests of clients (slices). Slices need little memory and work where
-        /// the system refuses to fork, but they take CPU time from the clients, and clients wait while a single
-        /// large value is written. `auto` uses a child process unless memory or CPU cores are scarce. The same
+        /// What writes RDB snapshots in the background: a child process with a copy-on-write view of the memory (fork),
+        /// or the server itself in short slices between the requests of clients (slices). Slices need little memory and
+        /// work where the system refuses to fork, but they take CPU time from the clients, and clients wait while a
+        /// single large value is written. `auto` uses a child process unless memory or CPU cores are scarce. The same
         /// holds for snapshots for replicas, and for rewriting the append-only file with `aof-use-rdb-preamble yes`.
         /// With a `tiered-store` the default is `auto`, which then uses slices once half of `maxmemory` is in use.
         snapshot_method: SnapshotMethod = SnapshotMethod::Fork,
@@ -62,14 +62,14 @@ group! {
 
         /// The oldest server that can load the snapshots of this one: Redis 7.0 and Valkey 7.2
         /// (redis7), Redis 7.4 (redis8), or Valkey 9.0 (valkey9). If this format cannot store some
-        /// expiry times of hash fields or set members, a snapshot gets the oldest format of Redis that
+        /// TTLs of hash fields or set members, a snapshot gets the oldest format of Redis that
         /// keeps them, and the log says so. `dovetail-check --convert` makes files for other servers.
         rdb_format: RdbFormat = RdbFormat::Redis7,
         "rdb-format", choice::<RdbFormat>(), Mutable, Live;
 
-        /// Whether snapshots, full resyncs and rewritten logs contain the data of modules beside the keys: the definitions
-        /// of search indexes, and what `INFO modules` lists as carried. Redis and Valkey load such a snapshot only if they
-        /// have the modules. With no, restarts and full resyncs lose the indexes.
+        /// Whether snapshots, full resyncs and AOF rewrites contain the data of modules beside the keys: the definitions
+        /// of search indexes, and what `INFO modules` lists as `carried`. Redis and Valkey load such a snapshot only if
+        /// they have the modules. With no, restarts and full resyncs lose the indexes.
         rdb_save_module_data: bool = true,
         "rdb-save-module-data", Kind::Bool, Mutable, Live;
 
@@ -85,7 +85,7 @@ group! {
         rdb_del_sync_files: bool = false,
         "rdb-del-sync-files", Kind::Bool, Mutable, Missing(KEEPS_SYNC_FILES);
 
-        /// Whether the server sends a snapshot to the disk in small steps while writing it, so that the sync at
+        /// Whether the server flushes a snapshot to disk incrementally while writing it, so that the fsync at
         /// the end is short.
         rdb_save_incremental_fsync: bool = true,
         "rdb-save-incremental-fsync", Kind::Bool, Mutable, Live;
@@ -104,13 +104,13 @@ group! {
         sanitize_dump_payload: SanitizePayload = SanitizePayload::No,
         "sanitize-dump-payload", choice::<SanitizePayload>(), Mutable, Live;
 
-        /// Whether the server records every write in the append-only file.
+        /// Whether the server writes every change to the append-only file (AOF).
         appendonly: bool = false,
         "appendonly", Kind::Bool, Mutable(Storage, PersistenceBackend), Live;
 
         /// The backend that stores the dataset. `auto` is `rdb` with `appendonly no`, else `hybrid` or `aof` as
         /// `aof-use-rdb-preamble` says. Any other name sets these two directives to what its backend does.
-        /// When CONFIG SET switches from one append-only log to another, both are written until the new one is complete.
+        /// When CONFIG SET switches from one AOF backend to another, both are written until the new one is complete.
         backend: BackendName = BackendName::AUTO.into(),
         "persistence-backend", Kind::Backend(Selector::Persistence), Mutable(Storage, PersistenceBackend), Live;
 
@@ -122,12 +122,12 @@ group! {
         appenddirname: Text = Text::from("appendonlydir"),
         "appenddirname", bare_name(check_appenddirname), StartOnly, Live;
 
-        /// When the server syncs the append-only file to disk: once per second (everysec), before each
+        /// When the server fsyncs the append-only file to disk: once per second (everysec), before each
         /// reply (always), or never, which leaves it to the system (no).
         appendfsync: AppendFsync = AppendFsync::EverySec,
         "appendfsync", choice::<AppendFsync>(), Mutable, Live;
 
-        /// Whether the server stops syncing the append-only file while a child process writes a snapshot
+        /// Whether the server stops fsyncing the append-only file while a child process writes a snapshot
         /// or rewrites the append-only file.
         no_appendfsync_on_rewrite: bool = false,
         "no-appendfsync-on-rewrite", Kind::Bool, Mutable, Live;
@@ -151,12 +151,12 @@ group! {
         "aof-load-corrupt-tail-max-size", LONG, Mutable,
         Later("the server drops no damaged record, and refuses to start");
 
-        /// Whether a rewritten append-only file begins with a snapshot, which loads faster than commands.
+        /// Whether a rewritten append-only file begins with an RDB preamble, which loads faster than commands.
         aof_use_rdb_preamble: bool = true,
         "aof-use-rdb-preamble", Kind::Bool, Mutable, Live;
 
         /// Whether the append-only file contains timestamps, so that `dovetail-check` can restore the
-        /// dataset as of a given time.
+        /// dataset as of a given time (point-in-time recovery).
         aof_timestamp_enabled: bool = false,
         "aof-timestamp-enabled", Kind::Bool, Mutable, Live;
 
@@ -165,8 +165,8 @@ group! {
         aof_checksum: bool = false,
         "aof-checksum", Kind::Bool, Mutable, Live;
 
-        /// Whether the server sends a rewrite of the append-only file to the disk in small steps, so that the
-        /// sync at the end is short.
+        /// Whether the server flushes an AOF rewrite to disk incrementally, so that the fsync
+        /// at the end is short.
         aof_rewrite_incremental_fsync: bool = true,
         "aof-rewrite-incremental-fsync", Kind::Bool, Mutable, Live;
 

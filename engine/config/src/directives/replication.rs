@@ -43,12 +43,12 @@ group! {
         replica_read_only: bool = true,
         "replica-read-only" | "slave-read-only", Kind::Bool, Mutable, Live;
 
-        /// Whether the primary sends snapshots to replicas directly, without writing a file first.
+        /// Whether the primary sends snapshots to replicas directly, without writing a file first (diskless replication).
         repl_diskless_sync: bool = true,
         "repl-diskless-sync", Kind::Bool, Mutable, Live;
 
-        /// Seconds that a primary waits for more replicas before it starts to send a snapshot without a
-        /// file.
+        /// Seconds that a primary waits for more replicas before it starts a diskless full
+        /// resync.
         repl_diskless_sync_delay_secs: u32 = 5,
         "repl-diskless-sync-delay", COUNT, Mutable, Live;
 
@@ -78,13 +78,13 @@ group! {
         repl_timeout_secs: u32 = 60,
         "repl-timeout", int(1, i32::MAX as i64), Mutable, Live;
 
-        /// Whether the system combines small packets to replicas, which saves bandwidth and adds delay.
+        /// Whether the system uses Nagle's algorithm for replicas, which saves bandwidth and adds latency.
         repl_disable_tcp_nodelay: bool = false,
         "repl-disable-tcp-nodelay", Kind::Bool, Mutable,
         Later("packets to replicas are never delayed");
 
-        /// Size of the replication backlog: the recent writes that a replica can fetch after a short
-        /// disconnection, instead of a full resync. `auto` derives the size from the rate of writes and the
+        /// Size of the replication backlog: the recent writes that a replica can fetch in a partial
+        /// resync, instead of a full resync. `auto` derives the size from the rate of writes and the
         /// duration of snapshots: at least 1mb, at most 1% of the memory, and above 64mb never more than the
         /// dataset uses.
         repl_backlog_size: OrAuto<u64> = OrAuto(None),

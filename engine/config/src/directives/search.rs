@@ -21,7 +21,7 @@ group! {
         min_prefix: u64 = 2,
         "search-min-prefix", int(1, i64::MAX), Mutable, Live;
 
-        /// A prefix, a pattern or a fuzzy word in a query stands for at most this many words.
+        /// A prefix, a pattern or a fuzzy term in a query expands to at most this many terms.
         max_prefix_expansions: u64 = 200,
         "search-max-prefix-expansions", int(1, i64::MAX), Mutable, Live;
 
@@ -57,7 +57,7 @@ impl Scorer {
         matches!(self, Self::Standard | Self::Normalized | Self::Tanh)
     }
 
-    /// Whether words that are far apart lower the score.
+    /// Whether terms that are far apart lower the score.
     #[must_use]
     pub const fn uses_slop(self) -> bool {
         matches!(self, Self::Bm25 | Self::TfIdf | Self::TfIdfByLength)

@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 
 impl Security {
     /// The first setting that defines users, as an error message may show it: without rules and passwords. Redis
-    /// writes a line that gives the default user all rights into every file that CONFIG REWRITE updates. Such a
+    /// writes a line that gives the default user all permissions into every file that CONFIG REWRITE updates. Such a
     /// line does not count, even if it has the hash of `requirepass`.
     #[must_use]
     pub(crate) fn first_user(&self) -> Option<String> {
@@ -33,7 +33,7 @@ impl Security {
     }
 }
 
-/// Whether the line gives the default user all rights without a password.
+/// Whether the line gives the default user all permissions without a password.
 fn is_unrestricted_default_user(argv: &[&[u8]]) -> bool {
     // A new user has no rights, so the line must grant each of these.
     const NEEDED: &[&[&str]] = &[

@@ -15,7 +15,7 @@ group! {
         bf_format: BloomFormat = BloomFormat::Redis,
         "bf-format", choice::<BloomFormat>(), Mutable, Live;
 
-        /// The rate of false positives of a Bloom filter that is created without one.
+        /// The false positive rate of a Bloom filter that is created without one.
         bf_error_rate: Fraction = Fraction(0.01),
         "bf-error-rate" | "bf.bloom-fp-rate", FRACTION, Mutable, Live;
 
@@ -23,13 +23,13 @@ group! {
         bf_initial_size: u64 = 100,
         "bf-initial-size" | "bf.bloom-capacity", int(1, 1 << 30), Mutable, Live;
 
-        /// The default factor by which each new table of a Bloom filter holds more items than the one before.
+        /// The default factor by which each new sub-filter of a Bloom filter holds more items than the one before.
         /// With 0, filters do not grow.
         bf_expansion_factor: u32 = 2,
         "bf-expansion-factor" | "bf.bloom-expansion", int(0, 32_768), Mutable, Live;
 
-        /// For new Bloom filters in Valkey's format: the factor by which each new table has a lower rate of false
-        /// positives than the one before.
+        /// For new Bloom filters in Valkey's format: the factor by which each new sub-filter has a lower false positive
+        /// rate than the one before.
         bf_tightening_ratio: Fraction = Fraction(0.5),
         "bf.bloom-tightening-ratio", FRACTION, Mutable, Live;
 
@@ -58,12 +58,12 @@ group! {
         cf_max_iterations: u16 = 20,
         "cf-max-iterations", int(1, 65_535), Mutable, Live;
 
-        /// The default factor by which each new table of a cuckoo filter is larger than the one before. With 0,
+        /// The default factor by which each new sub-filter of a cuckoo filter is larger than the one before. With 0,
         /// filters do not grow.
         cf_expansion_factor: u16 = 1,
         "cf-expansion-factor", int(0, 32_768), Mutable, Live;
 
-        /// The number of tables at which a cuckoo filter accepts no more items.
+        /// The number of sub-filters at which a cuckoo filter accepts no more items.
         cf_max_expansions: u16 = 32,
         "cf-max-expansions", int(1, 65_535), Mutable, Live;
     }

@@ -58,7 +58,7 @@ group! {
         "cluster-ping-interval", Kind::Clamped { low: 0, high: i32::MAX as i64 }, Mutable(ClusterBus),
         Live, Hidden;
 
-        /// The percentage of the nodes of a cluster about which each message of the bus tells.
+        /// The percentage of the nodes of a cluster about which each message of the bus gossips.
         cluster_message_gossip_perc: u32 = 10,
         "cluster-message-gossip-perc", int(1, 100), Mutable(ClusterBus), Later("the server chooses that number"), Hidden;
 

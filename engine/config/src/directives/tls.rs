@@ -17,7 +17,7 @@ group! {
         tls_port: u16 = 0,
         "tls-port", PORT, Mutable(Certificates, Listeners, ClusterBus), Live;
 
-        /// File with the server's certificate in the format PEM, followed by those of intermediate authorities.
+        /// File with the server's certificate in PEM format, followed by those of intermediate CAs.
         tls_cert_file: Text = Text::default(),
         "tls-cert-file", Kind::Text, Mutable(Certificates), Live;
 
@@ -58,9 +58,9 @@ group! {
         tls_auth_clients: TlsAuthClients = TlsAuthClients::Yes,
         "tls-auth-clients", choice::<TlsAuthClients>(), Mutable(Certificates), Live;
 
-        /// Which field of a client's certificate is its user name: `CN` or `URI`, the alternative names of this kind.
-        /// The client is logged in as the first of these users who is on, without a password. If there is none, it
-        /// stays the default user.
+        /// Which field of a client's certificate is its user name: `CN` or `URI`, the subject alternative names of this
+        /// type. The client is logged in as the first of these users that is enabled, without a password. If there is
+        /// none, it stays the default user.
         tls_auth_clients_user: TlsClientUser = TlsClientUser::Off,
         "tls-auth-clients-user", choice::<TlsClientUser>(), Mutable(Certificates), Live;
 
@@ -93,7 +93,7 @@ group! {
         tls_ciphersuites: Text = Text::default(),
         "tls-ciphersuites", Kind::Text, Mutable(Certificates), Live;
 
-        /// Allowed groups for the exchange of keys, separated by colons: `X25519`, `P-256` and `P-384`; empty allows all.
+        /// Allowed key exchange groups, separated by colons: `X25519`, `P-256` and `P-384`; empty allows all.
         tls_groups: Text = Text::default(),
         "tls-groups", Kind::Text, Mutable(Certificates), Live;
 
