@@ -1,5 +1,7 @@
 //! Suggests the known word that is closest to a mistyped one.
 
+use strsim::osa_distance;
+
 /// Longer words get no suggestion: comparing them would take too long.
 const LEN_MAX: usize = 64;
 /// Shorter words get no suggestion: too many known words are similar to them.
@@ -12,38 +14,21 @@ pub fn nearest<'k>(word: &[u8], known: impl Iterator<Item = &'k str>) -> Option<
         return None;
     }
     let errors_max = (word.len() / 4).clamp(1, 3);
+    let typed = folded(word);
     known
         .filter(|known| known.len().abs_diff(word.len()) <= errors_max)
-        .map(|known| (typing_errors(word, known.as_bytes()), known))
+        .map(|known| (osa_distance(&typed, &folded(known.as_bytes())), known))
         .filter(|(errors, _)| *errors <= errors_max)
         .min_by_key(|(errors, _)| *errors)
         .map(|(_, known)| known)
 }
 
-/// The fewest typing errors that turn `meant` into `typed`.
-fn typing_errors(typed: &[u8], meant: &[u8]) -> usize {
-    // Each row has the number of errors between one prefix of `typed` and every prefix of `meant`.
-    let mut before_last: Vec<usize> = Vec::new();
-    let mut last: Vec<usize> = (0..=meant.len()).collect();
-    for (row, byte) in typed.iter().enumerate() {
-        let mut next = vec![row + 1];
-        for (column, known) in meant.iter().enumerate() {
-            let is_wrong = !byte.eq_ignore_ascii_case(known);
-            let mut errors = (last[column] + usize::from(is_wrong))
-                .min(last[column + 1] + 1)
-                .min(next[column] + 1);
-            let are_exchanged = row > 0
-                && column > 0
-                && byte.eq_ignore_ascii_case(&meant[column - 1])
-                && typed[row - 1].eq_ignore_ascii_case(known);
-            if are_exchanged {
-                errors = errors.min(before_last[column - 1] + 1);
-            }
-            next.push(errors);
-        }
-        before_last = std::mem::replace(&mut last, next);
-    }
-    last[meant.len()]
+/// `text` in lower case, with one character for each byte.
+fn folded(text: &[u8]) -> String {
+    text.to_ascii_lowercase()
+        .into_iter()
+        .map(char::from)
+        .collect()
 }
 
 #[cfg(test)]

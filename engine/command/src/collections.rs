@@ -1,8 +1,7 @@
 //! Shared code of the commands on lists, hashes, sets and sorted sets.
 
 use super::{CmdError, Ctx, Options, Outcome};
-use crate::options::{parse_as, parse_positive};
-use crate::refuse;
+use crate::options::{deadline_in, parse_as, parse_positive};
 use dovetail_base::Micros;
 use dovetail_base::long_double::LongDouble;
 use dovetail_base::number::Digits;
@@ -275,8 +274,5 @@ pub fn count_limit(options: &mut Options<'_>) -> Result<u64, CmdError> {
 pub fn wait_deadline(ctx: &Ctx<'_>, arg: &[u8]) -> Result<Option<Micros>, CmdError> {
     let secs = LongDouble::parse(arg).ok_or("ERR timeout is not a float or out of range")?;
     let millis = u64::try_from(secs.thousandths()).map_err(|_| "ERR timeout is negative")?;
-    if ctx.now.unix_ms().saturating_add(millis) > i64::MAX.unsigned_abs() {
-        return refuse("ERR timeout is out of range");
-    }
-    Ok((millis > 0).then(|| ctx.now.monotonic.plus(Micros::from_millis(millis))))
+    deadline_in(ctx, millis)
 }

@@ -187,7 +187,11 @@ pub fn timeout_millis(arg: &[u8]) -> Result<u64, CmdError> {
 /// # Errors
 /// The error of Redis for an invalid argument.
 pub fn timeout_deadline(ctx: &Ctx<'_>, arg: &[u8]) -> Result<Option<Micros>, CmdError> {
-    let millis = timeout_millis(arg)?;
+    deadline_in(ctx, timeout_millis(arg)?)
+}
+
+/// The end of a timeout of `millis`; `None` for 0, which waits forever.
+pub(crate) fn deadline_in(ctx: &Ctx<'_>, millis: u64) -> Result<Option<Micros>, CmdError> {
     if ctx.now.unix_ms().saturating_add(millis) > i64::MAX.unsigned_abs() {
         return refuse("ERR timeout is out of range");
     }

@@ -4,10 +4,7 @@
 
 mod counters;
 mod filters;
-mod hash;
 mod table;
-#[cfg(test)]
-mod testing;
 
 use counters::{count_min, tdigest, top_k};
 use dovetail_command::collections::notify_write;

@@ -1,5 +1,7 @@
 //! The items of which a module value consists in a snapshot: numbers and strings, without any structure.
 
+use super::{ModuleValue, Position};
+
 /// One item of a saved value.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ModuleItem {
@@ -167,5 +169,59 @@ impl ItemWriter for Digested<'_> {
 
     fn is_full(&self) -> bool {
         false
+    }
+}
+
+/// Saves `value` under the key `k`, for the tests of a type. Returns its items and the number of parts. If `is_sliced`,
+/// it asks for parts that are as small as possible.
+#[must_use]
+pub fn collect_items(value: &dyn ModuleValue, is_sliced: bool) -> (Vec<ModuleItem>, usize) {
+    let items = Vec::new();
+    let mut out = Collected { items, is_sliced };
+    let mut from = Position::START;
+    let mut parts = 1;
+    while let Some(next) = value.save(from, &mut out) {
+        from = next;
+        parts += 1;
+    }
+    (out.items, parts)
+}
+
+/// The writer of [`collect_items`].
+struct Collected {
+    items: Vec<ModuleItem>,
+    is_sliced: bool,
+}
+
+impl ItemWriter for Collected {
+    fn key(&self) -> &[u8] {
+        b"k"
+    }
+
+    fn any_item(&mut self, item: &ModuleItem) {
+        self.items.push(item.clone());
+    }
+
+    fn text(&mut self, text: &[u8]) {
+        self.items.push(ModuleItem::Text(text.to_vec()));
+    }
+
+    fn begin_text(&mut self, _len: usize) {
+        self.text(b"");
+    }
+
+    fn text_part(&mut self, part: &[u8]) {
+        match self.items.last_mut() {
+            Some(ModuleItem::Text(text)) => text.extend_from_slice(part),
+            _ => panic!("no string was begun"),
+        }
+    }
+
+    fn is_sliced(&self) -> bool {
+        self.is_sliced
+    }
+
+    fn is_full(&self) -> bool {
+        self.is_sliced
     }
 }

@@ -17,7 +17,7 @@ mod id;
 mod items;
 
 pub use id::{ModuleId, TypeName};
-pub use items::{Damaged, ItemReader, ItemWriter, ModuleItem};
+pub use items::{Damaged, ItemReader, ItemWriter, ModuleItem, collect_items};
 
 use bytes::Bytes;
 use dovetail_memory::heap_bytes;

@@ -12,16 +12,14 @@ mod tests;
 pub(super) use cover::Area;
 pub(super) use shape::Shape;
 
-const LONGITUDE_MAX: f64 = 180.0;
-/// The highest latitude that Redis accepts. Up to this latitude the map is a square.
-const LATITUDE_MAX: f64 = 85.051_128_78;
+use dovetail_base::geo::{EARTH_RADIUS_METERS, LATITUDE_MAX, LONGITUDE_MAX, haversine, meters};
+
 /// The latitude of a pole.
 const POLE: f64 = 90.0;
 /// The number of columns, and of rows, in the geohash grid. The upper limit, such as longitude 180, gets one extra
 /// column.
 const CELLS: u32 = 1 << 26;
 const CELLS_F64: f64 = CELLS as f64;
-const EARTH_RADIUS_METERS: f64 = 6_372_797.560_856;
 const LETTERS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
 
 /// A position on the globe: longitude and latitude in degrees.
@@ -221,11 +219,14 @@ impl Center {
         })
     }
 
-    /// The haversine of the angle between the center and a geo point, seen from the centre of the earth: the square of
-    /// the sine of half the angle. It grows with the distance.
+    /// The [`haversine`] of the angle between the center and a geo point.
     #[inline]
     fn haversine(&self, sines: Sines) -> f64 {
-        sines.north * sines.north + self.cos_latitude * sines.cos_latitude * sines.east * sines.east
+        haversine(
+            sines.north,
+            sines.east,
+            self.cos_latitude * sines.cos_latitude,
+        )
     }
 
     /// Whether the point `other` is within `limit`, as measured by the function `haversine`. Tries a fast
@@ -255,11 +256,6 @@ fn small_sine(angle: f64) -> f64 {
     let series = 1.0 / 362_880.0 - square / 39_916_800.0;
     let series = 1.0 / 120.0 - square * (1.0 / 5_040.0 - square * series);
     angle * (1.0 - square * (1.0 / 6.0 - square * series))
-}
-
-/// The distance in meters for a haversine.
-fn meters(haversine: f64) -> f64 {
-    2.0 * EARTH_RADIUS_METERS * haversine.sqrt().min(1.0).asin()
 }
 
 /// Converts a distance in meters to a haversine; infinite from half the earth's circumference on.

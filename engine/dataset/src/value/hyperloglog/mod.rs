@@ -16,10 +16,10 @@
 
 mod dense;
 mod estimate;
-mod hash;
 mod self_test;
 mod sparse;
 
+use dovetail_base::murmur::murmur64;
 use dovetail_memory::registers;
 use estimate::Histogram;
 pub use self_test::self_test;
@@ -27,6 +27,8 @@ pub use sparse::Run;
 use sparse::{Cursor, Raised};
 use std::borrow::Cow;
 
+/// The seed with which Redis hashes the elements.
+const SEED: u64 = 0xadc8_3b19;
 /// The number of registers.
 pub(crate) const REGISTERS: usize = 1 << 14;
 
@@ -70,7 +72,7 @@ impl Element {
     #[must_use]
     #[inline]
     pub fn of(element: &[u8]) -> Self {
-        let hash = hash::murmur(element);
+        let hash = murmur64(element, SEED);
         let [low, high, ..] = hash.to_le_bytes();
         // The value is 1 plus the number of trailing zeros in the remaining 50 bits of the hash.
         let zeros = (hash >> 14 | 1 << 50).trailing_zeros().to_le_bytes()[0];

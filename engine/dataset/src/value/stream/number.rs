@@ -1,69 +1,7 @@
-//! Encodes numbers and strings inside a stream node: a number as a varint (LEB128), a string with its length first.
+//! Encodes numbers, strings and ids inside a stream node, as varints.
 
 use super::StreamId;
-
-#[inline]
-pub(super) fn push(out: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        out.push(number.to_le_bytes()[0] | 0x80);
-        number >>= 7;
-    }
-    out.push(number.to_le_bytes()[0]);
-}
-
-/// The number of bytes that [`push`] appends.
-#[inline]
-pub(super) const fn len(number: u64) -> usize {
-    let bits = u64::BITS - (number | 1).leading_zeros();
-    bits.div_ceil(7) as usize
-}
-
-/// Decodes a number that [`push`] has written at the beginning of `bytes`, and advances past it.
-#[inline]
-pub(super) fn take(bytes: &mut &[u8]) -> u64 {
-    let first = bytes[0];
-    if first < 0x80 {
-        *bytes = &bytes[1..];
-        return u64::from(first);
-    }
-    take_long(bytes)
-}
-
-fn take_long(bytes: &mut &[u8]) -> u64 {
-    let mut number = 0;
-    let mut shift = 0;
-    loop {
-        let byte = bytes[0];
-        *bytes = &bytes[1..];
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return number;
-        }
-        shift += 7;
-    }
-}
-
-/// Appends `text` with its length.
-#[inline]
-pub(super) fn push_text(out: &mut Vec<u8>, text: &[u8]) {
-    push(out, text.len() as u64);
-    out.extend_from_slice(text);
-}
-
-/// The number of bytes that [`push_text`] appends.
-#[inline]
-pub(super) const fn text_len(text: &[u8]) -> usize {
-    len(text.len() as u64) + text.len()
-}
-
-/// Decodes a length-prefixed string at the beginning of `bytes`, and advances past it.
-#[inline]
-pub(super) fn take_text<'a>(bytes: &mut &'a [u8]) -> &'a [u8] {
-    let len = usize::try_from(take(bytes)).unwrap_or(usize::MAX);
-    let (text, rest) = bytes.split_at(len);
-    *bytes = rest;
-    text
-}
+pub(super) use dovetail_base::varint::{len, push, push_text, take, take_text, text_len};
 
 /// Appends `id` as two numbers.
 pub(super) fn push_id(out: &mut Vec<u8>, id: StreamId) {
@@ -76,20 +14,5 @@ pub(super) fn take_id(bytes: &mut &[u8]) -> StreamId {
     StreamId {
         ms: take(bytes),
         seq: take(bytes),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn numbers_are_read_back() {
-        for number in [0, 1, 127, 128, 16_383, 16_384, u64::MAX / 2, u64::MAX] {
-            let mut bytes = Vec::new();
-            super::push(&mut bytes, number);
-            assert_eq!(bytes.len(), super::len(number), "{number}");
-            let mut rest = &bytes[..];
-            assert_eq!(super::take(&mut rest), number);
-            assert!(rest.is_empty());
-        }
     }
 }

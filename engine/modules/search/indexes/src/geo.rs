@@ -6,6 +6,7 @@
 
 use crate::keyed::{self, Cover};
 use dovetail_base::double::{after_space, parse_score};
+use dovetail_base::geo::{EARTH_RADIUS_METERS, LATITUDE_MAX, LONGITUDE_MAX, haversine, meters};
 use dovetail_seam::index::{Condition, IndexType, Kind, Point, Value};
 
 pub(crate) static GEO: IndexType = IndexType {
@@ -15,9 +16,6 @@ pub(crate) static GEO: IndexType = IndexType {
     open: keyed::open::<Bands>,
 };
 
-const LONGITUDE_MAX: f64 = 180.0;
-const LATITUDE_MAX: f64 = 85.051_128_78;
-const EARTH_RADIUS_METRES: f64 = 6_372_797.560_856;
 /// The number of columns and of rows. The upper limit, such as longitude 180, gets one more.
 const CELLS: f64 = (1 << 26) as f64;
 const COLUMN_BITS: u32 = 27;
@@ -36,15 +34,14 @@ pub fn parse(text: &[u8]) -> Option<Point> {
     Some(Point { x, y }).filter(|&point| is_on_map(point))
 }
 
-/// The distance along the surface of the earth.
+/// The distance along the surface of the earth, in meters.
 #[must_use]
-pub fn metres(from: Point, to: Point) -> f64 {
+pub fn distance(from: Point, to: Point) -> f64 {
     let half_sine = |from: f64, to: f64| ((to.to_radians() - from.to_radians()) / 2.0).sin();
     let north = half_sine(from.y, to.y);
     let east = half_sine(from.x, to.x);
-    let narrowing = from.y.to_radians().cos() * to.y.to_radians().cos();
-    let haversine = north * north + narrowing * east * east;
-    2.0 * EARTH_RADIUS_METRES * haversine.sqrt().min(1.0).asin()
+    let cosines = from.y.to_radians().cos() * to.y.to_radians().cos();
+    meters(haversine(north, east, cosines))
 }
 
 /// Whether `GEOADD` would accept this longitude and latitude.
@@ -110,12 +107,12 @@ impl Cover for Bands {
             x: middle(column, LONGITUDE_MAX),
             y: middle(band << ROW_BITS | key & ROW_MASK, LATITUDE_MAX),
         };
-        circle(condition).is_some_and(|(centre, radius)| metres(centre, point) <= radius)
+        circle(condition).is_some_and(|(centre, radius)| distance(centre, point) <= radius)
     }
 
     fn of(condition: &Condition) -> Option<Self> {
         let (centre, radius) = circle(condition)?;
-        let angle = radius / EARTH_RADIUS_METRES;
+        let angle = radius / EARTH_RADIUS_METERS;
         let height = angle.to_degrees() + MARGIN;
         let band = |latitude| cell(latitude, LATITUDE_MAX) >> ROW_BITS;
         let span = |west, east| (cell(west, LONGITUDE_MAX), cell(east, LONGITUDE_MAX));
@@ -172,7 +169,7 @@ mod tests {
     fn a_stored_place_is_as_far_away_as_in_redis() {
         let palermo = parse(b"13.361389,38.115556").unwrap();
         let centre = parse(b"15,37").unwrap();
-        assert_eq!(format!("{:.2}", metres(palermo, centre)), "190442.42");
+        assert_eq!(format!("{:.2}", distance(palermo, centre)), "190442.42");
         let key = Bands::key(&Value::GeoPoint(palermo)).unwrap();
         let is_within = |radius| Bands::meets(key, &Condition::Circle(centre, radius));
         assert!(is_within(190_442.429_848) && !is_within(190_442.429_847));

@@ -2,6 +2,7 @@
 
 use super::row::Row;
 use crate::expression::Value;
+use dovetail_base::varint;
 use std::rc::Rc;
 
 /// The first byte of a value.
@@ -16,33 +17,19 @@ const DEPTH_MAX: usize = 8;
 
 /// Appends `row` to `out`.
 pub(super) fn pack(row: &Row, out: &mut Vec<u8>) {
-    pack_count(row.sequence, out);
-    pack_count(row.values.len() as u64, out);
+    varint::push(out, row.sequence);
+    varint::push(out, row.values.len() as u64);
     for value in &row.values {
         match value {
             Some(value) => pack_value(value, out),
             None => out.push(MISSING),
         }
     }
-    pack_count(row.fields.len() as u64, out);
+    varint::push(out, row.fields.len() as u64);
     for (name, value) in &row.fields {
-        pack_text(name, out);
+        varint::push_text(out, name);
         pack_value(value, out);
     }
-}
-
-/// Seven bits in each byte, the lowest first.
-fn pack_count(mut count: u64, out: &mut Vec<u8>) {
-    while count >= 0x80 {
-        out.push(count.to_le_bytes()[0] | 0x80);
-        count >>= 7;
-    }
-    out.push(count.to_le_bytes()[0]);
-}
-
-fn pack_text(text: &[u8], out: &mut Vec<u8>) {
-    pack_count(text.len() as u64, out);
-    out.extend_from_slice(text);
 }
 
 fn pack_value(value: &Value, out: &mut Vec<u8>) {
@@ -54,11 +41,11 @@ fn pack_value(value: &Value, out: &mut Vec<u8>) {
         }
         Value::Text(text) => {
             out.push(TEXT);
-            pack_text(text, out);
+            varint::push_text(out, text);
         }
         Value::List(items) => {
             out.push(LIST);
-            pack_count(items.len() as u64, out);
+            varint::push(out, items.len() as u64);
             items.iter().for_each(|item| pack_value(item, out));
         }
         Value::Shown(both) => {
@@ -85,6 +72,7 @@ pub(super) fn unpack(rest: &mut &[u8], row: &mut Row) -> Option<()> {
     Some(())
 }
 
+/// Reads a varint. It comes from another node, so it may be damaged; `varint::take` would panic then.
 fn unpack_count(rest: &mut &[u8]) -> Option<u64> {
     let mut count = 0;
     for shift in (0..u64::BITS).step_by(7) {

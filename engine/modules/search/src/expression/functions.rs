@@ -323,6 +323,6 @@ fn geodistance(call: &Call<'_>) -> Outcome {
         _ => (None, None),
     };
     let ends = from.zip(to);
-    let metres = ends.map_or(f64::NAN, |(from, to)| geo::metres(from, to));
+    let metres = ends.map_or(f64::NAN, |(from, to)| geo::distance(from, to));
     Ok(Value::Number((metres * 100.0).round() / 100.0))
 }

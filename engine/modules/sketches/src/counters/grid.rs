@@ -1,7 +1,7 @@
 //! The table of count-min and top-k sketches: rows of cells, in which each item hashes to one cell of every row.
 
-use crate::hash::murmur32;
 use crate::table::{Limit, TooLarge};
+use dovetail_base::murmur::murmur32;
 use dovetail_seam::value_type::Damaged;
 
 /// A table of cells of `CELL` bytes. Its bytes are those that a snapshot stores: row after row.
@@ -41,12 +41,12 @@ impl<const CELL: usize> Grid<CELL> {
         (u64::from(width) * u64::from(depth)).saturating_mul(CELL as u64)
     }
 
-    /// The number of cells in a row.
     /// The steps for hashing `item` and visiting its cell in each row.
     pub(crate) fn item_steps(&self, item: &[u8]) -> u64 {
         self.depth() * (1 + item.len() as u64 / 32)
     }
 
+    /// The number of cells in a row.
     pub(crate) fn width(&self) -> u64 {
         self.width.into()
     }

@@ -2,54 +2,11 @@
 
 use super::*;
 use crate::samples::Order;
-use dovetail_seam::value_type::ModuleItem;
+use dovetail_seam::value_type::{ModuleItem, collect_items};
 use std::any::Any;
 
-/// Collects items. A part is full after each item if `is_sliced` is set.
-#[derive(Default)]
-struct Items {
-    items: Vec<ModuleItem>,
-    is_sliced: bool,
-}
-
-impl ItemWriter for Items {
-    fn key(&self) -> &[u8] {
-        b"k"
-    }
-
-    fn any_item(&mut self, item: &ModuleItem) {
-        self.items.push(item.clone());
-    }
-
-    fn text(&mut self, text: &[u8]) {
-        self.items.push(ModuleItem::Text(text.to_vec()));
-    }
-
-    fn begin_text(&mut self, _len: usize) {
-        unreachable!("a chunk is written whole");
-    }
-
-    fn text_part(&mut self, _part: &[u8]) {
-        unreachable!("a chunk is written whole");
-    }
-
-    fn is_sliced(&self) -> bool {
-        self.is_sliced
-    }
-
-    fn is_full(&self) -> bool {
-        self.is_sliced
-    }
-}
-
 fn saved(series: &Series, is_sliced: bool) -> Vec<ModuleItem> {
-    let items = Vec::new();
-    let mut out = Items { items, is_sliced };
-    let mut from = Position::START;
-    while let Some(next) = save(series, from, &mut out) {
-        from = next;
-    }
-    out.items
+    collect_items(series, is_sliced).0
 }
 
 fn loaded(version: u16, items: Vec<ModuleItem>) -> Result<Box<Series>, Damaged> {

@@ -3,55 +3,10 @@
 use super::*;
 use dovetail_base::rng::Rng;
 use dovetail_seam::value_type::ModuleItem::{self, Text, Unsigned};
-use dovetail_seam::value_type::ValueType;
-
-/// Collects saved items. If it is sliced, it asks for parts that are as small as possible.
-struct Collected {
-    items: Vec<ModuleItem>,
-    is_sliced: bool,
-}
-
-impl ItemWriter for Collected {
-    fn key(&self) -> &[u8] {
-        b"k"
-    }
-
-    fn any_item(&mut self, item: &ModuleItem) {
-        self.items.push(item.clone());
-    }
-
-    fn text(&mut self, text: &[u8]) {
-        self.items.push(Text(text.to_vec()));
-    }
-
-    fn begin_text(&mut self, _len: usize) {
-        self.text(b"");
-    }
-
-    fn text_part(&mut self, part: &[u8]) {
-        let Some(Text(text)) = self.items.last_mut() else {
-            panic!("no string was begun");
-        };
-        text.extend_from_slice(part);
-    }
-
-    fn is_sliced(&self) -> bool {
-        self.is_sliced
-    }
-
-    fn is_full(&self) -> bool {
-        self.is_sliced
-    }
-}
+use dovetail_seam::value_type::{ValueType, collect_items};
 
 fn save(set: &VectorSet, is_sliced: bool) -> Vec<ModuleItem> {
-    let items = Vec::new();
-    let mut out = Collected { items, is_sliced };
-    let mut from = Position::START;
-    while let Some(next) = set.save(from, &mut out) {
-        from = next;
-    }
-    out.items
+    collect_items(set, is_sliced).0
 }
 
 fn loaded(items: Vec<ModuleItem>) -> Result<VectorSet, Damaged> {

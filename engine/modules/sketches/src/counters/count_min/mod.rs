@@ -146,8 +146,8 @@ impl ModuleValue for CountMin {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::save;
     use dovetail_seam::value_type::ModuleItem::{Text, Unsigned};
+    use dovetail_seam::value_type::collect_items;
 
     fn load(width: u64, depth: u64, table: &[u8]) -> Result<CountMin, Damaged> {
         let items = vec![
@@ -166,14 +166,14 @@ mod tests {
         sketch.add(b"hello world", 258);
         let table = [0_u32, 5, 258, 258, 0, 5].map(u32::to_le_bytes).concat();
         let expected = [Unsigned(3), Unsigned(2), Unsigned(263), Text(table)];
-        assert_eq!(save(&sketch, true).0, expected);
+        assert_eq!(collect_items(&sketch, true).0, expected);
     }
 
     #[test]
     fn a_large_sketch_is_saved_in_parts_and_loaded_unchanged() {
         let mut sketch = CountMin::new(50_000, 3, Limit::NONE).unwrap();
         sketch.add(b"a", 7);
-        let (items, parts) = save(&sketch, true);
+        let (items, parts) = collect_items(&sketch, true);
         assert_eq!(parts, 3);
         assert_eq!(CountMin::load(&mut ItemReader::new(items)), Ok(sketch));
     }

@@ -1,9 +1,9 @@
 //! Tests of t-digests.
 
 use super::*;
-use crate::testing::save;
 use dovetail_base::rng::Rng;
 use dovetail_seam::value_type::ModuleItem::{Double, Unsigned};
+use dovetail_seam::value_type::collect_items;
 use dovetail_seam::value_type::{Damaged, ItemReader, ModuleItem};
 
 fn add(digest: &mut Digest, values: &[f64]) {
@@ -30,13 +30,16 @@ fn the_saved_form_is_that_of_redis() {
     let mut digest = Digest::new(100);
     add(&mut digest, &[2.5, -1.0]);
     let expected = saved(-1.0, 2.5, 0, &[-1.0, 2.5], &[1.0, 1.0]);
-    assert_eq!(save(&digest, true), (expected, 4));
+    assert_eq!(collect_items(&digest, true), (expected, 4));
 }
 
 #[test]
 fn the_single_value_that_redis_leaves_in_its_buffer_is_recovered() {
     let digest = load(saved(7.0, 7.0, 1, &[], &[])).unwrap();
-    assert_eq!(save(&digest, true).0, saved(7.0, 7.0, 0, &[7.0], &[1.0]));
+    assert_eq!(
+        collect_items(&digest, true).0,
+        saved(7.0, 7.0, 0, &[7.0], &[1.0])
+    );
 }
 
 #[test]
@@ -44,7 +47,7 @@ fn empty_centroids_and_overflowed_means_are_repaired() {
     let means = [0.0, 1.0, f64::INFINITY, f64::NAN];
     let digest = load(saved(1.0, 9.0, 0, &means, &[0.0, 1.0, 2.0, 3.0])).unwrap();
     let expected = saved(1.0, 9.0, 0, &[1.0, 1.0, 9.0], &[1.0, 3.0, 2.0]);
-    assert_eq!(save(&digest, true).0, expected);
+    assert_eq!(collect_items(&digest, true).0, expected);
 }
 
 #[test]
@@ -70,7 +73,7 @@ fn a_loaded_digest_goes_on_like_the_original() {
     let mut rng = Rng::new(1);
     let mut original = Digest::new(20);
     for len in [1, 1, 3, 17, 400].repeat(20) {
-        let mut loaded = load(save(&original, true).0).unwrap();
+        let mut loaded = load(collect_items(&original, true).0).unwrap();
         let values: Vec<_> = (0..len).map(|_| rng.below(50) as f64).collect();
         add(&mut loaded, &values);
         add(&mut original, &values);

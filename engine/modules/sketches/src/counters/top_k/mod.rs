@@ -13,9 +13,9 @@ pub(crate) use commands::SPECS;
 pub(crate) use persist::TYPE;
 
 use crate::counters::grid::Grid;
-use crate::hash::murmur32;
 use crate::table::{Limit, TooLarge};
 use decay::{Decay, Decayed};
+use dovetail_base::murmur::murmur32;
 use dovetail_memory::heap_bytes;
 use dovetail_seam::value_type::ValueType;
 

@@ -1,8 +1,8 @@
 //! Tests of top-k sketches.
 
 use super::*;
-use crate::testing::save;
 use dovetail_seam::value_type::ModuleItem::{Double, Text, Unsigned};
+use dovetail_seam::value_type::collect_items;
 use dovetail_seam::value_type::{Damaged, ItemReader, ModuleItem};
 
 /// The fingerprint of the item `a`.
@@ -38,7 +38,7 @@ fn saved_by_redis(address: u32) -> Vec<ModuleItem> {
 fn the_saved_form_is_that_of_redis_without_addresses() {
     let mut sketch = sketch(2, 2, 1, 1.0);
     sketch.add(b"a", 3);
-    assert_eq!(save(&sketch, true).0, saved_by_redis(0));
+    assert_eq!(collect_items(&sketch, true).0, saved_by_redis(0));
     assert_eq!(load(saved_by_redis(0x7f12)), Ok(sketch));
 }
 
@@ -63,7 +63,7 @@ fn damaged_items_are_refused() {
 fn a_loaded_sketch_goes_on_like_the_original() {
     let mut original = sketch(5, 4, 3, 0.9);
     for step in 0..500_u32 {
-        let mut loaded = load(save(&original, true).0).unwrap();
+        let mut loaded = load(collect_items(&original, true).0).unwrap();
         // The items include the empty one, and they consist of zero bytes.
         let item = vec![0; (step * step % 23) as usize];
         assert_eq!(loaded.add(&item, step % 4), original.add(&item, step % 4));
@@ -77,7 +77,7 @@ fn a_loaded_sketch_goes_on_like_the_original() {
 fn large_tables_heaps_and_items_are_saved_in_parts() {
     let mut sketch = sketch(9_000, 20_000, 2, 0.9);
     sketch.add(&vec![b'x'; 300_000], 1);
-    let (items, parts) = save(&sketch, true);
+    let (items, parts) = collect_items(&sketch, true);
     assert_eq!(parts, 2 + 2 + 9_000 + 1);
     assert_eq!(load(items), Ok(sketch));
 }

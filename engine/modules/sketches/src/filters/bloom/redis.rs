@@ -6,7 +6,7 @@ use crate::filters::chunks;
 use crate::filters::fields::{Fields, require};
 use crate::filters::stored::{Filter, Open};
 use crate::filters::tables::{Bounds, Refused, Tables};
-use crate::hash::{MULTIPLIER_64, murmur32, murmur64};
+use dovetail_base::murmur::{MULTIPLIER_64, murmur32, murmur64};
 use dovetail_memory::heap_bytes;
 use dovetail_seam::value_type::{
     Damaged, ItemReader, ItemWriter, ModuleId, ModuleType, ModuleValue, Position, Rebuilt,

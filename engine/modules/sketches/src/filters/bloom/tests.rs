@@ -7,8 +7,8 @@ use crate::filters::stored::{Filter, Open};
 use crate::filters::tables::{Bounds, Refused, TABLES_MAX};
 use crate::filters::testing::{damaged, damaged_bytes, hex, load, numbers, rebuild};
 use crate::table::Limit;
-use crate::testing::save;
 use dovetail_seam::value_type::ModuleItem::{Double, Text, Unsigned};
+use dovetail_seam::value_type::collect_items;
 
 const SMALL: Bounds = Bounds {
     bytes: Limit(1 << 16),
@@ -56,7 +56,7 @@ fn a_filter_is_saved_as_redis_saves_it() {
     let mut expected = [1, 1, 5, 2, 10].map(Unsigned).to_vec();
     expected.extend([Double(0.005), Unsigned(8), Double(11.027_753_418_256_411)]);
     expected.extend([Unsigned(128), Unsigned(0), Text(table), Unsigned(1)]);
-    assert_eq!(save(&filter, false).0, expected);
+    assert_eq!(collect_items(&filter, false).0, expected);
 }
 
 #[test]
@@ -92,7 +92,10 @@ fn filters_of_old_versions_keep_their_hash_and_grow_in_powers_of_two() {
             filter.add(&item, SMALL).unwrap();
         }
         assert_eq!(hex(filter.tables()), expected);
-        assert_eq!(load(&REDIS_TYPE, 4, save(&filter, false).0), Ok(filter));
+        assert_eq!(
+            load(&REDIS_TYPE, 4, collect_items(&filter, false).0),
+            Ok(filter)
+        );
     };
     check(
         0,
@@ -130,8 +133,8 @@ fn a_long_filter_is_saved_and_rebuilt_in_parts() {
     for item in numbers(1000) {
         filter.add(&item, Bounds::NONE).unwrap();
     }
-    let (items, parts) = save(&filter, true);
-    assert!(parts == 4 && items == save(&filter, false).0);
+    let (items, parts) = collect_items(&filter, true);
+    assert!(parts == 4 && items == collect_items(&filter, false).0);
     assert!(load(&REDIS_TYPE, 4, items).as_ref() == Ok(&filter));
     assert!(rebuild(&filter) == (filter, 5));
 }
@@ -175,7 +178,7 @@ fn a_filter_of_valkey_has_the_tables_of_its_library() {
         [table(0), Unsigned(4), table(1), Unsigned(8), Unsigned(6)],
     ]
     .concat();
-    assert_eq!(save(&filter, true), (items.clone(), 2));
+    assert_eq!(collect_items(&filter, true), (items.clone(), 2));
     assert_eq!(load(&VALKEY_TYPE, 1, items), Ok(filter));
 }
 
@@ -195,7 +198,7 @@ fn a_damaged_filter_of_redis_is_refused_or_works() {
         filter.with_tables(&sizes, SMALL.bytes).ok()
     };
     let filter = redis(4, 10);
-    let loaded = damaged(&save(&filter, false).0)
+    let loaded = damaged(&collect_items(&filter, false).0)
         .into_iter()
         .map(|items| load(&REDIS_TYPE, 4, items).ok());
     let built = damaged_bytes(&filter.header()).into_iter().map(from_header);
@@ -208,7 +211,7 @@ fn a_damaged_filter_of_redis_is_refused_or_works() {
 
 #[test]
 fn a_damaged_filter_of_valkey_is_refused_or_works() {
-    let loaded = damaged(&save(&valkey(), false).0)
+    let loaded = damaged(&collect_items(&valkey(), false).0)
         .into_iter()
         .map(|items| load(&VALKEY_TYPE, 1, items));
     let decoded = damaged_bytes(&valkey().encode())

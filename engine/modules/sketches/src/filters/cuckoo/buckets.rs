@@ -1,6 +1,6 @@
 //! One table of a cuckoo filter: buckets of equal size, whose slots hold fingerprints of one byte.
 
-use crate::hash::{MULTIPLIER_32, murmur64};
+use dovetail_base::murmur::{MULTIPLIER_32, murmur64};
 use std::ops::Range;
 
 /// The content of a slot without a fingerprint.

@@ -7,9 +7,9 @@ use crate::filters::stored::{Filter, Open};
 use crate::filters::tables::{Bounds, Refused, TABLES_MAX};
 use crate::filters::testing::{damaged, damaged_bytes, hex, load, numbers, rebuild};
 use crate::table::Limit;
-use crate::testing::save;
 use dovetail_seam::value_type::ModuleItem::{Text, Unsigned};
 use dovetail_seam::value_type::ValueType;
+use dovetail_seam::value_type::collect_items;
 
 const SMALL: Bounds = Bounds {
     bytes: Limit(1 << 16),
@@ -44,7 +44,7 @@ fn a_filter_is_saved_as_redis_saves_it() {
     let table = Text(vec![0, 0, 0xc4, 0, 0, 0, 0x10, 0x10]);
     let mut expected = [1, 4, 3, 0, 2, 20, 1, 4].map(Unsigned).to_vec();
     expected.push(table.clone());
-    assert_eq!(save(&filter, false).0, expected);
+    assert_eq!(collect_items(&filter, false).0, expected);
     let old = vec![Unsigned(1), Unsigned(4), Unsigned(3), table];
     assert_eq!(load(&TYPE, 3, old), Ok(filter));
 }
@@ -108,8 +108,8 @@ fn a_packed_filter_changes_like_a_boxed_one() {
 #[test]
 fn a_filter_with_several_tables_is_saved_and_rebuilt_in_parts() {
     let filter = filter(4, 100);
-    let (items, parts) = save(&filter, true);
-    assert_eq!((parts, &items), (3, &save(&filter, false).0));
+    let (items, parts) = collect_items(&filter, true);
+    assert_eq!((parts, &items), (3, &collect_items(&filter, false).0));
     assert_eq!(load(&TYPE, 4, items).as_ref(), Ok(&filter));
     assert_eq!(rebuild(&filter), (filter, 4));
 }
@@ -121,7 +121,7 @@ fn a_damaged_filter_is_refused_or_works() {
         filter.with_tables(&sizes, SMALL.bytes).ok()
     };
     for whole in [filter(2, 3), filter(2, 20)] {
-        let loaded = damaged(&save(&whole, false).0)
+        let loaded = damaged(&collect_items(&whole, false).0)
             .into_iter()
             .map(|items| load(&TYPE, 4, items).ok());
         let built = damaged_bytes(&whole.header()).into_iter().map(from_header);

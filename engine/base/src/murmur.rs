@@ -1,10 +1,14 @@
-//! The hash functions of the sketches. Saved tables depend on every bit of them, so they can never change.
+//! MurmurHash, for HyperLogLog and the sketches. Saved values depend on every bit of it, so it can never change.
 
-pub(crate) const MULTIPLIER_64: u64 = 0xc6a4_a793_5bd1_e995;
-pub(crate) const MULTIPLIER_32: u32 = 0x5bd1_e995;
+/// The multiplier of [`murmur64`].
+pub const MULTIPLIER_64: u64 = 0xc6a4_a793_5bd1_e995;
+/// The multiplier of [`murmur32`].
+pub const MULTIPLIER_32: u32 = 0x5bd1_e995;
 
 /// Computes MurmurHash64A.
-pub(crate) fn murmur64(bytes: &[u8], seed: u64) -> u64 {
+#[inline]
+#[must_use]
+pub fn murmur64(bytes: &[u8], seed: u64) -> u64 {
     let mut hash = seed ^ (bytes.len() as u64).wrapping_mul(MULTIPLIER_64);
     let (words, rest) = bytes.as_chunks();
     for word in words {
@@ -27,7 +31,9 @@ pub(crate) fn murmur64(bytes: &[u8], seed: u64) -> u64 {
 }
 
 /// Computes MurmurHash2.
-pub(crate) fn murmur32(bytes: &[u8], seed: u32) -> u32 {
+#[inline]
+#[must_use]
+pub fn murmur32(bytes: &[u8], seed: u32) -> u32 {
     #[expect(
         clippy::cast_possible_truncation,
         reason = "the hash uses the low bits of the length"
