@@ -165,7 +165,7 @@ impl ConfigSource for SourceFiles {
     }
 
     fn check_user(&self, words: &[&[u8]]) -> Result<(), String> {
-        dovetail_acl::check_user(words, &self.catalog)
+        dovetail_acl::check_user(words, &self.catalog).map_err(|error| error.to_string())
     }
 }
 

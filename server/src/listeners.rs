@@ -9,7 +9,7 @@ use dovetail_backends::poller::ListenSocket;
 use dovetail_backends::sys::socket::{self, Sharing};
 use dovetail_backends::sys::{self, Fd, clock};
 use dovetail_base::{ListenerId, ListenerPurpose, Micros};
-use dovetail_config::{Addresses, Config};
+use dovetail_config::{Addresses, BusPortError, Config};
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::poller::SystemError;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
@@ -258,7 +258,7 @@ impl Listeners {
     fn open_missing(&self, config: &Config, log: &Log) -> Result<ListenerChange> {
         let mut change = ListenerChange::default();
         let ports = ports_of(config).map_err(|why| {
-            log.line(log_event::LISTEN_FAILED, why);
+            log.line(log_event::LISTEN_FAILED, &why.to_string());
             port_error(config.network.port)
         })?;
         for (at, port) in ports.iter().enumerate().filter(|it| it.1.number != 0) {
@@ -358,7 +358,7 @@ impl Listeners {
 ///
 /// # Errors
 /// When cluster mode is on, and `config` gives no valid port for the cluster bus.
-fn ports_of(config: &Config) -> Result<[Port<'_>; 4], &'static str> {
+fn ports_of(config: &Config) -> Result<[Port<'_>; 4], BusPortError> {
     use ListenerPurpose::{Clients, ClusterBus, Monitoring, TlsClients, TlsClusterBus};
     let network = &config.network;
     let tls = &config.tls;

@@ -2,13 +2,9 @@
 
 use super::catalog::Catalog;
 use super::selector::is_space_or_nul;
-use super::{User, Users, parse_user};
+use super::{AclError, LineError, User, Users, parse_user};
 use dovetail_config::{PubsubDefault, text};
 use std::rc::Rc;
-
-/// The last sentence of each error about an ACL file.
-const NOTHING_CHANGED: &str =
-    "WARNING: ACL errors detected, no change to the previously active ACL rules was performed";
 
 /// Reads the users of a file.
 ///
@@ -19,9 +15,9 @@ pub(super) fn read(
     path: &str,
     catalog: &Catalog,
     channels: PubsubDefault,
-) -> Result<Users, String> {
+) -> Result<Users, AclError> {
     let mut users = Users::new();
-    let mut errors = String::new();
+    let mut lines = Vec::new();
     for (number, line) in (1..).zip(text.split(|byte| *byte == b'\n')) {
         let argv = line.split(|byte| is_space_or_nul(*byte));
         let argv: Vec<&[u8]> = argv.filter(|arg| !arg.is_empty()).collect();
@@ -30,25 +26,26 @@ pub(super) fn read(
             [b"user", argv @ ..] if !argv.is_empty() => parse_user(argv, catalog, channels)
                 .map_err(|why| {
                     let name = String::from_utf8_lossy(argv[0]);
-                    format!(": user '{name}', {}. ", why.without_secrets())
+                    LineError::Rules(name.into_owned(), why)
                 }),
-            _ => Err(" should start with user keyword followed by the username. ".to_owned()),
+            _ => Err(LineError::NoUser),
         };
         let added = user.and_then(|user| {
             let name = String::from_utf8_lossy(user.name()).into_owned();
             match users.insert(user.name().into(), Rc::new(user)) {
-                Some(_) => Err(format!(": Duplicate user '{name}' found. ")),
+                Some(_) => Err(LineError::Duplicate(name)),
                 None => Ok(()),
             }
         });
         if let Err(why) = added {
-            errors.push_str(&format!("{path}:{number}{why}"));
+            lines.push((number, why));
         }
     }
-    if errors.is_empty() {
+    if lines.is_empty() {
         Ok(users)
     } else {
-        Err(errors + NOTHING_CHANGED)
+        let path = path.to_owned();
+        Err(AclError::Lines { path, lines })
     }
 }
 

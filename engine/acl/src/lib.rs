@@ -13,6 +13,7 @@ mod catalog;
 mod categories;
 mod commands;
 mod delegated;
+mod error;
 mod file;
 mod log;
 mod pattern;
@@ -27,6 +28,7 @@ mod user;
 pub use catalog::{Catalog, CommandFacts};
 pub use categories::Categories;
 pub use delegated::DelegatedRules;
+pub use error::{AclError, LineError};
 pub use log::{AclLog, Denied, DeniedFor, DeniedIn, LogEntry};
 pub use proof::Challenge;
 pub use rules::UserError;
@@ -59,15 +61,15 @@ impl Acl {
     ///
     /// # Errors
     ///
-    /// When a `user` line is wrong, with the reason.
-    pub fn new(catalog: Catalog, security: &Security) -> Result<Self, String> {
+    /// When a `user` line is wrong.
+    pub fn new(catalog: Catalog, security: &Security) -> Result<Self, AclError> {
         let mut users = Users::new();
         let default = User::open(&catalog, security.requirepass.expose());
         users.insert(DEFAULT_USER.into(), Rc::new(default));
         for argv in &security.users.0 {
             let argv: Vec<&[u8]> = argv.iter().map(|arg| arg.as_bytes()).collect();
             let user = parse_user(&argv, &catalog, security.acl_pubsub_default)
-                .map_err(|why| explain(&argv, &why))?;
+                .map_err(|why| declaration_error(&argv, why))?;
             users.insert(user.name().into(), Rc::new(user));
         }
         Ok(Self {
@@ -87,10 +89,12 @@ impl Acl {
         &mut self,
         security: &Security,
         read: impl FnOnce(&[u8]) -> Result<Vec<u8>, String>,
-    ) -> Result<(), String> {
+    ) -> Result<(), AclError> {
         let path = &security.aclfile;
-        let text = read(path.as_bytes())
-            .map_err(|why| format!("Error loading ACLs, opening file '{path}': {why}"))?;
+        let text = read(path.as_bytes()).map_err(|reason| AclError::Unreadable {
+            path: path.to_string(),
+            reason,
+        })?;
         self.load(&text, &path.to_text(), security)
     }
 
@@ -99,7 +103,7 @@ impl Acl {
     ///
     /// # Errors
     /// When a line is wrong, with all wrong lines and the reasons. The users stay as they were.
-    fn load(&mut self, text: &[u8], path: &str, security: &Security) -> Result<(), String> {
+    fn load(&mut self, text: &[u8], path: &str, security: &Security) -> Result<(), AclError> {
         let mut users = file::read(text, path, &self.catalog, security.acl_pubsub_default)?;
         users.entry(DEFAULT_USER.into()).or_insert_with(|| {
             let password = security.requirepass.expose();
@@ -203,16 +207,15 @@ impl Acl {
 /// Checks a `user` line of a configuration file: the name and the rules.
 ///
 /// # Errors
-/// The reason, without any password.
-pub fn check_user(argv: &[&[u8]], catalog: &Catalog) -> Result<(), String> {
+/// When the name or a rule is wrong.
+pub fn check_user(argv: &[&[u8]], catalog: &Catalog) -> Result<(), AclError> {
     let user = parse_user(argv, catalog, PubsubDefault::ResetChannels);
-    user.map(drop).map_err(|why| explain(argv, &why))
+    user.map(drop).map_err(|why| declaration_error(argv, why))
 }
 
-fn explain(argv: &[&[u8]], why: &UserError) -> String {
-    let name = String::from_utf8_lossy(argv.first().copied().unwrap_or_default());
-    let why = why.without_secrets();
-    format!("Error in user declaration '{name}': {why}")
+fn declaration_error(argv: &[&[u8]], error: UserError) -> AclError {
+    let name = String::from_utf8_lossy(argv.first().copied().unwrap_or_default()).into_owned();
+    AclError::Declaration { name, error }
 }
 
 /// Parses a user from the arguments of a line: the name, then the rules.

@@ -1,6 +1,7 @@
 //! The errors of ACL rules, and a helper that joins the arguments of a selector in parentheses into one rule.
 
 use std::borrow::Cow;
+use std::fmt;
 
 /// Why a rule cannot be applied. The texts are those of Redis.
 pub(super) type RuleError = &'static str;
@@ -30,23 +31,28 @@ pub enum UserError {
     Rule(Box<[u8]>, &'static str),
 }
 
-impl UserError {
-    /// Describes the error with passwords and their hashes hidden, for the server's log and for errors about files.
-    pub(super) fn without_secrets(&self) -> String {
+/// Hides passwords and their hashes, because the text goes to the server's log.
+impl fmt::Display for UserError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = |rule: &[u8]| match rule {
             [sign @ (b'>' | b'<' | b'#' | b'!'), _, ..] => format!("{}...", char::from(*sign)),
             _ => String::from_utf8_lossy(rule).into_owned(),
         };
         match self {
-            Self::Name => "a name can't be empty or contain spaces".to_owned(),
+            Self::Name => out.write_str("a name can't be empty or contain spaces"),
             Self::Unmatched(arg) => {
                 let arg = shown(arg);
-                format!("the selector that begins with '{arg}' has no closing parenthesis")
+                write!(
+                    out,
+                    "the selector that begins with '{arg}' has no closing parenthesis"
+                )
             }
-            Self::Rule(rule, why) => format!("rule '{}': {why}", shown(rule)),
+            Self::Rule(rule, why) => write!(out, "rule '{}': {why}", shown(rule)),
         }
     }
 }
+
+impl std::error::Error for UserError {}
 
 /// Joins the arguments of each selector in parentheses: `(+get` and `~a)` become one rule.
 ///

@@ -337,7 +337,10 @@ fn all_wrong_lines_of_a_file_are_named_without_passwords() {
     set(&mut acl, "on").unwrap();
     let text =
         b"user a >secret1 foo\n# b\nuser c on\r\nuser c\nuser\nuser d <secret2\nuser e (+get";
-    let error = acl.load(text, "f", &Security::default()).unwrap_err();
+    let error = acl
+        .load(text, "f", &Security::default())
+        .unwrap_err()
+        .to_string();
     assert_eq!(
         error,
         "f:1: user 'a', rule 'foo': Syntax error. \
@@ -361,7 +364,9 @@ fn lines_of_the_configuration_define_users() {
     assert_eq!(names, [b"b".as_slice(), b"default"]);
     assert!(acl.default_user().needs_login() && !acl.default_user().is_unrestricted());
     config.security.users.0.push(line("c on foo"));
-    let error = Acl::new(catalog(), &config.security).unwrap_err();
+    let error = Acl::new(catalog(), &config.security)
+        .unwrap_err()
+        .to_string();
     assert_eq!(
         error,
         "Error in user declaration 'c': rule 'foo': Syntax error"

@@ -13,6 +13,7 @@ use dovetail_acl::{Catalog, CommandFacts};
 use dovetail_base::nearest::nearest;
 use dovetail_resp::Args;
 use std::any::Any;
+use std::fmt;
 
 /// The position of a command in the table.
 pub type CommandId = u16;
@@ -50,6 +51,26 @@ pub struct Row {
     /// Whether the executor limits the reply by the budget of the command.
     pub limits_reply: bool,
 }
+
+/// Why `rename-command` fails. The texts are those of Redis.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RenameError {
+    /// No command has the old name.
+    NoSuchCommand,
+    /// A command has the new name already.
+    NameExists,
+}
+
+impl fmt::Display for RenameError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            Self::NoSuchCommand => "No such command in rename-command",
+            Self::NameExists => "Target command name already exists",
+        })
+    }
+}
+
+impl std::error::Error for RenameError {}
 
 /// Why no command was found for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -365,16 +386,16 @@ impl CommandTable {
     /// that this server does not have yet, or of a module that this build leaves out: clients cannot call it anyway.
     ///
     /// # Errors
-    /// The message for the line of the configuration file.
-    pub fn rename(&mut self, from: &str, to: &str) -> Result<(), &'static str> {
+    /// When there is no command `from`, or a command `to` exists.
+    pub fn rename(&mut self, from: &str, to: &str) -> Result<(), RenameError> {
         let id = match self.find(from.as_bytes()) {
             Some(id) => id,
             None if is_not_yet_here(from.as_bytes()) => return Ok(()),
             None if needs_feature(self.modules, from.as_bytes()) => return Ok(()),
-            None => return Err("No such command in rename-command"),
+            None => return Err(RenameError::NoSuchCommand),
         };
         if !to.is_empty() && self.find(to.as_bytes()).is_some() {
-            return Err("Target command name already exists");
+            return Err(RenameError::NameExists);
         }
         let row = &mut self.rows[usize::from(id)];
         row.current_name = to.to_lowercase().into();

@@ -183,3 +183,24 @@ impl fmt::Display for UnknownBackend {
 }
 
 impl std::error::Error for UnknownBackend {}
+
+/// Why the configuration gives a node no port for the cluster bus.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BusPortError {
+    /// The node has no port for clients.
+    NoClientPort,
+    /// The port for clients plus 10000 is above 65535.
+    TooHigh,
+}
+
+impl fmt::Display for BusPortError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+Self::NoClientPort => "A node of a cluster needs a port for clients: set 'port', or both 'tls-port' and 'tls-cluster yes'",
+Self::TooHigh => "The cluster bus has the port for clients plus 10000, which is more than 65535 here. Choose a lower \
+                 port, or set 'cluster-port'",
+})
+    }
+}
+
+impl std::error::Error for BusPortError {}

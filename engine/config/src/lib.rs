@@ -59,7 +59,7 @@ pub use directives::timeseries::{AGGREGATORS, Compaction, TimeSeries};
 pub use directives::tls::Tls;
 pub use directives::{all, find};
 pub use document::{render_default_conf, render_ignored, render_markdown};
-pub use error::{ConfigError, SetError, UnknownBackend};
+pub use error::{BusPortError, ConfigError, SetError, UnknownBackend};
 pub use events::EventClasses;
 pub use get_set::{Changes, matching};
 pub use lists::{

@@ -5,6 +5,7 @@ use super::error::ConfigError;
 use super::modules::directive_of_argument;
 use super::setting::{Kind, Source};
 use super::{Config, Declarations, find, text};
+use crate::error::BusPortError;
 use dovetail_base::glob;
 use dovetail_base::nearest::nearest;
 use std::fmt;
@@ -61,6 +62,8 @@ pub enum LoadError {
     },
     /// Two directives contradict each other.
     Conflict(&'static str),
+    /// A node of a cluster has no port for the cluster bus.
+    BusPort(BusPortError),
 }
 
 /// The first line of the error message for an invalid configuration. It names the same version as `--version`.
@@ -92,6 +95,10 @@ impl fmt::Display for LoadError {
                 writeln!(f, "Fatal error, can't open config file '{path}': {reason}")
             }
             Self::Conflict(reason) => {
+                writeln!(f, "{}", fatal_headline())?;
+                writeln!(f, "{reason}")
+            }
+            Self::BusPort(reason) => {
                 writeln!(f, "{}", fatal_headline())?;
                 writeln!(f, "{reason}")
             }
@@ -201,7 +208,7 @@ impl Config {
             ));
         }
         if self.cluster.cluster_enabled {
-            self.bus_port().map_err(LoadError::Conflict)?;
+            self.bus_port().map_err(LoadError::BusPort)?;
         }
         if !self.security.users.0.is_empty() && !self.security.aclfile.is_empty() {
             return Err(LoadError::Conflict(

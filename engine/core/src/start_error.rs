@@ -1,6 +1,9 @@
 //! Why an engine cannot be created.
 
+use dovetail_acl::AclError;
+use dovetail_command::table::RenameError;
 use dovetail_config::UnknownBackend;
+use dovetail_dataset::value::module::ModuleTypesError;
 use std::fmt;
 
 /// The error of [`Engine::new`](crate::Engine::new). Its text is the line for the server's log.
@@ -10,11 +13,13 @@ pub enum StartError {
     /// A directive names a backend that the options lack.
     UnknownBackend(UnknownBackend),
     /// A `rename-command` directive is invalid.
-    RenameCommand(String),
-    /// The rules of a user are invalid, or the ACL file cannot be read.
-    Acl(String),
+    RenameCommand(RenameError),
+    /// A `user` directive is invalid.
+    Acl(AclError),
+    /// The ACL file cannot be read, or is invalid.
+    AclFile(AclError),
     /// The value types of the modules do not fit together.
-    Modules(String),
+    Modules(ModuleTypesError),
     /// The directives contradict the persistence backend.
     Persistence(String),
     /// The store for cold values cannot be started.
@@ -25,10 +30,13 @@ impl fmt::Display for StartError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::UnknownBackend(error) => error.fmt(out),
-            Self::RenameCommand(why)
-            | Self::Acl(why)
-            | Self::Modules(why)
-            | Self::Persistence(why) => out.write_str(why),
+            Self::RenameCommand(error) => error.fmt(out),
+            Self::Acl(error) => error.fmt(out),
+            Self::AclFile(error) => {
+                write!(out, "Aborting Redis startup because of ACL errors: {error}")
+            }
+            Self::Modules(error) => error.fmt(out),
+            Self::Persistence(why) => out.write_str(why),
             Self::ColdStore(why) => write!(out, "Can't start the store for cold values: {why}"),
         }
     }

@@ -16,7 +16,7 @@ pub use suspend::{keep, may_suspend, resume, suspend};
 use super::collections::notify_write;
 use super::{Ctx, Spec};
 use dovetail_dataset::keyspace::{EventClasses, Key, Stored};
-use dovetail_dataset::value::module::ModuleTypes;
+use dovetail_dataset::value::module::{ModuleTypes, ModuleTypesError};
 use dovetail_resp::Reply;
 use dovetail_seam::value_type::ModuleType;
 
@@ -52,7 +52,7 @@ pub fn last_of_each_name(modules: &[&'static Module]) -> Vec<&'static Module> {
 ///
 /// # Errors
 /// When two types have the same name.
-pub fn types_of(modules: &[&Module]) -> Result<ModuleTypes, String> {
+pub fn types_of(modules: &[&Module]) -> Result<ModuleTypes, ModuleTypesError> {
     ModuleTypes::new(modules.iter().flat_map(|module| module.types).copied())
 }
 

@@ -4,7 +4,7 @@ use super::{COUNT, LONG, MEMORY, PORT, int};
 use crate::Config;
 use crate::choice::{ClusterConfigSave, EndpointType, choice};
 use crate::directive::group;
-use crate::error::ConfigError;
+use crate::error::{BusPortError, ConfigError};
 use crate::lists::SlotStats;
 use crate::setting::{Kind, Text};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -248,20 +248,17 @@ impl Config {
     ///
     /// # Errors
     /// Why this server cannot be a node of a cluster with these ports.
-    pub fn bus_port(&self) -> Result<u16, &'static str> {
+    pub fn bus_port(&self) -> Result<u16, BusPortError> {
         let port = if self.tls.tls_cluster {
             self.tls.tls_port
         } else {
             self.network.port
         };
         match (port, self.cluster.cluster_port) {
-            (0, _) => Err(
-                "A node of a cluster needs a port for clients: set 'port', or both 'tls-port' and 'tls-cluster yes'",
-            ),
-            (port, 0) => port.checked_add(BUS_PORT_OFFSET).ok_or(
-                "The cluster bus has the port for clients plus 10000, which is more than 65535 here. Choose a lower \
-                 port, or set 'cluster-port'",
-            ),
+            (0, _) => Err(BusPortError::NoClientPort),
+            (port, 0) => port
+                .checked_add(BUS_PORT_OFFSET)
+                .ok_or(BusPortError::TooHigh),
             (_, bus_port) => Ok(bus_port),
         }
     }

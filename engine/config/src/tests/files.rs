@@ -326,7 +326,7 @@ fn a_cluster_node_cannot_have_replicaof_in_its_file() {
 
 #[test]
 fn a_cluster_node_needs_a_port_that_leaves_one_for_the_bus() {
-    let refused = |text: &str| matches!(load(text), Err(LoadError::Conflict(_)));
+    let refused = |text: &str| matches!(load(text), Err(LoadError::BusPort(_)));
     assert!(refused("cluster-enabled yes\nport 55536"));
     assert!(refused("port 0\ncluster-enabled yes"));
     assert!(!refused("cluster-enabled yes\nport 55536\ncluster-port 7"));

@@ -33,6 +33,7 @@ use dovetail_base::{ConnId, Micros, Now};
 use dovetail_cluster::ClusterBus;
 use dovetail_command::ctx::MonotonicClock;
 use dovetail_command::module::{self, ModuleStates};
+use dovetail_command::table::RenameError;
 use dovetail_command::{CommandTable, Propagation};
 use dovetail_config::Config;
 use dovetail_dataset::keyspace::Keyspace;
@@ -104,12 +105,11 @@ pub(crate) struct ServerState {
 impl ServerState {
     /// Creates a server with an empty dataset.
     pub(crate) fn new(options: EngineOptions) -> Result<Self, StartError> {
-        let commands =
-            command_table(&options).map_err(|why| StartError::RenameCommand(why.to_owned()))?;
+        let commands = command_table(&options).map_err(StartError::RenameCommand)?;
         let mut config = options.config;
         let mut host = options.host;
         let seed = options.seed;
-        let acl = users(&commands, &config, &mut *host).map_err(StartError::Acl)?;
+        let acl = users(&commands, &config, &mut *host)?;
         let mut rng = Rng::new(seed);
         let tracking = Tracking::new(seed, Rc::clone(&options.pages));
         let is_node = options.cluster.is_some();
@@ -356,7 +356,7 @@ impl ServerState {
 }
 
 /// All commands, with the names that the configuration gives them.
-fn command_table(options: &EngineOptions) -> Result<CommandTable, &'static str> {
+fn command_table(options: &EngineOptions) -> Result<CommandTable, RenameError> {
     let config = &options.config;
     let mut commands =
         CommandTable::new(options.server_families, options.families, options.modules);
@@ -371,15 +371,15 @@ fn command_table(options: &EngineOptions) -> Result<CommandTable, &'static str> 
 }
 
 /// The users that the configuration or the ACL file defines.
-fn users(commands: &CommandTable, config: &Config, host: &mut dyn Host) -> Result<Acl, String> {
+fn users(commands: &CommandTable, config: &Config, host: &mut dyn Host) -> Result<Acl, StartError> {
     let security = &config.security;
-    let mut acl = Acl::new(commands.catalog(), security)?;
+    let mut acl = Acl::new(commands.catalog(), security).map_err(StartError::Acl)?;
     if !security.aclfile.is_empty() {
         let loaded = acl.load_file(security, |path| {
             let text = host.read_acl_file(path);
             text.map_err(|HostError(why)| why)
         });
-        loaded.map_err(|why| format!("Aborting Redis startup because of ACL errors: {why}"))?;
+        loaded.map_err(StartError::AclFile)?;
     }
     Ok(acl)
 }

@@ -6,7 +6,7 @@
 
 use super::input::Buffered;
 use super::read::{Decoder, Event, EventData, ReadOptions, SkippedKeys, Step};
-use super::{ChecksumStatus, Source};
+use super::{ChecksumStatus, RdbError, Source};
 use bytes::Bytes;
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
@@ -51,7 +51,7 @@ impl Source for ChunkSource<'_> {
 
 /// Reads a snapshot from chunks that the caller pushes.
 pub struct PushReader {
-    routine: Coroutine<Given, Option<Found>, Result<Found, String>, DefaultStack>,
+    routine: Coroutine<Given, Option<Found>, Result<Found, RdbError>, DefaultStack>,
     pieces: VecDeque<Bytes>,
     is_finished: bool,
     needs_bytes: bool,
@@ -129,12 +129,12 @@ impl PushReader {
     /// The next event, as [`Reader::next`](super::Reader::next) returns it; `None` if it needs more bytes.
     ///
     /// # Errors
-    /// When the data is not a valid snapshot; the text describes why.
+    /// When the data is not a valid snapshot.
     #[expect(
         clippy::should_implement_trait,
         reason = "an event borrows from the reader"
     )]
-    pub fn next(&mut self) -> Result<Option<Event<'_>>, String> {
+    pub fn next(&mut self) -> Result<Option<Event<'_>>, RdbError> {
         while !self.routine.done() {
             let given = if !self.needs_bytes {
                 Given::Data(std::mem::take(&mut self.data))
@@ -170,7 +170,7 @@ impl Drop for PushReader {
 }
 
 /// The body of the coroutine. Yields all events but [`Event::End`], which it returns.
-fn read(yielder: &Yielder<Given, Option<Found>>, mut decoder: Decoder) -> Result<Found, String> {
+fn read(yielder: &Yielder<Given, Option<Found>>, mut decoder: Decoder) -> Result<Found, RdbError> {
     let source = ChunkSource {
         yielder,
         piece: Bytes::new(),
@@ -178,14 +178,18 @@ fn read(yielder: &Yielder<Given, Option<Found>>, mut decoder: Decoder) -> Result
     };
     let mut input = Buffered::new(source, decoder.new_checksum());
     loop {
-        let step = decoder.advance(&mut input).map_err(|why| why.to_string())?;
+        let step = decoder.advance(&mut input)?;
         let data = std::mem::take(&mut decoder.data);
         if matches!(step, Step::Other(Event::End(_))) {
             return Ok((step, data));
         }
         match yielder.suspend(Some((step, data))) {
             Given::Data(data) => decoder.data = data,
-            Given::Bytes(_) => return Err("the reader is being dropped".to_owned()),
+            // The reader is being dropped, and ignores the result.
+            Given::Bytes(_) => {
+                let end = Step::Other(Event::End(ChecksumStatus::Unverified));
+                return Ok((end, EventData::default()));
+            }
         }
     }
 }
@@ -210,7 +214,10 @@ mod tests {
     }
 
     /// Reads `bytes` in chunks of `len`. Returns the keys and the result.
-    fn read_in_pieces(bytes: &[u8], len: usize) -> (Vec<Vec<u8>>, Result<ChecksumStatus, String>) {
+    fn read_in_pieces(
+        bytes: &[u8],
+        len: usize,
+    ) -> (Vec<Vec<u8>>, Result<ChecksumStatus, RdbError>) {
         let mut reader = PushReader::new(options()).unwrap();
         let mut pieces = bytes.chunks(len);
         let mut keys = Vec::new();

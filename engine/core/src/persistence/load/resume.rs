@@ -35,7 +35,9 @@ impl Resume {
     ) -> LoadResult<LoadCounts> {
         let usage = server.keyspace.usage_of_cold();
         let mut tiering = Tiering::of(&mut server.keyspace).ok_or("tiering is off")?;
-        Ok(tiering.load_cold_keys(db, packed, &mut self.unclaimed, (expired, usage))?)
+        tiering
+            .load_cold_keys(db, packed, &mut self.unclaimed, (expired, usage))
+            .map_err(|error| error.to_string())
     }
 
     /// Removes the values that no key has named from the store. Returns the stored files.

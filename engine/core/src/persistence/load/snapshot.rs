@@ -97,7 +97,7 @@ pub(super) fn load_keys(
             SnapshotReader::File(reader) => {
                 reader.next().map(Some).map_err(|error| error.to_string())
             }
-            SnapshotReader::Primary(reader) => reader.next(),
+            SnapshotReader::Primary(reader) => reader.next().map_err(|error| error.to_string()),
         };
         let Some(event) = event.map_err(|error| format!("{} {error}", file.name))? else {
             loading.needs_input = true;
@@ -358,7 +358,7 @@ impl SnapshotCheck {
 pub(crate) fn check_snapshot(reader: &mut PushReader, databases: usize) -> LoadResult<u64> {
     let mut check = SnapshotCheck::new(databases, None);
     let mut keys = 0;
-    while let Some(event) = reader.next()? {
+    while let Some(event) = reader.next().map_err(|error| error.to_string())? {
         check.take(&event)?;
         match event {
             Event::Keys(batch) => keys += batch.len() as u64,

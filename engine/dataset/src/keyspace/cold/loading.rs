@@ -15,6 +15,7 @@ use dovetail_base::DbIndex;
 use dovetail_memory::{Lookup, NewBody, Store, Stub};
 use dovetail_seam::cold::{ColdError, ColdResult};
 use std::convert::Infallible;
+use std::fmt;
 
 /// The bits of the first byte of a packed key that hold the tag of its record.
 const TAG_BITS: u8 = 0x0f;
@@ -22,6 +23,29 @@ const TAG_BITS: u8 = 0x0f;
 const HAS_TTL: u8 = 0x80;
 /// The buckets of this many cold keys are prefetched together.
 const KEYS_PER_GROUP: usize = 32;
+
+/// Why the cold keys of a resume file cannot be loaded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ColdKeyError {
+    /// The bytes are no cold key.
+    Damaged,
+    /// The database has the key already.
+    Duplicate,
+    /// The store has no unclaimed value with the handle of the key.
+    NoValue,
+}
+
+impl fmt::Display for ColdKeyError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            Self::Damaged => "a cold key is damaged",
+            Self::Duplicate => "a key occurs twice in the same database",
+            Self::NoValue => "the store has no value for a cold key",
+        })
+    }
+}
+
+impl std::error::Error for ColdKeyError {}
 
 /// A set of handles, as a bit for each.
 #[derive(Clone, Debug, Default)]
@@ -162,14 +186,14 @@ impl Tiering<'_> {
         mut packed: &[u8],
         unclaimed: &mut HandleSet,
         (expired, usage): (Expired, Option<Usage>),
-    ) -> Result<LoadCounts, &'static str> {
+    ) -> Result<LoadCounts, ColdKeyError> {
         let keyspace = &mut *self.keyspace;
         let types = keyspace.common.modules.borrow().types.names().count();
         let mut counts = LoadCounts::default();
         let mut group = Vec::new();
         while !packed.is_empty() {
             while !packed.is_empty() && group.len() < KEYS_PER_GROUP {
-                let key = ColdKey::unpack(&mut packed, types).ok_or("a cold key is damaged")?;
+                let key = ColdKey::unpack(&mut packed, types).ok_or(ColdKeyError::Damaged)?;
                 let hash = keyspace.key(key.name).hash;
                 keyspace.peek_db(db).prefetch_bucket(hash);
                 group.push((key, hash));
@@ -186,10 +210,10 @@ impl Tiering<'_> {
                 let access_bits = keyspace.common.access.initial_bits_for(usage);
                 let db = keyspace.load_target(db);
                 let Lookup::Vacant(vacant) = db.store_mut().entry(hash, key.name) else {
-                    return Err("a key occurs twice in the same database");
+                    return Err(ColdKeyError::Duplicate);
                 };
                 if !unclaimed.take(key.stub.handle) {
-                    return Err("the store has no value for a cold key");
+                    return Err(ColdKeyError::NoValue);
                 }
                 let vacant = vacant.with_access(access_bits);
                 vacant.insert_cold(key.tag, key.stub, key.expire_time);

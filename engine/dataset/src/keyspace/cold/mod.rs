@@ -17,7 +17,7 @@ mod snapshot;
 mod spill;
 
 pub use fetch::Share;
-pub use loading::{HandleSet, pack_cold_key};
+pub use loading::{ColdKeyError, HandleSet, pack_cold_key};
 pub use snapshot::ColdSnapshot;
 pub use spill::Spilled;
 pub(super) use spill::may_spill;

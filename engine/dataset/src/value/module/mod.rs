@@ -14,6 +14,7 @@ use dovetail_seam::value_type::{
     Damaged, ItemReader, ModuleId, ModuleItem, ModuleType, ModuleValue, PACKED_BYTES_MAX, TypeName,
 };
 use std::any::Any;
+use std::fmt;
 use std::rc::Rc;
 
 type TypeList = Vec<&'static ModuleType>;
@@ -46,6 +47,26 @@ impl StoredType {
     }
 }
 
+/// Why a server cannot have a list of module types.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ModuleTypesError {
+    /// Two types have this name.
+    Duplicate(TypeName),
+    /// There are more than 256 types.
+    TooMany,
+}
+
+impl fmt::Display for ModuleTypesError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Duplicate(name) => write!(out, "two types of values are called {name}"),
+            Self::TooMany => out.write_str("modules may add at most 256 types of values"),
+        }
+    }
+}
+
+impl std::error::Error for ModuleTypesError {}
+
 /// The module types that a server knows. Values of all other types are kept as [`Opaque`].
 #[derive(Clone, Debug, Default)]
 pub struct ModuleTypes(Rc<TypeList>);
@@ -55,17 +76,19 @@ impl ModuleTypes {
     ///
     /// # Errors
     /// When two types have the same name, or there are more than 256.
-    pub fn new(types: impl IntoIterator<Item = &'static ModuleType>) -> Result<Self, String> {
+    pub fn new(
+        types: impl IntoIterator<Item = &'static ModuleType>,
+    ) -> Result<Self, ModuleTypesError> {
         let types: TypeList = types.into_iter().collect();
         for (number, it) in types.iter().enumerate() {
             if types[..number].iter().any(|other| other.name == it.name) {
-                return Err(format!("two types of values are called {}", it.name));
+                return Err(ModuleTypesError::Duplicate(it.name));
             }
         }
         if types.len() <= usize::from(u8::MAX) + 1 {
             Ok(Self(Rc::new(types)))
         } else {
-            Err("modules may add at most 256 types of values".to_owned())
+            Err(ModuleTypesError::TooMany)
         }
     }
 
