@@ -5,6 +5,29 @@ use dovetail_seam::log_event::LogEvent;
 use std::fmt;
 
 /// The services that the cluster bus needs from the process: logging, and saving `nodes.conf`.
+///
+/// ```
+/// use dovetail_cluster::ClusterHost;
+/// use dovetail_seam::host::HostError;
+/// use dovetail_seam::log_event::LogEvent;
+///
+/// /// Keeps `nodes.conf` in memory, for a simulation.
+/// #[derive(Debug, Default)]
+/// struct InMemory(String);
+///
+/// impl ClusterHost for InMemory {
+///     fn log(&mut self, _: LogEvent, _line: &str) {}
+///     fn save(&mut self, text: &str) -> Result<(), HostError> {
+///         self.0 = text.to_owned();
+///         Ok(())
+///     }
+/// }
+///
+/// // A host without a background thread saves at once.
+/// let mut host = InMemory::default();
+/// assert!(matches!(host.start_save("vars currentEpoch 1"), Some(Ok(()))));
+/// assert_eq!(host.0, "vars currentEpoch 1");
+/// ```
 pub trait ClusterHost: fmt::Debug {
     /// Writes one line to the server's log.
     fn log(&mut self, event: LogEvent, line: &str);

@@ -93,6 +93,34 @@ pub const STEP_BYTES: usize = 64 << 10;
 const SHORT_BYTES: usize = 4096;
 
 /// The steps of a computation, and its result.
+///
+/// A BITCOUNT that other clients need not wait for:
+///
+/// ```
+/// use bytes::Bytes;
+/// use dovetail_command::computation::{STEP_BYTES, Steps};
+///
+/// #[derive(Debug, Default)]
+/// struct BitCount {
+///     offset: usize,
+///     ones: u32,
+/// }
+///
+/// impl Steps for BitCount {
+///     fn advance(&mut self, strings: &[Bytes]) -> bool {
+///         let end = strings[0].len().min(self.offset + STEP_BYTES);
+///         self.ones += strings[0][self.offset..end].iter().map(|byte| byte.count_ones()).sum::<u32>();
+///         self.offset = end;
+///         end == strings[0].len()
+///     }
+/// }
+///
+/// let strings = [Bytes::from(vec![1; STEP_BYTES + 1])];
+/// let mut count = BitCount::default();
+/// assert!(!count.advance(&strings));
+/// assert!(count.advance(&strings));
+/// assert_eq!(count.ones as usize, STEP_BYTES + 1);
+/// ```
 pub trait Steps: Any + Debug {
     /// Computes the next part of the result from about [`STEP_BYTES`] of the strings. Returns whether the result is
     /// complete.

@@ -22,6 +22,29 @@ const STRING_PART_BYTES: usize = 256 << 10;
 const BATCHED_BYTES: usize = 4096;
 
 /// A destination for the generated commands.
+///
+/// ```
+/// use dovetail_command::key_commands::{CommandOutput, write_key};
+/// use dovetail_dataset::keyspace::{ExpireTime, Keyspace};
+/// use dovetail_dataset::value::string::TAG_STRING;
+/// use dovetail_memory::{HeapPages, NewBody};
+///
+/// struct Script(Vec<u8>);
+///
+/// impl CommandOutput for Script {
+///     fn buffer(&mut self) -> &mut Vec<u8> {
+///         &mut self.0
+///     }
+/// }
+///
+/// let mut keyspace = Keyspace::new(1, 0, std::rc::Rc::new(HeapPages));
+/// let key = keyspace.key(b"k");
+/// let db = keyspace.db(dovetail_base::DbIndex(0));
+/// db.put(&key, TAG_STRING, NewBody::Bytes(b"v"), ExpireTime::Clear);
+/// let mut script = Script(Vec::new());
+/// write_key(&mut script, db.peek(&key).unwrap());
+/// assert_eq!(script.0, b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n");
+/// ```
 pub trait CommandOutput {
     /// The buffer to which the commands are appended.
     fn buffer(&mut self) -> &mut Vec<u8>;

@@ -4,6 +4,13 @@ use super::error::ConfigError;
 use super::setting::{Kind, Setting, Source, single};
 
 /// An enum for the value of a directive, in which each variant is written as a fixed keyword.
+///
+/// ```
+/// use dovetail_config::{AppendFsync, Choice};
+///
+/// assert_eq!(AppendFsync::from_keyword(b"ALWAYS"), Some(AppendFsync::Always));
+/// assert!(AppendFsync::KEYWORDS.contains(&"everysec"));
+/// ```
 pub trait Choice: Copy + PartialEq + 'static {
     /// The keywords, in the order in which Redis lists them in errors.
     const KEYWORDS: &'static [&'static str];

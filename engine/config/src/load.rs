@@ -14,6 +14,39 @@ use std::fmt;
 const MAX_INCLUDE_DEPTH: usize = 16;
 
 /// The loader's access to the process: files, the working directory, and the command table.
+///
+/// ```
+/// use dovetail_config::{Config, ConfigSource};
+///
+/// /// Has a single file, in memory.
+/// struct OneFile;
+///
+/// impl ConfigSource for OneFile {
+///     fn read(&mut self, path: &[u8]) -> Result<Vec<u8>, String> {
+///         match path {
+///             b"port.conf" => Ok(b"port 7777".to_vec()),
+///             _ => Err("No such file or directory".to_owned()),
+///         }
+///     }
+///     fn expand(&mut self, _pattern: &[u8]) -> Vec<Vec<u8>> {
+///         Vec::new()
+///     }
+///     fn change_directory(&mut self, _path: &[u8]) -> Result<(), String> {
+///         Ok(())
+///     }
+///     fn has_command(&self, _name: &[u8]) -> bool {
+///         true
+///     }
+///     fn check_user(&self, _argv: &[&[u8]]) -> Result<(), String> {
+///         Ok(())
+///     }
+/// }
+///
+/// let mut config = Config::default();
+/// config.load(b"include port.conf", &mut OneFile)?;
+/// assert_eq!(config.network.port, 7777);
+/// # Ok::<(), dovetail_config::LoadError>(())
+/// ```
 pub trait ConfigSource {
     /// Reads a whole file.
     ///

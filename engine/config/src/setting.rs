@@ -161,6 +161,15 @@ pub enum Need {
 }
 
 /// A type for the value of a directive.
+///
+/// ```
+/// use dovetail_config::{Kind, Setting, Source};
+///
+/// let value = false.parse(&Kind::Bool, &[b"YES"], Source::Client)?;
+/// assert_eq!(value.render(&Kind::Bool), b"yes");
+/// assert!(value.parse(&Kind::Bool, &[b"maybe"], Source::Client).is_err());
+/// # Ok::<(), dovetail_config::ConfigError>(())
+/// ```
 pub trait Setting: Clone + PartialEq {
     /// Parses a value. `self` is the current value, for directives whose lines add to it.
     ///

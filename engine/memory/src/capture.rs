@@ -26,6 +26,39 @@ use crate::table::{Among, Table};
 const HOMES_AHEAD: usize = 3;
 
 /// Receives the records of a store as they were when a capture began.
+///
+/// ```
+/// use dovetail_memory::{Capture, EntryRef, HeapPages, Lookup, NewBody, Store};
+/// use std::cell::Cell;
+/// use std::rc::Rc;
+///
+/// struct Count(Cell<usize>);
+///
+/// impl Capture<()> for Count {
+///     fn is_long(&self, _: EntryRef<'_, ()>) -> bool {
+///         false
+///     }
+///     fn take(&self, _: EntryRef<'_, ()>) {
+///         self.0.set(self.0.get() + 1);
+///     }
+///     fn take_part(&self, _: EntryRef<'_, ()>) -> bool {
+///         unreachable!("no record is long")
+///     }
+/// }
+///
+/// let add = |store: &mut Store<()>, hash, key: &[u8]| {
+///     if let Lookup::Vacant(vacant) = store.entry(hash, key) {
+///         vacant.insert(0, NewBody::Int(1), None);
+///     }
+/// };
+/// let mut store = Store::new(Rc::new(HeapPages));
+/// add(&mut store, 1, b"before");
+/// let count = Rc::new(Count(Cell::new(0)));
+/// store.begin_capture(count.clone());
+/// add(&mut store, 2, b"after");
+/// store.capture_some(&mut || true);
+/// assert_eq!(count.0.get(), 1);
+/// ```
 pub trait Capture<T> {
     /// Whether the record is so large that it should be passed in parts, with `take_part`.
     fn is_long(&self, entry: EntryRef<'_, T>) -> bool;

@@ -22,6 +22,17 @@ pub enum ChunkKind {
 ///
 /// Memory returned by `acquire` is valid for reads and writes of `bytes` bytes, aligned to 4096,
 /// and overlaps nothing else until it is given to `release`. Its contents may be anything.
+///
+/// # Examples
+///
+/// ```
+/// use dovetail_memory::{ChunkKind, HeapPages, PageSource};
+///
+/// let chunk = HeapPages.acquire(8192, ChunkKind::Records).expect("there is memory");
+/// assert_eq!(chunk.addr().get() % 4096, 0);
+/// // SAFETY: the chunk is from this source, with this size and kind, and is no longer used.
+/// unsafe { HeapPages.release(chunk, 8192, ChunkKind::Records) };
+/// ```
 pub unsafe trait PageSource {
     /// Allocates `bytes` bytes (a multiple of 4096), or returns `None` if there is no memory.
     fn acquire(&self, bytes: usize, kind: ChunkKind) -> Option<NonNull<u8>>;

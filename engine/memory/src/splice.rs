@@ -3,6 +3,18 @@
 use crate::store::EntryMut;
 
 /// A buffer of bytes whose length can change.
+///
+/// ```
+/// use dovetail_memory::Splice;
+///
+/// fn replace(buffer: &mut impl Splice, at: usize, len: usize, with: &[u8]) {
+///     buffer.splice(at, len, with.len()).copy_from_slice(with);
+/// }
+///
+/// let mut text = b"a red fox".to_vec();
+/// replace(&mut text, 2, 3, b"brown");
+/// assert_eq!(text, b"a brown fox");
+/// ```
 pub trait Splice {
     /// The bytes.
     fn bytes(&self) -> &[u8];

@@ -104,6 +104,29 @@ pub struct ColdSizes {
 pub type ReadVisitor<'a> = dyn FnMut(Handle, ColdResult<&[u8]>) + 'a;
 
 /// Keeps values outside of memory. All calls come from the thread of the event loop.
+///
+/// Spilling and fetching with any store. `backends/src/cold/in_memory.rs` is the smallest backend.
+///
+/// ```
+/// use dovetail_base::Micros;
+/// use dovetail_seam::cold::{ColdResult, ColdStore, Handle, Refusal};
+///
+/// /// Spills a value, and waits if the disk is behind.
+/// fn spill(store: &mut dyn ColdStore, value: &[u8]) -> Result<Handle, Refusal> {
+///     if store.refusal() == Some(Refusal::Busy) {
+///         store.wait_until_ready();
+///     }
+///     store.put(&[value])
+/// }
+///
+/// /// Runs in each iteration after `start_read`, and returns the values that have arrived.
+/// fn fetched(store: &mut dyn ColdStore, now: Micros) -> Vec<(Handle, ColdResult<Vec<u8>>)> {
+///     store.tick(now);
+///     let mut values = Vec::new();
+///     store.take_reads(&mut |handle, read| values.push((handle, read.map(<[u8]>::to_vec))));
+///     values
+/// }
+/// ```
 pub trait ColdStore: fmt::Debug {
     /// Prepares the store. It is the first call, and may wait for the disk. If the last process has called
     /// [`Self::keep`] with `stamp`, its values are back under their old handles, and the result is true. In all other

@@ -79,6 +79,34 @@ impl std::error::Error for DiskError {}
 pub type DiskResult<T> = Result<T, DiskError>;
 
 /// The part of a file system that persistence uses.
+///
+/// Replaces a file so that a power failure leaves the old or the new one:
+///
+/// ```
+/// use dovetail_seam::disk::{Disk, DiskResult, NullDisk, Open, Sync};
+/// use std::path::Path;
+///
+/// fn replace(disk: &mut dyn Disk, dir: &Path, name: &str, mut bytes: &[u8]) -> DiskResult<()> {
+///     let temporary = dir.join("temp");
+///     let file = disk.open(&temporary, Open::Create)?;
+///     let mut write = || {
+///         // A write may be short.
+///         while !bytes.is_empty() {
+///             bytes = &bytes[disk.write(file, bytes)?..];
+///         }
+///         disk.sync(file, Sync::Data)
+///     };
+///     let written = write();
+///     disk.close(file);
+///     written?;
+///     disk.rename(&temporary, &dir.join(name))?;
+///     // The new name is durable only when its directory is.
+///     disk.sync_folder(dir)
+/// }
+///
+/// let error = replace(&mut NullDisk, Path::new("data"), "a.txt", b"text").unwrap_err();
+/// assert_eq!(error.path, Path::new("data/temp"));
+/// ```
 pub trait Disk: fmt::Debug {
     /// Opens the file at `path`. The owner can read and write new files; others can read them if the umask
     /// of the process allows it.

@@ -52,6 +52,43 @@ pub struct Candidate {
 }
 
 /// The keys that the policy may choose from.
+///
+/// A policy sees keys only through this trait, so a test can give it a list:
+///
+/// ```
+/// use dovetail_memory::Store;
+/// use dovetail_seam::eviction::{Candidate, Candidates, Locator};
+///
+/// struct List(Vec<Candidate>);
+///
+/// impl Candidates for List {
+///     fn now(&self) -> u64 {
+///         100
+///     }
+///     fn count(&self) -> usize {
+///         self.0.len()
+///     }
+///     fn find(&self, key: Locator) -> Option<Candidate> {
+///         self.0.iter().copied().find(|it| it.key == key)
+///     }
+///     fn set_mark(&mut self, key: Locator, mark: u16) {
+///         self.0.iter_mut().filter(|it| it.key == key).for_each(|it| it.mark = mark);
+///     }
+///     fn sample(&mut self) -> Option<Candidate> {
+///         let next = *self.0.first()?;
+///         self.0.rotate_left(1);
+///         Some(next)
+///     }
+///     fn nearest_expire_time(&mut self, _steps: &mut u32) -> Option<Candidate> {
+///         None
+///     }
+/// }
+///
+/// let key = Store::<()>::locator(7);
+/// let mut keys = List(vec![Candidate { key, mark: 0, clock: 10, bytes: 0 }]);
+/// keys.set_mark(key, 3);
+/// assert_eq!(keys.sample().map(|it| it.mark), Some(3));
+/// ```
 pub trait Candidates {
     /// The present time, in the units of [`Candidate::clock`].
     fn now(&self) -> u64;
@@ -122,6 +159,39 @@ impl PolicyMemory {
 }
 
 /// Chooses the keys to evict. It is `Send` because a background thread frees large policies.
+///
+/// A policy that evicts the largest of some sampled keys, and its row for the registry:
+///
+/// ```
+/// use dovetail_seam::eviction::{
+///     Candidates, EvictionPolicy, Pick, PolicyEntry, PolicyMemory, Touch, Victim, maxmemory_policies,
+/// };
+///
+/// struct Largest {
+///     samples: u32,
+/// }
+///
+/// impl EvictionPolicy for Largest {
+///     fn pick(&mut self, keys: &mut dyn Candidates, steps: &mut u32) -> Pick {
+///         *steps = steps.saturating_sub(self.samples);
+///         let largest = (0..self.samples).filter_map(|_| keys.sample()).max_by_key(|it| it.bytes);
+///         largest.map_or(Pick::Nothing, |it| Pick::Victim(Victim { key: it.key, rank: it.bytes.into() }))
+///     }
+///     fn memory(&self) -> PolicyMemory {
+///         PolicyMemory::default()
+///     }
+/// }
+///
+/// const LARGEST: PolicyEntry = PolicyEntry {
+///     name: "largest",
+///     volatile_only: false,
+///     touch: Touch::Clock,
+///     enters: false,
+///     weighs: true,
+///     open: |settings| Box::new(Largest { samples: settings.samples }),
+/// };
+/// assert_eq!(maxmemory_policies(&[LARGEST]), ["volatile-largest", "allkeys-largest", "noeviction"]);
+/// ```
 pub trait EvictionPolicy: Send {
     /// Tells the policy about a key that was inserted or has got its first expire time. Returns the key's initial mark.
     /// The call may be delayed when many keys are new, and may come twice for a key. A new policy gets this call for

@@ -202,6 +202,21 @@ pub struct Nearest<'n> {
 }
 
 /// The index of a field.
+///
+/// Runs a search to its end in slices, with any index. `server/examples/index/main.rs` implements one.
+///
+/// ```
+/// use dovetail_seam::index::{Condition, DocSet, FieldIndex, Progress, Steps};
+///
+/// fn find_all(index: &dyn FieldIndex, condition: &Condition) -> DocSet {
+///     let mut found = DocSet::new();
+///     let mut from = None;
+///     // The server runs other commands between two slices, and these may change the index.
+///     while index.find(condition, &mut from, &mut Steps(1000), &mut found) == Progress::More {}
+///     assert!(found.iter().all(|doc| index.matches(doc, condition)));
+///     found
+/// }
+/// ```
 pub trait FieldIndex: Debug {
     /// Adds the `values` of a document that the index does not have. There is at least one.
     fn insert(&mut self, doc: DocId, values: &[Value<'_>]);

@@ -76,6 +76,51 @@ pub struct LoopCounters {
 }
 
 /// The deterministic program that an event loop runs: the engine, Sentinel, or the null responder of the benchmarks.
+///
+/// An echo server:
+///
+/// ```
+/// use dovetail_base::{ConnId, Now};
+/// use dovetail_resp::ReplyBuf;
+/// use dovetail_seam::machine::{Machine, Outbox};
+/// use dovetail_seam::poller::{Event, WaitOptions};
+/// use std::collections::BTreeMap;
+///
+/// #[derive(Default)]
+/// struct Echo(BTreeMap<ConnId, ReplyBuf>);
+///
+/// impl Machine for Echo {
+///     fn start(&mut self, _: Now, _poller: &'static str, _: &mut Outbox) {}
+///     fn on_event(&mut self, _: Now, event: Event<'_>, _: &mut Outbox) {
+///         if let Event::Received { conn, bytes } = event {
+///             self.0.entry(conn).or_default().tail().extend_from_slice(bytes);
+///         }
+///     }
+///     fn end_iteration(&mut self, _: Now, _: &mut Outbox) {}
+///     fn drain_replies(&mut self, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize) {
+///         while let Some((conn, mut reply)) = self.0.pop_first() {
+///             send(conn, &mut reply);
+///         }
+///     }
+///     fn wait_options(&mut self, _: Now) -> WaitOptions {
+///         WaitOptions::until_first_event(None)
+///     }
+///     fn is_finished(&self) -> bool {
+///         false
+///     }
+/// }
+///
+/// // A test needs no sockets: it plays the event loop itself.
+/// let mut echo = Echo::default();
+/// let event = Event::Received { conn: ConnId::from_bits(1), bytes: &mut b"hello".to_vec() };
+/// echo.on_event(Now::default(), event, &mut Outbox::default());
+/// let mut sent = Vec::new();
+/// echo.drain_replies(&mut |_, reply| {
+///     sent = reply.to_vec();
+///     0
+/// });
+/// assert_eq!(sent, b"hello");
+/// ```
 pub trait Machine {
     /// Called before the first wait and after every switch of the poller, with the name of the poller.
     fn start(&mut self, now: Now, poller: &'static str, out: &mut Outbox);

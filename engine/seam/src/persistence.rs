@@ -317,6 +317,28 @@ impl std::error::Error for PersistError {}
 pub type PersistResult<T> = Result<T, PersistError>;
 
 /// Stores the dataset.
+///
+/// The group commit at the end of an iteration. `benches/plugins/src/persistence.rs` implements a backend.
+///
+/// ```
+/// use dovetail_base::Now;
+/// use dovetail_seam::persistence::{AofEnd, AofStart, NullPersistence, Persistence};
+///
+/// /// Stores `records`, which end at offset `end`. Returns whether their clients may get the replies.
+/// fn commit(backend: &mut dyn Persistence, now: Now, records: &[u8], end: u64) -> bool {
+///     if backend.keeps_log() {
+///         backend.append(now, records, end);
+///     }
+///     backend.advance(now).released >= end
+/// }
+///
+/// let mut backend = NullPersistence;
+/// assert!(backend.find_files()?.files.is_empty());
+/// backend.begin(0, AofStart::Loaded(AofEnd::default()), b"")?;
+/// let records = b"*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n";
+/// assert!(commit(&mut backend, Now::default(), records, records.len() as u64));
+/// # Ok::<(), dovetail_seam::persistence::PersistError>(())
+/// ```
 pub trait Persistence: fmt::Debug {
     /// The name of this kind of persistence, as in its `PersistenceEntry`.
     fn name(&self) -> &'static str;

@@ -300,6 +300,24 @@ pub struct ThreadLoad {
 }
 
 /// Wakes the event loop from another thread.
+///
+/// ```
+/// use dovetail_seam::poller::Wake;
+/// use std::sync::atomic::{AtomicBool, Ordering};
+///
+/// /// For a simulated event loop, which looks at the flag instead of waiting.
+/// struct Flag(AtomicBool);
+///
+/// impl Wake for Flag {
+///     fn wake(&self) {
+///         self.0.store(true, Ordering::Release);
+///     }
+/// }
+///
+/// let flag = Flag(AtomicBool::new(false));
+/// std::thread::scope(|scope| drop(scope.spawn(|| flag.wake())));
+/// assert!(flag.0.load(Ordering::Acquire));
+/// ```
 pub trait Wake: Send + Sync {
     /// Causes an [`Event::Woken`]. Several calls may cause one event only.
     fn wake(&self);
@@ -318,6 +336,33 @@ impl fmt::Debug for dyn Wake {
 }
 
 /// Waits for events on sockets. The poller owns every socket; the engine knows only [`ConnId`]s.
+///
+/// One iteration of an echo server, for any poller. `server/examples/poller.rs` implements one.
+///
+/// ```
+/// use dovetail_resp::ReplyBuf;
+/// use dovetail_seam::poller::{Close, Event, Poller, SystemError, WaitOptions};
+/// use std::collections::BTreeMap;
+///
+/// fn echo(poller: &mut impl Poller) -> Result<(), SystemError> {
+///     let mut replies = BTreeMap::<_, ReplyBuf>::new();
+///     poller.wait(WaitOptions::until_first_event(None))?;
+///     while let Some(event) = poller.next() {
+///         match event {
+///             // The bytes are valid only until the next call to the poller.
+///             Event::Received { conn, bytes } => replies.entry(conn).or_default().tail().extend_from_slice(bytes),
+///             Event::EndOfInput { conn } => poller.close(conn, Close::Graceful),
+///             Event::Closed { conn, .. } => drop(replies.remove(&conn)),
+///             _ => {}
+///         }
+///     }
+///     // At most one `send` for each connection in an iteration.
+///     for (conn, reply) in &mut replies {
+///         poller.send(*conn, reply);
+///     }
+///     Ok(())
+/// }
+/// ```
 pub trait Poller: Sized {
     /// The name of the poller in the directive `poller` and in INFO.
     const NAME: &'static str;

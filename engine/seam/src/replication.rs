@@ -45,6 +45,35 @@ pub struct Boundary {
 }
 
 /// A transport that carries this server's changes to other servers.
+///
+/// A link that feeds a change data capture in another thread:
+///
+/// ```
+/// use dovetail_base::DbIndex;
+/// use dovetail_seam::replication::{ChangeBatch, ReplicationLink};
+/// use std::sync::mpsc::{Sender, channel};
+///
+/// #[derive(Debug)]
+/// struct Feed(Sender<Vec<u8>>);
+///
+/// impl ReplicationLink for Feed {
+///     fn name(&self) -> &'static str {
+///         "feed"
+///     }
+///     fn is_active(&self) -> bool {
+///         true
+///     }
+///     fn send(&mut self, changes: ChangeBatch<'_>) {
+///         // This channel never blocks. If the consumer is gone, the server goes on without it.
+///         self.0.send(changes.bytes.to_vec()).ok();
+///     }
+/// }
+///
+/// let (sender, consumer) = channel();
+/// let bytes = b"*2\r\n$3\r\nDEL\r\n$1\r\nk\r\n";
+/// Feed(sender).send(ChangeBatch { bytes, end_offset: 20, db: DbIndex(0) });
+/// assert_eq!(consumer.try_recv(), Ok(bytes.to_vec()));
+/// ```
 pub trait ReplicationLink: fmt::Debug {
     /// The name of this link, for use in messages.
     fn name(&self) -> &'static str;
@@ -93,6 +122,35 @@ pub enum LinkRole {
 pub const LINK_HOST: &str = "replication-log";
 
 /// A connection between the engine and a link in the same process. Dropping it closes it.
+///
+/// A connection that asks for a full resync, as a new replica does, and keeps what it gets:
+///
+/// ```
+/// use dovetail_resp::ReplyBuf;
+/// use dovetail_seam::replication::{Boundary, LinkConnection, LinkEvent};
+///
+/// #[derive(Debug)]
+/// struct Recorder {
+///     request: Option<Vec<u8>>,
+///     stream: Vec<u8>,
+/// }
+///
+/// impl LinkConnection for Recorder {
+///     fn next_event(&mut self) -> Option<LinkEvent> {
+///         self.request.take().map(LinkEvent::Received)
+///     }
+///     fn send(&mut self, output: &ReplyBuf, _: Option<Boundary>) {
+///         self.stream.extend(output.to_vec());
+///     }
+///     fn unsent(&self) -> usize {
+///         0
+///     }
+/// }
+///
+/// let mut conn = Recorder { request: Some(b"PSYNC ? -1\r\n".to_vec()), stream: Vec::new() };
+/// assert!(matches!(conn.next_event(), Some(LinkEvent::Received(_))));
+/// assert_eq!(conn.next_event(), None);
+/// ```
 pub trait LinkConnection: fmt::Debug {
     /// The next event. The link wakes the event loop when there is one.
     fn next_event(&mut self) -> Option<LinkEvent>;
@@ -141,6 +199,42 @@ pub struct LinkNotice {
 }
 
 /// Decides which writes have enough acknowledgements.
+///
+/// Semi-synchronous replication, in which one replica must have each write:
+///
+/// ```
+/// use dovetail_base::ConnId;
+/// use dovetail_seam::replication::AckPolicy;
+/// use std::collections::BTreeMap;
+///
+/// #[derive(Debug, Default)]
+/// struct AnyReplica(BTreeMap<ConnId, u64>);
+///
+/// impl AckPolicy for AnyReplica {
+///     fn name(&self) -> &'static str {
+///         "any"
+///     }
+///     fn needs_acks(&self) -> bool {
+///         true
+///     }
+///     fn on_ack(&mut self, replica: ConnId, offset: u64) {
+///         self.0.insert(replica, offset);
+///     }
+///     fn on_replica_gone(&mut self, replica: ConnId) {
+///         self.0.remove(&replica);
+///     }
+///     fn released_offset(&self) -> u64 {
+///         self.0.values().copied().max().unwrap_or(0)
+///     }
+/// }
+///
+/// let mut policy = AnyReplica::default();
+/// policy.on_ack(ConnId::from_bits(1), 40);
+/// policy.on_ack(ConnId::from_bits(2), 90);
+/// assert_eq!(policy.released_offset(), 90);
+/// policy.on_replica_gone(ConnId::from_bits(2));
+/// assert_eq!(policy.released_offset(), 40);
+/// ```
 pub trait AckPolicy: fmt::Debug {
     /// The value of `replication-mode` that selects this policy.
     fn name(&self) -> &'static str;

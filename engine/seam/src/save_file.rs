@@ -202,6 +202,33 @@ impl RawData {
 }
 
 /// The last step in encoding a file: compression and the checksum. The thread that writes the file does this.
+///
+/// ```
+/// use dovetail_seam::save_file::{LongText, Packer, RawData};
+///
+/// /// Does not compress, and ends the file with the checksum 0, which RDB readers do not verify.
+/// #[derive(Debug, Default)]
+/// struct Plain(Vec<u8>);
+///
+/// impl Packer for Plain {
+///     fn announce(&mut self, _: &[LongText]) {}
+///     fn pack(&mut self, piece: &[u8]) -> &[u8] {
+///         self.0 = piece.to_vec();
+///         &self.0
+///     }
+///     fn end(&mut self) -> &[u8] {
+///         &[0; 8]
+///     }
+///     fn memory_for(&self, raw: &RawData) -> usize {
+///         self.0.capacity() + raw.pieces.longest()
+///     }
+/// }
+///
+/// let mut packer = Plain::default();
+/// let mut file = packer.pack(b"REDIS0009\xff").to_vec();
+/// file.extend_from_slice(packer.end());
+/// assert_eq!(file, b"REDIS0009\xff\0\0\0\0\0\0\0\0");
+/// ```
 pub trait Packer: fmt::Debug + Send {
     /// Tells the packer which strings in the next pieces may be compressed.
     fn announce(&mut self, long_texts: &[LongText]);
@@ -224,6 +251,20 @@ pub enum Part {
 }
 
 /// Writes the file of a [`Save`] in the background, so that the event loop never waits for the disk.
+///
+/// ```
+/// use dovetail_seam::disk::DiskResult;
+/// use dovetail_seam::save_file::{BackgroundSave, Part, RawData};
+///
+/// /// Passes on what was encoded so far, unless the disk is busy. Returns whether it has done so.
+/// fn flush(save: &mut dyn BackgroundSave, encoded: &mut RawData, part: Part) -> DiskResult<bool> {
+///     let is_ready = save.is_ready()?;
+///     if is_ready {
+///         save.write(std::mem::take(encoded), part);
+///     }
+///     Ok(is_ready)
+/// }
+/// ```
 pub trait BackgroundSave: fmt::Debug {
     /// Whether the previous data have been written, so that `write` may be called again. The event loop is woken
     /// when that changes.

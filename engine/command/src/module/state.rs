@@ -17,6 +17,46 @@ use std::marker::PhantomData;
 use std::rc::Rc;
 
 /// What the server tells the state of a module, and asks of it.
+///
+/// A state that remembers which key has changed last:
+///
+/// ```
+/// use dovetail_base::Micros;
+/// use dovetail_command::Ctx;
+/// use dovetail_command::module::ModuleState;
+/// use dovetail_dataset::keyspace::Keyspace;
+/// use dovetail_seam::value_type::ModuleId;
+///
+/// #[derive(Debug, Default)]
+/// struct LastChanged(Option<Vec<u8>>);
+///
+/// impl ModuleState for LastChanged {
+///     fn follows_keys(&self) -> bool {
+///         true
+///     }
+///     fn key_changed(&mut self, _: &Keyspace, key: &[u8]) {
+///         self.0 = Some(key.to_vec());
+///     }
+///     fn dataset_replaced(&mut self, _: &Keyspace) {
+///         self.0 = None;
+///     }
+///     // It saves nothing, and has no background work.
+///     fn reads_block(&self, _: ModuleId) -> bool {
+///         false
+///     }
+///     fn commands(&self, _: &mut dyn FnMut(&[&[u8]])) {}
+///     fn due(&self) -> Micros {
+///         Micros::NEVER
+///     }
+///     fn work(&mut self, _: &mut Ctx<'_>) {}
+///     fn check(&self, _: &Keyspace) {}
+/// }
+///
+/// let keyspace = Keyspace::new(1, 0, std::rc::Rc::new(dovetail_memory::HeapPages));
+/// let mut state = LastChanged::default();
+/// state.key_changed(&keyspace, b"user:7");
+/// assert_eq!(state.0, Some(b"user:7".to_vec()));
+/// ```
 pub trait ModuleState: Any + Debug {
     /// Offers the indexes that the program has registered besides the built-in ones. The call comes before all others.
     fn add_index_types(&mut self, _types: &[&'static IndexType]) {}

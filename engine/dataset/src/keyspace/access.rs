@@ -90,6 +90,37 @@ pub fn refreshed_clock(clock: u16, now_secs: u64) -> u16 {
 
 /// Access to the eviction data of a key: its access clock, and its mark, whose meaning the eviction policy defines.
 /// Implemented by records and by the entries of a simulated cache.
+///
+/// ```
+/// use dovetail_dataset::keyspace::access::AccessFields;
+/// use std::cell::Cell;
+///
+/// /// A key of a simulated cache. It has cells, because a read updates them through a shared reference.
+/// #[derive(Default)]
+/// struct SimulatedKey {
+///     clock: Cell<u16>,
+///     mark: Cell<u16>,
+/// }
+///
+/// impl AccessFields for SimulatedKey {
+///     fn clock(&self) -> u16 {
+///         self.clock.get()
+///     }
+///     fn set_clock(&self, clock: u16) {
+///         self.clock.set(clock);
+///     }
+///     fn mark(&self) -> u16 {
+///         self.mark.get()
+///     }
+///     fn set_mark(&self, mark: u16) {
+///         self.mark.set(mark);
+///     }
+/// }
+///
+/// let key = SimulatedKey::default();
+/// key.set_clock(60);
+/// assert_eq!((key.clock(), key.mark()), (60, 0));
+/// ```
 pub trait AccessFields {
     /// The key's access clock: a 16-bit time from which its idle time is computed.
     fn clock(&self) -> u16;

@@ -13,6 +13,38 @@ use dovetail_memory::{Body, Capture};
 use std::rc::Rc;
 
 /// Receives a point-in-time copy of the dataset (a capture): each record of each database, exactly once.
+///
+/// ```
+/// use dovetail_base::DbIndex;
+/// use dovetail_dataset::keyspace::{DatasetCapture, Entry, ExpireTime, Keyspace};
+/// use dovetail_dataset::value::string::TAG_STRING;
+/// use dovetail_memory::{HeapPages, NewBody};
+/// use std::cell::RefCell;
+/// use std::rc::Rc;
+///
+/// #[derive(Default)]
+/// struct Keys(RefCell<Vec<Vec<u8>>>);
+///
+/// impl DatasetCapture for Keys {
+///     fn take(&self, _: DbIndex, entry: Entry<'_>) {
+///         self.0.borrow_mut().push(entry.key().to_vec());
+///     }
+///     fn take_part(&self, db: DbIndex, entry: Entry<'_>) -> bool {
+///         self.take(db, entry);
+///         true
+///     }
+/// }
+///
+/// let mut keyspace = Keyspace::new(1, 0, Rc::new(HeapPages));
+/// let key = keyspace.key(b"k");
+/// keyspace.db(DbIndex(0)).put(&key, TAG_STRING, NewBody::Bytes(b"v"), ExpireTime::Clear);
+/// let keys = Rc::new(Keys::default());
+/// keyspace.begin_capture(&(keys.clone() as Rc<dyn DatasetCapture>));
+/// // The capture still gets the key.
+/// keyspace.flush_all();
+/// while keyspace.capture_some(&mut || true) {}
+/// assert_eq!(*keys.0.borrow(), [b"k"]);
+/// ```
 pub trait DatasetCapture {
     /// Receives a record that the database `db` had when the capture began, even if it has expired.
     fn take(&self, db: DbIndex, entry: Entry<'_>);

@@ -15,6 +15,28 @@ use std::convert::Infallible;
 use std::ops::Range;
 
 /// Where a reader gets its bytes.
+///
+/// ```
+/// use dovetail_dataset::rdb::Source;
+/// use std::io::{self, Read};
+///
+/// /// Reads an RDB file from a file, a socket or a decompressor.
+/// struct FromReader<R>(R);
+///
+/// impl<R: Read> Source for FromReader<R> {
+///     type Error = io::Error;
+///
+///     fn fill(&mut self, into: &mut [u8]) -> io::Result<usize> {
+///         self.0.read(into)
+///     }
+/// }
+///
+/// let mut source = FromReader(b"REDIS0009".as_slice());
+/// let mut magic = [0; 5];
+/// assert_eq!(source.fill(&mut magic)?, 5);
+/// assert_eq!(&magic, b"REDIS");
+/// # Ok::<(), io::Error>(())
+/// ```
 pub trait Source {
     /// The error of the source.
     type Error: std::fmt::Debug;

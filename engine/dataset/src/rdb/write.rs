@@ -31,6 +31,27 @@ use dovetail_seam::save_file::LongText;
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// Where the writer sends its data.
+///
+/// ```
+/// use dovetail_dataset::rdb::Sink;
+/// use std::convert::Infallible;
+///
+/// /// Measures a snapshot without storing it.
+/// struct Length(usize);
+///
+/// impl Sink for Length {
+///     type Error = Infallible;
+///
+///     fn chunk(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
+///         self.0 += bytes.len();
+///         Ok(())
+///     }
+/// }
+///
+/// let mut length = Length(0);
+/// let Ok(()) = length.long_text(&vec![b'x'; 100_000]);
+/// assert_eq!(length.0, 100_000);
+/// ```
 pub trait Sink {
     /// The error of the sink.
     type Error: std::fmt::Debug;

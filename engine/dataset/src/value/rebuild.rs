@@ -94,6 +94,35 @@ impl Arg<'_> {
 }
 
 /// Receives the commands that recreate a value.
+///
+/// ```
+/// use dovetail_dataset::keyspace::{Entry, ExpireTime, Keyspace};
+/// use dovetail_dataset::value::rebuild::{AddCommand, Arg, CommandSink, ExpireTimeCommand};
+/// use dovetail_dataset::value::string::TAG_STRING;
+/// use dovetail_dataset::value::{Item, commands_of};
+/// use dovetail_memory::{HeapPages, NewBody};
+///
+/// /// Lists the names of the commands that add elements.
+/// struct Names(Vec<&'static str>);
+///
+/// impl CommandSink for Names {
+///     fn begin(&mut self, command: AddCommand) {
+///         self.0.push(command.name);
+///     }
+///     fn element(&mut self, _: &[Arg<'_>]) {}
+///     fn command(&mut self, _: &[Arg<'_>]) {}
+///     fn expire_time(&mut self, _: ExpireTimeCommand, _at: u64, _element: Item<'_>) {}
+///     fn restore(&mut self, _: Entry<'_>) {}
+/// }
+///
+/// let mut keyspace = Keyspace::new(1, 0, std::rc::Rc::new(HeapPages));
+/// let key = keyspace.key(b"k");
+/// let db = keyspace.db(dovetail_base::DbIndex(0));
+/// db.put(&key, TAG_STRING, NewBody::Bytes(b"v"), ExpireTime::Clear);
+/// let mut names = Names(Vec::new());
+/// commands_of(db.peek(&key).unwrap(), &mut names);
+/// assert_eq!(names.0, ["SET"]);
+/// ```
 pub trait CommandSink {
     /// Begins a command that adds elements, such as RPUSH. The caller then passes each element to `element`.
     fn begin(&mut self, command: AddCommand);

@@ -82,6 +82,26 @@ impl ItemReader {
 }
 
 /// Receives the items of a value from `ModuleValue::save`. The engine handles errors of the disk, so no method fails.
+///
+/// The `save` of a list of numbers, which stops when a part is full:
+///
+/// ```
+/// use dovetail_seam::value_type::{ItemWriter, Position};
+///
+/// fn save(numbers: &[f64], from: Position, out: &mut dyn ItemWriter) -> Option<Position> {
+///     if from == Position::START {
+///         out.unsigned(numbers.len() as u64);
+///     }
+///     for (index, number) in numbers.iter().enumerate().skip(from.0) {
+///         // Each part has at least one number, or saving would never end.
+///         if index > from.0 && out.is_full() {
+///             return Some(Position(index, 0));
+///         }
+///         out.double(*number);
+///     }
+///     None
+/// }
+/// ```
 pub trait ItemWriter {
     /// The key of the value. It is empty for a digest, which must not depend on the key.
     fn key(&self) -> &[u8];

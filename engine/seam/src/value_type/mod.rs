@@ -34,6 +34,34 @@ pub const LONG_STRING_BYTES: usize = 1 << 20;
 pub const PACKED_BYTES_MAX: usize = 16 << 10;
 
 /// A value of any type. It is `Send` because another thread may free it.
+///
+/// A value with many allocations, which lazy freeing takes apart in slices:
+///
+/// ```
+/// use dovetail_seam::value_type::ValueType;
+///
+/// #[derive(Debug)]
+/// struct Pages(Vec<Box<[u8; 4096]>>);
+///
+/// impl ValueType for Pages {
+///     fn memory(&self) -> usize {
+///         size_of::<Self>() + self.0.capacity() * size_of::<usize>() + self.0.len() * 4096
+///     }
+///     fn free_effort(&self) -> usize {
+///         self.0.len()
+///     }
+///     fn drain(&mut self, budget: &mut u32) {
+///         while *budget > 0 && self.0.pop().is_some() {
+///             *budget -= 1;
+///         }
+///     }
+/// }
+///
+/// let mut value = Pages(vec![Box::new([0; 4096]); 10]);
+/// assert!(value.is_long());
+/// value.drain(&mut 7);
+/// assert_eq!(value.free_effort(), 3);
+/// ```
 pub trait ValueType: Debug + Send {
     /// Bytes of memory that the value has allocated, its own box included. Should cost O(1).
     fn memory(&self) -> usize;
@@ -103,6 +131,47 @@ pub enum Rebuilt {
 }
 
 /// A value that snapshots store as they store the values of Redis modules.
+///
+/// A counter that is saved and loaded. `server/examples/value_type/main.rs` adds commands to such a type.
+///
+/// ```
+/// use dovetail_seam::value_type::{
+///     ItemReader, ItemWriter, ModuleId, ModuleType, ModuleValue, Position, TypeName, ValueType, collect_items,
+/// };
+///
+/// static TYPE: ModuleType = ModuleType {
+///     name: TypeName::new("mycounter"),
+///     versions: 0..=0,
+///     load: |_, items| Ok(Box::new(Counter(items.unsigned()?))),
+///     unpack: None,
+/// };
+///
+/// #[derive(Clone, Debug)]
+/// struct Counter(u64);
+///
+/// impl ValueType for Counter {
+///     fn memory(&self) -> usize {
+///         size_of::<Self>()
+///     }
+/// }
+///
+/// impl ModuleValue for Counter {
+///     fn id(&self) -> ModuleId {
+///         ModuleId::new(TYPE.name, 0)
+///     }
+///     fn save(&self, _from: Position, out: &mut dyn ItemWriter) -> Option<Position> {
+///         out.unsigned(self.0);
+///         None
+///     }
+///     fn duplicate(&self) -> Box<dyn ModuleValue> {
+///         Box::new(self.clone())
+///     }
+/// }
+///
+/// let (items, _) = collect_items(&Counter(7), false);
+/// let loaded = (TYPE.load)(0, &mut ItemReader::new(items)).unwrap();
+/// assert_eq!(format!("{loaded:?}"), "Counter(7)");
+/// ```
 pub trait ModuleValue: ValueType + Any {
     /// The name of the type, which TYPE returns, and the version of the items that [`Self::save`] writes.
     fn id(&self) -> ModuleId;

@@ -33,6 +33,17 @@ pub enum View<'a> {
 /// Paths recurse once for each level of a document, so the depth of documents must have a limit.
 /// `child_count`, `member` and `element` may take linear time in a container with at most 2,048
 /// children, as they do in a packed one. The limits of a path rely on this bound.
+///
+/// ```
+/// use dovetail_json::path::{Node, Value};
+///
+/// fn depth<'a>(node: impl Node<'a>) -> usize {
+///     node.children().map(|(_, child)| 1 + depth(child)).max().unwrap_or(0)
+/// }
+///
+/// let document = Value::Object(vec![(b"tags".to_vec(), Value::Array(vec![Value::Null]))]);
+/// assert_eq!(depth(&document), 2);
+/// ```
 pub trait Node<'a>: Copy {
     /// Returns the type of the value, with its content if it is a scalar.
     fn view(self) -> View<'a>;

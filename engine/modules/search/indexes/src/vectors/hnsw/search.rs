@@ -13,6 +13,31 @@ const LINE_BYTES: usize = 64;
 const SIGN: u32 = 1 << 31;
 
 /// How the vectors of a graph are stored and compared.
+///
+/// The Hamming distance between codes of 16 bits:
+///
+/// ```
+/// use dovetail_indexes::vectors::hnsw::Measure;
+///
+/// #[derive(Clone, Copy)]
+/// struct Hamming;
+///
+/// impl Measure for Hamming {
+///     const LINES_AHEAD: usize = 1;
+///
+///     fn bytes(self) -> usize {
+///         2
+///     }
+///     fn distance(self, one: &[u8], other: &[u8]) -> f32 {
+///         one.iter().zip(other).map(|(a, b)| (a ^ b).count_ones() as f32).sum()
+///     }
+///     fn is_same(one: &[u8], other: &[u8]) -> bool {
+///         one == other
+///     }
+/// }
+///
+/// assert_eq!(Hamming.distance(&[0b101, 0], &[0b110, 1]), 3.0);
+/// ```
 pub trait Measure: Copy {
     /// How many lines of a vector are loaded ahead. The CPU continues with longer ones by itself.
     const LINES_AHEAD: usize;
