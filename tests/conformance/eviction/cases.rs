@@ -3,6 +3,7 @@
 use super::model::PolicyFixture;
 use super::traces;
 use dovetail_seam::eviction::{PolicyEntry, Scope};
+use dovetail_tests::setup::is_long;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use std::collections::HashSet;
@@ -174,7 +175,7 @@ fn assert_small(fixture: &PolicyFixture) {
 pub fn memory_stays_limited_while_keys_come_and_go(row: PolicyEntry) {
     const ALIVE: u64 = 1000;
     let mut fixture = filled(row, ALIVE);
-    for id in ALIVE..1_000_000 {
+    for id in ALIVE..if is_long() { 1_000_000 } else { 200_000 } {
         fixture.delete(id - ALIVE);
         fixture.insert(id);
         if id % 5000 == 0 {
@@ -189,7 +190,7 @@ pub fn memory_stays_limited_while_the_same_keys_return(row: PolicyEntry) {
     const ALIVE: u64 = 1000;
     let mut fixture = filled(row, ALIVE);
     let mut random = SmallRng::seed_from_u64(5);
-    for iteration in 0..300_000 {
+    for iteration in 0..if is_long() { 300_000 } else { 100_000 } {
         let id = random.random_range(0..ALIVE);
         // The policy visits some of the hot keys and keeps them.
         fixture.hit(random.random_range(0..ALIVE));

@@ -3,7 +3,7 @@
 use super::slot_moves::{KEYS, SAFE, count, draw, fill, outlive_fault};
 use super::slot_servers::{SlotServers, ask};
 use super::slot_takeovers::{QUORUM, disturb, ensure_clean, own_line, owners};
-use super::{ensure_nothing_lost, run};
+use super::{ensure_nothing_lost, run, run_more};
 use dovetail_base::Micros;
 use dovetail_base::hash_slot::slot_of;
 use dovetail_tests::Value;
@@ -202,7 +202,7 @@ fn move_some(cluster: &mut Cluster, group: &SlotServers, whole: &mut BTreeSet<u1
 
 #[test]
 fn no_write_is_lost_when_replicas_take_over_while_keys_move() {
-    run(6, &|cluster| {
+    run_more(1, 1440, &|cluster| {
         let mut group = SlotServers::new(cluster, 3, 3, &[SAFE, QUORUM].concat());
         fill(cluster, &group.nodes);
         group.add_writers(cluster, WRITERS);

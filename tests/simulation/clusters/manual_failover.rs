@@ -3,7 +3,7 @@
 
 use super::group::{Group, Topology, replication_state};
 use super::replicas::draw_lines;
-use super::{ensure_nothing_lost, run};
+use super::{ensure_nothing_lost, run, run_more};
 use dovetail_base::Micros;
 use dovetail_tests::sim::Traffic;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
@@ -86,12 +86,12 @@ fn succeed(cluster: &mut Cluster, mode: Option<&str>) -> Result<(), String> {
 
 #[test]
 fn after_manual_failovers_all_servers_are_equal_and_only_the_latest_writes_may_be_lost() {
-    run(10, &|cluster| succeed(cluster, None));
+    run_more(2, 1200, &|cluster| succeed(cluster, None));
 }
 
 #[test]
 fn with_quorum_mode_manual_failovers_lose_no_acknowledged_write() {
-    run(10, &|cluster| {
+    run_more(2, 1200, &|cluster| {
         succeed(cluster, Some("replication-mode quorum"))
     });
 }

@@ -36,7 +36,7 @@ fn run(runs: u64, scenario: &dyn Fn(&mut Cluster) -> Result<(), String>) {
     run_more(runs, LONG, scenario);
 }
 
-/// The same. A long run uses `long` times as many seeds.
+/// The same, for slow scenarios: an ordinary run has few seeds, and a long run `long` times as many.
 fn run_more(runs: u64, long: u64, scenario: &dyn Fn(&mut Cluster) -> Result<(), String>) {
     seeds::hold(runs, long, &|seed| {
         let mut cluster = Cluster::new(seed);

@@ -2,7 +2,7 @@
 
 use super::group::SOON;
 use super::monitored_group::MonitoredGroup;
-use super::{ensure_nothing_lost, run};
+use super::{ensure_nothing_lost, run_more};
 use dovetail_base::Micros;
 use dovetail_tests::sim::Traffic;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
@@ -123,7 +123,7 @@ fn disturb_often(cluster: &mut Cluster, monitored: &MonitoredGroup, fault: Serve
 
 #[test]
 fn an_epoch_has_one_leader_and_one_primary_address_under_rapid_faults() {
-    run(10, &|cluster| {
+    run_more(2, 1200, &|cluster| {
         let monitored = MonitoredGroup::without_clients(cluster, 3, &SOON);
         disturb_often(cluster, &monitored, ServerFault::Crash);
         monitored.await_primary(cluster, AGREEMENT, &|_| true)
@@ -132,7 +132,7 @@ fn an_epoch_has_one_leader_and_one_primary_address_under_rapid_faults() {
 
 #[test]
 fn with_quorum_mode_rapid_faults_lose_no_acknowledged_write() {
-    run(8, &|cluster| {
+    run_more(2, 960, &|cluster| {
         let lines = [&SOON[..], &["replication-mode quorum"]].concat();
         let monitored = MonitoredGroup::new(cluster, &lines);
         // Sentinels prefer the lowest priority, even if that replica has the fewest writes.

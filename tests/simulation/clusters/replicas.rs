@@ -1,7 +1,7 @@
 //! Replicas of one primary, under load and with all kinds of faults.
 
 use super::group::{Group, Topology};
-use super::{ensure_nothing_lost, run};
+use super::{ensure_nothing_lost, run_more};
 use dovetail_base::Micros;
 use dovetail_tests::sim::Traffic;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
@@ -68,10 +68,10 @@ fn follow(cluster: &mut Cluster, shape: Topology) -> Result<(), String> {
 
 #[test]
 fn replicas_become_equal_again_after_any_faults() {
-    run(15, &|cluster| follow(cluster, Topology::Star));
+    run_more(4, 900, &|cluster| follow(cluster, Topology::Star));
 }
 
 #[test]
 fn replicas_of_replicas_become_equal_again_after_any_faults() {
-    run(10, &|cluster| follow(cluster, Topology::Chain));
+    run_more(2, 1200, &|cluster| follow(cluster, Topology::Chain));
 }

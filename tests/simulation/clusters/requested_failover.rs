@@ -3,7 +3,7 @@
 
 use super::group::SOON;
 use super::monitored_group::{MonitoredGroup, NAME};
-use super::{ensure_nothing_lost, run};
+use super::{ensure_nothing_lost, run_more};
 use dovetail_base::Micros;
 use dovetail_tests::Value;
 use dovetail_tests::sim::cluster::{Cluster, NodeId};
@@ -56,7 +56,7 @@ fn fail_over(
 
 #[test]
 fn requested_failovers_on_slow_links_lose_no_acknowledged_write() {
-    run(6, &|cluster| {
+    run_more(1, 1440, &|cluster| {
         let monitored = MonitoredGroup::new(cluster, &SOON);
         let servers = monitored.group.servers.clone();
         for sentinel in &monitored.sentinels {

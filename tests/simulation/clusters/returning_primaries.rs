@@ -3,7 +3,7 @@
 use super::group::{Group, SOON, Topology, replication_state};
 use super::monitored_group::MonitoredGroup;
 use super::slot_servers::SlotServers;
-use super::{Writers, run};
+use super::{Writers, run_more};
 use dovetail_base::Micros;
 use dovetail_tests::sim::SimDisk;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
@@ -77,17 +77,17 @@ fn live_alone(cluster: &mut Cluster, replicas: usize) -> Result<(), String> {
 
 #[test]
 fn a_primary_that_comes_back_with_old_data_gets_the_rest_from_its_replica() {
-    run(10, &|cluster| live_alone(cluster, 1));
+    run_more(2, 1200, &|cluster| live_alone(cluster, 1));
 }
 
 #[test]
 fn a_primary_that_comes_back_with_old_data_gets_the_rest_from_the_replica_that_has_most() {
-    run(10, &|cluster| live_alone(cluster, 2));
+    run_more(2, 1200, &|cluster| live_alone(cluster, 2));
 }
 
 #[test]
 fn with_sentinels_a_primary_that_comes_back_with_old_data_does_not_erase_those_of_its_replicas() {
-    run(10, &|cluster| {
+    run_more(2, 1200, &|cluster| {
         let lines = [&SOON[..], &[NEEDS_REPLICA]].concat();
         let monitored = MonitoredGroup::new(cluster, &lines);
         let group = &monitored.group;
@@ -107,7 +107,7 @@ fn with_sentinels_a_primary_that_comes_back_with_old_data_does_not_erase_those_o
 
 #[test]
 fn in_a_cluster_a_replica_takes_over_from_a_primary_that_comes_back_with_old_data() {
-    run(5, &|cluster| {
+    run_more(1, 1200, &|cluster| {
         let mut group = SlotServers::new(cluster, 3, 3, &[]);
         group.add_writers(cluster, 5);
         let mut allowed = Vec::new();

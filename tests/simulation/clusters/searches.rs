@@ -1,6 +1,6 @@
 //! Searches run while whole hash slots move and nodes fail. Each finds exactly the known documents, or fails.
 
-use super::run;
+use super::run_more;
 use super::slot_moves::{SAFE, begin, draw};
 use super::slot_servers::SlotServers;
 use super::slot_takeovers::disturb;
@@ -43,7 +43,7 @@ fn await_all(cluster: &mut Cluster, nodes: &[NodeId]) {
 
 #[test]
 fn a_search_is_whole_or_fails_whatever_happens_to_slots_and_nodes() {
-    run(4, &|cluster| {
+    run_more(1, 960, &|cluster| {
         let group = SlotServers::new(cluster, 3, 3, &[SAFE, COPIED].concat());
         let create = words_of("FT.CREATE idx SCHEMA n NUMERIC SORTABLE");
         assert_eq!(cluster.ask(group.nodes[0], &create), Some(Value::ok()));

@@ -2,7 +2,7 @@
 
 use super::monitored_group::MonitoredGroup;
 use super::replicas::draw_lines;
-use super::{ensure_nothing_lost, run};
+use super::{ensure_nothing_lost, run_more};
 use dovetail_base::Micros;
 use dovetail_tests::sim::Traffic;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
@@ -134,15 +134,15 @@ fn live(cluster: &mut Cluster, mode: &str) -> Result<(), String> {
 
 #[test]
 fn sentinels_and_servers_agree_again_after_any_faults() {
-    run(10, &|cluster| live(cluster, ASYNC));
+    run_more(2, 1200, &|cluster| live(cluster, ASYNC));
 }
 
 #[test]
 fn with_quorum_mode_failovers_lose_no_acknowledged_write() {
-    run(10, &|cluster| live(cluster, "replication-mode quorum"));
+    run_more(2, 1200, &|cluster| live(cluster, "replication-mode quorum"));
 }
 
 #[test]
 fn with_all_mode_failovers_lose_no_acknowledged_write() {
-    run(5, &|cluster| live(cluster, "replication-mode all"));
+    run_more(1, 1200, &|cluster| live(cluster, "replication-mode all"));
 }

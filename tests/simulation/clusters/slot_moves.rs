@@ -2,7 +2,7 @@
 
 use super::sentinel_failover::split;
 use super::slot_servers::{SlotServers, ask, owned_slots};
-use super::{ensure_nothing_lost, run};
+use super::{ensure_nothing_lost, run, run_more};
 use dovetail_base::Micros;
 use dovetail_tests::Value;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
@@ -301,7 +301,7 @@ fn a_cancelled_move_leaves_nothing_behind() {
 
 #[test]
 fn no_acknowledged_write_is_lost_whatever_fails_during_a_move() {
-    run(12, &|cluster| {
+    run_more(3, 960, &|cluster| {
         let mut group = SlotServers::new(cluster, 3, 0, &SAFE);
         fill(cluster, &group.nodes);
         group.add_writers(cluster, 5);

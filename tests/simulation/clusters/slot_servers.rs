@@ -2,7 +2,7 @@
 
 use super::group::{SOON, replication_state};
 use super::sentinel_failover::split;
-use super::{Writers, ensure_nothing_lost, run};
+use super::{Writers, ensure_nothing_lost, run, run_more};
 use dovetail_base::Micros;
 use dovetail_cluster::{SLOTS, Settings};
 use dovetail_tests::Value;
@@ -170,7 +170,7 @@ pub(super) fn owned_slots(nodes: &str) -> String {
 
 #[test]
 fn writes_that_all_replicas_have_outlive_killed_primaries() {
-    run(2, &|cluster| {
+    run_more(1, 480, &|cluster| {
         let mut group = SlotServers::new(
             cluster,
             3,
@@ -207,7 +207,7 @@ fn a_manual_failover_loses_no_write_and_clients_go_on() {
 
 #[test]
 fn servers_of_a_cluster_agree_again_after_any_faults() {
-    run(2, &|cluster| {
+    run_more(1, 480, &|cluster| {
         let mut group = SlotServers::new(cluster, 3, 3, &[]);
         group.add_writers(cluster, 3);
         for _ in 0..5 {
@@ -231,7 +231,7 @@ fn servers_of_a_cluster_agree_again_after_any_faults() {
 
 #[test]
 fn writes_outlive_a_primary_that_restarts_without_them() {
-    run(2, &|cluster| {
+    run_more(1, 480, &|cluster| {
         let lines = ["replication-mode all", "replication-copies 2"];
         let mut group = SlotServers::new(cluster, 3, 3, &lines);
         group.add_writers(cluster, 4);

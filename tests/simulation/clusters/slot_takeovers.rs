@@ -166,12 +166,12 @@ fn request(cluster: &mut Cluster, group: &SlotServers, [from, to]: [usize; 2]) {
 
 #[test]
 fn no_write_is_lost_when_replicas_take_over_while_slots_move() {
-    run(3, &|cluster| live(cluster, 3, 3, 4));
+    run_more(1, 720, &|cluster| live(cluster, 3, 3, 4));
 }
 
 #[test]
 fn no_write_is_lost_when_one_of_two_replicas_takes_over_while_slots_move() {
-    run(3, &|cluster| live(cluster, 3, 6, 4));
+    run_more(1, 720, &|cluster| live(cluster, 3, 6, 4));
 }
 
 #[test]

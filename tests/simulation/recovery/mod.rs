@@ -16,9 +16,9 @@ use dovetail_tests::sim::TornWrite;
 use run::RecoveryRun;
 
 /// The number of runs per kind.
-const RUNS: u64 = 60;
+const RUNS: u64 = 20;
 /// A long run uses this many times as many seeds.
-const LONG: u64 = 120;
+const LONG: u64 = 360;
 
 /// The kind of faults in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

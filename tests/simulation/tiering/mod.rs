@@ -38,11 +38,11 @@ use crate::seeds;
 use run::Run;
 
 /// The number of runs per kind.
-const RUNS: u64 = 7;
+const RUNS: u64 = 3;
 /// Runs with an index take longer.
-const INDEXED_RUNS: u64 = 3;
+const INDEXED_RUNS: u64 = 1;
 /// A long run uses this many times as many seeds.
-const LONG: u64 = 100;
+const LONG: u64 = 300;
 
 /// The faults of the disk for cold values in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

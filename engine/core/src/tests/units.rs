@@ -122,7 +122,7 @@ fn all_commands_of_a_script_see_the_same_time() {
 fn a_script_can_wait_until_a_time() {
     let (mut rig, client) = rig_with(&[(b"busy-reply-threshold", b"1")]);
     let script = "local function seconds() return tonumber(redis.call('TIME')[1]) end
-        local last = seconds() + 2
+        local last = seconds() + 1
         while seconds() < last do end
         return 1";
     assert_eq!(evaluate(&mut rig, client, script), ":1\r\n");

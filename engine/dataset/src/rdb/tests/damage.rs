@@ -82,7 +82,7 @@ fn file_of_everything(compression: Compression) -> Vec<u8> {
 )]
 fn rounds() -> u32 {
     let is_long = std::env::var("DOVETAIL_LONG").is_ok_and(|value| value == "1");
-    if is_long { 60_000 } else { 1500 }
+    if is_long { 60_000 } else { 500 }
 }
 
 #[test]
