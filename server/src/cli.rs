@@ -228,7 +228,8 @@ mod tests {
             )),
             "{line}"
         );
-        assert!(line.contains(" malloc=jemalloc-5"), "{line}");
+        let allocator = dovetail_backends::sys::alloc::name();
+        assert!(line.contains(&format!(" malloc={allocator} ")), "{line}");
         assert!(line.ends_with("bits=64"), "{line}");
     }
 }

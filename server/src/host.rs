@@ -21,7 +21,7 @@ use dovetail_backends::sys::cpus::{self, Part};
 use dovetail_backends::sys::memory::MappedPages;
 use dovetail_backends::sys::process::CpuScope;
 use dovetail_backends::sys::select::LIMIT;
-use dovetail_backends::sys::{alloc, clock, entropy, mallctl, process as system, signal};
+use dovetail_backends::sys::{alloc, clock, entropy, process as system, signal};
 use dovetail_base::{ConnId, Endpoint, ListenerId, Micros};
 use dovetail_config::Config;
 use dovetail_seam::disk::Disk;
@@ -348,7 +348,7 @@ impl AllocatorHost for ServerHost {
         name: &str,
         request: AllocatorRequest,
     ) -> Result<AllocatorValue, HostError> {
-        mallctl::ask(name, request).map_err(|error| HostError(error.reason()))
+        alloc::control(name, request)
     }
 
     fn has_lazy_free(&self) -> bool {

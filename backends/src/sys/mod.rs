@@ -20,7 +20,6 @@ pub mod file_ring;
 mod filter;
 pub(crate) mod inherited;
 pub mod lua;
-pub mod mallctl;
 pub mod memory;
 pub mod poll;
 pub mod process;

@@ -2,7 +2,7 @@
 //!
 //! The names come from clients. Only names that cannot damage the memory of the process are used.
 
-use super::alloc::mallctl;
+use super::jemalloc::mallctl;
 use dovetail_seam::host::{AllocatorRequest, AllocatorValue};
 use dovetail_seam::poller::SystemError;
 use std::ffi::{CStr, CString, c_char, c_int};
@@ -28,7 +28,7 @@ const ACTIONS: &[&str] = &["thread.tcache.flush", "thread.idle", ".purge", ".dec
 ///
 /// # Errors
 /// When there is no such name, or it does not allow the request.
-pub fn ask(name: &str, request: AllocatorRequest) -> Result<AllocatorValue, SystemError> {
+pub(super) fn ask(name: &str, request: AllocatorRequest) -> Result<AllocatorValue, SystemError> {
     let ends_with = |ends: &[&str]| ends.iter().any(|end| name.ends_with(end));
     let terminated = CString::new(name).map_err(|_| failed(libc::EINVAL))?;
     match request {

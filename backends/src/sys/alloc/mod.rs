@@ -1,23 +1,35 @@
-//! The global allocator: jemalloc, with counters of the memory in use.
+//! The global allocator, with counters of the memory in use (`zmalloc` in Redis).
+//!
+//! It is jemalloc, or without the cargo feature `jemalloc` the `malloc` of the C library.
 //!
 //! Shape: each thread has its own counter slot, which no other thread writes. So counting needs only plain
 //! loads and stores, and the sum is exact at any time. A slot belongs to an [`Account`]; a thread that enters
 //! an account counts for it until it leaves. If one thread allocates memory and another frees it, the two
 //! slots cancel out in the sum.
-//! Units: bytes of jemalloc's size classes, which is what a request really uses.
+//! Units: the usable size of each block, which is what a request really uses.
 
+#[cfg(feature = "jemalloc")]
+mod jemalloc;
+#[cfg(not(feature = "jemalloc"))]
+mod libc_malloc;
+#[cfg(feature = "jemalloc")]
+mod mallctl;
+
+#[cfg(feature = "jemalloc")]
+use jemalloc as heap;
+#[cfg(not(feature = "jemalloc"))]
+use libc_malloc as heap;
+
+pub use heap::{control, figures, name, purge, report};
+
+use heap::{ALLOCATOR, usable_bytes};
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::marker::PhantomData;
 use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU32, AtomicUsize, Ordering};
-use tikv_jemalloc_ctl::{epoch, raw, stats, stats_print};
-use tikv_jemallocator::Jemalloc;
 
 /// Number of counter slots; each belongs to one thread at a time.
 const SLOTS: usize = 256;
-
-/// Up to this size, the size classes of jemalloc do not depend on the page size for which it was built.
-const SMALL_MAX: usize = 14 * 1024;
 
 /// The counter of one thread, on its own cache line.
 #[derive(Debug)]
@@ -83,39 +95,9 @@ enum Counter {
     Shared,
 }
 
-/// jemalloc with counting. [`Account::used`] works only if this is the program's global allocator.
+/// The allocator with counting. [`Account::used`] works only if this is the program's global allocator.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counting;
-
-/// The size class for `size` bytes: multiples of 16 up to 128, then four classes per doubling up to 14 KiB,
-/// then what jemalloc says.
-#[inline]
-fn class_bytes(size: usize) -> usize {
-    if size <= 128 {
-        if size <= 8 {
-            return 8;
-        }
-        return (size + 15) & !15;
-    }
-    if size > SMALL_MAX {
-        return large_class_bytes(size);
-    }
-    let step = 1_usize << (usize::BITS - 3 - (size - 1).leading_zeros());
-    (size + step - 1) & !(step - 1)
-}
-
-#[cold]
-fn large_class_bytes(size: usize) -> usize {
-    // SAFETY: the size is not zero, and 0 is a valid set of flags. The function allocates nothing.
-    unsafe { nallocx(size, 0) }
-}
-
-/// The size class for `layout`, whose size is first rounded up to its alignment.
-#[inline]
-fn layout_bytes(layout: Layout) -> usize {
-    let align = layout.align();
-    class_bytes((layout.size() + align - 1) & !(align - 1))
-}
 
 #[inline]
 fn add(bytes: usize) {
@@ -136,10 +118,14 @@ fn count_change(change: isize) {
 }
 
 /// Counts an allocation if it succeeded, and returns its address.
+///
+/// # Safety
+/// `at` is null, or a block of [`ALLOCATOR`] with this `size` and alignment.
 #[inline]
-fn count_allocation(at: *mut u8, layout: Layout) -> *mut u8 {
+unsafe fn count_allocation(at: *mut u8, size: usize, align: usize) -> *mut u8 {
     if !at.is_null() {
-        add(layout_bytes(layout));
+        // SAFETY: the caller's promise.
+        add(unsafe { usable_bytes(at, size, align) });
     }
     at
 }
@@ -245,35 +231,42 @@ impl Drop for AccountGuard {
     }
 }
 
-// SAFETY: all calls go to jemalloc unchanged; counting does not allocate and cannot panic.
+// SAFETY: all calls go to the allocator unchanged; counting does not allocate and cannot panic.
 unsafe impl GlobalAlloc for Counting {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller's promise.
-        count_allocation(unsafe { Jemalloc.alloc(layout) }, layout)
+        let at = unsafe { ALLOCATOR.alloc(layout) };
+        // SAFETY: it has just been allocated with this layout.
+        unsafe { count_allocation(at, layout.size(), layout.align()) }
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller's promise.
-        count_allocation(unsafe { Jemalloc.alloc_zeroed(layout) }, layout)
+        let at = unsafe { ALLOCATOR.alloc_zeroed(layout) };
+        // SAFETY: it has just been allocated with this layout.
+        unsafe { count_allocation(at, layout.size(), layout.align()) }
     }
 
     #[inline]
     unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
-        subtract(layout_bytes(layout));
         // SAFETY: the caller's promise.
-        unsafe { Jemalloc.dealloc(at, layout) }
+        subtract(unsafe { usable_bytes(at, layout.size(), layout.align()) });
+        // SAFETY: the caller's promise.
+        unsafe { ALLOCATOR.dealloc(at, layout) }
     }
 
     #[inline]
     unsafe fn realloc(&self, at: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         // SAFETY: the caller's promise.
-        let moved = unsafe { Jemalloc.realloc(at, layout, size) };
+        let before = unsafe { usable_bytes(at, layout.size(), layout.align()) };
+        // SAFETY: the caller's promise.
+        let moved = unsafe { ALLOCATOR.realloc(at, layout, size) };
         if !moved.is_null() {
-            let align = layout.align();
-            add(class_bytes((size + align - 1) & !(align - 1)));
-            subtract(layout_bytes(layout));
+            // SAFETY: it has just been allocated with the new size and the old alignment.
+            add(unsafe { usable_bytes(moved, size, layout.align()) });
+            subtract(before);
         }
         moved
     }
@@ -292,89 +285,10 @@ pub struct Figures {
     pub muzzy: usize,
 }
 
-/// Reads the allocator's statistics; zeros if it keeps no statistics.
-#[must_use]
-pub fn figures() -> Figures {
-    if epoch::advance().is_err() {
-        return Figures::default();
-    }
-    // SAFETY: the name is terminated and the figure is a `size_t`.
-    let muzzy_pages = unsafe { raw::read::<usize>(b"stats.arenas.4096.pmuzzy\0") };
-    // SAFETY: as above. The allocator's pages can be larger than those of the kernel.
-    let page = unsafe { raw::read::<usize>(b"arenas.page\0") };
-    Figures {
-        allocated: stats::allocated::read().unwrap_or(0),
-        active: stats::active::read().unwrap_or(0),
-        resident: stats::resident::read().unwrap_or(0),
-        muzzy: muzzy_pages.unwrap_or(0) * page.unwrap_or(0),
-    }
-}
-
-unsafe extern "C" {
-    #[link_name = "_rjem_nallocx"]
-    fn nallocx(size: usize, flags: libc::c_int) -> usize;
-
-    #[link_name = "_rjem_mallctl"]
-    pub(super) fn mallctl(
-        name: *const libc::c_char,
-        old: *mut libc::c_void,
-        old_len: *mut usize,
-        new: *mut libc::c_void,
-        new_len: usize,
-    ) -> libc::c_int;
-}
-
-/// Returns unused memory to the kernel.
-pub fn purge() {
-    let none = std::ptr::null_mut();
-    let name = c"arena.4096.purge";
-    // SAFETY: the name is terminated; this control has no input and no output. A failure does no harm.
-    unsafe { mallctl(name.as_ptr(), none, std::ptr::null_mut(), none, 0) };
-}
-
-/// The statistics report of the allocator, as text.
-#[must_use]
-pub fn report() -> String {
-    let mut text = Vec::new();
-    match stats_print::stats_print(&mut text, stats_print::Options::default()) {
-        Ok(()) => String::from_utf8_lossy(&text).into_owned(),
-        Err(error) => error.to_string(),
-    }
-}
-
-/// The allocator's name and version.
-#[must_use]
-pub fn name() -> String {
-    let version = tikv_jemalloc_ctl::version::read().unwrap_or("unknown");
-    format!("jemalloc-{}", version.split('-').next().unwrap_or(version))
-}
-
-#[cfg(test)]
+// The expected numbers are size classes of jemalloc.
+#[cfg(all(test, feature = "jemalloc"))]
 mod tests {
     use super::*;
-
-    #[test]
-    fn size_classes_are_those_of_the_allocator() {
-        for size in (1..=70_000).step_by(7).chain([
-            14_336,
-            14_337,
-            100_000,
-            1 << 20,
-            (1 << 20) + 1,
-            40 << 20,
-            (40 << 20) + 1,
-            (1 << 30) + 1,
-        ]) {
-            let layout = Layout::from_size_align(size, 1).unwrap();
-            // SAFETY: the size is not zero.
-            let at = unsafe { Jemalloc.alloc(layout) };
-            // SAFETY: the pointer has just been allocated by it.
-            let usable = unsafe { tikv_jemallocator::usable_size(at) };
-            assert_eq!(usable, class_bytes(size), "of {size} bytes");
-            // SAFETY: it is given back as it was taken.
-            unsafe { Jemalloc.dealloc(at, layout) };
-        }
-    }
 
     fn take(bytes: usize, align: usize) -> (*mut u8, Layout) {
         let layout = Layout::from_size_align(bytes, align).unwrap();
@@ -476,13 +390,5 @@ mod tests {
         give(first.0, first.1);
         assert_eq!((one.used(), other.used()), (0, 0));
         drop(in_one);
-    }
-
-    #[test]
-    fn allocator_returns_figures_and_a_report() {
-        purge();
-        assert!(figures().resident > 0);
-        assert!(report().contains("jemalloc"));
-        assert!(name().starts_with("jemalloc-5"));
     }
 }

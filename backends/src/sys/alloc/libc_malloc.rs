@@ -1,0 +1,96 @@
+//! The `malloc` of the C library, for builds without the cargo feature `jemalloc` (`MALLOC=libc` in Redis).
+
+use super::{Account, Figures};
+use dovetail_seam::host::{AllocatorRequest, AllocatorValue, HostError};
+use std::alloc::System;
+
+pub(super) const ALLOCATOR: System = System;
+
+const NEEDS_JEMALLOC: &str =
+    "this server uses the malloc of the C library: build it with the cargo feature 'jemalloc'";
+
+/// The usable size of a block.
+///
+/// # Safety
+/// `at` is a block of [`ALLOCATOR`] that is not freed.
+#[inline]
+pub(super) unsafe fn usable_bytes(at: *mut u8, _size: usize, _align: usize) -> usize {
+    // SAFETY: the caller's promise. On Linux, `System` returns the pointers of `malloc` and its relatives as they are.
+    unsafe { libc::malloc_usable_size(at.cast()) }
+}
+
+/// The bytes in use. The C library has no portable statistics, so its fragmentation shows only in the RSS of the process.
+#[must_use]
+pub fn figures() -> Figures {
+    let used = Account::PROCESS.used();
+    Figures {
+        allocated: used,
+        active: used,
+        resident: used,
+        muzzy: 0,
+    }
+}
+
+/// Returns unused memory to the kernel. Only glibc needs to be asked for that.
+pub fn purge() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: the call has no preconditions.
+    unsafe {
+        libc::malloc_trim(0);
+    }
+}
+
+/// Says why there is no statistics report.
+#[must_use]
+pub fn report() -> String {
+    format!("No statistics, because {NEEDS_JEMALLOC}")
+}
+
+/// The allocator's name, as Redis reports it.
+#[must_use]
+pub fn name() -> String {
+    "libc".to_owned()
+}
+
+/// Refuses DEBUG MALLCTL.
+///
+/// # Errors
+/// Always: only jemalloc has controls.
+pub fn control(_name: &str, _request: AllocatorRequest) -> Result<AllocatorValue, HostError> {
+    Err(HostError(NEEDS_JEMALLOC.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::alloc::Counting;
+    use std::alloc::{GlobalAlloc, Layout};
+
+    #[test]
+    fn each_block_counts_with_its_usable_size_until_it_is_freed() {
+        let account = Account::open();
+        let _entered = account.enter();
+        for (size, align) in [(1, 1), (1000, 8), (10, 64), (5000, 4096), (40 << 20, 8)] {
+            let layout = Layout::from_size_align(size, align).unwrap();
+            // SAFETY: the size is not zero.
+            let at = unsafe { Counting.alloc(layout) };
+            assert!(account.used() >= size);
+            // SAFETY: the pointer is of that layout.
+            let at = unsafe { Counting.realloc(at, layout, 3 * size) };
+            // SAFETY: the block has just been allocated.
+            let usable = unsafe { libc::malloc_usable_size(at.cast()) };
+            assert_eq!(account.used(), usable, "{size} bytes at {align}");
+            let layout = Layout::from_size_align(3 * size, align).unwrap();
+            // SAFETY: it is given back with its new layout.
+            unsafe { Counting.dealloc(at, layout) };
+            assert_eq!(account.used(), 0);
+        }
+    }
+
+    #[test]
+    fn what_only_jemalloc_has_names_the_feature() {
+        let refused = control("version", AllocatorRequest::Text).unwrap_err();
+        assert!(refused.0.contains("feature 'jemalloc'"));
+        assert!(report().contains("feature 'jemalloc'"));
+    }
+}
