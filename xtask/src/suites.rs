@@ -96,6 +96,22 @@ macro_rules! unselected {
     };
 }
 
+/// Selects the packages of the suite `tools`.
+macro_rules! tools {
+    () => {
+        concat!(
+"--package dovetail-bench --package dovetail-plugins --package dovetail-embedded-stores",
+" --package dovetail-tests --package dovetail-testkit --package xtask")
+    };
+}
+
+/// Selects the packages for clippy. `dovetail-module-tests` has no code of its own.
+macro_rules! linted {
+    () => {
+        "--workspace --exclude dovetail-jetstream --exclude dovetail-module-tests"
+    };
+}
+
 /// A suite that is one `[[test]]` target with `test = false`.
 macro_rules! target {
     ($name:literal, $question:literal) => {
@@ -170,14 +186,26 @@ pub(crate) const SUITES: &[Suite] = &[
         "are the rules about lengths, headers and unfinished work kept?",
         one!(Xtask, "tidy"),
     ),
+    // The second line has the doctests of the libraries whose other tests `cargo test` runs through another package.
     suite(
         "tools",
-        "do the benchmarks, the crate with its own backends, and `cargo x` pass their tests?",
-        one!(
-            Cargo,
-            "test --no-fail-fast --package dovetail-bench --package dovetail-plugins --package xtask",
-            "-- --include-ignored"
-        ),
+        "do the benchmarks, their plugins, the test harness and `cargo x` pass their tests?",
+        &[
+            (
+                Program::Cargo,
+                concat!("test --no-fail-fast ", tools!(), " -- --include-ignored"),
+            ),
+            (
+                Program::Cargo,
+                concat!(
+                    "test --no-fail-fast --doc ",
+                    tools!(),
+                    " --package dovetail-conformance --package dovetail-indexes --package dovetail-json",
+                    " --package dovetail-search --package dovetail-sketches --package dovetail-timeseries",
+                    " --package dovetail-vectorset"
+                ),
+            ),
+        ],
     ),
     suite(
         "generated",
@@ -191,11 +219,11 @@ pub(crate) const SUITES: &[Suite] = &[
         &[
             (
                 Program::Cargo,
-                "clippy --workspace --exclude dovetail-jetstream --all-targets -- -D warnings",
+                concat!("clippy ", linted!(), " --all-targets -- -D warnings"),
             ),
             (
                 Program::Cargo,
-                concat!("clippy --workspace --exclude dovetail-jetstream ", unselected!(), " --test programs --test replication-log -- -D warnings"),
+                concat!("clippy ", linted!(), " ", unselected!(), " --test programs --test replication-log -- -D warnings"),
             ),
         ],
     ),
@@ -350,6 +378,26 @@ pub(crate) const SUITES: &[Suite] = &[
             Cargo,
             "build --package dovetail-server --features lmdb,redb --target-dir target/libraries"
         ),
+    )
+    .long(),
+    // Its target folder has the same reason.
+    suite(
+        "no-default-features",
+        "does the server work without the modules, TLS and jemalloc?",
+        &[
+            (
+                Program::Cargo,
+                "clippy --no-default-features --target-dir target/minimal -- -D warnings",
+            ),
+            (
+                Program::Cargo,
+                "test --no-default-features --target-dir target/minimal --profile quick --package dovetail-backends --lib alloc::",
+            ),
+            (
+                Program::Cargo,
+                "test --no-default-features --target-dir target/minimal --profile quick --package dovetail-server --test process -- without_tls:: evicting::on_epoll",
+            ),
+        ],
     )
     .long(),
     suite("spilled-simulation", SPILLED, targets!("simulation"))

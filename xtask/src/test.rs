@@ -276,6 +276,10 @@ impl<'a> Runner<'a> {
         // For most packages, optimizing would take more time than it saves.
         command.env("CARGO_PROFILE_DEV_OPT_LEVEL", "0");
         command.env("CARGO_PROFILE_DEV_DEBUG", "line-tables-only");
+        if !self.is_long {
+            // `cargo test` has run all cases of the random tests. With a sanitizer, each takes ten times as long.
+            command.env("PROPTEST_CASES", "16");
+        }
         self.lend_jemalloc(&mut command, &format!("nightly/{}/debug", self.host));
         command
     }
