@@ -227,8 +227,10 @@ impl Listeners {
     pub(crate) fn update_tcp(&mut self, config: &Config, log: &Log) -> Result<Vec<ListenerId>> {
         self.set_sharing(Sharing::Shared);
         let change = self.open_missing(config, log);
-        self.set_sharing(Sharing::Exclusive);
-        let ListenerChange { kept, opened } = change?;
+        let ListenerChange { kept, opened } =
+            change.inspect_err(|_| self.set_sharing(Sharing::Exclusive))?;
+        // These stay open until the end of the iteration. They go on sharing their addresses, so that a CONFIG SET that
+        // is undone can listen there again.
         let closed = self
             .tcp
             .extract_if(.., |old| !kept.contains(&(old.addr, old.id.purpose)));
@@ -243,7 +245,7 @@ impl Listeners {
             });
             self.new_sockets.push((id, new.listen_socket));
         }
-        // Turn address sharing off on the new sockets too, so that no other server can listen on their addresses.
+        // Turn address sharing off, so that no other server can listen on their addresses.
         self.set_sharing(Sharing::Exclusive);
         Ok(closed)
     }

@@ -95,16 +95,20 @@ fn a_config_set_that_fails_changes_nothing(setup: &Setup) -> Result<()> {
     client.expect("SLOWLOG LEN", ":0\r\n")?;
 
     std::fs::remove_file(obstacle)?;
+    client.expect("CONFIG SET appendonly yes", "+OK\r\n")?;
     let taken = TcpListener::bind(("127.0.0.1", 0))?;
     let set = format!(
-        "CONFIG SET appendonly yes port {}",
+        "CONFIG SET appendonly no port {}",
         taken.local_addr()?.port()
     );
     let refused = client.say(&set)?.text();
     ensure!(refused.contains("argument 'port'"), "{refused}");
     let info = client.say("INFO persistence")?.text();
-    ensure!(info.contains("aof_enabled:0"), "{info}");
-    ensure!(info.contains("aof_rewrite_in_progress:0"), "{info}");
+    ensure!(info.contains("aof_enabled:1"), "{info}");
+    ensure!(
+        info.contains("aof_rewrites:1\r"),
+        "the AOF has begun twice: {info}"
+    );
     Ok(())
 }
 

@@ -21,6 +21,11 @@ pub(crate) fn check_server(server: &ServerState) {
     server.eviction.check();
     server.scripts.check();
     server.stats.check();
+    assert_eq!(
+        server.stats.commands().len(),
+        server.commands.len(),
+        "the number of commands with statistics"
+    );
     server.outbound.check();
     assert_eq!(
         server.clients.get(LOADER).is_some(),

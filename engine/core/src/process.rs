@@ -36,15 +36,23 @@ pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result
     }
     let done = ctx.host.reconfigure(ctx.config);
     done.map_err(|HostError(why)| changes.failure(Apply::Process, why))?;
-    if changes.mention(Apply::Certificates) {
-        let done = ctx.host.update_certificates(ctx.config);
-        done.map_err(|HostError(why)| changes.failure(Apply::Certificates, why))?;
-    }
     if changes.affect(Apply::SocketOptions) {
         update_socket_options(ctx);
     }
     if changes.affect(Apply::IoThreads) {
         ctx.host.check_io_threads(ctx.config);
+    }
+    Ok(())
+}
+
+/// Reads the certificates again, if CONFIG SET names a directive of TLS.
+pub(crate) fn update_certificates(
+    ctx: &mut ServerCtx<'_>,
+    changes: &Changes,
+) -> Result<(), SetError> {
+    if changes.mention(Apply::Certificates) {
+        let done = ctx.host.update_certificates(ctx.config);
+        done.map_err(|HostError(why)| changes.failure(Apply::Certificates, why))?;
     }
     Ok(())
 }

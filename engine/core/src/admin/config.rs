@@ -207,12 +207,13 @@ pub(super) fn rewrite_quietly(ctx: &mut ServerCtx<'_>, rewrite: Rewrite) -> Resu
 /// Makes a feature follow the configuration. It is called with the old values again if a later one fails.
 type ApplyConfig = fn(&mut ServerCtx<'_>, &Changes) -> Result<(), SetError>;
 
-/// The features that react to CONFIG SET. Those that can fail come first, and of these the listeners last: a closed
-/// listener cannot be opened again in the same iteration.
+/// The features that react to CONFIG SET. Those that can fail come first, and of these persistence last: an AOF that was
+/// turned off cannot be continued.
 const FEATURES: &[ApplyConfig] = &[
     process::apply_config,
-    persistence::apply_config,
+    process::update_certificates,
     process::update_listeners,
+    persistence::apply_config,
     expire::apply_config,
     stats::apply_config,
     replication::apply_config,
@@ -260,7 +261,11 @@ fn apply(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result<(), SetError> {
         changes.revert(ctx.config);
         // The feature that has failed may have applied some of its values.
         for feature in &FEATURES[..=index] {
-            if let Err(SetError::Failed { reason, .. }) = feature(ctx, changes) {
+            // The same error again, such as for a certificate file that has not changed, says nothing new.
+            if let Err(again) = feature(ctx, changes)
+                && again != error
+                && let SetError::Failed { reason, .. } = again
+            {
                 let line = format!("Cannot restore the old configuration: {reason}");
                 ctx.host.log(log_event::CONFIG_RESTORE_FAILED, &line);
             }

@@ -46,7 +46,7 @@ pub(crate) struct Counters {
     pub(super) cold_waits_running: u64,
     pub(super) cold_wait_us: u64,
     pub(super) blocking_read_us: u64,
-    pub(super) without_core: Micros,
+    pub(super) cpu_wait: Micros,
 }
 
 impl Alerts {

@@ -65,7 +65,7 @@ const CHECKS: &[(&str, Check)] = &[
     ("tiered-keys-fill-memory", tiering::keys_fill_memory),
     ("tiered-slow", tiering::slow),
     ("tiered-blocking", tiering::blocking),
-    ("no-processor", no_processor),
+    ("no-processor", cpu_starvation),
     ("busy", busy),
     ("connections-refused", connections_refused),
     ("clients-ended", clients_ended),
@@ -137,7 +137,7 @@ fn read_counters(ctx: &mut ServerCtx<'_>) -> Counters {
         cold_waits_running: readers.running() + writers.running(),
         cold_wait_us: readers.micros(now) + writers.micros(now),
         blocking_read_us: stats.job_nanos(Job::BlockingRead) / 1000,
-        without_core: ctx.host.cpu_wait_time(),
+        cpu_wait: ctx.host.cpu_wait_time(),
     }
 }
 
@@ -285,10 +285,10 @@ fn disk_slow(view: &Look<'_, '_>) -> Option<String> {
     ))
 }
 
-fn no_processor(view: &Look<'_, '_>) -> Option<String> {
-    let percent = view.percent(|it| it.without_core.0, WITHOUT_CORE_PERCENT)?;
+fn cpu_starvation(view: &Look<'_, '_>) -> Option<String> {
+    let percent = view.percent(|it| it.cpu_wait.0, WITHOUT_CORE_PERCENT)?;
     Some(format!(
-        "The machine is busy: for {percent}% of the last minute, the server had work and no processor core"
+        "The machine is busy: for {percent}% of the last minute, the server had work and no CPU"
     ))
 }
 
@@ -357,7 +357,7 @@ fn certificate_expires(view: &Look<'_, '_>) -> Option<String> {
 /// A warning about the slow log entries of the last minute. `None` if the machine is overloaded: then any command
 /// may be slow, because it waits for a CPU core.
 fn slow_commands(view: &Look<'_, '_>) -> Option<String> {
-    if no_processor(view).is_some() {
+    if cpu_starvation(view).is_some() {
         return None;
     }
     let now = view.ctx.now.unix_secs();

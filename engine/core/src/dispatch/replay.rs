@@ -68,7 +68,7 @@ fn blaming_store(
     }))
 }
 
-/// Runs a command of the AOF. Skips statistics, propagation and effects, which were done when it first ran.
+/// Runs a command of the AOF. Skips statistics and propagation, which were done when it first ran. It never waits.
 pub(crate) fn replay_logged(
     dispatcher: &mut Dispatcher<'_>,
     command: CommandId,

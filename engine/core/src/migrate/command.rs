@@ -104,7 +104,8 @@ fn migrate(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let timeout = integer(args.get(5))?;
     let target_db = integer(args.get(4))?;
     let timeout_ms = u64::try_from(timeout).ok().filter(|millis| *millis > 0);
-    if !ctx.may_block() {
+    // No server writes MIGRATE into an AOF, and a load must not send keys away.
+    if !ctx.may_block() || ctx.replays_records() {
         return refuse(
             "ERR MIGRATE is not allowed in a transaction or a script, because it blocks the client",
         );

@@ -43,7 +43,7 @@ impl SaveContext<'_> {
             return Some("with tiering, its copy of the memory could exceed maxmemory".to_owned());
         }
         let has_one_core = (1..=ONE_CORE_PERCENT).contains(&stats.cpu_percent);
-        has_one_core.then(|| "there is no second processor core for a child process".to_owned())
+        has_one_core.then(|| "there is no second CPU for a child process".to_owned())
     }
 }
 

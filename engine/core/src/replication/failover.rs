@@ -229,7 +229,7 @@ pub(super) fn continue_failover(server: &mut ServerState) {
         synced_failover_target(&server.replication, &server.clients),
         pending_failover.target,
     ) {
-        // Send the delayed replies before failing over: a replica has now acknowledged ttarget writes.
+        // Send the delayed replies before failing over: a replica has now acknowledged their writes.
         (Some(_), _) if server.outputs.has_delayed_replies() && !is_late => return,
         (Some(target), _) => ("is synced", target),
         (None, Some(target)) if is_late && pending_failover.is_forced => {
