@@ -39,7 +39,7 @@ const VALUES: &[(&str, Renames)] = &[
 /// Lines of the form `FORMER => CURRENT`, for metrics and for the titles of charts and axes.
 const LABELS: &str = include_str!("aliases.txt");
 
-fn current<'a>(renames: Renames, name: &'a str) -> &'a str {
+fn current(renames: Renames, name: &str) -> &str {
     let rename = renames.iter().find(|(former, _)| *former == name);
     rename.map_or(name, |(_, current)| current)
 }

@@ -117,6 +117,8 @@ pub(crate) struct Listeners {
     unix: Option<UnixListener>,
     /// Listening sockets that are open, but not yet handed to the poller.
     new_sockets: Vec<(ListenerId, ListenSocket)>,
+    /// The ports of the listeners that the poller closes at the end of this iteration.
+    closing_ports: Vec<u16>,
     next: u32,
 }
 
@@ -198,6 +200,7 @@ impl Listeners {
     }
 
     pub(crate) fn take_new_sockets(&mut self) -> Vec<(ListenerId, ListenSocket)> {
+        self.closing_ports.clear();
         std::mem::take(&mut self.new_sockets)
     }
 
@@ -234,7 +237,8 @@ impl Listeners {
         let closed = self
             .tcp
             .extract_if(.., |old| !kept.contains(&(old.addr, old.id.purpose)));
-        let closed: Vec<ListenerId> = closed.map(|old| old.id).collect();
+        let (closed, ports): (Vec<_>, Vec<_>) = closed.map(|old| (old.id, old.addr.port())).unzip();
+        self.closing_ports.extend(ports);
         self.new_sockets.retain(|(id, _)| !closed.contains(id));
         for new in opened {
             let id = self.next_id(new.purpose);
@@ -325,7 +329,8 @@ impl Listeners {
         purpose: ListenerPurpose,
         backlog: u32,
     ) -> Result<NewListener, SystemError> {
-        let is_beside_own = self.tcp.iter().any(|open| open.addr.port() == addr.port());
+        let is_beside_own = self.tcp.iter().any(|open| open.addr.port() == addr.port())
+            || self.closing_ports.contains(&addr.port());
         let sharing = if is_beside_own {
             Sharing::Shared
         } else {

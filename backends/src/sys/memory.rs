@@ -268,7 +268,7 @@ unsafe impl PageSource for MappedPages {
             let mapped = last.bytes.next_multiple_of(self.page);
             let part = mapped.min(bytes);
             last.bytes = mapped - part;
-            bytes = bytes - part;
+            bytes -= part;
             // SAFETY: `last.bytes` is now the length without this part, so the sum lies in the mapping.
             let at = unsafe { last.at.add(last.bytes) };
             if last.bytes == 0 {

@@ -629,7 +629,7 @@ impl Reader {
             if at - from == DIGITS_MAX {
                 return Err(self.out_of_range(from));
             }
-            at = at + 1;
+            at += 1;
             value = value * 10 + u64::from(digit - b'0');
         }
         if at == from {

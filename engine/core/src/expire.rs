@@ -186,8 +186,8 @@ impl Expiry {
         for index in self.in_turn(server) {
             loop {
                 let drawn = draw_keys(server, index);
-                looked = looked + drawn.0;
-                stale = stale + drawn.1;
+                looked += drawn.0;
+                stale += drawn.1;
                 if (server.clock_ns)() >= ends && drawn.1 > 0 {
                     server.stats.add(Counter::ExpireTimeCapReached, 1);
                     self.from = index.index() + 1;

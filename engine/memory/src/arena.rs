@@ -165,7 +165,7 @@ impl<T> Arena<T> {
             assert_eq!(prev, before, "the list is linked in both directions");
             before = next;
             next = after;
-            free = free + 1;
+            free += 1;
         }
         assert_eq!(self.iter().count(), self.held, "number of items");
         assert_eq!(free + self.held, self.cells.len(), "cells are held or free");

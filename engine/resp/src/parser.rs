@@ -337,7 +337,7 @@ impl Parser {
         {
             self.spans.push(Span::inline(start, len));
             pos = start + len + 2;
-            missing = missing - 1;
+            missing -= 1;
         }
         self.pos = pos;
         self.missing = missing;

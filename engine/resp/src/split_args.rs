@@ -66,7 +66,7 @@ fn one_word(line: &mut [u8], start: usize) -> Result<(usize, usize), UnbalancedQ
             (None, [byte, ..]) if is_space(*byte) => return Ok((read, write - start)),
             (None, [byte @ (b'"' | b'\''), ..]) => {
                 quote = Some(*byte);
-                read = read + 1;
+                read += 1;
                 continue;
             }
             (Some(quote), [byte, after @ ..]) if *byte == quote => {

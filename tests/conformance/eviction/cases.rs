@@ -72,14 +72,12 @@ pub fn steps_per_eviction_are_limited_if_hot_keys_stay_hot(row: PolicyEntry) {
     let mut fixture = filled(row, KEYS);
     let mut random = SmallRng::seed_from_u64(3);
     let mut hits = 0;
-    let mut next = KEYS;
-    for _ in 0..3 * KEYS {
+    for next in KEYS..4 * KEYS {
         for _ in 0..10 {
             hits += u64::from(fixture.hit(random.random_range(0..next)));
         }
         fixture.evict();
         fixture.insert(next);
-        next += 1;
     }
     assert_few_steps(&fixture, 3 * KEYS, hits);
 }

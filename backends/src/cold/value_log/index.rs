@@ -212,7 +212,7 @@ impl Input<'_> {
             .device
             .io
             .read_now(FileId::INDEX, self.offset, &mut self.buffer);
-        self.offset = self.offset + len as u64;
+        self.offset += len as u64;
         self.at = 0;
         read.ok()
     }

@@ -69,15 +69,7 @@ impl Credentials {
                     .into(),
             );
         }
-        let mut without_p384 = CryptoProvider::clone(&provider);
-        without_p384
-            .kx_groups
-            .retain(|group| group.name() != NamedGroup::secp384r1);
-        let without_p384 = if without_p384.kx_groups.is_empty() {
-            Arc::clone(&provider)
-        } else {
-            Arc::new(without_p384)
-        };
+        let without_p384 = without_p384(&provider);
         let rules = |tls: &Tls, own| {
             let config = |provider| server_config(tls, own, trust.as_ref(), provider, &versions);
             Ok::<_, String>(ServerRules {
@@ -423,5 +415,18 @@ impl ProducesTickets for Tickets {
 
     fn decrypt(&self, cipher: &[u8]) -> Option<Vec<u8>> {
         self.0.decrypt(cipher)
+    }
+}
+
+/// `provider` without the curve P-384, unless it has no other one.
+fn without_p384(provider: &Arc<CryptoProvider>) -> Arc<CryptoProvider> {
+    let mut narrower = CryptoProvider::clone(provider);
+    narrower
+        .kx_groups
+        .retain(|group| group.name() != NamedGroup::secp384r1);
+    if narrower.kx_groups.is_empty() {
+        Arc::clone(provider)
+    } else {
+        Arc::new(narrower)
     }
 }

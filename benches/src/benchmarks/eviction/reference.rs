@@ -209,7 +209,7 @@ mod tests {
         let mut hits = 0;
         for (at, &key) in keys.iter().enumerate() {
             if let Some(known) = cached.iter_mut().find(|known| known.2 == key) {
-                known.0 = known.0 + 1;
+                known.0 += 1;
                 known.1 = at;
                 hits += 1;
                 continue;

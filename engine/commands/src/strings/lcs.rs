@@ -228,8 +228,8 @@ fn walk_back(a: &[u8], b: &[u8], directions: &[u64], found: &mut Common) {
                 len: 0,
             });
             open.len += 1;
-            i = i - 1;
-            j = j - 1;
+            i -= 1;
+            j -= 1;
             continue;
         }
         found.runs.extend(run.take());

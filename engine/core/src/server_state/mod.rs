@@ -41,6 +41,7 @@ use dovetail_dataset::keyspace::cold::Tier;
 use dovetail_lua::Scripts;
 use dovetail_memory::PageSource;
 use dovetail_resp::{Reply, ReplyBuf};
+use dovetail_seam::cold::ColdStore;
 use dovetail_seam::eviction::PolicyEntry;
 use dovetail_seam::host::{Host, HostError, ProcessInfo};
 use dovetail_seam::log_event::LogLevel;
@@ -123,14 +124,9 @@ impl ServerState {
             options.identity.pid,
         )
         .map_err(StartError::Persistence)?;
-        if let Some(mut store) = options.cold {
-            let limits = keyspace.limits(&config.encodings);
+        if let Some(store) = options.cold {
             let program = Path::new(&options.identity.executable);
-            persistence
-                .start_cold_store(&mut *store, &config, program, &limits.modules)
-                .map_err(|why| StartError::ColdStore(why.to_string()))?;
-            let min_bytes = config.tiered.min_value_size as usize;
-            Tier::attach(&mut keyspace, store, min_bytes, limits);
+            attach_cold_store(store, &mut keyspace, &mut persistence, &config, program)?;
         }
         keyspace.configure(&config);
         let mut stats = Stats::new(commands.len());
@@ -368,6 +364,23 @@ fn command_table(options: &EngineOptions) -> Result<CommandTable, RenameError> {
         "the last number stands for no command"
     );
     Ok(commands)
+}
+
+/// Starts the store for cold values, and lets the databases spill to it.
+fn attach_cold_store(
+    mut store: Box<dyn ColdStore>,
+    keyspace: &mut Keyspace,
+    persistence: &mut PersistenceState,
+    config: &Config,
+    program: &Path,
+) -> Result<(), StartError> {
+    let limits = keyspace.limits(&config.encodings);
+    persistence
+        .start_cold_store(&mut *store, config, program, &limits.modules)
+        .map_err(|why| StartError::ColdStore(why.to_string()))?;
+    let min_bytes = config.tiered.min_value_size as usize;
+    Tier::attach(keyspace, store, min_bytes, limits);
+    Ok(())
 }
 
 /// The users that the configuration or the ACL file defines.

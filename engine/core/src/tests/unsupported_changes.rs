@@ -217,7 +217,7 @@ fn attempts_to_follow_a_primary_with_unsupported_changes_become_rare() {
         assert!(rig.is_closed(primary));
         assert_eq!(rig.run(client, &["GET key"]), "$5\r\nvalue\r\n");
         peers = rig.peers.len();
-        attempts = attempts + 1;
+        attempts += 1;
     }
     assert!((10..=14).contains(&attempts), "{attempts} in an hour");
     let known = "+OK Already connected to specified master\r\n";

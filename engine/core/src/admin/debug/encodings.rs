@@ -83,7 +83,7 @@ fn describe_elements(pack: Listpack<'_>, text: &mut String) {
             }
         };
         at = next;
-        index = index + 1;
+        index += 1;
     }
     debug_assert_eq!(index, pack.len(), "the number of elements in the header");
 }

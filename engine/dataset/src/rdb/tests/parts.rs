@@ -99,7 +99,7 @@ fn write_key(writer: &mut Writer<Pieces>, entry: EntryRef<'_, Value>, usage: Opt
     let mut parts = 1;
     while let Some(next) = long.key_part(entry, usage, from) {
         from = next;
-        parts = parts + 1;
+        parts += 1;
     }
     assert!(parts > 1, "{} has one part", entry.key().escape_ascii());
     writer.append(long);

@@ -61,8 +61,8 @@ impl GroupsReader {
                 Some(reader) => reader,
                 None if self.left == 0 => return self.finish(input).map(Some),
                 None => {
-                    self.left = self.left - 1;
-                    steps = steps - 1;
+                    self.left -= 1;
+                    steps -= 1;
                     GroupReader::begin(self.kind, input)?
                 }
             };

@@ -98,7 +98,7 @@ impl<'a> LiveView<'a> {
                         return;
                     }
                     at = next;
-                    index = index + 1;
+                    index += 1;
                 }
             }
             Source::Table(table) => {

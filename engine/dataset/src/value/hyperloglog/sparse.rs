@@ -87,7 +87,7 @@ pub(super) fn each_run(
             return Err(Corrupted);
         }
         each(register..end, run.value);
-        at = at + run.bytes;
+        at += run.bytes;
         register = end;
     }
     match register {
@@ -131,7 +131,7 @@ fn find(bytes: &[u8], from: Cursor, register: usize) -> Result<(Run, [Cursor; 3]
         }
         before_previous = previous;
         previous = position;
-        position.at = position.at + run.bytes;
+        position.at += run.bytes;
         position.register = end;
     }
 }

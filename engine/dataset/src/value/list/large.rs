@@ -352,7 +352,7 @@ pub(super) fn remove_at(buffer: &mut impl Splice, matching: &[usize]) {
             kept.extend_from_slice(&pack.as_bytes()[at..end]);
         }
         at = end;
-        index = index + 1;
+        index += 1;
     }
     debug_assert_eq!(
         next,

@@ -473,7 +473,7 @@ mod tests {
         while !producers.is_empty() {
             producers.drain(&mut budget);
             budget = 10;
-            steps = steps + 1;
+            steps += 1;
         }
         assert_eq!((producers.ids(), steps), (0, 3));
     }

@@ -90,7 +90,7 @@ impl Sorted {
         if leaf == self.leaves.len() {
             match self.leaves.last() {
                 Some(last) if last.entries.len() < LEAF => {
-                    leaf = leaf - 1;
+                    leaf -= 1;
                     at = last.entries.len();
                 }
                 // Rising keys, such as times, leave full leaves behind.

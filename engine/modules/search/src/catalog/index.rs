@@ -642,8 +642,8 @@ impl Index {
             {
                 Some(document) => {
                     assert!(may_fit && document.key == entry.key(), "a wrong document");
-                    documents = documents + 1;
-                    length = length + u64::from(document.length);
+                    documents += 1;
+                    length += u64::from(document.length);
                 }
                 None => assert!(
                     !is_complete || !may_fit || entry.is_cold(),

@@ -141,7 +141,7 @@ pub(super) fn cache_parts(shared: SharedIndex) -> impl Iterator<Item = CachePart
                 let label = [format!("search:{field}:").as_bytes(), &index.schema().name].concat();
                 return Some(CachePart { label, bytes });
             }
-            field = field + 1;
+            field += 1;
             from = None;
         }
         None

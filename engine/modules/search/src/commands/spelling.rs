@@ -333,7 +333,7 @@ impl Check {
             {
                 return Ok(Progress::More);
             }
-            self.done = self.done + 1;
+            self.done += 1;
             self.search = Similar::default();
             if !steps.spend(LOOKUP) {
                 return Ok(Progress::More);

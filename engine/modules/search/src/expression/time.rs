@@ -294,7 +294,7 @@ impl Reader<'_> {
             && number * 10 <= most
         {
             number = number * 10 + i64::from(digit - b'0');
-            digits = digits + 1;
+            digits += 1;
             self.text = rest;
         }
         (digits > 0 && (least..=most).contains(&number)).then_some(number)

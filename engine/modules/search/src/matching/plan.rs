@@ -119,7 +119,7 @@ impl Expansion {
             if progress == Progress::More {
                 return Ok(progress);
             }
-            self.next = self.next + 1;
+            self.next += 1;
             self.count = 0;
             self.from = None;
             if !may_go_on {

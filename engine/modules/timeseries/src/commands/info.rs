@@ -65,7 +65,7 @@ fn visible_len(series: &Series) -> usize {
     let mut hidden = 0;
     let mut from = 0;
     for chunk in expired {
-        hidden = hidden + chunk.len();
+        hidden += chunk.len();
         from = chunk.last().time + 1;
     }
     if from < oldest {

@@ -23,8 +23,8 @@ impl List {
             if elements >= wanted {
                 break;
             }
-            end = end + 1;
-            elements = elements + node.len();
+            end += 1;
+            elements += node.len();
         }
         (from..end, elements)
     }

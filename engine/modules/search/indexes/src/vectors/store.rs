@@ -162,7 +162,7 @@ impl Store {
         if !self.further.is_empty() {
             for vector in self.vectors(doc).skip(1) {
                 nearest = nearest.min(to(vector));
-                count = count + 1;
+                count += 1;
             }
         }
         if nearest.is_nan() {

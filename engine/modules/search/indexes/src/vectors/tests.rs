@@ -96,8 +96,8 @@ impl Pair {
             let (found, some) = nearest(&*self.graph, ten(&vector, among));
             assert!(found.len() == 10 && found.is_sorted_by_key(|it| it.1));
             hits += found.iter().filter(|it| exact.contains(it)).count();
-            walked = walked + some;
-            scanned = scanned + all;
+            walked += some;
+            scanned += all;
         }
         (hits, walked as f64 / scanned as f64)
     }

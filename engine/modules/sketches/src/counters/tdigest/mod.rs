@@ -162,8 +162,8 @@ impl Digest {
                 current.absorb(next);
             } else {
                 list[done] = current;
-                done = done + 1;
-                below = below + current.weight;
+                done += 1;
+                below += current.weight;
                 current = next;
             }
         }

@@ -46,8 +46,8 @@ impl Decay {
             let Some(used) = self.next_decrement(count, left, fingerprint) else {
                 return Decayed::Kept(count);
             };
-            count = count - 1;
-            left = left - used;
+            count -= 1;
+            left -= used;
             if count == 0 {
                 return Decayed::Taken(left + 1);
             }
