@@ -539,7 +539,7 @@ pub fn with_stopped_child(server: &Server, run: impl FnOnce() -> Result<()>) -> 
 
 /// The folder of the append-only log in a server's folder.
 #[must_use]
-pub fn log_folder(dir: &Path) -> PathBuf {
+pub fn aof_folder(dir: &Path) -> PathBuf {
     dir.join("appendonlydir")
 }
 
@@ -548,7 +548,7 @@ pub fn log_folder(dir: &Path) -> PathBuf {
 /// # Errors
 /// When the manifest does not exist or is malformed.
 pub fn manifest(dir: &Path) -> Result<Vec<(String, u64, String)>> {
-    let path = log_folder(dir).join("appendonly.aof.manifest");
+    let path = aof_folder(dir).join("appendonly.aof.manifest");
     let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
     text.lines()
         .map(|line| {
@@ -567,15 +567,15 @@ pub fn last_increment(dir: &Path) -> Result<PathBuf> {
     let lines = manifest(dir)?;
     let last = lines.iter().rev().find(|(_, _, kind)| kind == "i");
     let (name, ..) = last.context("no increment in the manifest")?;
-    Ok(log_folder(dir).join(name))
+    Ok(aof_folder(dir).join(name))
 }
 
 /// Creates the folder of a log with this manifest and these files.
 ///
 /// # Errors
 /// Those of the disk.
-pub fn write_log(dir: &Path, manifest: &str, files: &[(&str, &[u8])]) -> Result<()> {
-    let folder = log_folder(dir);
+pub fn write_aof(dir: &Path, manifest: &str, files: &[(&str, &[u8])]) -> Result<()> {
+    let folder = aof_folder(dir);
     fs::create_dir_all(&folder)?;
     fs::write(folder.join("appendonly.aof.manifest"), manifest)?;
     for (name, bytes) in files {

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::{
-    Contents, await_no_child, contents, ensure_same, log_folder, manifest, refused, start_in_dir,
-    stop, write_log,
+    Contents, aof_folder, await_no_child, contents, ensure_same, manifest, refused, start_in_dir,
+    stop, write_aof,
 };
 use dovetail_tests::oracle::NewerServer;
 use dovetail_tests::process::TempDir;
@@ -84,7 +84,7 @@ impl Storage {
         }
         let lines = manifest(dir)?;
         let base = lines.iter().find(|line| line.2 == "b").context("a base")?;
-        let begin = fs::read(log_folder(dir).join(&base.0))?;
+        let begin = fs::read(aof_folder(dir).join(&base.0))?;
         let is_snapshot = begin.starts_with(b"REDIS") || begin.starts_with(b"VALKEY");
         ensure!(is_snapshot == (self == Self::Hybrid), "{}", base.0);
         let seq = if self == Self::Feed { 1 } else { 2 };
@@ -189,7 +189,7 @@ fn a_log_with_an_unknown_command_is_refused_and_the_error_names_it(setup: &Setup
     let dir = TempDir::new()?;
     let log = dovetail_tests::durable::records(&["SELECT 0", "SET a 1", "ARSET array 0 a"]);
     let manifest = "file appendonly.aof.1.incr.aof seq 1 type i\n";
-    write_log(dir.path(), manifest, &[("appendonly.aof.1.incr.aof", &log)])?;
+    write_aof(dir.path(), manifest, &[("appendonly.aof.1.incr.aof", &log)])?;
     let refusal = refused(&setup.launch().option("appendonly", "yes"), dir)?;
     let log = &refusal.log;
     ensure!(log.to_lowercase().contains("arset"), "{log}");

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
 use dovetail_tests::durable::{
-    await_child, await_field, await_no_child, contents, ensure_same, field, log_folder, manifest,
+    aof_folder, await_child, await_field, await_no_child, contents, ensure_same, field, manifest,
     start_in_dir, stop,
 };
 use dovetail_tests::process::TempDir;
@@ -264,7 +264,7 @@ fn fill_noise(client: &mut Client, count: u64) -> Result<()> {
 /// The names of unfinished files.
 fn leftovers(dir: &Path) -> Result<Vec<String>> {
     let mut found = Vec::new();
-    for folder in [dir.to_owned(), log_folder(dir)] {
+    for folder in [dir.to_owned(), aof_folder(dir)] {
         if folder.is_dir() {
             for entry in fs::read_dir(&folder)? {
                 found.push(entry?.file_name().to_string_lossy().into_owned());

@@ -5,8 +5,8 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::{
-    Contents, await_no_child, boundaries, contents, copy_with, ensure_same, last_increment,
-    log_folder, start_in_dir, stop,
+    Contents, aof_folder, await_no_child, boundaries, contents, copy_with, ensure_same,
+    last_increment, start_in_dir, stop,
 };
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::process::TempDir;
@@ -153,7 +153,7 @@ fn truncate_everywhere(launch: &Launch, appended: &[u8]) -> Result<()> {
             let bytes = [&log[..cut], appended].concat();
             let server = start_in_dir(&launch, written.with(&bytes)?)?;
             ensure_same(&expected[&end], &contents(&mut server.client()?)?)?;
-            let kept = fs::read(log_folder(server.dir()).join(&written.name))?;
+            let kept = fs::read(aof_folder(server.dir()).join(&written.name))?;
             ensure!(
                 kept == log[..end],
                 "of {} bytes {} are kept, not {end}",

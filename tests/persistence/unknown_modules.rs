@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use dovetail_tests::durable::{
-    await_no_child, log_folder, manifest, records, refused, start_in_dir, stop, write_log,
+    aof_folder, await_no_child, manifest, records, refused, start_in_dir, stop, write_aof,
 };
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::process::{Launch, TempDir};
@@ -108,7 +108,7 @@ fn rewritten_logs_keep_values_and_blocks(setup: &Setup) -> Result<()> {
         await_no_child(&mut client)?;
         let dir = stop(server)?;
         fs::remove_file(dir.path().join("dump.rdb"))?;
-        let base = log_folder(dir.path()).join(&manifest(dir.path())?[0].0);
+        let base = aof_folder(dir.path()).join(&manifest(dir.path())?[0].0);
         let has_commands = position(&fs::read(base)?, b"RESTORE").is_some();
         ensure!(has_commands == (preamble == "no"));
         ensure_saves_all(&start_in_dir(&launch.option("appendonly", "yes"), dir)?)?;
@@ -197,7 +197,7 @@ fn a_change_of_a_carried_value_is_not_skipped(setup: &Setup) -> Result<()> {
         let base = snapshot_of(&[FUTURE]);
         let changes = records(&[command]);
         let listed = "file b.rdb seq 1 type b\nfile i.aof seq 1 type i\n";
-        write_log(dir.path(), listed, &[("b.rdb", &base), ("i.aof", &changes)])?;
+        write_aof(dir.path(), listed, &[("b.rdb", &base), ("i.aof", &changes)])?;
         let refusal = refused(&setup.launch().option("appendonly", "yes"), dir)?;
         ensure!(refusal.log.contains(reason), "{}", refusal.log);
     }

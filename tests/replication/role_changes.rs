@@ -216,8 +216,8 @@ fn replicas_copy_everything_from_a_restarted_primary_whose_log_lacks_a_change(
 
 /// Each start gives the primary another replication ID.
 fn a_replica_that_has_missed_several_restarts_follows_its_primary(setup: &Setup) -> Result<()> {
-    for (has_log, crashes) in [("no", false), ("yes", false), ("yes", true)] {
-        let launch = quick_replication(setup.launch()).option("appendonly", has_log);
+    for (has_aof, crashes) in [("no", false), ("yes", false), ("yes", true)] {
+        let launch = quick_replication(setup.launch()).option("appendonly", has_aof);
         let mut primary = launch.start()?;
         let replica = launch.start()?;
         fill(&mut primary.client()?)?;

@@ -3,7 +3,7 @@
 use crate::{await_index, named};
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::{
-    await_field, await_no_child, field, log_folder, manifest, start_in_dir,
+    aof_folder, await_field, await_no_child, field, manifest, start_in_dir,
 };
 use dovetail_tests::replicas::{
     await_replication, await_same_offset, quick_replication, replicate_from,
@@ -297,7 +297,7 @@ fn definitions_outlast_a_kill_with_any_log(setup: &Setup) -> Result<()> {
         let mut client = server.client()?;
         must(&mut client, &["BGREWRITEAOF", "DEL doc:0"])?;
         await_no_child(&mut client)?;
-        let base = log_folder(server.dir()).join(&manifest(server.dir())?[0].0);
+        let base = aof_folder(server.dir()).join(&manifest(server.dir())?[0].0);
         let is_snapshot = fs::read(base)?.starts_with(b"REDIS");
         // Some stores for cold values allow no base file of commands.
         ensure!(is_snapshot == (preamble == "yes") || server.log().contains("despite"));

@@ -3,7 +3,7 @@
 use crate::life::{CREATE, OK, documents, fill, must};
 use crate::{await_index, named};
 use anyhow::{Result, ensure};
-use dovetail_tests::durable::{field, log_folder, manifest, start_in_dir};
+use dovetail_tests::durable::{aof_folder, field, manifest, start_in_dir};
 use dovetail_tests::replicas::{
     await_replication, await_same_offset, quick_replication, replicate_from,
 };
@@ -114,7 +114,7 @@ fn documents_are_deleted_in_slices_on_replicas_and_in_the_log_too(setup: &Setup)
     ensure!(field(&mut client, "cmdstat_ft.dropindex")?.starts_with("calls=1,"));
     await_same_offset(&[&primary, &replica])?;
     // Each slice is recorded as a transaction.
-    let log = log_folder(primary.dir()).join(&manifest(primary.dir())?[1].0);
+    let log = aof_folder(primary.dir()).join(&manifest(primary.dir())?[1].0);
     ensure!(std::fs::read_to_string(log)?.matches("EXEC").count() > 10);
     for server in [replica, start_in_dir(&launch, primary.into_dir())?] {
         server.client()?.expect("FT._LIST", "*0\r\n")?;

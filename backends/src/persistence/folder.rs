@@ -68,8 +68,8 @@ impl Folder {
         Self {
             files,
             dir: settings.dir.clone(),
-            path: settings.dir.join(&settings.log_folder),
-            name: settings.log_folder.clone(),
+            path: settings.dir.join(&settings.aof_folder),
+            name: settings.aof_folder.clone(),
             prefix: settings.log.clone(),
             manifest: Manifest::default(),
             has_manifest: false,
@@ -139,7 +139,7 @@ impl Folder {
     }
 
     /// Whether an AOF exists, that is, whether the manifest lists any file to load.
-    pub(super) fn has_log(&self) -> bool {
+    pub(super) fn has_aof(&self) -> bool {
         self.manifest.loaded().next().is_some()
     }
 
@@ -169,7 +169,7 @@ impl Folder {
 
     /// Moves a single-file AOF of Redis 6 or older into this directory and lists it as the base. Returns
     /// its old path. Called only if the directory has no AOF.
-    pub(super) fn adopt_single_file_log(&mut self) -> PersistResult<Option<PathBuf>> {
+    pub(super) fn adopt_single_file_aof(&mut self) -> PersistResult<Option<PathBuf>> {
         let old = self.dir.join(&self.prefix);
         let new = self.at(&self.prefix);
         let is_there = self.files.names(&self.dir)?.contains(&self.prefix);
@@ -410,7 +410,7 @@ impl Folder {
                 _ if is_listed(&name) => false,
                 // The manifest lists no files, so base and incremental files are left from an AOF that never
                 // started.
-                _ if !self.has_log() => is_data(part),
+                _ if !self.has_aof() => is_data(part),
                 Some(Kind::Base(seq)) => seq == base + 1 || (seq < base && !keeps_history),
                 Some(Kind::Incr(seq)) if seq < incr => !keeps_history,
                 Some(Kind::Incr(_)) => is_empty(&name),

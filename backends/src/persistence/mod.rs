@@ -34,11 +34,11 @@ pub static PERSISTENCE_MODES: &[PersistenceEntry] = &[
     },
     PersistenceEntry {
         name: aof::name(Format::Commands),
-        open: |disk, settings| open_log(&disk, settings, Format::Commands),
+        open: |disk, settings| open_aof(&disk, settings, Format::Commands),
     },
     PersistenceEntry {
         name: aof::name(Format::Rdb),
-        open: |disk, settings| open_log(&disk, settings, Format::Rdb),
+        open: |disk, settings| open_aof(&disk, settings, Format::Rdb),
     },
 ];
 
@@ -56,7 +56,7 @@ pub fn files_in_manifest(
 }
 
 /// Opens an AOF mode. Its base files have `base_format` until the settings change.
-fn open_log(
+fn open_aof(
     disk: &SharedDisk,
     settings: &Settings,
     base_format: Format,

@@ -125,7 +125,7 @@ impl Persistence for Rdb {
         NAME
     }
 
-    fn keeps_log(&self) -> bool {
+    fn keeps_aof(&self) -> bool {
         false
     }
 
@@ -181,7 +181,7 @@ impl Persistence for Rdb {
     fn append(&mut self, _now: Now, _records: &[u8], _end: u64) {}
 
     fn advance(&mut self, _now: Now) -> Progress {
-        Progress::without_log()
+        Progress::without_aof()
     }
 
     fn begin_save(&mut self, _now: Now, purpose: SaveKind) -> PersistResult<Save> {

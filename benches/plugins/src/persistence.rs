@@ -104,7 +104,7 @@ impl Persistence for OneFile {
     }
 
     /// Returns true: this example has an AOF, so the engine passes all writes to `append`.
-    fn keeps_log(&self) -> bool {
+    fn keeps_aof(&self) -> bool {
         true
     }
 

@@ -17,7 +17,7 @@ use crate::evict::{check_memory_limit, evict_in_background, has_eviction_work};
 use crate::memory::{free_memory, has_memory_to_free};
 use crate::modules::{next_module_work, work_for_modules};
 use crate::persistence::{
-    begin_due_save, check_save, next_log_write, run_scheduled_log_switch, write_log,
+    begin_due_save, check_save, flush_aof, next_aof_flush, run_scheduled_aof_switch,
     write_snapshot_slice,
 };
 use crate::replication::execute_received;
@@ -148,7 +148,7 @@ const HOOKS: &[Hook] = &[
     },
     Hook {
         when: BETWEEN_SCRIPTS,
-        run: |engine| run_scheduled_log_switch(&mut engine.server),
+        run: |engine| run_scheduled_aof_switch(&mut engine.server),
         due: |engine| at_once_if(engine.server.persistence.is_switch_scheduled()),
     },
     Hook {
@@ -167,9 +167,9 @@ const HOOKS: &[Hook] = &[
         when: ALWAYS,
         run: |engine| {
             announce_own_changes(&mut engine.server);
-            write_log(&mut engine.server);
+            flush_aof(&mut engine.server);
         },
-        due: |engine| next_log_write(&engine.server.persistence),
+        due: |engine| next_aof_flush(&engine.server.persistence),
     },
     // The target of a slot migration must see the dataset after all changes of this iteration.
     Hook {

@@ -82,7 +82,7 @@ pub struct Settings {
     /// The prefix of the names of the append-only files (`appendfilename`).
     pub log: String,
     /// The directory of the append-only files in `dir` (`appenddirname`).
-    pub log_folder: String,
+    pub aof_folder: String,
     /// When the AOF is synced.
     pub fsync: Fsync,
     /// Suspends syncs of the AOF while a snapshot or base file is written (`no-appendfsync-on-rewrite`).
@@ -217,7 +217,7 @@ pub struct Progress {
 impl Progress {
     /// The progress while no AOF is open: no reply waits.
     #[must_use]
-    pub fn without_log() -> Self {
+    pub fn without_aof() -> Self {
         Self {
             released: u64::MAX,
             durable_offset: u64::MAX,
@@ -343,7 +343,7 @@ pub trait Persistence: fmt::Debug {
     /// The name of this kind of persistence, as in its `PersistenceEntry`.
     fn name(&self) -> &'static str;
     /// Whether this backend writes an AOF. If so, it needs the records of every iteration.
-    fn keeps_log(&self) -> bool;
+    fn keeps_aof(&self) -> bool;
     /// Applies a changed configuration. An AOF that has begun keeps its directory and file names.
     fn apply(&mut self, settings: &Settings);
     /// Finds the stored files. May move files from an older layout into the present one.
@@ -412,7 +412,7 @@ pub trait Persistence: fmt::Debug {
     fn close(&mut self, now: Now) -> PersistResult<()>;
     /// After [`Self::close`] has succeeded: the end of the AOF, as loading it would find it. If this returns `None`,
     /// the next start must read the AOF, even if the store for cold values has kept its values.
-    fn log_end(&self) -> Option<AofEnd> {
+    fn aof_end(&self) -> Option<AofEnd> {
         None
     }
 }
@@ -453,7 +453,7 @@ impl Persistence for NullPersistence {
         NULL.name
     }
 
-    fn keeps_log(&self) -> bool {
+    fn keeps_aof(&self) -> bool {
         false
     }
 
@@ -479,7 +479,7 @@ impl Persistence for NullPersistence {
     }
 
     fn advance(&mut self, _now: Now) -> Progress {
-        Progress::without_log()
+        Progress::without_aof()
     }
 
     fn begin_save(&mut self, _now: Now, _purpose: SaveKind) -> PersistResult<Save> {

@@ -12,7 +12,7 @@ pub(super) fn a_snapshot_is_found_again<P: TestFolder>(fixture: &mut Fixture<P>)
     let path = fixture.path(SNAPSHOT);
     assert_eq!(fixture.contents(&path), whole(Format::Rdb, 7));
     fixture.backend.close(fixture.now).unwrap();
-    if fixture.backend.keeps_log() {
+    if fixture.backend.keeps_aof() {
         return;
     }
     fixture.reopen();

@@ -76,7 +76,7 @@ impl<P: TestFolder> Fixture<P> {
             pid: PID,
             snapshot: SNAPSHOT.to_owned(),
             log: LOG.to_owned(),
-            log_folder: FOLDER.to_owned(),
+            aof_folder: FOLDER.to_owned(),
             fsync: Fsync::EverySec,
             no_fsync_on_rewrite: false,
             base_format: match entry.name {
@@ -148,7 +148,7 @@ impl<P: TestFolder> Fixture<P> {
             AofStart::Loaded(found.end),
             &empty_snapshot(self.now),
         )?;
-        self.has_begun = self.backend.keeps_log();
+        self.has_begun = self.backend.keeps_aof();
         Ok(stored)
     }
 
@@ -166,7 +166,7 @@ impl<P: TestFolder> Fixture<P> {
         let begun = self
             .backend
             .begin(FEED_BEGIN, AofStart::Live, &empty_snapshot(self.now));
-        self.has_begun = begun.is_ok() && self.backend.keeps_log();
+        self.has_begun = begun.is_ok() && self.backend.keeps_aof();
         begun
     }
 
@@ -209,7 +209,7 @@ impl<P: TestFolder> Fixture<P> {
     /// Asks the backend for its progress and checks the invariants.
     pub(super) fn advance(&mut self) -> Progress {
         let progress = self.backend.advance(self.now);
-        if self.backend.keeps_log() {
+        if self.backend.keeps_aof() {
             let end = *self.ends.last().unwrap();
             assert!(
                 progress.released >= self.released,

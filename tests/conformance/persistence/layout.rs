@@ -9,8 +9,8 @@ use dovetail_seam::persistence::{FileRole, Format, Fsync, SaveKind, StoredFile};
 
 pub(super) fn each_entry_has_the_name_of_its_backend<P: TestFolder>(fixture: &mut Fixture<P>) {
     assert_eq!(fixture.backend.name(), fixture.entry.name);
-    assert_eq!(fixture.backend.keeps_log(), fixture.entry.name != "rdb");
-    if !fixture.backend.keeps_log() {
+    assert_eq!(fixture.backend.keeps_aof(), fixture.entry.name != "rdb");
+    if !fixture.backend.keeps_aof() {
         fixture.start(Integrity::Whole).unwrap();
         let progress = fixture.advance();
         assert_eq!(
@@ -33,7 +33,7 @@ pub(super) fn a_base_written_without_a_log_can_be_used_as_a_log<P: TestFolder>(
     fixture.append(4);
     for seq in 1..4 {
         fixture.save(SaveKind::Base);
-        if fixture.backend.keeps_log() {
+        if fixture.backend.keeps_aof() {
             return;
         }
         let base = fixture.base(seq);

@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::{
-    await_child, await_field, await_no_child, contents, ensure_same, field, log_folder, manifest,
+    aof_folder, await_child, await_field, await_no_child, contents, ensure_same, field, manifest,
     start_in_dir, stop, with_stopped_child,
 };
 use dovetail_tests::value::Value;
@@ -74,7 +74,7 @@ fn a_rewrite_keeps_writes_made_during_it(setup: &Setup) -> Result<()> {
         let kinds: Vec<&str> = lines.iter().map(|line| line.2.as_str()).collect();
         ensure!(kinds == ["b", "i"] && lines[0].1 == 2, "{lines:?}");
         until("replaced files are removed", || {
-            let left = fs::read_dir(log_folder(server.dir()))?.count();
+            let left = fs::read_dir(aof_folder(server.dir()))?.count();
             Ok((left == 3).then_some(()))
         })?;
         let suffix = if preamble == "yes" { ".rdb" } else { ".aof" };
@@ -343,14 +343,14 @@ fn replaced_files_are_listed_until_they_may_be_removed(setup: &Setup) -> Result<
     let server = start_in_dir(&launch, stop(server)?)?;
     let mut client = server.client()?;
     for line in manifest(server.dir())? {
-        ensure!(log_folder(server.dir()).join(&line.0).is_file(), "{line:?}");
+        ensure!(aof_folder(server.dir()).join(&line.0).is_file(), "{line:?}");
     }
     client.expect("CONFIG SET aof-disable-auto-gc no", "+OK\r\n")?;
     until("the manifest lists no replaced files", || {
         Ok((kinds(server.dir())? == "bi").then_some(()))
     })?;
     until("replaced files are removed", || {
-        let left = fs::read_dir(log_folder(server.dir()))?.count();
+        let left = fs::read_dir(aof_folder(server.dir()))?.count();
         Ok((left == 3).then_some(()))
     })?;
     let server = start_in_dir(&launch, stop(server)?)?;
@@ -388,7 +388,7 @@ fn aof_use_rdb_preamble_can_change_at_runtime(setup: &Setup) -> Result<()> {
         )?;
         client.expect("BGREWRITEAOF", REWRITING)?;
         await_no_child(&mut client)?;
-        let base = log_folder(server.dir()).join(&manifest(server.dir())?[0].0);
+        let base = aof_folder(server.dir()).join(&manifest(server.dir())?[0].0);
         let bytes = fs::read(base)?;
         let is_right = bytes.starts_with(begin) || begin.len() > 1 && bytes.starts_with(b"VALKEY");
         ensure!(is_right, "{}", bytes[..20].escape_ascii());

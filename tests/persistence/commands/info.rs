@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Result, ensure};
 use dovetail_tests::durable::{
-    await_child, await_field, await_no_child, field, log_folder, manifest,
+    aof_folder, await_child, await_field, await_no_child, field, manifest,
 };
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::{Client, Launch, Setup, one_poller};
@@ -119,7 +119,7 @@ fn info_shows_the_state_of_the_log(setup: &Setup) -> Result<()> {
     let size = |dir: &std::path::Path| -> Result<u64> {
         let mut sum = 0;
         for (name, ..) in manifest(dir)? {
-            sum += fs::metadata(log_folder(dir).join(name))?.len();
+            sum += fs::metadata(aof_folder(dir).join(name))?.len();
         }
         Ok(sum)
     };

@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Context, Result, bail, ensure};
 use dovetail_tests::durable::{
-    await_field, await_no_child, contents, ensure_same, field, log_folder, stop,
+    aof_folder, await_field, await_no_child, contents, ensure_same, field, stop,
 };
 use dovetail_tests::process::{TempDir, free_port};
 use dovetail_tests::setup::is_long;
@@ -131,7 +131,7 @@ fn is_under_way(info: &str) -> Result<()> {
 /// The contents of all files in the server's folder, except for its output.
 fn files(server: &Server) -> Result<Vec<Vec<u8>>> {
     let mut all = Vec::new();
-    for folder in [server.dir().to_owned(), log_folder(server.dir())] {
+    for folder in [server.dir().to_owned(), aof_folder(server.dir())] {
         if !folder.is_dir() {
             continue;
         }

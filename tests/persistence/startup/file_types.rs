@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::durable::{Findings, log_folder, refused, start_in_dir, stop};
+use dovetail_tests::durable::{Findings, aof_folder, refused, start_in_dir, stop};
 use dovetail_tests::process::{TempDir, tail};
 use dovetail_tests::{Launch, Setup, one_poller};
 
@@ -62,7 +62,7 @@ fn folders_pipes_and_other_non_files_stop_the_start(setup: &Setup) -> Result<()>
         for (name, manifest) in [(BASE, PAIR), (INCR, LONE), (MANIFEST, LONE)] {
             let dir = Folder::new(manifest).file(BASE, two()).file(INCR, two());
             let dir = dir.make()?;
-            put(kind, &log_folder(dir.path()).join(name))?;
+            put(kind, &aof_folder(dir.path()).join(name))?;
             // Folders do not count when the server looks for files.
             let is_unseen = kind == "folder" && name == MANIFEST;
             let (file, reason) = if is_unseen {

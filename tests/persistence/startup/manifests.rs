@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::{
-    Contents, Findings, Start, contents, ensure_same, log_folder, manifest, records, start_in,
+    Contents, Findings, Start, aof_folder, contents, ensure_same, manifest, records, start_in,
     start_in_dir, strings,
 };
 use dovetail_tests::process::{TempDir, tail};
@@ -160,7 +160,7 @@ fn history_files_are_removed_and_unknown_files_stay(setup: &Setup) -> Result<()>
     let server = start_in_dir(&logging(setup), folder.make()?)?;
     let mut client = server.client()?;
     ensure_same(&strings(&[("a", "1"), ("b", "2")]), &contents(&mut client)?)?;
-    let folder = log_folder(server.dir());
+    let folder = aof_folder(server.dir());
     until("the history files are removed", || {
         let lines = manifest(server.dir())?;
         let gone = !folder.join(BASE).exists() && !folder.join(INCR).exists();
@@ -255,7 +255,7 @@ fn an_interrupted_conversion_of_a_single_file_log_is_finished(setup: &Setup) -> 
 
 fn moved(dir: &Path) -> Result<()> {
     ensure!(!dir.join("appendonly.aof").exists(), "it is still there");
-    ensure!(log_folder(dir).join("appendonly.aof").is_file(), "moved");
+    ensure!(aof_folder(dir).join("appendonly.aof").is_file(), "moved");
     let lines = manifest(dir)?;
     let base = ("appendonly.aof".to_owned(), 1, "b".to_owned());
     ensure!(lines[0] == base && lines.len() == 2, "{lines:?}");
@@ -317,7 +317,7 @@ fn an_empty_folder_is_an_empty_dataset(setup: &Setup) -> Result<()> {
     let named: Vec<(&str, u64)> = lines.iter().map(|l| (l.2.as_str(), l.1)).collect();
     ensure!(named == [("b", 1), ("i", 1)], "{lines:?}");
     let empty = TempDir::new()?;
-    fs::create_dir(log_folder(empty.path()))?;
+    fs::create_dir(aof_folder(empty.path()))?;
     loads(&logging(setup), empty, &[]).context("an empty folder")?;
     Ok(())
 }
@@ -330,13 +330,13 @@ fn configured_file_names_are_used(setup: &Setup) -> Result<()> {
     let folder = dir.path().join("own");
     ensure!(folder.join("own.log.manifest").is_file(), "the manifest");
     ensure!(folder.join("own.log.1.incr.aof").is_file(), "an increment");
-    ensure!(!log_folder(dir.path()).exists(), "and no other folder");
+    ensure!(!aof_folder(dir.path()).exists(), "and no other folder");
     Ok(())
 }
 
 fn a_file_with_the_name_of_the_log_folder_stops_the_start(setup: &Setup) -> Result<()> {
     let dir = TempDir::new()?;
-    fs::write(log_folder(dir.path()), "not a folder")?;
+    fs::write(aof_folder(dir.path()), "not a folder")?;
     refuses(&logging(setup), dir, &["appendonlydir"]).map(drop)
 }
 

@@ -14,7 +14,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::{
-    contents, ensure_same, log_folder, records, refused, start_in_dir, stop, strings, write_log,
+    aof_folder, contents, ensure_same, records, refused, start_in_dir, stop, strings, write_aof,
 };
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::process::{TempDir, tail};
@@ -64,9 +64,9 @@ impl<'a> Folder<'a> {
             .map(|(name, bytes)| (*name, bytes.as_slice()))
             .collect();
         let text = self.manifest.as_deref().unwrap_or_default();
-        write_log(dir.path(), text, &files)?;
+        write_aof(dir.path(), text, &files)?;
         if self.manifest.is_none() {
-            fs::remove_file(log_folder(dir.path()).join("appendonly.aof.manifest"))?;
+            fs::remove_file(aof_folder(dir.path()).join("appendonly.aof.manifest"))?;
         }
         Ok(dir)
     }

@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::durable::{Findings, contents, log_folder, records, start_in_dir, stop};
+use dovetail_tests::durable::{Findings, aof_folder, contents, records, start_in_dir, stop};
 use dovetail_tests::{Setup, one_poller};
 
 use super::{BASE, Folder, HYBRID, INCR, LONE, PAIR, SNAPSHOT};
@@ -60,7 +60,7 @@ fn a_torn_end_of_the_last_file_is_truncated(setup: &Setup) -> Result<()> {
         let dir = Folder::new(LONE).file(INCR, bytes).make()?;
         let verdict = loads(&logging(setup), dir, &[("a", "1"), ("b", "2")]);
         let verdict = verdict.and_then(|(dir, log)| {
-            let file = fs::read(log_folder(dir.path()).join(INCR))?;
+            let file = fs::read(aof_folder(dir.path()).join(INCR))?;
             let tail = &file[whole.len()..];
             ensure!(file.starts_with(&whole), "more was cut");
             let next = records(&["SELECT 0", "SET added 1"]);
@@ -126,7 +126,7 @@ fn a_complete_end_is_not_changed(setup: &Setup) -> Result<()> {
         let strict = logging(setup).option("aof-load-truncated", "no");
         let dir = Folder::new(LONE).file(INCR, bytes.clone()).make()?;
         let verdict = loads(&strict, dir, &[("a", "1"), ("b", "2")]).and_then(|(dir, _)| {
-            let file = fs::read(log_folder(dir.path()).join(INCR))?;
+            let file = fs::read(aof_folder(dir.path()).join(INCR))?;
             ensure!(file.starts_with(&bytes), "something was cut");
             Ok(())
         });
@@ -180,7 +180,7 @@ fn a_transaction_that_continues_in_the_next_file_is_refused(setup: &Setup) -> Re
 fn a_log_can_be_torn_and_truncated_several_times(setup: &Setup) -> Result<()> {
     let mut dir = Folder::new(LONE).file(INCR, two()).make()?;
     for round in 1..5 {
-        let path = log_folder(dir.path()).join(INCR);
+        let path = aof_folder(dir.path()).join(INCR);
         let mut bytes = fs::read(&path)?;
         bytes.extend_from_slice(&records(&["MULTI", "SET a 9"]));
         bytes.truncate(bytes.len() - round);

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use dovetail_tests::dataset::{FAR_DEADLINE, change, fill};
 use dovetail_tests::durable::{
     Contents, Findings, await_no_child, contents, ensure_same, records, setup, start_in_dir, stop,
-    write_log,
+    write_aof,
 };
 use dovetail_tests::oracle::{NewerServer, launch_redis7};
 use dovetail_tests::process::TempDir;
@@ -167,7 +167,7 @@ fn a_torn_log_is_converted_only_when_the_user_agrees() -> Result<(), ShortError>
     let manifest = "file appendonly.aof.1.incr.aof seq 1 type i\n";
     let mut log = records(&["SELECT 0", "SET a 1", "SET b 2"]);
     log.truncate(log.len() - 3);
-    write_log(
+    write_aof(
         source.path(),
         manifest,
         &[("appendonly.aof.1.incr.aof", &log)],

@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::{Context, Result, ensure};
 use dovetail_base::crc64::checksum;
 use dovetail_base::rng::Rng;
-use dovetail_tests::durable::{Start, log_folder, records, start_in, write_log};
+use dovetail_tests::durable::{Start, aof_folder, records, start_in, write_aof};
 use dovetail_tests::process::{TempDir, tail};
 use dovetail_tests::setup::is_long;
 use dovetail_tests::{Setup, one_poller};
@@ -19,7 +19,7 @@ fn verdict(setup: &Setup, dir: TempDir) -> Result<bool> {
     let mut path = dir.path().join("dump.rdb");
     let mut launch = setup.launch();
     if !path.exists() {
-        path = log_folder(dir.path());
+        path = aof_folder(dir.path());
         launch = launch.option("appendonly", "yes");
     }
     let answer = check(&[], &path)?;
@@ -45,7 +45,7 @@ fn with_checksum(bytes: &[u8]) -> Result<TempDir> {
 
 fn with_log(manifest: &str, bytes: &[u8]) -> Result<TempDir> {
     let dir = TempDir::new()?;
-    write_log(dir.path(), manifest, &[("a.aof", bytes)])?;
+    write_aof(dir.path(), manifest, &[("a.aof", bytes)])?;
     Ok(dir)
 }
 

@@ -181,7 +181,7 @@ impl RecoveryRun {
         config.process.dir = SimDisk::HOME.into();
         config.test_aids.loading_process_events_interval_bytes = 1024;
         let has_points = self.chance(70);
-        let has_log = !self.chance(60);
+        let has_aof = !self.chance(60);
         let fsync = match self.rng.below(10) {
             0 => AppendFsync::No,
             1..=4 => AppendFsync::EverySec,
@@ -196,7 +196,7 @@ impl RecoveryRun {
             Vec::new()
         };
         this.save = SavePoints(points);
-        this.appendonly = has_log;
+        this.appendonly = has_aof;
         this.appendfsync = fsync;
         this.aof_use_rdb_preamble = self.rng.below(2) == 0;
         this.aof_checksum = self.kind == Kind::Garbage || self.rng.below(2) == 0;

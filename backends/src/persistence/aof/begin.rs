@@ -36,10 +36,10 @@ impl Opener<'_> {
     pub(super) fn find_stored(&mut self) -> PersistResult<StoredFiles> {
         let mut notes = Vec::new();
         self.folder.load()?;
-        let adopted = if self.folder.has_log() {
+        let adopted = if self.folder.has_aof() {
             self.folder.finish_adoption()?
         } else {
-            self.folder.adopt_single_file_log()?
+            self.folder.adopt_single_file_aof()?
         };
         if let Some(old) = adopted {
             notes.push(format!(
@@ -56,7 +56,7 @@ impl Opener<'_> {
                 unfinished.display()
             ));
         }
-        if self.folder.has_log() {
+        if self.folder.has_aof() {
             let files = self.folder.stored_files()?;
             return Ok(StoredFiles { files, notes });
         }
@@ -84,10 +84,10 @@ impl Opener<'_> {
         if let Some(loaded) = loaded {
             expect_same(&loaded, &stored.files, &self.folder)?;
         }
-        if self.folder.has_log() {
+        if self.folder.has_aof() {
             self.resume(end, &stored.files)
         } else {
-            self.create_log(stored.files.first(), empty_snapshot)
+            self.create_aof(stored.files.first(), empty_snapshot)
         }
     }
 
@@ -158,7 +158,7 @@ impl Opener<'_> {
     }
 
     /// Creates a new AOF. Its base is a copy of the loaded snapshot, or an empty dataset.
-    fn create_log(
+    fn create_aof(
         mut self,
         snapshot: Option<&StoredFile>,
         empty_snapshot: &[u8],

@@ -3,7 +3,7 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `begin` | finds and opens the AOF at startup, or starts one while the server runs |
-//! | `open_log` | decides when to write, sync and rewrite |
+//! | `open_aof` | decides when to write, sync and rewrite |
 //! | `writer` | appends batches to the last file, and retries after a failed write |
 //! | `syncs` | knows which part of the AOF survives a power loss |
 //! | `rewrite` | the job that starts a new incremental file |
@@ -11,7 +11,7 @@
 //! The event loop owns the AOF, and gives single operations to background I/O threads (decision 0023).
 
 mod begin;
-mod open_log;
+mod open_aof;
 mod rewrite;
 mod syncs;
 mod writer;
@@ -26,7 +26,7 @@ use dovetail_seam::persistence::{
     Settings, StoredFile, StoredFiles,
 };
 use dovetail_seam::save_file::{BackgroundSave, Packer};
-use open_log::OpenLog;
+use open_aof::OpenAof;
 use std::task::Poll;
 
 /// The name of the persistence mode (`aof` or `hybrid`) whose base files have this format.
@@ -45,7 +45,7 @@ pub(super) struct Log {
     settings: Settings,
     /// The files that were loaded, to notice if they change before the AOF is opened.
     loaded_files: Option<Vec<StoredFile>>,
-    open: Option<OpenLog>,
+    open: Option<OpenAof>,
 }
 
 impl Log {
@@ -73,7 +73,7 @@ impl Persistence for Log {
         name(self.settings.base_format)
     }
 
-    fn keeps_log(&self) -> bool {
+    fn keeps_aof(&self) -> bool {
         true
     }
 
@@ -111,7 +111,7 @@ impl Persistence for Log {
             // Leave temporary files alone: a child of this process may be writing a snapshot.
             AofStart::Live => self.opener().start_live()?,
         };
-        self.open = Some(OpenLog::new(opened, &self.settings, offset));
+        self.open = Some(OpenAof::new(opened, &self.settings, offset));
         Ok(())
     }
 
@@ -123,7 +123,7 @@ impl Persistence for Log {
 
     fn advance(&mut self, now: Now) -> Progress {
         let open = self.open.as_mut();
-        open.map_or_else(Progress::without_log, |open| open.advance(now))
+        open.map_or_else(Progress::without_aof, |open| open.advance(now))
     }
 
     fn begin_save(&mut self, now: Now, purpose: SaveKind) -> PersistResult<Save> {
@@ -160,7 +160,7 @@ impl Persistence for Log {
 
     fn poll_save(&mut self) -> Poll<PersistResult<()>> {
         let open = self.open.as_mut();
-        open.map_or(Poll::Pending, OpenLog::poll_rewrite)
+        open.map_or(Poll::Pending, OpenAof::poll_rewrite)
     }
 
     fn abort_save(&mut self, now: Now, save: Save) {
@@ -182,7 +182,7 @@ impl Persistence for Log {
         self.open.as_mut().map_or(Ok(()), |open| open.close(now))
     }
 
-    fn log_end(&self) -> Option<AofEnd> {
+    fn aof_end(&self) -> Option<AofEnd> {
         self.open.as_ref().map(|open| open.end())
     }
 }

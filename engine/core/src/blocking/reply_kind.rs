@@ -38,7 +38,7 @@ impl ReplyStart {
 #[inline]
 pub(crate) fn note_reply_start(ctx: &mut ServerCtx<'_>) -> Option<ReplyStart> {
     // Check even on a replica: if it is promoted in this iteration, its earlier replies of the iteration wait as well.
-    let may_wait = ctx.server.persistence.has_log() || ctx.server.replication.would_wait_for_acks();
+    let may_wait = ctx.server.persistence.has_aof() || ctx.server.replication.would_wait_for_acks();
     may_wait.then(|| ReplyStart {
         last_write: ctx.session().last_write_offset(),
         reply_bytes: ctx.reply.buf.len(),

@@ -5,7 +5,7 @@ use super::reply_kind::{end_late_reply, note_reply_start};
 use crate::blocking::UnblockReason;
 use crate::cluster::cluster_state;
 use crate::ctx::{Caller as _, ServerCtx};
-use crate::replication::wait::WAITAOF_NEEDS_LOG;
+use crate::replication::wait::WAITAOF_NEEDS_AOF;
 use crate::server_state::ServerState;
 use crate::shutdown::SHUTDOWN_FAILED;
 use crate::stats::{CommandStart, finish_command};
@@ -96,7 +96,7 @@ pub(crate) fn unblock_satisfied_waits(server: &mut ServerState) {
         } => {
             // If the AOF was turned off meanwhile, waiting for it would never end.
             let is_here = local == 0
-                || !persistence.keeps_log()
+                || !persistence.keeps_aof()
                 || persistence.progress().durable_offset >= offset;
             is_here
                 && has(
@@ -186,8 +186,8 @@ fn reply_to_waiting(ctx: &mut ServerCtx<'_>, on: &BlockedOn, how: WaitEnd) -> Ou
                 "NOREPLICAS Not enough good replicas to write.",
             ));
         }
-        (_, BlockedOn::Durability { local: 1.., .. }) if !ctx.server.persistence.keeps_log() => {
-            outcome = Err(CmdError::fixed(WAITAOF_NEEDS_LOG));
+        (_, BlockedOn::Durability { local: 1.., .. }) if !ctx.server.persistence.keeps_aof() => {
+            outcome = Err(CmdError::fixed(WAITAOF_NEEDS_AOF));
         }
         (_, BlockedOn::SlotFlush { .. }) => {
             let text =
@@ -201,7 +201,7 @@ fn reply_to_waiting(ctx: &mut ServerCtx<'_>, on: &BlockedOn, how: WaitEnd) -> Ou
         (_, BlockedOn::Durability { offset, .. }) => {
             let progress = ctx.server.persistence.progress();
             let is_durable =
-                ctx.server.persistence.keeps_log() && progress.durable_offset >= *offset;
+                ctx.server.persistence.keeps_aof() && progress.durable_offset >= *offset;
             let there = ctx.server.replication.stream_offset(*offset);
             reply.array(2);
             reply.integer(i64::from(is_durable));

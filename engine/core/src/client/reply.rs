@@ -91,7 +91,7 @@ fn delay_until(server: &ServerState, id: ConnId) -> Option<u64> {
 fn required_offset(server: &ServerState, conn: &Conn) -> Option<u64> {
     let end = server.propagation.last_record_end();
     let is_answered =
-        server.persistence.has_log_given_up() && !conn.delayed.has_new_write_replies();
+        server.persistence.has_aof_given_up() && !conn.delayed.has_new_write_replies();
     let last_write = if is_answered {
         // The AOF has failed and the client was told so: do not wait for its last write.
         0

@@ -32,7 +32,7 @@ pub(crate) use checks::{ScriptLimits, Source, check_maxmemory};
 pub(crate) use effects::Effects;
 pub(crate) use propagate::{check, end_record, flush_propagation, flush_units, update_recording};
 pub(crate) use refuse::refuse;
-pub(crate) use replay::{ReplayError, find_command, replay_change, replay_logged, shown};
+pub(crate) use replay::{ReplayError, find_command, replay_aof_command, replay_change, shown};
 pub(crate) use request_info::{
     ACCESSES_KEYS, commands_of_exec, each_key, first_slot, flags_of_all, runs_queue,
 };

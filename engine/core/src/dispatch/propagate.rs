@@ -120,7 +120,7 @@ pub(crate) fn flush_propagation(ctx: &mut ServerCtx<'_>) {
 /// Switches the propagation of changes on if the append-only file, replicas or other servers need them, and
 /// otherwise off.
 pub(crate) fn update_recording(ctx: &mut ServerCtx<'_>) {
-    let is_wanted = ctx.server.persistence.keeps_log() || ctx.server.replication.has_active_link();
+    let is_wanted = ctx.server.persistence.keeps_aof() || ctx.server.replication.has_active_link();
     ctx.propagation.set_recording(is_wanted);
     ctx.keyspace.records_removed = is_wanted || ctx.server.tracking.is_on();
 }
@@ -134,7 +134,7 @@ pub(crate) fn flush_units(
     now: Now,
 ) {
     let batch = propagation.complete_batch(replication.db());
-    let has_reader = persistence.keeps_log() || replication.has_active_link();
+    let has_reader = persistence.keeps_aof() || replication.has_active_link();
     if batch.bytes.is_empty() || !has_reader {
         return;
     }
@@ -142,7 +142,7 @@ pub(crate) fn flush_units(
         propagation.is_recording(),
         "changes were recorded before a reader could get all of them"
     );
-    if persistence.keeps_log() {
+    if persistence.keeps_aof() {
         persistence.append(now, &propagation.for_log(batch.bytes), batch.end_offset);
     }
     replication.send_changes(batch);
@@ -171,7 +171,7 @@ pub(crate) fn check(server: &ServerState) {
             "replies would wait for the wrong offset of the replication stream"
         );
     }
-    let has_reader = server.persistence.keeps_log() || server.replication.has_active_link();
+    let has_reader = server.persistence.keeps_aof() || server.replication.has_active_link();
     assert!(
         !has_reader || (server.propagation.is_recording() && server.keyspace.records_removed),
         "changes are not recorded, but the log or replicas need them"

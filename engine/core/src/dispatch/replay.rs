@@ -69,7 +69,7 @@ fn blaming_store(
 }
 
 /// Runs a command of the AOF. Skips statistics and propagation, which were done when it first ran. It never waits.
-pub(crate) fn replay_logged(
+pub(crate) fn replay_aof_command(
     dispatcher: &mut Dispatcher<'_>,
     command: CommandId,
     args: &Args<'_>,
@@ -87,7 +87,7 @@ fn run_logged(
     let ctx = &mut dispatcher.ctx;
     ctx.command = command;
     ctx.first_key_hash = None;
-    admit(ctx, Source::Log, command, args).map_err(ReplayError::Refused)?;
+    admit(ctx, Source::Aof, command, args).map_err(ReplayError::Refused)?;
     if ctx.keyspace.tier().is_some() {
         fetch_now(ctx, dispatcher.eviction, command, args).map_err(ReplayError::Refused)?;
     }

@@ -14,12 +14,12 @@ use dovetail_seam::log_event;
 use dovetail_seam::persistence::SaveKind;
 
 /// Passes the changes of this iteration to the AOF and to the stream for replicas, and lets the AOF write.
-pub(crate) fn write_log(server: &mut ServerState) {
+pub(crate) fn flush_aof(server: &mut ServerState) {
     let now = server.now;
     if server.is_loading() {
         return;
     }
-    if !server.persistence.keeps_log() {
+    if !server.persistence.keeps_aof() {
         return flush_units(
             &mut server.propagation,
             &mut server.persistence,
@@ -41,20 +41,20 @@ pub(crate) fn write_log(server: &mut ServerState) {
     let warning = server.persistence.advance(now, &server.config);
     let taken = (server.clock_ns)().saturating_sub(begun);
     server.stats.add(Counter::AofNanos, taken);
-    report_log_write(server, taken / 1000, was_syncing);
+    report_aof_write(server, taken / 1000, was_syncing);
     note_disk_time(&mut server.stats, &server.clients, taken / 1000);
     if let Some((event, line)) = warning {
         server.host.log(event, &line);
     }
 }
 
-/// When [`write_log`] must run next, if no event comes before.
-pub(crate) fn next_log_write(persistence: &PersistenceState) -> Micros {
+/// When [`flush_aof`] must run next, if no event comes before.
+pub(crate) fn next_aof_flush(persistence: &PersistenceState) -> Micros {
     persistence.progress().next_deadline.unwrap_or(NEVER)
 }
 
 /// Tells the latency monitor how long writing the append-only file took, and whether an fsync or a save was running.
-fn report_log_write(server: &mut ServerState, micros: u64, was_syncing: bool) {
+fn report_aof_write(server: &mut ServerState, micros: u64, was_syncing: bool) {
     let meanwhile = match server.persistence.running_save() {
         _ if was_syncing => "aof-write-pending-fsync",
         Some(_) => "aof-write-active-child",
@@ -77,7 +77,7 @@ pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result
     if !ctx.may_block() {
         // The AOF must not begin inside a transaction: turn it on or off at the end of the iteration.
         ctx.server.persistence.switch_scheduled = true;
-        if ctx.config.persistence.appendonly && !ctx.server.persistence.keeps_log() {
+        if ctx.config.persistence.appendonly && !ctx.server.persistence.keeps_aof() {
             let line = "AOF was enabled during a transaction. An AOF background was scheduled to start \
                         when possible.";
             ctx.host.log(log_event::REWRITE_SCHEDULED, line);
@@ -94,14 +94,14 @@ pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result
 }
 
 /// Begins a new AOF after a full resync: the old one belongs to the dataset that was replaced.
-pub(crate) fn restart_log(ctx: &mut ServerCtx<'_>) {
-    if !ctx.server.persistence.keeps_log() {
+pub(crate) fn restart_aof(ctx: &mut ServerCtx<'_>) {
+    if !ctx.server.persistence.keeps_aof() {
         return;
     }
     let end = ctx.propagation.end_offset();
     let (persistence, mut context) = save_context(ctx);
     persistence.kill_rewrite(&mut context);
-    if let Err(error) = persistence.restart_log(context.now, end, context.config) {
+    if let Err(error) = persistence.restart_aof(context.now, end, context.config) {
         let line = format!("Can't begin a new AOF after a full resync: {error}");
         context.host.log(log_event::AOF_SWITCH_FAILED, &line);
     }
@@ -185,7 +185,7 @@ fn begin_backend(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
 
 /// Switches the backend at the end of an iteration: CONFIG SET ran inside a transaction, or the dataset was loaded from
 /// another backend than the configured one.
-pub(crate) fn run_scheduled_log_switch(server: &mut ServerState) {
+pub(crate) fn run_scheduled_aof_switch(server: &mut ServerState) {
     if std::mem::take(&mut server.persistence.switch_scheduled) {
         // No client waits for the result, and a failure of the disk is logged.
         drop(try_switch(&mut server.ctx()));

@@ -114,14 +114,14 @@ pub(super) fn selected(
 ) -> &'static PersistenceEntry {
     let this = &config.persistence;
     match this.backend.as_str() {
-        BackendName::AUTO if this.appendonly => built_in_log(backends, config),
+        BackendName::AUTO if this.appendonly => built_in_aof(backends, config),
         BackendName::AUTO => find(backends, SNAPSHOTS_ONLY).unwrap_or(&NULL),
         name => find(backends, name).expect("the directive takes only registered names"),
     }
 }
 
 /// The backend that `appendonly yes` selects.
-pub(super) fn built_in_log(
+pub(super) fn built_in_aof(
     backends: &'static [PersistenceEntry],
     config: &Config,
 ) -> &'static PersistenceEntry {
@@ -151,7 +151,7 @@ pub(super) fn follow_backend(
         return Ok(());
     }
     let entry = selected(backends, config);
-    let keeps_log = (entry.open)(disk.clone(), &settings(config, 0)).keeps_log();
+    let keeps_aof = (entry.open)(disk.clone(), &settings(config, 0)).keeps_aof();
     let follow = |directive: &'static str, value: &mut bool, implied: bool| {
         if *value != implied && is_given(directive) {
             let backend = entry.name;
@@ -165,7 +165,7 @@ pub(super) fn follow_backend(
         Ok(())
     };
     let this = &mut config.persistence;
-    follow("appendonly", &mut this.appendonly, keeps_log)?;
+    follow("appendonly", &mut this.appendonly, keeps_aof)?;
     if [LOG, LOG_ON_SNAPSHOT].contains(&entry.name) {
         let has_preamble = entry.name == LOG_ON_SNAPSHOT;
         follow(
@@ -197,7 +197,7 @@ impl PersistenceState {
     pub(super) fn stored_at_start(&mut self, config: &Config) -> Result<StoredFiles, String> {
         let marker = Marker::of(config);
         let mut note = None;
-        if self.keeps_log() {
+        if self.keeps_aof() {
             let marked = marker.read(&mut *self.disk.borrow_mut());
             let marked = marked.map_err(|error| error.to_string())?;
             if let Some(name) = marked.filter(|name| name != self.name()) {
@@ -229,7 +229,7 @@ impl PersistenceState {
     /// Whether `config` selects another backend than the one in use.
     #[must_use]
     pub(super) fn needs_switch(&self, config: &Config) -> bool {
-        config.persistence.appendonly != self.keeps_log()
+        config.persistence.appendonly != self.keeps_aof()
             || selected(self.backends, config).name != self.name()
     }
 
@@ -276,12 +276,10 @@ impl PersistenceState {
             self.install(old, now, config);
             return Ok(None);
         }
-        let was_logging = self.keeps_log();
+        let had_aof = self.keeps_aof();
         let is_complete = !self.progress.needs_base && self.progress.failure.is_none();
-        let keeps_old = was_logging
-            && config.persistence.appendonly
-            && is_complete
-            && self.transition.is_none();
+        let keeps_old =
+            had_aof && config.persistence.appendonly && is_complete && self.transition.is_none();
         let lost = if keeps_old {
             None
         } else {
@@ -291,7 +289,7 @@ impl PersistenceState {
         let marker = Marker::of(config);
         let marked = if keeps_old {
             marker.write(&mut *self.disk.borrow_mut(), self.name())
-        } else if next.keeps_log() && !was_logging {
+        } else if next.keeps_aof() && !had_aof {
             // An earlier AOF may have left a marker.
             marker.remove(&mut *self.disk.borrow_mut())
         } else {
@@ -301,7 +299,7 @@ impl PersistenceState {
             let _unused = next.close(now);
             return Err(error.into());
         }
-        if !next.keeps_log() {
+        if !next.keeps_aof() {
             let lost_by_old = self.close_old(now).err();
             self.transition = None;
             // No AOF has the data any more, and the new backend may have none of them.
@@ -314,7 +312,7 @@ impl PersistenceState {
         }
         self.owed_snapshot = None;
         let old = std::mem::replace(&mut self.store, Box::new(NullPersistence));
-        if was_logging && self.transition.is_none() {
+        if had_aof && self.transition.is_none() {
             self.transition = Some(Transition {
                 old: keeps_old.then_some(old),
                 snapshot: self.running_file().cloned(),
@@ -329,7 +327,7 @@ impl PersistenceState {
     ///
     /// # Errors
     /// When the new files cannot be created. The old AOF stays in use.
-    pub(super) fn restart_log(
+    pub(super) fn restart_aof(
         &mut self,
         now: Now,
         offset: u64,

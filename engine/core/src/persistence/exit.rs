@@ -34,8 +34,8 @@ pub(crate) fn prepare_shutdown(
             ctx.host.log(log_event::STOP_FORCED, line);
         }
         let has_snapshot = save_before_shutdown(ctx, options)?;
-        let has_log = close_log(ctx, options)?;
-        let is_stored = has_log || (has_snapshot && !ctx.server.persistence.keeps_log());
+        let has_aof = close_aof(ctx, options)?;
+        let is_stored = has_aof || (has_snapshot && !ctx.server.persistence.keeps_aof());
         // The AOF lacks the changes of a suspended script.
         let is_stored = is_stored
             && ctx.server.scripts.busy.is_none()
@@ -116,8 +116,8 @@ fn save_before_shutdown(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> Re
 }
 
 /// Closes the AOF, if there is one. Returns whether it has all changes.
-fn close_log(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> Result<bool, ()> {
-    if !ctx.server.persistence.keeps_log() {
+fn close_aof(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> Result<bool, ()> {
+    if !ctx.server.persistence.keeps_aof() {
         return Ok(false);
     }
     flush_propagation(ctx);
@@ -129,7 +129,7 @@ fn close_log(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> Result<bool, 
             && let Err(error) = ctx
                 .server
                 .persistence
-                .write_log_position(position, ctx.config)
+                .write_aof_position(position, ctx.config)
         {
             let line = format!(
                 "The next start needs a full resync, because the replication offset can't be saved: {error}"

@@ -11,7 +11,7 @@ pub(crate) fn persistence(view: &View<'_, '_>, out: &mut InfoFields) {
     child(view, out);
     snapshots(view, out);
     rewrites(view, out);
-    if persistence.keeps_log() {
+    if persistence.keeps_aof() {
         log(view, out);
     }
     if let Some(load) = &persistence.load {
@@ -66,7 +66,7 @@ fn rewrites(view: &View<'_, '_>, out: &mut InfoFields) {
     let persistence = &*view.ctx.server.persistence;
     let record = &persistence.rewrites;
     let is_rewriting = persistence.is_rewriting();
-    out.put("aof_enabled", u8::from(persistence.keeps_log()));
+    out.put("aof_enabled", u8::from(persistence.keeps_aof()));
     out.put("aof_rewrite_in_progress", u8::from(is_rewriting));
     // Enabling `appendonly` inside a transaction also schedules a rewrite, which begins at the end of the iteration.
     let is_scheduled = persistence.rewrite_scheduled || persistence.switch_scheduled;

@@ -19,7 +19,7 @@ mod state;
 mod write_dataset;
 
 pub(crate) use aof::{
-    apply_config, next_log_write, restart_log, run_scheduled_log_switch, write_log,
+    apply_config, flush_aof, next_aof_flush, restart_aof, run_scheduled_aof_switch,
 };
 pub(crate) use bgsave::{
     begin_due_save, cancel_running_save, check_save, report_fork, save_context,

@@ -49,7 +49,7 @@ pub(crate) struct Resumable {
     /// The offset in the file at which its snapshot begins.
     pub(super) snapshot_at: u64,
     /// The end of the AOF, if there is one.
-    pub(super) log_end: AofEnd,
+    pub(super) aof_end: AofEnd,
     /// The handles of all values in the store.
     pub(super) handles: HandleSet,
 }
@@ -123,7 +123,7 @@ impl PersistenceState {
             Err(error) if error.cause.errno == NO_SUCH_FILE => return Ok(None),
             read => read.map_err(|error| error.to_string())?,
         };
-        let Some([MAGIC, program, files, _, log_len, checksum, is_covered, _]) = numbers_of(&head)
+        let Some([MAGIC, program, files, _, aof_len, checksum, is_covered, _]) = numbers_of(&head)
         else {
             return Err("its head is damaged, or has another format".to_owned());
         };
@@ -137,8 +137,8 @@ impl PersistenceState {
         let found = Resumable {
             file: snapshot_file(path, len),
             snapshot_at: head.len() as u64,
-            log_end: AofEnd {
-                len: log_len,
+            aof_end: AofEnd {
+                len: aof_len,
                 checksum,
                 ends_with_checksum: is_covered != 0,
             },
@@ -181,8 +181,8 @@ impl PersistenceState {
         nonce: u64,
     ) -> Result<(), String> {
         let (files, stored_bytes) = self.fingerprint_of_stored(context.config)?;
-        let end = match self.store.log_end() {
-            _ if !self.keeps_log() => AofEnd::default(),
+        let end = match self.store.aof_end() {
+            _ if !self.keeps_aof() => AofEnd::default(),
             Some(end) if stored_bytes == self.progress.size => end,
             Some(_) => return Err("another program has changed the append-only file".to_owned()),
             None => return Err("the end of the append-only file is not known".to_owned()),

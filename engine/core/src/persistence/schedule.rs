@@ -133,7 +133,7 @@ impl PersistenceState {
         let percentage = u64::from(this.auto_aof_rewrite_percentage);
         let progress = &self.progress;
         let is_small = progress.size <= this.auto_aof_rewrite_min_size;
-        if !self.keeps_log() || percentage == 0 || is_small || self.waits_after_failures(now) {
+        if !self.keeps_aof() || percentage == 0 || is_small || self.waits_after_failures(now) {
             return None;
         }
         let base = progress.base_size.max(1);

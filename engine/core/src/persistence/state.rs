@@ -183,7 +183,7 @@ pub(crate) struct PersistenceState {
     /// When writes to the append-only file began to fail. After a while, clients whose writes are not in the file
     /// get an error.
     failing_since: Option<Micros>,
-    has_log_given_up: bool,
+    has_aof_given_up: bool,
     /// Whether this process was forked for SCRIPT DEBUG; see [`Self::become_debug_child`].
     pub(super) is_debug_child: bool,
     pub(super) running: Option<RunningSave>,
@@ -242,8 +242,8 @@ impl PersistenceState {
         pid: u32,
     ) -> Result<Self, String> {
         // `appendonly no` may be there only because it is the default.
-        let wants_log = config.persistence.appendonly;
-        let is_given = |directive: &str| wants_log && directive == "appendonly";
+        let wants_aof = config.persistence.appendonly;
+        let is_given = |directive: &str| wants_aof && directive == "appendonly";
         backend::follow_backend(backends, &disk, config, &is_given).map_err(|(_, why)| why)?;
         let store =
             (backend::selected(backends, config).open)(disk.clone(), &settings(config, pid));
@@ -255,10 +255,10 @@ impl PersistenceState {
             selection: Selection::of(config),
             transition: None,
             switches_after_load: false,
-            progress: Progress::without_log(),
+            progress: Progress::without_aof(),
             restriction: PersistenceRestriction::None,
             failing_since: None,
-            has_log_given_up: false,
+            has_aof_given_up: false,
             is_debug_child: false,
             running: None,
             saved_changes: 0,
@@ -292,22 +292,22 @@ impl PersistenceState {
     /// Whether there is an append-only file, so that the changes of each iteration must be passed to
     /// [`Self::append`].
     #[must_use]
-    pub(crate) fn keeps_log(&self) -> bool {
-        self.store.keeps_log()
+    pub(crate) fn keeps_aof(&self) -> bool {
+        self.store.keeps_aof()
     }
 
     /// Whether an append-only file is open, so that replies to writes may have to wait for it.
     #[must_use]
     #[inline]
-    pub(crate) const fn has_log(&self) -> bool {
+    pub(crate) const fn has_aof(&self) -> bool {
         self.progress.released != u64::MAX
     }
 
     /// Whether writing the append-only file has failed for so long that replies no longer wait for it. Clients whose
     /// writes are not in the file get [`Self::error_for_unlogged_writes`].
     #[must_use]
-    pub(crate) const fn has_log_given_up(&self) -> bool {
-        self.has_log_given_up
+    pub(crate) const fn has_aof_given_up(&self) -> bool {
+        self.has_aof_given_up
     }
 
     /// The error line for writes that were executed but cannot be written to the append-only file, once it has
@@ -315,10 +315,10 @@ impl PersistenceState {
     #[must_use]
     pub(crate) fn error_for_unlogged_writes(&self) -> Option<String> {
         debug_assert!(
-            !self.has_log_given_up || self.progress.failure.is_some(),
+            !self.has_aof_given_up || self.progress.failure.is_some(),
             "the error would blame snapshots for a failure of the log"
         );
-        let reason = self.has_log_given_up.then(|| self.restriction_error())?;
+        let reason = self.has_aof_given_up.then(|| self.restriction_error())?;
         Some(format!(
             "-{reason}. This change is in memory, but not in the AOF yet: it is lost if the server ends \
              before the AOF can be written again\r\n"
@@ -410,11 +410,11 @@ impl PersistenceState {
     ///
     /// # Errors
     /// As [`Self::stored`].
-    pub(super) fn stored_log(&mut self, config: &Config) -> PersistResult<StoredFiles> {
-        if self.keeps_log() {
+    pub(super) fn stored_aof(&mut self, config: &Config) -> PersistResult<StoredFiles> {
+        if self.keeps_aof() {
             return self.store.find_files();
         }
-        let row = backend::built_in_log(self.backends, config);
+        let row = backend::built_in_aof(self.backends, config);
         (row.open)(self.disk.clone(), &settings(config, self.pid)).find_files()
     }
 
@@ -501,7 +501,7 @@ impl PersistenceState {
             None => None,
         };
         let has_waited = |since| now.monotonic.minus(since) >= UNLOGGED_REPLY_DELAY;
-        self.has_log_given_up = self.failing_since.is_some_and(has_waited);
+        self.has_aof_given_up = self.failing_since.is_some_and(has_waited);
         self.slowest_sync = self.slowest_sync.max(next.slowest_sync);
         std::mem::replace(&mut self.progress, next)
     }
@@ -621,7 +621,7 @@ impl PersistenceState {
     /// When replies could be sent although their changes are not stored.
     pub(crate) fn check(&self, end: u64) {
         let progress = &self.progress;
-        if self.keeps_log() && self.load.is_none() {
+        if self.keeps_aof() && self.load.is_none() {
             assert!(
                 progress.released <= end,
                 "replies are released up to offset {}, but the changes end at {end}",
@@ -638,11 +638,11 @@ impl PersistenceState {
             "writes are accepted although the log cannot be written"
         );
         assert!(
-            self.keeps_log() || !self.has_log(),
+            self.keeps_aof() || !self.has_aof(),
             "replies wait for a log that is switched off"
         );
         assert!(
-            self.keeps_log() || (progress.failure.is_none() && !progress.needs_base),
+            self.keeps_aof() || (progress.failure.is_none() && !progress.needs_base),
             "a log that is switched off has failed, or asks for a base file"
         );
         assert_eq!(
@@ -651,7 +651,7 @@ impl PersistenceState {
             "whether the log fails, and whether it is known since when"
         );
         assert!(
-            !self.has_log_given_up || self.failing_since.is_some(),
+            !self.has_aof_given_up || self.failing_since.is_some(),
             "replies do not wait for the log although it can be written"
         );
         assert_eq!(
@@ -682,7 +682,7 @@ impl PersistenceState {
     ///
     /// # Errors
     /// Those of the disk.
-    pub(super) fn write_log_position(
+    pub(super) fn write_aof_position(
         &mut self,
         position: StreamPosition,
         config: &Config,
@@ -696,7 +696,7 @@ impl PersistenceState {
     }
 
     /// The replication position at which `log` ends, if that was stored. It is returned once.
-    pub(super) fn take_log_position(
+    pub(super) fn take_aof_position(
         &mut self,
         log: &[StoredFile],
         config: &Config,
@@ -738,7 +738,7 @@ pub(super) fn settings(config: &Config, pid: u32) -> Settings {
         pid,
         snapshot: this.dbfilename.to_text(),
         log: this.appendfilename.to_text(),
-        log_folder: this.appenddirname.to_text(),
+        aof_folder: this.appenddirname.to_text(),
         fsync: match this.appendfsync {
             AppendFsync::Always => Fsync::Always,
             AppendFsync::EverySec => Fsync::EverySec,

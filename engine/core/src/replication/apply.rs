@@ -104,7 +104,7 @@ impl Follower {
             return;
         }
         run_stream(server, Some(self));
-        if server.persistence.keeps_log() {
+        if server.persistence.keeps_aof() {
             let place = server.replication.backlog.end();
             self.logged.add(server.propagation.end_offset(), place);
         }

@@ -104,10 +104,10 @@ impl Replicator {
         match loaded {
             Loaded::Stored {
                 place,
-                has_log,
+                has_aof,
                 expired,
             } => {
-                begin_role(server, place.map(|place| *place), has_log);
+                begin_role(server, place.map(|place| *place), has_aof);
                 record_expired(&mut server.propagation, &server.config, &expired);
                 server.host.on_ready(&server.config);
             }

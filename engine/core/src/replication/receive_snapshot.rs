@@ -13,7 +13,7 @@ use super::snapshot_receiver::{ReceiveState, SnapshotEnd, SnapshotReceiver};
 use super::sync_refusal::refusal;
 use crate::dispatch::update_recording;
 use crate::outbound::set_reading;
-use crate::persistence::{Loader, check_snapshot, receiving_options, restart_log};
+use crate::persistence::{Loader, check_snapshot, receiving_options, restart_aof};
 use crate::server_state::ServerState;
 use bytes::Bytes;
 use dovetail_base::DbIndex;
@@ -178,7 +178,7 @@ impl Follower {
             server.migrations.forget_inherited(server.now.unix_ms());
         }
         update_recording(&mut server.ctx());
-        restart_log(&mut server.ctx());
+        restart_aof(&mut server.ctx());
     }
 }
 

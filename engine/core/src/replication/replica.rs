@@ -68,7 +68,7 @@ impl Follower {
             }
             Some(PrimaryConn::Online(_, stream)) => {
                 if let Some(offset) = stream.ack_requested_at.take() {
-                    self.logged.awaited = server.persistence.keeps_log().then_some(offset);
+                    self.logged.awaited = server.persistence.keeps_aof().then_some(offset);
                     self.send_ack(server, offset);
                 } else if self.logged.has_awaited(durable) {
                     self.send_ack(server, server.replication.backlog.end());
@@ -125,7 +125,7 @@ impl Follower {
         let durable = server.persistence.progress().durable_offset;
         let durable = server
             .persistence
-            .keeps_log()
+            .keeps_aof()
             .then(|| self.logged.durable(durable).to_string());
         let mut words = vec!["REPLCONF", "ACK", &offset];
         if let Some(durable) = &durable {

@@ -232,8 +232,8 @@ fn witnesses(replication: &Replication, config: &Config) -> usize {
 }
 
 /// Starts as a primary or a replica, as configured, once the stored dataset is loaded. `place` is the dataset's
-/// replication id and offset, if known. `has_log` says that it was loaded from the AOF.
-pub(super) fn begin_role(server: &mut ServerState, place: Option<StreamPosition>, has_log: bool) {
+/// replication id and offset, if known. `has_aof` says that it was loaded from the AOF.
+pub(super) fn begin_role(server: &mut ServerState, place: Option<StreamPosition>, has_aof: bool) {
     debug_assert!(
         !server.is_loading_any() && !server.replication.is_replica(),
         "the role at the start is chosen once, when the stored dataset is loaded"
@@ -253,14 +253,14 @@ pub(super) fn begin_role(server: &mut ServerState, place: Option<StreamPosition>
             server.replication.change_id(id);
         }
     }
-    if has_log && place.is_none() {
+    if has_aof && place.is_none() {
         server.replication.ancestors.add_unknown();
     }
     if replicaof.is_none() {
         // With `appendfsync always` each write is on disk before its reply is sent.
         let is_synced = server.config.persistence.appendfsync == AppendFsync::Always;
-        server.replication.is_complete = has_log && is_synced;
-        server.replication.must_compare = !has_log;
+        server.replication.is_complete = has_aof && is_synced;
+        server.replication.must_compare = !has_aof;
         begin_restart_check(server);
     }
     update_recording(&mut server.ctx());

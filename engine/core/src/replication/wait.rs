@@ -8,7 +8,7 @@ use dovetail_command::{Categories, CmdError, Flags, Outcome, Server as _, Wait, 
 use dovetail_resp::Args;
 
 /// The error of WAITAOF when it should wait for the local disk and there is no append-only file.
-pub(crate) const WAITAOF_NEEDS_LOG: &str =
+pub(crate) const WAITAOF_NEEDS_AOF: &str =
     "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.";
 
 const fn waiter(
@@ -74,10 +74,10 @@ fn waitaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let replicas: u64 = parse_as(args.get(2)).ok_or(CmdError::NotPositive)?;
     let deadline = timeout_deadline(ctx, args.get(3))?;
     if local > 0 && !ctx.config.persistence.appendonly {
-        return refuse(WAITAOF_NEEDS_LOG);
+        return refuse(WAITAOF_NEEDS_AOF);
     }
     let offset = ctx.session().last_write_offset();
-    let is_durable = ctx.server.persistence.keeps_log()
+    let is_durable = ctx.server.persistence.keeps_aof()
         && ctx.server.persistence.progress().durable_offset >= offset;
     let there = ctx.server.replication.stream_offset(offset);
     let durable = ctx.server.replication.replicas.count_durable(there);

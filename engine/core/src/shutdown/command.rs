@@ -39,8 +39,8 @@ fn shutdown(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         return Err(CmdError::Syntax);
     }
     if abort {
-        let waits_for_log = ctx.server.shutdown.after_rewrite.take().is_some();
-        if ctx.server.shutdown.pending().is_none() && !waits_for_log {
+        let waits_for_aof = ctx.server.shutdown.after_rewrite.take().is_some();
+        if ctx.server.shutdown.pending().is_none() && !waits_for_aof {
             return refuse("ERR No shutdown in progress.");
         }
         ctx.host

@@ -230,7 +230,7 @@ fn a_command_of_the_log_does_not_wait() {
     let mut dispatcher = rig.engine.server.dispatcher(LOADER, &mut replies);
     let command = dispatcher.ctx.commands.resolve(&request.args()).unwrap();
     dispatcher
-        .run(crate::dispatch::Source::Log, command, &request.args())
+        .run(crate::dispatch::Source::Aof, command, &request.args())
         .unwrap();
     drop(dispatcher);
     assert_eq!(replies.to_vec(), LEN.as_bytes());

@@ -174,7 +174,7 @@ impl Persistence for ReadOnlyLog {
         READ_ONLY.name
     }
 
-    fn keeps_log(&self) -> bool {
+    fn keeps_aof(&self) -> bool {
         false
     }
 

@@ -357,8 +357,8 @@ impl RecoveryRun {
             }
         }
         let is_quiet = self.clients.iter().all(|client| client.asked.is_empty());
-        let wants_log = server.engine.config().persistence.appendonly;
-        if !is_quiet || wants_log && !self.storage.is_logging() {
+        let wants_aof = server.engine.config().persistence.appendonly;
+        if !is_quiet || wants_aof && !self.storage.is_logging() {
             return Ok(false);
         }
         let before = self.storage.timeline.now();

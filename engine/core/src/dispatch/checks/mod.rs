@@ -72,7 +72,7 @@ pub(crate) enum Source<'a> {
     /// The source node of a slot migration to this node.
     Import,
     /// The AOF, while it is loaded.
-    Log,
+    Aof,
 }
 
 /// The limits for the commands of a script.
@@ -128,7 +128,7 @@ pub(crate) fn admit(
         )),
         Source::Primary | Source::Import => check_is_change(ctx, command, args, NOT_ABOUT_DATA),
         // AOFs of Redis 6 and older may contain EVAL.
-        Source::Log => check_is_change(ctx, command, args, Flags::ADMIN),
+        Source::Aof => check_is_change(ctx, command, args, Flags::ADMIN),
     }
 }
 

@@ -267,7 +267,7 @@ fn persistence(view: &View<'_, '_>, json: &mut JsonText) {
     let has_log_failed = persistence.progress().failure.is_some();
     let unsaved = persistence.unsaved(view.ctx.keyspace.change_count());
     json.name("persistence").open('{');
-    json.name("log").value(persistence.keeps_log());
+    json.name("log").value(persistence.keeps_aof());
     json.name("log_failed").value(has_log_failed);
     json.name("saving")
         .value(persistence.running_save().is_some());

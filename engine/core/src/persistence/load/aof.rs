@@ -9,7 +9,7 @@ use super::snapshot::apply_key_load_delay;
 use super::source::FileSource;
 use super::{LoadReason, LoadResult, Loading};
 use crate::ctx::ServerCtx;
-use crate::dispatch::{Dispatcher, ReplayError, find_command, replay_logged, shown};
+use crate::dispatch::{Dispatcher, ReplayError, find_command, replay_aof_command, shown};
 use crate::server_state::ServerState;
 use dovetail_aof::{AofError, AofItem, Reader, Tail};
 use dovetail_base::ids::LOADER;
@@ -25,14 +25,14 @@ use dovetail_seam::persistence::{AofEnd, StoredFile};
 const FAILURES_LOGGED_MAX: u64 = 8;
 
 /// An AOF that is being loaded.
-pub(super) struct LogPart {
+pub(super) struct AofPart {
     source: FileSource,
     reader: Reader,
     /// The commands of the transaction that has begun and not ended, each with its offset in the file.
     queue: Option<Vec<(CommandId, OwnedArgs, u64)>>,
 }
 
-impl LogPart {
+impl AofPart {
     /// A loader for the commands of `file` from offset `at` on: 0, or the end of the snapshot at its beginning. `rest`
     /// holds the bytes after that snapshot that were already read from `source`.
     pub(super) fn new(
@@ -70,7 +70,7 @@ impl LogPart {
 pub(super) fn load_commands(
     server: &mut ServerState,
     loading: &mut Loading,
-    part: &mut LogPart,
+    part: &mut AofPart,
     budget: u64,
 ) -> LoadResult<bool> {
     let name = loading.file().name.clone();
@@ -93,17 +93,17 @@ pub(super) fn load_commands(
         part.reader.mark_filled(read);
     }
     drop(dispatcher);
-    end_log(server, loading, part).map(|()| true)
+    end_aof(server, loading, part).map(|()| true)
 }
 
 /// Finishes loading an AOF file. If its end is incomplete, truncates the file if that is allowed, and fails
 /// otherwise.
-fn end_log(server: &mut ServerState, loading: &mut Loading, part: &mut LogPart) -> LoadResult<()> {
+fn end_aof(server: &mut ServerState, loading: &mut Loading, part: &mut AofPart) -> LoadResult<()> {
     let file = loading.file().clone();
     let is_last = loading.index + 1 == loading.parts.len();
     let tail = part.reader.end().map_err(|error| bad(&file.name, &error))?;
     let Some(cut) = tail.cut() else {
-        loading.end = log_end(part.offset(), &part.reader);
+        loading.end = aof_end(part.offset(), &part.reader);
         return Ok(());
     };
     let what = match tail {
@@ -137,7 +137,7 @@ fn end_log(server: &mut ServerState, loading: &mut Loading, part: &mut LogPart) 
     let line = "AOF loaded anyway because aof-load-truncated is enabled";
     server.host.log(log_event::AOF_TRUNCATED, line);
     loading.parts[loading.index].len = cut;
-    loading.end = log_end(cut, &part.reader);
+    loading.end = aof_end(cut, &part.reader);
     Ok(())
 }
 
@@ -146,7 +146,7 @@ fn replay_some(
     dispatcher: &mut Dispatcher<'_>,
     name: &str,
     loading: &mut Loading,
-    part: &mut LogPart,
+    part: &mut AofPart,
     until: u64,
 ) -> LoadResult<()> {
     while part.offset() < until {
@@ -201,7 +201,7 @@ fn replay(
     at: u64,
 ) -> LoadResult<()> {
     loading.commands += 1;
-    let done = replay_logged(dispatcher, command, args);
+    let done = replay_aof_command(dispatcher, command, args);
     let name = &loading.file().name;
     if let Some(word) = dispatcher.ctx.server.scripts.unknown_command.take() {
         let why = unknown_command(&word, name, at);
@@ -272,7 +272,7 @@ fn report_failure(
     Ok(())
 }
 
-fn log_end(len: u64, reader: &Reader) -> AofEnd {
+fn aof_end(len: u64, reader: &Reader) -> AofEnd {
     let (checksum, ends_with_checksum) = reader.checksum_writer().state();
     AofEnd {
         len,

@@ -36,10 +36,10 @@ pub(super) fn finish_loading(server: &mut ServerState, mut loading: Loading) -> 
 
 /// After loading at startup, prepares the AOF so that new changes are appended after the loaded data.
 fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded> {
-    let log_place = server
+    let position_in_aof = server
         .persistence
-        .take_log_position(&loading.parts, &server.config);
-    let log_place = log_place.filter(|_| loading.failed == 0);
+        .take_aof_position(&loading.parts, &server.config);
+    let position_in_aof = position_in_aof.filter(|_| loading.failed == 0);
     let begun = server.persistence.begin(
         server.now,
         server.propagation.end_offset(),
@@ -55,8 +55,8 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
     let is_alone = matches!(loading.parts.as_slice(), [part] if part.role == FileRole::Snapshot);
     let place = loading.place.place().filter(|_| is_alone);
     Some(Loaded::Stored {
-        place: place.or(log_place).map(Box::new),
-        has_log: !is_alone && !loading.parts.is_empty(),
+        place: place.or(position_in_aof).map(Box::new),
+        has_aof: !is_alone && !loading.parts.is_empty(),
         expired: loading.expired_names,
     })
 }

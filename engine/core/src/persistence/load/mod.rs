@@ -23,7 +23,7 @@ use crate::replication::{
 use crate::server_state::ServerState;
 use crate::tiering::{ReadAhead, is_store_refusing};
 use crate::{AT_ONCE, NEVER};
-use aof::{LogPart, load_commands};
+use aof::{AofPart, load_commands};
 use dovetail_base::ids::LOADER;
 use dovetail_base::{DbIndex, Micros};
 use dovetail_cluster::OpenSlot;
@@ -46,7 +46,7 @@ use std::path::{Path, PathBuf};
 /// The file that is being loaded.
 enum OpenPart {
     Snapshot(SnapshotPart),
-    Log(Box<LogPart>),
+    Log(Box<AofPart>),
 }
 
 /// The state of loading, from the first to the last file.
@@ -154,7 +154,7 @@ pub(crate) enum Loaded {
         /// The position in a replication stream that the dataset belongs to, if that is known.
         place: Option<Box<StreamPosition>>,
         /// The dataset was loaded from the AOF, not only from a snapshot.
-        has_log: bool,
+        has_aof: bool,
         /// Expired keys that were not loaded, but that replicas may still have.
         expired: Vec<KeyName>,
     },
@@ -422,7 +422,7 @@ fn open_part(server: &mut ServerState, loading: &mut Loading) -> LoadResult<()> 
     loading.reading = Some(if is_snapshot {
         OpenPart::Snapshot(SnapshotPart::new(source, rules(server)))
     } else {
-        OpenPart::Log(Box::new(LogPart::new(server, part, source, 0, &[])))
+        OpenPart::Log(Box::new(AofPart::new(server, part, source, 0, &[])))
     });
     loading.ahead = ReadAhead::default();
     Ok(())

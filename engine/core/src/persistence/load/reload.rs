@@ -6,7 +6,7 @@ use crate::blocking::announce_own_changes;
 use crate::client::Clients;
 use crate::ctx::ServerCtx;
 use crate::persistence::PersistenceState;
-use crate::persistence::aof::write_log;
+use crate::persistence::aof::flush_aof;
 use crate::persistence::bgsave::save_context;
 use crate::server_state::ServerState;
 use crate::stats::reply_with_error;
@@ -46,7 +46,7 @@ impl Loader {
         }
         let (reload, conn) = server.persistence.requested_reload.take()?;
         announce_own_changes(server);
-        write_log(server);
+        flush_aof(server);
         let done = self.try_reload(server, reload);
         if server.shutdown.failure().is_some() {
             return None;
@@ -76,7 +76,7 @@ impl Loader {
             persistence.save_blocking(&mut context)?;
         }
         let parts = if reload == Reload::Aof {
-            let stored = server.persistence.stored_log(&server.config);
+            let stored = server.persistence.stored_aof(&server.config);
             stored.map_err(|error| error.to_string())?.files
         } else {
             server.persistence.snapshot_part(&server.config)?

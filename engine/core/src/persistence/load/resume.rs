@@ -19,7 +19,7 @@ use dovetail_seam::persistence::{AofEnd, StoredFile};
 pub(super) struct Resume {
     /// The stored files that have the same data, and the end of their AOF.
     stored: Vec<StoredFile>,
-    log_end: AofEnd,
+    aof_end: AofEnd,
     /// The values in the store that no loaded key has named yet.
     unclaimed: HandleSet,
 }
@@ -72,7 +72,7 @@ pub(super) fn begin_first_load(server: &mut ServerState, stored: Vec<StoredFile>
     let mut loading = new_loading(server, vec![file], LoadReason::Start);
     loading.resume = Some(Resume {
         stored,
-        log_end: found.log_end,
+        aof_end: found.aof_end,
         unclaimed: found.handles,
     });
     let options = ReadOptions {
@@ -92,7 +92,7 @@ pub(super) fn begin_first_load(server: &mut ServerState, stored: Vec<StoredFile>
 /// Ends a load that has succeeded. If the resume file was loaded, sets `loading` as if it had read the stored files.
 pub(super) fn finish_resuming(server: &ServerState, loading: &mut Loading) {
     if let Some(resume) = loading.resume.take() {
-        loading.end = resume.log_end;
+        loading.end = resume.aof_end;
         loading.parts = resume.end(server);
         loading.index = loading.parts.len();
     }

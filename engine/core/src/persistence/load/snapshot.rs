@@ -1,6 +1,6 @@
 //! Loads an RDB snapshot into an empty keyspace, in batches of keys (`rdbLoad` in Redis).
 
-use super::aof::LogPart;
+use super::aof::AofPart;
 use super::opaque::{install_blocks, log_carried};
 use super::source::FileSource;
 use super::spilling::keys_that_fit;
@@ -199,7 +199,7 @@ fn rule_for_expired_keys(server: &ServerState, loading: &Loading) -> Expired {
     let is_replica =
         server.replication.is_replica() || server.config.replication.replicaof.0.is_some();
     // Commands that follow in the AOF or from the primary may need these keys.
-    if !loading.is_own() || !is_snapshot || is_replica || server.persistence.keeps_log() {
+    if !loading.is_own() || !is_snapshot || is_replica || server.persistence.keeps_aof() {
         return Expired::Kept;
     }
     match loading.place.id {
@@ -280,7 +280,7 @@ pub(super) fn end_snapshot(
             let line = "Reading the remaining AOF tail...";
             server.host.log(log_event::LOAD_PROGRESS, line);
             let (source, rest) = reader.into_rest();
-            let tail = LogPart::new(server, file, source, offset, &rest);
+            let tail = AofPart::new(server, file, source, offset, &rest);
             Some(OpenPart::Log(Box::new(tail)))
         }
         _ => None,

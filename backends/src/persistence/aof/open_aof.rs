@@ -1,6 +1,6 @@
 //! An AOF that is open for appending: decides when to write, sync and rewrite, and which replies may be sent.
 //!
-//! Shape: the event loop owns all state. [`OpenLog::work`] collects finished work and starts what is due. The event loop
+//! Shape: the event loop owns all state. [`OpenAof::work`] collects finished work and starts what is due. The event loop
 //! writes changes itself; if the disk is busy, a disk thread does, except under `appendfsync always`. A disk thread also
 //! creates, installs and removes the files. No changes are written while the AOF switches to a new file (a rotation).
 
@@ -29,7 +29,7 @@ enum Listing {
     /// The manifest lists the file.
     Listed,
     /// The file is temporary until the first rewrite ends, because `appendonly` was switched on at run time.
-    NewLog,
+    NewAof,
     /// The file is temporary until the next rewrite ends, because an fsync has failed. The listed files end at this
     /// offset, so replies to later changes wait for that rewrite.
     AfterFailedSync(u64),
@@ -59,7 +59,7 @@ struct HeldChanges {
 
 /// An AOF that is open for appending.
 #[derive(Debug)]
-pub(super) struct OpenLog {
+pub(super) struct OpenAof {
     settings: Settings,
     /// The time that the engine passed with its latest call.
     now: Now,
@@ -90,20 +90,20 @@ pub(super) struct OpenLog {
     is_history_removal_due: bool,
 }
 
-impl Drop for OpenLog {
+impl Drop for OpenAof {
     /// Waits for the running job: it must not change the AOF directory while the next AOF is opened.
     fn drop(&mut self) {
         self.folder_jobs.wait();
     }
 }
 
-impl OpenLog {
+impl OpenAof {
     /// Starts appending to the AOF `opened`. The next change starts at `offset`.
     pub(super) fn new(opened: Opened, settings: &Settings, offset: u64) -> Self {
         let (listing, durable_limit) = if opened.is_listed {
             (Listing::Listed, None)
         } else {
-            (Listing::NewLog, Some(offset))
+            (Listing::NewAof, Some(offset))
         };
         Self {
             settings: settings.clone(),
@@ -240,7 +240,7 @@ impl OpenLog {
     pub(super) fn close(&mut self, now: Now) -> PersistResult<()> {
         self.now = now;
         self.finish_jobs();
-        if self.listing == Listing::NewLog {
+        if self.listing == Listing::NewAof {
             self.files.discard(&self.folder.temporary_increment());
             return Ok(());
         }
@@ -371,7 +371,7 @@ impl OpenLog {
         self.rewrite = Rewrite::Installing;
         let kept = match self.listing {
             Listing::Listed => KeptIncrement::Last,
-            Listing::NewLog | Listing::AfterFailedSync(_) => KeptIncrement::Temporary,
+            Listing::NewAof | Listing::AfterFailedSync(_) => KeptIncrement::Temporary,
         };
         let rotation = self.last_rotation.clone();
         let keeps_history = self.settings.keeps_history;
@@ -485,7 +485,7 @@ impl OpenLog {
         let reached = match self.listing {
             _ if waits_for_syncs => self.syncs.durable(),
             Listing::AfterFailedSync(stored_end) => stored_end,
-            Listing::Listed | Listing::NewLog => self.writer.written(),
+            Listing::Listed | Listing::NewAof => self.writer.written(),
         };
         self.released = self.released.max(reached);
         self.released
