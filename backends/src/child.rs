@@ -1,7 +1,7 @@
 //! A forked child process that runs one job, such as BGSAVE or an AOF rewrite, and reports its progress.
 //!
 //! The child sees the memory as it was at the fork, because the kernel shares its pages copy-on-write.
-//! Shape: the child reports progress in messages of [`MESSAGE_BYTES`] through a non-blocking pipe. A
+//! Shape: the child reports progress in messages of `MESSAGE_BYTES` through a non-blocking pipe. A
 //! message that finds the pipe full is dropped; the next one replaces it. If the job fails, the last
 //! message has the reason. Data for a replica ([`Output::Piped`]) goes through a second pipe, which a
 //! thread of the parent reads, so that the event loop never blocks on it.

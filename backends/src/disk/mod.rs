@@ -2,7 +2,7 @@
 //! jobs.
 //!
 //! Shape: most calls run at once, on the caller's thread. [`Disk::start_sync`], [`Disk::start_job`] and the
-//! closing of removed files can take long, so [`worker::Worker`] threads do them. A worker starts with its first
+//! closing of removed files can take long, so `worker::Worker` threads do them. A worker starts with its first
 //! job and is joined when the disk is dropped. Jobs share the open file with the disk, so the engine
 //! may close a file while an fsync of it runs.
 //! Not here: what to do when a call fails; the caller decides.

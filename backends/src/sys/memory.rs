@@ -7,7 +7,7 @@
 //!
 //! The first access to a huge page is slow, because the kernel clears it: 0.1 ms, or 10 ms under some
 //! hypervisors. So a thread prepares one huge page ahead. It starts when the table has
-//! [`CHUNKS_BEFORE_SUPPLY`] chunks; earlier chunks, and a chunk that is needed before one is prepared, have
+//! `CHUNKS_BEFORE_SUPPLY` chunks; earlier chunks, and a chunk that is needed before one is prepared, have
 //! normal pages.
 //!
 //! Unmapping a full chunk takes half a millisecond or more. So released chunks are unmapped in small parts, or

@@ -47,7 +47,7 @@ pub fn matches(pattern: &[u8], text: &[u8], fold: CaseFold) -> bool {
     is_match
 }
 
-/// Like [`matches`], for a pattern or a text that a client has chosen.
+/// Like [`matches()`], for a pattern or a text that a client has chosen.
 ///
 /// # Errors
 /// When `budget` has too few steps.

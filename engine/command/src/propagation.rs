@@ -8,7 +8,7 @@
 //! Newer commands go into optional records, which older servers skip.
 //!
 //! Offsets count the bytes that replicas get. Where a script sends different records to the append-only file
-//! ([`ChangeTargets`]), a [`LogEdit`] holds the difference.
+//! ([`ChangeTargets`]), a `LogEdit` holds the difference.
 
 use crate::key_commands::write_key;
 use dovetail_aof::write;

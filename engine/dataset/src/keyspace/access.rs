@@ -1,7 +1,7 @@
 //! LRU and LFU: tracks when and how often each key was used. Every key has a 16-bit access clock and a 16-bit mark. The
 //! eviction policy defines what the mark holds, such as the LFU counter.
 //!
-//! The clock counts seconds for keys used within the last [`RECENT_SECS`], and hours for all others.
+//! The clock counts seconds for keys used within the last `RECENT_SECS`, and hours for all others.
 //! [`refreshed_clock`] converts seconds to hours; it runs often enough that no clock wraps around.
 //! The clocks use monotonic time, so setting the wall clock does not change the age of a key.
 

@@ -226,7 +226,7 @@ pub fn restore(
 /// Like [`restore`], for a payload from a client. Its compressed strings may grow by `expansion` bytes.
 ///
 /// # Errors
-/// Also [`RdbErrorKind::ExpandsTooFar`](super::RdbErrorKind::ExpandsTooFar).
+/// Also [`RdbErrorKind::ExpandsTooFar`].
 pub fn restore_within(
     payload: &[u8],
     limits: Limits,

@@ -194,7 +194,7 @@ pub fn commands_of(entry: EntryRef<'_, Value>, out: &mut dyn CommandSink) {
     });
 }
 
-/// Writes the commands that recreate one part of the value of `entry`: about [`PART_ELEMENTS`] elements of a large
+/// Writes the commands that recreate one part of the value of `entry`: about `PART_ELEMENTS` elements of a large
 /// collection, or all of any other value. Returns where the next part begins; `None` at the end. The value must not
 /// change between the parts.
 pub fn commands_from(

@@ -4,7 +4,7 @@
 //! after an element allows iteration backwards. In a snapshot, a listpack also has its total length before
 //! the count and a byte 0xff at the end, which are not kept in memory.
 //! Invariants: 1. text that is the decimal form of an integer is stored as an integer, in the shortest
-//! encoding. 2. The count is correct, or [`COUNT_UNKNOWN`] if it does not fit into two bytes.
+//! encoding. 2. The count is correct, or `COUNT_UNKNOWN` if it does not fit into two bytes.
 //! Cost: finding an element reads all elements before it. A change moves all bytes after it.
 
 pub mod foreign;
