@@ -17,7 +17,7 @@ async function main([url, port]) {
   await page.goto(url);
   const text = (id) => page.mainFrame.document.getElementById(id).textContent.trim();
   const deadline = Date.now() + 60000;
-  const expected = { "verdict-title": /^All is well$/, rate: /^[\d.]/, memory: /B$/, keys: /^1$/, commands: /SET/ };
+  const expected = { "verdict-title": /^Healthy$/, rate: /^[\d.]/, memory: /B$/, keys: /^1$/, commands: /SET/ };
   const missing = () => Object.keys(expected).filter((id) => !expected[id].test(text(id)));
   while (missing().length > 0 && Date.now() < deadline) {
     client.write("SET a 1\r\n");

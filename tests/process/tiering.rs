@@ -265,7 +265,7 @@ fn a_damaged_file_is_counted_and_reported(setup: &Setup) -> Result<()> {
     let reply = client.say("GET key:0")?.to_string();
     ensure!(reply.contains("IOERR"), "{reply}");
     ensure!(number(client, "tiered_read_errors")? == 1);
-    server.wait_log("Needs a look (tiered-read-errors)")
+    server.wait_log("Alert (tiered-read-errors)")
 }
 
 one_poller!(

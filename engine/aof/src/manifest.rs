@@ -1,4 +1,4 @@
-//! The manifest: the list of the files of an AOF, in loading order.
+//! The manifest: the list of the files of a multi-part AOF, in loading order.
 //!
 //! Format: one line per file, `file NAME seq NUMBER type b|h|i` (base, history, incremental). Some servers
 //! add the replication offsets at the beginning and end of an incremental file. This server adds the length

@@ -43,9 +43,9 @@ Examples:
   dovetail-server sentinel.conf --sentinel
   echo 'port 7777' | dovetail-server -
 
-Without FILE the defaults apply: port 6379 on this machine's own addresses. Snapshots are saved to dump.rdb in the \
-working directory: after an hour with a change, 5 minutes with 100 or one minute with 10000 changes, and at the \
-end. The exit status is 0 after an orderly shutdown and 1 after an error.";
+Without FILE the defaults apply: port 6379 on the loopback addresses. Snapshots are saved to dump.rdb in the \
+working directory: after an hour with a change, 5 minutes with 100 or one minute with 10000 changes, and at \
+shutdown. The exit status is 0 after an orderly shutdown and 1 after an error.";
 
 /// The options of `dovetail-server`, with the built-in backends.
 #[must_use]
@@ -87,7 +87,7 @@ pub(crate) fn command_with(backends: &Backends) -> Command {
         .arg(flag(
             "check-ready",
             "Ask the server with this configuration if it is ready, and exit: 0 if it serves its data, else 1. \
-             Without FILE and directives, ask the server that is the container's first process",
+             Without FILE and directives, ask the server that is the container's PID 1",
         ))
         .arg(flag(
             "check-alive",

@@ -106,7 +106,7 @@ fn look(ctx: &mut ServerCtx<'_>, used_memory: u64) {
     let past = ctx.server.stats.alerts_mut().end_check(present.clone());
     let lacks = |all: &[Alert], one: &Alert| all.iter().all(|it| it.name != one.name);
     for begun in present.iter().filter(|it| lacks(&past, it)) {
-        let line = format!("Needs a look ({}): {}", begun.name, begun.text);
+        let line = format!("Alert ({}): {}", begun.name, begun.text);
         ctx.host.log(log_event::CONDITION_BEGAN, &line);
     }
     for ended in past.iter().filter(|it| lacks(&present, it)) {

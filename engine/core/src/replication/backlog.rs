@@ -1,4 +1,5 @@
-//! The replication backlog: the last part of the replication stream, shared by all replicas.
+//! The replication backlog: the last part of the replication stream, shared by all replicas. Its end is the
+//! replication offset (`master_repl_offset`).
 //!
 //! Shape: a queue of full blocks of [`BLOCK_BYTES`], followed by one open block. The same bytes serve
 //! online replicas and replicas that reconnect for a partial resync.

@@ -1,4 +1,4 @@
-//! The replication ID of a stream, and the ID that it had before a failover.
+//! The replication ID of a stream (`replid`), and the ID that it had before a failover (`replid2`).
 
 use dovetail_base::rng::Rng;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! One database: finding, changing and removing keys of any type.
+//! One database: finding, changing and removing keys of any type, with lazy expiry (`expireIfNeeded` in Redis).
 //!
 //! Invariants: 1. an expired key is never visible; 2. every change is counted and marks the clients that
 //! watch the key; 3. reading changes nothing but the access clock.

@@ -136,7 +136,7 @@ const STATES = {
   stopping: "The server is stopping",
 };
 
-/** What needs a look. The server knows its conditions itself. */
+/** The alerts, which the server computes itself. */
 function problems({ state, persistence, conditions }) {
   if (state === "ready") return conditions;
   const part = persistence.load_total ? ` (${percent(persistence.load_bytes / persistence.load_total)})` : "";
@@ -248,7 +248,7 @@ const PURPOSES = {
   append_only_file: "AOF buffers",
   scripts: "Scripts and functions",
   tracked_keys: "Tracking table",
-  startup: "The server itself",
+  startup: "Startup overhead",
 };
 
 function showMemory({ memory }) {
@@ -276,7 +276,7 @@ function showKeys(now, recent) {
   $("hottest-detail").textContent = hottest >= 1 ? `The hottest key gets ${hottest}% of the requests. HOTKEYS LIST names it.` : "";
 }
 
-const STORE_STATES = { ok: "takes values", busy: "waits for the disk", full: "at its limit", failed: "cannot write" };
+const STORE_STATES = { ok: "writable", busy: "I/O-bound", full: "at its limit", failed: "cannot write" };
 
 function showTiering({ tiered, memory }, recent) {
   for (const card of document.querySelectorAll(".tiered")) card.hidden = !tiered;
@@ -292,12 +292,12 @@ function showTiering({ tiered, memory }, recent) {
     ["Hot values that can spill", `${count(tiered.hot_values)}, ${count(tiered.copied_values)} with a copy on disk`],
     ["Space on disk", `${bytes(tiered.disk_bytes)}${limit}, for ${bytes(tiered.live_bytes)} of values`],
     ["Memory for keys and tables", bytes(tiered.keys_memory_bytes) + share],
-    ["Spills and fetches", `${each(done.spills + done.skipped_spills)} out of memory, ${each(done.fetches)} back`],
+    ["Spills and fetches", `${each(done.spills + done.skipped_spills)} spilled, ${each(done.fetches)} fetched`],
   ]);
   facts("tiered-costs", [
     ["Memory hit ratio", done.requests > 0 ? percent(Math.max(0, 1 - done.misses / done.requests)) : "-"],
-    ["Readers wait", waits(done.read_waits, done.read_wait_us)],
-    ["Writers wait", waits(done.write_waits, done.write_wait_us)],
+    ["Read stalls", waits(done.read_waits, done.read_wait_us)],
+    ["Write stalls", waits(done.write_waits, done.write_wait_us)],
     ["Blocking reads", done.blocking_reads > 0 ? each(done.blocking_reads) : "none"],
     ["Written to disk", `${bytes(done.written_bytes / recent.secs)}/s`],
     ["Write amplification", tiered.spilled_bytes > 0 ? (tiered.written_bytes / tiered.spilled_bytes).toFixed(2) : "-"],
@@ -330,7 +330,7 @@ function showWaiting(now, recent) {
   const each = (part, whole) => whole > 0 ? (part / whole).toFixed(1) : "-";
   facts("waiting", [
     ["Poller", now.poller],
-    ["Waits per second", count(loop.waits / recent.secs)],
+    ["Polls per second", count(loop.waits / recent.secs)],
     ["Events per wait", each(loop.events, loop.waits)],
     ["System calls per event", each(loop.syscalls, loop.events)],
     ["Busy time per iteration", loop.turns > 0 ? duration(loop.busy_us * 1000 / loop.turns) : "-"],
@@ -417,7 +417,7 @@ function show(now) {
   if (!last) return;
   const recent = changes(samples.at(-Math.min(RECENT + 1, samples.length)).now, now);
   const found = problems(now);
-  showVerdict(found.length > 0 ? "ill" : "well", found.length > 0 ? "This needs a look" : "All is well", found);
+  showVerdict(found.length > 0 ? "ill" : "well", found.length > 0 ? "Alerts" : "Healthy", found);
   showTiles(now, last);
   showCommands(now, recent);
   showMemory(now);
