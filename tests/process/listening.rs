@@ -1,5 +1,6 @@
 //! Tests of `bind` and `port`.
 
+use dovetail_tests::durable::await_no_child;
 use std::net::{SocketAddr, TcpListener};
 
 use anyhow::{Context, Result, ensure};
@@ -96,6 +97,7 @@ fn a_config_set_that_fails_changes_nothing(setup: &Setup) -> Result<()> {
 
     std::fs::remove_file(obstacle)?;
     client.expect("CONFIG SET appendonly yes", "+OK\r\n")?;
+    await_no_child(&mut client)?;
     let taken = TcpListener::bind(("127.0.0.1", 0))?;
     let set = format!(
         "CONFIG SET appendonly no port {}",
@@ -103,6 +105,7 @@ fn a_config_set_that_fails_changes_nothing(setup: &Setup) -> Result<()> {
     );
     let refused = client.say(&set)?.text();
     ensure!(refused.contains("argument 'port'"), "{refused}");
+    await_no_child(&mut client)?;
     let info = client.say("INFO persistence")?.text();
     ensure!(info.contains("aof_enabled:1"), "{info}");
     ensure!(

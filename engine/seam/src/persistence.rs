@@ -326,7 +326,7 @@ pub type PersistResult<T> = Result<T, PersistError>;
 ///
 /// /// Stores `records`, which end at offset `end`. Returns whether their clients may get the replies.
 /// fn commit(backend: &mut dyn Persistence, now: Now, records: &[u8], end: u64) -> bool {
-///     if backend.keeps_log() {
+///     if backend.keeps_aof() {
 ///         backend.append(now, records, end);
 ///     }
 ///     backend.advance(now).released >= end

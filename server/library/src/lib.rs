@@ -41,7 +41,7 @@
 //! engine.query(at(1), &[b"SET", b"greeting", b"hello", b"EX", b"60"]);
 //! assert_eq!(engine.query(at(11), &[b"TTL", b"greeting"]), [Value::Integer(50)]);
 //! assert_eq!(engine.query(at(62), &[b"GET", b"greeting"]), [Value::Null]);
-//! # Ok::<(), String>(())
+//! # Ok::<(), dovetail::StartError>(())
 //! ```
 //!
 //! # Your own backend
@@ -96,7 +96,9 @@ pub use dovetail_backends as backends;
 pub use dovetail_engine::base::{Micros, Now};
 pub use dovetail_engine::embed::Embedded;
 pub use dovetail_engine::resp::Value;
-pub use dovetail_engine::{EngineOptions, base, command, config, dataset, options, resp, seam};
+pub use dovetail_engine::{
+    EngineOptions, StartError, base, command, config, dataset, options, resp, seam,
+};
 pub use dovetail_server::{
     BackendError, Backends, CountingAllocator, LinkEntry, Server, main_with,
 };
