@@ -331,7 +331,7 @@ function showWaiting(now, recent) {
   facts("waiting", [
     ["Poller", now.poller],
     ["Polls per second", count(loop.waits / recent.secs)],
-    ["Events per wait", each(loop.events, loop.waits)],
+    ["Events per poll", each(loop.events, loop.waits)],
     ["System calls per event", each(loop.syscalls, loop.events)],
     ["Busy time per iteration", loop.turns > 0 ? duration(loop.busy_us * 1000 / loop.turns) : "-"],
   ]);
