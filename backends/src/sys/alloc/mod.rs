@@ -291,7 +291,8 @@ mod tests {
     use super::*;
 
     fn take(bytes: usize, align: usize) -> (*mut u8, Layout) {
-        let layout = Layout::from_size_align(bytes, align).unwrap();
+        let layout =
+            Layout::from_size_align(bytes, align).expect("the alignment is a power of two");
         // SAFETY: the size is not zero.
         (unsafe { Counting.alloc(layout) }, layout)
     }
