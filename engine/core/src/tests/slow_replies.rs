@@ -7,7 +7,7 @@ use dovetail_seam::machine::Machine as _;
 
 impl Rig {
     /// Ends the iteration as the event loop does, before it waits for the next events.
-    fn before_sleep(&mut self) {
+    fn finish_iteration(&mut self) {
         self.end_iteration();
         self.engine.wait_options(self.now());
     }
@@ -45,10 +45,10 @@ fn a_slow_request_tells_waiting_from_working() {
     parts.clock_ns = ticking;
     let mut rig = Rig::with(parts);
     let client = rig.connect();
-    rig.before_sleep();
+    rig.finish_iteration();
     // With this monotonic clock, each command takes a millisecond.
     rig.send(client, b"GET a\r\nGET b\r\nGET c\r\n");
-    rig.before_sleep();
+    rig.finish_iteration();
     let expected = [("c", 2), ("b", 1), ("a", 0)];
     let expected = expected.map(|(key, queue)| late(key, [queue, 1, 0, 0]));
     assert_eq!(rig.late_replies(client), expected);
@@ -56,7 +56,7 @@ fn a_slow_request_tells_waiting_from_working() {
         client,
         &["SLOWLOG RESET", "CONFIG SET slowlog-log-slower-than -1"],
     );
-    rig.before_sleep();
+    rig.finish_iteration();
     assert_eq!(rig.late_replies(client), []);
 }
 
@@ -69,7 +69,7 @@ fn a_request_that_has_waited_for_the_end_of_a_pause_is_late() {
     rig.run(clients[2], &["SET b 1"]);
     rig.advance_ms(500);
     rig.run(clients[0], &["CLIENT UNPAUSE"]);
-    rig.before_sleep();
+    rig.finish_iteration();
     // There is one entry, and not one for each client.
     assert_eq!(rig.late_replies(clients[0]), [late("set", [500, 0, 0, 0])]);
     assert_eq!(
@@ -84,12 +84,12 @@ fn a_request_that_has_waited_for_replicas_is_late() {
     let (mut rig, client) = rig_without_acknowledgements();
     let other = rig.connect();
     rig.run(client, &["SET a 1"]);
-    rig.before_sleep();
+    rig.finish_iteration();
     rig.run(other, &["SET a 1"]);
     rig.advance_ms(700);
-    rig.before_sleep();
+    rig.finish_iteration();
     rig.advance_ms(1_300);
-    rig.before_sleep();
+    rig.finish_iteration();
     assert!(rig.received(client).starts_with("-NOREPLICAS "));
     let reader = rig.connect();
     assert_eq!(rig.late_replies(reader), [late("set", [0, 0, 0, 2000])]);
