@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Result, bail};
+use dovetail_testkit::process::TempDir;
 
+use super::process::Server;
 use super::systems::{Kind, System};
 use crate::parameters::is_plain_name;
 
@@ -44,6 +46,18 @@ pub(crate) fn parse(text: &str) -> Result<System> {
         bail!("'{text}' is not of the form name=COMMAND");
     }
     Ok(System::new(name, Kind::Peer, command.split_whitespace()))
+}
+
+/// Starts a peer, and returns those of `directives` that its CONFIG GET knows.
+pub(super) fn directives_among(peer: &System, directives: &[String]) -> Result<Vec<String>> {
+    let server = Server::start(peer, TempDir::new()?, None)?;
+    let mut client = server.client()?;
+    let mut known = Vec::new();
+    for name in directives {
+        let reply = client.call(&["CONFIG", "GET", name])?;
+        known.extend((!reply.elements().is_empty()).then(|| name.clone()));
+    }
+    Ok(known)
 }
 
 fn versioned_name(program: &Path) -> Option<String> {

@@ -39,6 +39,8 @@ pub(crate) struct System {
     pub(crate) running_at: Option<String>,
     /// The value of the compared parameter, such as `ack`, that this system runs with.
     pub(crate) variant: String,
+    /// What the reader of the results must know about this system.
+    pub(crate) remarks: Vec<String>,
 }
 
 impl System {
@@ -55,6 +57,7 @@ impl System {
             options: Vec::new(),
             running_at: None,
             variant: String::new(),
+            remarks: Vec::new(),
         }
     }
 

@@ -4,9 +4,11 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use dovetail_backends::persistence::PERSISTENCE_MODES;
 use dovetail_config::{BackendName, Source, Visibility, all, find};
 
+use super::peers;
 use super::systems::{Kind, System};
 use crate::parameters::owned;
 use crate::plugins;
+use crate::record::distinct;
 
 /// The parameter that selects servers by a prefix of their names.
 pub(crate) const SERVER: &str = "server";
@@ -25,7 +27,8 @@ const PARAMETERS: [&str; 7] = [
 pub(crate) fn help() -> String {
     let params = PARAMETERS.join(", ");
     format!(
-        "To compare configurations, give several values for {params}, or any directive of Dovetail."
+        "To compare configurations, give several values for {params}, or any directive of Dovetail. \
+         Other servers get the directives that they have."
     )
 }
 
@@ -58,42 +61,84 @@ pub(crate) fn aof_options(kind: &str) -> Vec<&str> {
     [&log[..], &base, &["--auto-aof-rewrite-percentage", "0"]].concat()
 }
 
-/// Makes a variant of each system for every combination of the values in `params` that the system supports. The
-/// parameter `server` limits which systems are used.
+/// Makes a variant of each system for every combination of the values in `params` that the system supports. A peer
+/// that lacks a parameter keeps its name, and gets a remark. The parameter `server` limits which systems are used.
 pub(crate) fn combine(
-    mut systems: Vec<System>,
+    systems: Vec<System>,
     params: &[(String, Vec<String>)],
 ) -> Result<Vec<System>> {
-    let (chosen, mut varied): (Vec<_>, Vec<_>) = params.iter().partition(|it| it.0 == SERVER);
-    let default = ("poller".to_owned(), vec!["epoll".to_owned()]);
-    if varied.is_empty() {
-        varied.push(&default);
+    combine_asking(systems, params, peers::directives_among)
+}
+
+/// Like [`combine`]. `ask` returns those of some directives that a peer has.
+fn combine_asking(
+    systems: Vec<System>,
+    params: &[(String, Vec<String>)],
+    ask: impl Fn(&System, &[String]) -> Result<Vec<String>>,
+) -> Result<Vec<System>> {
+    let mut varied = Vec::new();
+    for (param, texts) in params.iter().filter(|it| it.0 != SERVER) {
+        let values = texts.iter().map(|text| Value::parse(param, text));
+        varied.push((param.as_str(), values.collect::<Result<Vec<_>>>()?.concat()));
     }
-    for (param, texts) in varied {
-        let mut values = Vec::new();
-        for text in texts {
-            values.extend(Value::parse(param, text)?);
-        }
-        for system in std::mem::take(&mut systems) {
-            let before = systems.len();
-            systems.extend(values.iter().filter_map(|value| value.applied_to(&system)));
-            if systems.len() == before {
-                systems.push(system);
+    let directives = varied.iter().flat_map(|it| &it.1);
+    let directives = distinct(directives.filter_map(Value::directive));
+    let prefixes = params.iter().filter(|it| it.0 == SERVER);
+    let prefixes: Vec<&String> = prefixes.flat_map(|it| &it.1).collect();
+    let is_chosen = |system: &System| {
+        prefixes.is_empty() || prefixes.iter().any(|it| system.name.starts_with(*it))
+    };
+    let mut all = Vec::new();
+    for mut system in systems {
+        let may_be_chosen =
+            is_chosen(&system) || prefixes.iter().any(|it| it.starts_with(&system.name));
+        let mut known = Vec::new();
+        if system.kind == Kind::Peer && may_be_chosen && !directives.is_empty() {
+            match ask(&system, &directives) {
+                Ok(answer) => known = answer,
+                Err(error) => system.remarks.push(format!(
+                    "{} could not be asked for its directives: {error:#}",
+                    system.name
+                )),
             }
         }
+        all.extend(variants_of(system, &varied, &known));
     }
-    for (_, beginnings) in chosen {
-        let known: Vec<&str> = systems.iter().map(|one| one.name.as_str()).collect();
-        for beginning in beginnings {
-            ensure!(
-                known.iter().any(|name| name.starts_with(beginning)),
-                "no server's name begins with '{beginning}'; there are {}",
-                known.join(", ")
-            );
+    for prefix in &prefixes {
+        let known: Vec<&str> = all.iter().map(|one| one.name.as_str()).collect();
+        ensure!(
+            known.iter().any(|name| name.starts_with(*prefix)),
+            "no server's name begins with '{prefix}'; there are {}",
+            known.join(", ")
+        );
+    }
+    all.retain(is_chosen);
+    Ok(all)
+}
+
+/// The variants of one system. If it is a peer, `known` lists the directives that it has.
+fn variants_of(system: System, varied: &[(&str, Vec<Value>)], known: &[String]) -> Vec<System> {
+    if varied.is_empty() {
+        let named = Value::new("epoll", Effect::Poller).applied_to(&system, known);
+        return vec![named.unwrap_or(system)];
+    }
+    let name = system.name.clone();
+    let mut variants = vec![system];
+    for (param, values) in varied {
+        for mut system in std::mem::take(&mut variants) {
+            let before = variants.len();
+            variants.extend(values.iter().filter_map(|it| it.applied_to(&system, known)));
+            if variants.len() > before {
+                continue;
+            }
+            if system.kind == Kind::Peer {
+                let remark = format!("'{param}' does not apply to {name}, which runs without it");
+                system.remarks.push(remark);
+            }
+            variants.push(system);
         }
-        systems.retain(|system| beginnings.iter().any(|one| system.name.starts_with(one)));
     }
-    Ok(systems)
+    variants
 }
 
 /// One value of a parameter that configures servers, such as `epoll` in `poller=epoll`.
@@ -112,6 +157,8 @@ enum Effect {
     DovetailOnly(Vec<String>),
     /// The value adds these options to Dovetail and to the other servers.
     All(Vec<String>),
+    /// The value sets the named directive in Dovetail, and in the other servers that have it.
+    Directive { name: String, value: String },
 }
 
 impl Value {
@@ -168,14 +215,22 @@ impl Value {
         let set = row.set(&mut config, &[value.as_bytes()], Source::FirstLine);
         set.map_err(|error| anyhow!("{name} '{value}': {error}"))?;
         let shown = value.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
-        Ok(vec![Self::dovetail_only(
-            &shown,
-            &[&format!("--{name}"), value],
-        )])
+        let effect = Effect::Directive {
+            name: name.to_owned(),
+            value: value.to_owned(),
+        };
+        Ok(vec![Self::new(&shown, effect)])
+    }
+
+    fn directive(&self) -> Option<String> {
+        match &self.effect {
+            Effect::Directive { name, .. } => Some(name.clone()),
+            _ => None,
+        }
     }
 
     /// The variant of `system` with this value; `None` if the system does not support it.
-    fn applied_to(&self, system: &System) -> Option<System> {
+    fn applied_to(&self, system: &System, known: &[String]) -> Option<System> {
         let mut variant = system.clone();
         match (&self.effect, &mut variant.kind) {
             (Effect::Poller, Kind::Dovetail(poller) | Kind::Null(poller)) => {
@@ -184,6 +239,11 @@ impl Value {
             (Effect::DovetailOnly(options), Kind::Dovetail(_))
             | (Effect::All(options), Kind::Dovetail(_) | Kind::Peer) => {
                 variant = system.with_options(options)
+            }
+            (Effect::Directive { name, value }, kind)
+                if matches!(kind, Kind::Dovetail(_)) || known.contains(name) =>
+            {
+                variant = system.with_options([&format!("--{name}"), value]);
             }
             _ => return None,
         }
@@ -220,16 +280,24 @@ mod tests {
     fn systems(texts: &str) -> Result<Vec<System>> {
         let own = System::new("dovetail", Kind::Dovetail("epoll".to_owned()), ["server"]);
         let params = crate::parameters::parse_parameters(texts.split_whitespace())?;
-        combine(
-            vec![own, System::new("redis", Kind::Peer, ["server"])],
-            &params,
-        )
+        let peer = System::new("redis", Kind::Peer, ["server"]);
+        combine_asking(vec![own, peer], &params, |_, _| Ok(owned(&["hz"])))
     }
 
     #[test]
-    fn only_dovetail_has_its_own_directives() {
+    fn peer_without_a_directive_gets_a_remark_and_no_option() {
+        let peer = systems("hz=9 snapshot=fork,slices server=redis").unwrap();
+        assert_eq!((peer.len(), peer[0].name.as_str()), (1, "redis-9"));
+        assert!(peer[0].command_on(7).join(" ").ends_with("no --hz 9"));
+        let remark = "'snapshot' does not apply to redis, which runs without it";
+        assert_eq!(peer[0].remarks, [remark]);
+    }
+
+    #[test]
+    fn peers_get_the_directives_that_they_have() {
         for (texts, expected) in [
             ("", "dovetail-epoll redis"),
+            ("hz=1,9", "dovetail-1 dovetail-9 redis-1 redis-9"),
             (
                 "snapshot=fork,slices",
                 "dovetail-fork dovetail-slices redis",
