@@ -7,6 +7,7 @@ type Renames = &'static [(&'static str, &'static str)];
 
 const BENCHMARKS: Renames = &[
     ("suite", "redis-benchmark"),
+    ("growth", "stalls"),
     ("restart", "recovery"),
     ("sync", "full-resync"),
     ("steady", "replica-lag"),

@@ -3,11 +3,9 @@
 mod cache;
 
 mod common;
-mod document;
 mod engine;
 pub(crate) mod eviction;
 mod expiry;
-mod growth;
 pub(crate) mod indexes;
 mod memory;
 mod mix;
@@ -18,6 +16,7 @@ pub(crate) mod requests;
 mod scale;
 mod search;
 mod snapshots;
+mod stalls;
 mod tiering;
 mod tls;
 mod vectors;
@@ -32,8 +31,7 @@ pub(crate) static BENCHMARKS: &[&Benchmark] = &[
     &engine::BENCHMARK,
     &memory::BENCHMARK,
     &memory::TRACKING,
-    &growth::BENCHMARK,
-    &document::BENCHMARK,
+    &stalls::BENCHMARK,
     &search::BENCHMARK,
     &vectors::BENCHMARK,
     &indexes::BENCHMARK,

@@ -31,7 +31,7 @@ pub(crate) const SUITES: &[(&str, &[&str])] = &[
         "requests pipeline=16 seconds=0.3 workload=json-get,json-set,json-get-nested,json-set-nested,json-resize,\
             json-get-whole,json-set-whole,json-get-nested-whole,json-set-nested-whole,bf-add,bf-exists,ts-add,ts-range1000",
         "memory shape=json-tiny,json-flat,json-nested,json-ints1000,json-floats1000",
-        "document",
+        "stalls during=json-orders,json-numbers,json-members keys=625k batch=1",
     ]),
 ];
 
