@@ -82,6 +82,9 @@ pub(crate) fn upgrade(section: &mut Section) {
             *name = parameter(name).to_owned();
             *text = value(name, text).to_owned();
         }
+        if let Some(at) = row.notes.iter().position(|it| it.starts_with("INVALID")) {
+            row.invalid = Some(row.notes.remove(at));
+        }
         for metric in &mut row.metrics {
             metric.label = label(&metric.label).to_owned();
         }

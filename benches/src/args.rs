@@ -1,10 +1,11 @@
 //! The command line.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Parser, Subcommand};
 
+use crate::notes::NOTES;
 use crate::server::Programs;
 
 /// Starts servers, runs the same workload on each, and compares throughput, latency, CPU time and memory.
@@ -101,15 +102,26 @@ pub(crate) struct CompareArgs {
     /// Write all measurements to this JSON file
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
-    /// Write the HTML report to this file
-    #[arg(long, value_name = "FILE", default_value = "compare.html")]
-    pub(crate) html: PathBuf,
+    /// Write the HTML report to this file [default: compare.html; notes.html for notes]
+    #[arg(long, value_name = "FILE")]
+    html: Option<PathBuf>,
     /// Also write each chart as SVG, and each table as CSV and LaTeX, into this directory
     #[arg(long, value_name = "DIR")]
     pub(crate) export: Option<PathBuf>,
 }
 
 impl CompareArgs {
+    /// The path of the HTML report.
+    pub(crate) fn page(&self) -> &Path {
+        let is_notes = self.params.iter().any(|name| name == NOTES);
+        let default = if is_notes {
+            "notes.html"
+        } else {
+            "compare.html"
+        };
+        self.html.as_deref().unwrap_or(Path::new(default))
+    }
+
     /// Returns the given `--server`, `--peer`, `--cpu-*` and `--dir` options, for a command that repeats the run.
     pub(crate) fn machine_options(&self) -> Vec<String> {
         let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());

@@ -12,6 +12,7 @@ mod compare;
 mod list;
 mod load;
 mod measure;
+mod notes;
 mod null;
 mod parameters;
 mod plugins;

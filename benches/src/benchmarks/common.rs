@@ -161,7 +161,7 @@ pub(super) fn put_outcome(trial: Trial<'_>, row: &mut Row, outcome: &Outcome, us
 pub(super) fn put_errors(row: &mut Row, counts: &ReplyCounts) {
     if let Some(first) = &counts.first_error {
         row.total("errors", counts.errors as f64);
-        row.note(format!("INVALID: {first}"));
+        row.invalidate(format!("the server replied {first}"));
     }
 }
 

@@ -3,10 +3,11 @@
 //! Within a round (one pass over all loads), a server is reused from one load to the next, and restarted when a load
 //! needs another dataset. A measurement connects, warms up, reads the CPU time, runs the load, and reads it again.
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
+use dovetail_testkit::proxy::Proxy;
 
 use super::common::{self, BYTES, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, SYSCALLS, WORKLOAD};
-use crate::load::{Limit, Times, Workload};
+use crate::load::{Client, Limit, ReplyCounts, Times, Workload};
 use crate::measure::COUNTER;
 use crate::null::can_answer;
 use crate::parameters::{Parameter, Role};
@@ -22,6 +23,13 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     params: &[
         WORKLOAD,
         CLIENTS,
+        Parameter::integer(
+            "idle",
+            "",
+            "further connections, which are open and send nothing",
+        )
+        .within(0.0, 1e5),
+        Parameter::text("rtt", "", "round-trip time that a proxy adds, in ms").within(0.0, 1e3),
         PIPELINE,
         BYTES,
         KEYS,
@@ -51,7 +59,8 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     measure: round,
 };
 
-const CPU: &str = "server CPU time per request, us";
+pub(crate) const CPU: &str = "server CPU time per request, us";
+pub(crate) const THROUGHPUT: &str = "throughput, k ops/s";
 /// The minimum number of batches in a run that counts system calls: in total, and per connection.
 const COUNTED_BATCHES: usize = 20_000;
 const COUNTED_BATCHES_EACH: usize = 20;
@@ -112,11 +121,17 @@ fn measure(trial: Trial<'_>, server: &Server, workload: &Workload, row: &mut Row
         0 => Limit::Time(scenario.duration_of("seconds")),
         requests => Limit::Requests(requests.into()),
     };
-    let mut generator = common::warm_generator(trial, server.addr, workload, clients)?;
+    let _idle = idle_connections(server, scenario.u32_of("idle"))?;
+    let one_way = scenario.duration_of("rtt") / 2000;
+    let proxy = (!one_way.is_zero()).then(|| Proxy::with_delay(server.addr.port(), one_way));
+    let proxy = proxy.transpose()?;
+    let mut addr = server.addr;
+    addr.set_port(proxy.as_ref().map_or(addr.port(), Proxy::port));
+    let mut generator = common::warm_generator(trial, addr, workload, clients)?;
     let (outcome, usage) = server.process.usage_during(|| generator.run_until(limit))?;
     let cpu_us = common::put_outcome(trial, row, &outcome, usage);
     row.lower_is_better(CPU, cpu_us);
-    row.higher_is_better("throughput, k ops/s", outcome.per_second() / 1e3);
+    row.higher_is_better(THROUGHPUT, outcome.per_second() / 1e3);
     let p99 = outcome.latencies.percentiles().p99;
     row.lower_is_better("p99 latency, us", p99);
     if trial.is_first
@@ -134,6 +149,30 @@ fn measure(trial: Trial<'_>, server: &Server, workload: &Workload, row: &mut Row
         row.detail("syscalls/op", calls as f64 / outcome.requests as f64);
     }
     Ok(())
+}
+
+/// Opens connections, and waits until the server has accepted them all.
+fn idle_connections(server: &Server, count: u32) -> Result<Vec<Client>> {
+    let mut all: Vec<Client> = Vec::new();
+    // With poll, each wake-up costs time for every connection. So PINGs go out in waves that fit into the listen backlog.
+    for wave in Vec::from_iter(0..count).chunks(100) {
+        let first = all.len();
+        for _ in wave {
+            all.push(server.client()?);
+        }
+        // A connection that the server has refused may fail here already. Its reply says why.
+        all[first..]
+            .iter_mut()
+            .for_each(|it| drop(it.send_requests(b"PING\r\n")));
+        for (number, client) in wave.iter().zip(&mut all[first..]) {
+            let mut counts = ReplyCounts::default();
+            let accepted = client
+                .count_replies(1, &mut counts)
+                .and_then(|()| counts.ensure_accepted());
+            accepted.with_context(|| format!("the server takes only {number} connections"))?;
+        }
+    }
+    Ok(all)
 }
 
 /// A row's CPU time relative to the null responder with the same poller. Servers other than Dovetail are compared

@@ -62,7 +62,7 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
     }
     save(args, &record)?;
     print_text(&overview::text(&record));
-    print_text(&format!("\nwritten: {}", args.html.display()));
+    print_text(&format!("\nwritten: {}", args.page().display()));
     if let Some(folder) = &args.export {
         export::write(folder, &record)?;
         let folder = folder.display();
@@ -82,7 +82,7 @@ fn save(args: &CompareArgs, record: &Record) -> Result<()> {
     if let Some(path) = &args.json {
         write_text(path, &serde_json::to_string_pretty(record)?)?;
     }
-    write_text(&args.html, &overview::page(record))
+    write_text(args.page(), &overview::page(record))
 }
 
 /// Returns the benchmarks that a command line asks for. Arguments without `=` name suites or benchmarks.
@@ -134,7 +134,7 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
             let section = &record.sections[index];
             let systems = job.systems.len().max(1) as f64;
             let expected = job.invocation.entry.seconds.map(|each| each * systems);
-            let rounds = args.rounds.unwrap_or(job.invocation.benchmark.rounds);
+            let rounds = args.rounds.unwrap_or(job.invocation.default_rounds());
             let left = end.map(|end| end.saturating_duration_since(Instant::now()).as_secs_f64());
             let (fits, rest) = match left {
                 None => (number < rounds, format!("round {} of {rounds}", number + 1)),
@@ -177,7 +177,10 @@ fn section(args: &CompareArgs, invocation: &Invocation) -> Section {
     let options = args.machine_options();
     let mut line = vec!["dovetail-bench".to_owned(), benchmark.name.to_owned()];
     line.extend(texts_of(&invocation.given));
-    line.extend(args.rounds.map(|rounds| format!("--rounds={rounds}")));
+    let rounds = args
+        .rounds
+        .or(entry.is_lesson.then(|| invocation.default_rounds()));
+    line.extend(rounds.map(|rounds| format!("--rounds={rounds}")));
     let minutes = args.minutes.filter(|_| entry.seconds.is_none());
     line.extend(minutes.map(|minutes| format!("--minutes={minutes}")));
     line.extend((args.seed != 1).then(|| format!("--seed={}", args.seed)));
@@ -187,6 +190,7 @@ fn section(args: &CompareArgs, invocation: &Invocation) -> Section {
         title: entry.title.as_deref().unwrap_or(benchmark.title).to_owned(),
         text: entry.text.as_deref().unwrap_or(benchmark.text).to_owned(),
         command: shell_line(&line),
+        is_lesson: entry.is_lesson,
         benchmark: benchmark.name.to_owned(),
         compared: invocation.compared_parameters(),
         options,

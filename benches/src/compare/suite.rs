@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use serde::Deserialize;
 
 use crate::benchmarks::BENCHMARKS;
+use crate::notes::{self, LESSONS, Lesson, NOTES};
 use crate::parameters::{Parameter, Parameters, Role, parse_parameters, values_of};
 use crate::round::Benchmark;
 use crate::server::variants::{self, SERVER};
@@ -66,6 +67,9 @@ pub(crate) struct Entry {
     command: String,
     /// The expected time of a round for each server, in seconds.
     pub(crate) seconds: Option<f64>,
+    /// True if `name` is that of a lesson of the notes.
+    #[serde(skip)]
+    pub(crate) is_lesson: bool,
 }
 
 /// One benchmark to run, with all its parameters.
@@ -84,6 +88,15 @@ pub(crate) fn named(name: &str) -> Result<Vec<Entry>> {
     if name == REPORT {
         let text = include_str!("../../suites/report.json");
         return Ok(serde_json::from_str(text)?);
+    }
+    if name == NOTES {
+        let of_lesson = |lesson: &&Lesson| Entry {
+            name: Some(lesson.name.to_owned()),
+            title: Some(lesson.title.to_owned()),
+            is_lesson: true,
+            ..entry(lesson.command)
+        };
+        return Ok(LESSONS.iter().map(of_lesson).collect());
     }
     Ok(match SUITES.iter().find(|(known, _)| *known == name) {
         Some((_, commands)) => commands.iter().copied().map(entry).collect(),
@@ -106,7 +119,8 @@ pub(crate) fn selected_by(params: &Parameters) -> Entry {
     }
 }
 
-fn entry(command: &str) -> Entry {
+/// The section that runs `command`: a benchmark with its parameters.
+pub(crate) fn entry(command: &str) -> Entry {
     Entry {
         command: command.to_owned(),
         ..Entry::default()
@@ -164,6 +178,15 @@ impl Invocation {
             given,
             params,
         })
+    }
+
+    /// The number of rounds, unless the user gives one.
+    pub(crate) fn default_rounds(&self) -> u32 {
+        if self.entry.is_lesson {
+            notes::ROUNDS
+        } else {
+            self.benchmark.rounds
+        }
     }
 
     pub(crate) fn section_name(&self) -> String {

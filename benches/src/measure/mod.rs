@@ -10,5 +10,5 @@ mod syscalls;
 pub(crate) use self::latency::{Latencies, Percentiles};
 pub(crate) use self::machine::Machine;
 pub(crate) use self::process::{Process, ThreadClock, ThreadTimes, Usage, thread_cpu_ns, timed};
-pub(crate) use self::stats::{MIN_ROUNDS, Stats, is_noise, ratio};
+pub(crate) use self::stats::{Interval, MIN_ROUNDS, Stats, is_noise, ratio};
 pub(crate) use self::syscalls::COUNTER;

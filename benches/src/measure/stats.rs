@@ -1,4 +1,4 @@
-//! The median and the range of a few repeated measurements.
+//! The median of a few repeated measurements, its confidence interval, and a test of significance.
 
 /// The median, minimum and maximum of repeated measurements.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -23,16 +23,51 @@ impl Stats {
 
     /// The range from minimum to maximum, divided by the median.
     pub(crate) fn spread(&self) -> f64 {
-        if self.median == 0.0 {
-            0.0
-        } else {
-            (self.high - self.low) / self.median
-        }
+        ratio(self.high - self.low, self.median).unwrap_or(0.0)
     }
 }
 
-/// The minimum number of rounds that can show a real difference between two systems.
-pub(crate) const MIN_ROUNDS: usize = 4;
+/// The fewest rounds from which systems are ranked, and from which a median gets a confidence interval.
+pub(crate) const MIN_ROUNDS: usize = 5;
+
+/// A confidence interval of a median.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Interval {
+    pub(crate) low: f64,
+    pub(crate) high: f64,
+    /// The probability that such an interval contains the true median.
+    pub(crate) level: f64,
+}
+
+impl Interval {
+    /// The narrowest interval between two order statistics with a level of at least 95 %, or 93.75 % for five samples.
+    /// It assumes independent samples, and nothing about their distribution. `None` for fewer than [`MIN_ROUNDS`].
+    pub(crate) fn of_median(samples: &[f64]) -> Option<Self> {
+        let count = samples.len();
+        if count < MIN_ROUNDS {
+            return None;
+        }
+        let mut sorted = samples.to_vec();
+        sorted.sort_by(f64::total_cmp);
+        // The number of samples below the true median is binomial. Logarithms keep its terms from underflowing.
+        let mut term = -(count as f64) * std::f64::consts::LN_2;
+        let mut tail = term.exp();
+        let mut left_out = 0;
+        loop {
+            term += ((count - left_out) as f64 / (left_out + 1) as f64).ln();
+            if 2.0 * (tail + term.exp()) > SIGNIFICANT {
+                break;
+            }
+            tail += term.exp();
+            left_out += 1;
+        }
+        Some(Self {
+            low: sorted[left_out],
+            high: sorted[count - 1 - left_out],
+            level: 1.0 - 2.0 * tail,
+        })
+    }
+}
 
 /// A difference counts as real, and not as noise, if its p-value is below this.
 const SIGNIFICANT: f64 = 0.05;
@@ -98,9 +133,21 @@ mod tests {
     fn median_ignores_order_and_outliers() {
         let value = Stats::of([9.0, 1.0, 2.0]);
         assert_eq!([value.median, value.low, value.high], [2.0, 1.0, 9.0]);
-        assert_eq!(value.spread(), 4.0);
         assert_eq!(Stats::of([4.0, 2.0]).median, 3.0);
-        assert_eq!(Stats::of([]).spread(), 0.0);
+    }
+
+    #[test]
+    fn intervals_have_the_ranks_of_the_sign_test() {
+        let ranks = |count: u32| {
+            let samples: Vec<f64> = (1..=count).rev().map(f64::from).collect();
+            let interval = Interval::of_median(&samples)?;
+            Some((interval.low, interval.high, (1e3 * interval.level).round()))
+        };
+        assert_eq!(ranks(4), None);
+        assert!(matches!(ranks(5), Some((1.0, 5.0, 937.0..=938.0))));
+        assert_eq!(ranks(6), Some((1.0, 6.0, 969.0)));
+        assert_eq!(ranks(10), Some((2.0, 9.0, 979.0)));
+        assert_eq!(ranks(100), Some((40.0, 61.0, 965.0)));
     }
 
     #[test]

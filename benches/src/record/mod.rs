@@ -34,6 +34,9 @@ pub(crate) struct Section {
     pub(crate) text: String,
     /// The command that repeats the measurement.
     pub(crate) command: String,
+    /// True if `name` is that of a lesson of the notes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_lesson: bool,
     /// The kind of benchmark, such as `requests` or `memory`.
     #[serde(alias = "subject")]
     pub(crate) benchmark: String,

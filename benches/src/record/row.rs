@@ -17,6 +17,9 @@ pub(crate) struct Row {
     pub(crate) kind: Kind,
     #[serde(alias = "figures")]
     pub(crate) metrics: Vec<Metric>,
+    /// Why the values do not mean what their labels say. Such a row is not ranked or drawn.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) invalid: Option<String>,
     /// Warnings, and results that are not numbers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) notes: Vec<String>,
@@ -113,6 +116,7 @@ impl Row {
             system: system.name.clone(),
             kind: system.kind.clone(),
             metrics: Vec::new(),
+            invalid: None,
             notes: Vec::new(),
             curves: Vec::new(),
         }
@@ -171,6 +175,11 @@ impl Row {
         add_new(&mut self.notes, [text.into()]);
     }
 
+    /// Marks the row as invalid, with all its rounds. The first reason is kept.
+    pub(crate) fn invalidate(&mut self, reason: impl Into<String>) {
+        self.invalid.get_or_insert_with(|| reason.into());
+    }
+
     /// Adds a line to a chart.
     pub(crate) fn draw_curve(&mut self, plot: &Plot, is_computed: bool, points: Vec<(f64, f64)>) {
         let is_same = |known: &&mut Curve| known.plot == *plot && known.is_computed == is_computed;
@@ -207,6 +216,7 @@ impl Row {
                 self.draw_curve(&curve.plot, curve.is_computed, points);
             }
         }
+        self.invalid = self.invalid.take().or(again.invalid);
         add_new(&mut self.notes, again.notes);
     }
 }

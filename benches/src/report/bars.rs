@@ -5,7 +5,7 @@
 
 use super::comparison::{Comparison, Line, Score};
 use super::page::escape;
-use super::{number, thousands};
+use super::{INVALID, number, thousands};
 use crate::server::Kind;
 
 /// The heights in pixels of a group's title, and of one bar with the space below it.
@@ -25,7 +25,27 @@ pub(crate) struct Group {
     pub(crate) title: String,
     /// A remark that is shown at the right end of the title line.
     pub(crate) note: String,
+    /// The scale that this group shares with others. Without one, its own longest bar decides.
+    pub(crate) scale: Option<Scale>,
     pub(crate) bars: Vec<Bar>,
+}
+
+/// What makes the bars of several groups comparable.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Scale {
+    /// The value at the end of the longest bar.
+    most: f64,
+    /// The length of the longest name.
+    letters: usize,
+}
+
+impl Scale {
+    fn of<'a>(bars: impl Iterator<Item = &'a Bar> + Clone) -> Self {
+        Self {
+            most: bars.clone().map(|bar| bar.ends().1).fold(0.0, f64::max),
+            letters: bars.map(|bar| bar.name.len()).max().unwrap_or(0),
+        }
+    }
 }
 
 /// One bar of a chart: the result of one server.
@@ -33,8 +53,10 @@ pub(crate) struct Group {
 pub(crate) struct Bar {
     pub(crate) name: String,
     pub(crate) value: f64,
-    /// The lowest and the highest measurement, if the value is a median.
+    /// The confidence interval, if the value is a median.
     pub(crate) range: Option<(f64, f64)>,
+    /// True if a word stands in place of the bar and its value.
+    pub(crate) is_invalid: bool,
     /// True for Dovetail, whose bars have their own colour.
     pub(crate) is_dovetail: bool,
 }
@@ -44,12 +66,14 @@ pub(super) type Theme = [&'static str; 4];
 pub(super) const LIGHT: Theme = ["#1f2328", "#59636e", "#0072b2", "#aeb8c2"];
 const DARK: Theme = ["#f0f6fc", "#9198a1", "#4db2ee", "#59636e"];
 
-/// One group of bars for each scenario. Its remark says how many times better Dovetail is than the best other server.
+/// One group of bars for each scenario, all on one scale. Its remark says how many times better Dovetail is than the
+/// best other server. If there is only one system, the scenarios are the bars of a single group.
 pub(super) fn groups(comparison: &Comparison) -> Vec<Group> {
     let bar = |score: &Score| Bar {
         name: score.system.clone(),
         value: score.stats.median,
-        range: (score.values.len() > 1).then_some((score.stats.low, score.stats.high)),
+        range: score.interval.map(|it| (it.low, it.high)),
+        is_invalid: score.is_invalid,
         is_dovetail: matches!(score.kind, Kind::Dovetail(_)),
     };
     let group = |line: &Line| Group {
@@ -57,9 +81,37 @@ pub(super) fn groups(comparison: &Comparison) -> Vec<Group> {
         note: comparison
             .speedup(line)
             .map_or_else(String::new, |times| format!("speedup {times:.2}x")),
+        scale: None,
         bars: line.scores.iter().map(bar).collect(),
     };
-    comparison.lines.iter().map(group).collect()
+    let mut groups: Vec<Group> = comparison.lines.iter().map(group).collect();
+    if let ([system], [_, _, ..]) = (&comparison.system_names()[..], &groups[..]) {
+        let renamed = |mut group: Group| Bar {
+            name: group.title,
+            ..group.bars.remove(0)
+        };
+        return vec![Group {
+            title: (*system).to_owned(),
+            note: String::new(),
+            scale: None,
+            bars: groups.into_iter().map(renamed).collect(),
+        }];
+    }
+    let scale = Scale::of(groups.iter().flat_map(|group| &group.bars));
+    groups
+        .iter_mut()
+        .for_each(|group| group.scale = Some(scale));
+    groups
+}
+
+impl Bar {
+    /// The ends of the error bar.
+    fn ends(&self) -> (f64, f64) {
+        if self.is_invalid {
+            return (0.0, 0.0);
+        }
+        self.range.unwrap_or((self.value, self.value))
+    }
 }
 
 impl Group {
@@ -85,29 +137,30 @@ impl Group {
             "<text class=\"title\" y=\"15\">{title}</text>\
              <text class=\"note\" x=\"100%\" y=\"15\" text-anchor=\"end\">{note}</text>\n"
         );
-        let range_of = |bar: &Bar| bar.range.unwrap_or((bar.value, bar.value));
-        let ends = self.bars.iter().map(|bar| range_of(bar).1);
-        let most = ends.fold(0.0, f64::max);
-        let letters = self.bars.iter().map(|bar| bar.name.len());
-        let names = NAMES.max(letters.max().unwrap_or(0) * LETTER);
+        let Scale { most, letters } = self.scale.unwrap_or_else(|| Scale::of(self.bars.iter()));
+        let names = NAMES.max(letters * LETTER + GAP);
         let percent = |value: f64| {
             if most > 0.0 {
-                LONGEST * value / most
+                LONGEST * value.max(0.0) / most
             } else {
                 0.0
             }
         };
         for (bar, index) in self.bars.iter().zip(0..) {
             let top = TITLE + BAR * index;
-            let (low, high) = range_of(bar);
-            let [share, low, high] = [bar.value, low, high].map(percent);
+            let (low, high) = bar.ends();
+            let (length, value) = if bar.is_invalid {
+                (0.0, INVALID.to_owned())
+            } else {
+                (bar.value, thousands(&number(bar.value)))
+            };
+            let [share, low, high] = [length, low, high].map(percent);
             let range = bar.range.map_or_else(String::new, |_| {
                 format!("<line class=\"range\" stroke=\"#000\" x1=\"{low:.1}%\" x2=\"{high:.1}%\" y1=\"7\" y2=\"7\"/>")
             });
             let class = if bar.is_dovetail { "dovetail" } else { "other" };
             let y = top + 11;
             let name = escape(&bar.name);
-            let value = thousands(&number(bar.value));
             // The value is written to the right of the range.
             out += &format!(
                 "<text y=\"{y}\">{name}</text><g transform=\"translate({names} {top})\">\
@@ -134,18 +187,27 @@ pub(super) fn files(
 
 /// A complete SVG file with a title, a line about the values, and all groups below each other.
 pub(super) fn file(title: &str, about: &str, groups: &[Group], theme: Theme) -> String {
-    const WIDTH: usize = 400;
-    /// The width of the plot. It leaves a gap between two pictures that are shown side by side.
-    const PLOT: usize = 380;
+    file_of_width(400, title, about, groups, theme)
+}
+
+/// A file for the whole width of a document. It has a white background, so that it is readable on a dark one.
+pub(super) fn wide_file(title: &str, groups: &[Group]) -> String {
+    let svg = file_of_width(800, title, "", groups, LIGHT);
+    svg.replacen("<style>", "<style>svg{background:#fff}", 1)
+}
+
+fn file_of_width(width: usize, title: &str, about: &str, groups: &[Group], theme: Theme) -> String {
     const HEAD: usize = 52;
+    // The plot leaves a gap between two pictures that are shown side by side.
+    let plot = width - 20;
     let heights = groups.iter().map(|group| group.height() + GAP);
     let height = HEAD + heights.sum::<usize>();
     let [ink, soft, dovetail, other] = theme;
     let title = escape(title);
     let about = escape(about);
     let mut out = format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{WIDTH}\" height=\"{height}\" \
-         viewBox=\"0 0 {WIDTH} {height}\" role=\"img\" aria-label=\"{title}\">\n<style>\
+        "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width}\" height=\"{height}\" \
+         viewBox=\"0 0 {width} {height}\" role=\"img\" aria-label=\"{title}\">\n<style>\
          text{{font:13px system-ui,-apple-system,'Segoe UI',sans-serif;fill:{ink}}}\
          .head{{font-size:16px;font-weight:600}}.title{{font-weight:600}}.note{{fill:{soft}}}\
          .dovetail{{fill:{dovetail}}}.other{{fill:{other}}}</style>\n\
@@ -155,7 +217,7 @@ pub(super) fn file(title: &str, about: &str, groups: &[Group], theme: Theme) -> 
     for group in groups {
         let height = group.height();
         let bars = group.draw();
-        out += &format!("<svg y=\"{top}\" width=\"{PLOT}\" height=\"{height}\">\n{bars}</svg>\n");
+        out += &format!("<svg y=\"{top}\" width=\"{plot}\" height=\"{height}\">\n{bars}</svg>\n");
         top += height + GAP;
     }
     out + "</svg>\n"
@@ -164,17 +226,21 @@ pub(super) fn file(title: &str, about: &str, groups: &[Group], theme: Theme) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::record::row::row;
+    use crate::report::comparison::comparisons;
 
     fn group() -> Group {
         let bar = |name: &str, value, is_dovetail| Bar {
             name: name.to_owned(),
             value,
             range: None,
+            is_invalid: false,
             is_dovetail,
         };
         Group {
             title: "get & set".to_owned(),
             note: "2.00 x".to_owned(),
+            scale: None,
             bars: vec![bar("dovetail", 1.0, true), bar("redis", 2.0, false)],
         }
     }
@@ -205,6 +271,16 @@ mod tests {
         let svg = group.svg();
         assert!(svg.contains("x1=\"12.5%\" x2=\"50.0%\""), "{svg}");
         assert!(svg.contains("class=\"other\" width=\"25.0%\""), "{svg}");
+    }
+
+    #[test]
+    fn groups_share_one_scale_and_invalid_rows_have_no_bar() {
+        let rows = [("n=a", "x", 1.0), ("n=a", "y", 99.0), ("n=b", "x", 4.0)];
+        let mut rows = rows.map(|(name, system, value)| row(name, system, "s", &[value]));
+        rows[1].invalidate("errors");
+        let svg = groups(&comparisons(&rows)[0])[0].svg();
+        assert!(svg.contains("width=\"12.5%\""), "{svg}");
+        assert!(svg.contains(">INVALID<") && !svg.contains("99"), "{svg}");
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use super::bars::{self, Group};
 use super::chart::Chart;
 use super::comparison::{Comparison, comparisons};
-use super::{Table, capital, curves, number, traces};
+use super::{INVALID, Table, capital, curves, number, traces};
 use crate::measure::Stats;
 use crate::parameters::Scenario;
 use crate::record::{Row, Section, distinct};
@@ -94,13 +94,7 @@ pub(super) fn blocks(section: &Section) -> Vec<Block> {
         block.caption += "; each trace counts once, and lines go from the best to the worst trace";
         blocks.push(block);
     }
-    for comparison in comparisons(&rows) {
-        blocks.push(Block {
-            caption: caption(&comparison),
-            exact: Some(exact_values(&comparison, &common)),
-            ..Block::of_comparison(&comparison, comparison.to_table())
-        });
-    }
+    blocks.extend(comparisons(&rows).iter().map(|it| block_of(it, &common)));
     for (title, charts) in curves::of_benchmark(&rows) {
         blocks.push(Block {
             charts,
@@ -113,19 +107,32 @@ pub(super) fn blocks(section: &Section) -> Vec<Block> {
     blocks
 }
 
-/// The caption of a comparison: the metric, the number of measurements, and their range.
+/// The block of one metric. `common` has the parameters that all its rows share.
+pub(super) fn block_of(comparison: &Comparison, common: &Scenario) -> Block {
+    Block {
+        caption: caption(comparison),
+        exact: Some(exact_values(comparison, common)),
+        ..Block::of_comparison(comparison, comparison.to_table())
+    }
+}
+
+/// The caption of a comparison: the metric, the number of rounds, and the level of the confidence intervals.
 fn caption(comparison: &Comparison) -> String {
-    let runs = comparison.all_scores().map(|score| score.values.len());
     let mut text = capital(&comparison.label);
-    if comparison.is_higher_better {
+    if comparison.is_higher_better() {
         text.push_str(", higher is better");
     }
-    if let Some(runs @ 2..) = runs.max() {
-        let spread = Stats::of(comparison.all_scores().map(|score| score.stats.spread()));
-        let percent = 100.0 * spread.median;
-        text += &format!("; median of {runs} rounds, with a typical range of {percent:.0} %");
+    let Some(fewest) = comparison.all_scores().min_by_key(|it| it.values.len()) else {
+        return text;
+    };
+    text + &match (fewest.values.len(), fewest.interval) {
+        (1, _) => "; one round, too few to rank".to_owned(),
+        (rounds, None) => format!("; median of {rounds} rounds, too few to rank"),
+        (rounds, Some(interval)) => {
+            let level = (100.0 * interval.level).min(95.0);
+            format!("; median of {rounds} rounds [{level:.0} % confidence interval]")
+        }
     }
-    text
 }
 
 /// A table with a line for each system in each scenario. It has all parameters of the scenario, and unrounded numbers.
@@ -133,7 +140,9 @@ fn exact_values(comparison: &Comparison, common: &Scenario) -> Table {
     let scenarios = comparison.lines.iter().map(|line| &line.scenario);
     let pairs = scenarios.chain([common]).flat_map(|scenario| &scenario.0);
     let params = distinct(pairs.map(|(param, _)| param.as_str()));
-    let last = ["system", "median", "lowest", "highest", "rounds"];
+    let last = [
+        "system", "median", "lowest", "highest", "rounds", "CI low", "CI high", "valid",
+    ];
     let mut table = Table::new(&[&["row"], &params[..], &last].concat());
     for line in &comparison.lines {
         for score in &line.scores {
@@ -147,6 +156,11 @@ fn exact_values(comparison: &Comparison, common: &Scenario) -> Table {
             let Stats { median, low, high } = score.stats;
             let values = [median, low, high, score.values.len() as f64];
             cells.extend(values.map(|value| value.to_string()));
+            let ends = score
+                .interval
+                .map(|it| [it.low, it.high].map(|end| end.to_string()));
+            cells.extend(ends.unwrap_or_default());
+            cells.push((!score.is_invalid).to_string());
             table.row(cells);
         }
     }
@@ -169,6 +183,9 @@ fn details(rows: &[Row]) -> Option<Table> {
     };
     for row in rows {
         let mut cells = vec![row.scenario.short_name(), row.system.clone()];
+        if row.invalid.is_some() {
+            cells[1] += &format!(" ({INVALID})");
+        }
         cells.extend(columns.iter().map(|label| cell(row.value_of(label))));
         cells.extend(has_notes.then(|| row.notes.join("; ")));
         table.row(cells);
@@ -206,7 +223,8 @@ mod tests {
         let mut rows = ["w=get clients=1 keys=5", "w=set clients=2 keys=5"]
             .map(|scenario| row(scenario, "a", "us", &[1.0]));
         rows[0].detail("p50", 1.2345);
-        rows[1].note("INVALID");
+        rows[1].note("generator-bound");
+        rows[1].invalidate("errors");
         let section = Section {
             rows: rows.into(),
             ..Section::default()
@@ -219,7 +237,7 @@ mod tests {
             [
                 "|system|p50|notes",
                 "get, clients 1|a|1.23|",
-                "set, clients 2|a|-|INVALID"
+                "set, clients 2|a (INVALID)|-|generator-bound"
             ]
         );
     }

@@ -42,7 +42,7 @@ pub(crate) struct Series {
     /// The index of the line's colour. Indices beyond the last colour reuse the colours with dashed lines.
     pub(crate) colour: usize,
     pub(crate) points: Vec<(f64, f64)>,
-    /// The lowest and the highest measurement at each point, if the points are medians.
+    /// The confidence interval at each point, if the points are medians.
     pub(crate) ranges: Vec<(f64, f64)>,
 }
 
@@ -65,8 +65,8 @@ pub(crate) struct Chart {
     pub(crate) y: Axis,
     /// The lines. Later ones are drawn over earlier ones.
     pub(crate) series: Vec<Series>,
-    /// A target value, which is drawn as a horizontal line.
-    pub(crate) goal: Option<f64>,
+    /// Vertical lines, each with its position on the horizontal axis and its label.
+    pub(crate) marks: Vec<(f64, String)>,
 }
 
 impl Axis {
@@ -134,16 +134,21 @@ impl Chart {
             }
         }
         self.draw_grid(top, &mut out);
-        if let Some(goal) = self.goal
-            && let Some(fraction @ 0.0..=1.0) = self.y.fraction(goal)
-        {
-            let y = top + self.height * (1.0 - fraction);
-            let end = width - RIGHT;
-            let text_y = y - 5.0;
-            let label = escape(&(self.y.label)(goal));
+        for (value, label) in &self.marks {
+            let Some((x, _)) = self.position(*value, self.y.range.0, top) else {
+                continue;
+            };
+            let (anchor, text_x) = if x > width / 2.0 {
+                ("end ", x - 6.0)
+            } else {
+                ("", x + 6.0)
+            };
+            let length = self.height;
+            let text_y = top + 14.0;
+            let label = escape(label);
             out += &format!(
-                "<path class=\"mark\" d=\"M{LEFT} {y:.1}H{end}\"/>\
-                 <text class=\"end note\" x=\"{end}\" y=\"{text_y:.1}\">goal: {label}</text>\n"
+                "<path class=\"mark\" d=\"M{x:.1} {top}v{length}\"/>\
+                 <text class=\"{anchor}note\" x=\"{text_x:.1}\" y=\"{text_y}\">{label}</text>\n"
             );
         }
         for series in &self.series {
@@ -168,7 +173,7 @@ impl Chart {
             _ => "m0 -5l5 5l-5 5l-5 -5z",
         };
         for (&(x, y), &(low, high)) in series.points.iter().zip(&series.ranges) {
-            let positions = [y, low, high].map(|y| self.position(x, y, top));
+            let positions = [y, low.max(self.y.range.0), high].map(|y| self.position(x, y, top));
             if let [Some((x, middle)), Some((_, low)), Some((_, high))] = positions {
                 *out += &format!(
                     "<path class=\"{class}\" d=\"M{x:.1} {low:.1}V{high:.1}\"/>\
@@ -317,7 +322,7 @@ mod tests {
                 points,
                 ranges: Vec::new(),
             }],
-            goal: Some(10.0),
+            marks: vec![(5.0, "limit".to_owned())],
         }
     }
 
@@ -353,7 +358,7 @@ mod tests {
             "aria-label=\"a &lt;b&gt;\"",
             "x &amp; y",
             "class=\"line c1 dashes\"",
-            ">goal: 10<",
+            ">limit<",
         ] {
             assert!(svg.contains(text), "{text} in {svg}");
         }

@@ -1,7 +1,7 @@
 //! Compares all systems in all scenarios by one metric, and makes the table that names the best system.
 
-use super::{Table, number, optional};
-use crate::measure::{MIN_ROUNDS, Stats, is_noise, ratio};
+use super::{INVALID, Table, number, optional};
+use crate::measure::{Interval, MIN_ROUNDS, Stats, is_noise, ratio};
 use crate::parameters::Scenario;
 use crate::record::{MetricKind, Row, distinct};
 use crate::server::Kind;
@@ -11,7 +11,7 @@ use crate::server::Kind;
 pub(super) struct Comparison {
     /// The name of the metric, with its unit.
     pub(super) label: String,
-    pub(super) is_higher_better: bool,
+    pub(super) kind: MetricKind,
     /// A line for each scenario.
     pub(super) lines: Vec<Line>,
 }
@@ -32,40 +32,54 @@ pub(super) struct Score {
     /// One value for each round.
     pub(super) values: Vec<f64>,
     pub(super) stats: Stats,
+    /// The ends of the error bar: the confidence interval of the median.
+    pub(super) interval: Option<Interval>,
+    /// An invalid score is not ranked or drawn.
+    pub(super) is_invalid: bool,
 }
 
 /// One comparison for each metric by which the systems are ranked; details get none.
 pub(super) fn comparisons(rows: &[Row]) -> Vec<Comparison> {
     let metrics = rows.iter().flat_map(|row| &row.metrics);
-    let metrics = metrics.map(|one| (&one.label, one.kind));
-    let scenarios = distinct(rows.iter().map(|row| &row.scenario));
-    let comparison = |(label, kind): (&String, MetricKind)| {
-        let score = |row: &Row| {
-            let values = &row.metrics.iter().find(|one| one.label == *label)?.values;
-            Some(Score {
-                system: row.system.clone(),
-                kind: row.kind.clone(),
-                values: values.clone(),
-                stats: Stats::of(values.iter().copied()),
-            })
-        };
-        let line = |&scenario: &&Scenario| {
-            let rows = rows.iter().filter(|row| row.scenario == *scenario);
-            let scenario = scenario.clone();
-            let scores = Vec::from_iter(rows.filter_map(score));
-            (!scores.is_empty()).then_some(Line { scenario, scores })
-        };
-        Comparison {
-            label: label.clone(),
-            is_higher_better: kind == MetricKind::HigherIsBetter,
-            lines: scenarios.iter().filter_map(line).collect(),
-        }
+    let ranked = metrics.filter(|one| one.kind.is_ranked());
+    let labels = distinct(ranked.map(|one| &one.label));
+    let comparison = |label: &String| comparison_by(rows, label);
+    labels.into_iter().filter_map(comparison).collect()
+}
+
+/// The comparison by one metric, which may be a detail; `None` if no row has it.
+pub(super) fn comparison_by(rows: &[Row], label: &str) -> Option<Comparison> {
+    let score = |row: &Row| {
+        let values = &row.metrics.iter().find(|one| one.label == label)?.values;
+        Some(Score {
+            system: row.system.clone(),
+            kind: row.kind.clone(),
+            values: values.clone(),
+            stats: Stats::of(values.iter().copied()),
+            interval: Interval::of_median(values),
+            is_invalid: row.invalid.is_some(),
+        })
     };
-    let ranked = distinct(metrics.filter(|(_, kind)| kind.is_ranked()));
-    ranked.into_iter().map(comparison).collect()
+    let line = |scenario: &Scenario| {
+        let rows = rows.iter().filter(|row| row.scenario == *scenario);
+        let scenario = scenario.clone();
+        let scores = Vec::from_iter(rows.filter_map(score));
+        (!scores.is_empty()).then_some(Line { scenario, scores })
+    };
+    let mut metrics = rows.iter().flat_map(|row| &row.metrics);
+    let scenarios = distinct(rows.iter().map(|row| &row.scenario));
+    Some(Comparison {
+        label: label.to_owned(),
+        kind: metrics.find(|one| one.label == label)?.kind,
+        lines: scenarios.into_iter().filter_map(line).collect(),
+    })
 }
 
 impl Comparison {
+    pub(super) fn is_higher_better(&self) -> bool {
+        self.kind == MetricKind::HigherIsBetter
+    }
+
     pub(super) fn all_scores(&self) -> impl Iterator<Item = &Score> + Clone {
         self.lines.iter().flat_map(|line| &line.scores)
     }
@@ -77,17 +91,22 @@ impl Comparison {
 
     /// How many times better the first score is than the second.
     fn times_better(&self, one: &Score, other: &Score) -> Option<f64> {
-        if self.is_higher_better {
+        if self.is_higher_better() {
             ratio(one.stats.median, other.stats.median)
         } else {
             ratio(other.stats.median, one.stats.median)
         }
     }
 
-    /// Sorts the results for one scenario, the best first. Leaves out null responders and reference policies.
+    /// Sorts the results for one scenario, the best first. Leaves out invalid rows, null responders and reference
+    /// policies. Empty for a detail, and if a system has too few rounds.
     fn ranking<'a>(&self, line: &'a Line) -> Vec<&'a Score> {
-        let mut ranked = Vec::from_iter(line.scores.iter().filter(|it| !it.kind.is_null()));
-        let sign = if self.is_higher_better { -1.0 } else { 1.0 };
+        let competes = |score: &&Score| !score.kind.is_null() && !score.is_invalid;
+        let mut ranked = Vec::from_iter(line.scores.iter().filter(competes));
+        if !self.kind.is_ranked() || ranked.iter().any(|it| it.values.len() < MIN_ROUNDS) {
+            return Vec::new();
+        }
+        let sign = if self.is_higher_better() { -1.0 } else { 1.0 };
         let cost = |score: &Score| sign * score.stats.median;
         ranked.sort_by(|one, other| cost(one).total_cmp(&cost(other)));
         ranked
@@ -100,14 +119,14 @@ impl Comparison {
         let ranking = self.ranking(line);
         let own = scores.find(|score| matches!(score.kind, Kind::Dovetail(_)))?;
         let peer = ranking.iter().find(|score| score.kind == Kind::Peer)?;
-        self.times_better(own, peer)
+        self.times_better(own, peer).filter(|_| !own.is_invalid)
     }
 
     /// Names the best system and its lead, or all systems that differ from the best only by noise. Empty if there
     /// are too few rounds, or there is nothing to compare.
     fn verdict(&self, line: &Line) -> String {
         let ranked = self.ranking(line);
-        if ranked.len() < 2 || ranked.iter().any(|score| score.values.len() < MIN_ROUNDS) {
+        if ranked.len() < 2 {
             return String::new();
         }
         let is_equal = |score: &&&Score| is_noise(&ranked[0].values, &score.values);
@@ -115,32 +134,40 @@ impl Comparison {
         let equal: Vec<&str> = equal.map(|score| score.system.as_str()).collect();
         match self.times_better(ranked[0], ranked[1]) {
             Some(times) if equal.len() < 2 => format!("{}, {times:.2} x", ranked[0].system),
-            _ if equal.len() == line.scores.len() => "no difference".to_owned(),
+            _ if equal.len() == ranked.len() => "not significant".to_owned(),
             _ => equal.join(" or "),
         }
     }
 
-    /// A table with a line for each scenario and a column for each system. If there are other servers and enough rounds,
-    /// further columns compare Dovetail with the best of them (above 1, Dovetail is better) and name the best
-    /// system.
+    /// A table with a line for each scenario and a column for each system. If there are enough rounds,
+    /// the first columns name the best system, and compare Dovetail with the best peer (above 1, Dovetail is better).
     pub(super) fn to_table(&self) -> Table {
         let systems = self.system_names();
         let has_verdict = self.lines.iter().any(|line| !self.verdict(line).is_empty());
         let has_peers = self.lines.iter().any(|line| self.speedup(line).is_some());
         let mut header = vec![""];
-        header.extend(&systems);
-        header.extend(has_peers.then_some("speedup"));
         header.extend(has_verdict.then_some("best"));
+        header.extend(has_peers.then_some("speedup"));
+        header.extend(&systems);
         let mut table = Table::new(&header);
         for line in &self.lines {
             let mut cells = vec![line.scenario.short_name()];
+            cells.extend(has_verdict.then(|| self.verdict(line)));
+            cells.extend(has_peers.then(|| optional(self.speedup(line))));
             let scores = systems.iter().map(|system| line.score_of(system));
             cells.extend(scores.map(|score| score.map_or("-".to_owned(), median_text)));
-            cells.extend(has_peers.then(|| optional(self.speedup(line))));
-            cells.extend(has_verdict.then(|| self.verdict(line)));
             table.row(cells);
         }
         table
+    }
+}
+
+impl Score {
+    /// The ends of the error bar; both are the median if there is no interval.
+    pub(super) fn error_bar(&self) -> (f64, f64) {
+        let median = self.stats.median;
+        self.interval
+            .map_or((median, median), |it| (it.low, it.high))
     }
 }
 
@@ -150,13 +177,18 @@ impl Line {
     }
 }
 
-/// Formats the median, plus or minus half the range of all rounds as a percentage of the median.
+/// Formats the median with its confidence interval.
 fn median_text(score: &Score) -> String {
-    let median = number(score.stats.median);
-    if score.values.len() < 2 {
-        return median;
+    if score.is_invalid {
+        return INVALID.to_owned();
     }
-    format!("{median} \u{b1}{:.0}%", 50.0 * score.stats.spread())
+    let median = number(score.stats.median);
+    match score.interval {
+        Some(Interval { low, high, .. }) if low < high => {
+            format!("{median} [{}, {}]", number(low), number(high))
+        }
+        _ => median,
+    }
 }
 
 #[cfg(test)]
@@ -164,50 +196,53 @@ mod tests {
     use super::*;
     use crate::record::row::row;
 
-    fn lines(comparison: &Comparison) -> Vec<String> {
-        let rows = comparison.to_table().rows;
+    fn lines(rows: &[Row]) -> Vec<String> {
+        let rows = comparisons(rows)[0].to_table().rows;
         rows.iter().map(|cells| cells.join("|")).collect()
     }
 
-    #[test]
-    fn dovetail_is_compared_with_the_best_peer_and_missing_results_are_dashes() {
+    fn servers(rounds: usize) -> [Row; 4] {
         let rows = [
             ("w=get", "dovetail", 2.0),
             ("w=get", "redis", 5.0),
             ("w=get", "redis-8", 3.0),
             ("w=hsetex", "dovetail", 3.0),
         ];
-        let mut comparison = comparisons(
-            &rows.map(|(scenario, system, value)| row(scenario, system, "us", &[value])),
-        )
-        .remove(0);
+        rows.map(|(scenario, system, value)| row(scenario, system, "us", &vec![value; rounds]))
+    }
+
+    #[test]
+    fn dovetail_is_compared_with_the_best_peer_and_missing_results_are_dashes() {
         let expected = [
-            "|dovetail|redis|redis-8|speedup",
-            "get|2.00|5.00|3.00|1.50",
-            "hsetex|3.00|-|-|-",
+            "|best|speedup|dovetail|redis|redis-8",
+            "get|dovetail, 1.50 x|1.50|2.00|5.00|3.00",
+            "hsetex||-|3.00|-|-",
         ];
-        assert_eq!(lines(&comparison), expected);
-        comparison.is_higher_better = true;
+        assert_eq!(lines(&servers(5)), expected);
+        let mut comparison = comparisons(&servers(5)).remove(0);
+        comparison.kind = MetricKind::HigherIsBetter;
         assert_eq!(comparison.speedup(&comparison.lines[0]), Some(0.4));
     }
 
     #[test]
+    fn few_rounds_and_invalid_rows_are_not_ranked() {
+        assert_eq!(lines(&servers(4))[1], "get|2.00|5.00|3.00");
+        let mut rows = servers(5);
+        rows[0].invalidate("errors");
+        assert_eq!(lines(&rows)[1], "get|redis-8, 1.67 x|INVALID|5.00|3.00");
+    }
+
+    #[test]
     fn best_system_is_named_only_if_it_is_not_noise() {
-        let two = [2.0, 2.1, 1.9, 2.0];
-        let four = [4.0; 4];
-        let verdict = |all: &[&[f64]]| {
-            let rows = all
-                .iter()
-                .zip(["a", "b", "c"])
-                .map(|(values, system)| row("w=get", system, "us", values));
-            lines(&comparisons(&rows.collect::<Vec<_>>())[0]).remove(1)
+        let two = [2.0, 2.1, 1.9, 2.0, 2.0];
+        let four = [4.0; 5];
+        let line = |all: &[&[f64]]| {
+            let named = all.iter().zip(["a", "b", "c"]);
+            let rows = named.map(|(values, system)| row("w=get", system, "us", values));
+            lines(&rows.collect::<Vec<_>>()).remove(1)
         };
-        assert_eq!(
-            verdict(&[&two, &four]),
-            "get|2.00 \u{b1}5%|4.00 \u{b1}0%|a, 2.00 x"
-        );
-        assert!(verdict(&[&two, &two]).ends_with("|no difference"));
-        assert!(verdict(&[&two, &two, &four]).ends_with("|a or b"));
-        assert!(verdict(&[&two, &four[1..]]).ends_with("|4.00 \u{b1}0%"));
+        assert_eq!(line(&[&two, &four]), "get|a, 2.00 x|2.00 [1.90, 2.10]|4.00");
+        assert!(line(&[&two, &two]).starts_with("get|not significant|"));
+        assert!(line(&[&two, &two, &four]).starts_with("get|a or b|"));
     }
 }

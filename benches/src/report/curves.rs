@@ -1,9 +1,10 @@
 //! Line charts: for comparisons whose scenarios differ in a numeric parameter, and for the curves that benchmarks
 //! record.
 
+use super::INVALID;
 use super::chart::{Axis, COLOURS, Chart, HALF, Series, WIDE, decades, micros, plain, short};
 use super::comparison::{Comparison, Line};
-use crate::measure::Stats;
+use crate::measure::{Interval, Stats};
 use crate::parameters::{Scenario, number};
 use crate::record::{Curve, Plot, Row, distinct};
 
@@ -39,14 +40,12 @@ pub(super) fn of_comparison(comparison: &Comparison) -> Option<Vec<Chart>> {
         marked: values,
         label: short,
     };
-    let y = from_zero("", comparison.all_scores().map(|score| score.stats.high));
+    let y = from_zero("", drawn_values(comparison));
     let title = |line: &Line| line.scenario.only(|other| other != param).short_name();
     let chart = |name: String| {
         let series = |(colour, system): (usize, &str)| {
-            let point =
-                |line: &Line| Some((line.scenario.number_of(param), line.score_of(system)?.stats));
             let shown = lines().filter(|line| title(line) == name);
-            with_ranges(system, colour, shown.filter_map(point).collect())
+            line_of(system, colour, shown, system, param)
         };
         let systems = comparison.system_names().into_iter();
         Chart {
@@ -56,21 +55,121 @@ pub(super) fn of_comparison(comparison: &Comparison) -> Option<Vec<Chart>> {
             height: 210.0,
             x: x.clone(),
             y: y.clone(),
-            goal: None,
+            marks: Vec::new(),
         }
     };
     let titles = distinct(lines().map(title));
     Some(titles.into_iter().map(chart).collect())
 }
 
-/// Makes a chart line through the medians of `points`, with the minimum and maximum at each point.
-fn with_ranges(name: &str, colour: usize, mut points: Vec<(f64, Stats)>) -> Series {
-    points.sort_by(|one, other| one.0.total_cmp(&other.0));
+/// Plots a comparison over `param` in a single chart: a line for each system in each combination of the other
+/// parameters. `None` if `param` has fewer than two values.
+pub(super) fn all_in_one(
+    comparison: &Comparison,
+    param: &str,
+    log_x: bool,
+    log_y: bool,
+) -> Option<Chart> {
+    let lines = || comparison.lines.iter();
+    let mut values = distinct(lines().map(|line| line.scenario.number_of(param)));
+    values.sort_by(f64::total_cmp);
+    let [first, .., last] = values[..] else {
+        return None;
+    };
+    let mut y = from_zero(&comparison.label, drawn_values(comparison));
+    if log_y {
+        y.is_log = true;
+        y.range = decades(drawn_values(comparison))?;
+        y.label = short;
+    }
+    let rest = |line: &Line| line.scenario.only(|other| other != param).short_name();
+    let systems = comparison.system_names();
+    let mut series = Vec::new();
+    for others in distinct(lines().map(rest)) {
+        for system in &systems {
+            let name = match (others.as_str(), systems.len()) {
+                ("", _) => (*system).to_owned(),
+                (_, 1) => others.clone(),
+                _ => format!("{system}, {others}"),
+            };
+            let shown = lines().filter(|line| rest(line) == others);
+            series.push(line_of(&name, series.len(), shown, system, param));
+        }
+    }
+    let x = Axis {
+        title: param.to_owned(),
+        is_log: log_x,
+        range: (first, last),
+        marked: values,
+        label: short,
+    };
+    Some(Chart {
+        title: comparison.label.clone(),
+        width: WIDE,
+        height: 300.0,
+        x,
+        y,
+        series,
+        marks: Vec::new(),
+    })
+}
+
+/// The ends of all error bars that a chart of the comparison has.
+fn drawn_values(comparison: &Comparison) -> impl Iterator<Item = f64> {
+    let valid = comparison.all_scores().filter(|score| !score.is_invalid);
+    valid.flat_map(|score| <[f64; 2]>::from(score.error_bar()))
+}
+
+/// The line of one system through `lines`, along the parameter `param`.
+fn line_of<'a>(
+    name: &str,
+    colour: usize,
+    lines: impl Iterator<Item = &'a Line>,
+    system: &str,
+    param: &str,
+) -> Series {
+    let point = |line: &'a Line| {
+        let score = line.score_of(system)?;
+        let x = line.scenario.number_of(param);
+        Some(Point::new(
+            x,
+            score.stats.median,
+            score.error_bar(),
+            score.is_invalid,
+        ))
+    };
+    through(name, colour, lines.filter_map(point).collect())
+}
+
+/// A median with its error bar.
+#[derive(Clone, Copy, Debug)]
+struct Point {
+    x: f64,
+    /// Not a number if the measurement is invalid. The line then has a gap.
+    y: f64,
+    error_bar: (f64, f64),
+}
+
+impl Point {
+    fn new(x: f64, y: f64, error_bar: (f64, f64), is_invalid: bool) -> Self {
+        let y = if is_invalid { f64::NAN } else { y };
+        Self { x, y, error_bar }
+    }
+}
+
+/// Makes a chart line. Its name says if invalid points are left out.
+fn through(name: &str, colour: usize, mut points: Vec<Point>) -> Series {
+    points.sort_by(|one, other| one.x.total_cmp(&other.x));
+    let name = match points.iter().filter(|point| point.y.is_nan()).count() {
+        0 => name.to_owned(),
+        invalid if invalid == points.len() => format!("{name} ({INVALID})"),
+        invalid => format!("{name} ({invalid} {INVALID})"),
+    };
     Series {
-        name: name.to_owned(),
+        name,
         colour,
-        points: points.iter().map(|&(x, y)| (x, y.median)).collect(),
-        ranges: points.iter().map(|(_, y)| (y.low, y.high)).collect(),
+        points: points.iter().map(|point| (point.x, point.y)).collect(),
+        ranges: points.iter().map(|point| point.error_bar).collect(),
     }
 }
 
@@ -88,7 +187,7 @@ fn from_zero(title: &str, values: impl Iterator<Item = f64>) -> Axis {
 
 /// Draws the curves that the rows contain. Returns groups of charts, each with its title.
 pub(super) fn of_benchmark(rows: &[Row]) -> Vec<(String, Vec<Chart>)> {
-    // Each curve with its system, and with the plot and the scenario that select its group of charts.
+    // Each curve with its row, and with the plot and the scenario that select its group of charts.
     let mut curves = Vec::new();
     for row in rows {
         for curve in &row.curves {
@@ -96,7 +195,7 @@ pub(super) fn of_benchmark(rows: &[Row]) -> Vec<(String, Vec<Chart>)> {
             let scenario = row
                 .scenario
                 .only(|param| param != plot.x && param != plot.along);
-            curves.push((&row.system, curve, (plot, scenario)));
+            curves.push((row, curve, (plot, scenario)));
         }
     }
     let systems = distinct(rows.iter().map(|row| &row.system));
@@ -104,12 +203,14 @@ pub(super) fn of_benchmark(rows: &[Row]) -> Vec<(String, Vec<Chart>)> {
         let mut all = Vec::new();
         for (colour, &system) in systems.iter().enumerate() {
             for is_computed in [true, false] {
-                let own = curves.iter().filter(|(name, curve, group_key)| {
-                    *name == system && group_key == at && curve.is_computed == is_computed
+                let own = curves.iter().filter(|(row, curve, group_key)| {
+                    row.system == *system && group_key == at && curve.is_computed == is_computed
                 });
-                let parts: Vec<&Curve> = own.map(|(_, curve, _)| *curve).collect();
-                let points = parts.iter().flat_map(|curve| points_of(curve));
-                let mut line = with_ranges(system, colour % COLOURS, points.collect());
+                let parts: Vec<_> = own.collect();
+                let points = parts
+                    .iter()
+                    .flat_map(|(row, curve, _)| points_of(curve, row.invalid.is_some()));
+                let mut line = through(system, colour % COLOURS, points.collect());
                 if is_computed {
                     // A computed line has the colour of the measured one, but is dashed.
                     line.colour += COLOURS;
@@ -129,9 +230,9 @@ pub(super) fn of_benchmark(rows: &[Row]) -> Vec<(String, Vec<Chart>)> {
     group_keys.into_iter().map(group).collect()
 }
 
-/// The points of a curve: medians and ranges if all rounds have the same x values. Otherwise the points of the round
+/// The points of a curve: medians with their intervals if all rounds have the same x values. Otherwise the points of the round
 /// whose last x value is the median.
-fn points_of(curve: &Curve) -> Vec<(f64, Stats)> {
+fn points_of(curve: &Curve, is_invalid: bool) -> Vec<Point> {
     let mut rounds: Vec<&Vec<(f64, f64)>> = curve.rounds.iter().collect();
     let end = |points: &[(f64, f64)]| points.last().map_or(0.0, |point| point.0);
     rounds.sort_by(|one, other| end(one).total_cmp(&end(other)));
@@ -140,8 +241,13 @@ fn points_of(curve: &Curve) -> Vec<(f64, Stats)> {
     };
     let x_values = |points: &[(f64, f64)]| Vec::from_iter(points.iter().map(|point| point.0));
     rounds.retain(|points| x_values(points) == x_values(middle));
-    let stats = |at: usize| Stats::of(rounds.iter().map(|points| points[at].1));
-    let point = |at: usize| (middle[at].0, stats(at));
+    let point = |at: usize| {
+        let values: Vec<f64> = rounds.iter().map(|points| points[at].1).collect();
+        let median = Stats::of(values.iter().copied()).median;
+        let error_bar =
+            Interval::of_median(&values).map_or((median, median), |it| (it.low, it.high));
+        Point::new(middle[at].0, median, error_bar, is_invalid)
+    };
     (0..middle.len()).map(point).collect()
 }
 
@@ -169,7 +275,7 @@ fn charts(plot: &Plot, lines: Vec<Series>) -> Vec<Chart> {
         x: x.clone(),
         y: y.clone(),
         series: series.to_vec(),
-        goal: plot.goal,
+        marks: Vec::new(),
     };
     if plot.is_apart {
         let apart = lines.chunks(1).map(|one| chart(&one[0].name, 110.0, one));
@@ -191,7 +297,7 @@ mod tests {
                 .map(move |count| format!("workload={name} clients={count}"))
         });
         let rows: Vec<Row> = scenarios
-            .map(|scenario| row(&scenario, "epoll", "us", &[1.0, 3.0]))
+            .map(|scenario| row(&scenario, "epoll", "us", &[1.0, 2.0, 2.0, 2.0, 3.0]))
             .collect();
         of_comparison(&comparisons(&rows)[0])
     }
@@ -208,6 +314,17 @@ mod tests {
     }
 
     #[test]
+    fn invalid_point_leaves_a_gap_and_is_named_in_the_legend() {
+        let mut rows = ["n=1", "n=2", "n=3"].map(|scenario| row(scenario, "a", "us", &[1.0]));
+        rows[1] = row("n=2", "a", "us", &[500.0]);
+        rows[1].invalidate("errors");
+        let chart = all_in_one(&comparisons(&rows)[0], "n", false, false).unwrap();
+        assert_eq!(chart.series[0].name, "a (1 INVALID)");
+        assert_eq!(chart.svg().matches(" point\"").count(), 2);
+        assert!(chart.y.range.1 < 2.0);
+    }
+
+    #[test]
     fn two_values_are_no_curve() {
         assert!(charts(&[1, 16]).is_none());
     }
@@ -219,7 +336,7 @@ mod tests {
             ..Plot::default()
         };
         let mut rows = ["threads=1", "threads=2"].map(|scenario| row(scenario, "a", "", &[]));
-        for value in [7.0, 9.0, 8.0] {
+        for value in [7.0, 9.0, 8.0, 8.5, 7.5] {
             rows[0].draw_curve(&plot, false, vec![(1.0, value)]);
             rows[1].draw_curve(&plot, false, vec![(value, value)]);
         }

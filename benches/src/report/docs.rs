@@ -121,7 +121,7 @@ fn generated(root: &Path) -> Result<Vec<(String, String)>> {
         let record = Record::read_from(&path)?;
         let mut text = measured_on(&record);
         for section in &record.sections {
-            let table = markdown(&side_by_side::table(section));
+            let table = side_by_side::table(section).markdown();
             let charts = side_by_side::charts(name, section, &mut files);
             let scenario = shortened(section).1;
             text += &format!("\n`{scenario}`:\n\n{table}\n{charts}");
@@ -180,7 +180,7 @@ impl Recorded {
             &recorded_table.rows,
         ]
         .concat();
-        let table = markdown(&Table { rows });
+        let table = Table { rows }.markdown();
         let RecordedTable { date, machine, .. } = recorded_table;
         Ok(format!("{table}\nMeasured on {date}: {machine}."))
     }
@@ -225,7 +225,7 @@ impl Recorded {
         }
         dates.sort_unstable();
         dates.dedup();
-        let table = markdown(&table);
+        let table = table.markdown();
         let dates = dates.join(", ");
         Ok(format!("{table}\nMeasured on {dates}."))
     }
@@ -235,6 +235,7 @@ impl Recorded {
             name: name.clone(),
             value,
             range: None,
+            is_invalid: false,
             is_dovetail: index == 0 || selection.is_dovetail,
         };
         let group = |pick: &Pick| {
@@ -244,6 +245,7 @@ impl Recorded {
             Ok(Group {
                 title: pick.title.clone(),
                 note: times.map_or_else(String::new, |times| format!("{times:.1}x lower")),
+                scale: None,
                 bars: bars.enumerate().map(bar).collect(),
             })
         };
@@ -292,18 +294,11 @@ fn run_text(record: &Record) -> String {
         let command = &section.command;
         text += &format!("\n### {title}\n\n{about}\n\n    {command}\n");
         for comparison in comparisons(&shortened(section).0) {
-            let table = markdown(&comparison.to_table());
+            let table = comparison.to_table().markdown();
             text.push_str(&format!("\n{}:\n\n{table}", capital(&comparison.label)));
         }
     }
     text.trim_end().to_owned()
-}
-
-fn markdown(table: &Table) -> String {
-    let mut rows = table.rows.clone();
-    rows.insert(1, vec!["---".to_owned(); rows[0].len()]);
-    let line = |row: &Vec<String>| format!("| {} |\n", row.join(" | "));
-    rows.iter().map(line).collect()
 }
 
 #[cfg(test)]

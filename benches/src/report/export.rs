@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result};
 
 use super::bars;
 use super::blocks::blocks;
+use super::lessons::{self, Experiment};
 use super::page::chart_file;
 use super::{Table, capital, write_text};
 use crate::record::{Record, Section};
@@ -14,6 +15,10 @@ use crate::record::{Record, Section};
 /// Writes the files of all sections into a folder, which is created if it is missing.
 pub(crate) fn write(folder: &Path, record: &Record) -> Result<()> {
     fs::create_dir_all(folder).with_context(|| format!("creating {}", folder.display()))?;
+    let experiments = lessons::experiments(record).unwrap_or_default();
+    for (name, svg) in experiments.iter().filter_map(Experiment::chart_file) {
+        write_text(&folder.join(name), &svg)?;
+    }
     for section in &record.sections {
         let mut taken = Vec::new();
         for (title, ending, text) in files(section) {
@@ -85,7 +90,6 @@ fn latex(table: &Table, comments: &[&str]) -> String {
         '<' | '>' | '|' => format!("${letter}$"),
         // LaTeX would read these characters as arguments of the line break that ends the previous row.
         '[' | '*' => format!("{{{letter}}}"),
-        '\u{b1}' => "$\\pm$".to_owned(),
         other => other.to_string(),
     };
     let line = |row: &Vec<String>| {
@@ -125,11 +129,11 @@ mod tests {
     #[test]
     fn csv_has_exact_values_and_latex_the_table_of_the_page() {
         let files = files_of(&["1k"]);
-        let csv = "row,trace,cache,system,median,lowest,highest,rounds\n\
-            \"a_\"\"b\"\",c\",\"a_\"\"b\"\",c\",1000,R&D,2.03125,1.5,3.5,3\n";
+        let csv = "row,trace,cache,system,median,lowest,highest,rounds,CI low,CI high,valid\n\
+            \"a_\"\"b\"\",c\",\"a_\"\"b\"\",c\",1000,R&D,2.03125,1.5,3.5,3,,,true\n";
         assert_eq!(files[0], ("hits, %".to_owned(), "csv", csv.to_owned()));
         let latex = "% hits, %\n% dovetail-bench compare\n\\begin{tabular}{lr}\n\\hline\n & R\\&D \\\\\n\\hline\n\
-            a\\_\"b\",c & 2.03 $\\pm$49\\% \\\\\n\\hline\n\\end{tabular}\n";
+            a\\_\"b\",c & 2.03 \\\\\n\\hline\n\\end{tabular}\n";
         assert_eq!(files[1].2, latex);
         assert_eq!(
             file_name("Eviction hits, % ../web12"),

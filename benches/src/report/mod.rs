@@ -7,6 +7,7 @@ mod comparison;
 mod curves;
 pub(crate) mod docs;
 pub(crate) mod export;
+mod lessons;
 pub(crate) mod overview;
 mod page;
 mod side_by_side;
@@ -19,6 +20,9 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 
 use crate::parameters::owned;
+
+/// What stands in place of the value of an invalid row.
+const INVALID: &str = "INVALID";
 
 /// Prints a line or a paragraph to standard output.
 pub(crate) fn print_text(text: &str) {
@@ -51,8 +55,9 @@ fn capital(text: &str) -> String {
 }
 
 /// Formats a number with three significant digits.
-fn number(value: f64) -> String {
+pub(crate) fn number(value: f64) -> String {
     let decimals = match value.abs() {
+        0.0 => 0,
         size if size >= 99.95 => 0,
         size if size >= 9.995 => 1,
         size if size >= 0.9995 => 2,
@@ -64,7 +69,7 @@ fn number(value: f64) -> String {
 /// Inserts commas into a number without decimals.
 pub(crate) fn thousands(number: &str) -> String {
     match number.len().checked_sub(3) {
-        Some(at @ 1..) if !number.contains('.') => {
+        Some(at @ 1..) if !number.contains(['.', '-']) => {
             let (rest, last) = number.split_at(at);
             format!("{},{last}", thousands(rest))
         }
@@ -91,6 +96,13 @@ impl Table {
 
     fn row(&mut self, cells: Vec<String>) {
         self.rows.push(cells);
+    }
+
+    fn markdown(&self) -> String {
+        let mut rows = self.rows.clone();
+        rows.insert(1, vec!["---".to_owned(); rows[0].len()]);
+        let line = |row: &Vec<String>| format!("| {} |\n", row.join(" | "));
+        rows.iter().map(line).collect()
     }
 
     fn print(&self) -> String {

@@ -3,17 +3,18 @@
 use super::blocks::{Block, blocks, shortened};
 use super::comparison::comparisons;
 use super::page::Page;
-use super::{Table, number};
+use super::{INVALID, Table, lessons, number};
 use crate::measure::{Machine, Stats};
 use crate::record::{Record, Section, distinct};
 use crate::server::Kind;
 use crate::trace::attribution;
 
 /// The text that tells the reader how the values were measured, and how to read them.
-const METHOD: &str = "All systems ran interleaved, in a changing order, on the same machine and with the same workload. Values are \
-    medians of all rounds; the percentage is half of their range, and error bars go from minimum to maximum. \
-    \"best\" names the best system, with its speedup over the second best. Several names, or \"no difference\", \
-    mean that the difference is not significant (Mann-Whitney U test, 5 % level). The test needs four rounds.";
+pub(super) const METHOD: &str = "In each round all systems ran once, in a changing order, on the same machine and with the same \
+    workload. Values are medians of the rounds. Brackets and error bars are confidence intervals of the median, from \
+    order statistics. \"best\" names the best system, with its lead over the second best, or all systems whose \
+    difference from it is not significant (Mann-Whitney U test, 5 % level, not corrected for multiple comparisons). \
+    Intervals and rankings need five rounds. A row that is INVALID is neither ranked nor drawn.";
 const SPEEDUP: &str = "\"speedup\" is the ratio between Dovetail and the best other server (peer) in that metric; above 1, Dovetail \
     is better. If several configurations of Dovetail ran, the first one counts.";
 
@@ -54,13 +55,36 @@ fn remarks(section: &Section) -> Vec<String> {
     lines.extend((!common.0.is_empty()).then(|| format!("Fixed parameters: {common}.")));
     let notice = section.traces.iter().find_map(|it| attribution(&it.trace));
     lines.extend(notice.map(str::to_owned));
-    for text in &section.remarks {
-        lines.push(format!("Not measured, or not comparable: {text}"));
-    }
+    lines.extend(caveats(section));
     lines
 }
 
+/// Says which rows are missing or invalid, and why.
+pub(super) fn caveats(section: &Section) -> Vec<String> {
+    let remarks = section.remarks.iter();
+    let missing = remarks.map(|text| format!("Not measured, or not comparable: {text}"));
+    let invalid = shortened(section).0.into_iter().filter_map(|row| {
+        let name = row.scenario.short_name();
+        Some(format!(
+            "{INVALID}: {}, {name}: {}",
+            row.system, row.invalid?
+        ))
+    });
+    missing.chain(invalid).collect()
+}
+
+/// Adds the machine and the versions of the servers.
+pub(super) fn add_conditions(page: &mut Page, record: &Record) {
+    about(&record.machine)
+        .iter()
+        .for_each(|line| page.text(line));
+    page.text(&versions(record));
+}
+
 pub(crate) fn text(record: &Record) -> String {
+    if let Some(experiments) = lessons::experiments(record) {
+        return lessons::text(&experiments);
+    }
     let mut text = versions(record);
     for section in record.sections.iter().filter(|one| one.runs > 0) {
         text += &format!("\n\n== {}", section.title);
@@ -73,15 +97,15 @@ pub(crate) fn text(record: &Record) -> String {
 }
 
 pub(crate) fn page(record: &Record) -> String {
+    if let Some(experiments) = lessons::experiments(record) {
+        return lessons::page(record, &experiments);
+    }
     let is_single = record.sections.len() == 1;
     let mut page = Page::new(match &record.sections[..] {
         [section] => &section.title,
         _ => "Dovetail compared with other servers",
     });
-    for line in about(&record.machine) {
-        page.text(&line);
-    }
-    page.text(&versions(record));
+    add_conditions(&mut page, record);
     let (measured, left_out): (Vec<&Section>, Vec<&Section>) =
         record.sections.iter().partition(|one| one.runs > 0);
     let overview = overview(&measured);
@@ -154,7 +178,7 @@ mod tests {
     use crate::record::row::row;
 
     fn section(name: &str, runs: u32) -> Section {
-        let rows = [("dovetail-epoll", [2.0, 4.0]), ("redis", [6.0, 6.0])];
+        let rows = [("dovetail-epoll", [3.0; 5]), ("redis", [6.0; 5])];
         Section {
             title: name.to_uppercase(),
             command: format!("dovetail-bench {name}"),
@@ -178,7 +202,7 @@ mod tests {
             text.contains("<td>WIRE: CPU time, us</td><td>1</td><td>2.00</td>"),
             "{text}"
         );
-        assert!(text.contains("median of 2"), "{text}");
+        assert!(text.contains("median of 5"), "{text}");
         let (_, missing) = text.split_once("Not measured").unwrap();
         assert!(missing.contains("dovetail-bench tls"));
     }

@@ -2,6 +2,7 @@
 //! reader's system prefers.
 
 use super::Table;
+use super::bars::Group;
 use super::blocks::Block;
 use super::chart::Chart;
 
@@ -19,6 +20,8 @@ color:var(--ink);font:15px/1.5 system-ui,sans-serif}
 h1{font-size:24px;margin:0 0 4px}h2{font-size:19px;margin:40px 0 4px}\
 h3{font-size:15px;margin:26px 0 2px}h4{font-size:13px;margin:4px 0}
 p{margin:4px 0 10px;color:var(--soft)}
+p.statement{color:var(--ink);margin:10px 0}summary{color:var(--soft);cursor:pointer;margin:4px 0}
+.stack{margin:10px 0 16px}.stack svg{display:block;margin-bottom:6px}
 .wide{overflow-x:auto}
 table{border-collapse:collapse;font-size:13px;font-variant-numeric:tabular-nums;white-space:nowrap}
 th,td{padding:4px 9px;text-align:right;border-bottom:1px solid var(--grid)}
@@ -78,6 +81,31 @@ impl Page {
 
     pub(crate) fn text(&mut self, text: &str) {
         self.element("p", text);
+    }
+
+    /// Appends a paragraph that begins with a few bold words.
+    pub(super) fn statement(&mut self, lead: &str, text: &str) {
+        let lead = escape(lead);
+        let text = escape(text);
+        self.body += &format!("<p class=\"statement\"><b>{lead}.</b> {text}</p>\n");
+    }
+
+    /// Appends what `fill` adds, hidden until the reader opens it.
+    pub(super) fn folded(&mut self, summary: &str, fill: impl FnOnce(&mut Self)) {
+        self.body += "<details>";
+        self.element("summary", summary);
+        fill(self);
+        self.body += "</details>\n";
+    }
+
+    pub(super) fn chart(&mut self, chart: &Chart) {
+        self.body += &chart.svg();
+    }
+
+    /// Appends groups of bars below each other.
+    pub(super) fn bars(&mut self, title: &str, groups: &[Group]) {
+        self.element("h4", title);
+        self.grid("stack", groups.iter().map(Group::svg).collect());
     }
 
     /// Appends blocks: in two columns if `are_small` is set and the page is wide enough, and otherwise in one.
@@ -155,7 +183,11 @@ pub(super) fn chart_file(chart: &Chart) -> String {
     }
     let start = "<svg xmlns=\"http://www.w3.org/2000/svg\"";
     let svg = chart.svg().replacen("<svg", start, 1);
-    svg.replacen('\n', &format!("\n<style>{style}</style>\n"), 1)
+    svg.replacen(
+        '\n',
+        &format!("\n<style>svg{{background:#fff}}{style}</style>\n"),
+        1,
+    )
 }
 
 pub(super) fn escape(text: &str) -> String {

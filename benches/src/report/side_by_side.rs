@@ -5,7 +5,7 @@ use super::blocks::shortened;
 use super::comparison::comparisons;
 use super::export::file_name;
 use super::page::chart_file;
-use super::{Table, capital, curves, number, thousands};
+use super::{INVALID, Table, capital, curves, number, thousands};
 use crate::record::{MetricKind, Row, Section, distinct};
 
 /// A table with a line for each metric, and a column for each system. The metrics by which systems are ranked are bold.
@@ -23,6 +23,9 @@ pub(super) fn table(section: &Section) -> Table {
         for (label, kind) in distinct(metrics.map(|one| (&one.label, one.kind))) {
             let cell = |system: &&str| {
                 let row = rows.iter().find(|row| row.system == *system);
+                if row.is_some_and(|row| row.invalid.is_some()) {
+                    return INVALID.to_owned();
+                }
                 let value = row.and_then(|row| row.value_of(label));
                 value.map_or_else(String::new, |value| match kind {
                     MetricKind::Sum => thousands(&value.to_string()),

@@ -5,6 +5,7 @@ use super::{Table, optional};
 use crate::benchmarks::eviction::{
     ABOVE_FIFO, AGAINST_FIFO, BELOW_BELADY, CPU, GAP, MEMORY, MOST_STEPS,
 };
+use crate::measure::{Interval, Stats};
 use crate::parameters::Scenario;
 use crate::record::{Row, Section, distinct};
 use crate::trace::TraceStats;
@@ -56,7 +57,16 @@ pub(super) fn over_traces(rows: &[Row], common: &Scenario) -> Option<Comparison>
     // Sort by cache size: the first trace may lack the small sizes, which would then come last.
     let size = |row: &Row| row.scenario.number_of("cache");
     merged.rows.sort_by(|a, b| size(a).total_cmp(&size(b)));
-    let all = comparisons(&merged.rows).pop()?;
+    let mut all = comparisons(&merged.rows).pop()?;
+    // The values are traces, not rounds: the error bar covers all of them.
+    for score in all.lines.iter_mut().flat_map(|line| &mut line.scores) {
+        let Stats { low, high, .. } = score.stats;
+        score.interval = Some(Interval {
+            low,
+            high,
+            level: 1.0,
+        });
+    }
     let has_several = all.all_scores().any(|score| score.values.len() > 1);
     has_several.then_some(all)
 }

@@ -94,7 +94,7 @@ impl System {
 /// The programs that the user has named.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Programs {
-    /// Dovetail's server [default: dovetail-server next to this program]
+    /// Dovetail's server [default: dovetail-server next to this program, or else this program]
     #[arg(long, value_name = "PATH")]
     pub(crate) server: Option<PathBuf>,
     /// Another server to compare with; `--port N --save ''` and similar options are appended unless COMMAND contains {port}
@@ -124,6 +124,8 @@ impl Programs {
             let name = || path.display().to_string();
             let path = path.canonicalize().with_context(name)?;
             systems.push(dovetail(&[&path.to_string_lossy()]));
+        } else {
+            systems.push(dovetail(&[&lab, "serve"]));
         }
         systems.extend(peers::installed());
         for text in &self.peers {

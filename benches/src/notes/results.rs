@@ -1,0 +1,121 @@
+//! The rows of an experiment, as a verdict reads them.
+
+use std::fmt;
+
+use anyhow::{Context as _, Result, bail, ensure};
+
+use crate::measure::{MIN_ROUNDS, Stats, is_noise};
+use crate::record::Row;
+use crate::report::{number, thousands};
+
+/// All rows of one experiment.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Results<'a>(pub(crate) &'a [Row]);
+
+/// The values of one metric in one row, one for each round. It is displayed as its median.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sample<'a>(&'a [f64]);
+
+impl<'a> Results<'a> {
+    /// The metric of the first row that `selector` describes. A word such as `idle=5k` selects by a parameter, and any
+    /// other word by the end of the system's name: `poll` selects `dovetail-poll`, but not `dovetail-epoll`.
+    ///
+    /// Fails if there is no such row, if it is invalid, or if it has too few rounds for a verdict.
+    pub(crate) fn sample(&self, selector: &str, metric: &str) -> Result<Sample<'a>> {
+        let mut rows = self.0.iter();
+        let row = rows.find(|row| selector.split_whitespace().all(|word| selects(word, row)));
+        let row = row.with_context(|| format!("'{selector}' was not measured"))?;
+        if let Some(reason) = &row.invalid {
+            bail!("'{selector}' is invalid: {reason}");
+        }
+        let found = row.metrics.iter().find(|one| one.label == metric);
+        let found = found.with_context(|| format!("'{selector}' has no '{metric}'"))?;
+        ensure!(
+            found.values.len() >= MIN_ROUNDS,
+            "it needs at least {MIN_ROUNDS} rounds"
+        );
+        Ok(Sample(&found.values))
+    }
+
+    /// The smallest and the largest value of a numeric parameter, as they are written in a selector.
+    pub(crate) fn extremes(&self, param: &str) -> Result<(&'a str, &'a str)> {
+        let rows = || {
+            self.0
+                .iter()
+                .filter(|row| row.scenario.given(param).is_some())
+        };
+        let value = |row: &Row| row.scenario.number_of(param);
+        let order = |one: &&Row, other: &&Row| value(one).total_cmp(&value(other));
+        let ends = rows().min_by(order).zip(rows().max_by(order));
+        let (least, most) = ends.with_context(|| format!("no row has the parameter '{param}'"))?;
+        Ok((least.scenario.text_of(param), most.scenario.text_of(param)))
+    }
+}
+
+fn selects(word: &str, row: &Row) -> bool {
+    match word.split_once('=') {
+        Some((param, value)) => row.scenario.given(param) == Some(value),
+        None => {
+            let rest = row.system.strip_suffix(word);
+            rest.is_some_and(|rest| rest.is_empty() || rest.ends_with(['-', ' ']))
+        }
+    }
+}
+
+impl Sample<'_> {
+    pub(crate) fn median(self) -> f64 {
+        Stats::of(self.0.iter().copied()).median
+    }
+
+    /// The highest value of all rounds.
+    pub(crate) fn max(self) -> f64 {
+        Stats::of(self.0.iter().copied()).high
+    }
+
+    /// Whether the median is more than `factor` times that of `other`, and the difference is significant.
+    pub(crate) fn exceeds(self, other: Self, factor: f64) -> bool {
+        self.median() > factor * other.median() && !is_noise(self.0, other.0)
+    }
+}
+
+impl fmt::Display for Sample<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&thousands(&number(self.median())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::notes::steady_row;
+    use crate::record::row::row;
+
+    #[test]
+    fn selector_takes_whole_words_and_refuses_rows_that_prove_nothing() {
+        let mut rows = [
+            steady_row("idle=5k", "dovetail-epoll", "us", 1.0),
+            steady_row("idle=5k", "dovetail-poll", "us", 2000.0),
+            steady_row("idle=10", "dovetail-poll", "us", 3.0),
+            row("idle=10", "dovetail-select", "us", &[1.0]),
+        ];
+        rows[2].invalidate("errors");
+        let results = Results(&rows);
+        let text = |selector| match results.sample(selector, "us") {
+            Ok(sample) => sample.to_string(),
+            Err(error) => error.to_string(),
+        };
+        assert_eq!(text("poll idle=5k"), "2,000");
+        assert_eq!(text("poll idle=10"), "'poll idle=10' is invalid: errors");
+        assert_eq!(text("select"), "it needs at least 5 rounds");
+        assert_eq!(text("kqueue"), "'kqueue' was not measured");
+        assert_eq!(results.extremes("idle").unwrap(), ("10", "5k"));
+    }
+
+    #[test]
+    fn difference_within_the_noise_exceeds_nothing() {
+        let low = Sample(&[1.0, 1.0, 1.0, 9.0, 9.0]);
+        assert!(!Sample(&[0.5, 0.5, 5.0, 5.0, 5.0]).exceeds(low, 2.0));
+        assert!(Sample(&[10.0; 5]).exceeds(low, 2.0));
+        assert!(!Sample(&[10.0; 5]).exceeds(low, 20.0));
+    }
+}
