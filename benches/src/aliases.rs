@@ -13,6 +13,7 @@ const BENCHMARKS: Renames = &[
     ("steady", "replica-lag"),
     ("cuts", "reconnect"),
     ("loss", "write-loss"),
+    ("tls", "tls-handshakes"),
 ];
 
 const PARAMETERS: Renames = &[

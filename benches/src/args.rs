@@ -122,7 +122,7 @@ impl CompareArgs {
         self.html.as_deref().unwrap_or(Path::new(default))
     }
 
-    /// Returns the given `--server`, `--peer`, `--cpu-*` and `--dir` options, for a command that repeats the run.
+    /// Returns the given options for servers, cores and the directory, for a command that repeats the run.
     pub(crate) fn machine_options(&self) -> Vec<String> {
         let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
         let core = |core: Option<usize>| core.map(|core| core.to_string());
@@ -135,7 +135,8 @@ impl CompareArgs {
         let peers = self.programs.peers.iter();
         options.extend(peers.map(|peer| ("--peer", Some(peer.clone()))));
         let given = |(name, value): (&str, Option<String>)| Some([name.to_owned(), value?]);
-        options.into_iter().filter_map(given).flatten().collect()
+        let options = options.into_iter().filter_map(given).flatten();
+        options.chain(self.programs.remotes.options()).collect()
     }
 }
 

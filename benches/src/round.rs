@@ -10,7 +10,7 @@ use rand::seq::SliceRandom as _;
 
 use crate::parameters::{Parameter, Parameters, Role, Scenario, values_of};
 use crate::record::{Row, Section, add_new};
-use crate::server::{Server, System, Testbed};
+use crate::server::{Server, System, Target, Testbed};
 
 /// A benchmark, such as `requests` or `memory`.
 #[derive(Debug)]
@@ -66,6 +66,12 @@ impl Trial<'_> {
     pub(crate) fn start_server(&self, options: &[&str]) -> Result<Server> {
         let system = self.system.with_options(options.iter().copied());
         self.testbed.start_empty(&system)
+    }
+
+    /// Like [`Self::start_server`], but the server may also be remote, a cluster, or use TLS.
+    pub(crate) fn start_target(&self, options: &[&str]) -> Result<Target> {
+        let system = self.system.with_options(options.iter().copied());
+        Target::start(&system, self.testbed)
     }
 }
 
@@ -180,18 +186,27 @@ impl Round {
                 kept.fill_with(|| None);
             }
             let order = order(self.systems.len(), self.number, self.seed);
-            for &index in &order {
+            // Remote systems may be variants of one server, which can hold the data and the directives of only one.
+            let is_remote = |system: &System| system.remote.is_some();
+            let remotes = self.systems.iter().filter(|it| is_remote(it)).count();
+            let takes_turns =
+                Vec::from_iter(self.systems.iter().map(|it| remotes > 1 && is_remote(it)));
+            for &index in order.iter().filter(|&&index| !takes_turns[index]) {
                 let earlier = kept[index].take();
                 kept[index] =
                     self.attempt(scenario, index, &bar, |trial, _| prepare(trial, earlier));
             }
             for &index in &order {
+                if takes_turns[index] {
+                    kept[index] =
+                        self.attempt(scenario, index, &bar, |trial, _| prepare(trial, None));
+                }
                 if let Some(mut state) = kept[index].take() {
                     let measured = self.attempt(scenario, index, &bar, |trial, row| {
                         measure(trial, &mut state, row)
                     });
                     // After an error the server is not used again, because it may still be busy.
-                    kept[index] = measured.map(|()| state);
+                    kept[index] = measured.map(|()| state).filter(|_| !takes_turns[index]);
                 }
                 bar.inc(1);
             }

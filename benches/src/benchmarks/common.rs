@@ -5,14 +5,13 @@ use std::net::SocketAddr;
 use anyhow::{Context as _, Result};
 
 use crate::load::{
-    CHANNEL, Client, Generator, KeyStream, Outcome, ReplyCounts, Requests, SET, SUBSCRIBERS, Times,
-    Workload,
+    CHANNEL, Client, Endpoint, Generator, KeyStream, Outcome, ReplyCounts, Requests, SET,
+    SUBSCRIBERS, Times, Workload,
 };
 use crate::measure::Usage;
 use crate::parameters::{Parameter, Role, Scenario};
 use crate::record::Row;
 use crate::round::Trial;
-use crate::server::Server;
 
 pub(super) const WORKLOAD: Parameter = Parameter::text(
     "workload",
@@ -55,8 +54,12 @@ const SATURATED: f64 = 0.95;
 const NOT_SATURATED: f64 = 0.90;
 
 /// Writes `keys` strings whose length is the parameter `bytes`. Returns the client that has written them.
-pub(super) fn fill_strings(trial: Trial<'_>, server: &Server, keys: u32) -> Result<Client> {
-    let mut client = server.client()?;
+pub(super) fn fill_strings(
+    trial: Trial<'_>,
+    server: impl Into<Endpoint>,
+    keys: u32,
+) -> Result<Client> {
+    let mut client = Client::connect(server)?;
     client.repeat_command(keys, SET, trial.scenario.usize_of("bytes"))?;
     Ok(client)
 }
@@ -107,9 +110,13 @@ pub(super) fn requests_of(trial: Trial<'_>, workload: &Workload) -> Result<Reque
 }
 
 /// Writes data that a workload needs before its load starts.
-pub(super) fn preload(scenario: &Scenario, server: &Server, data: &(String, Times)) -> Result<()> {
+pub(super) fn preload(
+    scenario: &Scenario,
+    server: impl Into<Endpoint>,
+    data: &(String, Times),
+) -> Result<()> {
     let (command, times) = data;
-    let mut client = server.client()?;
+    let mut client = Client::connect(server)?;
     let times = times.with_keys(scenario.u32_of("keys"));
     client.repeat_command(times, command, scenario.usize_of("bytes"))
 }
@@ -117,7 +124,7 @@ pub(super) fn preload(scenario: &Scenario, server: &Server, data: &(String, Time
 /// Connects the clients of a workload, and lets them warm up.
 pub(super) fn warm_generator(
     trial: Trial<'_>,
-    addr: SocketAddr,
+    addr: impl Into<Endpoint>,
     workload: &Workload,
     clients: usize,
 ) -> Result<Generator> {

@@ -18,7 +18,7 @@ mod search;
 mod snapshots;
 mod stalls;
 mod tiering;
-mod tls;
+mod tls_handshakes;
 mod vectors;
 
 use crate::round::Benchmark;
@@ -27,7 +27,7 @@ pub(crate) static BENCHMARKS: &[&Benchmark] = &[
     &requests::BENCHMARK,
     &scale::BENCHMARK,
     &redis_benchmark::BENCHMARK,
-    &tls::BENCHMARK,
+    &tls_handshakes::BENCHMARK,
     &engine::BENCHMARK,
     &memory::BENCHMARK,
     &memory::TRACKING,

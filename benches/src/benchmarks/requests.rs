@@ -3,17 +3,20 @@
 //! Within a round (one pass over all loads), a server is reused from one load to the next, and restarted when a load
 //! needs another dataset. A measurement connects, warms up, reads the CPU time, runs the load, and reads it again.
 
-use anyhow::{Context as _, Result};
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
 use dovetail_testkit::proxy::Proxy;
 
 use super::common::{self, BYTES, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, SYSCALLS, WORKLOAD};
-use crate::load::{Client, Limit, ReplyCounts, Times, Workload};
+use crate::load::{Client, Endpoint, Limit, ReplyCounts, Times, Workload};
 use crate::measure::COUNTER;
 use crate::null::can_answer;
 use crate::parameters::{Parameter, Role};
 use crate::record::Row;
 use crate::round::{Benchmark, Round, Trial};
-use crate::server::{Kind, Server};
+use crate::server::{Kind, Target};
 
 pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: "requests",
@@ -67,7 +70,7 @@ const COUNTED_BATCHES_EACH: usize = 20;
 
 /// A running server, the commands that it was filled with, and its next workload.
 struct Filled {
-    server: Server,
+    server: Target,
     written: Vec<(String, Times)>,
     workload: Workload,
 }
@@ -91,7 +94,7 @@ fn prepare(trial: Trial<'_>, earlier: Option<Filled>) -> Result<Filled> {
     let workload = common::workload(trial)?;
     let (mut server, mut written) = match earlier {
         Some(earlier) => (earlier.server, earlier.written),
-        None => (trial.start_server(&[])?, Vec::new()),
+        None => (trial.start_target(&[])?, Vec::new()),
     };
     let of_user = trial.scenario.text_of("preload").split_terminator(" ; ");
     let mut preloads = workload.preloads.clone();
@@ -114,21 +117,19 @@ fn prepare(trial: Trial<'_>, earlier: Option<Filled>) -> Result<Filled> {
     })
 }
 
-fn measure(trial: Trial<'_>, server: &Server, workload: &Workload, row: &mut Row) -> Result<()> {
+fn measure(trial: Trial<'_>, server: &Target, workload: &Workload, row: &mut Row) -> Result<()> {
     let scenario = trial.scenario;
     let clients = trial.scenario.usize_of("clients");
     let limit = match scenario.u32_of("requests") {
         0 => Limit::Time(scenario.duration_of("seconds")),
         requests => Limit::Requests(requests.into()),
     };
-    let _idle = idle_connections(server, scenario.u32_of("idle"))?;
-    let one_way = scenario.duration_of("rtt") / 2000;
-    let proxy = (!one_way.is_zero()).then(|| Proxy::with_delay(server.addr.port(), one_way));
-    let proxy = proxy.transpose()?;
-    let mut addr = server.addr;
-    addr.set_port(proxy.as_ref().map_or(addr.port(), Proxy::port));
-    let mut generator = common::warm_generator(trial, addr, workload, clients)?;
-    let (outcome, usage) = server.process.usage_during(|| generator.run_until(limit))?;
+    let nodes = server.endpoint.each_node();
+    let idle = nodes.map(|node| idle_connections(&node, scenario.u32_of("idle")));
+    let _idle = idle.collect::<Result<Vec<_>>>()?;
+    let (endpoint, _proxies) = delayed(&server.endpoint, scenario.duration_of("rtt") / 2000)?;
+    let mut generator = common::warm_generator(trial, endpoint, workload, clients)?;
+    let (outcome, usage) = server.usage_during(|| generator.run_until(limit))?;
     let cpu_us = common::put_outcome(trial, row, &outcome, usage);
     row.lower_is_better(CPU, cpu_us);
     row.higher_is_better(THROUGHPUT, outcome.per_second() / 1e3);
@@ -137,6 +138,7 @@ fn measure(trial: Trial<'_>, server: &Server, workload: &Workload, row: &mut Row
     if trial.is_first
         && scenario.text_of("syscalls") == "yes"
         && let Some(counter) = *COUNTER
+        && let Some(process) = server.process()
     {
         let batches = COUNTED_BATCHES.max(COUNTED_BATCHES_EACH * clients);
         let run = || {
@@ -145,20 +147,34 @@ fn measure(trial: Trial<'_>, server: &Server, workload: &Workload, row: &mut Row
             ))
         };
         let (outcome, calls) =
-            counter.calls_during(server.process, &[], trial.testbed.scratch()?.path(), run)?;
+            counter.calls_during(process, &[], trial.testbed.scratch()?.path(), run)?;
         row.detail("syscalls/op", calls as f64 / outcome.requests as f64);
     }
     Ok(())
 }
 
+/// The way through proxies that delay each direction by `one_way`, and these proxies.
+fn delayed(endpoint: &Endpoint, one_way: Duration) -> Result<(Endpoint, Vec<Proxy>)> {
+    let mut endpoint = endpoint.clone();
+    let mut proxies = Vec::new();
+    for node in endpoint.nodes.iter_mut().filter(|_| !one_way.is_zero()) {
+        let is_local = node.addr.ip() == Ipv4Addr::LOCALHOST;
+        ensure!(is_local, "rtt needs a server on 127.0.0.1");
+        let proxy = Proxy::with_delay(node.addr.port(), one_way)?;
+        node.addr.set_port(proxy.port());
+        proxies.push(proxy);
+    }
+    Ok((endpoint, proxies))
+}
+
 /// Opens connections, and waits until the server has accepted them all.
-fn idle_connections(server: &Server, count: u32) -> Result<Vec<Client>> {
+fn idle_connections(node: &Endpoint, count: u32) -> Result<Vec<Client>> {
     let mut all: Vec<Client> = Vec::new();
     // With poll, each wake-up costs time for every connection. So PINGs go out in waves that fit into the listen backlog.
     for wave in Vec::from_iter(0..count).chunks(100) {
         let first = all.len();
         for _ in wave {
-            all.push(server.client()?);
+            all.push(Client::connect(node)?);
         }
         // A connection that the server has refused may fail here already. Its reply says why.
         all[first..]

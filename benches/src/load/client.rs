@@ -1,16 +1,18 @@
 //! The test kit's blocking client, with the commands that the benchmarks need: INFO, CONFIG SET, and filling a server.
+//!
+//! In a cluster, a request goes to the node of its key, and one without a key goes to all nodes.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use dovetail_testkit::{Address, Value};
+use dovetail_testkit::Value;
+use dovetail_testkit::value::request;
 
+use super::endpoint::Endpoint;
 use super::replies::{ReplyCounts, Scanner};
 use super::request::Request;
-
-/// How long the client waits for a reply.
-const TIMEOUT: Duration = Duration::from_secs(120);
+use super::router::Router;
 
 /// When it fills a server, the client sends this many bytes of requests before it reads the replies. The replies
 /// must fit into the socket buffers meanwhile.
@@ -39,24 +41,30 @@ impl Fields {
 
 #[derive(Debug)]
 pub(crate) struct Client {
-    connection: dovetail_testkit::Client,
+    /// One connection to each node.
+    nodes: Vec<dovetail_testkit::Client>,
+    router: Option<Router>,
+    /// In a cluster, the node of each request that is not answered yet; `None` for all nodes.
+    awaited: VecDeque<Option<usize>>,
     scanner: Scanner,
 }
 
 impl Client {
-    pub(crate) fn connect(addr: SocketAddr) -> Result<Self> {
+    pub(crate) fn connect(endpoint: impl Into<Endpoint>) -> Result<Self> {
+        let endpoint = endpoint.into();
+        let nodes = endpoint.nodes.iter().map(|node| endpoint.connect(node));
         Ok(Self {
-            connection: dovetail_testkit::Client::connect_with_timeout(
-                &Address::Tcp(addr),
-                TIMEOUT,
-            )?,
+            nodes: nodes.collect::<Result<_>>()?,
+            router: Router::of(&endpoint)?,
+            awaited: VecDeque::new(),
             scanner: Scanner::default(),
         })
     }
 
     /// Sends one command and reads its reply, which may be an error.
     pub(crate) fn ask(&mut self, args: &[&str]) -> Result<Value> {
-        self.connection.call(args)
+        self.send_requests(&request(args))?;
+        self.answer()
     }
 
     /// Sends one command, and fails if the reply is an error.
@@ -80,19 +88,34 @@ impl Client {
         self.call(&["CONFIG", "SET", directive, value]).map(drop)
     }
 
-    /// A section of `INFO`.
+    /// A section of `INFO`. Fails for a cluster, in which one node does not speak for all.
     pub(crate) fn info(&mut self, section: &str) -> Result<Fields> {
-        Ok(Fields(self.call(&["INFO", section])?.text()))
+        ensure!(
+            self.nodes.len() == 1,
+            "this benchmark cannot measure a cluster"
+        );
+        Ok(self.info_of_each(section)?.remove(0))
     }
 
-    /// Reads `used_memory` from INFO; `None` if the server does not report it.
+    /// A section of `INFO` from each node.
+    pub(crate) fn info_of_each(&mut self, section: &str) -> Result<Vec<Fields>> {
+        let ask = |node: &mut dovetail_testkit::Client| match node.call(&["INFO", section])? {
+            reply if reply.is_error() => bail!("INFO {section}: {}", reply.text()),
+            reply => Ok(Fields(reply.text())),
+        };
+        self.nodes.iter_mut().map(ask).collect()
+    }
+
+    /// The sum of `used_memory` in the INFO of all nodes; `None` if the server does not report it.
     pub(crate) fn used_memory(&mut self) -> Result<Option<u64>> {
-        Ok(self.info("memory")?.integer("used_memory").ok())
+        let all = self.info_of_each("memory")?;
+        Ok(all.iter().map(|it| it.integer("used_memory").ok()).sum())
     }
 
     /// The server's own version from `INFO`, in preference to the Redis version that compatible servers also report.
     pub(crate) fn product_version(&mut self) -> String {
-        let info = self.info("server").unwrap_or_default();
+        let info = self.info_of_each("server").map(|mut all| all.remove(0));
+        let info = info.unwrap_or_default();
         for product in ["dovetail", "valkey", "redis"] {
             if let Some(version) = info.field(&format!("{product}_version")) {
                 return format!("{product} {version}");
@@ -125,18 +148,48 @@ impl Client {
 
     /// Sends encoded requests, and does not wait for their replies.
     pub(crate) fn send_requests(&mut self, requests: &[u8]) -> Result<()> {
-        self.connection.send_raw(requests)
+        let Some(router) = &mut self.router else {
+            return self.nodes[0].send_raw(requests);
+        };
+        let mut outputs = vec![Vec::new(); self.nodes.len()];
+        router.split(requests, |node, request| {
+            self.awaited.push_back(node);
+            let chosen = node.map_or(0..outputs.len(), |node| node..node + 1);
+            for output in &mut outputs[chosen] {
+                output.extend_from_slice(request);
+            }
+        })?;
+        let mut pairs = self.nodes.iter_mut().zip(&outputs);
+        pairs.try_for_each(|(node, output)| node.send_raw(output))
     }
 
+    /// Reads the next reply. If all nodes of a cluster answer, it is an error of any, the sum of their numbers, or the
+    /// reply of the first.
     pub(crate) fn answer(&mut self) -> Result<Value> {
-        self.connection.read()
+        if let Some(node) = self.awaited.pop_front().unwrap_or(Some(0)) {
+            return self.nodes[node].read();
+        }
+        let mut merged = self.nodes[0].read()?;
+        for node in &mut self.nodes[1..] {
+            match (&mut merged, node.read()?) {
+                (Value::Integer(sum), Value::Integer(number)) => *sum += number,
+                (_, reply) if reply.is_error() => merged = reply,
+                _ => {}
+            }
+        }
+        Ok(merged)
     }
 
     /// Reads and counts the next `replies` replies, without decoding them.
     pub(crate) fn count_replies(&mut self, replies: u64, counts: &mut ReplyCounts) -> Result<()> {
         let mut missing = replies;
         while missing > 0 {
-            let came = self.scanner.feed(self.connection.read_raw()?, counts)?;
+            let came = if self.router.is_some() {
+                let reply = self.answer()?.encode();
+                self.scanner.feed(&reply, counts)?
+            } else {
+                self.scanner.feed(self.nodes[0].read_raw()?, counts)?
+            };
             missing = missing.saturating_sub(came);
         }
         Ok(())
@@ -179,7 +232,7 @@ impl Client {
         // The primary sends line feeds until the snapshot begins with the line `$EOF:MARK`. It ends with the same mark.
         let mut tail = Vec::new();
         let mark = loop {
-            tail.extend_from_slice(self.connection.read_raw()?);
+            tail.extend_from_slice(self.nodes[0].read_raw()?);
             let start = tail.trim_ascii_start();
             if let Some(end) = start.iter().position(|&byte| byte == b'\r') {
                 let mark = start[..end].strip_prefix(b"$EOF:");
@@ -192,8 +245,7 @@ impl Client {
         // The mark in the first line is not the end.
         tail.drain(..tail.len() - tail.trim_ascii_start().len() + b"$EOF:".len() + mark.len());
         while !tail.ends_with(&mark) {
-            let bytes = self
-                .connection
+            let bytes = self.nodes[0]
                 .read_raw()
                 .context("the snapshot is incomplete")?;
             tail.drain(..tail.len().saturating_sub(mark.len()));

@@ -1,15 +1,21 @@
 //! Many connections to one server, served by one thread. All loads with several connections use them.
+//!
+//! A connection to a cluster is a client with one socket to each primary. Its replies count in the order of its requests.
 
-use std::net::SocketAddr;
+use std::io::{BufRead as _, ErrorKind, Write as _};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Error, Result, bail, ensure};
 use dovetail_backends::poller::epoll::Epoll;
 use dovetail_base::{ConnId, Micros};
 use dovetail_resp::ReplyBuf;
-use dovetail_seam::poller::{Endpoint, Event, Poller as _, WaitOptions};
+use dovetail_seam::poller::{self, Event, Poller as _, WaitOptions};
+use dovetail_testkit::value::write_request;
+use rustls::ClientConnection;
 
+use super::endpoint::{Endpoint, login_failure};
 use super::replies::{ReplyCounts, Scanner};
+use super::router::{InOrder, Router};
 
 /// A load fails if the server sends nothing for this long.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -31,29 +37,68 @@ pub(super) enum Arrival {
 #[derive(Debug)]
 pub(super) struct Connections {
     poller: Epoll,
-    all: Vec<(ConnId, Scanner, ReplyBuf)>,
-    index_by_slot: Vec<usize>,
+    /// For each connection, one socket to each node.
+    sockets: Vec<Socket>,
+    socket_by_slot: Vec<usize>,
+    cluster: Option<Box<Cluster>>,
+    /// Why a send has failed. The next wait reports it.
+    failure: Option<Error>,
+}
+
+#[derive(Debug)]
+struct Socket {
+    conn: ConnId,
+    scanner: Scanner,
+    /// The requests that wait to be sent, in plain text.
+    output: ReplyBuf,
+    tls: Option<Box<ClientConnection>>,
+}
+
+#[derive(Debug)]
+struct Cluster {
+    router: Router,
+    nodes: usize,
+    /// For each connection: the requests that are not routed yet, and the order of its replies.
+    clients: Vec<(Vec<u8>, InOrder)>,
 }
 
 impl Connections {
-    /// Opens `count` connections, a limited number at a time.
-    pub(super) fn open(addr: SocketAddr, count: usize) -> Result<Self> {
+    /// Opens `count` connections, a limited number at a time. All have finished their handshakes and logins.
+    pub(super) fn open(endpoint: impl Into<Endpoint>, count: usize) -> Result<Self> {
+        let endpoint = endpoint.into();
+        let nodes = endpoint.nodes.len();
+        let total = count * nodes;
         let mut opened = Self {
-            poller: Epoll::open(count)?,
-            all: Vec::with_capacity(count),
-            index_by_slot: Vec::new(),
+            poller: Epoll::open(total)?,
+            sockets: Vec::with_capacity(total),
+            socket_by_slot: Vec::new(),
+            cluster: None,
+            failure: None,
         };
-        while opened.all.len() < count {
-            let wave = (count - opened.all.len()).min(MAX_CONNECTING);
-            for _ in 0..wave {
-                let conn = opened.poller.connect(&Endpoint::Ip(addr))?;
-                let slots = opened.index_by_slot.len().max(conn.index() + 1);
-                opened.index_by_slot.resize(slots, usize::MAX);
-                opened.index_by_slot[conn.index()] = opened.all.len();
-                opened.all.push((conn, Scanner::default(), ReplyBuf::new()));
+        for first in (0..total).step_by(MAX_CONNECTING) {
+            for at in first..total.min(first + MAX_CONNECTING) {
+                let node = &endpoint.nodes[at % nodes];
+                let conn = opened.poller.connect(&poller::Endpoint::Ip(node.addr))?;
+                let slots = opened.socket_by_slot.len().max(conn.index() + 1);
+                opened.socket_by_slot.resize(slots, usize::MAX);
+                opened.socket_by_slot[conn.index()] = at;
+                opened.sockets.push(Socket {
+                    conn,
+                    scanner: Scanner::default(),
+                    output: ReplyBuf::new(),
+                    tls: endpoint.session(node)?.map(Box::new),
+                });
             }
-            opened.await_connected(wave)?;
+            opened.await_connected(opened.sockets.len() - first)?;
+            opened.log_in(&endpoint, first)?;
         }
+        opened.cluster = Router::of(&endpoint)?.map(|router| {
+            Box::new(Cluster {
+                router,
+                nodes,
+                clients: vec![(Vec::new(), InOrder::new(nodes)); count],
+            })
+        });
         Ok(opened)
     }
 
@@ -77,21 +122,76 @@ impl Connections {
         Ok(())
     }
 
+    /// Makes the TLS handshakes and the logins of the sockets from `first` on.
+    fn log_in(&mut self, endpoint: &Endpoint, first: usize) -> Result<()> {
+        let mut commands = endpoint.login.commands();
+        if endpoint.tls.is_some() {
+            // Its reply proves that the server has finished the handshake, too.
+            commands.push(vec!["PING".to_owned()]);
+        }
+        let sockets = first..self.sockets.len();
+        for socket in &mut self.sockets[sockets.clone()] {
+            for command in &commands {
+                write_request(command, socket.output.tail());
+            }
+        }
+        let begin = Instant::now();
+        let mut counts = ReplyCounts::default();
+        while counts.replies < (commands.len() * sockets.len()) as u64 {
+            ensure_answers(begin)?;
+            sockets.clone().for_each(|at| self.send_socket(at));
+            self.await_events(LONG_WAIT)?;
+            while let Some(arrival) = self.arrival(&mut counts)? {
+                if let Some(error) = &counts.first_error {
+                    bail!(login_failure(error));
+                }
+                if let Arrival::End(_) = arrival {
+                    bail!("the server closed a connection during its handshake or login");
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// The buffer for the next requests of a connection.
     #[inline]
     pub(super) fn output_of(&mut self, index: usize) -> &mut Vec<u8> {
-        self.all[index].2.tail()
+        match &mut self.cluster {
+            None => self.sockets[index].output.tail(),
+            Some(cluster) => &mut cluster.clients[index].0,
+        }
     }
 
     /// Sends the output buffer of a connection. The poller accepts only one send per connection between two waits.
     #[inline]
     pub(super) fn send_output(&mut self, index: usize) {
-        let (conn, _, output) = &mut self.all[index];
-        self.poller.send(*conn, output);
+        let Some(cluster) = &mut self.cluster else {
+            return self.send_socket(index);
+        };
+        let sockets = index * cluster.nodes..(index + 1) * cluster.nodes;
+        if let Err(error) = cluster.route(index, &mut self.sockets[sockets.clone()]) {
+            self.failure = Some(error);
+        }
+        sockets.for_each(|at| self.send_socket(at));
+    }
+
+    #[inline]
+    fn send_socket(&mut self, at: usize) {
+        let socket = &mut self.sockets[at];
+        if let Some(tls) = &mut socket.tls
+            && let Err(error) = encrypt(tls, socket.output.tail())
+        {
+            self.failure = Some(error);
+        } else if !socket.output.is_empty() {
+            self.poller.send(socket.conn, &mut socket.output);
+        }
     }
 
     /// Sleeps until something has arrived, but not for longer than `timeout`.
     pub(super) fn await_events(&mut self, timeout: Micros) -> Result<()> {
+        if let Some(error) = self.failure.take() {
+            return Err(error);
+        }
         Ok(self.poller.wait(WaitOptions {
             timeout: Some(timeout),
             min_events: 0,
@@ -105,18 +205,85 @@ impl Connections {
         while let Some(event) = self.poller.next() {
             match event {
                 Event::Received { conn, bytes } => {
-                    let index = self.index_by_slot[conn.index()];
-                    let replies = self.all[index].1.feed(bytes, counts)?;
-                    return Ok(Some(Arrival::Replies(index, replies)));
+                    let at = self.socket_by_slot[conn.index()];
+                    let Socket { scanner, tls, .. } = &mut self.sockets[at];
+                    let replies = match tls {
+                        None => scanner.feed(bytes, counts)?,
+                        Some(tls) => decrypt(tls, bytes, |plain| scanner.feed(plain, counts))?,
+                    };
+                    return Ok(Some(match &mut self.cluster {
+                        None => Arrival::Replies(at, replies),
+                        Some(cluster) => cluster.arrived(at, replies),
+                    }));
                 }
                 Event::EndOfInput { conn } | Event::Closed { conn, .. } => {
-                    return Ok(Some(Arrival::End(self.index_by_slot[conn.index()])));
+                    let nodes = self.cluster.as_ref().map_or(1, |cluster| cluster.nodes);
+                    return Ok(Some(Arrival::End(
+                        self.socket_by_slot[conn.index()] / nodes,
+                    )));
                 }
                 _ => {}
             }
         }
         Ok(None)
     }
+}
+
+impl Cluster {
+    /// Moves the requests of a connection to its `sockets`. Those without a key always go to the same node.
+    fn route(&mut self, index: usize, sockets: &mut [Socket]) -> Result<()> {
+        let (requests, order) = &mut self.clients[index];
+        let routed = self.router.split(requests, |node, request| {
+            let node = node.unwrap_or(index % sockets.len());
+            sockets[node].output.tail().extend_from_slice(request);
+            order.sent_to(node);
+        });
+        requests.clear();
+        routed
+    }
+
+    fn arrived(&mut self, socket: usize, replies: u64) -> Arrival {
+        let index = socket / self.nodes;
+        let order = &mut self.clients[index].1;
+        Arrival::Replies(index, order.arrived(socket % self.nodes, replies))
+    }
+}
+
+/// Replaces the plain text in `bytes` by the TLS records that are ready. During a handshake the session keeps the text.
+fn encrypt(tls: &mut ClientConnection, bytes: &mut Vec<u8>) -> Result<()> {
+    tls.set_buffer_limit(None);
+    tls.writer().write_all(bytes)?;
+    bytes.clear();
+    while tls.wants_write() {
+        tls.write_tls(bytes)?;
+    }
+    Ok(())
+}
+
+/// Passes the plain text of `records` to `feed`, and returns the sum of its results.
+fn decrypt(
+    tls: &mut ClientConnection,
+    mut records: &[u8],
+    mut feed: impl FnMut(&[u8]) -> Result<u64>,
+) -> Result<u64> {
+    let mut replies = 0;
+    // After the server's close_notify, the session reads nothing.
+    while !records.is_empty() && tls.read_tls(&mut records)? > 0 {
+        tls.process_new_packets().context("TLS")?;
+        let mut reader = tls.reader();
+        loop {
+            let plain = match reader.fill_buf() {
+                Ok([]) => break,
+                Ok(plain) => plain,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                Err(error) => return Err(error.into()),
+            };
+            replies += feed(plain)?;
+            let length = plain.len();
+            reader.consume(length);
+        }
+    }
+    Ok(replies)
 }
 
 /// Fails if the server has sent nothing for too long since `last`.

@@ -6,13 +6,13 @@
 //! The load is a closed loop: it measures cost and capacity. Its latencies are those of clients
 //! that wait for the server, not those of clients that send at a fixed rate.
 
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use dovetail_testkit::value::write_request;
 
 use super::connections::{Arrival, Connections, LONG_WAIT, ensure_answers};
+use super::endpoint::Endpoint;
 use super::replies::ReplyCounts;
 use super::request::Requests;
 use crate::measure::{Latencies, thread_cpu_ns};
@@ -64,7 +64,7 @@ pub(crate) struct Generator {
 
 impl Generator {
     pub(crate) fn connect(
-        addr: SocketAddr,
+        addr: impl Into<Endpoint>,
         connections: usize,
         requests: Requests,
     ) -> Result<Self> {

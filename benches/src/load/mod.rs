@@ -3,6 +3,7 @@
 mod client;
 mod connections;
 pub(crate) mod documents;
+mod endpoint;
 mod generator;
 mod keys;
 mod open_loop;
@@ -11,11 +12,13 @@ mod recorded;
 
 mod replies;
 mod request;
+mod router;
 mod worker;
 pub(crate) mod workload;
 mod writers;
 
 pub(crate) use self::client::{Client, Fields, SET, texts};
+pub(crate) use self::endpoint::{CONNECT_TIMEOUT, Endpoint, Login, Node};
 pub(crate) use self::generator::{Generator, Limit, Outcome, WARM_UP};
 pub(crate) use self::keys::{Distribution, KEY_BYTES, KeyStream, key_name};
 pub(crate) use self::open_loop::OpenLoop;

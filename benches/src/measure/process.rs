@@ -39,14 +39,14 @@ pub(crate) struct Usage {
 }
 
 impl Usage {
-    /// Returns the resources used between the `earlier` reading and this one.
+    /// Returns the resources used between the `earlier` reading and this one. An unknown value (NaN) stays unknown.
     pub(crate) fn since(self, earlier: Self) -> Self {
         Self {
-            cpu: (self.cpu - earlier.cpu).max(0.0),
+            cpu: (self.cpu - earlier.cpu).clamp(0.0, f64::MAX),
             user: self.user - earlier.user,
             system: self.system - earlier.system,
             children: self.children - earlier.children,
-            sleeps: (self.sleeps - earlier.sleeps).max(0.0),
+            sleeps: (self.sleeps - earlier.sleeps).clamp(0.0, f64::MAX),
         }
     }
 }

@@ -1,16 +1,21 @@
-//! The server processes that are measured: how they are found, started, pinned to cores, and
-//! stopped.
+//! The servers that are measured: how they are found, started, pinned to cores, reached, and stopped.
 
+mod cluster;
+mod lease;
 mod peers;
 mod process;
 mod programs;
+mod remote;
 mod saves;
 mod systems;
+mod target;
 mod testbed;
+pub(crate) mod tls;
 pub(crate) mod variants;
 
 pub(crate) use self::process::Server;
 pub(crate) use self::programs::{Pinning, Running, silent, succeeds};
 pub(crate) use self::saves::{await_idle, save, saves_in, saves_since};
 pub(crate) use self::systems::{Kind, Programs, System};
+pub(crate) use self::target::Target;
 pub(crate) use self::testbed::{SystemVersion, Testbed};

@@ -9,6 +9,7 @@ use dovetail_testkit::process::TempDir;
 
 use super::process::Server;
 use super::systems::{Kind, System};
+use crate::load::Client;
 use crate::parameters::is_plain_name;
 
 /// The environment variable that names a directory with one subdirectory per server.
@@ -48,10 +49,15 @@ pub(crate) fn parse(text: &str) -> Result<System> {
     Ok(System::new(name, Kind::Peer, command.split_whitespace()))
 }
 
-/// Starts a peer, and returns those of `directives` that its CONFIG GET knows.
+/// Returns those of `directives` that the CONFIG GET of a peer knows. A local peer is started for that.
 pub(super) fn directives_among(peer: &System, directives: &[String]) -> Result<Vec<String>> {
-    let server = Server::start(peer, TempDir::new()?, None)?;
-    let mut client = server.client()?;
+    let server;
+    let mut client = if let Some(remote) = &peer.remote {
+        Client::connect(remote.endpoint()?)?
+    } else {
+        server = Server::start(peer, TempDir::new()?, None)?;
+        server.client()?
+    };
     let mut known = Vec::new();
     for name in directives {
         let reply = client.call(&["CONFIG", "GET", name])?;

@@ -41,6 +41,15 @@ impl Server {
         mut directory: TempDir,
         core: Option<usize>,
     ) -> Result<Self> {
+        ensure!(
+            system.remote.is_none(),
+            "this benchmark must start the server itself, so it cannot measure a remote one"
+        );
+        ensure!(!system.is_tls, "this benchmark cannot measure tls=yes");
+        ensure!(
+            system.shards == 0,
+            "this benchmark cannot measure a cluster"
+        );
         let timeout = match size_of_path(directory.path()) {
             0 => START_TIMEOUT,
             _ => LOAD_TIMEOUT,

@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde::{Deserialize, Serialize};
 
 use super::peers;
+use super::remote::{Remote, Remotes};
 use crate::plugins;
 
 /// The role of a measured system in a comparison: Dovetail, an unranked reference, or another server.
@@ -34,7 +35,13 @@ pub(crate) struct System {
     /// The program and its arguments, without poller and port. Empty for a system that this program does not start.
     pub(crate) command: Vec<String>,
     /// Further options, which come after those that every server gets.
-    options: Vec<String>,
+    pub(super) options: Vec<String>,
+    /// The way to a server that runs elsewhere.
+    pub(crate) remote: Option<Remote>,
+    /// Whether a local server is measured over TLS.
+    pub(super) is_tls: bool,
+    /// The number of primaries of a local cluster; 0 for a standalone server.
+    pub(super) shards: u16,
     /// The address of a server that the user has started.
     pub(crate) running_at: Option<String>,
     /// The value of the compared parameter, such as `ack`, that this system runs with.
@@ -55,6 +62,9 @@ impl System {
             kind,
             command,
             options: Vec::new(),
+            remote: None,
+            is_tls: false,
+            shards: 0,
             running_at: None,
             variant: String::new(),
             remarks: Vec::new(),
@@ -100,6 +110,8 @@ pub(crate) struct Programs {
     /// Another server to compare with; `--port N --save ''` and similar options are appended unless COMMAND contains {port}
     #[arg(long = "peer", value_name = "NAME=COMMAND")]
     pub(crate) peers: Vec<String>,
+    #[command(flatten)]
+    pub(crate) remotes: Remotes,
 }
 
 impl Programs {
@@ -128,8 +140,9 @@ impl Programs {
             systems.push(dovetail(&[&lab, "serve"]));
         }
         systems.extend(peers::installed());
-        for text in &self.peers {
-            let peer = peers::parse(text)?;
+        let given = self.peers.iter().map(|text| peers::parse(text));
+        let given = given.collect::<Result<Vec<_>>>()?;
+        for peer in given.into_iter().chain(self.remotes.systems()?) {
             systems.retain(|system| system.name != peer.name);
             systems.push(peer);
         }

@@ -13,7 +13,7 @@ use crate::record::distinct;
 /// The parameter that selects servers by a prefix of their names.
 pub(crate) const SERVER: &str = "server";
 /// The parameters that choose or configure the servers to compare. Any directive can be such a parameter, too.
-const PARAMETERS: [&str; 7] = [
+const PARAMETERS: [&str; 9] = [
     SERVER,
     "poller",
     "link",
@@ -21,7 +21,12 @@ const PARAMETERS: [&str; 7] = [
     "snapshot",
     "cold",
     "threads",
+    "tls",
+    "shards",
 ];
+
+/// The most primaries of a local cluster.
+const MAX_SHARDS: u16 = 64;
 
 /// The sentence that tells the user which parameters choose or configure servers.
 pub(crate) fn help() -> String {
@@ -63,6 +68,7 @@ pub(crate) fn aof_options(kind: &str) -> Vec<&str> {
 
 /// Makes a variant of each system for every combination of the values in `params` that the system supports. A peer
 /// that lacks a parameter keeps its name, and gets a remark. The parameter `server` limits which systems are used.
+/// Remote servers are always used, and beside them only the local ones that `server` names.
 pub(crate) fn combine(
     systems: Vec<System>,
     params: &[(String, Vec<String>)],
@@ -85,8 +91,10 @@ fn combine_asking(
     let directives = distinct(directives.filter_map(Value::directive));
     let prefixes = params.iter().filter(|it| it.0 == SERVER);
     let prefixes: Vec<&String> = prefixes.flat_map(|it| &it.1).collect();
+    let takes_all = prefixes.is_empty() && systems.iter().all(|it| it.remote.is_none());
     let is_chosen = |system: &System| {
-        prefixes.is_empty() || prefixes.iter().any(|it| system.name.starts_with(*it))
+        let is_named = prefixes.iter().any(|it| system.name.starts_with(*it));
+        takes_all || is_named || system.remote.is_some()
     };
     let mut all = Vec::new();
     for mut system in systems {
@@ -132,7 +140,8 @@ fn variants_of(system: System, varied: &[(&str, Vec<Value>)], known: &[String]) 
                 continue;
             }
             if system.kind == Kind::Peer {
-                let remark = format!("'{param}' does not apply to {name}, which runs without it");
+                let remark =
+                    format!("'{param}' does not apply to {name}, which is measured as it is");
                 system.remarks.push(remark);
             }
             variants.push(system);
@@ -157,6 +166,10 @@ enum Effect {
     DovetailOnly(Vec<String>),
     /// The value adds these options to Dovetail and to the other servers.
     All(Vec<String>),
+    /// The value says whether the clients of a local server use TLS.
+    Tls(bool),
+    /// The value is the number of primaries of a local cluster, or 0 for a standalone server.
+    Shards(u16),
     /// The value sets the named directive in Dovetail, and in the other servers that have it.
     Directive { name: String, value: String },
 }
@@ -183,6 +196,8 @@ impl Value {
             "snapshot" => return Self::of_directive("snapshot-method", text),
             "cold" => return Self::of_directive("tiered-store", text),
             "threads" => return Self::of_directive("io-threads", text),
+            "tls" => return Self::of_tls(text),
+            "shards" => return Self::of_shards(text),
             _ => return Self::of_directive(param, text),
         };
         if (param, text) == ("poller", "all") {
@@ -206,6 +221,23 @@ impl Value {
 
     fn dovetail_only(name: &str, options: &[&str]) -> Self {
         Self::new(name, Effect::DovetailOnly(owned(options)))
+    }
+
+    fn of_tls(text: &str) -> Result<Vec<Self>> {
+        Ok(vec![match text {
+            "yes" => Self::new("tls", Effect::Tls(true)),
+            "no" => Self::new("plain", Effect::Tls(false)),
+            _ => bail!("unknown tls '{text}'; known are yes, no"),
+        }])
+    }
+
+    fn of_shards(text: &str) -> Result<Vec<Self>> {
+        let (name, shards) = match text.parse() {
+            Ok(0) => ("standalone".to_owned(), 0),
+            Ok(shards @ 1..=MAX_SHARDS) => (format!("cluster{shards}"), shards),
+            _ => bail!("shards={text} is not a whole number from 0 (no cluster) to {MAX_SHARDS}"),
+        };
+        Ok(vec![Self::new(&name, Effect::Shards(shards))])
     }
 
     fn of_directive(name: &str, value: &str) -> Result<Vec<Self>> {
@@ -235,6 +267,19 @@ impl Value {
         match (&self.effect, &mut variant.kind) {
             (Effect::Poller, Kind::Dovetail(poller) | Kind::Null(poller)) => {
                 poller.clone_from(&self.name)
+            }
+            (Effect::Tls(is_tls), Kind::Dovetail(_) | Kind::Peer) => match &system.remote {
+                None => variant.is_tls = *is_tls,
+                Some(remote) if remote.is_tls == *is_tls => {}
+                Some(_) => return None,
+            },
+            (Effect::Shards(shards), Kind::Dovetail(_) | Kind::Peer) if system.remote.is_none() => {
+                variant.shards = *shards;
+            }
+            // A local server begins without persistence, and a remote one must be told so.
+            (Effect::All(options), _) if system.remote.is_some() => {
+                let none = ["--save", "", "--appendonly", "no"];
+                variant = system.with_options(none).with_options(options);
             }
             (Effect::DovetailOnly(options), Kind::Dovetail(_))
             | (Effect::All(options), Kind::Dovetail(_) | Kind::Peer) => {
@@ -289,7 +334,7 @@ mod tests {
         let peer = systems("hz=9 snapshot=fork,slices server=redis").unwrap();
         assert_eq!((peer.len(), peer[0].name.as_str()), (1, "redis-9"));
         assert!(peer[0].command_on(7).join(" ").ends_with("no --hz 9"));
-        let remark = "'snapshot' does not apply to redis, which runs without it";
+        let remark = "'snapshot' does not apply to redis, which is measured as it is";
         assert_eq!(peer[0].remarks, [remark]);
     }
 
@@ -297,6 +342,10 @@ mod tests {
     fn peers_get_the_directives_that_they_have() {
         for (texts, expected) in [
             ("", "dovetail-epoll redis"),
+            (
+                "tls=yes,no shards=3 server=redis",
+                "redis-tls-cluster3 redis-plain-cluster3",
+            ),
             ("hz=1,9", "dovetail-1 dovetail-9 redis-1 redis-9"),
             (
                 "snapshot=fork,slices",
@@ -338,6 +387,7 @@ mod tests {
             ("snapshot-method=spoon", "fork"),
             ("persistence=tape", "aof-everysec"),
             ("link=pigeon", "unknown link 'pigeon'; known are none"),
+            ("shards=-1", "from 0 (no cluster) to 64"),
             ("xyz=1", "has no directive 'xyz'"),
             ("poller=kqueue", "known are io_uring, epoll, poll, select"),
             ("server=valkey", "there are dovetail-epoll, redis"),

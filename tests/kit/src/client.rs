@@ -47,16 +47,12 @@ enum Stream {
 impl Stream {
     fn open(address: &Address, timeout: Duration) -> std::io::Result<Self> {
         match address {
-            Address::Tcp(address) => Ok(Self::Tcp(open_tcp(address, timeout)?)),
+            Address::Tcp(address) => Self::over(TcpStream::connect(address)?, None, timeout),
             Address::Tls(address, config) => {
                 let host = ServerName::from(address.ip());
                 let tls = ClientConnection::new(Arc::clone(config), host);
                 let tls = tls.map_err(std::io::Error::other)?;
-                let mut stream = StreamOwned::new(tls, open_tcp(address, timeout)?);
-                while stream.conn.is_handshaking() {
-                    stream.conn.complete_io(&mut stream.sock)?;
-                }
-                Ok(Self::Tls(Box::new(stream)))
+                Self::over(TcpStream::connect(address)?, Some(tls), timeout)
             }
             Address::Unix(path) => {
                 let stream = UnixStream::connect(path)?;
@@ -65,6 +61,24 @@ impl Stream {
                 Ok(Self::Unix(stream))
             }
         }
+    }
+
+    fn over(
+        socket: TcpStream,
+        tls: Option<ClientConnection>,
+        timeout: Duration,
+    ) -> std::io::Result<Self> {
+        socket.set_nodelay(true)?;
+        socket.set_read_timeout(Some(timeout))?;
+        socket.set_write_timeout(Some(timeout))?;
+        let Some(tls) = tls else {
+            return Ok(Self::Tcp(socket));
+        };
+        let mut stream = StreamOwned::new(tls, socket);
+        while stream.conn.is_handshaking() {
+            stream.conn.complete_io(&mut stream.sock)?;
+        }
+        Ok(Self::Tls(Box::new(stream)))
     }
 
     fn read(&mut self, into: &mut [u8]) -> std::io::Result<usize> {
@@ -107,14 +121,6 @@ impl Stream {
     }
 }
 
-fn open_tcp(address: &SocketAddr, timeout: Duration) -> std::io::Result<TcpStream> {
-    let stream = TcpStream::connect(address)?;
-    stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(timeout))?;
-    stream.set_write_timeout(Some(timeout))?;
-    Ok(stream)
-}
-
 /// A connection to a server.
 pub struct Client {
     stream: Stream,
@@ -148,12 +154,29 @@ impl Client {
     pub fn connect_with_timeout(address: &Address, timeout: Duration) -> Result<Self> {
         let stream =
             Stream::open(address, timeout).with_context(|| format!("connecting to {address:?}"))?;
-        Ok(Self {
+        Ok(Self::of(stream))
+    }
+
+    /// Uses a connected socket, and makes the handshake of `tls`. Each read or write fails after `timeout`.
+    ///
+    /// # Errors
+    /// When the handshake fails.
+    pub fn over(
+        socket: TcpStream,
+        tls: Option<ClientConnection>,
+        timeout: Duration,
+    ) -> Result<Self> {
+        let stream = Stream::over(socket, tls, timeout).context("the TLS handshake has failed")?;
+        Ok(Self::of(stream))
+    }
+
+    fn of(stream: Stream) -> Self {
+        Self {
             stream,
             buffer: Vec::new(),
             taken: 0,
             filled: 0,
-        })
+        }
     }
 
     /// Connects and switches to RESP3.

@@ -1,0 +1,111 @@
+//! The use of a remote server for one measurement: it begins without keys, and ends with the former configuration.
+
+use std::io::Write as _;
+
+use anyhow::{Result, bail, ensure};
+
+use crate::load::{Client, Endpoint, Fields, texts};
+
+/// A remote server or cluster in use. On drop its keys are deleted and its directives are restored.
+#[derive(Debug)]
+pub(super) struct Lease {
+    /// Each node, with the names and former values of its directives.
+    nodes: Vec<(Endpoint, Vec<(String, String)>)>,
+}
+
+impl Lease {
+    /// Empties all nodes, and applies `options`, which are pairs of `--NAME` and a value, by CONFIG SET. Changes nothing
+    /// if a node has keys, unless `may_flush`.
+    pub(super) fn take(endpoint: &Endpoint, options: &[String], may_flush: bool) -> Result<Self> {
+        let mut settings = Vec::new();
+        for pair in options.chunks(2) {
+            match (pair[0].strip_prefix("--"), pair.get(1)) {
+                (Some(name), Some(value)) => settings.push((name, value)),
+                _ => bail!("the option '{}' cannot be sent to a remote server", pair[0]),
+            }
+        }
+        let mut nodes = Vec::new();
+        let mut keys = 0;
+        for node in endpoint.each_node() {
+            let mut client = Client::connect(&node)?;
+            // Some compatible servers do not count their keys in INFO.
+            keys += keys_in(&client.info("keyspace")?).max(client.call_for_number(&["DBSIZE"])?);
+            // Workloads may change any directive. `*` leaves out the hidden ones.
+            let mut former = directives(&mut client, "*")?;
+            for (name, _) in &settings {
+                let found = directives(&mut client, name)?;
+                ensure!(!found.is_empty(), "CONFIG GET does not show {name}");
+                former.extend(found);
+            }
+            nodes.push((node, former));
+        }
+        ensure!(
+            keys == 0 || may_flush,
+            "it has {keys} keys, which would be deleted; --flushall allows this"
+        );
+        let lease = Self { nodes };
+        for node in endpoint.each_node() {
+            let mut client = Client::connect(node)?;
+            client.call(&["FLUSHALL"])?;
+            for (name, value) in &settings {
+                client.configure(name, value)?;
+            }
+        }
+        Ok(lease)
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        for (node, former) in &self.nodes {
+            if let Err(error) = restore(node, former) {
+                let addr = node.nodes[0].addr;
+                // There is no other place to report it.
+                writeln!(
+                    std::io::stderr(),
+                    "Warning: {addr} is not restored: {error:#}"
+                )
+                .ok();
+            }
+        }
+    }
+}
+
+fn restore(node: &Endpoint, former: &[(String, String)]) -> Result<()> {
+    let mut client = Client::connect(node)?;
+    let flushed = client.call(&["FLUSHALL"]);
+    let now = directives(&mut client, "*")?;
+    let mut refused = Vec::new();
+    for (name, value) in former.iter().filter(|it| !now.contains(it)) {
+        // The value may be a password, so the message has only the name.
+        if client.ask(&["CONFIG", "SET", name, value])?.is_error() {
+            refused.push(name.as_str());
+        }
+    }
+    ensure!(
+        refused.is_empty(),
+        "CONFIG SET has failed for {}",
+        refused.join(", ")
+    );
+    flushed.map(drop)
+}
+
+/// The names and values of the directives that match `pattern`; empty if the server forbids CONFIG GET.
+fn directives(client: &mut Client, pattern: &str) -> Result<Vec<(String, String)>> {
+    let texts = texts(&client.ask(&["CONFIG", "GET", pattern])?);
+    let pairs = texts.as_chunks().0.iter().cloned();
+    Ok(pairs.map(|[name, value]| (name, value)).collect())
+}
+
+/// The keys of all databases in `INFO keyspace`.
+fn keys_in(info: &Fields) -> u64 {
+    let count = |line: &str| {
+        line.split_once(":keys=")?
+            .1
+            .split(',')
+            .next()?
+            .parse::<u64>()
+            .ok()
+    };
+    info.0.lines().filter_map(count).sum()
+}

@@ -1,0 +1,291 @@
+//! Servers that run elsewhere: their URLs on the command line, and the way to them.
+
+use std::fmt;
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use dovetail_testkit::certificates::cryptography;
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::{ClientConfig, RootCertStore};
+
+use super::cluster::SlotMap;
+use super::systems::{Kind, System};
+use crate::load::{CONNECT_TIMEOUT, Client, Endpoint, Login, Node};
+use crate::parameters::is_plain_name;
+
+const FORM: &str = "NAME=redis[s]://[USER[:PASSWORD]@]HOST[:PORT][/DB]";
+const DEFAULT_PORT: u16 = 6379;
+
+/// The options for servers that run elsewhere.
+#[derive(Clone, Default, clap::Args)]
+pub(crate) struct Remotes {
+    /// A running server or cluster, as redis://USER:PASSWORD@HOST:PORT/DB or, for TLS, rediss://...; only HOST is
+    /// required. The password may be in the variable DOVETAIL_PASSWORD_<NAME>. Local servers are then measured only if
+    /// `server=` names them
+    #[arg(long = "remote", value_name = "NAME=URL")]
+    urls: Vec<String>,
+    /// Allow a remote server that has keys: ALL its keys are deleted, in all databases
+    #[arg(long, requires = "urls")]
+    flushall: bool,
+    #[command(flatten)]
+    files: TlsFiles,
+}
+
+/// The PEM files for `rediss://`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
+struct TlsFiles {
+    /// The CA certificates for rediss:// [default: those of the system]
+    #[arg(long, value_name = "FILE", requires = "urls")]
+    cacert: Option<PathBuf>,
+    /// A client certificate for rediss://
+    #[arg(long, value_name = "FILE", requires_all = ["urls", "key"])]
+    cert: Option<PathBuf>,
+    /// The private key of the client certificate
+    #[arg(long, value_name = "FILE", requires = "cert")]
+    key: Option<PathBuf>,
+}
+
+impl fmt::Debug for Remotes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.options().fmt(f)
+    }
+}
+
+impl Remotes {
+    pub(super) fn systems(&self) -> Result<Vec<System>> {
+        let mut systems: Vec<System> = Vec::new();
+        for text in &self.urls {
+            let (name, mut remote) = Remote::parse(text)?;
+            let is_new = systems.iter().all(|known| known.name != name);
+            ensure!(is_new, "two remote servers have the name {name}");
+            let variable = name.to_ascii_uppercase().replace(['-', '.'], "_");
+            let password = std::env::var(format!("DOVETAIL_PASSWORD_{variable}"));
+            remote.login.password = remote.login.password.or(password.ok());
+            remote.may_flush = self.flushall;
+            remote.files = self.files.clone();
+            let mut system = System::new(name, Kind::Peer, []);
+            system.remarks.push(format!(
+                "{name} is a remote server with its own machine and configuration; its CPU time is what its INFO reports"
+            ));
+            system.remote = Some(remote);
+            systems.push(system);
+        }
+        Ok(systems)
+    }
+
+    /// The options for a command that repeats the run. They have no password, and no `--flushall`: whoever repeats the
+    /// run must allow that again.
+    pub(crate) fn options(&self) -> Vec<String> {
+        let mut options = Vec::new();
+        for (name, remote) in self.urls.iter().flat_map(|text| Remote::parse(text)) {
+            options.extend(["--remote".to_owned(), format!("{name}={remote}")]);
+        }
+        let TlsFiles { cacert, cert, key } = &self.files;
+        for (name, path) in [("--cacert", cacert), ("--cert", cert), ("--key", key)] {
+            if let Some(path) = path {
+                options.extend([name.to_owned(), path.display().to_string()]);
+            }
+        }
+        options
+    }
+}
+
+/// A server or a cluster that the user has started. It is displayed as its URL without the password.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Remote {
+    host: String,
+    port: u16,
+    pub(super) is_tls: bool,
+    login: Login,
+    files: TlsFiles,
+    /// Whether keys that were there before may be deleted.
+    pub(super) may_flush: bool,
+}
+
+impl Remote {
+    /// Parses `NAME=URL`. No error message repeats a part of the text, which may be a password.
+    pub(super) fn parse(text: &str) -> Result<(&str, Self)> {
+        let wrong = |what: &str| format!("--remote has no valid {what}; its form is {FORM}");
+        let named = text.split_once('=').filter(|it| is_plain_name(it.0));
+        let (name, url) = named.with_context(|| wrong("name"))?;
+        let Some((scheme @ ("redis" | "rediss"), rest)) = url.split_once("://") else {
+            bail!(wrong("scheme"));
+        };
+        let (credentials, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
+        let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
+        let decoded = |part: &str| {
+            let text = percent_decode_str(part).decode_utf8().ok();
+            let text = text.with_context(|| wrong("user or password"))?;
+            anyhow::Ok((!text.is_empty()).then(|| text.into_owned()))
+        };
+        let (address, database) = rest.split_once('/').unwrap_or((rest, ""));
+        let database = match database {
+            "" => 0,
+            digits => digits.parse().ok().with_context(|| wrong("database"))?,
+        };
+        let (host, port) = match address.rsplit_once(':') {
+            Some((host, port)) if !address.ends_with(']') => {
+                (host, port.parse().ok().with_context(|| wrong("port"))?)
+            }
+            _ => (address, DEFAULT_PORT),
+        };
+        let host = host.trim_start_matches('[').trim_end_matches(']');
+        ensure!(ServerName::try_from(host).is_ok(), wrong("host"));
+        let remote = Self {
+            host: host.to_owned(),
+            port,
+            is_tls: scheme == "rediss",
+            login: Login {
+                user: decoded(user)?,
+                password: decoded(password)?,
+                database,
+            },
+            files: TlsFiles::default(),
+            may_flush: false,
+        };
+        Ok((name, remote))
+    }
+
+    /// Asks the server whether it is a node of a cluster, and returns the way to it or to all primaries.
+    pub(super) fn endpoint(&self) -> Result<Endpoint> {
+        let mut endpoint = Endpoint {
+            nodes: vec![self.node(&self.host, self.port)?],
+            owners: Arc::default(),
+            tls: self.is_tls.then(|| self.files.config()).transpose()?,
+            login: self.login.clone(),
+        };
+        let mut client = Client::connect(&endpoint)?;
+        if client.info("cluster")?.field("cluster_enabled") == Some("1") {
+            let map = SlotMap::parse(&client.call(&["CLUSTER", "SLOTS"])?)?;
+            let nodes = map
+                .primaries
+                .iter()
+                .map(|(host, port)| match host.as_str() {
+                    "" => self.node(&self.host, *port),
+                    host => self.node(host, *port),
+                });
+            endpoint.nodes = nodes.collect::<Result<_>>()?;
+            endpoint.owners = map.owners;
+        }
+        Ok(endpoint)
+    }
+
+    /// The first address of `host` that accepts a connection.
+    fn node(&self, host: &str, port: u16) -> Result<Node> {
+        let addrs = (host, port).to_socket_addrs();
+        let mut addrs = addrs.with_context(|| format!("resolving {host}"))?;
+        let accepts = |addr: &SocketAddr| TcpStream::connect_timeout(addr, CONNECT_TIMEOUT).is_ok();
+        let addr = addrs.find(accepts);
+        let addr = addr.with_context(|| format!("{host} accepts no connection on port {port}"))?;
+        // Nodes that announce only their IP address have a certificate for the name of the cluster.
+        let own = ServerName::try_from(self.host.clone())?;
+        let name = match (ServerName::try_from(host.to_owned())?, own) {
+            (ServerName::IpAddress(_), own @ ServerName::DnsName(_)) => own,
+            (announced, _) => announced,
+        };
+        Ok(Node { addr, name })
+    }
+}
+
+impl fmt::Display for Remote {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.is_tls { "rediss://" } else { "redis://" })?;
+        if let Some(user) = &self.login.user {
+            write!(f, "{}@", utf8_percent_encode(user, NON_ALPHANUMERIC))?;
+        }
+        if self.host.contains(':') {
+            write!(f, "[{}]:{}", self.host, self.port)?;
+        } else {
+            write!(f, "{}:{}", self.host, self.port)?;
+        }
+        match self.login.database {
+            0 => Ok(()),
+            database => write!(f, "/{database}"),
+        }
+    }
+}
+
+impl TlsFiles {
+    fn config(&self) -> Result<Arc<ClientConfig>> {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(match &self.cacert {
+            Some(path) => certificates_in(path)?,
+            None => rustls_native_certs::load_native_certs().certs,
+        });
+        ensure!(
+            !roots.is_empty(),
+            "no CA certificate was found; --cacert names a file"
+        );
+        let builder = ClientConfig::builder_with_provider(Arc::new(cryptography()))
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(roots);
+        let Some((cert, key)) = self.cert.as_ref().zip(self.key.as_ref()) else {
+            return Ok(Arc::new(builder.with_no_client_auth()));
+        };
+        let key = PrivateKeyDer::from_pem_file(key).with_context(|| reading(key))?;
+        Ok(Arc::new(
+            builder.with_client_auth_cert(certificates_in(cert)?, key)?,
+        ))
+    }
+}
+
+fn certificates_in(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
+    let all = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
+    all.with_context(|| reading(path))
+}
+
+fn reading(path: &Path) -> String {
+    format!("reading {}", path.display())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn url_is_shown_whole_but_for_its_password() {
+        for (url, shown, password) in [
+            ("redis://h", "redis://h:6379", None),
+            ("rediss://u:p%2Fq@h:7/3", "rediss://u@h:7/3", Some("p/q")),
+            (
+                "redis://:a@b:/c@[::1]:7/",
+                "redis://[::1]:7",
+                Some("a@b:/c"),
+            ),
+            ("redis://u@[::1]", "redis://u@[::1]:6379", None),
+        ] {
+            let (_, remote) = Remote::parse(&format!("x={url}")).unwrap();
+            assert_eq!(remote.to_string(), shown);
+            assert_eq!(remote.login.password.as_deref(), password);
+        }
+    }
+
+    #[test]
+    fn errors_do_not_repeat_the_password() {
+        for text in [
+            "redis://u:sesame=@h",
+            "x=http://u:sesame@h",
+            "x=redis://u:sesame",
+            "x=redis://u:sesame@h/one",
+            "x=redis://u:sesame@",
+        ] {
+            let error = format!("{:#}", Remote::parse(text).unwrap_err());
+            assert!(error.contains(FORM) && !error.contains("sesame"), "{error}");
+        }
+    }
+
+    #[test]
+    fn repeated_command_has_no_password_and_deletes_no_keys() {
+        let remotes = Remotes {
+            urls: vec!["x=redis://u:sesame@h:7".to_owned()],
+            flushall: true,
+            files: TlsFiles::default(),
+        };
+        assert_eq!(remotes.options(), ["--remote", "x=redis://u@h:7"]);
+        assert!(!format!("{remotes:?} {:?}", remotes.systems()).contains("sesame"));
+    }
+}
