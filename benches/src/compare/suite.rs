@@ -349,7 +349,7 @@ mod tests {
             (
                 "",
                 "pollers=epoll,poll",
-                "threads, or any directive of Dovetail. Did you mean poller?",
+                "the directives that they have. Did you mean poller?",
             ),
             (
                 "",
