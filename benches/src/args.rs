@@ -74,8 +74,7 @@ pub(crate) struct CompareArgs {
     /// The servers.
     #[command(flatten)]
     pub(crate) programs: Programs,
-    /// Time limit; benchmarks that do not fit are skipped, and rounds are repeated until it is reached [default: 10 for
-    /// report]
+    /// Time limit; benchmarks that do not fit are skipped, and rounds are repeated until it is reached
     #[arg(long, conflicts_with = "rounds")]
     pub(crate) minutes: Option<f64>,
     /// Measure each row this many times [default: as `list` shows for the benchmark]

@@ -2,9 +2,9 @@
 //!
 //! `cargo run --release -p dovetail-tests --example cluster_size -- 10 100 1000`
 //!
-//! All nodes run in one thread, in a simulated network. Half of them are primaries, each with one replica. It prints a record
-//! for `docs/figures/earlier.json`, from which the chart and the table in `docs/operations/cluster.md` are made. The CPU time
-//! is that of the nodes alone, without the simulated network. 1,000 nodes need 8 GB of memory.
+//! All nodes run in one thread, in a simulated network. Half of them are primaries, each with one replica. It prints the table
+//! of `docs/operations/cluster.md`. The CPU time is that of the nodes alone, without the simulated network.
+//! 1,000 nodes need 8 GB of memory.
 
 #![expect(
     clippy::print_stdout,
@@ -49,12 +49,12 @@ fn main() -> Result<()> {
         eprintln!("{size} nodes took {} s", begun.elapsed().as_secs());
     }
     let line = |title: &str, cell: &dyn Fn(&Row) -> String| {
-        let cells = rows.iter().map(|row| format!(", \"{}\"", cell(row)));
-        format!("[\"{title}\"{}]", cells.collect::<String>())
+        let cells = rows.iter().map(|row| format!(" {} |", cell(row)));
+        format!("| {title} |{}", cells.collect::<String>())
     };
     let secs = |span: Micros| format!("{:.1}", Duration::from_micros(span.0).as_secs_f64());
     let columns = line("each node", &|row| format!("{} nodes", row.nodes));
-    println!("\"columns\": {columns},\n\"rows\": [");
+    println!("{columns}\n{}", line("---", &|_| "---".to_owned()));
     let lines = [
         line("messages per second", &|row| {
             format!("{:.0}", row.messages_per_second)
@@ -70,7 +70,7 @@ fn main() -> Result<()> {
             secs(row.replaced_after)
         }),
     ];
-    println!(" {}\n]", lines.join(",\n "));
+    println!("{}", lines.join("\n"));
     Ok(())
 }
 

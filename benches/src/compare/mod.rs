@@ -19,10 +19,6 @@ use crate::round::Round;
 use crate::server::variants;
 use crate::server::{Kind, Pinning, System, Testbed};
 
-/// The time limit in minutes for the suite `report` and for a suite from a file, unless the user gives a time or a
-/// number of rounds.
-const SUITE_MINUTES: f64 = 10.0;
-
 /// One benchmark with its parameters (an `Invocation`), and the state of its rounds.
 #[derive(Debug)]
 struct Job {
@@ -114,10 +110,8 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
         systems: Vec::new(),
         sections,
     };
-    let has_times = invocations.iter().all(|one| one.entry.seconds.is_some());
-    let default = (has_times && args.rounds.is_none()).then_some(SUITE_MINUTES);
     let time_of = |minutes| Duration::try_from_secs_f64(60.0 * minutes).context("--minutes");
-    let time = args.minutes.or(default).map(time_of).transpose()?;
+    let time = args.minutes.map(time_of).transpose()?;
     let end = time.map(|time| Instant::now() + time);
     let servers = args.programs.find_systems()?;
     let mut jobs = Vec::new();
@@ -179,7 +173,7 @@ fn section(args: &CompareArgs, invocation: &Invocation) -> Section {
     line.extend(texts_of(&invocation.given));
     let rounds = args
         .rounds
-        .or(entry.is_lesson.then(|| invocation.default_rounds()));
+        .or(entry.rounds.filter(|_| args.minutes.is_none()));
     line.extend(rounds.map(|rounds| format!("--rounds={rounds}")));
     let minutes = args.minutes.filter(|_| entry.seconds.is_none());
     line.extend(minutes.map(|minutes| format!("--minutes={minutes}")));

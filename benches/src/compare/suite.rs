@@ -67,6 +67,8 @@ pub(crate) struct Entry {
     command: String,
     /// The expected time of a round for each server, in seconds.
     pub(crate) seconds: Option<f64>,
+    /// The number of rounds, if it is not that of the benchmark.
+    pub(crate) rounds: Option<u32>,
     /// True if `name` is that of a lesson of the notes.
     #[serde(skip)]
     pub(crate) is_lesson: bool,
@@ -93,6 +95,7 @@ pub(crate) fn named(name: &str) -> Result<Vec<Entry>> {
         let of_lesson = |lesson: &&Lesson| Entry {
             name: Some(lesson.name.to_owned()),
             title: Some(lesson.title.to_owned()),
+            rounds: Some(notes::ROUNDS),
             is_lesson: true,
             ..entry(lesson.command)
         };
@@ -182,11 +185,7 @@ impl Invocation {
 
     /// The number of rounds, unless the user gives one.
     pub(crate) fn default_rounds(&self) -> u32 {
-        if self.entry.is_lesson {
-            notes::ROUNDS
-        } else {
-            self.benchmark.rounds
-        }
+        self.entry.rounds.unwrap_or(self.benchmark.rounds)
     }
 
     pub(crate) fn section_name(&self) -> String {

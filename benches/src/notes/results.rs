@@ -17,13 +17,18 @@ pub(crate) struct Results<'a>(pub(crate) &'a [Row]);
 pub(crate) struct Sample<'a>(&'a [f64]);
 
 impl<'a> Results<'a> {
-    /// The metric of the first row that `selector` describes. A word such as `idle=5k` selects by a parameter, and any
-    /// other word by the end of the system's name: `poll` selects `dovetail-poll`, but not `dovetail-epoll`.
+    /// The rows that `selector` describes. A word such as `idle=5k` selects by a parameter, and any other word by the
+    /// end of the system's name: `poll` selects `dovetail-poll`, but not `dovetail-epoll`.
+    pub(crate) fn selected(self, selector: &str) -> impl Iterator<Item = &'a Row> {
+        let is_selected = |row: &&Row| selector.split_whitespace().all(|word| selects(word, row));
+        self.0.iter().filter(is_selected)
+    }
+
+    /// The metric of the first row that `selector` describes.
     ///
     /// Fails if there is no such row, if it is invalid, or if it has too few rounds for a verdict.
     pub(crate) fn sample(&self, selector: &str, metric: &str) -> Result<Sample<'a>> {
-        let mut rows = self.0.iter();
-        let row = rows.find(|row| selector.split_whitespace().all(|word| selects(word, row)));
+        let row = self.selected(selector).next();
         let row = row.with_context(|| format!("'{selector}' was not measured"))?;
         if let Some(reason) = &row.invalid {
             bail!("'{selector}' is invalid: {reason}");

@@ -97,11 +97,16 @@ pub(super) fn groups(comparison: &Comparison) -> Vec<Group> {
             bars: groups.into_iter().map(renamed).collect(),
         }];
     }
+    share_scale(&mut groups);
+    groups
+}
+
+/// Draws all groups on one scale.
+pub(super) fn share_scale(groups: &mut [Group]) {
     let scale = Scale::of(groups.iter().flat_map(|group| &group.bars));
-    groups
-        .iter_mut()
-        .for_each(|group| group.scale = Some(scale));
-    groups
+    for group in groups {
+        group.scale = Some(scale);
+    }
 }
 
 impl Bar {

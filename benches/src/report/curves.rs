@@ -1,9 +1,9 @@
 //! Line charts: for comparisons whose scenarios differ in a numeric parameter, and for the curves that benchmarks
 //! record.
 
-use super::INVALID;
 use super::chart::{Axis, COLOURS, Chart, HALF, Series, WIDE, decades, micros, plain, short};
 use super::comparison::{Comparison, Line};
+use super::{INVALID, thousands};
 use crate::measure::{Interval, Stats};
 use crate::parameters::{Scenario, number};
 use crate::record::{Curve, Plot, Row, distinct};
@@ -80,7 +80,7 @@ pub(super) fn all_in_one(
     if log_y {
         y.is_log = true;
         y.range = decades(drawn_values(comparison))?;
-        y.label = short;
+        y.label = |value| thousands(&plain(value));
     }
     let rest = |line: &Line| line.scenario.only(|other| other != param).short_name();
     let systems = comparison.system_names();

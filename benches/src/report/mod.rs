@@ -10,7 +10,6 @@ pub(crate) mod export;
 mod lessons;
 pub(crate) mod overview;
 mod page;
-mod side_by_side;
 mod traces;
 
 use std::fs;

@@ -44,12 +44,21 @@ pub(crate) fn about(machine: &Machine) -> Vec<String> {
 
 fn versions(record: &Record) -> String {
     let systems = record.systems.iter();
-    let names = systems.map(|system| format!("{} ({})", system.name, system.version));
-    format!("Servers: {}.", names.collect::<Vec<_>>().join(", "))
+    let builds = distinct(systems.map(|system| (&system.version, &system.build)));
+    let describe = |(version, build): (&String, &String)| {
+        let all = record.systems.iter();
+        let same = all.filter(|it| it.version == *version && it.build == *build);
+        match Vec::from_iter(same.map(|it| it.name.as_str()))[..] {
+            [name] => format!("{name} ({version})"),
+            _ => version.clone(),
+        }
+    };
+    let described: Vec<String> = builds.into_iter().map(describe).collect();
+    format!("Servers: {}.", described.join(", "))
 }
 
 /// The remarks that a reader needs to understand the tables of a section.
-fn remarks(section: &Section) -> Vec<String> {
+pub(super) fn remarks(section: &Section) -> Vec<String> {
     let common = shortened(section).1;
     let mut lines = Vec::new();
     lines.extend((!common.0.is_empty()).then(|| format!("Fixed parameters: {common}.")));

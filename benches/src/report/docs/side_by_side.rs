@@ -1,12 +1,12 @@
 //! A recorded run for the documentation, if it has many metrics in one scenario: one table, and its charts as files.
 
-use super::bars;
-use super::blocks::shortened;
-use super::comparison::comparisons;
-use super::export::file_name;
-use super::page::chart_file;
-use super::{INVALID, Table, capital, curves, number, thousands};
 use crate::record::{MetricKind, Row, Section, distinct};
+use crate::report::bars;
+use crate::report::blocks::shortened;
+use crate::report::comparison::comparisons;
+use crate::report::export::file_name;
+use crate::report::page::chart_file;
+use crate::report::{INVALID, Table, capital, curves, number, thousands};
 
 /// A table with a line for each metric, and a column for each system. The metrics by which systems are ranked are bold.
 pub(super) fn table(section: &Section) -> Table {
@@ -42,7 +42,7 @@ pub(super) fn table(section: &Section) -> Table {
 }
 
 /// Draws the metrics that several systems have as bars, and the curves as lines. Returns the HTML that shows them in
-/// a document in `docs`, and adds their paths and texts to `files`. The names of the files begin with `name`.
+/// a document in `docs/benchmarks`, and adds their paths and texts to `files`. The names of the files begin with `name`.
 pub(super) fn charts(name: &str, section: &Section, files: &mut Vec<(String, String)>) -> String {
     let rows = shortened(section).0;
     let mut html = String::new();
@@ -61,15 +61,15 @@ pub(super) fn charts(name: &str, section: &Section, files: &mut Vec<(String, Str
     if !groups.is_empty() {
         files.extend(bars::files(name, &section.title, "", &groups));
         html += &format!(
-            "<picture><source media=\"(prefers-color-scheme: dark)\" srcset=\"figures/{name}-dark.svg\"><img\n  \
-             src=\"figures/{name}-light.svg\" width=\"400\" alt=\"The bold rows of the table as bars\"></picture>\n"
+            "<picture><source media=\"(prefers-color-scheme: dark)\" srcset=\"../figures/{name}-dark.svg\"><img\n  \
+             src=\"../figures/{name}-light.svg\" width=\"400\" alt=\"The bold rows of the table as bars\"></picture>\n"
         );
     }
     for (title, charts) in curves::of_benchmark(&rows) {
         for mut chart in charts {
             let file = file_name(&format!("{name} {title} {}", chart.title));
             let text = capital(&title);
-            html += &format!("<img src=\"figures/{file}.svg\" width=\"800\" alt=\"{text}\">\n");
+            html += &format!("<img src=\"../figures/{file}.svg\" width=\"800\" alt=\"{text}\">\n");
             chart.title = text;
             files.push((format!("docs/figures/{file}.svg"), chart_file(&chart)));
         }

@@ -1,0 +1,206 @@
+//! The tables and charts of the documentation, written from recorded runs, so that they cannot differ.
+//!
+//! The records are in `docs/figures`. In the documents, comments mark where the tables go:
+//!
+//! ```text
+//! <!-- figure: notes -->
+//! <!-- end of figure -->
+//! ```
+
+mod highlights;
+mod side_by_side;
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context as _, Result, bail, ensure};
+
+use super::blocks::{blocks, shortened};
+use super::page::chart_file;
+use super::{export, lessons, overview, print_text, read_text, write_text};
+use crate::record::{Record, distinct};
+
+/// The documents that have markers for generated tables.
+const DOCUMENTS: [&str; 4] = [
+    "README.md",
+    "docs/notes.md",
+    "docs/results.md",
+    "docs/benchmarks/earlier-results.md",
+];
+const BEGIN: &str = "<!-- figure: ";
+const END: &str = "<!-- end of figure -->";
+/// Earlier runs that are shown as one table with charts. Each name is that of a marker, and of a record.
+const SIDE_BY_SIDE: [&str; 4] = ["tiering", "tiering-stores", "tiering-hour", "indexes"];
+/// The sections of the published run whose charts are shown beside their tables.
+const WITH_CHARTS: [&str; 1] = ["latency"];
+
+/// Pairs of a name and a text: of markers, or of files.
+type Texts = Vec<(String, String)>;
+
+/// Writes the documents and charts, or fails if `only_compare` is set and one is not up to date.
+pub(crate) fn run(root: &Path, only_compare: bool) -> Result<()> {
+    let mut stale = Vec::new();
+    for (name, text) in generated(root)? {
+        let path = root.join(&name);
+        if fs::read_to_string(&path).is_ok_and(|old| old == text) {
+            continue;
+        }
+        if !only_compare {
+            write_text(&path, &text)?;
+            print_text(&format!("{name} written"));
+        }
+        stale.push(name);
+    }
+    if only_compare && !stale.is_empty() {
+        let stale = stale.join(", ");
+        bail!("not up to date, run `cargo run -p dovetail-bench -- docs`: {stale}");
+    }
+    Ok(())
+}
+
+/// The paths and texts of all files that depend on recorded runs.
+fn generated(root: &Path) -> Result<Texts> {
+    let record = |name: &str| Record::read_from(&root.join(format!("docs/figures/{name}.json")));
+    let report = record("run")?;
+    let notes = record("notes")?;
+    ensure_one_build(&[&report, &notes])?;
+    let mut files = Texts::new();
+    let mut markers = highlights::tables(&report, &mut files)?;
+    markers.push(("conditions".to_owned(), measured_on(&report)));
+    markers.push(("run".to_owned(), all_tables(&report, &mut files)));
+    markers.push(("notes".to_owned(), all_lessons(&notes, &mut files)?));
+    for name in SIDE_BY_SIDE {
+        let record = record(name)?;
+        let mut text = measured_on(&record);
+        for section in &record.sections {
+            let table = side_by_side::table(section).markdown();
+            let charts = side_by_side::charts(name, section, &mut files);
+            let scenario = shortened(section).1;
+            text += &format!("\n`{scenario}`:\n\n{table}\n{charts}");
+        }
+        markers.push((name.to_owned(), text));
+    }
+    for name in DOCUMENTS {
+        let new = fill(&read_text(&root.join(name))?, &markers);
+        files.push((name.to_owned(), new.context(name)?));
+    }
+    Ok(files)
+}
+
+/// Fails unless the published records come from one commit on one machine.
+fn ensure_one_build(records: &[&Record]) -> Result<()> {
+    for pair in records.windows(2) {
+        let [one, other] = [&pair[0].machine, &pair[1].machine];
+        one.ensure_same(other)?;
+        ensure!(
+            one.commit == other.commit,
+            "the published records are of different commits: record all of them again"
+        );
+    }
+    Ok(())
+}
+
+/// Replaces the text between each pair of markers in `document` by the text that the marker names.
+fn fill(document: &str, markers: &Texts) -> Result<String> {
+    let mut out = String::with_capacity(document.len());
+    let mut rest = document;
+    while let Some((before, marked)) = rest.split_once(BEGIN) {
+        let (name, tail) = marked.split_once(" -->").context("a marker has no end")?;
+        let Some((_, after)) = tail.split_once(END) else {
+            bail!("the marker '{name}' has no end");
+        };
+        let found = markers.iter().find(|(known, _)| known == name);
+        let (_, text) = found.with_context(|| format!("there is no figure '{name}'"))?;
+        let text = text.trim_end();
+        out.push_str(&format!("{before}{BEGIN}{name} -->\n{text}\n{END}"));
+        rest = after;
+    }
+    out.push_str(rest);
+    Ok(out)
+}
+
+/// A line that names the date, the machine and the servers of a run.
+fn measured_on(record: &Record) -> String {
+    let machine = &record.machine;
+    let systems = record.systems.iter().map(|system| system.version.as_str());
+    format!(
+        "Measured on {}: {}, {} cores, Linux {}, load average {:.1}; {}.\n",
+        machine.date(),
+        machine.cpu,
+        machine.cores,
+        machine.kernel,
+        machine.load_average,
+        distinct(systems).join(", ")
+    )
+}
+
+/// The tables that compare the systems of a run. Adds the charts to `files`.
+fn all_tables(record: &Record, files: &mut Texts) -> String {
+    let mut text = String::new();
+    for section in record.sections.iter().filter(|section| section.runs > 0) {
+        let title = &section.title;
+        let about = &section.text;
+        let command = &section.command;
+        text += &format!("\n## {title}\n\n{about}\n\n    {command}\n");
+        for line in overview::remarks(section) {
+            text += &format!("\n{line}\n");
+        }
+        for block in blocks(section) {
+            if block.table.is_none() && WITH_CHARTS.contains(&section.name.as_str()) {
+                for chart in &block.charts {
+                    let title = format!("{} {}", block.title, chart.title);
+                    let name = export::file_name(&format!("{} {title}", section.name));
+                    let alt = title.trim_end();
+                    text += &format!(
+                        "\n<img src=\"figures/{name}.svg\" width=\"800\" alt=\"{alt}\">\n"
+                    );
+                    files.push((format!("docs/figures/{name}.svg"), chart_file(chart)));
+                }
+            }
+            if let (Some(table), Some(_)) = (&block.table, &block.exact) {
+                text += &format!("\n{}:\n\n{}", block.caption, table.markdown());
+            }
+        }
+    }
+    text
+}
+
+/// The lessons of a run of `notes`. Adds their charts to `files`.
+fn all_lessons(record: &Record, files: &mut Texts) -> Result<String> {
+    let experiments = lessons::experiments(record).context("notes.json is no run of `notes`")?;
+    let mut text = measured_on(record);
+    for (experiment, number) in experiments.iter().zip(1..) {
+        text += &experiment.markdown(number);
+        let chart = experiment.chart_file();
+        files.extend(chart.map(|(name, svg)| (format!("docs/figures/{name}"), svg)));
+    }
+    Ok(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn documents_and_charts_are_those_of_the_recorded_runs() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+        run(root, true).unwrap();
+    }
+
+    #[test]
+    fn markers_get_their_tables_and_other_text_stays() {
+        let markers = vec![("memory".to_owned(), "new\n".to_owned())];
+        let old = "a\n<!-- figure: memory -->\nold\n<!-- end of figure -->\nb\n";
+        assert_eq!(fill(old, &markers).unwrap(), old.replace("old", "new"));
+        let error = fill(&old.replace("memory", "speed"), &markers).unwrap_err();
+        assert_eq!(error.to_string(), "there is no figure 'speed'");
+    }
+
+    #[test]
+    fn records_of_different_commits_are_not_published_together() {
+        let mut other = Record::default();
+        other.machine.commit = Some("abc".to_owned());
+        assert!(ensure_one_build(&[&other, &other]).is_ok());
+        assert!(ensure_one_build(&[&other, &Record::default()]).is_err());
+    }
+}
