@@ -20,8 +20,7 @@ pub(super) static WRITES: Benchmark = Benchmark {
     name: "writes",
     title: "Write cost of RDB and AOF persistence",
     text: "SETs of existing keys. With rdb, a snapshot begins one second after the previous one; with hybrid, an AOF \
-        rewrite is running. The goals for the speedup in CPU time are 1.2 with aof-everysec, 2 with aof-everysec and \
-        pipeline 16, and 1.5 with aof-always.",
+        rewrite is running.",
     params: &[
         Parameter::text("mode", "all", "persistence mode")
             .one_of(|| [&PERSISTENCE[..], &["hybrid"]].concat())
@@ -43,7 +42,7 @@ pub(super) static RECOVERY: Benchmark = Benchmark {
     name: "recovery",
     title: "Recovery time",
     text: "A server restarts from a snapshot (rdb), from an AOF (aof), and from an AOF with an RDB preamble (hybrid). \
-        The files are in the page cache. The goals for the speedup in CPU time are 2.5 with rdb and 2 with aof.",
+        The files are in the page cache.",
     params: &[
         Parameter::text("source", "all", "the files to recover from")
             .one_of(|| vec!["rdb", "aof", "hybrid"]),

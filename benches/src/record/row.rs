@@ -93,8 +93,6 @@ pub(crate) struct Plot {
     pub(crate) is_log: bool,
     /// If true, each system gets its own chart, because the lines would hide each other.
     pub(crate) is_apart: bool,
-    /// A target value, which the chart shows as a horizontal line.
-    pub(crate) goal: Option<f64>,
 }
 
 impl Plot {

@@ -26,8 +26,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "expiry",
     title: "Mass expiry",
     text: "While the keys expire, one client sends GETs of a key without a TTL, in a closed loop. Times are seconds \
-        after the last expire time; curves show the median round. For keys that expire at the same time, the goals \
-        are a max stall of 1 ms, a p99.9 of 300 us, and a million keys deleted in 2 s.",
+        after the last expire time; curves show the median round.",
     params: &[
         Parameter::text(
             "spread",

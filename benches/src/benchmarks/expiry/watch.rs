@@ -45,8 +45,6 @@ const KEYS_LEFT: f64 = 0.01;
 /// The initial length of an interval in the timeline of latencies, in seconds.
 const TIMELINE_BUCKET_S: f64 = 0.01;
 
-/// The latency that no GET should exceed, in microseconds. The chart shows it as a line.
-const STALL_GOAL_US: f64 = 1e3;
 /// A row gets a warning if the load generator had to wait for a core during more than this share of the GETs.
 const DISTURBED: f64 = 0.02;
 /// Replaces a count of zero keys in a chart, because a logarithmic scale cannot show zero.
@@ -177,7 +175,6 @@ impl Watch {
         let title = "max GET latency over time";
         let longest = Plot {
             is_apart: true,
-            goal: Some(STALL_GOAL_US),
             ..plot(title, "latency, us", true)
         };
         row.draw_curve(&longest, false, self.longest.points());

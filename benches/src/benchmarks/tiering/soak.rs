@@ -30,16 +30,15 @@ const PIPELINE: u32 = 4;
 const PERIODS: u32 = 60;
 /// Periods of at least this length are also printed when they end.
 const PRINTED: Duration = Duration::from_secs(5);
-/// No reader of hot keys should wait longer.
-const LATENCY_GOAL: Duration = Duration::from_millis(20);
-const LATENCY_GOAL_MS: f64 = 1e3 * LATENCY_GOAL.as_secs_f64();
+/// GETs that wait this long are counted.
+const SLOW: Duration = Duration::from_millis(20);
 
-/// The charts: the title, the vertical axis, and the goal.
-const CHARTS: [(&str, &str, Option<f64>); 4] = [
-    ("max hot GET latency", "ms", Some(LATENCY_GOAL_MS)),
-    ("max control latency", "ms", None),
-    ("peak memory", "RSS / maxmemory", Some(1.1)),
-    ("space on disk", "GB", None),
+/// The charts: the title and the vertical axis.
+const CHARTS: [(&str, &str); 4] = [
+    ("max hot GET latency", "ms"),
+    ("max control latency", "ms"),
+    ("peak memory", "RSS / maxmemory"),
+    ("space on disk", "GB"),
 ];
 
 /// Runs the soak for the parameter `duration`. Fails at the first wrong reply.
@@ -126,12 +125,11 @@ fn report(points: &[(f64, [f64; 4])], [hot, control]: &[Latencies; 2], row: &mut
     for (name, samples) in [("hot", hot), ("control", control)] {
         row.total(
             &format!("{name} GETs >= 20 ms"),
-            samples.at_least(LATENCY_GOAL) as f64,
+            samples.at_least(SLOW) as f64,
         );
     }
-    for (chart, (title, y, goal)) in CHARTS.into_iter().enumerate() {
-        let mut plot = Plot::new(title, "seconds", y);
-        plot.goal = goal;
+    for (chart, (title, y)) in CHARTS.into_iter().enumerate() {
+        let plot = Plot::new(title, "seconds", y);
         row.draw_curve(&plot, false, values(chart).collect());
     }
 }

@@ -83,8 +83,7 @@ pub(super) fn replace(trial: Trial<'_>, server: &Server, row: &mut Row) -> Resul
         row.lower_is_better("peak space amplification", most);
         let x = "SETs per key";
         let y = "space amplification";
-        let mut plot = Plot::new("space under random overwrites", x, y);
-        plot.goal = Some(1.5);
+        let plot = Plot::new("space under random overwrites", x, y);
         row.draw_curve(&plot, false, space);
     }
     check(trial, server)
