@@ -9,7 +9,7 @@ use dovetail_backends::poller::{PollerEntry, choose};
 use dovetail_server::{BackendError, Backends};
 
 use crate::benchmarks::eviction::reference::REFERENCES;
-use crate::benchmarks::indexes;
+use crate::benchmarks::vectors::indexes;
 
 /// The value of the parameter `ack` for writes that are followed by WAIT.
 pub(crate) const WAIT: &str = "wait";

@@ -1,7 +1,7 @@
 //! An index for vectors: it chooses candidates by the signs of their components, and compares only those exactly.
 //!
-//! The benchmark gives each document one `FLOAT32` vector, asks for the cosine, and sets no limit of steps. This example relies on
-//! that. `server/examples/index` in Dovetail's folder keeps the whole contract, as an index in a server must.
+//! The benchmark gives each document one `FLOAT32` vector, asks for the cosine by default, and sets no limit of steps. This example
+//! relies on that. `server/examples/index` in Dovetail's folder keeps the whole contract, as an index in a server must.
 
 use std::collections::BTreeMap;
 

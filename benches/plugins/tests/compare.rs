@@ -126,6 +126,6 @@ fn plugin_index_is_drawn_beside_the_graph() {
     let folder = folder("index");
     let params = "index=hnsw,signs keys=200 dimension=8 M=4,8 --export paper";
     assert_measured(&compare(&folder, params, &[]).unwrap(), &["hnsw", "signs"]);
-    let chart = read(&folder, "paper/indexes-memory-against-recall.svg");
+    let chart = read(&folder, "paper/vectors-memory-against-recall.svg");
     assert!(chart.contains("hnsw") && chart.contains("signs"), "{chart}");
 }

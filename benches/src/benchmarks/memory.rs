@@ -11,7 +11,7 @@ use dovetail_testkit::value::write_request;
 
 use super::common::{CORES, KEYS, growth_of_each};
 use crate::load::documents::{array, flat, nested, numbered};
-use crate::load::{Client, SET, key_name, value};
+use crate::load::{Client, key_name, value};
 use crate::measure::Process;
 use crate::parameters::Parameter;
 use crate::record::Row;
@@ -22,30 +22,23 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "memory",
     title: "Memory per key",
     text: "Each server is filled with keys of one type and size (shape). Key names have 16 bytes. Collections and JSON \
-        documents get fewer keys, so that the dataset is about as large as with strings.",
+        documents get fewer keys, so that the dataset is about as large as with strings. With `tracking`, clients then read all \
+        keys with CLIENT TRACKING ON, and the further growth is shown per tracked key.",
     params: &[
         Parameter::text("shape", "all", "the type and size of the values")
             .one_of(|| SHAPES.iter().map(|shape| shape.0).collect()),
         KEYS,
+        Parameter::integer(
+            "tracking",
+            "",
+            "clients that track all keys (client-side caching)",
+        )
+        .within(0.0, 1e3),
         CORES,
     ],
     has_servers: true,
     rounds: 1,
     measure: |round| round.measure_on_new_servers(keys),
-};
-
-pub(super) static TRACKING: Benchmark = Benchmark {
-    name: "tracking",
-    title: "Memory of client-side caching",
-    text: "Memory of the server's tracking table, after clients with CLIENT TRACKING ON have read all keys.",
-    params: &[
-        Parameter::integer("clients", "1,10", "clients that each track all keys").within(1.0, 1e3),
-        KEYS,
-        CORES,
-    ],
-    has_servers: true,
-    rounds: 1,
-    measure: |round| round.measure_on_new_servers(tracking),
 };
 
 /// How long the resident set must stay the same before it is read, and how long to wait for that.
@@ -117,16 +110,15 @@ fn keys(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     // Warm up: the first keys also allocate buffers and tables, which must not count as memory per key.
     client.send_each((WARM_KEYS / divisor).max(1), write)?;
     client.call(&["FLUSHALL"])?;
-    let resident = stable_resident_bytes(process)?;
-    let used = client.used_memory()?;
+    let empty = Memory::read(process, &mut client)?;
     let ((), usage) = process.usage_during(|| client.send_each(keys, write))?;
-    let per_key = growth_of_each(resident, stable_resident_bytes(process)?, keys);
+    let per_key = Memory::read(process, &mut client)?.put_growth(empty, keys, "key", row);
     let peak = process.peak_resident_bytes()?;
-    row.lower_is_better("RSS per key, bytes", per_key);
-    let used = growth_of_each(used, client.used_memory()?, keys);
-    row.lower_is_better("used_memory per key, bytes", used);
+    if let count @ 1.. = trial.scenario.u32_of("tracking") {
+        track(server, keys, count, row)?;
+    }
     row.detail("keys", f64::from(keys));
-    row.detail("peak B/key", growth_of_each(resident, peak, keys));
+    row.detail("peak B/key", growth_of_each(empty.resident, peak, keys));
     row.detail("B/element", per_key.map(|it| it / f64::from(elements)));
     row.detail("CPU us/key", 1e6 * usage.cpu / f64::from(keys));
     let reply = client.ask(&["OBJECT", "ENCODING", &key_name(0)])?;
@@ -136,24 +128,21 @@ fn keys(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     client.ensure_keys(keys)
 }
 
-/// Measures the memory for `CLIENT TRACKING ON`: one client after the other reads all keys. Each first reads them
-/// without tracking, so that buffers and access data do not count.
-fn tracking(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
-    let keys = trial.scenario.u32_of("keys");
-    let count = trial.scenario.u32_of("clients");
+/// Lets `count` clients read all keys with `CLIENT TRACKING ON`. Each first reads them without tracking, so that its
+/// buffers do not count.
+fn track(server: &Server, keys: u32, count: u32, row: &mut Row) -> Result<()> {
     let mut control = server.client()?;
     let mut receiver = server.client()?;
     // By default, servers track at most a million keys.
     control.configure("tracking-table-max-keys", "0")?;
-    control.repeat_command(keys, SET, 16)?;
     let redirect = receiver.call_for_number(&["CLIENT", "ID"])?.to_string();
     receiver.call(&["SUBSCRIBE", "__redis__:invalidate"])?;
-    let read_all = |client: &mut Client| client.repeat_command(keys, "GET key:__key__", 0);
+    // TYPE reads a key of any shape.
+    let read_all = |client: &mut Client| client.repeat_command(keys, "TYPE key:__key__", 0);
     let clients = (0..count).map(|_| server.client());
     let mut clients = clients.collect::<Result<Vec<_>>>()?;
     clients.iter_mut().try_for_each(read_all)?;
-    let resident = stable_resident_bytes(server.process)?;
-    let used = control.used_memory()?;
+    let before = Memory::read(server.process, &mut control)?;
     for client in &mut clients {
         client.call(&["CLIENT", "TRACKING", "ON", "REDIRECT", &redirect])?;
         read_all(client)?;
@@ -164,11 +153,33 @@ fn tracking(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
         items == expected,
         "the server tracks {items} reads instead of {expected}"
     );
-    let resident = growth_of_each(resident, stable_resident_bytes(server.process)?, keys);
-    row.lower_is_better("RSS per tracked key, bytes", resident);
-    let used = growth_of_each(used, control.used_memory()?, keys);
-    row.lower_is_better("used_memory per tracked key, bytes", used);
+    Memory::read(server.process, &mut control)?.put_growth(before, keys, "tracked key", row);
     Ok(())
+}
+
+/// The resident set and `used_memory` of a server, in bytes.
+#[derive(Clone, Copy)]
+struct Memory {
+    resident: u64,
+    used: Option<u64>,
+}
+
+impl Memory {
+    fn read(process: Process, client: &mut Client) -> Result<Self> {
+        Ok(Self {
+            resident: stable_resident_bytes(process)?,
+            used: client.used_memory()?,
+        })
+    }
+
+    /// Adds the growth per key since `before` to the row. Returns that of the resident set.
+    fn put_growth(self, before: Self, keys: u32, unit: &str, row: &mut Row) -> Option<f64> {
+        let resident = growth_of_each(before.resident, self.resident, keys);
+        row.lower_is_better(&format!("RSS per {unit}, bytes"), resident);
+        let used = growth_of_each(before.used, self.used, keys);
+        row.lower_is_better(&format!("used_memory per {unit}, bytes"), used);
+        resident
+    }
 }
 
 /// Waits until the resident set stops changing, because a server may free or allocate memory after a load.

@@ -6,7 +6,6 @@ mod common;
 mod engine;
 pub(crate) mod eviction;
 mod expiry;
-pub(crate) mod indexes;
 mod memory;
 mod mix;
 mod persistence;
@@ -19,7 +18,7 @@ mod snapshots;
 mod stalls;
 mod tiering;
 mod tls_handshakes;
-mod vectors;
+pub(crate) mod vectors;
 
 use crate::round::Benchmark;
 
@@ -30,11 +29,9 @@ pub(crate) static BENCHMARKS: &[&Benchmark] = &[
     &tls_handshakes::BENCHMARK,
     &engine::BENCHMARK,
     &memory::BENCHMARK,
-    &memory::TRACKING,
     &stalls::BENCHMARK,
     &search::BENCHMARK,
     &vectors::BENCHMARK,
-    &indexes::BENCHMARK,
     &expiry::BENCHMARK,
     &mix::BENCHMARK,
     &eviction::BENCHMARK,

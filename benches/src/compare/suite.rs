@@ -40,7 +40,7 @@ pub(crate) const SUITES: &[(&str, &[&str])] = &[
 /// whose parameters are all on the command line.
 const SELECTED_BY: &[(&[&str], &str)] = &[
     (&["cold"], "tiering"),
-    (&["index"], "indexes"),
+    (&["index"], "vectors"),
     (&["policy", SERVER], "cache"),
     (&["live"], "cache"),
     (&["policy"], "eviction"),
@@ -296,7 +296,7 @@ mod tests {
                 "snapshots server=dovetail",
             ),
             ("cold=none,log phase=hot", "tiering server=dovetail"),
-            ("index=flat,hnsw", "indexes"),
+            ("index=flat,hnsw", "vectors"),
             ("link=none", "requests workload=set server=dovetail"),
             ("threads=1,2", "requests server=dovetail"),
             ("server=dovetail,redis", "requests"),
