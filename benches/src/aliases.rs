@@ -6,7 +6,6 @@ use crate::record::Section;
 type Renames = &'static [(&'static str, &'static str)];
 
 const BENCHMARKS: Renames = &[
-    ("suite", "redis-benchmark"),
     ("growth", "stalls"),
     ("restart", "recovery"),
     ("sync", "full-resync"),

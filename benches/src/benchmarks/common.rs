@@ -38,9 +38,6 @@ pub(super) const SYSCALLS: Parameter = Parameter::switch(
     "syscalls",
     "count system calls, in a separate run of the first round",
 );
-pub(super) const PROGRAM: Parameter =
-    Parameter::text("program", "redis-benchmark", "the path of redis-benchmark")
-        .with_role(Role::Setting);
 pub(super) const CORES: Parameter = Parameter::text(
     "cores",
     "separate",

@@ -9,7 +9,6 @@ mod expiry;
 mod memory;
 mod mix;
 mod persistence;
-mod redis_benchmark;
 mod replication;
 pub(crate) mod requests;
 mod scale;
@@ -25,7 +24,6 @@ use crate::round::Benchmark;
 pub(crate) static BENCHMARKS: &[&Benchmark] = &[
     &requests::BENCHMARK,
     &scale::BENCHMARK,
-    &redis_benchmark::BENCHMARK,
     &tls_handshakes::BENCHMARK,
     &engine::BENCHMARK,
     &memory::BENCHMARK,
