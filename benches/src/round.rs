@@ -94,6 +94,7 @@ impl Round {
                 let mut variant = system.clone();
                 variant.name = format!("{} {value}", system.name);
                 variant.variant.clone_from(value);
+                variant.settings.push(format!("{param}={value}"));
                 all.push(variant);
             }
         }

@@ -154,7 +154,8 @@ pub(super) fn put_outcome(trial: Trial<'_>, row: &mut Row, outcome: &Outcome, us
     put_errors(row, &outcome.counts);
     let nils = outcome.counts.nils;
     row.total("nil replies", (nils > 0).then_some(nils as f64));
-    let is_bound = generator_s / seconds > SATURATED && usage.cpu / seconds < NOT_SATURATED;
+    let may_have_room = usage.cpu / seconds < NOT_SATURATED || !trial.system.is_one_process();
+    let is_bound = generator_s / seconds > SATURATED && may_have_room;
     if is_bound && !trial.testbed.pinning.is_shared() {
         row.note("generator-bound");
     }

@@ -15,6 +15,9 @@ pub(crate) struct Row {
     pub(crate) scenario: Scenario,
     pub(crate) system: String,
     pub(crate) kind: Kind,
+    /// The compared parameters that apply to the system, such as `hz=100`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) settings: Vec<String>,
     #[serde(alias = "figures")]
     pub(crate) metrics: Vec<Metric>,
     /// Why the values do not mean what their labels say. Such a row is not ranked or drawn.
@@ -113,6 +116,7 @@ impl Row {
             scenario: scenario.clone(),
             system: system.name.clone(),
             kind: system.kind.clone(),
+            settings: system.settings.clone(),
             metrics: Vec::new(),
             invalid: None,
             notes: Vec::new(),

@@ -29,6 +29,8 @@ pub(super) struct Line {
 pub(super) struct Score {
     pub(super) system: String,
     pub(super) kind: Kind,
+    /// The compared parameters that apply to the system.
+    settings: Vec<String>,
     /// One value for each round.
     pub(super) values: Vec<f64>,
     pub(super) stats: Stats,
@@ -54,6 +56,7 @@ pub(super) fn comparison_by(rows: &[Row], label: &str) -> Option<Comparison> {
         Some(Score {
             system: row.system.clone(),
             kind: row.kind.clone(),
+            settings: row.settings.clone(),
             values: values.clone(),
             stats: Stats::of(values.iter().copied()),
             interval: Interval::of_median(values),
@@ -113,12 +116,15 @@ impl Comparison {
     }
 
     /// How many times better Dovetail is than the best other server. Of several Dovetail variants, the first is
-    /// used.
+    /// used, and only those variants of the peers that have no other settings than it.
     pub(super) fn speedup(&self, line: &Line) -> Option<f64> {
         let mut scores = line.scores.iter();
         let ranking = self.ranking(line);
         let own = scores.find(|score| matches!(score.kind, Kind::Dovetail(_)))?;
-        let peer = ranking.iter().find(|score| score.kind == Kind::Peer)?;
+        let is_alike = |peer: &Score| peer.settings.iter().all(|it| own.settings.contains(it));
+        let peer = ranking
+            .iter()
+            .find(|it| it.kind == Kind::Peer && is_alike(it))?;
         self.times_better(own, peer).filter(|_| !own.is_invalid)
     }
 
@@ -209,6 +215,21 @@ mod tests {
             ("w=hsetex", "dovetail", 3.0),
         ];
         rows.map(|(scenario, system, value)| row(scenario, system, "us", &vec![value; rounds]))
+    }
+
+    #[test]
+    fn speedup_compares_variants_with_the_same_settings() {
+        let variants = [
+            ("dovetail", "tls", 2.0),
+            ("redis", "plain", 1.0),
+            ("redis", "tls", 6.0),
+        ];
+        let rows = variants.map(|(name, tls, us)| Row {
+            settings: vec![format!("tls={tls}")],
+            ..row("w=get", &format!("{name}-{tls}"), "us", &[us; MIN_ROUNDS])
+        });
+        let comparison = &comparisons(&rows)[0];
+        assert_eq!(comparison.speedup(&comparison.lines[0]), Some(3.0));
     }
 
     #[test]

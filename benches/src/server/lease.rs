@@ -1,16 +1,25 @@
 //! The use of a remote server for one measurement: it begins without keys, and ends with the former configuration.
 
 use std::io::Write as _;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Result, bail, ensure};
 
 use crate::load::{Client, Endpoint, Fields, texts};
+
+/// The ids of the nodes that have a lease. Two systems may be the same server, with other directives or on another port.
+static IN_USE: Mutex<Vec<String>> = Mutex::new(Vec::new());
+
+fn in_use() -> MutexGuard<'static, Vec<String>> {
+    IN_USE.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 /// A remote server or cluster in use. On drop its keys are deleted and its directives are restored.
 #[derive(Debug)]
 pub(super) struct Lease {
     /// Each node, with the names and former values of its directives.
     nodes: Vec<(Endpoint, Vec<(String, String)>)>,
+    ids: Vec<String>,
 }
 
 impl Lease {
@@ -25,9 +34,17 @@ impl Lease {
             }
         }
         let mut nodes = Vec::new();
+        let mut ids = Vec::new();
         let mut keys = 0;
         for node in endpoint.each_node() {
             let mut client = Client::connect(&node)?;
+            let id = client.info("server")?.field("run_id").map(str::to_owned);
+            let id = id.unwrap_or_else(|| node.nodes[0].addr.to_string());
+            ensure!(
+                !in_use().contains(&id),
+                "another system is the same server, and this benchmark needs both at once"
+            );
+            ids.push(id);
             // Some compatible servers do not count their keys in INFO.
             keys += keys_in(&client.info("keyspace")?).max(client.call_for_number(&["DBSIZE"])?);
             // Workloads may change any directive. `*` leaves out the hidden ones.
@@ -41,9 +58,10 @@ impl Lease {
         }
         ensure!(
             keys == 0 || may_flush,
-            "it has {keys} keys, which would be deleted; --flushall allows this"
+            "it is not empty (keys: {keys}); --flushall allows deleting all its keys"
         );
-        let lease = Self { nodes };
+        in_use().extend_from_slice(&ids);
+        let lease = Self { nodes, ids };
         for node in endpoint.each_node() {
             let mut client = Client::connect(node)?;
             client.call(&["FLUSHALL"])?;
@@ -57,6 +75,7 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
+        in_use().retain(|id| !self.ids.contains(id));
         for (node, former) in &self.nodes {
             if let Err(error) = restore(node, former) {
                 let addr = node.nodes[0].addr;

@@ -46,6 +46,8 @@ pub(crate) struct System {
     pub(crate) running_at: Option<String>,
     /// The value of the compared parameter, such as `ack`, that this system runs with.
     pub(crate) variant: String,
+    /// The compared parameters that apply to this system, each as `NAME=VALUE`.
+    pub(crate) settings: Vec<String>,
     /// What the reader of the results must know about this system.
     pub(crate) remarks: Vec<String>,
 }
@@ -67,6 +69,7 @@ impl System {
             shards: 0,
             running_at: None,
             variant: String::new(),
+            settings: Vec::new(),
             remarks: Vec::new(),
         }
     }
@@ -79,6 +82,11 @@ impl System {
         let mut system = self.clone();
         system.options.extend(options.into_iter().map(Into::into));
         system
+    }
+
+    /// Whether the system is known to be a single process. Otherwise its CPU time may be the sum of several nodes.
+    pub(crate) fn is_one_process(&self) -> bool {
+        self.remote.is_none() && self.shards <= 1
     }
 
     /// The command that starts the system on `port`. If the command contains `{port}`, only that is replaced. Otherwise

@@ -135,7 +135,11 @@ fn variants_of(system: System, varied: &[(&str, Vec<Value>)], known: &[String]) 
     for (param, values) in varied {
         for mut system in std::mem::take(&mut variants) {
             let before = variants.len();
-            variants.extend(values.iter().filter_map(|it| it.applied_to(&system, known)));
+            variants.extend(values.iter().filter_map(|value| {
+                let mut variant = value.applied_to(&system, known)?;
+                variant.settings.push(format!("{param}={}", value.name));
+                Some(variant)
+            }));
             if variants.len() > before {
                 continue;
             }
@@ -275,6 +279,10 @@ impl Value {
             },
             (Effect::Shards(shards), Kind::Dovetail(_) | Kind::Peer) if system.remote.is_none() => {
                 variant.shards = *shards;
+                let remark = "the nodes of a local cluster share one core, unless cores=free";
+                variant
+                    .remarks
+                    .extend((*shards > 1).then(|| remark.to_owned()));
             }
             // A local server begins without persistence, and a remote one must be told so.
             (Effect::All(options), _) if system.remote.is_some() => {
