@@ -129,3 +129,12 @@ fn plugin_index_is_drawn_beside_the_graph() {
     let chart = read(&folder, "paper/vectors-memory-against-recall.svg");
     assert!(chart.contains("hnsw") && chart.contains("signs"), "{chart}");
 }
+
+#[test]
+fn stalls_are_measured_during_each_kind_of_work() {
+    let params = "stalls during=insert,snapshot,json-members snapshot=fork,slices server=dovetail keys=2k batch=1";
+    let record = compare(&folder("stalls"), params, &[]).unwrap();
+    assert_measured(&record, &["dovetail-fork", "dovetail-slices"]);
+    assert_eq!(record.matches("\"max stall in server").count(), 6);
+    assert_eq!(record.matches("\"max stall at the start").count(), 2);
+}
