@@ -8,6 +8,7 @@ type Renames = &'static [(&'static str, &'static str)];
 const BENCHMARKS: Renames = &[
     ("growth", "stalls"),
     ("restart", "recovery"),
+    ("writes", "fsync"),
     ("sync", "full-resync"),
     ("steady", "replica-lag"),
     ("cuts", "reconnect"),

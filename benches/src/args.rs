@@ -54,6 +54,9 @@ pub(crate) enum Task {
     },
     /// Run Dovetail's server with the backends that a plugin crate has added to this program
     Serve {
+        /// Add a persistence backend that runs this one and records its fsyncs, for an emulated power failure
+        #[arg(long, hide = true, value_name = "BACKEND")]
+        journal_syncs: Option<String>,
         /// The options of the server, in which directives such as --poller can name the added backends
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         options: Vec<OsString>,

@@ -185,7 +185,10 @@ fn run(task: Task) -> Result<ExitCode> {
         Task::List { names, .. } => list::parameters(&names)?,
         Task::Docs { root, check } => report::docs::run(&root, check)?,
         Task::Null { poller, port } => null::serve(&poller, port)?,
-        Task::Serve { options } => return Ok(plugins::serve(options)),
+        Task::Serve {
+            journal_syncs,
+            options,
+        } => return plugins::serve(journal_syncs.as_deref(), options),
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -9,6 +9,7 @@ use dovetail_backends::poller::{PollerEntry, choose};
 use dovetail_server::{BackendError, Backends};
 
 use crate::benchmarks::eviction::reference::REFERENCES;
+use crate::benchmarks::persistence::sync_journal;
 use crate::benchmarks::vectors::indexes;
 
 /// The value of the parameter `ack` for writes that are followed by WAIT.
@@ -67,10 +68,13 @@ pub(crate) fn poller(name: &str) -> Result<&'static PollerEntry> {
     Ok(choose(backends().pollers(), name)?.entry)
 }
 
-/// Runs Dovetail's server with all backends until it is stopped.
-pub(crate) fn serve(mut options: Vec<OsString>) -> ExitCode {
+/// Runs Dovetail's server with all backends until it is stopped. `journaled` names a persistence backend whose fsyncs
+/// can be recorded.
+pub(crate) fn serve(journaled: Option<&str>, mut options: Vec<OsString>) -> Result<ExitCode> {
+    let all = *backends();
+    let all = journaled.map_or(Ok(all), |name| sync_journal::add_to(all, name))?;
     options.insert(0, "dovetail-server".into());
-    dovetail_server::main_with(options, *backends())
+    Ok(dovetail_server::main_with(options, all))
 }
 
 #[cfg(test)]

@@ -104,6 +104,41 @@ fn plugin_persistence_and_link_get_the_writes() {
     }
 }
 
+/// The values of a metric in each row of the first section, in the order of the rows.
+fn values_of(record: &str, label: &str) -> Vec<f64> {
+    let label = format!("\"label\": \"{label}\"");
+    let first_value = |rest: &str| rest.split(['[', ']']).nth(1)?.trim().parse().ok();
+    record
+        .split(&label)
+        .skip(1)
+        .filter_map(first_value)
+        .collect()
+}
+
+#[test]
+fn power_failure_takes_acknowledged_writes_unless_each_is_synced() {
+    let params = "fsync persistence-backend=aof,one-file appendfsync=no,always server=dovetail \
+        keys=10 clients=1 seconds=0.01 rate=500 uptime=2";
+    let record = compare(&folder("fsync"), params, &[]).unwrap();
+    assert_measured(&record, &["dovetail-aof no", "dovetail-one-file always"]);
+    let label = "acknowledged writes lost in an emulated power failure";
+    let all = values_of(&record, "acknowledged");
+    assert_eq!(values_of(&record, label), [all[0], 0.0, all[2], 0.0]);
+}
+
+#[test]
+fn rewrite_shrinks_the_files_to_recover_from() {
+    let params = "recovery persistence=rdb,aof,hybrid server=dovetail keys=1000 writes=4";
+    let record = compare(&folder("recovery"), params, &[]).unwrap();
+    assert_measured(&record, &["dovetail-epoll rdb", "dovetail-epoll hybrid"]);
+    let sizes = values_of(&record, "size of the files, MB");
+    let [rdb, aof, _, _, aof_rewritten, hybrid_rewritten] = sizes[..] else {
+        panic!("{record}");
+    };
+    assert!(aof > 3.0 * aof_rewritten, "{sizes:?}");
+    assert!(aof_rewritten > hybrid_rewritten.max(rdb), "{sizes:?}");
+}
+
 #[test]
 fn plugin_ack_policy_releases_writes_that_replicas_have() {
     let params = "ack=first-replica clients=2 seconds=0.1 repl-ack-timeout-ms=60000";

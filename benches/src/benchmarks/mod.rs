@@ -5,15 +5,14 @@ mod cache;
 mod common;
 mod engine;
 pub(crate) mod eviction;
-mod expiry;
+pub(crate) mod expiry;
 mod memory;
 mod mix;
-mod persistence;
+pub(crate) mod persistence;
 mod replication;
 pub(crate) mod requests;
 mod scale;
 mod search;
-mod snapshots;
 mod stalls;
 mod tiering;
 mod tls_handshakes;
@@ -36,9 +35,9 @@ pub(crate) static BENCHMARKS: &[&Benchmark] = &[
     &eviction::check::BENCHMARK,
     &cache::BENCHMARK,
     &tiering::BENCHMARK,
-    &persistence::WRITES,
-    &snapshots::BENCHMARK,
-    &persistence::RECOVERY,
+    &persistence::fsync::BENCHMARK,
+    &persistence::snapshots::BENCHMARK,
+    &persistence::recovery::BENCHMARK,
     &replication::costs::FULL_RESYNC,
     &replication::costs::REPLICA_LAG,
     &replication::costs::RECONNECT,

@@ -19,7 +19,7 @@ pub(crate) const REPORT: &str = "report";
 #[rustfmt::skip]
 pub(crate) const SUITES: &[(&str, &[&str])] = &[
     ("wire", &["requests workload=ping,get,set,mixed80:20 pipeline=1,16,64 seconds=1 poller=all null=yes syscalls=yes"]),
-    ("persist", &["writes", "snapshots bytes=16 quiet=yes cores=separate", "recovery"]),
+    ("persist", &["fsync", "snapshots bytes=16 rate=0,60k cores=separate", "recovery"]),
     ("expiry", &["expiry expiry-cycle=ordered,sampled"]),
     ("policy", &["eviction trace=web12,orm-busy,zipf,scan,shift cache=0.1,0.3,1,3,10,30"]),
     ("replica", &["full-resync", "replica-lag", "reconnect", "acknowledgement clients=1,50 seconds=1", "write-loss", "failover"]),
@@ -50,6 +50,7 @@ const SELECTED_BY: &[(&[&str], &str)] = &[
     (&["snapshot"], "snapshots"),
     (&["snapshot-method"], "snapshots"),
     (&["size"], "snapshots"),
+    (&["rewrite"], "recovery"),
     (&["ack"], "acknowledgement"),
     // Persistence and links affect only writes, so measure SET.
     (&["persistence"], "requests workload=set"),
@@ -312,8 +313,8 @@ mod tests {
             asked("policy", "traces=x cache=1").unwrap(),
             ["eviction traces=x cache=1"]
         );
-        let persist = asked("persist", "bytes=9 source=aof").unwrap();
-        assert_eq!(persist[2..], ["recovery bytes=9 source=aof"]);
+        let persist = asked("persist", "bytes=99 rewrite=after").unwrap();
+        assert_eq!(persist[2..], ["recovery bytes=99 rewrite=after"]);
     }
 
     #[test]

@@ -3,8 +3,12 @@
 //! A [`Lesson`] adds no way of measuring. It names the command of an ordinary benchmark, chooses one chart, and
 //! judges its claim by the rows. `report::lessons` shows the result.
 
+mod expiry;
+mod fork;
+mod fsync;
 mod pipelining;
 mod pollers;
+mod recovery;
 mod results;
 
 pub(crate) use self::results::Results;
@@ -18,16 +22,13 @@ pub(crate) const ROUNDS: u32 = 6;
 /// The lessons, in the order of the page: I/O, persistence, replication, expiry and eviction, clients.
 pub(crate) static LESSONS: &[&Lesson] = &[
     &pollers::LESSON,
-    // fork
-    // fsync
-    // recovery
-
+    &fork::LESSON,
+    &fsync::LESSON,
+    &recovery::LESSON,
     // backlog
     // consistency
     // failover
-
-    // expiry
-
+    &expiry::LESSON,
     // eviction
     &pipelining::LESSON,
     // lock

@@ -53,11 +53,13 @@ pub(crate) fn similar(name: &str) -> Option<&'static str> {
     (shared(best) >= 4).then_some(best)
 }
 
-/// The server options for a kind of persistence with a log: `aof-` plus a value of `appendfsync`, or `hybrid` (a log
-/// with a snapshot as its base). Empty for other kinds. Automatic rewrites are off: only the benchmark starts one.
+/// The server options for a kind of persistence with a log: `aof-` plus a value of `appendfsync`, `aof` (the same
+/// as `aof-everysec`), or `hybrid` (that with an RDB preamble). Empty for other kinds. Automatic rewrites are off: only
+/// the benchmark starts one.
 pub(crate) fn aof_options(kind: &str) -> Vec<&str> {
     let (sync, preamble) = match kind.strip_prefix("aof-") {
         Some(sync) => (sync, "no"),
+        None if kind == "aof" => ("everysec", "no"),
         None if kind == "hybrid" => ("everysec", "yes"),
         None => return Vec::new(),
     };
@@ -305,8 +307,8 @@ impl Value {
     }
 }
 
-/// The built-in values of the parameter `persistence`. `hybrid` is missing: without a rewrite it is `aof-everysec`.
-pub(crate) const PERSISTENCE: [&str; 5] = ["none", "rdb", "aof-no", "aof-everysec", "aof-always"];
+/// The values of the parameter `persistence` that differ in the cost of a write.
+const PERSISTENCE: [&str; 5] = ["none", "rdb", "aof-no", "aof-everysec", "aof-always"];
 
 /// The values of the parameter `persistence`, with those for the kinds that another crate has added.
 fn persistence_modes() -> Vec<Value> {
@@ -314,8 +316,9 @@ fn persistence_modes() -> Vec<Value> {
         "rdb" => vec!["--save", "1 1"],
         _ => aof_options(kind),
     };
-    let built_in = PERSISTENCE.map(|kind| Value::new(kind, Effect::All(owned(&options(kind)))));
-    let mut known = built_in.to_vec();
+    let built_in = PERSISTENCE.into_iter().chain(["aof", "hybrid"]);
+    let built_in = built_in.map(|kind| Value::new(kind, Effect::All(owned(&options(kind)))));
+    let mut known: Vec<Value> = built_in.collect();
     for added in &plugins::backends().persistence()[PERSISTENCE_MODES.len()..] {
         for kind in &PERSISTENCE[1..] {
             let name = format!("{}-{}", added.name, kind.trim_start_matches("aof-"));
@@ -362,6 +365,10 @@ mod tests {
             (
                 "persistence=none,rdb",
                 "dovetail-none dovetail-rdb redis-none redis-rdb",
+            ),
+            (
+                "persistence=aof,hybrid server=dovetail",
+                "dovetail-aof dovetail-hybrid",
             ),
             (
                 "hz=1,9 threads=1,2 server=dovetail-9",

@@ -1,7 +1,7 @@
 //! Expiry of many keys at once: the latency of clients meanwhile, and how soon the keys and their
 //! memory are gone.
 //!
-//! Every server is started for each measurement, and filled well before the first expire time.
+//! Every server is started for each measurement, and filled before the first expire time.
 
 mod probes;
 mod schedule;
@@ -10,11 +10,12 @@ mod watch;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Result, bail};
 use dovetail_testkit::value::write_request;
 
 use self::schedule::{Clock, Schedule, unix_ms};
-use self::watch::{BEFORE, PERMANENT_KEY, Watch};
+pub(crate) use self::watch::{DELETED, STALE, STALL};
+use self::watch::{PERMANENT_KEY, Watch};
 use super::common::{BYTES, CORES, KEYS, growth_of_each};
 use crate::load::{Client, key_name, value};
 use crate::parameters::{Parameter, Role};
@@ -22,7 +23,7 @@ use crate::record::Row;
 use crate::round::{Benchmark, Round, Trial};
 use crate::server::Server;
 
-pub(super) static BENCHMARK: Benchmark = Benchmark {
+pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: "expiry",
     title: "Mass expiry",
     text: "While the keys expire, one client sends GETs of a key without a TTL, in a closed loop. Times are seconds \
@@ -42,18 +43,22 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         )
         .with_role(Role::Data),
         BYTES,
+        Parameter::text(
+            "seconds",
+            "0.5",
+            "how long GETs are measured before the first key expires, and after the last is gone",
+        )
+        .within(0.01, 1e3),
         CORES,
     ],
     has_servers: true,
-    rounds: 3,
+    rounds: 5,
     measure: round,
 };
 
-/// A safety margin in seconds, so that all keys are written before the measured GETs begin.
-const MARGIN_S: f64 = 2.0;
-
-/// The schedule assumes that writing keys with a TTL takes up to this many times as long as without one.
-const FILL_FACTOR: f64 = 2.5;
+/// The time that the schedule allows for writing the keys, as a multiple of the time without TTLs. If it is too
+/// short, the measurement begins again with the next factor.
+const FILL_FACTORS: [u32; 4] = [2, 4, 16, 64];
 
 /// Memory counts as free when at most this share of the keys' memory is still in use.
 const MEMORY_LEFT: f64 = 0.1;
@@ -70,8 +75,14 @@ struct Baseline {
 
 fn round(round: &mut Round) -> Result<()> {
     round.measure_reusing(baseline, |trial, baseline, row| {
-        let mut server = trial.start_server(&[])?;
-        server.watched(|server| measure(trial, server, *baseline, row))
+        for factor in FILL_FACTORS {
+            let mut server = trial.start_server(&[])?;
+            let fill = factor * baseline.fill;
+            if server.watched(|server| measure(trial, server, *baseline, fill, row))? {
+                return Ok(());
+            }
+        }
+        bail!("writing the keys took too long: the first expire time has passed")
     })
 }
 
@@ -108,7 +119,14 @@ fn write_items(trial: Trial<'_>, client: &mut Client, schedule: Option<Schedule>
     })
 }
 
-fn measure(trial: Trial<'_>, server: &Server, baseline: Baseline, row: &mut Row) -> Result<()> {
+/// Returns false, and measures nothing, if writing the keys takes longer than `fill`.
+fn measure(
+    trial: Trial<'_>,
+    server: &Server,
+    baseline: Baseline,
+    fill: Duration,
+    row: &mut Row,
+) -> Result<bool> {
     let keys = trial.scenario.u32_of("keys");
     let process = server.process;
     let mut monitor = server.client()?;
@@ -120,7 +138,8 @@ fn measure(trial: Trial<'_>, server: &Server, baseline: Baseline, row: &mut Row)
     ])?;
     let used = monitor.used_memory()?;
     let resident = process.resident_bytes()?;
-    let lead = BEFORE + Duration::from_secs_f64(MARGIN_S) + baseline.fill.mul_f64(FILL_FACTOR);
+    let before = trial.scenario.duration_of("seconds");
+    let lead = fill + before;
     let schedule = Schedule {
         first_ms: unix_ms()? + u64::try_from(lead.as_millis())?,
         spread_ms: u64::try_from(trial.scenario.duration_of("spread").as_millis())?,
@@ -130,10 +149,10 @@ fn measure(trial: Trial<'_>, server: &Server, baseline: Baseline, row: &mut Row)
     let full_used = monitor.used_memory()?;
     let full_resident = process.resident_bytes()?;
     let ahead = clock.first.saturating_duration_since(Instant::now());
-    let ahead = ahead.checked_sub(BEFORE);
-    thread::sleep(
-        ahead.context("writing the keys took too long: the first expire time has passed")?,
-    );
+    let Some(ahead) = ahead.checked_sub(before) else {
+        return Ok(false);
+    };
+    thread::sleep(ahead);
     let watch = Watch::new(trial.scenario, process, [prober, monitor], schedule, clock)?;
     let when_free =
         |(empty, full): (u64, u64)| empty as f64 + MEMORY_LEFT * full.saturating_sub(empty) as f64;
@@ -145,5 +164,5 @@ fn measure(trial: Trial<'_>, server: &Server, baseline: Baseline, row: &mut Row)
     let per_key = |after| growth_of_each(resident, after, keys);
     row.detail("RSS/key with TTL", per_key(full_resident));
     row.detail("RSS/key afterwards", per_key(process.resident_bytes()?));
-    Ok(())
+    Ok(true)
 }

@@ -1,11 +1,11 @@
 //! Measures one server while its keys expire.
 //!
-//! One connection sends GETs of a key without a TTL, one after the other, from one second
+//! One connection sends GETs of a key without a TTL, one after the other, from shortly
 //! before the first expire time until the keys and their memory are gone. From time to time a DBSIZE
 //! is sent together with a GET, on another connection. INFO memory is requested only between two
 //! GETs, and only after all keys are gone.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Result, bail, ensure};
 use dovetail_testkit::Value;
@@ -22,10 +22,9 @@ pub(super) const PERMANENT_KEY: &str = "stays:0000000000";
 const GET: &[u8] = b"*2\r\n$3\r\nGET\r\n$16\r\nstays:0000000000\r\n";
 const DBSIZE: &[u8] = b"*1\r\n$6\r\nDBSIZE\r\n";
 
-/// How long GETs are sent before the first expire time, for comparison.
-pub(super) const BEFORE: Duration = Duration::from_secs(1);
-/// How long GETs are measured after the last key is gone, in seconds.
-const AFTER_S: f64 = 0.5;
+pub(crate) const STALL: &str = "max stall in server CPU time during expiry, ms";
+pub(crate) const DELETED: &str = "time to delete all expired keys, s";
+pub(crate) const STALE: &str = "max stale keys, k";
 
 /// The time between two DBSIZE commands, and between two INFO commands, in seconds.
 const KEYS_EVERY_S: f64 = 0.01;
@@ -36,8 +35,8 @@ const MEMORY_EVERY_S: f64 = 0.05;
 const EXPIRY_TIMEOUT_S: f64 = 20.0;
 const EXPIRY_TIMEOUT_PER_KEY_S: f64 = 6e-6;
 
-/// How long to wait for the memory after the last key is gone, in seconds.
-const MEMORY_TIMEOUT_S: f64 = 5.0;
+/// How long to wait for the memory after the last key is gone, as a multiple of the parameter `seconds`.
+const MEMORY_TIMEOUT_TIMES: f64 = 10.0;
 
 /// The benchmark reports that most keys are gone once at most this share of them is left.
 const KEYS_LEFT: f64 = 0.01;
@@ -65,6 +64,8 @@ pub(super) struct Watch {
     monitor: Client,
     clock: Clock,
     schedule: Schedule,
+    /// How long GETs are measured before the first expire time, and after the last key is gone.
+    margin_s: f64,
     /// The number of keys or hash fields that expire, and the number of such items per key.
     items: f64,
     items_per_key: f64,
@@ -85,7 +86,8 @@ impl Watch {
         schedule: Schedule,
         clock: Clock,
     ) -> Result<Self> {
-        let timeline = Timeline::new(-BEFORE.as_secs_f64(), TIMELINE_BUCKET_S);
+        let margin_s = scenario.number_of("seconds");
+        let timeline = Timeline::new(-margin_s, TIMELINE_BUCKET_S);
         Ok(Self {
             process,
             clocks: [process.busiest_thread()?, ThreadClock::of_this_thread()?],
@@ -94,6 +96,7 @@ impl Watch {
             monitor,
             clock,
             schedule,
+            margin_s,
             items: scenario.number_of("keys"),
             items_per_key: scenario.number_of("fields").max(1.0),
             asked: f64::NEG_INFINITY,
@@ -138,19 +141,16 @@ impl Watch {
         let since_last = |at: f64| (at - spread_s).max(0.0);
         let cpu = during.cpu.percentiles();
         let mut wall = during.wall.percentiles();
-        row.lower_is_better(
-            "max stall in server CPU time during expiry, ms",
-            cpu.max.max(after.cpu.percentiles().max) / 1e3,
-        );
+        row.lower_is_better(STALL, cpu.max.max(after.cpu.percentiles().max) / 1e3);
         let all_gone = (left == 0.0).then(|| since_last(at));
-        row.lower_is_better("time to delete all expired keys, s", all_gone);
+        row.lower_is_better(DELETED, all_gone);
         row.detail("CPU p99.9 us", cpu.p999);
         wall.max = wall.max.max(after.wall.percentiles().max);
         row.latency_details("", wall);
         row.detail("baseline p99.9 us", before.wall.percentiles().p999);
         row.detail("99% deleted s", most_gone.map(since_last));
         row.detail("memory freed s", back.map(since_last));
-        row.detail("max stale keys, k", overdue / 1e3);
+        row.detail(STALE, overdue / 1e3);
         let of_gets = baseline.cpu * during.count as f64 / before.count as f64;
         let of_expiry = (used.cpu - of_gets).max(0.0);
         row.detail("CPU us/key", 1e6 * of_expiry / self.items);
@@ -187,7 +187,7 @@ impl Watch {
         Ok(self.last[0].run_ns)
     }
 
-    /// Sends GETs until the memory is free, and at least for [`AFTER_S`]; later GETs are not added to `probes`.
+    /// Sends GETs until the memory is free, and at least for `margin_s`; later GETs are not added to `probes`.
     /// Returns the time at which the memory was free.
     fn watch_memory(&mut self, probes: &mut Probes, when_free: Option<f64>) -> Result<Option<f64>> {
         let begin = self.clock.at(Instant::now());
@@ -197,8 +197,10 @@ impl Watch {
         let mut beyond = Probes::new(0);
         loop {
             let at = self.clock.at(Instant::now());
-            let is_over = at - begin > MEMORY_TIMEOUT_S || back.is_some() || when_free.is_none();
-            let probes = match at - begin > AFTER_S {
+            let is_over = at - begin > MEMORY_TIMEOUT_TIMES * self.margin_s
+                || back.is_some()
+                || when_free.is_none();
+            let probes = match at - begin > self.margin_s {
                 true if is_over => return Ok(back),
                 true => &mut beyond,
                 false => &mut *probes,

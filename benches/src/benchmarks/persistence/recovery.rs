@@ -1,0 +1,163 @@
+//! The recovery time from a snapshot, an AOF, and an AOF with an RDB preamble, before and after a rewrite.
+//!
+//! Every server gets the same writes, so all rows recover the same data. Every key is checked after the restart.
+
+use std::io::Write as _;
+
+use anyhow::{Context as _, Result, ensure};
+use dovetail_testkit::value::write_request;
+
+use crate::benchmarks::common::{BYTES, CORES, KEYS, megabytes};
+use crate::load::{Client, key_name, value};
+use crate::parameters::{Parameter, Role, Scenario};
+use crate::record::Row;
+use crate::round::{Benchmark, Round, Trial};
+use crate::server::variants::aof_options;
+use crate::server::{Server, save};
+
+pub(crate) static BENCHMARK: Benchmark = Benchmark {
+    name: "recovery",
+    title: "Recovery time",
+    text: "Each key is written several times. Then the server restarts from a snapshot (rdb), from an AOF of commands \
+        (aof), or from an AOF that is rewritten with an RDB preamble (hybrid): before its first rewrite, and right \
+        after it. A snapshot is the same in both cases. All rows have the same data, and every key is checked. The \
+        files are in the page cache.",
+    params: &[
+        Parameter::text("persistence", "all", "the files to recover from")
+            .one_of(|| vec!["rdb", "aof", "hybrid"])
+            .with_role(Role::List),
+        Parameter::text("rewrite", "all", "restart before or after an AOF rewrite")
+            .one_of(|| vec!["before", "after"]),
+        KEYS,
+        Parameter::integer("writes", "5", "SETs of each key")
+            .within(1.0, 1e3)
+            .with_role(Role::Data),
+        // A value begins with the numbers of its key and its write.
+        BYTES.within(16.0, 5e8),
+        CORES,
+    ],
+    has_servers: true,
+    rounds: 5,
+    measure: round,
+};
+
+pub(crate) const TIME: &str = "recovery time, s";
+pub(crate) const CPU: &str = "server CPU time of the recovery, s";
+pub(crate) const SIZE: &str = "size of the files, MB";
+
+/// The number of keys that one MGET checks.
+const CHECKED_TOGETHER: usize = 200;
+
+/// A server with all data.
+#[derive(Debug)]
+struct Filled {
+    /// `None` during a restart.
+    server: Option<Server>,
+    is_rewritten: bool,
+    /// How long the server took to start without data, in seconds.
+    empty_start_s: f64,
+}
+
+fn round(round: &mut Round) -> Result<()> {
+    round.split_systems_by("persistence");
+    let mut prepare = |trial: Trial<'_>, earlier: Option<Filled>| {
+        let usable = earlier.filter(|filled| !filled.is_rewritten);
+        usable.map_or_else(|| fill(trial), Ok)
+    };
+    round.measure_prepared(&mut prepare, &mut restart)
+}
+
+fn fill(trial: Trial<'_>) -> Result<Filled> {
+    let scenario = trial.scenario;
+    let server = super::start_with(trial, &trial.system.variant)?;
+    let mut client = server.client()?;
+    let mut values = Values::of(scenario);
+    for write in 1..=scenario.u32_of("writes") {
+        client.send_each(scenario.u32_of("keys"), |key, out| {
+            write_request(
+                &[b"SET", key_name(key).as_bytes(), values.get(key, write)],
+                out,
+            );
+        })?;
+    }
+    // Otherwise the AOF would be written to the disk while another server is measured.
+    server.sync_files("appendonlydir");
+    Ok(Filled {
+        empty_start_s: server.ready_after.as_secs_f64(),
+        server: Some(server),
+        is_rewritten: false,
+    })
+}
+
+fn restart(trial: Trial<'_>, filled: &mut Filled, row: &mut Row) -> Result<()> {
+    let testbed = trial.testbed;
+    let mode = &trial.system.variant;
+    let server = filled.server.take().context("the server has stopped")?;
+    if mode == "rdb" {
+        save(&mut server.client()?, "BGSAVE")?;
+    } else if trial.scenario.text_of("rewrite") == "after" {
+        save(&mut server.client()?, "BGREWRITEAOF")?;
+        filled.is_rewritten = true;
+    }
+    let directory = server.shut_down("NOSAVE")?;
+    let system = trial.system.with_options(aof_options(mode));
+    let server = testbed.start_in(&system, directory, testbed.pinning.server)?;
+    row.lower_is_better(TIME, server.ready_after.as_secs_f64());
+    row.lower_is_better(CPU, server.process.usage()?.cpu);
+    row.lower_is_better(SIZE, megabytes(server.data_bytes()));
+    row.detail("start without data s", filled.empty_start_s);
+    check(&mut server.client()?, trial.scenario).context("the data after the restart are wrong")?;
+    filled.server = Some(server);
+    Ok(())
+}
+
+/// Checks that the server has exactly the written keys, each with the value of its last write.
+fn check(client: &mut Client, scenario: &Scenario) -> Result<()> {
+    let keys = scenario.u32_of("keys");
+    let last = scenario.u32_of("writes");
+    let mut values = Values::of(scenario);
+    client.ensure_keys(keys)?;
+    for first in (0..keys).step_by(CHECKED_TOGETHER) {
+        let numbers = (first..keys).take(CHECKED_TOGETHER);
+        let names: Vec<String> = numbers.clone().map(key_name).collect();
+        let mut args = vec!["MGET"];
+        args.extend(names.iter().map(String::as_str));
+        let reply = client.call(&args)?;
+        for (at, key) in numbers.enumerate() {
+            let found = reply.elements().get(at);
+            let is_right = found.and_then(|it| it.bytes()) == Some(values.get(key, last));
+            ensure!(is_right, "{} holds {found:?}", names[at]);
+        }
+    }
+    Ok(())
+}
+
+/// Makes values of one length that differ for each key and each write, so that a stale or misplaced one shows.
+#[derive(Debug)]
+struct Values(Vec<u8>);
+
+impl Values {
+    fn of(scenario: &Scenario) -> Self {
+        Self(value(scenario.usize_of("bytes")).into_bytes())
+    }
+
+    fn get(&mut self, key: u32, write: u32) -> &[u8] {
+        let written = write!(&mut self.0[..], "{key:08x}:{write:03x}:");
+        written.expect("a value has at least 16 bytes");
+        &self.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::parameters::scenario;
+
+    #[test]
+    fn values_have_one_length_and_name_their_key_and_write() {
+        let mut values = Values::of(&scenario("bytes=16"));
+        assert!(values.get(u32::MAX, 1000).starts_with(b"ffffffff:3e8:"));
+        assert!(values.get(1, 2).starts_with(b"00000001:002:"));
+        assert_eq!(values.get(1, 2).len(), 16);
+    }
+}

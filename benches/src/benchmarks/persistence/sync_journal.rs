@@ -1,0 +1,242 @@
+//! Records which bytes of a server's files a completed fsync has covered, so that the others can be discarded.
+//!
+//! A killed process loses nothing that it has written, because the page cache survives. A power failure can take all
+//! that was not synced. To emulate one, the persistence backend gets a [`Disk`] that passes on every call, and appends
+//! `INODE LENGTH` to a journal before it reports a successful sync. Changes of file names are not rolled back.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::OnceLock;
+
+use anyhow::{Context as _, Result};
+use dovetail_seam::disk::{Disk, DiskError, DiskJob, DiskResult, FileId, FinishedSync, Open, Sync};
+use dovetail_seam::persistence::PersistenceEntry;
+use dovetail_seam::poller::SystemError;
+use dovetail_server::Backends;
+
+/// The value of `persistence-backend` that selects the backend with the journal.
+pub(super) const BACKEND: &str = "journaled";
+
+/// The name of the journal in the server's directory.
+const JOURNAL: &str = "syncs.journal";
+
+/// Adds [`BACKEND`], which is the backend `name` on a disk with a journal. The server must not get a CONFIG SET of a
+/// persistence directive: it would see that the two names differ, and switch backends.
+pub(crate) fn add_to(backends: Backends, name: &str) -> Result<Backends> {
+    static WRAPPED: OnceLock<&PersistenceEntry> = OnceLock::new();
+    let found = backends.persistence().iter().find(|row| row.name == name);
+    let found = found.with_context(|| format!("unknown persistence backend '{name}'"))?;
+    WRAPPED.get_or_init(|| found);
+    Ok(backends.with_persistence(PersistenceEntry {
+        name: BACKEND,
+        open: |disk, settings| {
+            let disk = JournaledDisk::new(disk.borrow().new_handle(), &settings.dir);
+            (WRAPPED.wait().open)(Rc::new(RefCell::new(disk)), settings)
+        },
+    })?)
+}
+
+/// Cuts each file that a dead server has written in `directory` to the length that was synced. Returns the number of
+/// discarded bytes.
+pub(super) fn discard_unsynced(directory: &Path) -> Result<u64> {
+    let journal = fs::read_to_string(directory.join(JOURNAL));
+    let journal = journal.context("reading the journal of fsyncs")?;
+    // The server may have died in the middle of the last line. It has not learned of that sync then.
+    let complete = journal.rsplit_once('\n').unwrap_or_default().0;
+    let mut synced = BTreeMap::new();
+    for line in complete.lines() {
+        let (inode, len) = line.split_once(' ').unwrap_or_default();
+        synced.insert(inode.parse()?, len.parse()?);
+    }
+    cut_files(directory, &synced)
+}
+
+fn cut_files(directory: &Path, synced: &BTreeMap<u64, u64>) -> Result<u64> {
+    let mut discarded = 0;
+    for entry in fs::read_dir(directory)? {
+        let path = entry?.path();
+        let file = fs::metadata(&path)?;
+        if file.is_dir() {
+            discarded += cut_files(&path, synced)?;
+        } else if let Some(&len) = synced.get(&file.ino()).filter(|&&len| len < file.len()) {
+            File::options().write(true).open(&path)?.set_len(len)?;
+            discarded += file.len() - len;
+        }
+    }
+    Ok(discarded)
+}
+
+#[derive(Debug)]
+struct JournaledDisk {
+    disk: Box<dyn Disk + Send>,
+    directory: PathBuf,
+    /// The inode of each file that this handle has opened. It stays after `close`, because a sync may end later.
+    inodes: BTreeMap<FileId, u64>,
+}
+
+impl JournaledDisk {
+    fn new(disk: Box<dyn Disk + Send>, directory: &Path) -> Self {
+        Self {
+            disk,
+            directory: directory.to_owned(),
+            inodes: BTreeMap::new(),
+        }
+    }
+
+    /// Records that the first `len` bytes of `file` survive a power failure.
+    fn record(&self, file: FileId, len: u64) -> DiskResult<()> {
+        let line = format!("{} {len}\n", self.inodes[&file]);
+        let path = self.directory.join(JOURNAL);
+        let journal = File::options().create(true).append(true).open(&path);
+        let written = journal.and_then(|mut journal| journal.write_all(line.as_bytes()));
+        written.map_err(|error| disk_error("write", &path, &error))
+    }
+}
+
+fn disk_error(op: &'static str, path: &Path, error: &io::Error) -> DiskError {
+    let errno = error.raw_os_error().unwrap_or(libc::EIO);
+    DiskError {
+        path: path.to_owned(),
+        cause: SystemError { op, errno },
+    }
+}
+
+impl Disk for JournaledDisk {
+    fn open(&mut self, path: &Path, how: Open) -> DiskResult<FileId> {
+        let file = self.disk.open(path, how)?;
+        let metadata = fs::metadata(path).map_err(|error| disk_error("stat", path, &error))?;
+        self.inodes.insert(file, metadata.ino());
+        if matches!(how, Open::Create | Open::CreateNew) {
+            self.record(file, 0)?;
+        }
+        Ok(file)
+    }
+
+    fn sync(&mut self, file: FileId, what: Sync) -> DiskResult<()> {
+        let len = self.disk.len(file)?;
+        self.disk.sync(file, what)?;
+        self.record(file, len)
+    }
+
+    fn take_finished_sync(&mut self) -> Option<FinishedSync> {
+        let mut sync = self.disk.take_finished_sync()?;
+        if sync.result.is_ok() {
+            let recorded = self.record(sync.file, sync.len);
+            sync.result = recorded.map_err(|error| error.cause);
+        }
+        Some(sync)
+    }
+
+    fn new_handle(&self) -> Box<dyn Disk + Send> {
+        Box::new(Self::new(self.disk.new_handle(), &self.directory))
+    }
+
+    fn close(&mut self, file: FileId) {
+        self.disk.close(file);
+    }
+
+    fn len(&mut self, file: FileId) -> DiskResult<u64> {
+        self.disk.len(file)
+    }
+
+    fn modified(&mut self, file: FileId) -> DiskResult<u64> {
+        self.disk.modified(file)
+    }
+
+    fn write(&mut self, file: FileId, bytes: &[u8]) -> DiskResult<usize> {
+        self.disk.write(file, bytes)
+    }
+
+    fn read(&mut self, file: FileId, at: u64, into: &mut [u8]) -> DiskResult<usize> {
+        self.disk.read(file, at, into)
+    }
+
+    fn truncate(&mut self, file: FileId, len: u64) -> DiskResult<()> {
+        self.disk.truncate(file, len)
+    }
+
+    fn write_back(&mut self, file: FileId) -> DiskResult<()> {
+        self.disk.write_back(file)
+    }
+
+    fn start_sync(&mut self, file: FileId, what: Sync) {
+        self.disk.start_sync(file, what);
+    }
+
+    fn start_job(&mut self, job: DiskJob) {
+        self.disk.start_job(job);
+    }
+
+    fn finish_jobs(&mut self) {
+        self.disk.finish_jobs();
+    }
+
+    fn rename(&mut self, from: &Path, to: &Path) -> DiskResult<()> {
+        self.disk.rename(from, to)
+    }
+
+    fn remove(&mut self, path: &Path) -> DiskResult<()> {
+        self.disk.remove(path)
+    }
+
+    fn is_being_written(&mut self, path: &Path) -> bool {
+        self.disk.is_being_written(path)
+    }
+
+    fn start_removal(&mut self, path: &Path) {
+        self.disk.start_removal(path);
+    }
+
+    fn sync_folder(&mut self, path: &Path) -> DiskResult<()> {
+        self.disk.sync_folder(path)
+    }
+
+    fn make_folder(&mut self, path: &Path) -> DiskResult<()> {
+        self.disk.make_folder(path)
+    }
+
+    fn file_names(&mut self, path: &Path) -> DiskResult<Vec<String>> {
+        self.disk.file_names(path)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dovetail_backends::disk::SystemDisk;
+    use dovetail_testkit::process::TempDir;
+
+    use super::*;
+
+    #[test]
+    fn only_bytes_written_before_a_completed_sync_survive() {
+        let directory = TempDir::new().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        let mut disk = JournaledDisk::new(SystemDisk::new().new_handle(), directory.path());
+        disk.make_folder(&path("aof")).unwrap();
+        fs::write(path("foreign"), "kept").unwrap();
+        let [never, blocking, background] = ["never", "temporary", "aof/background"].map(|name| {
+            let file = disk.open(&path(name), Open::CreateNew).unwrap();
+            disk.write(file, b"early").unwrap();
+            file
+        });
+        disk.sync(blocking, Sync::Data).unwrap();
+        disk.rename(&path("temporary"), &path("renamed")).unwrap();
+        disk.start_sync(background, Sync::Data);
+        for file in [never, blocking, background] {
+            disk.write(file, b" late").unwrap();
+        }
+        let timeout = std::time::Duration::from_secs(120);
+        let has_ended = || Ok(disk.take_finished_sync().is_some());
+        crate::load::wait_until(timeout, "the sync has not ended", has_ended).unwrap();
+
+        assert_eq!(discard_unsynced(directory.path()).unwrap(), 20);
+        let left = ["never", "renamed", "aof/background", "foreign"];
+        let left = left.map(|name| fs::read_to_string(path(name)).unwrap());
+        assert_eq!(left, ["", "early", "early", "kept"]);
+    }
+}

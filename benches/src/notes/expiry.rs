@@ -1,0 +1,69 @@
+//! An expiry storm: the stall of sampled and of ordered expiry, with and without TTL jitter.
+
+use anyhow::Result;
+
+use super::{Figure, Lesson, Results, Verdict};
+use crate::benchmarks::expiry::{DELETED, STALE, STALL};
+
+pub(super) static LESSON: Lesson = Lesson {
+    name: "expiry",
+    title: "An expiry storm, with and without TTL jitter",
+    claim: "Ten times a second, sampled expiry checks 20 random keys, and repeats while over a quarter of them had \
+        expired, for up to 25 ms: so clients stall when many keys expire together. Jitter on the TTLs shortens the \
+        stall, and expiry in the order of the TTLs, in short slices, avoids it.",
+    method: "50,000 keys expire in the same millisecond (spread 0), or evenly over 1.2 seconds (spread 1.2). Meanwhile a \
+        client reads a key without a TTL. The chart shows the longest CPU time of the server that one GET waited for. \
+        sampled is the algorithm of the claim; ordered, Dovetail's default, keeps an index by expire time.",
+    command: "expiry server=dovetail expiry-cycle=sampled,ordered spread=0,1.2 keys=50k seconds=0.05",
+    full_command: "expiry expiry-cycle=sampled,ordered spread=0,30 keys=1M",
+    figure: Figure::Bars(STALL),
+    table: &[STALL, DELETED, STALE],
+    verdict,
+};
+
+/// A wait of this many milliseconds counts as a stall. It is some hundred times that of a normal GET.
+const STALL_MS: f64 = 5.0;
+
+fn verdict(results: &Results<'_>) -> Result<Verdict> {
+    let (_, jitter) = results.extremes("spread")?;
+    let stall =
+        |cycle: &str, spread: &str| results.sample(&format!("{cycle} spread={spread}"), STALL);
+    let storm = stall("sampled", "0")?;
+    let jittered = stall("sampled", jitter)?;
+    let ordered = stall("ordered", "0")?;
+    let checks = [
+        ("a storm stalls clients", storm.median() >= STALL_MS),
+        ("jitter shortens the stall", storm.exceeds(jittered, 1.25)),
+        (
+            "ordered expiry avoids the stall",
+            ordered.median() < STALL_MS && storm.exceeds(ordered, 3.0),
+        ),
+    ];
+    let evidence = format!(
+        "With sampling, a GET waits up to {storm} ms when all keys expire together, and {jittered} ms when they are \
+         spread over {jitter} s. With ordered expiry it waits up to {ordered} ms, without any jitter."
+    );
+    Ok(Verdict::of(&checks, evidence))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::notes::{Support, steady_row};
+
+    fn support(storm: f64, jittered: f64, ordered: f64) -> Support {
+        let rows = [
+            steady_row("spread=0", "sampled", STALL, storm),
+            steady_row("spread=1", "sampled", STALL, jittered),
+            steady_row("spread=0", "ordered", STALL, ordered),
+        ];
+        verdict(&Results(&rows)).unwrap().support
+    }
+
+    #[test]
+    fn verdict_follows_the_measurements() {
+        assert_eq!(support(25.0, 6.0, 0.3), Support::Confirmed);
+        assert_eq!(support(25.0, 25.0, 0.3), Support::Partly);
+        assert_eq!(support(0.3, 0.3, 0.3), Support::NotConfirmed);
+    }
+}
