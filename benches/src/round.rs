@@ -45,6 +45,8 @@ pub(crate) struct Round {
     pub(crate) deadline: Option<Instant>,
     /// The pairs of a scenario and a system name whose measurement has failed. Later rounds skip them.
     pub(crate) failed: Vec<(Scenario, String)>,
+    /// The scenarios, if the benchmark has chosen them itself. Later rounds keep them.
+    pub(crate) plan: Option<Vec<Scenario>>,
     /// The results of this round: `rows`, `remarks` and `traces`.
     pub(crate) results: Section,
 }
@@ -101,8 +103,11 @@ impl Round {
         self.systems = all;
     }
 
-    /// All combinations of the parameters' values. Scenarios that need the same data are adjacent.
+    /// The plan, or else all combinations of the parameters' values. Scenarios that need the same data are adjacent.
     pub(crate) fn scenarios(&self) -> Vec<Scenario> {
+        if let Some(plan) = &self.plan {
+            return plan.clone();
+        }
         let mut params: Vec<&Parameter> = self.benchmark.params.iter().collect();
         params.retain(|param| {
             param.role != Role::List && !values_of(&self.params, param.name).is_empty()
@@ -317,6 +322,7 @@ mod tests {
             seed: 1,
             deadline: None,
             failed: Vec::new(),
+            plan: None,
             results: Section::default(),
         }
     }

@@ -2,11 +2,11 @@
 
 use std::net::SocketAddr;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 
 use crate::load::{
-    CHANNEL, Client, Endpoint, Generator, KeyStream, Outcome, ReplyCounts, Requests, SET,
-    SUBSCRIBERS, Times, Workload,
+    CHANNEL, Client, Endpoint, Generator, KeyStream, Limit, Outcome, ReplyCounts, Requests, SET,
+    SUBSCRIBERS, Source, Times, Traffic, WARM_UP, Workload, Ycsb,
 };
 use crate::measure::Usage;
 use crate::parameters::{Parameter, Role, Scenario};
@@ -16,7 +16,7 @@ use crate::round::Trial;
 pub(super) const WORKLOAD: Parameter = Parameter::text(
     "workload",
     "get",
-    "a name, a mix such as get:80+set:20, a command, or a file with MONITOR output",
+    "a name such as get or ycsb-a, a mix such as get:80+set:20, a command, or a file with MONITOR output",
 );
 pub(super) const CLIENTS: Parameter =
     Parameter::integer("clients", "50", "connections").within(1.0, 1e5);
@@ -49,6 +49,8 @@ pub(super) const CORES: Parameter = Parameter::text(
 /// Shares of a core: a process counts as saturated above `SATURATED`, and as not saturated below `NOT_SATURATED`.
 const SATURATED: f64 = 0.95;
 const NOT_SATURATED: f64 = 0.90;
+/// The replay of a recording is invalid if more than this share of its replies are errors.
+const MAX_RECORDED_ERRORS: f64 = 0.01;
 
 /// Writes `keys` strings whose length is the parameter `bytes`. Returns the client that has written them.
 pub(super) fn fill_strings(
@@ -125,16 +127,34 @@ pub(super) fn warm_generator(
     workload: &Workload,
     clients: usize,
 ) -> Result<Generator> {
+    let mut generator = generator(trial, addr, workload, clients)?;
+    generator.run_until(Limit::Time(WARM_UP))?;
+    Ok(generator)
+}
+
+/// Connects the clients of a workload.
+pub(super) fn generator(
+    trial: Trial<'_>,
+    addr: impl Into<Endpoint>,
+    workload: &Workload,
+    clients: usize,
+) -> Result<Generator> {
     let clients = if workload.has_subscribers {
         1 + SUBSCRIBERS
     } else {
         clients
     };
-    let mut generator = Generator::connect(addr, clients, requests_of(trial, workload)?)?;
+    let source = match workload.traffic {
+        Traffic::Mix => requests_of(trial, workload)?.into(),
+        Traffic::Ycsb(core) => {
+            Source::Ycsb(Ycsb::new(core, trial.scenario.u32_of("keys"), trial.seed).into())
+        }
+        Traffic::Recorded(_) => bail!("only requests and latency replay a recording"),
+    };
+    let mut generator = Generator::connect(addr, clients, source)?;
     if workload.has_subscribers {
         generator.subscribe(CHANNEL)?;
     }
-    generator.run_until(workload.warm_up)?;
     Ok(generator)
 }
 
@@ -149,17 +169,65 @@ pub(super) fn put_outcome(trial: Trial<'_>, row: &mut Row, outcome: &Outcome, us
     let ticked = usage.user + usage.system;
     row.detail("user CPU us", cpu_us * usage.user / ticked);
     row.detail("system CPU us", cpu_us * usage.system / ticked);
+    row.detail("main thread CPU us", 1e6 * usage.main_thread / requests);
+    row.detail(
+        "other threads CPU us",
+        1e6 * (usage.cpu - usage.main_thread).clamp(0.0, f64::MAX) / requests,
+    );
     row.detail("ops/wakeup", requests / usage.sleeps);
     row.detail("client CPU us", 1e6 * generator_s / requests);
-    put_errors(row, &outcome.counts);
-    let nils = outcome.counts.nils;
-    row.total("nil replies", (nils > 0).then_some(nils as f64));
-    let may_have_room = usage.cpu / seconds < NOT_SATURATED || !trial.system.is_one_process();
-    let is_bound = generator_s / seconds > SATURATED && may_have_room;
-    if is_bound && !trial.testbed.pinning.is_shared() {
+    put_replies(row, &outcome.counts);
+    if is_generator_bound(trial, generator_s, usage, seconds) && !trial.testbed.pinning.is_shared()
+    {
         row.note("generator-bound");
     }
     cpu_us
+}
+
+/// Whether the generator was saturated during a run of `seconds`, while the server may have had room for more.
+pub(super) fn is_generator_bound(
+    trial: Trial<'_>,
+    generator_s: f64,
+    usage: Usage,
+    seconds: f64,
+) -> bool {
+    let may_have_room = usage.cpu / seconds < NOT_SATURATED || !trial.system.is_one_process();
+    generator_s / seconds > SATURATED && may_have_room
+}
+
+/// Adds the numbers of error replies and of nil replies to the row.
+pub(super) fn put_replies(row: &mut Row, counts: &ReplyCounts) {
+    put_errors(row, counts);
+    row.total(
+        "nil replies",
+        (counts.nils > 0).then_some(counts.nils as f64),
+    );
+}
+
+/// Reports the commands of a recording that were not replayed. Real traffic has some errors: if there are few, they are
+/// reported here and taken out of `outcome`, so that the row stays valid.
+pub(super) fn put_recording(row: &mut Row, workload: &Workload, outcome: &mut Outcome) {
+    let Some(recording) = workload.recording() else {
+        return;
+    };
+    row.detail("replayed", outcome.requests as f64);
+    let counts = &mut outcome.counts;
+    let skipped = &recording.skipped;
+    row.detail("not replayed", skipped.values().sum::<u64>() as f64);
+    if !skipped.is_empty() {
+        let names = skipped
+            .iter()
+            .map(|(name, count)| format!("{name} ({count})"));
+        row.note(format!(
+            "not replayed: {}",
+            Vec::from_iter(names).join(", ")
+        ));
+    }
+    let are_few = counts.errors as f64 <= MAX_RECORDED_ERRORS * counts.replies as f64;
+    if let Some(first) = counts.first_error.take_if(|_| are_few) {
+        row.total("errors", counts.errors as f64);
+        row.note(format!("the first error reply: {first}"));
+    }
 }
 
 /// If the server has replied with errors, adds their number to the row and marks the row as invalid.

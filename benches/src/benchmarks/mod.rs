@@ -6,12 +6,11 @@ mod common;
 mod engine;
 pub(crate) mod eviction;
 pub(crate) mod expiry;
+mod latency;
 mod memory;
-mod mix;
 pub(crate) mod persistence;
 mod replication;
 pub(crate) mod requests;
-mod scale;
 mod search;
 mod stalls;
 mod tiering;
@@ -22,7 +21,7 @@ use crate::round::Benchmark;
 
 pub(crate) static BENCHMARKS: &[&Benchmark] = &[
     &requests::BENCHMARK,
-    &scale::BENCHMARK,
+    &latency::BENCHMARK,
     &tls_handshakes::BENCHMARK,
     &engine::BENCHMARK,
     &memory::BENCHMARK,
@@ -30,7 +29,6 @@ pub(crate) static BENCHMARKS: &[&Benchmark] = &[
     &search::BENCHMARK,
     &vectors::BENCHMARK,
     &expiry::BENCHMARK,
-    &mix::BENCHMARK,
     &eviction::BENCHMARK,
     &eviction::check::BENCHMARK,
     &cache::BENCHMARK,

@@ -1,4 +1,4 @@
-//! Throughput, latency and CPU cost over sockets.
+//! Throughput and CPU cost over sockets, in a closed loop.
 //!
 //! Within a round (one pass over all loads), a server is reused from one load to the next, and restarted when a load
 //! needs another dataset. A measurement connects, warms up, reads the CPU time, runs the load, and reads it again.
@@ -10,8 +10,10 @@ use anyhow::{Context as _, Result, ensure};
 use dovetail_testkit::proxy::Proxy;
 
 use super::common::{self, BYTES, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, SYSCALLS, WORKLOAD};
-use crate::load::{Client, Endpoint, Limit, ReplyCounts, Times, Workload};
-use crate::measure::COUNTER;
+use crate::load::{
+    Client, Endpoint, Limit, Outcome, ReplyCounts, Times, Traffic, Workload, Ycsb, workload,
+};
+use crate::measure::{COUNTER, Usage};
 use crate::null::can_answer;
 use crate::parameters::{Parameter, Role};
 use crate::record::Row;
@@ -20,7 +22,7 @@ use crate::server::{Kind, Target};
 
 pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: "requests",
-    title: "Throughput, latency and CPU time per request",
+    title: "Throughput and CPU time per request",
     text: "Closed loop over TCP: each connection sends its next pipeline when the previous one is answered. All keys \
         are preloaded.",
     params: &[
@@ -36,24 +38,13 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         PIPELINE,
         BYTES,
         KEYS,
-        Parameter::text(
-            "distribution",
-            "uniform",
-            "key distribution: uniform, zipf, or zipf:THETA",
-        ),
-        Parameter::text(
-            "preload",
-            "",
-            "commands of the load phase, sent once per key; separated by ' ; '",
-        )
-        .with_role(Role::Setting),
+        DISTRIBUTION,
+        PRELOAD,
+        RDB,
         SECONDS.with_default("0.5"),
         Parameter::integer("requests", "", "number of requests per measurement")
             .instead_of("seconds"),
-        Parameter::switch(
-            "null",
-            "also measure the null responder, a server that stores nothing",
-        ),
+        NULL,
         SYSCALLS,
         CORES,
     ],
@@ -68,53 +59,108 @@ pub(crate) const THROUGHPUT: &str = "throughput, k ops/s";
 const COUNTED_BATCHES: usize = 20_000;
 const COUNTED_BATCHES_EACH: usize = 20;
 
+pub(super) const DISTRIBUTION: Parameter = Parameter::text(
+    "distribution",
+    "uniform",
+    "key distribution: uniform, zipf, or zipf:THETA",
+);
+pub(super) const PRELOAD: Parameter = Parameter::text(
+    "preload",
+    "",
+    "commands of the load phase, sent once per key; separated by ' ; '",
+)
+.with_role(Role::Setting);
+pub(super) const RDB: Parameter =
+    Parameter::text("rdb", "", "an RDB file that each server loads at its start")
+        .with_role(Role::Data);
+pub(super) const NULL: Parameter = Parameter::switch(
+    "null",
+    "also measure the null responder, a server that stores nothing",
+);
+
 /// A running server, the commands that it was filled with, and its next workload.
-struct Filled {
-    server: Target,
+pub(super) struct Filled {
+    pub(super) server: Target,
     written: Vec<(String, Times)>,
-    workload: Workload,
+    pub(super) workload: Workload,
 }
 
 fn round(round: &mut Round) -> Result<()> {
+    round.plan = Some(workload::fitted(round.scenarios()));
     round.measure_prepared(&mut prepare, &mut |trial, filled, row| {
-        let server = &mut filled.server;
-        let workload = &filled.workload;
-        let mut names = workload.mix.iter().map(|share| share.0.command_name());
-        if trial.system.kind.is_null() && (workload.has_subscribers || !names.all(can_answer)) {
+        if !filled.is_measurable(trial) {
             return Ok(());
         }
-        server.watched(|server| measure(trial, server, workload, row))
+        let server = &mut filled.server;
+        server.watched(|server| measure(trial, server, &filled.workload, row))
     })?;
     round.derive_detail("CPU vs null", against_null);
     Ok(())
 }
 
-/// Writes the data that the workload needs, unless they exist already.
-fn prepare(trial: Trial<'_>, earlier: Option<Filled>) -> Result<Filled> {
+/// Returns a server with the data that the workload needs. Each replay of a recording gets a new one.
+pub(super) fn prepare(trial: Trial<'_>, earlier: Option<Filled>) -> Result<Filled> {
     let workload = common::workload(trial)?;
-    let (mut server, mut written) = match earlier {
+    let (server, written) = match earlier.filter(|_| workload.recording().is_none()) {
         Some(earlier) => (earlier.server, earlier.written),
-        None => (trial.start_target(&[])?, Vec::new()),
+        None => (start(trial)?, Vec::new()),
     };
-    let of_user = trial.scenario.text_of("preload").split_terminator(" ; ");
-    let mut preloads = workload.preloads.clone();
-    preloads.extend(of_user.map(|command| (command.to_owned(), Times::Keys)));
-    if trial.system.kind.is_null() {
-        // The null responder stores nothing, but takes the length of its replies from the last SET.
-        preloads.clear();
-        common::fill_strings(trial, &server, 1)?;
-    }
-    for preload in preloads {
-        if matches!(preload.1, Times::Always(_)) || !written.contains(&preload) {
-            server.watched(|server| common::preload(trial.scenario, server, &preload))?;
-            written.push(preload);
-        }
-    }
-    Ok(Filled {
+    let mut filled = Filled {
         server,
         written,
         workload,
-    })
+    };
+    filled.fill(trial)?;
+    Ok(filled)
+}
+
+/// Starts a server: empty, or with the file of the parameter `rdb`.
+fn start(trial: Trial<'_>) -> Result<Target> {
+    match trial.scenario.given("rdb") {
+        Some(rdb) if !trial.system.kind.is_null() => {
+            Target::loading(trial.system, trial.testbed, rdb)
+        }
+        _ => trial.start_target(&[]),
+    }
+}
+
+impl Filled {
+    /// Writes the data that the workload needs, unless they exist already.
+    pub(super) fn fill(&mut self, trial: Trial<'_>) -> Result<()> {
+        let scenario = trial.scenario;
+        if trial.system.kind.is_null() {
+            // The null responder stores nothing, but takes the length of its replies from the last SET.
+            return common::fill_strings(trial, &self.server, 1).map(drop);
+        }
+        let mut times = Times::Keys;
+        match self.workload.traffic {
+            Traffic::Mix => {}
+            Traffic::Ycsb(_) => {
+                let load = |it: &Target| Ycsb::load(&mut it.client()?, scenario.u32_of("keys"));
+                self.server.watched(load)?;
+            }
+            Traffic::Recorded(_) => times = Times::Fixed(1),
+        }
+        let of_user = scenario.text_of("preload").split_terminator(" ; ");
+        let mut preloads = self.workload.preloads.clone();
+        preloads.extend(of_user.map(|command| (command.to_owned(), times)));
+        for preload in preloads {
+            if matches!(preload.1, Times::Always(_)) || !self.written.contains(&preload) {
+                let write = |server: &Target| common::preload(scenario, server, &preload);
+                self.server.watched(write)?;
+                self.written.push(preload);
+            }
+        }
+        Ok(())
+    }
+
+    /// False if the system is the null responder, and does not know the replies of the workload.
+    pub(super) fn is_measurable(&self, trial: Trial<'_>) -> bool {
+        let workload = &self.workload;
+        let mut names = workload.mix.iter().map(|share| share.0.command_name());
+        let is_plain_mix = matches!(workload.traffic, Traffic::Mix) && !workload.has_subscribers;
+        !trial.system.kind.is_null() || (is_plain_mix && names.all(can_answer))
+    }
 }
 
 fn measure(trial: Trial<'_>, server: &Target, workload: &Workload, row: &mut Row) -> Result<()> {
@@ -128,13 +174,17 @@ fn measure(trial: Trial<'_>, server: &Target, workload: &Workload, row: &mut Row
     let idle = nodes.map(|node| idle_connections(&node, scenario.u32_of("idle")));
     let _idle = idle.collect::<Result<Vec<_>>>()?;
     let (endpoint, _proxies) = delayed(&server.endpoint, scenario.duration_of("rtt") / 2000)?;
+    if let Some(recording) = workload.recording() {
+        let replay = recording.connect(&endpoint)?;
+        let run = || replay.run_closed(scenario.usize_of("pipeline"));
+        let (mut outcome, usage) = server.usage_during(run)?;
+        common::put_recording(row, workload, &mut outcome);
+        put_metrics(trial, row, &outcome, usage);
+        return Ok(());
+    }
     let mut generator = common::warm_generator(trial, endpoint, workload, clients)?;
     let (outcome, usage) = server.usage_during(|| generator.run_until(limit))?;
-    let cpu_us = common::put_outcome(trial, row, &outcome, usage);
-    row.lower_is_better(CPU, cpu_us);
-    row.higher_is_better(THROUGHPUT, outcome.per_second() / 1e3);
-    let p99 = outcome.latencies.percentiles().p99;
-    row.lower_is_better("p99 latency, us", p99);
+    put_metrics(trial, row, &outcome, usage);
     if trial.is_first
         && scenario.text_of("syscalls") == "yes"
         && let Some(counter) = *COUNTER
@@ -189,6 +239,13 @@ fn idle_connections(node: &Endpoint, count: u32) -> Result<Vec<Client>> {
         }
     }
     Ok(all)
+}
+
+/// The latencies of a closed loop are details only: they depend on the throughput that each server reaches.
+fn put_metrics(trial: Trial<'_>, row: &mut Row, outcome: &Outcome, usage: Usage) {
+    let cpu_us = common::put_outcome(trial, row, outcome, usage);
+    row.lower_is_better(CPU, cpu_us);
+    row.higher_is_better(THROUGHPUT, outcome.per_second() / 1e3);
 }
 
 /// A row's CPU time relative to the null responder with the same poller. Servers other than Dovetail are compared

@@ -27,6 +27,8 @@ struct Job {
     pinning: Pinning,
     /// The pairs of a load and a system name whose measurement has failed.
     failed: Vec<(Scenario, String)>,
+    /// The scenarios, if the benchmark has chosen them in its first round.
+    plan: Option<Vec<Scenario>>,
     /// Set once a round has failed as a whole or had no results. The benchmark then runs no more rounds.
     has_ended: bool,
 }
@@ -210,6 +212,7 @@ impl Job {
             invocation,
             systems,
             failed: Vec::new(),
+            plan: None,
             has_ended: false,
         })
     }
@@ -242,6 +245,7 @@ impl Job {
             seed: args.seed,
             deadline,
             failed: std::mem::take(&mut self.failed),
+            plan: self.plan.take(),
             results: Section::default(),
         };
         let begin = Instant::now();
@@ -251,6 +255,7 @@ impl Job {
         round.results.remarks.extend(error);
         self.has_ended = ended.is_err() || round.results.rows.is_empty();
         self.failed = round.failed;
+        self.plan = round.plan;
         let section = &mut record.sections[section];
         section.seconds = begin.elapsed().as_secs_f64();
         section.runs += 1;

@@ -202,14 +202,29 @@ impl Connections {
     /// Takes the next event of the last wait, and adds the replies in it to `counts`. `None` if no event is left.
     #[inline]
     pub(super) fn arrival(&mut self, counts: &mut ReplyCounts) -> Result<Option<Arrival>> {
+        self.arrival_with(counts, |_, _| {})
+    }
+
+    /// Like [`Self::arrival`]. `read` gets the index of the connection and the bytes that have arrived.
+    #[inline]
+    pub(super) fn arrival_with(
+        &mut self,
+        counts: &mut ReplyCounts,
+        mut read: impl FnMut(usize, &[u8]),
+    ) -> Result<Option<Arrival>> {
         while let Some(event) = self.poller.next() {
             match event {
                 Event::Received { conn, bytes } => {
                     let at = self.socket_by_slot[conn.index()];
                     let Socket { scanner, tls, .. } = &mut self.sockets[at];
+                    let nodes = self.cluster.as_ref().map_or(1, |cluster| cluster.nodes);
+                    let mut feed = |plain: &[u8]| {
+                        read(at / nodes, plain);
+                        scanner.feed(plain, counts)
+                    };
                     let replies = match tls {
-                        None => scanner.feed(bytes, counts)?,
-                        Some(tls) => decrypt(tls, bytes, |plain| scanner.feed(plain, counts))?,
+                        None => feed(bytes)?,
+                        Some(tls) => decrypt(tls, bytes, feed)?,
                     };
                     return Ok(Some(match &mut self.cluster {
                         None => Arrival::Replies(at, replies),

@@ -1,20 +1,22 @@
-//! The load generator: one thread with many connections, each of which sends the next batch when
-//! the previous one is answered.
+//! The load generator: one thread with many connections, each of which has one batch of requests in flight.
 //!
-//! Replies are counted as they arrive. All connections that are ready send their next batches
-//! together at the end of an iteration. Nothing is allocated per request.
-//! The load is a closed loop: it measures cost and capacity. Its latencies are those of clients
-//! that wait for the server, not those of clients that send at a fixed rate.
+//! In a closed loop, a connection sends its next batch when the previous one is answered: that measures cost and
+//! capacity. In an open loop, batches become due by a schedule, and wait for a free connection if there is none: that
+//! measures latency. Replies are counted as they arrive. A mix of commands allocates nothing per request.
 
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
+use dovetail_base::Micros;
 use dovetail_testkit::value::write_request;
 
 use super::connections::{Arrival, Connections, LONG_WAIT, ensure_answers};
 use super::endpoint::Endpoint;
 use super::replies::ReplyCounts;
 use super::request::Requests;
+use super::schedule::{OpenOutcome, Schedule};
+use super::ycsb::Ycsb;
 use crate::measure::{Latencies, thread_cpu_ns};
 
 /// How long a load runs before the measurement starts.
@@ -31,13 +33,13 @@ pub(crate) enum Limit {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outcome {
-    /// Requests answered, or messages delivered.
+    /// Requests answered, YCSB operations completed, or messages delivered.
     pub(crate) requests: u64,
     /// The time from the first send to the last reply.
     pub(crate) elapsed: Duration,
     /// Counts of all replies, including errors.
     pub(crate) counts: ReplyCounts,
-    /// For each request, the time from sending its batch to the arrival of its reply.
+    /// For each request, the time to the arrival of its reply: from sending its batch, or from when that was due.
     pub(crate) latencies: Latencies,
     /// CPU time of the generator, in nanoseconds.
     pub(crate) generator_cpu_ns: u64,
@@ -49,16 +51,32 @@ impl Outcome {
     }
 }
 
+/// What a generator sends.
+#[derive(Debug)]
+pub(crate) enum Source {
+    Requests(Requests),
+    /// Each operation is a batch, and counts as one request.
+    Ycsb(Box<Ycsb>),
+}
+
+impl From<Requests> for Source {
+    fn from(requests: Requests) -> Self {
+        Self::Requests(requests)
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Generator {
     connections: Connections,
-    requests: Requests,
-    /// For each connection: the number of outstanding replies, and when its batch was sent.
+    source: Source,
+    /// For each connection: the number of outstanding replies, and the time from which their latency counts.
     pending: Vec<(u64, Instant)>,
     /// True in a pub/sub load: the first connection publishes, and all others receive its messages.
     has_subscribers: bool,
     /// The connections that have received all replies to their batch, and can send the next one.
-    ready: Vec<usize>,
+    ready: VecDeque<usize>,
+    /// The connections whose operations have another command, which is not sent yet.
+    continued: Vec<usize>,
     last_reply: Instant,
 }
 
@@ -66,14 +84,15 @@ impl Generator {
     pub(crate) fn connect(
         addr: impl Into<Endpoint>,
         connections: usize,
-        requests: Requests,
+        source: impl Into<Source>,
     ) -> Result<Self> {
         Ok(Self {
             connections: Connections::open(addr, connections)?,
-            requests,
+            source: source.into(),
             pending: vec![(0, Instant::now()); connections],
             has_subscribers: false,
-            ready: Vec::with_capacity(connections),
+            ready: VecDeque::with_capacity(connections),
+            continued: Vec::new(),
             last_reply: Instant::now(),
         })
     }
@@ -88,88 +107,252 @@ impl Generator {
         }
         let mut outcome = Outcome::default();
         while self.ready.len() + 1 < self.pending.len() {
-            self.receive_replies(&mut outcome)?;
+            self.receive_replies(&mut outcome, LONG_WAIT)?;
         }
         self.has_subscribers = true;
         outcome.counts.ensure_accepted()
     }
 
-    /// Runs the load until `limit`. Fails if the server closes a connection or stops answering.
+    /// Runs a closed loop until `limit`. Fails if the server closes a connection or stops answering.
     pub(crate) fn run_until(&mut self, limit: Limit) -> Result<Outcome> {
         let mut outcome = Outcome::default();
         let own_before = thread_cpu_ns();
-        let begin = Instant::now();
-        self.last_reply = begin;
+        let begin = self.begin_run();
         let mut issued = 0;
-        let mut waiting = 0;
-        self.ready.clear();
-        self.ready.extend(0..self.pending.len());
         loop {
             let is_over = match limit {
                 Limit::Time(span) => begin.elapsed() >= span,
                 Limit::Requests(most) => issued >= most,
             };
-            if !is_over && !self.has_subscribers {
-                waiting += self.ready.len();
-                for at in 0..self.ready.len() {
-                    issued += self.send_batch(self.ready[at]);
-                }
-            } else if !is_over && waiting == 0 {
-                waiting = self.pending.len();
-                issued += self.send_batch(0) * (waiting as u64 - 1);
-                let published = self.pending[0];
-                self.pending.fill(published);
+            while !is_over && let Some(index) = self.take_connection() {
+                self.send_batch(index, None);
+                issued += self.batch_size();
             }
-            self.ready.clear();
-            if waiting == 0 {
+            if self.is_idle() {
                 break;
             }
-            self.receive_replies(&mut outcome)?;
-            waiting -= self.ready.len();
+            self.receive_replies(&mut outcome, LONG_WAIT)?;
         }
         outcome.elapsed = self.last_reply.duration_since(begin);
         outcome.generator_cpu_ns = thread_cpu_ns().saturating_sub(own_before);
         Ok(outcome)
     }
 
-    /// Sends the next batch on a connection. Returns the number of requests in the batch.
-    fn send_batch(&mut self, index: usize) -> u64 {
-        let requests = self.requests.write_batch(self.connections.output_of(index));
-        self.pending[index] = (requests, Instant::now());
-        self.connections.send_output(index);
-        requests
+    /// Runs an open loop. Batches that still wait for a connection at the end of the schedule get a quarter of its
+    /// length to be sent, and then count as unanswered. The thread never sleeps: a wake-up would add to the latency.
+    pub(crate) fn run_open(&mut self, schedule: Schedule) -> Result<OpenOutcome> {
+        let mut run = OpenOutcome {
+            length: schedule.length,
+            ..OpenOutcome::default()
+        };
+        let batch = self.batch_size();
+        // Two cursors in the same schedule. The `backlog` batches between them are due and not sent.
+        let mut coming = schedule.due_times(batch).peekable();
+        let mut unsent = schedule.due_times(batch);
+        let mut backlog = 0_u64;
+        let mut last_without_backlog = Duration::ZERO;
+        let quarter = schedule.length / 4;
+        let begin = self.begin_run();
+        loop {
+            let iteration = Instant::now();
+            let mut now = iteration - begin;
+            let may_send = now < schedule.length + quarter;
+            let mut has_sent = false;
+            loop {
+                while let Some(due) = coming.next_if(|&due| due <= now) {
+                    run.lags.record(now - due, 1);
+                    backlog += 1;
+                }
+                if backlog == 0 {
+                    last_without_backlog = now;
+                } else if may_send && let Some(index) = self.take_connection() {
+                    self.send_batch(index, unsent.next().map(|due| begin + due));
+                    backlog -= 1;
+                    has_sent = true;
+                    now = begin.elapsed();
+                    continue;
+                }
+                break;
+            }
+            if self.is_idle() && coming.peek().is_none() && now >= schedule.length {
+                for due in unsent {
+                    run.outcome.latencies.record(now - due, batch);
+                    run.unanswered += batch;
+                }
+                break;
+            }
+            if self.receive_replies(&mut run.outcome, Micros(0))? || has_sent {
+                run.busy += iteration.elapsed();
+            }
+        }
+        run.has_backlog = last_without_backlog + quarter < schedule.length;
+        run.outcome.elapsed = self.last_reply.duration_since(begin);
+        Ok(run)
     }
 
-    /// Waits for events once and counts the replies.
-    fn receive_replies(&mut self, outcome: &mut Outcome) -> Result<()> {
-        self.connections.await_events(LONG_WAIT)?;
-        let mut was_silent = true;
-        while let Some(arrival) = self.connections.arrival(&mut outcome.counts)? {
-            was_silent = false;
-            let (index, came) = match arrival {
-                Arrival::Replies(_, 0) => continue,
-                Arrival::Replies(index, came) => (index, came),
-                Arrival::End(index) => bail!("the server closed connection {index}"),
-            };
-            let (missing, sent) = &mut self.pending[index];
-            ensure!(
-                came <= *missing,
-                "the server sent more replies than there were requests"
-            );
-            *missing -= came;
-            if *missing == 0 {
-                self.ready.push(index);
+    fn begin_run(&mut self) -> Instant {
+        self.ready.clear();
+        self.ready.extend(0..self.pending.len());
+        self.last_reply = Instant::now();
+        self.last_reply
+    }
+
+    fn is_idle(&self) -> bool {
+        self.ready.len() == self.pending.len()
+    }
+
+    /// The requests that a batch counts as.
+    fn batch_size(&self) -> u64 {
+        match &self.source {
+            Source::Requests(requests) if self.has_subscribers => {
+                requests.depth() * (self.pending.len() as u64 - 1)
             }
-            self.last_reply = Instant::now();
-            if !self.has_subscribers || index > 0 {
-                outcome.requests += came;
-                let latency = self.last_reply.duration_since(*sent);
-                outcome.latencies.record(latency, came);
+            Source::Requests(requests) => requests.depth(),
+            Source::Ycsb(_) => 1,
+        }
+    }
+
+    /// Takes the connection that has been ready for longest. A publisher needs all connections.
+    fn take_connection(&mut self) -> Option<usize> {
+        if !self.has_subscribers {
+            return self.ready.pop_front();
+        }
+        self.is_idle().then(|| {
+            self.ready.clear();
+            0
+        })
+    }
+
+    /// Sends the next batch on a connection. Its latency counts from `due`, or else from now.
+    fn send_batch(&mut self, index: usize, due: Option<Instant>) {
+        let output = self.connections.output_of(index);
+        let replies = match &mut self.source {
+            Source::Requests(requests) => requests.write_batch(output),
+            Source::Ycsb(ycsb) => {
+                ycsb.begin(index, output);
+                1
+            }
+        };
+        let pending = (replies, due.unwrap_or_else(Instant::now));
+        self.pending[index] = pending;
+        if self.has_subscribers {
+            self.pending.fill(pending);
+        }
+        self.connections.send_output(index);
+    }
+
+    /// Waits for events once and counts the replies. Returns whether anything has arrived.
+    fn receive_replies(&mut self, outcome: &mut Outcome, timeout: Micros) -> Result<bool> {
+        self.connections.await_events(timeout)?;
+        let mut has_arrived = false;
+        while let Some(arrival) = self.next_arrival(&mut outcome.counts)? {
+            has_arrived = true;
+            match arrival {
+                Arrival::Replies(_, 0) => {}
+                Arrival::Replies(index, came) => self.count_replies(index, came, outcome)?,
+                Arrival::End(index) => bail!("the server closed connection {index}"),
             }
         }
-        if was_silent {
-            ensure_answers(self.last_reply)?;
+        for index in self.continued.drain(..) {
+            self.connections.send_output(index);
+        }
+        if !has_arrived && !self.is_idle() {
+            // An open loop may have had nothing in flight for long.
+            let newest = || self.pending.iter().map(|pending| pending.1).max();
+            ensure_answers(self.last_reply)
+                .or_else(|_| ensure_answers(newest().unwrap_or(self.last_reply)))?;
+        }
+        Ok(has_arrived)
+    }
+
+    fn next_arrival(&mut self, counts: &mut ReplyCounts) -> Result<Option<Arrival>> {
+        match &mut self.source {
+            Source::Requests(_) => self.connections.arrival(counts),
+            Source::Ycsb(ycsb) => {
+                let read = |index, bytes: &[u8]| ycsb.receive(index, bytes);
+                self.connections.arrival_with(counts, read)
+            }
+        }
+    }
+
+    fn count_replies(&mut self, index: usize, came: u64, outcome: &mut Outcome) -> Result<()> {
+        let (missing, start) = &mut self.pending[index];
+        ensure!(
+            came <= *missing,
+            "the server sent more replies than there were requests"
+        );
+        self.last_reply = Instant::now();
+        if let Source::Ycsb(ycsb) = &mut self.source
+            && ycsb.proceed(index, self.connections.output_of(index))?
+        {
+            self.continued.push(index);
+            return Ok(());
+        }
+        *missing -= came;
+        if *missing == 0 {
+            self.ready.push_back(index);
+        }
+        if !self.has_subscribers || index > 0 {
+            outcome.requests += came;
+            let latency = self.last_reply.duration_since(*start);
+            outcome.latencies.record(latency, came);
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::load::test_server::TestServer;
+    use crate::load::{Arrivals, ycsb};
+
+    /// Offers 64 requests on one connection.
+    fn run(server: &TestServer, length: Duration) -> Result<OpenOutcome> {
+        let pings = Requests::of_command("PING", 0, 2, 1, 1)?;
+        Generator::connect(server.addr, 1, pings)?.run_open(Schedule {
+            rate: 65.0 / length.as_secs_f64(),
+            arrivals: Arrivals::Uniform,
+            length,
+            seed: 1,
+        })
+    }
+
+    #[test]
+    fn each_request_of_the_schedule_is_answered_or_counted() {
+        let server = TestServer::start(1, |_| {});
+        let run = run(&server, Duration::from_millis(40)).unwrap();
+        assert_eq!(run.outcome.requests + run.unanswered, 64);
+        assert_eq!((run.outcome.latencies.count(), run.lags.count()), (64, 32));
+        assert_eq!(server.commands()[0].len() as u64, run.outcome.requests);
+    }
+
+    #[test]
+    fn stall_of_the_server_counts_for_all_requests_that_are_due_meanwhile() {
+        const LENGTH: Duration = Duration::from_millis(40);
+        let server = TestServer::start(1, |earlier| {
+            let begin = Instant::now();
+            while earlier == 0 && begin.elapsed() < 2 * LENGTH {
+                std::thread::yield_now();
+            }
+        });
+        let run = run(&server, LENGTH).unwrap();
+        assert!(run.unanswered >= 62 && run.is_saturated(), "{run:?}");
+        // A closed loop would have seen one slow batch.
+        assert_eq!(run.outcome.latencies.at_least(LENGTH / 4), 64);
+    }
+
+    #[test]
+    fn operation_of_several_commands_is_one_request() {
+        let server = TestServer::start(1, |_| {});
+        let ycsb = Ycsb::new(ycsb::named("ycsb-f").unwrap(), 10, 1);
+        let mut generator = Generator::connect(server.addr, 1, Source::Ycsb(ycsb.into())).unwrap();
+        let outcome = generator.run_until(Limit::Requests(20)).unwrap();
+        drop(generator);
+        assert_eq!((outcome.requests, outcome.latencies.count()), (20, 20));
+        let commands = server.commands().concat();
+        let reads = commands.iter().filter(|it| it.starts_with("HGETALL"));
+        assert_eq!(reads.count(), 20);
+        assert!(commands.len() > 20);
     }
 }

@@ -136,47 +136,67 @@ fn scale(draw: u32, count: u32) -> u32 {
     u32::try_from(scaled).expect("a product of two 32-bit numbers shifted by 32")
 }
 
-/// Draws ranks from a Zipf distribution with a closed formula. Setting it up takes one sum over all keys.
+/// Draws ranks from a Zipf distribution with the closed formula of Gray et al. (SIGMOD 1994), as YCSB does.
 #[derive(Debug)]
-struct Zipf {
-    keys: u32,
+pub(super) struct Zipf {
+    ranks: u64,
+    theta: f64,
+    /// The sum of `rank^-theta` over all ranks.
     zeta: f64,
     second: f64,
-    alpha: f64,
     eta: f64,
 }
 
 impl Zipf {
-    fn new(keys: u32, theta: f64) -> Self {
-        let zeta: f64 = (1..=keys).map(|rank| f64::from(rank).powf(-theta)).sum();
+    /// Takes one sum over all ranks.
+    pub(super) fn new(ranks: u32, theta: f64) -> Self {
+        let mut zipf = Self::with_zeta(1, theta, 1.0);
+        zipf.grow_to(ranks.into());
+        zipf
+    }
+
+    pub(super) fn with_zeta(ranks: u64, theta: f64, zeta: f64) -> Self {
         let second = 0.5_f64.powf(theta);
-        let eta = (1.0 - (2.0 / f64::from(keys)).powf(1.0 - theta)) / (1.0 - (1.0 + second) / zeta);
+        let eta = (1.0 - (2.0 / ranks as f64).powf(1.0 - theta)) / (1.0 - (1.0 + second) / zeta);
         Self {
-            keys,
+            ranks,
+            theta,
             zeta,
             second,
-            alpha: 1.0 / (1.0 - theta),
             eta,
         }
     }
 
+    /// Adds ranks until there are `ranks`.
+    pub(super) fn grow_to(&mut self, ranks: u64) {
+        if ranks > self.ranks {
+            let more = (self.ranks + 1..=ranks).map(|rank| (rank as f64).powf(-self.theta));
+            *self = Self::with_zeta(ranks, self.theta, self.zeta + more.sum::<f64>());
+        }
+    }
+
     /// The rank, from 0, for a random number between 0 and 1.
-    fn rank(&self, draw: f64) -> u32 {
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "the rank is rounded down, and the cast saturates"
+    )]
+    pub(super) fn rank(&self, draw: f64) -> u64 {
         let scaled = draw * self.zeta;
-        if scaled < 1.0 || self.keys == 1 {
+        if scaled < 1.0 || self.ranks == 1 {
             return 0;
         }
-        if scaled < 1.0 + self.second || self.keys == 2 {
+        if scaled < 1.0 + self.second || self.ranks == 2 {
             return 1;
         }
-        let rank = f64::from(self.keys) * (self.eta * draw - self.eta + 1.0).powf(self.alpha);
-        rounded_down(rank).min(self.keys - 1)
+        let share = (self.eta * draw - self.eta + 1.0).powf(1.0 / (1.0 - self.theta));
+        ((self.ranks as f64 * share) as u64).min(self.ranks - 1)
     }
 }
 
 /// Maps a popularity rank to a key number, so that hot keys are not neighbours. No two ranks get the same number.
-fn scatter(rank: u32, stride: u32, keys: u32) -> u32 {
-    let product = u64::from(rank) * u64::from(stride) % u64::from(keys);
+fn scatter(rank: u64, stride: u32, keys: u32) -> u32 {
+    let product = rank * u64::from(stride) % u64::from(keys);
     u32::try_from(product).expect("a remainder of a 32-bit number")
 }
 
@@ -289,7 +309,7 @@ mod tests {
             let stride = coprime_stride(keys);
             let mut seen = vec![false; keys as usize];
             for rank in 0..keys {
-                seen[scatter(rank, stride, keys) as usize] = true;
+                seen[scatter(rank.into(), stride, keys) as usize] = true;
             }
             assert!(seen.into_iter().all(|hit| hit));
         }

@@ -1,176 +1,410 @@
-//! Loads that were recorded: the output of MONITOR, or the trace of a cache.
+//! Replays a recording of `MONITOR`: all of it, streamed from its file.
 //!
-//! The requests of all clients become one sequence, which is repeated. Those that would block, change the server, or
-//! depend on other requests of the same client are left out.
+//! Each recorded client gets a connection of its own, on which its commands are sent in their order. So `SELECT`,
+//! transactions and scripts mean what they meant. Commands that cannot be replayed are counted by name.
 
-use std::fs;
-use std::path::Path;
+use std::collections::{BTreeMap, HashMap};
+use std::fs::File;
+use std::io::{BufRead as _, BufReader};
+use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail};
-use dovetail_engine::command::{Flags, Group};
-use dovetail_engine::commands::FAMILIES;
+use anyhow::{Context as _, Result, ensure};
+use dovetail_base::Micros;
 use dovetail_resp::split_args;
+use dovetail_testkit::value::write_request;
 
-use super::keys::key_name;
-use super::request::Request;
-use crate::record::add_new;
-use crate::report::print_text;
-use crate::trace::{Format, Trace};
+use super::connections::LONG_WAIT;
+use super::endpoint::Endpoint;
+use super::generator::Outcome;
+use super::open_loop::Pipelines;
+use super::schedule::OpenOutcome;
+use crate::measure::thread_cpu_ns;
 
-/// The most requests that are used from a recording. They must all fit into the memory of the generator.
-const MAX_REQUESTS: usize = 100_000;
+/// The default `maxclients` of Redis.
+const MAX_CLIENTS: usize = 10_000;
+/// With this many requests in flight, a timed replay waits for replies, so that its memory stays bounded.
+const MAX_IN_FLIGHT: usize = 100_000;
+/// The most commands that are sent between two polls for replies.
+const MAX_BURST: usize = 256;
 
-/// A recording is cut to a multiple of this many requests, so that it divides evenly into pipelines of usual depths.
-const MULTIPLE: usize = 64;
-
-/// The groups of commands that can be replayed, because their results depend only on the dataset.
-const GROUPS: &[Group] = &[
-    Group::Bitmap,
-    Group::Generic,
-    Group::Geo,
-    Group::Hash,
-    Group::Hyperloglog,
-    Group::List,
-    Group::Set,
-    Group::SortedSet,
-    Group::Stream,
-    Group::String,
+/// The commands that are not replayed. MONITOR itself hides most administrative commands.
+#[rustfmt::skip]
+const SKIPPED: &[&str] = &[
+    // They wait for other clients or for replicas, so their latency is not that of the server.
+    "BLMOVE", "BLMPOP", "BLPOP", "BRPOP", "BRPOPLPUSH", "BZMPOP", "BZPOPMAX", "BZPOPMIN", "WAIT", "WAITAOF",
+    // After them, a connection no longer gets exactly one reply for each command.
+    "CLIENT", "MONITOR", "PSUBSCRIBE", "PSYNC", "PUNSUBSCRIBE", "QUIT", "REPLCONF", "SSUBSCRIBE", "SUBSCRIBE",
+    "SUNSUBSCRIBE", "SYNC", "UNSUBSCRIBE",
+    // The recording has no passwords.
+    "AUTH", "RESET",
+    // They administer the server, or reach other servers.
+    "ACL", "ASKING", "CLUSTER", "CONFIG", "DEBUG", "FAILOVER", "MIGRATE", "MODULE", "READONLY", "READWRITE", "REPLICAOF",
+    "SHUTDOWN", "SLAVEOF",
 ];
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A file with the output of MONITOR. All its lines have been checked.
+#[derive(Clone, Debug)]
 pub(crate) struct Recording {
-    pub(crate) requests: Vec<Request>,
-    /// How many keys must exist before the load starts. Their names are `key:` and a number below this count.
-    pub(crate) keys: u32,
-}
-
-/// Whether the value of the parameter `workload` is a file path, and so names a recording to replay.
-pub(crate) fn is_path(text: &str) -> bool {
-    text.contains('/') || Path::new(text).is_file()
-}
-
-/// Reads the output of MONITOR, or a trace, whose requests become GETs.
-pub(crate) fn read(path: &str) -> Result<Recording> {
-    if Format::of(Path::new(path)).is_none() {
-        let bytes = fs::read(path).context(path.to_owned())?;
-        return Ok(monitor(path, &bytes)?.of_usable_length());
-    }
-    let mut keys = Trace::named(path)?.keys;
-    keys.truncate(MAX_REQUESTS);
-    let get = |&key: &u32| Request::literal(&["GET", &key_name(key)]);
-    let recording = Recording {
-        requests: keys.iter().map(get).collect(),
-        keys: keys.iter().max().map_or(0, |most| most + 1),
-    };
-    Ok(recording.of_usable_length())
-}
-
-/// Parses lines such as `1339518083.107412 [0 127.0.0.1:60866] "SET" "name" "value"`.
-fn monitor(path: &str, bytes: &[u8]) -> Result<Recording> {
-    let mut requests = Vec::new();
-    let mut left_out = Vec::new();
-    for (line, number) in bytes.split(|&byte| byte == b'\n').zip(1..) {
-        // The output of redis-cli has an OK before the first request.
-        if line.trim_ascii().is_empty() || line.trim_ascii() == b"OK" {
-            continue;
-        }
-        let Some((client, args)) = request(line) else {
-            bail!(
-                "{path}, line {number}: this is not a line of MONITOR, such as \
-                 1339518083.107412 [0 127.0.0.1:60866] \"GET\" \"name\""
-            );
-        };
-        // Skip commands that a script has called: replaying the script calls them again.
-        if client.ends_with(b" lua") {
-            continue;
-        }
-        let name = String::from_utf8_lossy(&args[0]).to_ascii_lowercase();
-        if !is_usable(&name) {
-            add_new(&mut left_out, [name]);
-            continue;
-        }
-        requests.push(Request::literal(&args));
-        if requests.len() == MAX_REQUESTS {
-            break;
-        }
-    }
-    if !left_out.is_empty() {
-        let names = left_out.join(", ");
-        print_text(&format!(
-            "{path}: skipped, because they block, administer the server or depend on connection state: {names}"
-        ));
-    }
-    if requests.is_empty() {
-        bail!("{path} has no request that can be repeated");
-    }
-    Ok(Recording { requests, keys: 0 })
-}
-
-/// Parses a line of MONITOR into the client and the arguments of its command.
-fn request(line: &[u8]) -> Option<(&[u8], Vec<Vec<u8>>)> {
-    let from = line.iter().position(|&byte| byte == b'[')? + 1;
-    let until = from + line[from..].windows(2).position(|pair| pair == b"] ")?;
-    let args = split_args::split(line[until + 2..].trim_ascii_end()).ok()?;
-    (!args.is_empty()).then_some((&line[from..until], args))
-}
-
-/// Whether a command can be replayed: its result must depend only on the dataset.
-fn is_usable(name: &str) -> bool {
-    let mut rows = FAMILIES.iter().copied().flatten();
-    let row = rows.find(|row| row.info.name == name);
-    row.is_some_and(|row| {
-        GROUPS.contains(&row.info.group) && !row.info.flags.intersects(Flags::BLOCKING)
-    })
+    path: String,
+    clients: usize,
+    /// The time from the first command to the last.
+    length: Duration,
+    /// How often each command that cannot be replayed occurs.
+    pub(crate) skipped: BTreeMap<String, u64>,
 }
 
 impl Recording {
-    fn of_usable_length(mut self) -> Self {
-        let length = self.requests.len();
-        if length > MULTIPLE {
-            self.requests.truncate(length - length % MULTIPLE);
+    pub(super) fn open(path: &str) -> Result<Self> {
+        let mut reader = Reader::open(path)?;
+        while reader.next_command()?.is_some() {
+            ensure!(
+                reader.clients.len() <= MAX_CLIENTS,
+                "{path} has more than {MAX_CLIENTS} clients, and each needs a connection: replay a part of it"
+            );
         }
-        self
+        ensure!(
+            !reader.clients.is_empty(),
+            "{path} has no command that can be replayed"
+        );
+        Ok(Self {
+            path: path.to_owned(),
+            clients: reader.clients.len(),
+            length: reader.latest,
+            skipped: reader.skipped,
+        })
+    }
+
+    /// Opens a connection for each recorded client.
+    pub(crate) fn connect(&self, endpoint: &Endpoint) -> Result<Replay> {
+        // A recording names its own databases, and its transactions are not routed.
+        ensure!(
+            endpoint.owners.is_empty() && endpoint.login.database == 0,
+            "a recording cannot be replayed on a cluster, or in a chosen database"
+        );
+        Ok(Replay {
+            reader: Reader::open(&self.path)?,
+            pipelines: Pipelines::open(endpoint, self.clients)?,
+            length: self.length,
+        })
+    }
+}
+
+/// A recording that is ready to be sent to a server.
+#[derive(Debug)]
+pub(crate) struct Replay {
+    reader: Reader,
+    pipelines: Pipelines,
+    length: Duration,
+}
+
+impl Replay {
+    /// An open loop: sends each command at its recorded time, divided by `speed`.
+    pub(crate) fn run_timed(mut self, speed: f64) -> Result<OpenOutcome> {
+        let mut run = OpenOutcome {
+            length: self.length.div_f64(speed),
+            ..OpenOutcome::default()
+        };
+        let mut next = self.reader.next_command()?;
+        let begin = Instant::now();
+        // Until this time the server has held the replay back, which is no lag of the generator.
+        let mut held_until = begin;
+        while next.is_some() || self.pipelines.in_flight() > 0 {
+            let now = Instant::now();
+            let mut sent = 0;
+            while let Some(command) = next.as_ref().filter(|_| sent < MAX_BURST) {
+                let due = begin + command.time.div_f64(speed);
+                if due > now {
+                    break;
+                }
+                if self.pipelines.in_flight() >= MAX_IN_FLIGHT {
+                    held_until = now;
+                    break;
+                }
+                run.lags.record(now - due.max(held_until), 1);
+                self.write(command, due);
+                sent += 1;
+                next = self.reader.next_command()?;
+            }
+            self.pipelines.send();
+            if self.pipelines.receive(Micros(0))? || sent > 0 {
+                run.busy += now.elapsed();
+            }
+        }
+        run.outcome = self.pipelines.finish(begin);
+        Ok(run)
+    }
+
+    /// A closed loop: sends the commands in the order of the file, each as soon as its client has fewer than `depth`
+    /// in flight.
+    pub(crate) fn run_closed(mut self, depth: usize) -> Result<Outcome> {
+        let own_before = thread_cpu_ns();
+        let begin = Instant::now();
+        while let Some(command) = self.reader.next_command()? {
+            while self.pipelines.in_flight_on(command.client) >= depth {
+                self.pipelines.send();
+                self.pipelines.receive(LONG_WAIT)?;
+            }
+            self.write(&command, Instant::now());
+        }
+        self.pipelines.send();
+        while self.pipelines.in_flight() > 0 {
+            self.pipelines.receive(LONG_WAIT)?;
+        }
+        let mut outcome = self.pipelines.finish(begin);
+        outcome.generator_cpu_ns = thread_cpu_ns().saturating_sub(own_before);
+        Ok(outcome)
+    }
+
+    fn write(&mut self, command: &Command, start: Instant) {
+        let mut write = |args: &[Vec<u8>], start| {
+            self.pipelines.write(command.client, start, |out| {
+                write_request(args, out);
+                1
+            });
+        };
+        if let Some(db) = &command.select {
+            write(&[b"SELECT".to_vec(), db.clone()], None);
+        }
+        write(&command.args, Some(start));
+    }
+}
+
+#[derive(Debug)]
+struct Command {
+    /// The time since the first command.
+    time: Duration,
+    /// The clients are numbered in the order of their first commands.
+    client: usize,
+    /// The database to select first, because the client has selected it before the recording began.
+    select: Option<Vec<u8>>,
+    args: Vec<Vec<u8>>,
+}
+
+/// A line such as `1339518083.107412 [0 127.0.0.1:60866] "SET" "name" "value"`.
+#[derive(Debug)]
+struct Line {
+    time: Duration,
+    db: Vec<u8>,
+    client: String,
+    args: Vec<Vec<u8>>,
+}
+
+impl Line {
+    fn parse(line: &[u8]) -> Option<Self> {
+        let end = line.windows(3).position(|it| it == b"] \"")?;
+        let (time, origin) = std::str::from_utf8(&line[..end]).ok()?.split_once(" [")?;
+        let (seconds, micros) = time.split_once('.').filter(|it| it.1.len() == 6)?;
+        let (db, client) = origin.split_once(' ')?;
+        Some(Self {
+            time: Duration::from_secs(seconds.parse::<u32>().ok()?.into())
+                + Duration::from_micros(micros.parse().ok()?),
+            db: db.into(),
+            client: client.to_owned(),
+            args: split_args::split(&line[end + 2..]).ok()?,
+        })
+    }
+}
+
+/// The state of a recorded client's connection.
+#[derive(Debug)]
+struct ClientState {
+    number: usize,
+    db: Vec<u8>,
+    is_in_multi: bool,
+}
+
+/// Reads the commands that can be replayed.
+#[derive(Debug)]
+struct Reader {
+    path: String,
+    file: BufReader<File>,
+    line: Vec<u8>,
+    line_number: u64,
+    /// The timestamp of the first command, and the time from it to the latest command.
+    first: Option<Duration>,
+    latest: Duration,
+    clients: HashMap<String, ClientState>,
+    skipped: BTreeMap<String, u64>,
+}
+
+impl Reader {
+    fn open(path: &str) -> Result<Self> {
+        Ok(Self {
+            path: path.to_owned(),
+            file: BufReader::new(File::open(path).context(path.to_owned())?),
+            line: Vec::new(),
+            line_number: 0,
+            first: None,
+            latest: Duration::ZERO,
+            clients: HashMap::new(),
+            skipped: BTreeMap::new(),
+        })
+    }
+
+    fn next_command(&mut self) -> Result<Option<Command>> {
+        loop {
+            self.line.clear();
+            self.line_number += 1;
+            let read = self.file.read_until(b'\n', &mut self.line);
+            if read.with_context(|| self.path.clone())? == 0 {
+                return Ok(None);
+            }
+            let text = self.line.trim_ascii();
+            // The output of redis-cli begins with OK. It may end in the middle of a line.
+            if text.is_empty() || text == b"OK" {
+                continue;
+            }
+            if !self.line.ends_with(b"\n") {
+                self.skip("an incomplete last line".to_owned());
+                continue;
+            }
+            let line = Line::parse(text).with_context(|| {
+                format!(
+                    "{}, line {}: this is not a line of MONITOR, such as \
+                     1339518083.107412 [0 127.0.0.1:60866] \"GET\" \"name\"",
+                    self.path, self.line_number
+                )
+            })?;
+            // The replayed script calls its commands again.
+            if line.client != "lua"
+                && let Some(command) = self.command_of(line)
+            {
+                return Ok(Some(command));
+            }
+        }
+    }
+
+    fn skip(&mut self, name: String) {
+        *self.skipped.entry(name).or_default() += 1;
+    }
+
+    /// Updates the state of the line's client. `None` if its command is skipped.
+    fn command_of(&mut self, mut line: Line) -> Option<Command> {
+        let name = String::from_utf8_lossy(line.args.first()?).to_ascii_uppercase();
+        let is = |arg: &[u8], word: &str| arg.eq_ignore_ascii_case(word.as_bytes());
+        let is_in_multi = || {
+            self.clients
+                .get(&line.client)
+                .is_some_and(|it| it.is_in_multi)
+        };
+        let skipped_as = match name.as_str() {
+            "EXEC" | "DISCARD" if !is_in_multi() => Some(format!("{name} without MULTI")),
+            "XREAD" | "XREADGROUP" => {
+                let mut options = line.args.iter().take_while(|arg| !is(arg, "STREAMS"));
+                let blocks = options.any(|arg| is(arg, "BLOCK"));
+                blocks.then(|| format!("{name} BLOCK"))
+            }
+            _ => SKIPPED.contains(&name.as_str()).then(|| name.clone()),
+        };
+        if let Some(name) = skipped_as {
+            self.skip(name);
+            return None;
+        }
+        let number = self.clients.len();
+        let client = self
+            .clients
+            .entry(line.client)
+            .or_insert_with(|| ClientState {
+                number,
+                db: b"0".to_vec(),
+                is_in_multi: false,
+            });
+        // The line of a SELECT has the database that the command has selected.
+        let select = (client.db != line.db && name != "SELECT").then(|| line.db.clone());
+        client.db = line.db;
+        match name.as_str() {
+            "MULTI" => client.is_in_multi = true,
+            "EXEC" | "DISCARD" => client.is_in_multi = false,
+            // Keep the protocol version, and drop the credentials.
+            "HELLO" => line.args.truncate(2),
+            _ => {}
+        }
+        // The clock of the recorded server may have been set back.
+        let first = *self.first.get_or_insert(line.time);
+        self.latest = self.latest.max(line.time.saturating_sub(first));
+        Some(Command {
+            time: self.latest,
+            client: client.number,
+            select,
+            args: line.args,
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use dovetail_testkit::process::TempDir;
+
     use super::*;
+    use crate::load::test_server::TestServer;
 
-    fn parse(text: &str) -> Result<Vec<Request>, String> {
-        let recording = monitor("m.txt", text.as_bytes()).map_err(|error| error.to_string())?;
-        Ok(recording.requests)
+    const RECORDING: &str = r#"OK
+7.000000 [0 127.0.0.1:1] "EXEC"
+7.000010 [2 127.0.0.1:1] "SET" "a b" "] \"x"
+7.000020 [0 [::1]:2] "hello" "3" "(redacted)" "(redacted)" "(redacted)"
+7.000030 [5 [::1]:2] "select" "5"
+7.000040 [5 [::1]:2] "EVAL" "redis.call('incr','n')" "0"
+7.000050 [5 lua] "incr" "n"
+7.000060 [2 127.0.0.1:1] "blpop" "q" "0"
+7.000070 [2 127.0.0.1:3] "XREAD" "block" "0" "STREAMS" "s" "$"
+7.000080 [2 127.0.0.1:1] "multi"
+6.000000 [2 127.0.0.1:1] "JSON.GET" "d"
+7.020010 [2 127.0.0.1:1] "exec"
+7.020020 [2 127.0.0.1:1] "DEL" "a""#;
+
+    fn open(directory: &TempDir, text: &str) -> Result<Recording> {
+        let path = directory.path().join("m.txt");
+        std::fs::write(&path, text)?;
+        Recording::open(&path.to_string_lossy())
     }
 
     #[test]
-    fn requests_of_monitor_are_repeated_as_they_were() {
-        let text = "OK\n1339518083.107412 [0 127.0.0.1:60866] \"SET\" \"a b\" \"\\x00\\\"\\r\\n\"\r\n\
-            1339518083.2 [0 [::1]:6379] \"get\" \"] x\"\n\
-            1339518083.3 [0 lua] \"incr\" \"n\"\n\
-            1339518083.4 [0 127.0.0.1:1] \"blpop\" \"q\" \"0\"\n\
-            1339518083.5 [0 127.0.0.1:1] \"CONFIG\" \"SET\" \"save\" \"\"\n";
-        let set = Request::literal(&["SET", "a b", "\x00\"\r\n"]);
-        let get = Request::literal(&["get", "] x"]);
-        assert_eq!(parse(text).unwrap(), [set, get]);
+    fn each_client_sends_its_commands_in_order_on_its_own_connection() {
+        let directory = TempDir::new().unwrap();
+        let recording = open(&directory, RECORDING).unwrap();
+        for is_timed in [true, false] {
+            let server = TestServer::start(2, |_| {});
+            let replay = recording.connect(&server.addr.into()).unwrap();
+            let outcome = if is_timed {
+                let run = replay.run_timed(2.0).unwrap();
+                assert_eq!(run.length, Duration::from_millis(10));
+                assert!(run.outcome.elapsed >= run.length, "nothing is sent early");
+                run.outcome
+            } else {
+                replay.run_closed(1).unwrap()
+            };
+            assert_eq!((outcome.requests, outcome.latencies.count()), (7, 7));
+            let expected = [
+                vec!["SELECT 2", "SET a b ] \"x", "multi", "JSON.GET d", "exec"],
+                vec!["hello 3", "select 5", "EVAL redis.call('incr','n') 0"],
+            ];
+            assert_eq!(server.commands(), expected);
+        }
     }
 
     #[test]
-    fn file_without_requests_is_refused_with_its_line() {
-        let error = parse("1.0 [0 x:1] \"get\" \"a\"\nhello\n").unwrap_err();
-        assert!(error.starts_with("m.txt, line 2: "), "{error}");
-        let error = parse("1.0 [0 x:1] \"multi\"\n").unwrap_err();
-        assert!(error.contains("no request"), "{error}");
-        let error = read("no/such/file").unwrap_err().to_string();
+    fn skipped_commands_are_counted_by_name() {
+        let recording = open(&TempDir::new().unwrap(), RECORDING).unwrap();
+        let names = [
+            "BLPOP",
+            "EXEC without MULTI",
+            "XREAD BLOCK",
+            "an incomplete last line",
+        ];
+        assert_eq!(recording.skipped, names.map(|it| (it.to_owned(), 1)).into());
+    }
+
+    #[test]
+    fn file_that_is_no_recording_is_refused_with_its_line() {
+        let directory = TempDir::new().unwrap();
+        for (text, part) in [
+            ("1.000000 [0 x:1] \"get\" \"a\"\nhello\n", "m.txt, line 2: "),
+            ("1.000000 [0 x:1] \"quit\"\n", "no command"),
+        ] {
+            let error = open(&directory, text).unwrap_err().to_string();
+            assert!(error.contains(part), "{error}");
+        }
+        let error = Recording::open("no/such/file").unwrap_err().to_string();
         assert!(error.contains("no/such/file"), "{error}");
-    }
-
-    #[test]
-    fn length_suits_pipelines() {
-        let recording = |length| Recording {
-            requests: vec![Request::literal(&["PING"]); length],
-            keys: 0,
-        };
-        assert_eq!(recording(130).of_usable_length(), recording(128));
-        assert_eq!(recording(5).of_usable_length(), recording(5));
     }
 }

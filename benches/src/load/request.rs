@@ -2,7 +2,6 @@
 //! numbers.
 
 use anyhow::{Context as _, Result, bail, ensure};
-use dovetail_testkit::value::write_request;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng as _};
@@ -32,9 +31,10 @@ pub(crate) struct Request {
 
 impl Request {
     /// A request without placeholders.
+    #[cfg(test)]
     pub(crate) fn literal(args: &[impl AsRef<[u8]>]) -> Self {
         let mut request = Self::default();
-        write_request(args, &mut request.bytes);
+        dovetail_testkit::value::write_request(args, &mut request.bytes);
         request
     }
 
@@ -222,6 +222,11 @@ impl Requests {
         let mix = [(Request::parse(command, value_bytes)?, 1)];
         let keys = KeyStream::new(Distribution::Uniform, keys, seed);
         Ok(Self::new(&mix, MixOrder::AsGiven, depth, keys, seed))
+    }
+
+    /// The number of requests in each batch.
+    pub(super) fn depth(&self) -> u64 {
+        self.depth
     }
 
     /// Appends the next batch to `out`, and returns the number of its requests.

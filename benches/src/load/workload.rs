@@ -1,14 +1,17 @@
 //! The workloads: which commands a load sends, in which mix and order, and the data that must exist before.
 
+use std::path::Path;
+
 use anyhow::{Result, bail};
 
 use super::client::SET;
 use super::documents::{flat, nested};
-use super::generator::{Limit, WARM_UP};
 use super::keys::Distribution;
-use super::recorded;
+use super::recorded::Recording;
 use super::request::{MixOrder, Request};
-use crate::record::add_new;
+use super::ycsb::{self, CoreWorkload};
+use crate::parameters::Scenario;
+use crate::record::{add_new, distinct};
 
 /// The channel of the workload `pubsub`, and the number of its subscribers.
 pub(crate) const CHANNEL: &str = "news";
@@ -213,9 +216,19 @@ const MIXES: &[(&str, &str, MixOrder)] = &[
     ("lock", "lock-take+lock-release", MixOrder::AsGiven),
 ];
 
+/// Where the requests of a workload come from.
+#[derive(Clone, Debug)]
+pub(crate) enum Traffic {
+    /// From [`Workload::mix`].
+    Mix,
+    Ycsb(CoreWorkload),
+    Recorded(Recording),
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Workload {
-    /// The requests and their weights.
+    pub(crate) traffic: Traffic,
+    /// The requests of a mix, and their weights.
     pub(crate) mix: Vec<(Request, u32)>,
     pub(crate) order: MixOrder,
     /// The commands that write the workload's data before the load, without duplicates.
@@ -224,8 +237,6 @@ pub(crate) struct Workload {
     pub(crate) distribution: Option<Distribution>,
     /// Whether one client publishes to [`CHANNEL`], and [`SUBSCRIBERS`] others receive the messages.
     pub(crate) has_subscribers: bool,
-    /// How long the load runs before it is measured.
-    pub(crate) warm_up: Limit,
 }
 
 impl Workload {
@@ -235,30 +246,32 @@ impl Workload {
         let unnamed = ("", text, MixOrder::Shuffled);
         let &(_, shares, order) = named.unwrap_or(&unnamed);
         let mut workload = Self {
+            traffic: Traffic::Mix,
             mix: Vec::new(),
             order,
             preloads: Vec::new(),
             distribution: (text == "mixed80:20").then_some(Distribution::Zipf { theta: 0.99 }),
             has_subscribers: text == "pubsub",
-            warm_up: Limit::Time(WARM_UP),
         };
-        if text.contains(' ') && !std::path::Path::new(text).is_file()
-            || text.bytes().all(|byte| byte.is_ascii_uppercase())
-        {
+        if let Some(core) = ycsb::named(text) {
+            workload.traffic = Traffic::Ycsb(core);
+        } else if is_recording(text) {
+            workload.traffic = Traffic::Recorded(Recording::open(text)?);
+        } else if text.contains(' ') || text.bytes().all(|byte| byte.is_ascii_uppercase()) {
             workload.mix.push((Request::parse(text, value_bytes)?, 1));
-        } else if named.is_none() && recorded::is_path(text) {
-            let recording = recorded::read(text)?;
-            // A recording runs once before it is measured, so that its keys exist.
-            workload.warm_up = Limit::Requests(recording.requests.len() as u64);
-            workload.order = MixOrder::AsGiven;
-            workload.preloads = vec![(SET.to_owned(), Times::Fixed(recording.keys))];
-            workload.mix = recording.requests.into_iter().map(|one| (one, 1)).collect();
         } else {
             for share in shares.split('+') {
                 workload.add_share(share, value_bytes)?;
             }
         }
         Ok(workload)
+    }
+
+    pub(crate) fn recording(&self) -> Option<&Recording> {
+        match &self.traffic {
+            Traffic::Recorded(recording) => Some(recording),
+            _ => None,
+        }
     }
 
     fn add_share(&mut self, share: &str, value_bytes: usize) -> Result<()> {
@@ -294,7 +307,44 @@ pub(crate) fn names() -> Vec<&'static str> {
     let mut names: Vec<&str> = COMMANDS.iter().map(|row| row.0).collect();
     names.retain(|name| MIXES.iter().all(|mix| mix.0 != *name));
     names.extend(MIXES.iter().map(|mix| mix.0));
+    names.extend(ycsb::WORKLOADS.map(|workload| workload.name));
     names
+}
+
+/// Whether a value of the parameter `workload` is the path of a recording.
+fn is_recording(text: &str) -> bool {
+    let looks_like_path = text.contains('/') && !text.contains(' ');
+    !names().contains(&text) && (looks_like_path || Path::new(text).is_file())
+}
+
+/// Makes the scenarios say what is measured: a parameter gets the value that its workload prescribes, and is left out if
+/// it does not apply.
+pub(crate) fn fitted(scenarios: Vec<Scenario>) -> Vec<Scenario> {
+    let fit = |scenario: Scenario| {
+        let text = scenario.text_of("workload");
+        let field_bytes = ycsb::FIELD_BYTES.to_string();
+        let mut unused = "speed";
+        let mut prescribed = Vec::new();
+        if is_recording(text) {
+            unused = match scenario.given("speed") {
+                Some(_) => "clients bytes keys distribution seconds rate arrivals pipeline",
+                None => "clients bytes keys distribution seconds requests syscalls",
+            };
+        } else if ycsb::named(text).is_some() {
+            unused = "speed distribution";
+            prescribed = vec![("bytes", field_bytes.as_str()), ("pipeline", "1")];
+        } else if text == "mixed80:20" {
+            prescribed = vec![("distribution", "zipf")];
+        }
+        let mut scenario = scenario.only(|param| !unused.split(' ').any(|it| it == param));
+        for (param, value) in &mut scenario.0 {
+            if let Some(own) = prescribed.iter().find(|own| own.0 == param) {
+                own.1.clone_into(value);
+            }
+        }
+        scenario
+    };
+    distinct(scenarios.into_iter().map(fit))
 }
 
 #[cfg(test)]
@@ -316,7 +366,7 @@ mod tests {
 
     #[test]
     fn workloads_are_valid_and_known_to_the_null_responder() {
-        for name in names() {
+        for name in names().into_iter().filter(|it| ycsb::named(it).is_none()) {
             let workload = Workload::parse(name, 16).unwrap();
             let unknown = ["x", "geo", "hgetex", "json-", "bf-", "ts-"];
             let is_answered = !unknown.iter().any(|begin| name.starts_with(begin));
@@ -329,6 +379,18 @@ mod tests {
                 assert!(Request::parse(command, 16).is_ok(), "{command}");
             }
         }
+    }
+
+    #[test]
+    fn scenario_has_only_the_parameters_that_its_workload_obeys() {
+        let fit = |workload: &str| {
+            let with = |bytes| format!("workload={workload} bytes={bytes} pipeline=4 speed=2");
+            let scenarios = [8, 9].map(|bytes| crate::parameters::scenario(&with(bytes)));
+            Vec::from_iter(fitted(scenarios.into()).iter().map(Scenario::to_string))
+        };
+        assert_eq!(fit("get")[1], "workload=get bytes=9 pipeline=4");
+        assert_eq!(fit("ycsb-a"), ["workload=ycsb-a bytes=100 pipeline=1"]);
+        assert_eq!(fit("./monitor.txt"), ["workload=./monitor.txt speed=2"]);
     }
 
     #[test]

@@ -39,14 +39,22 @@ impl Latencies {
         self.histogram += &other.histogram;
     }
 
+    /// The number of recorded requests.
+    pub(crate) fn count(&self) -> u64 {
+        self.histogram.len()
+    }
+
+    /// A percentile, such as the 99.9th, in microseconds.
+    pub(crate) fn micros_at(&self, percent: f64) -> f64 {
+        self.histogram.value_at_percentile(percent) as f64 / 1_000.0
+    }
+
     pub(crate) fn percentiles(&self) -> Percentiles {
-        let micros = |nanos: u64| nanos as f64 / 1_000.0;
-        let at = |quantile| micros(self.histogram.value_at_quantile(quantile));
         Percentiles {
-            p50: at(0.5),
-            p99: at(0.99),
-            p999: at(0.999),
-            max: micros(self.histogram.max()),
+            p50: self.micros_at(50.0),
+            p99: self.micros_at(99.0),
+            p999: self.micros_at(99.9),
+            max: self.histogram.max() as f64 / 1_000.0,
         }
     }
 }

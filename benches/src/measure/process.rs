@@ -28,6 +28,8 @@ pub(crate) struct Process(pub(crate) u32);
 pub(crate) struct Usage {
     /// CPU time of the threads that exist now. The value is exact.
     pub(crate) cpu: f64,
+    /// The part of `cpu` that the main thread has used.
+    pub(crate) main_thread: f64,
     /// CPU time in user mode, also of threads that have ended, in steps of 10 ms.
     pub(crate) user: f64,
     /// CPU time in kernel mode, also of threads that have ended, in steps of 10 ms.
@@ -43,6 +45,7 @@ impl Usage {
     pub(crate) fn since(self, earlier: Self) -> Self {
         Self {
             cpu: (self.cpu - earlier.cpu).clamp(0.0, f64::MAX),
+            main_thread: self.main_thread - earlier.main_thread,
             user: self.user - earlier.user,
             system: self.system - earlier.system,
             children: self.children - earlier.children,
@@ -75,6 +78,9 @@ impl Process {
         };
         for (id, times) in self.threads()? {
             usage.cpu += times.run_ns as f64 / 1e9;
+            if id == self.0 {
+                usage.main_thread = times.run_ns as f64 / 1e9;
+            }
             // The thread may have ended meanwhile.
             if let Ok(status) = self.fields_of(&format!("task/{id}/status")) {
                 usage.sleeps += status.integer("voluntary_ctxt_switches")? as f64;

@@ -7,6 +7,9 @@ use crate::measure::{Percentiles, Stats};
 use crate::parameters::Scenario;
 use crate::server::{Kind, System};
 
+/// The metric that counts the rounds in which a server did not keep up with the offered load.
+pub(crate) const SATURATED_ROUNDS: &str = "saturated rounds";
+
 /// The results of one system in one scenario, in all rounds so far.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Row {

@@ -3,6 +3,7 @@
 use super::{INVALID, Table, number, optional};
 use crate::measure::{Interval, MIN_ROUNDS, Stats, is_noise, ratio};
 use crate::parameters::Scenario;
+use crate::record::row::SATURATED_ROUNDS;
 use crate::record::{MetricKind, Row, distinct};
 use crate::server::Kind;
 
@@ -38,6 +39,8 @@ pub(super) struct Score {
     pub(super) interval: Option<Interval>,
     /// An invalid score is not ranked or drawn.
     pub(super) is_invalid: bool,
+    /// Whether the server did not keep up with the offered load in half of the rounds or more.
+    pub(super) is_saturated: bool,
 }
 
 /// One comparison for each metric by which the systems are ranked; details get none.
@@ -61,6 +64,8 @@ pub(super) fn comparison_by(rows: &[Row], label: &str) -> Option<Comparison> {
             stats: Stats::of(values.iter().copied()),
             interval: Interval::of_median(values),
             is_invalid: row.invalid.is_some(),
+            is_saturated: 2.0 * row.value_of(SATURATED_ROUNDS).unwrap_or(0.0)
+                >= values.len() as f64,
         })
     };
     let line = |scenario: &Scenario| {
@@ -189,11 +194,12 @@ fn median_text(score: &Score) -> String {
         return INVALID.to_owned();
     }
     let median = number(score.stats.median);
+    let mark = if score.is_saturated { " saturated" } else { "" };
     match score.interval {
         Some(Interval { low, high, .. }) if low < high => {
-            format!("{median} [{}, {}]", number(low), number(high))
+            format!("{median} [{}, {}]{mark}", number(low), number(high))
         }
-        _ => median,
+        _ => median + mark,
     }
 }
 

@@ -43,6 +43,10 @@ pub(super) fn of_comparison(comparison: &Comparison) -> Option<Vec<Chart>> {
     let y = from_zero("", drawn_values(comparison));
     let title = |line: &Line| line.scenario.only(|other| other != param).short_name();
     let chart = |name: String| {
+        if param == "rate" {
+            let shown = Vec::from_iter(lines().filter(|line| title(line) == name));
+            return against_load(comparison, name, &shown);
+        }
         let series = |(colour, system): (usize, &str)| {
             let shown = lines().filter(|line| title(line) == name);
             line_of(system, colour, shown, system, param)
@@ -60,6 +64,54 @@ pub(super) fn of_comparison(comparison: &Comparison) -> Option<Vec<Chart>> {
     };
     let titles = distinct(lines().map(title));
     Some(titles.into_iter().map(chart).collect())
+}
+
+/// Plots `lines` against the parameter `rate`. The line of a system is dashed where it is saturated. Latencies have a
+/// logarithmic axis.
+fn against_load(comparison: &Comparison, title: String, lines: &[&Line]) -> Chart {
+    let rate = |line: &&Line| line.scenario.number_of("rate");
+    let mut y = from_zero("", drawn_values(comparison));
+    if comparison.label.ends_with("latency, us")
+        && let Some(range) = decades(drawn_values(comparison))
+    {
+        y.is_log = true;
+        y.range = range;
+        y.label = micros;
+    }
+    let mut series = Vec::new();
+    for (colour, system) in comparison.system_names().into_iter().enumerate() {
+        let mut solid = line_of(system, colour, lines.iter().copied(), system, "rate");
+        let is_saturated = |line: &&&Line| line.score_of(system).is_some_and(|it| it.is_saturated);
+        let saturated = Vec::from_iter(lines.iter().filter(is_saturated).map(rate));
+        let is_dashed = |point: &(f64, f64)| saturated.contains(&point.0) && !point.1.is_nan();
+        let mut dashed = Series {
+            name: format!("{system}, saturated"),
+            colour: colour % COLOURS + COLOURS,
+            ..solid.clone()
+        };
+        for (at, point) in dashed.points.iter_mut().enumerate() {
+            // The dashes begin at the neighbours of a saturated point.
+            let mut around = solid.points.iter().take(at + 2).skip(at.saturating_sub(1));
+            if !around.any(is_dashed) {
+                point.1 = f64::NAN;
+            }
+        }
+        let has_dashes = solid.points.iter().any(is_dashed);
+        for point in solid.points.iter_mut().filter(|point| is_dashed(point)) {
+            point.1 = f64::NAN;
+        }
+        series.push(solid);
+        series.extend(has_dashes.then_some(dashed));
+    }
+    Chart {
+        width: if title.is_empty() { WIDE } else { HALF },
+        height: 240.0,
+        title,
+        x: from_zero("offered load, requests/s", lines.iter().map(rate)),
+        y,
+        series,
+        marks: Vec::new(),
+    }
 }
 
 /// Plots a comparison over `param` in a single chart: a line for each system in each combination of the other
@@ -322,6 +374,21 @@ mod tests {
         assert_eq!(chart.series[0].name, "a (1 INVALID)");
         assert_eq!(chart.svg().matches(" point\"").count(), 2);
         assert!(chart.y.range.1 < 2.0);
+    }
+
+    #[test]
+    fn latency_against_load_is_logarithmic_and_dashed_where_saturated() {
+        let points = [("rate=1k", 20.0), ("rate=2k", 50.0), ("rate=3k", 9e4)];
+        let mut rows = points.map(|(rate, us)| row(rate, "a", "p99 latency, us", &[us]));
+        rows[2].total(crate::record::row::SATURATED_ROUNDS, 1.0);
+        let chart = of_comparison(&comparisons(&rows)[0]).unwrap().remove(0);
+        assert_eq!((chart.y.is_log, chart.y.range), (true, (10.0, 1e5)));
+        let drawn = |line: &Series| format!("{}: {:?}", line.name, line.points);
+        let expected = [
+            "a: [(1000.0, 20.0), (2000.0, 50.0), (3000.0, NaN)]",
+            "a, saturated: [(1000.0, NaN), (2000.0, 50.0), (3000.0, 90000.0)]",
+        ];
+        assert_eq!(Vec::from_iter(chart.series.iter().map(drawn)), expected);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result, ensure};
 use dovetail_testkit::certificates::Certificates;
 use dovetail_testkit::process::free_port;
 use rustls::crypto::ring::kx_group;
@@ -31,8 +31,22 @@ impl Target {
     pub(crate) fn start(system: &System, testbed: &Testbed) -> Result<Self> {
         match &system.remote {
             Some(remote) => Self::borrow(system, remote, testbed),
-            None => Self::spawn(system, testbed),
+            None => Self::spawn(system, testbed, None),
         }
+    }
+
+    /// Starts a local server with a copy of the RDB file at the path `rdb`.
+    pub(crate) fn loading(system: &System, testbed: &Testbed, rdb: &str) -> Result<Self> {
+        ensure!(
+            system.remote.is_none() && system.shards == 0,
+            "a remote server or a cluster cannot start from an RDB file"
+        );
+        let target = Self::spawn(system, testbed, Some(rdb))?;
+        ensure!(
+            target.client()?.info("keyspace")?.0.contains("keys="),
+            "the server has loaded no key from {rdb}; with an AOF, a server may ignore the RDB file"
+        );
+        Ok(target)
     }
 
     fn borrow(system: &System, remote: &Remote, testbed: &Testbed) -> Result<Self> {
@@ -51,7 +65,7 @@ impl Target {
         })
     }
 
-    fn spawn(system: &System, testbed: &Testbed) -> Result<Self> {
+    fn spawn(system: &System, testbed: &Testbed, rdb: Option<&str>) -> Result<Self> {
         let certificates = system.is_tls.then(Certificates::new).transpose()?;
         let (mut servers, mut addrs, mut bus_ports) = (Vec::new(), Vec::new(), Vec::new());
         for _ in 0..system.shards.max(1) {
@@ -67,7 +81,11 @@ impl Target {
                 node.options.extend(cluster::node_options(port));
                 bus_ports.push(port);
             }
-            let server = testbed.start_empty(&node)?;
+            let directory = testbed.scratch()?;
+            if let Some(rdb) = rdb {
+                std::fs::copy(rdb, directory.path().join("dump.rdb")).context(rdb.to_owned())?;
+            }
+            let server = testbed.start_in(&node, directory, testbed.pinning.server)?;
             let mut addr = server.addr;
             addr.set_port(tls_port.unwrap_or(addr.port()));
             addrs.push(addr);
@@ -120,6 +138,7 @@ impl Target {
         for (after, before) in read()?.into_iter().zip(before) {
             let used = after.since(before);
             sum.cpu += used.cpu;
+            sum.main_thread += used.main_thread;
             sum.user += used.user;
             sum.system += used.system;
             sum.children += used.children;
@@ -160,6 +179,7 @@ fn usage_in(info: &Fields) -> Usage {
     let (user, system) = (seconds("used_cpu_user"), seconds("used_cpu_sys"));
     Usage {
         cpu: user + system,
+        main_thread: seconds("used_cpu_user_main_thread") + seconds("used_cpu_sys_main_thread"),
         user,
         system,
         children: seconds("used_cpu_user_children") + seconds("used_cpu_sys_children"),

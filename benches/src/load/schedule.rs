@@ -1,0 +1,124 @@
+//! The schedule of an open loop: when each request is due, and what became of the requests.
+
+use std::time::Duration;
+
+use rand::rngs::SmallRng;
+use rand::{Rng as _, SeedableRng as _};
+
+use super::generator::Outcome;
+use crate::measure::Latencies;
+
+/// A run is saturated if its throughput is below this share of the offered load.
+const SUSTAINED: f64 = 0.95;
+
+/// The arrival process of an open loop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Arrivals {
+    /// The gaps are exponentially distributed, as with many independent users.
+    Poisson,
+    /// All gaps are equal.
+    Uniform,
+}
+
+/// The load that an open loop offers.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Schedule {
+    /// Requests per second.
+    pub(crate) rate: f64,
+    pub(crate) arrivals: Arrivals,
+    pub(crate) length: Duration,
+    pub(crate) seed: u64,
+}
+
+impl Schedule {
+    /// The times at which batches of `batch` requests are due, counted from the start. Each call gives the same times.
+    pub(super) fn due_times(self, batch: u64) -> impl Iterator<Item = Duration> {
+        let mean_gap = batch as f64 / self.rate;
+        // Keys are drawn with the seed itself, and must not depend on the gaps.
+        let mut rng = SmallRng::seed_from_u64(!self.seed);
+        let mut gaps = 0.0;
+        let end = self.length.as_secs_f64();
+        std::iter::from_fn(move || {
+            gaps += match self.arrivals {
+                Arrivals::Poisson => -(1.0 - rng.random::<f64>()).ln(),
+                Arrivals::Uniform => 1.0,
+            };
+            let due = gaps * mean_gap;
+            (due <= end).then(|| Duration::from_secs_f64(due))
+        })
+    }
+}
+
+/// The result of an open loop. Its latencies count from the time at which a request was due.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct OpenOutcome {
+    /// The answered requests. The latencies also have the unanswered ones, with the time that they had waited.
+    pub(crate) outcome: Outcome,
+    /// The length of the schedule.
+    pub(crate) length: Duration,
+    /// Requests that still waited for a connection when the run was given up.
+    pub(crate) unanswered: u64,
+    /// Whether requests waited for a connection during all of the last quarter of the schedule.
+    pub(crate) has_backlog: bool,
+    /// For each batch, how long after its due time the generator turned to it. The latencies include this delay.
+    pub(crate) lags: Latencies,
+    /// The time that the generator has spent on requests and replies. It polls for the rest of the time.
+    pub(crate) busy: Duration,
+}
+
+impl OpenOutcome {
+    /// Requests that became due, per second.
+    pub(crate) fn offered(&self) -> f64 {
+        (self.outcome.requests + self.unanswered) as f64 / self.length.as_secs_f64()
+    }
+
+    /// Requests answered per second, until the end of the schedule or the last reply.
+    pub(crate) fn achieved(&self) -> f64 {
+        self.outcome.requests as f64 / self.seconds()
+    }
+
+    pub(crate) fn seconds(&self) -> f64 {
+        self.outcome.elapsed.max(self.length).as_secs_f64()
+    }
+
+    /// Whether the queue has grown to the end. The latencies then depend on the length of the run.
+    pub(crate) fn is_saturated(&self) -> bool {
+        self.has_backlog || self.unanswered > 0 || self.achieved() < SUSTAINED * self.offered()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn gaps(arrivals: Arrivals, batch: u64) -> Vec<f64> {
+        let schedule = Schedule {
+            rate: 1_024.0,
+            arrivals,
+            length: Duration::from_secs(16),
+            seed: 1,
+        };
+        let times = Vec::from_iter(schedule.due_times(batch));
+        assert!(schedule.due_times(batch).eq(times.iter().copied()));
+        let gap = |pair: &[Duration]| 1_024.0 * (pair[1] - pair[0]).as_secs_f64();
+        times.windows(2).map(gap).collect()
+    }
+
+    #[test]
+    fn uniform_arrivals_have_the_rate_in_requests_not_in_batches() {
+        let gaps = gaps(Arrivals::Uniform, 16);
+        assert_eq!(gaps.len() + 1, 1_024);
+        assert!(gaps.iter().all(|gap| (gap - 16.0).abs() < 1e-3));
+    }
+
+    #[test]
+    fn gaps_of_poisson_arrivals_are_exponential() {
+        let gaps = gaps(Arrivals::Poisson, 1);
+        assert!((15_900..16_900).contains(&gaps.len()), "{}", gaps.len());
+        for length in [0.5_f64, 1.0, 3.0] {
+            let longer = gaps.iter().filter(|&&gap| gap > length).count() as f64;
+            let share = longer / gaps.len() as f64;
+            assert!((share - (-length).exp()).abs() < 0.015, "{length}: {share}");
+        }
+    }
+}
