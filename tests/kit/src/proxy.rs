@@ -7,9 +7,10 @@
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, sync_channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
@@ -17,8 +18,10 @@ use crate::uninterrupted;
 
 /// The largest number of bytes that are forwarded at once.
 const PIECE_BYTES: usize = 16 * 1024;
-/// The same for a proxy with a delay. Each piece waits for the delay, so small ones would limit the bandwidth.
-const DELAYED_PIECE_BYTES: usize = 256 * 1024;
+/// The largest number of pieces that wait for their delay, in one direction of a connection.
+const PIECES_IN_FLIGHT: usize = 4096;
+/// A connection with a limited bandwidth may make up for this much lost time, so that late wakeups do not slow it down.
+const BURST: Duration = Duration::from_millis(20);
 
 /// The direction in which bytes travel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +68,6 @@ impl ProxyConditions {
 #[derive(Debug, Default)]
 struct Shared {
     delay: Duration,
-    piece_bytes: usize,
     conditions: Mutex<[ProxyConditions; 2]>,
     changed: Condvar,
     open: Mutex<Vec<[TcpStream; 2]>>,
@@ -74,6 +76,8 @@ struct Shared {
     accepted: AtomicU64,
     /// The bytes that the newest connection has carried, per direction.
     carried: [AtomicU64; 2],
+    /// The same for all connections together.
+    carried_by_all: [AtomicU64; 2],
 }
 
 /// A proxy in front of a server.
@@ -89,23 +93,18 @@ impl Proxy {
     /// # Errors
     /// When no port is free.
     pub fn to(target: u16) -> Result<Self> {
-        Self::start(target, Duration::ZERO, PIECE_BYTES)
+        Self::with_delay(target, Duration::ZERO)
     }
 
-    /// Starts a proxy that delays all data by `delay`, and by up to twice that under load. A cut loses the data in flight.
+    /// Starts a proxy that delays all data by `delay`, in each direction. A cut loses the data in flight.
     ///
     /// # Errors
     /// When no port is free.
     pub fn with_delay(target: u16, delay: Duration) -> Result<Self> {
-        Self::start(target, delay, DELAYED_PIECE_BYTES)
-    }
-
-    fn start(target: u16, delay: Duration, piece_bytes: usize) -> Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("a port for a proxy")?;
         let port = listener.local_addr()?.port();
         let shared = Arc::new(Shared {
             delay,
-            piece_bytes,
             ..Shared::default()
         });
         let own = Arc::clone(&shared);
@@ -155,6 +154,12 @@ impl Proxy {
     #[must_use]
     pub fn carried(&self, direction: Direction) -> u64 {
         self.shared.carried[direction as usize].load(Ordering::SeqCst)
+    }
+
+    /// The number of bytes that all connections have carried in this direction.
+    #[must_use]
+    pub fn carried_by_all(&self, direction: Direction) -> u64 {
+        self.shared.carried_by_all[direction as usize].load(Ordering::SeqCst)
     }
 }
 
@@ -220,12 +225,19 @@ impl Shared {
     fn carry(
         &self,
         direction: Direction,
-        mut from: &TcpStream,
+        from: &TcpStream,
         mut to: &TcpStream,
     ) -> std::io::Result<()> {
-        let mut piece = vec![0; self.piece_bytes];
+        let mut from: Box<dyn Read> = if self.delay.is_zero() {
+            Box::new(from)
+        } else {
+            Box::new(Delayed::new(from.try_clone()?, self.delay))
+        };
+        let mut piece = vec![0; PIECE_BYTES];
         let mut carried = 0;
         let mut is_silenced = false;
+        // When the bandwidth allows the next piece.
+        let mut free_at = Instant::now();
         loop {
             let len = uninterrupted(|| from.read(&mut piece))?;
             if len == 0 {
@@ -233,9 +245,6 @@ impl Shared {
             }
             if is_silenced {
                 continue;
-            }
-            if !self.delay.is_zero() {
-                thread::sleep(self.delay);
             }
             let conditions = self.wait_for_passage(direction);
             let mut bytes = &mut piece[..len];
@@ -246,6 +255,7 @@ impl Shared {
                 bytes = &mut bytes[..at];
             }
             to.write_all(bytes)?;
+            self.carried_by_all[direction as usize].fetch_add(bytes.len() as u64, Ordering::SeqCst);
             carried += bytes.len() as u64;
             self.carried[direction as usize].store(carried, Ordering::SeqCst);
             match fault {
@@ -254,7 +264,10 @@ impl Shared {
                 _ => {}
             }
             if let Some(most) = conditions.bytes_per_second {
-                thread::sleep(Duration::from_micros(len as u64 * 1_000_000 / most));
+                let now = Instant::now();
+                let needed = Duration::from_micros(len as u64 * 1_000_000 / most);
+                free_at = free_at.max(now.checked_sub(BURST).unwrap_or(now)) + needed;
+                thread::sleep(free_at.saturating_duration_since(now));
             }
         }
     }
@@ -279,6 +292,38 @@ impl Shared {
         };
         let conditions = self.changed.wait_while(lock(&self.conditions), is_silent);
         conditions.unwrap_or_else(PoisonError::into_inner)[direction as usize]
+    }
+}
+
+/// The bytes of a socket, each a fixed time after it has arrived. A thread notes the arrivals, so that a piece does not
+/// also wait for the delay of the piece before it.
+struct Delayed(Receiver<(Instant, Vec<u8>)>);
+
+impl Delayed {
+    fn new(mut from: TcpStream, delay: Duration) -> Self {
+        let (arrived, pieces) = sync_channel(PIECES_IN_FLIGHT);
+        thread::spawn(move || {
+            let mut piece = vec![0; PIECE_BYTES];
+            while let Ok(len @ 1..) = uninterrupted(|| from.read(&mut piece)) {
+                let due = Instant::now() + delay;
+                if arrived.send((due, piece[..len].to_vec())).is_err() {
+                    return;
+                }
+            }
+        });
+        Self(pieces)
+    }
+}
+
+impl Read for Delayed {
+    /// Reads one piece. `into` must have room for `PIECE_BYTES`.
+    fn read(&mut self, into: &mut [u8]) -> std::io::Result<usize> {
+        let Ok((due, piece)) = self.0.recv() else {
+            return Ok(0);
+        };
+        thread::sleep(due.saturating_duration_since(Instant::now()));
+        into[..piece.len()].copy_from_slice(&piece);
+        Ok(piece.len())
     }
 }
 
@@ -324,5 +369,16 @@ mod tests {
         proxy.refuse(false);
         assert!(answers(&mut connect()));
         assert!(!answers(&mut before));
+    }
+
+    #[test]
+    fn delayed_bytes_arrive_complete_and_in_order() {
+        let proxy = Proxy::with_delay(echo().unwrap(), Duration::from_millis(1)).unwrap();
+        let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, proxy.port())).unwrap();
+        let sent: Vec<u8> = (0..251).cycle().take(3 * PIECE_BYTES).collect();
+        stream.write_all(&sent).unwrap();
+        let mut echoed = vec![0; sent.len()];
+        stream.read_exact(&mut echoed).unwrap();
+        assert_eq!(echoed, sent);
     }
 }
