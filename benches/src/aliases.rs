@@ -9,10 +9,15 @@ const BENCHMARKS: Renames = &[
     ("growth", "stalls"),
     ("restart", "recovery"),
     ("writes", "fsync"),
-    ("sync", "full-resync"),
-    ("steady", "replica-lag"),
-    ("cuts", "reconnect"),
-    ("loss", "write-loss"),
+    ("sync", "resync"),
+    ("full-resync", "resync"),
+    ("cuts", "resync"),
+    ("reconnect", "resync"),
+    ("steady", "consistency"),
+    ("replica-lag", "consistency"),
+    ("acknowledgement", "consistency"),
+    ("loss", "consistency"),
+    ("write-loss", "consistency"),
     ("tls", "tls-handshakes"),
 ];
 
@@ -109,7 +114,7 @@ mod tests {
             "figures": [{"what": "deaths", "shown": "less-is-better", "values": [3.0]}]}]}"#;
         let mut section: Section = serde_json::from_str(saved).unwrap();
         upgrade(&mut section);
-        assert_eq!([&section.name, &section.benchmark], ["write-loss"; 2]);
+        assert_eq!([&section.name, &section.benchmark], ["consistency"; 2]);
         let row = &section.rows[0];
         assert_eq!(row.scenario.to_string(), "outage=1 cores=separate");
         assert_eq!(row.value_of("kills"), Some(3.0));

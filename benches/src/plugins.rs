@@ -10,10 +10,13 @@ use dovetail_server::{BackendError, Backends};
 
 use crate::benchmarks::eviction::reference::REFERENCES;
 use crate::benchmarks::persistence::sync_journal;
+use crate::benchmarks::replication::link;
 use crate::benchmarks::vectors::indexes;
 
 /// The value of the parameter `ack` for writes that are followed by WAIT.
 pub(crate) const WAIT: &str = "wait";
+/// The value of the parameter `ack` for replication through a log outside the primary.
+pub(crate) const LOG: &str = "log";
 
 /// Set once, when the program starts.
 static BACKENDS: OnceLock<Backends> = OnceLock::new();
@@ -30,7 +33,7 @@ fn check_names(backends: &Backends) -> Result<()> {
     let policies = backends.eviction_policies().iter().map(|row| row.name);
     ensure_unique("policy", policies.chain(REFERENCES.map(|row| row.0)))?;
     let acks = backends.ack_policies().iter().map(|row| row.name);
-    ensure_unique("ack", acks.chain([WAIT]))?;
+    ensure_unique("ack", acks.chain([WAIT, LOG]))?;
     ensure_unique("index", indexes::index_types(backends).map(|row| row.name))
 }
 
@@ -71,7 +74,7 @@ pub(crate) fn poller(name: &str) -> Result<&'static PollerEntry> {
 /// Runs Dovetail's server with all backends until it is stopped. `journaled` names a persistence backend whose fsyncs
 /// can be recorded.
 pub(crate) fn serve(journaled: Option<&str>, mut options: Vec<OsString>) -> Result<ExitCode> {
-    let all = *backends();
+    let all = link::add_if_asked(*backends())?;
     let all = journaled.map_or(Ok(all), |name| sync_journal::add_to(all, name))?;
     options.insert(0, "dovetail-server".into());
     Ok(dovetail_server::main_with(options, all))

@@ -262,22 +262,6 @@ pub(super) fn growth_of_each(
     Some(after.into()?.saturating_sub(before.into()?) as f64 / f64::from(count))
 }
 
-/// The metric `label` from the row with the same system and load as `row`, but with the parameter `param` set to
-/// `value`.
-pub(super) fn value_with(
-    row: &Row,
-    all: &[Row],
-    param: &str,
-    value: &str,
-    label: &str,
-) -> Option<f64> {
-    let rest = |row: &Row| row.scenario.only(|other| other != param);
-    let is_alike = |other: &&Row| other.system == row.system && rest(other) == rest(row);
-    let mut others = all.iter().filter(is_alike);
-    let other = others.find(|other| other.scenario.text_of(param) == value);
-    other?.value_of(label)
-}
-
 /// The metric `label` of each row that has the same load as `row` and that `is_wanted` accepts.
 pub(super) fn values_beside<'a>(
     row: &'a Row,

@@ -9,7 +9,7 @@ pub(crate) mod expiry;
 mod latency;
 mod memory;
 pub(crate) mod persistence;
-mod replication;
+pub(crate) mod replication;
 pub(crate) mod requests;
 mod search;
 mod stalls;
@@ -36,10 +36,8 @@ pub(crate) static BENCHMARKS: &[&Benchmark] = &[
     &persistence::fsync::BENCHMARK,
     &persistence::snapshots::BENCHMARK,
     &persistence::recovery::BENCHMARK,
-    &replication::costs::FULL_RESYNC,
-    &replication::costs::REPLICA_LAG,
-    &replication::costs::RECONNECT,
-    &replication::acks::BENCHMARK,
-    &replication::acks::WRITE_LOSS,
+    &replication::resync::BENCHMARK,
+    &replication::consistency::BENCHMARK,
     &replication::failover::BENCHMARK,
+    &replication::lock::BENCHMARK,
 ];

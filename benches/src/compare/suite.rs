@@ -22,7 +22,7 @@ pub(crate) const SUITES: &[(&str, &[&str])] = &[
     ("persist", &["fsync", "snapshots bytes=16 rate=0,60k cores=separate", "recovery"]),
     ("expiry", &["expiry expiry-cycle=ordered,sampled"]),
     ("policy", &["eviction trace=web12,orm-busy,zipf,scan,shift cache=0.1,0.3,1,3,10,30"]),
-    ("replica", &["full-resync", "replica-lag", "reconnect", "acknowledgement clients=1,50 seconds=1", "write-loss", "failover"]),
+    ("replica", &["resync", "consistency", "failover", "lock"]),
     ("tiering", &["tiering cold=none,log server=dovetail"]),
     ("tiering-10g", &["tiering cold=none,log server=dovetail keys=10M maxmemory=1073741824 seconds=2 passes=5 \
         phase=fill,hot,cold,resync,snapshot,restart,replace"]),
@@ -51,7 +51,7 @@ const SELECTED_BY: &[(&[&str], &str)] = &[
     (&["snapshot-method"], "snapshots"),
     (&["size"], "snapshots"),
     (&["rewrite"], "recovery"),
-    (&["ack"], "acknowledgement"),
+    (&["ack"], "consistency"),
     // Persistence and links affect only writes, so measure SET.
     (&["persistence"], "requests workload=set"),
     (&["link"], "requests workload=set"),
@@ -288,10 +288,7 @@ mod tests {
         for (text, begin) in [
             ("policy=lfu,s3fifo trace=zipf", "eviction"),
             ("policy=lfu server=redis", "cache"),
-            (
-                "ack=async,quorum clients=1",
-                "acknowledgement server=dovetail",
-            ),
+            ("ack=async,quorum clients=1", "consistency server=dovetail"),
             (
                 "snapshot=fork,slices size=1G,2G",
                 "snapshots server=dovetail",
@@ -320,8 +317,8 @@ mod tests {
     #[test]
     fn former_names_of_benchmarks_parameters_and_values_are_aliases() {
         assert_eq!(
-            asked("cuts", "cut=2 cores=apart").unwrap(),
-            ["reconnect outage=2 cores=separate"]
+            asked("cuts", "cores=apart").unwrap(),
+            ["resync cores=separate"]
         );
         assert_eq!(
             asked("", "cold=log part=copy").unwrap(),
@@ -358,7 +355,7 @@ mod tests {
             ),
             ("", "policy=lru poller=epoll", "'poller' is not a parameter"),
             ("memory", "shape=round", "known are str16, "),
-            ("reconnect", "outage=61", "is not a number from 0 to 60"),
+            ("consistency", "delay=201", "is not a number from 0 to 200"),
         ] {
             let error = asked(suite, text).unwrap_err().to_string();
             assert!(error.contains(part), "{text}: {error}");

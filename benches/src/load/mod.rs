@@ -33,5 +33,5 @@ pub(crate) use self::request::{Request, Requests, value};
 pub(crate) use self::schedule::{Arrivals, OpenOutcome, Schedule};
 pub(crate) use self::worker::{Worker, wait_until};
 pub(crate) use self::workload::{CHANNEL, SUBSCRIBERS, Times, Traffic, Workload};
-pub(crate) use self::writers::{Acknowledged, Writers, writer_key};
+pub(crate) use self::writers::{Acknowledged, Writers, Written, writer_key};
 pub(crate) use self::ycsb::Ycsb;

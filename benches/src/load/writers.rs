@@ -1,14 +1,17 @@
 //! Clients that overwrite their own key with increasing numbers and remember the last acknowledged
 //! number.
 //!
-//! Each connection has one write in flight. A write may be followed by WAIT; it then counts as
+//! Each connection has at most one write in flight. At a fixed rate, a write that is due goes to an
+//! idle connection; if there is none, its latency includes the wait for one. A write may be followed by WAIT; it then counts as
 //! acknowledged when WAIT reports a replica. A server that closes a connection ends the run without
 //! an error: the writes that it acknowledged before are the result.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use dovetail_base::Micros;
 use dovetail_testkit::value::write_request;
 
 use super::connections::{Arrival, Connections, LONG_WAIT, ensure_answers};
@@ -34,6 +37,8 @@ pub(crate) struct Written {
     pub(crate) last: Vec<u32>,
     /// How many writes were acknowledged in this run.
     pub(crate) count: u64,
+    /// How many writes were sent in this run.
+    pub(crate) sent: u64,
     /// For each write, the time from sending it to its acknowledgement.
     pub(crate) latencies: Latencies,
     /// The time from the start of the run to the server's last reply or disconnect.
@@ -50,6 +55,8 @@ pub(crate) struct Writers {
     connections: Connections,
     writers: Vec<Writer>,
     replies_per_write: u64,
+    /// Writes per second of all connections together; 0 for a closed loop.
+    rate: u32,
 }
 
 #[derive(Debug)]
@@ -74,6 +81,7 @@ impl Writers {
         addr: SocketAddr,
         connections: usize,
         acknowledged: Acknowledged,
+        rate: u32,
     ) -> Result<Self> {
         let sends_wait = acknowledged == Acknowledged::ByWait;
         let writer = |index| {
@@ -99,6 +107,7 @@ impl Writers {
             connections: Connections::open(addr, connections)?,
             writers: (0..connections).map(writer).collect(),
             replies_per_write: 1 + u64::from(sends_wait),
+            rate,
         })
     }
 
@@ -112,18 +121,30 @@ impl Writers {
         };
         let mut last_event = begin;
         let mut waiting = 0;
-        let mut ready: Vec<usize> = (0..self.writers.len()).collect();
+        // The connections without a write in flight, and since when they have none.
+        let mut idle: VecDeque<_> = (0..self.writers.len()).map(|it| (it, begin)).collect();
         loop {
-            if written.closed_connections == 0 && !is_over() {
-                waiting += ready.len();
-                ready.iter().for_each(|&index| self.send_write(index));
+            let is_writing = written.closed_connections == 0 && !is_over();
+            let mut timeout = LONG_WAIT;
+            while is_writing && let Some(&(index, since)) = idle.front() {
+                let now = Instant::now();
+                let after = Duration::from_secs(written.sent).checked_div(self.rate);
+                let due = after.map_or(now, |after| begin + after);
+                if due > now {
+                    timeout = Micros(u64::try_from((due - now).as_micros())? + 1);
+                    break;
+                }
+                idle.pop_front();
+                // A late wakeup of this thread is not the server's latency, but a wait for a connection is.
+                self.send_write(index, if since > due { due } else { now });
+                written.sent += 1;
+                waiting += 1;
             }
-            ready.clear();
-            if waiting == 0 {
+            if waiting == 0 && !is_writing {
                 written.elapsed = last_event.duration_since(begin);
                 return Ok(written);
             }
-            self.connections.await_events(LONG_WAIT)?;
+            self.connections.await_events(timeout)?;
             let mut came = ReplyCounts::default();
             while let Some(arrival) = self.connections.arrival(&mut came)? {
                 last_event = Instant::now();
@@ -144,7 +165,7 @@ impl Writers {
                     continue;
                 }
                 waiting -= 1;
-                ready.push(index);
+                idle.push_back((index, last_event));
                 if !is_over() {
                     written.count_write(index, writer, replies, last_event);
                 }
@@ -153,14 +174,15 @@ impl Writers {
         }
     }
 
-    fn send_write(&mut self, index: usize) {
+    /// Sends the next write of a connection. Its latency counts from `begin`.
+    fn send_write(&mut self, index: usize, begin: Instant) {
         let writer = &mut self.writers[index];
         writer.number += 1;
         writer.replies = Some(ReplyCounts::default());
         write_digits(&mut writer.request[writer.number_at..], writer.number);
         let output = self.connections.output_of(index);
         output.extend_from_slice(&writer.request);
-        writer.sent = Instant::now();
+        writer.sent = begin;
         self.connections.send_output(index);
     }
 }
@@ -206,7 +228,7 @@ mod tests {
     }
 
     fn written(answers: &'static [&'static str], acknowledged: Acknowledged) -> Written {
-        let mut writers = Writers::connect(server(answers), 1, acknowledged).unwrap();
+        let mut writers = Writers::connect(server(answers), 1, acknowledged, 0).unwrap();
         writers.write_until(&|| false).unwrap()
     }
 
@@ -220,6 +242,14 @@ mod tests {
     }
 
     #[test]
+    fn writes_at_a_fixed_rate_go_on_while_no_write_is_in_flight() {
+        let addr = server(&["+OK\r\n"; 3]);
+        let mut writers = Writers::connect(addr, 1, Acknowledged::ByReply, 200).unwrap();
+        let written = writers.write_until(&|| false).unwrap();
+        assert_eq!((written.last, written.count), (vec![3], 3));
+    }
+
+    #[test]
     fn write_without_a_replica_is_not_acknowledged_by_wait() {
         let answers = &["+OK\r\n:1\r\n", "+OK\r\n:0\r\n"];
         let written = written(answers, Acknowledged::ByWait);
@@ -229,7 +259,7 @@ mod tests {
     #[test]
     fn write_answered_after_the_end_of_the_run_does_not_count() {
         let mut writers =
-            Writers::connect(server(&["+OK\r\n", "+OK\r\n"]), 1, Acknowledged::ByReply).unwrap();
+            Writers::connect(server(&["+OK\r\n", "+OK\r\n"]), 1, Acknowledged::ByReply, 0).unwrap();
         let looks = std::cell::Cell::new(0);
         let written = writers
             .write_until(&|| {

@@ -1,18 +1,20 @@
-//! Kills a primary, lets three sentinels promote a replica, and measures how long no write is possible.
+//! Kills a primary, lets three sentinels promote a replica, and records when each step of the failover ends.
 //!
-//! A sentinel is the server's own program with `--sentinel` and default settings. A client asks the sentinels for
-//! the primary's address, sends a write there, and repeats this until the write is accepted.
+//! A sentinel is the server's own program with `--sentinel`. The steps are the events that the sentinels publish. A
+//! client asks the sentinels for the primary's address, sends a write there, and repeats this until it is accepted.
 
 use std::fs;
 use std::net::SocketAddr;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 
 use super::group::Group;
+use super::{PARALLEL, measure_in_steps};
 use crate::benchmarks::common::CORES;
-use crate::load::texts;
-use crate::load::{Client, wait_until};
+use crate::load::{Client, texts, wait_until};
 use crate::parameters::Parameter;
 use crate::record::Row;
 use crate::round::{Benchmark, Trial};
@@ -21,16 +23,31 @@ use crate::server::{Kind, Server, System};
 pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: "failover",
     title: "Failover time with three sentinels",
-    text: "A primary with two replicas is killed. The downtime ends when a write succeeds for a client that asks the \
-        sentinels for the address.",
+    text: "A primary with two replicas is killed. All times count from the kill. The downtime ends when a write \
+        succeeds for a client that asks the sentinels for the address.",
     params: &[
         Parameter::integer("down-after", "1k", "Sentinel's down-after-milliseconds"),
+        PARALLEL,
         CORES,
     ],
     has_servers: true,
-    rounds: 2,
-    measure: |round| round.measure_each(measure),
+    rounds: 5,
+    measure: |round| measure_in_steps(round, start, fail_over),
 };
+
+pub(crate) const DOWNTIME: &str = "write downtime, ms";
+pub(crate) const SUSPECTED: &str = "suspected ms";
+pub(crate) const DETECTED: &str = "detected ms";
+pub(crate) const ELECTED: &str = "elected ms";
+pub(crate) const PROMOTED: &str = "promoted ms";
+
+/// The events that end the steps of a failover, with the labels of their metrics.
+const STEPS: [(&str, &str); 4] = [
+    ("+sdown", SUSPECTED),
+    ("+odown", DETECTED),
+    ("+elected-leader", ELECTED),
+    ("+promoted-slave", PROMOTED),
+];
 
 /// The number of sentinels, and how many of them must agree that the primary is down.
 const SENTINELS: usize = 3;
@@ -42,53 +59,136 @@ const REPLICAS: usize = 2;
 const NAME: &str = "lab";
 const FILE: &str = "sentinel.conf";
 
+/// A sentinel sends PING this often, or once in `down-after-milliseconds` if that is shorter.
+const PING_PERIOD: Duration = Duration::from_secs(1);
 /// How long the sentinels may take to discover each other, and to finish the failover.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn measure(trial: Trial<'_>, row: &mut Row) -> Result<()> {
-    let mut group = Group::of_primary(trial, &[])?;
-    group.add_replicas(trial, REPLICAS, None)?;
-    let old = group.primary.addr;
-    let sentinels: Result<Vec<_>> = (0..SENTINELS).map(|_| start(trial, old)).collect();
-    let sentinels = sentinels.context("starting a sentinel")?;
-    let mut clients = Vec::new();
-    for sentinel in &sentinels {
-        let mut client = sentinel.client()?;
-        let otherwise = "the sentinels have not discovered all replicas and sentinels";
-        wait_until(TIMEOUT, otherwise, || has_discovered_all(&mut client))?;
-        clients.push(client);
-    }
-    let begin = Instant::now();
-    group.primary.kill_now()?;
-    let timeout = TIMEOUT + trial.scenario.duration_of("down-after") / 1000;
-    wait_until(timeout, "no new primary accepts writes", || {
-        new_primary_accepts_write(&mut clients, old)
-    })?;
-    let seconds = begin.elapsed().as_secs_f64();
-    row.lower_is_better("write downtime, s", seconds);
-    row.highest("max s", seconds);
-    Ok(())
+struct Deployment {
+    group: Group,
+    sentinels: Vec<Server>,
+    /// The share of a PING period to wait before the kill. The time until detection depends on when in this period the
+    /// primary dies, so a kill right after the start would always hit the same case.
+    phase: f64,
 }
 
-/// Starts a sentinel that watches the primary at `addr`.
-fn start(trial: Trial<'_>, addr: SocketAddr) -> Result<Server> {
-    let host = addr.ip();
-    let port = addr.port();
+/// The label of a step, and when a sentinel has reported its end.
+type Event = (&'static str, Instant);
+
+fn start(trial: Trial<'_>, _: &mut Row) -> Result<Deployment> {
+    let mut group = Group::of_primary(trial)?;
+    let addr = group.primary.addr;
+    group.add_replicas(trial, REPLICAS, addr)?;
+    let mut sentinels = Vec::new();
+    for _ in 0..SENTINELS {
+        let sentinel = start_sentinel(trial, addr, &sentinels);
+        sentinels.push(sentinel.context("starting a sentinel")?);
+    }
+    // The seed grows by one with each round. Multiples of the golden ratio cover the period evenly, even in few rounds.
+    let phase = trial.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) as f64 / u64::MAX as f64;
+    Ok(Deployment {
+        group,
+        sentinels,
+        phase,
+    })
+}
+
+/// Starts a sentinel that watches the primary at `addr`. It knows the `earlier` ones, which saves waiting for their
+/// next hello messages.
+fn start_sentinel(trial: Trial<'_>, addr: SocketAddr, earlier: &[Server]) -> Result<Server> {
+    let spaced = |addr: SocketAddr| format!("{} {}", addr.ip(), addr.port());
     let down_after = trial.scenario.u32_of("down-after");
+    let mut lines = vec![
+        format!("sentinel myid {:040}", earlier.len()),
+        format!("sentinel monitor {NAME} {} {QUORUM}", spaced(addr)),
+        format!("sentinel down-after-milliseconds {NAME} {down_after}"),
+    ];
+    for (id, other) in earlier.iter().enumerate() {
+        let addr = spaced(other.addr);
+        lines.push(format!("sentinel known-sentinel {NAME} {addr} {id:040}"));
+    }
     let directory = trial.testbed.scratch()?;
-    let text = format!(
-        "sentinel monitor {NAME} {host} {port} {QUORUM}\nsentinel down-after-milliseconds {NAME} {down_after}\n"
-    );
-    fs::write(directory.path().join(FILE), text)?;
-    let program = trial
-        .system
-        .command
-        .first()
-        .context("the command is empty")?;
+    fs::write(directory.path().join(FILE), lines.join("\n") + "\n")?;
+    let program = trial.system.command.first();
+    let program = program.context("the command is empty")?;
     let options = "--port {port} --bind 127.0.0.1 --sentinel".split(' ');
     let args = [program, FILE].into_iter().chain(options);
     let sentinel = System::new("sentinel", Kind::Peer, args);
     Server::start(&sentinel, directory, trial.testbed.pinning.server)
+}
+
+fn fail_over(mut deployment: Deployment, row: &mut Row) -> Result<()> {
+    let down_after = row.scenario.duration_of("down-after") / 1000;
+    let (sender, events) = channel();
+    let mut clients = Vec::new();
+    for sentinel in &deployment.sentinels {
+        let mut client = sentinel.client()?;
+        let otherwise = "the sentinels have not discovered all replicas and sentinels";
+        wait_until(TIMEOUT, otherwise, || has_discovered_all(&mut client))?;
+        clients.push(client);
+        subscribe(sentinel, sender.clone())?;
+    }
+    thread::sleep(PING_PERIOD.min(down_after).mul_f64(deployment.phase));
+    let old = deployment.group.primary.addr;
+    let begin = Instant::now();
+    deployment.group.primary.kill_now()?;
+    wait_until(
+        TIMEOUT + down_after,
+        "no new primary accepts writes",
+        || new_primary_accepts_write(&mut clients, old),
+    )?;
+    let millis = |end: Instant| end.duration_since(begin).as_secs_f64() * 1e3;
+    row.lower_is_better(DOWNTIME, millis(Instant::now()));
+    let events = until_all_steps(&events)?;
+    if events
+        .iter()
+        .any(|&(step, at)| step == DETECTED && at < begin)
+    {
+        row.invalidate("a failover began before the kill: raise `down-after`");
+    }
+    for (_, label) in STEPS {
+        let ends = events
+            .iter()
+            .filter(|&&(step, at)| step == label && at >= begin);
+        row.detail(label, ends.map(|&(_, at)| at).min().map(millis));
+    }
+    Ok(())
+}
+
+/// Starts a thread that reports the steps of a failover until the sentinel ends.
+fn subscribe(sentinel: &Server, events: Sender<Event>) -> Result<()> {
+    let mut client = sentinel.client()?;
+    client.call(&["PSUBSCRIBE", "+*"])?;
+    thread::spawn(move || {
+        while let Ok(message) = client.answer() {
+            if let Some(step) = step_of(&texts(&message)) {
+                // Nobody listens any more after the trial.
+                events.send((step, Instant::now())).ok();
+            }
+        }
+    });
+    Ok(())
+}
+
+/// The label of the step whose end a `pmessage` reports. Replicas and sentinels can be down too, which is no step.
+fn step_of(message: &[String]) -> Option<&'static str> {
+    let [_, _, channel, about] = message else {
+        return None;
+    };
+    let (_, label) = STEPS.into_iter().find(|(event, _)| event == channel)?;
+    (label == PROMOTED || about.starts_with("master ")).then_some(label)
+}
+
+/// The events so far, once each step has one.
+fn until_all_steps(events: &Receiver<Event>) -> Result<Vec<Event>> {
+    let mut all: Vec<Event> = events.try_iter().collect();
+    for (event, label) in STEPS {
+        while all.iter().all(|&(step, _)| step != label) {
+            let next = events.recv_timeout(TIMEOUT);
+            all.push(next.with_context(|| format!("no sentinel has published {event}"))?);
+        }
+    }
+    Ok(all)
 }
 
 /// Whether a sentinel has discovered all replicas and all other sentinels.
@@ -115,4 +215,22 @@ fn new_primary_accepts_write(sentinels: &mut [Client], old: SocketAddr) -> Resul
         }
     }
     Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::parameters::owned;
+
+    #[test]
+    fn only_events_about_the_primary_are_steps() {
+        for (channel, about, step) in [
+            ("+sdown", "master lab 127.0.0.1 1", Some(SUSPECTED)),
+            ("+sdown", "slave 127.0.0.1:2 127.0.0.1 2 @ lab", None),
+            ("+promoted-slave", "slave 127.0.0.1:2", Some(PROMOTED)),
+            ("+try-failover", "master lab 127.0.0.1 1", None),
+        ] {
+            assert_eq!(step_of(&owned(&["pmessage", "+*", channel, about])), step);
+        }
+    }
 }

@@ -1,15 +1,13 @@
 //! Starts a primary and its replicas, each as a process, and reads their state from INFO. Replicas run on the generator's
 //! core if there are two cores, so that they do not disturb the primary.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::Result;
 use dovetail_testkit::proxy::Proxy;
 
-use crate::benchmarks::common::fill_strings;
 use crate::load::{Client, Fields, wait_until};
-use crate::parameters::owned;
 use crate::round::Trial;
 use crate::server::Server;
 
@@ -23,58 +21,64 @@ const NO_SYNC_DELAY: [&str; 2] = ["--repl-diskless-sync-delay", "0"];
 pub(super) struct Group {
     pub(super) primary: Server,
     pub(super) replicas: Vec<Server>,
-    /// Further options for each server.
-    options: Vec<String>,
 }
 
 impl Group {
-    /// Starts a primary, and writes as many keys as the parameter `keys` says.
-    pub(super) fn of_primary(trial: Trial<'_>, options: &[&str]) -> Result<Self> {
-        let options = [&NO_SYNC_DELAY, options].concat();
-        let primary = trial.start_server(&options)?;
-        fill_strings(trial, &primary, trial.scenario.u32_of("keys"))?;
+    /// Starts a primary without data and without replicas.
+    pub(super) fn of_primary(trial: Trial<'_>) -> Result<Self> {
         Ok(Self {
-            primary,
+            primary: trial.start_server(&NO_SYNC_DELAY)?,
             replicas: Vec::new(),
-            options: owned(&options),
         })
     }
 
-    /// Starts a server that is to become a replica.
-    pub(super) fn start_replica(&self, trial: Trial<'_>) -> Result<Server> {
-        let system = trial.system.with_options(&self.options);
+    /// Starts a server that is to become a replica, and returns a client of it.
+    pub(super) fn start_replica(&mut self, trial: Trial<'_>) -> Result<Client> {
+        let system = trial.system.with_options(NO_SYNC_DELAY);
         let testbed = trial.testbed;
-        testbed.start_in(&system, testbed.scratch()?, testbed.pinning.client)
+        let replica = testbed.start_in(&system, testbed.scratch()?, testbed.pinning.client)?;
+        let client = replica.client();
+        self.replicas.push(replica);
+        client
     }
 
-    /// Starts replicas, which reach the primary through a proxy if there is one. Waits until all have the whole dataset.
+    /// Starts replicas that reach the primary at `addr`, and waits until all are online.
     pub(super) fn add_replicas(
         &mut self,
         trial: Trial<'_>,
         count: usize,
-        proxy: Option<&Proxy>,
+        addr: SocketAddr,
     ) -> Result<()> {
         for _ in 0..count {
-            let replica = self.start_replica(trial)?;
-            let mut addr = self.primary.addr;
-            addr.set_port(proxy.map_or(addr.port(), Proxy::port));
-            follow(trial, &mut replica.client()?, addr)?;
-            self.replicas.push(replica);
+            self.start_replica(trial)?.follow(addr)?;
         }
+        self.await_links()?;
+        self.await_online(count)
+    }
+
+    /// Waits until each replica reports that its link is up.
+    pub(super) fn await_links(&self) -> Result<()> {
+        self.replicas.iter().try_for_each(|replica| {
+            let mut client = replica.client()?;
+            wait_until(SYNC_TIMEOUT, "a replica has no link", || {
+                client.has_primary()
+            })
+        })
+    }
+
+    /// Waits until the primary has exactly `count` replicas that are online.
+    pub(super) fn await_online(&self, count: usize) -> Result<()> {
         let mut client = self.primary.client()?;
-        wait_until(SYNC_TIMEOUT, "some replicas are not online", || {
+        let otherwise = format!("the primary does not have {count} replicas online");
+        wait_until(SYNC_TIMEOUT, &otherwise, || {
             Ok(online_replicas(&client.info("replication")?) == count)
         })
     }
 }
 
-/// Makes a server a replica of the one at `addr`, and waits until it has all keys.
-pub(super) fn follow(trial: Trial<'_>, client: &mut Client, addr: SocketAddr) -> Result<()> {
-    client.follow(addr)?;
-    let keys = u64::from(trial.scenario.u32_of("keys"));
-    wait_until(SYNC_TIMEOUT, "the replica does not have all keys", || {
-        Ok(client.has_primary()? && client.call_for_number(&["DBSIZE"])? == keys)
-    })
+/// The address at which a proxy listens.
+pub(super) fn addr_of(proxy: &Proxy) -> SocketAddr {
+    (Ipv4Addr::LOCALHOST, proxy.port()).into()
 }
 
 /// The replication offset: the bytes that a primary has produced or a replica has applied.

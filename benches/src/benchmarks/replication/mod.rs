@@ -1,8 +1,63 @@
-//! The cost of replication, reconnects after a cut connection, lost writes, and failovers.
+//! Replication: resyncs, consistency, failover by Sentinel, and a lock with a TTL.
 //!
 //! Servers are controlled only with commands and INFO fields of Redis.
 
-pub(super) mod acks;
-pub(super) mod costs;
-pub(super) mod failover;
+pub(crate) mod consistency;
+pub(crate) mod failover;
 mod group;
+pub(crate) mod link;
+pub(crate) mod lock;
+mod log;
+pub(crate) mod resync;
+
+use std::thread;
+
+use anyhow::{Result, anyhow};
+
+use crate::parameters::{Parameter, values_of};
+use crate::record::Row;
+use crate::round::{Round, Trial};
+
+const PARALLEL: Parameter = Parameter::switch(
+    "parallel",
+    "run all trials of a round at the same time, each with its own servers",
+);
+
+/// Measures every system in every scenario, in two steps. `prepare` starts the servers, one trial after the other.
+/// `run` mostly waits, so with `parallel=yes` all trials of the round take this step at the same time.
+fn measure_in_steps<T: Send>(
+    round: &mut Round,
+    prepare: fn(Trial<'_>, &mut Row) -> Result<T>,
+    run: fn(T, &mut Row) -> Result<()>,
+) -> Result<()> {
+    if values_of(&round.params, PARALLEL.name) != ["yes"] {
+        return round.measure_each(|trial, row| run(prepare(trial, row)?, row));
+    }
+    let (mut states, mut rows) = (Vec::new(), Vec::new());
+    round.measure_each(|trial, empty| {
+        let mut row = empty.clone();
+        states.push(prepare(trial, &mut row)?);
+        rows.push(row);
+        Ok(())
+    })?;
+    let results: Vec<Result<()>> = thread::scope(|scope| {
+        let trials = states.into_iter().zip(&mut rows);
+        let threads = trials.map(|(state, row)| scope.spawn(move || run(state, row)));
+        let ended = Vec::from_iter(threads).into_iter().map(|it| it.join());
+        ended
+            .map(|it| it.unwrap_or_else(|_| Err(anyhow!("a trial has panicked"))))
+            .collect()
+    });
+    // What has been measured is recorded, however late it is.
+    round.deadline = None;
+    let mut ended: Vec<_> = rows.into_iter().zip(results).collect();
+    round.measure_each(|_, row| {
+        let is_same = |it: &Row| it.scenario == row.scenario && it.system == row.system;
+        let Some(at) = ended.iter().position(|(it, _)| is_same(it)) else {
+            return Ok(());
+        };
+        let (measured, result) = ended.swap_remove(at);
+        *row = measured;
+        result
+    })
+}

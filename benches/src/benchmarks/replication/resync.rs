@@ -1,0 +1,196 @@
+//! Full and partial resyncs: what a new replica costs, and what a replica needs after it has missed some writes.
+//!
+//! REPLICAOF begins and ends the outage. The replica then sends PSYNC at once, with the same replication ID and offset
+//! as after a broken connection, and no retry timer is part of the result.
+
+use std::time::Instant;
+
+use anyhow::{Context as _, Result};
+use dovetail_testkit::proxy::{Direction, Proxy, ProxyConditions};
+
+use super::group::{Group, SYNC_TIMEOUT, addr_of, offset};
+use super::{PARALLEL, measure_in_steps};
+use crate::benchmarks::common::{self, BYTES, CORES, KEYS, megabytes};
+use crate::load::{Client, OpenLoop, Request, Requests, SET, wait_until};
+use crate::parameters::{Parameter, Scenario};
+use crate::record::Row;
+use crate::round::{Benchmark, Trial};
+use crate::server::await_idle;
+
+pub(crate) static BENCHMARK: Benchmark = Benchmark {
+    name: "resync",
+    title: "Full and partial resyncs",
+    text: "A new replica gets a full resync. Then it is disconnected, misses a part of the replication stream, and \
+        reconnects. A proxy counts the bytes that the primary sends until the replica has caught up.",
+    params: &[
+        KEYS,
+        BYTES,
+        Parameter::integer(
+            "missed",
+            "500k,20M",
+            "bytes of writes that the replica misses; 0 measures only the first full resync",
+        )
+        .within(0.0, 4e9),
+        Parameter::integer("backlog", "", "repl-backlog-size in bytes"),
+        Parameter::integer("rate", "", "SETs per second while the replica catches up"),
+        Parameter::integer(
+            "bandwidth",
+            "",
+            "bytes per second to the replica while it catches up",
+        ),
+        Parameter::integer(
+            "buffer",
+            "",
+            "hard client-output-buffer-limit of replicas in bytes",
+        ),
+        Parameter::text("timeout", "60", "seconds that the replica gets to catch up")
+            .within(0.001, 1e5),
+        PARALLEL,
+        CORES,
+    ],
+    has_servers: true,
+    rounds: 5,
+    measure: |round| measure_in_steps(round, first_resync, outage),
+};
+
+pub(crate) const SENT: &str = "sent until the replica has caught up, MB";
+pub(crate) const FULL: &str = "full resyncs";
+pub(crate) const PARTIAL: &str = "partial resyncs";
+pub(crate) const MISSED: &str = "missed MB";
+pub(crate) const BACKLOG: &str = "backlog MB";
+pub(crate) const OVERFLOWS: &str = "buffer overflows";
+
+/// The counters of the primary in `INFO stats`, with the labels of their metrics.
+const COUNTERS: [(&str, &str); 3] = [
+    ("sync_partial_ok", PARTIAL),
+    ("sync_full", FULL),
+    ("client_output_buffer_limit_disconnections", OVERFLOWS),
+];
+
+/// Fills a primary, and measures the full resync of a new replica. Returns both, and SETs of their keys.
+fn first_resync(trial: Trial<'_>, row: &mut Row) -> Result<(Group, Requests)> {
+    let scenario = trial.scenario;
+    let keys = scenario.u32_of("keys");
+    let mut group = Group::of_primary(trial)?;
+    let mut primary = common::fill_strings(trial, &group.primary, keys)?;
+    if let backlog @ 1.. = scenario.u32_of("backlog") {
+        primary.configure("repl-backlog-size", &backlog.to_string())?;
+    }
+    let mut replica = group.start_replica(trial)?;
+    if let buffer @ 1.. = scenario.u32_of("buffer") {
+        let limit = format!("replica {buffer} 0 0");
+        primary.configure("client-output-buffer-limit", &limit)?;
+        // A replica of Redis 8 buffers changes too, up to its own limit.
+        replica.configure("client-output-buffer-limit", &limit)?;
+    }
+    let resync = || {
+        let begin = Instant::now();
+        replica.follow(group.primary.addr)?;
+        wait_until(SYNC_TIMEOUT, "the replica has no link", || {
+            replica.has_primary()
+        })?;
+        let seconds = begin.elapsed().as_secs_f64();
+        replica.ensure_keys(keys)?;
+        let idle = await_idle(&mut primary).and_then(|_| await_idle(&mut replica));
+        idle.context("after the full resync")?;
+        Ok(seconds)
+    };
+    let watched = || group.replicas[0].process.usage_during(resync);
+    let ((seconds, taken), given) = group.primary.process.usage_during(watched)?;
+    row.lower_is_better("first full resync, s", seconds);
+    for (role, usage) in [("primary", given), ("replica", taken)] {
+        let label = format!("CPU time of the {role} in the first full resync, s");
+        row.lower_is_better(&label, usage.cpu + usage.children);
+    }
+    Ok((group, common::sets(trial, keys, 1)?))
+}
+
+/// Lets the replica miss writes, and measures what it needs to catch up.
+fn outage((group, sets): (Group, Requests), row: &mut Row) -> Result<()> {
+    let scenario = row.scenario.clone();
+    if scenario.u32_of("missed") == 0 {
+        return Ok(());
+    }
+    let addr = group.primary.addr;
+    let mut primary = group.primary.client()?;
+    let mut replica = group.replicas[0].client()?;
+    let broken = Proxy::to(addr.port())?;
+    broken.refuse(true);
+    replica.follow(addr_of(&broken))?;
+    group.await_online(0)?;
+    let from = offset(&mut primary)?;
+    write_missed(&scenario, &mut primary)?;
+    let missed = offset(&mut primary)?.saturating_sub(from);
+    let backlog = primary.info("replication")?.integer("repl_backlog_size");
+    let before = primary.info("stats")?;
+
+    let link = Proxy::to(addr.port())?;
+    let bandwidth = u64::from(scenario.u32_of("bandwidth"));
+    let conditions = ProxyConditions {
+        bytes_per_second: (bandwidth > 0).then_some(bandwidth),
+        ..ProxyConditions::default()
+    };
+    link.set(Direction::FromServer, conditions);
+    let writer = match scenario.u32_of("rate") {
+        0 => None,
+        rate => Some(OpenLoop::of_one_writer(rate).send_to(addr, sets)?),
+    };
+    let begin = Instant::now();
+    replica.follow(addr_of(&link))?;
+    let has_caught_up = catch_up(&scenario, &mut primary, &mut replica)?;
+    let seconds = begin.elapsed().as_secs_f64();
+    row.lower_is_better(SENT, megabytes(link.carried_by_all(Direction::FromServer)));
+    let after = primary.info("stats")?;
+    if let Some(writer) = writer {
+        writer.finish()?.ensure_accepted()?;
+    }
+
+    for (field, label) in COUNTERS {
+        let both = after.integer(field).ok().zip(before.integer(field).ok());
+        row.detail(
+            label,
+            both.map(|(now, then)| now.saturating_sub(then) as f64),
+        );
+    }
+    row.detail(MISSED, megabytes(missed));
+    row.detail(BACKLOG, backlog.ok().map(megabytes));
+    row.detail("catch-up s", seconds);
+    if !has_caught_up {
+        let timeout = scenario.text_of("timeout");
+        row.invalidate(format!(
+            "the replica has not caught up after {timeout} s: bytes, resyncs and time are lower bounds"
+        ));
+    }
+    Ok(())
+}
+
+/// Overwrites keys until the replication stream has grown by the parameter `missed`.
+fn write_missed(scenario: &Scenario, primary: &mut Client) -> Result<()> {
+    let set = Request::parse(SET, scenario.usize_of("bytes"))?;
+    let mut one = Vec::new();
+    set.write_numbered(0, &mut one);
+    let count = u32::try_from(scenario.usize_of("missed").div_ceil(one.len()))?;
+    let keys = scenario.u32_of("keys");
+    primary.send_each(count, |number, out| set.write_numbered(number % keys, out))
+}
+
+/// Waits until the replica has applied all that the primary had when the link came up. Returns false after the
+/// parameter `timeout`. A link that is up is not enough: a replica in a resync loop loads one snapshot after the other.
+fn catch_up(scenario: &Scenario, primary: &mut Client, replica: &mut Client) -> Result<bool> {
+    let timeout = scenario.duration_of("timeout");
+    let begin = Instant::now();
+    let mut target = None;
+    let mut has_caught_up = false;
+    wait_until(timeout + SYNC_TIMEOUT, "the replica is behind", || {
+        target = if replica.has_primary()? {
+            Some(target.map_or_else(|| offset(primary), Ok)?)
+        } else {
+            None
+        };
+        if let Some(target) = target {
+            has_caught_up = offset(replica)? >= target;
+        }
+        Ok(has_caught_up || begin.elapsed() > timeout)
+    })?;
+    Ok(has_caught_up)
+}
