@@ -3,9 +3,13 @@
 //! A [`Lesson`] adds no way of measuring. It names the command of an ordinary benchmark, chooses one chart, and
 //! judges its claim by the rows. `report::lessons` shows the result.
 
+mod backlog;
+mod consistency;
 mod expiry;
+mod failover;
 mod fork;
 mod fsync;
+mod lock;
 mod pipelining;
 mod pollers;
 mod recovery;
@@ -25,13 +29,13 @@ pub(crate) static LESSONS: &[&Lesson] = &[
     &fork::LESSON,
     &fsync::LESSON,
     &recovery::LESSON,
-    // backlog
-    // consistency
-    // failover
+    &backlog::LESSON,
+    &consistency::LESSON,
+    &failover::LESSON,
     &expiry::LESSON,
     // eviction
     &pipelining::LESSON,
-    // lock
+    &lock::LESSON,
 ];
 
 /// A claim of the notes, and the experiment that tests it.
@@ -72,6 +76,14 @@ pub(crate) enum Figure {
     },
     /// The metric with this label, as a bar for each system in each scenario. With one system, each scenario is a bar.
     Bars(&'static str),
+    /// A group of bars for each row, under a heading that says what else happened in that row.
+    BarsPerRow {
+        /// What the bars show, with their common unit.
+        title: &'static str,
+        /// The label of each metric, and the name of its bar.
+        bars: &'static [(&'static str, &'static str)],
+        heading: fn(&crate::record::Row) -> String,
+    },
 }
 
 /// Whether the measurements support a claim.
@@ -121,6 +133,17 @@ pub(crate) fn lesson(name: &str) -> Option<&'static Lesson> {
 fn steady_row(scenario: &str, system: &str, metric: &str, value: f64) -> crate::record::Row {
     let values = [0.95, 0.98, 1.0, 1.0, 1.02, 1.05].map(|factor| factor * value);
     crate::record::row::row(scenario, system, metric, &values)
+}
+
+/// Like [`steady_row`], with several metrics.
+#[cfg(test)]
+fn steady_metrics(scenario: &str, system: &str, metrics: &[(&str, f64)]) -> crate::record::Row {
+    let mut row = crate::record::row::row(scenario, system, "", &[]);
+    for &(metric, value) in metrics {
+        row.metrics
+            .extend(steady_row(scenario, system, metric, value).metrics);
+    }
+    row
 }
 
 #[cfg(test)]

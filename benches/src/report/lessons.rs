@@ -64,6 +64,14 @@ impl Experiment<'_> {
                 let groups = bars::groups(&comparison_by(&rows, metric)?);
                 Some(Picture::Bars(metric, groups))
             }
+            Figure::BarsPerRow {
+                title,
+                bars,
+                heading,
+            } => {
+                let groups = bars::groups_of_rows(&self.section.rows, bars, heading);
+                (!groups.is_empty()).then_some(Picture::Bars(title, groups))
+            }
             Figure::Lines {
                 metric,
                 x: (param, title),
