@@ -147,6 +147,19 @@ fn plugin_ack_policy_releases_writes_that_replicas_have() {
 }
 
 #[test]
+fn writes_reach_replicas_through_the_log() {
+    let record = compare(&folder("log"), "ack=log rate=100 seconds=0.1", &[]).unwrap();
+    assert_measured(&record, &["dovetail-epoll log"]);
+}
+
+#[test]
+fn plugin_server_is_measured_in_resyncs_and_with_locks() {
+    let params = "resync lock server=dovetail keys=100 missed=1k pause=1 seconds=0.1";
+    let record = compare(&folder("resync"), params, &[]).unwrap();
+    assert_measured(&record, &["dovetail-epoll", "dovetail-epoll script"]);
+}
+
+#[test]
 fn stores_go_through_all_phases_of_tiering() {
     let params = "cold=none,log,slots keys=6k maxmemory=4M seconds=0.05 passes=1 replacements=1 duration=0.3 rate=2k --dir .";
     let record = compare(&folder("tiering"), params, &[]).unwrap();

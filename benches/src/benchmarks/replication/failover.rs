@@ -109,10 +109,12 @@ fn start_sentinel(trial: Trial<'_>, addr: SocketAddr, earlier: &[Server]) -> Res
     }
     let directory = trial.testbed.scratch()?;
     fs::write(directory.path().join(FILE), lines.join("\n") + "\n")?;
-    let program = trial.system.command.first();
-    let program = program.context("the command is empty")?;
+    // The program with its subcommand, as in `dovetail-bench serve`, but without the options of a server.
+    let words = trial.system.command.iter().map(String::as_str).enumerate();
+    let program = words.take_while(|&(at, word)| at == 0 || word == "serve");
+    let program = program.map(|(_, word)| word);
     let options = "--port {port} --bind 127.0.0.1 --sentinel".split(' ');
-    let args = [program, FILE].into_iter().chain(options);
+    let args = program.chain([FILE]).chain(options);
     let sentinel = System::new("sentinel", Kind::Peer, args);
     Server::start(&sentinel, directory, trial.testbed.pinning.server)
 }

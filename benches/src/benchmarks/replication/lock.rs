@@ -136,7 +136,9 @@ fn compete(plan: Plan, number: usize, mut client: Client, mut rng: SmallRng) -> 
     let key = format!("lock:{}", number / CLIENTS_PER_LOCK);
     let ttl = plan.ttl_ms.to_string();
     let mut counts = Counts::default();
-    while Instant::now() < plan.end {
+    // Each client tries at least once, however late its thread begins.
+    let mut is_first = true;
+    while std::mem::take(&mut is_first) || Instant::now() < plan.end {
         let token = format!("{number}:{}", counts.acquisitions);
         let taken = client.call(&["SET", &key, &token, "NX", "PX", &ttl])?;
         if !taken.is_null() {
