@@ -70,6 +70,8 @@ const ESSENTIAL: usize = 3;
 const SAMPLES_BEYOND: f64 = 10.0;
 /// The generator spoils a percentile if the same percentile of its own lag is more than this share of it.
 const MAX_LAG_SHARE: f64 = 0.5;
+/// A run is invalid if the generator had no core for more than this share of the time.
+const MAX_PREEMPTED: f64 = 0.02;
 /// How often a measurement is made at most, while the generator spoils it.
 const ATTEMPTS: u32 = 3;
 
@@ -87,7 +89,7 @@ fn round(round: &mut Round) -> Result<()> {
         while attempts < ATTEMPTS
             && filled.workload.recording().is_none()
             && !is_generator_bound(trial, &run, usage)
-            && spoiled(&run, &PERCENTILES[..ESSENTIAL]).is_some()
+            && fault_of_generator(&run).is_some()
         {
             attempts += 1;
             filled.fill(trial)?;
@@ -162,7 +164,7 @@ fn measure(trial: Trial<'_>, filled: &mut Filled) -> Result<(OpenOutcome, Usage)
         if let Some(recording) = workload.recording() {
             let replay = recording.connect(&server.endpoint)?;
             let speed = scenario.number_of("speed");
-            return server.usage_during(|| replay.run_timed(speed));
+            return server.usage_during(|| OpenOutcome::of(|| replay.run_timed(speed)));
         }
         let schedule = Schedule {
             rate: scenario.number_of("rate"),
@@ -179,7 +181,7 @@ fn measure(trial: Trial<'_>, filled: &mut Filled) -> Result<(OpenOutcome, Usage)
             length: WARM_UP,
             ..schedule
         })?;
-        server.usage_during(|| generator.run_open(schedule))
+        server.usage_during(|| OpenOutcome::of(|| generator.run_open(schedule)))
     })?;
     ensure!(
         run.outcome.requests > 0,
@@ -201,6 +203,14 @@ fn spoiled(run: &OpenOutcome, percentiles: &[f64]) -> Option<f64> {
     supported(run, percentiles).into_iter().find(|&percent| {
         run.lags.micros_at(percent) > MAX_LAG_SHARE * run.outcome.latencies.micros_at(percent)
     })
+}
+
+/// Why the run says more about the generator than about the server, if it does.
+fn fault_of_generator(run: &OpenOutcome) -> Option<&'static str> {
+    if run.preempted.as_secs_f64() > MAX_PREEMPTED * run.seconds() {
+        return Some("other threads took the core of the load generator");
+    }
+    spoiled(run, &PERCENTILES[..ESSENTIAL]).map(|_| "the load generator did not keep its schedule")
 }
 
 fn is_generator_bound(trial: Trial<'_>, run: &OpenOutcome, usage: Usage) -> bool {
@@ -225,10 +235,9 @@ fn put_run(row: &mut Row, run: &OpenOutcome, usage: Usage) {
         row.total("unanswered", run.unanswered as f64);
         row.note("unanswered requests count with their wait so far: latencies are lower bounds");
     }
-    let (essential, tail) = PERCENTILES.split_at(ESSENTIAL);
-    if spoiled(run, essential).is_some() {
-        row.invalidate("the load generator did not keep its schedule");
-    } else if let Some(percent) = spoiled(run, tail) {
+    if let Some(fault) = fault_of_generator(run) {
+        row.invalidate(fault);
+    } else if let Some(percent) = spoiled(run, &PERCENTILES[ESSENTIAL..]) {
         row.note(format!("p{percent} was mostly send lag in some round"));
     }
 }
@@ -281,9 +290,12 @@ mod tests {
     }
 
     #[test]
-    fn late_generator_makes_the_row_invalid() {
+    fn late_or_preempted_generator_makes_the_row_invalid() {
         assert!(row_of(&run(1_000, 10)).invalid.is_none());
         assert!(row_of(&run(1_000, 60)).invalid.is_some());
+        let mut preempted = run(1_000, 10);
+        preempted.preempted = preempted.length / 10;
+        assert!(row_of(&preempted).invalid.is_some());
     }
 
     #[test]

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use anyhow::Result;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::generator::Outcome;
-use crate::measure::Latencies;
+use crate::measure::{Latencies, ThreadClock};
 
 /// A run is saturated if its throughput is below this share of the offered load.
 const SUSTAINED: f64 = 0.95;
@@ -64,9 +65,20 @@ pub(crate) struct OpenOutcome {
     pub(crate) lags: Latencies,
     /// The time that the generator has spent on requests and replies. It polls for the rest of the time.
     pub(crate) busy: Duration,
+    /// The time in which the generator was ready to run, but another thread had its core.
+    pub(crate) preempted: Duration,
 }
 
 impl OpenOutcome {
+    /// Runs an open loop in this thread, and fills in [`Self::preempted`].
+    pub(crate) fn of(run: impl FnOnce() -> Result<Self>) -> Result<Self> {
+        let clock = ThreadClock::of_this_thread()?;
+        let before = clock.times()?;
+        let mut run = run()?;
+        run.preempted = Duration::from_nanos(clock.times()?.since(before).wait_ns);
+        Ok(run)
+    }
+
     /// Requests that became due, per second.
     pub(crate) fn offered(&self) -> f64 {
         (self.outcome.requests + self.unanswered) as f64 / self.length.as_secs_f64()
