@@ -128,7 +128,11 @@ pub(super) fn warm_generator(
     clients: usize,
 ) -> Result<Generator> {
     let mut generator = generator(trial, addr, workload, clients)?;
-    generator.run_until(Limit::Time(WARM_UP))?;
+    let measured = trial
+        .scenario
+        .given("seconds")
+        .map(|_| trial.scenario.duration_of("seconds"));
+    generator.run_until(Limit::Time(WARM_UP.min(measured.unwrap_or(WARM_UP))))?;
     Ok(generator)
 }
 

@@ -37,8 +37,11 @@ const CHARTS: &[(&str, &str, &str, &[Pick])] = &[
 const REQUESTS: &[Pick] = &[
     ("GET, no pipeline: CPU time, us", "strings", "workload=get pipeline=1", CPU),
     ("GET, no pipeline: k requests/s", "strings", "workload=get pipeline=1", THROUGHPUT),
+    ("GET, 30,000 per second in an open loop: p99, us", "fixed-rate", "workload=get", "p99 latency, us"),
     ("GET, pipeline of 16: CPU time, us", "strings", "workload=get pipeline=16", CPU),
     ("GET, pipeline of 16: k requests/s", "strings", "workload=get pipeline=16", THROUGHPUT),
+    ("YCSB A: CPU time, us", "ycsb", "workload=ycsb-a", CPU),
+    ("YCSB A: k operations/s", "ycsb", "workload=ycsb-a", THROUGHPUT),
 ];
 
 /// Returns the tables by the names of their markers, and adds the charts to `files`.
