@@ -1,9 +1,9 @@
 //! An expiry storm: the stall of sampled and of ordered expiry, with and without TTL jitter.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 use super::{Figure, Lesson, Results, Verdict};
-use crate::benchmarks::expiry::{DELETED, STALE, STALL};
+use crate::benchmarks::expiry::{DELETED, PREEMPTED, STALE, STALL};
 
 pub(super) static LESSON: Lesson = Lesson {
     name: "expiry",
@@ -31,6 +31,12 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let storm = stall("sampled", "0")?;
     let jittered = stall("sampled", jitter)?;
     let ordered = stall("ordered", "0")?;
+    // The limit of 25 ms is wall time, so a server that shares its core does less in a cycle.
+    let preempted = results.sample("sampled spread=0", PREEMPTED)?;
+    ensure!(
+        preempted.median() < storm.median() / 2.0,
+        "other programs took the server's core for {preempted} ms of the storm's longest cycle: use a quiet machine"
+    );
     let checks = [
         ("a storm stalls clients", storm.median() >= STALL_MS),
         ("jitter shortens the stall", storm.exceeds(jittered, 1.25)),
@@ -51,19 +57,23 @@ mod tests {
     use super::*;
     use crate::notes::{Support, steady_row};
 
-    fn support(storm: f64, jittered: f64, ordered: f64) -> Support {
-        let rows = [
+    fn support(storm: f64, jittered: f64, ordered: f64, preempted: f64) -> Option<Support> {
+        let mut rows = [
             steady_row("spread=0", "sampled", STALL, storm),
             steady_row("spread=1", "sampled", STALL, jittered),
             steady_row("spread=0", "ordered", STALL, ordered),
         ];
-        verdict(&Results(&rows)).unwrap().support
+        rows[0]
+            .metrics
+            .extend(steady_row("", "", PREEMPTED, preempted).metrics);
+        verdict(&Results(&rows)).ok().map(|verdict| verdict.support)
     }
 
     #[test]
     fn verdict_follows_the_measurements() {
-        assert_eq!(support(25.0, 6.0, 0.3), Support::Confirmed);
-        assert_eq!(support(25.0, 25.0, 0.3), Support::Partly);
-        assert_eq!(support(0.3, 0.3, 0.3), Support::NotConfirmed);
+        assert_eq!(support(25.0, 6.0, 0.3, 0.0), Some(Support::Confirmed));
+        assert_eq!(support(25.0, 25.0, 0.3, 0.0), Some(Support::Partly));
+        assert_eq!(support(0.3, 0.3, 0.3, 0.0), Some(Support::NotConfirmed));
+        assert_eq!(support(8.0, 8.0, 0.3, 17.0), None);
     }
 }

@@ -39,6 +39,8 @@ pub(super) struct Probes {
     pub(super) count: u64,
     /// GETs without a CPU value, because the generator waited for its own core meanwhile.
     pub(super) disturbed: u64,
+    /// The longest GET without the time in which the server had no core, and that time.
+    pub(super) longest: (Duration, Duration),
     /// The last reading of the server's CPU time that differed from the reading before.
     last_cpu_ns: u64,
     /// Durations of the GETs since the server's CPU time last changed, without the time in which the server had no
@@ -66,8 +68,10 @@ impl Probes {
         self.count += 1;
         self.wall.record(probe.wall, 1);
         if probe.generator_wait_ns < DISTURBED_WAIT_NS {
-            let server_wait_ns = Duration::from_nanos(probe.server_wait_ns);
-            self.pending.push(probe.wall.saturating_sub(server_wait_ns));
+            let server_wait = Duration::from_nanos(probe.server_wait_ns);
+            let running = probe.wall.saturating_sub(server_wait);
+            self.longest = self.longest.max((running, server_wait));
+            self.pending.push(running);
         } else {
             self.disturbed += 1;
         }
@@ -172,6 +176,7 @@ mod tests {
         long.server_wait_ns = 8_900_000;
         probes.add(long);
         assert!((probes.cpu.percentiles().max - 100.0).abs() < 0.2);
+        assert_eq!(probes.longest.1, Duration::from_micros(8_900));
     }
 
     #[test]

@@ -23,6 +23,7 @@ const GET: &[u8] = b"*2\r\n$3\r\nGET\r\n$16\r\nstays:0000000000\r\n";
 const DBSIZE: &[u8] = b"*1\r\n$6\r\nDBSIZE\r\n";
 
 pub(crate) const STALL: &str = "max stall in server CPU time during expiry, ms";
+pub(crate) const PREEMPTED: &str = "server preempted in that stall, ms";
 pub(crate) const DELETED: &str = "time to delete all expired keys, s";
 pub(crate) const STALE: &str = "max stale keys, k";
 
@@ -144,6 +145,7 @@ impl Watch {
         row.lower_is_better(STALL, cpu.max.max(after.cpu.percentiles().max) / 1e3);
         let all_gone = (left == 0.0).then(|| since_last(at));
         row.lower_is_better(DELETED, all_gone);
+        row.detail(PREEMPTED, 1e3 * during.longest.1.as_secs_f64());
         row.detail("CPU p99.9 us", cpu.p999);
         wall.max = wall.max.max(after.wall.percentiles().max);
         row.latency_details("", wall);
