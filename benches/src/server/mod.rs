@@ -15,7 +15,7 @@ pub(crate) mod variants;
 
 pub(crate) use self::process::Server;
 pub(crate) use self::programs::{Pinning, Running, silent, succeeds};
-pub(crate) use self::saves::{await_idle, save, saves_in, saves_since};
+pub(crate) use self::saves::{await_idle, save, saves_in};
 pub(crate) use self::systems::{Kind, Programs, System};
 pub(crate) use self::target::Target;
 pub(crate) use self::testbed::{SystemVersion, Testbed};

@@ -33,12 +33,6 @@ pub(crate) fn await_idle(client: &mut Client) -> Result<Fields> {
     await_saves(client, None)
 }
 
-/// Like [`await_idle`]. Returns how many saves the server has made since [`saves_in`] returned `earlier`.
-pub(crate) fn saves_since(client: &mut Client, earlier: Option<u64>) -> Result<Option<f64>> {
-    let both = saves_in(&await_idle(client)?).zip(earlier);
-    Ok(both.map(|(now, then)| (now - then) as f64))
-}
-
 fn await_saves(client: &mut Client, least: Option<u64>) -> Result<Fields> {
     let mut info = Fields::default();
     let otherwise = "the snapshot or rewrite has not ended";

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::process::Server;
-use super::programs::{Pinning, succeeds};
+use super::programs::Pinning;
 use super::systems::System;
 use crate::measure::Process;
 
@@ -77,12 +77,6 @@ impl Testbed {
                 build: program.map_or_else(String::new, |it| format!("{:016x}", xxh3_64(&it))),
             });
         }
-    }
-
-    /// Writes the page cache to the disk, so that the next server does not pay for the writes of the previous one.
-    pub(crate) fn flush_page_cache(&self) {
-        // If `sync` fails, as on file systems that do not support it, the results only vary more.
-        succeeds(&["sync", "-f", &self.parent.to_string_lossy()]);
     }
 
     /// Returns the versions of all systems that have run, sorted by name.
