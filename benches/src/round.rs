@@ -285,7 +285,7 @@ impl Round {
 
 /// The order in which the systems are measured in a round. Each odd round reverses the order of the round before, so that
 /// a slow change of the machine's speed affects all systems equally.
-fn order(systems: usize, round: u32, seed: u64) -> Vec<usize> {
+pub(crate) fn order(systems: usize, round: u32, seed: u64) -> Vec<usize> {
     let seed = seed.wrapping_mul(0x9e37_79b9);
     let mut rng = SmallRng::seed_from_u64(seed.wrapping_add(u64::from(round / 2)));
     let mut order: Vec<usize> = (0..systems).collect();
@@ -297,7 +297,7 @@ fn order(systems: usize, round: u32, seed: u64) -> Vec<usize> {
 }
 
 /// A progress bar on standard error.
-fn progress(steps: usize) -> ProgressBar {
+pub(crate) fn progress(steps: usize) -> ProgressBar {
     let style =
         ProgressStyle::with_template("[{elapsed_precise}] {bar:30} {percent:>3}% {wide_msg}");
     ProgressBar::new(steps as u64)

@@ -12,6 +12,7 @@ pub(crate) mod persistence;
 pub(crate) mod replication;
 pub(crate) mod requests;
 mod search;
+pub(crate) mod spec;
 mod stalls;
 mod tiering;
 mod tls_handshakes;
@@ -22,6 +23,7 @@ use crate::round::Benchmark;
 pub(crate) static BENCHMARKS: &[&Benchmark] = &[
     &requests::BENCHMARK,
     &latency::BENCHMARK,
+    &spec::BENCHMARK,
     &tls_handshakes::BENCHMARK,
     &engine::BENCHMARK,
     &memory::BENCHMARK,

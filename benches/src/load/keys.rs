@@ -209,7 +209,7 @@ fn coprime_stride(keys: u32) -> u32 {
     stride
 }
 
-pub(super) fn gcd(a: usize, b: usize) -> usize {
+pub(crate) fn gcd(a: usize, b: usize) -> usize {
     if b == 0 { a } else { gcd(b, a % b) }
 }
 

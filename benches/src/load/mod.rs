@@ -2,6 +2,7 @@
 
 mod client;
 mod connections;
+mod counted;
 pub(crate) mod documents;
 mod endpoint;
 mod generator;
@@ -22,9 +23,10 @@ mod writers;
 mod ycsb;
 
 pub(crate) use self::client::{Client, Fields, SET, texts};
+pub(crate) use self::counted::CountedLoad;
 pub(crate) use self::endpoint::{CONNECT_TIMEOUT, Endpoint, Login, Node};
 pub(crate) use self::generator::{Generator, Limit, Outcome, Source, WARM_UP};
-pub(crate) use self::keys::{Distribution, KEY_BYTES, KeyStream, key_name};
+pub(crate) use self::keys::{Distribution, KEY_BYTES, KeyStream, gcd, key_name};
 pub(crate) use self::open_loop::OpenLoop;
 pub(crate) use self::paced::{Pace, Samples};
 

@@ -12,6 +12,8 @@ const LINE_MAX: usize = 64 * 1024;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ReplyCounts {
     pub(crate) replies: u64,
+    /// The size of all replies.
+    pub(crate) bytes: u64,
     /// Error replies, alone or inside an array.
     pub(crate) errors: u64,
     /// Nil bulk strings and arrays.
@@ -42,6 +44,7 @@ impl ReplyCounts {
     /// Adds the counts of another connection.
     pub(crate) fn add(&mut self, other: Self) {
         self.replies += other.replies;
+        self.bytes += other.bytes;
         self.errors += other.errors;
         self.nils += other.nils;
         self.zeros += other.zeros;
@@ -62,6 +65,7 @@ impl Scanner {
     /// not be used afterwards.
     pub(crate) fn feed(&mut self, bytes: &[u8], counts: &mut ReplyCounts) -> Result<u64> {
         let before = counts.replies;
+        counts.bytes += bytes.len() as u64;
         let mut rest = self.skip_bulk(bytes, counts);
         if !self.partial.is_empty() && !rest.is_empty() {
             rest = self.resume(rest, counts)?;

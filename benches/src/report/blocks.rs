@@ -4,6 +4,7 @@
 use super::bars::{self, Group};
 use super::chart::Chart;
 use super::comparison::{Comparison, comparisons};
+use super::spec::Summary;
 use super::{INVALID, Table, capital, curves, number, traces};
 use crate::measure::Stats;
 use crate::parameters::Scenario;
@@ -83,6 +84,9 @@ fn common_prefix(rows: &[Row]) -> usize {
 }
 
 pub(super) fn blocks(section: &Section) -> Vec<Block> {
+    if let Some(summary) = Summary::of(section) {
+        return summary.blocks();
+    }
     let (rows, common) = shortened(section);
     let mut blocks = Vec::new();
     if !section.traces.is_empty() {

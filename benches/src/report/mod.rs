@@ -10,6 +10,7 @@ pub(crate) mod export;
 mod lessons;
 pub(crate) mod overview;
 mod page;
+mod spec;
 mod traces;
 
 use std::fs;

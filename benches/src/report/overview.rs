@@ -3,6 +3,7 @@
 use super::blocks::{Block, blocks, shortened};
 use super::comparison::comparisons;
 use super::page::Page;
+use super::spec::Summary;
 use super::{INVALID, Table, lessons, number};
 use crate::measure::{Machine, Stats};
 use crate::record::{Record, Section, distinct};
@@ -97,6 +98,10 @@ pub(crate) fn text(record: &Record) -> String {
     let mut text = versions(record);
     for section in record.sections.iter().filter(|one| one.runs > 0) {
         text += &format!("\n\n== {}", section.title);
+        if let Some(summary) = Summary::of(section) {
+            text += &summary.text();
+            continue;
+        }
         for Block { title, table, .. } in blocks(section) {
             text.extend(table.map(|table| format!("\n\n{title}{}", table.print())));
         }
@@ -165,6 +170,9 @@ fn overview(sections: &[&Section]) -> Table {
 fn add_section(page: &mut Page, section: &Section) {
     page.text(&section.text);
     page.code(&section.command);
+    if let Some(summary) = Summary::of(section) {
+        return summary.add_to(page);
+    }
     remarks(section).iter().for_each(|line| page.text(line));
     // Comparisons that have only one small chart are shown side by side.
     let is_small = |block: &Block| block.charts.len() == 1 && block.exact.is_some();

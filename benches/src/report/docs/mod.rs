@@ -17,6 +17,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 
 use super::blocks::{blocks, shortened};
 use super::page::chart_file;
+use super::spec::Summary;
 use super::{export, lessons, overview, print_text, read_text, write_text};
 use crate::record::{Record, distinct};
 
@@ -32,7 +33,7 @@ const END: &str = "<!-- end of figure -->";
 /// Earlier runs that are shown as one table with charts. Each name is that of a marker, and of a record.
 const SIDE_BY_SIDE: [&str; 4] = ["tiering", "tiering-stores", "tiering-hour", "indexes"];
 /// The sections of the published run whose charts are shown beside their tables.
-const WITH_CHARTS: [&str; 1] = ["latency"];
+const WITH_CHARTS: [&str; 2] = ["latency", "spec"];
 
 /// Pairs of a name and a text: of markers, or of files.
 type Texts = Vec<(String, String)>;
@@ -142,8 +143,12 @@ fn all_tables(record: &Record, files: &mut Texts) -> String {
         let about = &section.text;
         let command = &section.command;
         text += &format!("\n## {title}\n\n{about}\n\n    {command}\n");
-        for line in overview::remarks(section) {
-            text += &format!("\n{line}\n");
+        if let Some(summary) = Summary::of(section) {
+            text += &summary.markdown();
+        } else {
+            for line in overview::remarks(section) {
+                text += &format!("\n{line}\n");
+            }
         }
         for block in blocks(section) {
             if block.table.is_none() && WITH_CHARTS.contains(&section.name.as_str()) {

@@ -1,0 +1,63 @@
+//! The benchmark `spec` runs scenarios from YAML files on real servers, and says why it leaves one out.
+
+use std::fs;
+use std::process::Command;
+
+use dovetail_testkit::process::TempDir;
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_dovetail-plugins");
+
+/// A scenario with 100 lists of one element.
+fn scenario(declared_keys: u32, arguments: &str) -> String {
+    let keys = "--key-minimum 1 --key-maximum 100 -c 2 -t 2";
+    format!(
+        "tested-groups: [list]
+redis-topologies: [oss-standalone]
+dbconfig:
+  check: {{keyspacelen: {declared_keys}}}
+  preload_tool:
+    tool: memtier_benchmark
+    arguments: --command 'LPUSH __key__ __data__' --command-key-pattern P -n 25 {keys}
+clientconfig:
+  tool: memtier_benchmark
+  arguments: {arguments} {keys}
+"
+    )
+}
+
+#[test]
+fn each_scenario_gets_its_dataset_or_a_reason() {
+    let folder = TempDir::new().unwrap();
+    let pop = "--command 'LPOP __key__' --command-key-pattern P -n 25";
+    let scan = "--command 'SCAN 0' --scan-incremental-iteration -n 25";
+    for (name, keys, arguments) in [
+        ("pop-once", 100, pop),
+        ("pop-again", 100, pop),
+        ("scan", 100, scan),
+        ("wrong-type", 100, "--ratio 0:1 -n 25"),
+        ("wrong-count", 99, pop),
+        ("unknown", 100, "--rate-limiting 5"),
+    ] {
+        let file = folder.path().join(format!("{name}.yml"));
+        fs::write(file, scenario(keys, arguments)).unwrap();
+    }
+    let output = Command::new(PROGRAM)
+        .current_dir(folder.path())
+        .args("spec suites=. seconds=100 cores=free server=dovetail,twin --peer".split(' '))
+        .arg(format!("twin={PROGRAM} serve"))
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    for part in [
+        "3 of 6 ran",
+        "the option --rate-limiting",
+        "100 keys instead of the declared 99",
+        "INVALID, the server replied WRONGTYPE",
+    ] {
+        assert!(text.contains(part), "{part} in {text}");
+    }
+    // After the warm-up, each server pops the 75 elements that are left. Each has 32 bytes, and 39 as a reply.
+    let is_full =
+        |line: &&str| line.starts_with("pop-") && line.contains(" 75 ") && line.contains(" 39 ");
+    assert_eq!(text.lines().filter(is_full).count(), 4, "{text}");
+}

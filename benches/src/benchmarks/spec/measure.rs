@@ -1,0 +1,229 @@
+//! Fills the servers with a dataset, and gives each of them the same requests of one scenario.
+//!
+//! A warm-up of growing steps runs on all servers alike. Its cost decides how many requests are measured. So a load
+//! that drains or grows its data does the same work on a fast server as on a slow one.
+
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use dovetail_testkit::value::write_request;
+
+use super::memtier::Load;
+use super::stream::{Streams, is_staggered};
+use super::suite::Dataset;
+use crate::load::{Client, CountedLoad, Outcome, gcd};
+use crate::parameters::rounded_down;
+use crate::server::{Server, System, Testbed};
+
+/// The share of the declared number of keys by which a dataset may differ. Scripts add a few keys of their own.
+const KEYS_TOLERANCE: f64 = 0.001;
+/// The length of the warm-up, as a share of the measurement.
+const WARM_UP: f64 = 0.25;
+/// A measurement may take this many times longer than asked for, if it can then use more of its connections.
+const STRETCH: f64 = 3.0;
+/// The pause after which a server has gone to sleep, so that its CPU time is exact.
+const PAUSE: Duration = Duration::from_millis(1);
+/// The most by which user and system time together, which come in ticks, can be too high, in seconds.
+const TICKS_ERROR: f64 = 0.02;
+
+/// Starts a server, and writes the dataset.
+pub(super) fn start_filled(
+    testbed: &Testbed,
+    system: &System,
+    dataset: &Dataset,
+    seed: u64,
+) -> Result<Server> {
+    let directives = dataset.directives.iter();
+    let options = directives.flat_map(|(name, value)| [format!("--{name}"), value.clone()]);
+    let server = testbed.start_empty(&system.with_options(options));
+    let server = server.or_else(|error| {
+        ensure_directives(testbed, system, dataset)?;
+        Err(error)
+    })?;
+    let mut client = server.client()?;
+    if let Some(load) = &dataset.preload {
+        let mut streams = Streams::new(load, !seed);
+        let connections = usize::try_from(load.connections)?;
+        let requests = load.requests.unwrap_or(0).saturating_mul(load.connections);
+        let write = |number, out: &mut _| streams.write_next(number as usize % connections, out);
+        client.send_each(u32::try_from(requests)?, write)?;
+    }
+    let write = |number, out: &mut _| write_request(&dataset.init[number as usize], out);
+    client.send_each(u32::try_from(dataset.init.len())?, write)?;
+    ensure_declared_keys(&mut client, dataset)?;
+    if dataset.is_in_file {
+        client.call(&["SAVE"])?;
+        client.call(&["FLUSHALL", "SYNC"])?;
+    }
+    Ok(server)
+}
+
+/// Fails if the server lacks a directive of the dataset, or does not even start without them.
+fn ensure_directives(testbed: &Testbed, system: &System, dataset: &Dataset) -> Result<()> {
+    let server = testbed.start_empty(system)?;
+    let mut client = server.client()?;
+    for (name, _) in &dataset.directives {
+        let is_known = !client.call(&["CONFIG", "GET", name])?.elements().is_empty();
+        ensure!(is_known, "the server lacks the directive {name}");
+    }
+    Ok(())
+}
+
+pub(super) fn ensure_declared_keys(client: &mut Client, dataset: &Dataset) -> Result<()> {
+    let keys = client.call_for_number(&["DBSIZE"])?;
+    let declared = dataset.keys.unwrap_or(keys);
+    ensure!(
+        keys.abs_diff(declared) as f64 <= KEYS_TOLERANCE * declared as f64,
+        "the dataset has {keys} keys instead of the declared {declared}"
+    );
+    Ok(())
+}
+
+/// The result of some requests on one server.
+#[derive(Debug)]
+pub(super) struct Sample {
+    pub(super) outcome: Outcome,
+    /// The CPU time of all threads of the server, in seconds.
+    pub(super) cpu: f64,
+}
+
+/// The load of a scenario on one server.
+///
+/// It runs in turns. In a turn, one connection sends the fewest requests that are whole pipelines and whole sequences of
+/// commands. The turns go round the connections.
+#[derive(Debug)]
+pub(super) struct Runner<'a> {
+    server: &'a Server,
+    load: &'a Load,
+    connections: CountedLoad,
+    streams: Streams<'a>,
+    turns_done: u64,
+}
+
+/// The requests in a pipeline, and the pipelines in a turn.
+fn turn_of(load: &Load) -> (u64, u64) {
+    let depth = load.pipeline.min(load.requests.unwrap_or(u64::MAX));
+    let is_sequence = !is_staggered(load) && load.cycle() <= 1000;
+    let cycle = if is_sequence { load.cycle() } else { 1 };
+    let [small, other] = [cycle, depth].map(|it| usize::try_from(it).unwrap_or(1));
+    (depth, cycle / gcd(small, other) as u64)
+}
+
+impl<'a> Runner<'a> {
+    pub(super) fn connect(server: &'a Server, load: &'a Load, seed: u64) -> Result<Self> {
+        Ok(Self {
+            server,
+            load,
+            connections: CountedLoad::connect(server.addr, usize::try_from(load.connections)?)?,
+            streams: Streams::new(load, seed),
+            turns_done: 0,
+        })
+    }
+
+    pub(super) fn run_turns(&mut self, turns: u64) -> Result<Sample> {
+        let count = self.load.connections;
+        let (depth, batches) = turn_of(self.load);
+        let before = self.turns_done;
+        self.turns_done += turns;
+        let share = |turns: u64, index: u64| (turns + count - 1 - index) / count;
+        let quota = |index| batches * (share(before + turns, index) - share(before, index));
+        let quotas = (0..count).map(quota).collect();
+        if self.load.follows_cursor {
+            self.find_cursors(usize::try_from(share(self.turns_done, 0))?)?;
+        }
+        thread::sleep(PAUSE);
+        let (outcome, usage) = self.server.process.usage_during(|| {
+            let outcome = self.connections.run_batches(quotas, |index, out| {
+                (0..depth).for_each(|_| self.streams.write_next(index, out));
+                depth
+            });
+            thread::sleep(PAUSE);
+            outcome
+        })?;
+        // Only the ticks include threads and children that have ended.
+        let ticked = usage.user + usage.system + usage.children - TICKS_ERROR;
+        let cpu = usage.cpu.max(ticked);
+        Ok(Sample { outcome, cpu })
+    }
+
+    /// Iterates ahead of the load until it knows `count` cursors. They stay valid, because a SCAN changes nothing.
+    fn find_cursors(&mut self, count: usize) -> Result<()> {
+        let command = &self.load.commands[0];
+        let position = command.cursor_position().context("no cursor")?;
+        let args = command.args.iter().map(|arg| str::from_utf8(arg));
+        let args = args.collect::<Result<Vec<_>, _>>()?;
+        let mut client = self.server.client()?;
+        let cursors = &mut self.streams.cursors;
+        while cursors.len() < count {
+            let mut args = args.clone();
+            args[position] = &cursors[cursors.len() - 1];
+            let reply = client.call(&args)?;
+            let next = reply.elements().first().context("SCAN has no cursor")?;
+            cursors.push(next.text());
+        }
+        Ok(())
+    }
+}
+
+/// Warms the servers up, and returns the number of turns that takes `seconds` of CPU time, of server and generator.
+/// `step` runs some turns on each server, and returns their mean cost in seconds.
+pub(super) fn calibrate(load: &Load, seconds: f64, mut step: impl FnMut(u64) -> f64) -> u64 {
+    let (depth, batches) = turn_of(load);
+    let each = |requests: u64| (requests / (depth * batches)).max(1);
+    let all = load
+        .requests
+        .map_or(u64::MAX, |it| each(it).saturating_mul(load.connections));
+    let mut done = 0;
+    let mut spent = 0.0;
+    let mut cost = f64::INFINITY;
+    let fitting = |seconds: f64, cost: f64| u64::from(rounded_down(seconds / cost)).max(1);
+    // The last step comes near the end of the warm-up. A further one would be too short to tell the cost.
+    while done < all / 4 && spent < 0.6 * WARM_UP * seconds {
+        let turns = fitting(WARM_UP * seconds - spent, cost).min(8 * done + 1);
+        let turns = turns.min(all / 4 - done);
+        let took = step(turns);
+        done += turns;
+        spent += took;
+        cost = took / turns as f64;
+    }
+    let turns = match fitting(seconds, cost) {
+        turns if turns >= load.connections => turns - turns % load.connections,
+        _ => fitting(STRETCH * seconds, cost).min(load.connections),
+    };
+    turns.min(all - done)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The turns of the warm-up and of the measurement of one second, if a turn costs `cost` seconds.
+    fn turns(line: &str, cost: f64) -> (u64, u64) {
+        let mut warm_up = 0;
+        let measured = calibrate(&Load::parse(line).unwrap(), 1.0, |turns| {
+            warm_up += turns;
+            turns as f64 * cost
+        });
+        (warm_up, measured)
+    }
+
+    #[test]
+    fn measurement_has_the_same_turns_on_each_connection_if_they_fit() {
+        assert_eq!(turns("--test-time 9", 1.0 / 1024.0), (256, 1000));
+        assert_eq!(turns("--test-time 9", 1.0 / 128.0).1, 200);
+        assert_eq!(turns("--test-time 9", 0.5), (1, 6));
+    }
+
+    #[test]
+    fn load_never_exceeds_its_specified_requests() {
+        assert_eq!(turns("--command PING -n 60 -c 1 -t 1", 1e-6), (15, 45));
+        assert_eq!(turns("--command SAVE -n 1 -c 1 -t 1", 1e-6), (0, 1));
+    }
+
+    #[test]
+    fn turn_has_whole_pipelines_and_whole_transactions() {
+        let line = "--command MULTI --command PING --command EXEC --pipeline 10 --test-time 9";
+        assert_eq!(turn_of(&Load::parse(line).unwrap()), (10, 3));
+    }
+}

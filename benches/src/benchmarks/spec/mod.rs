@@ -1,0 +1,308 @@
+//! The scenarios of `redis-benchmarks-specification`, read from its files and run by our load generator.
+//!
+//! All servers run side by side, and take turns within each scenario. Scenarios with the same dataset share the
+//! servers until one of them changes the data.
+
+mod measure;
+mod memtier;
+mod stream;
+mod suite;
+
+use std::path::Path;
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+use dovetail_base::glob::{self, CaseFold};
+
+use self::measure::{Runner, Sample, calibrate, ensure_declared_keys, start_filled};
+use self::suite::Test;
+use super::common::{self, CORES, SECONDS};
+use crate::parameters::{Parameter, Role, Scenario, values_of};
+use crate::record::Row;
+use crate::round::{Benchmark, Round, order, progress};
+use crate::server::Server;
+
+pub(crate) static BENCHMARK: Benchmark = Benchmark {
+    name: "spec",
+    title: "The scenarios of redis-benchmarks-specification",
+    text: "Each scenario is read from its file and sent by our load generator, in a closed loop. All servers get the same \
+        data and the same requests. A measurement is much shorter than the minutes that the specification asks for, \
+        and large datasets are scaled down, so the values are not those of memtier_benchmark.",
+    params: &[
+        Parameter::text(
+            "suites",
+            "",
+            "the folder of the unpacked package, or its test-suites",
+        )
+        .with_role(Role::Setting),
+        Parameter::text("test", "*", "names of scenarios, with * and ?").with_role(Role::List),
+        Parameter::text("group", "*", "command groups, such as string or hash")
+            .with_role(Role::List),
+        SECONDS.with_default("0.1").with_role(Role::Setting),
+        Parameter::integer(
+            "dataset-mb",
+            "16",
+            "datasets whose preload has more MB of requests are scaled down; 1M scales none",
+        )
+        .with_role(Role::Setting),
+        Parameter::integer(
+            "memory-gb",
+            "10",
+            "scenarios whose data may need more GB in all servers together are not run",
+        )
+        .with_role(Role::Setting),
+        CORES,
+    ],
+    has_servers: true,
+    rounds: 1,
+    measure: round,
+};
+
+pub(crate) const CPU: &str = "server CPU time per request, us";
+pub(crate) const REPLY_BYTES: &str = "reply bytes";
+pub(crate) const DIVISOR: &str = "dataset divided by";
+pub(crate) const HIT_RATIO: &str = "hit ratio";
+
+/// The memory that a server is assumed to need for each byte of the preload's requests.
+const BYTES_PER_BYTE: f64 = 3.0;
+
+/// In a measurement of fewer seconds of CPU time, a single timer or page fault matters.
+const SHORT: f64 = 0.005;
+
+/// A running server for each system, or the reason why there is none.
+type Servers = Vec<Result<Server, String>>;
+
+fn round(round: &mut Round) -> Result<()> {
+    ensure!(
+        !round.systems.is_empty(),
+        "nothing to measure: no server was found"
+    );
+    let settings = round.scenarios().remove(0);
+    let families = families(round, &settings)?;
+    let bar = progress(families.iter().map(Vec::len).sum());
+    let seed = round.seed.wrapping_add(round.number.into());
+    for mut family in families {
+        let mut servers = Servers::new();
+        let mut is_sorted = family.len() == 1;
+        while let Some(next) = family.last() {
+            if round.deadline.is_some_and(|end| Instant::now() > end) {
+                skip(round, &next.name, "no time was left");
+                family.pop();
+                continue;
+            }
+            bar.set_message(next.name.clone());
+            // The reply to INFO grows with the commands that a server has seen.
+            if servers.is_empty() || next.load.commands.iter().any(|it| it.name() == "INFO") {
+                servers.clear();
+                let start = |system| start_filled(&round.testbed, system, &next.dataset, seed);
+                let started = round.systems.iter().map(start);
+                servers = started
+                    .map(|it| it.map_err(|error| error.to_string()))
+                    .collect();
+            }
+            if !std::mem::replace(&mut is_sorted, true) {
+                family.sort_by_cached_key(|test| rank(test, &servers));
+            }
+            if let Some(test) = family.pop()
+                && !run_test(round, &settings, &test, &servers)
+            {
+                servers.clear();
+            }
+            bar.inc(1);
+        }
+    }
+    bar.finish_and_clear();
+    let rows = &mut round.results.rows;
+    rows.sort_by(|one, other| one.scenario.0.cmp(&other.scenario.0));
+    Ok(())
+}
+
+/// Records why a scenario has no result. The report splits the remark at its first colon.
+fn skip(round: &mut Round, test: &str, reason: &str) {
+    round.results.remarks.push(format!("{test}: {reason}"));
+}
+
+/// The selected scenarios that can be run, in families with the same dataset.
+fn families(round: &mut Round, settings: &Scenario) -> Result<Vec<Vec<Test>>> {
+    let folder = settings.text_of("suites");
+    ensure!(
+        !folder.is_empty(),
+        "give suites=FOLDER; `pip install --no-deps --target FOLDER redis-benchmarks-specification==0.3.47` fills it"
+    );
+    let params = round.params.clone();
+    let is_selected = |param, name: &str| {
+        let mut patterns = values_of(&params, param).iter();
+        patterns.any(|it| glob::matches(it.as_bytes(), name.as_bytes(), CaseFold::Sensitive))
+    };
+    let mut families: Vec<Vec<Test>> = Vec::new();
+    let mut selected = 0;
+    for (name, path) in suite::files_in(Path::new(folder))? {
+        if !is_selected("test", &name) {
+            continue;
+        }
+        let yaml = suite::read_yaml(&path)?;
+        if !is_selected("group", suite::group_of(&yaml)) {
+            continue;
+        }
+        selected += 1;
+        let test = Test::new(&name, &yaml).and_then(|mut test| {
+            let limit = 1e6 * settings.number_of("dataset-mb");
+            let pending = test.dataset.pending_bytes();
+            ensure!(
+                pending <= limit,
+                "its pending entries exceed dataset-mb, and cannot be scaled down"
+            );
+            test.limit_to(limit);
+            let each = BYTES_PER_BYTE * (test.dataset.preload_bytes() + pending);
+            let fits = each * round.systems.len() as f64 <= 1e9 * settings.number_of("memory-gb");
+            ensure!(fits, "its data may need more than memory-gb");
+            Ok(test)
+        });
+        match test {
+            Err(error) => skip(round, &name, &format!("{error:#}")),
+            Ok(test) => match families.iter_mut().find(|it| it[0].dataset == test.dataset) {
+                Some(family) => family.push(test),
+                None => families.push(vec![test]),
+            },
+        }
+    }
+    ensure!(
+        selected > 0,
+        "no scenario in {folder} matches test and group"
+    );
+    Ok(families)
+}
+
+/// Scenarios of a higher rank run earlier: those that write run last, because the data must be loaded again after them.
+fn rank(test: &Test, servers: &Servers) -> bool {
+    let writes = |name: String| {
+        let mut client = servers.iter().flatten().next()?.client().ok()?;
+        let reply = client.call(&["COMMAND", "INFO", &name]).ok()?;
+        let flags = reply.elements().first()?.elements().get(2)?.elements();
+        Some(flags.iter().any(|flag| flag.text() == "write"))
+    };
+    let mut names = test.load.commands.iter().map(memtier::Command::name);
+    names.all(|name| writes(name) == Some(false))
+}
+
+/// Measures a scenario on all servers. Returns whether the next scenario can use them.
+fn run_test(round: &mut Round, settings: &Scenario, test: &Test, servers: &Servers) -> bool {
+    let seed = round.seed.wrapping_add(round.number.into());
+    // Each scenario has its own keys, so that none finds its data in the CPU caches, and its own order of servers.
+    let own = xxhash_rust::xxh3::xxh3_64(test.name.as_bytes());
+    let order = order(servers.len(), round.number, round.seed ^ own);
+    let changes_before = changes(servers);
+    let mut runners = Vec::from_iter(servers.iter().map(|server| {
+        let server = server.as_ref().map_err(String::clone)?;
+        Runner::connect(server, &test.load, seed ^ own).map_err(|error| format!("{error:#}"))
+    }));
+    let mut run_on = |index: usize, turns| {
+        let runner = runners[index].as_mut().map_err(|reason| reason.clone())?;
+        let sample = runner.run_turns(turns).map_err(|it| format!("{it:#}"));
+        sample.inspect_err(|reason| runners[index] = Err(reason.clone()))
+    };
+    let turns = calibrate(&test.load, settings.number_of("seconds"), |turns| {
+        let samples = order.iter().flat_map(|&index| run_on(index, turns));
+        let cost = |it: Sample| it.cpu + it.outcome.generator_cpu_ns as f64 / 1e9;
+        let costs = Vec::from_iter(samples.map(cost));
+        match costs.len() {
+            0 => f64::INFINITY,
+            count => costs.iter().sum::<f64>() / count as f64,
+        }
+    });
+    let mut scenario = settings.clone();
+    let names = [("test", &test.name), ("group", &test.group)];
+    scenario
+        .0
+        .splice(0..0, names.map(|it| (it.0.to_owned(), it.1.clone())));
+    let mut results = Vec::from_iter(order.iter().map(|&index| {
+        let mut row = Row::new(&scenario, &round.systems[index]);
+        let filled = servers[index]
+            .as_ref()
+            .map_err(String::clone)
+            .and_then(|server| {
+                let before = lookups(server);
+                let sample = run_on(index, turns)?;
+                put_sample(&mut row, test, turns, &sample);
+                if let Some((before, after)) = before.zip(lookups(server)) {
+                    row.detail(HIT_RATIO, (after.0 - before.0) / (after.1 - before.1));
+                }
+                check_loaded_file(server, test, &sample).map_err(|it| it.to_string())
+            });
+        (index, filled.map(|()| row))
+    }));
+    results.sort_by_key(|result| result.0);
+    let is_same_failure = results
+        .iter()
+        .all(|it| it.1.is_err() && it.1 == results[0].1);
+    let mut has_failed = false;
+    for (index, result) in results {
+        has_failed |= result.is_err() && servers[index].is_ok();
+        match result {
+            Ok(row) => round.results.rows.push(row),
+            Err(reason) if is_same_failure => skip(round, &test.name, &reason),
+            Err(reason) => {
+                let reason = format!("{}: {reason}", round.systems[index].name);
+                skip(round, &test.name, &reason);
+            }
+        }
+    }
+    let is_admin =
+        |it: &memtier::Command| ["CONFIG", "DEBUG", "SAVE"].contains(&it.name().as_str());
+    let is_unchanged = changes_before.is_some() && changes_before == changes(servers);
+    is_unchanged && !has_failed && !test.load.commands.iter().any(is_admin)
+}
+
+/// Fails if a load that reads an RDB file has not brought its keys back.
+fn check_loaded_file(server: &Server, test: &Test, sample: &Sample) -> Result<()> {
+    if test.dataset.is_in_file && sample.outcome.counts.errors == 0 {
+        ensure_declared_keys(&mut server.client()?, &test.dataset)?;
+    }
+    Ok(())
+}
+
+/// How many changes each server has made to its data; `None` if one does not tell.
+fn changes(servers: &Servers) -> Option<Vec<u64>> {
+    let count = |server: &Server| {
+        let info = server.client()?.info("persistence")?;
+        info.integer("rdb_changes_since_last_save")
+    };
+    servers.iter().flatten().map(|it| count(it).ok()).collect()
+}
+
+/// How many reads of a server have found their key, and how many there were.
+fn lookups(server: &Server) -> Option<(f64, f64)> {
+    let info = server.client().ok()?.info("stats").ok()?;
+    let hits = info.integer("keyspace_hits").ok()?;
+    let misses = info.integer("keyspace_misses").ok()?;
+    Some((hits as f64, (hits + misses) as f64))
+}
+
+fn put_sample(row: &mut Row, test: &Test, turns: u64, sample: &Sample) {
+    let outcome = &sample.outcome;
+    let requests = outcome.requests as f64;
+    row.lower_is_better(CPU, 1e6 * sample.cpu / requests);
+    row.detail("k ops/s", outcome.per_second() / 1e3);
+    row.detail("p99 us", outcome.latencies.percentiles().p99);
+    row.detail("requests", requests);
+    row.detail(REPLY_BYTES, outcome.counts.bytes as f64 / requests);
+    row.detail(DIVISOR, test.divisor as f64);
+    common::put_errors(row, &outcome.counts);
+    if turns < test.load.connections {
+        row.note("the requests are so slow that only some of the connections sent any");
+    }
+    if sample.cpu < SHORT {
+        row.note("less than 5 ms of CPU time were measured");
+    }
+    let seconds = outcome.elapsed.as_secs_f64();
+    if test
+        .load
+        .shortest_ttl()
+        .is_some_and(|ttl| (seconds..=60.0).contains(&ttl))
+    {
+        row.note("its TTLs elapse in the specified time, but not in this measurement");
+    }
+    if test.is_for_io_threads {
+        row.note("the specification runs it only with I/O threads");
+    }
+}
