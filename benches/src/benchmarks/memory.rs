@@ -16,7 +16,7 @@ use crate::measure::Process;
 use crate::parameters::Parameter;
 use crate::record::Row;
 use crate::round::{Benchmark, Trial};
-use crate::server::Server;
+use crate::server::Target;
 
 pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "memory",
@@ -38,7 +38,9 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     ],
     has_servers: true,
     rounds: 1,
-    measure: |round| round.measure_on_new_servers(keys),
+    measure: |round| {
+        round.measure_each(|trial, row| trial.start_target(&[])?.watched(|it| keys(trial, it, row)))
+    },
 };
 
 /// How long the resident set must stay the same before it is read, and how long to wait for that.
@@ -80,7 +82,7 @@ const SHAPES: &[Shape] = &[
     ("json-floats1000", "JSON.SET", 1, |_| format!("$ {}", array(1_000, |n| f64::from(n + 1).sin().to_string()))),
 ];
 
-fn keys(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
+fn keys(trial: Trial<'_>, server: &Target, row: &mut Row) -> Result<()> {
     let mut shapes = SHAPES.iter();
     let shape = shapes.find(|shape| shape.0 == trial.scenario.text_of("shape"));
     let &(_, command, elements, element) = shape.context("the shape is unknown")?;
@@ -106,14 +108,13 @@ fn keys(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
         write_request(&args, out);
     };
     let mut client = server.client()?;
-    let process = server.process;
     // Warm up: the first keys also allocate buffers and tables, which must not count as memory per key.
     client.send_each((WARM_KEYS / divisor).max(1), write)?;
     client.call(&["FLUSHALL"])?;
-    let empty = Memory::read(process, &mut client)?;
-    let ((), usage) = process.usage_during(|| client.send_each(keys, write))?;
-    let per_key = Memory::read(process, &mut client)?.put_growth(empty, keys, "key", row);
-    let peak = process.peak_resident_bytes()?;
+    let empty = Memory::read(server, &mut client)?;
+    let ((), usage) = server.usage_during(|| client.send_each(keys, write))?;
+    let per_key = Memory::read(server, &mut client)?.put_growth(empty, keys, "key", row);
+    let peak = server.sum_of(Process::peak_resident_bytes)?;
     if let count @ 1.. = trial.scenario.u32_of("tracking") {
         track(server, keys, count, row)?;
     }
@@ -130,7 +131,7 @@ fn keys(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
 
 /// Lets `count` clients read all keys with `CLIENT TRACKING ON`. Each first reads them without tracking, so that its
 /// buffers do not count.
-fn track(server: &Server, keys: u32, count: u32, row: &mut Row) -> Result<()> {
+fn track(server: &Target, keys: u32, count: u32, row: &mut Row) -> Result<()> {
     let mut control = server.client()?;
     let mut receiver = server.client()?;
     // By default, servers track at most a million keys.
@@ -142,7 +143,7 @@ fn track(server: &Server, keys: u32, count: u32, row: &mut Row) -> Result<()> {
     let clients = (0..count).map(|_| server.client());
     let mut clients = clients.collect::<Result<Vec<_>>>()?;
     clients.iter_mut().try_for_each(read_all)?;
-    let before = Memory::read(server.process, &mut control)?;
+    let before = Memory::read(server, &mut control)?;
     for client in &mut clients {
         client.call(&["CLIENT", "TRACKING", "ON", "REDIRECT", &redirect])?;
         read_all(client)?;
@@ -153,21 +154,26 @@ fn track(server: &Server, keys: u32, count: u32, row: &mut Row) -> Result<()> {
         items == expected,
         "the server tracks {items} reads instead of {expected}"
     );
-    Memory::read(server.process, &mut control)?.put_growth(before, keys, "tracked key", row);
+    Memory::read(server, &mut control)?.put_growth(before, keys, "tracked key", row);
     Ok(())
 }
 
-/// The resident set and `used_memory` of a server, in bytes.
+/// The resident set and `used_memory` of a server, in bytes. A remote server has only the second.
 #[derive(Clone, Copy)]
 struct Memory {
-    resident: u64,
+    resident: Option<u64>,
     used: Option<u64>,
 }
 
 impl Memory {
-    fn read(process: Process, client: &mut Client) -> Result<Self> {
+    fn read(server: &Target, client: &mut Client) -> Result<Self> {
+        let resident = || server.sum_of(Process::resident_bytes);
+        await_stable(|| match resident()? {
+            Some(bytes) => Ok(bytes),
+            None => Ok(client.used_memory()?.unwrap_or(0)),
+        })?;
         Ok(Self {
-            resident: stable_resident_bytes(process)?,
+            resident: resident()?,
             used: client.used_memory()?,
         })
     }
@@ -182,18 +188,18 @@ impl Memory {
     }
 }
 
-/// Waits until the resident set stops changing, because a server may free or allocate memory after a load.
-fn stable_resident_bytes(process: Process) -> Result<u64> {
+/// Waits until a number of bytes stops changing, because a server may free or allocate memory after a load.
+fn await_stable(mut bytes: impl FnMut() -> Result<u64>) -> Result<()> {
     let begin = Instant::now();
-    let mut last = process.resident_bytes()?;
+    let mut last = bytes()?;
     let mut since = begin;
     while since.elapsed() < STABLE_FOR && begin.elapsed() < STABLE_TIMEOUT {
         thread::sleep(Duration::from_millis(20));
-        let now = process.resident_bytes()?;
+        let now = bytes()?;
         if now.abs_diff(last) > STABLE_TOLERANCE_BYTES {
             last = now;
             since = Instant::now();
         }
     }
-    process.resident_bytes()
+    Ok(())
 }

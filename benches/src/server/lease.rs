@@ -64,7 +64,7 @@ impl Lease {
         let lease = Self { nodes, ids };
         for node in endpoint.each_node() {
             let mut client = Client::connect(node)?;
-            client.call(&["FLUSHALL"])?;
+            flush(&mut client)?;
             for (name, value) in &settings {
                 client.configure(name, value)?;
             }
@@ -92,7 +92,7 @@ impl Drop for Lease {
 
 fn restore(node: &Endpoint, former: &[(String, String)]) -> Result<()> {
     let mut client = Client::connect(node)?;
-    let flushed = client.call(&["FLUSHALL"]);
+    let flushed = flush(&mut client);
     let now = directives(&mut client, "*")?;
     let mut refused = Vec::new();
     for (name, value) in former.iter().filter(|it| !now.contains(it)) {
@@ -106,7 +106,16 @@ fn restore(node: &Endpoint, former: &[(String, String)]) -> Result<()> {
         "CONFIG SET has failed for {}",
         refused.join(", ")
     );
-    flushed.map(drop)
+    flushed
+}
+
+/// Deletes all keys. Freeing them in the background would add CPU time to the next measurement.
+fn flush(client: &mut Client) -> Result<()> {
+    if client.ask(&["FLUSHALL", "SYNC"])?.is_error() {
+        // Servers before Redis 6.2 lack the option.
+        client.call(&["FLUSHALL"])?;
+    }
+    Ok(())
 }
 
 /// The names and values of the directives that match `pattern`; empty if the server forbids CONFIG GET.

@@ -122,6 +122,12 @@ impl Target {
         }
     }
 
+    /// The sum of a value over the local processes; `None` for a remote server.
+    pub(crate) fn sum_of(&self, value: fn(Process) -> Result<u64>) -> Result<Option<u64>> {
+        let values = self.servers.iter().map(|server| value(server.process));
+        (!self.servers.is_empty()).then(|| values.sum()).transpose()
+    }
+
     /// Runs `work`. Returns its result, and the resources that all nodes together have used meanwhile. Those of a
     /// remote server come from its INFO. What that does not report is NaN, which rows leave out.
     pub(crate) fn usage_during<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<(T, Usage)> {
