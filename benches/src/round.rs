@@ -9,7 +9,7 @@ use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
 
 use crate::parameters::{Parameter, Parameters, Role, Scenario, values_of};
-use crate::record::{Row, Section, add_new};
+use crate::record::{Row, Section};
 use crate::server::{Server, System, Target, Testbed};
 
 /// A benchmark, such as `requests` or `memory`.
@@ -174,8 +174,6 @@ impl Round {
             !self.systems.is_empty(),
             "nothing to measure: no server was found"
         );
-        let remarks = self.systems.iter().flat_map(|one| one.remarks.clone());
-        add_new(&mut self.results.remarks, remarks);
         let scenarios = self.scenarios();
         let bar = progress(scenarios.len() * self.systems.len());
         let mut kept: Vec<Option<T>> = self.systems.iter().map(|_| None).collect();

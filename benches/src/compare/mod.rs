@@ -248,6 +248,8 @@ impl Job {
             plan: self.plan.take(),
             results: Section::default(),
         };
+        let remarks = self.systems.iter().flat_map(|one| one.remarks.clone());
+        round.results.remarks.extend(remarks);
         let begin = Instant::now();
         let measure = || (benchmark.measure)(&mut round);
         let ended = self.pinning.on_client_core(measure)?;

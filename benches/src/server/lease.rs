@@ -62,11 +62,17 @@ impl Lease {
         );
         in_use().extend_from_slice(&ids);
         let lease = Self { nodes, ids };
-        for node in endpoint.each_node() {
+        for (node, _) in &lease.nodes {
             let mut client = Client::connect(node)?;
             flush(&mut client)?;
-            for (name, value) in &settings {
-                client.configure(name, value)?;
+            for &(name, value) in &settings {
+                // An immutable directive may have the right value already.
+                if !directives(&mut client, name)?
+                    .iter()
+                    .all(|it| it.1 == *value)
+                {
+                    client.configure(name, value)?;
+                }
             }
         }
         Ok(lease)
