@@ -1,11 +1,11 @@
 //! A closed loop in which each connection sends a given number of batches, so that every server gets the same requests.
 
-use std::net::SocketAddr;
 use std::time::Instant;
 
 use anyhow::{Result, bail, ensure};
 
 use super::connections::{Arrival, Connections, LONG_WAIT, ensure_answers};
+use super::endpoint::Endpoint;
 use super::generator::Outcome;
 use crate::measure::thread_cpu_ns;
 
@@ -18,8 +18,8 @@ pub(crate) struct CountedLoad {
 
 impl CountedLoad {
     /// Opens the connections, and waits until the server has answered a PING on each.
-    pub(crate) fn connect(addr: SocketAddr, count: usize) -> Result<Self> {
-        let connections = Connections::open(addr, count)?;
+    pub(crate) fn connect(endpoint: impl Into<Endpoint>, count: usize) -> Result<Self> {
+        let connections = Connections::open(endpoint, count)?;
         let mut load = Self { connections, count };
         let outcome = load.run_batches(vec![1; count], |_, out| {
             out.extend_from_slice(b"*1\r\n$4\r\nPING\r\n");

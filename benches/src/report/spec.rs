@@ -164,6 +164,8 @@ impl<'a> Summary<'a> {
         if count > 0 {
             statements.push(("Result", self.result(&speedups)));
         }
+        let general = self.section.remarks.iter().filter(|it| !it.contains(": "));
+        statements.extend(general.map(|it| ("Remark", format!("{it}."))));
         if let Some(row) = self.section.rows.first() {
             let fixed = row
                 .scenario

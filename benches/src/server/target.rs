@@ -114,6 +114,10 @@ impl Target {
         Client::connect(&self.endpoint)
     }
 
+    pub(crate) fn is_remote(&self) -> bool {
+        self.servers.is_empty()
+    }
+
     /// The process, if the target is exactly one local process.
     pub(crate) fn process(&self) -> Option<Process> {
         match &self.servers[..] {
@@ -125,20 +129,21 @@ impl Target {
     /// The sum of a value over the local processes; `None` for a remote server.
     pub(crate) fn sum_of(&self, value: fn(Process) -> Result<u64>) -> Result<Option<u64>> {
         let values = self.servers.iter().map(|server| value(server.process));
-        (!self.servers.is_empty()).then(|| values.sum()).transpose()
+        (!self.is_remote()).then(|| values.sum()).transpose()
     }
 
     /// Runs `work`. Returns its result, and the resources that all nodes together have used meanwhile. Those of a
     /// remote server come from its INFO. What that does not report is NaN, which rows leave out.
     pub(crate) fn usage_during<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<(T, Usage)> {
         // Connect first, so that the handshake and the login do not count.
-        let mut client = self.servers.is_empty().then(|| self.client()).transpose()?;
-        let mut read = || match &mut client {
-            Some(client) => Ok(client.info_of_each("cpu")?.iter().map(usage_in).collect()),
-            None => self.servers.iter().map(|it| it.process.usage()).collect(),
+        let mut client = self.is_remote().then(|| self.client()).transpose()?;
+        let mut read = || -> Result<Vec<Usage>> {
+            match &mut client {
+                Some(client) => Ok(client.info_of_each("cpu")?.iter().map(usage_in).collect()),
+                None => self.servers.iter().map(|it| it.process.usage()).collect(),
+            }
         };
-        let before: Result<Vec<Usage>> = read();
-        let before = before?;
+        let before = read()?;
         let result = work()?;
         let mut sum = Usage::default();
         for (after, before) in read()?.into_iter().zip(before) {

@@ -107,8 +107,10 @@ fn combine_asking(
             match ask(&system, &directives) {
                 Ok(answer) => known = answer,
                 Err(error) => system.remarks.push(format!(
-                    "{} could not be asked for its directives: {error:#}",
-                    system.name
+                    "{} could not be asked for its directives ({})",
+                    system.name,
+                    // Reports take the text before a colon for the name of a measurement.
+                    format!("{error:#}").replace(": ", ", ")
                 )),
             }
         }

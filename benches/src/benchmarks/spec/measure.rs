@@ -14,7 +14,7 @@ use super::stream::{Streams, is_staggered};
 use super::suite::Dataset;
 use crate::load::{Client, CountedLoad, Outcome, gcd};
 use crate::parameters::rounded_down;
-use crate::server::{Server, System, Testbed};
+use crate::server::{System, Target, Testbed};
 
 /// The share of the declared number of keys by which a dataset may differ. Scripts add a few keys of their own.
 const KEYS_TOLERANCE: f64 = 0.001;
@@ -26,6 +26,7 @@ const STRETCH: f64 = 3.0;
 const PAUSE: Duration = Duration::from_millis(1);
 /// The most by which user and system time together, which come in ticks, can be too high, in seconds.
 const TICKS_ERROR: f64 = 0.02;
+const OVERWRITES_RDB: &str = "it would overwrite the RDB file of a remote server";
 
 /// Starts a server, and writes the dataset.
 pub(super) fn start_filled(
@@ -33,10 +34,14 @@ pub(super) fn start_filled(
     system: &System,
     dataset: &Dataset,
     seed: u64,
-) -> Result<Server> {
+) -> Result<Target> {
+    ensure!(
+        !dataset.is_in_file || system.remote.is_none(),
+        OVERWRITES_RDB
+    );
     let directives = dataset.directives.iter();
     let options = directives.flat_map(|(name, value)| [format!("--{name}"), value.clone()]);
-    let server = testbed.start_empty(&system.with_options(options));
+    let server = Target::start(&system.with_options(options), testbed);
     let server = server.or_else(|error| {
         ensure_directives(testbed, system, dataset)?;
         Err(error)
@@ -61,7 +66,7 @@ pub(super) fn start_filled(
 
 /// Fails if the server lacks a directive of the dataset, or does not even start without them.
 fn ensure_directives(testbed: &Testbed, system: &System, dataset: &Dataset) -> Result<()> {
-    let server = testbed.start_empty(system)?;
+    let server = Target::start(system, testbed)?;
     let mut client = server.client()?;
     for (name, _) in &dataset.directives {
         let is_known = !client.call(&["CONFIG", "GET", name])?.elements().is_empty();
@@ -94,7 +99,7 @@ pub(super) struct Sample {
 /// commands. The turns go round the connections.
 #[derive(Debug)]
 pub(super) struct Runner<'a> {
-    server: &'a Server,
+    server: &'a Target,
     load: &'a Load,
     connections: CountedLoad,
     streams: Streams<'a>,
@@ -111,11 +116,17 @@ fn turn_of(load: &Load) -> (u64, u64) {
 }
 
 impl<'a> Runner<'a> {
-    pub(super) fn connect(server: &'a Server, load: &'a Load, seed: u64) -> Result<Self> {
+    pub(super) fn connect(server: &'a Target, load: &'a Load, seed: u64) -> Result<Self> {
+        let saves = load.commands.iter().any(|it| it.name().ends_with("SAVE"));
+        ensure!(!(saves && server.is_remote()), OVERWRITES_RDB);
+        ensure!(
+            !load.follows_cursor || server.endpoint.nodes.len() == 1,
+            "a cursor is not valid on all nodes of a cluster"
+        );
         Ok(Self {
             server,
             load,
-            connections: CountedLoad::connect(server.addr, usize::try_from(load.connections)?)?,
+            connections: CountedLoad::connect(server, usize::try_from(load.connections)?)?,
             streams: Streams::new(load, seed),
             turns_done: 0,
         })
@@ -133,7 +144,7 @@ impl<'a> Runner<'a> {
             self.find_cursors(usize::try_from(share(self.turns_done, 0))?)?;
         }
         thread::sleep(PAUSE);
-        let (outcome, usage) = self.server.process.usage_during(|| {
+        let (outcome, usage) = self.server.usage_during(|| {
             let outcome = self.connections.run_batches(quotas, |index, out| {
                 (0..depth).for_each(|_| self.streams.write_next(index, out));
                 depth

@@ -20,7 +20,7 @@ use super::common::{self, CORES, SECONDS};
 use crate::parameters::{Parameter, Role, Scenario, values_of};
 use crate::record::Row;
 use crate::round::{Benchmark, Round, order, progress};
-use crate::server::Server;
+use crate::server::Target;
 
 pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: "spec",
@@ -70,7 +70,7 @@ const BYTES_PER_BYTE: f64 = 3.0;
 const SHORT: f64 = 0.005;
 
 /// A running server for each system, or the reason why there is none.
-type Servers = Vec<Result<Server, String>>;
+type Servers = Vec<Result<Target, String>>;
 
 fn round(round: &mut Round) -> Result<()> {
     ensure!(
@@ -254,7 +254,7 @@ fn run_test(round: &mut Round, settings: &Scenario, test: &Test, servers: &Serve
 }
 
 /// Fails if a load that reads an RDB file has not brought its keys back.
-fn check_loaded_file(server: &Server, test: &Test, sample: &Sample) -> Result<()> {
+fn check_loaded_file(server: &Target, test: &Test, sample: &Sample) -> Result<()> {
     if test.dataset.is_in_file && sample.outcome.counts.errors == 0 {
         ensure_declared_keys(&mut server.client()?, &test.dataset)?;
     }
@@ -263,7 +263,7 @@ fn check_loaded_file(server: &Server, test: &Test, sample: &Sample) -> Result<()
 
 /// How many changes each server has made to its data; `None` if one does not tell.
 fn changes(servers: &Servers) -> Option<Vec<u64>> {
-    let count = |server: &Server| {
+    let count = |server: &Target| {
         let info = server.client()?.info("persistence")?;
         info.integer("rdb_changes_since_last_save")
     };
@@ -271,7 +271,7 @@ fn changes(servers: &Servers) -> Option<Vec<u64>> {
 }
 
 /// How many reads of a server have found their key, and how many there were.
-fn lookups(server: &Server) -> Option<(f64, f64)> {
+fn lookups(server: &Target) -> Option<(f64, f64)> {
     let info = server.client().ok()?.info("stats").ok()?;
     let hits = info.integer("keyspace_hits").ok()?;
     let misses = info.integer("keyspace_misses").ok()?;
