@@ -27,6 +27,7 @@ const PARAMETERS: Renames = &[
     ("part", "phase"),
     ("parts", "elements"),
     ("setting", "mode"),
+    ("spread", "jitter"),
 ];
 
 /// The renamed values of each parameter, under its current name.

@@ -50,7 +50,7 @@ const SELECTED_BY: &[(&[&str], &str)] = &[
     (&["snapshot"], "snapshots"),
     (&["snapshot-method"], "snapshots"),
     (&["size"], "snapshots"),
-    (&["rewrite"], "recovery"),
+    (&["restart"], "recovery"),
     (&["ack"], "consistency"),
     // Persistence and links affect only writes, so measure SET.
     (&["persistence"], "requests workload=set"),
@@ -310,8 +310,8 @@ mod tests {
             asked("policy", "traces=x cache=1").unwrap(),
             ["eviction traces=x cache=1"]
         );
-        let persist = asked("persist", "bytes=99 rewrite=after").unwrap();
-        assert_eq!(persist[2..], ["recovery bytes=99 rewrite=after"]);
+        let persist = asked("persist", "bytes=99 restart=after-rewrite").unwrap();
+        assert_eq!(persist[2..], ["recovery bytes=99 restart=after-rewrite"]);
     }
 
     #[test]

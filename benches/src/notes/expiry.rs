@@ -11,11 +11,11 @@ pub(super) static LESSON: Lesson = Lesson {
     claim: "Ten times a second, sampled expiry checks 20 random keys, and repeats while over a quarter of them had \
         expired, for up to 25 ms: so clients stall when many keys expire together. Jitter on the TTLs shortens the \
         stall, and expiry in the order of the TTLs, in short slices, avoids it.",
-    method: "50,000 keys expire in the same millisecond (spread 0), or evenly over 1.2 seconds (spread 1.2). Meanwhile a \
+    method: "50,000 keys expire in the same millisecond (jitter 0), or evenly over 1.2 seconds (jitter 1.2). Meanwhile a \
         client reads a key without a TTL. The chart shows the longest CPU time of the server that one GET waited for. \
         sampled is the algorithm of the claim; ordered, Dovetail's default, keeps an index by expire time.",
-    command: "expiry server=dovetail expiry-cycle=sampled,ordered spread=0,1.2 keys=50k seconds=0.05",
-    full_command: "expiry expiry-cycle=sampled,ordered spread=0,30 keys=1M",
+    command: "expiry server=dovetail expiry-cycle=sampled,ordered jitter=0,1.2 keys=50k seconds=0.05",
+    full_command: "expiry expiry-cycle=sampled,ordered jitter=0,30 keys=300k",
     figure: Figure::Bars(STALL),
     table: &[STALL, DELETED, STALE],
     verdict,
@@ -25,14 +25,14 @@ pub(super) static LESSON: Lesson = Lesson {
 const STALL_MS: f64 = 5.0;
 
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
-    let (_, jitter) = results.extremes("spread")?;
+    let (_, jitter) = results.extremes("jitter")?;
     let stall =
-        |cycle: &str, spread: &str| results.sample(&format!("{cycle} spread={spread}"), STALL);
+        |cycle: &str, jitter: &str| results.sample(&format!("{cycle} jitter={jitter}"), STALL);
     let storm = stall("sampled", "0")?;
     let jittered = stall("sampled", jitter)?;
     let ordered = stall("ordered", "0")?;
     // The limit of 25 ms is wall time, so a server that shares its core does less in a cycle.
-    let preempted = results.sample("sampled spread=0", PREEMPTED)?;
+    let preempted = results.sample("sampled jitter=0", PREEMPTED)?;
     ensure!(
         preempted.median() < storm.median() / 2.0,
         "other programs took the server's core for {preempted} ms of the storm's longest cycle: use a quiet machine"
@@ -59,9 +59,9 @@ mod tests {
 
     fn support(storm: f64, jittered: f64, ordered: f64, preempted: f64) -> Option<Support> {
         let mut rows = [
-            steady_row("spread=0", "sampled", STALL, storm),
-            steady_row("spread=1", "sampled", STALL, jittered),
-            steady_row("spread=0", "ordered", STALL, ordered),
+            steady_row("jitter=0", "sampled", STALL, storm),
+            steady_row("jitter=1", "sampled", STALL, jittered),
+            steady_row("jitter=0", "ordered", STALL, ordered),
         ];
         rows[0]
             .metrics

@@ -8,12 +8,12 @@ use crate::benchmarks::persistence::fsync::{CPU, LOST, LOST_MS, THROUGHPUT};
 pub(super) static LESSON: Lesson = Lesson {
     name: "fsync",
     title: "appendfsync: no, everysec and always",
-    claim: "always syncs the AOF before it replies, so it is the slowest mode, and a power failure takes no acknowledged \
-        write. everysec loses up to about a second of writes, and no, which leaves the moment to the kernel, is the \
-        fastest and loses the most.",
+    claim: "The mode 'always' syncs the AOF before it replies, so it is the slowest, and a power failure takes no \
+        acknowledged write. 'everysec' loses up to about a second of writes, and 'no', which leaves the moment to the \
+        kernel, is the fastest and loses the most.",
     method: "The power failure is emulated: during 10,000 SETs per second the server is killed, its files are cut to what \
         a completed fsync has covered, and it starts again. This happens 1 to 2 s after the first write, at another \
-        moment in each round. So the bar of no is the whole run; in a longer one, the kernel's own writeback limits it \
+        moment in each round. So the bar of 'no' is the whole run; in a longer one, the kernel's own writeback limits it \
         to about 30 s. The throughput is measured apart, with 50 clients, and depends on the disk.",
     // With the warm-up, 0.9 s reach beyond the first second, so that they include one fsync of `everysec`.
     command: "fsync server=dovetail keys=10k seconds=0.9 uptime=1",
@@ -38,21 +38,21 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let longest_ms = everysec_ms.max();
     let most_lost = always_lost.max();
     let checks = [
-        ("always loses nothing", most_lost == 0.0),
+        ("'always' loses nothing", most_lost == 0.0),
         (
-            "everysec loses at most about a second",
+            "'everysec' loses at most about a second",
             longest_ms <= ABOUT_A_SECOND_MS,
         ),
-        ("no loses the most", no_ms.exceeds(everysec_ms, 1.0)),
+        ("'no' loses the most", no_ms.exceeds(everysec_ms, 1.0)),
         (
-            "always is the slowest",
+            "'always' is the slowest",
             everysec.exceeds(always, 1.0) && no.exceeds(always, 1.0),
         ),
-        ("no is faster than everysec", no.exceeds(everysec, 1.0)),
+        ("'no' is faster than 'everysec'", no.exceeds(everysec, 1.0)),
     ];
     let evidence = format!(
-        "no loses {no_lost} acknowledged writes ({no_ms} ms), everysec {everysec_lost} ({everysec_ms} ms; \
-         {longest_ms:.0} ms in the worst round), and always {most_lost:.0} in its worst round. They do {no}, {everysec} \
+        "'no' loses {no_lost} acknowledged writes ({no_ms} ms), 'everysec' {everysec_lost} ({everysec_ms} ms; \
+         {longest_ms:.0} ms in the worst round), and 'always' {most_lost:.0} in its worst round. They do {no}, {everysec} \
          and {always} thousand SETs per second."
     );
     Ok(Verdict::of(&checks, evidence))
@@ -85,7 +85,7 @@ mod tests {
         );
         assert_eq!(
             judged([1500.0, 500.0, 0.1], falling).unsupported,
-            ["always loses nothing"]
+            ["'always' loses nothing"]
         );
         assert_eq!(judged([2000.0; 3], [9.0; 3]).support, Support::NotConfirmed);
     }

@@ -25,10 +25,10 @@ pub(super) static LESSON: Lesson = Lesson {
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let of_files = |metric| -> Result<_> {
         Ok([
-            results.sample("rdb rewrite=before", metric)?,
-            results.sample("aof rewrite=before", metric)?,
-            results.sample("aof rewrite=after", metric)?,
-            results.sample("hybrid rewrite=after", metric)?,
+            results.sample("rdb restart=before-rewrite", metric)?,
+            results.sample("aof restart=before-rewrite", metric)?,
+            results.sample("aof restart=after-rewrite", metric)?,
+            results.sample("hybrid restart=after-rewrite", metric)?,
         ])
     };
     let [rdb, aof, rewritten, hybrid] = of_files(TIME)?;
@@ -66,10 +66,10 @@ mod tests {
     /// The verdict if sizes and times of the AOF are these multiples of the snapshot's.
     fn support(aof: f64, rewritten: f64) -> Support {
         let rows = [
-            ("rewrite=before", "rdb", 1.0),
-            ("rewrite=before", "aof", aof),
-            ("rewrite=after", "aof", rewritten),
-            ("rewrite=after", "hybrid", 1.0),
+            ("restart=before-rewrite", "rdb", 1.0),
+            ("restart=before-rewrite", "aof", aof),
+            ("restart=after-rewrite", "aof", rewritten),
+            ("restart=after-rewrite", "hybrid", 1.0),
         ];
         let rows = rows.map(|(scenario, system, value)| {
             let mut row = steady_row(scenario, system, TIME, value);

@@ -30,7 +30,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         after the last expire time; curves show the median round.",
     params: &[
         Parameter::text(
-            "spread",
+            "jitter",
             "0,5",
             "TTL jitter in seconds; with 0, all keys expire in the same millisecond",
         )
@@ -142,7 +142,7 @@ fn measure(
     let lead = fill + before;
     let schedule = Schedule {
         first_ms: unix_ms()? + u64::try_from(lead.as_millis())?,
-        spread_ms: u64::try_from(trial.scenario.duration_of("spread").as_millis())?,
+        spread_ms: u64::try_from(trial.scenario.duration_of("jitter").as_millis())?,
     };
     let clock = Clock::of(&schedule)?;
     write_items(trial, &mut monitor, Some(schedule))?;

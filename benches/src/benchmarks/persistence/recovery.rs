@@ -26,8 +26,8 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         Parameter::text("persistence", "all", "the files to recover from")
             .one_of(|| vec!["rdb", "aof", "hybrid"])
             .with_role(Role::List),
-        Parameter::text("rewrite", "all", "restart before or after an AOF rewrite")
-            .one_of(|| vec!["before", "after"]),
+        Parameter::text("restart", "all", "when the server restarts")
+            .one_of(|| vec!["before-rewrite", "after-rewrite"]),
         KEYS,
         Parameter::integer("writes", "5", "SETs of each key")
             .within(1.0, 1e3)
@@ -95,7 +95,7 @@ fn restart(trial: Trial<'_>, filled: &mut Filled, row: &mut Row) -> Result<()> {
     let server = filled.server.take().context("the server has stopped")?;
     if mode == "rdb" {
         save(&mut server.client()?, "BGSAVE")?;
-    } else if trial.scenario.text_of("rewrite") == "after" {
+    } else if trial.scenario.text_of("restart") == "after-rewrite" {
         save(&mut server.client()?, "BGREWRITEAOF")?;
         filled.is_rewritten = true;
     }
