@@ -11,6 +11,7 @@ use crate::load::{
 use crate::measure::Usage;
 use crate::parameters::{Parameter, Role, Scenario};
 use crate::record::Row;
+use crate::record::row::GENERATOR_BOUND;
 use crate::round::Trial;
 
 pub(super) const WORKLOAD: Parameter = Parameter::text(
@@ -183,7 +184,7 @@ pub(super) fn put_outcome(trial: Trial<'_>, row: &mut Row, outcome: &Outcome, us
     put_replies(row, &outcome.counts);
     if is_generator_bound(trial, generator_s, usage, seconds) && !trial.testbed.pinning.is_shared()
     {
-        row.note("generator-bound");
+        row.note(GENERATOR_BOUND);
     }
     cpu_us
 }

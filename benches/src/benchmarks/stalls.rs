@@ -17,7 +17,7 @@ use crate::load::documents::{array, nested, numbered};
 use crate::load::{Client, Fields, ReplyCounts, Request, SET};
 use crate::measure::{Latencies, ThreadClock, ThreadTimes};
 use crate::parameters::{Parameter, Scenario};
-use crate::record::Row;
+use crate::record::{MetricKind, Row};
 use crate::round::{Benchmark, Trial};
 use crate::server::{Server, await_idle, saves_in, succeeds};
 
@@ -73,6 +73,9 @@ const JSON_BATCHES: u32 = 1_000;
 /// The pause after a document is written, in which the server frees that request. This is no cost of an update.
 const SETTLING: Duration = Duration::from_millis(300);
 
+const NO_PRIORITY: &str =
+    "not ranked: without real-time priority, stalls can include time slices of the scheduler";
+
 fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let work = chosen(trial, "during", WORK)?;
     let scenario = trial.scenario;
@@ -80,7 +83,7 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     // The priority ends with this thread, so no server inherits it.
     let run = || {
         if !take_real_time_priority() {
-            row.note("no real-time priority: stalls can include scheduler time slices");
+            row.note(NO_PRIORITY);
         }
         work(scenario, &mut stalls, row)
     };
@@ -90,6 +93,11 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let cpu = stalls.cpu.percentiles();
     row.lower_is_better("max stall in server CPU time, us", cpu.max);
     row.lower_is_better("p99.9 stall in server CPU time, us", cpu.p999);
+    if row.notes.iter().any(|note| note == NO_PRIORITY) {
+        row.metrics
+            .iter_mut()
+            .for_each(|metric| metric.kind = MetricKind::Median);
+    }
     row.detail("CPU p99 us", cpu.p99);
     row.detail("CPU p50 us", cpu.p50);
     row.detail("max with blocking us", micros(stalls.longest_with_blocking));

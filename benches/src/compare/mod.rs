@@ -13,7 +13,7 @@ use self::suite::Invocation;
 use crate::args::CompareArgs;
 use crate::measure::{Machine, Process};
 use crate::parameters::{Scenario, parse_parameters, shell_line, texts_of, values_of};
-use crate::record::{Record, Section};
+use crate::record::{Record, Row, Section};
 use crate::report::{export, overview, print_text, read_json, write_text};
 use crate::round::Round;
 use crate::server::variants;
@@ -262,6 +262,15 @@ impl Job {
         section.seconds = begin.elapsed().as_secs_f64();
         section.runs += 1;
         section.add_results(round.results);
+        // The rounds that went well would be a biased sample.
+        let has_failed = |row: &&mut Row| {
+            self.failed
+                .iter()
+                .any(|it| it.0 == row.scenario && it.1 == row.system)
+        };
+        for row in section.rows.iter_mut().filter(has_failed) {
+            row.invalidate("a round has failed");
+        }
         for system in round.testbed.into_versions() {
             record.add_system(system)?;
         }

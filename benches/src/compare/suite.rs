@@ -330,10 +330,10 @@ mod tests {
     fn sections_are_selected_by_name() {
         let mut all = invocations(named(REPORT).unwrap(), &Parameters::new()).unwrap();
         assert!(keep_named(&mut all, &["nosuch".to_owned()]).is_err());
-        keep_named(&mut all, &["tls".to_owned(), "strings".to_owned()]).unwrap();
+        keep_named(&mut all, &["restart".to_owned(), "strings".to_owned()]).unwrap();
         assert_eq!(
             all.iter().map(Invocation::section_name).collect::<Vec<_>>(),
-            ["strings", "tls"]
+            ["strings", "recovery"]
         );
     }
 

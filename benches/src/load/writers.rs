@@ -8,6 +8,8 @@
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
@@ -41,7 +43,7 @@ pub(crate) struct Written {
     pub(crate) sent: u64,
     /// For each write, the time from sending it to its acknowledgement.
     pub(crate) latencies: Latencies,
-    /// The time from the start of the run to the server's last reply or disconnect.
+    /// The time from the start of the run until no more writes were sent.
     pub(crate) elapsed: Duration,
     /// Writes that the server answered with an error, or that no replica confirmed in time.
     pub(crate) refused: u64,
@@ -57,6 +59,8 @@ pub(crate) struct Writers {
     replies_per_write: u64,
     /// Writes per second of all connections together; 0 for a closed loop.
     rate: u32,
+    /// How many writes have had their replies in time to count, in all runs. Other threads may watch it.
+    pub(crate) answered: Arc<AtomicU64>,
 }
 
 #[derive(Debug)]
@@ -108,6 +112,7 @@ impl Writers {
             writers: (0..connections).map(writer).collect(),
             replies_per_write: 1 + u64::from(sends_wait),
             rate,
+            answered: Arc::default(),
         })
     }
 
@@ -140,8 +145,10 @@ impl Writers {
                 written.sent += 1;
                 waiting += 1;
             }
+            if !is_writing && written.elapsed.is_zero() {
+                written.elapsed = begin.elapsed();
+            }
             if waiting == 0 && !is_writing {
-                written.elapsed = last_event.duration_since(begin);
                 return Ok(written);
             }
             self.connections.await_events(timeout)?;
@@ -168,6 +175,7 @@ impl Writers {
                 idle.push_back((index, last_event));
                 if !is_over() {
                     written.count_write(index, writer, replies, last_event);
+                    self.answered.fetch_add(1, Ordering::SeqCst);
                 }
             }
             ensure_answers(last_event)?;

@@ -51,14 +51,24 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let (full, overflows) = (of(small, FULL)?, of(small, OVERFLOWS)?);
     let (much, little) = (of(small, SENT)?, of(large, SENT)?);
     let full_of_large = of(large, FULL)?;
+    let mut is_enough = true;
+    let mut is_needed = true;
+    for row in results.0 {
+        let full = of(row.scenario.text_of("backlog"), FULL)?;
+        if row.scenario.number_of("backlog") > row.scenario.number_of("missed") {
+            is_enough &= full.median() == 0.0;
+        } else {
+            is_needed &= full.median() >= 1.0;
+        }
+    }
     let checks = [
         (
-            "a large backlog needs no full resync",
-            full_of_large.max() == 0.0,
+            "each backlog that holds the missed writes gives a partial resync",
+            is_enough,
         ),
         (
-            "a small backlog needs a full resync, which sends more",
-            full.median() >= 1.0 && much.exceeds(little, 1.5),
+            "each smaller one needs a full resync, which sends more",
+            is_needed && much.exceeds(little, 1.5),
         ),
         (
             "an overflow makes the full resync begin again",

@@ -22,7 +22,7 @@ pub(super) static LESSON: Lesson = Lesson {
     full_command: "snapshots snapshot=fork,slices rate=0,5k,25k,50k,100k keys=5M",
     figure: Figure::Lines {
         metric: EXTRA_PERCENT,
-        x: ("rate", "SETs per second during the snapshot"),
+        x: ("rate", "offered SETs per second during the snapshot"),
         log_x: false,
         log_y: false,
         marks: |_| Vec::new(),
@@ -40,6 +40,14 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
         |method: &str, rate: &str, metric| results.sample(&format!("{method} rate={rate}"), metric);
     let quiet = at("fork", "0", EXTRA_PERCENT)?;
     let busy = at("fork", most, EXTRA_PERCENT)?;
+    let rates = results.selected("fork").map(|row| &row.scenario);
+    let rates = rates.filter(|it| it.number_of("rate") > 0.0);
+    let lowest = rates.min_by_key(|it| it.u32_of("rate"));
+    let calm = at(
+        "fork",
+        lowest.map_or(most, |it| it.text_of("rate")),
+        EXTRA_PERCENT,
+    )?;
     let slices = at("slices", most, EXTRA_PERCENT)?;
     let fork_time = at("fork", "0", FORK_TIME)?;
     let checks = [
@@ -48,9 +56,10 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
             quiet.median() < LITTLE_PERCENT,
         ),
         ("writes cost memory", busy.exceeds(quiet, 2.0)),
+        ("more writes cost more memory", busy.exceeds(calm, 1.0)),
     ];
     let evidence = format!(
-        "A forked snapshot needs {quiet} % more memory without writes, and {busy} % with {most} SETs per second; in \
+        "A forked snapshot needs {quiet} % more memory without writes, and {busy} % with {most} offered SETs per second; in \
          slices it needs {slices} % at that rate. The fork stops the server for {fork_time} us."
     );
     Ok(Verdict::of(&checks, evidence))
@@ -64,6 +73,7 @@ mod tests {
     fn support(quiet: f64, busy: f64) -> Support {
         let mut rows = [
             steady_row("rate=0", "fork", EXTRA_PERCENT, quiet),
+            steady_row("rate=3k", "fork", EXTRA_PERCENT, f64::midpoint(quiet, busy)),
             steady_row("rate=9k", "fork", EXTRA_PERCENT, busy),
             steady_row("rate=9k", "slices", EXTRA_PERCENT, 5.0),
         ];

@@ -12,7 +12,8 @@ pub(super) static LESSON: Lesson = Lesson {
         are added, and select cannot watch descriptors above 1,023. epoll and io_uring keep the list in the kernel, so \
         idle connections cost them nothing.",
     method: "One client sends GETs, one at a time, while other connections are open and silent. The chart shows the CPU \
-        time of the server, in user space and in the kernel. Both axes are logarithmic.",
+        time of the server, in user space and in the kernel. Both axes are logarithmic. A rise of less than half counts \
+        as none.",
     command: "requests server=dovetail poller=all idle=1,10,100,900,5k clients=1 keys=1k seconds=0.04",
     full_command: "requests server=dovetail poller=all idle=1,10,100,900,5k,9k clients=1 seconds=2",
     figure: Figure::Lines {
@@ -26,30 +27,38 @@ pub(super) static LESSON: Lesson = Lesson {
     verdict,
 };
 
+/// A cost counts as unchanged unless it grows significantly by this factor.
+const FLAT: f64 = 1.5;
+
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let (few, many) = results.extremes("idle")?;
     let cpu = |poller: &str, idle: &str| results.sample(&format!("{poller} idle={idle}"), CPU);
     let poll = cpu("poll", many)?;
     let epoll = cpu("epoll", many)?;
     let select = cpu("select", "900")?;
-    // Containers often forbid io_uring.
-    let mut flat = vec![(cpu("epoll", few)?, epoll)];
-    flat.extend(cpu("io_uring", few).ok().zip(cpu("io_uring", many).ok()));
-    let is_flat = flat
-        .iter()
-        .all(|(few, many)| many.median() < 2.0 * few.median());
-    let ring = match flat.get(1) {
-        Some((_, ring)) => format!("io_uring {ring} us"),
-        None => "io_uring was not measured".to_owned(),
-    };
-    let checks = [
+    let is_flat = |poller| anyhow::Ok(!cpu(poller, many)?.exceeds(cpu(poller, few)?, FLAT));
+    let is_measured = |selector: &str| results.selected(selector).next().is_some();
+    let mut checks = vec![
         ("poll slows down", poll.exceeds(cpu("poll", few)?, 3.0)),
         (
             "select slows down",
             select.exceeds(cpu("select", few)?, 3.0),
         ),
-        ("idle connections cost epoll and io_uring nothing", is_flat),
+        (
+            "select has a limit",
+            !is_measured(&format!("select idle={many}")),
+        ),
+        ("idle connections cost epoll nothing", is_flat("epoll")?),
     ];
+    // Containers often forbid io_uring.
+    let mut ring = "io_uring is not available, so the verdict does not cover it".to_owned();
+    if is_measured("io_uring") {
+        checks.push((
+            "idle connections cost io_uring nothing",
+            is_flat("io_uring")?,
+        ));
+        ring = format!("io_uring needs {} us", cpu("io_uring", many)?);
+    }
     let times = poll.median() / epoll.median();
     let evidence = format!(
         "With {many} idle connections a request costs poll {poll} us, {times:.0} times the {epoll} us of epoll; \
@@ -75,6 +84,9 @@ mod tests {
                     10.0 + each * idle,
                 ));
             }
+        }
+        if scanning > 0.0 {
+            rows.retain(|row| row.system != "select" || row.scenario.text_of("idle") != "5000");
         }
         verdict(&Results(&rows)).unwrap().support
     }

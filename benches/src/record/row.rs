@@ -10,6 +10,9 @@ use crate::server::{Kind, System};
 /// The metric that counts the rounds in which a server did not keep up with the offered load.
 pub(crate) const SATURATED_ROUNDS: &str = "saturated rounds";
 
+/// The note of a row whose throughput is the limit of the load generator.
+pub(crate) const GENERATOR_BOUND: &str = "generator-bound";
+
 /// The results of one system in one scenario, in all rounds so far.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Row {

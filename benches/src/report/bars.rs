@@ -72,7 +72,9 @@ const DARK: Theme = ["#f0f6fc", "#9198a1", "#4db2ee", "#59636e"];
 /// best other server. If there is only one system, the scenarios are the bars of a single group.
 pub(super) fn groups(comparison: &Comparison) -> Vec<Group> {
     let bar = |score: &Score| Bar {
-        name: score.system.clone(),
+        name: score.limit().map_or(score.system.clone(), |it| {
+            format!("{} ({it})", score.system)
+        }),
         value: score.stats.median,
         range: score.interval.map(|it| (it.low, it.high)),
         is_invalid: score.is_invalid,
@@ -81,15 +83,15 @@ pub(super) fn groups(comparison: &Comparison) -> Vec<Group> {
     let group = |line: &Line| Group {
         title: line.scenario.short_name(),
         note: comparison
-            .speedup(line)
-            .map_or_else(String::new, |times| format!("speedup {times:.2}x")),
+            .speedup_text(line)
+            .map_or_else(String::new, |times| format!("speedup {times}")),
         scale: None,
         bars: line.scores.iter().map(bar).collect(),
     };
     let mut groups: Vec<Group> = comparison.lines.iter().map(group).collect();
     if let ([system], [_, _, ..]) = (&comparison.system_names()[..], &groups[..]) {
         let renamed = |mut group: Group| Bar {
-            name: group.title,
+            name: group.bars[0].name.replacen(system, &group.title, 1),
             ..group.bars.remove(0)
         };
         return vec![Group {

@@ -1,9 +1,9 @@
 //! Compares all systems in all scenarios by one metric, and makes the table that names the best system.
 
-use super::{INVALID, Table, number, optional};
+use super::{INVALID, Table, number};
 use crate::measure::{Interval, MIN_ROUNDS, Stats, is_noise, ratio};
 use crate::parameters::Scenario;
-use crate::record::row::SATURATED_ROUNDS;
+use crate::record::row::{GENERATOR_BOUND, SATURATED_ROUNDS};
 use crate::record::{MetricKind, Row, distinct};
 use crate::server::Kind;
 
@@ -41,6 +41,8 @@ pub(super) struct Score {
     pub(super) is_invalid: bool,
     /// Whether the server did not keep up with the offered load in half of the rounds or more.
     pub(super) is_saturated: bool,
+    /// Whether the value is a rate that the load generator has limited in some round.
+    is_generator_bound: bool,
 }
 
 /// One comparison for each metric by which the systems are ranked; details get none.
@@ -55,7 +57,8 @@ pub(super) fn comparisons(rows: &[Row]) -> Vec<Comparison> {
 /// The comparison by one metric, which may be a detail; `None` if no row has it.
 pub(super) fn comparison_by(rows: &[Row], label: &str) -> Option<Comparison> {
     let score = |row: &Row| {
-        let values = &row.metrics.iter().find(|one| one.label == label)?.values;
+        let metric = row.metrics.iter().find(|one| one.label == label)?;
+        let values = &metric.values;
         Some(Score {
             system: row.system.clone(),
             kind: row.kind.clone(),
@@ -66,6 +69,8 @@ pub(super) fn comparison_by(rows: &[Row], label: &str) -> Option<Comparison> {
             is_invalid: row.invalid.is_some(),
             is_saturated: 2.0 * row.value_of(SATURATED_ROUNDS).unwrap_or(0.0)
                 >= values.len() as f64,
+            is_generator_bound: metric.kind == MetricKind::HigherIsBetter
+                && row.notes.iter().any(|note| note == GENERATOR_BOUND),
         })
     };
     let line = |scenario: &Scenario| {
@@ -107,11 +112,12 @@ impl Comparison {
     }
 
     /// Sorts the results for one scenario, the best first. Leaves out invalid rows, null responders and reference
-    /// policies. Empty for a detail, and if a system has too few rounds.
+    /// policies. Empty for a detail, if a system has too few rounds, and if a value is only a lower bound.
     fn ranking<'a>(&self, line: &'a Line) -> Vec<&'a Score> {
         let competes = |score: &&Score| !score.kind.is_null() && !score.is_invalid;
         let mut ranked = Vec::from_iter(line.scores.iter().filter(competes));
-        if !self.kind.is_ranked() || ranked.iter().any(|it| it.values.len() < MIN_ROUNDS) {
+        let proves_nothing = |it: &&Score| it.values.len() < MIN_ROUNDS || it.limit().is_some();
+        if !self.kind.is_ranked() || ranked.iter().any(proves_nothing) {
             return Vec::new();
         }
         let sign = if self.is_higher_better() { -1.0 } else { 1.0 };
@@ -120,17 +126,35 @@ impl Comparison {
         ranked
     }
 
-    /// How many times better Dovetail is than the best other server. Of several Dovetail variants, the first is
-    /// used, and only those variants of the peers that have no other settings than it.
-    pub(super) fn speedup(&self, line: &Line) -> Option<f64> {
+    /// Dovetail and the best other server. Of several Dovetail variants, the first is used, and only those variants of
+    /// the peers that have no other settings than it. `None` if any of these is invalid, because it might be the best.
+    fn rivals<'a>(&self, line: &'a Line) -> Option<(&'a Score, &'a Score)> {
         let mut scores = line.scores.iter();
-        let ranking = self.ranking(line);
         let own = scores.find(|score| matches!(score.kind, Kind::Dovetail(_)))?;
-        let is_alike = |peer: &Score| peer.settings.iter().all(|it| own.settings.contains(it));
-        let peer = ranking
-            .iter()
-            .find(|it| it.kind == Kind::Peer && is_alike(it))?;
-        self.times_better(own, peer).filter(|_| !own.is_invalid)
+        let is_rival = |it: &&Score| {
+            it.kind == Kind::Peer && it.settings.iter().all(|it| own.settings.contains(it))
+        };
+        if own.is_invalid || line.scores.iter().filter(is_rival).any(|it| it.is_invalid) {
+            return None;
+        }
+        Some((own, self.ranking(line).into_iter().find(is_rival)?))
+    }
+
+    /// How many times better Dovetail is than the best other server.
+    pub(super) fn speedup(&self, line: &Line) -> Option<f64> {
+        let (own, peer) = self.rivals(line)?;
+        self.times_better(own, peer)
+    }
+
+    /// The speedup as text, with "(n.s.)" if the difference is not significant.
+    pub(super) fn speedup_text(&self, line: &Line) -> Option<String> {
+        let (own, peer) = self.rivals(line)?;
+        let mark = if is_noise(&own.values, &peer.values) {
+            " (n.s.)"
+        } else {
+            ""
+        };
+        Some(format!("{:.2}{mark}", self.times_better(own, peer)?))
     }
 
     /// Names the best system and its lead, or all systems that differ from the best only by noise. Empty if there
@@ -141,7 +165,7 @@ impl Comparison {
             return String::new();
         }
         let is_equal = |score: &&&Score| is_noise(&ranked[0].values, &score.values);
-        let equal = ranked.iter().take_while(is_equal);
+        let equal = ranked.iter().filter(is_equal);
         let equal: Vec<&str> = equal.map(|score| score.system.as_str()).collect();
         match self.times_better(ranked[0], ranked[1]) {
             Some(times) if equal.len() < 2 => format!("{}, {times:.2} x", ranked[0].system),
@@ -164,7 +188,7 @@ impl Comparison {
         for line in &self.lines {
             let mut cells = vec![line.scenario.short_name()];
             cells.extend(has_verdict.then(|| self.verdict(line)));
-            cells.extend(has_peers.then(|| optional(self.speedup(line))));
+            cells.extend(has_peers.then(|| self.speedup_text(line).unwrap_or("-".to_owned())));
             let scores = systems.iter().map(|system| line.score_of(system));
             cells.extend(scores.map(|score| score.map_or("-".to_owned(), median_text)));
             table.row(cells);
@@ -174,6 +198,12 @@ impl Comparison {
 }
 
 impl Score {
+    /// Why the value is only a lower bound.
+    pub(super) fn limit(&self) -> Option<&'static str> {
+        let saturated = self.is_saturated.then_some("saturated");
+        saturated.or(self.is_generator_bound.then_some(GENERATOR_BOUND))
+    }
+
     /// The ends of the error bar; both are the median if there is no interval.
     pub(super) fn error_bar(&self) -> (f64, f64) {
         let median = self.stats.median;
@@ -194,12 +224,14 @@ fn median_text(score: &Score) -> String {
         return INVALID.to_owned();
     }
     let median = number(score.stats.median);
-    let mark = if score.is_saturated { " saturated" } else { "" };
+    let mark = score
+        .limit()
+        .map_or_else(String::new, |it| format!(" {it}"));
     match score.interval {
         Some(Interval { low, high, .. }) if low < high => {
             format!("{median} [{}, {}]{mark}", number(low), number(high))
         }
-        _ => median + mark,
+        _ => median + &mark,
     }
 }
 
@@ -257,6 +289,16 @@ mod tests {
         let mut rows = servers(5);
         rows[0].invalidate("errors");
         assert_eq!(lines(&rows)[1], "get|redis-8, 1.67 x|INVALID|5.00|3.00");
+    }
+
+    #[test]
+    fn there_is_no_speedup_over_an_invalid_peer_or_a_lower_bound() {
+        let mut rows = servers(5);
+        rows[2].invalidate("errors");
+        assert_eq!(lines(&rows)[0], "|best|dovetail|redis|redis-8");
+        let mut rows = servers(5);
+        rows[1].total(SATURATED_ROUNDS, 5.0);
+        assert_eq!(lines(&rows)[1], "get|2.00|5.00 saturated|3.00");
     }
 
     #[test]

@@ -7,7 +7,7 @@ use super::comparison::comparison_by;
 use super::page::{Page, chart_file};
 use super::{Table, capital, curves, overview};
 use crate::notes::{self, Figure, Lesson, Results, Support};
-use crate::record::{Record, Section};
+use crate::record::{Record, Section, distinct};
 
 const TITLE: &str = "How Redis works, measured";
 const INTRODUCTION: &str = "Dovetail grew out of study notes on how Redis works. Each experiment tests one of their claims \
@@ -101,6 +101,18 @@ impl Experiment<'_> {
         tables.collect()
     }
 
+    /// What is missing or invalid, and the notes of the rows.
+    fn caveats(&self) -> Vec<String> {
+        let rows = shortened(self.section).0;
+        let mut lines = overview::caveats(self.section);
+        for note in distinct(rows.iter().flat_map(|row| &row.notes)) {
+            let noted = rows.iter().filter(|row| row.notes.contains(note));
+            let systems = distinct(noted.map(|row| row.system.as_str())).join(", ");
+            lines.push(format!("Note on {systems}: {note}."));
+        }
+        lines
+    }
+
     fn full_command(&self) -> String {
         format!("dovetail-bench {} --rounds 10", self.lesson.full_command)
     }
@@ -126,9 +138,7 @@ impl Experiment<'_> {
         let (word, evidence) = self.verdict();
         page.statement(word, &evidence);
         page.text(lesson.method);
-        overview::caveats(self.section)
-            .iter()
-            .for_each(|line| page.text(line));
+        self.caveats().iter().for_each(|line| page.text(line));
         page.folded("The values, and the command of this run", |page| {
             for (caption, table) in self.tables() {
                 page.caption(&caption);
@@ -154,7 +164,7 @@ impl Experiment<'_> {
         }
         let (word, evidence) = self.verdict();
         text += &format!("**{word}.** {evidence}\n\n{method}\n\n");
-        for line in overview::caveats(self.section) {
+        for line in self.caveats() {
             text += &format!("{line}\n\n");
         }
         text += "<details><summary>The values, and the command of this run</summary>\n\n";

@@ -17,7 +17,8 @@ pub(super) const METHOD: &str = "In each round all systems ran once, in a changi
     difference from it is not significant (Mann-Whitney U test, 5 % level, not corrected for multiple comparisons). \
     Intervals and rankings need five rounds. A row that is INVALID is neither ranked nor drawn.";
 const SPEEDUP: &str = "\"speedup\" is the ratio between Dovetail and the best other server (peer) in that metric; above 1, Dovetail \
-    is better. If several configurations of Dovetail ran, the first one counts.";
+    is better. If several configurations of Dovetail ran, the first one counts. \"n.s.\" means not significant. Values that are \
+    marked saturated or generator-bound are only lower bounds, and their lines are not ranked.";
 
 /// A description of the machine, and warnings about it.
 pub(crate) fn about(machine: &Machine) -> Vec<String> {

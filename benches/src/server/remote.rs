@@ -65,6 +65,11 @@ impl Remotes {
             let variable = name.to_ascii_uppercase().replace(['-', '.'], "_");
             let password = std::env::var(format!("DOVETAIL_PASSWORD_{variable}"));
             remote.login.password = remote.login.password.or(password.ok());
+            // For redis-cli a single word before `@` is the password. As a user, it would be shown in pages and records.
+            ensure!(
+                remote.login.user.is_none() || remote.login.password.is_some(),
+                "{name} has a user but no password: write USER:PASSWORD@ or :PASSWORD@, or set DOVETAIL_PASSWORD_{variable}"
+            );
             remote.may_flush = self.flushall;
             remote.files = self.files.clone();
             let mut system = System::new(name, Kind::Peer, []);
@@ -81,7 +86,10 @@ impl Remotes {
     /// run must allow that again.
     pub(crate) fn options(&self) -> Vec<String> {
         let mut options = Vec::new();
-        for (name, remote) in self.urls.iter().flat_map(|text| Remote::parse(text)) {
+        for system in self.systems().unwrap_or_default() {
+            let (name, Some(remote)) = (system.name, system.remote) else {
+                continue;
+            };
             options.extend(["--remote".to_owned(), format!("{name}={remote}")]);
         }
         let TlsFiles { cacert, cert, key } = &self.files;
@@ -276,6 +284,16 @@ mod tests {
             let error = format!("{:#}", Remote::parse(text).unwrap_err());
             assert!(error.contains(FORM) && !error.contains("sesame"), "{error}");
         }
+    }
+
+    #[test]
+    fn password_in_the_place_of_the_user_is_refused_and_not_shown() {
+        let remotes = Remotes {
+            urls: vec!["x=redis://sesame@h".to_owned()],
+            ..Remotes::default()
+        };
+        let error = remotes.systems().unwrap_err();
+        assert!(!format!("{remotes:?} {error:#}").contains("sesame"));
     }
 
     #[test]

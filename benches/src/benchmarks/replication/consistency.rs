@@ -3,6 +3,7 @@
 //! All that leaves the primary for a replica or for the log passes a proxy with a fixed delay. The primary's machine
 //! "fails" when that proxy drops the data in flight; the kernel would still deliver what a killed process has sent.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -77,7 +78,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause between two measurements of the lag.
 const PROBE_PAUSE: Duration = Duration::from_millis(5);
 /// A row is invalid if less than this share of the offered load could be sent.
-const SUSTAINED: f64 = 0.8;
+const SUSTAINED: f64 = 0.95;
 
 /// The servers of a trial, and the network between them.
 struct Deployment {
@@ -189,9 +190,13 @@ fn measure(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     let begin = Instant::now();
     writers.write_until(&|| begin.elapsed() >= WARM_UP)?;
 
+    let answered = Arc::clone(&writers.answered);
+    let before = answered.load(Ordering::SeqCst);
     let writing = Worker::start(move |stop| writers.write_until(&|| stop.load(Ordering::SeqCst)));
     let probing = || probe.lags_during(scenario.duration_of("seconds"));
     let probed = group.primary.process.usage_during(probing);
+    let has_written = || Ok(answered.load(Ordering::SeqCst) > before || writing.is_finished());
+    wait_until(TIMEOUT, "no write was answered", has_written)?;
     let has_ended_early = writing.is_finished();
     // Replies that come after this do not count, so no write counts as lost that was acknowledged after the failure.
     writing.ask_to_stop();
@@ -209,7 +214,11 @@ fn measure(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     row.lower_is_better(LATENCY, latency.p50 / 1e3);
     row.lower_is_better(LAG, lag.p50 / 1e3);
     row.lower_is_better(LOST, lost);
-    row.detail("p99 write ms", latency.p99 / 1e3);
+    // As in `latency`, a percentile needs ten samples beyond it.
+    row.detail(
+        "p99 write ms",
+        (written.count >= 1000).then_some(latency.p99 / 1e3),
+    );
     row.highest("max lag ms", lag.max / 1e3);
     row.total("kills", 1.0);
     row.total("kills with loss", f64::from(lost > 0.0));

@@ -5,7 +5,7 @@ use anyhow::{Context as _, Result};
 use super::Texts;
 use crate::benchmarks::requests::{CPU, THROUGHPUT};
 use crate::notes::Results;
-use crate::record::{Record, Row};
+use crate::record::{Record, Row, distinct};
 use crate::report::bars::{self, Group};
 use crate::report::comparison::{Comparison, comparison_by};
 use crate::report::{INVALID, Table, number, thousands};
@@ -58,18 +58,29 @@ pub(super) fn tables(record: &Record, files: &mut Texts) -> Result<Texts> {
         bars::share_scale(&mut groups);
         files.extend(bars::files(name, title, about, &groups));
     }
-    let mut table = Table::new(&[""]);
-    for pick in REQUESTS {
-        let scores = picked(record, pick)?.lines.remove(0).scores;
-        table.rows[0].splice(1.., scores.iter().map(|score| score.system.clone()));
-        let values = scores.iter().map(|score| {
-            if score.is_invalid {
-                INVALID.to_owned()
-            } else {
-                thousands(&number(score.stats.median))
+    let all = REQUESTS.iter().map(|pick| picked(record, pick));
+    let all = all.collect::<Result<Vec<_>>>()?;
+    let systems = distinct(all.iter().flat_map(Comparison::system_names));
+    let mut table = Table::new(&[&[""], &systems[..]].concat());
+    for (pick, comparison) in REQUESTS.iter().zip(&all) {
+        let cell = |system: &&str| match comparison.lines[0].score_of(system) {
+            None => "-".to_owned(),
+            Some(score) if score.is_invalid => INVALID.to_owned(),
+            Some(score) => {
+                let bound = if score.limit().is_some() {
+                    "at least "
+                } else {
+                    ""
+                };
+                format!("{bound}{}", thousands(&number(score.stats.median)))
             }
-        });
-        table.row([pick.0.to_owned()].into_iter().chain(values).collect());
+        };
+        table.row(
+            [pick.0.to_owned()]
+                .into_iter()
+                .chain(systems.iter().map(cell))
+                .collect(),
+        );
     }
     Ok(vec![("requests".to_owned(), table.markdown())])
 }
