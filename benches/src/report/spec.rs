@@ -10,7 +10,7 @@ use super::chart::{Axis, Chart, Series, WIDE, plain};
 use super::page::Page;
 use super::{INVALID, Table, capital, number};
 use crate::benchmarks::spec::{BENCHMARK, CPU, DIVISOR, HIT_RATIO, REPLY_BYTES};
-use crate::measure::{MIN_ROUNDS, is_noise, ratio};
+use crate::measure::{MIN_ROUNDS, Stats, is_noise, ratio};
 use crate::record::{Row, Section, distinct};
 use crate::server::Kind;
 
@@ -129,11 +129,11 @@ impl<'a> Summary<'a> {
             .iter()
             .filter_map(|it| it.split_once(": "))
         {
-            all.entry(name).or_default().push(reason.to_owned());
+            all.entry(name).or_default().push(brief(reason));
         }
         for row in &self.section.rows {
             if let Some(reason) = &row.invalid {
-                let reason: String = reason.chars().take(80).collect();
+                let reason = brief(reason);
                 let reasons = all.entry(row.scenario.text_of("test")).or_default();
                 reasons.push(format!("{}: {INVALID}, {reason}", row.system));
             }
@@ -151,8 +151,9 @@ impl<'a> Summary<'a> {
         let unlike = ran().filter(|line| line.has_unlike_replies()).count();
         let speedups = self.speedups();
         let (ran, count) = (ran().count(), speedups.len());
-        let mut text =
-            format!("{ran} of {all} ran, {scaled} of them with a dataset that is scaled down.");
+        let mut text = format!(
+            "{ran} of {all} ran on at least one server, {scaled} of them with a dataset that is scaled down."
+        );
         if count > 0 {
             text += &format!(
                 " {count} are compared. In {unlike} the servers' replies differ in size, so their work differs. {} have no \
@@ -218,6 +219,7 @@ impl<'a> Summary<'a> {
             "count",
             "ahead",
             "lowest",
+            "median",
             "highest",
             "geometric mean",
             "95 % interval",
@@ -226,8 +228,8 @@ impl<'a> Summary<'a> {
         let mut add = |name: &str, values: &[f64]| {
             let ahead = values.iter().filter(|&&it| it > 1.0).count();
             let mut cells = vec![name.to_owned(), values.len().to_string(), ahead.to_string()];
-            let ends = [f64::min, f64::max].map(|end| values.iter().copied().fold(f64::NAN, end));
-            cells.extend([ends[0], ends[1], geometric_mean(values)].map(number));
+            let Stats { median, low, high } = Stats::of(values.iter().copied());
+            cells.extend([low, median, high, geometric_mean(values)].map(number));
             cells.push(interval(values).unwrap_or_else(|| "-".to_owned()));
             table.row(cells);
         };
@@ -321,7 +323,10 @@ impl<'a> Summary<'a> {
         for row in &self.section.rows {
             let mut cells = vec![row.scenario.text_of("test").to_owned(), row.system.clone()];
             cells.extend(labels.map(|label| shown(row.value_of(label))));
-            let invalid = row.invalid.iter().map(|it| format!("{INVALID}: {it}"));
+            let invalid = row
+                .invalid
+                .iter()
+                .map(|it| format!("{INVALID}: {}", brief(it)));
             cells.push(Vec::from_iter(invalid.chain(row.notes.clone())).join("; "));
             table.row(cells);
         }
@@ -422,6 +427,12 @@ impl<'a> Summary<'a> {
     }
 }
 
+/// The reason without the arguments that an error reply may quote: they can be long and binary.
+fn brief(reason: &str) -> String {
+    let start = reason.split(", with args").next().unwrap_or_default();
+    start.replace(char::is_control, " ")
+}
+
 fn shown(value: Option<f64>) -> String {
     match value {
         None => "-".to_owned(),
@@ -508,7 +519,7 @@ mod tests {
     #[test]
     fn each_group_counts_once_in_the_mean_of_groups() {
         let table = Summary::of(&section()).unwrap().by_group();
-        let line = "all groups, each counted once|2|1|0.250|4.00|1.00|-";
+        let line = "all groups, each counted once|2|1|0.250|2.12|4.00|1.00|-";
         assert_eq!(table.rows[2].join("|"), line);
     }
 

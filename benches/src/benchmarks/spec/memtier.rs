@@ -251,6 +251,13 @@ impl Command {
                 .all(|arg| arg == b"__data__" || find(arg, b"__data__").is_none()),
             "__data__ is only a part of an argument"
         );
+        let has_two_keys = |arg: &Vec<u8>| {
+            find(arg, b"__key__").is_some_and(|at| find(&arg[at + 1..], b"__key__").is_some())
+        };
+        ensure!(
+            !args.iter().any(has_two_keys),
+            "an argument has __key__ more than once, which is not supported"
+        );
         Ok(Self {
             args,
             ratio: 1,
@@ -360,6 +367,7 @@ mod tests {
             ("--command 'GET a' --ratio 1:1", "combines"),
             ("--command 'SET a x__data__'", "part of an argument"),
             ("--command 'GET a' --scan-incremental-iteration", "SCAN"),
+            ("--command 'GET __key__:__key__'", "more than once"),
             ("--command-ratio 2", "--command-ratio"),
             ("-c 0", "-c"),
             ("--key-minimum 5 --key-maximum 4", "empty"),

@@ -33,7 +33,6 @@ impl Template {
         let mut parts = Vec::new();
         let mut end = format!("*{}\r\n", command.args.len()).into_bytes();
         for (position, arg) in command.args.iter().enumerate() {
-            // As in memtier_benchmark, only the first `__key__` of an argument is a placeholder.
             let blank = if let Some(at) = find(arg, b"__key__") {
                 let before = [&arg[..at], load.key_prefix.as_bytes()].concat();
                 Blank::Key(before, arg[at + "__key__".len()..].to_vec())
