@@ -102,6 +102,7 @@ impl Lab {
             volatile_only: false,
             touch,
             enters: false,
+            admits: false,
             weighs: false,
             open,
         })

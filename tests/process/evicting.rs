@@ -119,11 +119,19 @@ fn every_eviction_policy_keeps_maxmemory(setup: &Setup) -> Result<()> {
 }
 
 fn evicted_keys_do_not_return_after_a_restart(setup: &Setup) -> Result<()> {
+    // Most victims of `tinylfu` are new keys that it has not admitted.
+    let policies = ["allkeys-s3fifo", "allkeys-tinylfu"];
+    policies
+        .into_iter()
+        .try_for_each(|policy| restart_finds_the_same_keys(setup, policy))
+}
+
+fn restart_finds_the_same_keys(setup: &Setup, policy: &str) -> Result<()> {
     let logged = setup.launch().option("appendonly", "yes");
     let limited = logged
         .clone()
         .option("maxmemory", "2mb")
-        .option("maxmemory-policy", "allkeys-s3fifo");
+        .option("maxmemory-policy", policy);
     let server = limited.start()?;
     let mut client = server.client()?;
     let mut random = Random(0xd1ce);

@@ -2,10 +2,14 @@
 //!
 //! Sampled policies compare a few random keys and remember the best candidates. Queue-based policies keep
 //! an entry for each key. An entry has a tag that must match the key's mark: an entry of a key that was
-//! deleted, or deleted and created again, does not match and is skipped.
+//! deleted, or deleted and created again, does not match and is skipped. List-based policies hear of
+//! each hit, and move the key in a linked list at once.
 
+mod arc;
 mod exact_lru;
 mod ghosts;
+mod lirs;
+mod lists;
 mod nearest;
 mod queue;
 mod s3fifo;
@@ -13,6 +17,7 @@ mod sampled;
 mod sieve;
 mod sized_queue;
 mod sketch;
+mod tinylfu;
 mod wtinylfu;
 
 use dovetail_seam::eviction::{PolicyEntry, PolicySettings, Touch};
@@ -56,6 +61,14 @@ pub static POLICIES: &[PolicyEntry] = &[
         },
         |_| Box::new(wtinylfu::WTinyLfu::default()),
     )),
+    queue_based("arc", Touch::Call, |_| Box::new(arc::Arc::default())),
+    queue_based("lirs", Touch::Call, |_| Box::new(lirs::Lirs::default())),
+    PolicyEntry {
+        admits: true,
+        ..queue_based("tinylfu", Touch::Call, |_| {
+            Box::new(tinylfu::TinyLfu::default())
+        })
+    },
 ];
 
 type Open = fn(PolicySettings) -> Box<dyn dovetail_seam::eviction::EvictionPolicy>;
@@ -66,6 +79,7 @@ const fn row(name: &'static str, touch: Touch, open: Open) -> PolicyEntry {
         volatile_only: false,
         touch,
         enters: false,
+        admits: false,
         weighs: false,
         open,
     }

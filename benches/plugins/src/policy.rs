@@ -4,12 +4,14 @@ use dovetail_bench::seam::eviction::{
     Candidates, EvictionPolicy, Pick, PolicyEntry, PolicyMemory, Touch, Victim,
 };
 
-/// The name of the policy, and what the engine records for it.
+/// The name of the policy, and what the engine records for it. With `Touch::Call`, the engine calls `hit` for each
+/// read or write. With `enters`, it calls `enter` for each new key; with `admits` too, `admit` may refuse the key.
 pub(crate) const ENTRY: PolicyEntry = PolicyEntry {
     name: "two-choices",
     volatile_only: false,
     touch: Touch::FineClock,
     enters: false,
+    admits: false,
     weighs: false,
     open: |_settings| Box::new(TwoChoices),
 };

@@ -5,8 +5,12 @@
 //! Of the candidates of all databases, the one with the highest rank is evicted.
 //!
 //! A policy identifies keys by [`Locator`]. For each key it can keep a mark: sixteen bits beside the table
-//! of keys. A read or write of a key (a hit) updates clock and mark directly, as [`Touch`] says, without a
-//! call to the policy. With `volatile-` policies, the engine shows the policy only keys with an expire time.
+//! of keys. A read or write of a key (a hit) updates clock and mark directly, as [`Touch`] says. It calls
+//! the policy only under [`Touch::Call`]. With `volatile-` policies, the engine shows the policy only keys with an
+//! expire time.
+//!
+//! A policy may refuse to admit a new key ([`EvictionPolicy::admit`]). The write still succeeds: the key is stored,
+//! and is the next victim. So a refusal is an ordinary eviction for clients, AOF and replicas.
 
 use dovetail_config::BackendName;
 pub use dovetail_memory::{Locator, RadixQueue};
@@ -35,6 +39,9 @@ pub enum Touch {
     /// A hit updates a logarithmic counter in the low six bits of the key's mark: four more for twice as many hits.
     /// The clock and the other bits keep the time at which the key was created.
     Age,
+    /// A hit sets the key's access clock, and calls [`EvictionPolicy::hit`]. The engine counts hits in the mark, so
+    /// the policy cannot keep data there.
+    Call,
 }
 
 /// The data that an eviction policy gets about one key in the database.
@@ -187,6 +194,7 @@ impl PolicyMemory {
 ///     volatile_only: false,
 ///     touch: Touch::Clock,
 ///     enters: false,
+///     admits: false,
 ///     weighs: true,
 ///     open: |settings| Box::new(Largest { samples: settings.samples }),
 /// };
@@ -196,9 +204,20 @@ pub trait EvictionPolicy: Send {
     /// Tells the policy about a key that was inserted or has got its first expire time. Returns the key's initial mark.
     /// The call may be delayed when many keys are new, and may come twice for a key. A new policy gets this call for
     /// all existing keys. Called only if [`PolicyEntry::enters`] is set.
-    fn enter(&mut self, _resident: Candidate) -> u16 {
-        0
+    fn enter(&mut self, resident: Candidate) -> u16 {
+        resident.mark
     }
+
+    /// Decides whether a new key may displace another one. Called before [`Self::enter`] while memory is full, and only
+    /// if [`PolicyEntry::admits`] is set. A refused key does not enter, and is evicted before all others. It enters
+    /// after all if a client uses it before that, or if so many refused keys wait that memory cannot be full.
+    fn admit(&mut self, _new: Candidate, _keys: &mut dyn Candidates) -> bool {
+        true
+    }
+
+    /// Tells the policy of a read or write of a key, while the command runs. The policy must ignore keys that it does
+    /// not track. Hits that precede [`Self::enter`] are repeated after it, as one. Called only under [`Touch::Call`].
+    fn hit(&mut self, _key: Locator) {}
 
     /// Chooses the next key to evict, with about `steps` operations at most.
     fn pick(&mut self, keys: &mut dyn Candidates, steps: &mut u32) -> Pick;
@@ -255,6 +274,8 @@ pub struct PolicyEntry {
     pub touch: Touch,
     /// Set if the engine must call [`EvictionPolicy::enter`] for each new key.
     pub enters: bool,
+    /// Set if the engine must ask [`EvictionPolicy::admit`]. It needs [`Self::enters`].
+    pub admits: bool,
     /// Set if the policy weighs keys by size, so that the engine must fill in `Candidate::bytes`.
     pub weighs: bool,
     /// Creates an instance of the policy.
@@ -272,6 +293,13 @@ impl PolicyEntry {
             );
         }
         self.enters || self.touch != Touch::Clock
+    }
+
+    /// Whether the engine asks for a victim before the key arrives that displaces it, which hides cache misses of the
+    /// CPU. A policy that hears of hits or decides on admission learns of the new key first.
+    #[must_use]
+    pub fn picks_ahead(&self) -> bool {
+        self.touch != Touch::Call && !self.admits
     }
 }
 

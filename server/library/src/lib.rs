@@ -81,6 +81,7 @@
 //!         volatile_only: false,
 //!         touch: Touch::FineClock,
 //!         enters: false,
+//!         admits: false,
 //!         weighs: false,
 //!         open: |_| Box::new(TwoChoices),
 //!     })?;

@@ -2,7 +2,7 @@
 
 use super::model::PolicyFixture;
 use super::traces;
-use dovetail_seam::eviction::{PolicyEntry, Scope};
+use dovetail_seam::eviction::{Locator, PolicyEntry, Scope, Touch};
 use dovetail_tests::setup::is_long;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -162,6 +162,36 @@ pub fn adding_a_key_twice_equals_adding_it_once(row: PolicyEntry) {
     assert_eq!(gone.into_iter().collect::<HashSet<_>>().len(), 300);
 }
 
+pub fn hits_of_keys_that_have_not_entered_are_ignored(row: PolicyEntry) {
+    let all = [0, 5000].map(|strangers| {
+        let mut fixture = filled(row, 300);
+        (1..=strangers).for_each(|bits| fixture.policy.hit(Locator::from_bits(bits)));
+        fixture.drain()
+    });
+    assert_eq!(all[0], all[1]);
+}
+
+pub fn a_refused_key_may_enter_later(row: PolicyEntry) {
+    assert!(row.enters || !row.admits, "`admits` needs `enters`");
+    let mut fixture = filled(row, 300);
+    for id in (300..600).filter(|_| row.admits) {
+        fixture.hit(id - 300);
+        if !fixture.offer(id) {
+            fixture.insert(id);
+        }
+    }
+    let keys = fixture.cache.len();
+    assert_eq!(fixture.drain().len(), keys);
+}
+
+/// Each database has a policy of its own, and their memory counts towards `maxmemory`.
+pub fn an_empty_database_costs_next_to_nothing(row: PolicyEntry) {
+    let mut fixture = PolicyFixture::new(row);
+    fixture.tidy(1000);
+    let memory = fixture.policy.memory();
+    assert!(memory.sum() < 1024, "{memory:?}");
+}
+
 /// The memory that a policy may use for a thousand keys, and for small tables that it never shrinks.
 const FOR_A_THOUSAND: usize = 128 * 1024;
 
@@ -233,8 +263,10 @@ pub fn memory_is_released_even_if_no_key_is_added(row: PolicyEntry) {
 /// necessary.
 const WORD: usize = 8;
 const GROWTH_PERCENT: usize = 125;
+/// A policy that hears of hits must find and move its entry of a key, so it may use this many bytes instead of a word.
+const LINKED_ENTRY: usize = 40;
 
-pub fn a_policy_uses_about_one_word_per_key_and_one_per_remembered_key(row: PolicyEntry) {
+pub fn memory_per_key_and_per_remembered_key_is_limited(row: PolicyEntry) {
     const KEYS: usize = 20_000;
     let mut fixture = PolicyFixture::new(row);
     let trace = traces::zipf(200_000, 400_000, 2);
@@ -244,9 +276,14 @@ pub fn a_policy_uses_about_one_word_per_key_and_one_per_remembered_key(row: Poli
     }
     assert!(gone.len() > 2 * KEYS, "{} went", gone.len());
     let memory = fixture.policy.memory();
+    let entry = if row.touch == Touch::Call {
+        LINKED_ENTRY
+    } else {
+        WORD
+    };
     assert!(
-        memory.residents <= KEYS * WORD * GROWTH_PERCENT / 100,
+        memory.residents <= KEYS * entry * GROWTH_PERCENT / 100,
         "{memory:?}"
     );
-    assert!(memory.ghosts + memory.sketch <= KEYS * WORD, "{memory:?}");
+    assert!(memory.ghosts + memory.sketch <= KEYS * entry, "{memory:?}");
 }

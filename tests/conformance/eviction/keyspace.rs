@@ -1,11 +1,17 @@
 //! Tests of every eviction policy with the real keyspace.
 
+use super::textbook::{arc, lirs};
+use super::traces::skewed;
 use dovetail_backends::eviction::POLICIES;
 use dovetail_base::{DbIndex, Micros, Now};
 use dovetail_dataset::keyspace::evict::{Evicted, Policy};
 use dovetail_dataset::keyspace::{Db, ExpireTime, Keyspace};
 use dovetail_memory::{HeapPages, NewBody};
-use dovetail_seam::eviction::{PolicyEntry, PolicySettings, Scope};
+use dovetail_seam::eviction::{
+    Candidate, Candidates, EvictionPolicy, Locator, Pick, PolicyEntry, PolicyMemory,
+    PolicySettings, Scope, Touch, Victim,
+};
+use std::collections::VecDeque;
 use std::rc::Rc;
 
 const KEYS: u64 = 3000;
@@ -142,8 +148,10 @@ fn a_replaced_large_policy_is_destroyed_in_the_background() {
         keyspace.set_policy(Some(policy));
         (0..20 * KEYS).for_each(|nth| put(&mut keyspace, nth));
         while keyspace.register_keys(1000) {}
-        let expected = usize::from(policy.entry.enters);
-        for what in ["a flush", "another policy"] {
+        let large = usize::from(policy.entry.enters);
+        // With linked lists, the policy of the second database is large too.
+        let both = large + usize::from(policy.entry.touch == Touch::Call);
+        for (what, expected) in [("a flush", large), ("another policy", both)] {
             let before = keyspace.policy_memory().sum();
             match what {
                 "a flush" => assert!(keyspace.flush(DbIndex(0)) > 0),
@@ -192,4 +200,123 @@ fn the_cache_works_while_the_policy_changes() {
     }
     keyspace.set_policy(None);
     assert_eq!(evict(&mut keyspace, usize::MAX), 0);
+}
+
+/// A keyspace with the policy of this name. The tests below use only its first database.
+fn keyspace_with(name: &str) -> Keyspace {
+    let mut keyspace = keyspace();
+    let entry = POLICIES.iter().find(|row| row.name == name);
+    keyspace.set_policy(entry.map(|entry| policy(entry, Scope::AllKeys)));
+    while keyspace.register_keys(100) {}
+    keyspace
+}
+
+/// The number of the `nth` key of the first database.
+fn in_first(nth: u64) -> u64 {
+    5 * nth + 1
+}
+
+/// Reads a key, and writes it if it is missing. Then evicts the keys beyond `capacity`.
+fn access(keyspace: &mut Keyspace, nth: u64, capacity: usize) -> bool {
+    let is_hit = hit(keyspace, in_first(nth));
+    if !is_hit {
+        put(keyspace, in_first(nth));
+        keyspace.register_keys(100);
+        evict(keyspace, len(keyspace).saturating_sub(capacity));
+    }
+    is_hit
+}
+
+#[test]
+fn arc_and_lirs_have_the_hits_of_the_textbook_in_the_keyspace_too() {
+    let trace = skewed(5000, 1);
+    for (name, expected) in [("arc", arc(60, &trace)), ("lirs", lirs(60, &trace))] {
+        let mut keyspace = keyspace_with(name);
+        let hits = trace.iter().filter(|&&nth| access(&mut keyspace, nth, 60));
+        assert_eq!(hits.count(), expected, "{name}");
+    }
+}
+
+#[test]
+fn hit_before_a_key_has_entered_is_not_lost() {
+    let mut keyspace = keyspace_with("arc");
+    (0..3).for_each(|nth| put(&mut keyspace, in_first(nth)));
+    assert!(hit(&mut keyspace, in_first(0)));
+    assert_eq!(evict(&mut keyspace, 1), 1);
+    assert!(hit(&mut keyspace, in_first(0)) && !hit(&mut keyspace, in_first(1)));
+}
+
+/// A full cache of ten popular keys under `tinylfu`, which refuses every key that it has not seen.
+fn popular_keys() -> Keyspace {
+    let mut keyspace = keyspace_with("tinylfu");
+    for nth in (20..22).chain((0..10).cycle().take(150)) {
+        access(&mut keyspace, nth, 10);
+    }
+    keyspace
+}
+
+#[test]
+fn refused_key_is_stored_and_is_the_next_victim_unless_it_is_used() {
+    let mut keyspace = popular_keys();
+    for nth in [100, 101] {
+        put(&mut keyspace, in_first(nth));
+    }
+    keyspace.register_keys(100);
+    assert!(hit(&mut keyspace, in_first(100)));
+    assert_eq!((len(&keyspace), evict(&mut keyspace, 1)), (12, 1));
+    assert!(!hit(&mut keyspace, in_first(101)));
+    assert!(
+        (0..10)
+            .chain([100])
+            .all(|nth| hit(&mut keyspace, in_first(nth)))
+    );
+}
+
+/// Evicts the oldest key, and admits none.
+struct Closed(VecDeque<Locator>);
+
+impl EvictionPolicy for Closed {
+    fn admit(&mut self, _: Candidate, _: &mut dyn Candidates) -> bool {
+        false
+    }
+
+    fn enter(&mut self, new: Candidate) -> u16 {
+        self.0.push_back(new.key);
+        0
+    }
+
+    fn pick(&mut self, _: &mut dyn Candidates, _: &mut u32) -> Pick {
+        let oldest = self.0.pop_front();
+        oldest.map_or(Pick::Nothing, |key| Pick::Victim(Victim { key, rank: 0 }))
+    }
+
+    fn memory(&self) -> PolicyMemory {
+        PolicyMemory::default()
+    }
+}
+
+static CLOSED: PolicyEntry = PolicyEntry {
+    name: "closed",
+    volatile_only: false,
+    touch: Touch::Clock,
+    enters: true,
+    admits: true,
+    weighs: false,
+    open: |_| Box::new(Closed(VecDeque::new())),
+};
+
+#[test]
+fn refused_keys_enter_if_many_wait_because_their_memory_is_not_needed() {
+    let mut keyspace = keyspace();
+    keyspace.set_policy(Some(policy(&CLOSED, Scope::AllKeys)));
+    for nth in 0..20 {
+        access(&mut keyspace, nth, 10);
+    }
+    assert!((1..11).all(|nth| hit(&mut keyspace, in_first(nth))));
+    for nth in 100..100 + KEYS {
+        put(&mut keyspace, in_first(nth));
+        keyspace.register_keys(100);
+    }
+    assert_eq!(evict(&mut keyspace, 10), 10);
+    assert!((100..100 + KEYS).all(|nth| hit(&mut keyspace, in_first(nth))));
 }

@@ -53,10 +53,13 @@ macro_rules! eviction_policy {
                 deleted_and_changed_keys_do_no_harm,
                 keys_with_the_same_hash_are_all_evicted,
                 adding_a_key_twice_equals_adding_it_once,
+                hits_of_keys_that_have_not_entered_are_ignored,
+                a_refused_key_may_enter_later,
+                an_empty_database_costs_next_to_nothing,
                 memory_stays_limited_while_keys_come_and_go,
                 memory_stays_limited_while_the_same_keys_return,
                 memory_is_released_even_if_no_key_is_added,
-                a_policy_uses_about_one_word_per_key_and_one_per_remembered_key,
+                memory_per_key_and_per_remembered_key_is_limited,
             );
         }
     };

@@ -161,9 +161,10 @@ impl ModelCache {
     }
 
     /// Uses a key, as the engine does.
-    fn hit(&mut self, id: u64) -> bool {
+    fn hit(&mut self, id: u64, policy: &mut dyn EvictionPolicy) -> bool {
         let key = self.keys.get(&id);
-        key.inspect(|&key| self.access.touch(key)).is_some()
+        let touch = |key: &&Key| self.access.touch(*key, || policy.hit(self.name(id)));
+        key.inspect(touch).is_some()
     }
 
     fn advance_time(&mut self, ticks: u64) {
@@ -295,7 +296,7 @@ impl PolicyFixture {
 
     pub(super) fn hit(&mut self, id: u64) -> bool {
         self.advance_time(1);
-        self.cache.hit(id)
+        self.cache.hit(id, &mut *self.policy)
     }
 
     /// Gives the policy this many steps to forget deleted keys.
@@ -361,11 +362,32 @@ impl PolicyFixture {
         if self.hit(id) {
             return true;
         }
-        while self.cache.len() >= capacity {
+        while self.row.picks_ahead() && self.cache.len() >= capacity {
             gone.extend(self.evict());
         }
-        self.insert(id);
+        if self.row.admits && self.cache.len() >= capacity {
+            gone.extend((!self.offer(id)).then_some(id));
+        } else {
+            self.insert(id);
+        }
+        while self.cache.len() > capacity {
+            gone.extend(self.evict());
+        }
         false
+    }
+
+    /// Adds a key if the policy admits it; returns whether it does.
+    pub(super) fn offer(&mut self, id: u64) -> bool {
+        self.advance_time(1);
+        let expire_time = (self.cache.scope == Scope::Volatile).then_some(self.cache.now + id);
+        self.cache.insert(id, 1, expire_time);
+        let is_admitted = self.policy.admit(self.cache.shown(id), &mut self.cache);
+        if is_admitted {
+            self.enter(id);
+        } else {
+            self.cache.remove(id);
+        }
+        is_admitted
     }
 }
 

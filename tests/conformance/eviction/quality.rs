@@ -4,7 +4,7 @@
 use super::model::hits;
 use super::traces::{drifting, pairs, scanned, skewed, zipf};
 
-const REASONED: [&str; 7] = [
+const REASONED: [&str; 10] = [
     "lru",
     "lfu",
     "hyperbolic",
@@ -12,6 +12,9 @@ const REASONED: [&str; 7] = [
     "sieve",
     "s3fifo",
     "wtinylfu",
+    "arc",
+    "lirs",
+    "tinylfu",
 ];
 
 fn percent(name: &str, capacity: usize, trace: &[u64]) -> f64 {
@@ -42,7 +45,16 @@ fn with_popular_keys_every_policy_is_better_than_random() {
 fn scans_do_not_evict_popular_keys() {
     let trace = scanned(&zipf(20_000, 200_000, 1), 2000, 1000);
     let lru = percent("exact-lru", 1000, &trace);
-    for name in ["lfu", "hyperbolic", "sieve", "s3fifo", "wtinylfu"] {
+    for name in [
+        "lfu",
+        "hyperbolic",
+        "sieve",
+        "s3fifo",
+        "wtinylfu",
+        "arc",
+        "lirs",
+        "tinylfu",
+    ] {
         let found = percent(name, 1000, &trace);
         assert!(found > lru + 2.0, "{name}: {found:.2}% for {lru:.2}%");
     }

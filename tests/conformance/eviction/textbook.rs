@@ -47,6 +47,93 @@ fn sieve(capacity: usize, trace: &[u64]) -> usize {
     hits
 }
 
+/// Removes `key` from `list`; returns whether it was there.
+fn take(list: &mut Vec<u64>, key: u64) -> bool {
+    let at = list.iter().position(|&known| known == key);
+    at.map(|at| list.remove(at)).is_some()
+}
+
+/// ARC with the four cases of its paper. Each list begins with its least recently used key.
+pub(super) fn arc(capacity: usize, trace: &[u64]) -> usize {
+    let [mut t1, mut t2, mut b1, mut b2] = [const { Vec::new() }; 4];
+    let mut target = 0.0;
+    let mut hits = 0;
+    for &key in trace {
+        if take(&mut t1, key) || take(&mut t2, key) {
+            t2.push(key);
+            hits += 1;
+            continue;
+        }
+        let ratio = |one: &[u64], other: &[u64]| (one.len() as f64 / other.len() as f64).max(1.0);
+        let (in_b1, in_b2) = (b1.contains(&key), b2.contains(&key));
+        if in_b1 {
+            target = f64::min(target + ratio(&b2, &b1), capacity as f64);
+        } else if in_b2 {
+            target = f64::max(target - ratio(&b1, &b2), 0.0);
+        } else if t1.len() == capacity {
+            t1.remove(0);
+        } else if t1.len() + b1.len() == capacity {
+            b1.remove(0);
+        } else if t1.len() + t2.len() + b1.len() + b2.len() == 2 * capacity {
+            b2.remove(0);
+        }
+        if t1.len() + t2.len() == capacity {
+            let recent = t1.len() as f64;
+            if !t1.is_empty() && (recent > target || in_b2 && recent == target) {
+                b1.push(t1.remove(0));
+            } else {
+                b2.push(t2.remove(0));
+            }
+        }
+        if take(&mut b1, key) || take(&mut b2, key) {
+            t2.push(key);
+        } else {
+            t1.push(key);
+        }
+    }
+    hits
+}
+
+/// LIRS with the stack, the queue and the pruning of its paper. All keys are LIR until the cache overflows, and the
+/// stack has at most `capacity` keys that are not resident.
+pub(super) fn lirs(capacity: usize, trace: &[u64]) -> usize {
+    let [mut stack, mut queue, mut lir] = [const { Vec::new() }; 3];
+    let mut limit = usize::MAX;
+    let mut hits = 0;
+    for &key in trace {
+        let is_hit = take(&mut lir, key) | take(&mut queue, key);
+        hits += usize::from(is_hit);
+        if take(&mut stack, key) || lir.len() < limit {
+            lir.push(key);
+        } else {
+            queue.push(key);
+        }
+        stack.push(key);
+        let overflows = lir.len() + queue.len() > capacity;
+        if overflows {
+            limit = capacity - (capacity / 100).max(1);
+        }
+        loop {
+            let bottom = stack.iter().position(|it| lir.contains(it));
+            stack.drain(..bottom.unwrap_or(stack.len()));
+            if lir.len() <= limit {
+                break;
+            }
+            take(&mut lir, stack[0]);
+            queue.push(stack[0]);
+        }
+        if overflows {
+            queue.remove(0);
+            let is_ghost = |key: &u64| !lir.contains(key) && !queue.contains(key);
+            let ghosts: Vec<u64> = stack.iter().copied().filter(is_ghost).collect();
+            if ghosts.len() > capacity {
+                take(&mut stack, ghosts[0]);
+            }
+        }
+    }
+    hits
+}
+
 fn agree(name: &str, textbook: fn(usize, &[u64]) -> usize) {
     for seed in 1..6 {
         let trace = skewed(5000, seed);
@@ -60,6 +147,16 @@ fn agree(name: &str, textbook: fn(usize, &[u64]) -> usize) {
 #[test]
 fn exact_lru_equals_the_textbook_algorithm() {
     agree("exact-lru", lru);
+}
+
+#[test]
+fn arc_equals_the_textbook_algorithm() {
+    agree("arc", arc);
+}
+
+#[test]
+fn lirs_equals_the_textbook_algorithm() {
+    agree("lirs", lirs);
 }
 
 #[test]

@@ -46,6 +46,7 @@ fn each_policy_evicts_unused_cold_keys_before_busy_hot_ones() {
         "allkeys-sieve",
         "allkeys-s3fifo",
         "allkeys-wtinylfu",
+        "allkeys-arc",
         "volatile-lru",
         "volatile-lfu",
         "volatile-ttl",

@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 /// The number of events that are kept for the message of a failed run.
 const EVENTS_MAX: usize = 120;
 /// The values of `tiered-policy`.
-pub(super) const TIERED_POLICIES: [&str; 10] = [
+pub(super) const TIERED_POLICIES: [&str; 13] = [
     "auto",
     "random",
     "lru",
@@ -25,6 +25,9 @@ pub(super) const TIERED_POLICIES: [&str; 10] = [
     "sieve",
     "s3fifo",
     "wtinylfu",
+    "arc",
+    "lirs",
+    "tinylfu",
 ];
 /// The values of `maxmemory`, in kilobytes. Keys and buffers alone may fill the smallest.
 const MAXMEMORY_KB: [u64; 4] = [200, 260, 320, 400];

@@ -19,8 +19,8 @@ group! {
         "maxmemory", Kind::OrAuto(&memory(0)), Mutable, Live;
 
         /// Which keys the server evicts at the memory limit: the least recently used (lru,
-        /// exact-lru) or modified (lrm), the least frequently used (lfu, hyperbolic, wtinylfu), old keys that were not used
-        /// again (sieve, s3fifo), those that expire soonest (ttl), or random ones. `allkeys` policies
+        /// exact-lru) or modified (lrm), the least frequently used (lfu, hyperbolic, tinylfu, wtinylfu), old keys that were not used
+        /// again (sieve, s3fifo, arc, lirs), those that expire soonest (ttl), or random ones. `allkeys` policies
         /// consider every key, `volatile` policies only keys with a TTL. `noeviction` evicts
         /// nothing and refuses writes.
         maxmemory_policy: BackendName = "noeviction".into(),

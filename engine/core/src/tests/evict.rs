@@ -118,6 +118,7 @@ const ROW: PolicyEntry = PolicyEntry {
     volatile_only: false,
     touch: Touch::Clock,
     enters: false,
+    admits: false,
     weighs: false,
     open: |_| Box::new(EvictRandom),
 };

@@ -231,7 +231,7 @@ impl AccessTracker {
     #[must_use]
     pub fn initial_bits(&self) -> AccessBits {
         let mark = match self.touch.get() {
-            Touch::Clock | Touch::Count { .. } => 0,
+            Touch::Clock | Touch::Count { .. } | Touch::Call => 0,
             Touch::FineClock | Touch::FineClockOfWrites => low_u16(self.now.get()),
             Touch::Frequency => FREQUENCY_INITIAL,
             Touch::Age => low_u16(self.now.get()) & !HITS_MASK,
@@ -242,10 +242,11 @@ impl AccessTracker {
         }
     }
 
-    /// Extracts the hit count from a key's eviction data `mark`. Returns 0 unless the policy uses [`Touch::Count`].
+    /// Extracts the hit count from a key's eviction data `mark`. Returns 0 if the marks count no hits.
     pub(super) fn policy_hits(&self, mark: u16) -> u16 {
         match self.touch.get() {
             Touch::Count { most } => mark & most,
+            Touch::Call => mark,
             _ => 0,
         }
     }
@@ -279,12 +280,12 @@ impl AccessTracker {
         }
     }
 
-    /// Updates the key's eviction data (access clock and mark) after a write.
+    /// Updates the key's eviction data (access clock and mark) after a write, like [`Self::touch`].
     #[inline]
-    pub(crate) fn touch_written(&self, entry: &impl AccessFields) {
+    pub fn touch_written(&self, entry: &impl AccessFields, call_policy: impl FnOnce()) {
         match self.touch.get() {
             Touch::FineClockOfWrites => self.set_fine_clock(entry),
-            _ => self.touch(entry),
+            _ => self.touch(entry, call_policy),
         }
     }
 
@@ -294,9 +295,9 @@ impl AccessTracker {
         entry.set_mark(low_u16(self.now.get()));
     }
 
-    /// Updates the key's eviction data (access clock and mark) after a read.
+    /// Updates the key's eviction data (access clock and mark) after a read. Runs `call_policy` under [`Touch::Call`].
     #[inline]
-    pub fn touch(&self, entry: &impl AccessFields) {
+    pub fn touch(&self, entry: &impl AccessFields, call_policy: impl FnOnce()) {
         match self.touch.get() {
             Touch::Clock => entry.set_clock(self.clock.get()),
             Touch::FineClock => self.set_fine_clock(entry),
@@ -314,6 +315,12 @@ impl AccessTracker {
                 let mark = entry.mark();
                 let counter = self.incremented_hits(mark & HITS_MASK);
                 entry.set_mark((mark & !HITS_MASK) | counter);
+            }
+            Touch::Call => {
+                entry.set_clock(self.clock.get());
+                // The mark shows that a key was used before it entered the policy, or after it was chosen.
+                entry.set_mark(entry.mark().wrapping_add(1));
+                call_policy();
             }
         }
     }

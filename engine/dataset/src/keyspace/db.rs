@@ -7,7 +7,7 @@
 use super::access;
 use super::changes::Observers;
 use super::common::Common;
-use super::evictor::Evictor;
+use super::evictor::{Evictor, report_hit};
 use super::key::{Key, KeyHasher};
 use super::labels::LabelIndex;
 use crate::rdb::Usage;
@@ -243,7 +243,9 @@ impl Db {
     pub fn find(&self, key: &Key<'_>) -> Option<Entry<'_>> {
         let entry = self.peek(key)?;
         if self.common.touching.get() {
-            self.common.access.touch(&entry);
+            self.common
+                .access
+                .touch(&entry, || report_hit(self.evictor.as_ref(), key.hash));
         }
         Some(entry)
     }
@@ -263,7 +265,10 @@ impl Db {
     /// Updates the key's access clock even if the client uses CLIENT NO-TOUCH. Counts a hit or a miss.
     pub fn touch(&self, key: &Key<'_>) -> bool {
         let entry = self.inspect(key);
-        entry.inspect(|it| self.common.access.touch(it)).is_some()
+        let report = || report_hit(self.evictor.as_ref(), key.hash);
+        entry
+            .inspect(|it| self.common.access.touch(it, report))
+            .is_some()
     }
 
     /// Whether OBJECT IDLETIME works: under some eviction policies, keys store their creation time, not their last
@@ -351,7 +356,9 @@ impl Db {
             return None;
         }
         if self.common.touching.get() {
-            self.common.access.touch_written(&entry.as_ref());
+            self.common.access.touch_written(&entry.as_ref(), || {
+                report_hit(self.evictor.as_ref(), key.hash)
+            });
         }
         Some(entry)
     }
@@ -368,7 +375,9 @@ impl Db {
                     "a write finds an expired key"
                 );
                 if self.common.touching.get() {
-                    access.touch_written(&entry.as_ref());
+                    access.touch_written(&entry.as_ref(), || {
+                        report_hit(self.evictor.as_ref(), key.hash)
+                    });
                 }
                 Lookup::Occupied(entry)
             }
@@ -444,7 +453,9 @@ impl Db {
                     _ => entry.set_expire_time(None),
                 }
                 if self.common.touching.get() || stored == Stored::Created {
-                    self.common.access.touch_written(&entry.as_ref());
+                    self.common.access.touch_written(&entry.as_ref(), || {
+                        report_hit(self.evictor.as_ref(), key.hash)
+                    });
                 }
                 if stored == Stored::Created {
                     self.observers.expired_found(key.bytes);

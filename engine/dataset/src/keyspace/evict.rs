@@ -113,7 +113,9 @@ impl Ranking {
         match entry.touch {
             Touch::Clock if entry.volatile_only => Self::Ttl,
             Touch::Clock if !entry.enters => Self::Random,
-            Touch::Clock | Touch::FineClock | Touch::FineClockOfWrites => Self::Recency,
+            Touch::Clock | Touch::FineClock | Touch::FineClockOfWrites | Touch::Call => {
+                Self::Recency
+            }
             Touch::Count { .. } | Touch::Frequency | Touch::Age => Self::Frequency,
         }
     }
@@ -319,7 +321,7 @@ impl Eviction {
     /// the CPU cache by the time it is needed.
     pub(super) fn choose_ahead(&self, db: &mut Db, steps: &mut u32) {
         db.forget_candidate();
-        if let Some(policy) = self.policy {
+        if let Some(policy) = self.policy.filter(|policy| policy.entry.picks_ahead()) {
             db.candidate(policy, steps);
         }
     }

@@ -8,9 +8,10 @@ use crate::value::Value;
 use ahash::RandomState;
 use dovetail_memory::{Among, EntryRef, NewKeys, Store};
 use dovetail_seam::eviction::{
-    Candidate, Candidates, EvictionPolicy, Locator, Pick, Scope, Victim,
+    Candidate, Candidates, EvictionPolicy, Locator, Pick, PolicyMemory, Scope, Touch, Victim,
 };
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 
 /// For each new key, the eviction policy may spend this many steps on dropping its entries for deleted keys.
 const TIDY_STEPS: u32 = 8;
@@ -21,17 +22,79 @@ pub(super) const NEW_KEYS_AT_ONCE: usize = 256;
 /// The maximum number of keys with a TTL that are sampled for one eviction, whatever `maxmemory-samples` says.
 const SAMPLES_MAX: u32 = 1024;
 
+/// If more refused keys than this wait for their eviction, memory is no longer full.
+const REFUSED_MAX: usize = 4 * NEW_KEYS_AT_ONCE;
+
 /// The eviction policy of one database, with its state.
 pub(super) struct Evictor {
-    pub(super) policy: Box<dyn EvictionPolicy>,
+    /// In a cell, because a read reports its hit through a shared reference.
+    policy: RefCell<Box<dyn EvictionPolicy>>,
     /// The next key to evict, and its eviction data when it was chosen. A key that was used since is not evicted.
     candidate: Option<(Victim, Candidate)>,
     /// Random positions of the next two samples. Their records are already being prefetched.
     next_samples: [Cell<u64>; 2],
     /// Set after a change of eviction policy, until all existing keys are registered with the new policy.
     has_unregistered_keys: bool,
+    /// The new keys that the policy has not admitted, as they were then. They are the next victims.
+    refused: VecDeque<Candidate>,
+    /// Set by an eviction. The policy is asked to admit new keys only while memory is full.
+    is_full: bool,
     enters: bool,
+    admits: bool,
     weighs: bool,
+}
+
+impl Evictor {
+    /// The memory of the policy, and of the keys that it has refused.
+    pub(super) fn memory(&self) -> PolicyMemory {
+        let mut memory = self.policy.borrow().memory();
+        memory.residents += self.refused.capacity() * size_of::<Candidate>();
+        memory
+    }
+
+    /// Asks the policy to admit a new key. The key then enters, or waits for its eviction.
+    fn admit(
+        &mut self,
+        new: Candidate,
+        store: &mut Store<Value>,
+        access: &AccessTracker,
+        hasher: &RandomState,
+        among: Among,
+    ) {
+        let mut keys = EvictableKeys {
+            store,
+            access,
+            hasher,
+            among,
+            weighs: self.weighs,
+            next_samples: &self.next_samples,
+        };
+        let policy = self.policy.get_mut();
+        if policy.admit(new, &mut keys) {
+            return keys.set_mark(new.key, policy.enter(new));
+        }
+        self.refused.push_back(new);
+        if self.refused.len() > REFUSED_MAX {
+            self.is_full = false;
+            for refused in std::mem::take(&mut self.refused) {
+                if let Some(found) = keys.find(refused.key) {
+                    keys.set_mark(found.key, policy.enter(found));
+                }
+            }
+        }
+    }
+}
+
+/// Tells the policy of a hit. It is not inlined, so that lookups under all other policies stay as short as they are.
+#[cold]
+#[inline(never)]
+pub(super) fn report_hit(evictor: Option<&Evictor>, hash: u64) {
+    if let Some(evictor) = evictor {
+        evictor
+            .policy
+            .borrow_mut()
+            .hit(Store::<Value>::locator(hash));
+    }
 }
 
 impl std::fmt::Debug for Evictor {
@@ -158,6 +221,36 @@ impl Candidates for EvictableKeys<'_> {
     }
 }
 
+/// The oldest of the `refused` keys that is still unused. Those that were used enter the policy. `None` if no
+/// refused key is left.
+#[inline]
+fn next_refused(
+    refused: &mut VecDeque<Candidate>,
+    policy: &mut dyn EvictionPolicy,
+    keys: &mut EvictableKeys<'_>,
+    steps: &mut u32,
+) -> Option<Pick> {
+    while let Some(&then) = refused.front() {
+        if *steps == 0 {
+            return Some(Pick::OutOfSteps);
+        }
+        *steps -= 1;
+        refused.pop_front();
+        let key = then.key;
+        match keys.find(key) {
+            Some(now) if now == then => {
+                return Some(Pick::Victim(Victim {
+                    key,
+                    rank: u64::MAX,
+                }));
+            }
+            Some(now) => keys.set_mark(key, policy.enter(now)),
+            None => {}
+        }
+    }
+    None
+}
+
 impl Db {
     /// Whether existing keys still have to be registered with the eviction policy, after a change of policy.
     pub(super) fn has_unregistered_keys(&self) -> bool {
@@ -170,6 +263,10 @@ impl Db {
         debug_assert!(
             policy.is_none_or(|it| !it.entry.volatile_only || it.scope == Scope::Volatile),
             "the policy looks only at keys with a deadline"
+        );
+        debug_assert!(
+            policy.is_none_or(|it| it.entry.enters || !it.entry.admits),
+            "the policy would not be asked to admit keys"
         );
         let marks = policy.is_some_and(|policy| policy.entry.marks());
         let new_keys = match policy {
@@ -184,21 +281,24 @@ impl Db {
         // An empty store has no keys to register: its records get their eviction data when they are created.
         let has_unregistered_keys = self.store().segments() > 0;
         let evictor = policy.map(|policy| Evictor {
-            policy: (policy.entry.open)(policy.settings),
+            policy: RefCell::new((policy.entry.open)(policy.settings)),
             candidate: None,
             next_samples: [1, 2].map(|n| Cell::new(policy.settings.seed ^ n)),
             has_unregistered_keys,
+            refused: VecDeque::new(),
+            is_full: false,
             enters: policy.entry.enters,
+            admits: policy.entry.admits,
             weighs: policy.entry.weighs,
         });
-        std::mem::replace(&mut self.evictor, evictor).map(|old| old.policy)
+        std::mem::replace(&mut self.evictor, evictor).map(|old| old.policy.into_inner())
     }
 
     /// Replaces the eviction policy, but keeps the eviction data (the mark) of each key.
     pub(super) fn reopen_policy(&mut self, policy: Policy) {
         debug_assert!(self.evictor.is_some(), "there are no marks to keep");
         if let Some(evictor) = &mut self.evictor {
-            evictor.policy = (policy.entry.open)(policy.settings);
+            *evictor.policy.get_mut() = (policy.entry.open)(policy.settings);
             evictor.candidate = None;
             evictor.weighs = policy.entry.weighs;
         }
@@ -230,13 +330,15 @@ impl Db {
             let is_done = store.update_marks(steps, &mut |key, entry| {
                 entry.set_mark(common.access.initial_bits().mark);
                 if *enters && in_scope(&entry) {
-                    entry.set_mark(policy.enter(candidate(&common.access, entry, key, weighs)));
+                    let shown = candidate(&common.access, entry, key, weighs);
+                    entry.set_mark(policy.get_mut().enter(shown));
                 }
             });
             evictor.has_unregistered_keys = !is_done;
         }
         if store.new_keys() > 0 {
             let mut steps = 0;
+            let reports_hits = policy.is_some_and(|it| it.entry.touch == Touch::Call);
             for _ in 0..new_keys {
                 let Some(key) = store.take_newcomer() else {
                     break;
@@ -249,7 +351,15 @@ impl Db {
                         Some(_) => 0,
                         None => common.access.policy_hits(shown.mark),
                     };
-                    entry.set_mark(evictor.policy.enter(shown) | hits);
+                    if evictor.admits && evictor.is_full && hits == 0 {
+                        evictor.admit(shown, store, &common.access, self.hasher.state(), among);
+                    } else {
+                        let policy = evictor.policy.get_mut();
+                        entry.set_mark(policy.enter(shown) | hits);
+                        if reports_hits && hits > 0 {
+                            policy.hit(key);
+                        }
+                    }
                 }
                 steps += TIDY_STEPS;
             }
@@ -271,7 +381,7 @@ impl Db {
             weighs: evictor.weighs,
             next_samples: &evictor.next_samples,
         };
-        evictor.policy.tidy(&mut keys, steps);
+        evictor.policy.get_mut().tidy(&mut keys, steps);
     }
 
     /// Chooses the next key to evict from this database.
@@ -296,7 +406,7 @@ impl Db {
                 Some(candidate) if candidate == named => return Pick::Victim(victim),
                 // The key was used since it was chosen: register it again instead of evicting it.
                 Some(candidate) if evictor.enters => {
-                    keys.set_mark(victim.key, evictor.policy.enter(candidate));
+                    keys.set_mark(victim.key, evictor.policy.get_mut().enter(candidate));
                 }
                 _ => {}
             }
@@ -313,7 +423,9 @@ impl Db {
                 None => Pick::Nothing,
             };
         }
-        let pick = evictor.policy.pick(&mut keys, steps);
+        let chooser = evictor.policy.get_mut();
+        let refused = next_refused(&mut evictor.refused, &mut **chooser, &mut keys, steps);
+        let pick = refused.unwrap_or_else(|| chooser.pick(&mut keys, steps));
         if pick == Pick::Nothing && keys.store.new_keys() > 0 {
             return Pick::OutOfSteps;
         }
@@ -337,6 +449,7 @@ impl Db {
     pub(super) fn forget_candidate(&mut self) {
         if let Some(evictor) = &mut self.evictor {
             evictor.candidate = None;
+            evictor.is_full = true;
         }
     }
 
@@ -349,7 +462,12 @@ impl Db {
         {
             // With its old time, `exact-lru` would offer the same key again and again.
             let clock = self.common.access.now();
-            entry.set_mark(evictor.policy.enter(Candidate { clock, ..candidate }));
+            entry.set_mark(
+                evictor
+                    .policy
+                    .get_mut()
+                    .enter(Candidate { clock, ..candidate }),
+            );
         }
     }
 

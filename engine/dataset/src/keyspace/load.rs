@@ -289,6 +289,7 @@ mod tests {
         volatile_only: false,
         touch: Touch::Frequency,
         enters: false,
+        admits: false,
         weighs: false,
         open: |_| Box::new(Counting),
     };

@@ -157,7 +157,7 @@ impl Keyspace {
     pub fn policy_memory(&self) -> PolicyMemory {
         let mut sum = PolicyMemory::default();
         for evictor in self.dbs.iter().filter_map(|db| db.evictor.as_ref()) {
-            let memory = evictor.policy.memory();
+            let memory = evictor.memory();
             sum.residents += memory.residents;
             sum.ghosts += memory.ghosts;
             sum.sketch += memory.sketch;
