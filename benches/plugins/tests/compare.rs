@@ -61,7 +61,7 @@ fn plugin_policy_replays_a_folder_of_traces_for_a_paper() {
         &compare(&folder, params, &[]).unwrap(),
         &["lru", "two-choices"],
     );
-    let file = |name: &str| read(&folder, &format!("paper/eviction-{name}"));
+    let file = |name: &str| read(&folder, &format!("paper/miss-ratio-{name}"));
     assert!(file("traces.csv").ends_with("a,200,100,50.0,0.0,10.0,\nb,400,100,25.0,0.0,10.0,\n"));
     // FIFO always misses. Belady keeps half of the keys, so it has 150 of 200 misses, and 250 of 400.
     let misses = file("miss-ratio-of-fifo-over-all-traces.csv");
@@ -80,7 +80,7 @@ fn small_trace_in_the_current_folder_gets_a_reason() {
     let folder = folder("small");
     write_trace(&folder, "keys.csv", 1);
     let error = compare(&folder, "trace=keys.csv columns=2", &[]).unwrap_err();
-    let reason = "keys.csv has 100 keys, so a cache of 10 % would hold fewer than 40: try a cache of 40 % or more";
+    let reason = "keys.csv has 100 keys, so a cache of 30 % would hold fewer than 40: try a cache of 40 % or more";
     assert!(error.contains(reason), "{error}");
     assert!(read(&folder, "compare.html").contains(reason));
 }

@@ -1,6 +1,6 @@
 //! The benchmarks. Each has its parameters, and a function that returns rows of metrics.
 
-mod cache;
+pub(crate) mod cache;
 
 mod common;
 mod engine;
@@ -32,7 +32,6 @@ pub(crate) static BENCHMARKS: &[&Benchmark] = &[
     &vectors::BENCHMARK,
     &expiry::BENCHMARK,
     &eviction::BENCHMARK,
-    &eviction::check::BENCHMARK,
     &cache::BENCHMARK,
     &tiering::BENCHMARK,
     &persistence::fsync::BENCHMARK,

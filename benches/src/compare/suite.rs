@@ -6,7 +6,7 @@ use crate::aliases;
 use anyhow::{Context as _, Result, bail, ensure};
 use serde::Deserialize;
 
-use crate::benchmarks::BENCHMARKS;
+use crate::benchmarks::{BENCHMARKS, cache};
 use crate::notes::{self, LESSONS, Lesson, NOTES};
 use crate::parameters::{Parameter, Parameters, Role, parse_parameters, values_of};
 use crate::round::Benchmark;
@@ -21,7 +21,7 @@ pub(crate) const SUITES: &[(&str, &[&str])] = &[
     ("wire", &["requests workload=ping,get,set,mixed80:20 pipeline=1,16,64 seconds=1 poller=all null=yes syscalls=yes"]),
     ("persist", &["fsync", "snapshots bytes=16 rate=0,60k cores=separate", "recovery"]),
     ("expiry", &["expiry expiry-cycle=ordered,sampled"]),
-    ("policy", &["eviction trace=web12,orm-busy,zipf,scan,shift cache=0.1,0.3,1,3,10,30"]),
+    ("policy", &["miss-ratio trace=web12,orm-busy,zipf,scan,shift cache=0.1,0.3,1,3,10,30"]),
     ("replica", &["resync", "consistency", "failover", "lock"]),
     ("tiering", &["tiering cold=none,log server=dovetail"]),
     ("tiering-10g", &["tiering cold=none,log server=dovetail keys=10M maxmemory=1073741824 seconds=2 passes=5 \
@@ -43,10 +43,10 @@ const SELECTED_BY: &[(&[&str], &str)] = &[
     (&["index"], "vectors"),
     (&["policy", SERVER], "cache"),
     (&["live"], "cache"),
-    (&["policy"], "eviction"),
-    (&["trace"], "eviction"),
-    (&["traces"], "eviction"),
-    (&["cache"], "eviction"),
+    (&["policy"], "miss-ratio"),
+    (&["trace"], "miss-ratio"),
+    (&["traces"], "miss-ratio"),
+    (&["cache"], "miss-ratio"),
     (&["snapshot"], "snapshots"),
     (&["snapshot-method"], "snapshots"),
     (&["size"], "snapshots"),
@@ -113,10 +113,17 @@ pub(crate) fn selected_by(params: &Parameters) -> Entry {
     let has = |param: &&str| !values_of(params, param).is_empty();
     let row = SELECTED_BY.iter().find(|(group, _)| group.iter().all(has));
     let command = row.map_or("requests", |(_, command)| command);
+    // Values of `maxmemory-policy` are compared in servers, unless the size of a simulated cache is given.
+    let is_directive = values_of(params, "policy")
+        .iter()
+        .any(|it| cache::is_directive_value(it));
+    if command == "miss-ratio" && is_directive && !has(&"cache") {
+        return entry(&format!("cache {SERVER}=dovetail"));
+    }
     // If the user compares Dovetail's own variants, leave out other servers by default: they take most of the time.
     let is_backend = |param: &str| param == "ack" || variants::is_known(param);
     let compares_backends = params.iter().any(|(param, _)| is_backend(param));
-    if compares_backends && !["eviction", "cache"].contains(&command) {
+    if compares_backends && !["miss-ratio", "cache"].contains(&command) {
         entry(&format!("{command} {SERVER}=dovetail"))
     } else {
         entry(command)
@@ -286,7 +293,9 @@ mod tests {
     #[test]
     fn parameters_select_what_is_measured() {
         for (text, begin) in [
-            ("policy=lfu,s3fifo trace=zipf", "eviction"),
+            ("policy=lfu,s3fifo trace=zipf", "miss-ratio"),
+            ("policy=noeviction,allkeys-lru", "cache server=dovetail"),
+            ("policy=volatile-ttl cache=1,10", "miss-ratio"),
             ("policy=lfu server=redis", "cache"),
             ("ack=async,quorum clients=1", "consistency server=dovetail"),
             (
@@ -308,7 +317,7 @@ mod tests {
     fn parameters_of_the_user_replace_those_of_a_suite_where_they_fit() {
         assert_eq!(
             asked("policy", "traces=x cache=1").unwrap(),
-            ["eviction traces=x cache=1"]
+            ["miss-ratio traces=x cache=1"]
         );
         let persist = asked("persist", "bytes=99 restart=after-rewrite").unwrap();
         assert_eq!(persist[2..], ["recovery bytes=99 restart=after-rewrite"]);

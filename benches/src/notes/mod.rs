@@ -5,6 +5,7 @@
 
 mod backlog;
 mod consistency;
+mod eviction;
 mod expiry;
 mod failover;
 mod fork;
@@ -33,7 +34,7 @@ pub(crate) static LESSONS: &[&Lesson] = &[
     &consistency::LESSON,
     &failover::LESSON,
     &expiry::LESSON,
-    // eviction
+    &eviction::LESSON,
     &pipelining::LESSON,
     &lock::LESSON,
 ];

@@ -12,7 +12,7 @@ use crate::trace::TraceStats;
 
 /// A table with the statistics of each trace.
 pub(super) fn stats_table(all: &[TraceStats]) -> Table {
-    let mut table = Table::new(&[
+    let mut head = vec![
         "trace",
         "requests",
         "unique keys",
@@ -20,19 +20,38 @@ pub(super) fn stats_table(all: &[TraceStats]) -> Table {
         "one-hit wonders, %",
         "requests to the top 10 % of keys, %",
         "working set, bytes",
-    ]);
-    let percent = |part: usize, whole: usize| format!("{:.1}", 100.0 * part as f64 / whole as f64);
+    ];
+    if all.iter().any(|stats| stats.operations.is_some()) {
+        head.extend(["writes, %", "deletes, %", "writes with a TTL, %", "seconds"]);
+    }
+    let mut table = Table::new(&head);
+    let percent =
+        |part: u64, whole: u64| format!("{:.1}", 100.0 * part as f64 / whole.max(1) as f64);
     for stats in all {
+        let [requests, keys] = [stats.requests, stats.keys].map(|count| count as u64);
+        let (cold_reads, reads) = stats
+            .operations
+            .map_or((keys, requests), |it| (it.cold_reads, it.reads));
         let bytes = stats.bytes.map(|bytes| bytes.to_string());
-        table.row(vec![
+        let mut cells = vec![
             stats.trace.clone(),
-            stats.requests.to_string(),
-            stats.keys.to_string(),
-            percent(stats.keys, stats.requests),
-            percent(stats.one_hit_wonders, stats.keys),
-            percent(stats.hot_requests, stats.requests),
+            requests.to_string(),
+            keys.to_string(),
+            percent(cold_reads, reads),
+            percent(stats.one_hit_wonders as u64, keys),
+            percent(stats.hot_requests as u64, requests),
             bytes.unwrap_or("-".to_owned()),
-        ]);
+        ];
+        if let Some(it) = stats.operations {
+            cells.extend([
+                percent(it.writes, requests),
+                percent(it.deletes, requests),
+                percent(it.writes_with_ttl, it.writes),
+            ]);
+            cells.extend((it.seconds > 0).then(|| it.seconds.to_string()));
+        }
+        cells.resize(head.len(), "-".to_owned());
+        table.row(cells);
     }
     table
 }

@@ -1,16 +1,16 @@
 //! Reads the formats in which others publish traces: CSV and oracleGeneral.
 //!
-//! Only keys and sizes are used. A key keeps the size of its first request, and a size of 0 counts as 1.
+//! Only keys and sizes are used, and each request is a read. `production` parses the CSV files that have operations.
 
-use std::collections::HashMap;
 use std::io::BufRead;
 use std::str::FromStr;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Trace;
+use super::builder::Builder;
 use super::format::{field, fill};
+use super::production::Layout;
 
 /// The header names by which the column of keys is recognized, in order of preference.
 const KEY_NAMES: &[&str] = &["key", "obj_id", "object_id", "id", "lbn"];
@@ -47,39 +47,14 @@ impl FromStr for Columns {
     }
 }
 
-/// Builds a trace, and numbers its keys in the order of their first requests.
-#[derive(Default)]
-struct Numbering {
-    trace: Trace,
-    numbers: HashMap<u64, u32>,
-}
-
-impl Numbering {
-    fn add(&mut self, key: u64, size: u32) -> Result<()> {
-        let Trace { keys, sizes, .. } = &mut self.trace;
-        ensure!(
-            keys.len() + 1 < u32::MAX as usize,
-            "has more than 4 billion requests: use a part of it"
-        );
-        let next = u32::try_from(sizes.len())?;
-        let number = *self.numbers.entry(key).or_insert(next);
-        if number == next {
-            sizes.push(size.max(1));
-        }
-        keys.push(number);
-        Ok(())
-    }
-}
-
 /// Reads little-endian records: time (4 bytes), key (8), size (4), and the position of the key's next request (8).
-pub(super) fn oracle_general(reader: &mut dyn BufRead) -> Result<Trace> {
-    let mut all = Numbering::default();
+pub(super) fn oracle_general(reader: &mut dyn BufRead, all: &mut Builder) -> Result<()> {
     let mut record = [0; RECORD];
     loop {
         let length = fill(reader, &mut record)?;
-        let index = all.trace.keys.len();
-        if length == 0 {
-            return Ok(all.trace);
+        let index = all.requests();
+        if length == 0 || all.is_full() {
+            return Ok(());
         }
         ensure!(
             length == RECORD,
@@ -92,40 +67,81 @@ pub(super) fn oracle_general(reader: &mut dyn BufRead) -> Result<Trace> {
             next == i64::MAX || next.unsigned_abs() < 1 << 48,
             "is not in the format oracleGeneral: record {index} has its next request at {next}"
         );
-        all.add(field(&record, 4), u32::try_from(field(&record, 8) >> 32)?)?;
+        all.add_access(field(&record, 4), u32::try_from(field(&record, 8) >> 32)?)?;
     }
 }
 
-/// Reads a request from each line. The first line is a header if it has one of the usual names of keys or sizes.
-pub(super) fn csv(reader: &mut dyn BufRead, given: Option<Columns>) -> Result<Trace> {
-    let mut all = Numbering::default();
-    let mut layout = None;
-    for (line, number) in reader.split(b'\n').zip(1_u64..) {
-        let line = line?;
+/// How the lines of a CSV file are read.
+#[derive(Clone, Copy)]
+enum Lines {
+    /// A separator, and the columns with keys and sizes.
+    Accesses(u8, Columns),
+    Operations(Layout),
+}
+
+impl Lines {
+    /// Examines the first line. Also returns whether it is a header.
+    fn of(line: &[u8], given: Option<Columns>) -> Result<(Self, bool)> {
+        let found = SEPARATORS
+            .iter()
+            .find(|one| line.trim_ascii().contains(one));
+        let separator = *found.unwrap_or(&b',');
+        let cells: Vec<&[u8]> = cells(line, separator).collect();
+        if let Some(layout) = Layout::of(&cells).filter(|_| given.is_none()) {
+            return Ok((Self::Operations(layout), !matches!(layout, Layout::Twitter)));
+        }
+        let (columns, is_header) = first_line(cells, given)?;
+        Ok((Self::Accesses(separator, columns), is_header))
+    }
+
+    fn add(self, line: &[u8], all: &mut Builder) -> Result<()> {
+        match self {
+            Self::Accesses(separator, columns) => {
+                let (key, size) = request(line, separator, columns)?;
+                all.add_access(key, size)
+            }
+            Self::Operations(layout) => {
+                let (record, mut times) = layout.parse(line.trim_ascii())?;
+                while times > 0 && !all.is_full() {
+                    all.add(record)?;
+                    times -= 1;
+                }
+                Ok(())
+            }
+        }
+    }
+}
+
+/// Reads the lines of a CSV file. The first tells the format, unless the columns are `given`.
+pub(super) fn csv(
+    reader: &mut dyn BufRead,
+    given: Option<Columns>,
+    all: &mut Builder,
+) -> Result<()> {
+    let mut known = None;
+    let mut buffer = Vec::new();
+    for number in 1_u64.. {
+        buffer.clear();
+        if all.is_full() || reader.read_until(b'\n', &mut buffer)? == 0 {
+            break;
+        }
         // Skip the UTF-8 byte order mark with which spreadsheets begin their files.
-        let line = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&line);
+        let line = buffer.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&buffer);
         if line.trim_ascii().is_empty() {
             continue;
         }
-        let (separator, columns) = match layout {
-            Some(known) => known,
-            None => {
-                let mut separators = SEPARATORS.iter();
-                let found = separators.find(|one| line.trim_ascii().contains(one));
-                let separator = *found.unwrap_or(&b',');
-                let (columns, is_header) = first_line(cells(line, separator).collect(), given)?;
-                layout = Some((separator, columns));
-                if is_header {
-                    continue;
-                }
-                (separator, columns)
-            }
+        let (lines, is_header) = match known {
+            Some(lines) => (lines, false),
+            None => Lines::of(line, given)?,
         };
-        let request = request(line, separator, columns);
-        let (key, size) = request.with_context(|| format!("line {number}"))?;
-        all.add(key, size)?;
+        known = Some(lines);
+        if !is_header {
+            lines
+                .add(line, all)
+                .with_context(|| format!("line {number}"))?;
+        }
     }
-    Ok(all.trace)
+    Ok(())
 }
 
 /// Examines the first line of a CSV file. Returns the columns to read, and whether the line is a header.
@@ -184,12 +200,19 @@ fn cells(line: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::trace::Trace;
 
     fn read(text: &str, columns: Option<&str>) -> Result<(Vec<u32>, Vec<u32>), String> {
         let columns = columns.map(str::parse::<Columns>).transpose();
         let columns = columns.map_err(|error| error.to_string())?;
-        let trace = csv(&mut text.as_bytes(), columns).map_err(|error| format!("{error:#}"))?;
-        Ok((trace.keys, trace.sizes))
+        let trace = Trace::parsed(|all| csv(&mut text.as_bytes(), columns, all));
+        Ok(keys_and_sizes(
+            &trace.map_err(|error| format!("{error:#}"))?,
+        ))
+    }
+
+    fn keys_and_sizes(trace: &Trace) -> (Vec<u32>, Vec<u32>) {
+        trace.requests().iter().map(|it| (it.key, it.size)).unzip()
     }
 
     #[test]
@@ -208,7 +231,7 @@ mod tests {
         ] {
             assert_eq!(
                 read(text, columns),
-                Ok((vec![0, 1, 0], sizes.to_vec())),
+                Ok((vec![0, 1, 0], vec![sizes[0], sizes[1], sizes[0]])),
                 "{text}"
             );
         }
@@ -245,12 +268,12 @@ mod tests {
         let bytes = [(7, 500, 3), (7 + (1 << 56), 70_000, -1), (7, 9, i64::MAX)]
             .map(record)
             .concat();
-        let trace = oracle_general(&mut &bytes[..]).unwrap();
+        let read = |mut bytes: &[u8]| Trace::parsed(|all| oracle_general(&mut bytes, all));
         assert_eq!(
-            (trace.keys, trace.sizes),
-            (vec![0, 1, 0], vec![500, 70_000])
+            keys_and_sizes(&read(&bytes).unwrap()),
+            (vec![0, 1, 0], vec![500, 70_000, 500])
         );
-        let error = |mut bytes: &[u8]| oracle_general(&mut bytes).unwrap_err().to_string();
+        let error = |bytes: &[u8]| read(bytes).unwrap_err().to_string();
         assert!(error(&bytes[..50]).starts_with("ends within record 2"));
         assert!(error(&[b'x'; 48]).starts_with("is not in the format"));
     }

@@ -1,7 +1,7 @@
 //! Reads Dovetail's own format of traces, `NAME.dvt`.
 //!
 //! All numbers are little-endian. The header has 32 bytes: `DVTRACE1`, the number of requests, the
-//! number of keys, and the total working set' objects. Each request has 20 bytes: key (8),
+//! number of keys, and the total size of their objects. Each request has 20 bytes: key (8),
 //! size (4), seconds since the first request (4), 0 for a read or 1 for a write (1), zeros (3).
 //! Keys are numbered in the order of first appearance. Each key has one size; all sizes are 1 if
 //! the source has none. The reader checks every value.
@@ -10,16 +10,14 @@ use std::io::{self, Read};
 
 use anyhow::{Result, ensure};
 
-use super::Trace;
+use super::builder::Builder;
 
 const MAGIC: &[u8; 8] = b"DVTRACE1";
 const HEADER: usize = 32;
 const RECORD: usize = 20;
-/// The most requests for which memory is reserved before they are read.
-const MAX_RESERVED: u64 = 1 << 20;
 
 /// Reads an uncompressed trace. An error says what is damaged.
-pub(crate) fn parse(name: &str, reader: &mut dyn Read) -> Result<Trace> {
+pub(super) fn parse(reader: &mut dyn Read, all: &mut Builder) -> Result<()> {
     let mut header = [0; HEADER];
     let length = fill(reader, &mut header)?;
     ensure!(
@@ -37,19 +35,19 @@ pub(crate) fn parse(name: &str, reader: &mut dyn Read) -> Result<Trace> {
         most < u64::from(u32::MAX),
         "has an impossible number of requests or keys in its header: {most}"
     );
-    let mut trace = Trace {
-        name: name.to_owned(),
-        keys: Vec::with_capacity(usize::try_from(requests.min(MAX_RESERVED))?),
-        sizes: Vec::new(),
-    };
+    let mut sizes = Vec::new();
     let mut record = [0; RECORD];
     let mut time = 0;
     for index in 0..requests {
+        if all.is_full() {
+            return Ok(());
+        }
         ensure!(
             fill(reader, &mut record)? == RECORD,
             "ends after {index} of {requests} records"
         );
-        add_record(&mut trace, index, &record)?;
+        let (key, size) = checked(&mut sizes, index, &record)?;
+        all.add_access(key, size)?;
         let earlier = std::mem::replace(&mut time, field(&record, 8) >> 32);
         ensure!(
             earlier <= time,
@@ -60,38 +58,36 @@ pub(crate) fn parse(name: &str, reader: &mut dyn Read) -> Result<Trace> {
         fill(reader, &mut [0])? == 0,
         "has more data than the {requests} records of its header"
     );
-    let found_keys = trace.distinct() as u64;
-    let found_bytes = trace.footprint();
+    let found_keys = sizes.len() as u64;
+    let found_bytes = sizes.iter().copied().map(u64::from).sum();
     ensure!(
         (keys, bytes) == (found_keys, found_bytes),
         "has {keys} keys of {bytes} bytes in its header, but its records have {found_keys} keys of {found_bytes} bytes"
     );
-    Ok(trace)
+    Ok(())
 }
 
-/// Checks a record and adds it to the trace.
-fn add_record(trace: &mut Trace, record: u64, bytes: &[u8; RECORD]) -> Result<()> {
+/// The key and the size of a record, if it is valid. `sizes` has the size of each key so far.
+fn checked(sizes: &mut Vec<u32>, record: u64, bytes: &[u8; RECORD]) -> Result<(u64, u32)> {
     let key = field(bytes, 0);
-    let next = trace.sizes.len() as u64;
+    let next = sizes.len() as u64;
     ensure!(
         key <= next,
         "record {record} has the new key {key}, but the next new key must be {next}"
     );
     let size = u32::try_from(field(bytes, 8) & u64::from(u32::MAX))?;
     if key == next {
-        trace.sizes.push(size);
+        sizes.push(size);
     }
-    let key = u32::try_from(key)?;
     ensure!(
-        size > 0 && trace.size(key) == size,
+        size > 0 && sizes[usize::try_from(key)?] == size,
         "record {record} gives key {key} the size {size}, which is 0 or differs from its earlier size"
     );
     ensure!(
         bytes[16] <= 1 && bytes[17..] == [0; 3],
         "record {record} is neither a read nor a write"
     );
-    trace.keys.push(key);
-    Ok(())
+    Ok((key, size))
 }
 
 /// Reads eight bytes as a number.
@@ -117,17 +113,17 @@ pub(super) fn fill(reader: &mut dyn Read, buffer: &mut [u8]) -> io::Result<usize
 
 /// Encodes a trace. All requests become reads at time 0.
 #[cfg(test)]
-pub(crate) fn encode(trace: &Trace) -> Vec<u8> {
+pub(crate) fn encode(trace: &super::Trace) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
     let head = [
-        trace.keys.len() as u64,
+        trace.stats.requests as u64,
         trace.distinct() as u64,
         trace.footprint(),
     ];
     bytes.extend(head.map(u64::to_le_bytes).as_flattened());
-    for &key in &trace.keys {
-        bytes.extend(u64::from(key).to_le_bytes());
-        bytes.extend(trace.size(key).to_le_bytes());
+    for request in trace.requests() {
+        bytes.extend(u64::from(request.key).to_le_bytes());
+        bytes.extend(request.size.to_le_bytes());
         bytes.extend([0; 8]);
     }
     bytes
@@ -136,29 +132,22 @@ pub(crate) fn encode(trace: &Trace) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::trace::Trace;
 
     fn trace() -> Trace {
         let keys = (0..500).map(|at: u32| (at * at) % (at / 3 + 1));
-        let mut trace = Trace {
-            name: "t".to_owned(),
-            ..Trace::default()
-        };
-        let mut known = std::collections::HashMap::new();
-        for key in keys {
-            let next = u32::try_from(known.len()).unwrap();
-            let dense = *known.entry(key).or_insert(next);
-            if dense == next {
-                trace.sizes.push(key * 3 + 1);
-            }
-            trace.keys.push(dense);
-        }
-        trace
+        let sizes = (0..500).map(|key| key * 3 + 1);
+        Trace::of(&Vec::from_iter(keys), &Vec::from_iter(sizes))
+    }
+
+    fn read(mut bytes: &[u8]) -> Result<Trace> {
+        Trace::parsed(|all| parse(&mut bytes, all))
     }
 
     #[test]
     fn written_trace_is_read_back() {
         let bytes = encode(&trace());
-        assert_eq!(parse("t", &mut bytes.as_slice()).unwrap(), trace());
+        assert_eq!(read(&bytes).unwrap().requests(), trace().requests());
     }
 
     #[test]
@@ -184,7 +173,7 @@ mod tests {
             (with(second + 19, 2), "record 1 is neither"),
             ([&good[..], b"x"].concat(), "more data than the 500"),
         ] {
-            let error = parse("t", &mut bytes.as_slice()).unwrap_err().to_string();
+            let error = read(&bytes).unwrap_err().to_string();
             assert!(error.contains(part), "{error}");
         }
     }

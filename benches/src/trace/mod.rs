@@ -1,7 +1,10 @@
 //! Traces of cache requests: built in, read from files, or generated.
 
+mod builder;
 mod foreign;
 mod format;
+mod production;
+mod spool;
 mod stats;
 pub(crate) mod synthetic;
 mod zstd;
@@ -12,7 +15,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 
+use self::builder::Builder;
 use self::foreign::Columns;
+use self::spool::Spool;
 pub(crate) use self::stats::TraceStats;
 use self::synthetic::{SHAPES, Synthetic};
 use self::zstd::Frames;
@@ -34,58 +39,115 @@ pub(crate) fn attribution(trace: &str) -> Option<&'static str> {
 const ATTRIBUTION: &str = "web12 and orm-busy: cache2k benchmark traces, copyright headissue GmbH, Jens Wilke, CC BY 4.0, \
      keys renumbered";
 
-/// A sequence of requests to a cache.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// The position of a request that never comes.
+pub(crate) const NEVER: u64 = u64::MAX >> 8;
+
+/// What a request does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Op {
+    /// Reads an object. After a miss, the client stores it.
+    Get,
+    /// Stores an object.
+    Set,
+    /// Stores an object if it is not cached.
+    Add,
+    /// Stores an object if it is cached.
+    Replace,
+    /// Adds bytes to a cached object, or changes it in place. The object keeps its TTL.
+    Append,
+    Delete,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Request {
+    /// Keys are numbered in the order of their first requests.
+    pub(crate) key: u32,
+    pub(crate) op: Op,
+    /// The size of the object in bytes; 1 if the trace has no sizes. For [`Op::Append`], the bytes that are added. 0 for
+    /// a read that has missed in the traced cache: there is no object to store, unless a write follows.
+    pub(crate) size: u32,
+    /// Seconds since the first request.
+    pub(crate) time: u32,
+    /// The TTL of the key's last write, in seconds; 0 for none.
+    pub(crate) ttl: u32,
+    /// The position of the next read that would find this object, or [`NEVER`].
+    pub(crate) next_read: u64,
+}
+
+/// A sequence of requests to a cache. They are in a file, not in memory.
+#[derive(Debug)]
 pub(crate) struct Trace {
-    pub(crate) name: String,
-    /// The key of each request; keys are numbered in the order of first appearance.
-    pub(crate) keys: Vec<u32>,
-    /// The size of each key's object in bytes; 1 for all keys if the source has no sizes.
-    pub(crate) sizes: Vec<u32>,
+    pub(crate) stats: TraceStats,
+    spool: Spool,
 }
 
 impl Trace {
-    /// Loads one built-in or generated trace, or the file with this path.
-    pub(crate) fn named(name: &str) -> Result<Self> {
+    /// Loads the first `limit` requests of one built-in or generated trace, or of the file with this path.
+    #[cfg(test)]
+    pub(crate) fn named(name: &str, limit: usize) -> Result<Self> {
         let selection = TraceSelection {
             names: vec![name.to_owned()],
+            limit: Some(limit as u64),
             ..TraceSelection::default()
         };
         Ok(selection.load()?.remove(0))
     }
 
-    #[cfg(test)]
-    pub(crate) fn of(name: &str, keys: &[u32], sizes: &[u32]) -> Self {
-        let name = name.to_owned();
-        let keys = keys.to_vec();
-        let sizes = sizes.to_vec();
-        Self { name, keys, sizes }
+    /// A trace that reads `keys`, without sizes.
+    pub(crate) fn of_keys(name: &str, keys: &[u32]) -> Result<Self> {
+        let mut builder = Builder::new(None)?;
+        keys.iter()
+            .try_for_each(|&key| builder.add_access(key.into(), 1))?;
+        builder.finish(name)
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.stats.trace
     }
 
     /// The number of different keys.
     pub(crate) fn distinct(&self) -> usize {
-        self.sizes.len()
+        self.stats.keys
     }
 
-    /// The total size of all objects.
+    /// The total size of all objects: the working set.
     pub(crate) fn footprint(&self) -> u64 {
-        self.sizes.iter().copied().map(u64::from).sum()
+        self.stats.bytes.unwrap_or(self.stats.keys as u64)
     }
 
     /// Whether the objects have sizes. Otherwise each counts as 1.
     pub(crate) fn has_sizes(&self) -> bool {
-        self.sizes.iter().any(|&size| size != 1)
+        self.stats.bytes.is_some()
     }
 
-    #[inline]
-    pub(crate) fn size(&self, key: u32) -> u32 {
-        self.sizes[key as usize]
+    pub(crate) fn has_ttls(&self) -> bool {
+        self.stats
+            .operations
+            .is_some_and(|it| it.writes_with_ttl > 0)
     }
 
-    /// The total size of the objects in all requests.
-    pub(crate) fn bytes_asked(&self) -> u64 {
-        let sizes = self.keys.iter().map(|&key| u64::from(self.size(key)));
-        sizes.sum()
+    pub(crate) fn has_times(&self) -> bool {
+        self.stats.operations.is_some_and(|it| it.seconds > 0)
+    }
+
+    /// Calls `visit` with all requests in order, some thousands at a time.
+    pub(crate) fn each_chunk(&self, visit: impl FnMut(&[Request]) -> Result<()>) -> Result<()> {
+        self.spool.each_chunk(visit)
+    }
+
+    /// The key of each read. They are in memory, so the trace should have been loaded with a limit.
+    pub(crate) fn read_keys(&self) -> Result<Vec<u32>> {
+        let mut keys = Vec::new();
+        self.each_chunk(|requests| {
+            keys.extend(
+                requests
+                    .iter()
+                    .filter(|it| it.op == Op::Get)
+                    .map(|it| it.key),
+            );
+            Ok(())
+        })?;
+        Ok(keys)
     }
 
     /// The size of a cache that holds `millionths` of the total size of all objects. `None` if it would hold fewer
@@ -107,9 +169,43 @@ impl Trace {
         };
         format!(
             "{} has {keys} keys, so a cache of {} % would hold fewer than {MIN_OBJECTS}: {remedy}",
-            self.name,
+            self.name(),
             f64::from(millionths) / 1e4
         )
+    }
+}
+
+#[cfg(test)]
+impl Trace {
+    /// A trace that reads `keys`, whose objects have `sizes`.
+    pub(crate) fn of(keys: &[u32], sizes: &[u32]) -> Self {
+        let mut builder = Builder::new(None).expect("a temporary file");
+        for &key in keys {
+            builder
+                .add_access(key.into(), sizes[key as usize])
+                .expect("room");
+        }
+        builder.finish("t").expect("requests")
+    }
+
+    pub(crate) fn of_csv(text: &str) -> Self {
+        Self::parsed(|all| foreign::csv(&mut text.as_bytes(), None, all)).expect("a valid trace")
+    }
+
+    fn parsed(read: impl FnOnce(&mut Builder) -> Result<()>) -> Result<Self> {
+        let mut builder = Builder::new(None)?;
+        read(&mut builder)?;
+        builder.finish("t")
+    }
+
+    fn requests(&self) -> Vec<Request> {
+        let mut all = Vec::new();
+        let read = self.each_chunk(|requests| {
+            all.extend(requests);
+            Ok(())
+        });
+        read.expect("the spool can be read");
+        all
     }
 }
 
@@ -126,6 +222,8 @@ pub(crate) struct TraceSelection {
     pub(crate) names: Vec<String>,
     /// The columns to read from CSV files, for files whose first line does not name them.
     pub(crate) columns: Option<Columns>,
+    /// The most requests to take from a file or a built-in trace.
+    pub(crate) limit: Option<u64>,
     /// The number of keys and requests, and the seed, for generated traces.
     pub(crate) synthetic: Synthetic,
 }
@@ -142,9 +240,11 @@ impl TraceSelection {
             if let Some((_, path)) = files.iter().find(|(known, _)| known == name) {
                 self.read(name, path)
             } else if let Some((_, bytes)) = BUILT_IN.iter().find(|(known, _)| *known == name) {
-                format::parse(name, &mut BufReader::new(Frames::new(*bytes)))
+                let mut all = Builder::new(self.limit)?;
+                format::parse(&mut BufReader::new(Frames::new(*bytes)), &mut all)?;
+                all.finish(name)
             } else if let Some(shape) = SHAPES.iter().find(|(known, _)| *known == name) {
-                Ok(self.synthetic.make(*shape))
+                self.synthetic.make(*shape)
             } else if Path::new(name).is_dir() {
                 bail!("{name} is a folder: for all its traces, write traces={name} ")
             } else if name.contains(['/', '.']) || Path::new(name).exists() {
@@ -167,22 +267,21 @@ impl TraceSelection {
             if path.extension().is_some_and(|end| end == "zst") {
                 reader = Box::new(BufReader::new(Frames::new(reader)));
             }
-            let mut trace = match Format::of(path) {
-                Some((_, Format::Dvt)) => format::parse(name, &mut reader)?,
-                Some((_, Format::Csv)) => foreign::csv(&mut reader, self.columns)?,
-                Some((_, Format::OracleGeneral)) => foreign::oracle_general(&mut reader)?,
+            let mut all = Builder::new(self.limit)?;
+            match Format::of(path) {
+                Some((_, Format::Dvt)) => format::parse(&mut reader, &mut all)?,
+                Some((_, Format::Csv)) => foreign::csv(&mut reader, self.columns, &mut all)?,
+                Some((_, Format::OracleGeneral)) => foreign::oracle_general(&mut reader, &mut all)?,
                 None => bail!("its name does not tell its format: {FILE_NAMES}"),
-            };
-            ensure!(!trace.keys.is_empty(), "has no requests");
-            name.clone_into(&mut trace.name);
-            Ok(trace)
+            }
+            all.finish(name)
         };
         read().with_context(|| path.display().to_string())
     }
 }
 
 /// The supported patterns of file names, for error messages.
-const FILE_NAMES: &str = "NAME.csv, NAME.oracleGeneral or NAME.dvt, each also with .zst";
+const FILE_NAMES: &str = "NAME.csv, NAME.sort, NAME.oracleGeneral or NAME.dvt, each also with .zst";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
@@ -202,7 +301,8 @@ impl Format {
         let file = file.strip_suffix(".bin").unwrap_or(file);
         match file.rsplit_once('.')? {
             (name, "dvt") => Some((name.to_owned(), Self::Dvt)),
-            (name, "csv") => Some((name.to_owned(), Self::Csv)),
+            // Twitter's traces have names such as `cluster52.sort.zst`.
+            (name, "csv" | "sort") => Some((name.to_owned(), Self::Csv)),
             // Published file names may have further suffixes, as in `cluster52.oracleGeneral.sample10.zst`.
             _ => {
                 let (name, rest) = file.split_once(".oracleGeneral")?;
@@ -249,7 +349,7 @@ mod tests {
     }
 
     fn small() -> Trace {
-        Trace::of("small", &[0, 1, 0], &[5, 7])
+        Trace::of(&[0, 1, 0], &[5, 7])
     }
 
     #[test]
@@ -262,13 +362,29 @@ mod tests {
         let unknown = load(&folder, "web13").unwrap_err();
         let path = folder.join("web12.dvt").display().to_string();
         let by_path = load(&folder, &path).unwrap();
-        assert_eq!(
-            (by_path[0].name.as_str(), by_path.len()),
-            (path.as_str(), 1)
-        );
+        assert_eq!((by_path[0].name(), by_path.len()), (path.as_str(), 1));
         fs::remove_dir_all(&folder).unwrap();
-        assert_eq!(own[0].keys, small().keys);
+        assert_eq!(own[0].requests(), small().requests());
         assert!(unknown.to_string().contains("web12, orm-busy, zipf"));
+    }
+
+    #[test]
+    fn compressed_trace_of_twitter_is_read_up_to_the_limit() {
+        let folder = folder("twitter");
+        let text = "0,a,1,9,0,set,5
+1,a,1,9,0,get,0
+not read
+";
+        let packed = ruzstd::encoding::compress_to_vec(
+            text.as_bytes(),
+            ruzstd::encoding::CompressionLevel::Fastest,
+        );
+        let path = folder.join("cluster1.sort.zst");
+        fs::write(&path, packed).unwrap();
+        let [part, whole] = [2, 3].map(|limit| Trace::named(path.to_str().unwrap(), limit));
+        fs::remove_dir_all(&folder).unwrap();
+        assert!(part.is_ok_and(|it| it.has_ttls() && it.has_times() && it.footprint() == 10));
+        assert!(format!("{:#}", whole.unwrap_err()).contains("line 3"));
     }
 
     #[test]
@@ -313,10 +429,7 @@ mod tests {
 
     #[test]
     fn capacity_is_a_share_of_the_footprint_or_none_if_too_small() {
-        let trace = Trace {
-            sizes: vec![3; 13_756],
-            ..Trace::default()
-        };
+        let trace = Trace::of(&Vec::from_iter(0..13_756), &vec![3; 13_756]);
         assert_eq!(trace.capacity(1_000), None);
         assert!(
             trace
@@ -334,8 +447,8 @@ mod tests {
 
     #[test]
     fn built_in_traces_are_complete() {
-        let traces = ["web12", "orm-busy"].map(|name| Trace::named(name).unwrap());
-        let sums = traces.map(|trace| (trace.keys.len(), trace.distinct()));
+        let traces = ["web12", "orm-busy"].map(|name| Trace::named(name, usize::MAX).unwrap());
+        let sums = traces.map(|trace| (trace.stats.requests, trace.distinct()));
         assert_eq!(sums, [(95_607, 13_756), (5_000_000, 76_349)]);
     }
 }

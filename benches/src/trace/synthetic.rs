@@ -1,7 +1,6 @@
 //! Generated traces with known patterns. The same seed gives the same trace.
 
-use std::collections::HashMap;
-
+use anyhow::Result;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
@@ -52,17 +51,8 @@ impl Default for Synthetic {
 
 impl Synthetic {
     /// Generates a trace. Its keys are numbered in the order of first appearance, and its objects have no sizes.
-    pub(crate) fn make(&self, (name, draw): Shape) -> Trace {
-        let mut numbers = HashMap::new();
-        let number = |key| {
-            let next = u32::try_from(numbers.len()).unwrap_or(u32::MAX);
-            *numbers.entry(key).or_insert(next)
-        };
-        Trace {
-            name: name.to_owned(),
-            keys: draw(self).into_iter().map(number).collect(),
-            sizes: vec![1; numbers.len()],
-        }
+    pub(crate) fn make(&self, (name, draw): Shape) -> Result<Trace> {
+        Trace::of_keys(name, &draw(self))
     }
 
     /// The key of rank r has a probability proportional to 1 / r^0.99.
@@ -128,18 +118,15 @@ mod tests {
             requests: 20_000,
             seed: 7,
         };
-        synthetic.make(shape)
+        synthetic.make(shape).expect("a temporary file")
     }
 
     #[test]
-    fn generated_traces_can_be_written_and_read() {
+    fn same_seed_gives_the_same_trace() {
         for shape in SHAPES {
-            let trace = small(shape);
-            assert_eq!(trace.keys.len(), 20_000);
-            let bytes = super::super::format::encode(&trace);
-            let read = super::super::format::parse(&trace.name, &mut bytes.as_slice());
-            assert_eq!(&read.unwrap(), &trace);
-            assert_eq!(small(shape), trace, "the same seed, the same trace");
+            let requests = small(shape).requests();
+            assert_eq!(requests.len(), 20_000);
+            assert_eq!(small(shape).requests(), requests);
         }
     }
 
@@ -152,13 +139,14 @@ mod tests {
     #[test]
     fn hot_keys_change_over_time() {
         let trace = small(SHAPES[2]);
+        let keys = trace.read_keys().unwrap();
         let counts = |part: &[u32]| {
             let mut counts = vec![0; trace.distinct()];
             part.iter().for_each(|&key| counts[key as usize] += 1);
             counts
         };
-        let first = counts(&trace.keys[..1_000]);
-        let later = counts(&trace.keys[1_000..2_000]);
+        let first = counts(&keys[..1_000]);
+        let later = counts(&keys[1_000..2_000]);
         let hot = |counts: &[i32]| counts.iter().filter(|&&count| count > 15).count();
         assert!((15..=20).contains(&hot(&first)) && hot(&later) >= 15);
         let both = first

@@ -16,12 +16,17 @@ use crate::load::{Client, ReplyCounts, key_name};
 /// The client sleeps only if its next request is due later than this: a sleep is too imprecise for shorter waits.
 const SHORT: Duration = Duration::from_micros(100);
 
+/// The TTL of the keys that have one, in seconds. It is so long that no key expires.
+const TTL: &str = "86400";
+
 #[derive(Clone, Debug)]
 pub(super) struct CacheLoad<'a> {
     /// The key of each request.
     pub(super) keys: &'a [u32],
     /// The value that SET writes for every missing key.
     pub(super) value: String,
+    /// The percentage of the keys that are written with a TTL.
+    pub(super) ttl_percent: u32,
     /// The most requests that are sent together.
     pub(super) depth: usize,
     /// Requests per second; infinite for no limit.
@@ -32,13 +37,30 @@ pub(super) struct CacheLoad<'a> {
 pub(super) struct Answered {
     /// GETs that hit.
     pub(super) hits: u64,
-    /// Counts the error replies of the server.
-    pub(super) refused: ReplyCounts,
+    /// The SETs that have succeeded, without and with a TTL. Each has created a key.
+    pub(super) stored: [u64; 2],
+    /// The SETs that got an OOM error.
+    pub(super) refused: u64,
+    /// Counts all other error replies.
+    pub(super) failed: ReplyCounts,
     /// GETs per second.
     pub(super) rate: f64,
 }
 
+impl Answered {
+    fn fail(&mut self, error: &[u8]) {
+        self.failed.errors += 1;
+        let text = || String::from_utf8_lossy(error).into_owned();
+        self.failed.first_error.get_or_insert_with(text);
+    }
+}
+
 impl CacheLoad<'_> {
+    /// Whether a key is written with a TTL. Any hundred keys in a row have the share, evenly spread.
+    fn has_ttl(&self, key: u32) -> bool {
+        key % 100 * self.ttl_percent % 100 < self.ttl_percent
+    }
+
     pub(super) fn send_all(&self, client: &mut Client) -> Result<Answered> {
         let mut answered = Answered::default();
         let mut at = 0;
@@ -47,10 +69,11 @@ impl CacheLoad<'_> {
         let begin = Instant::now();
         while at < self.keys.len() || !missed.is_empty() {
             requests.clear();
-            let sets = missed.len();
+            let sets = std::mem::take(&mut missed);
             let from = at;
-            for key in missed.drain(..) {
-                write_request(&["SET", &key_name(key), &self.value], &mut requests);
+            for &key in &sets {
+                let set = ["SET", &key_name(key), &self.value, "EX", TTL];
+                write_request(&set[..if self.has_ttl(key) { 5 } else { 3 }], &mut requests);
             }
             while at < self.keys.len()
                 && at - from < self.depth
@@ -61,17 +84,18 @@ impl CacheLoad<'_> {
             }
             await_time(begin + Duration::from_secs_f64(from as f64 / self.rate));
             client.send_requests(&requests)?;
-            for got in std::iter::repeat_n(None, sets).chain(self.keys[from..at].iter().map(Some)) {
-                match (client.answer()?, got) {
-                    (Value::Error(error), _) => {
-                        answered.refused.errors += 1;
-                        answered
-                            .refused
-                            .first_error
-                            .get_or_insert_with(|| String::from_utf8_lossy(&error).into_owned());
-                    }
-                    (Value::NullBulk, Some(&key)) => missed.push(key),
-                    (_, got) => answered.hits += u64::from(got.is_some()),
+            for key in sets {
+                match client.answer()? {
+                    Value::Error(error) if error.starts_with(b"OOM") => answered.refused += 1,
+                    Value::Error(error) => answered.fail(&error),
+                    _ => answered.stored[usize::from(self.has_ttl(key))] += 1,
+                }
+            }
+            for &key in &self.keys[from..at] {
+                match client.answer()? {
+                    Value::Error(error) => answered.fail(&error),
+                    Value::NullBulk => missed.push(key),
+                    _ => answered.hits += 1,
                 }
             }
         }
@@ -113,7 +137,7 @@ mod tests {
                 let mut arg = || lines.by_ref().nth(1).unwrap();
                 let command = arg();
                 let key = arg();
-                if args == 3 {
+                for _ in 2..args {
                     arg();
                 }
                 let reply = match (command.as_str(), known.contains(&key)) {
@@ -135,6 +159,7 @@ mod tests {
         let load = CacheLoad {
             keys,
             value: "v".to_owned(),
+            ttl_percent: 50,
             depth,
             rate: f64::INFINITY,
         };
@@ -146,14 +171,14 @@ mod tests {
     fn batched_gets_have_the_same_hits_as_single_gets() {
         for depth in [1, 2, 3, 16] {
             let answered = run(&[0, 1, 0, 2, 2, 1, 3, 0], depth, None);
-            assert_eq!((answered.hits, answered.refused.errors), (4, 0), "{depth}");
+            assert_eq!((answered.hits, answered.stored), (4, [2, 2]), "{depth}");
         }
     }
 
     #[test]
-    fn errors_are_counted_and_the_first_is_recorded() {
+    fn refused_writes_are_no_failures() {
         let answered = run(&[0, 1, 0, 1], 2, Some(1));
-        assert_eq!((answered.hits, answered.refused.errors), (1, 2));
-        assert_eq!(answered.refused.first_error.as_deref(), Some("OOM no"));
+        assert_eq!((answered.hits, answered.refused), (1, 2));
+        assert_eq!((answered.stored, answered.failed.errors), ([0, 1], 0));
     }
 }

@@ -10,9 +10,9 @@ use std::net::ToSocketAddrs as _;
 use anyhow::{Context as _, Result, bail, ensure};
 use dovetail_backends::eviction::POLICIES;
 
-use self::load::CacheLoad;
+use self::load::{Answered, CacheLoad};
 use super::common::{BYTES, CORES, PIPELINE, megabytes, put_errors, values_beside};
-use super::eviction::replay::Settings;
+use super::eviction::replay::{Policy, Settings};
 use super::eviction::{
     self, COLUMNS, HIT_RATIO, TRACE, TRACE_KEYS, TRACE_REQUESTS, TRACES, trace_of,
 };
@@ -22,7 +22,7 @@ use crate::parameters::{Parameter, Role, number, values_of};
 use crate::record::Row;
 use crate::round::{Benchmark, Round, Trial};
 use crate::server::{Kind, System};
-use crate::trace::{Trace, TraceStats};
+use crate::trace::Trace;
 
 pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "cache",
@@ -46,6 +46,12 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         Parameter::integer("maxmemory", "", "the memory limit in bytes")
             .within(1.0, 1e13)
             .instead_of("share"),
+        Parameter::integer(
+            WITH_TTL,
+            "0",
+            "the keys that are written with a TTL, in percent",
+        )
+        .within(0.0, 100.0),
         BYTES.with_default("200"),
         PIPELINE.with_default("16"),
         Parameter::integer(
@@ -73,6 +79,12 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     measure: round,
 };
 
+pub(crate) const WITH_TTL: &str = "with-ttl";
+/// The labels of the results that show what a policy does when memory is full.
+pub(crate) const REFUSED: &str = "refused writes, %";
+pub(crate) const EVICTED_WITH_TTL: &str = "evicted with TTL";
+pub(crate) const EVICTED_WITHOUT_TTL: &str = "evicted without TTL";
+
 /// The most requests of the preparatory run that measures how many GETs per second a server can answer.
 const TRIAL_REQUESTS: usize = 100_000;
 
@@ -86,13 +98,7 @@ const GROWTH: &str = "growth";
 const SPEED: &str = "speed";
 
 fn round(round: &mut Round) -> Result<()> {
-    let mut traces = eviction::load_traces(round)?;
-    for trace in &mut traces {
-        trace.keys.truncate(round.scenarios()[0].usize_of("gets"));
-        // In this benchmark all values have the same length, so drop the object sizes of the trace.
-        trace.sizes = vec![1; trace.keys.iter().max().map_or(0, |&most| most as usize + 1)];
-    }
-    round.results.traces = traces.iter().map(TraceStats::of).collect();
+    let traces = load_reads(round)?;
     let live = values_of(&round.params, "live");
     if !live.is_empty() && values_of(&round.params, "server").is_empty() {
         round.systems.clear();
@@ -119,8 +125,9 @@ fn round(round: &mut Round) -> Result<()> {
         with_cache(trial, |client, _| {
             let mut limited = policies.iter().map(|it| limit(client, maxmemory, it));
             if limited.any(|result| result.is_ok()) {
-                let keys = &trace.keys[..trace.keys.len().min(TRIAL_REQUESTS)];
-                let answered = cache_load(trial, keys, f64::INFINITY).send_all(client)?;
+                let mut keys = trace.read_keys()?;
+                keys.truncate(TRIAL_REQUESTS);
+                let answered = cache_load(trial, &keys, f64::INFINITY).send_all(client)?;
                 row.detail(SPEED, answered.rate);
             }
             Ok(())
@@ -159,6 +166,32 @@ fn round(round: &mut Round) -> Result<()> {
     Ok(())
 }
 
+/// Loads the reads of the traces, without their sizes: in this benchmark all values have the same length.
+fn load_reads(round: &mut Round) -> Result<Vec<Trace>> {
+    let gets = round.scenarios()[0].u32_of("gets");
+    let mut traces = eviction::load_traces(round, Some(gets))?;
+    for trace in &mut traces {
+        if trace.stats.operations.is_some() {
+            let remark = format!(
+                "{}: only its reads are sent; miss-ratio replays all operations",
+                trace.name()
+            );
+            round.results.remarks.push(remark);
+        }
+        let mut keys = trace.read_keys()?;
+        keys.truncate(gets as usize);
+        *trace = Trace::of_keys(trace.name(), &keys)?;
+    }
+    round.results.traces = traces.iter().map(|it| it.stats.clone()).collect();
+    Ok(traces)
+}
+
+/// Whether `policy` is a whole value of `maxmemory-policy`, and not only the name of an algorithm.
+pub(crate) fn is_directive_value(policy: &str) -> bool {
+    let prefixes = ["allkeys-", "volatile-", "noeviction"];
+    prefixes.iter().any(|prefix| policy.starts_with(prefix))
+}
+
 /// Converts the values of the parameter `policy` to values of `maxmemory-policy`.
 fn policies(given: &[String]) -> Vec<String> {
     let mut names: Vec<&str> = given.iter().map(String::as_str).collect();
@@ -166,9 +199,8 @@ fn policies(given: &[String]) -> Vec<String> {
         let rows = POLICIES.iter().filter(|row| !row.volatile_only);
         names.extend(rows.map(|row| row.name));
     }
-    let prefixes = ["allkeys-", "volatile-", "noeviction"];
     let complete = |name: &str| {
-        if prefixes.iter().any(|prefix| name.starts_with(prefix)) {
+        if is_directive_value(name) {
             name.to_owned()
         } else {
             format!("allkeys-{name}")
@@ -266,6 +298,7 @@ fn cache_load<'a>(trial: Trial<'_>, keys: &'a [u32], rate: f64) -> CacheLoad<'a>
     CacheLoad {
         keys,
         value: value(trial.scenario.usize_of("bytes")),
+        ttl_percent: trial.scenario.u32_of(WITH_TTL),
         depth: trial.scenario.usize_of("pipeline"),
         rate,
     }
@@ -282,28 +315,51 @@ fn measure(
     let evicted = |client: &mut Client| client.info("stats")?.integer("evicted_keys");
     let usage = || process.map(Process::usage).transpose();
     let evicted_before = evicted(client)?;
+    let gets = trace.read_keys()?;
     let before = usage()?;
-    let answered = cache_load(trial, &trace.keys, rate).send_all(client)?;
-    let requests = trace.keys.len() as f64;
+    let answered = cache_load(trial, &gets, rate).send_all(client)?;
+    let requests = gets.len() as f64;
     let both = usage()?.zip(before);
     row.higher_is_better(HIT_RATIO, 100.0 * answered.hits as f64 / requests);
     row.lower_is_better(
         "server CPU time per GET, including SETs on a miss, us",
         both.map(|(after, before)| 1e6 * (after.cpu - before.cpu) / requests),
     );
-    let keys = client.call_for_number(&["DBSIZE"])?;
-    row.detail("keys", keys as f64);
+    let keys = put_writes(client, &answered, row)?;
     let evicted = evicted(client)?.saturating_sub(evicted_before);
     row.detail("evicted", evicted as f64);
     row.detail("used MB", client.used_memory()?.map(megabytes));
     row.detail("k ops/s", answered.rate / 1e3);
     for (label, policy) in [("LRU hit %", "exact-lru"), ("Belady hit %", "belady")] {
         let outcome =
-            eviction::replay_named(policy, trace, keys.max(1), &Settings::DEFAULT, trial.seed)?;
+            Policy::named(policy)?.replay(trace, keys.max(1), &Settings::DEFAULT, trial.seed)?;
         row.detail(label, 100.0 * outcome.hits as f64 / requests);
     }
-    put_errors(row, &answered.refused);
+    put_errors(row, &answered.failed);
     Ok(())
+}
+
+/// Adds what has become of the writes: refused, evicted, or still there. Returns the number of keys.
+fn put_writes(client: &mut Client, answered: &Answered, row: &mut Row) -> Result<u64> {
+    let info = client.info("keyspace")?;
+    let count = |name: &str| {
+        let mut counts = info.field("db0").unwrap_or_default().split(',');
+        counts
+            .find_map(|it| it.strip_prefix(name))
+            .map_or(Ok(0), str::parse::<u64>)
+    };
+    let (keys, expiring) = (count("keys=")?, count("expires=")?);
+    let [without_ttl, with_ttl] = answered.stored;
+    let sets = without_ttl + with_ttl + answered.refused;
+    row.detail(REFUSED, 100.0 * answered.refused as f64 / sets as f64);
+    // No key expires or is deleted, so each key that was created and is gone was evicted.
+    row.detail(EVICTED_WITH_TTL, with_ttl.saturating_sub(expiring) as f64);
+    row.detail(
+        EVICTED_WITHOUT_TTL,
+        (without_ttl + expiring).saturating_sub(keys) as f64,
+    );
+    row.detail("keys", keys as f64);
+    Ok(keys)
 }
 
 #[cfg(test)]

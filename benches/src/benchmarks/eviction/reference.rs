@@ -1,184 +1,123 @@
 //! Reference policies that servers do not offer: FIFO, exact LFU, and Belady's optimum, which needs
 //! to know the future.
 
-use std::collections::{BTreeSet, BinaryHeap, VecDeque};
+use std::collections::BTreeSet;
 
-use super::replay::Outcome;
-use crate::trace::Trace;
+use anyhow::{Context as _, Result};
 
-/// Stands for the position of a key's next request if the trace never requests the key again.
-const NOT_REQUESTED_AGAIN: u32 = u32::MAX;
+use super::cache::Cache;
+use super::replay::Chooser;
+use crate::trace::Request;
 
-/// Replays a trace with a cache of the given size.
-type Replay = fn(&Trace, u64) -> Outcome;
+/// The key with the lowest rank is evicted.
+type Rank = (u64, u64);
 
-/// The reference policies, with their names on the command line and in tables.
-pub(crate) const REFERENCES: [(&str, Replay); 3] = [
-    ("fifo", replay::<Fifo>),
-    ("exact-lfu", replay::<ExactLfu>),
-    ("belady", replay::<Belady>),
-];
-
-/// The order in which keys are evicted.
-trait EvictionOrder {
+/// A reference policy.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Reference {
+    /// The rank of a key after a request at a position of the trace, given its rank before if it was cached.
+    rank: fn(Option<Rank>, &Request, u64) -> Rank,
     /// If true, a new key is added before room is made for it, so the policy may evict that key itself.
-    const CAN_EVICT_NEW_KEY: bool = false;
-    /// An empty order for the keys of `trace`.
-    fn of(trace: &Trace) -> Self;
-    /// Adds a new key, requested at position `at`.
-    fn insert_key(&mut self, key: u32, at: usize);
-    /// Records a hit at position `at`.
-    fn hit(&mut self, _key: u32, _at: usize) {}
-    /// Removes and returns the next key to evict.
-    fn pop(&mut self) -> Option<u32>;
-}
-
-fn replay<O: EvictionOrder>(trace: &Trace, capacity: u64) -> Outcome {
-    let mut order = O::of(trace);
-    let mut is_there = vec![false; trace.distinct()];
-    let mut outcome = Outcome::default();
-    let mut used = 0;
-    for (at, &key) in trace.keys.iter().enumerate() {
-        let size = u64::from(trace.size(key));
-        if is_there[key as usize] {
-            outcome.hits += 1;
-            outcome.hit_bytes += size;
-            order.hit(key, at);
-            continue;
-        }
-        if size > capacity {
-            continue;
-        }
-        if O::CAN_EVICT_NEW_KEY {
-            order.insert_key(key, at);
-            is_there[key as usize] = true;
-        }
-        used += size;
-        while used > capacity
-            && let Some(gone) = order.pop()
-        {
-            is_there[gone as usize] = false;
-            used -= u64::from(trace.size(gone));
-            outcome.evictions += 1;
-        }
-        if !O::CAN_EVICT_NEW_KEY {
-            order.insert_key(key, at);
-            is_there[key as usize] = true;
-        }
-    }
-    outcome.cached_keys = is_there.iter().filter(|&&is| is).count() as u64;
-    outcome
+    pub(super) may_bypass: bool,
 }
 
 /// Evicts the oldest key.
-struct Fifo(VecDeque<u32>);
-
-impl EvictionOrder for Fifo {
-    fn of(_: &Trace) -> Self {
-        Self(VecDeque::new())
-    }
-
-    fn insert_key(&mut self, key: u32, _at: usize) {
-        self.0.push_back(key);
-    }
-
-    fn pop(&mut self) -> Option<u32> {
-        self.0.pop_front()
-    }
-}
-
-/// How often a key was requested, and the position of its last request in the trace.
-type Uses = (u32, usize);
+const FIFO: Reference = Reference {
+    rank: |before, _, position| before.unwrap_or((0, position)),
+    may_bypass: false,
+};
 
 /// Evicts the key with the fewest uses since it was added. Among equals, it evicts the least recently used key.
-struct ExactLfu {
-    order: BTreeSet<(Uses, u32)>,
-    uses: Vec<Uses>,
+const EXACT_LFU: Reference = Reference {
+    rank: |before, _, position| (before.map_or(1, |(uses, _)| uses + 1), position),
+    may_bypass: false,
+};
+
+/// Evicts the key whose next read is furthest in the future, which may be the new key itself. If all objects have
+/// the same size and no TTL, no policy can have more hits. Otherwise it is a good policy, but no bound.
+pub(super) const BELADY: Reference = Reference {
+    rank: |_, request, _| (!request.next_read, 0),
+    may_bypass: true,
+};
+
+/// The reference policies, with their names on the command line and in tables.
+pub(crate) const REFERENCES: [(&str, Reference); 3] =
+    [("fifo", FIFO), ("exact-lfu", EXACT_LFU), ("belady", BELADY)];
+
+impl Reference {
+    /// The same policy, but it must store each new key.
+    #[cfg(test)]
+    pub(super) fn without_bypass(self) -> Self {
+        Self {
+            may_bypass: false,
+            ..self
+        }
+    }
 }
 
-impl EvictionOrder for ExactLfu {
-    fn of(trace: &Trace) -> Self {
+/// The cached keys in the order of a reference policy.
+pub(super) struct Ranking {
+    reference: Reference,
+    order: BTreeSet<(Rank, u32)>,
+    /// The rank of each key, if it is cached.
+    ranks: Vec<Rank>,
+}
+
+impl Ranking {
+    pub(super) fn new(reference: Reference, keys: usize) -> Self {
         Self {
+            reference,
             order: BTreeSet::new(),
-            uses: vec![(0, 0); trace.distinct()],
+            ranks: vec![(0, 0); keys],
         }
     }
 
-    fn insert_key(&mut self, key: u32, at: usize) {
-        self.uses[key as usize] = (1, at);
-        self.order.insert(((1, at), key));
-    }
-
-    fn hit(&mut self, key: u32, at: usize) {
-        let uses = &mut self.uses[key as usize];
-        self.order.remove(&(*uses, key));
-        *uses = (uses.0 + 1, at);
-        self.order.insert((*uses, key));
-    }
-
-    fn pop(&mut self) -> Option<u32> {
-        self.order.pop_first().map(|(_, key)| key)
+    fn set_rank(&mut self, key: u32, rank: Rank) {
+        self.ranks[key as usize] = rank;
+        self.order.insert((rank, key));
     }
 }
 
-/// Evicts the key whose next request is furthest in the future, which may be the new key itself. If all objects
-/// have the same size, no policy can have more hits. Otherwise the result is only a good bound, not the optimum.
-struct Belady {
-    /// For each request, the position of the next request for the same key.
-    next_uses: Vec<u32>,
-    /// The position of the next request for each cached key; `None` for others.
-    next: Vec<Option<u32>>,
-    /// The cached keys; the one whose next request is furthest away comes first. An item is stale if `next`
-    /// disagrees.
-    heap: BinaryHeap<(u32, u32)>,
-}
+impl Chooser for Ranking {
+    fn picks_ahead(&self) -> bool {
+        !self.reference.may_bypass
+    }
 
-impl EvictionOrder for Belady {
-    const CAN_EVICT_NEW_KEY: bool = true;
+    fn enter(&mut self, _: &mut Cache, request: &Request, position: u64) {
+        self.set_rank(request.key, (self.reference.rank)(None, request, position));
+    }
 
-    fn of(trace: &Trace) -> Self {
-        let mut next_uses = vec![NOT_REQUESTED_AGAIN; trace.keys.len()];
-        let mut seen = vec![NOT_REQUESTED_AGAIN; trace.distinct()];
-        for (at, &key) in trace.keys.iter().enumerate().rev() {
-            // The readers and generators of traces ensure that there are fewer than 2^32 requests.
-            let own = u32::try_from(at).unwrap_or(NOT_REQUESTED_AGAIN);
-            next_uses[at] = std::mem::replace(&mut seen[key as usize], own);
-        }
-        Self {
-            next_uses,
-            next: vec![None; trace.distinct()],
-            heap: BinaryHeap::new(),
+    fn hit(&mut self, _: &Cache, request: &Request, position: u64) {
+        let before = self.ranks[request.key as usize];
+        let rank = (self.reference.rank)(Some(before), request, position);
+        if rank != before {
+            self.leave(request.key);
+            self.set_rank(request.key, rank);
         }
     }
 
-    fn insert_key(&mut self, key: u32, at: usize) {
-        let next = self.next_uses[at];
-        self.next[key as usize] = Some(next);
-        self.heap.push((next, key));
+    fn leave(&mut self, key: u32) {
+        self.order.remove(&(self.ranks[key as usize], key));
     }
 
-    fn hit(&mut self, key: u32, at: usize) {
-        self.insert_key(key, at);
-    }
-
-    fn pop(&mut self) -> Option<u32> {
-        while let Some((next, key)) = self.heap.pop() {
-            if self.next[key as usize] == Some(next) {
-                self.next[key as usize] = None;
-                return Some(key);
-            }
-        }
-        None
+    fn pick(&mut self, _: &mut Cache) -> Result<u32> {
+        Ok(self.order.pop_first().context("the cache is empty")?.1)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::replay::{Outcome, Policy, Settings};
     use super::*;
+    use crate::trace::Trace;
 
     fn trace(keys: &[u32]) -> Trace {
-        let distinct = keys.iter().max().map_or(0, |&key| key as usize + 1);
-        Trace::of("t", keys, &vec![1; distinct])
+        Trace::of(keys, &[1; 40])
+    }
+
+    fn replay(reference: Reference, trace: &Trace, capacity: u64) -> Outcome {
+        let outcome = Policy::Reference(reference).replay(trace, capacity, &Settings::DEFAULT, 1);
+        outcome.expect("the trace can be read")
     }
 
     /// The largest possible number of hits, found by trying all decisions.
@@ -237,7 +176,7 @@ mod tests {
         for seed in 0..60 {
             let keys = random(11, 5, seed);
             for capacity in 1..4 {
-                let found = replay::<Belady>(&trace(&keys), capacity).hits;
+                let found = replay(BELADY, &trace(&keys), capacity).hits;
                 let best = most_hits(&keys, &[], usize::try_from(capacity).unwrap());
                 assert_eq!(found, best, "{keys:?} in {capacity}");
             }
@@ -249,7 +188,7 @@ mod tests {
         for seed in 0..30 {
             let keys = random(400, 40, seed);
             for capacity in [1, 3, 10, 39] {
-                let found = replay::<ExactLfu>(&trace(&keys), capacity as u64).hits;
+                let found = replay(EXACT_LFU, &trace(&keys), capacity as u64).hits;
                 assert_eq!(found, plain_lfu(&keys, capacity), "{seed} in {capacity}");
             }
         }
@@ -258,16 +197,15 @@ mod tests {
     #[test]
     fn fifo_ignores_hits() {
         let trace = trace(&[0, 1, 0, 2, 0, 1]);
-        let hits = REFERENCES.map(|(_, replay)| replay(&trace, 2).hits);
+        let hits = REFERENCES.map(|(_, it)| replay(it, &trace, 2).hits);
         assert_eq!(hits, [1, 2, 3]);
     }
 
     #[test]
     fn cache_is_filled_by_object_sizes() {
-        let mut trace = trace(&[0, 1, 2, 0, 1, 2]);
-        trace.sizes = vec![4, 4, 9];
-        for (name, replay) in REFERENCES {
-            let outcome = replay(&trace, 8);
+        let trace = Trace::of(&[0, 1, 2, 0, 1, 2], &[4, 4, 9]);
+        for (name, reference) in REFERENCES {
+            let outcome = replay(reference, &trace, 8);
             assert_eq!((outcome.hits, outcome.hit_bytes), (2, 8), "{name}");
             assert_eq!((outcome.cached_keys, outcome.evictions), (2, 0));
         }

@@ -1,23 +1,14 @@
-//! Replays one trace through one server policy at one cache size, through the same interface as in
-//! the server.
+//! Replays one trace through one policy at one cache size: reads, writes, deletes and expiry.
 
-use anyhow::{Result, bail};
-use dovetail_backends::sys::alloc::Account;
-use dovetail_seam::eviction::{Candidates as _, EvictionPolicy, Pick, PolicyEntry, PolicySettings};
-use hdrhistogram::Histogram;
+use anyhow::{Context as _, Result, bail};
+use dovetail_seam::eviction::{NO_EVICTION, PolicyEntry, Scope, Touch};
 
 use super::cache::Cache;
+use super::reference::{REFERENCES, Ranking, Reference};
+use super::served::{Cost, Served};
 use crate::measure::thread_cpu_ns;
-use crate::trace::Trace;
-
-/// The work budget, in steps, for each call that asks a policy to pick a key to evict.
-const STEPS_PER_CALL: u32 = 64;
-/// The work budget, in steps, for a policy's housekeeping (`tidy`) after each new key, as in the engine.
-const TIDY_STEPS: u32 = 8;
-/// The replay fails if a policy has found no key to evict after this many steps of work per cached key.
-const MAX_STEPS_PER_KEY: u64 = 100;
-/// How many times the policy's memory use is sampled during one replay.
-const MEMORY_READINGS: usize = 64;
+use crate::plugins;
+use crate::trace::{Op, Request, Trace};
 
 /// The settings of the policies, and the request rate that drives the simulated clock.
 #[derive(Clone, Copy, Debug)]
@@ -44,166 +35,284 @@ impl Settings {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Outcome {
+    pub(crate) reads: u64,
+    /// The size of the objects of all reads, as the trace has it.
+    pub(crate) read_bytes: u64,
     pub(crate) hits: u64,
-    /// The size of the objects of all hits, in bytes.
+    /// The part of `read_bytes` that belongs to hits.
     pub(crate) hit_bytes: u64,
+    /// Includes the new keys that the policy did not admit.
     pub(crate) evictions: u64,
+    pub(crate) expired: u64,
+    /// The objects that were not stored, because too little could be evicted.
+    pub(crate) refused: u64,
     /// Keys in the cache at the end.
     pub(crate) cached_keys: u64,
-    /// The cost of the policy; `None` for reference policies.
+    /// The CPU time of cache and policy, without that for reading the trace.
+    pub(crate) run_ns: u64,
+    /// The cost of the policy; `None` for those that servers do not have.
     pub(crate) cost: Option<Cost>,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Cost {
-    /// CPU time of all requests, in nanoseconds.
-    pub(crate) run_ns: u64,
-    /// Memory of the policy at the end, in bytes.
-    pub(crate) bytes: u64,
-    /// The largest memory of the policy at any reading, in bytes.
-    pub(crate) bytes_peak: u64,
-    /// The 99.9th percentile of the steps that the policy needed to choose one key to evict.
-    pub(crate) steps_p999: u64,
-    /// The most steps that the policy needed to choose one key to evict.
-    pub(crate) steps_max: u64,
+/// A policy that a trace can be replayed through.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Policy {
+    Served(&'static PolicyEntry, Scope),
+    NoEviction,
+    Reference(Reference),
 }
 
-/// Replays a trace through a policy. Fails if the policy finds no victim, or names a key that is not cached.
-pub(super) fn replay(
-    entry: &PolicyEntry,
+impl Policy {
+    /// Finds a value of `maxmemory-policy`, in which `allkeys-` may be left out, or a reference policy.
+    pub(crate) fn named(name: &str) -> Result<Self> {
+        let (scope, bare) = match name.strip_prefix(Scope::Volatile.prefix()) {
+            Some(bare) => (Scope::Volatile, bare),
+            None => (
+                Scope::AllKeys,
+                name.trim_start_matches(Scope::AllKeys.prefix()),
+            ),
+        };
+        let mut rows = plugins::backends().eviction_policies().iter();
+        let row =
+            rows.find(|row| row.name == bare && (scope == Scope::Volatile || !row.volatile_only));
+        let reference = REFERENCES.iter().find(|row| row.0 == name);
+        row.map(|row| Self::Served(row, scope))
+            .or(reference.map(|row| Self::Reference(row.1)))
+            .or((name == NO_EVICTION).then_some(Self::NoEviction))
+            .with_context(|| format!("the policy '{name}' does not exist"))
+    }
+
+    /// Replays a trace. Fails if the policy finds no victim, or names a key that it may not evict.
+    pub(crate) fn replay(
+        self,
+        trace: &Trace,
+        capacity: u64,
+        settings: &Settings,
+        seed: u64,
+    ) -> Result<Outcome> {
+        let keys = trace.distinct();
+        let cache = |scope, touch| Cache::new(keys, scope, touch, settings, seed);
+        match self {
+            Self::Served(entry, scope) => {
+                let mut policy = Served::open(entry, settings, seed)?;
+                let outcome = run(
+                    &mut policy,
+                    cache(Some(scope), entry.touch),
+                    trace,
+                    capacity,
+                    settings,
+                )?;
+                Ok(Outcome {
+                    cost: Some(policy.cost()),
+                    ..outcome
+                })
+            }
+            Self::NoEviction => run(
+                &mut Nobody,
+                cache(None, Touch::Clock),
+                trace,
+                capacity,
+                settings,
+            ),
+            Self::Reference(reference) => {
+                let cache = cache(Some(Scope::AllKeys), Touch::Clock);
+                run(
+                    &mut Ranking::new(reference, keys),
+                    cache,
+                    trace,
+                    capacity,
+                    settings,
+                )
+            }
+        }
+    }
+}
+
+/// What a replay asks of a policy. `position` is that of the request in the trace.
+pub(super) trait Chooser {
+    /// Whether room is made before a new key enters. Otherwise it is made afterwards.
+    fn picks_ahead(&self) -> bool {
+        true
+    }
+    /// Whether a new key may displace others. It is in the cache already.
+    fn admit(&mut self, _cache: &mut Cache, _key: u32) -> bool {
+        true
+    }
+    /// The key of the request may be evicted from now on.
+    fn enter(&mut self, _cache: &mut Cache, _request: &Request, _position: u64) {}
+    /// The request reads or writes a cached key.
+    fn hit(&mut self, _cache: &Cache, _request: &Request, _position: u64) {}
+    /// The key was deleted, or has expired.
+    fn leave(&mut self, _key: u32) {}
+    fn pick(&mut self, cache: &mut Cache) -> Result<u32>;
+    /// Wraps the replay of some requests.
+    fn metered(&mut self, work: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
+        work(self)
+    }
+}
+
+/// The chooser of `noeviction`.
+struct Nobody;
+
+impl Chooser for Nobody {
+    fn pick(&mut self, _: &mut Cache) -> Result<u32> {
+        bail!("no key may be evicted")
+    }
+}
+
+fn run(
+    chooser: &mut impl Chooser,
+    cache: Cache,
     trace: &Trace,
     capacity: u64,
     settings: &Settings,
-    seed: u64,
 ) -> Result<Outcome> {
-    let cache = Cache::new(trace, entry.touch, settings, seed);
-    let steps = Histogram::new_with_bounds(1, 1 << 32, 3)?;
-    // From here on, all allocations belong to the policy.
-    let account = POLICY_ALLOCATIONS.with(|own| *own);
-    let entered = account.enter();
-    let base = account.used();
-    let policy = (entry.open)(PolicySettings {
-        samples: settings.samples,
-        decay_minutes: settings.decay_minutes,
-        seed,
-    });
     let mut run = Run {
-        entry,
-        policy,
         cache,
         capacity,
-        steps,
-        account,
-        base,
-        evictions: 0,
+        rate: settings.rate.max(1).into(),
+        has_times: trace.has_times(),
+        position: 0,
+        now: 0,
+        outcome: Outcome::default(),
     };
-    let outcome = run.go(trace, settings);
-    // Drop the policy while its allocation account is active, so that the freed memory is subtracted from that
-    // account. The cache is dropped later.
-    let Run { policy, .. } = run;
-    drop(policy);
-    drop(entered);
-    outcome
-}
-
-struct Run<'a> {
-    entry: &'a PolicyEntry,
-    policy: Box<dyn EvictionPolicy>,
-    cache: Cache<'a>,
-    capacity: u64,
-    steps: Histogram<u64>,
-    /// The allocation account of the policy. `base` is its value before the replay.
-    account: Account,
-    base: usize,
-    evictions: u64,
-}
-
-thread_local! {
-    /// Allocation accounts cannot be closed, so each thread uses one for all replays.
-    static POLICY_ALLOCATIONS: Account = Account::open();
-}
-
-impl Run<'_> {
-    fn go(&mut self, trace: &Trace, settings: &Settings) -> Result<Outcome> {
-        let rate = u64::from(settings.rate.max(1));
-        let mut hits = 0;
-        let mut hit_bytes = 0;
-        let mut index = 0;
-        let mut peak = 0;
-        let began = thread_cpu_ns();
-        let part_length = (trace.keys.len() / MEMORY_READINGS).max(1);
-        for part in trace.keys.chunks(part_length) {
-            for &key in part {
-                self.cache.set_now(index * 1_000_000 / rate);
-                index += 1;
-                if self.cache.hit(key) {
-                    hits += 1;
-                    hit_bytes += u64::from(trace.size(key));
-                } else {
-                    self.miss(key, u64::from(trace.size(key)))?;
-                }
-            }
-            peak = peak.max(self.bytes());
-        }
-        let run_ns = thread_cpu_ns().saturating_sub(began);
-        let bytes = self.bytes();
-        Ok(Outcome {
-            hits,
-            hit_bytes,
-            evictions: self.evictions,
-            cached_keys: self.cache.count() as u64,
-            cost: Some(Cost {
-                run_ns,
-                bytes,
-                bytes_peak: peak.max(bytes),
-                steps_p999: self.steps.value_at_quantile(0.999),
-                steps_max: self.steps.max(),
-            }),
+    trace.each_chunk(|requests| {
+        chooser.metered(|chooser| {
+            let began = thread_cpu_ns();
+            requests
+                .iter()
+                .try_for_each(|request| run.serve(chooser, request))?;
+            run.outcome.run_ns += thread_cpu_ns().saturating_sub(began);
+            Ok(())
         })
-    }
+    })?;
+    run.outcome.cached_keys = run.cache.keys() as u64;
+    Ok(run.outcome)
+}
 
-    /// The current memory of the policy, in bytes.
-    fn bytes(&self) -> u64 {
-        self.account.used().saturating_sub(self.base) as u64
-    }
+struct Run {
+    cache: Cache,
+    capacity: u64,
+    rate: u64,
+    has_times: bool,
+    position: u64,
+    /// The time by which keys expire, in seconds.
+    now: u32,
+    outcome: Outcome,
+}
 
-    /// Evicts keys until the new key fits, and adds it, unless it is larger than the cache.
-    fn miss(&mut self, key: u32, size: u64) -> Result<()> {
-        if size > self.capacity {
-            return Ok(());
+impl Run {
+    fn serve(&mut self, chooser: &mut impl Chooser, request: &Request) -> Result<()> {
+        let Request { key, op, size, .. } = *request;
+        let micros = self.position * 1_000_000 / self.rate;
+        self.cache.set_now(micros);
+        self.now = if self.has_times {
+            request.time
+        } else {
+            u32::try_from(micros / 1_000_000)?
+        };
+        while let Some(expired) = self.cache.expired(self.now) {
+            self.delete(chooser, expired);
+            self.outcome.expired += 1;
         }
-        while self.cache.used() + size > self.capacity {
-            self.evict()?;
+        if op == Op::Get {
+            self.outcome.reads += 1;
+            self.outcome.read_bytes += u64::from(size);
         }
-        let shown = self.cache.insert(key);
-        if self.entry.enters {
-            let mark = self.policy.enter(shown);
-            self.cache.set_mark_of(key, mark);
+        let expire_time = (request.ttl > 0).then(|| self.now.saturating_add(request.ttl));
+        match (op, self.cache.size_of(key)) {
+            (Op::Get, Some(_)) => {
+                self.outcome.hits += 1;
+                self.outcome.hit_bytes += u64::from(size);
+                chooser.hit(&self.cache, request, self.position);
+            }
+            (Op::Add, Some(_)) => chooser.hit(&self.cache, request, self.position),
+            (Op::Get | Op::Set | Op::Add, None) if size > 0 => {
+                self.insert(chooser, request, expire_time)?
+            }
+            (Op::Set | Op::Replace, Some(_)) => {
+                self.overwrite(chooser, request, size, expire_time)?
+            }
+            (Op::Append, Some(old)) => {
+                self.overwrite(
+                    chooser,
+                    request,
+                    old.saturating_add(size),
+                    self.cache.expire_time(key),
+                )?;
+            }
+            (Op::Delete, Some(_)) => self.delete(chooser, key),
+            (_, None) => {}
         }
-        self.policy.tidy(&mut self.cache, &mut TIDY_STEPS.clone());
+        self.position += 1;
         Ok(())
     }
 
-    fn evict(&mut self) -> Result<()> {
-        let name = self.entry.name;
-        let mut taken = 0;
-        let most = MAX_STEPS_PER_KEY * (self.cache.count() as u64 + u64::from(STEPS_PER_CALL));
-        let victim = loop {
-            let mut left = STEPS_PER_CALL;
-            let pick = self.policy.pick(&mut self.cache, &mut left);
-            taken += u64::from(STEPS_PER_CALL - left.min(STEPS_PER_CALL));
-            match pick {
-                Pick::Victim(victim) => break victim,
-                Pick::OutOfSteps if taken < most && left < STEPS_PER_CALL => {}
-                Pick::OutOfSteps => bail!("policy {name} found no victim after {taken} steps"),
-                Pick::Nothing => bail!("policy {name} found no victim in a full cache"),
-            }
-        };
-        self.steps.saturating_record(taken);
-        if !self.cache.remove(victim.key) {
-            bail!("policy {name} chose a key that is not cached");
+    fn delete(&mut self, chooser: &mut impl Chooser, key: u32) {
+        chooser.leave(key);
+        self.cache.remove(key);
+    }
+
+    /// Whether evictions can make room for an object. Counts a refusal if not.
+    fn can_store(&mut self, key: u32, size: u32) -> bool {
+        let fits = self.cache.pinned_beside(key) + u64::from(size) <= self.capacity;
+        self.outcome.refused += u64::from(!fits);
+        fits
+    }
+
+    fn insert(
+        &mut self,
+        chooser: &mut impl Chooser,
+        request: &Request,
+        expire_time: Option<u32>,
+    ) -> Result<()> {
+        let Request { key, size, .. } = *request;
+        if !self.can_store(key, size) {
+            return Ok(());
         }
-        self.evictions += 1;
+        if chooser.picks_ahead() {
+            self.evict_down_to(chooser, self.capacity - u64::from(size))?;
+        }
+        self.cache.insert(key, size, expire_time);
+        if self.cache.is_evictable(key) {
+            if self.cache.used() > self.capacity && !chooser.admit(&mut self.cache, key) {
+                self.cache.remove(key);
+                self.outcome.evictions += 1;
+                return Ok(());
+            }
+            chooser.enter(&mut self.cache, request, self.position);
+        }
+        self.evict_down_to(chooser, self.capacity)
+    }
+
+    fn overwrite(
+        &mut self,
+        chooser: &mut impl Chooser,
+        request: &Request,
+        size: u32,
+        expire_time: Option<u32>,
+    ) -> Result<()> {
+        let key = request.key;
+        if !self.can_store(key, size) {
+            // The old value is stale, so no read may find it.
+            self.delete(chooser, key);
+            return Ok(());
+        }
+        chooser.hit(&self.cache, request, self.position);
+        let was_evictable = self.cache.is_evictable(key);
+        self.cache.change(key, size, expire_time);
+        if !was_evictable && self.cache.may_evict(expire_time.is_some()) {
+            chooser.enter(&mut self.cache, request, self.position);
+        }
+        self.evict_down_to(chooser, self.capacity)
+    }
+
+    fn evict_down_to(&mut self, chooser: &mut impl Chooser, most: u64) -> Result<()> {
+        while self.cache.used() > most {
+            let victim = chooser.pick(&mut self.cache)?;
+            self.cache.remove(victim);
+            self.outcome.evictions += 1;
+        }
         Ok(())
     }
 }
@@ -211,14 +320,16 @@ impl Run<'_> {
 #[cfg(test)]
 mod tests {
     use dovetail_backends::eviction::POLICIES;
+    use dovetail_seam::eviction::maxmemory_policies;
+    use rand::rngs::SmallRng;
+    use rand::{Rng as _, SeedableRng as _};
 
     use super::*;
     use crate::trace::synthetic::{SHAPES, Synthetic};
 
-    const SETTINGS: Settings = Settings::DEFAULT;
-
-    fn row(name: &str) -> &'static PolicyEntry {
-        POLICIES.iter().find(|row| row.name == name).unwrap()
+    fn replay(name: &str, trace: &Trace, capacity: u64, seed: u64) -> Outcome {
+        let replay = |policy: Policy| policy.replay(trace, capacity, &Settings::DEFAULT, seed);
+        Policy::named(name).and_then(replay).expect(name)
     }
 
     fn trace() -> Trace {
@@ -227,26 +338,36 @@ mod tests {
             requests: 20_000,
             seed: 5,
         };
-        synthetic.make(SHAPES[1])
+        synthetic.make(SHAPES[1]).expect("a temporary file")
+    }
+
+    /// Makes a trace from requests of the form `TIME OPERATION KEY SIZE TTL`, with commas between them.
+    fn script(requests: &str) -> Trace {
+        let line = |request: &str| {
+            let words: Vec<&str> = request.split_whitespace().collect();
+            format!(
+                "{},{},0,{},0,{},{}\n",
+                words[0], words[2], words[3], words[1], words[4]
+            )
+        };
+        Trace::of_csv(&requests.split(',').map(line).collect::<String>())
     }
 
     #[test]
     fn misses_equal_evictions_plus_cached_keys_for_every_policy() {
-        let mut trace = trace();
-        for (key, size) in trace.sizes.iter_mut().enumerate() {
-            *size = u32::try_from(key % 50).unwrap() + 1;
-        }
-        let rows = || POLICIES.iter().filter(|row| !row.volatile_only);
-        // More replays than there are allocation accounts.
-        for row in (0..50).flat_map(|_| rows()) {
-            let outcome = replay(row, &trace, 2_000, &SETTINGS, 1).unwrap();
-            let misses = trace.keys.len() as u64 - outcome.hits;
+        let sizes = Vec::from_iter((0..1000).map(|key| key % 50 + 1));
+        let trace = Trace::of(&trace().read_keys().unwrap(), &sizes);
+        for row in POLICIES.iter().filter(|row| !row.volatile_only) {
             let name = row.name;
-            let left = outcome.evictions + outcome.cached_keys;
-            assert_eq!(misses, left, "{name}");
-            assert!(outcome.hit_bytes > outcome.hits, "{}", row.name);
+            let outcome = replay(name, &trace, 2_000, 1);
+            assert_eq!(
+                outcome.reads - outcome.hits,
+                outcome.evictions + outcome.cached_keys,
+                "{name}"
+            );
+            assert!(outcome.hit_bytes > outcome.hits, "{name}");
             let cost = outcome.cost.unwrap();
-            assert_eq!(cost.bytes > 0, row.name != "random", "{}", row.name);
+            assert_eq!(cost.bytes > 0, name != "random", "{name}");
             assert!(
                 cost.steps_max >= 1 && cost.bytes_peak >= cost.bytes,
                 "{cost:?}"
@@ -255,9 +376,16 @@ mod tests {
     }
 
     #[test]
+    fn replays_may_outnumber_the_allocation_accounts() {
+        let trace = Trace::of(&[0, 1], &[1, 1]);
+        let bytes = || replay("sieve", &trace, 1, 1).cost.unwrap().bytes;
+        let first = bytes();
+        assert!((0..500).all(|_| bytes() == first));
+    }
+
+    #[test]
     fn object_larger_than_the_cache_is_not_added() {
-        let trace = Trace::of("t", &[0, 1, 0, 1, 0], &[11, 10]);
-        let outcome = replay(row("exact-lru"), &trace, 10, &SETTINGS, 1).unwrap();
+        let outcome = replay("exact-lru", &Trace::of(&[0, 1, 0, 1, 0], &[11, 10]), 10, 1);
         assert_eq!(
             (outcome.hits, outcome.hit_bytes, outcome.evictions),
             (1, 10, 0)
@@ -267,18 +395,96 @@ mod tests {
     #[test]
     fn seed_changes_random_policies_only() {
         let trace = trace();
-        let hits = |name, seed| {
-            let outcome = replay(row(name), &trace, 100, &SETTINGS, seed).unwrap();
-            (outcome.hits, outcome.evictions)
-        };
+        let hits = |name, seed| replay(name, &trace, 100, seed).hits;
         assert_eq!(hits("random", 1), hits("random", 1));
         assert_ne!(hits("random", 1), hits("random", 2));
         assert_eq!(hits("sieve", 1), hits("sieve", 2));
     }
 
     #[test]
-    fn policy_that_needs_ttls_fails_instead_of_looping() {
-        let error = replay(row("ttl"), &trace(), 100, &SETTINGS, 1).unwrap_err();
-        assert!(error.to_string().contains("ttl"), "{error}");
+    fn operations_ttls_and_sizes_are_simulated() {
+        // The expected numbers of hits, evictions, expired keys and refused writes, in a cache of 10 bytes.
+        for (policy, requests, expected) in [
+            (
+                "exact-lru",
+                "0 set a 5 0, 1 get a 5 0, 2 delete a 0 0, 3 get a 0 0, 4 get a 0 0",
+                [1, 0, 0, 0],
+            ),
+            // The client stores the object again after a miss, with the TTL of the last write.
+            (
+                "exact-lru",
+                "0 set a 5 9, 8 get a 5 0, 9 get a 5 0, 17 get a 5 0, 18 get a 5 0",
+                [2, 0, 2, 0],
+            ),
+            (
+                "exact-lru",
+                "0 set a 5 9, 1 set a 5 0, 20 get a 5 0",
+                [1, 0, 0, 0],
+            ),
+            (
+                "exact-lru",
+                "0 set a 5 0, 0 set b 5 0, 1 set b 6 0, 2 get a 0 0, 2 get b 6 0",
+                [1, 1, 0, 0],
+            ),
+            (
+                "exact-lru",
+                "0 set a 5 0, 0 set b 5 3, 1 append b 1 0, 3 get b 0 0",
+                [0, 1, 1, 0],
+            ),
+            (
+                "exact-lru",
+                "0 cas a 5 0, 0 incr a 1 0, 1 get a 0 0, 1 add a 5 2, 2 add a 5 9, 3 get a 0 0",
+                [0, 0, 1, 0],
+            ),
+            (
+                "exact-lru",
+                "0 set a 5 0, 1 set a 11 0, 2 get a 0 0",
+                [0, 0, 0, 1],
+            ),
+            (
+                "volatile-lru",
+                "0 set a 5 0, 1 set b 5 9, 2 set c 5 0, 3 set d 5 9, 4 get a 5 0",
+                [1, 1, 0, 1],
+            ),
+            (
+                "volatile-ttl",
+                "0 set a 5 90, 1 set b 5 9, 2 set c 5 50, 4 get a 5 0",
+                [1, 1, 0, 0],
+            ),
+            (
+                "noeviction",
+                "0 set a 5 2, 0 set b 5 0, 1 set c 5 0, 2 set d 5 0, 3 get d 5 0",
+                [1, 0, 1, 1],
+            ),
+        ] {
+            let it = replay(policy, &script(requests), 10, 1);
+            assert_eq!(
+                [it.hits, it.evictions, it.expired, it.refused],
+                expected,
+                "{requests}"
+            );
+        }
+    }
+
+    #[test]
+    fn every_policy_survives_random_operations() {
+        let mut random = SmallRng::seed_from_u64(1);
+        let ops = [
+            "get", "get", "get", "set", "set", "add", "cas", "append", "delete",
+        ];
+        let request = |at: u32| {
+            let op = ops[random.random_range(0..ops.len())];
+            let [key, size, ttl] = [300, 40, 20].map(|end| random.random_range(0..end));
+            format!("{} {op} {key} {size} {ttl}", at / 100)
+        };
+        let trace = script(&(0..4000).map(request).collect::<Vec<_>>().join(","));
+        let references = REFERENCES.map(|row| row.0.to_owned());
+        for name in maxmemory_policies(POLICIES).into_iter().chain(references) {
+            let outcome = replay(&name, &trace, 1000, 1);
+            assert!(
+                outcome.hits > 0 && (outcome.evictions == 0) == (name == NO_EVICTION),
+                "{name}: {outcome:?}"
+            );
+        }
     }
 }

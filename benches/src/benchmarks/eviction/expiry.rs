@@ -1,0 +1,97 @@
+//! The keys of a simulated cache that have a TTL: a binary heap by expire time, in which any key can be found.
+//!
+//! Unlike a tree, it allocates nothing after it is made, and a policy can draw random keys from it.
+
+const ABSENT: u32 = u32::MAX;
+
+#[derive(Debug)]
+pub(super) struct ExpiryHeap {
+    /// Pairs of an expire time and a key.
+    heap: Vec<(u32, u32)>,
+    /// The position of each key in `heap`, or [`ABSENT`].
+    positions: Vec<u32>,
+}
+
+impl ExpiryHeap {
+    /// An empty heap for the keys below `keys`.
+    pub(super) fn new(keys: usize) -> Self {
+        Self {
+            heap: Vec::with_capacity(keys),
+            positions: vec![ABSENT; keys],
+        }
+    }
+
+    /// All expire times with their keys. The earliest comes first.
+    pub(super) fn all(&self) -> &[(u32, u32)] {
+        &self.heap
+    }
+
+    fn position_of(&self, key: u32) -> Option<usize> {
+        // Most traces have no TTLs, and should not pay a cache miss for them.
+        let position = (!self.heap.is_empty()).then(|| self.positions[key as usize]);
+        position.filter(|&it| it != ABSENT).map(|it| it as usize)
+    }
+
+    pub(super) fn time_of(&self, key: u32) -> Option<u32> {
+        Some(self.heap[self.position_of(key)?].0)
+    }
+
+    /// Sets or removes the expire time of a key.
+    pub(super) fn set(&mut self, key: u32, time: Option<u32>) {
+        if let Some(at) = self.position_of(key) {
+            self.positions[key as usize] = ABSENT;
+            self.heap.swap_remove(at);
+            if at < self.heap.len() {
+                self.settle(at);
+            }
+        }
+        if let Some(time) = time {
+            self.heap.push((time, key));
+            self.settle(self.heap.len() - 1);
+        }
+    }
+
+    /// Moves the item at `at` up or down to its place.
+    fn settle(&mut self, mut at: usize) {
+        let item = self.heap[at];
+        loop {
+            let parent = at
+                .checked_sub(1)
+                .map(|it| it / 2)
+                .filter(|&it| self.heap[it] > item);
+            let children = 2 * at + 1..self.heap.len().min(2 * at + 3);
+            let child = children
+                .min_by_key(|&it| self.heap[it])
+                .filter(|&it| self.heap[it] < item);
+            let next = parent.or(child).unwrap_or(at);
+            self.heap.swap(at, next);
+            self.positions[self.heap[at].1 as usize] = u32::try_from(at).unwrap_or(ABSENT);
+            if next == at {
+                return;
+            }
+            at = next;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn earliest_key_is_first_after_any_change() {
+        let mut heap = ExpiryHeap::new(50);
+        let mut times = [None; 50];
+        for step in 0..3000_u32 {
+            let mixed = step.wrapping_mul(2_654_435_761) >> 8;
+            let key = mixed % 50;
+            times[key as usize] = (step % 3 > 0).then_some(mixed % 997);
+            heap.set(key, times[key as usize]);
+            assert_eq!(
+                heap.all().first().map(|it| it.0),
+                times.into_iter().flatten().min()
+            );
+            assert!((0..50).all(|key| heap.time_of(key) == times[key as usize]));
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! Drives a policy of the server as the engine does, and measures its memory and its steps.
+
+use anyhow::{Context as _, Result, bail};
+use dovetail_backends::sys::alloc::Account;
+use dovetail_seam::eviction::{Candidates as _, EvictionPolicy, Pick, PolicyEntry, PolicySettings};
+use hdrhistogram::Histogram;
+
+use super::cache::Cache;
+use super::replay::{Chooser, Settings};
+use crate::trace::{Op, Request};
+
+/// The work budget, in steps, for each call that asks a policy to pick a key to evict.
+const STEPS_PER_CALL: u32 = 64;
+/// The work budget, in steps, for a policy's housekeeping (`tidy`) after each new key, as in the engine.
+const TIDY_STEPS: u32 = 8;
+/// The replay fails if a policy has found no key to evict after this many steps of work per key.
+const MAX_STEPS_PER_KEY: u64 = 100;
+
+thread_local! {
+    /// Allocation accounts cannot be closed, so each thread uses one for all replays.
+    static POLICY_ALLOCATIONS: Account = Account::open();
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Cost {
+    /// Memory of the policy at the end, in bytes.
+    pub(crate) bytes: u64,
+    /// The largest memory of the policy at any reading, in bytes.
+    pub(crate) bytes_peak: u64,
+    /// The 99.9th percentile of the steps that the policy needed to choose one key to evict.
+    pub(crate) steps_p999: u64,
+    /// The most steps that the policy needed to choose one key to evict.
+    pub(crate) steps_max: u64,
+}
+
+pub(super) struct Served {
+    entry: &'static PolicyEntry,
+    policy: Box<dyn EvictionPolicy>,
+    steps: Histogram<u64>,
+    /// The most keys that the policy had. It may still have an entry for each.
+    most_keys: u64,
+    /// The allocation account of the policy. `base` is its value before the replay.
+    account: Account,
+    base: usize,
+    bytes_peak: u64,
+}
+
+impl Served {
+    pub(super) fn open(
+        entry: &'static PolicyEntry,
+        settings: &Settings,
+        seed: u64,
+    ) -> Result<Self> {
+        let steps = Histogram::new_with_bounds(1, 1 << 32, 3)?;
+        let account = POLICY_ALLOCATIONS.with(|own| *own);
+        let _entered = account.enter();
+        let base = account.used();
+        let policy = (entry.open)(PolicySettings {
+            samples: settings.samples,
+            decay_minutes: settings.decay_minutes,
+            seed,
+        });
+        Ok(Self {
+            entry,
+            policy,
+            steps,
+            most_keys: 0,
+            account,
+            base,
+            bytes_peak: 0,
+        })
+    }
+
+    /// The current memory of the policy, in bytes. Its account must be active.
+    fn bytes(&self) -> u64 {
+        self.account.used().saturating_sub(self.base) as u64
+    }
+
+    pub(super) fn cost(self) -> Cost {
+        let _entered = self.account.enter();
+        let cost = Cost {
+            bytes: self.bytes(),
+            bytes_peak: self.bytes_peak,
+            steps_p999: self.steps.value_at_quantile(0.999),
+            steps_max: self.steps.max(),
+        };
+        // Drop the policy while its account is active, so that the freed memory is subtracted from that account.
+        drop(self.policy);
+        cost
+    }
+}
+
+impl Chooser for Served {
+    fn picks_ahead(&self) -> bool {
+        self.entry.picks_ahead()
+    }
+
+    fn admit(&mut self, cache: &mut Cache, key: u32) -> bool {
+        !self.entry.admits || self.policy.admit(cache.shown(key), cache)
+    }
+
+    fn enter(&mut self, cache: &mut Cache, request: &Request, _: u64) {
+        if self.entry.enters {
+            let shown = cache.shown(request.key);
+            cache.set_mark(shown.key, self.policy.enter(shown));
+        }
+        self.most_keys = self.most_keys.max(cache.count() as u64);
+        self.policy.tidy(cache, &mut { TIDY_STEPS });
+    }
+
+    fn hit(&mut self, cache: &Cache, request: &Request, _: u64) {
+        cache.touch(request.key, request.op != Op::Get, |key| {
+            self.policy.hit(key)
+        });
+    }
+
+    fn pick(&mut self, cache: &mut Cache) -> Result<u32> {
+        let name = self.entry.name;
+        let mut taken = 0;
+        let most = MAX_STEPS_PER_KEY * (self.most_keys + u64::from(STEPS_PER_CALL));
+        let victim = loop {
+            let mut left = STEPS_PER_CALL;
+            let pick = self.policy.pick(cache, &mut left);
+            taken += u64::from(STEPS_PER_CALL - left.min(STEPS_PER_CALL));
+            match pick {
+                Pick::Victim(victim) => break victim,
+                Pick::OutOfSteps if taken < most && left < STEPS_PER_CALL => {}
+                Pick::OutOfSteps => bail!("policy {name} found no victim after {taken} steps"),
+                Pick::Nothing => bail!("policy {name} found no victim in a full cache"),
+            }
+        };
+        self.steps.saturating_record(taken);
+        let key = cache.evictable(victim.key);
+        key.with_context(|| format!("policy {name} chose a key that it may not evict"))
+    }
+
+    fn metered(&mut self, work: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
+        // The cache allocates nothing, so all allocations belong to the policy.
+        let _entered = self.account.enter();
+        work(self)?;
+        self.bytes_peak = self.bytes_peak.max(self.bytes());
+        Ok(())
+    }
+}
