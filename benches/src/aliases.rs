@@ -6,6 +6,9 @@ use crate::record::Section;
 type Renames = &'static [(&'static str, &'static str)];
 
 const BENCHMARKS: Renames = &[
+    ("persist", "persistence"),
+    ("replica", "replication"),
+    ("policy", "miss-ratio"),
     ("growth", "stalls"),
     ("restart", "recovery"),
     ("writes", "fsync"),
@@ -22,7 +25,6 @@ const BENCHMARKS: Renames = &[
 ];
 
 const PARAMETERS: Renames = &[
-    ("cut", "outage"),
     ("links", "M"),
     ("part", "phase"),
     ("parts", "elements"),
@@ -126,7 +128,7 @@ mod tests {
         for (_, current) in labels() {
             assert_eq!(label(current), current);
         }
-        for known in crate::benchmarks::BENCHMARKS {
+        for known in crate::benchmarks::all() {
             assert_eq!(benchmark(known.name), known.name);
             for param in known.params {
                 assert_eq!(parameter(param.name), param.name);

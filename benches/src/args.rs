@@ -10,7 +10,9 @@ use crate::server::Programs;
 
 /// Starts servers, runs the same workload on each, and compares throughput, latency, CPU time and memory.
 ///
-/// Dovetail's server is expected next to this program. Other servers ("peers") are looked up in PATH and in the
+/// Begin with `dovetail-bench notes`: eleven experiments on how Redis works, in five minutes.
+///
+/// Dovetail's server is the one next to this program, or else this program itself. Other servers ("peers") are looked up in PATH and in the
 /// subdirectories of the directory in DOVETAIL_PEERS. Before the name of a benchmark or suite, `compare` may be left out:
 /// `dovetail-bench memory keys=5M`. `list` shows these names.
 #[derive(Debug, Parser)]
@@ -30,11 +32,14 @@ pub(crate) enum Task {
     List {
         /// Benchmarks or suites
         names: Vec<String>,
+        /// Also list the benchmarks and suites for work on Dovetail itself
+        #[arg(long)]
+        all: bool,
         #[command(flatten)]
         programs: Programs,
     },
     /// Write the tables and charts of the documentation from recorded runs
-    #[command(alias = "figures")]
+    #[command(alias = "figures", hide = true)]
     Docs {
         /// The root of the repository
         #[arg(long, value_name = "DIR", default_value = ".")]
@@ -44,6 +49,7 @@ pub(crate) enum Task {
         check: bool,
     },
     /// Run the null responder, which parses and answers requests but stores nothing
+    #[command(hide = true)]
     Null {
         /// The poller
         #[arg(long, default_value = "epoll")]

@@ -182,7 +182,11 @@ fn run(task: Task) -> Result<ExitCode> {
             let compare = ["dovetail-bench", "compare"].map(Into::into);
             return run(CommandLine::parse_from(compare.into_iter().chain(args)).task);
         }
-        Task::List { names, programs } if names.is_empty() => list::everything(&programs)?,
+        Task::List {
+            names,
+            all,
+            programs,
+        } if names.is_empty() => list::everything(&programs, all)?,
         Task::List { names, .. } => list::parameters(&names)?,
         Task::Docs { root, check } => report::docs::run(&root, check)?,
         Task::Null { poller, port } => null::serve(&poller, port)?,

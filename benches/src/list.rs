@@ -2,27 +2,41 @@
 
 use anyhow::Result;
 
-use crate::benchmarks::BENCHMARKS;
+use crate::benchmarks::{CATALOG, INTERNAL, Listed};
 use crate::compare::suite::{self, REPORT, SUITES};
 use crate::load::workload;
+use crate::notes::NOTES;
 use crate::parameters::{Parameters, texts_of, values_of};
 use crate::plugins;
 use crate::report::print_text;
 use crate::server::Programs;
 use crate::server::variants;
 
-/// Prints the suites, benchmarks, workloads, pollers and servers.
-pub(crate) fn everything(programs: &Programs) -> Result<()> {
+/// Prints the suites, benchmarks, workloads, pollers and servers. `all` adds those for work on Dovetail itself.
+pub(crate) fn everything(programs: &Programs, all: bool) -> Result<()> {
     let line = |kind: &str, name: &str, text: &str| {
         print_text(format!("{kind:<10} {name:<16} {text}").trim_end())
     };
-    let about = "the most important results of most benchmarks, in ten minutes";
-    line("suite", REPORT, about);
-    for (name, commands) in SUITES {
-        line("suite", name, &commands.join("; "));
+    line("suite", NOTES, "Eleven experiments on how Redis works");
+    line("suite", REPORT, "Dovetail beside Redis and Valkey");
+    for listed in CATALOG {
+        match listed {
+            Listed::Single(benchmark) => line("benchmark", benchmark.name, benchmark.title),
+            Listed::Group(name, tests) => {
+                line("benchmark", name, "");
+                tests
+                    .iter()
+                    .for_each(|test| line("", &format!("  {}", test.name), test.title));
+            }
+        }
     }
-    for benchmark in BENCHMARKS {
-        line("benchmark", benchmark.name, benchmark.title);
+    if all {
+        INTERNAL
+            .iter()
+            .for_each(|it| line("internal", it.name, it.title));
+        for (name, commands) in SUITES {
+            line("internal", name, &commands.join("; "));
+        }
     }
     line("workloads", &workload::names().join(" "), "");
     let pollers: Vec<&str> = plugins::backends()

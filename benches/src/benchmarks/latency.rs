@@ -110,7 +110,13 @@ fn round(round: &mut Round) -> Result<()> {
 fn plan(round: &mut Round) -> Result<Vec<Scenario>> {
     let scenarios = workload::fitted(round.scenarios());
     let lacks_rate = |it: &Scenario| it.given("rate").or(it.given("speed")).is_none();
-    round.plan = Some(scenarios.iter().cloned().filter(lacks_rate).collect());
+    round.plan = Some(
+        scenarios
+            .iter()
+            .filter(|it| lacks_rate(it))
+            .cloned()
+            .collect(),
+    );
     let mut peaks = Vec::new();
     round.measure_prepared(&mut prepare, &mut |trial, filled, _| {
         if filled.is_measurable(trial) {

@@ -20,25 +20,61 @@ pub(crate) mod vectors;
 
 use crate::round::Benchmark;
 
-pub(crate) static BENCHMARKS: &[&Benchmark] = &[
-    &requests::BENCHMARK,
-    &latency::BENCHMARK,
-    &spec::BENCHMARK,
-    &tls_handshakes::BENCHMARK,
-    &engine::BENCHMARK,
-    &memory::BENCHMARK,
-    &stalls::BENCHMARK,
-    &search::BENCHMARK,
-    &vectors::BENCHMARK,
-    &expiry::BENCHMARK,
-    &eviction::BENCHMARK,
-    &cache::BENCHMARK,
-    &tiering::BENCHMARK,
-    &persistence::fsync::BENCHMARK,
-    &persistence::snapshots::BENCHMARK,
-    &persistence::recovery::BENCHMARK,
-    &replication::resync::BENCHMARK,
-    &replication::consistency::BENCHMARK,
-    &replication::failover::BENCHMARK,
-    &replication::lock::BENCHMARK,
+/// The benchmarks that users see.
+pub(crate) static CATALOG: &[Listed] = &[
+    Listed::Single(&requests::BENCHMARK),
+    Listed::Single(&latency::BENCHMARK),
+    Listed::Single(&spec::BENCHMARK),
+    Listed::Single(&memory::BENCHMARK),
+    Listed::Single(&stalls::BENCHMARK),
+    Listed::Single(&expiry::BENCHMARK),
+    Listed::Group("eviction", &[&eviction::BENCHMARK, &cache::BENCHMARK]),
+    Listed::Group(
+        "persistence",
+        &[
+            &persistence::fsync::BENCHMARK,
+            &persistence::snapshots::BENCHMARK,
+            &persistence::recovery::BENCHMARK,
+        ],
+    ),
+    Listed::Group(
+        "replication",
+        &[
+            &replication::resync::BENCHMARK,
+            &replication::consistency::BENCHMARK,
+            &replication::failover::BENCHMARK,
+            &replication::lock::BENCHMARK,
+        ],
+    ),
+    Listed::Single(&tiering::BENCHMARK),
+    Listed::Single(&search::BENCHMARK),
+    Listed::Single(&vectors::BENCHMARK),
 ];
+
+/// The benchmarks for work on Dovetail itself. Only `list --all` shows them.
+pub(crate) static INTERNAL: &[&Benchmark] = &[&engine::BENCHMARK, &tls_handshakes::BENCHMARK];
+
+/// An entry of the catalog.
+#[derive(Debug)]
+pub(crate) enum Listed {
+    Single(&'static Benchmark),
+    /// A name that runs several tests. Each also runs alone, under its own name.
+    Group(&'static str, &'static [&'static Benchmark]),
+}
+
+/// All benchmarks and tests that have a name of their own.
+pub(crate) fn all() -> impl Iterator<Item = &'static Benchmark> {
+    let listed = CATALOG.iter().flat_map(|listed| match listed {
+        Listed::Single(benchmark) => std::slice::from_ref(benchmark),
+        Listed::Group(_, tests) => tests,
+    });
+    listed.chain(INTERNAL).copied()
+}
+
+/// The tests of the group with this name.
+pub(crate) fn group(name: &str) -> Option<&'static [&'static Benchmark]> {
+    CATALOG.iter().find_map(|listed| match *listed {
+        Listed::Group(known, tests) if known == name => Some(tests),
+        _ => None,
+    })
+}

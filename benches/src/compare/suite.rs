@@ -6,7 +6,7 @@ use crate::aliases;
 use anyhow::{Context as _, Result, bail, ensure};
 use serde::Deserialize;
 
-use crate::benchmarks::{BENCHMARKS, cache};
+use crate::benchmarks::{self, cache};
 use crate::notes::{self, LESSONS, Lesson, NOTES};
 use crate::parameters::{Parameter, Parameters, Role, parse_parameters, values_of};
 use crate::round::Benchmark;
@@ -15,14 +15,12 @@ use crate::server::variants::{self, SERVER};
 /// The default suite: the most important results of all benchmarks. It runs if the user gives no parameters.
 pub(crate) const REPORT: &str = "report";
 
-/// The suites besides `report`. Each has a name, and a command for each of its sections.
+/// The suites besides `report` and `notes`. Each has a name, and a command for each of its sections. One with the name
+/// of a benchmark gives it default parameters that choose servers.
 #[rustfmt::skip]
 pub(crate) const SUITES: &[(&str, &[&str])] = &[
     ("wire", &["requests workload=ping,get,set,mixed80:20 pipeline=1,16,64 seconds=1 poller=all null=yes syscalls=yes"]),
-    ("persist", &["fsync", "snapshots bytes=16 rate=0,60k cores=separate", "recovery"]),
     ("expiry", &["expiry expiry-cycle=ordered,sampled"]),
-    ("policy", &["miss-ratio trace=web12,orm-busy,zipf,scan,shift cache=0.1,0.3,1,3,10,30"]),
-    ("replica", &["resync", "consistency", "failover", "lock"]),
     ("tiering", &["tiering cold=none,log server=dovetail"]),
     ("tiering-10g", &["tiering cold=none,log server=dovetail keys=10M maxmemory=1073741824 seconds=2 passes=5 \
         phase=fill,hot,cold,resync,snapshot,restart,replace"]),
@@ -86,7 +84,7 @@ pub(crate) struct Invocation {
     pub(crate) params: Parameters,
 }
 
-/// Returns the sections of the built-in suite `name`. Any other name gives one section, for that benchmark.
+/// Returns the sections of the built-in suite or the group of tests `name`. Any other name gives one section, for that benchmark.
 pub(crate) fn named(name: &str) -> Result<Vec<Entry>> {
     if name == REPORT {
         let text = include_str!("../../suites/report.json");
@@ -101,6 +99,9 @@ pub(crate) fn named(name: &str) -> Result<Vec<Entry>> {
             ..entry(lesson.command)
         };
         return Ok(LESSONS.iter().map(of_lesson).collect());
+    }
+    if let Some(tests) = benchmarks::group(aliases::benchmark(name)) {
+        return Ok(tests.iter().map(|test| entry(test.name)).collect());
     }
     Ok(match SUITES.iter().find(|(known, _)| *known == name) {
         Some((_, commands)) => commands.iter().copied().map(entry).collect(),
@@ -219,7 +220,7 @@ impl Invocation {
 
 pub(crate) fn benchmark(name: &str) -> Result<&'static Benchmark> {
     let current = aliases::benchmark(name);
-    BENCHMARKS.iter().copied().find(|one| one.name == current).with_context(|| {
+    benchmarks::all().find(|one| one.name == current).with_context(|| {
         format!("'{name}' is not of the form NAME=VALUE,VALUE, and no benchmark or suite: see `dovetail-bench list`")
     })
 }
@@ -284,8 +285,14 @@ mod tests {
 
     #[test]
     fn every_suite_and_every_benchmark_is_valid() {
-        let plans = SUITES.iter().map(|(name, _)| *name).chain([REPORT]);
-        for name in plans.chain(BENCHMARKS.iter().map(|benchmark| benchmark.name)) {
+        let plans = SUITES.iter().map(|(name, _)| *name).chain([
+            REPORT,
+            NOTES,
+            "eviction",
+            "persist",
+            "replication",
+        ]);
+        for name in plans.chain(benchmarks::all().map(|benchmark| benchmark.name)) {
             asked(name, "").expect(name);
         }
     }

@@ -16,7 +16,9 @@ use std::path::Path;
 use anyhow::{Context as _, Result, bail, ensure};
 
 use super::blocks::{blocks, shortened};
+use super::chart::{Chart, WIDE};
 use super::page::chart_file;
+use super::spec::Summary;
 use super::spec::Summary;
 use super::{export, lessons, overview, print_text, read_text, write_text};
 use crate::record::{Record, distinct};
@@ -64,12 +66,14 @@ fn generated(root: &Path) -> Result<Texts> {
     let record = |name: &str| Record::read_from(&root.join(format!("docs/figures/{name}.json")));
     let report = record("run")?;
     let notes = record("notes")?;
-    ensure_one_build(&[&report, &notes])?;
+    let spec = record("spec")?;
+    ensure_one_build(&[&report, &notes, &spec])?;
     let mut files = Texts::new();
     let mut markers = highlights::tables(&report, &mut files)?;
     markers.push(("conditions".to_owned(), measured_on(&report)));
     markers.push(("run".to_owned(), all_tables(&report, &mut files)));
     markers.push(("notes".to_owned(), all_lessons(&notes, &mut files)?));
+    markers.push(("spec".to_owned(), specification(&spec, &mut files)?));
     for name in SIDE_BY_SIDE {
         let record = record(name)?;
         let mut text = measured_on(&record);
@@ -151,15 +155,21 @@ fn all_tables(record: &Record, files: &mut Texts) -> String {
             }
         }
         for block in blocks(section) {
-            if block.table.is_none() && WITH_CHARTS.contains(&section.name.as_str()) {
+            if WITH_CHARTS.contains(&(&section.name, &block.title)) {
                 for chart in &block.charts {
                     let title = format!("{} {}", block.title, chart.title);
+                    let mut chart = Chart {
+                        width: WIDE,
+                        height: 280.0,
+                        ..chart.clone()
+                    };
+                    chart.y.title.clone_from(&block.title);
                     let name = export::file_name(&format!("{} {title}", section.name));
                     let alt = title.trim_end();
                     text += &format!(
                         "\n<img src=\"figures/{name}.svg\" width=\"800\" alt=\"{alt}\">\n"
                     );
-                    files.push((format!("docs/figures/{name}.svg"), chart_file(chart)));
+                    files.push((format!("docs/figures/{name}.svg"), chart_file(&chart)));
                 }
             }
             if let (Some(table), Some(_)) = (&block.table, &block.exact) {
@@ -168,6 +178,22 @@ fn all_tables(record: &Record, files: &mut Texts) -> String {
         }
     }
     text
+}
+
+/// The summary of a run of `spec`. Adds its chart to `files`.
+fn specification(record: &Record, files: &mut Texts) -> Result<String> {
+    let summary = record.sections.first().and_then(Summary::of);
+    let summary = summary.context("spec.json is no run of `spec`")?;
+    let mut text = format!("    {}\n", record.sections[0].command);
+    if let Some(chart) = summary
+        .blocks()
+        .iter()
+        .find_map(|block| block.charts.first())
+    {
+        files.push(("docs/figures/spec.svg".to_owned(), chart_file(chart)));
+        text += "\n<img src=\"figures/spec.svg\" width=\"800\" alt=\"The speedups of all scenarios, sorted\">\n";
+    }
+    Ok(text + &summary.markdown())
 }
 
 /// The lessons of a run of `notes`. Adds their charts to `files`.
