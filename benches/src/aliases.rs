@@ -113,13 +113,13 @@ mod tests {
     #[test]
     fn saved_results_get_the_current_names() {
         let saved = r#"{"name": "loss", "subject": "loss", "rivals": [["ack", ["all"]]], "rows": [{
-            "load": ["cut=1", "cores=apart"], "system": "redis", "kind": "peer",
+            "load": ["links=1", "cores=apart"], "system": "redis", "kind": "peer",
             "figures": [{"what": "deaths", "shown": "less-is-better", "values": [3.0]}]}]}"#;
         let mut section: Section = serde_json::from_str(saved).unwrap();
         upgrade(&mut section);
         assert_eq!([&section.name, &section.benchmark], ["consistency"; 2]);
         let row = &section.rows[0];
-        assert_eq!(row.scenario.to_string(), "outage=1 cores=separate");
+        assert_eq!(row.scenario.to_string(), "M=1 cores=separate");
         assert_eq!(row.value_of("kills"), Some(3.0));
     }
 

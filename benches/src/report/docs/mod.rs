@@ -19,7 +19,6 @@ use super::blocks::{blocks, shortened};
 use super::chart::{Chart, WIDE};
 use super::page::chart_file;
 use super::spec::Summary;
-use super::spec::Summary;
 use super::{export, lessons, overview, print_text, read_text, write_text};
 use crate::record::{Record, distinct};
 
@@ -34,8 +33,11 @@ const BEGIN: &str = "<!-- figure: ";
 const END: &str = "<!-- end of figure -->";
 /// Earlier runs that are shown as one table with charts. Each name is that of a marker, and of a record.
 const SIDE_BY_SIDE: [&str; 4] = ["tiering", "tiering-stores", "tiering-hour", "indexes"];
-/// The sections of the published run whose charts are shown beside their tables.
-const WITH_CHARTS: [&str; 2] = ["latency", "spec"];
+/// The sections and metrics of the published run whose charts are shown beside their tables.
+const WITH_CHARTS: [(&str, &str); 2] = [
+    ("latency", "p50 latency, us"),
+    ("latency", "p99 latency, us"),
+];
 
 /// Pairs of a name and a text: of markers, or of files.
 type Texts = Vec<(String, String)>;
@@ -147,12 +149,8 @@ fn all_tables(record: &Record, files: &mut Texts) -> String {
         let about = &section.text;
         let command = &section.command;
         text += &format!("\n## {title}\n\n{about}\n\n    {command}\n");
-        if let Some(summary) = Summary::of(section) {
-            text += &summary.markdown();
-        } else {
-            for line in overview::remarks(section) {
-                text += &format!("\n{line}\n");
-            }
+        for line in overview::remarks(section) {
+            text += &format!("\n{line}\n");
         }
         for block in blocks(section) {
             if WITH_CHARTS.contains(&(&section.name, &block.title)) {
