@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
 use dovetail_base::Micros;
@@ -139,12 +139,20 @@ impl Replay {
     pub(crate) fn run_closed(mut self, depth: usize) -> Result<Outcome> {
         let own_before = thread_cpu_ns();
         let begin = Instant::now();
+        let mut unsent = 0;
         while let Some(command) = self.reader.next_command()? {
+            if unsent == MAX_BURST {
+                unsent = 0;
+                self.pipelines.send();
+                self.pipelines.receive(Micros(0))?;
+            }
             while self.pipelines.in_flight_on(command.client) >= depth {
+                unsent = 0;
                 self.pipelines.send();
                 self.pipelines.receive(LONG_WAIT)?;
             }
             self.write(&command, Instant::now());
+            unsent += 1;
         }
         self.pipelines.send();
         while self.pipelines.in_flight() > 0 {
@@ -281,7 +289,6 @@ impl Reader {
     /// Updates the state of the line's client. `None` if its command is skipped.
     fn command_of(&mut self, mut line: Line) -> Option<Command> {
         let name = String::from_utf8_lossy(line.args.first()?).to_ascii_uppercase();
-        let is = |arg: &[u8], word: &str| arg.eq_ignore_ascii_case(word.as_bytes());
         let is_in_multi = || {
             self.clients
                 .get(&line.client)
@@ -319,6 +326,10 @@ impl Reader {
             "HELLO" => line.args.truncate(2),
             _ => {}
         }
+        let now = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default();
+        postpone_expire_time(&name, &mut line.args, now.saturating_sub(line.time));
         // The clock of the recorded server may have been set back.
         let first = *self.first.get_or_insert(line.time);
         self.latest = self.latest.max(line.time.saturating_sub(first));
@@ -331,12 +342,63 @@ impl Reader {
     }
 }
 
+fn is(arg: &[u8], word: &str) -> bool {
+    arg.eq_ignore_ascii_case(word.as_bytes())
+}
+
+/// Moves an absolute expire time by the age of its command, so that the key lives as long as it did in the recording.
+fn postpone_expire_time(name: &str, args: &mut [Vec<u8>], age: Duration) {
+    let option = |from: usize| {
+        let mut options = args
+            .iter()
+            .enumerate()
+            .skip(from)
+            .take_while(|(_, arg)| !is(arg, "FIELDS"));
+        let (at, arg) = options.find(|(_, arg)| is(arg, "EXAT") || is(arg, "PXAT"))?;
+        Some((at + 1, is(arg, "PXAT")))
+    };
+    let found = match name {
+        "EXPIREAT" | "HEXPIREAT" => Some((2, false)),
+        "PEXPIREAT" | "HPEXPIREAT" => Some((2, true)),
+        "GETEX" | "HGETEX" | "HSETEX" => option(2),
+        "SET" => option(3),
+        _ => None,
+    };
+    if let Some((at, is_millis)) = found
+        && let Some(arg) = args.get_mut(at)
+        && let Ok(time) = String::from_utf8_lossy(arg).parse::<u64>()
+    {
+        let age = if is_millis {
+            age.as_millis()
+        } else {
+            age.as_secs().into()
+        };
+        *arg = (u128::from(time) + age).to_string().into_bytes();
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use dovetail_testkit::process::TempDir;
 
     use super::*;
     use crate::load::test_server::TestServer;
+
+    #[test]
+    fn absolute_expire_times_move_with_the_replay() {
+        for (recorded, replayed) in [
+            ("EXPIREAT k 10 NX", "EXPIREAT k 17 NX"),
+            ("SET PXAT PXAT NX pxat 10", "SET PXAT PXAT NX pxat 7010"),
+            ("HSETEX k FIELDS 1 EXAT 10", "HSETEX k FIELDS 1 EXAT 10"),
+            ("EXPIRE k 10", "EXPIRE k 10"),
+        ] {
+            let words = |text: &str| Vec::from_iter(text.split(' ').map(Vec::from));
+            let mut args = words(recorded);
+            let (name, _) = recorded.split_once(' ').unwrap();
+            postpone_expire_time(name, &mut args, Duration::from_secs(7));
+            assert_eq!(args, words(replayed));
+        }
+    }
 
     const RECORDING: &str = r#"OK
 7.000000 [0 127.0.0.1:1] "EXEC"

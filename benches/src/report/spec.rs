@@ -18,6 +18,8 @@ use crate::server::Kind;
 const WORST: usize = 20;
 /// If one server's replies are this many times larger than another's, the two have not done the same work.
 const UNLIKE_REPLIES: f64 = 1.25;
+/// Speedups within this factor of 1 are reported as level.
+const LEVEL: f64 = 1.1;
 const RESAMPLES: usize = 2000;
 /// The fewest values from which a bootstrap interval is computed.
 const MIN_VALUES: usize = 10;
@@ -38,6 +40,12 @@ impl Line<'_> {
 
     fn has_run(&self) -> bool {
         self.rows.iter().any(|row| row.invalid.is_none())
+    }
+
+    /// Whether other servers have a valid result, and Dovetail has none.
+    fn has_only_peers(&self) -> bool {
+        let mut valid = self.rows.iter().filter(|row| row.invalid.is_none());
+        self.has_run() && valid.all(|row| row.kind == Kind::Peer)
     }
 
     /// The peer's value of a metric, divided by Dovetail's.
@@ -185,9 +193,21 @@ impl<'a> Summary<'a> {
         let mean = number(geometric_mean(speedups));
         let interval =
             interval(speedups).map(|it| format!(" (95 % bootstrap interval over scenarios: {it})"));
+        let count = |wanted: fn(f64) -> bool| speedups.iter().filter(|&&it| wanted(it)).count();
+        let clearly_ahead = count(|it| it > LEVEL);
+        let behind = count(|it| it < LEVEL.recip());
+        let level = speedups.len() - clearly_ahead - behind;
+        let failed = self
+            .lines
+            .iter()
+            .filter(|line| line.has_only_peers())
+            .count();
+        let of_all = 100.0 * ahead as f64 / (speedups.len() + failed) as f64;
         let text = format!(
             "Dovetail needs less CPU time per request than the best other server of the scenario in {ahead} of {} \
-             ({share:.1} %). The geometric mean of the speedups is {mean}{}.",
+             ({share:.1} %; {of_all:.1} % if the {failed} that only other servers could run count as losses). It is ahead \
+             by more than 10 % in {clearly_ahead}, within 10 % in {level}, and further behind in {behind}. The geometric \
+             mean of the speedups is {mean}{}.",
             speedups.len(),
             interval.unwrap_or_default()
         );
@@ -201,7 +221,8 @@ impl<'a> Summary<'a> {
             .filter_map(Line::speedup)
             .partition(|&it| it > 1.0);
         format!(
-            "{text} It is significantly ahead in {}, and significantly behind in {}.",
+            "{text} It is significantly ahead in {}, and significantly behind in {}, each at the 5 % level \
+             without correction for the number of tests.",
             above.len(),
             below.len()
         )
@@ -506,7 +527,7 @@ mod tests {
         for part in [
             "5 of 6 ran",
             "3 are compared. In 1 ",
-            "in 2 of 3 (66.7 %)",
+            "in 2 of 3 (66.7 %; 50.0 % if the 1 that only other servers could run",
             "speedups is 1.59.",
             "not a ranking",
             "it needs replicas",

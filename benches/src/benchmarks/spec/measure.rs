@@ -24,6 +24,8 @@ const WARM_UP: f64 = 0.25;
 const STRETCH: f64 = 3.0;
 /// The pause after which a server has gone to sleep, so that its CPU time is exact.
 const PAUSE: Duration = Duration::from_millis(1);
+/// A server that is nearly idle for this long has finished its deferred work. It is longer than a tick of the scheduler.
+const SETTLING: Duration = Duration::from_millis(5);
 /// The most by which user and system time together, which come in ticks, can be too high, in seconds.
 const TICKS_ERROR: f64 = 0.02;
 const OVERWRITES_RDB: &str = "it would overwrite the RDB file of a remote server";
@@ -154,8 +156,28 @@ impl<'a> Runner<'a> {
         })?;
         // Only the ticks include threads and children that have ended.
         let ticked = usage.user + usage.system + usage.children - TICKS_ERROR;
-        let cpu = usage.cpu.max(ticked);
+        let mut cpu = usage.cpu.max(ticked);
+        if outcome.elapsed > 4 * SETTLING {
+            cpu += self.deferred_cpu()?;
+        }
         Ok(Sample { outcome, cpu })
+    }
+
+    /// The CPU time of work that goes on after the last reply, such as lazy freeing, for a second at most.
+    fn deferred_cpu(&self) -> Result<f64> {
+        let mut cpu = 0.0;
+        for _ in 0..200 {
+            let wait = || {
+                thread::sleep(SETTLING);
+                Ok(())
+            };
+            let ((), usage) = self.server.usage_during(wait)?;
+            if usage.cpu < SETTLING.as_secs_f64() / 4.0 {
+                break;
+            }
+            cpu += usage.cpu;
+        }
+        Ok(cpu)
     }
 
     /// Iterates ahead of the load until it knows `count` cursors. They stay valid, because a SCAN changes nothing.

@@ -287,7 +287,7 @@ fn put_sample(row: &mut Row, test: &Test, turns: u64, sample: &Sample) {
     row.detail("requests", requests);
     row.detail(REPLY_BYTES, outcome.counts.bytes as f64 / requests);
     row.detail(DIVISOR, test.divisor as f64);
-    common::put_errors(row, &outcome.counts);
+    common::put_replies(row, &outcome.counts);
     if turns < test.load.connections {
         row.note("the requests are so slow that only some of the connections sent any");
     }
