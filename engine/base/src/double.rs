@@ -2,6 +2,7 @@
 
 use super::number::{Digits, parse_double, split_exponent, split_sign};
 use std::fmt::Write;
+use std::ops::Range;
 
 /// A whole number up to this absolute value (2^62) is formatted as an integer.
 const INTEGER_MAX: f64 = 4_611_686_018_427_387_904.0;
@@ -9,6 +10,15 @@ const INTEGER_MAX: f64 = 4_611_686_018_427_387_904.0;
 const TEXT_MAX: usize = 32;
 /// The largest number of digits that is necessary to identify a double.
 const DIGITS_MAX: usize = 17;
+/// The absolute values that `zmij` writes without an exponent, and whose first digit is at most the third decimal.
+const PLAIN: Range<f64> = 1e-3..1e15;
+/// 2^25. A number with more than 25 binary places has more than 18 decimal digits.
+const TIE_FACTOR: f64 = 33_554_432.0;
+
+/// Whether a finite `value` has no fraction.
+fn is_whole(value: f64) -> bool {
+    value.abs() > INTEGER_MAX || integral(value).is_some()
+}
 
 /// Converts `value` to an integer if it is a whole number small enough that replies print it as one.
 #[must_use]
@@ -55,6 +65,7 @@ impl DoubleText {
             None if value.is_nan() => text.push(b"nan"),
             None if value == f64::INFINITY => text.push(b"inf"),
             None if value == f64::NEG_INFINITY => text.push(b"-inf"),
+            None if text.push_plain(value) => {}
             None => text.push_shortest(value),
         }
         text
@@ -65,7 +76,7 @@ impl DoubleText {
     #[must_use]
     pub fn long(value: f64) -> Self {
         let mut text = Self::EMPTY;
-        if !value.is_finite() || value == 0.0 {
+        if !value.is_finite() || (value.abs() < 1e17 && integral(value).is_some()) {
             return Self::of(value);
         }
         let _written = write!(text, "{:.16e}", value.abs());
@@ -105,6 +116,34 @@ impl DoubleText {
         let start = usize::from(self.len);
         self.buffer[start..start + bytes.len()].copy_from_slice(bytes);
         self.len = u8::try_from(start + bytes.len()).unwrap_or(0);
+    }
+
+    /// The fast path for a `value` with a fraction. Writes what [`Self::push_shortest`] would, or nothing and
+    /// returns false.
+    fn push_plain(&mut self, value: f64) -> bool {
+        if !PLAIN.contains(&value.abs()) {
+            return false;
+        }
+        let mut buffer = zmij::Buffer::new();
+        let text = buffer.format_finite(value).as_bytes();
+        // A value with few binary places can lie exactly between two shortest texts. `zmij` then takes the even one.
+        if text.len() > EXACT_DIGITS + 1 && is_whole(value * TIE_FACTOR) {
+            return false;
+        }
+        let sign = usize::from(value < 0.0);
+        let point = text.iter().position(|byte| *byte == b'.');
+        let point = point.expect("a number in this range has no exponent");
+        let (whole, fraction) = (&text[sign..point], &text[point + 1..]);
+        if whole.len() <= 4 || fraction.len() < 7 {
+            self.push(text);
+        } else {
+            self.push(&text[..sign]);
+            self.push_mantissa(whole);
+            self.push(fraction);
+            self.push(b"e+");
+            self.push(Digits::of_u64(whole.len() as u64 - 1).as_bytes());
+        }
+        true
     }
 
     fn push_shortest(&mut self, value: f64) {
@@ -382,6 +421,28 @@ mod tests {
         ] {
             assert_eq!(text(value), expected);
         }
+    }
+
+    #[test]
+    fn fast_and_general_formatter_agree() {
+        let mut bits = 1_u64;
+        let mut fast = 0;
+        for round in 0..200_000_u32 {
+            bits = bits.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            // Exponents around the range of the fast path. Short mantissas give ties, and decimals give short texts.
+            let exponent = u64::from(1010 + round % 67) << 52;
+            let mantissa = bits >> 12 >> (round % 53) << (round % 53);
+            let decimal = f64::from(round * 7919) / TENS[round as usize % 13];
+            for value in [f64::from_bits(exponent | mantissa), decimal, -decimal] {
+                let (mut plain, mut general) = (DoubleText::EMPTY, DoubleText::EMPTY);
+                if integral(value).is_none() && plain.push_plain(value) {
+                    general.push_shortest(value);
+                    assert_eq!(plain.as_bytes(), general.as_bytes(), "{value:e}");
+                    fast += 1;
+                }
+            }
+        }
+        assert!(fast > 300_000, "{fast}");
     }
 
     #[test]
