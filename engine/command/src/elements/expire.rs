@@ -7,7 +7,7 @@ use super::{
 use crate::expire::{ExpireCondition, Unit};
 use crate::options::parse_positive;
 use crate::{Ctx, Outcome};
-use dovetail_dataset::value::expiring::{expire_time_of, is_expiring_tag};
+use dovetail_dataset::value::expiring::{expire_time_of, expire_times_of, is_expiring_tag};
 use dovetail_resp::Args;
 use std::ops::Range;
 
@@ -33,11 +33,11 @@ pub fn expire(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family, unit: Unit) -
 
     let entry = ctx.keyspace.peek_db(ctx.db).peek(&key);
     debug_assert!(is_there || entry.is_none(), "the key was just looked up");
-    let old = |element| entry.and_then(|entry| expire_time_of(entry, element));
+    let olds = || elements.clone().map(expire_times_of(entry));
     ctx.reply.array(elements.len());
     // A command without an effect must not change the encoding, so it does not edit the collection.
-    if !elements.clone().any(|element| is_meant(old(element))) {
-        elements.for_each(|element| ctx.reply.integer(unchanged(old(element))));
+    if !olds().any(is_meant) {
+        olds().for_each(|old| ctx.reply.integer(unchanged(old)));
         return Ok(());
     }
 
@@ -99,8 +99,7 @@ pub fn persist(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family) -> Outcome {
     let entry = ctx.keyspace.peek_db(ctx.db).peek(&key);
     let entry = entry.filter(|_| is_there);
     if !entry.is_some_and(|entry| is_expiring_tag(entry.tag())) {
-        for element in elements {
-            let found = entry.and_then(|entry| expire_time_of(entry, element));
+        for found in elements.map(expire_times_of(entry)) {
             ctx.reply.integer(if found.is_some() { -1 } else { -2 });
         }
         return Ok(());
@@ -144,8 +143,7 @@ pub fn reply_expire_times(
     let origin = unit.origin_ms(ctx);
     let shown = |at: u64| at.saturating_sub(origin).div_ceil(unit.millis);
     ctx.reply.array(elements.len());
-    for element in elements {
-        let expire_time = entry.and_then(|entry| expire_time_of(entry, element));
+    for expire_time in elements.map(expire_times_of(entry)) {
         ctx.reply.integer(match expire_time {
             None => -2,
             Some(None) => -1,

@@ -9,7 +9,7 @@ use crate::expire::Unit;
 use crate::options::{is, parse_positive};
 use crate::{CmdError, Ctx, Options, Outcome, refuse};
 use dovetail_dataset::keyspace::{EventClasses, Key};
-use dovetail_dataset::value::expiring::{KeptExpireTime, expire_time_of, is_expiring_tag};
+use dovetail_dataset::value::expiring::{KeptExpireTime, expire_times_of, is_expiring_tag};
 use dovetail_dataset::value::{Kind, hash, kind_of, set};
 use dovetail_resp::Args;
 use std::ops::Range;
@@ -137,7 +137,7 @@ pub fn add_with_ttl(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family) -> Outc
     let elements = argv.clone().step_by(family.width);
     let all_are = |wanted| {
         let entry = ctx.keyspace.peek_db(ctx.db).peek(&key);
-        let old = |element| entry.and_then(|entry| expire_time_of(entry, element));
+        let mut old = expire_times_of(entry);
         elements.clone().all(|it| old(it).is_some() == wanted)
     };
     let fits =

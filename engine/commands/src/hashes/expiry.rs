@@ -171,7 +171,7 @@ fn reply_values(ctx: &mut Ctx<'_>, args: &Args<'_>, at: usize, after: AfterRead)
     {
         // A request can repeat a field, and the reply of a write cannot be taken back.
         let hash = super::hash_of(entry)?;
-        let values = fields.clone().filter_map(|field| hash.get(field));
+        let values = fields.clone().filter_map(hash.getter());
         let bytes = values.map(|value| with_text(value, <[u8]>::len) as u64);
         ctx.afford(args, 0, bytes.sum())?;
     }

@@ -138,8 +138,9 @@ pub(super) fn reply_fields<'a>(
     read(ctx, args, missing, |entry, reply| {
         let hash = hash_of(entry)?;
         reply.array(fields.len());
+        let mut get = hash.getter();
         for field in fields.clone() {
-            reply_value(reply, hash.get(field));
+            reply_value(reply, get(field));
         }
         Ok(())
     })

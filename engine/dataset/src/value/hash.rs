@@ -7,7 +7,7 @@ use super::sampling::{self, Random, SelectionSampler};
 use super::table::Table;
 use super::{Kind, PACK_BYTES_MAX, TAG_HASH, Value, item_of, pairs_in};
 use ahash::RandomState;
-use dovetail_memory::listpack::{self, EMPTY, Encoded, Item, Listpack};
+use dovetail_memory::listpack::{self, EMPTY, Encoded, Finder, Item, Listpack};
 use dovetail_memory::{Body, EntryMut, EntryRef, NewBody, VacantEntry};
 
 /// The limits up to which a hash or a sorted set stays a listpack, and the hasher for larger ones.
@@ -98,6 +98,21 @@ impl<'a> HashRef<'a> {
         }
     }
 
+    /// Like [`Self::get`], as a function for several fields.
+    pub fn getter(self) -> impl FnMut(&[u8]) -> Option<Item<'a>> {
+        let mut finder = Finder::default();
+        move |field| self.get_next(&mut finder, field)
+    }
+
+    #[inline]
+    pub(super) fn get_next(self, finder: &mut Finder, field: &[u8]) -> Option<Item<'a>> {
+        match self {
+            Self::Small(pack) => Some(pack.item(find_next(pack, finder, field)?)),
+            Self::Large(table) => table.get(field).map(Item::Bytes),
+            Self::Live(view) => Some(view.look_up_next(finder, field)?.0),
+        }
+    }
+
     /// Visits all fields with their values. A listpack has them in insertion order.
     #[inline]
     pub fn for_each(self, mut visit: impl FnMut(Item<'a>, Item<'a>)) {
@@ -167,6 +182,13 @@ fn find(pack: Listpack<'_>, field: &[u8]) -> Option<(usize, usize)> {
     Some((at, pack.next(at)))
 }
 
+/// The position of the value of `field`, which is one of several.
+#[inline]
+fn find_next(pack: Listpack<'_>, finder: &mut Finder, field: &[u8]) -> Option<usize> {
+    let (_, at) = finder.find(pack, &Encoded::new(item_of(field)), 2)?;
+    Some(pack.next(at))
+}
+
 /// Creates a hash from `argv`: field, value, field, value... Returns the number of fields.
 ///
 /// # Panics
@@ -179,7 +201,7 @@ pub fn create<'w>(
     debug_assert!(argv.len() > 0, "no key holds an empty hash");
     if limits.allows_args(argv.clone(), 0) {
         let mut pack = EMPTY.to_vec();
-        let added = each_pair(argv, |field, value| set_in_pack(&mut pack, field, value));
+        let added = set_in_pack(&mut pack, argv);
         vacant.insert(TAG_HASH, NewBody::Bytes(&pack), None);
         added
     } else {
@@ -203,17 +225,23 @@ fn each_pair<'w>(
     count
 }
 
-/// Sets a field in a listpack. Returns whether the field is new.
+/// Sets the fields and values in `argv` in a listpack. Returns the number of new fields.
 #[inline]
-fn set_in_pack(buffer: &mut impl dovetail_memory::Splice, field: &[u8], value: &[u8]) -> bool {
-    let value = Encoded::new(item_of(value));
-    if let Some((_, at)) = find(Listpack::new(buffer.bytes()), field) {
-        listpack::replace(buffer, at, &value);
-        return false;
-    }
-    let end = buffer.bytes().len();
-    listpack::insert_all(buffer, end, &[Encoded::new(item_of(field)), value]);
-    true
+fn set_in_pack<'w>(
+    buffer: &mut impl dovetail_memory::Splice,
+    argv: impl ExactSizeIterator<Item = &'w [u8]>,
+) -> usize {
+    let mut finder = Finder::default();
+    each_pair(argv, |field, value| {
+        let value = Encoded::new(item_of(value));
+        if let Some(at) = find_next(Listpack::new(buffer.bytes()), &mut finder, field) {
+            listpack::replace(buffer, at, &value);
+            return false;
+        }
+        let end = buffer.bytes().len();
+        listpack::insert_all(buffer, end, &[Encoded::new(item_of(field)), value]);
+        true
+    })
 }
 
 /// Sets fields of the hash in `entry`. `argv` are field, value, field, value... Returns the number of new fields.
@@ -235,7 +263,7 @@ pub fn set<'w>(
     }
     if let Body::Bytes(bytes) = entry.body() {
         if limits.allows_args(argv.clone(), bytes.len()) {
-            let added = each_pair(argv, |field, value| set_in_pack(entry, field, value));
+            let added = set_in_pack(entry, argv);
             if HashRef::of(entry.as_ref()).map_or(0, HashRef::len) > limits.entries {
                 convert_to_large(entry, limits);
             }

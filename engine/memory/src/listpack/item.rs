@@ -95,7 +95,7 @@ impl<'a> Encoded<'a> {
         // only there.
         bytes[0] == self.head[0]
             && (self.text.is_empty() || bytes.get(text_end - 1) == self.text.last())
-            && bytes.get(1..head_len) == self.head.get(1..head_len)
+            && (head_len == 1 || bytes.get(1..head_len) == self.head.get(1..head_len))
             && bytes.get(head_len..text_end) == Some(self.text)
     }
 }
@@ -245,15 +245,18 @@ fn step_wide(bytes: &[u8]) -> (Item<'_>, usize) {
         }
         0xe0..=0xef => Item::Bytes(&bytes[2..len]),
         HEAD_LEN32 => Item::Bytes(&bytes[5..len]),
-        _ => Item::Int(int_of(&bytes[1..len])),
+        HEAD_INT16 => Item::Int(int_of::<2>(&bytes[1..])),
+        HEAD_INT24 => Item::Int(int_of::<3>(&bytes[1..])),
+        HEAD_INT32 => Item::Int(int_of::<4>(&bytes[1..])),
+        _ => Item::Int(int_of::<8>(&bytes[1..])),
     };
     (item, len + back_width(len))
 }
 
-/// Decodes a signed little-endian integer of 1 to 8 bytes.
-fn int_of(bytes: &[u8]) -> i64 {
+/// Decodes a signed little-endian integer of `WIDTH` bytes. A constant width saves a call of `memcpy`.
+fn int_of<const WIDTH: usize>(bytes: &[u8]) -> i64 {
     let mut wide = [0; 8];
-    wide[..bytes.len()].copy_from_slice(bytes);
-    let unused = 64 - 8 * bytes.len();
+    wide[..WIDTH].copy_from_slice(&bytes[..WIDTH]);
+    let unused = 64 - 8 * WIDTH;
     i64::from_le_bytes(wide) << unused >> unused
 }

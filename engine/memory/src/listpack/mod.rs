@@ -15,6 +15,7 @@ mod tests;
 use crate::splice::Splice;
 pub use item::{Encoded, Item};
 use item::{back_width, decode, head_and_text, length_behind, step};
+use std::ops::Range;
 
 /// Bytes before the first element.
 pub const HEAD_BYTES: usize = 2;
@@ -108,13 +109,17 @@ impl<'a> Listpack<'a> {
     #[inline]
     pub fn next(self, at: usize) -> usize {
         match self.bytes[at] {
-            0..=0x7f => at + 2,
             head @ 0x80..=0xbf => at + 2 + usize::from(head & 0x3f),
-            _ => {
-                let len = head_and_text(&self.bytes[at..]);
-                at + len + back_width(len)
-            }
+            0..=0x7f => at + 2,
+            _ => self.next_wide(at),
         }
+    }
+
+    /// Like [`Self::next`], for an element whose head has several bytes. It is apart so that `next` is inlined.
+    #[inline(never)]
+    fn next_wide(self, at: usize) -> usize {
+        let len = head_and_text(&self.bytes[at..]);
+        at + len + back_width(len)
     }
 
     /// Position of the element before `at`, which is not the beginning.
@@ -146,15 +151,29 @@ impl<'a> Listpack<'a> {
     #[must_use]
     #[inline]
     pub fn find(self, from: usize, wanted: &Encoded<'_>, step: usize) -> Option<usize> {
+        let (_, at) = self.search(from..self.end(), wanted, step)?;
+        Some(at)
+    }
+
+    /// Like [`Self::find`], between two positions. Also returns how many steps it has taken.
+    fn search(
+        self,
+        range: Range<usize>,
+        wanted: &Encoded<'_>,
+        step: usize,
+    ) -> Option<(usize, usize)> {
         debug_assert!(step > 0, "the search goes on");
-        let mut at = from;
-        while at < self.bytes.len() {
+        let mut at = range.start;
+        let mut steps = 0;
+        while at < range.end {
             if wanted.is_at(&self.bytes[at..]) {
-                return Some(at);
+                return Some((steps, at));
             }
-            for _ in 0..step {
+            at = self.next(at);
+            for _ in 1..step {
                 at = self.next(at);
             }
+            steps += 1;
         }
         None
     }
@@ -179,6 +198,48 @@ impl<'a> Listpack<'a> {
             front: from,
             back: to,
         }
+    }
+}
+
+/// Searches one listpack several times, each time from where the last search has ended. Clients mostly name fields
+/// in the order in which they were added: all searches together then read the listpack once.
+///
+/// The compared elements must be distinct, and no byte before the last found element may be added or removed.
+#[derive(Clone, Copy, Debug)]
+pub struct Finder {
+    /// How many steps from the beginning the last found element is.
+    index: usize,
+    at: usize,
+}
+
+impl Default for Finder {
+    fn default() -> Self {
+        Self {
+            index: 0,
+            at: HEAD_BYTES,
+        }
+    }
+}
+
+impl Finder {
+    /// Like [`Listpack::find`] in all of `pack`. Returns the index of the element divided by `step`, and its position.
+    #[inline]
+    pub fn find(
+        &mut self,
+        pack: Listpack<'_>,
+        wanted: &Encoded<'_>,
+        step: usize,
+    ) -> Option<(usize, usize)> {
+        debug_assert_eq!(
+            pack.seek(self.index * step),
+            self.at,
+            "the last found element has moved"
+        );
+        (self.index, self.at) = match pack.search(self.at..pack.end(), wanted, step) {
+            Some((steps, at)) => (self.index + steps, at),
+            None => pack.search(pack.begin()..self.at, wanted, step)?,
+        };
+        Some((self.index, self.at))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Compares listpacks with a plain vector, and their bytes with those in the files of Redis.
 
-use super::{EMPTY, Encoded, Item, Listpack, insert, insert_all, push, remove, replace};
+use super::{EMPTY, Encoded, Finder, Item, Listpack, insert, insert_all, push, remove, replace};
 use proptest::prelude::*;
 
 fn bytes_of(item: Item<'_>) -> Vec<u8> {
@@ -153,4 +153,21 @@ fn elements_are_counted_when_the_stored_count_is_unknown() {
     remove(&mut pack, 2, to, 10_000);
     assert_eq!(Listpack::new(&pack).len(), 60_000);
     assert_eq!(pack[..2], 60_000u16.to_le_bytes());
+}
+
+#[test]
+fn finder_finds_fields_in_any_order_and_no_values() {
+    let mut bytes = EMPTY.to_vec();
+    for field in 0..20 {
+        push(&mut bytes, &Encoded::new(Item::Int(field * 1000)));
+        push(&mut bytes, &Encoded::new(Item::Int(field * 500)));
+    }
+    let pack = Listpack::new(&bytes);
+    let mut finder = Finder::default();
+    for number in (0..45_u8).chain((0..45).rev()).chain([38, 38, 2, 20]) {
+        let wanted = Encoded::new(Item::Int(i64::from(number) * 500));
+        let index = usize::from(number);
+        let expected = (index % 2 == 0 && index < 40).then(|| (index / 2, pack.seek(index)));
+        assert_eq!(finder.find(pack, &wanted, 2), expected, "{number}");
+    }
 }

@@ -3,12 +3,13 @@
 //! A listpack is copied out of its record, changed, and written back once. A hash table is changed in place.
 
 use super::packed::{ELEMENTS_MAX, push_expire_times};
-use super::{Packed, earliest, is_expiring_tag, live, tag_for, width_of};
+use super::{Packed, earliest, is_expiring_tag, tag_for, width_of};
 use crate::value::hash::Limits;
 use crate::value::table::Table;
 use crate::value::{Item, Kind, PACK_BYTES_MAX, Value, item_of, kind_of, with_text};
-use dovetail_memory::listpack::{self, EMPTY, Encoded, Listpack};
+use dovetail_memory::listpack::{self, EMPTY, Encoded, Finder, Listpack};
 use dovetail_memory::{Body, EntryMut, NewBody};
+use std::cell::Cell;
 
 /// Says what happens to the expire time of a field or member when a write sets its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +28,7 @@ pub(super) struct Small {
     pub(super) expire_times: Vec<(usize, u64)>,
     /// The number of listpack items for each element: 2 for a field with its value, 1 for a member.
     width: usize,
+    finder: Cell<Finder>,
 }
 
 impl Small {
@@ -46,6 +48,7 @@ impl Small {
             pack: pack.to_vec(),
             expire_times,
             width: width_of(tag).into(),
+            finder: Cell::default(),
         }
     }
 
@@ -59,12 +62,23 @@ impl Small {
 
     /// The index of `element` in the collection, and its byte offset in the listpack.
     pub(super) fn find(&self, element: &[u8]) -> Option<(usize, usize)> {
-        live::find(self.pack(), element, self.width)
+        let mut finder = self.finder.get();
+        let found = finder.find(self.pack(), &Encoded::new(item_of(element)), self.width);
+        self.finder.set(finder);
+        found
     }
 
     /// Searches `expire_times` for element `index`. Returns `Ok` with its position there, or `Err` with the position at
     /// which to insert it.
     fn position(&self, index: usize) -> Result<usize, usize> {
+        // Often all elements have a TTL.
+        if self
+            .expire_times
+            .get(index)
+            .is_some_and(|(own, _)| *own == index)
+        {
+            return Ok(index);
+        }
         self.expire_times
             .binary_search_by_key(&index, |(own, _)| *own)
     }
@@ -111,6 +125,7 @@ impl Small {
     fn remove(&mut self, index: usize, at: usize) {
         let end = (0..self.width).fold(at, |at, _| self.pack().next(at));
         listpack::remove(&mut self.pack, at, end, self.width);
+        self.finder = Cell::default();
         self.set_expire_time(index, None);
         let behind = self.expire_times.iter_mut().filter(|(own, _)| *own > index);
         behind.for_each(|(own, _)| *own -= 1);

@@ -4,7 +4,7 @@ use super::{Packed, Source};
 use crate::value::sampling::{self, Random, SelectionSampler};
 use crate::value::table::{DRAWS_PER_PASS, Table};
 use crate::value::{Item, item_of};
-use dovetail_memory::listpack::{Encoded, Listpack};
+use dovetail_memory::listpack::{Encoded, Finder};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -44,10 +44,20 @@ impl<'a> LiveView<'a> {
 
     /// The value and the expire time of `element`; `None` if it does not exist or has expired.
     pub(super) fn look_up(self, element: &[u8]) -> Option<(Item<'a>, Option<u64>)> {
+        self.look_up_next(&mut Finder::default(), element)
+    }
+
+    /// Like [`Self::look_up`], for one of several elements.
+    pub(in crate::value) fn look_up_next(
+        self,
+        finder: &mut Finder,
+        element: &[u8],
+    ) -> Option<(Item<'a>, Option<u64>)> {
         let (value, expire_time) = match self.source {
             Source::Packed(bytes, width) => {
                 let packed = Packed::new(bytes);
-                let (index, at) = find(packed.pack, element, width.into())?;
+                let wanted = Encoded::new(item_of(element));
+                let (index, at) = finder.find(packed.pack, &wanted, width.into())?;
                 let value = match width {
                     2 => packed.pack.item(packed.pack.next(at)),
                     _ => Item::Bytes(&[]),
@@ -208,11 +218,4 @@ impl<'a> LiveView<'a> {
             left > 0
         });
     }
-}
-
-/// The index of `element` in the collection, and its byte offset in the listpack.
-pub(super) fn find(pack: Listpack<'_>, element: &[u8], width: usize) -> Option<(usize, usize)> {
-    let at = pack.find(pack.begin(), &Encoded::new(item_of(element)), width)?;
-    let before = pack.between(pack.begin(), at).count();
-    Some((before / width, at))
 }

@@ -31,6 +31,7 @@ use super::table::Table;
 use super::{
     Item, Kind, TAG_HASH_EXPIRING, TAG_SET_EXPIRING, Value, kind_of, kind_of_tag, with_text,
 };
+use dovetail_memory::listpack::Finder;
 use dovetail_memory::{Body, EntryMut, EntryRef, INNER_TAGS};
 
 /// The highest expire time that a field or member may have, in unix milliseconds. Redis has the same limit.
@@ -164,11 +165,28 @@ pub fn earliest(entry: EntryRef<'_, Value>) -> Option<u64> {
 /// element, `Some(None)` if it has no TTL.
 #[must_use]
 pub fn expire_time_of(entry: EntryRef<'_, Value>, element: &[u8]) -> Option<Option<u64>> {
+    next_expire_time(entry, &mut Finder::default(), element)
+}
+
+/// Like [`expire_time_of`], as a function for several elements. Without an `entry`, all elements are missing.
+pub fn expire_times_of(
+    entry: Option<EntryRef<'_, Value>>,
+) -> impl FnMut(&[u8]) -> Option<Option<u64>> {
+    let mut finder = Finder::default();
+    move |element| next_expire_time(entry?, &mut finder, element)
+}
+
+fn next_expire_time(
+    entry: EntryRef<'_, Value>,
+    finder: &mut Finder,
+    element: &[u8],
+) -> Option<Option<u64>> {
     if let Some(source) = Source::of(entry) {
-        return Some(LiveView::new(source, entry.now_ms()).look_up(element)?.1);
+        let view = LiveView::new(source, entry.now_ms());
+        return Some(view.look_up_next(finder, element)?.1);
     }
     let is_there = match kind_of(entry) {
-        Kind::Hash => HashRef::of(entry)?.get(element).is_some(),
+        Kind::Hash => HashRef::of(entry)?.get_next(finder, element).is_some(),
         _ => SetRef::of(entry)?.contains(element),
     };
     is_there.then_some(None)

@@ -47,11 +47,7 @@ impl<'a> Packed<'a> {
 
     /// The index and the expire time of each element that has a TTL.
     pub(super) fn expire_times(self) -> impl Iterator<Item = (usize, u64)> + Clone + use<'a> {
-        self.words.iter().map(|word| {
-            let word = u64::from_le_bytes(*word);
-            let index = usize::try_from(word & ((1 << INDEX_BITS) - 1));
-            (index.unwrap_or(0), word >> INDEX_BITS)
-        })
+        self.words.iter().map(read_word)
     }
 
     pub(super) fn earliest(self) -> Option<u64> {
@@ -59,11 +55,18 @@ impl<'a> Packed<'a> {
     }
 
     pub(super) fn expire_time(self, index: usize) -> Option<u64> {
-        let mut expire_times = self.expire_times();
-        expire_times
-            .find(|(own, _)| *own == index)
-            .map(|(_, at)| at)
+        let position = self
+            .words
+            .binary_search_by_key(&index, |word| read_word(word).0);
+        Some(read_word(&self.words[position.ok()?]).1)
     }
+}
+
+/// The index of an element, and its expire time.
+fn read_word(word: &[u8; WORD_BYTES]) -> (usize, u64) {
+    let word = u64::from_le_bytes(*word);
+    let index = usize::try_from(word & ((1 << INDEX_BITS) - 1));
+    (index.unwrap_or(0), word >> INDEX_BITS)
 }
 
 /// The listpack in the body of a record with TTLs.
