@@ -6,7 +6,7 @@ use crate::refuse;
 use dovetail_dataset::keyspace::{Entry, EventClasses, ExpireTime, Key, Stored};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::zset::{self, Limits, Zset, ZsetRef};
-use dovetail_memory::{EntryMut, Lookup};
+use dovetail_memory::{EntryMut, Lookup, VacantEntry};
 
 /// The sorted set in `entry`.
 ///
@@ -137,19 +137,8 @@ pub fn add_members<'m>(
         }
         Lookup::Vacant(_) if add_options.only_existing => {}
         Lookup::Vacant(vacant) => {
-            let first = member(0);
-            let mut entry = zset::create(vacant, first, expected, &rules);
-            tally.added = 1;
-            tally.score = Some(first.1);
             stored = Stored::Created;
-            for index in 1..count {
-                add_one(&mut entry, member(index), add_options, &rules, &mut tally)?;
-            }
-            debug_assert!(
-                has_len(&entry, tally.added),
-                "the reply counts {} new members",
-                tally.added
-            );
+            tally = create(vacant, member, expected, add_options, &rules)?;
         }
     }
     debug_assert!(
@@ -163,6 +152,61 @@ pub fn add_members<'m>(
         notify_write(ctx, key, stored, EventClasses::ZSET, event);
     }
     Ok(tally)
+}
+
+/// Creates a sorted set of the `expected` members.
+#[inline]
+fn create<'m>(
+    vacant: VacantEntry<'_, Value>,
+    member: impl Fn(usize) -> (&'m [u8], f64),
+    expected: zset::NewMembers,
+    add_options: AddOptions,
+    rules: &Limits,
+) -> Result<Tally, CmdError> {
+    let count = expected.count;
+    let mut tally = Tally {
+        added: 1,
+        changed: 0,
+        score: Some(member(count - 1).1),
+    };
+    if count > 1
+        && let Some(sorted) = sorted_if_distinct(count, &member, rules)
+    {
+        zset::create_sorted(vacant, &sorted, expected, rules);
+        return Ok(Tally {
+            added: count,
+            ..tally
+        });
+    }
+    let mut entry = zset::create(vacant, member(0), expected, rules);
+    for index in 1..count {
+        add_one(&mut entry, member(index), add_options, rules, &mut tally)?;
+    }
+    debug_assert!(
+        has_len(&entry, tally.added),
+        "the reply counts {} new members",
+        tally.added
+    );
+    Ok(tally)
+}
+
+/// The `count` members in the order of a sorted set; `None` if two of them may be the same.
+fn sorted_if_distinct<'m>(
+    count: usize,
+    member: impl Fn(usize) -> (&'m [u8], f64),
+    rules: &Limits,
+) -> Option<Vec<(&'m [u8], f64)>> {
+    let mut members: Vec<_> = (0..count).map(member).collect();
+    let hashes = members
+        .iter()
+        .map(|(member, _)| rules.hasher.hash_one(member));
+    let mut hashes: Vec<u64> = hashes.collect();
+    hashes.sort_unstable();
+    if hashes.windows(2).any(|pair| pair[0] == pair[1]) {
+        return None;
+    }
+    zset::sort(&mut members);
+    Some(members)
 }
 
 #[inline]

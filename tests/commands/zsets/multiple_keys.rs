@@ -36,6 +36,34 @@ pub(crate) const CASES: &str = r##"
 > ZPOPMAX s 0
 -WRONGTYPE Operation against a key holding the wrong kind of value
 
+# zadd of a new key: members in any order, and one of them twice
+> ZADD z 2 b 1 10 2 a 1 9 -0 y 0 x
+:6
+> ZRANGE z 0 -1
+["x", "y", "10", "9", "a", "b"]
+> ZADD twice CH 1 a 2 b 3 a
+:3
+> ZRANGE twice 0 -1
+["b", "a"]
+> ZADD first NX 1 a 2 b 3 a
+:2
+> ZRANGE first 0 -1
+["a", "b"]
+
+# zunion zdiff: an integer member is the same in every encoding
+> ZADD small 1 7 2 a
+:2
+> ZADD large 5 7 1 xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx
+:2
+> SADD ints 7 8
+:2
+> ZUNIONSTORE all 3 small large ints
+:4
+> ZSCORE all 7
+double"7"
+> ZDIFF 4 all large ints missing
+["a"]
+
 # zmpop: uses the first key that exists
 > ZADD z 1 a 2 b 3 c
 :3

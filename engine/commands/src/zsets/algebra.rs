@@ -1,16 +1,20 @@
 //! Sorted sets: union, intersection and difference. The inputs may also be sets.
 
-use super::{reply_ranks, row, score_at};
+use super::{reply_member, row, score_at, text_of};
 use crate::common::propagate_zadd;
+use dovetail_base::DbIndex;
+use dovetail_base::map::Map;
 use dovetail_command::collections::{count_limit, notify_key_miss};
 use dovetail_command::options::{integer, is};
 use dovetail_command::rows::{GROW, OVERWRITE, READ};
 use dovetail_command::sorted_sets::store_result;
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec};
+use dovetail_dataset::keyspace::Keyspace;
+use dovetail_dataset::value::Item;
 use dovetail_dataset::value::scored_members::ScoredMembers;
-use dovetail_dataset::value::zset::{Direction, Zset, ZsetRef};
-use dovetail_dataset::value::{Item, with_text};
+use dovetail_dataset::value::zset::{self, Zset};
 use dovetail_resp::Args;
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::ops::Range;
 
@@ -91,11 +95,17 @@ pub(crate) const SPECS: &[Spec] = &[
 /// Replies: an array of members in the order of their scores, with the scores if WITHSCORES is given.
 fn reply_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op) -> Outcome {
     let request = Combination::read(ctx, args, op, Form::Reply)?;
-    let result = request.combine(ctx, args);
-    let zset = ZsetRef::Large(&result);
-    let with_scores = request.with_scores;
-    let all = (0..result.len(), Direction::Ascending);
-    reply_ranks(&mut ctx.reply, zset, all, with_scores);
+    let result = request.combine(ctx.keyspace, ctx.db, args);
+    let is_flat = request.with_scores && !ctx.reply.is_resp3();
+    ctx.reply.array(result.len() * if is_flat { 2 } else { 1 });
+    for (member, score) in &result {
+        reply_member(
+            &mut ctx.reply,
+            Item::Bytes(member),
+            *score,
+            request.with_scores,
+        );
+    }
     Ok(())
 }
 
@@ -107,7 +117,8 @@ fn store_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op) -> Outcome {
         Op::Inter => "zinterstore",
         Op::Diff => "zdiffstore",
     };
-    let result = request.combine(ctx, args);
+    let hasher = ctx.keyspace.hasher().clone();
+    let result = Zset::from_sorted(&request.combine(ctx.keyspace, ctx.db, args), hasher);
     let target = ctx.key(args.get(1));
     let mut sources = request.keys.clone().map(|index| ctx.key(args.get(index)));
     // Propagate the result if a source set has expired members: the AOF and the replicas still have them.
@@ -128,7 +139,7 @@ fn store_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op) -> Outcome {
 /// Replies: how many members are in all inputs, at most the limit.
 fn zintercard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = Combination::read(ctx, args, Op::Inter, Form::Count)?;
-    let inputs = request.inputs(ctx, args);
+    let inputs = request.inputs(ctx.keyspace, ctx.db, args);
     let mut count = 0;
     intersect(&inputs, Aggregate::Sum, &mut |_, _| {
         count += 1;
@@ -285,9 +296,12 @@ impl Combination {
 
     /// The input sets, with `None` for a missing key. They are sorted by size, smallest first, except for a
     /// difference.
-    fn inputs<'k>(&self, ctx: &'k Ctx<'_>, args: &Args<'_>) -> Vec<Option<Input<'k>>> {
-        let keyspace = &*ctx.keyspace;
-        let db = ctx.db;
+    fn inputs<'k>(
+        &self,
+        keyspace: &'k Keyspace,
+        db: DbIndex,
+        args: &Args<'_>,
+    ) -> Vec<Option<Input<'k>>> {
         let input = |(index, position)| {
             let entry = keyspace
                 .peek_db(db)
@@ -308,53 +322,65 @@ impl Combination {
         inputs
     }
 
-    fn combine(&self, ctx: &Ctx<'_>, args: &Args<'_>) -> Zset {
-        let inputs = self.inputs(ctx, args);
+    /// The members of the result, in order.
+    fn combine<'k>(&self, keyspace: &'k Keyspace, db: DbIndex, args: &Args<'_>) -> Members<'k> {
+        let inputs = self.inputs(keyspace, db, args);
         debug_assert_eq!(inputs.len(), self.keys.len(), "each key is an input");
-        let mut result = Zset::new(ctx.keyspace.hasher().clone());
+        let positions = Positions::with_hasher(keyspace.hasher().clone());
+        let mut result = Members::new();
         match self.op {
-            Op::Union => unite(&inputs, self.aggregate, &mut result),
+            Op::Union => result = unite(&inputs, self.aggregate, positions),
             Op::Inter => intersect(&inputs, self.aggregate, &mut |member, score| {
-                with_text(member, |member| result.insert(member, score));
+                result.push((text_of(member), score));
                 true
             }),
-            Op::Diff => subtract(&inputs, &mut result),
+            Op::Diff => result = subtract(&inputs, positions),
         }
+        zset::sort(&mut result);
         result
     }
 }
 
-/// Adds the members of all inputs to `result`.
-fn unite(inputs: &[Option<Input<'_>>], aggregate: Aggregate, result: &mut Zset) {
+/// Distinct members with their scores.
+type Members<'a> = Vec<(Cow<'a, [u8]>, f64)>;
+/// The position of each member in a list of [`Members`].
+type Positions<'a> = Map<Cow<'a, [u8]>, usize>;
+
+/// The members of all inputs. `positions` is empty.
+fn unite<'a>(
+    inputs: &[Option<Input<'a>>],
+    aggregate: Aggregate,
+    mut positions: Positions<'a>,
+) -> Members<'a> {
+    let largest = inputs
+        .iter()
+        .flatten()
+        .map(|input| input.members.len())
+        .max();
+    let mut result = Members::with_capacity(largest.unwrap_or(0));
+    positions.reserve(result.capacity());
     for input in inputs.iter().flatten() {
         input.members.visit(&mut |member, score| {
             let score = number_or_0(aggregate.weighted(score, input.weight));
-            with_text(member, |member| {
-                let held = result.score(member);
-                let score = held.map_or(score, |held| aggregate.of(held, score));
-                if held == Some(score) && score == 0.0 {
-                    // 0 and -0 compare equal, so an insert would keep the old zero: remove the member
-                    // first.
-                    result.remove(member);
-                }
-                result.insert(member, score);
-            });
+            let member = text_of(member);
+            let at = *positions.entry(member.clone()).or_insert(result.len());
+            match result.get_mut(at) {
+                Some((_, held)) => *held = aggregate.of(*held, score),
+                None => result.push((member, score)),
+            }
             true
         });
-        debug_assert!(
-            input.members.len() <= result.len(),
-            "the union is smaller than one of the inputs"
-        );
     }
+    result
 }
 
 /// Visits the members that are in all inputs, until `visit` returns false.
-fn intersect(
-    inputs: &[Option<Input<'_>>],
+fn intersect<'a>(
+    inputs: &[Option<Input<'a>>],
     aggregate: Aggregate,
-    visit: &mut dyn FnMut(Item<'_>, f64) -> bool,
+    visit: &mut dyn FnMut(Item<'a>, f64) -> bool,
 ) {
-    let present: Option<Vec<Input<'_>>> = inputs.iter().copied().collect();
+    let present: Option<Vec<Input<'a>>> = inputs.iter().copied().collect();
     let Some(inputs) = present else { return };
     debug_assert!(
         inputs.is_sorted_by_key(|input| input.members.len()),
@@ -373,16 +399,17 @@ fn intersect(
     });
 }
 
-/// Adds the members of the first input that are in no other input.
+/// The members of the first input that are in no other input. `positions` is empty.
 ///
-/// Either it looks up each member of the first input in the others, or it removes the members of the
-/// others from a copy of the first, whichever is less work.
-fn subtract(inputs: &[Option<Input<'_>>], result: &mut Zset) {
+/// Either it looks up each member of the first input in the others, or it looks up the members of the
+/// others in a copy of the first, whichever is less work.
+fn subtract<'a>(inputs: &[Option<Input<'a>>], mut positions: Positions<'a>) -> Members<'a> {
+    let mut result = Members::new();
     let Some((Some(first), others)) = inputs.split_first() else {
-        return;
+        return result;
     };
     let others = others.iter().flatten().map(|input| input.members);
-    let mut others: Vec<ScoredMembers<'_>> = others.collect();
+    let mut others: Vec<ScoredMembers<'a>> = others.collect();
     let all: usize = others.iter().map(|other| other.len()).sum();
     let first = first.members;
     if first.len().saturating_mul(others.len()) <= first.len() + all {
@@ -390,24 +417,23 @@ fn subtract(inputs: &[Option<Input<'_>>], result: &mut Zset) {
         others.sort_by_key(|other| Reverse(other.len()));
         first.visit(&mut |member, score| {
             if !others.iter().any(|other| other.score(member).is_some()) {
-                with_text(member, |member| result.insert(member, score));
+                result.push((text_of(member), score));
             }
             true
         });
-        return;
+        return result;
     }
     first.visit(&mut |member, score| {
-        with_text(member, |member| result.insert(member, score));
+        positions.insert(text_of(member), result.len());
+        result.push((text_of(member), score));
         true
     });
     for other in others {
         other.visit(&mut |member, _| {
-            with_text(member, |member| result.remove(member));
-            !result.is_empty()
+            positions.remove(&text_of(member));
+            !positions.is_empty()
         });
     }
-    debug_assert!(
-        result.len() <= first.len(),
-        "the difference is larger than the first input"
-    );
+    result.retain(|(member, _)| positions.contains_key(member));
+    result
 }

@@ -140,16 +140,13 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>, request: AddRequest) -> Outcome {
         "a score has no member"
     );
     let leading = score_at(args.get(first))?;
+    let mut others = Vec::with_capacity(pairs - 1);
     for pair in 1..pairs {
-        score_at(args.get(first + 2 * pair))?;
+        others.push(score_at(args.get(first + 2 * pair))?);
     }
     let pair = |pair: usize| {
-        let at = first + 2 * pair;
-        let score = match pair {
-            0 => leading,
-            _ => score_at(args.get(at)).unwrap_or(0.0),
-        };
-        (args.get(at + 1), score)
+        let score = pair.checked_sub(1).map_or(leading, |other| others[other]);
+        (args.get(first + 2 * pair + 1), score)
     };
     let key = ctx.key(args.get(1));
     let tally = add_members(ctx, &key, pairs, pair, request.options)?;

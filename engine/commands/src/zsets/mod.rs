@@ -18,9 +18,10 @@ use dovetail_base::double::parse_score;
 use dovetail_command::collections::reply_item;
 use dovetail_command::spec::Handler;
 use dovetail_command::{CmdError, Flags, Group, Spec};
-use dovetail_dataset::value::Item;
 use dovetail_dataset::value::zset::{Direction, ZsetRef};
+use dovetail_dataset::value::{Item, with_text};
 use dovetail_resp::Reply;
+use std::borrow::Cow;
 use std::ops::Range;
 
 /// The row of a command of this family. Its cost is O(1) unless [`Spec::cost()`] sets another.
@@ -38,6 +39,14 @@ const fn row(
 #[inline]
 fn score_at(arg: &[u8]) -> Result<f64, CmdError> {
     parse_score(arg).ok_or(CmdError::NotFloat)
+}
+
+/// The text of a member. Only an integer of a compact encoding is copied.
+fn text_of(member: Item<'_>) -> Cow<'_, [u8]> {
+    match member {
+        Item::Bytes(text) => text.into(),
+        Item::Int(_) => with_text(member, <[u8]>::to_vec).into(),
+    }
 }
 
 /// Writes an array of the members with these `ranks`, in the order `direction`.

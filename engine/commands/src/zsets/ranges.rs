@@ -8,7 +8,6 @@ use dovetail_command::rows::{GROW, OVERWRITE, READ};
 use dovetail_command::sorted_sets::{store_result, zset_of};
 use dovetail_command::spec::{Handler, Traits};
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, refuse};
-use dovetail_dataset::value::with_text;
 use dovetail_dataset::value::zset::Direction::{Ascending, Descending};
 use dovetail_dataset::value::zset::{Direction, Zset, ZsetRef};
 use dovetail_resp::{Args, Reply};
@@ -91,18 +90,19 @@ fn zrangestore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = RangeRequest::read(args, 2, None)?;
     let target = ctx.key(args.get(1));
     let source = ctx.key(args.get(2));
-    let mut result = Zset::new(ctx.keyspace.hasher().clone());
-    if let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(&source) {
+    let hasher = ctx.keyspace.hasher().clone();
+    let result = if let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(&source) {
         let zset = zset_of(entry)?;
         let ranks = request.ranks(zset);
-        let count = ranks.len();
+        let mut members = Vec::with_capacity(ranks.len());
         zset.range(ranks, Ascending, |member, score| {
-            with_text(member, |member| result.insert(member, score));
+            members.push((super::text_of(member), score));
         });
-        debug_assert_eq!(result.len(), count, "the members in the range");
+        Zset::from_sorted(&members, hasher)
     } else {
         notify_key_miss(ctx, &source);
-    }
+        Zset::new(hasher)
+    };
     store_result(ctx, &target, result, "zrangestore");
     Ok(())
 }

@@ -79,9 +79,7 @@ fn zmscore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read(ctx, args, missing, |entry, reply| {
         let zset = zset_of(entry)?;
         reply.array(members.len());
-        for member in members.clone() {
-            reply_score(reply, zset.score(member));
-        }
+        zset.scores(members.clone(), |score| reply_score(reply, score));
         Ok(())
     })
 }

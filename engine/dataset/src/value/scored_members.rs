@@ -53,7 +53,7 @@ impl<'a> ScoredMembers<'a> {
     }
 
     /// Visits all members until `visit` returns false.
-    pub fn visit(self, visit: &mut dyn FnMut(Item<'_>, f64) -> bool) {
+    pub fn visit(self, visit: &mut dyn FnMut(Item<'a>, f64) -> bool) {
         match self {
             Self::Zset(zset) => zset.visit(visit),
             Self::Set(set) => set.visit(|member| visit(member, PLAIN)),

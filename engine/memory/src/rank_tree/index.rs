@@ -4,7 +4,7 @@
 //! a member's hash and the id of its leaf. The member itself is stored only in the leaf.
 
 use crate::chunked_vec::heap_bytes;
-use crate::linear_hash::{LinearHash, Siblings};
+use crate::linear_hash::{GROW, LinearHash, Siblings};
 use crate::prefetch;
 
 /// The largest number of buckets: more would need more bits of the hash than a slot has.
@@ -48,6 +48,29 @@ impl Index {
             table: LinearHash::new(),
             slot_bytes: 0,
         }
+    }
+
+    /// The index of the members with these `hashes`. `leaf_of` returns the leaf of the nth. Allocates each bucket once.
+    pub(super) fn of(hashes: &[u64], leaf_of: impl Fn(usize) -> u32) -> Self {
+        let mut table = LinearHash::<Slots>::new();
+        while table.buckets() < hashes.len().div_ceil(GROW).min(BUCKETS_MAX) {
+            table.grow(|_| {}, fill);
+        }
+        let mut missing = vec![0; table.buckets()];
+        for &hash in hashes {
+            missing[table.address(hash)] += 1;
+        }
+        for (address, &count) in missing.iter().enumerate() {
+            table.at_mut(address).0 = std::iter::repeat_n(0, count).collect();
+            (1..=count).for_each(|fill| table.added(fill));
+        }
+        for (nth, &hash) in hashes.iter().enumerate() {
+            let address = table.address(hash);
+            missing[address] -= 1;
+            table.at_mut(address).0[missing[address]] = slot(hash, leaf_of(nth));
+        }
+        let slot_bytes = table.iter().map(Slots::bytes).sum();
+        Self { table, slot_bytes }
     }
 
     pub(super) const fn len(&self) -> usize {

@@ -9,6 +9,7 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
+use super::tree::LEAF_MAX;
 use crate::arena::NONE;
 use crate::chunked_vec::heap_bytes;
 use crate::long_strings::LongStrings;
@@ -22,14 +23,19 @@ const LONG: u8 = 0xff;
 const INDEX_BYTES: u8 = 4;
 const SCORE: usize = size_of::<f64>();
 const LINE: usize = 64;
-/// How many tags (one hash byte per member) a search compares at a time.
-const CHUNK: usize = 16;
 /// How many cache lines are prefetched at most: enough for a leaf with short members.
 const LINES: usize = 20;
 /// Bytes that each member needs besides its text: tag, size and score.
 const HEAD: usize = 2 + SCORE;
 /// The arrays of tags, sizes and scores grow and shrink by this many members.
 const STEP: usize = 8;
+/// Masks for sizes: the `LEAF_MAX` bytes from `LEAF_MAX - n` on keep the first `n` sizes.
+const FIRST_SIZES: [[u8; LEAF_MAX]; 2] = [[0xff; LEAF_MAX], [0; LEAF_MAX]];
+
+const _: () = assert!(
+    LEAF_MAX <= u64::BITS as usize && STEP + LEAF_MAX <= HEAD * STEP,
+    "a search reads `LEAF_MAX` tags and sizes of any leaf that has a member"
+);
 
 /// A leaf with its links to other nodes.
 #[derive(Clone, Debug)]
@@ -147,12 +153,17 @@ impl Leaf {
     /// The offset of member `at` in the block. `at` may be the number of members; then this is the end.
     #[inline]
     pub(super) fn offset(&self, at: usize) -> usize {
-        // Summing in 32 bits lets the compiler vectorize the loop.
-        let bodies: u32 = self.sizes()[..at]
+        debug_assert!(at <= self.len(), "the leaf has no member {at}");
+        let Some(sizes) = self.block[self.room()..].first_chunk::<LEAF_MAX>() else {
+            return 0;
+        };
+        // A loop of constant length is vectorized, and has no branch that could be mispredicted.
+        let masks = &FIRST_SIZES.as_flattened()[LEAF_MAX - at..][..LEAF_MAX];
+        let bodies = sizes
             .iter()
-            .map(|&size| u32::from(held(size)))
-            .sum();
-        HEAD * self.room() + bodies as usize
+            .zip(masks)
+            .map(|(size, mask)| held(size & mask));
+        HEAD * self.room() + usize::from(bodies.map(u16::from).sum::<u16>())
     }
 
     /// How many bytes member `at` takes in the block, not counting its tag, size and score.
@@ -216,43 +227,41 @@ impl Leaf {
         (self.score(at), self.member(at, longs))
     }
 
-    /// The position of the first member, at `from` or later, whose stored hash byte is `tag`.
+    /// A bit for each member, which is set if its stored hash byte is `tag`. Compares eight bytes at a time, without
+    /// a branch.
     #[inline]
-    fn next_tagged(&self, tag: u8, from: usize) -> Option<usize> {
-        let tags = self.tags();
-        let mut at = from;
-        // The compiler compares a whole chunk at once, because the loop over it has no early exit.
-        while let Some(chunk) = tags[at..].first_chunk::<CHUNK>() {
-            if chunk
-                .iter()
-                .fold(false, |found, &held| found | (held == tag))
-            {
-                break;
-            }
-            at += CHUNK;
+    fn tag_bits(&self, tag: u8) -> u64 {
+        const LOW_BITS: u64 = u64::from_ne_bytes([0x7f; 8]);
+        /// A multiplication by this moves the lowest bits of all bytes into the highest byte.
+        const GATHER: u64 = 0x0102_0408_1020_4080;
+        let Some(tags) = self.block.first_chunk::<LEAF_MAX>() else {
+            return 0;
+        };
+        let mut bits = 0;
+        for (nth, word) in tags.as_chunks().0.iter().enumerate() {
+            let differences = u64::from_le_bytes(*word) ^ u64::from_ne_bytes([tag; 8]);
+            let equal = !(((differences & LOW_BITS) + LOW_BITS) | differences | LOW_BITS);
+            bits |= ((equal >> 7).wrapping_mul(GATHER) >> 56) << (8 * nth);
         }
-        let found = tags[at..].iter().position(|&held| held == tag);
-        found.map(|found| at + found)
+        bits & !u64::MAX.unbounded_shl(self.len.into())
     }
 
     /// The positions of all members whose stored hash byte is `tag`: the candidates of a lookup.
     #[inline]
     pub(super) fn tagged(&self, tag: u8) -> impl Iterator<Item = usize> {
-        let first = self.next_tagged(tag, 0);
-        std::iter::successors(first, move |&at| self.next_tagged(tag, at + 1))
+        let mut bits = self.tag_bits(tag);
+        std::iter::from_fn(move || {
+            let at = (bits != 0).then(|| bits.trailing_zeros() as usize);
+            bits &= bits.wrapping_sub(1);
+            at
+        })
     }
 
     /// The position of `member`.
     #[inline]
     pub(super) fn find(&self, tag: u8, member: &[u8], longs: &LongStrings) -> Option<usize> {
-        let mut from = 0;
-        while let Some(at) = self.next_tagged(tag, from) {
-            if self.member(at, longs) == member {
-                return Some(at);
-            }
-            from = at + 1;
-        }
-        None
+        self.tagged(tag)
+            .find(|&at| self.member(at, longs) == member)
     }
 
     /// The number of members before `(score, member)`.
@@ -323,6 +332,48 @@ impl Leaf {
         block[scores..scores + SCORE].copy_from_slice(&score.to_le_bytes());
         block[offset..][..held.len()].copy_from_slice(held);
         self.len += 1;
+    }
+
+    /// Gives an empty leaf its `members`, which are in order, and their `tags`.
+    #[expect(
+        clippy::cast_possible_truncation,
+        reason = "inline lengths and the number of members fit a byte"
+    )]
+    pub(super) fn fill(
+        &mut self,
+        members: &[(impl AsRef<[u8]>, f64)],
+        tags: impl Iterator<Item = u8>,
+        longs: &mut LongStrings,
+    ) {
+        debug_assert!(
+            self.len == 0 && members.len() <= LEAF_MAX,
+            "the leaf has room"
+        );
+        let size_of = |member: &[u8]| {
+            if member.len() <= INLINE_MAX {
+                member.len() as u8
+            } else {
+                LONG
+            }
+        };
+        let sizes = members.iter().map(|(member, _)| size_of(member.as_ref()));
+        self.len = members.len() as u8;
+        let room = self.room();
+        let mut offset = HEAD * room;
+        self.fit(offset + sizes.map(held).map(usize::from).sum::<usize>());
+        for (at, ((member, score), tag)) in members.iter().zip(tags).enumerate() {
+            let member = member.as_ref();
+            let size = size_of(member);
+            self.block[at] = tag;
+            self.block[room + at] = size;
+            self.block[2 * room + SCORE * at..][..SCORE].copy_from_slice(&score.to_le_bytes());
+            let body = &mut self.block[offset..][..usize::from(held(size))];
+            match size {
+                LONG => body.copy_from_slice(&longs.add(member).to_le_bytes()),
+                _ => body.copy_from_slice(member),
+            }
+            offset += body.len();
+        }
     }
 
     /// Removes member `at`. The caller must free its long string.

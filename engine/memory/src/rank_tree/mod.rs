@@ -60,6 +60,26 @@ impl RankTree {
         }
     }
 
+    /// A collection of distinct `members` with their scores, which must be in order. That is several times as fast as
+    /// to insert them.
+    pub fn from_sorted(members: &[(impl AsRef<[u8]>, f64)], rehash: Rehash<'_>) -> Self {
+        debug_assert!(
+            members.is_sorted_by(
+                |a, b| leaf::compare((a.1, a.0.as_ref()), (b.1, b.0.as_ref())).is_lt()
+            ),
+            "the members are in order"
+        );
+        let hashes = members.iter().map(|(member, _)| rehash(member.as_ref()));
+        let hashes: Vec<u64> = hashes.collect();
+        let mut tree = Tree::new();
+        let parts = members.chunks(LEAF_MAX).zip(hashes.chunks(LEAF_MAX));
+        let leaves: Vec<u32> = parts
+            .map(|(members, hashes)| tree.push_leaf(members, hashes.iter().copied().map(tag)))
+            .collect();
+        let index = Index::of(&hashes, |nth| leaves[nth / LEAF_MAX]);
+        Self { tree, index }
+    }
+
     /// Number of members.
     #[inline]
     pub const fn len(&self) -> usize {

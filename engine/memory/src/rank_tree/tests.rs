@@ -388,3 +388,24 @@ fn long_members_with_a_common_prefix_and_equal_scores_are_ordered() {
 fn nan_score_panics() {
     RankTree::new().insert(1, b"a", f64::NAN, &hash);
 }
+
+#[test]
+fn tree_from_sorted_members_is_valid_and_can_change() {
+    // The last size needs two levels of inner nodes.
+    for len in [0, 1, 63, 64, 65, 200, 4200_u32] {
+        let member = |nth: u32| format!("{nth:05}{}", "x".repeat(nth as usize % 7 * 30));
+        let members = (0..len).map(|nth| (member(nth).into_bytes(), f64::from(nth / 100)));
+        let members: Vec<_> = members.collect();
+        let mut tree = RankTree::from_sorted(&members, &hash);
+        tree.check(&hash);
+        assert_eq!(tree.len(), members.len());
+        for (rank, (member, score)) in members.iter().enumerate() {
+            assert_eq!(tree.rank(hash(member), member), Some((rank, *score)));
+        }
+        assert_eq!(tree.insert(hash(b"new"), b"new", 0.5, &hash), None);
+        for (member, score) in members.iter().step_by(2) {
+            assert_eq!(tree.remove(hash(member), member, &hash), Some(*score));
+        }
+        tree.check(&hash);
+    }
+}

@@ -233,6 +233,32 @@ impl Tree {
         );
     }
 
+    /// Adds a leaf with `members`, which sort after all others. The last leaf must be full, or the tree empty. Returns
+    /// the id of the leaf.
+    pub(super) fn push_leaf(
+        &mut self,
+        members: &[(impl AsRef<[u8]>, f64)],
+        tags: impl Iterator<Item = u8>,
+    ) -> u32 {
+        if self.len > 0 {
+            let (member, score) = &members[0];
+            self.split(
+                Spot {
+                    leaf: self.last,
+                    at: LEAF_MAX,
+                },
+                *score,
+                member.as_ref(),
+            );
+        }
+        let leaf = self.leaves.get_mut(self.last);
+        self.block_bytes -= leaf.bytes();
+        leaf.fill(members, tags, &mut self.longs);
+        self.block_bytes += leaf.bytes();
+        self.count(self.last, members.len().cast_signed());
+        self.last
+    }
+
     /// Changes the score of a member that stays in the same leaf.
     pub(super) fn shift(&mut self, spot: Spot, member: &[u8], score: f64) {
         let before = self.leaf(spot.leaf).before(score, member, &self.longs);

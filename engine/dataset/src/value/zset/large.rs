@@ -6,6 +6,9 @@ use dovetail_memory::{RankTree, heap_bytes};
 use dovetail_seam::value_type::ValueType;
 use std::ops::Range;
 
+/// How many lookups of one command are prefetched together.
+const LOOKUPS: usize = 16;
+
 /// A sorted set that is too large for the record of its key.
 #[derive(Clone, Debug)]
 pub struct Zset {
@@ -22,6 +25,13 @@ impl Zset {
             ranked: RankTree::new(),
             hasher,
         }
+    }
+
+    /// A sorted set of distinct `members` with their scores, which must be in order.
+    #[must_use]
+    pub fn from_sorted(members: &[(impl AsRef<[u8]>, f64)], hasher: RandomState) -> Self {
+        let ranked = RankTree::from_sorted(members, &|member| hasher.hash_one(member));
+        Self { ranked, hasher }
     }
 
     /// The number of members.
@@ -42,6 +52,31 @@ impl Zset {
     #[inline]
     pub fn score(&self, member: &[u8]) -> Option<f64> {
         self.ranked.score(self.hash(member), member)
+    }
+
+    /// Calls `visit` with the score of each of `members`. The cache misses of several lookups overlap.
+    pub(super) fn scores<'m>(
+        &self,
+        mut members: impl Iterator<Item = &'m [u8]>,
+        mut visit: impl FnMut(Option<f64>),
+    ) {
+        let mut batch: [(u64, &[u8]); LOOKUPS] = [(0, &[]); LOOKUPS];
+        let mut count = LOOKUPS;
+        while count == LOOKUPS {
+            count = 0;
+            for member in members.by_ref().take(LOOKUPS) {
+                batch[count] = (self.hash(member), member);
+                count += 1;
+            }
+            for step in 0..RankTree::PREFETCH_STEPS {
+                for &(hash, _) in &batch[..count] {
+                    self.ranked.prefetch(hash, step);
+                }
+            }
+            for &(hash, member) in &batch[..count] {
+                visit(self.ranked.score(hash, member));
+            }
+        }
     }
 
     /// The hash of `member` in the index by member.

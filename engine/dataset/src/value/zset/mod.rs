@@ -17,6 +17,7 @@ pub(super) use small::push as push_pair;
 use super::{TAG_ZSET, Value};
 use dovetail_memory::listpack::{EMPTY, Item};
 use dovetail_memory::{Body, EntryMut, EntryRef, NewBody, VacantEntry};
+use std::cmp::Ordering;
 use std::ops::Range;
 
 /// The order in which members are visited.
@@ -75,6 +76,18 @@ impl<'a> ZsetRef<'a> {
         }
     }
 
+    /// Calls `visit` with the score of each of `members`.
+    pub fn scores<'m>(
+        self,
+        members: impl Iterator<Item = &'m [u8]>,
+        visit: impl FnMut(Option<f64>),
+    ) {
+        match self {
+            Self::Small(pairs) => members.map(pairs.scorer()).for_each(visit),
+            Self::Large(zset) => zset.scores(members, visit),
+        }
+    }
+
     /// The rank of `member` and its score. Rank 0 is the lowest score.
     #[must_use]
     #[inline]
@@ -116,14 +129,14 @@ impl<'a> ZsetRef<'a> {
         self,
         ranks: Range<usize>,
         direction: Direction,
-        mut visit: impl FnMut(Item<'_>, f64),
+        mut visit: impl FnMut(Item<'a>, f64),
     ) {
         debug_assert!(ranks.end <= self.len(), "there is no rank {}", ranks.end);
         let count = ranks.len();
         if count == 0 {
             return;
         }
-        let mut visit = |(member, score): (Item<'_>, f64)| visit(member, score);
+        let mut visit = |(member, score): (Item<'a>, f64)| visit(member, score);
         let item = |(member, score)| (Item::Bytes(member), score);
         match (self, direction) {
             (Self::Small(pairs), Direction::Ascending) => {
@@ -144,7 +157,7 @@ impl<'a> ZsetRef<'a> {
     }
 
     /// Visits all members with their scores, lowest score first, until `visit` returns false.
-    pub fn visit(self, visit: &mut dyn FnMut(Item<'_>, f64) -> bool) {
+    pub fn visit(self, visit: &mut dyn FnMut(Item<'a>, f64) -> bool) {
         let _stopped = match self {
             Self::Small(pairs) => pairs.iter().all(|(member, score)| visit(member, score)),
             Self::Large(zset) => zset
@@ -215,6 +228,38 @@ pub fn create<'a>(
     let mut zset = Zset::new(limits.hasher.clone());
     zset.insert(member, score);
     vacant.insert(TAG_ZSET, Value::Zset(Box::new(zset)).into_body(), None)
+}
+
+/// Creates a sorted set of distinct `members`, which are in the order of [`sort`], in the encoding that fits `expected`.
+pub fn create_sorted(
+    vacant: VacantEntry<'_, Value>,
+    members: &[(&[u8], f64)],
+    expected: NewMembers,
+    limits: &Limits,
+) {
+    debug_assert!(!members.is_empty(), "no key holds an empty sorted set");
+    if limits.allows(expected.count, expected.longest_bytes) {
+        let bytes = members.iter().map(|(member, _)| member.len() + 32);
+        let mut pack = Vec::with_capacity(bytes.sum());
+        pack.extend_from_slice(&EMPTY);
+        for &(member, score) in members {
+            small::push(&mut pack, member, score);
+        }
+        vacant.insert(TAG_ZSET, NewBody::Bytes(&pack), None);
+    } else {
+        let zset = Zset::from_sorted(members, limits.hasher.clone());
+        vacant.insert(TAG_ZSET, Value::Zset(Box::new(zset)).into_body(), None);
+    }
+}
+
+/// Sorts `members` by score, then by bytes. Runs that are in order already are only merged.
+pub fn sort(members: &mut [(impl AsRef<[u8]>, f64)]) {
+    members.sort_by(|(left, left_score), (right, right_score)| {
+        let by_score = left_score
+            .partial_cmp(right_score)
+            .unwrap_or(Ordering::Equal);
+        by_score.then_with(|| left.as_ref().cmp(right.as_ref()))
+    });
 }
 
 /// Converts the sorted set in `entry` to a tree if the `expected` members would exceed the limits of a listpack.

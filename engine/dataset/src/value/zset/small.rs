@@ -7,7 +7,7 @@
 use crate::value::{item_of, pairs_in, with_text};
 use dovetail_base::double::{DoubleText, integral, parse_written};
 use dovetail_memory::Splice;
-use dovetail_memory::listpack::{self, Encoded, Item, Listpack};
+use dovetail_memory::listpack::{self, Encoded, Finder, Item, Listpack};
 use std::cmp::Ordering;
 use std::ops::Range;
 
@@ -101,9 +101,17 @@ impl<'a> Pairs<'a> {
         self.find(member).map(|at| self.score_at(at))
     }
 
+    /// Like [`Self::score`], as a function for several members.
+    pub(super) fn scorer(self) -> impl FnMut(&[u8]) -> Option<f64> {
+        let mut finder = Finder::default();
+        move |member| {
+            let (_, at) = finder.find(self.0, &Encoded::new(item_of(member)), 2)?;
+            Some(self.score_at(at))
+        }
+    }
+
     pub(super) fn rank(self, member: &[u8]) -> Option<(usize, f64)> {
-        let at = self.find(member)?;
-        let rank = self.0.between(self.0.begin(), at).count() / 2;
+        let (rank, at) = Finder::default().find(self.0, &Encoded::new(item_of(member)), 2)?;
         Some((rank, self.score_at(at)))
     }
 
@@ -187,8 +195,7 @@ pub(super) fn insert(buffer: &mut impl Splice, member: &[u8], score: f64) -> Opt
         add(buffer, member, score);
         return None;
     };
-    let before = pairs.score_at(at);
-    let end = pairs.pair(at).1;
+    let ((_, before), end) = pairs.pair(at);
     if before == score {
         return Some(before);
     }
@@ -238,8 +245,7 @@ pub(in crate::value) fn push(buffer: &mut impl Splice, member: &[u8], score: f64
 pub(super) fn remove(buffer: &mut impl Splice, member: &[u8]) -> Option<f64> {
     let pairs = Pairs::new(buffer.bytes());
     let at = pairs.find(member)?;
-    let score = pairs.score_at(at);
-    let end = pairs.pair(at).1;
+    let ((_, score), end) = pairs.pair(at);
     listpack::remove(buffer, at, end, 2);
     Some(score)
 }
