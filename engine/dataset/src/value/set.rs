@@ -281,11 +281,16 @@ impl Form {
     }
 }
 
+/// The size of the filter of a [`SetBuilder`]: 16 bits for each member of a listpack with the default limit.
+const FILTER_WORDS: usize = 32;
+
 /// Builds a set before a key stores it.
 #[derive(Debug)]
 pub struct SetBuilder<'l> {
     form: Form,
     limits: &'l Limits,
+    /// A Bloom filter of the texts that were added to a listpack. It saves the search for most new members.
+    texts: [u64; FILTER_WORDS],
 }
 
 impl<'l> SetBuilder<'l> {
@@ -293,7 +298,11 @@ impl<'l> SetBuilder<'l> {
     #[must_use]
     pub fn new(expected: usize, limits: &'l Limits) -> Self {
         let form = Form::new(expected, limits);
-        Self { form, limits }
+        Self {
+            form,
+            limits,
+            texts: [0; FILTER_WORDS],
+        }
     }
 
     /// The number of members.
@@ -310,7 +319,24 @@ impl<'l> SetBuilder<'l> {
 
     /// Adds a member of another set; an integer may be given as `Item::Int` or as text. Returns whether it is new.
     pub fn add_item(&mut self, member: Item<'_>) -> bool {
+        if !matches!(self.form, Form::Large(_))
+            && let Item::Bytes(text) = canonical(member)
+            && self.note_text(text)
+            && let Form::Small(pack) = &mut self.form
+            && push_to_pack(pack, member, self.limits)
+        {
+            return true;
+        }
         self.form.add(member, self.limits)
+    }
+
+    /// Adds `text` to the filter. Returns true only if it was never added before.
+    fn note_text(&mut self, text: &[u8]) -> bool {
+        let [word, bit, ..] = self.limits.hasher.hash_one(text).to_le_bytes();
+        let word = &mut self.texts[usize::from(word) % FILTER_WORDS];
+        let before = *word;
+        *word |= 1 << (bit % 64);
+        *word != before
     }
 
     /// Removes `member` if it exists. It comes from another set, so an integer may be given as `Item::Int` or as
@@ -359,13 +385,22 @@ fn add_to_pack(buffer: &mut impl Splice, member: Item<'_>, limits: &Limits) -> O
     if find(pack, member).is_some() {
         return Some(false);
     }
+    push_to_pack(buffer, member, limits).then_some(true)
+}
+
+/// Appends a new `member` to a listpack. Returns false and changes nothing if the listpack would exceed the `limits`.
+#[inline]
+fn push_to_pack(buffer: &mut impl Splice, member: Item<'_>, limits: &Limits) -> bool {
+    let pack = Listpack::new(buffer.bytes());
     let len = text_len(member);
-    if pack.len() >= limits.entries || len > limits.value_bytes || pack.end() + len > PACK_BYTES_MAX
-    {
-        return None;
+    let fits = pack.len() < limits.entries
+        && len <= limits.value_bytes
+        && pack.end() + len <= PACK_BYTES_MAX;
+    if fits {
+        debug_assert_eq!(find(pack, member), None, "the member is new");
+        listpack::push(buffer, &Encoded::new(member));
     }
-    listpack::push(buffer, &Encoded::new(member));
-    Some(true)
+    fits
 }
 
 fn remove_from_pack(buffer: &mut impl Splice, member: Item<'_>) -> bool {

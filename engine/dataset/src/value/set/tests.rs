@@ -1,6 +1,6 @@
 //! Compares sets in all encodings with a plain set.
 
-use super::{Form, Limits, SetRef, add, add_to_pack, create, remove};
+use super::{Form, Limits, SetBuilder, SetRef, add, add_to_pack, create, remove};
 use crate::value::{Item, Value, encoding_of, with_text};
 use dovetail_base::map::hasher;
 use dovetail_memory::{HeapPages, Lookup, Store};
@@ -101,4 +101,20 @@ fn member_that_no_listpack_can_encode_is_refused() {
     // The pages are never touched, so they take no memory.
     let member = vec![0; 1 << 32];
     assert_eq!(add_to_pack(&mut pack, Item::Bytes(&member), &limits), None);
+}
+
+#[test]
+fn builder_finds_repeated_members_in_every_encoding() {
+    let limits = Limits {
+        entries: 500,
+        ..limits()
+    };
+    let mut set = SetBuilder::new(0, &limits);
+    // Integers come first. There are so many texts that some have the same bit in the filter.
+    let member = |nth: usize| format!("{}{nth}", if nth < 5 { "" } else { "m" });
+    for nth in 0..600 {
+        assert!(set.add_item(Item::Bytes(member(nth).as_bytes())));
+        assert!(!set.add_item(Item::Bytes(member(nth / 2).as_bytes())));
+    }
+    assert_eq!(set.len(), 600);
 }
