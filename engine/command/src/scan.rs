@@ -54,10 +54,13 @@ impl<'a> NameFilter<'a> {
 
     /// Whether `name` matches. After the budget is used up, no name does, and [`Self::finish`] fails.
     #[must_use]
+    #[inline]
     pub fn accepts(&self, name: &[u8]) -> bool {
-        let Some(pattern) = self.pattern else {
-            return true;
-        };
+        self.pattern
+            .is_none_or(|pattern| self.matches(pattern, name))
+    }
+
+    fn matches(&self, pattern: &[u8], name: &[u8]) -> bool {
         if self.refusal.get().is_some() {
             return false;
         }
@@ -174,9 +177,17 @@ pub fn reply_scan_at(reply: &mut Reply<'_>, start: usize, cursor: &[u8], shown: 
         "the elements begin after the end of the reply"
     );
     let len = Digits::of_u64(cursor.len() as u64);
-    let head = [b"*2\r\n$", len.as_bytes(), b"\r\n", cursor, b"\r\n"].concat();
-    reply.array_since(start, shown);
-    reply.insert(start, &head);
+    let shown = Digits::of_u64(shown as u64);
+    let head = [
+        b"*2\r\n$",
+        len.as_bytes(),
+        b"\r\n",
+        cursor,
+        b"\r\n*",
+        shown.as_bytes(),
+        b"\r\n",
+    ];
+    reply.insert(start, &head.concat());
 }
 
 /// Replies to a scan of a key that does not exist.

@@ -1,7 +1,7 @@
 //! SCAN and random samples: iterating over all entries in steps, and choosing one at random.
 //!
 //! A cursor is a position among the hashes: a range of prefixes (its start, and the depth, which gives its
-//! size) and a home bucket in it. All entries before the range have been visited, and those of the range that
+//! end) and a home bucket in it. All entries before the range have been visited, and those of the range that
 //! have an earlier home bucket. Splits and merges move entries between segments, but never change the prefix
 //! or home bucket of an entry. So the scan visits every entry that exists from the first call to the last.
 //! Units: a cursor is less than 2^39, and 0 is both start and end.
@@ -63,17 +63,18 @@ impl<T> Table<T> {
         let Some((segment, _)) = self.directory.at(start) else {
             return 0;
         };
-        // The cursor's range of prefixes must lie in one segment and start at a multiple of its size. If the segment
-        // was split since the last call, the scan continues in the first half, and later scans the second half from
-        // bucket 0.
-        let aligned = PREFIX_BITS - start.trailing_zeros().min(PREFIX_BITS);
-        let depth = depth.min(PREFIX_BITS).max(segment.depth()).max(aligned);
-        let end = start + (1 << (PREFIX_BITS - depth));
+        // The cursor's range of prefixes must lie in one segment. If the segment was split since the last call, the scan
+        // continues in the first half, and later scans the second half from bucket 0. After a merge, the range can
+        // start anywhere in the segment.
+        let depth = depth.min(PREFIX_BITS).max(segment.depth());
+        let size = 1 << (PREFIX_BITS - depth);
+        let end = (start | (size - 1)) + 1;
+        let is_whole = depth == segment.depth() && end - start == size;
 
         let mut positions = [SlotPos { bucket: 0, slot: 0 }; HOME_ITEMS_MAX];
         let mut count = 0;
         segment.each_of_home(bucket, |pos| {
-            if depth == segment.depth() || (start..end).contains(&segment.prefix(pos)) {
+            if is_whole || (start..end).contains(&segment.prefix(pos)) {
                 self.prefetch_at(segment, pos);
                 positions[count] = pos;
                 count += 1;
