@@ -298,7 +298,7 @@ fn elements_of(
 fn order(
     ctx: &Ctx<'_>,
     budget: &Budget,
-    elements: Vec<Element>,
+    mut elements: Vec<Element>,
     request: &SortOptions<'_>,
 ) -> Result<Vec<Element>, CmdError> {
     if request.keeps_order() {
@@ -306,7 +306,7 @@ fn order(
     }
     let weight = |element: &Element| match request.by {
         Some(by) => look_up(ctx, budget, by, element),
-        None => Ok(Some(element.clone())),
+        None => Ok(None),
     };
     let directed = |order: Ordering| {
         if request.descending {
@@ -315,6 +315,10 @@ fn order(
             order
         }
     };
+    if request.alpha && request.by.is_none() {
+        elements.sort_unstable_by(|one, other| directed(one.cmp(other)));
+        return Ok(elements);
+    }
     if request.alpha {
         let mut weighed = Vec::with_capacity(elements.len());
         for element in elements {
@@ -325,7 +329,11 @@ fn order(
     }
     let mut weighed = Vec::with_capacity(elements.len());
     for element in elements {
-        weighed.push((number_of(weight(&element)?)?, element));
+        let number = match request.by {
+            Some(_) => number_of(weight(&element)?.as_deref().unwrap_or_default())?,
+            None => number_of(&element)?,
+        };
+        weighed.push((number, element));
     }
     weighed.sort_unstable_by(|one, other| {
         let by_weight = one.0.partial_cmp(&other.0).unwrap_or(Ordering::Equal);
@@ -335,8 +343,7 @@ fn order(
 }
 
 /// Parses a weight as a score, with optional leading spaces. An empty or missing value counts as 0.
-fn number_of(weight: Option<Element>) -> Result<f64, CmdError> {
-    let text = weight.as_deref().unwrap_or_default();
+fn number_of(text: &[u8]) -> Result<f64, CmdError> {
     if text.is_empty() {
         return Ok(0.0);
     }
