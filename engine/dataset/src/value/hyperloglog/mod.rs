@@ -231,8 +231,11 @@ impl Union {
                 Ok(())
             }
             Form::Sparse => sparse::each_run(other.registers(), |registers, value| {
-                for register in &mut self.registers[registers] {
-                    *register = value.max(*register);
+                // Most registers are in runs of zeros, which change nothing.
+                if value > 0 {
+                    for register in &mut self.registers[registers] {
+                        *register = value.max(*register);
+                    }
                 }
             }),
         }
