@@ -1,11 +1,62 @@
 //! Counting bits (popcount).
+//!
+//! Source: Harley and Seal's method. Carry-save adders reduce seven words to three, and only those are counted.
+
+use crate::prefetch::line;
+
+const LINE: usize = 64;
+/// How many words are added side by side: those of one cache line.
+const LANES: usize = LINE / size_of::<u64>();
+/// How many bytes are counted in one step.
+const BLOCK: usize = 7 * LINE;
+/// How many bytes ahead the count prefetches. The CPU's own prefetcher stops at the end of each page.
+const AHEAD: usize = 2048;
+
+/// Adds three words bit by bit. Returns the carries and the sums.
+#[inline(always)]
+const fn add(a: u64, b: u64, c: u64) -> (u64, u64) {
+    ((a & b) | ((a ^ b) & c), a ^ b ^ c)
+}
 
 vectorized! {
     /// How many bits of `bytes` are set.
     pub fn count_ones(bytes: &[u8]) -> usize {
-        let (words, rest) = bytes.as_chunks::<8>();
-        let words = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones() as usize);
-        let rest = rest.iter().map(|byte| byte.count_ones() as usize);
-        words.sum::<usize>() + rest.sum::<usize>()
+        let count = |word: u64| word.count_ones() as usize;
+        let (blocks, rest) = bytes.as_chunks::<BLOCK>();
+        let mut lanes = [0; LANES];
+        for block in blocks {
+            for offset in (0..BLOCK).step_by(LINE) {
+                line(block.as_ptr().wrapping_add(AHEAD + offset));
+            }
+            let (words, _) = block.as_chunks::<8>();
+            for (lane, sum) in lanes.iter_mut().enumerate() {
+                let word = |nth: usize| u64::from_ne_bytes(words[LANES * nth + lane]);
+                let (first, ones) = add(word(0), word(1), word(2));
+                let (second, ones) = add(ones, word(3), word(4));
+                let (third, ones) = add(ones, word(5), word(6));
+                let (fours, twos) = add(first, second, third);
+                *sum += count(ones) + 2 * count(twos) + 4 * count(fours);
+            }
+        }
+        let (words, rest) = rest.as_chunks::<8>();
+        let words = words.iter().map(|word| count(u64::from_ne_bytes(*word)));
+        let rest = rest.iter().map(|byte| count(u64::from(*byte)));
+        lanes.iter().sum::<usize>() + words.sum::<usize>() + rest.sum::<usize>()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn blocks_words_and_bytes_are_all_counted() {
+        let mixed = (0..1500_u32).map(|nth| nth.wrapping_mul(2_654_435_761).to_be_bytes()[0]);
+        for bytes in [mixed.collect(), vec![0xff; 1500]] {
+            for len in 0..=bytes.len() {
+                let each = bytes[..len].iter().map(|byte| byte.count_ones() as usize);
+                assert_eq!(count_ones(&bytes[..len]), each.sum::<usize>(), "{len}");
+            }
+        }
     }
 }
