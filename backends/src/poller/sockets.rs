@@ -463,6 +463,8 @@ pub(super) struct RingRequests {
     /// A cancellation of the receive request was submitted.
     pub(super) is_cancelling: bool,
     pub(super) is_filling: bool,
+    /// The last receive went into the engine's buffer.
+    pub(super) has_filled: bool,
     pub(super) is_connecting: bool,
     /// Bytes of the reply that is being sent; 0 if no send is under way.
     pub(super) sending: usize,

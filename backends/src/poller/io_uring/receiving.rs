@@ -1,14 +1,14 @@
 //! Receives bytes of connections through the ring.
 
 use super::{DIRECT_BYTES, Processed, Uring};
-use crate::poller::sockets::Phase;
+use crate::poller::sockets::{Phase, SMALL_RECEIVE_BYTES};
 use crate::sys::poll;
 use crate::sys::ring::{Filled, Lease, Shots};
 use dovetail_base::ConnId;
 use dovetail_seam::poller::{Reading, SystemError};
 use std::os::fd::AsFd;
 
-/// A client that is limited to one receive buffer per iteration stays limited while its receives have this many bytes.
+/// A client that is limited to one receive buffer per iteration gets this many bytes, and stays limited while it fills them.
 const FLOOD_BYTES: usize = 16 * 1024;
 
 impl<const MINIMAL: bool> Uring<MINIMAL> {
@@ -25,6 +25,7 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         match &mut conn.fill {
             Some(fill) if fill.missing() >= DIRECT_BYTES => {
                 conn.requests.is_filling = true;
+                conn.requests.has_filled = true;
                 let buffer = std::mem::take(&mut fill.buffer);
                 let missing = fill.missing();
                 self.ring
@@ -32,8 +33,11 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
             }
             _ => {
                 conn.requests.is_receiving = true;
-                let shots = if conn.small_receives > 0 {
-                    Shots::Single
+                let shots = if std::mem::take(&mut conn.requests.has_filled) {
+                    // Another large value is likely to follow, and what this receive brings of it must be copied.
+                    Shots::Single(SMALL_RECEIVE_BYTES)
+                } else if conn.small_receives > 0 {
+                    Shots::Single(FLOOD_BYTES)
                 } else {
                     Shots::Multi
                 };

@@ -37,8 +37,6 @@ const COMPLETIONS: u32 = 16 * 1024;
 const WANT_MAX: u32 = COMPLETIONS / 2;
 /// The maximum number of bytes of one send or receive.
 const TRANSFER_MAX: usize = 1 << 30;
-/// The maximum number of bytes of a single-shot receive.
-const ONCE_BYTES: u32 = 16 * 1024;
 /// Reply buffers larger than this are freed instead of reused.
 const REPLY_KEPT_BYTES_MAX: usize = 64 * 1024;
 /// The maximum number of empty reply buffers that are kept for reuse.
@@ -92,8 +90,8 @@ impl Features {
 /// Selects a single-shot or a multishot request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shots {
-    /// The request completes once. A receive brings at most 16 KiB.
-    Single,
+    /// The request completes once. A receive brings at most this many bytes.
+    Single(usize),
     /// The request completes repeatedly until it is cancelled, if the kernel supports multishot.
     Multi,
 }
@@ -306,7 +304,7 @@ impl Ring {
             recv.buf_group(GROUP).build().flags(Flags::BUFFER_SELECT)
         };
         let entry = match shots {
-            Shots::Single => once(ONCE_BYTES),
+            Shots::Single(most) => once(u32::try_from(most).unwrap_or(u32::MAX)),
             Shots::Multi if self.features.is_multishot => opcode::RecvMulti::new(fd, GROUP).build(),
             Shots::Multi => once(0),
         };
