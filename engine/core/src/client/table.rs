@@ -413,10 +413,18 @@ impl Clients {
     /// requests still wait.
     #[must_use]
     pub(crate) fn in_order(&self) -> Vec<&Conn> {
-        let mut all: Vec<&Conn> = self.rows.iter().filter_map(Option::as_deref).collect();
+        self.in_order_where(|_| true)
+    }
+
+    /// Those of [`Self::in_order`] for which `is_wanted` holds. Only they are sorted.
+    #[must_use]
+    pub(super) fn in_order_where(&self, is_wanted: impl Fn(&Conn) -> bool) -> Vec<&Conn> {
+        let connected = self.rows.iter().filter_map(Option::as_deref);
         let detached = self.detached.iter().map(|conn| &**conn);
         let is_gone = |conn: &Conn| conn.session.flags.intersects(SessionFlags::GONE);
-        all.extend(detached.filter(|conn| conn.session.is_primary() || is_gone(conn)));
+        let detached = detached.filter(|conn| conn.session.is_primary() || is_gone(conn));
+        let all = connected.chain(detached).filter(|conn| is_wanted(conn));
+        let mut all: Vec<&Conn> = all.collect();
         all.sort_unstable_by_key(|conn| conn.session.client_id);
         all
     }

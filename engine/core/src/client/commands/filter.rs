@@ -32,7 +32,8 @@ enum Test<'a> {
     Kind(Kind),
     Ids(Vec<u64>),
     User(&'a [u8]),
-    Peer(&'a [u8]),
+    /// An address, and the port at its end.
+    Peer(&'a [u8], Option<u16>),
     Local(&'a [u8]),
     AgeAtLeast(u64),
     Name(&'a [u8]),
@@ -131,7 +132,10 @@ fn parse_condition<'a>(
             Some(_) => Test::User(value),
             None => return Err(CmdError::quoting("ERR No such user '", value, "'")),
         },
-        name if is(name, "addr") => Test::Peer(value),
+        name if is(name, "addr") => {
+            let port = value.rsplit(|byte| *byte == b':').next();
+            Test::Peer(value, port.and_then(parse_as))
+        }
         name if is(name, "laddr") => Test::Local(value),
         name if is(name, "maxage") => Test::AgeAtLeast(seconds("maxage", value)?),
         name if is(name, "name") => Test::Name(value),
@@ -205,7 +209,11 @@ impl Test<'_> {
                 ids.binary_search(&session.client_id).is_ok()
             }
             Self::User(user) => session.user_name() == *user,
-            Self::Peer(addr) => session.peer_text().as_bytes() == *addr,
+            // To format the address of each client is slow, so compare the port first.
+            Self::Peer(addr, port) => match &session.socket_info.peer {
+                Endpoint::Ip(peer) if Some(peer.port()) != *port && !session.is_unix() => false,
+                _ => session.peer_text().as_bytes() == *addr,
+            },
             Self::Local(addr) => session.socket_info.local.to_string().as_bytes() == *addr,
             Self::AgeAtLeast(secs) => now.minus(session.created).as_secs() >= *secs,
             Self::Name(name) => session.name == *name,

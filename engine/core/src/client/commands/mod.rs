@@ -193,9 +193,9 @@ fn kill(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 
 /// The connections that match a filter, oldest first.
 fn matching(ctx: &ServerCtx<'_>, filter: &Filter<'_>) -> Vec<ConnId> {
-    let all = ctx.server.clients.in_order().into_iter();
-    let chosen = all.filter(|conn| filter.matches(conn, ctx.conn, ctx.now.monotonic));
-    chosen.map(|conn| conn.id).collect()
+    let clients = &ctx.server.clients;
+    let chosen = clients.in_order_where(|conn| filter.matches(conn, ctx.conn, ctx.now.monotonic));
+    chosen.iter().map(|conn| conn.id).collect()
 }
 
 fn list(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
