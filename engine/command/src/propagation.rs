@@ -131,6 +131,7 @@ impl Propagation {
     /// The offset where the last complete unit ends. It is lower than [`Self::end_offset`] after
     /// [`Self::skip_bytes`], and while a slow script is suspended.
     #[must_use]
+    #[inline]
     pub fn last_record_end(&self) -> u64 {
         match self.complete_units().len() {
             0 => self.last_record_end,
@@ -146,6 +147,7 @@ impl Propagation {
 
     /// The records of all complete units since the last [`Self::clear`].
     #[must_use]
+    #[inline]
     pub fn complete_units(&self) -> &[u8] {
         &self.bytes[..self.unit.map_or(self.bytes.len(), |unit| unit.start)]
     }

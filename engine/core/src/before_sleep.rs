@@ -227,6 +227,21 @@ const HOOKS: &[Hook] = &[
     },
 ];
 
+/// Runs `$body` for each row of [`HOOKS`], in order. Unlike a loop, this makes each row a constant, so the compiler
+/// inlines its functions. Sixty indirect calls per iteration are slow after a sleep, when no branch is predicted.
+macro_rules! for_each_hook {
+    (|$hook:ident| $body:block) => {
+        for_each_hook!($hook $body 0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29)
+    };
+    ($hook:ident $body:block $($row:literal)*) => {{
+        const { assert!([$($row),*].len() == HOOKS.len(), "`for_each_hook` lists the number of each row") };
+        $({
+            let $hook = const { &HOOKS[$row] };
+            $body
+        })*
+    }};
+}
+
 impl Engine {
     /// Ends an iteration after all its events were handled.
     pub(crate) fn before_sleep(&mut self, out: &Outbox) {
@@ -249,19 +264,24 @@ impl Engine {
             self.requests.count_iteration(server.now.monotonic);
         }
         server.budget.renew();
-        for hook in HOOKS {
+        for_each_hook!(|hook| {
             // Check before each hook: an earlier one may have suspended a script, and then some hooks must wait.
             if hook.when & self.unmet_conditions() == 0 {
                 (hook.run)(self);
             }
-        }
+        });
     }
 
     /// When the first hook is due, if there is no event before.
     pub(crate) fn next_hook_due(&self) -> Micros {
         let unmet = self.unmet_conditions();
-        let hooks = HOOKS.iter().filter(|hook| hook.when & unmet == 0);
-        hooks.map(|hook| (hook.due)(self)).min().unwrap_or(NEVER)
+        let mut first = NEVER;
+        for_each_hook!(|hook| {
+            if hook.when & unmet == 0 {
+                first = first.min((hook.due)(self));
+            }
+        });
+        first
     }
 
     fn unmet_conditions(&self) -> u8 {
@@ -279,6 +299,7 @@ impl Engine {
     }
 
     /// Answers the clients whose wait is over, and runs their next requests.
+    #[inline]
     fn end_waits(&mut self) {
         let server = &mut self.server;
         retry_due_clients(server);
@@ -296,6 +317,7 @@ impl Engine {
     }
 
     /// Executes the primary's changes, and then the requests that have waited for them, such as REPLICAOF.
+    #[inline]
     fn make_changes(&mut self) {
         let server = &mut self.server;
         self.replicator.make_changes(server);
@@ -306,6 +328,7 @@ impl Engine {
     }
 
     /// Runs the periodic work of all features, `hz` times a second.
+    #[inline]
     fn run_cron(&mut self) {
         let server = &mut self.server;
         if !server
@@ -335,6 +358,7 @@ impl Engine {
     }
 
     /// Loads some more of the dataset, or all of it again for DEBUG RELOAD.
+    #[inline]
     fn continue_loading(&mut self) {
         let server = &mut self.server;
         self.replicator.load_received_file(server, &mut self.loader);
@@ -348,6 +372,7 @@ impl Engine {
     }
 
     /// Talks to the primary and to the replicas, and ends a shutdown that has waited for the replicas.
+    #[inline]
     fn replicate(&mut self) {
         let server = &mut self.server;
         if server.scripts.busy.is_some() {
@@ -363,6 +388,7 @@ impl Engine {
     }
 
     /// When [`Self::replicate`] must run next.
+    #[inline]
     fn next_replication(&self) -> Micros {
         let server = &self.server;
         match server.scripts.busy {

@@ -28,6 +28,7 @@ impl Cron {
     }
 
     /// If a cycle of periodic work is due, schedules the next one. Returns whether the work must run in this iteration.
+    #[inline]
     pub(crate) fn begin_cycle(&mut self, now: Micros, config: &Config) -> bool {
         if now < self.next {
             return false;

@@ -127,6 +127,7 @@ impl Engine {
     }
 
     /// Reports connections that could not be opened, and closes those that are not wanted any more.
+    #[inline]
     pub(crate) fn report_failed_connects(&mut self) {
         if !self.server.outbound.has_work() {
             return;

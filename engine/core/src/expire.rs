@@ -73,7 +73,9 @@ impl Expiry {
         self.has_more_due = false;
         if is_active_expiry_on(server) && server.config.memory.expiry_cycle == ExpiryCycle::Ordered
         {
-            self.run_expiry(server);
+            if server.keyspace.has_expire_times() {
+                self.run_expiry(server);
+            }
         } else if server.keyspace.active_expire
             && server.replication.is_replica()
             && !server.is_loading()

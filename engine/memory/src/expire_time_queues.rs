@@ -28,6 +28,7 @@ pub(crate) struct ExpireTimeQueues {
 }
 
 impl ExpireTimeQueues {
+    #[inline]
     pub(crate) fn len(&self) -> usize {
         self.present.len() + self.old.len()
     }
@@ -62,6 +63,9 @@ impl ExpireTimeQueues {
     /// A lower bound of the expire times of all items; `None` if there are none.
     #[inline]
     pub(crate) fn lower_bound(&self) -> Option<u64> {
+        if self.len() == 0 {
+            return None;
+        }
         let bounds = self.old.earliest().into_iter();
         bounds.chain(self.present.earliest()).min()
     }

@@ -276,6 +276,7 @@ impl Blocked {
     }
 
     /// Whether a client must be unblocked or resumed now.
+    #[inline]
     pub(crate) fn has_work(&self, now: Now) -> bool {
         !self.to_unblock.is_empty()
             || !self.to_resume.is_empty()
@@ -283,11 +284,13 @@ impl Blocked {
     }
 
     /// When the first blocked client times out.
+    #[inline]
     pub(crate) fn deadline(&self) -> Micros {
         self.deadlines.first().map_or(NEVER, |first| first.0)
     }
 
     /// The earliest time at which a blocked command is retried although no key has changed.
+    #[inline]
     pub(crate) fn next_retry(&self) -> Micros {
         self.retry_at.first().map_or(NEVER, |first| first.0)
     }

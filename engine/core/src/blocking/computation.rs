@@ -13,6 +13,7 @@ const SLICE_NANOS: u64 = 200_000;
 const STEPS_MAX: u32 = 32;
 
 /// Runs a slice of the running computation. If it is complete, its client continues in this iteration.
+#[inline]
 pub(crate) fn continue_computation(server: &mut ServerState) {
     if is_computing_for(&server.clients, PRIMARY)
         && (server.clients.has_result_for(PRIMARY) || !has_postponed_change(&server.replication))

@@ -129,6 +129,7 @@ fn may_retry(server: &ServerState) -> bool {
 }
 
 /// Runs again the blocked commands whose retry time is reached.
+#[inline]
 pub(crate) fn retry_due_clients(server: &mut ServerState) {
     if server.blocked.next_retry() > server.now.monotonic || !may_retry(server) {
         return;
@@ -141,6 +142,7 @@ pub(crate) fn retry_due_clients(server: &mut ServerState) {
 }
 
 /// When the blocked clients must be checked next, if no event comes before.
+#[inline]
 pub(crate) fn next_end_of_wait(server: &ServerState) -> Micros {
     let clients = &server.clients;
     if server.blocked.has_work(server.now)
@@ -160,6 +162,7 @@ pub(crate) fn next_end_of_wait(server: &ServerState) -> Micros {
 
 /// Sends invalidation messages for the keys that the server itself has changed in this iteration, by expiry or a full
 /// resync. Tracking clients in BCAST mode get the messages for all changes of the iteration.
+#[inline]
 pub(crate) fn announce_own_changes(server: &mut ServerState) {
     if !server.keyspace.has_changes() {
         return;

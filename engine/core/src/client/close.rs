@@ -134,6 +134,7 @@ pub(super) fn close_abandoned(clients: &mut Clients, out: &mut Outbox, most: usi
 
 /// Closes the connections that were marked for closing in this iteration. Returns the clients whose connection has ended
 /// before: the poller has no further event for them.
+#[inline]
 pub(crate) fn close_marked_connections(server: &mut ServerState) -> Vec<ConnId> {
     let mut gone = Vec::new();
     for id in std::mem::take(&mut server.clients.to_close) {

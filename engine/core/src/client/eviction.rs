@@ -109,6 +109,7 @@ fn evict_clients(server: &mut ServerState) {
 }
 
 /// How much memory all clients together may use now.
+#[inline]
 fn present_limit(server: &mut ServerState) -> usize {
     let maxmemory = server.config.memory.maxmemory.bytes;
     let bytes = server.config.limits.maxmemory_clients.bytes(maxmemory);
@@ -145,6 +146,7 @@ fn limited_memory(clients: &Clients, config: &Config) -> usize {
 }
 
 /// Whether connections must be closed in the next iteration: they are marked, or use too much memory.
+#[inline]
 pub(crate) fn has_clients_to_close(server: &ServerState) -> bool {
     !server.clients.to_close.is_empty()
         || server

@@ -92,6 +92,7 @@ impl Input {
 
     /// Number of buffered bytes.
     #[must_use]
+    #[inline]
     pub(crate) fn len(&self) -> usize {
         self.partial
             .as_ref()

@@ -179,6 +179,7 @@ impl Requests {
     }
 
     /// Retries the postponed requests if CLIENT PAUSE has timed out, or if another reason for their wait has ended.
+    #[inline]
     pub(crate) fn resume_postponed(&mut self, server: &mut ServerState) {
         let now = server.now.monotonic;
         let has_timed_out = server
@@ -205,6 +206,7 @@ impl Requests {
     }
 
     /// Runs the requests again that have waited for the store for cold values.
+    #[inline]
     pub(crate) fn resume_fetched(&mut self, server: &mut ServerState) {
         for conn in Fetching::take_ready(server) {
             if server.clients.awaits(conn, Awaited::Store) {

@@ -213,6 +213,7 @@ pub(crate) fn next_bus_tick(server: &ServerState) -> Micros {
 }
 
 /// Whether an event concerns a connection between nodes.
+#[inline]
 pub(crate) fn is_for_bus(server: &ServerState, event: &Event<'_>) -> bool {
     let Some(bus) = &server.cluster else {
         return false;

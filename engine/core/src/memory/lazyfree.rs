@@ -11,6 +11,7 @@ const FREE_PER_ITERATION: u32 = 512;
 const RETURNED_BYTES_PER_ITERATION: usize = 128 << 10;
 
 /// Frees some deleted values, and returns some empty pages to the system.
+#[inline]
 pub(crate) fn free_memory(keyspace: &mut Keyspace, host: &mut dyn Host) {
     if keyspace.pending_free() > 0 {
         free_discarded(keyspace, host, FREE_PER_ITERATION);
@@ -19,6 +20,7 @@ pub(crate) fn free_memory(keyspace: &mut Keyspace, host: &mut dyn Host) {
 }
 
 /// Whether [`free_memory`] has work.
+#[inline]
 pub(crate) fn has_memory_to_free(keyspace: &Keyspace) -> bool {
     keyspace.pending_free() > 0 || keyspace.has_pages_to_return()
 }

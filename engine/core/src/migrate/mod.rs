@@ -325,6 +325,7 @@ impl Migrator {
     }
 
     /// When [`Self::tick`] must run next, if no event comes before.
+    #[inline]
     pub(crate) fn due(&self, server: &ServerState) -> Micros {
         if server.migrate.is_requested() {
             return AT_ONCE;
@@ -339,6 +340,7 @@ impl Migrator {
     }
 
     /// Continues the migration, and closes connections that were idle for too long.
+    #[inline]
     pub(crate) fn tick(&mut self, server: &mut ServerState) {
         self.begin_requested(server);
         self.advance_migration(server);

@@ -14,6 +14,7 @@ use dovetail_seam::log_event;
 use dovetail_seam::persistence::SaveKind;
 
 /// Passes the changes of this iteration to the AOF and to the stream for replicas, and lets the AOF write.
+#[inline]
 pub(crate) fn flush_aof(server: &mut ServerState) {
     let now = server.now;
     if server.is_loading() {
@@ -185,6 +186,7 @@ fn begin_backend(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
 
 /// Switches the backend at the end of an iteration: CONFIG SET ran inside a transaction, or the dataset was loaded from
 /// another backend than the configured one.
+#[inline]
 pub(crate) fn run_scheduled_aof_switch(server: &mut ServerState) {
     if std::mem::take(&mut server.persistence.switch_scheduled) {
         // No client waits for the result, and a failure of the disk is logged.

@@ -292,6 +292,7 @@ impl PersistenceState {
     /// Whether there is an append-only file, so that the changes of each iteration must be passed to
     /// [`Self::append`].
     #[must_use]
+    #[inline]
     pub(crate) fn keeps_aof(&self) -> bool {
         self.store.keeps_aof()
     }

@@ -67,6 +67,7 @@ impl StreamError {
 
 impl Follower {
     /// Whether changes of the primary have waited, and can be executed now.
+    #[inline]
     pub(super) fn can_continue_stream(&self, server: &ServerState) -> bool {
         let waits_for_store = || {
             self.ahead.is_waiting(&server.keyspace)
@@ -91,6 +92,7 @@ impl Follower {
     }
 
     /// Executes the changes that were received from the primary, as far as they need not wait.
+    #[inline]
     pub(super) fn apply_stream(&mut self, server: &mut ServerState) {
         if server.must_stream_wait() {
             return;

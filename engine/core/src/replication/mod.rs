@@ -127,17 +127,20 @@ impl Replicator {
     }
 
     /// Begins to load a snapshot that was received into a file.
+    #[inline]
     pub(crate) fn load_received_file(&mut self, server: &mut ServerState, loader: &mut Loader) {
         self.follower.load_received_file(server, loader);
     }
 
     /// Receives the primary's snapshot no faster than `loader` loads it.
+    #[inline]
     pub(crate) fn pace_snapshot(&mut self, server: &mut ServerState, loader: &Loader) {
         self.follower.pace_snapshot(server, loader);
     }
 
     /// Executes the primary's changes, and propagates the expire times of elements for older replicas. Call it before the
     /// AOF is written in this iteration.
+    #[inline]
     pub(crate) fn make_changes(&mut self, server: &mut ServerState) {
         self.snapshots.deadlines.send_some(server);
         self.follower.apply_stream(server);
@@ -145,6 +148,7 @@ impl Replicator {
 
     /// As a replica, follows the primary; as a primary, decides whether to accept writes. Call it after all changes
     /// of this iteration are in the stream.
+    #[inline]
     pub(crate) fn maintain_role(&mut self, server: &mut ServerState, links: &mut Links) {
         self.sender.request_acks(server);
         if server.replication.primary.is_some() {
@@ -159,6 +163,7 @@ impl Replicator {
     }
 
     /// Answers the replicas that have asked for a resync. Returns whether one begins to follow the stream.
+    #[inline]
     pub(crate) fn answer_replicas(&mut self, server: &mut ServerState) -> bool {
         self.snapshots.end_unneeded_snapshot(server);
         let has_begun =
@@ -170,6 +175,7 @@ impl Replicator {
     }
 
     /// Sends snapshots and changes, and checks every second whether the replicas are alive.
+    #[inline]
     pub(crate) fn send_to_replicas(&mut self, server: &mut ServerState) {
         self.snapshots.continue_sending_snapshots(server);
         self.sender.send_changes(server);
@@ -199,6 +205,7 @@ impl Replicator {
     }
 
     /// When replication has work next, if no event comes before.
+    #[inline]
     pub(crate) fn due(&self, server: &ServerState) -> Micros {
         // Do not wait for an event: the poller reports none if it could send everything at once.
         if self.sender.has_more_to_send

@@ -37,6 +37,7 @@ impl Sender {
     }
 
     /// Asks the replicas for acknowledgements, through the stream, if replies wait for them.
+    #[inline]
     pub(super) fn request_acks(&mut self, server: &mut ServerState) {
         // Ask only once per change. Each acknowledgement causes a new iteration, so asking in every iteration would never end.
         let end = server.propagation.last_record_end();
@@ -50,6 +51,7 @@ impl Sender {
     }
 
     /// Sends every replica the changes that it lacks.
+    #[inline]
     pub(super) fn send_changes(&mut self, server: &mut ServerState) {
         self.has_more_to_send = false;
         if server.replication.replicas.is_empty() {

@@ -99,6 +99,7 @@ impl Follower {
 
     /// With tiering, stops reading a snapshot that is loaded while it arrives, as long as the loader is behind. The
     /// loader may have to wait for the disk, and the rest of the snapshot may be larger than memory.
+    #[inline]
     pub(super) fn pace_snapshot(&mut self, server: &mut ServerState, loader: &Loader) {
         let Some(&PrimaryConn::Receiving(ticket, _)) = server.replication.primary_conn() else {
             self.slowed = None;
@@ -114,6 +115,7 @@ impl Follower {
 
     /// Begins to load the snapshot that was received into a file, if there is one. Not while a script is
     /// suspended: it would find the old dataset gone.
+    #[inline]
     pub(super) fn load_received_file(&mut self, server: &mut ServerState, loader: &mut Loader) {
         let Some((path, len)) = self.received_file.take() else {
             return;

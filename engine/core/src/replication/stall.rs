@@ -24,6 +24,7 @@ const WAIT: Micros = Micros::from_secs(1);
 
 impl Replicator {
     /// Notes that the next iteration is due at `due` at the latest. A much later start shows that the process was frozen.
+    #[inline]
     pub(crate) fn expect_wakeup_at(&mut self, server: &ServerState, due: Micros) {
         let guard = server.replication.stall_guard(&server.config);
         let guard = guard.filter(|_| server.replication.has_followers());
@@ -62,6 +63,7 @@ impl Replicator {
 
 /// After the process was frozen, asks the replicas for an acknowledgement. Accepts writes again when one arrives, or
 /// when Sentinel sends a command.
+#[inline]
 pub(super) fn continue_after_stall(server: &mut ServerState, sender: &mut Sender) {
     let Some(stall) = &mut server.replication.stalled else {
         return;
@@ -102,6 +104,7 @@ pub(super) fn sentinel_clients(server: &ServerState) -> impl Iterator<Item = &Co
 }
 
 /// When a primary whose process was frozen accepts writes again, even if it hears from no other server.
+#[inline]
 pub(super) fn next_stall_wakeup(replication: &Replication) -> Micros {
     let stalled = replication.stalled.as_ref();
     stalled.map_or(NEVER, |stall| stall.since.plus(WAIT))

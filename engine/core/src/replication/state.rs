@@ -375,6 +375,7 @@ impl Replication {
 
     /// Whether other servers need this server's changes: replicas, a replication link, or the target of a slot migration.
     #[must_use]
+    #[inline]
     pub(crate) fn has_active_link(&self) -> bool {
         self.is_active()
             || self.slot_changes.is_some()

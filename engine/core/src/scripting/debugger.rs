@@ -172,6 +172,7 @@ pub(super) fn end_debugging(ctx: &mut ServerCtx<'_>, running: &RunningScript) {
 }
 
 /// Relays bytes in both directions between clients and the processes forked for their SCRIPT DEBUG sessions.
+#[inline]
 pub(crate) fn relay_to_children(server: &mut ServerState) {
     for id in server.debug_children.clone() {
         relay_input(&mut server.clients, &mut *server.host, id);
@@ -193,6 +194,7 @@ fn relay_input(clients: &mut Clients, host: &mut dyn Host, id: ConnId) {
 }
 
 /// When to retry passing input to a process forked for SCRIPT DEBUG that has not read it yet.
+#[inline]
 pub(crate) fn next_relay(server: &ServerState) -> Micros {
     let mut clients = server.debug_children.iter();
     let has_input = |id| {

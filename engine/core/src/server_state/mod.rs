@@ -280,6 +280,7 @@ impl ServerState {
     }
 
     /// Begins or ends the write pause of the operation `by`. Does nothing if the pause is in that state already.
+    #[inline]
     pub(crate) fn set_write_pause(&mut self, by: WritePause, is_wanted: bool) {
         match (self.clients.has_write_pause(by), is_wanted) {
             (false, true) => pause_writes(&mut self.ctx(), by),

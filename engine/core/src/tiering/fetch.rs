@@ -163,6 +163,7 @@ impl Fetching {
 
     /// Makes the values hot whose reads have ended. Returns the clients whose request can run again; some may have
     /// disconnected.
+    #[inline]
     pub(crate) fn take_ready(server: &mut ServerState) -> Vec<ConnId> {
         // Writers do not need the store any more after keys were deleted, or `maxmemory` was raised.
         let has_room = server.fetching.has_writers() && server.ctx().excess_memory() == 0;

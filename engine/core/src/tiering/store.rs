@@ -38,6 +38,7 @@ struct Search {
 
 impl StoreDriver {
     /// Runs after all hooks that spill or fetch values.
+    #[inline]
     pub(crate) fn tick(&mut self, server: &mut ServerState) {
         if server.keyspace.tier().is_none() {
             return;
@@ -75,6 +76,7 @@ impl StoreDriver {
     }
 
     /// When the store or the clients that wait for it need the next iteration.
+    #[inline]
     pub(crate) fn due(&self, server: &ServerState) -> Micros {
         if server.fetching.can_resume_writers(server.keyspace.tier()) {
             AT_ONCE

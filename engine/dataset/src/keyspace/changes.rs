@@ -115,6 +115,7 @@ impl Changes {
     }
 
     /// The changed keys that blocked clients wait for, in the order of the changes.
+    #[inline]
     pub(super) fn take_ready(&self) -> Vec<KeyName> {
         let mut keys: Vec<_> = self.ready.take().into_iter().collect();
         keys.sort_unstable_by_key(|(_, order)| *order);

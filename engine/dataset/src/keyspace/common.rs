@@ -201,6 +201,7 @@ impl Common {
     }
 
     /// The number of large values and label indexes that wait to be destroyed.
+    #[inline]
     pub(super) fn discarded_len(&self) -> usize {
         self.discarded.borrow().len() + self.discarded_labels.borrow().len()
     }

@@ -136,6 +136,15 @@ impl Keyspace {
         }
     }
 
+    /// Whether any database has an index of expire times that is not empty.
+    #[must_use]
+    pub fn has_expire_times(&self) -> bool {
+        let mut stores = self.dbs.iter().map(Db::store);
+        stores.any(|store| {
+            store.expire_times_from().is_some() || store.inner_expire_times_from().is_some()
+        })
+    }
+
     /// Whether active expiry may have work in database `index`: an expired key, field or member. May return true
     /// when there is none, but never false when there is one.
     #[must_use]

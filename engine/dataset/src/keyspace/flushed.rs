@@ -74,6 +74,7 @@ impl FlushedStores {
     }
 
     /// The number of flushed records that can be freed, because no snapshot needs them.
+    #[inline]
     pub(super) fn unneeded_records(&self) -> usize {
         let unneeded = self.0.iter().filter(|flushed| !flushed.is_needed());
         unneeded.map(|flushed| flushed.store.len()).sum()

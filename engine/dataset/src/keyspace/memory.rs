@@ -221,6 +221,7 @@ impl Keyspace {
 
     /// The number of values that wait to be freed, not counting those that a running snapshot still needs.
     #[must_use]
+    #[inline]
     pub fn pending_free(&self) -> usize {
         self.flushed.unneeded_records() + self.common.discarded_len() + self.eviction.retired.len()
     }
@@ -257,6 +258,7 @@ impl Keyspace {
 
     /// Returns up to `bytes` bytes of unused memory to the system; see
     /// [`PageSource::return_pages`](dovetail_memory::PageSource::return_pages).
+    #[inline]
     pub fn return_pages(&mut self, bytes: usize) {
         self.has_pages_to_return = self.pages.return_pages(bytes);
     }

@@ -440,6 +440,7 @@ impl Keyspace {
     }
 
     /// The changed keys that blocked clients wait for, in the order of the changes.
+    #[inline]
     pub fn take_ready(&mut self) -> Vec<KeyName> {
         self.common.changes.take_ready()
     }
