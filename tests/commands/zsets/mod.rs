@@ -111,6 +111,12 @@ double"inf"
 > ZREM s a
 -WRONGTYPE Operation against a key holding the wrong kind of value
 
+# zmscore: more members than a batch of lookups
+> ZADD z 1 a 2 b 3 xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx
+:3
+> ZMSCORE z a - - - - - - - - - - - - - - b a - b
+[double"1", nil, nil, nil, nil, nil, nil, nil, nil, nil, nil, nil, nil, nil, nil, double"2", double"1", nil, double"2"]
+
 # zscore zmscore zcard: formats of scores
 > ZADD z 1 a 0.1 b 1e17 c 1e22 d 0.00001 e 123456789.123456789 f inf g -inf h 5e-324 i -3.5 j
 :10

@@ -62,7 +62,11 @@ impl RankTree {
 
     /// A collection of distinct `members` with their scores, which must be in order. That is several times as fast as
     /// to insert them.
+    ///
+    /// # Panics
+    /// If a score is NaN.
     pub fn from_sorted(members: &[(impl AsRef<[u8]>, f64)], rehash: Rehash<'_>) -> Self {
+        assert!(members.iter().all(|(_, score)| !score.is_nan()));
         debug_assert!(
             members.is_sorted_by(
                 |a, b| leaf::compare((a.1, a.0.as_ref()), (b.1, b.0.as_ref())).is_lt()
