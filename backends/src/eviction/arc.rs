@@ -84,6 +84,16 @@ impl EvictionPolicy for Arc {
         0
     }
 
+    fn restore(&mut self, victim: Candidate, was_used: bool) -> u16 {
+        // An unused key changes lists. Otherwise a list of values that cannot be spilled would be chosen for ever.
+        match self.lists.find(victim.key) {
+            Some((id, B2)) if !was_used => self.lists.move_to(T1, id),
+            Some((id, _)) => self.lists.move_to(T2, id),
+            None => self.lists.push(T2, victim.key, ()),
+        }
+        0
+    }
+
     fn hit(&mut self, key: Locator) {
         if let Some((id, T1 | T2)) = self.lists.find(key) {
             self.lists.move_to(T2, id);
@@ -114,5 +124,42 @@ impl EvictionPolicy for Arc {
 
     fn memory(&self) -> PolicyMemory {
         self.lists.memory()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dovetail_memory::Store;
+
+    #[test]
+    fn restored_victim_is_no_ghost_hit() {
+        for (ghosts, was_used, list) in [
+            (B1, true, T2),
+            (B1, false, T2),
+            (B2, true, T2),
+            (B2, false, T1),
+        ] {
+            let mut arc = Arc {
+                target: 1.0,
+                ..Arc::default()
+            };
+            let [key, others @ ..] = [1, 2, 3, 4].map(|nth| Store::<()>::locator(nth << 60));
+            for other in others {
+                arc.lists.push(T1, other, ());
+            }
+            arc.lists.push(ghosts, key, ());
+            arc.restore(
+                Candidate {
+                    key,
+                    mark: 0,
+                    clock: 0,
+                    bytes: 0,
+                },
+                was_used,
+            );
+            assert_eq!(arc.lists.find(key).map(|it| it.1), Some(list));
+            assert!((arc.target - 1.0).abs() < 0.5 && arc.origin.is_none());
+        }
     }
 }

@@ -28,8 +28,8 @@ impl<const HIT_BITS: u32> Serial<HIT_BITS> {
     }
 }
 
-/// Picks a random key to evict. Needed when the queues are empty but keys remain, which happens because two keys
-/// with the same locator share one queue entry.
+/// Picks a random key to evict. Needed when the queues are empty but keys remain, which happens while new
+/// keys wait to be registered.
 pub(super) fn any_key(keys: &mut dyn Candidates, steps: &mut u32) -> Pick {
     loop {
         if keys.count() == 0 {

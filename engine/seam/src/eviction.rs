@@ -137,8 +137,8 @@ pub struct Victim {
 /// The result of [`EvictionPolicy::pick`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pick {
-    /// The key to evict. The policy no longer tracks it: if the engine keeps the key, it must add it to the policy
-    /// again.
+    /// The key to evict. The policy no longer tracks it: if the engine keeps the key, it calls
+    /// [`EvictionPolicy::restore`].
     Victim(Victim),
     /// The work budget ran out before a key was found. The next call continues the search.
     OutOfSteps,
@@ -206,6 +206,13 @@ pub trait EvictionPolicy: Send {
     /// all existing keys. Called only if [`PolicyEntry::enters`] is set.
     fn enter(&mut self, resident: Candidate) -> u16 {
         resident.mark
+    }
+
+    /// Takes back a victim that the engine keeps: a client has used it since it was picked (`was_used`), or its value
+    /// cannot be spilled now. It never left, so this is no ghost hit. Other keys must get their turn before it is
+    /// picked again and again. Returns the key's mark. Called only if [`PolicyEntry::enters`] is set.
+    fn restore(&mut self, victim: Candidate, _was_used: bool) -> u16 {
+        self.enter(victim)
     }
 
     /// Decides whether a new key may displace another one. Called before [`Self::enter`] while memory is full, and only

@@ -6,12 +6,12 @@ use dovetail_backends::eviction::POLICIES;
 use dovetail_base::{DbIndex, Micros, Now};
 use dovetail_dataset::keyspace::evict::{Evicted, Policy};
 use dovetail_dataset::keyspace::{Db, ExpireTime, Keyspace};
-use dovetail_memory::{HeapPages, NewBody};
+use dovetail_memory::{HeapPages, NewBody, Store};
 use dovetail_seam::eviction::{
     Candidate, Candidates, EvictionPolicy, Locator, Pick, PolicyEntry, PolicyMemory,
     PolicySettings, Scope, Touch, Victim,
 };
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
 
 const KEYS: u64 = 3000;
@@ -319,4 +319,103 @@ fn refused_keys_enter_if_many_wait_because_their_memory_is_not_needed() {
     }
     assert_eq!(evict(&mut keyspace, 10), 10);
     assert!((100..100 + KEYS).all(|nth| hit(&mut keyspace, in_first(nth))));
+}
+
+/// The numbers of two keys of the first database that have a TTL and share a locator.
+fn colliding_keys() -> [u64; 2] {
+    let keyspace = keyspace();
+    let mut seen = HashMap::new();
+    let mut numbers = (0..).map(|nth| 15 * nth + 3);
+    let pair = numbers.find_map(|nth| {
+        let locator = Store::<()>::locator(keyspace.key(name(nth).as_bytes()).hash);
+        Some([seen.insert(locator, nth)?, nth])
+    });
+    pair.expect("locators are finite")
+}
+
+#[test]
+fn key_that_shares_its_locator_is_evicted_after_the_other_has_left() {
+    let pair = colliding_keys();
+    // These may keep an old key for long: they prefer it to new keys that are not more popular.
+    let keeps_old = ["lirs", "tinylfu", "wtinylfu"];
+    for policy in all().filter(|it| it.entry.enters && !keeps_old.contains(&it.entry.name)) {
+        for way in ["evict", "delete", "persist"] {
+            let mut keyspace = keyspace();
+            keyspace.set_policy(Some(policy));
+            for nth in pair {
+                put(&mut keyspace, nth);
+                while keyspace.register_keys(100) {}
+            }
+            let names = pair.map(name);
+            let [first, second] = names.each_ref().map(|it| keyspace.key(it.as_bytes()));
+            match way {
+                "delete" => assert!(keyspace.db(DbIndex(0)).remove(&first)),
+                "persist" => assert!(keyspace.db(DbIndex(0)).set_expire_time(&first, None)),
+                _ => {}
+            }
+            // Each key is read again, so that ARC and S3-FIFO evict from both of their lists.
+            for nth in 0..200 {
+                tick(&mut keyspace, 1 + nth);
+                put(&mut keyspace, 15 * nth + 6);
+                keyspace.register_keys(100);
+                let over = len(&keyspace).saturating_sub(10);
+                evict(&mut keyspace, over);
+                for _ in 0..3 {
+                    hit(&mut keyspace, 15 * nth + 6);
+                }
+            }
+            let db = keyspace.db(DbIndex(0));
+            let is_gone =
+                db.peek(&second).is_none() && (way == "persist" || db.peek(&first).is_none());
+            assert!(is_gone, "{} {:?}, {way}", policy.entry.name, policy.scope);
+        }
+    }
+}
+
+#[test]
+fn access_that_gives_a_key_its_first_ttl_is_no_hit() {
+    for overwrites in [false, true] {
+        let mut keyspace = keyspace();
+        let arc = POLICIES.iter().find(|row| row.name == "arc");
+        keyspace.set_policy(arc.map(|entry| policy(entry, Scope::Volatile)));
+        put(&mut keyspace, 1);
+        while keyspace.register_keys(100) {}
+        let name = name(1);
+        let key = keyspace.key(name.as_bytes());
+        let db = keyspace.db(DbIndex(0));
+        if overwrites {
+            db.put(&key, 0, NewBody::Bytes(b"other"), ExpireTime::At(FAR_MS));
+        } else {
+            assert!(db.set_expire_time(&key, Some(FAR_MS)));
+        }
+        for nth in [3, 6, 9] {
+            put(&mut keyspace, nth);
+        }
+        assert_eq!(evict(&mut keyspace, 1), 1);
+        assert!(!hit(&mut keyspace, 1), "the oldest key of T1 is evicted");
+    }
+}
+
+#[test]
+fn refused_key_is_evicted_before_a_candidate_that_has_lost_to_another_database() {
+    let mut keyspace = keyspace();
+    let tinylfu = POLICIES.iter().find(|row| row.name == "tinylfu");
+    keyspace.set_policy(tinylfu.map(|entry| policy(entry, Scope::AllKeys)));
+    // Key 1 goes first, then key 5 of the second database. Key 2 has lost to it, and stays the candidate.
+    for (secs, nth) in (0..).zip([1, 5, 2, 3, 10]) {
+        tick(&mut keyspace, 1000 * secs);
+        put(&mut keyspace, nth);
+        while keyspace.register_keys(100) {}
+    }
+    assert_eq!(evict(&mut keyspace, 2), 2);
+    // The first new key makes the policy allocate its sketch. The second is less popular than key 3.
+    put(&mut keyspace, 4);
+    keyspace.register_keys(100);
+    assert!((0..5).all(|_| hit(&mut keyspace, 3)));
+    assert!(hit(&mut keyspace, 4) && hit(&mut keyspace, 4));
+    put(&mut keyspace, 6);
+    assert_eq!(evict(&mut keyspace, 1), 1);
+    assert!(!hit(&mut keyspace, 6));
+    assert_eq!(evict(&mut keyspace, 1), 1);
+    assert!(!hit(&mut keyspace, 2), "the candidate is next");
 }

@@ -251,6 +251,12 @@ impl AccessTracker {
         }
     }
 
+    /// Sets the hit count in a key's mark to 0, if the marks count hits.
+    pub(super) fn clear_policy_hits(&self, entry: &impl AccessFields) {
+        let mark = entry.mark();
+        entry.set_mark(mark - self.policy_hits(mark));
+    }
+
     /// The eviction data for a new key. It starts with the idle time or LFU counter in `usage`, if the eviction
     /// policy uses that kind of data.
     pub(super) fn initial_bits_for(&self, usage: Option<Usage>) -> AccessBits {

@@ -457,6 +457,12 @@ impl Db {
                         report_hit(self.evictor.as_ref(), key.hash)
                     });
                 }
+                if old.is_none()
+                    && matches!(expire_time, ExpireTime::At(_))
+                    && self.evictor.as_ref().is_some_and(Evictor::is_volatile)
+                {
+                    self.common.access.clear_policy_hits(&entry.as_ref());
+                }
                 if stored == Stored::Created {
                     self.observers.expired_found(key.bytes);
                 }
@@ -560,8 +566,15 @@ impl Db {
         let Some(mut entry) = self.edit(key) else {
             return false;
         };
+        let had_ttl = entry.expire_time().is_some();
         entry.set_expire_time(expire_time);
         if let Some(at) = expire_time {
+            if !had_ttl
+                && self.evictor.as_ref().is_some_and(Evictor::is_volatile)
+                && let Some(entry) = self.store.find(key.hash, key.bytes)
+            {
+                self.common.access.clear_policy_hits(&entry);
+            }
             self.common.note_expire_time(self.index, key.bytes, at);
         }
         self.changed(key.bytes);

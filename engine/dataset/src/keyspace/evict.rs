@@ -320,7 +320,7 @@ impl Eviction {
     /// Forgets the candidate of `db`, which was evicted or spilled. Chooses the next one now, so that its record is in
     /// the CPU cache by the time it is needed.
     pub(super) fn choose_ahead(&self, db: &mut Db, steps: &mut u32) {
-        db.forget_candidate();
+        db.forget_candidate(self.policy.is_some_and(|policy| policy.spills));
         if let Some(policy) = self.policy.filter(|policy| policy.entry.picks_ahead()) {
             db.candidate(policy, steps);
         }

@@ -37,14 +37,31 @@ pub(super) struct Evictor {
     has_unregistered_keys: bool,
     /// The new keys that the policy has not admitted, as they were then. They are the next victims.
     refused: VecDeque<Candidate>,
+    /// Set if the last victim that was offered is the first refused key. `candidate` then waits for its turn.
+    offers_refused: bool,
     /// Set by an eviction. The policy is asked to admit new keys only while memory is full.
     is_full: bool,
     enters: bool,
     admits: bool,
     weighs: bool,
+    among: Among,
 }
 
 impl Evictor {
+    /// Whether a key enters the policy with its first TTL. It is new then: its hits so far must not count.
+    pub(super) fn is_volatile(&self) -> bool {
+        self.enters && self.among == Among::WithTtl
+    }
+
+    /// Takes the victim that was offered last, as it was then.
+    fn take_offered(&mut self) -> Option<Candidate> {
+        if std::mem::take(&mut self.offers_refused) {
+            self.refused.pop_front()
+        } else {
+            self.candidate.take().map(|(_, named)| named)
+        }
+    }
+
     /// The memory of the policy, and of the keys that it has refused.
     pub(super) fn memory(&self) -> PolicyMemory {
         let mut memory = self.policy.borrow().memory();
@@ -221,8 +238,8 @@ impl Candidates for EvictableKeys<'_> {
     }
 }
 
-/// The oldest of the `refused` keys that is still unused. Those that were used enter the policy. `None` if no
-/// refused key is left.
+/// The oldest of the `refused` keys that is still unused. It stays in the queue. Those that were used enter the
+/// policy. `None` if no refused key is left.
 #[inline]
 fn next_refused(
     refused: &mut VecDeque<Candidate>,
@@ -231,21 +248,19 @@ fn next_refused(
     steps: &mut u32,
 ) -> Option<Pick> {
     while let Some(&then) = refused.front() {
+        let key = then.key;
+        let found = keys.find(key);
+        if found == Some(then) {
+            let rank = u64::MAX;
+            return Some(Pick::Victim(Victim { key, rank }));
+        }
         if *steps == 0 {
             return Some(Pick::OutOfSteps);
         }
         *steps -= 1;
         refused.pop_front();
-        let key = then.key;
-        match keys.find(key) {
-            Some(now) if now == then => {
-                return Some(Pick::Victim(Victim {
-                    key,
-                    rank: u64::MAX,
-                }));
-            }
-            Some(now) => keys.set_mark(key, policy.enter(now)),
-            None => {}
+        if let Some(now) = found {
+            keys.set_mark(key, policy.enter(now));
         }
     }
     None
@@ -286,10 +301,12 @@ impl Db {
             next_samples: [1, 2].map(|n| Cell::new(policy.settings.seed ^ n)),
             has_unregistered_keys,
             refused: VecDeque::new(),
+            offers_refused: false,
             is_full: false,
             enters: policy.entry.enters,
             admits: policy.entry.admits,
             weighs: policy.entry.weighs,
+            among: policy.among(),
         });
         std::mem::replace(&mut self.evictor, evictor).map(|old| old.policy.into_inner())
     }
@@ -301,6 +318,7 @@ impl Db {
             *evictor.policy.get_mut() = (policy.entry.open)(policy.settings);
             evictor.candidate = None;
             evictor.weighs = policy.entry.weighs;
+            evictor.among = policy.among();
         }
     }
 
@@ -401,18 +419,23 @@ impl Db {
             weighs: evictor.weighs,
             next_samples: &evictor.next_samples,
         };
-        if let Some((victim, named)) = evictor.candidate {
+        let chooser = evictor.policy.get_mut();
+        let refused = next_refused(&mut evictor.refused, &mut **chooser, &mut keys, steps);
+        evictor.offers_refused = matches!(refused, Some(Pick::Victim(_)));
+        if refused.is_none()
+            && let Some((victim, named)) = evictor.candidate
+        {
             match keys.find(victim.key) {
                 Some(candidate) if candidate == named => return Pick::Victim(victim),
-                // The key was used since it was chosen: register it again instead of evicting it.
+                // The key was used since it was chosen: give it back instead of evicting it.
                 Some(candidate) if evictor.enters => {
-                    keys.set_mark(victim.key, evictor.policy.get_mut().enter(candidate));
+                    keys.set_mark(victim.key, chooser.restore(candidate, true));
                 }
                 _ => {}
             }
             evictor.candidate = None;
         }
-        if evictor.has_unregistered_keys {
+        if refused.is_none() && evictor.has_unregistered_keys {
             // The new policy does not know all keys yet. Until it does, evict random keys.
             return match keys.sample() {
                 Some(candidate) => Pick::Victim(Victim {
@@ -423,8 +446,6 @@ impl Db {
                 None => Pick::Nothing,
             };
         }
-        let chooser = evictor.policy.get_mut();
-        let refused = next_refused(&mut evictor.refused, &mut **chooser, &mut keys, steps);
         let pick = refused.unwrap_or_else(|| chooser.pick(&mut keys, steps));
         if pick == Pick::Nothing && keys.store.new_keys() > 0 {
             return Pick::OutOfSteps;
@@ -433,8 +454,10 @@ impl Db {
             && let Some(entry) = keys.store.find_at(victim.key, policy.among())
         {
             entry.prefetch();
-            let named = candidate(keys.access, entry, victim.key, keys.weighs);
-            evictor.candidate = Some((victim, named));
+            if !evictor.offers_refused {
+                let named = candidate(keys.access, entry, victim.key, keys.weighs);
+                evictor.candidate = Some((victim, named));
+            }
             if policy.spills && !may_spill(entry) {
                 // This value must stay in memory. If it stayed the candidate, it could win against the candidates of
                 // other databases again and again.
@@ -446,28 +469,37 @@ impl Db {
     }
 
     /// Forgets the key that [`Self::candidate`] has chosen, because it is evicted or spilled.
-    pub(super) fn forget_candidate(&mut self) {
-        if let Some(evictor) = &mut self.evictor {
-            evictor.candidate = None;
-            evictor.is_full = true;
+    pub(super) fn forget_candidate(&mut self, is_spilled: bool) {
+        let Some(evictor) = &mut self.evictor else {
+            return;
+        };
+        evictor.is_full = true;
+        if let Some(gone) = evictor.take_offered()
+            && is_spilled
+        {
+            self.store.requeue_at(gone.key);
         }
     }
 
     /// Gives the key that [`Self::candidate`] has chosen back to the policy, because its value must stay in memory.
     pub(super) fn pass_over_candidate(&mut self) {
-        if let Some(evictor) = &mut self.evictor
-            && let Some((victim, candidate)) = evictor.candidate.take()
-            && let Some(entry) = self.store.find_at(victim.key, Among::Movable)
+        let Some(evictor) = &mut self.evictor else {
+            return;
+        };
+        let was_refused = evictor.offers_refused;
+        if let Some(named) = evictor.take_offered()
+            && let Some(entry) = self.store.find_at(named.key, Among::Movable)
             && evictor.enters
         {
             // With its old time, `exact-lru` would offer the same key again and again.
             let clock = self.common.access.now();
-            entry.set_mark(
-                evictor
-                    .policy
-                    .get_mut()
-                    .enter(Candidate { clock, ..candidate }),
-            );
+            let kept = Candidate { clock, ..named };
+            let policy = evictor.policy.get_mut();
+            entry.set_mark(if was_refused {
+                policy.enter(kept)
+            } else {
+                policy.restore(kept, false)
+            });
         }
     }
 

@@ -222,6 +222,9 @@ impl<'a, T> EntryMut<'a, T> {
             _ => {
                 let new = old.with_ttl(word.is_some());
                 self.reshape(&old, &new, word, Room::Exact);
+                if word.is_none() {
+                    self.store.table.requeue_with_ttl_at(locator);
+                }
             }
         }
         debug_assert_eq!(

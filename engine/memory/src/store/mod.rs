@@ -185,6 +185,7 @@ impl<T> Store<T> {
     unsafe fn remove_at(&mut self, segment: NonNull<Segment>, pos: SlotPos) -> Option<Box<T>> {
         // SAFETY: by the caller's promise; the reference is not used after the slot is removed.
         let found = unsafe { segment.as_ref() };
+        let locator = found.locator(pos);
         if let Some(groups) = &mut self.groups {
             groups.remove(&self.table, found, pos);
         }
@@ -195,6 +196,7 @@ impl<T> Store<T> {
             |table: &Table<T>, merged: &Segment| self.captures.before_merge(table, merged);
         // SAFETY: by the caller's promise; the record was just freed.
         unsafe { self.table.remove_slot(segment, pos, before_merge) }
+        self.table.requeue_at(locator);
         self.expire_times.limit_outdated(&mut self.table);
         freed.object
     }
@@ -245,6 +247,12 @@ impl<T> Store<T> {
         visit: &mut dyn FnMut(Locator, EntryRef<'_, T>),
     ) -> bool {
         self.table.update_marks(steps, visit)
+    }
+
+    /// Queues the entry at `locator` as new, if there is one of the kind that is queued. A policy tracks only one of the
+    /// keys that share a locator, so it must learn of the next when one leaves. Removals do this by themselves.
+    pub fn requeue_at(&mut self, locator: Locator) {
+        self.table.requeue_at(locator);
     }
 
     /// Takes the oldest locator from the queue of new entries. Its entry may have been removed from the store

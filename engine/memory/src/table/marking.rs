@@ -3,6 +3,7 @@
 //! The marks exist only if the policy needs them. When the policy changes, the segments get or lose their
 //! marks one after the other, so that no command waits for all of them.
 
+use crate::Among;
 use std::collections::VecDeque;
 use std::ptr::NonNull;
 use std::rc::Rc;
@@ -133,6 +134,27 @@ impl<T> Table<T> {
     pub(crate) fn note_newcomer(&mut self, kind: NewKeys, locator: Locator) {
         if self.marking.tells == kind {
             self.marking.new_keys.push_back(locator);
+        }
+    }
+
+    /// See [`Store::requeue_at`](crate::Store::requeue_at).
+    #[inline]
+    pub(crate) fn requeue_at(&mut self, locator: Locator) {
+        let among = match self.marking.tells {
+            NewKeys::Unnamed => return,
+            NewKeys::Inserted => Among::All,
+            NewKeys::WithTtl => Among::WithTtl,
+            NewKeys::Movable => Among::Movable,
+        };
+        if self.find_pos(locator, among).is_some() {
+            self.marking.new_keys.push_back(locator);
+        }
+    }
+
+    /// Like [`Self::requeue_at`], after an entry has lost its expire time.
+    pub(crate) fn requeue_with_ttl_at(&mut self, locator: Locator) {
+        if self.marking.tells == NewKeys::WithTtl {
+            self.requeue_at(locator);
         }
     }
 
