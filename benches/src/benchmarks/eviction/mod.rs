@@ -261,12 +261,22 @@ fn measure(trial: Trial<'_>, trace: &Trace, row: &mut Row) -> Result<()> {
         "refused writes",
         (outcome.refused > 0).then_some(outcome.refused as f64),
     );
+    let unknown = outcome.fills_of_unknown_ttl;
+    row.detail(
+        "fills of unknown TTL, %",
+        (unknown > 0).then(|| percent(unknown, outcome.fills)),
+    );
     if trial.system.name == "belady" && (trace.has_sizes() || trace.has_ttls()) {
         row.note("no bound: objects have sizes or TTLs");
     }
     if let (Policy::Served(entry, scope), Some(cost)) = (policy, outcome.cost) {
         if scope == Scope::Volatile && !trace.has_ttls() {
             row.note("no key has a TTL, so none is evicted");
+        }
+        if scope == Scope::Volatile && unknown > 0 {
+            row.note(
+                "keys that are read before their first write get no TTL, and cannot be evicted",
+            );
         }
         let has_marks = entry.marks();
         let per_key = |bytes: u64| {

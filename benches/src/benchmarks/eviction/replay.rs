@@ -46,6 +46,10 @@ pub(crate) struct Outcome {
     pub(crate) expired: u64,
     /// The objects that were not stored, because too little could be evicted.
     pub(crate) refused: u64,
+    /// The reads that missed, and had an object to store.
+    pub(crate) fills: u64,
+    /// In a trace with TTLs: the fills before the first write of their key. Their TTL is unknown, so they get none.
+    pub(crate) fills_of_unknown_ttl: u64,
     /// Keys in the cache at the end.
     pub(crate) cached_keys: u64,
     /// The CPU time of cache and policy, without that for reading the trace.
@@ -172,6 +176,14 @@ fn run(
         capacity,
         rate: settings.rate.max(1).into(),
         has_times: trace.has_times(),
+        is_unwritten: vec![
+            true;
+            if trace.has_ttls() {
+                trace.distinct()
+            } else {
+                0
+            }
+        ],
         position: 0,
         now: 0,
         outcome: Outcome::default(),
@@ -195,6 +207,8 @@ struct Run {
     capacity: u64,
     rate: u64,
     has_times: bool,
+    /// For each key, whether no write has shown its TTL yet. Empty if the trace has no TTLs.
+    is_unwritten: Vec<bool>,
     position: u64,
     /// The time by which keys expire, in seconds.
     now: u32,
@@ -220,6 +234,11 @@ impl Run {
             self.outcome.read_bytes += u64::from(size);
         }
         let expire_time = (request.ttl > 0).then(|| self.now.saturating_add(request.ttl));
+        if matches!(op, Op::Set | Op::Add | Op::Replace)
+            && let Some(is_unwritten) = self.is_unwritten.get_mut(key as usize)
+        {
+            *is_unwritten = false;
+        }
         match (op, self.cache.size_of(key)) {
             (Op::Get, Some(_)) => {
                 self.outcome.hits += 1;
@@ -228,6 +247,9 @@ impl Run {
             }
             (Op::Add, Some(_)) => chooser.hit(&self.cache, request, self.position),
             (Op::Get | Op::Set | Op::Add, None) if size > 0 => {
+                let is_unknown = self.is_unwritten.get(key as usize) == Some(&true);
+                self.outcome.fills += u64::from(op == Op::Get);
+                self.outcome.fills_of_unknown_ttl += u64::from(is_unknown);
                 self.insert(chooser, request, expire_time)?
             }
             (Op::Set | Op::Replace, Some(_)) => {
@@ -464,6 +486,13 @@ mod tests {
                 "{requests}"
             );
         }
+    }
+
+    #[test]
+    fn fills_before_the_first_write_are_counted() {
+        let trace = script("0 get a 5 0, 0 set b 5 1, 2 get b 5 0, 2 set a 5 1, 4 get a 5 0");
+        let it = replay("volatile-lru", &trace, 10, 1);
+        assert_eq!((it.fills, it.fills_of_unknown_ttl), (3, 1));
     }
 
     #[test]
