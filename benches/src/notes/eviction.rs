@@ -26,7 +26,11 @@ pub(super) static LESSON: Lesson = Lesson {
     full_command: "cache \
         policy=noeviction,volatile-lru,volatile-random,volatile-ttl,allkeys-lru,allkeys-random with-ttl=0,50,100 \
         trace=shift keys=100k requests=400k bytes=1k",
-    figure: Figure::Bars(HIT_RATIO),
+    figure: Figure::Bars {
+        metric: HIT_RATIO,
+        heading: |scenario| format!("{} % of the keys have a TTL", scenario.text_of(WITH_TTL)),
+        remark: |row| (row.value_of(REFUSED)? > 0.0).then(|| "refuses writes".to_owned()),
+    },
     table: &[HIT_RATIO, REFUSED, EVICTED_WITH_TTL, EVICTED_WITHOUT_TTL],
     verdict,
 };

@@ -16,7 +16,14 @@ pub(super) static LESSON: Lesson = Lesson {
         sampled is the algorithm of the claim; ordered, Dovetail's default, keeps an index by expire time.",
     command: "expiry server=dovetail expiry-cycle=sampled,ordered jitter=0,1.2 keys=50k seconds=0.05",
     full_command: "expiry expiry-cycle=sampled,ordered jitter=0,30 keys=300k",
-    figure: Figure::Bars(STALL),
+    figure: Figure::Bars {
+        metric: STALL,
+        heading: |scenario| match scenario.text_of("jitter") {
+            "0" => "No jitter: all keys expire in the same millisecond".to_owned(),
+            seconds => format!("Jitter: the same keys expire over {seconds} s"),
+        },
+        remark: |_| None,
+    },
     table: &[STALL, DELETED, STALE],
     verdict,
 };

@@ -18,7 +18,11 @@ pub(super) static LESSON: Lesson = Lesson {
     // With the warm-up, 0.9 s reach beyond the first second, so that they include one fsync of `everysec`.
     command: "fsync server=dovetail keys=10k seconds=0.9 uptime=1",
     full_command: "fsync keys=1M seconds=5 uptime=20",
-    figure: Figure::Bars(LOST_MS),
+    figure: Figure::Bars {
+        metric: LOST_MS,
+        heading: |_| "appendfsync, and the throughput that it allows".to_owned(),
+        remark: |row| Some(format!("{:.0}k SETs/s", row.value_of(THROUGHPUT)?)),
+    },
     table: &[LOST, THROUGHPUT, CPU],
     verdict,
 };

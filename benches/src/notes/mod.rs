@@ -16,6 +16,9 @@ mod pollers;
 mod recovery;
 mod results;
 
+use crate::parameters::Scenario;
+use crate::record::Row;
+
 pub(crate) use self::results::Results;
 
 /// The name of the suite.
@@ -75,15 +78,21 @@ pub(crate) enum Figure {
         /// Vertical lines, each with its position and its label.
         marks: fn(&Results<'_>) -> Vec<(f64, String)>,
     },
-    /// The metric with this label, as a bar for each system in each scenario. With one system, each scenario is a bar.
-    Bars(&'static str),
+    /// A group of bars for each scenario, with a bar for each system.
+    Bars {
+        /// The label of the metric.
+        metric: &'static str,
+        heading: fn(&Scenario) -> String,
+        /// What else happened in a row. It follows the name of its bar.
+        remark: fn(&Row) -> Option<String>,
+    },
     /// A group of bars for each row, under a heading that says what else happened in that row.
     BarsPerRow {
         /// What the bars show, with their common unit.
         title: &'static str,
         /// The label of each metric, and the name of its bar.
         bars: &'static [(&'static str, &'static str)],
-        heading: fn(&crate::record::Row) -> String,
+        heading: fn(&Row) -> String,
     },
 }
 
@@ -131,14 +140,14 @@ pub(crate) fn lesson(name: &str) -> Option<&'static Lesson> {
 
 /// Makes a row of Dovetail whose rounds lie within 5 % of `value`, for the tests of verdicts.
 #[cfg(test)]
-fn steady_row(scenario: &str, system: &str, metric: &str, value: f64) -> crate::record::Row {
+fn steady_row(scenario: &str, system: &str, metric: &str, value: f64) -> Row {
     let values = [0.95, 0.98, 1.0, 1.0, 1.02, 1.05].map(|factor| factor * value);
     crate::record::row::row(scenario, system, metric, &values)
 }
 
 /// Like [`steady_row`], with several metrics.
 #[cfg(test)]
-fn steady_metrics(scenario: &str, system: &str, metrics: &[(&str, f64)]) -> crate::record::Row {
+fn steady_metrics(scenario: &str, system: &str, metrics: &[(&str, f64)]) -> Row {
     let mut row = crate::record::row::row(scenario, system, "", &[]);
     for &(metric, value) in metrics {
         row.metrics

@@ -17,7 +17,14 @@ pub(super) static LESSON: Lesson = Lesson {
         first PONG, with the files in the page cache.",
     command: "recovery server=dovetail keys=150k writes=5",
     full_command: "recovery keys=2M writes=5",
-    figure: Figure::Bars(TIME),
+    figure: Figure::Bars {
+        metric: TIME,
+        heading: |scenario| match scenario.text_of("restart") {
+            "before-rewrite" => "Before an AOF rewrite".to_owned(),
+            _ => "After an AOF rewrite".to_owned(),
+        },
+        remark: |row| Some(format!("{:.0} MB", row.value_of(SIZE)?)),
+    },
     table: &[TIME, CPU, SIZE],
     verdict,
 };

@@ -8,6 +8,7 @@ use super::page::{Page, chart_file};
 use super::{Table, capital, curves, overview};
 use crate::notes::{self, Figure, Lesson, Results, Support};
 use crate::record::{Record, Section, distinct};
+use crate::server::Kind;
 
 const TITLE: &str = "How Redis works, measured";
 const INTRODUCTION: &str = "Dovetail grew out of study notes on how Redis works. Each experiment tests one of their claims \
@@ -58,10 +59,22 @@ impl Experiment<'_> {
 
     /// `None` if the metric of the chart was not measured.
     fn picture(&self) -> Option<Picture> {
-        let rows = shortened(self.section).0;
+        let mut rows = shortened(self.section).0;
         match self.lesson.figure {
-            Figure::Bars(metric) => {
-                let groups = bars::groups(&comparison_by(&rows, metric)?);
+            Figure::Bars {
+                metric,
+                heading,
+                remark,
+            } => {
+                for row in &mut rows {
+                    let remark = remark(row).map(|text| format!(" ({text})"));
+                    row.system.extend(remark);
+                }
+                let comparison = comparison_by(&rows, metric)?;
+                let mut groups = bars::groups(&comparison);
+                for (group, line) in groups.iter_mut().zip(&comparison.lines) {
+                    group.title = heading(&line.scenario);
+                }
                 Some(Picture::Bars(metric, groups))
             }
             Figure::BarsPerRow {
@@ -69,7 +82,11 @@ impl Experiment<'_> {
                 bars,
                 heading,
             } => {
-                let groups = bars::groups_of_rows(&self.section.rows, bars, heading);
+                let mut groups = bars::groups_of_rows(&self.section.rows, bars, heading);
+                // The names of the systems say nothing more, unless peers take part.
+                if rows.iter().all(|row| row.kind != Kind::Peer) {
+                    groups.iter_mut().for_each(|group| group.note.clear());
+                }
                 (!groups.is_empty()).then_some(Picture::Bars(title, groups))
             }
             Figure::Lines {

@@ -55,7 +55,7 @@ fn versions(record: &Record) -> String {
             _ => version.clone(),
         }
     };
-    let described: Vec<String> = builds.into_iter().map(describe).collect();
+    let described: Vec<String> = distinct(builds.into_iter().map(describe));
     format!("Servers: {}.", described.join(", "))
 }
 
