@@ -147,7 +147,8 @@ fn variants_of(system: System, varied: &[(&str, Vec<Value>)], known: &[String]) 
             if variants.len() > before {
                 continue;
             }
-            if system.kind == Kind::Peer {
+            // No reader expects a peer to have Dovetail's pollers.
+            if system.kind == Kind::Peer && *param != "poller" {
                 let remark =
                     format!("'{param}' does not apply to {name}, which is measured as it is");
                 system.remarks.push(remark);
