@@ -12,6 +12,7 @@ use crate::measure::Usage;
 use crate::parameters::{Parameter, Scenario};
 use crate::record::Row;
 use crate::record::row::SATURATED_ROUNDS;
+use crate::report::print_text;
 use crate::round::{Benchmark, Round, Trial};
 
 pub(super) static BENCHMARK: Benchmark = Benchmark {
@@ -56,8 +57,8 @@ const RATE: Parameter = Parameter::integer(
 )
 .within(1.0, 1e8);
 
-/// The default rates, as shares of the highest peak throughput of all systems.
-const LADDER: [f64; 9] = [0.1, 0.25, 0.4, 0.55, 0.7, 0.8, 0.9, 1.0, 1.2];
+/// The default rates, as shares of the highest peak throughput of all systems. An open loop can exceed that of a closed one.
+const LADDER: [f64; 9] = [0.1, 0.25, 0.4, 0.55, 0.7, 0.85, 1.0, 1.2, 1.5];
 /// More rates for a system that would sustain too few of the ladder, as shares of its own peak.
 const LOW_RUNGS: [f64; 3] = [0.25, 0.5, 0.8];
 /// The length of the closed loop that finds the peak throughput.
@@ -170,6 +171,11 @@ fn measure(trial: Trial<'_>, filled: &mut Filled) -> Result<(OpenOutcome, Usage)
         if let Some(recording) = workload.recording() {
             let replay = recording.connect(&server.endpoint)?;
             let speed = scenario.number_of("speed");
+            let seconds = recording.length.as_secs_f64() / speed;
+            print_text(&format!(
+                "replaying on {}: {seconds:.0} s",
+                trial.system.name
+            ));
             return server.usage_during(|| OpenOutcome::of(|| replay.run_timed(speed)));
         }
         let schedule = Schedule {
@@ -277,10 +283,10 @@ mod tests {
     #[test]
     fn ladder_passes_the_highest_peak_and_has_rungs_for_a_slow_system() {
         let rates = |peaks: &[f64]| ladder(peaks).unwrap().join(" ");
-        let alone = "12k 31k 49k 68k 86k 99k 110k 120k 150k";
+        let alone = "12k 31k 49k 68k 86k 100k 120k 150k 190k";
         assert_eq!(rates(&[123_456.0, 70_000.0]), alone);
         assert_eq!(rates(&[400.0, 123_456.0]), format!("100 200 320 {alone}"));
-        assert_eq!(rates(&[2.0]), "1 2");
+        assert_eq!(rates(&[2.0]), "1 2 3");
         assert_eq!(rates(&[]), "");
     }
 

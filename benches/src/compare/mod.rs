@@ -4,8 +4,9 @@
 
 pub(crate) mod suite;
 
+use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
 
@@ -41,6 +42,9 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
     let texts = args.params.iter().map(String::as_str);
     let (files, texts): (Vec<&str>, Vec<&str>) =
         texts.partition(|text| text.ends_with(".json") && !text.contains('='));
+    if let Some(folder) = &args.export {
+        fs::create_dir_all(folder).with_context(|| format!("creating {}", folder.display()))?;
+    }
     let mut recorded = Vec::new();
     for file in files {
         recorded.push((file, Record::read_from(Path::new(file))?));
@@ -58,6 +62,13 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
     for (file, earlier) in recorded {
         record.join_run(earlier).context(file.to_owned())?;
     }
+    let remarks = record.sections.iter().flat_map(|one| one.remarks.clone());
+    let remarks: Vec<String> = remarks.collect();
+    ensure!(
+        record.sections.iter().any(|one| !one.rows.is_empty()),
+        "nothing was measured: {}",
+        remarks.join("; ")
+    );
     save(args, &record)?;
     print_text(&overview::text(&record));
     print_text(&format!("\nwritten: {}", args.page().display()));
@@ -66,17 +77,14 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
         let folder = folder.display();
         print_text(&format!("written: charts and tables in {folder}"));
     }
-    let remarks = record.sections.iter().flat_map(|one| one.remarks.clone());
-    let remarks: Vec<String> = remarks.collect();
-    ensure!(
-        record.sections.iter().any(|one| !one.rows.is_empty()),
-        "nothing was measured: {}",
-        remarks.join("; ")
-    );
     Ok(())
 }
 
 fn save(args: &CompareArgs, record: &Record) -> Result<()> {
+    // A typing error must not replace the results of an earlier run.
+    if record.sections.iter().all(|one| one.rows.is_empty()) {
+        return Ok(());
+    }
     if let Some(path) = &args.json {
         write_text(path, &serde_json::to_string_pretty(record)?)?;
     }
@@ -109,6 +117,7 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
     let sections = invocations.iter().map(|one| section(args, one)).collect();
     let mut record = Record {
         machine,
+        runs: vec![u64::try_from(UNIX_EPOCH.elapsed()?.as_nanos())?],
         systems: Vec::new(),
         sections,
     };

@@ -166,6 +166,15 @@ impl Invocation {
         {
             bail!(unknown_parameter(benchmark, param));
         }
+        for spec in benchmark.params {
+            let is_given = |name| !values_of(of_user, name).is_empty();
+            ensure!(
+                !(is_given(spec.name) && is_given(spec.replaces)),
+                "give either '{}' or '{}'",
+                spec.name,
+                spec.replaces
+            );
+        }
         let is_replaced = |name: &str, by: &Parameters| {
             by.iter().any(|(param, _)| {
                 param == name
@@ -370,6 +379,11 @@ mod tests {
                 "Its parameters are size, keys, bytes, rate",
             ),
             ("", "policy=lru poller=epoll", "'poller' is not a parameter"),
+            (
+                "snapshots",
+                "size=1M keys=5",
+                "give either 'size' or 'keys'",
+            ),
             ("memory", "shape=round", "known are str16, "),
             ("consistency", "delay=201", "is not a number from 0 to 200"),
         ] {

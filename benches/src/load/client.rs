@@ -163,6 +163,21 @@ impl Client {
         pairs.try_for_each(|(node, output)| node.send_raw(output))
     }
 
+    /// The keys that FLUSHALL would delete.
+    pub(crate) fn keys_in_all_databases(&mut self) -> Result<u64> {
+        let count = |line: &str| {
+            line.split_once(":keys=")?
+                .1
+                .split(',')
+                .next()?
+                .parse::<u64>()
+                .ok()
+        };
+        let listed: u64 = self.info("keyspace")?.0.lines().filter_map(count).sum();
+        // A proxy may not pass INFO on.
+        Ok(listed.max(self.call_for_number(&["DBSIZE"])?))
+    }
+
     /// Reads the next reply. If all nodes of a cluster answer, it is an error of any, the sum of their numbers, or the
     /// reply of the first.
     pub(crate) fn answer(&mut self) -> Result<Value> {

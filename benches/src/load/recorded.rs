@@ -48,7 +48,7 @@ pub(crate) struct Recording {
     path: String,
     clients: usize,
     /// The time from the first command to the last.
-    length: Duration,
+    pub(crate) length: Duration,
     /// How often each command that cannot be replayed occurs.
     pub(crate) skipped: BTreeMap<String, u64>,
 }

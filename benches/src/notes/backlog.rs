@@ -14,7 +14,8 @@ pub(super) static LESSON: Lesson = Lesson {
         resync begins again.",
     method: "A replica is disconnected, misses some writes, and reconnects over a link of limited bandwidth while the \
         writes go on. A proxy counts the bytes until it has caught up. The output buffer limit of replicas is set very \
-        low, to provoke the overflow with little data. The notes warn that the resync can begin again for ever. Dovetail \
+        low, to provoke the overflow with little data; a larger backlog raises \
+        that limit to its own size. The notes warn that the resync can begin again for ever. Dovetail \
         lets the second attempt exceed the limit; the command at full size shows what other servers do, if any are \
         installed.",
     command: "resync server=dovetail keys=5k bytes=1k missed=1500k backlog=100k,1M,2M,8M rate=1k bandwidth=10M \
@@ -38,11 +39,13 @@ fn heading(row: &Row) -> String {
     let outcome = match full {
         0.0 => "partial resync".to_owned(),
         1.0 => "full resync".to_owned(),
-        _ if count(OVERFLOWS) > 0.0 => format!("overflow, {full} full resyncs"),
+        _ if count(OVERFLOWS) > 0.0 => {
+            format!("new writes overflow it during the resync, {full} full resyncs")
+        }
         _ => format!("{full} full resyncs"),
     };
     let data = of("keys") * of("bytes") / 1e6;
-    format!("{data} MB of values, {missed} MB missed, backlog {backlog} MB: {outcome}")
+    format!("Backlog of {backlog} MB: {outcome} ({missed} MB missed, {data} MB of values)")
 }
 
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
@@ -121,7 +124,7 @@ mod tests {
 
     #[test]
     fn heading_names_the_resyncs_that_were_counted() {
-        let expected = "5 MB of values, 1.5 MB missed, backlog 8 MB: full resync";
+        let expected = "Backlog of 8 MB: full resync (1.5 MB missed, 5 MB of values)";
         assert_eq!(heading(&row("8M", 1.0)), expected);
     }
 }

@@ -37,7 +37,10 @@ fn heading(row: &Row) -> String {
     };
     let delay = row.scenario.text_of("delay");
     let lost = row.value_of(LOST).unwrap_or(f64::NAN);
-    format!("{name}, {delay} ms per hop. Acknowledged writes lost with the primary: {lost}")
+    let rate = row.scenario.u32_of("rate");
+    format!(
+        "{name}: a failure loses {lost} acknowledged writes ({rate} per second, {delay} ms per hop)"
+    )
 }
 
 fn verdict(results: &Results<'_>) -> Result<Verdict> {

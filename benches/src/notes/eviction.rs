@@ -28,7 +28,12 @@ pub(super) static LESSON: Lesson = Lesson {
         trace=shift keys=100k requests=400k bytes=1k",
     figure: Figure::Bars {
         metric: HIT_RATIO,
-        heading: |scenario| format!("{} % of the keys have a TTL", scenario.text_of(WITH_TTL)),
+        heading: |scenario| {
+            format!(
+                "{} % of the keys have a TTL; the hot keys keep changing",
+                scenario.text_of(WITH_TTL)
+            )
+        },
         remark: |row| (row.value_of(REFUSED)? > 0.0).then(|| "refuses writes".to_owned()),
     },
     table: &[HIT_RATIO, REFUSED, EVICTED_WITH_TTL, EVICTED_WITHOUT_TTL],

@@ -26,7 +26,7 @@ pub(super) static LESSON: Lesson = Lesson {
         ],
         heading: |row| {
             format!(
-                "down-after-milliseconds {}",
+                "down-after-milliseconds {}, counted from the last PING reply before the kill",
                 row.scenario.u32_of("down-after")
             )
         },

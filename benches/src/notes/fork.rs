@@ -21,13 +21,16 @@ pub(super) static LESSON: Lesson = Lesson {
     command: "snapshots server=dovetail snapshot=fork,slices rate=0,25k,50k,100k keys=250k seconds=0.02",
     full_command: "snapshots snapshot=fork,slices rate=0,5k,25k,50k,100k keys=5M",
     figure: Figure::Lines {
-        metric: EXTRA_PERCENT,
-        x: ("rate", "offered SETs per second during the snapshot"),
+        metric: EXTRA_MB,
+        x: (
+            "rate",
+            "offered SETs per second during a snapshot of 250,000 keys",
+        ),
         log_x: false,
         log_y: false,
         marks: |_| Vec::new(),
     },
-    table: &[EXTRA_MB, FORK_TIME, WRITTEN, DURATION],
+    table: &[EXTRA_MB, EXTRA_PERCENT, FORK_TIME, WRITTEN, DURATION],
     verdict,
 };
 
@@ -48,7 +51,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
         lowest.map_or(most, |it| it.text_of("rate")),
         EXTRA_PERCENT,
     )?;
-    let slices = at("slices", most, EXTRA_PERCENT)?;
+    let slices = at("slices", most, EXTRA_MB)?;
     let fork_time = at("fork", "0", FORK_TIME)?;
     let checks = [
         (
@@ -60,7 +63,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
     ];
     let evidence = format!(
         "A forked snapshot needs {quiet} % more memory without writes, and {busy} % with {most} offered SETs per second; in \
-         slices it needs {slices} % at that rate. The fork stops the server for {fork_time} us."
+         slices it needs {slices} MB at that rate. The fork stops the server for {fork_time} us."
     );
     Ok(Verdict::of(&checks, evidence))
 }
@@ -75,7 +78,7 @@ mod tests {
             steady_row("rate=0", "fork", EXTRA_PERCENT, quiet),
             steady_row("rate=3k", "fork", EXTRA_PERCENT, f64::midpoint(quiet, busy)),
             steady_row("rate=9k", "fork", EXTRA_PERCENT, busy),
-            steady_row("rate=9k", "slices", EXTRA_PERCENT, 5.0),
+            steady_row("rate=9k", "slices", EXTRA_MB, 5.0),
         ];
         rows[0]
             .metrics

@@ -20,7 +20,9 @@ pub(super) static LESSON: Lesson = Lesson {
     full_command: "fsync keys=1M seconds=5 uptime=20",
     figure: Figure::Bars {
         metric: LOST_MS,
-        heading: |_| "appendfsync, and the throughput that it allows".to_owned(),
+        heading: |_| {
+            "The failure comes 1 to 2 s after the start, so 'no' loses all writes so far".to_owned()
+        },
         remark: |row| Some(format!("{:.0}k SETs/s", row.value_of(THROUGHPUT)?)),
     },
     table: &[LOST, THROUGHPUT, CPU],

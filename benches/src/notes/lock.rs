@@ -19,7 +19,10 @@ pub(super) static LESSON: Lesson = Lesson {
     full_command: "lock pause=0,0.5,1,2,4 ttl=10 work=12 seconds=5",
     figure: Figure::Lines {
         metric: WRONG,
-        x: ("pause", "pause between the GET and the release, ms"),
+        x: (
+            "pause",
+            "pause between the GET and the release, ms; the lock has a TTL of only 10 ms",
+        ),
         log_x: false,
         log_y: false,
         marks: |_| Vec::new(),

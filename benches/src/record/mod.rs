@@ -18,6 +18,9 @@ use crate::trace::TraceStats;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub(crate) machine: Machine,
+    /// When each run in this record began, in nanoseconds since 1970. A run must not count twice.
+    #[serde(default)]
+    pub(crate) runs: Vec<u64>,
     pub(crate) systems: Vec<SystemVersion>,
     /// The sections of the report, including those that were skipped for lack of time.
     pub(crate) sections: Vec<Section>,
@@ -88,6 +91,11 @@ impl Record {
     /// machine, build, data or scenario.
     pub(crate) fn join_run(&mut self, other: Self) -> Result<()> {
         self.machine.ensure_same(&other.machine)?;
+        ensure!(
+            other.runs.iter().all(|run| !self.runs.contains(run)),
+            "its results are included already, and would count as further rounds"
+        );
+        self.runs.extend(other.runs);
         for system in other.systems {
             self.add_system(system)?;
         }
@@ -235,6 +243,17 @@ mod tests {
             section.command_for_scenario(&section.rows[0].scenario),
             command
         );
+    }
+
+    #[test]
+    fn one_run_cannot_be_joined_twice() {
+        let run = Record {
+            runs: vec![7],
+            ..record("epoll", 5)
+        };
+        let mut all = record("poll", 5);
+        all.join_run(run.clone()).unwrap();
+        assert!(all.join_run(run).is_err());
     }
 
     type Change = fn(&mut Record);

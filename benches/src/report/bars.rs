@@ -18,6 +18,8 @@ const GAP: usize = 10;
 /// The minimum width of the column of server names, and the width of a letter, in pixels.
 const NAMES: usize = 122;
 const LETTER: usize = 7;
+/// The width of the column of values, in pixels.
+const VALUES: usize = 48;
 /// The part of the width that the longest bar takes, in percent.
 const LONGEST: f64 = 50.0;
 
@@ -65,7 +67,7 @@ pub(crate) struct Bar {
 
 /// The colours of an SVG file: for text, remarks, Dovetail's bars and the bars of other servers.
 pub(super) type Theme = [&'static str; 4];
-pub(super) const LIGHT: Theme = ["#1f2328", "#59636e", "#0072b2", "#aeb8c2"];
+pub(super) const LIGHT: Theme = ["#1f2328", "#59636e", "#56a7d8", "#aeb8c2"];
 const DARK: Theme = ["#f0f6fc", "#9198a1", "#4db2ee", "#59636e"];
 
 /// One group of bars for each scenario, all on one scale. Its remark says how many times better Dovetail is than the
@@ -180,7 +182,7 @@ impl Group {
              <text class=\"note\" x=\"100%\" y=\"15\" text-anchor=\"end\">{note}</text>\n"
         );
         let Scale { most, letters } = self.scale.unwrap_or_else(|| Scale::of(self.bars.iter()));
-        let names = NAMES.max(letters * LETTER + GAP);
+        let names = NAMES.max(letters * LETTER + GAP) + VALUES;
         let percent = |value: f64| {
             if most > 0.0 {
                 LONGEST * value.max(0.0) / most
@@ -203,11 +205,11 @@ impl Group {
             let class = if bar.is_dovetail { "dovetail" } else { "other" };
             let y = top + 11;
             let name = escape(&bar.name);
-            // The value is written to the right of the range.
+            // Beside the error bar, the value would be read as its end.
             out += &format!(
                 "<text y=\"{y}\">{name}</text><g transform=\"translate({names} {top})\">\
                  <rect class=\"{class}\" width=\"{share:.1}%\" height=\"14\" rx=\"2\"/>{range}\
-                 <text x=\"{high:.1}%\" dx=\"6\" y=\"11\">{value}</text></g>\n"
+                 <text x=\"-8\" y=\"11\" text-anchor=\"end\">{value}</text></g>\n"
             );
         }
         out
@@ -252,7 +254,7 @@ fn file_of_width(width: usize, title: &str, about: &str, groups: &[Group], theme
          viewBox=\"0 0 {width} {height}\" role=\"img\" aria-label=\"{title}\">\n<style>\
          text{{font:13px system-ui,-apple-system,'Segoe UI',sans-serif;fill:{ink}}}\
          .head{{font-size:16px;font-weight:600}}.title{{font-weight:600}}.note{{fill:{soft}}}\
-         .dovetail{{fill:{dovetail}}}.other{{fill:{other}}}</style>\n\
+         line{{stroke:{ink};stroke-width:1.5}}.dovetail{{fill:{dovetail}}}.other{{fill:{other}}}</style>\n\
          <text class=\"head\" y=\"16\">{title}</text><text class=\"note\" y=\"35\">{about}</text>\n"
     );
     let mut top = HEAD;
@@ -288,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn longest_bar_leaves_space_for_its_value() {
+    fn longest_bar_takes_half_of_the_width() {
         let svg = group().svg();
         assert!(svg.contains("class=\"dovetail\" width=\"25.0%\""), "{svg}");
         assert!(svg.contains("class=\"other\" width=\"50.0%\""), "{svg}");

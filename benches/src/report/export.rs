@@ -1,9 +1,8 @@
 //! The results as files for a paper: charts as SVG, tables as CSV and LaTeX.
 
-use std::fs;
 use std::path::Path;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 
 use super::bars;
 use super::blocks::blocks;
@@ -12,9 +11,8 @@ use super::page::chart_file;
 use super::{Table, capital, write_text};
 use crate::record::{Record, Section};
 
-/// Writes the files of all sections into a folder, which is created if it is missing.
+/// Writes the files of all sections into an existing folder.
 pub(crate) fn write(folder: &Path, record: &Record) -> Result<()> {
-    fs::create_dir_all(folder).with_context(|| format!("creating {}", folder.display()))?;
     let experiments = lessons::experiments(record).unwrap_or_default();
     for (name, svg) in experiments.iter().filter_map(Experiment::chart_file) {
         write_text(&folder.join(name), &svg)?;

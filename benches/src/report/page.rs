@@ -33,11 +33,11 @@ svg.chart{display:block;width:100%;height:auto}
 .chart text.end{text-anchor:end}.chart text.middle{text-anchor:middle}
 .chart path{fill:none}
 .groups{display:grid;gap:20px 32px;\
-grid-template-columns:repeat(auto-fill,minmax(min(100%,290px),1fr));margin:12px 0 18px}
+grid-template-columns:repeat(auto-fill,minmax(min(100%,400px),1fr));margin:12px 0 18px}
 .bars{overflow:visible}.bars text{fill:var(--ink);font:12px system-ui,sans-serif}
 .bars text.title{font-weight:600;font-size:13px}.bars text.note{fill:var(--soft)}
-.dovetail{fill:var(--c0)}.other{fill:var(--rule)}
-.bars line.range{stroke:var(--ink);stroke-width:1.2;opacity:.75}
+.dovetail{fill:var(--c0);opacity:.65}.other{fill:var(--rule)}
+.bars line.range{stroke:var(--ink);stroke-width:1.5}
 .charts{display:grid;gap:12px 28px;\
 grid-template-columns:repeat(auto-fill,minmax(min(100%,400px),1fr));margin:10px 0 16px}
 .chart path.point{fill:var(--paper)}

@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Result, bail, ensure};
 
-use crate::load::{Client, Endpoint, Fields, texts};
+use crate::load::{Client, Endpoint, texts};
 
 /// The ids of the nodes that have a lease. Two systems may be the same server, with other directives or on another port.
 static IN_USE: Mutex<Vec<String>> = Mutex::new(Vec::new());
@@ -46,7 +46,7 @@ impl Lease {
             );
             ids.push(id);
             // Some compatible servers do not count their keys in INFO.
-            keys += keys_in(&client.info("keyspace")?).max(client.call_for_number(&["DBSIZE"])?);
+            keys += client.keys_in_all_databases()?;
             // Workloads may change any directive. `*` leaves out the hidden ones.
             let mut former = directives(&mut client, "*")?;
             for (name, _) in &settings {
@@ -129,17 +129,4 @@ fn directives(client: &mut Client, pattern: &str) -> Result<Vec<(String, String)
     let texts = texts(&client.ask(&["CONFIG", "GET", pattern])?);
     let pairs = texts.as_chunks().0.iter().cloned();
     Ok(pairs.map(|[name, value]| (name, value)).collect())
-}
-
-/// The keys of all databases in `INFO keyspace`.
-fn keys_in(info: &Fields) -> u64 {
-    let count = |line: &str| {
-        line.split_once(":keys=")?
-            .1
-            .split(',')
-            .next()?
-            .parse::<u64>()
-            .ok()
-    };
-    info.0.lines().filter_map(count).sum()
 }

@@ -230,7 +230,7 @@ fn with_cache(
     let found = addr.to_socket_addrs().into_iter().flatten().next();
     let addr = found.with_context(|| format!("'{addr}' is not the HOST:PORT of a server"))?;
     let mut client = Client::connect(addr).with_context(|| format!("connecting to {addr}"))?;
-    let keys = client.call_for_number(&["DBSIZE"])?;
+    let keys = client.keys_in_all_databases()?;
     ensure!(
         keys == 0 || trial.scenario.text_of("flush") == "yes",
         "it has {keys} keys, which would be deleted; flush=yes allows this"
@@ -395,12 +395,14 @@ mod tests {
     }
 
     #[test]
-    fn running_server_with_keys_is_not_flushed() {
+    fn running_server_with_keys_in_any_database_is_not_flushed() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = listener.local_addr().unwrap().to_string();
         let server = std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
-            stream.write_all(b":5\r\n").unwrap();
+            stream
+                .write_all(b"$22\r\ndb3:keys=5,expires=0\r\n\r\n:0\r\n")
+                .unwrap();
             let mut asked = String::new();
             stream.read_to_string(&mut asked).unwrap();
             asked
@@ -410,6 +412,6 @@ mod tests {
             error.contains("has 5 keys") && error.contains("flush=yes"),
             "{error}"
         );
-        assert_eq!(server.join().unwrap(), "*1\r\n$6\r\nDBSIZE\r\n");
+        assert!(server.join().unwrap().ends_with("DBSIZE\r\n"));
     }
 }

@@ -43,8 +43,8 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     measure: |round| round.measure_on_new_servers(measure),
 };
 
-pub(crate) const EXTRA_MB: &str = "peak memory overhead (copy-on-write), MB";
-pub(crate) const EXTRA_PERCENT: &str = "peak memory overhead (copy-on-write), % of RSS";
+pub(crate) const EXTRA_MB: &str = "peak memory overhead, MB";
+pub(crate) const EXTRA_PERCENT: &str = "peak memory overhead, % of RSS";
 pub(crate) const FORK_TIME: &str = "fork time (latest_fork_usec), us";
 pub(crate) const WRITTEN: &str = "SETs during the snapshot";
 pub(crate) const DURATION: &str = "snapshot duration, s";
