@@ -217,7 +217,8 @@ fn a_server_is_not_ready_until_its_loaded_indexes_are_built(setup: &Setup) -> Re
     client.call(&["EVAL", FILL, "0"])?;
     client.expect("FT.CREATE i SCHEMA n TAG", "+OK\r\n")?;
     ensure!(visitor.get("/readyz")?.1 == "ready\n");
-    // Without memory, the scan after the load cannot begin.
+    // Without memory, the scan after the load cannot begin. Indexes may exceed the limit by 1 MiB, so use more than that.
+    client.expect("SETRANGE ballast 3999999 x", ":4000000\r\n")?;
     client.expect("CONFIG SET maxmemory 1", "+OK\r\n")?;
     client.expect("DEBUG RELOAD", "+OK\r\n")?;
     let (head, word) = visitor.get("/readyz")?;
