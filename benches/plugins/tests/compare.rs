@@ -82,7 +82,8 @@ fn small_trace_in_the_current_folder_gets_a_reason() {
     let error = compare(&folder, "trace=keys.csv columns=2", &[]).unwrap_err();
     let reason = "keys.csv has 100 keys, so a cache of 30 % would hold fewer than 40: try a cache of 40 % or more";
     assert!(error.contains(reason), "{error}");
-    assert!(read(&folder, "compare.html").contains(reason));
+    // A run that measures nothing must not replace the page of an earlier one.
+    assert!(!folder.join("compare.html").exists());
 }
 
 #[test]
