@@ -101,7 +101,7 @@ macro_rules! tools {
     () => {
         concat!(
 "--package dovetail-bench --package dovetail-plugins --package dovetail-embedded-stores",
-" --package dovetail-tests --package dovetail-testkit --package xtask")
+" --package dovetail-tests --package dovetail-testkit --package dovetail-history --package xtask")
     };
 }
 
