@@ -25,7 +25,11 @@ pub(crate) fn open(
 fn connect(config: &Replication, waker: &Arc<Waker>) -> Result<Vec<Box<dyn ReplicationLink>>> {
     let addresses = String::from_utf8_lossy(config.replication_log.expose());
     let name = config.replication_log_name.to_text();
-    let link = dovetail_jetstream::JetStream::start(&addresses, &name, Arc::<Waker>::clone(waker))?;
+    let link = dovetail_log::LogLink::start::<dovetail_jetstream::JetStream>(
+        &addresses,
+        &name,
+        Arc::<Waker>::clone(waker),
+    )?;
     Ok(vec![Box::new(link)])
 }
 

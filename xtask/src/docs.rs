@@ -100,7 +100,7 @@ pub(crate) fn render(workspace: &Workspace, name: &str) -> Result<String> {
 fn build(workspace: &Workspace) -> Result<()> {
     // Build the whole workspace: cargo then chooses the same features as for the tests and does not
     // build the engine twice.
-    let options = "build --quiet --workspace --exclude dovetail-jetstream --example render";
+    let options = "build --quiet --workspace --exclude dovetail-log --exclude dovetail-jetstream --example render";
     output_of(
         cargo()
             .args(options.split(' '))

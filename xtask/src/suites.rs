@@ -108,7 +108,7 @@ macro_rules! tools {
 /// Selects the packages for clippy. `dovetail-module-tests` has no code of its own.
 macro_rules! linted {
     () => {
-        "--workspace --exclude dovetail-jetstream --exclude dovetail-module-tests"
+        "--workspace --exclude dovetail-log --exclude dovetail-jetstream --exclude dovetail-module-tests"
     };
 }
 
@@ -337,7 +337,7 @@ pub(crate) const SUITES: &[Suite] = &[
                 Program::Cargo,
                 "build --package dovetail-server --features jetstream --bin dovetail-server-jetstream",
             ),
-            (Program::Cargo, "test --package dovetail-jetstream"),
+            (Program::Cargo, "test --package dovetail-log"),
             (Program::Cargo, "test --no-fail-fast --test replication-log"),
         ],
     )

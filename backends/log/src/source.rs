@@ -1,11 +1,11 @@
 //! Asks the engine for its changes, as a replica does.
 
+use crate::broker::{Broker, StoredSnapshot};
 use crate::control::Control;
-use crate::log::Log;
+use crate::log::find;
 use crate::message::Position;
 use crate::pipe::{Received, TaskEnd};
-use anyhow::{Context as _, Result, anyhow, bail};
-use async_nats::jetstream::object_store::ObjectInfo;
+use anyhow::{Context as _, Result, bail};
 use dovetail_aof::write::command;
 use dovetail_core::psync::{
     Ancestors, DataLossPolicy, DatasetSummary, Handshake, ReceiveState, ReplicaInfo, ReplicationId,
@@ -15,7 +15,7 @@ use tokio::io::AsyncWriteExt as _;
 
 /// The server version that the publisher reports to the engine, so that the followers can read the snapshots.
 const READABLE_VERSION: &str = "9.0.0";
-/// The size of the buffer for a snapshot on its way from the engine to the object store.
+/// The size of the buffer for a snapshot on its way from the engine to the broker.
 const SNAPSHOT_BUFFER_BYTES: usize = 1 << 20;
 
 /// The reason for not writing to a log that has changes which this server lacks. An operator must decide which data
@@ -113,7 +113,7 @@ pub(crate) async fn ask(
 /// When the engine or the log do not answer now.
 pub(crate) async fn refusal(
     control: &Control,
-    log: &Log,
+    log: &impl Broker,
     position: Position,
 ) -> Result<Option<String>> {
     let pipe = control.connect_to_engine();
@@ -127,7 +127,7 @@ pub(crate) async fn refusal(
         .context("this server does not know its data")?;
     let mut ancestors = Ancestors::default();
     if let Some((id, offset)) = report.history.previous
-        && log.find(Position { id, offset }).await?.is_some()
+        && find(log, Position { id, offset }).await?.is_some()
     {
         ancestors.add(id, offset);
     }
@@ -175,28 +175,22 @@ async fn read_reply(
 }
 
 impl Source {
-    /// Stores the snapshot that the engine sends next, in an object named after `position`. Returns its name and
-    /// length.
+    /// Stores the snapshot that the engine sends next, under a name made of `position`.
     ///
     /// # Errors
-    /// When the engine or the log fail. Nothing remains in the object store then.
+    /// When the engine or the log fail. Nothing remains in the broker then.
     pub(crate) async fn store_snapshot(
         &mut self,
-        log: &Log,
+        log: &impl Broker,
         position: Position,
         end: SnapshotEnd,
-    ) -> Result<ObjectInfo> {
+    ) -> Result<StoredSnapshot> {
         let name = format!("{}-{}.rdb", position.id, position.offset);
-        let (writer, mut reader) = tokio::io::duplex(SNAPSHOT_BUFFER_BYTES);
-        let (fed, stored) = tokio::join!(
-            self.feed(writer, end),
-            log.snapshots.put(name.as_str(), &mut reader)
-        );
-        let stored = stored.map_err(|error| anyhow!("{error}"));
+        let (writer, reader) = tokio::io::duplex(SNAPSHOT_BUFFER_BYTES);
+        let (fed, stored) = tokio::join!(self.feed(writer, end), log.put_snapshot(&name, reader));
         let stored = fed.and(stored);
         if stored.is_err() {
-            // Delete the partial snapshot. This fails, harmlessly, if no part was stored.
-            let _ignored = log.snapshots.delete(&name).await;
+            log.discard_snapshot(&name).await;
         }
         stored.context("cannot store a snapshot in the log")
     }

@@ -1,32 +1,27 @@
-//! Writes the changes of a primary to the JetStream log.
+//! Writes the changes of a primary to the log.
 //!
 //! Shape: the publisher acts as a replica of the engine, and asks for all changes after the end of the log. If the
-//! engine no longer has them, or has another dataset, it sends a snapshot first. Messages are pipelined. Each states
-//! the sequence that it expects the log to end with, so a second writer is noticed at once.
+//! engine no longer has them, or has another dataset, it sends a snapshot first. Messages are pipelined.
 //! Invariants: the engine keeps a change until the log has confirmed it. Only one of two primaries can write: the
 //! other one's next message is refused, and it stops.
 
+use crate::broker::{Broker, Confirmation, StoredSnapshot, Writer};
 use crate::control::Control;
 use crate::cutter::Cutter;
-use crate::log::{End, Log};
-use crate::message::{Announcement, Changes, Position};
+use crate::log::{End, find_end};
+use crate::message::{Announcement, Changes, Message, Position};
 use crate::pipe::Received;
-use crate::requests::{Requests, other_primary};
+use crate::requests::Responder;
 use crate::source::{Answer, Source, ask, refusal};
 use anyhow::{Context as _, Result, anyhow, bail};
-use async_nats::Client;
-use async_nats::jetstream::context::{PublishError, PublishErrorKind};
-use async_nats::jetstream::message::PublishMessage;
-use async_nats::jetstream::object_store::ObjectInfo;
 use dovetail_base::DbIndex;
 use dovetail_core::psync::{ReplicationId, SnapshotEnd};
 use dovetail_seam::replication::LinkStatus;
-use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesOrdered, StreamExt as _};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::{JoinHandle, JoinSet, spawn_local};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
 
 /// Under load, changes are collected for this long before they are sent, because one message costs as much time as
@@ -51,14 +46,14 @@ const IN_FLIGHT_MAX: usize = 64;
 const SNAPSHOT_INTERVAL_BYTES: u64 = 128 << 20;
 
 /// Writes changes to the log whenever this server is a primary, and retries after errors, until shutdown.
-pub(crate) async fn run(control: &Arc<Control>, client: &Client, name: &str) {
+pub(crate) async fn run<B: Broker>(control: &Arc<Control>, client: &B::Client) {
     loop {
         control.until_primary(true).await;
         if control.has_ended() {
             return;
         }
         tokio::select! {
-            ended = publish(control, client, name) => {
+            ended = publish::<B>(control, client) => {
                 if let Err(error) = ended {
                     control.report_problem("waiting", format!("Changes do not reach the log: {error:#}"));
                 }
@@ -76,14 +71,11 @@ struct Sent {
     sequence: u64,
 }
 
-/// A future that gives the sequence of a message once the log has stored it.
-type Confirmation = BoxFuture<'static, Result<u64>>;
-
 /// A snapshot that was stored while the publisher kept writing changes.
 #[derive(Debug)]
 struct Stored {
     position: Position,
-    object: ObjectInfo,
+    object: StoredSnapshot,
 }
 
 /// The state with which a publisher starts to append to the log.
@@ -101,9 +93,10 @@ struct Beginning {
 }
 
 /// Writes the changes of a primary to the log, until an error makes it start over.
-struct Publisher<'a> {
+struct Publisher<'a, B: Broker> {
     control: &'a Arc<Control>,
-    log: Log,
+    log: B,
+    writer: B::Writer,
     source: Source,
     id: ReplicationId,
     cutter: Cutter,
@@ -128,25 +121,26 @@ struct Publisher<'a> {
     removal: JoinSet<()>,
     /// The start offset and the sequence of each message sent since the snapshot in progress began.
     marks: VecDeque<(u64, u64)>,
-    requests: Requests,
+    requests: Responder,
 }
 
-async fn publish(control: &Arc<Control>, client: &Client, name: &str) -> Result<()> {
-    let log = Log::open(client, name).await?;
-    if let Some(other) = other_primary(&log).await {
+async fn publish<B: Broker>(control: &Arc<Control>, client: &B::Client) -> Result<()> {
+    let log = B::open(client).await?;
+    if let Some(other) = log.other_primary().await? {
         control.report_problem(
             LinkStatus::REFUSED,
             format!(
-                "Another primary writes to this log{other}. The changes of this server do not reach it. Stop one of the \
-                 two, or make it a replica of the other; datasets of their own need a replication-log-name each"
+                "Another primary writes to this log, with the replication id {other}. The changes of this server do not \
+                 reach it. Stop one of the two, or make it a replica of the other; datasets of their own need a \
+                 replication-log-name each"
             ),
         );
         // Retry slowly: only an operator can resolve this conflict.
         sleep(REFUSED_RETRY).await;
         return Ok(());
     }
-    let requests = Requests::answer(&log).await?;
-    let end = log.end().await?;
+    let requests = Responder::start(&log).await?;
+    let end = find_end(&log).await?;
     let known_here = end.position.filter(|_| control.must_compare());
     if let Some(position) = known_here
         && let Some(why) = refusal(control, &log, position).await?
@@ -156,6 +150,7 @@ async fn publish(control: &Arc<Control>, client: &Client, name: &str) -> Result<
         sleep(REFUSED_RETRY).await;
         return Ok(());
     }
+    let mut writer = log.writer().await?;
     let mut source = ask(control, end.position, false).await?;
     let known = log.last_announcement().await?.map(|(_, known)| known);
     let start = match source.answer {
@@ -180,7 +175,7 @@ async fn publish(control: &Arc<Control>, client: &Client, name: &str) -> Result<
         Answer::Snapshot(position, snapshot_end) => {
             control.note(format!("Writing a snapshot of {position} to the log"));
             let object = source.store_snapshot(&log, position, snapshot_end).await?;
-            let beginning = begin_with_snapshot(&log, &end, position, object).await?;
+            let beginning = begin_with_snapshot(&log, &mut writer, &end, position, object).await?;
             // This snapshot also serves the followers that have asked for one meanwhile.
             requests.take_wish_for_snapshot();
             if matches!(snapshot_end, SnapshotEnd::Marker(_)) {
@@ -193,19 +188,20 @@ async fn publish(control: &Arc<Control>, client: &Client, name: &str) -> Result<
     requests.set_id(start.id);
     control.report_state("publishing");
     control.report_sequence(start.next_sequence - 1);
-    Publisher::new(control, log, source, requests, start)
+    Publisher::new(control, (log, writer), source, requests, start)
         .run()
         .await
 }
 
 /// Announces the snapshot taken at `position`. The log starts over from that snapshot, whatever it held before.
 async fn begin_with_snapshot(
-    log: &Log,
+    log: &impl Broker,
+    writer: &mut impl Writer,
     end: &End,
     position: Position,
-    object: ObjectInfo,
+    object: StoredSnapshot,
 ) -> Result<Beginning> {
-    let now = log.end().await?;
+    let now = find_end(log).await?;
     if now.position != end.position {
         bail!("another server has written to it meanwhile");
     }
@@ -217,36 +213,31 @@ async fn begin_with_snapshot(
         next_sequence: sequence + 1,
         begin: sequence,
     };
-    announce(log, &known, sequence).await?;
+    announce(writer, &known, sequence).await?;
     Ok(Beginning {
         id: position.id,
         confirmed: position,
         db: 0,
         next_sequence: sequence + 1,
         last_snapshot: Some(known),
-        snapshot_bytes: object.size as u64,
+        snapshot_bytes: object.bytes,
     })
 }
 
 /// Writes a snapshot announcement to the log, where it must get the sequence number `sequence`.
-async fn announce(log: &Log, known: &Announcement, sequence: u64) -> Result<()> {
-    let message = PublishMessage::build()
-        .headers(known.headers())
-        .expected_last_sequence(sequence - 1);
-    let sent = log
-        .context
-        .send_publish(log.snapshots_subject(), message)
-        .await;
+async fn announce(writer: &mut impl Writer, known: &Announcement, sequence: u64) -> Result<()> {
+    let message = Message::Snapshot(known.clone());
+    let sent = writer.append(&message, sequence).await;
     let confirmed = sent.context("cannot announce a snapshot")?.await;
     confirmed.map(drop).context("cannot announce a snapshot")
 }
 
-impl<'a> Publisher<'a> {
+impl<'a, B: Broker> Publisher<'a, B> {
     fn new(
         control: &'a Arc<Control>,
-        log: Log,
+        (log, writer): (B, B::Writer),
         source: Source,
-        requests: Requests,
+        requests: Responder,
         start: Beginning,
     ) -> Self {
         let position = Position {
@@ -256,6 +247,7 @@ impl<'a> Publisher<'a> {
         Self {
             control,
             log,
+            writer,
             source,
             id: start.id,
             cutter: Cutter::new(position, DbIndex(start.db)),
@@ -326,17 +318,9 @@ impl<'a> Publisher<'a> {
     }
 
     async fn send(&mut self, changes: &Changes, sequence: u64) -> Result<()> {
-        // No message id: NATS would use it to drop duplicates, but followers detect those by their offsets.
-        let message = PublishMessage::build()
-            .headers(changes.headers())
-            .payload(changes.bytes.clone())
-            .expected_last_sequence(sequence - 1);
-        let subject = self.log.changes_subject();
-        let sent = self.log.context.send_publish(subject, message).await?;
-        self.confirmations.push_back(Box::pin(async move {
-            let ack = sent.await?;
-            Ok(ack.sequence)
-        }));
+        let message = Message::Changes(changes.clone());
+        let confirmation = self.writer.append(&message, sequence).await?;
+        self.confirmations.push_back(confirmation);
         Ok(())
     }
 
@@ -377,9 +361,8 @@ impl<'a> Publisher<'a> {
         let mut problem = format!("{error:#}");
         // Pause after a repeated failure: a reachable log may refuse every message, for example when it is full.
         let mut must_pause = std::mem::replace(&mut self.is_waiting, true);
-        if must_pause && is_timeout(error) {
-            // The connected NATS server may be cut off from its leader, although it still answers requests.
-            let _ignored = self.log.client.force_reconnect().await;
+        if must_pause {
+            self.writer.on_repeated_error(error).await;
         }
         loop {
             self.confirmations.clear();
@@ -390,7 +373,7 @@ impl<'a> Publisher<'a> {
             if std::mem::replace(&mut must_pause, true) {
                 sleep(RETRY).await;
             }
-            let resumed = match timeout(END_TIMEOUT, self.log.end()).await {
+            let resumed = match timeout(END_TIMEOUT, find_end(&self.log)).await {
                 Ok(Ok(end)) => self.resume(&end).await?,
                 Ok(Err(error)) => Err(error),
                 Err(_) => Err(anyhow!("its servers do not answer")),
@@ -460,7 +443,7 @@ impl<'a> Publisher<'a> {
         self.since_snapshot = 0;
         let control = Arc::clone(self.control);
         let log = self.log.clone();
-        self.running_snapshot = Some(tokio::spawn(async move {
+        self.running_snapshot = Some(spawn_local(async move {
             let mut source = ask(&control, None, true).await?;
             let Answer::Snapshot(position, end) = source.answer else {
                 bail!("the server has sent none");
@@ -493,17 +476,17 @@ impl<'a> Publisher<'a> {
             next_sequence: next_sequence.unwrap_or(sequence),
             begin: self.begin,
         };
-        if let Err(error) = announce(&self.log, &known, sequence).await {
+        if let Err(error) = announce(&mut self.writer, &known, sequence).await {
             return self.recover(&error).await;
         }
         self.next_sequence += 1;
         self.control.report_sequence(sequence);
-        self.snapshot_bytes = stored.object.size as u64;
+        self.snapshot_bytes = stored.object.bytes;
         if let Some(former) = self.last_snapshot.replace(known.clone()) {
             let control = Arc::clone(self.control);
             let log = self.log.clone();
-            self.removal.spawn(async move {
-                if let Err(error) = remove_before(&log, &former, &known).await {
+            self.removal.spawn_local(async move {
+                if let Err(error) = log.remove_before(&former, &known).await {
                     // The removal is tried again after the next snapshot.
                     let text = format!("Old messages and snapshots stay in the log: {error:#}");
                     control.report_problem("publishing", text);
@@ -512,19 +495,6 @@ impl<'a> Publisher<'a> {
         }
         Ok(())
     }
-}
-
-/// Whether `error` says that the log has not confirmed a message in time.
-fn is_timeout(error: &anyhow::Error) -> bool {
-    let error = error.downcast_ref::<PublishError>();
-    error.is_some_and(|error| error.kind() == PublishErrorKind::TimedOut)
-}
-
-/// Removes messages and snapshots that are older than the `former` snapshot. That snapshot stays, because followers
-/// may still be loading it.
-async fn remove_before(log: &Log, former: &Announcement, last: &Announcement) -> Result<()> {
-    log.forget(former.next_sequence).await?;
-    log.remove_snapshots(&[&former.object, &last.object]).await
 }
 
 fn ticks(period: Duration) -> Interval {

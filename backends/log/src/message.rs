@@ -3,7 +3,6 @@
 //! Invariant: a message is valid only if its checksum matches all its fields and its payload, because any program
 //! may write into the log by mistake.
 
-use async_nats::HeaderMap;
 use bytes::Bytes;
 use dovetail_base::crc64::Crc64;
 use dovetail_base::number::parse_u64;
@@ -29,13 +28,16 @@ const FIELDS: [&str; 11] = [
 ];
 const CHECKSUM: &str = "Dovetail-Checksum";
 
+/// The reason why a message is ignored.
+pub type Invalid = &'static str;
+
 /// A position in a replication stream. Two servers at the same position have executed the same changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Position {
+pub struct Position {
     /// The replication ID.
-    pub(crate) id: ReplicationId,
+    pub id: ReplicationId,
     /// The replication offset: the number of stream bytes before this position.
-    pub(crate) offset: u64,
+    pub offset: u64,
 }
 
 impl fmt::Display for Position {
@@ -46,7 +48,7 @@ impl fmt::Display for Position {
 
 /// Tells whether a message holds whole changes (the usual case), or one part of a change that is too long for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Part {
+pub enum Part {
     /// Whole commands and whole transactions.
     Whole,
     /// The beginning of a long change.
@@ -59,7 +61,8 @@ pub(crate) enum Part {
 
 impl Part {
     /// Whether the next message continues the same change.
-    pub(crate) const fn is_unfinished(self) -> bool {
+    #[must_use]
+    pub const fn is_unfinished(self) -> bool {
         matches!(self, Self::First | Self::Middle)
     }
 
@@ -80,84 +83,103 @@ impl Part {
 
 /// A part of the replication stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Changes {
+pub struct Changes {
     /// The position of the first byte.
-    pub(crate) start: Position,
+    pub start: Position,
     /// The database that is selected at the first byte of the message.
-    pub(crate) db: u32,
+    pub db: u32,
     /// The database that is selected after the last byte, unless the message ends within a change.
-    pub(crate) next_db: u32,
+    pub next_db: u32,
     /// Whether the message has whole changes, or which part of a long change it has.
-    pub(crate) part: Part,
+    pub part: Part,
     /// Commands in the Redis protocol.
-    pub(crate) bytes: Bytes,
+    pub bytes: Bytes,
 }
 
-/// Announces a snapshot in the object store.
+/// Announces a snapshot that the broker has stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Announcement {
+pub struct Announcement {
     /// The stream position that the log had reached when this announcement was written.
-    pub(crate) at: Position,
-    /// The name of the object.
-    pub(crate) object: String,
+    pub at: Position,
+    /// The name of the snapshot in the broker.
+    pub object: String,
     /// The position of the dataset in the snapshot.
-    pub(crate) snapshot: Position,
+    pub snapshot: Position,
     /// The sequence of the first message with changes that are not in the snapshot.
-    pub(crate) next_sequence: u64,
+    pub next_sequence: u64,
     /// The sequence of the announcement that begins the gapless part of the log. It is this announcement's own
     /// sequence if the log starts over with this snapshot.
-    pub(crate) begin: u64,
+    pub begin: u64,
 }
 
 /// A verified message of the log: either changes, or the announcement of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Message {
+pub enum Message {
+    /// A part of the replication stream.
     Changes(Changes),
+    /// A snapshot from which followers can start.
     Snapshot(Announcement),
 }
 
 impl Changes {
     /// The stream position just after the last byte of these changes.
-    pub(crate) fn end(&self) -> Position {
+    #[must_use]
+    pub fn end(&self) -> Position {
         Position {
             id: self.start.id,
             offset: self.start.offset + self.bytes.len() as u64,
         }
     }
-
-    /// The headers of the message. The bytes of the changes are its payload.
-    pub(crate) fn headers(&self) -> HeaderMap {
-        let mut fields = begin_fields(self.start);
-        fields[3] = self.db.to_string();
-        fields[4] = self.next_db.to_string();
-        self.part.word().clone_into(&mut fields[5]);
-        headers(&fields, &self.bytes)
-    }
-}
-
-impl Announcement {
-    /// The headers of the message, which has no payload.
-    pub(crate) fn headers(&self) -> HeaderMap {
-        let mut fields = begin_fields(self.at);
-        fields[6].clone_from(&self.object);
-        fields[7] = self.snapshot.id.to_string();
-        fields[8] = self.snapshot.offset.to_string();
-        fields[9] = self.next_sequence.to_string();
-        fields[10] = self.begin.to_string();
-        headers(&fields, b"")
-    }
 }
 
 impl Message {
-    /// Parses and verifies a message.
+    /// The headers, with their names.
+    #[must_use]
+    pub fn headers(&self) -> Vec<(&'static str, String)> {
+        let mut fields = [const { String::new() }; FIELDS.len()];
+        let at = match self {
+            Self::Changes(changes) => {
+                fields[3] = changes.db.to_string();
+                fields[4] = changes.next_db.to_string();
+                changes.part.word().clone_into(&mut fields[5]);
+                changes.start
+            }
+            Self::Snapshot(known) => {
+                fields[6].clone_from(&known.object);
+                fields[7] = known.snapshot.id.to_string();
+                fields[8] = known.snapshot.offset.to_string();
+                fields[9] = known.next_sequence.to_string();
+                fields[10] = known.begin.to_string();
+                known.at
+            }
+        };
+        FORMAT.clone_into(&mut fields[0]);
+        fields[1] = at.id.to_string();
+        fields[2] = at.offset.to_string();
+        let checksum = checksum(fields.iter().map(String::as_str), &self.payload());
+        let headers = FIELDS.into_iter().zip(fields);
+        let headers = headers.filter(|(_, value)| !value.is_empty());
+        headers.chain([(CHECKSUM, checksum)]).collect()
+    }
+
+    /// The bytes of the changes. An announcement has none.
+    #[must_use]
+    pub fn payload(&self) -> Bytes {
+        match self {
+            Self::Changes(changes) => changes.bytes.clone(),
+            Self::Snapshot(_) => Bytes::new(),
+        }
+    }
+
+    /// Parses and verifies a message. `header` finds the value of a header by its name.
     ///
     /// # Errors
     /// When the message is damaged, or no Dovetail server has written it. The text gives the reason.
-    pub(crate) fn read(headers: Option<&HeaderMap>, payload: &Bytes) -> Result<Self, &'static str> {
-        let text = |name: &str| {
-            let value = headers.and_then(|headers| headers.get(name));
-            value.map_or("", |value| value.as_str())
-        };
+    pub fn read<'a>(
+        header: impl Fn(&str) -> Option<&'a str>,
+        payload: &Bytes,
+    ) -> Result<Self, Invalid> {
+        let text = |name: &str| header(name).unwrap_or_default();
         let fields = FIELDS.map(text);
         if fields[0].is_empty() {
             return Err("another program has written it");
@@ -197,26 +219,6 @@ impl Message {
     }
 }
 
-fn begin_fields(at: Position) -> [String; FIELDS.len()] {
-    let mut fields = [const { String::new() }; FIELDS.len()];
-    FORMAT.clone_into(&mut fields[0]);
-    fields[1] = at.id.to_string();
-    fields[2] = at.offset.to_string();
-    fields
-}
-
-fn headers(fields: &[String; FIELDS.len()], payload: &[u8]) -> HeaderMap {
-    let mut headers = HeaderMap::new();
-    for (name, value) in FIELDS.into_iter().zip(fields) {
-        if !value.is_empty() {
-            headers.insert(name, value.as_str());
-        }
-    }
-    let checksum = checksum(fields.iter().map(String::as_str), payload);
-    headers.insert(CHECKSUM, checksum.as_str());
-    headers
-}
-
 /// Computes the CRC-64 (as in snapshots) of all fields, each followed by a line end, and of the payload.
 fn checksum<'a>(fields: impl Iterator<Item = &'a str>, payload: &[u8]) -> String {
     let mut checksum = Crc64::new();
@@ -246,12 +248,25 @@ mod tests {
         }
     }
 
+    /// Reads `message` with another payload, and with some headers replaced.
+    fn read(
+        message: &Message,
+        replaced: &[(&str, &str)],
+        payload: &Bytes,
+    ) -> Result<Message, Invalid> {
+        let headers = message.headers();
+        let header = |name: &str| {
+            let written = headers.iter().map(|(name, value)| (*name, value.as_str()));
+            let mut all = replaced.iter().copied().chain(written);
+            all.find(|header| header.0 == name).map(|header| header.1)
+        };
+        Message::read(header, payload)
+    }
+
     #[test]
     fn a_message_is_read_as_it_was_written() {
         let changes = changes();
         assert_eq!(changes.end().offset, 114);
-        let read = Message::read(Some(&changes.headers()), &changes.bytes);
-        assert_eq!(read, Ok(Message::Changes(changes.clone())));
         let announcement = Announcement {
             at: changes.end(),
             object: "x-7".to_owned(),
@@ -259,30 +274,26 @@ mod tests {
             next_sequence: 12,
             begin: 2,
         };
-        let read = Message::read(Some(&announcement.headers()), &Bytes::new());
-        assert_eq!(read, Ok(Message::Snapshot(announcement)));
+        for message in [Message::Changes(changes), Message::Snapshot(announcement)] {
+            assert_eq!(read(&message, &[], &message.payload()), Ok(message));
+        }
     }
 
     #[test]
     fn a_damaged_or_foreign_message_is_refused() {
-        let changes = changes();
+        let message = Message::Changes(changes());
+        let payload = message.payload();
         let other = Bytes::from_static(b"*1\r\n$4\r\nPONG\r\n");
-        let read = Message::read(Some(&changes.headers()), &other);
-        assert_eq!(read, Err("it is damaged"));
-        let mut headers = changes.headers();
-        headers.insert("Dovetail-Offset", "101");
-        assert_eq!(
-            Message::read(Some(&headers), &changes.bytes),
-            Err("it is damaged")
-        );
-        headers.insert("Dovetail-Format", "2");
-        let newer = Message::read(Some(&headers), &changes.bytes);
+        assert_eq!(read(&message, &[], &other), Err("it is damaged"));
+        let moved = read(&message, &[("Dovetail-Offset", "101")], &payload);
+        assert_eq!(moved, Err("it is damaged"));
+        let newer = read(&message, &[("Dovetail-Format", "2")], &payload);
         assert_eq!(
             newer,
             Err("a newer version has written it: update this server")
         );
         assert_eq!(
-            Message::read(None, &other),
+            Message::read(|_| None, &other),
             Err("another program has written it")
         );
     }

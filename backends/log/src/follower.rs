@@ -1,32 +1,26 @@
-//! Reads changes from the JetStream log for a replica.
+//! Reads changes from the log for a replica.
 //!
 //! Shape: the follower acts as the engine's primary. It answers `PSYNC` with the messages after the requested
 //! position, or with the last announced snapshot. It compares offsets to skip messages, or parts of messages, that
 //! the engine has already. If a message is missing, the engine stops before the gap, and gets a new snapshot.
 //! Invariant: the engine gets each byte of the stream once, and in order.
 
+use crate::broker::Broker;
 use crate::control::Control;
-use crate::log::{Log, Start};
+use crate::log::{Start, find};
 use crate::message::{Announcement, Message, Position};
 use crate::pipe::TaskEnd;
-use anyhow::{Context as _, Result, anyhow, bail};
-use async_nats::Client;
-use async_nats::connection::State;
+use anyhow::{Context as _, Result, bail};
 use dovetail_aof::{AofItem, Reader};
 use dovetail_base::number::parse_u64;
 use dovetail_core::psync::ReplicationId;
 use futures_util::StreamExt as _;
 use std::time::Duration;
-use tokio::io::AsyncReadExt as _;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 /// After so long without a message, the follower checks whether the log was replaced, and whether it has more
 /// messages.
 const SILENCE: Duration = Duration::from_secs(5);
-/// The time between two checks of the connection to NATS.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// Bytes of a snapshot that are sent to the engine at a time.
-const PIECE_BYTES: usize = 256 << 10;
 
 /// A gap in the log: changes that the follower needs are missing there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,15 +33,14 @@ pub(crate) struct Gap {
 
 /// Serves one connection of the engine until it ends. `gap` is the gap in the log that the previous connection
 /// found.
-pub(crate) async fn serve(
+pub(crate) async fn serve<B: Broker>(
     control: &Control,
-    client: &Client,
-    name: &str,
+    client: &B::Client,
     pipe: TaskEnd,
     gap: &mut Option<Gap>,
 ) {
     let ended = tokio::select! {
-        ended = follow(control, client, name, &pipe, gap) => ended,
+        ended = follow::<B>(control, client, &pipe, gap) => ended,
         () = control.until_primary(true) => Ok(()),
     };
     match ended {
@@ -58,10 +51,9 @@ pub(crate) async fn serve(
     }
 }
 
-async fn follow(
+async fn follow<B: Broker>(
     control: &Control,
-    client: &Client,
-    name: &str,
+    client: &B::Client,
     pipe: &TaskEnd,
     gap: &mut Option<Gap>,
 ) -> Result<()> {
@@ -70,7 +62,7 @@ async fn follow(
         let line = format!("-NOMASTERLINK {why}\r\n");
         pipe.send(line.into_bytes()).await
     };
-    let log = match Log::open(client, name).await {
+    let log = match B::open(client).await {
         Ok(log) => log,
         Err(error) => {
             refuse("The log cannot be reached").await?;
@@ -81,7 +73,7 @@ async fn follow(
         gap.filter(|gap| position.is_some_and(|position| position.offset == gap.offset));
     let start = match position {
         Some(position) if known_gap.is_none() => {
-            log.find(position).await?.map(|start| (start, position))
+            find(&log, position).await?.map(|start| (start, position))
         }
         _ => None,
     };
@@ -97,10 +89,10 @@ async fn follow(
                 known_gap.is_none_or(|gap| known.next_sequence >= gap.sequence)
             };
             let Some(known) = announced.filter(is_new) else {
-                let question = client.request(log.publisher_subject(), "snapshot".into());
-                let why = match question.await {
-                    Ok(_) => "The log lacks changes, and a new snapshot is on its way",
-                    Err(_) => "The log lacks changes, and no primary writes a new snapshot",
+                let why = if log.ask_for_snapshot().await {
+                    "The log lacks changes, and a new snapshot is on its way"
+                } else {
+                    "The log lacks changes, and no primary writes a new snapshot"
                 };
                 refuse(why).await?;
                 bail!("{why}");
@@ -117,19 +109,7 @@ async fn follow(
     tokio::select! {
         ended = send_changes(control, &log, pipe, start, offset, gap) => ended,
         ended = skip_acknowledgements(pipe) => ended,
-        () = until_cut_off(client) => bail!("its servers cannot be reached"),
-    }
-}
-
-/// Returns when two checks in a row find no connection to a NATS server.
-async fn until_cut_off(client: &Client) {
-    let mut looks = 0;
-    while looks < 2 {
-        sleep(LOOK_INTERVAL).await;
-        looks = match client.connection_state() {
-            State::Connected => 0,
-            State::Pending | State::Disconnected => looks + 1,
-        };
+        () = log.until_cut_off() => bail!("its servers cannot be reached"),
     }
 }
 
@@ -174,30 +154,22 @@ async fn skip_acknowledgements(pipe: &TaskEnd) -> Result<()> {
     Ok(())
 }
 
-async fn send_snapshot(log: &Log, pipe: &TaskEnd, known: &Announcement) -> Result<()> {
-    let object = log.snapshots.get(&known.object).await;
-    let mut object =
-        object.with_context(|| format!("cannot read the snapshot {}", known.object))?;
+async fn send_snapshot(log: &impl Broker, pipe: &TaskEnd, known: &Announcement) -> Result<()> {
+    let found = log.get_snapshot(&known.object).await;
+    let (bytes, mut pieces) =
+        found.with_context(|| format!("cannot read the snapshot {}", known.object))?;
     let Position { id, offset } = known.snapshot;
-    let line = format!("+FULLRESYNC {id} {offset}\r\n${}\r\n", object.info.size);
+    let line = format!("+FULLRESYNC {id} {offset}\r\n${bytes}\r\n");
     pipe.send(line.into_bytes()).await?;
-    loop {
-        let mut piece = vec![0; PIECE_BYTES];
-        let len = object
-            .read(&mut piece)
-            .await
-            .context("the snapshot is damaged")?;
-        if len == 0 {
-            return Ok(());
-        }
-        piece.truncate(len);
-        pipe.send(piece).await?;
+    while let Some(piece) = pieces.next().await {
+        pipe.send(piece.context("the snapshot is damaged")?).await?;
     }
+    Ok(())
 }
 
 async fn send_changes(
     control: &Control,
-    log: &Log,
+    log: &impl Broker,
     pipe: &TaskEnd,
     start: Start,
     mut offset: u64,
@@ -212,26 +184,23 @@ async fn send_changes(
                 bail!("it was replaced by an older one or an empty one");
             }
             if newest > last {
-                // Messages exist but do not arrive: the NATS server that was sending them may have been killed.
+                // Messages exist but do not arrive: the server that was sending them may have been killed.
                 control.note(format!("Reading the log again from message {}", last + 1));
                 messages = log.read_from(last + 1).await?;
             }
             pipe.report_alive();
             continue;
         };
-        let message = next
+        let (sequence, message) = next
             .context("the log has ended")?
             .context("cannot read the log")?;
-        last = message
-            .info()
-            .map_err(|error| anyhow!("{error}"))?
-            .stream_sequence;
+        last = sequence;
         control.report_sequence(last);
         let position = Position {
             id: start.id,
             offset,
         };
-        let changes = match Message::read(message.headers.as_ref(), &message.payload) {
+        let changes = match message {
             Ok(Message::Changes(changes)) => changes,
             Ok(Message::Snapshot(known)) if known.begin == last && known.snapshot != position => {
                 control.note(format!(
@@ -249,7 +218,6 @@ async fn send_changes(
         };
         let end = changes.end().offset;
         if changes.start.offset > offset {
-            let sequence = last;
             *gap = Some(Gap { offset, sequence });
             let missing = changes.start.offset - offset;
             bail!(

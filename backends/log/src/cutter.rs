@@ -14,7 +14,7 @@ use dovetail_base::number::parse_u64;
 use dovetail_core::psync::ReplicationId;
 use dovetail_seam::replication::Boundary;
 
-/// The target size of a message. It is well below 1 MiB, because NATS servers refuse larger messages.
+/// The target size of a message. It is well below 1 MiB, because brokers refuse larger messages.
 const MESSAGE_BYTES: u64 = 256 << 10;
 
 /// Buffers the replication stream and cuts it into messages.

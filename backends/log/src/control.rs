@@ -1,4 +1,4 @@
-//! The state that the engine and the JetStream thread share: the role, new connections, and reports for INFO.
+//! The state that the engine and the thread of the log share: the role, new connections, and reports for INFO.
 
 use crate::pipe::{EngineEnd, TaskEnd, pipe};
 use dovetail_seam::poller::Wake;
@@ -15,7 +15,7 @@ struct Reports {
     opened: VecDeque<EngineEnd>,
 }
 
-/// The state that the engine and the JetStream thread share.
+/// The state that the engine and the thread of the log share.
 #[derive(Debug)]
 pub(crate) struct Control {
     reports: Mutex<Reports>,
@@ -39,7 +39,7 @@ impl Control {
         crate::lock(&self.reports)
     }
 
-    /// Tells the JetStream thread the new role of the server. `None` means that the server shuts down.
+    /// Tells the thread of the log the new role of the server. `None` means that the server shuts down.
     pub(crate) fn set_role(&self, role: Option<LinkRole>) {
         self.role.send_replace(role);
     }
@@ -66,7 +66,7 @@ impl Control {
         self.role.borrow().is_none()
     }
 
-    /// Returns the state of the JetStream link, for INFO.
+    /// Returns the state of the link, for INFO.
     pub(crate) fn status(&self) -> LinkStatus {
         self.lock().status.clone()
     }
@@ -108,7 +108,7 @@ impl Control {
         self.waker.wake();
     }
 
-    /// Takes the next line that the JetStream thread has queued for the server's log.
+    /// Takes the next line that the thread of the log has queued for the server's log.
     pub(crate) fn take_notice(&self) -> Option<LinkNotice> {
         self.lock().notices.pop_front()
     }

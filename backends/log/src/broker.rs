@@ -1,0 +1,111 @@
+//! What a message broker must offer to carry the log.
+//!
+//! Each message of the log has a *sequence*. Sequences begin with 1, and grow. A broker may skip some.
+
+#![expect(async_fn_in_trait, reason = "all futures stay on one thread")]
+
+use crate::message::{Announcement, Invalid, Message};
+use crate::requests::Requests;
+use anyhow::Result;
+use futures_util::future::LocalBoxFuture;
+use futures_util::stream::LocalBoxStream;
+use std::rc::Rc;
+use tokio::io::AsyncRead;
+
+/// The range of the sequences in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Extent {
+    /// The first sequence.
+    pub first: u64,
+    /// The last sequence. Lower than `first` if the log is empty.
+    pub last: u64,
+}
+
+/// A snapshot that the broker has stored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredSnapshot {
+    /// The name by which the broker finds it.
+    pub name: String,
+    /// Its length.
+    pub bytes: u64,
+}
+
+/// Messages in the order of the log, each with its sequence. The stream waits for new ones.
+pub type Messages = LocalBoxStream<'static, Result<(u64, Result<Message, Invalid>)>>;
+
+/// The bytes of a snapshot, in order.
+pub type Pieces = LocalBoxStream<'static, Result<Vec<u8>>>;
+
+/// A future that gives the sequence of a message once the log has stored it.
+pub type Confirmation = LocalBoxFuture<'static, Result<u64>>;
+
+/// A handle to one log in a broker: its messages, its snapshots, and the requests to its primary.
+///
+/// A method fails when the broker refuses, or does not answer in time. The caller tries again later.
+#[expect(clippy::missing_errors_doc, reason = "the same for all methods")]
+pub trait Broker: Clone + 'static {
+    /// The name of the replication link.
+    const NAME: &'static str;
+    /// Where the log is.
+    type Address: Send;
+    /// The connection, which outlives failures of the broker.
+    type Client;
+    /// Appends messages to the log.
+    type Writer: Writer;
+
+    /// Checks the value of `replication-log`, for the log `name`. An error does not quote it, because it may contain a
+    /// password.
+    fn parse(addresses: &str, name: &str) -> Result<Self::Address>;
+    /// Begins to connect. Fails only if another attempt cannot help.
+    async fn connect(address: Self::Address) -> Result<Self::Client>;
+    /// Opens the log. Creates what is missing in the broker.
+    async fn open(client: &Self::Client) -> Result<Self>;
+    /// Returns when the connection is known to be lost.
+    async fn until_cut_off(&self);
+
+    /// Returns the first and the last sequence.
+    async fn extent(&self) -> Result<Extent>;
+    /// Reads the message with this sequence. `None` if it is missing or invalid.
+    async fn read(&self, sequence: u64) -> Result<Option<Message>>;
+    /// Reads all messages from `sequence` on.
+    async fn read_from(&self, sequence: u64) -> Result<Messages>;
+    /// Finds the last valid message that announces a snapshot, and returns it with its sequence.
+    async fn last_announcement(&self) -> Result<Option<(u64, Announcement)>>;
+    /// Prepares to append messages.
+    async fn writer(&self) -> Result<Self::Writer>;
+
+    /// Stores all bytes of `content`. The name of the result begins with `name`.
+    async fn put_snapshot(
+        &self,
+        name: &str,
+        content: impl AsyncRead + Unpin,
+    ) -> Result<StoredSnapshot>;
+    /// Returns the length and the bytes of a snapshot.
+    async fn get_snapshot(&self, name: &str) -> Result<(u64, Pieces)>;
+    /// The length of a snapshot. 0 if it is missing.
+    async fn snapshot_bytes(&self, name: &str) -> u64;
+    /// Removes what a failed [`Self::put_snapshot`] has stored.
+    async fn discard_snapshot(&self, name: &str);
+    /// Removes the messages and snapshots that are older than the `former` snapshot. That one stays beside the `last`
+    /// one, because followers may still be loading it.
+    async fn remove_before(&self, former: &Announcement, last: &Announcement) -> Result<()>;
+
+    /// Subscribes to the requests of other servers. The returned future answers them until it is dropped.
+    async fn answer(&self, requests: Rc<Requests>) -> Result<LocalBoxFuture<'static, ()>>;
+    /// Asks whether another primary writes to the log. If so, returns its answer: its replication ID.
+    async fn other_primary(&self) -> Result<Option<String>>;
+    /// Asks the primary for a new snapshot. Returns whether it has answered.
+    async fn ask_for_snapshot(&self) -> bool;
+}
+
+/// Appends the messages of one primary.
+///
+/// Invariant: once another writer has appended a message, the log refuses the next message of this one.
+#[expect(clippy::missing_errors_doc, reason = "as for `Broker`")]
+pub trait Writer {
+    /// Sends `message` without waiting for its confirmation. `sequence` follows those of all messages before it. A broker
+    /// that skips sequences may give the message a later one.
+    async fn append(&mut self, message: &Message, sequence: u64) -> Result<Confirmation>;
+    /// Is told of an error that has followed another one, with no confirmation between them.
+    async fn on_repeated_error(&mut self, _error: &anyhow::Error) {}
+}

@@ -1,0 +1,157 @@
+//! The replication backend that sends the replication stream through the log of a message broker.
+//!
+//! | module | what it does |
+//! | --- | --- |
+//! | `broker` | the trait that each broker implements in a package of its own |
+//! | `publisher` | writes the changes of a primary to the log |
+//! | `follower` | reads them from there for a replica |
+//! | `requests` | what servers ask the one that writes to the log |
+//! | `source` | asks the engine for its changes and for snapshots |
+//! | `cutter` | cuts the stream of changes into messages |
+//! | `message` | the format of the messages |
+//! | `log` | finds positions in the log |
+//! | `pipe` | a connection with the engine through memory |
+//! | `control` | the role of the server, and the state for INFO |
+//!
+//! Shape: to the primary the log is a replica, and to its followers it is the primary. So both use what replication has
+//! already: offsets, the backlog, snapshots that are verified before old data are given up, and reconnecting. All work
+//! with the network happens on a thread of this package.
+
+#![forbid(unsafe_code)]
+
+mod broker;
+mod control;
+mod cutter;
+mod follower;
+mod log;
+mod message;
+mod pipe;
+mod publisher;
+mod requests;
+mod source;
+
+pub use broker::{Broker, Confirmation, Extent, Messages, Pieces, StoredSnapshot, Writer};
+pub use message::{Announcement, Changes, Invalid, Message, Part, Position};
+pub use requests::Requests;
+
+use anyhow::{Context as _, Result};
+use control::Control;
+use dovetail_seam::poller::Wake;
+use dovetail_seam::replication::{
+    ChangeBatch, LinkConnection, LinkNotice, LinkRole, LinkStatus, ReplicationLink,
+};
+use pipe::TaskEnd;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::task::LocalSet;
+
+/// The replication link that carries changes between servers through a log.
+#[derive(Debug)]
+pub struct LogLink {
+    name: &'static str,
+    control: Arc<Control>,
+    followers: UnboundedSender<TaskEnd>,
+}
+
+impl LogLink {
+    /// Starts the thread for the log `name` on the brokers at `addresses`. It connects in the background.
+    /// `waker` wakes the event loop.
+    ///
+    /// # Errors
+    /// When an address is invalid, or the thread cannot start.
+    pub fn start<B: Broker>(addresses: &str, name: &str, waker: Arc<dyn Wake>) -> Result<Self> {
+        let address = B::parse(addresses, name)?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build();
+        let runtime = runtime.context("cannot start the thread for replication-log")?;
+        let control = Arc::new(Control::new(waker));
+        let (followers, requests) = unbounded_channel();
+        let shared = Arc::clone(&control);
+        let thread = std::thread::Builder::new().name("replication-log".to_owned());
+        let work = move || LocalSet::new().block_on(&runtime, run::<B>(shared, address, requests));
+        let thread = thread.spawn(work);
+        thread.context("cannot start the thread for replication-log")?;
+        Ok(Self {
+            name: B::NAME,
+            control,
+            followers,
+        })
+    }
+}
+
+async fn run<B: Broker>(
+    control: Arc<Control>,
+    address: B::Address,
+    requests: UnboundedReceiver<TaskEnd>,
+) {
+    let client = match B::connect(address).await {
+        Ok(client) => client,
+        Err(error) => {
+            return control
+                .report_problem("failed", format!("Cannot use replication-log: {error}"));
+        }
+    };
+    tokio::select! {
+        () = publisher::run::<B>(&control, &client) => {}
+        () = serve_followers::<B>(&control, &client, requests) => {}
+    }
+}
+
+/// Serves the connections of the engine one after the other, because a replica has one primary at a time.
+async fn serve_followers<B: Broker>(
+    control: &Control,
+    client: &B::Client,
+    mut requests: UnboundedReceiver<TaskEnd>,
+) {
+    let mut gap = None;
+    while let Some(pipe) = requests.recv().await {
+        follower::serve::<B>(control, client, pipe, &mut gap).await;
+    }
+}
+
+impl ReplicationLink for LogLink {
+    fn name(&self) -> &'static str {
+        self.name
+    }
+
+    /// Always false: the log gets the changes over a connection, as a replica does, and not through `send`.
+    fn is_active(&self) -> bool {
+        false
+    }
+
+    fn send(&mut self, _changes: ChangeBatch<'_>) {}
+
+    fn set_role(&mut self, role: LinkRole) {
+        self.control.set_role(Some(role));
+    }
+
+    fn accept(&mut self) -> Option<Box<dyn LinkConnection>> {
+        Some(Box::new(self.control.accept()?))
+    }
+
+    fn connect(&mut self) -> Option<Box<dyn LinkConnection>> {
+        let (engine, task) = self.control.pipe();
+        self.followers.send(task).ok()?;
+        Some(Box::new(engine))
+    }
+
+    fn status(&self) -> Option<LinkStatus> {
+        Some(self.control.status())
+    }
+
+    fn take_notice(&mut self) -> Option<LinkNotice> {
+        self.control.take_notice()
+    }
+}
+
+impl Drop for LogLink {
+    fn drop(&mut self) {
+        self.control.set_role(None);
+    }
+}
+
+/// Locks `mutex`. A panicked thread cannot have left the data of this package half changed, so poisoning is ignored.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

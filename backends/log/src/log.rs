@@ -1,0 +1,116 @@
+//! Finds positions in the log: its end, and the message at which a follower continues.
+//!
+//! Invariant: an invalid message counts as missing. So messages that another program writes into the log never
+//! affect the changes that a follower reads.
+
+use crate::broker::{Broker, Extent};
+use crate::message::{Changes, Message, Position};
+use anyhow::Result;
+use dovetail_core::psync::ReplicationId;
+
+/// The end of the log, where a publisher appends its next message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct End {
+    /// Where the last complete change ends. `None` if the log has no valid message.
+    pub(crate) position: Option<Position>,
+    /// The database that is selected at `position`.
+    pub(crate) db: u32,
+    /// The sequence of the last message, valid or not.
+    pub(crate) last: u64,
+}
+
+/// Where a follower continues to read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Start {
+    /// The sequence of the first message to read.
+    pub(crate) sequence: u64,
+    /// The replication ID of the next changes.
+    pub(crate) id: ReplicationId,
+}
+
+/// Finds the end of the last complete change in the log, where a publisher continues.
+pub(crate) async fn find_end(log: &impl Broker) -> Result<End> {
+    let Extent { first, last } = log.extent().await?;
+    for sequence in (first.max(1)..=last).rev() {
+        let (position, db) = match log.read(sequence).await? {
+            // Skip a long change whose last part is missing: the publisher writes that change again.
+            Some(Message::Changes(changes)) if changes.part.is_unfinished() => continue,
+            Some(Message::Changes(changes)) => (changes.end(), changes.next_db),
+            Some(Message::Snapshot(known)) if known.begin == sequence => (known.at, 0),
+            Some(Message::Snapshot(_)) | None => continue,
+        };
+        return Ok(End {
+            position: Some(position),
+            db,
+            last,
+        });
+    }
+    Ok(End {
+        position: None,
+        db: 0,
+        last,
+    })
+}
+
+/// Finds the message at which a follower continues, if it has executed everything before `position`. `None` if
+/// the log lacks some of the changes after `position`.
+pub(crate) async fn find(log: &impl Broker, position: Position) -> Result<Option<Start>> {
+    let Some((_, known)) = log.last_announcement().await? else {
+        return Ok(None);
+    };
+    let extent = log.extent().await?;
+    if known.snapshot == position && extent.first <= known.next_sequence {
+        let sequence = known.next_sequence;
+        let id = next_id(log, sequence, extent.last, position).await?;
+        return Ok(Some(Start { sequence, id }));
+    }
+    // Binary search for the last message that begins before `position`: it has the follower's last change.
+    let mut low = known.begin.max(extent.first);
+    let mut high = extent.last + 1;
+    let mut found = None;
+    while low < high {
+        let middle = low + (high - low) / 2;
+        match next_changes(log, middle, high).await? {
+            Some((sequence, changes)) if changes.start.offset < position.offset => {
+                found = Some((sequence, changes));
+                low = sequence + 1;
+            }
+            _ => high = middle,
+        }
+    }
+    let Some((sequence, changes)) = found else {
+        return Ok(None);
+    };
+    if changes.start.id != position.id || changes.end().offset < position.offset {
+        return Ok(None);
+    }
+    let id = if changes.end() == position {
+        next_id(log, sequence + 1, extent.last, position).await?
+    } else {
+        position.id
+    };
+    Ok(Some(Start { sequence, id }))
+}
+
+/// The replication ID of the changes that follow `position`. It differs from the ID in `position` after a change
+/// of the primary.
+async fn next_id(
+    log: &impl Broker,
+    from: u64,
+    last: u64,
+    position: Position,
+) -> Result<ReplicationId> {
+    let next = next_changes(log, from, last + 1).await?;
+    let next = next.filter(|(_, next)| next.start.offset == position.offset);
+    Ok(next.map_or(position.id, |(_, next)| next.start.id))
+}
+
+/// The first message that has changes, among the sequences `from..end`.
+async fn next_changes(log: &impl Broker, from: u64, end: u64) -> Result<Option<(u64, Changes)>> {
+    for sequence in from..end {
+        if let Some(Message::Changes(changes)) = log.read(sequence).await? {
+            return Ok(Some((sequence, changes)));
+        }
+    }
+    Ok(None)
+}

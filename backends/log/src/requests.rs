@@ -1,0 +1,61 @@
+//! Requests from other servers to the primary that writes to the log. They are not part of the log.
+
+use crate::broker::Broker;
+use anyhow::Result;
+use dovetail_core::psync::ReplicationId;
+use std::cell::Cell;
+use std::rc::Rc;
+use tokio::task::{JoinHandle, spawn_local};
+
+/// The state that the publisher shares with the task that answers.
+#[derive(Debug, Default)]
+pub struct Requests {
+    id: Cell<Option<ReplicationId>>,
+    /// Set when a follower needs a new snapshot, because the log no longer has the changes that it lacks.
+    wants_snapshot: Cell<bool>,
+}
+
+impl Requests {
+    /// The request that asks which primary writes to the log.
+    pub const WHO: &'static str = "who";
+    /// The request for a new snapshot.
+    pub const SNAPSHOT: &'static str = "snapshot";
+
+    /// Takes a request, and returns the answer: the replication ID of this server, once it is known.
+    pub fn answer(&self, request: &[u8]) -> String {
+        if request == Self::SNAPSHOT.as_bytes() {
+            self.wants_snapshot.set(true);
+        }
+        self.id.get().map(|id| id.to_string()).unwrap_or_default()
+    }
+}
+
+/// Answers the requests of other servers until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Responder {
+    task: JoinHandle<()>,
+    requests: Rc<Requests>,
+}
+
+impl Responder {
+    pub(crate) async fn start(log: &impl Broker) -> Result<Self> {
+        let requests = Rc::<Requests>::default();
+        let task = spawn_local(log.answer(Rc::clone(&requests)).await?);
+        Ok(Self { task, requests })
+    }
+
+    /// Whether a follower has asked for a new snapshot since the last call.
+    pub(crate) fn take_wish_for_snapshot(&self) -> bool {
+        self.requests.wants_snapshot.take()
+    }
+
+    pub(crate) fn set_id(&self, id: ReplicationId) {
+        self.requests.id.set(Some(id));
+    }
+}
+
+impl Drop for Responder {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
