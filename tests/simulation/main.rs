@@ -5,6 +5,7 @@
 
 mod building;
 mod clusters;
+mod linearizable;
 mod log;
 mod recovery;
 mod search;

@@ -1,11 +1,11 @@
 //! Simulated clusters: servers, clients, and random faults from a seed.
 
 mod failover;
-mod group;
+pub(crate) mod group;
 mod hash_slots;
 mod key_moves;
 mod manual_failover;
-mod monitored_group;
+pub(crate) mod monitored_group;
 mod rapid_faults;
 mod regressions;
 mod replicas;
@@ -16,7 +16,7 @@ mod sentinel_failover;
 mod single_server;
 mod slot_group;
 mod slot_moves;
-mod slot_servers;
+pub(crate) mod slot_servers;
 mod slot_takeovers;
 mod writer;
 
@@ -37,7 +37,11 @@ fn run(runs: u64, scenario: &dyn Fn(&mut Cluster) -> Result<(), String>) {
 }
 
 /// The same, for slow scenarios: an ordinary run has few seeds, and a long run `long` times as many.
-fn run_more(runs: u64, long: u64, scenario: &dyn Fn(&mut Cluster) -> Result<(), String>) {
+pub(crate) fn run_more(
+    runs: u64,
+    long: u64,
+    scenario: &dyn Fn(&mut Cluster) -> Result<(), String>,
+) {
     seeds::hold(runs, long, &|seed| {
         let mut cluster = Cluster::new(seed);
         let ended = seeds::catch(|| scenario(&mut cluster));

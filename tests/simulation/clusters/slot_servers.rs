@@ -17,17 +17,17 @@ const AGREEMENT: Micros = Micros::from_secs(60);
 const PACE: Micros = Micros::from_millis(100);
 
 /// The nodes of a cluster, and clients that write to it.
-pub(super) struct SlotServers {
+pub(crate) struct SlotServers {
     /// The first ones begin as primaries, with equal parts of the slots.
-    pub(super) nodes: Vec<NodeId>,
+    pub(crate) nodes: Vec<NodeId>,
     /// The disk of each node.
-    pub(super) disks: Vec<SimDisk>,
+    pub(crate) disks: Vec<SimDisk>,
     pub(super) writers: Writers,
 }
 
 impl SlotServers {
     /// Creates a cluster as `redis-cli --cluster create` does.
-    pub(super) fn new(
+    pub(crate) fn new(
         cluster: &mut Cluster,
         primaries: usize,
         replicas: usize,
@@ -144,7 +144,7 @@ impl SlotServers {
 }
 
 /// The text of a CLUSTER subcommand without arguments; empty if the node does not answer.
-pub(super) fn ask(cluster: &mut Cluster, node: NodeId, subcommand: &str) -> String {
+pub(crate) fn ask(cluster: &mut Cluster, node: NodeId, subcommand: &str) -> String {
     let reply = cluster.ask(node, &["CLUSTER", subcommand]);
     reply.map(|reply| reply.text()).unwrap_or_default()
 }

@@ -106,6 +106,8 @@ pub struct Cluster {
     nodes: Vec<Node>,
     /// When the timer of each node expires. Beside each other, they are compared quickly.
     dues: Vec<Micros>,
+    /// The machines that no repair starts again.
+    retired: Vec<NodeId>,
     events: VecDeque<String>,
 }
 
@@ -126,6 +128,7 @@ impl Cluster {
             rng: Rng::new(seed ^ 0xc105),
             nodes: Vec::new(),
             dues: Vec::new(),
+            retired: Vec::new(),
             events: VecDeque::new(),
         }
     }
@@ -362,6 +365,13 @@ impl Cluster {
         self.note_due(node.0);
     }
 
+    /// Turns a machine off for ever.
+    pub fn retire(&mut self, node: NodeId) {
+        self.kill(node, CrashKind::Power);
+        self.log_event("it never returns");
+        self.retired.push(node);
+    }
+
     /// Pauses a program. The operating system still accepts connections and bytes for it.
     pub fn freeze(&mut self, node: NodeId) {
         self.log_event(&format!("{} freezes", self.name(node)));
@@ -440,7 +450,7 @@ impl Cluster {
             }
             self.nodes[from.0].repair();
             self.note_due(from.0);
-            if !self.is_alive(from) {
+            if !self.is_alive(from) && !self.retired.contains(&from) {
                 self.start(from);
             }
         }

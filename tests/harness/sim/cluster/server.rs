@@ -75,6 +75,16 @@ impl ServerProgram {
         self.disk.clone()
     }
 
+    /// Removes all files but the configuration from the disk of a server that does not run.
+    ///
+    /// # Panics
+    /// When it is not the disk of a server.
+    pub fn wipe(disk: &SimDisk) {
+        let config = disk.peek(&Self::config_file()).expect("a server's disk");
+        disk.wipe();
+        disk.put_file(&Self::config_file(), &config);
+    }
+
     fn config_file() -> PathBuf {
         [SimDisk::HOME, "dovetail.conf"].iter().collect()
     }

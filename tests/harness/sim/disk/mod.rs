@@ -278,6 +278,11 @@ impl SimDisk {
         }
     }
 
+    /// Replaces the disk by an empty one. No program may use it.
+    pub fn wipe(&self) {
+        self.state().names = Names::with(Path::new(Self::HOME));
+    }
+
     /// The total size of all files.
     #[must_use]
     pub fn used(&self) -> u64 {

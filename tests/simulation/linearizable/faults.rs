@@ -1,0 +1,189 @@
+//! The faults that all settings have.
+
+use super::options::Durability;
+use super::run::{Run, Setting};
+use super::shard::Server;
+use dovetail_base::Micros;
+use dovetail_tests::sim::Traffic;
+use dovetail_tests::sim::cluster::{CrashKind, NodeId, ServerProgram};
+
+/// A shard has at most so many servers.
+const SERVERS_MAX: usize = 5;
+/// Wall clocks jump to these distances from the true time. The longest TTL is half a second.
+const CLOCK_ERRORS_MS: [i64; 7] = [-60_000, -2_000, -200, 0, 200, 2_000, 60_000];
+
+impl Run<'_> {
+    /// Causes one random fault. It lasts until the next repair.
+    pub(super) fn disturb<S: Setting>(&mut self, setting: &mut S) {
+        let shard = self.any_shard();
+        let primary = self.primary(shard);
+        let any_server = self.any(&self.shards[shard].nodes());
+        let victim = self.any(&[primary, any_server]);
+        match self.cluster.rng().below(20) {
+            0..3 => self.isolate(victim),
+            3 => self.cut_link(shard, victim),
+            4 => self.split(),
+            5 => self.slow_down(victim),
+            6 | 7 => self.freeze(victim, setting, victim == primary),
+            8..11 => self.crash(shard, victim, S::PACE),
+            11 => self.crash_several(shard, S::PACE),
+            12 => return self.jump_clock(victim),
+            13 => return self.change_copies(shard),
+            14 => return self.order(victim, &["BGREWRITEAOF"]),
+            _ => return setting.disturb(self),
+        }
+        if victim == primary {
+            setting.on_primary_hit(self);
+        }
+    }
+
+    /// All machines but this one and the clients.
+    fn peers_of(&self, node: NodeId) -> Vec<NodeId> {
+        let is_peer = |other: &NodeId| *other != node && !self.clients.contains(other);
+        self.cluster.nodes().filter(is_peer).collect()
+    }
+
+    /// Cuts a server off. Its clients still reach it.
+    fn isolate(&mut self, node: NodeId) {
+        self.cut(&[node], &self.peers_of(node));
+    }
+
+    fn cut_link(&mut self, shard: usize, node: NodeId) {
+        let other = self.any(&self.shards[shard].others(node));
+        self.cut(&[node], &[other]);
+    }
+
+    /// Splits all machines, also the clients, into two sides.
+    fn split(&mut self) {
+        let (some, others): (Vec<_>, Vec<_>) = self.cluster.nodes().partition(|_| self.one_in(3));
+        self.cut(&some, &others);
+    }
+
+    fn cut(&mut self, some: &[NodeId], others: &[NodeId]) {
+        let cluster = &mut *self.cluster;
+        match cluster.rng().below(5) {
+            0 => cluster.set_traffic_between(some, others, Traffic::Held),
+            1 => cluster.set_traffic_between(others, some, Traffic::Held),
+            2 => {
+                cluster.partition(some, others, Traffic::Refused);
+                for one in some {
+                    for other in others {
+                        cluster.reset_connections(*one, *other);
+                    }
+                }
+            }
+            _ => cluster.partition(some, others, Traffic::Held),
+        }
+    }
+
+    /// Slow links make the moments long in which a message is on its way.
+    fn slow_down(&mut self, node: NodeId) {
+        let most = self.any(&[20_000, 150_000, 600_000]);
+        let event = format!("{} has delays up to {most} us", self.cluster.name(node));
+        self.cluster.log_event(&event);
+        for peer in self.peers_of(node) {
+            let [from, to] = self.any(&[[node, peer], [peer, node]]);
+            self.cluster.set_delay(from, to, 0..=most);
+        }
+    }
+
+    /// Pauses a server, perhaps while it is replaced. When it continues, requests and old acknowledgements wait for it.
+    fn freeze<S: Setting>(&mut self, node: NodeId, setting: &mut S, is_primary: bool) {
+        self.cluster.freeze(node);
+        if is_primary {
+            setting.on_primary_hit(self);
+        }
+        self.pause(Micros(2 * S::PACE.0));
+        if self.one_in(3) {
+            self.isolate(node);
+        }
+        self.cluster.unfreeze(node);
+    }
+
+    /// Crashes a server if the shard can afford that, and otherwise cuts it off.
+    fn crash(&mut self, shard: usize, node: NodeId, pace: Micros) {
+        let loses_disk = self.one_in(4);
+        let forgets = loses_disk || self.options.durability != Durability::Always;
+        if forgets && !self.shards[shard].take_loss() {
+            return self.isolate(node);
+        }
+        self.kill(node);
+        if loses_disk {
+            let mut servers = self.shards[shard].servers.iter();
+            let server = servers.find(|server| server.node == node);
+            ServerProgram::wipe(&server.expect("it is in the shard").disk);
+            self.cluster.log_event("it loses all its data files");
+        }
+        if !self.one_in(3) {
+            self.pause(pace);
+            self.cluster.start(node);
+        }
+    }
+
+    /// Under `appendfsync always`, any number of servers may crash at once.
+    fn crash_several(&mut self, shard: usize, pace: Micros) {
+        if self.options.durability != Durability::Always {
+            return;
+        }
+        let mut nodes = self.shards[shard].nodes();
+        nodes.retain(|_| !self.one_in(5));
+        nodes.iter().for_each(|node| self.kill(*node));
+        self.pause(pace);
+        for node in nodes {
+            if !self.one_in(4) {
+                self.cluster.start(node);
+            }
+        }
+    }
+
+    fn kill(&mut self, node: NodeId) {
+        let kind = self.any(&[CrashKind::Process, CrashKind::Power]);
+        self.cluster.kill(node, kind);
+    }
+
+    /// No repair corrects a clock. Its speed stays well within what leases allow.
+    fn jump_clock(&mut self, node: NodeId) {
+        let ahead_ms = self.any(&CLOCK_ERRORS_MS);
+        let fast_ppm = self.any(&[-20_000, 0, 20_000]);
+        self.cluster.set_clock(node, ahead_ms * 1000, fast_ppm);
+    }
+
+    /// Some servers miss the change, and a restart may undo it.
+    fn change_copies(&mut self, shard: usize) {
+        let nodes = self.shards[shard].nodes();
+        let copies = self.any(&(3..=nodes.len()).collect::<Vec<_>>());
+        self.shards[shard].copies = self.shards[shard].copies.max(copies);
+        for node in nodes {
+            if !self.one_in(5) {
+                let copies = copies.to_string();
+                self.order(node, &["CONFIG", "SET", "replication-copies", &copies]);
+            }
+        }
+    }
+
+    /// Outside a cluster: adds a replica to the only shard, or removes a server for ever.
+    pub(super) fn change_servers(&mut self) {
+        let primary = self.primary(0);
+        let shard = &mut self.shards[0];
+        if !shard.take_loss() {
+            return;
+        }
+        let count = shard.servers.len();
+        if count > shard.copies {
+            let node = self.any(&self.shards[0].nodes());
+            self.shards[0].servers.retain(|server| server.node != node);
+            self.cluster.retire(node);
+        } else if count < SERVERS_MAX {
+            let primary = self.cluster.address(primary);
+            let follow = format!("replicaof {} {}", primary.ip(), primary.port());
+            let seed = self.cluster.rng().bits();
+            let create = |lines: &[&str]| ServerProgram::new(seed, &[lines, &[&follow]].concat());
+            let program = self.options.with_lines(create);
+            let disk = program.disk();
+            let name = format!("s{}", self.cluster.nodes().count());
+            let node = self.cluster.add(&name, Box::new(program));
+            shard.servers.push(Server { node, disk });
+        }
+        self.tell_clients_the_servers();
+    }
+}

@@ -1,0 +1,100 @@
+//! The servers of one shard, and how much they may lose before the promise ends.
+
+use super::recorder::Recorder;
+use dovetail_tests::sim::SimDisk;
+use dovetail_tests::sim::cluster::{Cluster, NodeId};
+
+/// A server with its disk.
+#[derive(Clone, Debug)]
+pub(super) struct Server {
+    pub(super) node: NodeId,
+    pub(super) disk: SimDisk,
+}
+
+impl Server {
+    pub(super) fn all(nodes: &[NodeId], disks: &[SimDisk]) -> Vec<Self> {
+        let pairs = nodes.iter().copied().zip(disks.iter().cloned());
+        pairs.map(|(node, disk)| Self { node, disk }).collect()
+    }
+}
+
+/// A primary and its replicas.
+#[derive(Debug)]
+pub(super) struct Shard {
+    pub(super) servers: Vec<Server>,
+    /// The highest `replication-copies` that a server may have. The shard never has fewer servers.
+    pub(super) copies: usize,
+    /// No server has lost data, joined or left since the shard was last seen whole. So one may, at any moment: the rest of
+    /// each majority still has the data.
+    can_lose_one: bool,
+}
+
+impl Shard {
+    pub(super) fn new(servers: Vec<Server>, copies: usize) -> Self {
+        Self {
+            servers,
+            copies,
+            can_lose_one: false,
+        }
+    }
+
+    pub(super) fn nodes(&self) -> Vec<NodeId> {
+        self.servers.iter().map(|server| server.node).collect()
+    }
+
+    /// All servers but one.
+    pub(super) fn others(&self, node: NodeId) -> Vec<NodeId> {
+        let mut others = self.nodes();
+        others.retain(|other| *other != node);
+        others
+    }
+
+    /// The server that has acknowledged the last write.
+    pub(super) fn last_primary(&self, cluster: &Cluster, recorder: &Recorder) -> NodeId {
+        let nodes = self.nodes().into_iter().rev();
+        let last = nodes.max_by_key(|node| recorder.last_write(cluster.address(*node)));
+        last.expect("a shard has servers")
+    }
+
+    /// Whether one server may now lose its data, join or leave. After that, the shard must become whole again.
+    pub(super) fn take_loss(&mut self) -> bool {
+        std::mem::take(&mut self.can_lose_one)
+    }
+
+    /// Looks whether the shard is whole, unless that is known. No server may be frozen.
+    pub(super) fn look(&mut self, cluster: &mut Cluster) -> bool {
+        self.can_lose_one = self.can_lose_one || self.is_whole(cluster);
+        self.can_lose_one
+    }
+
+    /// Whether all servers follow one primary.
+    pub(super) fn is_whole(&self, cluster: &mut Cluster) -> bool {
+        let infos = self.infos(cluster);
+        let is_primary = |info: &&String| field(info, "role") == "master";
+        let [primary] = infos.iter().filter(is_primary).collect::<Vec<_>>()[..] else {
+            return false;
+        };
+        let follows = |info: &String| {
+            field(info, "master_link_status") == "up"
+                && field(info, "master_replid") == field(primary, "master_replid")
+        };
+        infos.iter().all(|info| info == primary || follows(info))
+    }
+
+    /// What each server says in INFO about replication.
+    pub(super) fn infos(&self, cluster: &mut Cluster) -> Vec<String> {
+        let info = |server: &Server| {
+            let is_alive = cluster.is_alive(server.node);
+            let info = is_alive.then(|| cluster.ask(server.node, &["INFO", "replication"]));
+            info.flatten().map(|info| info.text()).unwrap_or_default()
+        };
+        self.servers.iter().map(info).collect()
+    }
+}
+
+/// The value of a field of INFO; empty if it is missing.
+pub(super) fn field<'a>(info: &'a str, name: &str) -> &'a str {
+    let mut lines = info.lines();
+    let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    value.unwrap_or_default()
+}
