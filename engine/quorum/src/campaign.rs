@@ -1,0 +1,82 @@
+//! What a nominated primary does with the reports of its replicas.
+
+use crate::{Epoch, Members, Report, Role, ServerId, Voter};
+
+/// The next step of a nominee.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// It waits for more reports.
+    Wait,
+    /// It copies the data of this replica, which is ahead.
+    Copy(ServerId),
+    /// It promises this epoch itself, and asks the replicas for the same.
+    Begin(Epoch),
+    /// It is the primary of the epoch that it has begun.
+    Win,
+    /// No server has a position: it founds a shard with these members.
+    Found(Epoch, Members),
+}
+
+impl Voter {
+    /// Decides the next step of this nominee. `begun` is the epoch that it has begun since it was nominated, and that is on
+    /// disk. `replicas` has one report of each server. `is_leased` is as in a report, and `copies` includes this server.
+    #[must_use]
+    pub fn campaign(
+        &self,
+        begun: Option<Epoch>,
+        replicas: &[Report],
+        is_leased: bool,
+        copies: usize,
+    ) -> Step {
+        let own = Report {
+            is_leased,
+            ..self.report(Role::Nominee)
+        };
+        let replicas: Vec<_> = replicas.iter().filter(|it| self.may_count(it)).collect();
+        let ahead = replicas.iter().filter(|it| it.position() > own.position());
+        if let Some(best) = ahead.max_by_key(|it| it.position()) {
+            return Step::Copy(best.id);
+        }
+        let all = || std::iter::once(&own).chain(replicas.iter().copied());
+        let highest = all().map(Report::highest_epoch).max().unwrap_or_default();
+        let next = Epoch {
+            number: highest.number + 1,
+            primary: self.id(),
+        };
+        let Some(marker) = self.marker() else {
+            return if all().count() >= copies {
+                Step::Found(next, Members::new(all().take(copies).map(|it| it.id)))
+            } else {
+                Step::Wait
+            };
+        };
+        if begun != Some(highest) {
+            // A server that nobody follows takes no epoch: it would depose the primary when it becomes a replica again.
+            return if replicas.is_empty() {
+                Step::Wait
+            } else {
+                Step::Begin(next)
+            };
+        }
+        let vote = |id| all().find(|it| it.id == id && it.promise == highest && !it.is_leased);
+        let members = &marker.members;
+        let has_majority = members.has_majority(|id| vote(id).is_some_and(|it| it.is_complete));
+        if has_majority || members.iter().all(|id| vote(id).is_some()) {
+            Step::Win
+        } else {
+            Step::Wait
+        }
+    }
+
+    /// Whether this primary must begin a higher epoch, because the server of `replica` cannot follow it otherwise.
+    #[must_use]
+    pub fn is_outbid_by(&self, replica: &Report) -> bool {
+        self.may_count(replica) && replica.highest_epoch() > self.promise()
+    }
+
+    /// Whether a report is that of another server, whose data can be compared with those here.
+    fn may_count(&self, report: &Report) -> bool {
+        let shards = self.marker().zip(report.data);
+        report.id != self.id() && shards.is_none_or(|(own, (shard, _))| own.shard == shard)
+    }
+}

@@ -1,0 +1,93 @@
+//! The names of servers and shards, and the order of epochs and positions.
+
+use std::fmt;
+
+/// The random name of a server. It lasts as long as the file with the server's promise.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ServerId(pub u64);
+
+/// The random name of a shard, which its first primary has chosen. Positions of different shards cannot be compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ShardId(pub u64);
+
+/// The time in which one server is the primary, in one run of its process. Other protocols call it term, view or ballot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Epoch {
+    /// Counts from 1. The default epoch has 0, and stands for none.
+    pub number: u64,
+    /// The server that has chosen the epoch. So two nominees never have the same one.
+    pub primary: ServerId,
+}
+
+/// How new the data of a server are. Data at a higher position have every confirmed write of those at a lower one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Position {
+    /// The epoch whose primary has written the last marker.
+    pub epoch: Epoch,
+    /// The number of markers before it in that epoch.
+    pub index: u64,
+}
+
+impl ServerId {
+    /// Parses the hexadecimal digits that [`fmt::Display`] writes.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        u64::from_str_radix(text, 16).ok().map(Self)
+    }
+}
+
+impl ShardId {
+    /// Parses the hexadecimal digits that [`fmt::Display`] writes.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        u64::from_str_radix(text, 16).ok().map(Self)
+    }
+}
+
+impl Epoch {
+    /// Parses `number@server`. The number has 63 bits at most, so that later epochs cannot overflow.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let (number, primary) = text.split_once('@')?;
+        Some(Self {
+            number: number.parse::<i64>().ok()?.try_into().ok()?,
+            primary: ServerId::parse(primary)?,
+        })
+    }
+}
+
+impl Position {
+    /// Parses `epoch+index`.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let (epoch, index) = text.split_once('+')?;
+        Some(Self {
+            epoch: Epoch::parse(epoch)?,
+            index: index.parse().ok()?,
+        })
+    }
+}
+
+impl fmt::Display for ServerId {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{:016x}", self.0)
+    }
+}
+
+impl fmt::Display for ShardId {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{:016x}", self.0)
+    }
+}
+
+impl fmt::Display for Epoch {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}@{}", self.number, self.primary)
+    }
+}
+
+impl fmt::Display for Position {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}+{}", self.epoch, self.index)
+    }
+}
