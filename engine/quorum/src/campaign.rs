@@ -1,6 +1,6 @@
 //! What a nominated primary does with the reports of its replicas.
 
-use crate::{Epoch, Members, Report, Role, ServerId, Voter};
+use crate::{Epoch, Members, Report, Role, Rule, ServerId, Voter};
 
 /// The next step of a nominee.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +34,9 @@ impl Voter {
         };
         let replicas: Vec<_> = replicas.iter().filter(|it| self.may_count(it)).collect();
         let ahead = replicas.iter().filter(|it| it.position() > own.position());
-        if let Some(best) = ahead.max_by_key(|it| it.position()) {
+        if let Some(best) = ahead.max_by_key(|it| it.position())
+            && Rule::NomineeCatchesUp.holds()
+        {
             return Step::Copy(best.id);
         }
         let all = || std::iter::once(&own).chain(replicas.iter().copied());
@@ -44,7 +46,12 @@ impl Voter {
             primary: self.id(),
         };
         let Some(marker) = self.marker() else {
-            return if all().count() >= copies {
+            let needed = if Rule::AllCopiesFound.holds() {
+                copies
+            } else {
+                copies / 2 + 1
+            };
+            return if all().count() >= needed {
                 Step::Found(next, Members::new(all().take(copies).map(|it| it.id)))
             } else {
                 Step::Wait
@@ -58,9 +65,12 @@ impl Voter {
                 Step::Begin(next)
             };
         }
-        let vote = |id| all().find(|it| it.id == id && it.promise == highest && !it.is_leased);
+        let is_free = |it: &Report| !it.is_leased || !Rule::LeasesEndFirst.holds();
+        let vote = |id| all().find(|it| it.id == id && it.promise == highest && is_free(it));
+        let counts = |it: &Report| it.is_complete || !Rule::ForgetfulHaveNoVote.holds();
         let members = &marker.members;
-        let has_majority = members.has_majority(|id| vote(id).is_some_and(|it| it.is_complete));
+        let has_majority = members.has_majority(|id| vote(id).is_some_and(counts))
+            || !Rule::NomineeNeedsMajority.holds();
         if has_majority || members.iter().all(|id| vote(id).is_some()) {
             Step::Win
         } else {

@@ -10,7 +10,10 @@ mod campaign;
 mod ids;
 mod marker;
 mod members;
+#[cfg(test)]
+mod model;
 mod report;
+mod rule;
 mod voter;
 
 pub use campaign::Step;
@@ -18,4 +21,5 @@ pub use ids::{Epoch, Position, ServerId, ShardId};
 pub use marker::Marker;
 pub use members::Members;
 pub use report::{Report, Role};
+pub use rule::Rule;
 pub use voter::{Answer, Refusal, Voter};

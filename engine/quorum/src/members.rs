@@ -1,6 +1,6 @@
 //! The servers whose votes count, and how they change (joint consensus).
 
-use crate::ServerId;
+use crate::{Rule, ServerId};
 use std::fmt;
 
 /// The members of a shard. During a change there are two sets, and a majority must be one of both.
@@ -30,7 +30,10 @@ impl Members {
     pub fn has_majority(&self, agrees: impl Fn(ServerId) -> bool) -> bool {
         let is_majority =
             |set: &[ServerId]| set.iter().filter(|id| agrees(**id)).count() > set.len() / 2;
-        is_majority(&self.present) && (self.next.is_empty() || is_majority(&self.next))
+        if self.next.is_empty() {
+            return is_majority(&self.present);
+        }
+        is_majority(&self.next) && (is_majority(&self.present) || !Rule::JointConsensus.holds())
     }
 
     /// The next step towards `copies` working members, or `None` if there is nothing to change. `working` has the primary,

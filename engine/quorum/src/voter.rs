@@ -1,6 +1,6 @@
 //! The state of one server, and what it does as a replica.
 
-use crate::{Epoch, Marker, Members, Position, Report, Role, ServerId, ShardId};
+use crate::{Epoch, Marker, Members, Position, Report, Role, Rule, ServerId, ShardId};
 
 /// What one server knows. `id`, `promise` and `shard` must be on disk before it sends a report.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -58,7 +58,11 @@ impl Voter {
         let marker = marker.filter(|marker| Some(marker.shard) == shard);
         Self {
             id,
-            promise,
+            promise: if Rule::PromiseIsStored.holds() {
+                promise
+            } else {
+                Epoch::default()
+            },
             shard,
             is_complete: promise == Epoch::default() || (was_durable && marker.is_some()),
             marker,
@@ -147,9 +151,11 @@ impl Voter {
             return Answer::Report;
         }
         match other.role {
-            _ if other.position() < self.position() => Answer::Wait,
+            _ if other.position() < self.position() && Rule::PositionNeverFalls.holds() => {
+                Answer::Wait
+            }
             Role::Replica => Answer::Sync,
-            Role::Primary if other.promise == self.promise => {
+            Role::Primary if other.promise == self.promise || !Rule::PromiseBinds.holds() => {
                 self.complete_at = other.position();
                 self.check_completeness();
                 Answer::Sync
@@ -193,6 +199,7 @@ impl Voter {
 
     fn check_completeness(&mut self) {
         self.is_complete |= self.complete_at.is_some() && self.position() >= self.complete_at;
+        self.complete_at.take_if(|_| self.is_complete);
     }
 
     /// Promises this nominee's own `epoch`, for [`crate::Step::Begin`].
