@@ -35,7 +35,7 @@ impl Copies {
         let mut replicas = Vec::new();
         let mut proxies = Vec::new();
         for _ in 0..2 {
-            let replica = setup.start()?;
+            let replica = launch.start()?;
             let proxy = Proxy::to(primary.port())?;
             replicate_from(&replica, proxy.port())?;
             replicas.push(replica);

@@ -455,6 +455,26 @@ impl Propagation {
         self.count(1);
     }
 
+    /// Propagates the command `argv`, which needs no database, after the complete units. The offsets of an open unit shift
+    /// by its length.
+    pub fn record_between_units(&mut self, argv: &[&[u8]]) {
+        if !self.is_recording {
+            return;
+        }
+        let at = self.complete_units().len();
+        let end = self.bytes.len();
+        write::command(&mut self.bytes, argv);
+        let len = self.bytes.len() - end;
+        self.bytes[at..].rotate_right(len);
+        if let Some(unit) = &mut self.unit {
+            unit.start += len;
+        }
+        let later = self.log_edits.iter_mut();
+        for edit in later.filter(|edit| edit.range.start >= at) {
+            edit.range = edit.range.start + len..edit.range.end + len;
+        }
+    }
+
     /// Propagates a command that belongs to no request. Servers that do not know it skip it; see [`write::optional`].
     pub fn record_optional(&mut self, db: DbIndex, argv: &[&[u8]]) {
         self.select(db);

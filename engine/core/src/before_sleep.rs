@@ -20,7 +20,7 @@ use crate::persistence::{
     begin_due_save, check_save, flush_aof, next_aof_flush, run_scheduled_aof_switch,
     write_snapshot_slice,
 };
-use crate::replication::execute_received;
+use crate::replication::{execute_received, write_marker};
 use crate::scripting::{next_relay, relay_to_children, run_script_slice};
 use crate::shutdown::{
     begin_deferred_shutdown, begin_last_save, continue_shutdown, finish_shutdown,
@@ -167,6 +167,7 @@ const HOOKS: &[Hook] = &[
         when: ALWAYS,
         run: |engine| {
             announce_own_changes(&mut engine.server);
+            write_marker(&mut engine.server);
             flush_aof(&mut engine.server);
         },
         due: |engine| next_aof_flush(&engine.server.persistence),

@@ -288,6 +288,7 @@ impl Server for Subsystems<'_> {
     fn keeps_expired(&self) -> bool {
         self.clients.is_paused()
             || self.replication.is_replica()
+            || self.replication.is_nominee()
             || self.migrations.has_arriving_keys()
     }
 

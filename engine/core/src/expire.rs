@@ -317,7 +317,10 @@ pub(crate) fn check(server: &ServerState) {
         server.config.replication.import_mode || server.migrations.has_arriving_keys();
     assert_eq!(
         server.keyspace.keeps_expired,
-        server.clients.is_paused() || server.replication.is_replica() || is_importing,
+        server.clients.is_paused()
+            || server.replication.is_replica()
+            || server.replication.is_nominee()
+            || is_importing,
         "whether expired keys stay"
     );
 }

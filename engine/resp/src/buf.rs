@@ -308,17 +308,17 @@ impl ReplyBuf {
         all
     }
 
-    /// A copy of the content in which `text` replaces each of `ranges`, which must be in order.
+    /// A copy of the content in which each range of `edits` is replaced by its text. The ranges must be in order.
     #[must_use]
-    pub fn replaced(&self, ranges: &[Range<usize>], text: &[u8]) -> Self {
+    pub fn replaced(&self, edits: &[(Range<usize>, &[u8])]) -> Self {
         debug_assert!(
-            ranges.is_sorted_by(|one, next| one.end <= next.start),
+            edits.is_sorted_by(|one, next| one.0.end <= next.0.start),
             "the ranges are in order"
         );
         let all = self.to_vec();
         let mut from = 0;
         let mut other = Self::new();
-        for range in ranges {
+        for (range, text) in edits {
             let start = range.start.min(all.len());
             let end = range.end.min(all.len());
             other.bytes.extend_from_slice(&all[from..start.max(from)]);

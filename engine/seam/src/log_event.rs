@@ -208,7 +208,8 @@ log_events! {
     FAILOVER_REQUESTED Notice "failover-requested" "A client or a server asks for a failover.";
     FAILOVER_STARTED Notice "failover-started" "A replica takes over.";
     FAILOVER_ABORTED Notice "failover-aborted" "The failover was cancelled, and this server stays the primary.";
-    FENCED Notice "fenced" "For a failover, this server accepts no changes until a sentinel sets its role.";
+    QUORUM_CHANGED Notice "quorum-changed" "A majority has confirmed this primary, or the members of its shard have changed.";
+    QUORUM_PROBLEM Warning "quorum-problem" "This server has lost its majority or its vote, or its shard is not linearizable.";
     RESTART_FENCED Warning "restart-fenced" "After a crash, commands are refused, because a replica may have newer writes.";
     WRITES_MAY_BE_LOST Warning "writes-may-be-lost" "This server is the primary, and may lack the newest writes after a crash.";
 
@@ -275,7 +276,7 @@ log_events! {
     PLUS_CONVERT_TO_SLAVE Notice "+convert-to-slave" "An old primary is told to follow the new one.";
     PLUS_FIX_SLAVE_CONFIG Notice "+fix-slave-config" "A replica follows the wrong server, and is told to follow the primary.";
     MINUS_ABORT_NOT_ELECTED Warning "-failover-abort-not-elected" "The sentinel was not elected to lead the failover.";
-    MINUS_ABORT_NO_MAJORITY Warning "-failover-abort-no-majority" "Too few servers have stopped their writes for the failover.";
+    MINUS_ABORT_NO_MAJORITY Warning "-failover-abort-no-majority" "The failover of a linearizable shard has waited in vain for a majority of its servers.";
     MINUS_ABORT_NO_HANDOVER Warning "-failover-abort-no-handover" "The primary has not completed the coordinated failover in time, so it stays the primary.";
     MINUS_ABORT_NO_GOOD_SLAVE Warning "-failover-abort-no-good-slave" "No replica can be promoted.";
     MINUS_ABORT_SLAVE_TIMEOUT Warning "-failover-abort-slave-timeout" "The chosen replica has not become a primary in time.";

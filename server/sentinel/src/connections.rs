@@ -37,8 +37,6 @@ pub(crate) enum PendingRequest {
     DownReport(PrimaryId),
     /// The MULTI/EXEC with REPLICAOF that makes a server a primary or a replica.
     RoleChange,
-    /// FAILOVER FENCE with this epoch.
-    Fence(u64),
     /// FAILOVER TO, in the failover with this epoch.
     FailoverTo(u64),
 }
@@ -46,10 +44,7 @@ pub(crate) enum PendingRequest {
 impl PendingRequest {
     /// Whether an error reply to this command is written to the server's log.
     pub(crate) const fn logs_errors(self) -> bool {
-        matches!(
-            self,
-            Self::Auth | Self::RoleChange | Self::Fence(_) | Self::FailoverTo(_)
-        )
+        matches!(self, Self::Auth | Self::RoleChange | Self::FailoverTo(_))
     }
 }
 

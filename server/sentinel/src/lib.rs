@@ -9,7 +9,7 @@
 //! | `commands`, `engine_host` | the command table of that engine, and the process as the engine sees it |
 //! | `watcher` | all watches and the other sentinels; decides when the configuration file is saved |
 //! | `watch` | one primary: drives the next three parts, begins failovers, and repairs misconfigured replicas |
-//! | `failover` | the failover, stage by stage, with the fence and `FAILOVER TO` |
+//! | `failover` | the failover, stage by stage, with `FAILOVER TO` |
 //! | `election` | what the sentinels agree on: that the primary is down, and who leads |
 //! | `group` | the primary and its replicas: which are down, and which replica is the best |
 //! | `peers`, `node` | the other sentinels; the contact with one server or sentinel |

@@ -57,7 +57,7 @@ pub(crate) struct Node {
     /// The role that the server last reported, and since when it has that role.
     pub(crate) role: Role,
     pub(crate) role_since: Micros,
-    /// When the server's INFO last showed a change of its primary's address, or of its FAILOVER FENCE epoch.
+    /// When the server's INFO last showed a change of its primary's address.
     pub(crate) unchanged_since: Micros,
     /// Since when this sentinel sees the server as subjectively down (`+sdown`).
     pub(crate) sdown_since: Option<Micros>,
@@ -354,14 +354,19 @@ impl Node {
         self.last_reply_at = state.time();
         self.is_login_refused = is_error(b"NOAUTH");
         if is_pong || is_error(b"LOADING") || is_error(b"MASTERDOWN") {
-            self.last_valid_reply_at = state.time();
-            self.unanswered_since = None;
+            self.note_valid_reply(state.time());
         }
         if is_error(b"BUSY") && !self.is_up() && !self.is_script_kill_sent {
             self.is_script_kill_sent = true;
             self.send(PendingRequest::ReplyIgnored, &["SCRIPT", "KILL"], state);
         }
         is_pong
+    }
+
+    /// Notes that the server has shown that it works.
+    pub(crate) const fn note_valid_reply(&mut self, now: Micros) {
+        self.last_valid_reply_at = now;
+        self.unanswered_since = None;
     }
 
     /// Stores the reply to INFO; `None` if the server has refused the command.
@@ -381,7 +386,7 @@ impl Node {
             self.role = role;
             self.role_since = now;
         }
-        if (&new.primary_address, new.fenced_epoch) != (&old.primary_address, old.fenced_epoch) {
+        if new.primary_address != old.primary_address {
             self.unchanged_since = now;
         }
         self.was_primary |= new.role == Some(Role::Primary);

@@ -23,17 +23,6 @@ impl Role {
     }
 }
 
-/// How many servers must have a write before the primary acknowledges it (`replication-mode`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Copies {
-    /// A majority of this many servers, counting the primary.
-    Majority(u32),
-    /// The primary and all its replicas.
-    All,
-    /// The primary and at least `acks` replicas, out of `copies` servers: a policy from another crate.
-    AtLeast { acks: u32, copies: u32 },
-}
-
 /// The state of a server as its INFO describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ServerInfo {
@@ -55,16 +44,12 @@ pub(crate) struct ServerInfo {
     pub(crate) priority: u32,
     /// The current replication id, and the previous one.
     pub(crate) replication_ids: [String; 2],
-    /// The last offset that belongs to the server's previous replication id: `second_repl_offset` minus one.
-    pub(crate) shared_offset: i64,
     /// The replication offset of a replica.
     pub(crate) offset: u64,
     /// The server's `replica-announced` setting. If it is off, SENTINEL REPLICAS does not list the replica.
     pub(crate) is_announced: bool,
-    /// How many servers must have a write before it is acknowledged; `None` if writes do not wait for replicas.
-    pub(crate) copies: Option<Copies>,
-    /// The epoch of the FAILOVER FENCE that is in force on the server, if there is one.
-    pub(crate) fenced_epoch: Option<u64>,
+    /// The number of copies, if the shard is linearizable: its primary serves only with a majority of them.
+    pub(crate) copies: Option<usize>,
 }
 
 impl Default for ServerInfo {
@@ -80,11 +65,9 @@ impl Default for ServerInfo {
             has_data: false,
             priority: 100,
             replication_ids: Default::default(),
-            shared_offset: 0,
             offset: 0,
             is_announced: true,
             copies: None,
-            fenced_epoch: None,
         }
     }
 }
@@ -95,21 +78,13 @@ impl ServerInfo {
         let mut info = Self::default();
         let mut host = "";
         let mut port = "";
-        let mut mode = "";
-        let mut copies = 0;
-        let mut acks = 0;
+        let mut is_linearizable = false;
         for (field, value) in text.lines().filter_map(|line| line.split_once(':')) {
             let id = || value.chars().take(64).collect();
             match field {
                 "run_id" => info.run_id = id(),
                 "master_replid" => info.replication_ids[0] = id(),
                 "master_replid2" => info.replication_ids[1] = id(),
-                // The value is the first offset after the end of the previous replication id; -1 if there is no
-                // previous id.
-                "second_repl_offset" => {
-                    let first = value.parse::<i64>().unwrap_or(0);
-                    info.shared_offset = first.saturating_sub(1).max(0);
-                }
                 "role" if value == "master" => info.role = Some(Role::Primary),
                 "role" if value == "slave" => info.role = Some(Role::Replica),
                 "master_failover_state" => info.is_handing_over = value != "no-failover",
@@ -125,10 +100,8 @@ impl ServerInfo {
                 "slave_priority" => info.priority = value.parse().unwrap_or(100),
                 "slave_repl_offset" => info.offset = value.parse().unwrap_or(0),
                 "replica_announced" => info.is_announced = value != "0",
-                "replication_mode" => mode = value,
-                "replication_copies" => copies = value.parse().unwrap_or(0),
-                "replication_min_acks" => acks = value.parse().unwrap_or(0),
-                "replication_fenced" => info.fenced_epoch = value.parse().ok(),
+                "replication_copies" => info.copies = value.parse().ok(),
+                "quorum_state" => is_linearizable = true,
                 _ if value.starts_with("keys=") => info.has_data = true,
                 _ => info.replicas.extend(replica(field, value)),
             }
@@ -136,20 +109,8 @@ impl ServerInfo {
         info.has_data |= info.offset > 0;
         info.replicas.truncate(REPLICAS_MAX);
         info.primary_address = Address::read(host.as_bytes(), port.as_bytes()).ok();
-        info.copies = match mode {
-            "quorum" => Some(Copies::Majority(copies)),
-            "all" => Some(Copies::All),
-            _ => (acks > 0).then_some(Copies::AtLeast { acks, copies }),
-        };
+        info.copies = info.copies.filter(|_| is_linearizable);
         info
-    }
-
-    /// Whether this server, at `offset`, has all changes that `other` has at `other_offset`. That requires that both
-    /// have the same replication history, or that this server's history continues the other's.
-    pub(crate) fn includes(&self, offset: i64, other: &Self, other_offset: i64) -> bool {
-        let ends = [offset, self.shared_offset.min(offset)];
-        let mut known = self.replication_ids.iter().zip(ends);
-        known.any(|(id, end)| *id == other.replication_ids[0] && other_offset <= end)
     }
 }
 
@@ -177,7 +138,7 @@ mod tests {
             "# Replication\r\nrole:master\r\nconnected_slaves:2\r\n\
              slave0:ip=10.0.0.2,port=1,state=online,offset=1,lag=0\r\n\
              slave1:10.0.0.3,2,online\r\nslave2:ip=,port=0\r\nslave_x:1,2\r\n\
-             replication_mode:quorum\r\nreplication_copies:3\r\nrun_id:abc\r\n",
+             quorum_state:primary\r\nreplication_copies:3\r\nrun_id:abc\r\n",
         );
         let replicas: Vec<String> = server_info
             .replicas
@@ -186,15 +147,8 @@ mod tests {
             .collect();
         assert_eq!(replicas, ["10.0.0.2 1", "10.0.0.3 2"]);
         assert_eq!(server_info.role, Some(Role::Primary));
-        assert_eq!(server_info.copies, Some(Copies::Majority(3)));
+        assert_eq!(server_info.copies, Some(3));
         assert_eq!(server_info.run_id, "abc");
-    }
-
-    #[test]
-    fn an_unknown_replication_mode_is_described_by_its_acknowledgements() {
-        let text = "replication_mode:mine\r\nreplication_copies:5\r\nreplication_min_acks:1\r\n";
-        let expected = Copies::AtLeast { acks: 1, copies: 5 };
-        assert_eq!(ServerInfo::read(text).copies, Some(expected));
     }
 
     #[test]
@@ -202,7 +156,7 @@ mod tests {
         let server_info = ServerInfo::read(
             "role:slave\r\nmaster_host:db.example\r\nmaster_port:7\r\nmaster_link_status:down\r\n\
              master_link_down_since_seconds:-1\r\nslave_priority:0\r\nslave_repl_offset:99\r\n\
-             replica_announced:0\r\nreplication_fenced:5\r\n",
+             replica_announced:0\r\nreplication_copies:5\r\n",
         );
         let primary_address = server_info
             .primary_address
@@ -214,20 +168,8 @@ mod tests {
         );
         assert_eq!((server_info.priority, server_info.offset), (0, 99));
         assert_eq!(
-            (server_info.is_announced, server_info.fenced_epoch),
-            (false, Some(5))
+            (server_info.is_announced, server_info.copies),
+            (false, None)
         );
-    }
-
-    #[test]
-    fn a_promoted_server_includes_what_others_have_of_its_old_history() {
-        let info = |ids: &str| ServerInfo::read(ids);
-        let old = info("master_replid:a\r\nmaster_replid2:0\r\nsecond_repl_offset:-1\r\n");
-        let promoted = info("master_replid:b\r\nmaster_replid2:a\r\nsecond_repl_offset:51\r\n");
-        for (offset, is_included) in [(40, true), (50, true), (51, false)] {
-            assert_eq!(promoted.includes(60, &old, offset), is_included, "{offset}");
-            assert!(!old.includes(offset, &promoted, 60));
-        }
-        assert!(old.includes(9, &old, 9) && !old.includes(8, &old, 9));
     }
 }

@@ -206,13 +206,12 @@ fn end_link_to_primary(seed: u64) {
         _ => {}
     }
     run.end_script();
-    let orders: [&[&str]; 7] = [
+    let orders: [&[&str]; 6] = [
         &[],
         &["CLIENT KILL TYPE master"],
         &["REPLICAOF NO ONE"],
         &["MULTI", "REPLICAOF NO ONE", "EXEC"],
         &["REPLICAOF 127.0.0.1 6380"],
-        &["FAILOVER FENCE 1"],
         &["SHUTDOWN"],
     ];
     let order = pick(&mut run.rng, &orders);
@@ -235,10 +234,6 @@ fn end_link_to_primary(seed: u64) {
             run.node = Node::start(&disks, CONFIG, seed, run.node.now);
             run.admin = run.node.connect();
             return run.expect_writes(&ending);
-        }
-        ["FAILOVER FENCE 1"] => {
-            let offset = Value::Integer(i64::try_from(run.writes.complete).expect("an offset"));
-            assert_eq!(run.node.ask_all(run.admin, order), [offset], "{ending}");
         }
         _ => drop(run.node.ask_all(run.admin, order)),
     }

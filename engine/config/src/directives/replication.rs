@@ -143,7 +143,8 @@ group! {
         "propagation-error-behavior", choice::<PropagationError>(), Mutable, Live;
 
         /// Which servers must have a write before the client gets its reply: only the primary (async), a
-        /// majority of all copies (quorum), or all copies (all).
+        /// majority of all copies (quorum), or all copies (all). With quorum and all, the shard is linearizable; all its
+        /// servers need the same mode. See docs/consistency.md.
         replication_mode: BackendName = "async".into(),
         "replication-mode", Kind::Backend(Selector::AckPolicy), Mutable, Live;
 
@@ -152,7 +153,23 @@ group! {
         replication_copies: u32 = 3,
         "replication-copies", int(1, 1000), Mutable, Live;
 
-        /// The client gets an error if a write has not reached enough copies after this many milliseconds.
+        /// In the replication modes quorum and all: for so many milliseconds after a majority has confirmed the primary, it
+        /// answers reads without asking again. A failover takes at least as long. This relies on the monotonic clocks of
+        /// the servers running at about the same speed. 0 turns leases off.
+        quorum_lease_ms: u32 = 0,
+        "quorum-lease-ms", int(0, 60_000), Mutable, Live;
+
+        /// In the replication modes quorum and all: whether a replica answers the reads of all clients, although its data
+        /// may be old. Otherwise it answers only those of clients that have sent READONLY.
+        quorum_replica_reads: bool = false,
+        "quorum-replica-reads", Kind::Bool, Mutable, Live;
+
+        /// In the replication modes quorum and all: the file in `dir` in which the server stores its ID and its vote. Each
+        /// server needs its own. Do not edit it, copy it, or restore it from a backup.
+        quorum_config_file: Text = Text::from("quorum.conf"),
+        "quorum-config-file", Kind::PlainText, StartOnly, Live;
+
+        /// The client gets an error if too few copies have confirmed its request after this many milliseconds.
         repl_ack_timeout_ms: u32 = 1000,
         "repl-ack-timeout-ms" | "replication-timeout", int(1, i32::MAX as i64), Mutable, Live;
 

@@ -14,6 +14,7 @@ use crate::ctx::ServerCtx;
 use crate::memory::reason_to_stop_replica;
 use crate::persistence::PersistenceRestriction;
 use crate::replication::{ReplicationRestriction, replica_address};
+use crate::replication::{foreign_replicas, why_unconfirmed};
 use crate::server_state::ServerState;
 use crate::stats::{Counter, Gauge, Job};
 use dovetail_base::Micros;
@@ -50,6 +51,7 @@ type Check = fn(&Look<'_, '_>) -> Option<String>;
 const CHECKS: &[(&str, Check)] = &[
     ("clients-refused", clients_refused),
     ("writes-refused", writes_refused),
+    ("not-linearizable", not_linearizable),
     ("replica-stopped", replica_stopped),
     ("tiered-replica-stopped", tiering::replica_stopped),
     ("tiered-failed", tiering::failed),
@@ -159,7 +161,14 @@ impl Look<'_, '_> {
 }
 
 fn clients_refused(view: &Look<'_, '_>) -> Option<String> {
-    let text = match view.ctx.server.replication.restriction() {
+    let replication = &view.ctx.server.replication;
+    let text = match replication.restriction() {
+        ReplicationRestriction::NoQuorum { .. } => {
+            let why = why_unconfirmed(replication, view.ctx.config)?;
+            return Some(format!(
+                "Clients get errors: this primary has no quorum, because {why}"
+            ));
+        }
         ReplicationRestriction::BehindReplica => {
             "Clients get errors: this primary has restarted, and another server has data that it has lost"
         }
@@ -169,6 +178,17 @@ fn clients_refused(view: &Look<'_, '_>) -> Option<String> {
         _ => return None,
     };
     Some(text.to_owned())
+}
+
+fn not_linearizable(view: &Look<'_, '_>) -> Option<String> {
+    let server = &view.ctx.server;
+    let replicas = foreign_replicas(server.replication, server.clients).join(", ");
+    (!replicas.is_empty()).then(|| {
+        format!(
+            "These replicas are no Dovetail, or have another replication-mode: {replicas}. They do not count for a \
+             majority, and acknowledged writes may be lost if one of them is promoted"
+        )
+    })
 }
 
 fn writes_refused(view: &Look<'_, '_>) -> Option<String> {
@@ -186,7 +206,6 @@ fn writes_refused(view: &Look<'_, '_>) -> Option<String> {
                 "Writes get errors: {good} replicas are connected, and min-replicas-to-write is {least}"
             ));
         }
-        ReplicationRestriction::Fenced => "Sentinel is about to promote another server",
         ReplicationRestriction::Stalled => {
             "the process stood still, and another server may be the primary now"
         }

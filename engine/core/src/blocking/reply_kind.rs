@@ -2,7 +2,7 @@
 
 use crate::client::SessionFlags;
 use crate::ctx::{Caller as _, ServerCtx};
-use crate::dispatch::ACCESSES_KEYS;
+use crate::dispatch::{ACCESSES_KEYS, USES_DATA};
 use crate::pubsub::send_own_messages;
 use dovetail_command::spec::Traits;
 use dovetail_command::table::Row;
@@ -89,10 +89,19 @@ fn classify_noted_reply(ctx: &mut ServerCtx<'_>, command: CommandId, start: Repl
         ctx.server.clients.note_write_reply(ctx.conn, place);
         return;
     }
-    if ctx.server.replication.would_wait_for_acks()
-        && (start.is_exec_without_data || shows_nothing(ctx.commands.row(command)))
-    {
+    let replication = &ctx.server.replication;
+    if !replication.would_wait_for_acks() {
+        return;
+    }
+    let row = ctx.commands.row(command);
+    if start.is_exec_without_data || shows_nothing(row) {
         conn.delayed_mut().note_unrelated(end - start.reply_bytes);
+    } else if replication.is_linearizable()
+        && !replication.is_replica()
+        && (row.flags.intersects(USES_DATA) || row.spec.traits.intersects(Traits::RUNS_QUEUE))
+    {
+        let place = start.reply_bytes..end;
+        ctx.server.clients.note_read_reply(ctx.conn, place);
     }
 }
 
@@ -113,7 +122,7 @@ fn queue_shows_nothing(ctx: &ServerCtx<'_>) -> bool {
 /// Whether the reply to a command never depends on the data.
 fn shows_nothing(row: &Row) -> bool {
     match row.spec.group {
-        Group::Connection | Group::Server => !row.flags.intersects(ACCESSES_KEYS),
+        Group::Connection | Group::Server | Group::Cluster => !row.flags.intersects(ACCESSES_KEYS),
         Group::Transactions => !row.spec.traits.intersects(Traits::RUNS_QUEUE),
         Group::Pubsub => true,
         _ => false,

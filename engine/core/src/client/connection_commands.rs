@@ -207,6 +207,15 @@ fn ping(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 2 {
         return Err(CmdError::Arity("ping".into()));
     }
+    if ctx.server.replication.is_linearizable()
+        && ctx.session().is_sentinel()
+        && ctx
+            .server
+            .replication
+            .lacks_majority(ctx.now.monotonic, ctx.config)
+    {
+        return Err(CmdError::fixed("NOQUORUM No majority confirms this master"));
+    }
     let message = args.try_get(1);
     let is_subscribed = ctx.session().flags.intersects(SessionFlags::PUBSUB);
     if is_subscribed && !ctx.reply.is_resp3() {

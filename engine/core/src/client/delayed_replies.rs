@@ -5,10 +5,42 @@ use dovetail_resp::ReplyBuf;
 use std::collections::VecDeque;
 use std::ops::Range;
 
+/// Offsets of the propagated changes: those that replies wait for, or those that have been reached.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Offsets {
+    /// In the AOF, as far as `appendfsync` requires.
+    pub(crate) logged: u64,
+    /// Acknowledged by as many replicas as `replication-mode` requires.
+    pub(crate) replicated: u64,
+}
+
+/// The error lines that replace replies for which the wait has failed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Errors<'a> {
+    pub(super) write: &'a [u8],
+    pub(super) read: &'a [u8],
+}
+
+impl Errors<'_> {
+    /// `replies` with an error in place of each of the `writes` and `reads`.
+    fn replace(
+        self,
+        replies: &ReplyBuf,
+        writes: Vec<Range<usize>>,
+        reads: Vec<Range<usize>>,
+    ) -> ReplyBuf {
+        let writes = writes.into_iter().map(|at| (at, self.write));
+        let reads = reads.into_iter().map(|at| (at, self.read));
+        let mut edits: Vec<_> = writes.chain(reads).collect();
+        edits.sort_by_key(|(at, _)| at.start);
+        replies.replaced(&edits)
+    }
+}
+
 /// A group of delayed replies that are sent together, once the changes up to one offset are stored or acknowledged.
 #[derive(Debug)]
 struct Batch {
-    until_offset: u64,
+    until: Offsets,
     /// These replies are not sent before this version of `nodes.conf` is on disk.
     cluster_version: u64,
     own_offset: u64,
@@ -16,6 +48,8 @@ struct Batch {
     replies: ReplyBuf,
     /// The byte ranges in `replies` that answer write commands.
     write_replies: Vec<Range<usize>>,
+    /// The byte ranges that answer reads of a linearizable shard.
+    read_replies: Vec<Range<usize>>,
 }
 
 /// The delayed replies of one connection, in order. The last fields are used in every iteration; their position puts them
@@ -27,6 +61,8 @@ pub(crate) struct DelayedReplies {
     bytes: usize,
     memory: usize,
     spliced: usize,
+    /// Like `iteration_write_replies`, for reads of a linearizable shard.
+    iteration_read_replies: Vec<Range<usize>>,
     /// Positions of replies to writes among the replies of the current iteration.
     iteration_write_replies: Vec<Range<usize>>,
     /// Bytes of this iteration's replies that do not depend on the dataset, such as the reply to
@@ -78,6 +114,36 @@ impl DelayedReplies {
         self.iteration_write_replies.push(place);
     }
 
+    /// Records that the byte ranges `places` of this iteration's output answer reads that a majority must confirm.
+    pub(super) fn note_read_replies(&mut self, places: impl Iterator<Item = Range<usize>>) {
+        self.iteration_read_replies.extend(places);
+    }
+
+    /// Whether the connection has got such a reply in the current iteration.
+    pub(super) const fn has_new_read_replies(&self) -> bool {
+        !self.iteration_read_replies.is_empty()
+    }
+
+    /// Discards the notes about these replies, because a lease covers them and they are sent without a delay.
+    pub(super) fn clear_read_replies(&mut self) {
+        self.iteration_read_replies.clear();
+    }
+
+    /// Replaces all replies that wait for replicas by errors, also those in `output`, the replies of this iteration. No
+    /// acknowledgement will come for them.
+    pub(super) fn abandon(&mut self, output: &mut ReplyBuf, errors: Errors<'_>) {
+        for index in 0..self.batches.len() {
+            if self.batches[index].until.replicated > 0 {
+                self.refuse(index..index + 1, errors);
+            }
+        }
+        let writes = std::mem::take(&mut self.iteration_write_replies);
+        let reads = std::mem::take(&mut self.iteration_read_replies);
+        if !writes.is_empty() || !reads.is_empty() {
+            *output = errors.replace(output, writes, reads);
+        }
+    }
+
     /// Records that `bytes` of this iteration's output do not depend on the dataset.
     pub(crate) const fn note_unrelated(&mut self, bytes: usize) {
         self.unrelated_bytes += bytes;
@@ -126,19 +192,20 @@ impl DelayedReplies {
         self.cluster_version = 0;
     }
 
-    /// Delays `replies` until all changes up to `until_offset` are durable and, if so configured, acknowledged by
-    /// replicas. `own_offset` is the end of the connection's own last write and never decreases. While the
+    /// Delays `replies` until the AOF and the replicas have reached `until`.
+    /// `own_offset` is the end of the connection's own last write and never decreases. While the
     /// append-only file has a write error, the replies wait only for `own_offset`.
     pub(crate) fn push(
         &mut self,
         now: Micros,
-        until_offset: u64,
+        until: Offsets,
         own_offset: u64,
         mut replies: ReplyBuf,
     ) {
         self.bytes += replies.len();
         self.spliced += replies.spliced();
         let write_replies = std::mem::take(&mut self.iteration_write_replies);
+        let read_replies = std::mem::take(&mut self.iteration_read_replies);
         debug_assert!(
             write_replies
                 .last()
@@ -158,93 +225,109 @@ impl DelayedReplies {
         self.unrelated_bytes = 0;
         let cluster_version = std::mem::take(&mut self.cluster_version);
         let waits_no_longer = |last: &Batch| {
-            until_offset <= last.until_offset && cluster_version <= last.cluster_version
+            until.logged <= last.until.logged
+                && until.replicated <= last.until.replicated
+                && cluster_version <= last.cluster_version
         };
         match self.batches.back_mut() {
             // The new replies need not wait longer than the last batch, so append them to it.
             Some(last) if waits_no_longer(last) && own_offset == last.own_offset => {
                 self.memory -= last.replies.memory();
                 let before = last.replies.len();
-                let moved = write_replies.into_iter();
+                let moved = |at: Range<usize>| at.start + before..at.end + before;
                 last.write_replies
-                    .extend(moved.map(|at| at.start + before..at.end + before));
+                    .extend(write_replies.into_iter().map(moved));
+                last.read_replies
+                    .extend(read_replies.into_iter().map(moved));
                 last.replies.append(&mut replies);
                 self.memory += last.replies.memory();
             }
             _ => {
                 self.memory += replies.memory();
                 self.batches.push_back(Batch {
-                    until_offset,
+                    until,
                     cluster_version,
                     own_offset,
                     since: now,
                     replies,
                     write_replies,
+                    read_replies,
                 });
             }
         }
     }
 
-    /// Times out the replies delayed before the time `before`: each reply to a write becomes `error`, because
-    /// replicas have not acknowledged the write in time. Two kinds keep waiting: replies whose own write is not on
-    /// disk yet (after offset `logged`), and acknowledged ones (before offset `released`) that wait only for
-    /// `nodes.conf`. Returns whether a write got the error.
+    /// Whether a reply was delayed before the time `before`.
+    pub(super) fn is_older_than(&self, before: Micros) -> bool {
+        self.batches
+            .front()
+            .is_some_and(|batch| batch.since < before)
+    }
+
+    /// Times out the replies delayed before the time `before`, because replicas have not acknowledged in time: they become
+    /// `errors`. Two kinds keep waiting: replies whose own write is not on disk yet, and acknowledged ones that wait only
+    /// for `nodes.conf`. Returns whether a write got the error.
     pub(super) fn time_out(
         &mut self,
         before: Micros,
-        logged: u64,
-        released: u64,
-        error: &[u8],
+        reached: Offsets,
+        errors: Errors<'_>,
     ) -> bool {
-        let overdue = |batch: &&mut Batch| {
-            batch.since < before && batch.own_offset <= logged && batch.until_offset > released
+        let overdue = |batch: &&Batch| {
+            batch.since < before
+                && batch.own_offset <= reached.logged
+                && batch.until.replicated > reached.replicated
         };
-        let count = self.batches.iter_mut().take_while(overdue).count();
+        let count = self.batches.iter().take_while(overdue).count();
         let has_writes = self
             .batches
             .range(..count)
             .any(|it| !it.write_replies.is_empty());
-        self.refuse(0..count, error);
+        self.refuse(0..count, errors);
         has_writes
     }
 
-    /// Ends the wait of replies whose own write lies after offset `logged`, because the AOF cannot be written. Each
-    /// reply to a write is replaced by `error`.
-    pub(super) fn refuse_unlogged(&mut self, logged: u64, error: &[u8]) {
+    /// Ends the wait of replies whose own write lies after offset `logged`, because the AOF cannot be written. They
+    /// become `errors`.
+    pub(super) fn refuse_unlogged(&mut self, logged: u64, errors: Errors<'_>) {
         let is_logged = |batch: &Batch| batch.own_offset <= logged;
         let first = self.batches.iter().take_while(|batch| is_logged(batch));
-        self.refuse(first.count()..self.batches.len(), error);
+        self.refuse(first.count()..self.batches.len(), errors);
     }
 
-    /// Stops these batches from waiting for the disk and replicas, and replaces each reply to a write by `error`.
-    fn refuse(&mut self, batches: Range<usize>, error: &[u8]) {
-        debug_assert!(
-            !error.is_empty(),
-            "a client would wait forever for the reply to its write"
-        );
+    /// Stops these batches from waiting for the disk and replicas, and replaces the replies that needed them by `errors`.
+    fn refuse(&mut self, batches: Range<usize>, errors: Errors<'_>) {
         for batch in self.batches.range_mut(batches) {
-            if !batch.write_replies.is_empty() {
+            let writes = std::mem::take(&mut batch.write_replies);
+            let reads = std::mem::take(&mut batch.read_replies);
+            if !writes.is_empty() || !reads.is_empty() {
                 self.bytes -= batch.replies.len();
                 self.memory -= batch.replies.memory();
                 self.spliced -= batch.replies.spliced();
-                batch.replies = batch.replies.replaced(&batch.write_replies, error);
+                batch.replies = errors.replace(&batch.replies, writes, reads);
                 self.bytes += batch.replies.len();
                 self.memory += batch.replies.memory();
-                batch.write_replies.clear();
             }
-            batch.until_offset = 0;
+            batch.until = Offsets::default();
             batch.own_offset = 0;
         }
     }
 
-    /// Removes and returns the replies that may be sent now, given that the changes before offset `released` are
-    /// durable and acknowledged, and that version `saved` of `nodes.conf` is on disk.
-    pub(crate) fn release(&mut self, released: u64, has_write_error: bool, saved: u64) -> ReplyBuf {
+    /// Removes and returns the replies that may be sent now, given that the AOF and the replicas have `reached` these
+    /// offsets, and that version `saved` of `nodes.conf` is on disk.
+    pub(crate) fn release(
+        &mut self,
+        reached: Offsets,
+        has_write_error: bool,
+        saved: u64,
+    ) -> ReplyBuf {
         let mut ready = ReplyBuf::new();
-        // While the AOF cannot be written, a batch waits only for its client's own writes, so reads are answered.
+        // While the AOF cannot be written, a batch waits there only for its client's own writes, so reads are answered.
         while let Some(first) = self.batches.front_mut()
             && first.cluster_version <= saved
-            && (first.until_offset <= released || (has_write_error && first.own_offset <= released))
+            && first.until.replicated <= reached.replicated
+            && (first.until.logged <= reached.logged
+                || (has_write_error && first.own_offset <= reached.logged))
         {
             self.memory -= first.replies.memory();
             self.spliced -= first.replies.spliced();
@@ -297,88 +380,4 @@ impl DelayedReplies {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn reply(text: &[u8]) -> ReplyBuf {
-        let mut reply = ReplyBuf::new();
-        reply.tail().extend_from_slice(text);
-        reply
-    }
-
-    #[test]
-    fn replies_that_wait_for_the_same_offset_are_sent_together() {
-        let mut delayed = DelayedReplies::default();
-        for (until_offset, own_offset, text) in [
-            (5, 5, b"a"),
-            (5, 5, b"b"),
-            (0, 5, b"c"),
-            (9, 5, b"d"),
-            (9, 9, b"e"),
-        ] {
-            delayed.push(Micros(0), until_offset, own_offset, reply(text));
-        }
-        assert_eq!((delayed.batches.len(), delayed.bytes()), (3, 5));
-        assert!(delayed.release(4, true, 0).is_empty());
-        assert_eq!(delayed.release(5, false, 0).to_vec(), b"abc");
-        assert_eq!(delayed.bytes(), 2);
-        assert_eq!(delayed.release(5, true, 0).to_vec(), b"d");
-        assert_eq!(delayed.release(9, false, 0).to_vec(), b"e");
-        assert!(delayed.is_empty() && delayed.bytes() == 0);
-        assert_eq!((delayed.memory(), delayed.spliced()), (0, 0));
-    }
-
-    #[test]
-    fn after_the_timeout_writes_get_an_error_and_reads_their_reply() {
-        let mut delayed = DelayedReplies::default();
-        delayed.note_write_reply(1..3);
-        delayed.push(Micros(10), 5, 5, reply(b"aBBc"));
-        delayed.note_write_reply(0..2);
-        delayed.push(Micros(11), 5, 5, reply(b"DDe"));
-        delayed.push(Micros(50), 9, 9, reply(b"late"));
-        delayed.time_out(Micros(10), 100, 4, b"-");
-        assert!(
-            delayed.release(4, false, 0).is_empty(),
-            "not before its time"
-        );
-        delayed.time_out(Micros(40), 4, 4, b"-");
-        assert!(
-            delayed.release(4, false, 0).is_empty(),
-            "the log comes first"
-        );
-        delayed.time_out(Micros(40), 5, 4, b"-");
-        assert_eq!(delayed.release(4, false, 0).to_vec(), b"a-c-e");
-        assert_eq!(delayed.release(9, false, 0).to_vec(), b"late");
-        assert_eq!(
-            (delayed.bytes(), delayed.memory(), delayed.spliced()),
-            (0, 0, 0)
-        );
-    }
-
-    #[test]
-    fn only_writes_that_the_log_lacks_are_refused() {
-        let mut delayed = DelayedReplies::default();
-        delayed.note_write_reply(0..1);
-        delayed.push(Micros(10), 9, 5, reply(b"A"));
-        delayed.note_write_reply(1..2);
-        delayed.push(Micros(10), 9, 9, reply(b"bC"));
-        delayed.refuse_unlogged(5, b"-");
-        assert!(delayed.release(4, false, 0).is_empty(), "the order stays");
-        assert_eq!(delayed.release(5, true, 0).to_vec(), b"Ab-");
-    }
-
-    #[test]
-    fn replies_about_the_cluster_wait_for_its_file_and_keep_their_order() {
-        let mut delayed = DelayedReplies::default();
-        delayed.await_cluster(3);
-        assert!(delayed.awaits_cluster(2) && !delayed.awaits_cluster(3));
-        delayed.push(Micros(0), 0, 0, reply(b"a"));
-        delayed.push(Micros(0), 0, 0, reply(b"b"));
-        delayed.await_cluster(4);
-        delayed.push(Micros(0), 0, 0, reply(b"c"));
-        assert!(delayed.release(9, true, 2).is_empty());
-        delayed.time_out(Micros(9), 9, 9, b"-");
-        assert_eq!(delayed.release(9, false, 3).to_vec(), b"ab");
-        assert_eq!(delayed.release(9, false, u64::MAX).to_vec(), b"c");
-    }
-}
+mod tests;

@@ -2,19 +2,39 @@
 //! replicas have the changes that it shows.
 
 use super::connection::{Conn, OUTPUT_UNCHECKED_BYTES};
+use super::delayed_replies::{Errors, Offsets};
 use super::limits::check_output_limit;
 use super::session::SessionFlags;
-use crate::replication::Replication;
+use crate::replication::{Replication, has_lease, no_quorum_error};
 use crate::server_state::ServerState;
 use crate::stats::{Counter, Gauge, RequestTimes};
 use dovetail_base::{ConnId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::machine::Machine as _;
 
-/// The error for a write that too few replicas have acknowledged within `repl-ack-timeout-ms`.
-const TOO_FEW_REPLICAS: &[u8] =
-    b"-NOREPLICAS The write is stored on this server, but too few replicas have acknowledged it \
-    within repl-ack-timeout-ms: it may be lost if this server fails.\r\n";
+/// The error for a write that too few replicas have acknowledged.
+const UNCERTAIN: &[u8] =
+    b"-UNCERTAIN Too few replicas have acknowledged this write in time. It may or may not take effect.\r\n";
+
+/// The error line for a read that no majority has confirmed.
+fn unconfirmed_read(is_in_cluster: bool) -> String {
+    format!("-{}\r\n", no_quorum_error(is_in_cluster))
+}
+
+/// Replaces the replies that wait for the rounds of a term that has ended by errors.
+#[cold]
+fn abandon_replies(server: &mut ServerState) {
+    let read = unconfirmed_read(server.cluster.is_some());
+    let errors = Errors {
+        write: UNCERTAIN,
+        read: read.as_bytes(),
+    };
+    for id in [&server.outputs.delayed[..], &server.clients.with_replies].concat() {
+        if let Some(conn) = server.clients.get_mut(id) {
+            conn.delayed.abandon(&mut conn.output, errors);
+        }
+    }
+}
 
 /// Sends the delayed replies whose changes are now on disk or on replicas, as the configuration requires.
 fn send_delayed_replies(
@@ -22,9 +42,11 @@ fn send_delayed_replies(
     send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize,
 ) {
     let progress = server.persistence.progress();
-    let logged = progress.released;
     let has_trouble = progress.failure.is_some();
-    let released = logged.min(server.replication.released());
+    let reached = Offsets {
+        logged: progress.released,
+        replicated: server.replication.released(),
+    };
     let timeout = u64::from(server.config.replication.repl_ack_timeout_ms);
     let overdue = server.now.monotonic.minus(Micros::from_millis(timeout));
     let unlogged = server.persistence.error_for_unlogged_writes();
@@ -34,17 +56,22 @@ fn send_delayed_replies(
         let Some(conn) = server.clients.get_mut(*id) else {
             return false;
         };
-        if server.replication.waits_for_acks()
-            && conn
-                .delayed
-                .time_out(overdue, logged, released, TOO_FEW_REPLICAS)
-        {
-            server.stats.add(Counter::AckTimeouts, 1);
+        if unlogged.is_some() || conn.delayed.is_older_than(overdue) {
+            let read = unconfirmed_read(server.cluster.is_some());
+            let errors = Errors {
+                write: UNCERTAIN,
+                read: read.as_bytes(),
+            };
+            if conn.delayed.time_out(overdue, reached, errors) {
+                server.stats.add(Counter::AckTimeouts, 1);
+            }
+            if let Some(error) = &unlogged {
+                let write = error.as_bytes();
+                conn.delayed
+                    .refuse_unlogged(reached.logged, Errors { write, ..errors });
+            }
         }
-        if let Some(error) = &unlogged {
-            conn.delayed.refuse_unlogged(logged, error.as_bytes());
-        }
-        let ready = conn.delayed.release(released, has_trouble, saved);
+        let ready = conn.delayed.release(reached, has_trouble, saved);
         let is_over = conn.delayed.is_empty();
         let flags = conn.session.flags;
         server.clients.update_memory(*id);
@@ -72,23 +99,24 @@ fn may_delay_replies(server: &ServerState) -> bool {
         || !server.is_cluster_settled()
 }
 
-/// The offset that the AOF and replicas must reach before this connection's replies may be sent; `None` if they may
-/// be sent now. 0 if they wait only for earlier delayed replies or for `nodes.conf`.
-fn delay_until(server: &ServerState, id: ConnId) -> Option<u64> {
+/// The offsets that the AOF and replicas must reach before this connection's replies may be sent; `None` if they may
+/// be sent now. Both are 0 if they wait only for earlier delayed replies or for `nodes.conf`. `round` is the offset that
+/// confirms the reads of this iteration, or 0 if they need no round.
+fn delay_until(server: &ServerState, id: ConnId, round: u64) -> Option<Offsets> {
     let conn = server.clients.get(id)?;
     let until = if conn.session.flags.intersects(SessionFlags::REPLICA) {
-        None
+        Offsets::default()
     } else {
-        required_offset(server, conn)
+        required_offsets(server, conn, round)
     };
     // Replies keep their order: after a delayed reply the next ones are delayed too.
     let must_wait =
         !conn.delayed.is_empty() || conn.delayed.awaits_cluster(server.saved_cluster_version());
-    until.or_else(|| must_wait.then_some(0))
+    (must_wait || until != Offsets::default()).then_some(until)
 }
 
-/// The offset that the AOF and the replicas must reach before this iteration's replies to `conn` may be sent.
-fn required_offset(server: &ServerState, conn: &Conn) -> Option<u64> {
+/// The offsets that the AOF and the replicas must reach before this iteration's replies to `conn` may be sent.
+fn required_offsets(server: &ServerState, conn: &Conn, round: u64) -> Offsets {
     let end = server.propagation.last_record_end();
     let is_answered =
         server.persistence.has_aof_given_up() && !conn.delayed.has_new_write_replies();
@@ -98,17 +126,28 @@ fn required_offset(server: &ServerState, conn: &Conn) -> Option<u64> {
     } else {
         conn.session.last_write_offset
     };
-    let until = server.persistence.delays_until(end, last_write);
     // Changes that no replica has would be lost in a crash, so replies that show data wait for replicas. Other
     // replies must not wait: the handshake of a new replica would then wait for that same replica.
-    let is_alone = server.replication.waits_for_acks()
-        && server.replication.released() < end
-        && !conn.delayed.is_unrelated(conn.output.len());
-    until.max(is_alone.then_some(end))
+    let replication = &server.replication;
+    let has_data = conn.delayed.has_new_read_replies() || conn.delayed.has_new_write_replies();
+    // These sessions are sent what other clients have changed.
+    let observers = SessionFlags::PUBSUB | SessionFlags::TRACKING | SessionFlags::SLOT_SOURCE;
+    let may_show_data = !replication.is_linearizable() || conn.session.has(observers);
+    let is_alone = replication.waits_for_acks()
+        && replication.released() < end
+        && (has_data || (may_show_data && !conn.delayed.is_unrelated(conn.output.len())));
+    let confirmed_at = if has_data { round } else { 0 };
+    Offsets {
+        logged: server
+            .persistence
+            .delays_until(end, last_write)
+            .unwrap_or(0),
+        replicated: confirmed_at.max(if is_alone { end } else { 0 }),
+    }
 }
 
-/// Delays this iteration's replies to a connection until the AOF and the replicas have reached offset `until`.
-fn delay_replies(server: &mut ServerState, id: ConnId, until: u64) {
+/// Delays this iteration's replies to a connection until the AOF and the replicas have reached `until`.
+fn delay_replies(server: &mut ServerState, id: ConnId, until: Offsets) {
     let now = server.now.monotonic;
     if let Some(conn) = server.clients.get_mut(id) {
         let replies = std::mem::take(&mut conn.output);
@@ -125,11 +164,37 @@ fn delay_replies(server: &mut ServerState, id: ConnId, until: u64) {
     }
 }
 
+/// Prepares the replies of this iteration for [`delay_until`], and returns its `round`. `None` if no reply can be delayed.
+#[inline]
+fn prepare_delays(server: &mut ServerState) -> Option<u64> {
+    let is_abandoned = server.replication.take_abandoned_replies();
+    let needs_round = server.clients.has_read_replies()
+        && server.replication.is_linearizable()
+        && !has_lease(server);
+    if !(is_abandoned || needs_round || may_delay_replies(server)) {
+        server.clients.forget_write_replies();
+        return None;
+    }
+    server.clients.assign_write_replies();
+    server.clients.assign_read_replies();
+    if is_abandoned {
+        abandon_replies(server);
+    }
+    Some(if needs_round {
+        server.replication.confirm(&server.propagation)
+    } else {
+        0
+    })
+}
+
 /// Whether this connection has delayed replies, which must be sent before it is closed.
 pub(super) fn is_close_delayed(server: &ServerState, id: ConnId) -> bool {
     let conn = server.clients.get(id);
+    // In a linearizable shard, only `send_all_replies` knows. It marks the connection again if nothing is delayed.
+    let may_be_delayed =
+        || server.replication.is_linearizable() || delay_until(server, id, 0).is_some();
     conn.is_some_and(|conn| {
-        !conn.delayed.is_empty() || (!conn.output.is_empty() && delay_until(server, id).is_some())
+        !conn.delayed.is_empty() || (!conn.output.is_empty() && may_be_delayed())
     })
 }
 
@@ -145,12 +210,7 @@ pub(crate) fn send_all_replies(
     server: &mut ServerState,
     send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize,
 ) {
-    let may_delay = may_delay_replies(server);
-    if may_delay {
-        server.clients.assign_write_replies();
-    } else {
-        server.clients.forget_write_replies();
-    }
+    let round = prepare_delays(server);
     server.outbound.send_output(send);
     if let Some(bus) = &mut server.cluster {
         bus.drain_replies(send);
@@ -165,10 +225,15 @@ pub(crate) fn send_all_replies(
             continue;
         };
         conn.has_replies = false;
-        if may_delay && let Some(until) = delay_until(server, id) {
-            delay_replies(server, id, until);
-            check_output_limit(server, id);
-            continue;
+        if let Some(round) = round {
+            if let Some(until) = delay_until(server, id, round) {
+                delay_replies(server, id, until);
+                check_output_limit(server, id);
+                continue;
+            }
+            if let Some(conn) = server.clients.get_mut(id) {
+                conn.delayed.clear_read_replies();
+            }
         }
         let Some(conn) = server.clients.get_mut(id) else {
             continue;
@@ -184,6 +249,9 @@ pub(crate) fn send_all_replies(
         }
         conn.delayed.clear_iteration();
         let output = std::mem::take(&mut conn.output);
+        if conn.session.has(SessionFlags::CLOSE_AFTER_REPLY) && !conn.closing {
+            server.clients.to_close.push(id);
+        }
         send_replies(server, id, output, send);
     }
     debug_assert!(

@@ -33,6 +33,8 @@ pub(crate) struct Clients {
     /// For each reply to a write in this iteration, in order: its connection and its byte range in the output. One list
     /// serves all connections because it is rarely read: only when replies must be delayed.
     write_replies: Vec<(ConnId, Range<usize>)>,
+    /// The same for replies that show data of a linearizable shard, and change nothing.
+    read_replies: Vec<(ConnId, Range<usize>)>,
     /// Connections to close at the end of the iteration, after their replies were collected.
     pub(super) to_close: Vec<ConnId>,
     /// Number of blocked connections, including those that wait for the end of a pause.
@@ -85,6 +87,7 @@ impl Clients {
             next_client_id: 1,
             with_replies: Vec::new(),
             write_replies: Vec::new(),
+            read_replies: Vec::new(),
             to_close: Vec::new(),
             blocked: 0,
             awaiting_store: 0,
@@ -149,6 +152,36 @@ impl Clients {
         self.write_replies.push((conn, range));
     }
 
+    /// Like [`Self::note_write_reply`], for a read that a majority must confirm. A command that blocks has no reply yet.
+    #[inline]
+    pub(crate) fn note_read_reply(&mut self, conn: ConnId, range: Range<usize>) {
+        if !range.is_empty() {
+            self.read_replies.push((conn, range));
+        }
+    }
+
+    /// Whether there is such a read in this iteration.
+    #[inline]
+    pub(crate) const fn has_read_replies(&self) -> bool {
+        !self.read_replies.is_empty()
+    }
+
+    /// Like [`Self::assign_write_replies`], for such reads.
+    pub(super) fn assign_read_replies(&mut self) {
+        let mut replies = std::mem::take(&mut self.read_replies);
+        for run in replies.chunk_by(|one, next| one.0 == next.0) {
+            if let Some(conn) = self.get_mut(run[0].0)
+                && !conn.session.flags.intersects(SessionFlags::GONE)
+            {
+                conn.delayed
+                    .note_read_replies(run.iter().map(|(_, at)| at.clone()));
+            }
+        }
+        replies.clear();
+        replies.shrink_to(WRITE_REPLIES_KEPT);
+        self.read_replies = replies;
+    }
+
     /// The first client that has run a write command in this iteration.
     #[must_use]
     pub(crate) fn first_writer(&self) -> Option<ConnId> {
@@ -167,11 +200,12 @@ impl Clients {
         }
     }
 
-    /// Clears the positions of this iteration's replies to writes, because none of these replies is delayed.
+    /// Clears the positions of this iteration's replies to writes and reads, because none of these replies is delayed.
     #[inline]
     pub(super) fn forget_write_replies(&mut self) {
         self.write_replies.clear();
         self.write_replies.shrink_to(WRITE_REPLIES_KEPT);
+        self.read_replies.clear();
     }
 
     /// Returns the CLIENT ID for the next connection.

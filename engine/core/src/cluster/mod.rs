@@ -153,7 +153,8 @@ impl Node {
         let contact = present.filter(|_| is_successor || self.primary == id);
         let contact = contact.and_then(|present| present.last_contact(server.now.monotonic));
         let is_known = self.primary.is_none_or(|known| id == Some(known));
-        let line = match (&primary, present) {
+        let is_nominee = server.replication.is_copying_as_nominee();
+        let line = match (&primary, present.filter(|_| !is_nominee)) {
             (Some((host, port)), Some(present)) if is_known && present.is_at(host, *port) => {
                 self.primary = id;
                 return;
@@ -174,6 +175,9 @@ impl Node {
         if !has_moved && id.is_some() {
             server.migrations.leave_imports(server.now.unix_ms());
         }
+        let must_stay = server.replication.marker().is_some()
+            && before
+                .is_some_and(|it| !it.slots_of_shard().common(view.slots_of_shard()).is_empty());
         let ctx = &mut server.ctx();
         match primary {
             Some((host, port)) => {
@@ -181,6 +185,9 @@ impl Node {
                 // it.
                 let data_loss_policy = if has_moved {
                     DataLossPolicy::Nothing
+                } else if must_stay {
+                    // After a failover in a linearizable shard, the new primary may need the data of this node.
+                    DataLossPolicy::LastWrites
                 } else {
                     DataLossPolicy::Everything
                 };

@@ -13,6 +13,10 @@ use dovetail_resp::Args;
 pub(crate) const ACCESSES_KEYS: Flags = Flags::READONLY
     .union(Flags::WRITE)
     .union(Flags::MAY_REPLICATE);
+/// A command with one of these flags reads or writes the dataset, or runs a script that may.
+pub(crate) const USES_DATA: Flags = Flags::READONLY
+    .union(Flags::WRITE)
+    .union(Flags::SKIP_MONITOR);
 /// The flags of EVAL that are decided by the script's `#!lua flags=` line.
 const DECLARED: Flags = Flags::WRITE
     .union(Flags::MAY_REPLICATE)

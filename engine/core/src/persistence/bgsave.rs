@@ -118,6 +118,7 @@ pub(crate) fn save_context<'c>(
         host: ctx.host,
         now: ctx.now,
         position: ctx.server.replication.position(),
+        marker: ctx.server.replication.marker(),
     };
     (ctx.server.persistence, context)
 }

@@ -32,4 +32,4 @@ pub use load::snapshot::SnapshotCheck;
 pub(crate) use load::snapshot::check_snapshot;
 pub(crate) use load::{Loaded, Loader, receiving_options};
 pub(crate) use save::FinishedSave;
-pub(crate) use state::{PersistenceRestriction, PersistenceState, RunningSave};
+pub(crate) use state::{PersistenceRestriction, PersistenceState, RunningSave, folder};

@@ -38,6 +38,8 @@ pub(crate) struct SaveContext<'w> {
     pub(super) now: Now,
     /// The position of the dataset in the replication stream, if there is one.
     pub(super) position: Option<StreamPosition>,
+    /// The last marker of a linearizable shard.
+    pub(super) marker: Option<&'w dovetail_quorum::Marker>,
 }
 
 /// The result of a save in the background.
@@ -104,6 +106,7 @@ impl SaveContext<'_> {
             timestamps: this.aof_timestamp_enabled,
             key_delay_us: self.config.test_aids.rdb_key_save_delay_us,
             position: self.position,
+            marker: self.marker.map(ToString::to_string),
             cold: None,
             format: self.keyspace.snapshot_format(this.rdb_format.into()),
             parts: SnapshotParts::ALL,

@@ -760,7 +760,7 @@ pub(super) fn settings(config: &Config, pid: u32) -> Settings {
 }
 
 /// The path of the directive `dir`. If it is not UTF-8, returns ".", which is the same directory.
-pub(super) fn folder(config: &Config) -> PathBuf {
+pub(crate) fn folder(config: &Config) -> PathBuf {
     let name = str::from_utf8(config.process.dir.as_bytes());
     PathBuf::from(name.unwrap_or("."))
 }

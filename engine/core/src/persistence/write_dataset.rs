@@ -44,6 +44,8 @@ pub(super) struct SnapshotOptions {
     pub(super) key_delay_us: i32,
     /// The position of this dataset in the replication stream, if there is one.
     pub(super) position: Option<StreamPosition>,
+    /// The text of the last marker of a linearizable shard.
+    pub(super) marker: Option<String>,
     /// The format of an RDB file. What it cannot store is left out.
     pub(super) format: RdbFormat,
     /// Whether the snapshot includes the function libraries, the keys, or both.
@@ -344,7 +346,9 @@ pub(super) fn write_head<S: Sink>(
     let ancestors = options.position.map(|position| position.ancestors);
     let ancestors = ancestors.filter(|known| !known.is_empty());
     let ancestors = ancestors.map(|known| ("repl-ancestors", known.to_string()));
-    for (name, value) in fields.into_iter().chain(position).chain(ancestors) {
+    let marker = options.marker.clone().map(|text| ("quorum-marker", text));
+    let optional = position.chain(ancestors).chain(marker);
+    for (name, value) in fields.into_iter().chain(optional) {
         writer.aux(name.as_bytes(), value.as_bytes())?;
     }
     writer.module_blocks(&options.module_blocks, BlockPosition::BeforeKeys)?;
@@ -419,6 +423,9 @@ fn write_commands(sink: FileSink<'_>, dataset: &mut Dataset<'_, '_>) -> DiskResu
     if options.timestamps {
         let time = i64::try_from(options.unix_secs).unwrap_or(i64::MAX);
         log::timestamp(&mut out.bytes, time);
+    }
+    if let Some(marker) = &options.marker {
+        log::command(&mut out.bytes, ["PING", marker]);
     }
     out.bytes.extend_from_slice(&options.module_commands);
     for library in dataset.functions.libraries() {

@@ -3,9 +3,10 @@
 use super::backlog::Backlog;
 use super::history::{History, ReplicationId};
 use super::primary_state::Primary;
+use super::quorum::{INEXACT_REPLICAS, are_replicas_exact};
 use super::replicas::Replicas;
 use super::roles::start_streaming;
-use super::state::{Fence, Replication, ResyncCounts};
+use super::state::{Replication, ResyncCounts};
 use crate::ctx::ServerCtx;
 use dovetail_base::{ConnId, DbIndex, Micros};
 use dovetail_config::{Apply, Changes, Config, SetError};
@@ -46,11 +47,6 @@ impl Replication {
             primary.was_online |= was_online;
             primary.predecessor_contact = last_contact;
         }
-    }
-
-    /// The fence that Sentinel has set.
-    pub(crate) const fn fence(&self) -> Fence {
-        self.fence
     }
 
     /// The replication links besides the stream to replicas.
@@ -188,6 +184,9 @@ impl Replication {
 pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result<(), SetError> {
     let replication = &mut *ctx.server.replication;
     replication.apply(ctx.config);
+    if replication.is_linearizable() && !are_replicas_exact(ctx.config) {
+        return Err(changes.failure(Apply::ReplicaBuffers, INEXACT_REPLICAS.to_owned()));
+    }
     replication.update_restriction(ctx.now.monotonic, ctx.config);
     if changes.affect(Apply::ReplicaBuffers) {
         // A full resync that has exceeded the old limit may succeed now, so the backoff ends.

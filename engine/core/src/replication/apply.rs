@@ -9,6 +9,7 @@
 
 use super::disconnect::{PrimaryLost, on_primary_lost};
 use super::primary_state::{Primary, PrimaryConn};
+use super::quorum::read_marker;
 use super::received_stream::Stream;
 use super::replica::{BEHIND_BYTES_MAX, Follower};
 use crate::blocking::cancel_computation;
@@ -27,6 +28,7 @@ use dovetail_command::error::UNSUPPORTED;
 use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, CommandId, Flags, Group, opaque};
 use dovetail_config::PropagationError;
+use dovetail_quorum::Marker;
 use dovetail_resp::{Args, OwnedArgs, ReplyBuf};
 use dovetail_seam::log_event;
 use dovetail_seam::poller::Reading;
@@ -259,6 +261,9 @@ fn apply_commands(
             apply_transaction(dispatcher, start, &queue)?;
         } else if let Some((_, queue)) = &mut stream.queue {
             queue.push(OwnedArgs::copy_of(&args));
+        } else if arg.eq_ignore_ascii_case(b"ping") && args.try_get(1).is_some_and(Marker::is_one) {
+            let text = args.get(1).to_vec();
+            read_marker(&mut dispatcher.ctx, &text, stream.reader.cut_at());
         } else if apply_lone_change(dispatcher, start, &args, may_wait)? {
             stream.postponed = Some((start, OwnedArgs::copy_of(&args)));
             return Ok(());

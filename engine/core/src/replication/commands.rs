@@ -7,7 +7,7 @@ use super::history::ReplicationId;
 use super::primary_state::PrimaryConn;
 use super::replicas::{Replica, SnapshotParts, Stage};
 use super::restart_check::Offer;
-use super::{failover, roles};
+use super::{failover, quorum, roles};
 use crate::client::SessionFlags;
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, server_spec};
 use bytes::Bytes;
@@ -60,7 +60,7 @@ pub(crate) const SPECS: &[ServerSpec] = &[
         .of(Group::Server, "6.2.0", "O(1)")
         .flags(Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::STALE))
         .doc(
-            "[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds] [FENCE epoch]",
+            "[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]",
             "Promotes a replica to primary, and makes this server its replica.",
         ),
     row("role", 1, "2.8.12", CLIENTS_ONLY.union(Flags::FAST), role)
@@ -112,10 +112,9 @@ fn replicaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let is_same = |primary: &super::primary_state::Primary| {
         primary.port == port && primary.host.as_bytes().eq_ignore_ascii_case(host)
     };
+    let is_nominee = ctx.server.replication.is_copying_as_nominee();
     let known = ctx.server.replication.primary.as_deref_mut();
-    if !ctx.server.replication.fence.is_active
-        && let Some(primary) = known.filter(|primary| is_same(primary))
-    {
+    if !is_nominee && let Some(primary) = known.filter(|primary| is_same(primary)) {
         if let Some(refusal) = &primary.refusal {
             return Err(CmdError::text(format!(
                 "ERR The master has lost data: {}. This replica keeps its own. To follow the master in spite of that, \
@@ -202,6 +201,9 @@ fn replconf(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             // Ignore GETACK here: only a primary sends it, and the primary's commands do not reach this handler.
             return Ok(());
         }
+        if is(option, "quorum") && ctx.server.replication.is_linearizable() {
+            return take_report(ctx, &argv);
+        }
         let row = ctx.server.replication.replicas.get_or_insert(conn, now);
         if is(option, "listening-port") {
             row.port = u16::try_from(integer(value)?).unwrap_or(0);
@@ -286,18 +288,34 @@ fn take_offer(ctx: &mut ServerCtx<'_>, position: &[u8]) -> Outcome {
 
 const ADDRESS_BYTES_MAX: usize = 255;
 
-/// Handles `REPLCONF ACK offset [FACK offset]`, with which a replica reports its replication offset.
+/// The value of the option `name` among the pairs of REPLCONF.
+fn value_of<'a>(argv: &[&'a [u8]], name: &str) -> Option<&'a [u8]> {
+    let pair = argv.chunks(2).find(|pair| is(pair[0], name));
+    pair.map(|pair| pair[1])
+}
+
+/// Handles `REPLCONF quorum report [node id] [failover replicationid]`. The last option is like that of PSYNC.
+fn take_report(ctx: &mut ServerCtx<'_>, argv: &[&[u8]]) -> Outcome {
+    if let Some(id) = value_of(argv, "failover") {
+        let is_busy = ctx.server.scripts.busy.is_some() || ctx.server.persistence.is_loading();
+        if is_busy || ctx.server.cluster.is_some() || !ctx.may_block() || !ctx.may_run("psync") {
+            return refuse("ERR This server cannot take over now");
+        }
+        accept_failover(ctx, ReplicationId::parse(id))?;
+    }
+    let report = value_of(argv, "quorum").unwrap_or_default();
+    quorum::on_report(ctx, report, value_of(argv, "node"))
+}
+
+/// Handles `REPLCONF ACK offset [FACK offset] [VOTE offset]`, with which a replica reports its replication offset.
 fn acknowledge(ctx: &mut ServerCtx<'_>, argv: &[&[u8]]) {
-    let value = |name| {
-        let pair = argv.chunks(2).find(|pair| is(pair[0], name));
-        pair.and_then(|pair| parse_u64(pair[1]))
-    };
+    let value = |name| value_of(argv, name).and_then(parse_u64);
     if let Some(offset) = value("ack") {
         let conn = ctx.conn;
         let now = ctx.now.monotonic;
         ctx.server
             .replication
-            .acknowledge(conn, now, offset, value("fack"));
+            .acknowledge(conn, now, offset, value("fack"), value("vote"));
         ctx.server.replication.update_restriction(now, ctx.config);
     }
 }
@@ -328,9 +346,6 @@ fn accept_failover(ctx: &mut ServerCtx<'_>, id: Option<ReplicationId>) -> Outcom
     if id != Some(ctx.server.replication.history.id) {
         return refuse("ERR PSYNC FAILOVER replid must match my replid.");
     }
-    if ctx.server.replication.fence.is_active {
-        return refuse(FENCED);
-    }
     if ctx.server.replication.failover() != FailoverPhase::None {
         return refuse("ERR PSYNC FAILOVER not allowed while failing over.");
     }
@@ -352,9 +367,6 @@ const PRIMARY_IS_DISCONNECTED: &str = "NOMASTERLINK Can't SYNC while not connect
 /// server that gets this error writes it to its log.
 const PRIMARY_IS_CALLER: &str = "NOMASTERLINK Can't SYNC because I am your replica: run REPLICAOF NO ONE on one of the two servers";
 
-/// The error for a replica that connects while this server is fenced, that is, during a failover to another server.
-const FENCED: &str = "NOMASTERLINK Can't SYNC during a failover to another server";
-
 /// The client as a replica, for log lines: its address, and the port on which it listens.
 fn replica_name(ctx: &mut ServerCtx<'_>) -> String {
     let conn = ctx.conn;
@@ -372,26 +384,20 @@ fn start_sync(ctx: &mut ServerCtx<'_>, stage: Stage) -> Outcome {
         // Ignore a repeated SYNC or PSYNC: this client is already a replica.
         return Ok(());
     }
-    let port = ctx
-        .server
-        .replication
-        .replicas
-        .get_mut(ctx.conn)
-        .map_or(0, |row| row.port);
+    let row = ctx.server.replication.replicas.get_mut(ctx.conn);
+    let (port, ballot) = row.map_or((0, None), |row| (row.port, row.ballot));
     let peer = ctx.session().socket_info().peer.clone();
     if let Some(primary) = ctx.server.replication.primary.as_deref()
         && !primary.is_online()
         // Exception: this server's own primary may sync from it, to get back data that the primary has lost.
         && !(primary.needs_data() && primary.is_served_by(&peer, port))
+        && !ballot.is_some_and(|ballot| ballot.is_of_nominee())
     {
         return if primary.is_served_by(&peer, port) {
             refuse(PRIMARY_IS_CALLER)
         } else {
             refuse(PRIMARY_IS_DISCONNECTED)
         };
-    }
-    if ctx.server.replication.fence.is_active {
-        return refuse(FENCED);
     }
     let conn = ctx.conn;
     let now = ctx.now.monotonic;

@@ -13,7 +13,6 @@ use crate::ctx::ServerCtx;
 use crate::replication::Replication;
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
-use dovetail_base::number::parse_u64;
 use dovetail_command::options::is;
 use dovetail_command::{CmdError, Options, Outcome, refuse};
 use dovetail_config::Text;
@@ -103,17 +102,12 @@ impl FailoverRequest {
     }
 }
 
-/// Replies: OK when the failover has begun or was cancelled; for FENCE this server's replication
-/// offset.
+/// Replies: OK when the failover has begun or was cancelled.
 pub(super) fn failover(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.server.cluster.is_some() {
         return refuse(
             "ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.",
         );
-    }
-    if args.len() == 3 && is(args.get(1), "fence") {
-        let epoch = parse_u64(args.get(2)).ok_or(CmdError::NotInteger)?;
-        return fence(ctx, epoch);
     }
     let request = FailoverRequest::parse(args)?;
     let state = ctx.server.replication.failover();
@@ -178,26 +172,9 @@ fn refusal(
         Some("ERR FAILOVER target HOST and PORT is not a replica.")
     } else if request.target.is_some() && target.is_some_and(|row| row.stage != Stage::Online) {
         Some("ERR FAILOVER target replica is not online.")
-    } else if replication.fence.is_active {
-        Some("ERR FAILOVER is not valid while another server is about to become the master.")
     } else {
         None
     }
-}
-
-fn fence(ctx: &mut ServerCtx<'_>, epoch: u64) -> Outcome {
-    roles::fence(ctx, epoch)?;
-    debug_assert!(
-        ctx.server.replication.fence.is_active && ctx.server.replication.fence.epoch == epoch,
-        "this server has promised to accept no writes"
-    );
-    let offset = ctx.server.replication.backlog.end();
-    let line = format!(
-        "Accepting no changes until a sentinel has chosen the master (epoch {epoch}, offset {offset})"
-    );
-    ctx.host.log(log_event::FENCED, &line);
-    ctx.reply.unsigned(offset);
-    Ok(())
 }
 
 /// How often a failover checks whether all delayed replies have been sent.
@@ -230,7 +207,7 @@ pub(super) fn continue_failover(server: &mut ServerState) {
         pending_failover.target,
     ) {
         // Send the delayed replies before failing over: a replica has now acknowledged their writes.
-        (Some(_), _) if server.outputs.has_delayed_replies() && !is_late => return,
+        (Some(_), _) if has_delayed_writes(server) && !is_late => return,
         (Some(target), _) => ("is synced", target),
         (None, Some(target)) if is_late && pending_failover.is_forced => {
             ("time out exceeded", target)
@@ -245,6 +222,11 @@ pub(super) fn continue_failover(server: &mut ServerState) {
     let line = format!("Failover target {address}:{port} {state}, failing over.");
     server.host.log(log_event::FAILOVER_STARTED, &line);
     fail_over_to(server, Text::from(address.as_str()), port);
+}
+
+fn has_delayed_writes(server: &ServerState) -> bool {
+    let mut conns = server.clients.all();
+    server.outputs.has_delayed_replies() && conns.any(|conn| conn.delayed().has_changes())
 }
 
 /// A replica that has all changes and may become the primary: its address and port.

@@ -51,6 +51,8 @@ enum Request {
     Replconf,
     /// This replica's offer to give its data to a primary that has lost them.
     Offer,
+    /// This replica's report to another server of a linearizable shard.
+    Report,
     /// INFO, which fails if the ACL user is only allowed to replicate.
     Info,
     /// CLUSTER MYID.
@@ -102,6 +104,10 @@ pub struct Handshake {
     pub(super) has_offered: bool,
     /// Whether the primary has answered this replica's offer of data with `+COMPLETE`: it has lost nothing.
     pub(super) is_complete: bool,
+    /// The reply to this replica's last report, until it is taken.
+    pub(super) quorum_reply: Option<Vec<u8>>,
+    /// Whether this replica has sent a report, and no PSYNC yet.
+    is_voting: bool,
     /// The replication ID and offset of the snapshot, once the primary has announced it with `+FULLRESYNC`.
     pub(super) announced: Option<(ReplicationId, u64)>,
 }
@@ -152,6 +158,19 @@ impl Handshake {
         self.send(Request::Offer, &words, out);
     }
 
+    /// Writes `REPLCONF` with the `words` of a report. The reply completes the handshake again.
+    pub(super) fn send_report(&mut self, words: &[String], out: &mut Vec<u8>) {
+        self.is_voting = true;
+        let mut argv = vec![b"REPLCONF".as_slice()];
+        argv.extend(words.iter().map(String::as_bytes));
+        self.send(Request::Report, &argv, out);
+    }
+
+    /// Whether the last request was a report, and it has been answered.
+    pub(super) fn is_between_reports(&self) -> bool {
+        self.is_voting && self.requests.is_empty()
+    }
+
     /// Writes a PSYNC for the changes after `place` (replication ID and offset), or for a full resync if that is
     /// `None`. With `promotes`, it adds FAILOVER, so that the other server becomes the primary first.
     pub fn send_psync(
@@ -168,6 +187,7 @@ impl Handshake {
             !promotes || place.is_some(),
             "a server that lacks data must not be promoted"
         );
+        self.is_voting = false;
         let (id, next) = match &place {
             Some((id, offset)) => (id.as_bytes(), (offset + 1).to_string()),
             None => (b"?".as_slice(), "-1".to_owned()),
@@ -259,6 +279,7 @@ impl Handshake {
             Some(Request::Snapshot) | None => {
                 return SnapshotEnd::parse(line).map_or_else(bad, Step::Snapshot);
             }
+            Some(Request::Report) => self.quorum_reply = Some(line.to_vec()),
             Some(Request::Offer) => self.is_complete = line == COMPLETE.as_bytes(),
             Some(request @ (Request::Info | Request::NodeId)) if line.starts_with(b"$") => {
                 let len = parse_u64(&line[1..]).and_then(|len| usize::try_from(len).ok());

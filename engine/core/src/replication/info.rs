@@ -62,9 +62,7 @@ pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
         out.put("replication_copies", config.replication_copies);
         out.put("replication_min_acks", replication.min_acks());
     }
-    if replication.fence.is_active {
-        out.put("replication_fenced", replication.fence.epoch);
-    }
+    super::quorum::info(replication, out);
 }
 
 fn replicas(view: &View<'_, '_>, out: &mut InfoFields) {

@@ -197,7 +197,7 @@ impl Links {
     /// Tells the links this server's role. A replica also closes their connections, so that it does not send changes
     /// back to the log that they may have come from.
     fn report_role_to_links(&mut self, server: &mut ServerState) {
-        let role = match server.replication.is_replica() {
+        let role = match server.replication.is_replica() || server.replication.is_nominee() {
             true => LinkRole::Replica,
             false if server.replication.must_compare => LinkRole::ReturnedPrimary,
             false => LinkRole::Primary,

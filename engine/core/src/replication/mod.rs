@@ -2,7 +2,7 @@
 //!
 //! Shape: as a primary the engine sends every replica the changes after that replica's offset
 //! (`primary`), and a snapshot first if it needs one (`resync`). As a replica it talks to its primary
-//! (`replica`, `receive_snapshot`) and executes the changes that it receives (`apply`). `failover`, `restart` and `stall`
+//! (`replica`, `receive_snapshot`) and executes the changes that it receives (`apply`). `quorum`, `failover`, `restart` and `stall`
 //! decide whether a primary may accept writes. The state that commands show and change is in `state`.
 //! Invariant: changes are passed on to replicas before the client gets its reply, in the same order as to
 //! the AOF.
@@ -25,12 +25,14 @@ mod missing_modules;
 mod overruns;
 mod primary;
 mod primary_state;
+mod quorum;
 mod receive_snapshot;
 mod received_stream;
 mod replica;
 mod replicas;
 mod restart;
 mod restart_check;
+mod restriction;
 mod resync;
 pub(crate) mod roles;
 mod snapshot_receiver;
@@ -51,13 +53,15 @@ pub use history::ReplicationId;
 pub(crate) use links::Links;
 pub(crate) use primary::note_overrun;
 pub(crate) use primary_state::{Primary, PrimaryConn};
+pub(crate) use quorum::{foreign_replicas, has_lease, why_unconfirmed, write_marker};
 pub(crate) use received_stream::Stream;
 pub(crate) use replicas::{Replica, SnapshotParts, Stage};
 pub(crate) use restart::primary_in_cluster;
+pub(crate) use restriction::{ReplicationRestriction, no_quorum_error};
 pub(crate) use resync::forget_replica;
 pub(crate) use roles::replica_address;
 pub use snapshot_receiver::{ReceiveState, SnapshotEnd, SnapshotReceiver};
-pub(crate) use state::{Replication, ReplicationRestriction, StreamPosition};
+pub(crate) use state::{Replication, StreamPosition};
 
 use crate::AT_ONCE;
 use crate::outbound::ConnectionEvent;
@@ -106,12 +110,22 @@ impl Replicator {
                 place,
                 has_aof,
                 expired,
+                marker,
             } => {
-                begin_role(server, place.map(|place| *place), has_aof);
+                let place = place.map(|place| *place);
+                begin_role(server, place, has_aof, marker.is_some());
+                quorum::on_loaded(server, marker);
                 record_expired(&mut server.propagation, &server.config, &expired);
                 server.host.on_ready(&server.config);
             }
-            Loaded::Snapshot { db, open_slots } => {
+            Loaded::Snapshot {
+                db,
+                open_slots,
+                marker,
+            } => {
+                if let Some(quorum) = &mut server.replication.quorum {
+                    quorum.replace_data(marker);
+                }
                 self.follower
                     .end_loading_from_primary(server, db, &open_slots)
             }
@@ -150,6 +164,7 @@ impl Replicator {
     /// of this iteration are in the stream.
     #[inline]
     pub(crate) fn maintain_role(&mut self, server: &mut ServerState, links: &mut Links) {
+        quorum::tick(server);
         self.sender.request_acks(server);
         if server.replication.primary.is_some() {
             self.follower.continue_following(server, links);
@@ -192,10 +207,9 @@ impl Replicator {
     /// While a slow script is suspended, sends replicas the changes made before the script began. The replies of
     /// other clients wait until these are acknowledged.
     pub(crate) fn send_during_script(&mut self, server: &mut ServerState) {
-        if !server.replication.replicas.is_empty() {
-            self.sender.request_acks(server);
-            self.sender.send_changes(server);
-        }
+        quorum::tick(server);
+        self.sender.request_acks(server);
+        self.sender.send_changes(server);
     }
 
     /// The state of sending the expire times of elements to replicas; for tests.
@@ -217,7 +231,8 @@ impl Replicator {
         }
         let due = next_failover_step(server)
             .min(next_stall_wakeup(&server.replication))
-            .min(next_restart_check(server));
+            .min(next_restart_check(server))
+            .min(quorum::due(server));
         if server.replication.primary.is_some() || !server.replication.replicas.is_empty() {
             due.min(self.next_second)
                 .min(next_contact(&server.replication))

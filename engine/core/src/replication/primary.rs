@@ -1,6 +1,7 @@
 //! Sends the replication stream to replicas (`replicationFeedSlaves` in Redis), and checks every second whether they are alive.
 
 use super::history::ReplicationId;
+use super::quorum::{begin_round, needs_round};
 use super::replicas::{Replica, Stage};
 use super::roles::replica_name;
 use crate::client::{Clients, WritePause, check_output_limit};
@@ -42,6 +43,7 @@ impl Sender {
         // Ask only once per change. Each acknowledgement causes a new iteration, so asking in every iteration would never end.
         let end = server.propagation.last_record_end();
         if server.replication.waits_for_acks()
+            && !server.replication.is_linearizable()
             && self.acks_requested_up_to != end
             && server.replication.released() < end
         {
@@ -54,11 +56,15 @@ impl Sender {
     #[inline]
     pub(super) fn send_changes(&mut self, server: &mut ServerState) {
         self.has_more_to_send = false;
-        if server.replication.replicas.is_empty() {
+        let is_round = needs_round(server);
+        if server.replication.replicas.is_empty() && !is_round {
             self.last_ping = server.now.monotonic;
             return;
         }
-        self.append_replica_only_commands(server);
+        self.append_replica_only_commands(server, is_round);
+        if is_round {
+            begin_round(server);
+        }
         let end = server.replication.backlog.end();
         let lacking: Vec<_> = server
             .replication
@@ -90,16 +96,18 @@ impl Sender {
         update_unsent_bytes(&mut server.replication, &mut server.clients);
     }
 
-    /// Appends commands that are only for replicas, such as PING, after the changes of this iteration.
-    fn append_replica_only_commands(&mut self, server: &mut ServerState) {
-        if !server.replication.streams() {
+    /// Appends commands that are only for replicas, such as PING, after the changes of this iteration. With `is_round`,
+    /// the last one asks for acknowledgements.
+    fn append_replica_only_commands(&mut self, server: &mut ServerState, is_round: bool) {
+        // The stream of a nominee must not grow: it may have to continue that of a replica.
+        if !server.replication.streams() || server.replication.is_nominee() {
             server.replication.replica_only.clear();
             return;
         }
         if let Some(script) = &server.suspended_script {
             // A script is suspended. Send only GETACK: other commands, such as its PUBLISH, must follow its changes.
             let client = script.conn();
-            if std::mem::take(&mut server.replication.wants_acks) {
+            if std::mem::take(&mut server.replication.wants_acks) || is_round {
                 request_acks_before_script(server, client);
             }
             return;
@@ -116,7 +124,7 @@ impl Sender {
         }
         // Send no GETACK during a cluster failover: the replica waits for exactly the offset that it was told.
         let is_final = is_last && server.clients.has_write_pause(WritePause::Takeover);
-        if !is_final && std::mem::take(&mut server.replication.wants_acks) {
+        if (!is_final && std::mem::take(&mut server.replication.wants_acks)) || is_round {
             command(&mut replica_only, GETACK);
         }
         if !replica_only.is_empty() {

@@ -277,6 +277,16 @@ impl Primary {
         Ok(is_partial)
     }
 
+    /// Whether [`Self::end_handshake`] would keep the data of `dataset_summary`, and not ask for a sync.
+    pub(super) fn would_refuse(&self, dataset_summary: &DatasetSummary) -> bool {
+        let PrimaryConn::Handshaking(_, handshake) = &self.conn else {
+            return false;
+        };
+        let report = handshake.report.as_ref();
+        let refusal = report.and_then(|it| dataset_summary.refusal(it, self.data_loss_policy));
+        refusal.is_some() && !handshake.is_complete && self.promotion == Promotion::NotNeeded
+    }
+
     /// Whether the primary has lost data that this replica can give back. The replica then offers them instead of
     /// syncing.
     #[must_use]

@@ -6,6 +6,7 @@ use super::failover::{end_promotion, on_promotion_refused};
 use super::handshake::{Handshake, ReplicaInfo, Step};
 use super::links::Links;
 use super::primary_state::PrimaryConn;
+use super::quorum::{acknowledged_offset, continue_vote};
 use super::receive_snapshot::receive_snapshot;
 use super::sync_refusal::end_handshake;
 use crate::NEVER;
@@ -23,6 +24,7 @@ use crate::tiering::ReadAhead;
 use dovetail_aof::write::command;
 use dovetail_base::Micros;
 use dovetail_base::ids::PRIMARY;
+use dovetail_base::number::Digits;
 use dovetail_seam::host::Lookup;
 use dovetail_seam::log_event;
 use dovetail_seam::machine::ConnectTicket;
@@ -62,17 +64,27 @@ impl Follower {
     /// Connects to the primary when an attempt is due, and sends the acknowledgements that the primary waits for.
     pub(super) fn continue_following(&mut self, server: &mut ServerState, links: &mut Links) {
         let durable = server.persistence.progress().durable_offset;
+        let is_voter = server.replication.is_linearizable();
+        if is_voter && let Err(lost) = continue_vote(server) {
+            on_primary_lost(server, &lost);
+        }
         match server.replication.primary_conn_mut() {
             Some(PrimaryConn::Down(again)) if *again <= server.now.monotonic => {
                 return connect_to_primary(server, links);
             }
             Some(PrimaryConn::Online(_, stream)) => {
                 if let Some(offset) = stream.ack_requested_at.take() {
-                    self.logged.awaited = server.persistence.keeps_aof().then_some(offset);
+                    // A round ends after the request itself.
+                    let awaited = offset + u64::from(is_voter);
+                    self.logged.awaited = server.persistence.keeps_aof().then_some(awaited);
                     self.send_ack(server, offset);
                 } else if self.logged.has_awaited(durable) {
                     self.send_ack(server, server.replication.backlog.end());
                 }
+            }
+            // The vote may move the offset back.
+            Some(PrimaryConn::Handshaking(..)) if is_voter => {
+                self.logged = LoggedOffsets::default()
             }
             _ => {}
         }
@@ -115,21 +127,25 @@ impl Follower {
         }
     }
 
-    /// Sends REPLCONF ACK: the offset that this replica has executed, and the one that is on its disk.
+    /// Sends REPLCONF ACK: the offset that this replica has executed, the one that is on its disk, and its vote.
     pub(super) fn send_ack(&mut self, server: &mut ServerState, offset: u64) {
         let conn = server.replication.primary_conn();
         let Some(ticket) = conn.and_then(PrimaryConn::ticket) else {
             return;
         };
-        let offset = offset.to_string();
         let durable = server.persistence.progress().durable_offset;
         let durable = server
             .persistence
             .keeps_aof()
-            .then(|| self.logged.durable(durable).to_string());
-        let mut words = vec!["REPLCONF", "ACK", &offset];
-        if let Some(durable) = &durable {
-            words.extend(["FACK", durable]);
+            .then(|| self.logged.durable(durable));
+        let vote = acknowledged_offset(server, durable);
+        let [offset, durable, vote] =
+            [Some(offset), durable, vote].map(|it| it.map(Digits::of_u64));
+        let mut words = vec![b"REPLCONF".as_slice()];
+        for (name, value) in [("ACK", &offset), ("FACK", &durable), ("VOTE", &vote)] {
+            if let Some(value) = value {
+                words.extend([name.as_bytes(), value.as_bytes()]);
+            }
         }
         if let Some(output) = server.outbound.output(ticket) {
             command(output.tail(), words);
@@ -289,7 +305,11 @@ fn open_to_primary(server: &mut ServerState, target: Target) -> ConnectTicket {
         return open_connection(server, Purpose::Primary, target);
     };
     // If the bus has just made this node a primary, no other server can give the proof, and the attempt fails.
-    let node = me.primary.unwrap_or(me.id);
+    let node = server
+        .replication
+        .copied_node()
+        .or(me.primary)
+        .unwrap_or(me.id);
     connect_to_node(server, Purpose::Primary, node, target)
 }
 

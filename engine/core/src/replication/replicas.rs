@@ -2,6 +2,7 @@
 
 use super::backlog::Backlog;
 use super::history::ReplicationId;
+use super::quorum::Ballot;
 use bytes::Bytes;
 use dovetail_base::{ConnId, Micros};
 use dovetail_seam::disk::FileId;
@@ -156,6 +157,8 @@ pub(crate) struct Replica {
     pub(super) acked_offset: u64,
     /// The replica has everything before this offset on disk. `None` if it has no append-only file.
     pub(super) durable_offset: Option<u64>,
+    /// The vote of the replica. `None` if it does not take part in a linearizable shard.
+    pub(super) ballot: Option<Ballot>,
     /// When the replica last sent something.
     pub(super) last_heard: Micros,
 }
@@ -181,6 +184,7 @@ impl Replica {
             unsent_bytes: 0,
             acked_offset: 0,
             durable_offset: None,
+            ballot: None,
             last_heard: now,
         }
     }
@@ -209,6 +213,15 @@ impl Replica {
     #[must_use]
     pub(super) fn needed_offset(&self) -> Option<u64> {
         (self.stage.has_offset() && !self.wants_snapshot_only).then_some(self.sent_offset)
+    }
+
+    /// The offset that counts for the acknowledgement policy. In a linearizable shard, that is the one of the vote.
+    pub(super) fn counted_offset(&self, is_linearizable: bool) -> u64 {
+        if is_linearizable {
+            self.ballot.map_or(0, |ballot| ballot.offset)
+        } else {
+            self.acked_offset
+        }
     }
 
     /// Seconds since it last sent something.
@@ -286,6 +299,13 @@ impl Replicas {
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Replica> {
         let is_replica = |row: &&Replica| row.stage != Stage::Handshaking;
         self.rows.iter().filter(is_replica)
+    }
+
+    /// The clients that have sent REPLCONF, and have not requested a sync.
+    pub(super) fn in_handshake(&self) -> impl Iterator<Item = &Replica> {
+        self.rows
+            .iter()
+            .filter(|row| row.stage == Stage::Handshaking)
     }
 
     /// The connections of those rows of [`Self::iter`] that are `wanted`.

@@ -232,8 +232,14 @@ fn witnesses(replication: &Replication, config: &Config) -> usize {
 }
 
 /// Starts as a primary or a replica, as configured, once the stored dataset is loaded. `place` is the dataset's
-/// replication id and offset, if known. `has_aof` says that it was loaded from the AOF.
-pub(super) fn begin_role(server: &mut ServerState, place: Option<StreamPosition>, has_aof: bool) {
+/// replication id and offset, if known. `has_aof` says that it was loaded from the AOF, and `has_marker` that it is that of
+/// a linearizable shard.
+pub(super) fn begin_role(
+    server: &mut ServerState,
+    place: Option<StreamPosition>,
+    has_aof: bool,
+    has_marker: bool,
+) {
     debug_assert!(
         !server.is_loading_any() && !server.replication.is_replica(),
         "the role at the start is chosen once, when the stored dataset is loaded"
@@ -256,7 +262,8 @@ pub(super) fn begin_role(server: &mut ServerState, place: Option<StreamPosition>
     if has_aof && place.is_none() {
         server.replication.ancestors.add_unknown();
     }
-    if replicaof.is_none() {
+    // A nominee compares its data with those of its replicas by their markers.
+    if replicaof.is_none() && !(has_marker && server.replication.is_linearizable()) {
         // With `appendfsync always` each write is on disk before its reply is sent.
         let is_synced = server.config.persistence.appendfsync == AppendFsync::Always;
         server.replication.is_complete = has_aof && is_synced;

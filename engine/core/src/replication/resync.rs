@@ -72,6 +72,7 @@ impl Snapshots {
             // needed.
             server.replication.must_compare &= !id.is_link();
             roles::start_streaming(&mut server.ctx());
+            server.replication.repeat_marker();
             let (stage, reason) = match stage {
                 Stage::PsyncRequested(place) => match full_resync_reason(server, place) {
                     None => {
@@ -128,23 +129,7 @@ impl Snapshots {
         };
         // Serve only replicas that want the same parts of the dataset. The other replicas wait for the next snapshot.
         waiting.retain(|row| row.parts == parts);
-        let settings = &server.config.replication;
-        let supports_eof = waiting.iter().all(|row| row.supports_eof);
-        let delay = u64::from(settings.repl_diskless_sync_delay_secs);
-        let enough = settings.repl_diskless_sync_max_replicas as usize;
-        // Do not delay the snapshot for a restarted primary that copies its data back: it serves no client until
-        // then.
-        let is_loan = server
-            .replication
-            .primary
-            .as_deref()
-            .is_some_and(Primary::needs_data);
-        let is_early = settings.repl_diskless_sync
-            && !is_loan
-            && parts == SnapshotParts::ALL
-            && supports_eof
-            && server.now.monotonic.minus(first).as_secs() < delay
-            && (enough == 0 || waiting.len() < enough);
+        let is_early = parts == SnapshotParts::ALL && waits_for_more(server, &waiting, first);
         let is_busy = server.persistence.running_save().is_some() || server.is_loading_any();
         if is_early || is_busy || server.clients.are_writes_paused() {
             return false;
@@ -158,7 +143,8 @@ impl Snapshots {
         };
         // Prefer diskless if the snapshot omits some data: the server would load such a file at its next start.
         let is_complete = format == file_format && parts == SnapshotParts::ALL;
-        let is_sent = ((settings.repl_diskless_sync && !self.prefers_file) || !is_complete)
+        let is_diskless = server.config.replication.repl_diskless_sync;
+        let is_sent = ((is_diskless && !self.prefers_file) || !is_complete)
             && waiting.iter().all(|row| row.supports_eof);
         self.prefers_file &= is_sent;
         let done = if is_sent {
@@ -201,6 +187,7 @@ impl Snapshots {
                 let available = server.host.process_stats().available_memory;
                 available.saturating_sub(server.used_memory()) / FREE_MEMORY_SHARE
             });
+        server.replication.repeat_marker();
         if let Some(known) = server.replication.replicas.get_mut(row.conn) {
             known.sent_offset = offset;
             known.full_resync = Some(FullResync { offset, allowance });
@@ -429,6 +416,31 @@ impl Snapshots {
             .log_with(log_event::REPLICA_SYNCED, &line, &fields);
         close_if_snapshot_only(&mut server.replication, &mut server.clients, id);
     }
+}
+
+/// Whether the snapshot for the `waiting` replicas is delayed for others that may come (`repl-diskless-sync-delay`). The
+/// first one has asked at the time `first`.
+fn waits_for_more(server: &ServerState, waiting: &[Replica], first: Micros) -> bool {
+    let settings = &server.config.replication;
+    let supports_eof = waiting.iter().all(|row| row.supports_eof);
+    let delay = u64::from(settings.repl_diskless_sync_delay_secs);
+    let enough = settings.repl_diskless_sync_max_replicas as usize;
+    // Do not delay the snapshot for a restarted primary that copies its data back: it serves no client until
+    // then.
+    let is_loan = server
+        .replication
+        .primary
+        .as_deref()
+        .is_some_and(Primary::needs_data);
+    // Nor for a replica without which a linearizable shard may not serve.
+    let replication = &server.replication;
+    let is_serving = replication.is_confirmed_primary() && replication.released() > 0;
+    let is_needed = !is_serving && waiting.iter().any(|row| row.ballot.is_some());
+    settings.repl_diskless_sync
+        && !(is_loan || is_needed)
+        && supports_eof
+        && server.now.monotonic.minus(first).as_secs() < delay
+        && (enough == 0 || waiting.len() < enough)
 }
 
 /// Disconnects replicas whose snapshot was cancelled, for example by FLUSHALL. They already know its

@@ -1,24 +1,20 @@
-//! Changes of the server's role: becoming a primary, becoming a replica, and fencing.
+//! Changes of the server's role: becoming a primary, and becoming a replica.
 //!
 //! Before a command changes the role, the dispatcher executes the changes that a replica has received.
 
 use super::data_loss::DataLossPolicy;
 use super::disconnect::close_primary_conn;
-use super::failover::abort_failover;
 use super::history::{History, ReplicationId};
 use super::primary_state::Primary;
 use super::replicas::Replica;
 use super::restart_check::RestartCheck;
-use super::state::Fence;
 use crate::blocking::UnblockReason;
 use crate::client::{Clients, Conn, SessionFlags};
-use crate::ctx::{Caller as _, ServerCtx};
+use crate::ctx::ServerCtx;
 use crate::dispatch::{flush_propagation, update_recording};
 use crate::expire::update_expiry;
-use dovetail_base::Micros;
 use dovetail_base::ids::PRIMARY;
 use dovetail_command::ctx::BlockedOn;
-use dovetail_command::{CmdError, refuse};
 use dovetail_config::{ReplicaOf, Text};
 use dovetail_seam::poller::Endpoint;
 use dovetail_seam::replication::LINK_HOST;
@@ -26,7 +22,6 @@ use dovetail_seam::replication::LINK_HOST;
 /// Makes this server a primary. Its replication history continues at the current offset, so other replicas need only
 /// a partial resync.
 pub(crate) fn become_primary(ctx: &mut ServerCtx<'_>) {
-    ctx.server.replication.fence.is_active = false;
     ctx.server.replication.restart_check = None;
     ctx.config.replication.replicaof = ReplicaOf(None);
     ctx.server.replication.must_compare = false;
@@ -68,6 +63,9 @@ pub(crate) fn become_replica_of(
     data_loss_policy: DataLossPolicy,
 ) {
     flush_propagation(ctx);
+    if ctx.server.replication.is_nominee() {
+        ctx.server.replication.return_to_previous_id();
+    }
     let mut primary = Primary::new(host.clone(), port, ctx.now.monotonic);
     primary.data_loss_policy = data_loss_policy;
     match ctx.server.replication.primary.as_deref() {
@@ -86,7 +84,6 @@ pub(crate) fn become_replica_of(
         forget_history(ctx);
     }
     ctx.config.replication.replicaof = ReplicaOf(Some((host, port)));
-    ctx.server.replication.fence.is_active = false;
     ctx.server.replication.restart_check = None;
     ctx.server.replication.is_complete = false;
     ctx.server.replication.must_compare = false;
@@ -99,43 +96,7 @@ pub(crate) fn become_replica_of(
 pub(crate) fn forget_history(ctx: &mut ServerCtx<'_>) {
     ctx.server.replication.history = History::new(ReplicationId::draw(ctx.rng));
     ctx.server.replication.last_change = None;
-}
-
-/// Fences this server for Sentinel's failover `epoch`: it disconnects from its primary and refuses requests of older
-/// epochs, until REPLICAOF sets its role.
-///
-/// # Errors
-/// `FENCED` when it has already accepted a newer epoch. The client's next transaction then fails as well: Sentinel
-/// sends its orders in a transaction after the fence, and an outdated Sentinel must not change anything. `NOTSYNCED`
-/// when it may lack writes that its primary has acknowledged.
-pub(crate) fn fence(ctx: &mut ServerCtx<'_>, epoch: u64) -> Result<(), CmdError> {
-    let promised = ctx.server.replication.fence.epoch;
-    if epoch < promised {
-        let text = format!("FENCED this server has already accepted the newer epoch {promised}");
-        ctx.session().set_flags(SessionFlags::DIRTY_WATCH);
-        return Err(CmdError::text(text));
-    }
-    let now = ctx.now.monotonic;
-    if let Some(primary) = &mut ctx.server.replication.primary {
-        if !primary.was_online {
-            return refuse(
-                "NOTSYNCED This replica has not been in sync with its master, and may lack \
-                 acknowledged writes",
-            );
-        }
-        let connection = primary.disconnect(now, Micros::NEVER);
-        close_primary_conn(ctx, connection);
-    }
-    // If this server has begun a FAILOVER of its own, cancel it: Sentinel chooses the new primary now.
-    if ctx.server.replication.pending_failover.is_some() {
-        abort_failover(ctx);
-    }
-    ctx.server.replication.fence = Fence {
-        epoch,
-        is_active: true,
-    };
-    ctx.server.replication.update_restriction(now, ctx.config);
-    Ok(())
+    ctx.server.replication.forget_marker();
 }
 
 /// Starts writing changes to the backlog. Called when a replica connects, or when replies must wait for replicas.
@@ -160,7 +121,11 @@ fn finish_role_change(ctx: &mut ServerCtx<'_>, left: Option<Box<Primary>>) {
         ctx.config.replication.replicaof.0.is_some(),
         "CONFIG REWRITE would save another role"
     );
-    ctx.host.set_replica(ctx.server.replication.is_replica());
+    let is_replica = ctx.server.replication.is_replica();
+    ctx.host.set_replica(is_replica);
+    if let Some(quorum) = &mut ctx.server.replication.quorum {
+        quorum.on_role_change(is_replica, ctx.now.monotonic);
+    }
     update_recording(ctx);
     // Records of an open transaction are not in the stream yet.
     ctx.server.replication.align(ctx.propagation.start_offset());

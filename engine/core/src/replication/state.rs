@@ -16,9 +16,11 @@ use super::failover::{FailoverPhase, PendingFailover, Promotion};
 use super::history::{History, ReplicationId};
 use super::overruns::Overruns;
 use super::primary_state::{Primary, PrimaryConn};
+use super::quorum::Quorum;
 use super::received_stream::Stream;
 use super::replicas::{FileTransfer, Replica, Replicas, Stage};
 use super::restart_check::RestartCheck;
+use super::restriction::ReplicationRestriction;
 
 use dovetail_base::{ConnId, DbIndex, Micros};
 use dovetail_config::Config;
@@ -42,29 +44,6 @@ pub(crate) struct StreamPosition {
     pub(crate) ancestors: Ancestors,
 }
 
-/// The commands that this server refuses now because of its replication state.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum ReplicationRestriction {
-    /// No command is refused.
-    #[default]
-    None,
-    /// Writes are refused: this server is a replica.
-    ReadOnly,
-    /// Commands that use the dataset are refused: the replica is not in sync with its primary.
-    Stale {
-        /// Whether writes would be refused even if the replica were in sync.
-        is_read_only: bool,
-    },
-    /// Writes are refused: fewer than `min-replicas-to-write` replicas are connected.
-    TooFewReplicas,
-    /// Writes are refused: Sentinel is about to promote another server.
-    Fenced,
-    /// Writes are refused: the process was suspended and may have been replaced as primary.
-    Stalled,
-    /// Commands that use the dataset are refused: this primary has restarted and lost data that a replica still has.
-    BehindReplica,
-}
-
 /// A period in which the process did not run, as in a paused virtual machine. A failover may have happened
 /// meanwhile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,27 +53,6 @@ pub(crate) struct Stall {
     /// The offset that replicas must acknowledge to confirm that this is still their primary. `None` until the end
     /// of the iteration that noticed the stall.
     pub(super) offset: Option<u64>,
-}
-
-/// A fence that Sentinel sets before a failover. While it is active, this server refuses writes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Fence {
-    /// The newest Sentinel epoch that this server has accepted. It refuses older ones.
-    pub(super) epoch: u64,
-    /// Whether the failover of that epoch is in progress.
-    pub(super) is_active: bool,
-}
-
-impl Fence {
-    /// Whether the failover of that epoch is in progress.
-    pub(crate) const fn is_active(&self) -> bool {
-        self.is_active
-    }
-
-    /// The newest Sentinel epoch that this server has accepted. It refuses older ones.
-    pub(crate) const fn epoch(&self) -> u64 {
-        self.epoch
-    }
 }
 
 /// Counts of resyncs, for INFO.
@@ -155,8 +113,10 @@ pub(crate) struct Replication {
     /// The end offset of the replication stream, fixed while writes are paused for a failover or shutdown. Replicas
     /// must reach it.
     pub(super) sealed_offset: Option<u64>,
-    /// The fence that Sentinel has set.
-    pub(super) fence: Fence,
+    /// Whether the policy waits for a majority of the copies, so that the shard is linearizable.
+    pub(super) needs_majority: bool,
+    /// The state for that. It follows `needs_majority` at the end of an iteration, once the dataset is loaded.
+    pub(super) quorum: Option<Box<Quorum>>,
     /// Set after the process was suspended, until a replica or Sentinel confirms that this is still the
     /// primary.
     pub(super) stalled: Option<Stall>,
@@ -191,7 +151,7 @@ pub(crate) struct Replication {
     /// Whether `ack_policy` makes replies wait for the acknowledgements of replicas.
     policy_waits: bool,
     copies: u32,
-    restriction: ReplicationRestriction,
+    pub(super) restriction: ReplicationRestriction,
     /// Add this to an offset of the propagated changes (`dovetail_command::propagation`) to get the offset in the replication
     /// stream. The sum may wrap around.
     log_to_stream_offset: u64,
@@ -238,7 +198,8 @@ impl Replication {
             primary: None,
             pending_failover: None,
             sealed_offset: None,
-            fence: Fence::default(),
+            needs_majority: false,
+            quorum: None,
             stalled: None,
             restart_check: None,
             is_complete: false,
@@ -277,12 +238,14 @@ impl Replication {
             // The directive takes only registered names, and `async`.
             self.ack_policy = (row.unwrap_or(&ASYNCHRONOUS).open)(self.copies);
             self.policy_waits = self.ack_policy.needs_acks();
+            self.needs_majority = self.policy_waits && self.min_acks() >= self.copies / 2;
             for replica in self
                 .replicas
                 .servers()
                 .filter(|row| row.stage == Stage::Online)
             {
-                self.ack_policy.on_ack(replica.conn, replica.acked_offset);
+                let offset = replica.counted_offset(self.needs_majority);
+                self.ack_policy.on_ack(replica.conn, offset);
             }
         }
     }
@@ -423,23 +386,6 @@ impl Replication {
         self.ack_policy.min_acks()
     }
 
-    /// The commands that this server refuses now because of its replication state.
-    #[must_use]
-    #[inline]
-    pub(crate) const fn restriction(&self) -> ReplicationRestriction {
-        self.restriction
-    }
-
-    /// Whether reads are refused because the data may be outdated: on a replica out of sync, or a primary that has
-    /// lost data.
-    #[must_use]
-    pub(crate) const fn has_stale_data(&self) -> bool {
-        matches!(
-            self.restriction,
-            ReplicationRestriction::Stale { .. } | ReplicationRestriction::BehindReplica
-        )
-    }
-
     /// The longest stall of the process that is tolerated. After a longer one, a primary refuses writes until it
     /// knows that it is still the primary. `None`: no limit.
     #[must_use]
@@ -454,75 +400,6 @@ impl Replication {
         (guard > 0).then(|| Micros::from_millis(u64::from(guard)))
     }
 
-    /// Whether the replication state may refuse a command or delay its reply, so that it cannot take the fast path.
-    /// `writes` tells whether the command may write, or change the role.
-    #[must_use]
-    #[inline]
-    pub(crate) fn may_restrict(&self, writes: impl FnOnce() -> bool) -> bool {
-        match self.restriction {
-            ReplicationRestriction::None if self.primary.is_none() => self.policy_waits,
-            ReplicationRestriction::Stale { .. } | ReplicationRestriction::BehindReplica => true,
-            _ => writes(),
-        }
-    }
-
-    /// The error for a refused command. `writes` is whether the command would write.
-    #[must_use]
-    pub(crate) const fn restriction_error(&self, writes: bool) -> &'static str {
-        const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
-        match self.restriction {
-            ReplicationRestriction::None | ReplicationRestriction::ReadOnly => READ_ONLY,
-            ReplicationRestriction::Stale { is_read_only } if is_read_only && writes => READ_ONLY,
-            ReplicationRestriction::Stale { .. } => {
-                "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'."
-            }
-            ReplicationRestriction::TooFewReplicas => {
-                "NOREPLICAS Not enough good replicas to write."
-            }
-            ReplicationRestriction::Fenced => {
-                "READONLY Another server is about to become the master."
-            }
-            ReplicationRestriction::Stalled => {
-                "NOREPLICAS This server was suspended and may have been replaced as master."
-            }
-            ReplicationRestriction::BehindReplica => {
-                "NOREPLICAS A replica has data that this server has lost: it gives them back, or becomes the master."
-            }
-        }
-    }
-
-    /// Updates which commands are refused.
-    pub(crate) fn update_restriction(&mut self, now: Micros, config: &Config) {
-        let this = &config.replication;
-        self.restriction = match &self.primary {
-            Some(primary) if primary.loan.is_some() => ReplicationRestriction::BehindReplica,
-            // During a FAILOVER clients are paused, not refused: their writes go to the new primary or
-            // continue here.
-            Some(primary) if primary.promotion != Promotion::NotNeeded => {
-                ReplicationRestriction::None
-            }
-            Some(primary) if !primary.is_online() && !this.replica_serve_stale_data => {
-                ReplicationRestriction::Stale {
-                    is_read_only: this.replica_read_only,
-                }
-            }
-            Some(_) if this.replica_read_only => ReplicationRestriction::ReadOnly,
-            Some(_) => ReplicationRestriction::None,
-            None if self.fence.is_active => ReplicationRestriction::Fenced,
-            None if self.gives_way() => ReplicationRestriction::BehindReplica,
-            None if self.stalled.is_some() => ReplicationRestriction::Stalled,
-            None if self.lacks_replicas(now, config) => ReplicationRestriction::TooFewReplicas,
-            None => ReplicationRestriction::None,
-        };
-    }
-
-    fn lacks_replicas(&self, now: Micros, config: &Config) -> bool {
-        let this = &config.replication;
-        let wanted = this.min_replicas_to_write;
-        let lag = this.min_replicas_max_lag_secs;
-        wanted > 0 && lag > 0 && self.good_replicas(now, lag) < wanted as usize
-    }
-
     /// The number of online replicas with a lag of at most `lag_secs`.
     #[must_use]
     pub(crate) fn good_replicas(&self, now: Micros, lag_secs: u32) -> usize {
@@ -531,13 +408,15 @@ impl Replication {
         self.replicas.servers().filter(is_good).count()
     }
 
-    /// Handles an acknowledgement (REPLCONF ACK) of a replica.
+    /// Handles an acknowledgement (REPLCONF ACK) of a replica: the offsets that it has executed, has on its disk, and
+    /// confirms as a voter.
     pub(super) fn acknowledge(
         &mut self,
         conn: ConnId,
         now: Micros,
         offset: u64,
         durable: Option<u64>,
+        vote: Option<u64>,
     ) {
         let waits = self.waits_for_acks();
         if let Some(row) = self.replicas.get_mut(conn) {
@@ -548,6 +427,9 @@ impl Replication {
             row.acked_offset = row.acked_offset.max(offset.min(sent));
             let durable = durable.map(|durable| durable.min(sent));
             row.durable_offset = row.durable_offset.max(durable);
+            if let Some((ballot, vote)) = row.ballot.as_mut().zip(vote) {
+                ballot.offset = ballot.offset.max(vote.min(sent));
+            }
             if row.stage == Stage::Loading {
                 row.stage = Stage::Online;
                 self.backlog_sizer.note_sync(now.minus(row.sync_since));
@@ -560,7 +442,8 @@ impl Replication {
                     "a replica has acknowledged offset {}, which the stream has not reached",
                     row.acked_offset
                 );
-                self.ack_policy.on_ack(conn, row.acked_offset);
+                let offset = row.counted_offset(self.needs_majority);
+                self.ack_policy.on_ack(conn, offset);
             }
         }
     }
@@ -685,6 +568,7 @@ impl Replication {
         self.last_change = None;
         self.is_streaming = false;
         self.no_replicas_since = None;
+        self.forget_marker();
     }
 
     /// The offset up to which enough replicas have acknowledged the propagated changes. Replies that wait for it may
@@ -694,13 +578,18 @@ impl Replication {
         if self.primary.is_some() {
             return u64::MAX;
         }
-        match self.ack_policy.released_offset() {
+        let released = match self.ack_policy.released_offset() {
             u64::MAX => u64::MAX,
             offset => {
                 let there = offset.wrapping_sub(self.log_to_stream_offset);
                 // The subtraction wraps around if the acknowledged offset lies before the first propagated change.
                 if there > u64::MAX / 2 { 0 } else { there }
             }
+        };
+        if self.needs_majority {
+            released.min(self.confirmed_offset())
+        } else {
+            released
         }
     }
 

@@ -9,6 +9,7 @@
 use super::data_loss::DatasetSummary;
 use super::disconnect::PrimaryLost;
 use super::primary_state::PrimaryConn;
+use super::quorum::{Gate, leave_for_other_mode, pass_gate};
 use crate::outbound::send_bytes;
 use crate::server_state::ServerState;
 use dovetail_cluster::NodeId;
@@ -35,9 +36,24 @@ pub(super) fn end_handshake(
             "The node at the address of MASTER is another one: this replica keeps its own data";
         return Err(PrimaryLost::new(line));
     }
+    let mut dataset_summary = dataset_summary(server);
+    let gate = if has_to_vote(server, &dataset_summary) {
+        pass_gate(server)?
+    } else {
+        Gate::Open
+    };
+    match gate {
+        Gate::Closed => return Ok(()),
+        // This replica has nothing that the shard needs and the other server lacks.
+        Gate::Safe => dataset_summary.keys = 0,
+        Gate::Open => {}
+    }
+    let is_refused = would_refuse(server, &dataset_summary);
+    if gate == Gate::Open && !is_refused {
+        leave_for_other_mode(server)?;
+    }
     let id = server.replication.history.id;
     let offset = server.replication.backlog.end();
-    let dataset_summary = dataset_summary(server);
     let mut request = Vec::new();
     let Some(primary) = server.replication.primary.as_deref_mut() else {
         return Ok(());
@@ -50,6 +66,18 @@ pub(super) fn end_handshake(
     }
     send_bytes(server, ticket, &request);
     Ok(())
+}
+
+/// Whether the rules of a linearizable shard decide if this replica may sync. They protect only data with a marker.
+fn has_to_vote(server: &ServerState, dataset_summary: &DatasetSummary) -> bool {
+    let replication = &server.replication;
+    replication.is_linearizable()
+        && (replication.marker().is_some() || !would_refuse(server, dataset_summary))
+}
+
+fn would_refuse(server: &ServerState, dataset_summary: &DatasetSummary) -> bool {
+    let primary = server.replication.primary();
+    primary.is_some_and(|primary| primary.would_refuse(dataset_summary))
 }
 
 /// The data that this replica would lose in a full resync.

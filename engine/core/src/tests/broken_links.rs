@@ -14,7 +14,7 @@ fn no_command_of_the_primary_blocks_or_ends_the_replica() {
     for argv in [
         "GET",
         "REPLICAOF NO ONE",
-        "FAILOVER FENCE 9",
+        "FAILOVER ABORT",
         "PSYNC ? -1",
         "QUIT",
         "RESET",

@@ -40,6 +40,8 @@ static ONE_REPLICA: &[AckPolicyEntry] = &[AckPolicyEntry {
 pub(super) fn rig_without_acknowledgements() -> (Rig, usize) {
     let mut parts = parts_with(&[
         (b"replication-mode", b"quorum"),
+        // One replica is no majority of these, so the shard is not linearizable.
+        (b"replication-copies", b"5"),
         (b"busy-reply-threshold", b"1"),
     ]);
     parts.ack_policies = ONE_REPLICA;
@@ -49,8 +51,7 @@ pub(super) fn rig_without_acknowledgements() -> (Rig, usize) {
     (rig, client)
 }
 
-const REFUSED: &str = "-NOREPLICAS The write is stored on this server, but too few replicas have \
-     acknowledged it within repl-ack-timeout-ms: it may be lost if this server fails.\r\n";
+const REFUSED: &str = "-UNCERTAIN Too few replicas have acknowledged this write in time. It may or may not take effect.\r\n";
 
 #[test]
 fn after_the_timeout_only_replies_to_writes_become_errors() {

@@ -63,7 +63,6 @@ fn only_a_command_that_makes_a_replica_leave_its_primary_ends_its_pause() {
         &["MULTI", "SLAVEOF x y", "EXEC"],
         &["FAILOVER"],
         &["FAILOVER ABORT"],
-        &["FAILOVER FENCE x"],
         &["PSYNC other 1 FAILOVER"],
         &["SHUTDOWN ABORT"],
         &["SHUTDOWN SAVE NOSAVE"],

@@ -65,67 +65,6 @@ pub(super) fn follow_primary(rig: &mut Rig, client: usize) -> usize {
     primary
 }
 
-#[test]
-fn a_fenced_replica_leaves_its_primary_and_connects_to_none_until_replicaof() {
-    let (mut rig, client) = rig_with(&[]);
-    let primary = follow_primary(&mut rig, client);
-    rig.send(primary, &wire(&[b"SET", b"a", b"1"]));
-    rig.end_iteration();
-    assert_eq!(rig.run(client, &["FAILOVER FENCE 7"]), ":27\r\n");
-    assert!(rig.is_closed(primary));
-    assert_eq!(info(&mut rig, client, "replication_fenced"), "7");
-    let peers = rig.peers.len();
-    for _ in 0..100 {
-        rig.advance_ms(1000);
-    }
-    assert_eq!(rig.peers.len(), peers, "it connects to no server");
-    let older = "-FENCED this server has already accepted the newer epoch 7\r\n";
-    let order = ["FAILOVER FENCE 6", "MULTI", "REPLICAOF NO ONE", "EXEC"];
-    let disobeyed = format!("{older}+OK\r\n+QUEUED\r\n*-1\r\n");
-    assert_eq!(rig.run(client, &order), disobeyed);
-    assert_eq!(rig.run(client, &["FAILOVER FENCE 7"]), ":27\r\n");
-    assert_eq!(rig.run(client, &["REPLICAOF 127.0.0.1 7000"]), "+OK\r\n");
-    let (_, asked) = greet(&mut rig);
-    assert!(
-        asked.contains("PSYNC") && asked.contains("\r\n28\r\n"),
-        "{asked}"
-    );
-    assert_eq!(info(&mut rig, client, "replication_fenced"), "");
-    // It still has all changes of this primary, although it has not reconnected yet.
-    assert_eq!(rig.run(client, &["FAILOVER FENCE 8"]), ":27\r\n");
-}
-
-#[test]
-fn a_replica_that_may_lack_changes_refuses_to_be_fenced() {
-    let (mut rig, client) = rig_with(&[]);
-    rig.run(client, &["REPLICAOF 127.0.0.1 7000"]);
-    let refusal = rig.run(client, &["FAILOVER FENCE 1"]);
-    assert!(refusal.starts_with("-NOTSYNCED "), "{refusal}");
-    let (primary, _) = greet(&mut rig);
-    rig.send(primary, format!("+CONTINUE {HISTORY}\r\n").as_bytes());
-    rig.end_iteration();
-    // Another primary may have changes that this replica lacks.
-    rig.run(client, &["REPLICAOF 127.0.0.1 7001"]);
-    let refusal = rig.run(client, &["FAILOVER FENCE 1"]);
-    assert!(refusal.starts_with("-NOTSYNCED "), "{refusal}");
-    assert_eq!(info(&mut rig, client, "replication_fenced"), "");
-}
-
-#[test]
-fn a_fenced_primary_refuses_writes_and_queued_writes() {
-    let (mut rig, client) = rig_with(&[]);
-    let other = rig.connect();
-    rig.run(other, &["MULTI", "SET a 1"]);
-    assert_eq!(rig.run(client, &["FAILOVER FENCE 3"]), ":0\r\n");
-    let refusal = "READONLY Another server is about to become the master.";
-    assert_eq!(rig.run(client, &["SET a 1"]), format!("-{refusal}\r\n"));
-    let aborted = format!("-EXECABORT Transaction discarded because of: {refusal}\r\n");
-    assert_eq!(rig.run(other, &["EXEC"]), aborted);
-    assert_eq!(rig.run(client, &["GET a"]), "$-1\r\n");
-    rig.run(client, &["REPLICAOF NO ONE"]);
-    assert_eq!(rig.run(client, &["SET a 1"]), "+OK\r\n");
-}
-
 /// Connects a replica that listens on `port` and has all changes. Returns its connection.
 pub(super) fn attach_replica(rig: &mut Rig, port: u16) -> usize {
     let replica = rig.connect();

@@ -152,7 +152,7 @@ fn a_transaction_with_a_failing_command_is_neither_acknowledged_nor_counted() {
     rig.end_iteration();
     assert!(rig.is_closed(primary));
     assert_eq!(rig.received(primary), "");
-    assert_eq!(rig.run(client, &["FAILOVER FENCE 1"]), ":0\r\n");
+    assert_eq!(stream_position(&rig).1, 0);
     assert_ne!(stream_position(&rig).0, HISTORY, "the data fit no offset");
 }
 

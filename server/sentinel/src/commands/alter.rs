@@ -82,8 +82,7 @@ pub(super) fn failover(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     if watch.attempt.is_some() {
         return Err(CmdError::fixed("INPROG Failover already in progress"));
     }
-    let takes_part = group.can_coordinate(&watcher.state) || group.uses_fencing();
-    if cause == Cause::CoordinatedRequest && !takes_part {
+    if cause == Cause::CoordinatedRequest && !group.can_coordinate(&watcher.state) {
         return Err(error(
             "The master does not answer, so it cannot hand over. Without COORDINATED, a replica is promoted \
              anyway.",

@@ -4,7 +4,6 @@
 //! stage can be repeated safely, because the epoch distinguishes the attempts.
 
 use super::failover_to::{FailoverTo, FailoverToError};
-use super::fence::Fencing;
 use super::reconfigure::{Reconf, Reconfiguration};
 use crate::connections::PendingRequest;
 use crate::election::{Election, ElectionState};
@@ -29,8 +28,6 @@ const REFUSAL_PAUSE: Micros = Micros::from_millis(200);
 enum Stage {
     /// Waits for the votes of the other sentinels.
     Election,
-    /// Waits until enough replicas have accepted FAILOVER FENCE. This stage runs only if writes wait for replicas.
-    Fence(Fencing),
     /// Waits for recent INFO from the replicas, to select one.
     SelectReplica,
     /// Waits for the primary to pass its role to the selected replica with FAILOVER TO.
@@ -110,7 +107,7 @@ impl Attempt {
     /// The replica that was selected for promotion, if there is one yet.
     pub(crate) const fn chosen(&self) -> Option<ReplicaId> {
         match self.stage {
-            Stage::Election | Stage::Fence(_) | Stage::SelectReplica => None,
+            Stage::Election | Stage::SelectReplica => None,
             Stage::FailoverTo(id, _)
             | Stage::SendPromotion(id)
             | Stage::AwaitPromotion(id)
@@ -138,7 +135,7 @@ impl Attempt {
     pub(crate) const fn stage_name(&self) -> &'static str {
         match self.stage {
             Stage::Election => "wait_start",
-            Stage::Fence(_) | Stage::SelectReplica => "select_slave",
+            Stage::SelectReplica => "select_slave",
             Stage::SendPromotion(_) => "send_slaveof_noone",
             Stage::FailoverTo(..) | Stage::AwaitPromotion(_) => "wait_promotion",
             Stage::ReconfigureReplicas(..) => "reconf_slaves",
@@ -182,19 +179,25 @@ impl Attempt {
         let has_timed_out = waited > group.settings().failover_timeout;
         match &mut self.stage {
             Stage::Election => self.check_election(group, election, peers, state),
-            Stage::Fence(fencing) => {
-                if let Some(best) = fencing.collect_promises(waited, group, state) {
-                    self.promote(best, group, state);
-                    return Ok(Step::Next);
+            // Without a majority, a new primary could not serve. The old one may still have one.
+            Stage::SelectReplica if !group.has_working_majority() => {
+                let retry = if group.primary.is_up() {
+                    Retry::AtOnce
+                } else {
+                    Retry::Soon
+                };
+                if has_timed_out || group.primary.is_up() {
+                    return Err(Abort(log_event::MINUS_ABORT_NO_MAJORITY, retry));
                 }
-                // Release the fenced replicas only if no newer epoch has begun: its leader needs them fenced.
-                if state.epoch() == self.epoch {
-                    if !has_timed_out {
-                        return Ok(Step::Wait);
-                    }
-                    fencing.release_replicas(group, state);
-                }
-                Err(Abort(log_event::MINUS_ABORT_NO_MAJORITY, Retry::Late))
+                Ok(Step::Wait)
+            }
+            Stage::SelectReplica
+                if group.is_linearizable()
+                    && group.primary.is_up()
+                    && self.cause == Cause::PrimaryDown =>
+            {
+                // The primary has come back while the failover waited for a majority.
+                Err(Abort(log_event::MINUS_ABORT_NO_MAJORITY, Retry::AtOnce))
             }
             Stage::SelectReplica => self.select_replica(group, state),
             Stage::FailoverTo(to, failover_to) => {
@@ -207,7 +210,7 @@ impl Attempt {
             }
             &mut Stage::SendPromotion(id) => {
                 let server = ServerId::Replica(id);
-                if group.send_replicaof(server, None, self.epoch, state) {
+                if group.send_replicaof(server, None, state) {
                     self.enter(Stage::AwaitPromotion(id), state);
                     group.emit(log_event::PLUS_STATE_WAIT_PROMOTION, server, state);
                     return Ok(Step::Wait);
@@ -238,8 +241,7 @@ impl Attempt {
             if state.simulated.crash_after_election {
                 state.host.crash();
             }
-            let fencing = Fencing::ask(self.epoch, group, state);
-            self.enter(fencing.map_or(Stage::SelectReplica, Stage::Fence), state);
+            self.enter(Stage::SelectReplica, state);
             group.emit(log_event::PLUS_STATE_SELECT_SLAVE, ServerId::Primary, state);
             return Ok(Step::Next);
         }
@@ -300,10 +302,7 @@ impl Attempt {
     /// Whether a manual failover should wait until the primary is ready for FAILOVER TO. Promoting a replica without
     /// that command would lose the latest writes, and the primary may only be slow or newly connected.
     fn awaits_primary(&self, group: &Group, state: &SentinelState) -> bool {
-        let may_recover = self.is_requested()
-            && group.primary.is_up()
-            && !group.uses_fencing()
-            && self.has_patience(state);
+        let may_recover = self.is_requested() && group.primary.is_up() && self.has_patience(state);
         let pauses = |refused_at| state.since(refused_at) < REFUSAL_PAUSE;
         may_recover && (!group.can_coordinate(state) || self.refused_at.is_some_and(pauses))
     }
@@ -351,16 +350,9 @@ impl Attempt {
         Ok(())
     }
 
-    /// Aborts the attempt if the promotion takes too long. With FAILOVER FENCE, one timeout covers all stages,
-    /// because other sentinels may release the fenced replicas after that time, and this leader must have stopped by
-    /// then.
+    /// Aborts the attempt if the promotion takes too long.
     fn check_timeout(&self, group: &Group, state: &SentinelState) -> Result<(), Abort> {
-        let since = if group.uses_fencing() {
-            self.started_at
-        } else {
-            self.stage_since
-        };
-        if state.since(since) > group.settings().failover_timeout {
+        if state.since(self.stage_since) > group.settings().failover_timeout {
             Err(Abort(log_event::MINUS_ABORT_SLAVE_TIMEOUT, Retry::Late))
         } else {
             Ok(())
@@ -383,7 +375,7 @@ impl Attempt {
         if self.has_swapped_roles {
             // FAILOVER TO has promoted the replica, but it must still rewrite its configuration file and close its
             // clients.
-            group.send_replicaof(server, None, self.epoch, state);
+            group.send_replicaof(server, None, state);
         }
         group.queue_reconfig_script("leader", &group.node(server).address, state);
         reconfiguration.tell_old_primary(group, state);
@@ -412,7 +404,7 @@ impl Attempt {
                 self.check_timeout(group, state)?;
                 group.config_epoch = self.epoch;
                 self.has_swapped_roles = matches!(self.stage, Stage::FailoverTo(..));
-                let reconfiguration = Reconfiguration::new(server, self.epoch);
+                let reconfiguration = Reconfiguration::new(server);
                 self.enter(Stage::ReconfigureReplicas(id, reconfiguration), state);
                 return Ok(FollowUp::SavePromotion);
             }
@@ -424,30 +416,19 @@ impl Attempt {
         Ok(FollowUp::Review)
     }
 
-    /// Handles a reply to FAILOVER FENCE or FAILOVER TO, if the current stage of this attempt waits for it.
+    /// Handles a reply to FAILOVER TO, if the current stage of this attempt waits for it.
     pub(crate) fn follow_reply(
         &mut self,
-        server: ServerId,
         request: PendingRequest,
         value: &Value,
         group: &mut Group,
         state: &mut SentinelState,
     ) -> Result<FollowUp, Abort> {
-        match (&mut self.stage, server) {
-            (Stage::Fence(fencing), ServerId::Replica(id))
-                if request == PendingRequest::Fence(self.epoch) =>
-            {
-                fencing.note_answer(id, value);
-                return Ok(FollowUp::Review);
-            }
-            (Stage::FailoverTo(_, failover_to), _)
-                if request == PendingRequest::FailoverTo(self.epoch) =>
-            {
-                if let Some(error) = failover_to.note_reply(value) {
-                    self.on_failover_to_error(error, group, state)?;
-                }
-            }
-            _ => {}
+        if let Stage::FailoverTo(_, failover_to) = &mut self.stage
+            && request == PendingRequest::FailoverTo(self.epoch)
+            && let Some(error) = failover_to.note_reply(value)
+        {
+            self.on_failover_to_error(error, group, state)?;
         }
         Ok(FollowUp::Nothing)
     }

@@ -3,13 +3,11 @@
 //! | module | what it does |
 //! | --- | --- |
 //! | `attempt` | goes through the stages, from the election to the promotion |
-//! | `fence` | collects the promises of the replicas |
 //! | `failover_to` | asks a primary that still works to swap roles with a replica |
 //! | `reconfigure` | makes the other servers follow the new primary |
 
 mod attempt;
 mod failover_to;
-mod fence;
 mod reconfigure;
 
 pub(crate) use attempt::{Abort, Attempt, Cause, FollowUp, Retry, Step};

@@ -22,16 +22,14 @@ pub(crate) enum Reconf {
 #[derive(Debug)]
 pub(super) struct Reconfiguration {
     promoted: ServerId,
-    epoch: u64,
     progress: BTreeMap<ReplicaId, Reconf>,
     is_primary_told: bool,
 }
 
 impl Reconfiguration {
-    pub(super) const fn new(promoted: ServerId, epoch: u64) -> Self {
+    pub(super) const fn new(promoted: ServerId) -> Self {
         Self {
             promoted,
-            epoch,
             progress: BTreeMap::new(),
             is_primary_told: false,
         }
@@ -47,7 +45,7 @@ impl Reconfiguration {
     }
 
     fn tell(&self, server: ServerId, group: &mut Group, state: &mut SentinelState) -> bool {
-        group.send_replicaof(server, Some(self.promoted), self.epoch, state)
+        group.send_replicaof(server, Some(self.promoted), state)
     }
 
     /// Tells more replicas to follow the new primary: `parallel-syncs` at a time, and after the timeout all that are
@@ -74,6 +72,10 @@ impl Reconfiguration {
         }
         let moving = self.progress.values().filter(|it| **it != Reconf::Done);
         let mut room = (group.settings().parallel_syncs as usize).saturating_sub(moving.count());
+        if group.is_linearizable() {
+            // No replica gets in sync before a majority follows the new primary.
+            room = usize::MAX;
+        }
         let mut event = log_event::PLUS_SLAVE_RECONF_SENT;
         if has_timed_out {
             let timeout = log_event::PLUS_FAILOVER_END_FOR_TIMEOUT;

@@ -329,7 +329,6 @@ impl Group {
         &mut self,
         server: ServerId,
         target: Option<ServerId>,
-        epoch: u64,
         state: &mut SentinelState,
     ) -> bool {
         let (host, port) = match target {
@@ -340,12 +339,6 @@ impl Group {
             None => ("NO".to_owned(), "ONE".to_owned()),
         };
         let mut send = |request, argv: &[&str]| self.node(server).send(request, argv, state);
-        if self.uses_fencing() {
-            // FAILOVER FENCE fails the transaction if the server is fenced for a newer epoch, so late commands of an
-            // outdated leader have no effect.
-            let argv = ["FAILOVER", "FENCE", &epoch.to_string()];
-            send(PendingRequest::RoleChange, &argv);
-        }
         let ignored = PendingRequest::ReplyIgnored;
         let is_sent = send(ignored, &["MULTI"])
             && send(ignored, &["SLAVEOF", &host, &port])
@@ -367,6 +360,13 @@ impl Group {
         value: &Value,
         state: &mut SentinelState,
     ) {
+        let lacks_quorum = matches!(value, Value::Error(why) if why.starts_with(b"NOQUORUM"));
+        if lacks_quorum
+            && !(server == ServerId::Primary && self.has_majority_without_primary(state))
+        {
+            // No other server would do better. And while the primary is up, the replicas are sent back to it.
+            self.node_mut(server).note_valid_reply(state.time());
+        }
         if self.node_mut(server).on_pong(value, state) && server == ServerId::Primary {
             self.rebooted_at = None;
         }

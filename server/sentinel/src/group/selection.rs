@@ -11,14 +11,12 @@ use std::cmp::Reverse;
 const SILENT_PINGS: u64 = 5;
 
 impl Group {
-    /// Whether the primary is up and can pass on its role with FAILOVER TO. Always false if the group uses FAILOVER
-    /// FENCE.
+    /// Whether the primary is up and can pass on its role with FAILOVER TO.
     pub(crate) fn can_coordinate(&self, state: &SentinelState) -> bool {
         let silence_max = state.timers.ping_period.times(SILENT_PINGS);
         self.primary.is_up()
             && state.since(self.primary.last_valid_reply_at) <= silence_max
             && self.primary.is_connected(state)
-            && !self.uses_fencing()
     }
 
     /// The best replica to promote now. If a client has requested the failover and the primary still works, only
@@ -35,7 +33,9 @@ impl Group {
         };
         selector.select(self, |replica| {
             let follows = self.is_with_primary(replica, state);
-            replica.node.is_connected(state) && self.has_copy_on(replica, follows)
+            // The new primary of a linearizable shard copies what it lacks.
+            replica.node.is_connected(state)
+                && (self.is_linearizable() || self.has_copy_on(replica, follows))
         })
     }
 
@@ -107,7 +107,7 @@ impl ReplicaSelector<'_> {
         let was_connected = if self.is_primary_serving {
             info.is_primary_link_up
         } else {
-            info.primary_link_down_for.unwrap_or_default() <= apart_max
+            group.is_linearizable() || info.primary_link_down_for.unwrap_or_default() <= apart_max
         };
         node.is_up()
             && self.now.minus(node.last_valid_reply_at) <= silence_max

@@ -135,7 +135,7 @@ impl Watch {
                 Ok(FollowUp::Nothing)
             }
             (PendingRequest::Info, _) => return self.on_info_reply(server, value, state),
-            (_, Some(attempt)) => attempt.follow_reply(server, request, &value, group, state),
+            (_, Some(attempt)) => attempt.follow_reply(request, &value, group, state),
             (_, None) => Ok(FollowUp::Nothing),
         };
         result.unwrap_or_else(|abort| {

@@ -1,9 +1,7 @@
-//! Corrects servers while no failover runs: replicas that act as a primary or follow another server, and servers that
-//! are still fenced for a failover that is over.
+//! Corrects replicas that act as a primary or follow another server, while no failover runs.
 
 use super::Watch;
 use crate::ids::ServerId;
-use crate::node::Node;
 use crate::server_info::Role;
 use crate::state::SentinelState;
 use dovetail_seam::log_event;
@@ -18,32 +16,27 @@ impl Watch {
             return;
         }
         let group = &self.group;
-        let epoch = state.epoch();
         let node = group.node(server);
-        let may_repair = self.may_repair(node, state);
-        let is_fenced = node.server_info.fenced_epoch.is_some();
         let ServerId::Replica(id) = server else {
-            if is_fenced && may_repair {
-                self.group.send_replicaof(server, None, epoch, state);
-            }
             return;
         };
         let wait = state.timers.publish_period.times(REPAIR_HELLOS);
         let has_settled_role = node.is_up() && state.since(node.role_since) > wait;
-        let replica = &group.replicas[&id];
-        let may_redirect = group.may_redirect(replica, state);
-        let needs_fix = if group.is_with_primary(replica, state) {
-            is_fenced
+        // The primary of a linearizable shard may need this replica in order to serve.
+        let patience = if group.is_linearizable() {
+            wait
         } else {
-            may_redirect
+            group.settings().failover_timeout
         };
+        let needs_fix = !group.is_with_primary(&group.replicas[&id], state)
+            && state.since(node.unchanged_since) > patience;
         let event = match node.role {
-            Role::Primary if has_settled_role && may_redirect => log_event::PLUS_CONVERT_TO_SLAVE,
-            Role::Replica if needs_fix && may_repair => log_event::PLUS_FIX_SLAVE_CONFIG,
+            Role::Primary if has_settled_role => log_event::PLUS_CONVERT_TO_SLAVE,
+            Role::Replica if needs_fix => log_event::PLUS_FIX_SLAVE_CONFIG,
             _ => return,
         };
         let primary = Some(ServerId::Primary);
-        if self.group.send_replicaof(server, primary, epoch, state) {
+        if self.group.send_replicaof(server, primary, state) {
             self.group.emit(event, server, state);
         }
     }
@@ -58,12 +51,5 @@ impl Watch {
             && node.info_received_at.is_some_and(is_recent)
             && node.role == Role::Primary
             && !self.may_run_elsewhere(state)
-    }
-
-    /// Whether this sentinel may reconfigure a server. It may if the server is fenced for this sentinel's last
-    /// failover, or if its replication state has not changed for longer than `failover-timeout`.
-    fn may_repair(&self, node: &Node, state: &SentinelState) -> bool {
-        node.server_info.fenced_epoch == Some(self.attempt_epoch)
-            || state.since(node.unchanged_since) > self.group.settings().failover_timeout
     }
 }

@@ -281,7 +281,10 @@ fn readwrite(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
 }
 
 fn set_flag(ctx: &mut ServerCtx<'_>, flag: SessionFlags, is_on: bool) -> Outcome {
-    require_cluster(ctx)?;
+    // The replicas of a linearizable shard answer reads only after READONLY, also without a cluster.
+    if flag != SessionFlags::READS_REPLICA || !ctx.server.replication.is_linearizable() {
+        require_cluster(ctx)?;
+    }
     ctx.session().put_flags(flag, is_on);
     ctx.reply.ok();
     Ok(())

@@ -34,8 +34,8 @@ use rules::check_rules;
 use slots::{ScriptSlots, check_slots};
 
 use super::request_info::{
-    ACCESSES_KEYS, RequestFlags, commands_of_exec, each_key, effective_flags, request_flags,
-    runs_queue, runs_script,
+    ACCESSES_KEYS, RequestFlags, USES_DATA, commands_of_exec, each_key, effective_flags,
+    request_flags, runs_queue, runs_script,
 };
 use crate::client::{Awaited, PauseScope, SessionFlags};
 use crate::evict::{Eviction, OUT_OF_MEMORY};
@@ -193,6 +193,9 @@ pub(crate) fn admit_client(
     let request = request_flags(ctx, command, args);
     check_persistence(ctx, command, request)?;
     check_role(ctx, request)?;
+    if ctx.server.replication.is_linearizable() && request.any.intersects(USES_DATA) {
+        check_linearizable(ctx, flags, command)?;
+    }
     // A replica's commands are postponed only if they write: it must still acknowledge earlier changes during a
     // pause.
     if (!flags.intersects(SessionFlags::REPLICA) || request.any.intersects(Flags::WRITE))
@@ -317,6 +320,7 @@ fn check_role(ctx: &ServerCtx<'_>, request: RequestFlags) -> Result<(), CmdError
         ReplicationRestriction::Stale { .. } | ReplicationRestriction::BehindReplica => {
             !request.all.intersects(Flags::STALE)
         }
+        ReplicationRestriction::NoQuorum { .. } => request.any.intersects(USES_DATA),
         _ => writes,
     };
     if is_refused {
@@ -325,6 +329,30 @@ fn check_role(ctx: &ServerCtx<'_>, request: RequestFlags) -> Result<(), CmdError
     } else {
         Ok(())
     }
+}
+
+/// Refuses a request that uses data of a linearizable shard, if no majority could confirm its reply.
+fn check_linearizable(
+    ctx: &ServerCtx<'_>,
+    flags: SessionFlags,
+    command: CommandId,
+) -> Result<(), CmdError> {
+    // A client of a deposed primary does not know that it talks to a replica.
+    let accepts_old_data = flags.intersects(SessionFlags::READS_REPLICA)
+        || ctx.config.replication.quorum_replica_reads;
+    if ctx.server.replication.is_replica() && !accepts_old_data {
+        return Err(CmdError::fixed(
+            "READONLY This server is a replica, and its data may be old. Ask the master, or send READONLY first.",
+        ));
+    }
+    let traits = |id| ctx.commands.row(id).spec.traits;
+    let mut queue = commands_of_exec(ctx, command).iter();
+    if queue.any(|it| traits(it.command).intersects(Traits::LEAVES_PRIMARY)) {
+        return Err(CmdError::fixed(
+            "ERR In this replication-mode, a transaction cannot both use data and change the role of the server",
+        ));
+    }
+    Ok(())
 }
 
 /// Evicts keys if memory is over `maxmemory`. Returns the OOM error if the command needs memory and none can be
@@ -377,7 +405,6 @@ fn leaves_primary(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> b
         return false;
     }
     let replication = &ctx.server.replication;
-    let fence = replication.fence();
     let primary = replication.primary();
     let arg = |index| args.try_get(index).unwrap_or_default();
     match spec.name {
@@ -387,19 +414,12 @@ fn leaves_primary(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> b
                 let is_same = primary.is_some_and(|it| {
                     it.port() == port && it.host().as_bytes().eq_ignore_ascii_case(arg(1))
                 });
-                !is_same || fence.is_active()
+                !is_same || replication.is_copying_as_nominee()
             }
             _ => is(arg(1), "no") && is(arg(2), "one"),
         },
-        "failover" if args.len() == 3 && is(arg(1), "fence") => {
-            parse_u64(arg(2)).is_some_and(|epoch| epoch >= fence.epoch())
-        }
         "failover" => is(arg(1), "abort") && replication.failover() != FailoverPhase::None,
-        "psync" => {
-            is(arg(3), "failover")
-                && ReplicationId::parse(arg(1)) == Some(replication.id())
-                && !fence.is_active()
-        }
+        "psync" => is(arg(3), "failover") && ReplicationId::parse(arg(1)) == Some(replication.id()),
         "shutdown" => {
             let mut options = ShutdownOptions::default();
             for arg in args.iter_from(1) {

@@ -17,6 +17,7 @@ use dovetail_command::error::UNSUPPORTED;
 use dovetail_command::{CmdError, CommandId, opaque};
 use dovetail_config::PropagationError;
 use dovetail_dataset::rdb::Source as _;
+use dovetail_quorum::Marker;
 use dovetail_resp::{Args, OwnedArgs, ReplyBuf};
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{AofEnd, StoredFile};
@@ -174,6 +175,10 @@ fn replay_some(
             for (command, args, start) in queue {
                 replay(dispatcher, loading, command, &args.args(), start)?;
             }
+            continue;
+        }
+        if arg.eq_ignore_ascii_case(b"ping") && args.try_get(1).is_some_and(Marker::is_one) {
+            loading.marker = Marker::read(args.get(1), loading.marker.take());
             continue;
         }
         let Ok(command) = find_command(&dispatcher.ctx, &args) else {

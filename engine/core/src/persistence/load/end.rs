@@ -31,6 +31,7 @@ pub(super) fn finish_loading(server: &mut ServerState, mut loading: Loading) -> 
     Some(Loaded::Snapshot {
         db: DbIndex(loading.place.db.unwrap_or(0)),
         open_slots: loading.open_slots,
+        marker: loading.marker,
     })
 }
 
@@ -58,6 +59,8 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
         place: place.or(position_in_aof).map(Box::new),
         has_aof: !is_alone && !loading.parts.is_empty(),
         expired: loading.expired_names,
+        // After a failed command, the data may not be those that the marker describes.
+        marker: loading.marker.filter(|_| loading.failed == 0),
     })
 }
 

@@ -32,6 +32,7 @@ use dovetail_dataset::keyspace::{EventClasses, KeyName};
 use dovetail_dataset::rdb;
 use dovetail_dataset::value::module::StoredType;
 use dovetail_lua::Functions;
+use dovetail_quorum::Marker;
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{AofEnd, FileRole, StoredFile};
 use end::{drop_second_dataset, fail_loading, finish_loading, reset_after_loading};
@@ -81,6 +82,8 @@ struct Loading {
     end: AofEnd,
     /// The replication id and offset that the snapshot's header states.
     place: SnapshotPosition,
+    /// The last marker of a linearizable shard that was read.
+    marker: Option<Marker>,
     /// The open (migrating or importing) slots that the snapshot lists. Only Valkey's snapshots list them.
     open_slots: Vec<OpenSlot>,
     reason: LoadReason,
@@ -157,6 +160,8 @@ pub(crate) enum Loaded {
         has_aof: bool,
         /// Expired keys that were not loaded, but that replicas may still have.
         expired: Vec<KeyName>,
+        /// The last marker, if the dataset is that of a linearizable shard.
+        marker: Option<Marker>,
     },
     /// The snapshot of the primary is the dataset now.
     Snapshot {
@@ -164,6 +169,8 @@ pub(crate) enum Loaded {
         db: DbIndex,
         /// The hash slots that the snapshot lists as migrating or importing.
         open_slots: Vec<OpenSlot>,
+        /// The marker, if the snapshot is that of a linearizable shard.
+        marker: Option<Marker>,
     },
     /// The snapshot of the primary cannot be loaded.
     BadSnapshot {

@@ -18,6 +18,7 @@ use dovetail_command::module::CachePart;
 use dovetail_dataset::keyspace::{Duplicate, Expired, LoadCounts};
 use dovetail_dataset::rdb::{Batch, CACHE_FIELD_PREFIX, Event, PushReader, ReadOptions, Reader};
 use dovetail_lua::{Functions, Loader, Scripts};
+use dovetail_quorum::Marker;
 use dovetail_seam::host::Host;
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::persistence::FileRole;
@@ -118,6 +119,7 @@ pub(super) fn load_keys(
                     label: label.to_vec(),
                     bytes: value.into(),
                 }),
+                None if name == b"quorum-marker" => loading.marker = Marker::read(value, None),
                 None => read_aux_field(server, &mut loading.place, name, value),
             },
             Event::Function(source) => {

@@ -1,0 +1,262 @@
+//! A replica of a linearizable shard: it votes in the handshake, reads markers, and acknowledges rounds.
+
+use super::{Stage, acknowledges_from_disk, file};
+use crate::NEVER;
+use crate::ctx::ServerCtx;
+use crate::outbound::send_bytes;
+use crate::replication::backlog::Backlog;
+use crate::replication::data_loss::DataLossPolicy;
+use crate::replication::disconnect::{PrimaryLost, disconnect_replicas};
+use crate::replication::failover::{Promotion, end_promotion, on_promotion_refused};
+use crate::replication::history::ReplicationId;
+use crate::replication::primary_state::PrimaryConn;
+use crate::server_state::ServerState;
+use dovetail_base::Micros;
+use dovetail_quorum::{Answer, Refusal, Report, Role};
+use dovetail_seam::log_event;
+
+/// The shortest and the longest time between two reports to a server that may not be followed yet.
+const REPORT_PERIOD: [Micros; 2] = [Micros::from_millis(2), Micros::from_millis(50)];
+
+/// Whether a replica may send PSYNC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Gate {
+    /// It waits for the next report of the other server.
+    Closed,
+    /// It may, unless the other server seems to have lost data (`data_loss`).
+    Open,
+    /// It may: the other server is in the same shard, and is not behind.
+    Safe,
+}
+
+/// The reply to `REPLCONF quorum`.
+enum Reply {
+    /// The report, and the former replication ID of that server with the offset at which it has ended.
+    Report(Report, Option<(ReplicationId, u64)>),
+    /// The other server has another `replication-mode`, or is no Dovetail.
+    OtherMode,
+    /// The other server cannot answer now.
+    Failed,
+}
+
+impl Reply {
+    fn parse(line: &[u8]) -> Self {
+        let line = String::from_utf8_lossy(line);
+        let mut words = line.strip_prefix('+').unwrap_or_default().split(' ');
+        match words.next().and_then(Report::parse) {
+            Some(report) => {
+                let id = words
+                    .next()
+                    .map(str::as_bytes)
+                    .and_then(ReplicationId::parse);
+                Self::Report(report, id.zip(words.next().and_then(|it| it.parse().ok())))
+            }
+            None if line == "+OK" || line.starts_with("-ERR Unrecognized REPLCONF") => {
+                Self::OtherMode
+            }
+            None => Self::Failed,
+        }
+    }
+}
+
+/// Takes the next step of the vote at the end of the handshake.
+///
+/// # Errors
+/// Why this server does not follow the other one.
+pub(crate) fn pass_gate(server: &mut ServerState) -> Result<Gate, PrimaryLost> {
+    let Some(PrimaryConn::Handshaking(_, handshake)) = server.replication.primary_conn_mut() else {
+        return Ok(Gate::Closed);
+    };
+    let Some(line) = handshake.quorum_reply.take() else {
+        return send_report(server).map(|()| Gate::Closed);
+    };
+    let is_promoting = promotion(server) != Promotion::NotNeeded;
+    match Reply::parse(&line) {
+        Reply::Report(other, former) => {
+            end_promotion(server);
+            answer_report(server, &other, former)
+        }
+        Reply::OtherMode if !is_promoting && !server.replication.is_copying_as_nominee() => {
+            Ok(Gate::Open)
+        }
+        Reply::OtherMode | Reply::Failed => {
+            on_promotion_refused(server);
+            let why = String::from_utf8_lossy(&line);
+            Err(PrimaryLost::new(format!("MASTER takes no vote: '{why}'")))
+        }
+    }
+}
+
+fn promotion(server: &ServerState) -> Promotion {
+    let primary = server.replication.primary();
+    primary.map_or(Promotion::NotNeeded, |primary| primary.promotion)
+}
+
+fn answer_report(
+    server: &mut ServerState,
+    other: &Report,
+    former: Option<(ReplicationId, u64)>,
+) -> Result<Gate, PrimaryLost> {
+    let now = server.now.monotonic;
+    let replication = &mut server.replication;
+    let (Some(quorum), Some(primary)) = (&mut replication.quorum, &mut replication.primary) else {
+        return Ok(Gate::Open);
+    };
+    if matches!(quorum.stage, Stage::Copying(_)) {
+        // This server remains a nominee: it neither votes for the other one, nor waits for it.
+        if other.role != Role::Replica || other.position() < quorum.voter.position() {
+            return Err(PrimaryLost::new("The replica has no data to copy"));
+        }
+        primary.data_loss_policy = DataLossPolicy::LastWrites;
+    }
+    let is_same_shard = other.data.map(|(shard, _)| shard) == quorum.voter.shard();
+    if is_same_shard && quorum.voter.marker().is_some() {
+        // The order of the operator is fulfilled. It must not apply to a server that later comes back without its data.
+        primary.data_loss_policy = DataLossPolicy::LastWrites;
+    }
+    let may_leave = primary.data_loss_policy == DataLossPolicy::Everything
+        || (server.cluster.is_some() && other.role == Role::Primary);
+    match quorum.voter.answer(other, may_leave) {
+        Answer::Report => send_report(server).map(|()| Gate::Closed),
+        Answer::Wait => {
+            let [least, most] = REPORT_PERIOD;
+            let pause = Micros(now.minus(primary.down_since).0 / 8).clamp(least, most);
+            quorum.stage = match std::mem::replace(&mut quorum.stage, Stage::Following(NEVER)) {
+                Stage::Following(_) => Stage::Following(now.plus(pause)),
+                stage => stage,
+            };
+            Ok(Gate::Closed)
+        }
+        Answer::Sync => {
+            if other.role == Role::Primary {
+                quorum.lease.millis = other.lease_ms;
+            }
+            let is_safe = other.data.is_some();
+            rewind(server, former);
+            Ok(if is_safe { Gate::Safe } else { Gate::Open })
+        }
+        Answer::Refuse(Refusal::SameId) => Err(PrimaryLost::new(
+            "MASTER has the same quorum ID as this server. Each server needs a quorum-config-file of its own: \
+             stop this one, and remove a file that was copied",
+        )),
+        Answer::Refuse(Refusal::OtherData) => Err(PrimaryLost::new(
+            "MASTER does not have the data of this shard, so this replica keeps its own. To give them up, send it \
+             REPLICAOF NO ONE and then REPLICAOF HOST PORT",
+        )),
+    }
+}
+
+/// Forgets the end of the stream if the new primary lacks it, and it has no change of the data. Otherwise a request for an
+/// acknowledgement that only this replica has received would cost a full resync.
+fn rewind(server: &mut ServerState, former: Option<(ReplicationId, u64)>) {
+    let replication = &mut server.replication;
+    let marked = replication.quorum.as_ref().and_then(|quorum| quorum.marked);
+    if let Some(((id, end), (marked_at, changes))) = former.zip(marked)
+        && id == replication.history.id
+        && (marked_at..replication.backlog.end()).contains(&end)
+        && replication.history.previous.is_none_or(|(_, at)| at <= end)
+        && changes == server.keyspace.change_count()
+    {
+        disconnect_replicas(replication, &mut server.clients);
+        replication.backlog = Backlog::new(end);
+        replication.last_change = replication.last_change.min(Some(end));
+        replication.sealed_offset = None;
+    }
+}
+
+/// Sends the report of this server, once its file has the promise.
+fn send_report(server: &mut ServerState) -> Result<(), PrimaryLost> {
+    if !file::save(server) {
+        return Err(PrimaryLost::new("This replica cannot store its vote"));
+    }
+    let replication = &mut server.replication;
+    let (Some(quorum), Some(primary)) = (&mut replication.quorum, &mut replication.primary) else {
+        return Ok(());
+    };
+    let PrimaryConn::Handshaking(ticket, handshake) = &mut primary.conn else {
+        return Ok(());
+    };
+    let report = quorum.report(server.now.monotonic);
+    let mut words = vec!["quorum".to_owned(), report.to_string()];
+    if let Some(bus) = &server.cluster {
+        words.extend(["node".to_owned(), bus.present_view().me().id.to_string()]);
+    }
+    if primary.promotion != Promotion::NotNeeded {
+        words.extend(["failover".to_owned(), replication.history.id.to_string()]);
+    }
+    if primary.promotion == Promotion::Pending {
+        primary.promotion = Promotion::Requested;
+    }
+    let (ticket, mut request) = (*ticket, Vec::new());
+    handshake.send_report(&words, &mut request);
+    send_bytes(server, ticket, &request);
+    Ok(())
+}
+
+/// Sends the report again, if the pause after the last one is over.
+///
+/// # Errors
+/// When this server cannot vote.
+pub(crate) fn continue_vote(server: &mut ServerState) -> Result<(), PrimaryLost> {
+    let quorum = server.replication.quorum.as_deref_mut();
+    let Some(Stage::Following(next_report)) = quorum.map(|quorum| &mut quorum.stage) else {
+        return Ok(());
+    };
+    if server.now.monotonic < *next_report {
+        return Ok(());
+    }
+    *next_report = NEVER;
+    match server.replication.primary_conn() {
+        Some(PrimaryConn::Handshaking(_, handshake)) if handshake.is_between_reports() => {
+            send_report(server)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Leaves the shard, because this replica is about to sync from a server that writes no markers.
+///
+/// # Errors
+/// When that cannot be stored.
+pub(crate) fn leave_for_other_mode(server: &mut ServerState) -> Result<(), PrimaryLost> {
+    let quorum = server.replication.quorum.as_deref_mut();
+    let Some(quorum) = quorum.filter(|quorum| quorum.voter.shard().is_some()) else {
+        return Ok(());
+    };
+    quorum.voter.leave_shard();
+    let line =
+        "MASTER does not have the same replication-mode: this shard is no longer linearizable";
+    server.host.log(log_event::QUORUM_PROBLEM, line);
+    disconnect_replicas(&server.replication, &mut server.clients);
+    if file::save(server) {
+        Ok(())
+    } else {
+        Err(PrimaryLost::new("This replica cannot store its vote"))
+    }
+}
+
+/// Handles a marker of the primary, which ends at `offset` of the stream. It goes into the AOF of this replica too.
+pub(crate) fn read_marker(ctx: &mut ServerCtx<'_>, text: &[u8], offset: u64) {
+    if let Some(quorum) = &mut ctx.server.replication.quorum {
+        quorum.voter.read_marker(text);
+        quorum.marked = Some((offset, ctx.keyspace.change_count()));
+        ctx.propagation.record_between_units(&[b"PING", text]);
+    }
+}
+
+/// The offset up to which this replica confirms rounds, given that the stream is on disk up to `durable`. Sending it renews
+/// the lease of the primary. `None` if this replica has no vote.
+pub(crate) fn acknowledged_offset(server: &mut ServerState, durable: Option<u64>) -> Option<u64> {
+    if !file::save(server) {
+        return None;
+    }
+    let offset = if acknowledges_from_disk(server) {
+        durable.filter(|_| !server.persistence.progress().needs_base)?
+    } else {
+        server.replication.backlog.end()
+    };
+    let quorum = server.replication.quorum.as_deref_mut()?;
+    quorum.voter.marker()?;
+    quorum.lease.is_renewed = quorum.lease.millis > 0;
+    Some(offset)
+}

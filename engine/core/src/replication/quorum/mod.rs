@@ -1,0 +1,327 @@
+//! Makes the shard linearizable under `replication-mode quorum` and `all` (decision 0038).
+//!
+//! Shape: `dovetail_quorum` has the rules. A server that was made a primary is a nominee until a majority confirms it
+//! (`nominee`). Then it writes markers, and lets its replies wait for rounds of acknowledgements (`term`). A replica votes in
+//! its handshake, and acknowledges rounds (`follower`). `file` keeps the promise.
+//! Invariants: 1. no reply shows data unless a round or a lease of the present epoch covers it; 2. no report and no
+//! acknowledgement is sent while the file lacks something that it depends on.
+
+mod file;
+mod follower;
+mod nominee;
+mod status;
+mod term;
+
+pub(crate) use follower::read_marker;
+pub(super) use follower::{
+    Gate, acknowledged_offset, continue_vote, leave_for_other_mode, pass_gate,
+};
+pub(super) use nominee::{Ballot, on_report};
+pub(super) use status::info;
+pub(crate) use status::{foreign_replicas, why_unconfirmed};
+pub(super) use term::{begin_round, needs_round};
+pub(crate) use term::{has_lease, write_marker};
+
+use super::state::Replication;
+use crate::NEVER;
+use crate::expire::update_expiry;
+use crate::server_state::ServerState;
+use dovetail_base::Micros;
+use dovetail_config::{AppendFsync, Config};
+use dovetail_quorum::{Marker, Report, Role, Voter};
+use dovetail_seam::log_event;
+use file::PromiseFile;
+use nominee::{Campaign, Loan};
+use term::Term;
+
+/// This server as one of the copies of a linearizable shard.
+#[derive(Debug)]
+pub(crate) struct Quorum {
+    voter: Voter,
+    file: PromiseFile,
+    stage: Stage,
+    lease: GrantedLease,
+    /// All that this server has acknowledged is on its disk, so that it keeps its vote in a restart.
+    is_durable: bool,
+    /// The AOF must be on disk up to this offset before `is_durable` can be set.
+    durable_at: u64,
+    /// The offset of the replication stream after the last marker, and the change counter of the dataset at that time.
+    marked: Option<(u64, u64)>,
+    /// A term has ended: the replies that wait for its rounds must become errors.
+    has_abandoned_replies: bool,
+}
+
+/// What this server does in its shard.
+#[derive(Debug)]
+enum Stage {
+    /// It is a replica. The time says when it sends its report again, if it waits in the handshake.
+    Following(Micros),
+    /// It was made a primary, and asks its replicas for their promises.
+    Nominated(Campaign),
+    /// It was made a primary, and first copies the data of a replica that is ahead.
+    Copying(Loan),
+    /// It is the primary of an epoch.
+    Leading(Term),
+}
+
+/// The lease that this server grants to its primary with each acknowledgement.
+#[derive(Debug)]
+struct GrantedLease {
+    millis: u32,
+    until: Micros,
+    /// An acknowledgement was sent in this iteration. Its lease counts from the next one: the process may have been
+    /// paused since the clock was read.
+    is_renewed: bool,
+}
+
+impl Quorum {
+    /// What this server tells the others.
+    fn report(&self, now: Micros) -> Report {
+        let (role, lease_ms) = match &self.stage {
+            Stage::Following(_) => (Role::Replica, 0),
+            Stage::Nominated(_) | Stage::Copying(_) => (Role::Nominee, 0),
+            Stage::Leading(term) => (Role::Primary, term.lease_ms()),
+        };
+        Report {
+            is_leased: self.lease.is_renewed || now < self.lease.until,
+            lease_ms,
+            ..self.voter.report(role)
+        }
+    }
+
+    const fn term(&self) -> Option<&Term> {
+        match &self.stage {
+            Stage::Leading(term) => Some(term),
+            _ => None,
+        }
+    }
+
+    fn enter(&mut self, stage: Stage) {
+        self.has_abandoned_replies |= self.term().is_some();
+        self.stage = stage;
+    }
+
+    /// Begins in the role that an operator, Sentinel or the cluster has given this server.
+    pub(super) fn on_role_change(&mut self, is_replica: bool, now: Micros) {
+        self.enter(if is_replica {
+            Stage::Following(NEVER)
+        } else {
+            Stage::Nominated(Campaign::new(now))
+        });
+    }
+
+    /// Notes that the dataset was replaced by one that ends with `marker`. `None` if its position is unknown.
+    pub(super) fn replace_data(&mut self, marker: Option<Marker>) {
+        self.voter.replace_data(marker);
+        self.marked = None;
+    }
+}
+
+/// What other features may know and ask.
+impl Replication {
+    /// Whether `replication-mode` makes the shard linearizable.
+    #[inline]
+    pub(crate) const fn is_linearizable(&self) -> bool {
+        self.needs_majority
+    }
+
+    /// Whether this server is the primary of an epoch, and its replicas acknowledge in time.
+    pub(crate) fn is_confirmed_primary(&self) -> bool {
+        self.term().is_some_and(|term| !term.is_overdue())
+    }
+
+    /// Whether this server was made a primary, and has data that must not change before a majority has confirmed it.
+    #[inline]
+    pub(crate) fn is_nominee(&self) -> bool {
+        self.quorum.as_deref().is_some_and(|quorum| {
+            matches!(quorum.stage, Stage::Nominated(_)) && quorum.voter.marker().is_some()
+        })
+    }
+
+    /// Whether this server is a replica only until it has copied the data that it needs as a primary.
+    pub(crate) fn is_copying_as_nominee(&self) -> bool {
+        let quorum = self.quorum.as_deref();
+        quorum.is_some_and(|quorum| matches!(quorum.stage, Stage::Copying(_)))
+    }
+
+    /// The last marker in the dataset, for snapshots.
+    pub(crate) fn marker(&self) -> Option<&Marker> {
+        self.quorum.as_ref()?.voter.marker()
+    }
+
+    /// Whether a term has ended since the last call, so that no round will confirm the replies that wait.
+    #[inline]
+    pub(crate) fn take_abandoned_replies(&mut self) -> bool {
+        let quorum = self.quorum.as_deref_mut();
+        quorum.is_some_and(|quorum| std::mem::take(&mut quorum.has_abandoned_replies))
+    }
+
+    /// Notes that the dataset has a part of a change, or is gone, so that its marker does not describe it.
+    pub(super) fn forget_marker(&mut self) {
+        if let Some(quorum) = &mut self.quorum {
+            quorum.replace_data(None);
+        }
+    }
+
+    fn term(&self) -> Option<&Term> {
+        self.quorum.as_ref()?.term()
+    }
+
+    fn term_mut(&mut self) -> Option<&mut Term> {
+        match &mut self.quorum.as_mut()?.stage {
+            Stage::Leading(term) => Some(term),
+            _ => None,
+        }
+    }
+}
+
+/// Begins after the stored dataset was loaded. It ends with `marker`.
+pub(super) fn on_loaded(server: &mut ServerState, marker: Option<Marker>) {
+    // In another mode the file is opened too, to record that the marker no longer describes the data.
+    if server.replication.is_linearizable() || marker.is_some() {
+        open(server, marker);
+    }
+    if !server.replication.is_linearizable() {
+        close(server);
+    }
+    server.update_restriction();
+}
+
+fn open(server: &mut ServerState, marker: Option<Marker>) {
+    let now = server.now.monotonic;
+    let (file, stored) = PromiseFile::open(server);
+    let voter = Voter::restarted(
+        stored.id,
+        stored.promise,
+        stored.shard,
+        marker,
+        stored.is_durable,
+    );
+    let mut quorum = Quorum {
+        is_durable: stored.is_durable && voter.is_complete(),
+        voter,
+        file,
+        stage: Stage::Following(NEVER),
+        // The last process may have granted a lease in its last moment.
+        lease: GrantedLease {
+            millis: stored.lease_ms,
+            until: now.plus(Micros::from_millis(stored.lease_ms.into())),
+            is_renewed: false,
+        },
+        durable_at: 0,
+        marked: None,
+        has_abandoned_replies: false,
+    };
+    quorum.on_role_change(server.replication.is_replica(), now);
+    server.replication.quorum = Some(Box::new(quorum));
+    if server.replication.is_linearizable() && !are_replicas_exact(&server.config) {
+        server.config.replication.replica_read_only = true;
+        server.config.replication.replica_ignore_maxmemory = true;
+        let line = format!("{INEXACT_REPLICAS}: both are on now");
+        server.host.log(log_event::QUORUM_PROBLEM, &line);
+    }
+}
+
+/// Leaves the shard, because another `replication-mode` was chosen.
+fn close(server: &mut ServerState) {
+    nominee::end_copying(server);
+    if let Some(quorum) = &mut server.replication.quorum {
+        quorum.voter.leave_shard();
+    }
+    file::save(server);
+    server.replication.quorum = None;
+}
+
+/// Why [`are_replicas_exact`] is required.
+pub(super) const INEXACT_REPLICAS: &str = "A replica that may become the primary of a linearizable shard \
+    needs replica-read-only and replica-ignore-maxmemory";
+
+/// Whether the data of a replica can differ from those of its primary only by being older.
+pub(super) const fn are_replicas_exact(config: &Config) -> bool {
+    config.replication.replica_read_only && config.replication.replica_ignore_maxmemory
+}
+
+/// Whether this server acknowledges only what is on its disk.
+fn acknowledges_from_disk(server: &ServerState) -> bool {
+    let quorum = server.replication.quorum.as_deref();
+    syncs_each_write(server) || quorum.is_some_and(|quorum| quorum.file.says_durable())
+}
+
+fn syncs_each_write(server: &ServerState) -> bool {
+    let settings = &server.config.persistence;
+    server.persistence.keeps_aof()
+        && settings.appendfsync == AppendFsync::Always
+        && !settings.no_appendfsync_on_rewrite
+}
+
+/// Does the work of an iteration, after its changes are in the AOF and before replicas get them.
+#[inline]
+pub(super) fn tick(server: &mut ServerState) {
+    if server.replication.needs_majority || server.replication.quorum.is_some() {
+        advance(server);
+    }
+}
+
+fn advance(server: &mut ServerState) {
+    if server.scripts.busy.is_some() {
+        return term::count_acknowledgements(server);
+    }
+    if server.replication.needs_majority != server.replication.quorum.is_some() {
+        return switch_mode(server);
+    }
+    let now = server.now.monotonic;
+    let is_synced = syncs_each_write(server);
+    let progress = server.persistence.progress();
+    let Some(quorum) = server.replication.quorum.as_deref_mut() else {
+        return;
+    };
+    if std::mem::take(&mut quorum.lease.is_renewed) {
+        quorum.lease.until = now.plus(Micros::from_millis(quorum.lease.millis.into()));
+    }
+    if !is_synced || !quorum.voter.is_complete() {
+        quorum.is_durable = false;
+        quorum.durable_at = server.propagation.last_record_end();
+    } else if progress.durable_offset >= quorum.durable_at && !progress.needs_base {
+        quorum.is_durable = true;
+    }
+    file::save(server);
+    term::lead(server);
+    nominee::campaign(server);
+    if server.keyspace.keeps_expired != server.replication.is_nominee() {
+        update_expiry(&mut server.ctx());
+    }
+}
+
+/// Joins or leaves after CONFIG SET. All connections begin again, because servers vote in the handshake.
+#[cold]
+fn switch_mode(server: &mut ServerState) {
+    if server.is_loading() {
+        return;
+    }
+    if server.replication.needs_majority {
+        open(server, None);
+    } else {
+        close(server);
+    }
+    let replicas = server
+        .replication
+        .replicas
+        .conns(&|row| !row.conn.is_link());
+    for conn in replicas {
+        server.clients.close_now(conn);
+    }
+    super::reconnect_to_primary(&mut server.ctx());
+    server.update_restriction();
+    update_expiry(&mut server.ctx());
+}
+
+/// When [`tick`] must run next, if no event comes before.
+#[inline]
+pub(super) fn due(server: &ServerState) -> Micros {
+    match server.replication.quorum.as_deref().map(|it| &it.stage) {
+        None => NEVER,
+        Some(Stage::Following(next_report)) => *next_report,
+        Some(Stage::Nominated(_) | Stage::Copying(_)) => nominee::due(server),
+        Some(Stage::Leading(term)) => term.due(server),
+    }
+}

@@ -1,0 +1,265 @@
+//! A server that was made a primary: it collects the promises of its replicas, and copies data that it lacks.
+
+use super::term::Term;
+use super::{Stage, file};
+use crate::ctx::ServerCtx;
+use crate::dispatch::flush_propagation;
+use crate::replication::data_loss::DataLossPolicy;
+use crate::replication::primary_state::PrimaryConn;
+use crate::replication::replicas::Replica;
+use crate::replication::{execute_received, roles};
+use crate::server_state::ServerState;
+use dovetail_base::Micros;
+use dovetail_cluster::NodeId;
+use dovetail_command::{CmdError, Outcome};
+use dovetail_config::Text;
+use dovetail_dataset::keyspace::Db;
+use dovetail_quorum::{Epoch, Position, Report, Role, ServerId, ShardId, Step};
+use dovetail_seam::log_event;
+
+/// A replica repeats its report many times in this period, so an older one is that of a broken connection.
+const REPORT_VALID_FOR: Micros = Micros::from_secs(2);
+/// Copying is given up when the replica is silent for this long.
+const SILENCE_MAX: Micros = Micros::from_secs(3);
+/// After copying has failed, the nominee tries for this long to win without the replicas that are ahead.
+const COPY_PAUSE: Micros = Micros::from_secs(1);
+/// How often a nominee checks its timers.
+const CHECK_PERIOD: Micros = Micros::from_millis(100);
+
+/// The last report of a replica.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Ballot {
+    pub(super) report: Report,
+    /// The replica's name in the cluster.
+    node: Option<NodeId>,
+    received_at: Micros,
+    /// The replica has confirmed the rounds up to this offset of the stream.
+    pub(crate) offset: u64,
+}
+
+impl Ballot {
+    /// Whether the sender is a nominee, which wants to copy the data of this server.
+    pub(crate) fn is_of_nominee(&self) -> bool {
+        self.report.role == Role::Nominee
+    }
+}
+
+/// The state of a nominee.
+#[derive(Debug)]
+pub(super) struct Campaign {
+    pub(super) since: Micros,
+    /// The epoch that this server has begun since then.
+    epoch: Option<Epoch>,
+    /// No data are copied before this time.
+    next_copy: Micros,
+}
+
+impl Campaign {
+    pub(super) const fn new(now: Micros) -> Self {
+        Self {
+            since: now,
+            epoch: None,
+            next_copy: now,
+        }
+    }
+}
+
+/// What a nominee copies from a replica.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Loan {
+    node: Option<NodeId>,
+    position: Option<Position>,
+}
+
+/// Handles `REPLCONF quorum report [node id]`, and replies with the report of this server.
+pub(crate) fn on_report(ctx: &mut ServerCtx<'_>, report: &[u8], node: Option<&[u8]>) -> Outcome {
+    let now = ctx.now.monotonic;
+    let report = str::from_utf8(report).ok().and_then(Report::parse);
+    let report = report.ok_or(CmdError::Syntax)?;
+    let is_loading = ctx.server.persistence.is_loading();
+    let replication = &mut *ctx.server.replication;
+    let quorum = replication.quorum.as_deref().filter(|_| !is_loading);
+    let quorum = quorum.ok_or(CmdError::LOADING)?;
+    if let Some(why) = quorum.file.failure() {
+        return Err(CmdError::text(format!("MISCONF {why}")));
+    }
+    let own = quorum.report(now);
+    let reply = match replication.history.previous {
+        Some((id, end)) => format!("{own} {id} {end}"),
+        None => own.to_string(),
+    };
+    replication.replicas.get_or_insert(ctx.conn, now).ballot = Some(Ballot {
+        report,
+        node: node.and_then(NodeId::parse),
+        received_at: now,
+        offset: 0,
+    });
+    ctx.reply.simple(&reply);
+    Ok(())
+}
+
+/// The replicas that wait in their handshake, each server once, with their reports.
+fn waiting_replicas(server: &ServerState) -> Vec<(&Replica, Ballot)> {
+    let oldest = server.now.monotonic.minus(REPORT_VALID_FOR);
+    let rows = server.replication.replicas.in_handshake();
+    let mut rows: Vec<_> = rows.filter_map(|row| Some((row, row.ballot?))).collect();
+    rows.retain(|(_, ballot)| ballot.received_at >= oldest);
+    rows.sort_by_key(|(_, ballot)| (ballot.report.id, std::cmp::Reverse(ballot.received_at)));
+    rows.dedup_by_key(|(_, ballot)| ballot.report.id);
+    rows
+}
+
+/// Takes the next step of a nominee.
+pub(super) fn campaign(server: &mut ServerState) {
+    continue_copying(server);
+    let now = server.now.monotonic;
+    let Some(quorum) = server.replication.quorum.as_deref() else {
+        return;
+    };
+    let Stage::Nominated(campaign) = &quorum.stage else {
+        return;
+    };
+    let voter = &quorum.voter;
+    let rows = waiting_replicas(server).into_iter();
+    let rows = rows.filter(|(_, ballot)| ballot.received_at >= campaign.since);
+    let mut reports: Vec<_> = rows.map(|(_, ballot)| ballot.report).collect();
+    if now < campaign.next_copy && voter.marker().is_some() {
+        reports.retain(|report| report.position() <= voter.position());
+    }
+    let copies = server.config.replication.replication_copies as usize;
+    let step = voter.campaign(
+        campaign.epoch,
+        &reports,
+        quorum.report(now).is_leased,
+        copies,
+    );
+    let may_copy = now >= campaign.next_copy && may_give_up_data(server);
+    // Replicas that still get the stream of an earlier epoch must vote again.
+    for conn in server.replication.replicas.conns(&|it| it.ballot.is_some()) {
+        server.clients.close_now(conn);
+    }
+    if server.is_loading_any() || !file::save(server) {
+        return;
+    }
+    match step {
+        Step::Copy(id) if may_copy => begin_copying(server, id),
+        Step::Wait | Step::Copy(_) => {}
+        step => take_step(server, step),
+    }
+}
+
+/// Whether this nominee may replace its data: they are those of its shard, or there are none.
+fn may_give_up_data(server: &ServerState) -> bool {
+    let quorum = server.replication.quorum.as_deref();
+    quorum.is_some_and(|quorum| quorum.voter.shard().is_some())
+        || server.keyspace.iter().all(Db::is_empty)
+}
+
+fn take_step(server: &mut ServerState, step: Step) {
+    let replication = &mut server.replication;
+    // A log between the servers may have data that this server has lost: let it say so first.
+    let awaits_log = replication.restart_check.is_some() && !replication.added_links.is_empty();
+    let Some(quorum) = replication.quorum.as_deref_mut() else {
+        return;
+    };
+    let line = match (step, &mut quorum.stage) {
+        (Step::Begin(epoch), Stage::Nominated(campaign)) => {
+            quorum.voter.begin_epoch(epoch);
+            campaign.epoch = Some(epoch);
+            file::save(server);
+            return;
+        }
+        (Step::Found(epoch, members), _) if !awaits_log => {
+            let line = format!("This server has founded a shard with the members {members}");
+            let shard = ShardId(server.rng.bits());
+            quorum.voter.found(shard, epoch, members);
+            line
+        }
+        (Step::Win, _) => {
+            quorum.voter.win();
+            let epoch = quorum.voter.promise().number;
+            format!("A majority has confirmed this server as the primary of epoch {epoch}")
+        }
+        _ => return,
+    };
+    quorum.enter(Stage::Leading(Term::new(
+        server.now.monotonic,
+        &server.config,
+    )));
+    replication.restart_check = None;
+    replication.is_complete = true;
+    server.host.log(log_event::QUORUM_CHANGED, &line);
+    file::save(server);
+    roles::start_streaming(&mut server.ctx());
+    server.update_restriction();
+}
+
+/// Makes this nominee a replica of its replica `id`, until it has the data of that one.
+fn begin_copying(server: &mut ServerState, id: ServerId) {
+    let mut rows = waiting_replicas(server).into_iter();
+    let Some((row, ballot)) = rows.find(|(_, ballot)| ballot.report.id == id) else {
+        return;
+    };
+    let host = roles::replica_address(row, &server.clients).unwrap_or_default();
+    let port = row.port;
+    let line = format!("The replica {host}:{port} is ahead: copying from it before serving");
+    server.host.log(log_event::QUORUM_CHANGED, &line);
+    flush_propagation(&mut server.ctx());
+    let host = Text::from(host.as_str());
+    roles::become_replica_of(&mut server.ctx(), host, port, DataLossPolicy::LastWrites);
+    if let Some(quorum) = &mut server.replication.quorum {
+        quorum.enter(Stage::Copying(Loan {
+            node: ballot.node,
+            position: ballot.report.position(),
+        }));
+    }
+    server.update_restriction();
+}
+
+/// Makes this server a nominee again once it has copied the data, or cannot.
+fn continue_copying(server: &mut ServerState) {
+    let now = server.now.monotonic;
+    let replication = &server.replication;
+    let (Some(quorum), Some(primary)) = (&replication.quorum, replication.primary()) else {
+        return;
+    };
+    let Stage::Copying(loan) = quorum.stage else {
+        return;
+    };
+    let has_all = primary.is_online() && quorum.voter.position() >= loan.position;
+    let is_silent = now.minus(primary.last_heard) > SILENCE_MAX;
+    let is_loading = server.is_loading() || matches!(primary.conn, PrimaryConn::Loading(..));
+    if is_loading || !(has_all || is_silent || primary.has_failed()) {
+        return;
+    }
+    end_copying(server);
+    let quorum = server.replication.quorum.as_deref_mut();
+    if let Some(Stage::Nominated(campaign)) = quorum.map(|quorum| &mut quorum.stage)
+        && !has_all
+    {
+        campaign.next_copy = now.plus(COPY_PAUSE);
+    }
+}
+
+/// Gives a nominee that copies data its role back.
+pub(super) fn end_copying(server: &mut ServerState) {
+    if server.replication.is_copying_as_nominee() {
+        execute_received(server);
+        roles::become_primary(&mut server.ctx());
+    }
+}
+
+/// When [`campaign`] must run next, unless a report comes first.
+pub(super) fn due(server: &ServerState) -> Micros {
+    server.now.monotonic.plus(CHECK_PERIOD)
+}
+
+impl super::Replication {
+    /// The node of the cluster from which this nominee copies.
+    pub(in crate::replication) fn copied_node(&self) -> Option<NodeId> {
+        match self.quorum.as_ref()?.stage {
+            Stage::Copying(loan) => loan.node,
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! What operators and Sentinel learn about the quorum: INFO, conditions, and why a primary does not serve.
+
+use super::Stage;
+use crate::admin::InfoFields;
+use crate::client::Clients;
+use crate::replication::roles::replica_name;
+use crate::replication::state::Replication;
+use dovetail_base::Micros;
+use dovetail_config::Config;
+
+/// Adds the fields of the quorum to the `replication` section of INFO.
+pub(crate) fn info(replication: &Replication, out: &mut InfoFields) {
+    let Some(quorum) = replication.quorum.as_deref() else {
+        return;
+    };
+    let state = match &quorum.stage {
+        Stage::Following(_) => "replica",
+        Stage::Nominated(_) => "nominee",
+        Stage::Copying(_) => "copying",
+        Stage::Leading(term) if term.is_overdue() => "unconfirmed",
+        Stage::Leading(_) => "primary",
+    };
+    out.put("quorum_state", state);
+    out.put("quorum_id", quorum.voter.id());
+    out.put("quorum_epoch", quorum.voter.promise().number);
+    out.put("quorum_has_vote", u8::from(quorum.voter.is_complete()));
+    out.put("quorum_durable", u8::from(quorum.file.says_durable()));
+    if let Some(marker) = quorum.voter.marker() {
+        out.put("quorum_shard", marker.shard);
+        out.put("quorum_position", marker.position);
+        out.put("quorum_members", &marker.members);
+    }
+}
+
+/// Why this server was made a primary, and does not serve. `None` if it serves, or is a replica.
+pub(crate) fn why_unconfirmed(replication: &Replication, config: &Config) -> Option<String> {
+    let quorum = replication.quorum.as_deref()?;
+    if let Some(why) = quorum.file.failure() {
+        return Some(why.to_owned());
+    }
+    let copies = config.replication.replication_copies;
+    let ballots = replication.replicas.in_handshake();
+    let reports: Vec<_> = ballots.filter_map(|row| Some(row.ballot?.report)).collect();
+    let count = reports.len() + 1;
+    Some(match &quorum.stage {
+        Stage::Following(_) => return None,
+        Stage::Leading(term) if !term.is_overdue() => return None,
+        Stage::Leading(_) => "too few replicas acknowledge within repl-ack-timeout-ms".to_owned(),
+        Stage::Copying(_) => "it copies the data of a replica that is ahead".to_owned(),
+        Stage::Nominated(_) if quorum.voter.marker().is_some() => {
+            let incomplete = reports.iter().filter(|it| !it.is_complete).count();
+            let incomplete = incomplete + usize::from(!quorum.voter.is_complete());
+            format!(
+                "no majority has confirmed it: {count} of {copies} copies are here, of which {incomplete} may have \
+                 lost writes in a restart"
+            )
+        }
+        Stage::Nominated(_) if reports.iter().any(|it| it.data.is_some()) => {
+            "its replicas have the data of a shard, and it has other data".to_owned()
+        }
+        Stage::Nominated(_) => format!(
+            "a new shard needs all of replication-copies, and {count} of {copies} are here with this \
+             replication-mode"
+        ),
+    })
+}
+
+/// The replicas that do not vote. If one of them is promoted, it serves without a majority.
+pub(crate) fn foreign_replicas(replication: &Replication, clients: &Clients) -> Vec<String> {
+    let rows = replication.replicas.servers();
+    let rows = rows.filter(|row| row.ballot.is_none() && row.port != 0 && !row.wants_snapshot_only);
+    let rows = rows.filter(|_| replication.is_linearizable());
+    rows.map(|row| replica_name(row, clients)).collect()
+}
+
+impl Replication {
+    /// Whether this primary has no majority, and no resync is running that could give it one. Sentinel then replaces it if the
+    /// other copies are a majority.
+    pub(crate) fn lacks_majority(&self, now: Micros, config: &Config) -> bool {
+        let settings = &config.replication;
+        let patience =
+            u64::from(settings.repl_ack_timeout_ms) + u64::from(settings.quorum_lease_ms);
+        let is_stuck = match self.quorum.as_deref().map(|quorum| &quorum.stage) {
+            Some(Stage::Nominated(campaign)) => {
+                now.minus(campaign.since) > Micros::from_millis(patience)
+            }
+            Some(Stage::Leading(term)) => term.has_lost_majority(),
+            _ => false,
+        };
+        is_stuck && self.replicas.servers().all(|row| row.full_resync.is_none())
+    }
+}

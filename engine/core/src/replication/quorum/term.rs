@@ -1,0 +1,393 @@
+//! The primary of an epoch: it writes markers, lets a majority confirm its replies in rounds, and changes the members.
+//!
+//! Shape: a marker follows the writes of an iteration, and a request for acknowledgements follows the marker. That is a round.
+//! An iteration with only reads has a round without a marker, so reads never touch a disk.
+//! Offsets are those of the propagated changes, not those of the replication stream.
+
+use super::nominee::{Ballot, Campaign};
+use super::{Stage, acknowledges_from_disk};
+use crate::replication::replicas::{self, Replica};
+use crate::replication::state::Replication;
+use crate::server_state::ServerState;
+use crate::{AT_ONCE, NEVER};
+use dovetail_base::Micros;
+use dovetail_command::Propagation;
+use dovetail_config::Config;
+use dovetail_quorum::{Epoch, ServerId};
+use dovetail_seam::log_event;
+use std::collections::VecDeque;
+
+/// An idle primary begins a round this often, so that it notices when it has lost the majority.
+const HEARTBEAT: Micros = Micros::from_secs(1);
+/// How often the primary checks whether the members must change.
+const MEMBERS_PERIOD: Micros = Micros::from_millis(100);
+/// A member that has sent nothing for this long may be replaced.
+const SILENCE_MAX: Micros = Micros::from_secs(3);
+/// The primary uses this many tenths of a lease: its clock may be slower than those of the replicas.
+const LEASE_TENTHS: u64 = 9;
+
+/// A request for acknowledgements.
+#[derive(Clone, Copy, Debug, Default)]
+struct Round {
+    /// The offset after the request.
+    end: u64,
+    /// The offset after the last record before it.
+    records_end: u64,
+    /// When the iteration began, and when the request was written, by the clock that is read in between.
+    began: Micros,
+    began_ns: u64,
+}
+
+/// The state of the primary of an epoch.
+#[derive(Debug)]
+pub(super) struct Term {
+    lease_ms: u32,
+    /// The rounds whose replies are not released yet, oldest first.
+    pending: VecDeque<Round>,
+    /// The last round that a majority has confirmed.
+    confirmed: Option<Round>,
+    /// The last round that has begun.
+    last: Round,
+    /// `last` has begun in this iteration, so it confirms the requests of this iteration.
+    is_last_fresh: bool,
+    wants_round: bool,
+    /// The offset after the last marker.
+    marker_end: u64,
+    /// The next marker must have all fields: they have changed, or a new replica may lack them.
+    wants_full_marker: bool,
+    /// The offset after the last marker that has named other members, or the first of this epoch.
+    members_end: Option<u64>,
+    /// When the members are checked next, and the offset that a new member must have reached by then.
+    next_members_check: (Micros, u64),
+    /// The oldest pending round has waited for `repl-ack-timeout-ms`.
+    is_overdue: bool,
+}
+
+impl Term {
+    pub(super) fn new(now: Micros, config: &Config) -> Self {
+        Self {
+            lease_ms: config.replication.quorum_lease_ms,
+            pending: VecDeque::new(),
+            confirmed: None,
+            last: Round::default(),
+            is_last_fresh: false,
+            wants_round: false,
+            marker_end: 0,
+            wants_full_marker: true,
+            members_end: None,
+            next_members_check: (now, u64::MAX),
+            is_overdue: false,
+        }
+    }
+
+    pub(super) const fn lease_ms(&self) -> u32 {
+        self.lease_ms
+    }
+
+    pub(super) const fn is_overdue(&self) -> bool {
+        self.is_overdue
+    }
+
+    /// Whether it is the majority that is overdue, and not a further copy that `replication-mode all` needs.
+    pub(super) fn has_lost_majority(&self) -> bool {
+        let oldest = self.pending.front();
+        self.is_overdue && oldest.is_some_and(|round| round.end > self.confirmed_end())
+    }
+
+    fn confirmed_end(&self) -> u64 {
+        self.confirmed.map_or(0, |round| round.end)
+    }
+
+    fn lease(&self) -> Micros {
+        Micros(Micros::from_millis(self.lease_ms.into()).0 * LEASE_TENTHS / 10)
+    }
+
+    fn lacks_marker(&self, propagation: &Propagation) -> bool {
+        self.wants_full_marker || propagation.last_record_end() > self.marker_end
+    }
+
+    pub(super) fn due(&self, server: &ServerState) -> Micros {
+        if self.wants_round || self.lacks_marker(&server.propagation) {
+            return AT_ONCE;
+        }
+        match self.pending.front() {
+            None => self.last.began.plus(HEARTBEAT),
+            Some(_) if self.is_overdue => NEVER,
+            Some(oldest) => oldest.began.plus(ack_timeout(server)),
+        }
+    }
+}
+
+fn ack_timeout(server: &ServerState) -> Micros {
+    Micros::from_millis(server.config.replication.repl_ack_timeout_ms.into())
+}
+
+/// What other features may ask of the primary.
+impl Replication {
+    /// The offset that [`Self::released`] reaches when a majority has all changes so far, and has confirmed this primary
+    /// after the requests of this iteration have arrived.
+    pub(crate) fn confirm(&mut self, propagation: &Propagation) -> u64 {
+        let next = propagation
+            .last_record_end()
+            .max(propagation.start_offset())
+            + 1;
+        let Some(term) = self.term_mut() else {
+            return u64::MAX;
+        };
+        if term.is_last_fresh && !term.lacks_marker(propagation) {
+            return term.last.end;
+        }
+        term.wants_round = true;
+        next
+    }
+
+    /// Whether this server is a primary, and the offset from [`Self::confirm`] is confirmed.
+    pub(crate) fn has_confirmed(&self, offset: u64) -> bool {
+        self.term().is_some() && self.released() >= offset
+    }
+
+    /// What the shard has agreed on besides its data, or is about to.
+    pub(crate) fn shard_state(&self) -> Option<&str> {
+        self.marker().map(|marker| marker.state.as_str())
+    }
+
+    /// Replaces [`Self::shard_state`] by ASCII text without spaces. Returns false if this server is not the primary of an epoch.
+    pub(crate) fn set_shard_state(&mut self, state: String) -> bool {
+        if let Some(quorum) = self.quorum.as_deref_mut()
+            && let Stage::Leading(term) = &mut quorum.stage
+            && let Some(marker) = quorum.voter.next_marker()
+        {
+            marker.state = state;
+            term.wants_full_marker = true;
+            return true;
+        }
+        false
+    }
+
+    /// The offset up to which a majority has confirmed rounds of the present epoch.
+    pub(in crate::replication) fn confirmed_offset(&self) -> u64 {
+        self.term().map_or(0, Term::confirmed_end)
+    }
+
+    /// Makes the next marker one with all fields, for a replica that begins to follow.
+    pub(in crate::replication) fn repeat_marker(&mut self) {
+        if let Some(term) = self.term_mut() {
+            term.wants_full_marker = true;
+        }
+    }
+}
+
+/// Whether a lease covers the reads of this iteration.
+pub(crate) fn has_lease(server: &ServerState) -> bool {
+    let term = server.replication.term().filter(|term| term.lease_ms > 0);
+    term.is_some_and(|term| {
+        // The process may have been paused since the iteration began, so the clock is read again.
+        term.confirmed.is_some_and(|round| {
+            let age_ns = (server.clock_ns)().saturating_sub(round.began_ns);
+            let age = server.now.monotonic.minus(round.began);
+            age.max(Micros(age_ns / 1000)) < term.lease()
+        })
+    })
+}
+
+/// Appends a marker to the changes of this iteration, if there are any. Call it before they go to the AOF.
+#[inline]
+pub(crate) fn write_marker(server: &mut ServerState) {
+    let Some(quorum) = server.replication.quorum.as_deref_mut() else {
+        return;
+    };
+    let Stage::Leading(term) = &mut quorum.stage else {
+        return;
+    };
+    term.is_last_fresh = false;
+    if !term.lacks_marker(&server.propagation) {
+        return;
+    }
+    let Some(marker) = quorum.voter.next_marker() else {
+        return;
+    };
+    let text = if std::mem::take(&mut term.wants_full_marker) {
+        marker.to_string()
+    } else {
+        marker.short_text()
+    };
+    let propagation = &mut server.propagation;
+    propagation.record_between_units(&[b"PING", text.as_bytes()]);
+    let end = propagation.last_record_end();
+    term.marker_end = end;
+    term.members_end.get_or_insert(end);
+    term.wants_round = true;
+    // A suspended script may have changed the data after the marker.
+    let is_last = !propagation.has_open_records();
+    let marked = (
+        server.replication.stream_offset(end),
+        server.keyspace.change_count(),
+    );
+    if let Some(quorum) = &mut server.replication.quorum {
+        quorum.marked = is_last.then_some(marked);
+    }
+}
+
+/// Whether this iteration must begin a round.
+#[inline]
+pub(crate) fn needs_round(server: &ServerState) -> bool {
+    let Some(term) = server.replication.term() else {
+        return false;
+    };
+    if term.lacks_marker(&server.propagation) {
+        return false;
+    }
+    let age = server.now.monotonic.minus(term.last.began);
+    // Renew a lease when half of it is over, so that reads never wait.
+    let reads_need_one = || age.0 >= term.lease().0 / 2 || !has_lease(server);
+    term.wants_round
+        || (term.pending.is_empty() && age >= HEARTBEAT)
+        || (server.clients.has_read_replies() && reads_need_one())
+}
+
+/// Notes the round whose request was just appended to the stream.
+pub(crate) fn begin_round(server: &mut ServerState) {
+    let round = Round {
+        end: server.propagation.start_offset(),
+        records_end: server.propagation.last_record_end(),
+        began: server.now.monotonic,
+        began_ns: (server.clock_ns)(),
+    };
+    if let Some(term) = server.replication.term_mut() {
+        term.pending.push_back(round);
+        term.last = round;
+        term.is_last_fresh = true;
+        term.wants_round = false;
+    }
+}
+
+/// The report and the confirmed offset of a replica that has promised `epoch`.
+fn vote_of(row: &Replica, epoch: Epoch) -> Option<(ServerId, u64)> {
+    let ballot = row.ballot.filter(|it| it.report.promise == epoch)?;
+    (row.stage == replicas::Stage::Online).then_some((ballot.report.id, ballot.offset))
+}
+
+/// Confirms the rounds that a majority has acknowledged, and notices when that takes too long.
+pub(super) fn count_acknowledgements(server: &mut ServerState) {
+    let replication = &server.replication;
+    let (Some(marker), Some(term)) = (replication.marker(), replication.term()) else {
+        return;
+    };
+    let epoch = marker.position.epoch;
+    let stored = if acknowledges_from_disk(server) {
+        let progress = server.persistence.progress();
+        (!progress.needs_base).then_some(progress.durable_offset)
+    } else {
+        Some(u64::MAX)
+    };
+    let is_confirmed = |round: &&Round| {
+        let end = replication.stream_offset(round.end);
+        marker.members.has_majority(|id| {
+            let mut votes = replication
+                .replicas
+                .iter()
+                .filter_map(|row| vote_of(row, epoch));
+            (id == epoch.primary && stored >= Some(round.records_end))
+                || votes.any(|(voter, offset)| voter == id && offset >= end)
+        })
+    };
+    let open = term.pending.iter();
+    let open = open.skip_while(|round| round.end <= term.confirmed_end());
+    let confirmed = open.take_while(is_confirmed).last().copied();
+    if let Some(term) = server.replication.term_mut() {
+        term.confirmed = confirmed.or(term.confirmed);
+    }
+    let released = server.replication.released();
+    let overdue = server.now.monotonic.minus(ack_timeout(server));
+    let Some(term) = server.replication.term_mut() else {
+        return;
+    };
+    while term.pending.pop_front_if(|it| it.end <= released).is_some() {}
+    let is_overdue = term.pending.front().is_some_and(|it| it.began <= overdue);
+    if std::mem::replace(&mut term.is_overdue, is_overdue) != is_overdue {
+        if is_overdue {
+            let line = "Too few replicas acknowledge: this primary refuses reads and writes";
+            server.host.log(log_event::QUORUM_PROBLEM, line);
+        } else {
+            let line = "Enough replicas acknowledge again";
+            server.host.log(log_event::QUORUM_CHANGED, line);
+        }
+        server.update_restriction();
+    }
+}
+
+/// Does the work of a primary in an iteration.
+pub(super) fn lead(server: &mut ServerState) {
+    let now = server.now.monotonic;
+    let replication = &mut server.replication;
+    let Some(quorum) = replication.quorum.as_deref_mut() else {
+        return;
+    };
+    let Some(term) = quorum.term() else {
+        return;
+    };
+    let is_check_due = now >= term.next_members_check.0;
+    let is_outbid = |ballot: Ballot| quorum.voter.is_outbid_by(&ballot.report);
+    let is_outbid = replication
+        .replicas
+        .in_handshake()
+        .any(|row| row.ballot.is_some_and(is_outbid));
+    // Replicas learn the lease when they vote.
+    if term.lease_ms != server.config.replication.quorum_lease_ms || is_outbid {
+        quorum.enter(Stage::Nominated(Campaign::new(now)));
+        let line = "This primary asks its replicas to confirm it in a new epoch";
+        server.host.log(log_event::QUORUM_CHANGED, line);
+        return server.update_restriction();
+    }
+    count_acknowledgements(server);
+    if is_check_due {
+        check_members(server);
+    }
+}
+
+/// Takes the next step towards `replication-copies` working members.
+fn check_members(server: &mut ServerState) {
+    let now = server.now.monotonic;
+    let replication = &mut server.replication;
+    let stream_end = replication.backlog.end();
+    let Some(quorum) = replication.quorum.as_deref_mut() else {
+        return;
+    };
+    let (Stage::Leading(term), Some(marker)) = (&mut quorum.stage, quorum.voter.marker()) else {
+        return;
+    };
+    let next_check = (now.plus(MEMBERS_PERIOD), stream_end);
+    let (_, in_sync_at) = std::mem::replace(&mut term.next_members_check, next_check);
+    let epoch = marker.position.epoch;
+    let mut working = vec![epoch.primary];
+    for row in replication.replicas.iter() {
+        let is_member = |id| marker.members.iter().any(|member| member == id);
+        match (row.ballot, vote_of(row, epoch)) {
+            // This replica has voted for an earlier epoch, and would never count.
+            (Some(ballot), _) if ballot.report.promise != epoch => {
+                server.clients.close_now(row.conn);
+            }
+            (_, Some((id, offset)))
+                if now.minus(row.last_heard) <= SILENCE_MAX
+                    && (is_member(id) || offset >= in_sync_at)
+                    && !working.contains(&id) =>
+            {
+                working.push(id);
+            }
+            _ => {}
+        }
+    }
+    let copies = server.config.replication.replication_copies as usize;
+    if term
+        .members_end
+        .is_some_and(|at| at <= term.confirmed_end())
+        && let Some(members) = marker.members.changed(copies, &working)
+        && let Some(marker) = quorum.voter.next_marker()
+    {
+        let line = format!("The members of this shard are {members} now");
+        server.host.log(log_event::QUORUM_CHANGED, &line);
+        marker.members = members;
+        term.members_end = None;
+        term.wants_full_marker = true;
+    }
+}

@@ -1,0 +1,131 @@
+//! Which commands a server refuses because of its role and its replicas, and with which error.
+
+use super::failover::Promotion;
+use super::state::Replication;
+use dovetail_base::Micros;
+use dovetail_config::Config;
+
+/// The commands that this server refuses now because of its replication state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ReplicationRestriction {
+    /// No command is refused.
+    #[default]
+    None,
+    /// Writes are refused: this server is a replica.
+    ReadOnly,
+    /// Commands that use the dataset are refused: the replica is not in sync with its primary.
+    Stale {
+        /// Whether writes would be refused even if the replica were in sync.
+        is_read_only: bool,
+    },
+    /// Writes are refused: fewer than `min-replicas-to-write` replicas are connected.
+    TooFewReplicas,
+    /// Commands that use the dataset are refused: no majority confirms that this server is the primary.
+    NoQuorum {
+        /// Clients of a cluster expect another error.
+        is_in_cluster: bool,
+    },
+    /// Writes are refused: the process was suspended and may have been replaced as primary.
+    Stalled,
+    /// Commands that use the dataset are refused: this primary has restarted and lost data that a replica still has.
+    BehindReplica,
+}
+
+/// The error of a primary that no majority confirms. Its first word makes client libraries look for the primary again.
+pub(crate) const fn no_quorum_error(is_in_cluster: bool) -> &'static str {
+    if is_in_cluster {
+        "CLUSTERDOWN No majority of the copies confirms that this node is the master. The command had no effect."
+    } else {
+        "READONLY No majority of the copies confirms that this server is the master. The command had no effect."
+    }
+}
+
+impl Replication {
+    /// The commands that this server refuses now because of its replication state.
+    #[must_use]
+    #[inline]
+    pub(crate) const fn restriction(&self) -> ReplicationRestriction {
+        self.restriction
+    }
+
+    /// Whether reads are refused because the data may be outdated: on a replica out of sync, or a primary that has
+    /// lost data.
+    #[must_use]
+    pub(crate) const fn has_stale_data(&self) -> bool {
+        matches!(
+            self.restriction,
+            ReplicationRestriction::Stale { .. } | ReplicationRestriction::BehindReplica
+        )
+    }
+
+    /// Whether the replication state may refuse a command, so that it cannot take the fast path.
+    /// `writes` tells whether the command may write, or change the role.
+    #[must_use]
+    #[inline]
+    pub(crate) fn may_restrict(&self, writes: impl FnOnce() -> bool) -> bool {
+        match self.restriction {
+            ReplicationRestriction::None if self.primary.is_none() => false,
+            ReplicationRestriction::Stale { .. } | ReplicationRestriction::BehindReplica => true,
+            _ => self.needs_majority || writes(),
+        }
+    }
+
+    /// The error for a refused command. `writes` is whether the command would write.
+    #[must_use]
+    pub(crate) const fn restriction_error(&self, writes: bool) -> &'static str {
+        const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
+        match self.restriction {
+            ReplicationRestriction::None | ReplicationRestriction::ReadOnly => READ_ONLY,
+            ReplicationRestriction::Stale { is_read_only } if is_read_only && writes => READ_ONLY,
+            ReplicationRestriction::Stale { .. } => {
+                "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'."
+            }
+            ReplicationRestriction::TooFewReplicas => {
+                "NOREPLICAS Not enough good replicas to write."
+            }
+            ReplicationRestriction::NoQuorum { is_in_cluster } => no_quorum_error(is_in_cluster),
+            ReplicationRestriction::Stalled => {
+                "NOREPLICAS This server was suspended and may have been replaced as master."
+            }
+            ReplicationRestriction::BehindReplica => {
+                "NOREPLICAS A replica has data that this server has lost: it gives them back, or becomes the master."
+            }
+        }
+    }
+
+    /// Updates which commands are refused.
+    pub(crate) fn update_restriction(&mut self, now: Micros, config: &Config) {
+        let this = &config.replication;
+        let no_quorum = ReplicationRestriction::NoQuorum {
+            is_in_cluster: config.cluster.cluster_enabled,
+        };
+        self.restriction = match &self.primary {
+            Some(_) if self.is_copying_as_nominee() => no_quorum,
+            Some(primary) if primary.loan.is_some() => ReplicationRestriction::BehindReplica,
+            // During a FAILOVER clients are paused, not refused: their writes go to the new primary or
+            // continue here.
+            Some(primary) if primary.promotion != Promotion::NotNeeded && !self.needs_majority => {
+                ReplicationRestriction::None
+            }
+            Some(primary) if !primary.is_online() && !this.replica_serve_stale_data => {
+                ReplicationRestriction::Stale {
+                    is_read_only: this.replica_read_only,
+                }
+            }
+            Some(_) if this.replica_read_only => ReplicationRestriction::ReadOnly,
+            Some(_) => ReplicationRestriction::None,
+            None if self.needs_majority && !self.is_confirmed_primary() => no_quorum,
+            None if self.gives_way() => ReplicationRestriction::BehindReplica,
+            None if self.stalled.is_some() => ReplicationRestriction::Stalled,
+            None if self.lacks_replicas(now, config) => ReplicationRestriction::TooFewReplicas,
+            None => ReplicationRestriction::None,
+        };
+    }
+
+    fn lacks_replicas(&self, now: Micros, config: &Config) -> bool {
+        let this = &config.replication;
+        let wanted = this.min_replicas_to_write;
+        let lag = this.min_replicas_max_lag_secs;
+        wanted > 0 && lag > 0 && self.good_replicas(now, lag) < wanted as usize
+    }
+}
