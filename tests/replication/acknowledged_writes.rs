@@ -1,70 +1,19 @@
 //! `replication-mode`: a write is acknowledged only when the promised number of copies has it.
 
+use crate::shard::{Shard, await_serving};
 use anyhow::{Result, ensure};
 use dovetail_tests::durable::field;
-use dovetail_tests::proxy::{Direction, Proxy, ProxyConditions};
-use dovetail_tests::replicas::{
-    await_same_offset, ensure_same_digests, quick_replication, replicate_from,
-};
+use dovetail_tests::load::Load;
+use dovetail_tests::replicas::ensure_same_digests;
 use dovetail_tests::setup::Setup;
 use dovetail_tests::value::Value;
-use dovetail_tests::{Client, Server, one_poller, until};
-
-use dovetail_tests::load::Load;
+use dovetail_tests::{Client, one_poller, until};
 
 one_poller! {
     a_write_is_acknowledged_only_when_enough_copies_have_it,
-    a_write_that_waits_too_long_fails_and_reads_continue,
+    requests_that_wait_too_long_fail_and_say_whether_they_may_have_had_an_effect,
     the_mode_changes_while_clients_wait,
     acknowledged_writes_survive_the_death_of_the_primary,
-}
-
-/// A primary and two replicas behind proxies.
-struct Copies {
-    primary: Server,
-    replicas: Vec<Server>,
-    proxies: Vec<Proxy>,
-}
-
-impl Copies {
-    fn start(setup: &Setup, mode: &str, timeout: &str) -> Result<Self> {
-        let launch = quick_replication(setup.launch())
-            .option("replication-mode", mode)
-            .option("repl-ack-timeout-ms", timeout);
-        let primary = launch.start()?;
-        let mut replicas = Vec::new();
-        let mut proxies = Vec::new();
-        for _ in 0..2 {
-            let replica = launch.start()?;
-            let proxy = Proxy::to(primary.port())?;
-            replicate_from(&replica, proxy.port())?;
-            replicas.push(replica);
-            proxies.push(proxy);
-        }
-        let all = Self {
-            primary,
-            replicas,
-            proxies,
-        };
-        await_same_offset(&all.servers())?;
-        Ok(all)
-    }
-
-    fn servers(&self) -> Vec<&Server> {
-        let replicas = self.replicas.iter();
-        std::iter::once(&self.primary).chain(replicas).collect()
-    }
-
-    /// Sets for each replica whether the stream of the primary arrives.
-    fn reach(&self, reaches: &[bool; 2]) {
-        for (proxy, reaches) in self.proxies.iter().zip(reaches) {
-            let conditions = ProxyConditions {
-                silent: !reaches,
-                ..ProxyConditions::default()
-            };
-            proxy.set(Direction::FromServer, conditions);
-        }
-    }
 }
 
 /// Checks that the client has no reply yet. Other commands on another connection give the server time to send
@@ -117,88 +66,105 @@ fn a_write_is_acknowledged_only_when_enough_copies_have_it(setup: &Setup) -> Res
         ("quorum", [false, false], [false, true]),
         ("all", [false, true], [true, true]),
     ] {
-        let copies = Copies::start(setup, mode, "100000")?;
-        copies.reach(&too_few);
+        let shard = Shard::start(setup.launch(), mode)?;
+        shard.reach(&too_few);
         let mut waiting = Vec::new();
         for (lines, replies) in WRITES {
-            let mut client = copies.primary.client()?;
+            let mut client = shard.servers[0].client()?;
             send_lines(&mut client, lines)?;
             waiting.push((client, lines, replies));
         }
-        let mut popping = copies.primary.client()?;
+        let mut popping = shard.servers[0].client()?;
         popping.send(&["BLPOP", "queue", "0"])?;
-        let mut pushing = copies.primary.client()?;
+        let mut pushing = shard.servers[0].client()?;
         pushing.send(&["RPUSH", "queue", "element"])?;
         for (client, lines, _) in &mut waiting {
             ensure_waiting(client, lines)?;
         }
         ensure_waiting(&mut popping, "BLPOP")?;
         ensure_waiting(&mut pushing, "RPUSH")?;
-        copies.reach(&enough);
+        shard.reach(&enough);
         for (client, lines, replies) in &mut waiting {
             read_as(client, lines, replies)?;
         }
         ensure!(popping.read()? == Value::bulks(&["queue", "element"]));
         ensure!(pushing.read()? == Value::Integer(1));
-        copies.reach(&[true, true]);
-        ensure_same_digests(&copies.servers())?;
+        shard.reach(&[true, true]);
+        ensure_same_digests(&shard.all())?;
     }
     Ok(())
 }
 
-fn a_write_that_waits_too_long_fails_and_reads_continue(setup: &Setup) -> Result<()> {
-    let copies = Copies::start(setup, "quorum", "200")?;
-    let mut client = copies.primary.client()?;
+fn requests_that_wait_too_long_fail_and_say_whether_they_may_have_had_an_effect(
+    setup: &Setup,
+) -> Result<()> {
+    let shard = Shard::start(setup.launch(), "quorum")?;
+    let mut client = shard.servers[0].client()?;
     client.expect("SET key value", "+OK\r\n")?;
-    copies.reach(&[false, false]);
-    send_lines(&mut client, "GET key\nSET key other\nGET key")?;
-    let replies = client.read_many(3)?;
+    shard.reach(&[false, false]);
+    send_lines(&mut client, "GET key\nSET key other\nPING\nGET key")?;
+    let mut ruler = shard.servers[0].client()?;
+    until("the write", || {
+        Ok((field(&mut ruler, "rdb_changes_since_last_save")? == "2").then_some(()))
+    })?;
+    ruler.expect("CONFIG SET repl-ack-timeout-ms 1", "+OK\r\n")?;
+    let replies = client.read_many(4)?;
     let texts: Vec<String> = replies.iter().map(Value::text).collect();
-    ensure!(texts[0] == "value" && texts[2] == "other", "{texts:?}");
-    ensure!(texts[1].starts_with("NOREPLICAS "), "{texts:?}");
-    let mut reader = copies.primary.client()?;
-    reader.expect("GET key", "$5\r\nother\r\n")?;
-    copies.reach(&[true, true]);
-    client.expect("SET key last", "+OK\r\n")?;
-    ensure_same_digests(&copies.servers())
+    let codes: Vec<_> = texts.iter().flat_map(|it| it.split(' ').next()).collect();
+    ensure!(
+        codes == ["READONLY", "UNCERTAIN", "PONG", "READONLY"],
+        "{texts:?}"
+    );
+    let refusal = client.say("SET key refused")?.text();
+    ensure!(refusal.starts_with("READONLY No majority"), "{refusal}");
+    ruler.expect("CONFIG SET repl-ack-timeout-ms 1000000", "+OK\r\n")?;
+    shard.reach(&[true, true]);
+    await_serving(&shard.servers[0])?;
+    client.expect("GET key", "$5\r\nother\r\n")?;
+    ensure_same_digests(&shard.all())
 }
 
 fn the_mode_changes_while_clients_wait(setup: &Setup) -> Result<()> {
-    let copies = Copies::start(setup, "async", "100000")?;
-    let mut client = copies.primary.client()?;
-    let mut ruler = copies.primary.client()?;
+    let shard = Shard::start(setup.launch(), "async")?;
+    let mut client = shard.servers[0].client()?;
+    let mut ruler = shard.servers[0].client()?;
     for (round, mode) in (1..).zip(["quorum", "all"]) {
-        ruler.expect(&format!("CONFIG SET replication-mode {mode}"), "+OK\r\n")?;
-        copies.reach(&[false, false]);
+        for server in shard.all() {
+            let request = format!("CONFIG SET replication-mode {mode}");
+            server.client()?.expect(&request, "+OK\r\n")?;
+        }
+        await_serving(&shard.servers[0])?;
+        shard.reach(&[false, false]);
         client.send(&["INCR", "key"])?;
         ensure_waiting(&mut client, mode)?;
         ruler.expect("CONFIG SET replication-mode async", "+OK\r\n")?;
         ensure!(client.read()? == Value::Integer(round));
-        copies.reach(&[true, true]);
-        ensure_same_digests(&copies.servers())?;
+        shard.reach(&[true, true]);
+        ensure_same_digests(&shard.all())?;
     }
     Ok(())
 }
 
 /// Kills the primary under load. The replica with the higher offset must have all acknowledged writes.
 fn acknowledged_writes_survive_the_death_of_the_primary(setup: &Setup) -> Result<()> {
-    let copies = Copies::start(setup, "quorum", "100000")?;
-    let load = Load::on(&copies.primary);
-    let mut client = copies.primary.client()?;
+    let shard = Shard::start(setup.launch(), "quorum")?;
+    let load = Load::on(&shard.servers[0]);
+    let mut client = shard.servers[0].client()?;
     let mut answered = 0;
     while answered < 300 {
         answered += 1;
         client.expect("INCR counted", &format!(":{answered}\r\n"))?;
     }
-    copies.primary.signal("KILL")?;
+    shard.servers[0].signal("KILL")?;
     // The connections of the clients have failed, as expected.
     drop(load.stop());
     let mut best = 0;
-    for replica in &copies.replicas {
+    for replica in &shard.servers[1..] {
         let mut client = replica.client()?;
         until("the end of the link", || {
             Ok((field(&mut client, "master_link_status")? == "down").then_some(()))
         })?;
+        client.expect("READONLY", "+OK\r\n")?;
         best = best.max(client.say("GET counted")?.text().parse()?);
     }
     ensure!(best >= answered, "{best} of {answered} are left");

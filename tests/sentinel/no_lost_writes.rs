@@ -3,8 +3,8 @@
 use crate::group::{Group, Make, Member, OURS, Plan};
 use crate::load::{Load, ensure_kept};
 use crate::partition::with_breakable_access;
-use anyhow::{Context as _, Result};
-use dovetail_tests::{Launch, until};
+use anyhow::{Context as _, Result, ensure};
+use dovetail_tests::Launch;
 
 fn plan() -> Result<Plan> {
     Ok(Plan::new(Make::Dovetail, OURS)?.option("replication-mode", "quorum"))
@@ -62,16 +62,12 @@ fn no_acknowledged_write_is_lost_if_the_primary_is_cut_off_with_its_clients() ->
 }
 
 #[test]
-fn commands_without_writes_do_not_wait_for_replicas() -> Result<()> {
+fn commands_without_data_need_no_majority() -> Result<()> {
     let launch = Launch::new(&Make::Dovetail.program()?).option("replication-mode", "quorum");
     let server = launch.option("repl-ack-timeout-ms", "1000000000").start()?;
-    let mut writer = server.client()?;
     let mut asker = server.client()?;
-    writer.send(&["SET", "k", "v"])?;
-    until("the write", || {
-        let info = asker.say("INFO keyspace")?.text();
-        Ok(info.contains("db0:keys=1,").then_some(()))
-    })?;
+    let refusal = asker.say("SET k v")?.text();
+    ensure!(refusal.starts_with("READONLY No majority"), "{refusal}");
     asker.expect("PUBLISH news x", ":0\r\n")?;
     asker.expect("PING", "+PONG\r\n")
 }

@@ -93,7 +93,7 @@ fn in_quorum_mode_a_primary_that_never_had_replicas_refuses_writes() {
         let group = Group::new(&mut cluster, 1, Topology::Star, &lines);
         let answer = cluster.ask(group.servers[0], &["SET", "key", "1"]);
         let answer = answer.expect("an answer").text();
-        assert!(answer.starts_with("NOREPLICAS"), "{answer}");
+        assert!(answer.starts_with("READONLY No majority"), "{answer}");
     }
 }
 
@@ -177,7 +177,7 @@ fn an_operator_can_let_a_primary_without_its_data_go_on() {
 }
 
 #[test]
-fn a_replica_whose_sentinel_crashed_while_promoting_it_does_not_lose_to_one_with_fewer_writes() {
+fn no_write_is_lost_if_the_sentinels_crash_while_they_promote_the_replica_that_is_ahead() {
     let mut cluster = Cluster::new(1);
     let lines = [&SOON[..], &["replication-mode quorum"]].concat();
     let monitored = MonitoredGroup::new(&mut cluster, &lines);
@@ -200,7 +200,7 @@ fn a_replica_whose_sentinel_crashed_while_promoting_it_does_not_lose_to_one_with
         cluster.start(*sentinel);
     }
     let limit = Micros::from_secs(30);
-    let agreed = monitored.await_primary(&mut cluster, limit, &|primary| primary == ahead);
+    let agreed = monitored.await_primary(&mut cluster, limit, &|primary| primary != old);
     assert_eq!(agreed, Ok(()), "{}", cluster.event_log());
     assert_eq!(monitored.settle(&mut cluster), Ok(Vec::new()));
 }

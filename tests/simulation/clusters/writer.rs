@@ -242,7 +242,7 @@ impl Workload for Writer {
             let fate = match replies.get(pending.verdict) {
                 None => Fate::Unknown,
                 // The primary has executed the write, but not enough replicas have it: it may survive or not.
-                Some(Value::Error(line)) if line.starts_with(b"NOREPLICAS") => Fate::Unknown,
+                Some(Value::Error(line)) if line.starts_with(b"UNCERTAIN") => Fate::Unknown,
                 Some(Value::Error(_)) => Fate::Refused,
                 Some(_) => Fate::Acknowledged,
             };

@@ -254,7 +254,7 @@ impl ClientMachine {
             let Value::Error(line) = reply else {
                 return false;
             };
-            let refusals: [&[u8]; 3] = [b"READONLY", b"NOREPLICAS", b"CLUSTERDOWN"];
+            let refusals: [&[u8]; 4] = [b"READONLY", b"UNCERTAIN", b"NOREPLICAS", b"CLUSTERDOWN"];
             refusals.iter().any(|refusal| line.starts_with(refusal))
         };
         let moved = replies.iter().find_map(|it| target(it, "MOVED "));

@@ -1,0 +1,285 @@
+//! `replication-mode quorum`: whoever is made the primary, and whatever restarts, no reply shows old data.
+
+use crate::shard::{Shard, await_field, await_serving};
+use anyhow::{Result, ensure};
+use dovetail_tests::durable::field;
+use dovetail_tests::replicas::{
+    await_replication, await_same_offset, ensure_same_digests, replicate_from,
+};
+use dovetail_tests::setup::Setup;
+use dovetail_tests::{Launch, Server, one_poller};
+
+one_poller! {
+    a_deposed_primary_answers_no_read,
+    a_nominee_that_is_behind_copies_the_writes_that_it_lacks,
+    a_replica_answers_reads_only_if_old_data_are_accepted,
+    a_client_that_quits_gets_its_replies,
+    a_majority_that_restarts_from_synced_aofs_serves_again,
+    servers_that_may_have_lost_writes_wait_for_all_members,
+    a_primary_that_has_lost_its_disk_gets_the_data_back,
+    a_new_replica_takes_the_place_of_a_lost_one,
+    failover_swaps_the_roles_without_a_full_resync,
+    an_operator_can_go_on_without_a_majority,
+    a_replica_in_another_mode_does_not_count_and_is_reported,
+    a_copy_of_the_file_with_the_vote_is_noticed,
+    nothing_can_make_the_data_of_a_replica_differ,
+}
+
+const OK: &str = "+OK\r\n";
+const BOB: &str = "$3\r\nbob\r\n";
+
+fn start(launch: Launch) -> Result<Shard> {
+    let shard = Shard::start(launch, "quorum")?;
+    shard.servers[0].client()?.expect("SET owner ann", OK)?;
+    Ok(shard)
+}
+
+/// Makes `primary` the primary of `replicas`, as Sentinel would.
+fn nominate(primary: &Server, replicas: &[&Server]) -> Result<()> {
+    primary.client()?.expect("REPLICAOF NO ONE", OK)?;
+    replicas
+        .iter()
+        .try_for_each(|it| replicate_from(it, primary.port()))
+}
+
+fn ensure_error(server: &Server, request: &str, beginning: &str) -> Result<()> {
+    let reply = server.client()?.say(request)?.text();
+    ensure!(reply.starts_with(beginning), "{request}: {reply}");
+    Ok(())
+}
+
+/// Kills all servers, and starts them again with their files, each as a primary.
+fn restart_all(shard: Shard) -> Result<Vec<Server>> {
+    let stopped = shard.servers.into_iter().map(|mut server| {
+        server.send_kill()?;
+        server.wait_exit()?;
+        Ok((server.port(), server.into_dir()))
+    });
+    let stopped = stopped.collect::<Result<Vec<_>>>()?;
+    let start = |(port, dir)| {
+        let mut server = shard.launch.spawn_in(dir, port)?;
+        server.wait_ready()?;
+        Ok(server)
+    };
+    stopped.into_iter().map(start).collect()
+}
+
+fn a_deposed_primary_answers_no_read(setup: &Setup) -> Result<()> {
+    for lease in ["0", "300"] {
+        let shard = start(setup.launch().option("quorum-lease-ms", lease))?;
+        let [old, new, other] = [0, 1, 2].map(|at| &shard.servers[at]);
+        let mut reader = old.client()?;
+        reader.expect("GET owner", "$3\r\nann\r\n")?;
+        shard.reach(&[false, false]);
+        nominate(new, &[other])?;
+        await_serving(new)?;
+        new.client()?.expect("SET owner bob", OK)?;
+        reader.send(&["GET", "owner"])?;
+        replicate_from(old, new.port())?;
+        let reply = reader.read()?.text();
+        ensure!(reply.starts_with("READONLY "), "lease {lease}: {reply}");
+        ensure_same_digests(&[new, old, other])?;
+    }
+    Ok(())
+}
+
+fn a_nominee_that_is_behind_copies_the_writes_that_it_lacks(setup: &Setup) -> Result<()> {
+    let shard = start(setup.launch())?;
+    let [old, ahead, behind] = [0, 1, 2].map(|at| &shard.servers[at]);
+    shard.reach(&[true, false]);
+    old.client()?.expect("SET owner bob", OK)?;
+    old.signal("KILL")?;
+    nominate(behind, &[])?;
+    ensure_error(behind, "GET owner", "READONLY No majority")?;
+    replicate_from(ahead, behind.port())?;
+    await_serving(behind)?;
+    behind.client()?.expect("GET owner", BOB)?;
+    for server in [ahead, behind] {
+        ensure!(field(&mut server.client()?, "sync_full")? == "0");
+    }
+    Ok(())
+}
+
+fn a_replica_answers_reads_only_if_old_data_are_accepted(setup: &Setup) -> Result<()> {
+    let shard = start(setup.launch())?;
+    await_same_offset(&shard.all())?;
+    let replica = &shard.servers[1];
+    for read in ["GET owner", "DBSIZE", "EVAL_RO return(1) 0"] {
+        ensure_error(replica, read, "READONLY This server is a replica")?;
+    }
+    let mut client = replica.client()?;
+    client.expect("READONLY", OK)?;
+    client.expect("STRLEN owner", ":3\r\n")?;
+    client.expect("CONFIG SET quorum-replica-reads yes", OK)?;
+    replica.client()?.expect("STRLEN owner", ":3\r\n")
+}
+
+fn a_client_that_quits_gets_its_replies(setup: &Setup) -> Result<()> {
+    for lease in ["0", "10000"] {
+        let shard = start(setup.launch().option("quorum-lease-ms", lease))?;
+        for (request, reply) in [
+            ("GET owner", "ann"),
+            ("SET other 1", "OK"),
+            ("PING", "PONG"),
+        ] {
+            let mut client = shard.servers[0].client()?;
+            client.send_raw(format!("{request}\r\nQUIT\r\n").as_bytes())?;
+            ensure!([client.read()?.text(), client.read()?.text()] == [reply, "OK"]);
+            client.expect_closed()?;
+        }
+    }
+    Ok(())
+}
+
+fn a_majority_that_restarts_from_synced_aofs_serves_again(setup: &Setup) -> Result<()> {
+    for preamble in ["yes", "no"] {
+        let launch = setup.launch().option("appendonly", "yes");
+        let launch = launch.option("aof-use-rdb-preamble", preamble);
+        let shard = start(launch.option("appendfsync", "always"))?;
+        for server in shard.all() {
+            await_field(server, "quorum_durable", |it| it == "1")?;
+        }
+        shard.reach(&[true, false]);
+        shard.servers[0].client()?.expect("SET owner bob", OK)?;
+        // Then the only marker is that of the base file.
+        let mut ahead = shard.servers[1].client()?;
+        let rewrites: u64 = field(&mut ahead, "aof_rewrites")?.parse()?;
+        ahead.say("BGREWRITEAOF")?;
+        await_field(&shard.servers[1], "aof_rewrites", |it| {
+            it.parse() == Ok(rewrites + 1)
+        })?;
+        await_field(&shard.servers[1], "aof_rewrite_in_progress", |it| it == "0")?;
+        let servers = restart_all(shard)?;
+        nominate(&servers[2], &[&servers[1]])?;
+        await_serving(&servers[2])?;
+        servers[2].client()?.expect("GET owner", BOB)?;
+    }
+    Ok(())
+}
+
+fn servers_that_may_have_lost_writes_wait_for_all_members(setup: &Setup) -> Result<()> {
+    let shard = start(setup.launch().option("appendonly", "yes"))?;
+    shard.servers[0].client()?.expect("SET owner bob", OK)?;
+    let mut servers = restart_all(shard)?;
+    nominate(&servers[1], &[&servers[2]])?;
+    await_field(&servers[2], "quorum_epoch", |epoch| epoch == "2")?;
+    ensure_error(&servers[1], "GET owner", "READONLY No majority")?;
+    replicate_from(&servers[0], servers[1].port())?;
+    await_serving(&servers[1])?;
+    servers[1].wait_log("A majority has confirmed this server")?;
+    servers[1].client()?.expect("GET owner", BOB)
+}
+
+fn a_primary_that_has_lost_its_disk_gets_the_data_back(setup: &Setup) -> Result<()> {
+    let mut shard = start(setup.launch())?;
+    await_same_offset(&shard.all())?;
+    shard.servers[0].client()?.expect("SET owner bob", OK)?;
+    let port = shard.servers[0].port();
+    shard.servers[0].send_kill()?;
+    shard.servers[0].wait_exit()?;
+    shard.servers[0] = shard.launch.spawn(port)?;
+    shard.servers[0].wait_ready()?;
+    await_serving(&shard.servers[0])?;
+    shard.servers[0].client()?.expect("GET owner", BOB)?;
+    await_membership(&shard.servers[0], &shard.servers[0])
+}
+
+/// Waits until `server` is a member, and `witness` knows that the change is complete.
+fn await_membership(server: &Server, witness: &Server) -> Result<()> {
+    let id = field(&mut server.client()?, "quorum_id")?;
+    await_field(witness, "quorum_members", |members| {
+        members.contains(&id) && !members.contains('>')
+    })
+}
+
+fn a_new_replica_takes_the_place_of_a_lost_one(setup: &Setup) -> Result<()> {
+    let shard = start(setup.launch())?;
+    let [old, kept, lost] = [0, 1, 2].map(|at| &shard.servers[at]);
+    lost.signal("KILL")?;
+    let new = shard.launch.start()?;
+    replicate_from(&new, old.port())?;
+    await_membership(&new, kept)?;
+    old.client()?.expect("SET owner bob", OK)?;
+    old.signal("KILL")?;
+    nominate(&new, &[kept])?;
+    await_serving(&new)?;
+    new.client()?.expect("GET owner", BOB)
+}
+
+fn failover_swaps_the_roles_without_a_full_resync(setup: &Setup) -> Result<()> {
+    let shard = start(setup.launch())?;
+    let [old, new, other] = [0, 1, 2].map(|at| &shard.servers[at]);
+    let request = format!("FAILOVER TO 127.0.0.1 {}", new.port());
+    old.client()?.expect(&request, OK)?;
+    await_serving(new)?;
+    new.client()?.expect("SET owner bob", OK)?;
+    ensure_same_digests(&[new, old, other])?;
+    ensure!(field(&mut new.client()?, "sync_full")? == "0");
+    ensure_error(old, "GET owner", "READONLY ")
+}
+
+fn an_operator_can_go_on_without_a_majority(setup: &Setup) -> Result<()> {
+    let shard = start(setup.launch())?;
+    await_same_offset(&shard.all())?;
+    let last = &shard.servers[2];
+    for lost in &shard.servers[..2] {
+        lost.signal("KILL")?;
+    }
+    nominate(last, &[])?;
+    let mut client = last.client()?;
+    client.expect("CONFIG SET replication-mode async", OK)?;
+    client.expect("SET owner bob", OK)?;
+    let replicas = [shard.launch.start()?, shard.launch.start()?];
+    nominate(last, &replicas.each_ref())?;
+    client.expect("CONFIG SET replication-mode quorum", OK)?;
+    await_serving(last)?;
+    client.expect("GET owner", BOB)
+}
+
+fn a_replica_in_another_mode_does_not_count_and_is_reported(setup: &Setup) -> Result<()> {
+    let mut shard = start(setup.launch())?;
+    let stranger = setup.start()?;
+    replicate_from(&stranger, shard.servers[0].port())?;
+    await_replication(&stranger)?;
+    shard.servers[0].wait_log("Alert (not-linearizable)")?;
+    shard.reach(&[false, false]);
+    let mut client = shard.servers[0].client()?;
+    client.send(&["SET", "owner", "bob"])?;
+    await_field(&stranger, "rdb_changes_since_last_save", |it| it != "0")?;
+    let mut ruler = shard.servers[0].client()?;
+    ruler.expect("CONFIG SET repl-ack-timeout-ms 1", OK)?;
+    let reply = client.read()?.text();
+    ensure!(
+        reply.starts_with("UNCERTAIN ") || reply.starts_with("READONLY "),
+        "{reply}"
+    );
+    Ok(())
+}
+
+fn a_copy_of_the_file_with_the_vote_is_noticed(setup: &Setup) -> Result<()> {
+    let shard = start(setup.launch())?;
+    let file = shard.servers[0].dir().join("quorum.conf");
+    let dir = dovetail_tests::process::TempDir::new()?;
+    std::fs::copy(file, dir.path().join("quorum.conf"))?;
+    let mut clone = shard
+        .launch
+        .spawn_in(dir, dovetail_tests::process::free_port()?)?;
+    clone.wait_ready()?;
+    replicate_from(&clone, shard.servers[0].port())?;
+    clone.wait_log("MASTER has the same quorum ID")
+}
+
+fn nothing_can_make_the_data_of_a_replica_differ(setup: &Setup) -> Result<()> {
+    let shard = start(setup.launch())?;
+    for directive in ["replica-read-only", "replica-ignore-maxmemory"] {
+        let request = format!("CONFIG SET {directive} no");
+        ensure_error(&shard.servers[1], &request, "ERR CONFIG SET failed")?;
+    }
+    let mut client = shard.servers[0].client()?;
+    for request in ["MULTI", "REPLICAOF 127.0.0.1 1", "SET owner bob"] {
+        client.say(request)?;
+    }
+    let reply = client.say("EXEC")?.text();
+    ensure!(reply.starts_with("EXECABORT "), "{reply}");
+    client.expect("GET owner", "$3\r\nann\r\n")
+}
