@@ -125,7 +125,7 @@ fn a_client_that_quits_gets_its_replies(setup: &Setup) -> Result<()> {
             let mut client = shard.servers[0].client()?;
             client.send_raw(format!("{request}\r\nQUIT\r\n").as_bytes())?;
             ensure!([client.read()?.text(), client.read()?.text()] == [reply, "OK"]);
-            client.expect_closed()?;
+            ensure!(client.read_to_close()?.is_empty());
         }
     }
     Ok(())

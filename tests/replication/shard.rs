@@ -5,7 +5,7 @@ use dovetail_tests::durable::field;
 use dovetail_tests::process::tail;
 use dovetail_tests::proxy::{Direction, Proxy, ProxyConditions};
 use dovetail_tests::replicas::{await_same_offset, quick_replication, replicate_from};
-use dovetail_tests::{Launch, Server, until};
+use dovetail_tests::{Launch, Server, Value, until};
 
 /// The first server is the primary. The others follow it through proxies.
 pub(crate) struct Shard {
@@ -72,7 +72,7 @@ pub(crate) fn await_serving(primary: &Server) -> Result<()> {
     await_field(primary, "quorum_state", |state| state == "primary")?;
     let mut client = primary.client()?;
     let read = until("a confirmed read", || {
-        Ok((client.say("EXISTS none")?.text() == "0").then_some(()))
+        Ok((client.say("EXISTS none")? == Value::Integer(0)).then_some(()))
     });
     read.with_context(|| tail(&primary.log()))
 }

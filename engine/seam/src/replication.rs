@@ -240,8 +240,9 @@ pub trait AckPolicy: fmt::Debug {
     fn name(&self) -> &'static str;
     /// Whether replies wait for replicas. If so, the engine asks replicas to acknowledge each write at once.
     fn needs_acks(&self) -> bool;
-    /// The fewest replicas that have a write when it is released. After a restart and in a failover, this tells how
-    /// many servers must be asked so that one of them has every acknowledged write.
+    /// The fewest replicas that have a write when it is released. If they are a majority together with the primary, the
+    /// engine makes the shard linearizable: only replicas in the same mode count then, and reads wait for them too.
+    /// Otherwise this tells a restarted primary how many replicas it must ask for writes that it has lost.
     fn min_acks(&self) -> u32 {
         self.needs_acks().into()
     }
