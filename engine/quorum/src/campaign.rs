@@ -52,7 +52,7 @@ impl Voter {
                 copies / 2 + 1
             };
             return if all().count() >= needed {
-                Step::Found(next, Members::new(all().take(copies).map(|it| it.id)))
+                Step::Found(next, Members::founders(all().take(copies).map(|it| it.id)))
             } else {
                 Step::Wait
             };

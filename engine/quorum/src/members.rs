@@ -9,16 +9,34 @@ pub struct Members {
     present: Vec<ServerId>,
     /// The set that replaces `present`. Empty if there is no change.
     next: Vec<ServerId>,
+    /// The shard is new, and only all members together are a majority. So none of them can found another shard once
+    /// this one has confirmed anything.
+    are_founders: bool,
 }
 
 impl Members {
     /// The members of a new shard.
     #[must_use]
-    pub fn new(servers: impl IntoIterator<Item = ServerId>) -> Self {
+    pub fn founders(servers: impl IntoIterator<Item = ServerId>) -> Self {
         Self {
             present: sorted(servers),
             next: Vec::new(),
+            are_founders: Rule::FoundersAgree.holds(),
         }
+    }
+
+    const fn of(present: Vec<ServerId>, next: Vec<ServerId>) -> Self {
+        Self {
+            present,
+            next,
+            are_founders: false,
+        }
+    }
+
+    /// Whether the shard is new, so that the next change is due at once.
+    #[must_use]
+    pub const fn are_founders(&self) -> bool {
+        self.are_founders
     }
 
     /// All members. During a change, those of both sets come twice.
@@ -28,6 +46,9 @@ impl Members {
 
     /// Whether the members for which `agrees` holds are a majority.
     pub fn has_majority(&self, agrees: impl Fn(ServerId) -> bool) -> bool {
+        if self.are_founders {
+            return self.iter().all(agrees);
+        }
         let is_majority =
             |set: &[ServerId]| set.iter().filter(|id| agrees(**id)).count() > set.len() / 2;
         if self.next.is_empty() {
@@ -40,8 +61,11 @@ impl Members {
     /// and then the replicas that are in sync. A majority must have confirmed `self` in the primary's own epoch.
     #[must_use]
     pub fn changed(&self, copies: usize, working: &[ServerId]) -> Option<Self> {
+        if self.are_founders {
+            return Some(Self::of(self.present.clone(), Vec::new()));
+        }
         if !self.next.is_empty() {
-            return Some(Self::new(self.next.iter().copied()));
+            return Some(Self::of(self.next.clone(), Vec::new()));
         }
         let (primary, replicas) = working.split_first()?;
         let is_member = |id: &&ServerId| self.present.contains(id);
@@ -51,24 +75,21 @@ impl Members {
             .chain(replicas.iter().filter(|id| !is_member(id)))
             .chain(self.present.iter().filter(|id| !working.contains(id)));
         let next = sorted(by_preference.take(copies).copied());
-        (next != self.present).then(|| Self {
-            present: self.present.clone(),
-            next,
-        })
+        (next != self.present).then(|| Self::of(self.present.clone(), next))
     }
 
-    /// Parses `a,b,c`, or `a,b,c>a,b,d` for a change.
+    /// Parses `a,b,c`; or `a,b,c>a,b,d` for a change, or `!a,b,c` for founders.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let set = |text: &str| -> Option<Vec<_>> { text.split(',').map(ServerId::parse).collect() };
+        if let Some(founders) = text.strip_prefix('!') {
+            return Some(Self::founders(set(founders)?));
+        }
         let (present, next) = match text.split_once('>') {
             Some((present, next)) => (set(present)?, set(next)?),
             None => (set(text)?, Vec::new()),
         };
-        Some(Self {
-            present: sorted(present),
-            next: sorted(next),
-        })
+        Some(Self::of(sorted(present), sorted(next)))
     }
 }
 
@@ -81,7 +102,8 @@ fn sorted(servers: impl IntoIterator<Item = ServerId>) -> Vec<ServerId> {
 
 impl fmt::Display for Members {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (before, set) in [("", &self.present), (">", &self.next)] {
+        let first = if self.are_founders { "!" } else { "" };
+        for (before, set) in [(first, &self.present), (">", &self.next)] {
             for (index, id) in set.iter().enumerate() {
                 write!(out, "{}{id}", if index == 0 { before } else { "," })?;
             }

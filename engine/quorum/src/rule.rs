@@ -27,6 +27,8 @@ pub enum Rule {
     OneChangeAtATime,
     /// 7: a majority of `replication-copies` cannot found a shard.
     AllCopiesFound,
+    /// 7: all founders acknowledge the first round.
+    FoundersAgree,
     /// 8: a nominee waits until the leases of its voters have ended.
     LeasesEndFirst,
 }

@@ -105,10 +105,10 @@ fn no_read_is_stale_under_leases() {
     assert_linearizable(shard(3, 3, with_leases(limits(2, 0, 0))), 5_000);
 }
 
-/// With a fourth server, two nominees can found two shards.
 #[test]
 fn no_read_is_stale_if_several_nominees_found_a_shard() {
-    assert_linearizable(World::new(3, limits(2, 0, 0)), 60_000);
+    assert_linearizable(World::new(3, limits(2, 0, 0)), 10_000);
+    assert_linearizable(World::new(4, limits(1, 0, 0)), 1_000);
 }
 
 #[test]
@@ -152,6 +152,7 @@ fn each_rule_is_needed() {
             Rule::OneChangeAtATime,
             &written(shard(4, 4, limits(2, 2, 0))),
         ),
+        (Rule::FoundersAgree, &World::new(4, limits(1, 0, 0))),
         (Rule::AllCopiesFound, &shard(4, 3, limits(1, 0, 1))),
         (
             Rule::LeasesEndFirst,

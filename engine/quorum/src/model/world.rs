@@ -398,6 +398,12 @@ impl World {
     /// Primaries count acknowledgements at once: a later reply would allow no other history.
     fn confirm_rounds(&mut self) {
         for at in 0..self.len() {
+            let marker = self.servers[at].voter.marker();
+            if marker.is_some_and(|it| it.members.are_founders()) && self.serves(at) {
+                // This change is due at once, and does not count towards the limit.
+                self.limits.changes += 1;
+                self.change(at, COPIES, 0);
+            }
             let server = &self.servers[at];
             let Some(term) = server.term() else {
                 continue;

@@ -326,7 +326,11 @@ pub(super) fn lead(server: &mut ServerState) {
     let Some(term) = quorum.term() else {
         return;
     };
-    let is_check_due = now >= term.next_members_check.0;
+    let is_new = quorum
+        .voter
+        .marker()
+        .is_some_and(|it| it.members.are_founders());
+    let is_check_due = is_new || now >= term.next_members_check.0;
     let is_outbid = |ballot: Ballot| quorum.voter.is_outbid_by(&ballot.report);
     let is_outbid = replication
         .replicas
