@@ -16,11 +16,10 @@ const BENCHMARKS: Renames = &[
     ("full-resync", "resync"),
     ("cuts", "resync"),
     ("reconnect", "resync"),
-    ("steady", "consistency"),
-    ("replica-lag", "consistency"),
-    ("acknowledgement", "consistency"),
-    ("loss", "consistency"),
-    ("write-loss", "consistency"),
+    ("steady", "write-loss"),
+    ("replica-lag", "write-loss"),
+    ("acknowledgement", "write-loss"),
+    ("loss", "write-loss"),
     ("tls", "tls-handshakes"),
 ];
 
@@ -117,7 +116,7 @@ mod tests {
             "figures": [{"what": "deaths", "shown": "less-is-better", "values": [3.0]}]}]}"#;
         let mut section: Section = serde_json::from_str(saved).unwrap();
         upgrade(&mut section);
-        assert_eq!([&section.name, &section.benchmark], ["consistency"; 2]);
+        assert_eq!([&section.name, &section.benchmark], ["write-loss"; 2]);
         let row = &section.rows[0];
         assert_eq!(row.scenario.to_string(), "M=1 cores=separate");
         assert_eq!(row.value_of("kills"), Some(3.0));

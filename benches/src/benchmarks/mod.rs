@@ -41,7 +41,7 @@ pub(crate) static CATALOG: &[Listed] = &[
         "replication",
         &[
             &replication::resync::BENCHMARK,
-            &replication::consistency::BENCHMARK,
+            &replication::write_loss::BENCHMARK,
             &replication::failover::BENCHMARK,
             &replication::lock::BENCHMARK,
         ],

@@ -49,7 +49,7 @@ const SELECTED_BY: &[(&[&str], &str)] = &[
     (&["snapshot-method"], "snapshots"),
     (&["size"], "snapshots"),
     (&["restart"], "recovery"),
-    (&["ack"], "consistency"),
+    (&["ack"], "write-loss"),
     // Persistence and links affect only writes, so measure SET.
     (&["persistence"], "requests workload=set"),
     (&["link"], "requests workload=set"),
@@ -313,7 +313,7 @@ mod tests {
             ("policy=noeviction,allkeys-lru", "cache server=dovetail"),
             ("policy=volatile-ttl cache=1,10", "miss-ratio"),
             ("policy=lfu server=redis", "cache"),
-            ("ack=async,quorum clients=1", "consistency server=dovetail"),
+            ("ack=async,quorum clients=1", "write-loss server=dovetail"),
             (
                 "snapshot=fork,slices size=1G,2G",
                 "snapshots server=dovetail",
@@ -385,7 +385,7 @@ mod tests {
                 "give either 'size' or 'keys'",
             ),
             ("memory", "shape=round", "known are str16, "),
-            ("consistency", "delay=201", "is not a number from 0 to 200"),
+            ("write-loss", "delay=201", "is not a number from 0 to 200"),
         ] {
             let error = asked(suite, text).unwrap_err().to_string();
             assert!(error.contains(part), "{text}: {error}");

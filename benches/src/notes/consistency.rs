@@ -3,7 +3,7 @@
 use anyhow::Result;
 
 use super::{Figure, Lesson, Results, Verdict};
-use crate::benchmarks::replication::consistency::{LAG, LATENCY, LOST};
+use crate::benchmarks::replication::write_loss::{LAG, LATENCY, LOST};
 use crate::record::Row;
 
 pub(super) static LESSON: Lesson = Lesson {
@@ -17,8 +17,8 @@ pub(super) static LESSON: Lesson = Lesson {
         promoted. Strong means acknowledged by a majority (replication-mode quorum); reads are not linearizable. An \
         append-only log in the memory of the benchmark stands in for Kafka. The primary does not wait for that log, \
         so writes on their way to it are lost too. The bars are medians.",
-    command: "consistency server=dovetail ack=quorum,async,log delay=10 rate=1k clients=100 seconds=0.4",
-    full_command: "consistency ack=quorum,all,wait,async,log delay=1,5,20 rate=10k clients=1k seconds=3",
+    command: "write-loss server=dovetail ack=quorum,async,log delay=10 rate=1k clients=100 seconds=0.4",
+    full_command: "write-loss ack=quorum,all,wait,async,log delay=1,5,20 rate=10k clients=1k seconds=3",
     figure: Figure::BarsPerRow {
         title: "milliseconds after a client has sent a write",
         bars: &[(LATENCY, "acknowledged"), (LAG, "visible on a replica")],

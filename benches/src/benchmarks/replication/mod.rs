@@ -2,13 +2,13 @@
 //!
 //! Servers are controlled only with commands and INFO fields of Redis.
 
-pub(crate) mod consistency;
 pub(crate) mod failover;
 mod group;
 pub(crate) mod link;
 pub(crate) mod lock;
 mod log;
 pub(crate) mod resync;
+pub(crate) mod write_loss;
 
 use std::thread;
 

@@ -40,7 +40,7 @@ const ACK: Parameter = Parameter::text(
 .with_role(Role::List);
 
 pub(crate) static BENCHMARK: Benchmark = Benchmark {
-    name: "consistency",
+    name: "write-loss",
     title: "Write latency, replica lag and lost writes",
     text: "Clients write to a primary until its machine fails; the replica with the largest offset is promoted. A write \
         is acknowledged when the primary has it (async, log), when WAIT reports a replica (wait), or when a majority \
