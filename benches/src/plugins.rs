@@ -15,6 +15,8 @@ use crate::benchmarks::vectors::indexes;
 
 /// The value of the parameter `ack` for writes that are followed by WAIT.
 pub(crate) const WAIT: &str = "wait";
+/// The value of the parameter `ack` for a quorum with leases.
+pub(crate) const LEASE: &str = "lease";
 /// The value of the parameter `ack` for replication through a log outside the primary.
 pub(crate) const LOG: &str = "log";
 
@@ -33,7 +35,7 @@ fn check_names(backends: &Backends) -> Result<()> {
     let policies = backends.eviction_policies().iter().map(|row| row.name);
     ensure_unique("policy", policies.chain(REFERENCES.map(|row| row.0)))?;
     let acks = backends.ack_policies().iter().map(|row| row.name);
-    ensure_unique("ack", acks.chain([WAIT, LOG]))?;
+    ensure_unique("ack", acks.chain([WAIT, LEASE, LOG]))?;
     ensure_unique("index", indexes::index_types(backends).map(|row| row.name))
 }
 

@@ -148,6 +148,20 @@ fn plugin_ack_policy_releases_writes_that_replicas_have() {
 }
 
 #[test]
+fn requests_are_measured_with_replicas() {
+    let params = "requests server=dovetail ack=wait,quorum workload=set keys=100 seconds=0.1 repl-ack-timeout-ms=60000";
+    let record = compare(&folder("replicas"), params, &[]).unwrap();
+    assert_measured(&record, &["dovetail-60000 wait", "dovetail-60000 quorum"]);
+}
+
+#[test]
+fn history_around_a_restart_is_recorded_and_checked() {
+    let params = "consistency server=dovetail ack=async fault=kill seconds=0.2 down-after=60k";
+    let record = compare(&folder("consistency"), params, &[]).unwrap();
+    assert_measured(&record, &["dovetail-epoll async"]);
+}
+
+#[test]
 fn writes_reach_replicas_through_the_log() {
     let record = compare(&folder("log"), "ack=log rate=100 seconds=0.1", &[]).unwrap();
     assert_measured(&record, &["dovetail-epoll log"]);

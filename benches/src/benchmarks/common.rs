@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use anyhow::{Context as _, Result, bail};
 
+use super::replication::ack;
 use crate::load::{
     CHANNEL, Client, Endpoint, Generator, KeyStream, Limit, Outcome, ReplyCounts, Requests, SET,
     SUBSCRIBERS, Source, Times, Traffic, WARM_UP, Workload, Ycsb,
@@ -157,6 +158,7 @@ pub(super) fn generator(
         Traffic::Recorded(_) => bail!("only requests and latency replay a recording"),
     };
     let mut generator = Generator::connect(addr, clients, source)?;
+    generator.waits = ack::waits(trial.system);
     if workload.has_subscribers {
         generator.subscribe(CHANNEL)?;
     }

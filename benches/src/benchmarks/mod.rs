@@ -42,6 +42,7 @@ pub(crate) static CATALOG: &[Listed] = &[
         &[
             &replication::resync::BENCHMARK,
             &replication::write_loss::BENCHMARK,
+            &replication::consistency::BENCHMARK,
             &replication::failover::BENCHMARK,
             &replication::lock::BENCHMARK,
         ],

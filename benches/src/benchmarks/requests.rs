@@ -10,6 +10,8 @@ use anyhow::{Context as _, Result, ensure};
 use dovetail_testkit::proxy::Proxy;
 
 use super::common::{self, BYTES, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, SYSCALLS, WORKLOAD};
+use super::replication::ack::{self, ACK};
+use super::replication::group::Group;
 use crate::load::{
     Client, Endpoint, Limit, Outcome, ReplyCounts, Times, Traffic, Workload, Ycsb, workload,
 };
@@ -18,7 +20,7 @@ use crate::null::can_answer;
 use crate::parameters::{Parameter, Role};
 use crate::record::Row;
 use crate::round::{Benchmark, Round, Trial};
-use crate::server::{Kind, Target};
+use crate::server::{Kind, Server, Target};
 
 pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: "requests",
@@ -44,6 +46,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         SECONDS.with_default("0.5"),
         Parameter::integer("requests", "", "number of requests per measurement")
             .instead_of("seconds"),
+        ACK,
         NULL,
         SYSCALLS,
         CORES,
@@ -81,11 +84,13 @@ pub(super) const NULL: Parameter = Parameter::switch(
 /// A running server, the commands that it was filled with, and its next workload.
 pub(super) struct Filled {
     pub(super) server: Target,
+    replicas: Vec<Server>,
     written: Vec<(String, Times)>,
     pub(super) workload: Workload,
 }
 
 fn round(round: &mut Round) -> Result<()> {
+    ack::split_systems(round);
     round.plan = Some(workload::fitted(round.scenarios()));
     round.measure_prepared(&mut prepare, &mut |trial, filled, row| {
         if !filled.is_measurable(trial) {
@@ -101,12 +106,13 @@ fn round(round: &mut Round) -> Result<()> {
 /// Returns a server with the data that the workload needs. Each replay of a recording gets a new one.
 pub(super) fn prepare(trial: Trial<'_>, earlier: Option<Filled>) -> Result<Filled> {
     let workload = common::workload(trial)?;
-    let (server, written) = match earlier.filter(|_| workload.recording().is_none()) {
-        Some(earlier) => (earlier.server, earlier.written),
+    let ((server, replicas), written) = match earlier.filter(|_| workload.recording().is_none()) {
+        Some(earlier) => ((earlier.server, earlier.replicas), earlier.written),
         None => (start(trial)?, Vec::new()),
     };
     let mut filled = Filled {
         server,
+        replicas,
         written,
         workload,
     };
@@ -114,14 +120,19 @@ pub(super) fn prepare(trial: Trial<'_>, earlier: Option<Filled>) -> Result<Fille
     Ok(filled)
 }
 
-/// Starts a server: empty, or with the file of the parameter `rdb`.
-fn start(trial: Trial<'_>) -> Result<Target> {
-    match trial.scenario.given("rdb") {
-        Some(rdb) if !trial.system.kind.is_null() => {
-            Target::loading(trial.system, trial.testbed, rdb)
-        }
-        _ => trial.start_target(&[]),
+/// Starts a server: empty, with the file of the parameter `rdb`, or with replicas for the parameter `ack`.
+fn start(trial: Trial<'_>) -> Result<(Target, Vec<Server>)> {
+    let rdb = trial.scenario.given("rdb");
+    if ack::of(trial.system).is_some() && !trial.system.kind.is_null() {
+        ensure!(rdb.is_none(), "give either 'ack' or 'rdb'");
+        let group = Group::with_ack(trial)?;
+        return Ok((group.primary.into(), group.replicas));
     }
+    let target = match rdb.filter(|_| !trial.system.kind.is_null()) {
+        Some(rdb) => Target::loading(trial.system, trial.testbed, rdb)?,
+        None => trial.start_target(&[])?,
+    };
+    Ok((target, Vec::new()))
 }
 
 impl Filled {
@@ -170,6 +181,11 @@ fn measure(trial: Trial<'_>, server: &Target, workload: &Workload, row: &mut Row
         0 => Limit::Time(scenario.duration_of("seconds")),
         requests => Limit::Requests(requests.into()),
     };
+    let is_plain_mix = matches!(workload.traffic, Traffic::Mix) && !workload.has_subscribers;
+    ensure!(
+        is_plain_mix || !ack::waits(trial.system),
+        "ack=wait needs a plain mix of commands"
+    );
     let nodes = server.endpoint.each_node();
     let idle = nodes.map(|node| idle_connections(&node, scenario.u32_of("idle")));
     let _idle = idle.collect::<Result<Vec<_>>>()?;

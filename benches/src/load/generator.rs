@@ -73,6 +73,8 @@ pub(crate) struct Generator {
     pending: Vec<(u64, Instant)>,
     /// True in a pub/sub load: the first connection publishes, and all others receive its messages.
     has_subscribers: bool,
+    /// True if `WAIT 1 0` follows each batch. It counts as no request, and its reply ends all requests of the batch.
+    pub(crate) waits: bool,
     /// The connections that have received all replies to their batch, and can send the next one.
     ready: VecDeque<usize>,
     /// The connections whose operations have another command, which is not sent yet.
@@ -91,6 +93,7 @@ impl Generator {
             source: source.into(),
             pending: vec![(0, Instant::now()); connections],
             has_subscribers: false,
+            waits: false,
             ready: VecDeque::with_capacity(connections),
             continued: Vec::new(),
             last_reply: Instant::now(),
@@ -233,7 +236,13 @@ impl Generator {
                 1
             }
         };
-        let pending = (replies, due.unwrap_or_else(Instant::now));
+        if self.waits {
+            output.extend_from_slice(b"*3\r\n$4\r\nWAIT\r\n$1\r\n1\r\n$1\r\n0\r\n");
+        }
+        let pending = (
+            replies + u64::from(self.waits),
+            due.unwrap_or_else(Instant::now),
+        );
         self.pending[index] = pending;
         if self.has_subscribers {
             self.pending.fill(pending);
@@ -289,12 +298,18 @@ impl Generator {
             return Ok(());
         }
         *missing -= came;
-        if *missing == 0 {
+        let (is_answered, start) = (*missing == 0, *start);
+        if is_answered {
             self.ready.push_back(index);
         }
+        let came = match (self.waits, is_answered) {
+            (true, true) => self.batch_size(),
+            (true, false) => return Ok(()),
+            (false, _) => came,
+        };
         if !self.has_subscribers || index > 0 {
             outcome.requests += came;
-            let latency = self.last_reply.duration_since(*start);
+            let latency = self.last_reply.duration_since(start);
             outcome.latencies.record(latency, came);
         }
         Ok(())

@@ -14,7 +14,7 @@ pub(super) static LESSON: Lesson = Lesson {
         such as Kafka and replies at once, and the replicas get it later.",
     method: "Clients write at a fixed rate to a primary with two replicas. Each hop between servers, or to the log, \
         has the same delay. Then the primary's machine fails: data in flight are lost, and the most advanced replica is \
-        promoted. Strong means acknowledged by a majority (replication-mode quorum); reads are not linearizable. An \
+        promoted. Strong means acknowledged by a majority (replication-mode quorum). An \
         append-only log in the memory of the benchmark stands in for Kafka. The primary does not wait for that log, \
         so writes on their way to it are lost too. The bars are medians.",
     command: "write-loss server=dovetail ack=quorum,async,log delay=10 rate=1k clients=100 seconds=0.4",

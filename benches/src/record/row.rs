@@ -35,6 +35,36 @@ pub(crate) struct Row {
     /// Results that are lines in a chart.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) curves: Vec<Curve>,
+    /// The shortest example of each anomaly.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) timelines: Vec<Timeline>,
+}
+
+/// Operations that show an anomaly. The last one has the reply that no order explains.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Timeline {
+    pub(crate) title: String,
+    /// The number of earlier operations that belong to it, but are not kept.
+    pub(crate) omitted: usize,
+    pub(crate) spans: Vec<Span>,
+}
+
+impl Timeline {
+    pub(crate) fn length(&self) -> usize {
+        self.omitted + self.spans.len()
+    }
+}
+
+/// One operation of a time line.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Span {
+    /// The client and its server.
+    pub(crate) lane: String,
+    /// The request and its reply.
+    pub(crate) text: String,
+    /// The times of both, in milliseconds since the fault began.
+    pub(crate) from: f64,
+    pub(crate) to: f64,
 }
 
 /// One metric, with its value in each round.
@@ -127,6 +157,7 @@ impl Row {
             invalid: None,
             notes: Vec::new(),
             curves: Vec::new(),
+            timelines: Vec::new(),
         }
     }
 
@@ -201,6 +232,19 @@ impl Row {
         }
     }
 
+    /// Adds a time line, unless the row has a shorter one with the same title.
+    pub(crate) fn draw_timeline(&mut self, timeline: Timeline) {
+        match self
+            .timelines
+            .iter_mut()
+            .find(|it| it.title == timeline.title)
+        {
+            Some(known) if timeline.length() < known.length() => *known = timeline,
+            Some(_) => {}
+            None => self.timelines.push(timeline),
+        }
+    }
+
     /// The metric `label`, summarized over all rounds; `None` if the row does not have it.
     pub(crate) fn value_of(&self, label: &str) -> Option<f64> {
         let metric = self.metrics.iter().find(|known| known.label == label)?;
@@ -223,6 +267,9 @@ impl Row {
             for points in curve.rounds {
                 self.draw_curve(&curve.plot, curve.is_computed, points);
             }
+        }
+        for timeline in again.timelines {
+            self.draw_timeline(timeline);
         }
         self.invalid = self.invalid.take().or(again.invalid);
         add_new(&mut self.notes, again.notes);

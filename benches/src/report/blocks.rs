@@ -5,9 +5,10 @@ use super::bars::{self, Group};
 use super::chart::Chart;
 use super::comparison::{Comparison, comparisons};
 use super::spec::Summary;
-use super::{INVALID, Table, capital, curves, number, traces};
+use super::{INVALID, Table, capital, curves, number, timeline, traces};
 use crate::measure::Stats;
 use crate::parameters::Scenario;
+use crate::record::row::Timeline;
 use crate::record::{Row, Section, distinct};
 use crate::server::Kind;
 
@@ -19,6 +20,7 @@ pub(super) struct Block {
     pub(super) caption: String,
     pub(super) bars: Vec<Group>,
     pub(super) charts: Vec<Chart>,
+    pub(super) timeline: Option<Timeline>,
     /// The table that people see in the report.
     pub(super) table: Option<Table>,
     /// The table for the CSV export, with unrounded numbers; `None` if `table` is exported as it is.
@@ -102,6 +104,12 @@ pub(super) fn blocks(section: &Section) -> Vec<Block> {
     for (title, charts) in curves::of_benchmark(&rows) {
         blocks.push(Block {
             charts,
+            ..Block::new(&title, None)
+        });
+    }
+    for (title, timeline) in timeline::of_rows(&rows) {
+        blocks.push(Block {
+            timeline: Some(timeline),
             ..Block::new(&title, None)
         });
     }

@@ -7,8 +7,8 @@ use anyhow::Result;
 use super::bars;
 use super::blocks::blocks;
 use super::lessons::{self, Experiment};
-use super::page::chart_file;
-use super::{Table, capital, write_text};
+use super::page::{chart_file, svg_file};
+use super::{Table, capital, timeline, write_text};
 use crate::record::{Record, Section};
 
 /// Writes the files of all sections into an existing folder.
@@ -48,6 +48,13 @@ fn files(section: &Section) -> Vec<File> {
         if !block.bars.is_empty() {
             let svg = bars::file("", &capital(title), &block.bars, bars::LIGHT);
             files.push((title.clone(), "svg", svg));
+        }
+        if let Some(timeline) = &block.timeline {
+            files.push((
+                title.clone(),
+                "svg",
+                svg_file(&timeline::svg(title, timeline)),
+            ));
         }
         for mut chart in block.charts {
             // A file has no caption as the page does, so put the title on the vertical axis.

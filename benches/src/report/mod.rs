@@ -11,6 +11,7 @@ mod lessons;
 pub(crate) mod overview;
 mod page;
 mod spec;
+mod timeline;
 mod traces;
 
 use std::fs;

@@ -1,10 +1,10 @@
 //! An HTML page with text, tables and charts. It needs no other files, and is light or dark as the
 //! reader's system prefers.
 
-use super::Table;
 use super::bars::Group;
 use super::blocks::Block;
 use super::chart::Chart;
+use super::{Table, timeline};
 
 /// The style sheet. The colours of lines can be distinguished by colour-blind readers; their number
 /// must be `chart::COLOURS`.
@@ -116,6 +116,12 @@ impl Page {
             self.body += "</div>\n<div>";
             self.caption(&block.caption);
             self.grid("groups", block.bars.iter().map(|it| it.svg()).collect());
+            self.body.extend(
+                block
+                    .timeline
+                    .iter()
+                    .map(|it| timeline::svg(&block.title, it)),
+            );
             let Some(table) = &block.table else {
                 self.body.extend(block.charts.iter().map(Chart::svg));
                 continue;
@@ -174,6 +180,11 @@ impl Page {
 /// A chart as an SVG file with the light colours of the page. It uses no CSS variables, because few programs other
 /// than browsers support them.
 pub(super) fn chart_file(chart: &Chart) -> String {
+    svg_file(&chart.svg())
+}
+
+/// The same for any picture that uses the styles of charts.
+pub(super) fn svg_file(svg: &str) -> String {
     let starts = [".chart", ".grid", ".mark", ".line", ".c0"];
     let is_for_charts = |line: &&str| starts.iter().any(|start| line.starts_with(start));
     let mut style: String = STYLE.lines().filter(is_for_charts).collect();
@@ -182,7 +193,7 @@ pub(super) fn chart_file(chart: &Chart) -> String {
         style = style.replace(&format!("var({name})"), colour);
     }
     let start = "<svg xmlns=\"http://www.w3.org/2000/svg\"";
-    let svg = chart.svg().replacen("<svg", start, 1);
+    let svg = svg.replacen("<svg", start, 1);
     svg.replacen(
         '\n',
         &format!("\n<style>svg{{background:#fff}}{style}</style>\n"),

@@ -57,21 +57,9 @@ impl Server {
         let mut attempt = 1;
         loop {
             let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
-            let mut args = server_prefix(core);
-            args.extend(system.command_on(addr.port()));
-
             let begin = Instant::now();
-            let child = dovetail_testkit::Server::spawn(silent(&args), directory, addr.port());
-            let child = child.with_context(|| format!("starting {}", args.join(" ")))?;
-            let mut server = Self {
-                addr,
-                ready_after: Duration::ZERO,
-                process: Process(child.pid()),
-                child,
-            };
-            let ready = wait_until(timeout, "the server does not answer PING", || {
-                server.answers_ping()
-            });
+            let mut server = Self::spawn(system, directory, core, addr)?;
+            let ready = server.await_ping(timeout);
             server.ready_after = begin.elapsed();
             match ready {
                 Ok(()) => return Ok(server),
@@ -82,6 +70,30 @@ impl Server {
             }
             directory = server.crash();
         }
+    }
+
+    fn spawn(
+        system: &System,
+        directory: TempDir,
+        core: Option<usize>,
+        addr: SocketAddr,
+    ) -> Result<Self> {
+        let mut args = server_prefix(core);
+        args.extend(system.command_on(addr.port()));
+        let child = dovetail_testkit::Server::spawn(silent(&args), directory, addr.port());
+        let child = child.with_context(|| format!("starting {}", args.join(" ")))?;
+        Ok(Self {
+            addr,
+            ready_after: Duration::ZERO,
+            process: Process(child.pid()),
+            child,
+        })
+    }
+
+    fn await_ping(&mut self, timeout: Duration) -> Result<()> {
+        wait_until(timeout, "the server does not answer PING", || {
+            self.answers_ping()
+        })
     }
 
     fn answers_ping(&mut self) -> Result<bool> {
@@ -137,6 +149,20 @@ impl Server {
             self.log_tail()
         );
         Ok(self.child.into_dir())
+    }
+
+    /// Kills the server if it still runs, and starts `system` with its files and its port.
+    pub(crate) fn restart(self, system: &System, core: Option<usize>) -> Result<Self> {
+        let addr = self.addr;
+        let mut server = Self::spawn(system, self.crash(), core, addr)?;
+        let ready = server.await_ping(LOAD_TIMEOUT);
+        ready.with_context(|| server.log_tail())?;
+        Ok(server)
+    }
+
+    /// Sends a signal by name, such as `STOP`.
+    pub(crate) fn signal(&self, name: &str) -> Result<()> {
+        self.child.signal(name)
     }
 
     /// Kills the server and returns at once. Its clients notice when the kernel closes their connections.

@@ -168,6 +168,17 @@ impl Target {
     }
 }
 
+impl From<Server> for Target {
+    fn from(server: Server) -> Self {
+        Self {
+            endpoint: server.addr.into(),
+            servers: vec![server],
+            _certificates: None,
+            _lease: None,
+        }
+    }
+}
+
 impl From<&Target> for Endpoint {
     fn from(target: &Target) -> Self {
         target.endpoint.clone()

@@ -13,6 +13,9 @@ use crate::operation::{Action, Outcome};
 /// The time for each search that only improves an explanation.
 const EXPLANATION_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The shortest explanation among this many groups is kept.
+const EXPLANATIONS: usize = 5;
+
 /// A name for a violation. It helps the reader; the verdict does not depend on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Anomaly {
@@ -26,6 +29,16 @@ pub enum Anomaly {
     TwoHolders,
 }
 
+impl Anomaly {
+    /// All anomalies.
+    pub const ALL: [Self; 4] = [
+        Self::StaleRead,
+        Self::DirtyRead,
+        Self::LostWrite,
+        Self::TwoHolders,
+    ];
+}
+
 impl fmt::Display for Anomaly {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -37,7 +50,7 @@ impl fmt::Display for Anomaly {
     }
 }
 
-/// The first group with some anomaly.
+/// A group with some anomaly.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// What is wrong.
@@ -55,7 +68,7 @@ impl fmt::Display for Violation {
         let tag = self.culprit.operation.hash_tag();
         writeln!(
             f,
-            "{} in {} groups, first in {tag}:",
+            "{} in {} groups, such as {tag}:",
             self.anomaly, self.groups
         )?;
         for record in &self.context {
@@ -112,8 +125,15 @@ impl History {
                 CheckResult::Unknown => undecided.push(group),
                 CheckResult::Illegal => {
                     let (anomaly, records, culprit) = classify(records);
-                    let first = || explain(anomaly, &records, culprit);
-                    violations.entry(anomaly).or_insert_with(first).groups += 1;
+                    let explain = || explain(anomaly, &records, culprit);
+                    let known = violations.entry(anomaly).or_insert_with(explain);
+                    if (1..EXPLANATIONS).contains(&known.groups) && known.context.len() > 2 {
+                        let other = explain();
+                        if other.context.len() < known.context.len() {
+                            (known.culprit, known.context) = (other.culprit, other.context);
+                        }
+                    }
+                    known.groups += 1;
                 }
             }
         }

@@ -41,6 +41,12 @@ impl Record {
         })
     }
 
+    /// Whether its replies say that it has changed a key.
+    #[must_use]
+    pub fn has_written(&self) -> bool {
+        self.replies().is_some() && !self.has_only_read()
+    }
+
     /// The unique values that it may have written.
     pub(crate) fn written(&self) -> impl Iterator<Item = &str> {
         let steps = self.operation.steps.iter();

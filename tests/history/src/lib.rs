@@ -21,12 +21,14 @@
 #![forbid(unsafe_code)]
 
 mod check;
+mod clients;
 mod generator;
 mod history;
 mod model;
 mod operation;
 
 pub use check::{Anomaly, Verdict, Violation};
+pub use clients::{Clients, Habits, await_primaries, primaries};
 pub use generator::{Generator, Workload};
 pub use history::{History, Record};
 pub use operation::{Action, Operation, Outcome, Reply, Step};

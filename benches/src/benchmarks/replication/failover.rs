@@ -1,9 +1,8 @@
 //! Kills a primary, lets three sentinels promote a replica, and records when each step of the failover ends.
 //!
-//! A sentinel is the server's own program with `--sentinel`. The steps are the events that the sentinels publish. A
+//! The steps are the events that the sentinels publish. A
 //! client asks the sentinels for the primary's address, sends a write there, and repeats this until it is accepted.
 
-use std::fs;
 use std::net::SocketAddr;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
@@ -11,31 +10,32 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 
+use super::ack::{self, ACK};
 use super::group::Group;
+use super::sentinels::{self, DOWN_AFTER, NAME};
 use super::{PARALLEL, measure_in_steps};
 use crate::benchmarks::common::CORES;
 use crate::load::{Client, texts, wait_until};
-use crate::parameters::Parameter;
 use crate::record::Row;
 use crate::round::{Benchmark, Trial};
-use crate::server::{Kind, Server, System};
+use crate::server::Server;
 
 pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: "failover",
     title: "Failover time with three sentinels",
     text: "A primary with two replicas is killed. All times count from the kill. The downtime ends when a write \
         succeeds for a client that asks the sentinels for the address.",
-    params: &[
-        Parameter::integer("down-after", "1k", "Sentinel's down-after-milliseconds"),
-        PARALLEL,
-        CORES,
-    ],
+    params: &[DOWN_AFTER, ACK, PARALLEL, CORES],
     has_servers: true,
     rounds: 5,
-    measure: |round| measure_in_steps(round, start, fail_over),
+    measure: |round| {
+        ack::split_systems(round);
+        measure_in_steps(round, start, fail_over)
+    },
 };
 
 pub(crate) const DOWNTIME: &str = "write downtime, ms";
+const AFTER_SUSPICION: &str = "write downtime after the first suspicion, ms";
 pub(crate) const SUSPECTED: &str = "suspected ms";
 pub(crate) const DETECTED: &str = "detected ms";
 pub(crate) const ELECTED: &str = "elected ms";
@@ -49,19 +49,9 @@ const STEPS: [(&str, &str); 4] = [
     ("+promoted-slave", PROMOTED),
 ];
 
-/// The number of sentinels, and how many of them must agree that the primary is down.
-const SENTINELS: usize = 3;
-const QUORUM: usize = 2;
-
-const REPLICAS: usize = 2;
-
-/// The name of the primary in the sentinels' configuration, and the name of that file.
-const NAME: &str = "lab";
-const FILE: &str = "sentinel.conf";
-
 /// A sentinel sends PING this often, or once in `down-after-milliseconds` if that is shorter.
 const PING_PERIOD: Duration = Duration::from_secs(1);
-/// How long the sentinels may take to discover each other, and to finish the failover.
+/// How long the sentinels may take to finish the failover.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Deployment {
@@ -70,64 +60,33 @@ struct Deployment {
     /// The share of a PING period to wait before the kill. The time until detection depends on when in this period the
     /// primary dies, so a kill right after the start would always hit the same case.
     phase: f64,
+    /// Whether a write needs WAIT.
+    waits: bool,
 }
 
 /// The label of a step, and when a sentinel has reported its end.
 type Event = (&'static str, Instant);
 
 fn start(trial: Trial<'_>, _: &mut Row) -> Result<Deployment> {
-    let mut group = Group::of_primary(trial)?;
-    let addr = group.primary.addr;
-    group.add_replicas(trial, REPLICAS, addr)?;
-    let mut sentinels = Vec::new();
-    for _ in 0..SENTINELS {
-        let sentinel = start_sentinel(trial, addr, &sentinels);
-        sentinels.push(sentinel.context("starting a sentinel")?);
-    }
+    let group = Group::with_ack(trial)?;
+    let sentinels = sentinels::start(trial, group.primary.addr)?;
     // The seed grows by one with each round. Multiples of the golden ratio cover the period evenly, even in few rounds.
     let phase = trial.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) as f64 / u64::MAX as f64;
     Ok(Deployment {
         group,
         sentinels,
         phase,
+        waits: ack::waits(trial.system),
     })
-}
-
-/// Starts a sentinel that watches the primary at `addr`. It knows the `earlier` ones, which saves waiting for their
-/// next hello messages.
-fn start_sentinel(trial: Trial<'_>, addr: SocketAddr, earlier: &[Server]) -> Result<Server> {
-    let spaced = |addr: SocketAddr| format!("{} {}", addr.ip(), addr.port());
-    let down_after = trial.scenario.u32_of("down-after");
-    let mut lines = vec![
-        format!("sentinel myid {:040}", earlier.len()),
-        format!("sentinel monitor {NAME} {} {QUORUM}", spaced(addr)),
-        format!("sentinel down-after-milliseconds {NAME} {down_after}"),
-    ];
-    for (id, other) in earlier.iter().enumerate() {
-        let addr = spaced(other.addr);
-        lines.push(format!("sentinel known-sentinel {NAME} {addr} {id:040}"));
-    }
-    let directory = trial.testbed.scratch()?;
-    fs::write(directory.path().join(FILE), lines.join("\n") + "\n")?;
-    // The program with its subcommand, as in `dovetail-bench serve`, but without the options of a server.
-    let words = trial.system.command.iter().map(String::as_str).enumerate();
-    let program = words.take_while(|&(at, word)| at == 0 || word == "serve");
-    let program = program.map(|(_, word)| word);
-    let options = "--port {port} --bind 127.0.0.1 --sentinel".split(' ');
-    let args = program.chain([FILE]).chain(options);
-    let sentinel = System::new("sentinel", Kind::Peer, args);
-    Server::start(&sentinel, directory, trial.testbed.pinning.server)
 }
 
 fn fail_over(mut deployment: Deployment, row: &mut Row) -> Result<()> {
     let down_after = row.scenario.duration_of("down-after") / 1000;
     let (sender, events) = channel();
     let mut clients = Vec::new();
+    sentinels::await_discovery(&deployment.sentinels)?;
     for sentinel in &deployment.sentinels {
-        let mut client = sentinel.client()?;
-        let otherwise = "the sentinels have not discovered all replicas and sentinels";
-        wait_until(TIMEOUT, otherwise, || has_discovered_all(&mut client))?;
-        clients.push(client);
+        clients.push(sentinel.client()?);
         subscribe(sentinel, sender.clone())?;
     }
     thread::sleep(PING_PERIOD.min(down_after).mul_f64(deployment.phase));
@@ -137,10 +96,11 @@ fn fail_over(mut deployment: Deployment, row: &mut Row) -> Result<()> {
     wait_until(
         TIMEOUT + down_after,
         "no new primary accepts writes",
-        || new_primary_accepts_write(&mut clients, old),
+        || new_primary_accepts_write(&mut clients, old, deployment.waits),
     )?;
     let millis = |end: Instant| end.duration_since(begin).as_secs_f64() * 1e3;
-    row.lower_is_better(DOWNTIME, millis(Instant::now()));
+    let downtime = millis(Instant::now());
+    row.lower_is_better(DOWNTIME, downtime);
     let events = until_all_steps(&events)?;
     if events
         .iter()
@@ -154,6 +114,10 @@ fn fail_over(mut deployment: Deployment, row: &mut Row) -> Result<()> {
             .filter(|&&(step, at)| step == label && at >= begin);
         row.detail(label, ends.map(|&(_, at)| at).min().map(millis));
     }
+    row.lower_is_better(
+        AFTER_SUSPICION,
+        row.value_of(SUSPECTED).map(|at| downtime - at),
+    );
     Ok(())
 }
 
@@ -193,18 +157,12 @@ fn until_all_steps(events: &Receiver<Event>) -> Result<Vec<Event>> {
     Ok(all)
 }
 
-/// Whether a sentinel has discovered all replicas and all other sentinels.
-fn has_discovered_all(client: &mut Client) -> Result<bool> {
-    let fields = texts(&client.ask(&["SENTINEL", "MASTER", NAME])?);
-    let has = |name: &str, count: usize| {
-        let mut pairs = fields.windows(2);
-        pairs.any(|pair| pair[0] == name && pair[1].parse() == Ok(count))
-    };
-    Ok(has("num-slaves", REPLICAS) && has("num-other-sentinels", SENTINELS - 1))
-}
-
 /// Asks each sentinel for the primary. Returns true if one names a server other than `old` that accepts a SET.
-fn new_primary_accepts_write(sentinels: &mut [Client], old: SocketAddr) -> Result<bool> {
+fn new_primary_accepts_write(
+    sentinels: &mut [Client],
+    old: SocketAddr,
+    waits: bool,
+) -> Result<bool> {
     for sentinel in sentinels {
         let reply = sentinel.ask(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", NAME])?;
         // The new primary may not be ready yet, or the sentinels may have closed its connections.
@@ -212,6 +170,10 @@ fn new_primary_accepts_write(sentinels: &mut [Client], old: SocketAddr) -> Resul
             && addr != old
             && let Ok(mut client) = Client::connect(addr)
             && client.call(&["SET", "after", "failover"]).is_ok()
+            && (!waits
+                || client
+                    .call_for_number(&["WAIT", "1", "1000"])
+                    .is_ok_and(|it| it > 0))
         {
             return Ok(true);
         }

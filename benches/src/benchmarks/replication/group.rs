@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::Result;
 use dovetail_testkit::proxy::Proxy;
 
+use super::ack::{self, REPLICAS};
 use crate::load::{Client, Fields, wait_until};
 use crate::round::Trial;
 use crate::server::Server;
@@ -18,9 +19,9 @@ pub(super) const SYNC_TIMEOUT: Duration = Duration::from_secs(300);
 const NO_SYNC_DELAY: [&str; 2] = ["--repl-diskless-sync-delay", "0"];
 
 #[derive(Debug)]
-pub(super) struct Group {
-    pub(super) primary: Server,
-    pub(super) replicas: Vec<Server>,
+pub(crate) struct Group {
+    pub(crate) primary: Server,
+    pub(crate) replicas: Vec<Server>,
 }
 
 impl Group {
@@ -29,6 +30,28 @@ impl Group {
         Ok(Self {
             primary: trial.start_server(&NO_SYNC_DELAY)?,
             replicas: Vec::new(),
+        })
+    }
+
+    /// Starts a primary and two replicas with the options for the parameter `ack`, and waits until it takes writes.
+    pub(crate) fn with_ack(trial: Trial<'_>) -> Result<Self> {
+        let system = &ack::configured(trial.system, REPLICAS)?;
+        let trial = Trial { system, ..trial };
+        let mut group = Self::of_primary(trial)?;
+        group.add_replicas(trial, REPLICAS, group.primary.addr)?;
+        group.await_writes()?;
+        Ok(group)
+    }
+
+    /// Waits until a write reaches all replicas. A primary may begin to send changes only some time after a full resync.
+    pub(super) fn await_writes(&self) -> Result<()> {
+        let mut client = self.primary.client()?;
+        let count = self.replicas.len() as u64;
+        wait_until(SYNC_TIMEOUT, "no write reaches the replicas", || {
+            let mut accepts = |args: &[&str]| client.ask(args).map(|reply| !reply.is_error());
+            let has_written = accepts(&["SET", "probe", ""])? && accepts(&["DEL", "probe"])?;
+            Ok(has_written
+                && client.call_for_number(&["WAIT", &count.to_string(), "1000"])? == count)
         })
     }
 

@@ -1,13 +1,16 @@
-//! Replication: resyncs, consistency, failover by Sentinel, and a lock with a TTL.
+//! Replication: resyncs, lost writes, consistency, failover by Sentinel, and a lock with a TTL.
 //!
 //! Servers are controlled only with commands and INFO fields of Redis.
 
+pub(crate) mod ack;
+pub(crate) mod consistency;
 pub(crate) mod failover;
-mod group;
+pub(crate) mod group;
 pub(crate) mod link;
 pub(crate) mod lock;
 mod log;
 pub(crate) mod resync;
+mod sentinels;
 pub(crate) mod write_loss;
 
 use std::thread;

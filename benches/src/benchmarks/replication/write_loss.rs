@@ -15,8 +15,8 @@ use dovetail_testkit::proxy::{Direction, Proxy, ProxyConditions};
 use dovetail_testkit::value::request;
 
 use super::group::{Group, addr_of, offset};
-use super::link;
 use super::log::Log;
+use super::{ack, link};
 use crate::benchmarks::common::{CLIENTS, CORES, SECONDS};
 use crate::load::{
     Acknowledged, Client, WARM_UP, Worker, Writers, Written, wait_until, writer_key,
@@ -71,8 +71,6 @@ pub(crate) const LATENCY: &str = "p50 write latency, ms";
 pub(crate) const LAG: &str = "p50 replica lag, ms";
 pub(crate) const LOST: &str = "acknowledged writes lost";
 
-/// Parts of the error messages with which servers reject an unknown directive.
-const UNKNOWN_DIRECTIVE: &[&str] = &["Bad directive", "Module Configuration detected"];
 /// How long a write may take to reach a replica, and a replica to notice that its primary is gone.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause between two measurements of the lag.
@@ -93,23 +91,15 @@ impl Deployment {
     fn start(trial: Trial<'_>) -> Result<Self> {
         let delay = trial.scenario.duration_of("delay") / 1000;
         let replicas = trial.scenario.usize_of("replicas");
-        let copies = (replicas + 1).to_string();
-        // Values that need no options work on every server.
-        let options = match trial.system.variant.as_str() {
-            LOG => return Self::with_log(trial, delay, replicas),
-            "async" | WAIT => Vec::new(),
-            mode => vec!["--replication-mode", mode, "--replication-copies", &copies],
-        };
-        let system = &trial.system.with_options(options);
-        let trial = Trial { system, ..trial };
-        let started = Group::of_primary(trial);
-        let error = started.as_ref().err().map(|error| format!("{error:#}"));
-        if error.is_some_and(|text| UNKNOWN_DIRECTIVE.iter().any(|it| text.contains(it))) {
-            bail!("not supported: the server does not know the directive replication-mode");
+        if trial.system.variant == LOG {
+            return Self::with_log(trial, delay, replicas);
         }
-        let mut group = started?;
+        let system = &ack::configured(trial.system, replicas)?;
+        let trial = Trial { system, ..trial };
+        let mut group = Group::of_primary(trial)?;
         let uplink = Proxy::with_delay(group.primary.addr.port(), delay)?;
         group.add_replicas(trial, replicas, addr_of(&uplink))?;
+        group.await_writes()?;
         let log = None;
         Ok(Self { group, uplink, log })
     }

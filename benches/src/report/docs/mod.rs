@@ -23,16 +23,24 @@ use super::{export, lessons, overview, print_text, read_text, write_text};
 use crate::record::{Record, distinct};
 
 /// The documents that have markers for generated tables.
-const DOCUMENTS: [&str; 4] = [
+const DOCUMENTS: [&str; 5] = [
     "README.md",
     "docs/notes.md",
     "docs/results.md",
     "docs/benchmarks/earlier-results.md",
+    "docs/benchmarks/replication.md",
 ];
 const BEGIN: &str = "<!-- figure: ";
 const END: &str = "<!-- end of figure -->";
-/// Earlier runs that are shown as one table with charts. Each name is that of a marker, and of a record.
-const SIDE_BY_SIDE: [&str; 4] = ["tiering", "tiering-stores", "tiering-hour", "indexes"];
+/// Runs that are shown as one table with charts. Each name is that of a marker, and of a record.
+/// Without the record, the marker stays empty.
+const SIDE_BY_SIDE: [&str; 5] = [
+    "tiering",
+    "tiering-stores",
+    "tiering-hour",
+    "indexes",
+    "consistency",
+];
 /// The sections and metrics of the published run whose charts are shown beside their tables.
 const WITH_CHARTS: [(&str, &str); 2] = [
     ("latency", "p50 latency, us"),
@@ -65,7 +73,8 @@ pub(crate) fn run(root: &Path, only_compare: bool) -> Result<()> {
 
 /// The paths and texts of all files that depend on recorded runs.
 fn generated(root: &Path) -> Result<Texts> {
-    let record = |name: &str| Record::read_from(&root.join(format!("docs/figures/{name}.json")));
+    let path = |name: &str| root.join(format!("docs/figures/{name}.json"));
+    let record = |name: &str| Record::read_from(&path(name));
     let report = record("run")?;
     let notes = record("notes")?;
     let spec = record("spec")?;
@@ -77,6 +86,10 @@ fn generated(root: &Path) -> Result<Texts> {
     markers.push(("notes".to_owned(), all_lessons(&notes, &mut files)?));
     markers.push(("spec".to_owned(), specification(&spec, &mut files)?));
     for name in SIDE_BY_SIDE {
+        if !path(name).exists() {
+            markers.push((name.to_owned(), String::new()));
+            continue;
+        }
         let record = record(name)?;
         let mut text = measured_on(&record);
         for section in &record.sections {

@@ -5,8 +5,8 @@ use crate::report::bars;
 use crate::report::blocks::shortened;
 use crate::report::comparison::comparisons;
 use crate::report::export::file_name;
-use crate::report::page::chart_file;
-use crate::report::{INVALID, Table, capital, curves, number, thousands};
+use crate::report::page::{chart_file, svg_file};
+use crate::report::{INVALID, Table, capital, curves, number, thousands, timeline};
 
 /// A table with a line for each metric, and a column for each system. The metrics by which systems are ranked are bold.
 pub(super) fn table(section: &Section) -> Table {
@@ -73,6 +73,20 @@ pub(super) fn charts(name: &str, section: &Section, files: &mut Vec<(String, Str
             chart.title = text;
             files.push((format!("docs/figures/{file}.svg"), chart_file(&chart)));
         }
+    }
+    // One example of each anomaly is enough for a document.
+    let mut timelines = timeline::of_rows(&rows);
+    timelines.sort_by_key(|(_, it)| (it.title.clone(), it.length()));
+    timelines.dedup_by_key(|(_, it)| it.title.clone());
+    for (title, timeline) in timelines {
+        let file = file_name(&format!("{name} {}", timeline.title));
+        html += &format!(
+            "\n{title}:\n\n<img src=\"../figures/{file}.svg\" width=\"800\" alt=\"{title}\">\n"
+        );
+        files.push((
+            format!("docs/figures/{file}.svg"),
+            svg_file(&timeline::svg(&title, &timeline)),
+        ));
     }
     html
 }

@@ -1,0 +1,69 @@
+//! The parameter `ack`: when a write counts as acknowledged, and the options that the servers need for that.
+
+use anyhow::{Result, ensure};
+
+use crate::parameters::{Parameter, Role, owned, values_of};
+use crate::plugins::{self, LEASE, WAIT};
+use crate::round::Round;
+use crate::server::{Kind, System};
+
+pub(crate) const ACK: Parameter = Parameter::text(
+    "ack",
+    "",
+    "with two replicas: the replication-mode, WAIT 1 after writes (wait), or quorum with leases for reads (lease)",
+)
+.one_of(|| {
+    let policies = plugins::backends().ack_policies().iter();
+    policies.map(|row| row.name).chain([WAIT, LEASE]).collect()
+})
+.with_role(Role::List);
+
+pub(super) const REPLICAS: usize = 2;
+
+/// The option for `ack=lease`, unless the user gives that directive.
+const LEASE_OPTION: [&str; 2] = ["--quorum-lease-ms", "500"];
+
+/// Gives each system a copy for each value of `ack`, if the parameter has any.
+pub(crate) fn split_systems(round: &mut Round) {
+    if !values_of(&round.params, ACK.name).is_empty() {
+        round.split_systems_by(ACK.name);
+    }
+}
+
+/// The value of `ack` for this system.
+pub(crate) fn of(system: &System) -> Option<&str> {
+    system
+        .settings
+        .iter()
+        .find_map(|it| it.strip_prefix("ack="))
+}
+
+/// Whether the clients of this system send WAIT.
+pub(crate) fn waits(system: &System) -> bool {
+    of(system) == Some(WAIT)
+}
+
+/// The system with the options for its value of `ack`. The primary and its replicas need the same.
+pub(super) fn configured(system: &System, replicas: usize) -> Result<System> {
+    let mode = match of(system) {
+        None | Some("async" | WAIT) => return Ok(system.clone()),
+        Some(LEASE) => "quorum",
+        Some(mode) => mode,
+    };
+    let has_lease = system.command_on(0).iter().any(|it| it == LEASE_OPTION[0]);
+    let copies = (replicas + 1).to_string();
+    let mut options = owned(&["--replication-mode", mode, "--replication-copies", &copies]);
+    if of(system) == Some(LEASE) && !has_lease {
+        options.extend(owned(&LEASE_OPTION));
+    }
+    // Another build of Dovetail may take part as a peer.
+    let is_dovetail = system
+        .command
+        .first()
+        .is_some_and(|it| dovetail_testkit::process::is_dovetail(it.as_ref()));
+    ensure!(
+        system.kind != Kind::Peer || is_dovetail,
+        "not supported: the server does not know the directive replication-mode"
+    );
+    Ok(system.with_options(options))
+}

@@ -1,0 +1,282 @@
+//! Records what clients see while a primary fails, and lets a checker judge it: the CAP theorem, measured.
+//!
+//! The replicas and the sentinels reach the first primary through a proxy, which can cut it off. Clients reach all
+//! servers directly, so both sides of the cut have some.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::thread;
+use std::time::Duration;
+
+use anyhow::Result;
+use dovetail_history::{
+    Anomaly, Clients, Generator, Habits, History, Record, Verdict, Violation, Workload,
+};
+use dovetail_testkit::proxy::{Direction, Proxy, ProxyConditions};
+
+use super::ack::{self, ACK, REPLICAS};
+use super::group::{Group, addr_of};
+use super::sentinels::{self, DOWN_AFTER};
+use super::{PARALLEL, measure_in_steps};
+use crate::benchmarks::common::{CORES, SECONDS};
+use crate::measure::Latencies;
+use crate::parameters::{Parameter, Scenario};
+use crate::record::Row;
+use crate::record::row::{Span, Timeline};
+use crate::round::{Benchmark, Trial};
+use crate::server::{Server, System};
+
+pub(crate) static BENCHMARK: Benchmark = Benchmark {
+    name: "consistency",
+    title: "Consistency, latency and availability when a primary fails",
+    text: "Clients of all three servers record their operations while the primary is cut off, killed or paused, and \
+        Sentinel replaces it. The checker porcupine-rs then searches for an order in which a single server could have \
+        given all replies (linearizability). A time line shows the operations for which there is none.",
+    params: &[
+        ACK.with_default("async,wait,quorum,lease,all"),
+        Parameter::text("fault", "cut", "what happens to the primary for `seconds`")
+            .one_of(|| vec![CUT, KILL, PAUSE]),
+        Parameter::text("workload", MIXED, "what the clients do").one_of(|| {
+            [MIXED]
+                .into_iter()
+                .chain(Workload::ALL.map(Workload::name))
+                .collect()
+        }),
+        Parameter::text(
+            "delay",
+            "1",
+            "one-way network delay of the first primary, in milliseconds",
+        )
+        .within(0.0, 100.0),
+        DOWN_AFTER,
+        SECONDS.with_default("5"),
+        PARALLEL,
+        CORES,
+    ],
+    has_servers: true,
+    rounds: 5,
+    measure: |round| {
+        ack::split_systems(round);
+        measure_in_steps(round, start, measure)
+    },
+};
+
+const CUT: &str = "cut";
+const KILL: &str = "kill";
+const PAUSE: &str = "pause";
+const MIXED: &str = "mixed";
+
+/// The time before the fault, in which the latencies are measured.
+const CALM: Duration = Duration::from_secs(1);
+/// The pause of a client after each operation.
+const CLIENT_PAUSE: Duration = Duration::from_millis(2);
+/// Availability is the share of periods of this many microseconds in which an operation succeeds.
+const PERIOD: u64 = 100_000;
+/// The time for the search in one group of keys.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
+/// The most operations in a time line.
+const SPANS_MAX: usize = 8;
+
+struct Deployment {
+    group: Group,
+    uplink: Proxy,
+    /// How the primary restarts.
+    system: System,
+    core: Option<usize>,
+    sentinels: Vec<Server>,
+    seed: u64,
+}
+
+fn start(trial: Trial<'_>, _: &mut Row) -> Result<Deployment> {
+    let system = ack::configured(trial.system, REPLICAS)?;
+    let system = &system.with_options(["--appendonly", "yes", "--repl-diskless-sync-delay", "0"]);
+    let trial = Trial { system, ..trial };
+    let mut group = Group::of_primary(trial)?;
+    let delay = trial.scenario.duration_of("delay") / 1000;
+    let uplink = Proxy::with_delay(group.primary.addr.port(), delay)?;
+    // As a replica, it must have the address by which the sentinels know it.
+    let port = uplink.port().to_string();
+    group
+        .primary
+        .client()?
+        .configure("replica-announce-port", &port)?;
+    group.add_replicas(trial, REPLICAS, addr_of(&uplink))?;
+    group.await_writes()?;
+    Ok(Deployment {
+        sentinels: sentinels::start(trial, addr_of(&uplink))?,
+        system: system.with_options(["--replica-announce-port", &port]),
+        core: trial.testbed.pinning.server,
+        seed: trial.seed,
+        group,
+        uplink,
+    })
+}
+
+impl Deployment {
+    /// Returns the history, and the time of the fault in it. The first primary is server 0.
+    fn record(self, scenario: &Scenario) -> Result<(History, Range<u64>)> {
+        sentinels::await_discovery(&self.sentinels)?;
+        let Group {
+            mut primary,
+            replicas,
+        } = self.group;
+        let addrs = Vec::from_iter([&primary].into_iter().chain(&replicas).map(|it| it.addr));
+        let mut all = Workload::ALL.into_iter();
+        let chosen = all.find(|it| it.name() == scenario.text_of("workload"));
+        let workloads = chosen.map_or(Workload::ALL, |it| [it; Workload::ALL.len()]);
+        let habits = Habits {
+            pause: CLIENT_PAUSE,
+            waits: ack::waits(&self.system),
+        };
+        let clients = Clients::start(&addrs, Generator::new(self.seed, &workloads), habits);
+        thread::sleep(CALM);
+        let silence = |silent| {
+            let conditions = ProxyConditions {
+                silent,
+                ..ProxyConditions::default()
+            };
+            self.uplink.set(Direction::FromServer, conditions);
+            self.uplink.set(Direction::ToServer, conditions);
+        };
+        let fault = scenario.text_of("fault");
+        match fault {
+            CUT => silence(true),
+            PAUSE => primary.signal("STOP")?,
+            _ => primary.kill_now()?,
+        }
+        let begin = clients.now();
+        thread::sleep(scenario.duration_of("seconds"));
+        let during = begin..clients.now();
+        match fault {
+            CUT => silence(false),
+            PAUSE => primary.signal("CONT")?,
+            _ => primary = primary.restart(&self.system, self.core)?,
+        }
+        // Sentinel waits for four of these periods before it makes a replica of the old primary.
+        for sentinel in &self.sentinels {
+            let hurry = [
+                "SENTINEL",
+                "DEBUG",
+                "PUBLISH-PERIOD",
+                "200",
+                "INFO-PERIOD",
+                "500",
+            ];
+            sentinel.client()?.ask(&hurry)?;
+        }
+        Ok((primary.watched(|_| clients.finish(1))?, during))
+    }
+}
+
+fn measure(deployment: Deployment, row: &mut Row) -> Result<()> {
+    let (history, during) = deployment.record(&row.scenario)?;
+    let records = history.records();
+    let violations = match history.check(CHECK_TIMEOUT) {
+        Verdict::Linearizable => Vec::new(),
+        Verdict::Refused(violations) => violations,
+        Verdict::Undecided(_) => {
+            row.invalidate("the checker has not reached a verdict in time");
+            Vec::new()
+        }
+    };
+    let groups = |only: Option<Anomaly>| {
+        let counted = violations
+            .iter()
+            .filter(|it| only.is_none_or(|only| only == it.anomaly));
+        counted.map(|it| it.groups).sum::<usize>() as f64
+    };
+    row.lower_is_better("groups of keys that are not linearizable", groups(None));
+    for anomaly in Anomaly::ALL {
+        row.total(&anomaly.to_string(), groups(Some(anomaly)));
+    }
+    row.total("operations", records.len() as f64);
+    for violation in &violations {
+        row.draw_timeline(timeline(violation, during.start));
+    }
+    let reads = || {
+        records
+            .iter()
+            .filter(|it| it.operation.is_read() && it.has_only_read())
+    };
+    let writes = || records.iter().filter(|it| it.has_written());
+    row.lower_is_better(
+        "p50 write latency before the fault, ms",
+        p50_ms(writes(), during.start),
+    );
+    row.lower_is_better(
+        "p50 read latency before the fault, ms",
+        p50_ms(reads(), during.start),
+    );
+    let label = "some server takes writes, % of the fault";
+    row.higher_is_better(label, availability(writes(), &during));
+    if row.scenario.text_of("fault") == CUT {
+        let is_cut_off = |record: &&Record| record.server == 0;
+        let label = "the cut-off primary takes writes, % of the fault";
+        row.higher_is_better(label, availability(writes().filter(is_cut_off), &during));
+        let label = "the cut-off primary answers reads, % of the fault";
+        row.higher_is_better(label, availability(reads().filter(is_cut_off), &during));
+    }
+    Ok(())
+}
+
+fn p50_ms<'a>(records: impl Iterator<Item = &'a Record>, before: u64) -> f64 {
+    let mut latencies = Latencies::default();
+    for record in records {
+        if let Some(end) = record.completed.filter(|&end| end < before) {
+            latencies.record(Duration::from_micros(end - record.invoked), 1);
+        }
+    }
+    latencies.percentiles().p50 / 1e3
+}
+
+/// The percentage of the periods of the fault in which one of these operations has ended.
+fn availability<'a>(records: impl Iterator<Item = &'a Record>, during: &Range<u64>) -> f64 {
+    let periods = (during.end - during.start) / PERIOD;
+    let ends = records
+        .filter(|it| it.invoked >= during.start)
+        .filter_map(|it| it.completed);
+    let served: BTreeSet<u64> = ends.map(|end| (end - during.start) / PERIOD).collect();
+    100.0 * served.range(..periods).count() as f64 / periods as f64
+}
+
+fn timeline(violation: &Violation, fault: u64) -> Timeline {
+    let millis = |micros: u64| (micros as f64 - fault as f64) / 1e3;
+    let span = |record: &Record| Span {
+        lane: match record.server {
+            0 => format!("client {}, old primary", record.client),
+            _ => format!("client {}, new primary", record.client),
+        },
+        text: format!("{} \u{2192} {}", record.operation, record.outcome),
+        from: millis(record.invoked),
+        to: millis(record.completed.unwrap_or(record.invoked)),
+    };
+    let omitted = (violation.context.len() + 1).saturating_sub(SPANS_MAX);
+    let records = violation.context[omitted..]
+        .iter()
+        .chain([&violation.culprit]);
+    Timeline {
+        title: violation.anomaly.to_string(),
+        omitted,
+        spans: records.map(span).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dovetail_history::{Action, Operation, Outcome};
+
+    use super::*;
+
+    #[test]
+    fn availability_counts_periods_and_only_what_began_during_the_fault() {
+        let mut history = History::default();
+        for (from, to) in [(900, 1010), (1110, 1120), (1130, 1140), (1390, 1410)] {
+            let id = history.invoke(0, 0, Operation::single(0, 0, Action::Incr), from * 1000);
+            history.complete(id, Outcome::Ok(Vec::new()), to * 1000);
+        }
+        assert_eq!(
+            availability(history.records().iter(), &(1_000_000..1_400_000)),
+            25.0
+        );
+    }
+}
