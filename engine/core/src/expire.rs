@@ -7,12 +7,17 @@
 //! the time.
 
 use crate::ctx::ServerCtx;
+use crate::dispatch::runs_queue;
 use crate::pubsub::pass_on_changes;
+use crate::replication::Replication;
 use crate::server_state::{ServerState, TimeSlice, cron_period};
 use crate::stats::{Counter, Job, Stats};
 use dovetail_base::DbIndex;
+use dovetail_command::CommandId;
+use dovetail_command::keys::keys_of;
 use dovetail_config::{Changes, ExpiryCycle, SetError};
 use dovetail_dataset::keyspace::expire::Sampled;
+use dovetail_resp::Args;
 
 /// The budget of steps through the expiry index for each key that is to be removed.
 const STEPS_PER_KEY: u32 = 16;
@@ -113,6 +118,7 @@ impl Expiry {
         );
         let mut slice = TimeSlice::begin(server, Job::Expiry);
         let begun = slice.reading();
+        server.keyspace.begin_removing_expired();
         match server.config.memory.expiry_cycle {
             ExpiryCycle::Ordered => {
                 slice = slice.limited(
@@ -123,6 +129,7 @@ impl Expiry {
             }
             ExpiryCycle::Sampled => self.expire_sampled(server, begun),
         }
+        server.keyspace.end_removing_expired();
         let taken = slice.finish(server);
         server
             .stats
@@ -226,6 +233,35 @@ impl Expiry {
     }
 }
 
+/// Under expiry by removal: removes what has expired in the keys of a command, so that it need not wait for active expiry.
+/// While clients are paused, the data must not change, and so nothing expires.
+pub(crate) fn expire_keys_of(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
+    if ctx.server.clients.is_paused() || ctx.server.replication.is_nominee() {
+        return;
+    }
+    let Ok(keys) = keys_of(ctx.commands.row(command).spec, args) else {
+        return;
+    };
+    // A watched key must abort the transaction, and not disappear inside of it.
+    let session = ctx.server.clients.session(ctx.conn);
+    let session = session.filter(|_| runs_queue(ctx, command));
+    ctx.keyspace.begin_removing_expired();
+    for watched in session.iter().flat_map(|it| it.transaction().watched()) {
+        let key = ctx.keyspace.key(&watched.key);
+        ctx.keyspace
+            .expire_before_command(watched.db, &key, &mut std::iter::empty());
+    }
+    for word in keys {
+        let key = ctx.keyspace.key(args.get(word.index));
+        ctx.keyspace
+            .expire_before_command(ctx.db, &key, &mut args.iter_from(1));
+    }
+    ctx.keyspace.end_removing_expired();
+    if ctx.keyspace.has_changes() {
+        pass_on_changes(ctx);
+    }
+}
+
 /// Passes removed keys on at once if the state of a module follows them: its work then counts for the slice.
 fn tell_modules(server: &mut ServerState) {
     if server.keyspace.has_changes() && server.keyspace.is_followed() {
@@ -299,6 +335,13 @@ pub(crate) fn update_expiry(ctx: &mut ServerCtx<'_>) {
     let has_own_keys =
         ctx.server.replication.is_replica() && !ctx.config.replication.replica_read_only;
     ctx.keyspace.note_own_expire_times(has_own_keys);
+    let is_by_removal = expires_by_removal(ctx.server.replication);
+    ctx.keyspace.set_expiry_by_removal(is_by_removal);
+}
+
+/// Whether no reply may depend on an expiry that the replicas do not learn of.
+fn expires_by_removal(replication: &Replication) -> bool {
+    replication.is_linearizable() && !replication.is_replica()
 }
 
 /// Applies CONFIG SET to the databases: encodings, eviction policy, notifications, and whether keys expire.
@@ -322,5 +365,9 @@ pub(crate) fn check(server: &ServerState) {
             || server.replication.is_nominee()
             || is_importing,
         "whether expired keys stay"
+    );
+    assert!(
+        server.keyspace.expires_by_removal() || !server.replication.is_confirmed_primary(),
+        "a linearizable primary hides expired keys"
     );
 }

@@ -6,11 +6,13 @@
 mod adversary;
 mod client;
 mod cluster;
+mod expiry;
 mod faults;
 mod options;
 mod random;
 mod recorder;
 mod run;
+mod script;
 mod sentinel;
 mod shard;
 

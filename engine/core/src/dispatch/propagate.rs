@@ -85,6 +85,9 @@ fn choose_record(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
 /// Removes expired elements from the keys of a command that writes.
 #[cold]
 pub(super) fn expire_elements_before(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
+    if ctx.keyspace.expires_by_removal() {
+        return crate::expire::expire_keys_of(ctx, command, args);
+    }
     let row = ctx.commands.row(command);
     if !row.flags.intersects(Flags::WRITE) {
         return;

@@ -7,7 +7,7 @@ use super::labels::LabelIndex;
 use super::modules::Modules;
 use super::own_expire_times::OwnExpireTimes;
 use crate::value::Value;
-use dovetail_base::{DbIndex, Now};
+use dovetail_base::DbIndex;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
@@ -68,11 +68,6 @@ impl Common {
     #[inline]
     pub(super) fn count_changes(&self, count: u64) {
         self.change_count.set(self.change_count.get() + count);
-    }
-
-    pub(super) fn set_now(&self, now: Now) {
-        self.set_now_ms(now.unix_ms());
-        self.access.set_now(now.monotonic.0);
     }
 
     /// Sets the time against which expire times are compared. With 0, nothing counts as expired.

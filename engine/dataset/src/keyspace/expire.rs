@@ -154,15 +154,15 @@ impl Keyspace {
         let keys = db.store().expire_times_from();
         let elements = db.store().inner_expire_times_from();
         let mut earliest = keys.into_iter().chain(elements);
-        earliest.any(|earliest| earliest <= db.now_ms())
+        earliest.any(|earliest| earliest <= self.wall_ms)
     }
 
     /// Statistics about the expired keys in all databases that have not been removed yet.
     #[must_use]
     pub fn overdue(&self) -> Overdue {
         let mut overdue = Overdue::default();
+        let now_ms = self.wall_ms;
         for db in &self.dbs {
-            let now_ms = db.now_ms();
             let keys = db.store().due_len(now_ms).min(db.with_ttl());
             if keys > 0 {
                 overdue.keys += keys;
@@ -183,7 +183,7 @@ impl Keyspace {
             return;
         };
         #[expect(clippy::cast_precision_loss, reason = "an estimate")]
-        let ttl = expire_time.saturating_sub(db.now_ms()) as f64;
+        let ttl = expire_time.saturating_sub(self.wall_ms) as f64;
         let known = db.ttl_mean_ms;
         db.ttl_mean_ms = if known == 0.0 {
             ttl

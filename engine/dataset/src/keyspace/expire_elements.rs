@@ -161,7 +161,8 @@ impl Keyspace {
         if hidden == 0 {
             return;
         }
-        let is_partial = hidden > REMOVED_BEFORE_MAX || self.keeps_expired;
+        let keeps_expired = self.keeps_expired && !self.expires_by_removal;
+        let is_partial = hidden > REMOVED_BEFORE_MAX || keeps_expired;
         let wanted = match used {
             ElementUse::Any if is_partial => return,
             ElementUse::Named if is_partial && !is_hollow(found) => Wanted::Named(argv),

@@ -1,6 +1,6 @@
 //! The keyspace: all databases, and everything that happens to a key regardless of its type.
 //!
-//! Invariants: an expired key is never visible; every change marks the clients that watch the key.
+//! Invariants: an expired key is never visible, except under `expiry_by_removal`; every change marks the clients that watch the key.
 //! Not here: commands (`commands`), the storage of records (`dovetail-memory`).
 
 pub mod access;
@@ -15,6 +15,7 @@ pub mod evict;
 mod evictor;
 pub mod expire;
 mod expire_elements;
+mod expiry_by_removal;
 mod flushed;
 mod key;
 mod labels;
@@ -106,6 +107,10 @@ pub struct Keyspace {
     pub keeps_expired: bool,
     /// Set while no key may expire, as when the AOF is loaded; see [`Self::suspend_expiry`].
     is_expiry_suspended: bool,
+    /// Nothing is hidden before it is removed; see `expiry_by_removal`.
+    expires_by_removal: bool,
+    /// The wall clock in unix milliseconds, or 0 while expiry is suspended.
+    wall_ms: u64,
     /// Whether keys also expire in the background. DEBUG SET-ACTIVE-EXPIRE 0 turns this off.
     pub active_expire: bool,
     /// The contents of flushed databases, which are freed over several event loop iterations.
@@ -164,6 +169,8 @@ impl Keyspace {
             notify: EventClasses::default(),
             keeps_expired: false,
             is_expiry_suspended: false,
+            expires_by_removal: false,
+            wall_ms: 0,
             active_expire: true,
             flushed: FlushedStores::default(),
             records_removed: false,
@@ -268,14 +275,10 @@ impl Keyspace {
     /// loop iteration.
     pub fn set_now(&mut self, now: Now) {
         if now.monotonic >= self.now.monotonic {
-            let before_ms = self.common.now_ms.get();
             self.now = now;
-            self.common.set_now(now);
-            if self.is_expiry_suspended {
-                self.common.set_now_ms(0);
-            }
-            if self.common.now_ms.get() != before_ms {
-                self.update_expired_elements();
+            self.common.access.set_now(now.monotonic.0);
+            if now.unix_ms() != self.wall_ms && !self.is_expiry_suspended {
+                self.update_expiry_clock();
             }
         }
     }
@@ -284,8 +287,7 @@ impl Keyspace {
     /// when it first ran. Keys that have expired since are removed by later commands in the AOF, or after loading.
     pub fn suspend_expiry(&mut self, is_suspended: bool) {
         self.is_expiry_suspended = is_suspended;
-        self.set_now(self.now);
-        self.update_expired_elements();
+        self.update_expiry_clock();
         debug_assert!(
             !is_suspended || self.common.now_ms.get() == 0,
             "keys still expire"
@@ -296,7 +298,7 @@ impl Keyspace {
     #[inline]
     #[must_use]
     pub fn is_past(&self, expire_time: u64) -> bool {
-        expire_time <= self.common.now_ms.get()
+        expire_time <= self.wall_ms
     }
 
     /// The current time, as last set.

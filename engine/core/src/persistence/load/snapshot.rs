@@ -200,8 +200,10 @@ fn rule_for_expired_keys(server: &ServerState, loading: &Loading) -> Expired {
     let is_snapshot = loading.file().role == FileRole::Snapshot;
     let is_replica =
         server.replication.is_replica() || server.config.replication.replicaof.0.is_some();
+    // In a linearizable shard, a primary that has restarted may first have to copy from a replica.
+    let may_follow = is_replica || server.replication.is_linearizable();
     // Commands that follow in the AOF or from the primary may need these keys.
-    if !loading.is_own() || !is_snapshot || is_replica || server.persistence.keeps_aof() {
+    if !loading.is_own() || !is_snapshot || may_follow || server.persistence.keeps_aof() {
         return Expired::Kept;
     }
     match loading.place.id {

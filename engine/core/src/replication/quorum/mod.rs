@@ -214,6 +214,7 @@ fn open(server: &mut ServerState, marker: Option<Marker>) {
     };
     quorum.on_role_change(server.replication.is_replica(), now);
     server.replication.quorum = Some(Box::new(quorum));
+    update_expiry(&mut server.ctx());
     if server.replication.is_linearizable() && !are_replicas_exact(&server.config) {
         server.config.replication.replica_read_only = true;
         server.config.replication.replica_ignore_maxmemory = true;
