@@ -19,7 +19,7 @@ impl Run<'_> {
         let primary = self.primary(shard);
         let any_server = self.any(&self.shards[shard].nodes());
         let victim = self.any(&[primary, any_server]);
-        match self.cluster.rng().below(20) {
+        match self.cluster.rng().below(22) {
             0..3 => self.isolate(victim),
             3 => self.cut_link(shard, victim),
             4 => self.split(),
@@ -30,6 +30,7 @@ impl Run<'_> {
             12 => return self.jump_clock(victim),
             13 => return self.change_copies(shard),
             14 => return self.order(victim, &["BGREWRITEAOF"]),
+            15 => return self.hold_up_expiry(primary),
             _ => return setting.disturb(self),
         }
         if victim == primary {
@@ -146,6 +147,25 @@ impl Run<'_> {
         let ahead_ms = self.any(&CLOCK_ERRORS_MS);
         let fast_ppm = self.any(&[-20_000, 0, 20_000]);
         self.cluster.set_clock(node, ahead_ms * 1000, fast_ppm);
+    }
+
+    /// Keeps expired keys from being removed, and then makes them young again.
+    fn hold_up_expiry(&mut self, node: NodeId) {
+        let commands: [[&[&str]; 2]; 2] = [
+            [
+                &["CLIENT", "PAUSE", "1000", "WRITE"],
+                &["CLIENT", "UNPAUSE"],
+            ],
+            [
+                &["CONFIG", "SET", "import-mode", "yes"],
+                &["CONFIG", "SET", "import-mode", "no"],
+            ],
+        ];
+        let [begin, end] = self.any(&commands);
+        self.order(node, begin);
+        self.cluster.run_for(Micros::from_millis(600));
+        self.jump_clock(node);
+        self.order(node, end);
     }
 
     /// Some servers miss the change, and a restart may undo it.

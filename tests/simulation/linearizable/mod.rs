@@ -16,12 +16,24 @@ mod script;
 mod sentinel;
 mod shard;
 
+use crate::clusters::run_more;
 use dovetail_history::Verdict;
 use dovetail_tests::sim::cluster::Cluster;
 use options::{Mode, Options};
 
 /// Creates the servers of a setting, and runs them.
 type Judge = fn(&mut Cluster, Options) -> Result<Verdict, String>;
+
+/// Demands a linearizable history for each of `runs` seeds, and for `long` times as many in a long run.
+fn hold(runs: u64, long: u64, judge: Judge) {
+    run_more(runs, long, &|cluster| {
+        let options = Options::draw(cluster.rng());
+        match judge(cluster, options.clone())? {
+            Verdict::Linearizable => Ok(()),
+            verdict => Err(format!("{options:?}\n{verdict}")),
+        }
+    });
+}
 
 /// Whether the checker refuses the history of one of the first seeds, after `change` has changed their options.
 fn is_refused(seeds: u64, judge: Judge, change: impl Fn(&mut Options)) -> bool {
@@ -31,6 +43,21 @@ fn is_refused(seeds: u64, judge: Judge, change: impl Fn(&mut Options)) -> bool {
         change(&mut options);
         matches!(judge(&mut cluster, options), Ok(Verdict::Refused(_)))
     })
+}
+
+#[test]
+fn histories_are_linearizable_whichever_server_is_nominated() {
+    hold(12, 350, adversary::judge);
+}
+
+#[test]
+fn histories_are_linearizable_with_sentinel() {
+    hold(2, 300, sentinel::judge);
+}
+
+#[test]
+fn histories_are_linearizable_in_a_cluster() {
+    hold(1, 400, cluster::judge);
 }
 
 #[test]

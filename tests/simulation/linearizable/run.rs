@@ -12,7 +12,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 /// How often the test looks at the servers while it waits.
-const LOOK: Micros = Micros::from_millis(100);
+const LOOK: Micros = Micros::from_millis(250);
 /// A history with fewer answers shows too little.
 const ANSWERS_MIN: usize = 100;
 /// Other simulations check the stored data often. Here that would take most of the time.
@@ -172,21 +172,18 @@ impl<'a> Run<'a> {
         });
     }
 
-    /// Waits until each shard is whole, and has acknowledged a new write.
+    /// Waits until each shard is whole, and acknowledges a write.
     fn await_service(&mut self, limit: Micros) -> Result<(), String> {
-        let since = Some(self.cluster.now());
-        let (shards, recorder) = (&mut self.shards, &self.recorder);
+        let shards = &mut self.shards;
         let serves = self.cluster.run_until(limit, LOOK, &mut |cluster| {
-            shards.iter_mut().all(|shard| {
-                let primary = shard.last_primary(cluster, &recorder.borrow());
-                let last_write = recorder.borrow().last_write(cluster.address(primary));
-                last_write >= since && shard.is_whole(cluster) && shard.look(cluster)
-            })
+            shards.iter_mut().all(|shard| shard.serves(cluster))
         });
         self.ensure(serves, "a shard does not serve with all its servers")
     }
 
     fn read_all(&mut self, limit: Micros) -> Result<(), String> {
+        // Clients that have waited for a deposed primary come back meanwhile.
+        self.cluster.run_for(Micros::from_millis(500));
         let recorder = Rc::clone(&self.recorder);
         let has_enough = &mut |_: &mut Cluster| recorder.borrow().answered() >= ANSWERS_MIN;
         let has_enough = self.cluster.run_until(limit, LOOK, has_enough);

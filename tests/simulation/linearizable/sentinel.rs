@@ -6,9 +6,11 @@ use super::shard::{Server, Shard};
 use crate::clusters::monitored_group::{MonitoredGroup, NAME};
 use dovetail_base::Micros;
 use dovetail_history::Verdict;
-use dovetail_tests::sim::cluster::{Cluster, CrashKind};
+use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
 
 const FAULTS: u32 = 8;
+/// In this time, all sentinels learn of a new epoch.
+const HELLO: Micros = Micros::from_millis(2500);
 
 pub(super) fn judge(cluster: &mut Cluster, options: Options) -> Result<Verdict, String> {
     let copies = options.copies;
@@ -33,7 +35,7 @@ impl Setting for Sentinels {
             1 => run.cluster.freeze(sentinel),
             2 => self.0.plan_crash(run.cluster),
             3 | 4 if self.knows_all_servers(run) => run.change_servers(),
-            _ => run.order(sentinel, &["SENTINEL", "FAILOVER", NAME]),
+            _ => self.request_failover(run, sentinel),
         }
     }
 
@@ -53,6 +55,16 @@ impl Setting for Sentinels {
 }
 
 impl Sentinels {
+    /// Such a failover has no election. So it runs alone: otherwise two sentinels could use the same epoch.
+    fn request_failover(&self, run: &mut Run<'_>, sentinel: NodeId) {
+        run.cluster.repair_all();
+        run.cluster.run_for(HELLO);
+        if run.shards[0].serves(run.cluster) {
+            run.order(sentinel, &["SENTINEL", "FAILOVER", NAME]);
+            run.cluster.run_for(HELLO);
+        }
+    }
+
     /// Whether each sentinel knows the server that was added last.
     fn knows_all_servers(&self, run: &mut Run<'_>) -> bool {
         let newest = run.servers().pop().expect("a shard has servers");

@@ -1,6 +1,7 @@
 //! The servers of one shard, and how much they may lose before the promise ends.
 
 use super::recorder::Recorder;
+use dovetail_tests::Value;
 use dovetail_tests::sim::SimDisk;
 use dovetail_tests::sim::cluster::{Cluster, NodeId};
 
@@ -67,8 +68,20 @@ impl Shard {
         self.can_lose_one
     }
 
-    /// Whether all servers follow one primary.
-    pub(super) fn is_whole(&self, cluster: &mut Cluster) -> bool {
+    /// Whether the shard is whole, and acknowledges a write.
+    pub(super) fn serves(&mut self, cluster: &mut Cluster) -> bool {
+        // In a cluster, one of these keys is in the slots of this shard.
+        let writes = ["a", "b", "c", "d", "e", "f"].map(|key| ["SET", key, "1"]);
+        let takes_one = |cluster: &mut Cluster, node| {
+            let replies = cluster.ask_all(node, &writes);
+            replies.is_some_and(|replies| replies.contains(&Value::ok()))
+        };
+        self.can_lose_one = self.is_whole(cluster);
+        self.can_lose_one && self.nodes().into_iter().any(|it| takes_one(cluster, it))
+    }
+
+    /// Whether all servers have a vote and follow one primary, and the members are among them.
+    fn is_whole(&self, cluster: &mut Cluster) -> bool {
         let infos = self.infos(cluster);
         let is_primary = |info: &&String| field(info, "role") == "master";
         let [primary] = infos.iter().filter(is_primary).collect::<Vec<_>>()[..] else {
@@ -78,7 +91,15 @@ impl Shard {
             field(info, "master_link_status") == "up"
                 && field(info, "master_replid") == field(primary, "master_replid")
         };
-        infos.iter().all(|info| info == primary || follows(info))
+        let runs = |id: &str| infos.iter().any(|info| field(info, "quorum_id") == id);
+        let has_vote = |info: &String| {
+            let members = field(info, "quorum_members");
+            field(info, "quorum_has_vote") != "0"
+                && members == field(primary, "quorum_members")
+                && members.split(',').all(runs)
+        };
+        let mut infos = infos.iter();
+        infos.all(|info| (info == primary || follows(info)) && has_vote(info))
     }
 
     /// What each server says in INFO about replication.

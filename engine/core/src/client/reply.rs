@@ -9,6 +9,7 @@ use crate::replication::{Replication, has_lease, no_quorum_error};
 use crate::server_state::ServerState;
 use crate::stats::{Counter, Gauge, RequestTimes};
 use dovetail_base::{ConnId, Micros};
+use dovetail_quorum::Rule;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::machine::Machine as _;
 
@@ -170,7 +171,8 @@ fn prepare_delays(server: &mut ServerState) -> Option<u64> {
     let is_abandoned = server.replication.take_abandoned_replies();
     let needs_round = server.clients.has_read_replies()
         && server.replication.is_linearizable()
-        && !has_lease(server);
+        && !has_lease(server)
+        && Rule::ReadsWaitForRound.holds();
     if !(is_abandoned || needs_round || may_delay_replies(server)) {
         server.clients.forget_write_replies();
         return None;

@@ -24,6 +24,7 @@ use super::restriction::ReplicationRestriction;
 
 use dovetail_base::{ConnId, DbIndex, Micros};
 use dovetail_config::Config;
+use dovetail_quorum::Rule;
 use dovetail_seam::replication::{
     ASYNCHRONOUS, AckPolicy, AckPolicyEntry, Boundary, ChangeBatch, ReplicationLink,
 };
@@ -575,7 +576,7 @@ impl Replication {
     /// be sent.
     #[must_use]
     pub(crate) fn released(&self) -> u64 {
-        if self.primary.is_some() {
+        if self.primary.is_some() || !Rule::RoundNeedsMajority.holds() {
             return u64::MAX;
         }
         let released = match self.ack_policy.released_offset() {
