@@ -159,6 +159,11 @@ fn a_majority_that_restarts_from_synced_aofs_serves_again(setup: &Setup) -> Resu
 
 fn servers_that_may_have_lost_writes_wait_for_all_members(setup: &Setup) -> Result<()> {
     let shard = start(setup.launch().option("appendonly", "yes"))?;
+    for field in ["aof_rewrite_scheduled", "aof_rewrite_in_progress"] {
+        for server in shard.all() {
+            await_field(server, field, |it| it == "0")?;
+        }
+    }
     shard.servers[0].client()?.expect("SET owner bob", OK)?;
     let mut servers = restart_all(shard)?;
     nominate(&servers[1], &[&servers[2]])?;

@@ -30,6 +30,12 @@ impl Shard {
             proxies.push(proxy);
         }
         await_same_offset(&servers.iter().collect::<Vec<_>>())?;
+        for server in servers.iter().filter(|_| mode != "async") {
+            // Until then, a new shard needs all its founders.
+            await_field(server, "quorum_members", |members| {
+                !members.starts_with('!')
+            })?;
+        }
         Ok(Self {
             launch,
             servers,

@@ -22,6 +22,9 @@ pub struct Marker {
 }
 
 impl Marker {
+    /// The text after which the data belong to no shard.
+    pub const NONE: &[u8] = b"quorum:none";
+
     /// Whether the argument of a `PING` is a marker.
     #[must_use]
     pub fn is_one(text: &[u8]) -> bool {

@@ -175,8 +175,9 @@ group! {
 
         /// If the process of a primary with replicas was suspended for more than this many milliseconds,
         /// another server may have been promoted. The primary then refuses writes until it hears from a
-        /// replica or Sentinel, for one second at most. 0 turns this off. `auto` is 2000 if
-        /// `replication-mode` is quorum or all, and 0 if it is async: there writes are only delayed.
+        /// replica or Sentinel, for one second at most. 0 turns this off. `auto` is 0 for the built-in
+        /// replication modes: async loses such writes anyway, and quorum and all never acknowledge them. It is 2000 for a
+        /// mode from another crate that waits for less than a majority.
         stall_guard_ms: OrAuto<u32> = OrAuto(None),
         "stall-guard-ms", Kind::OrAuto(&COUNT), Mutable, Live;
 

@@ -296,9 +296,12 @@ fn value_of<'a>(argv: &[&'a [u8]], name: &str) -> Option<&'a [u8]> {
 
 /// Handles `REPLCONF quorum report [node id] [failover replicationid]`. The last option is like that of PSYNC.
 fn take_report(ctx: &mut ServerCtx<'_>, argv: &[&[u8]]) -> Outcome {
+    if !ctx.may_run("psync") {
+        return refuse("NOPERM Only a user who may run PSYNC can vote");
+    }
     if let Some(id) = value_of(argv, "failover") {
         let is_busy = ctx.server.scripts.busy.is_some() || ctx.server.persistence.is_loading();
-        if is_busy || ctx.server.cluster.is_some() || !ctx.may_block() || !ctx.may_run("psync") {
+        if is_busy || ctx.server.cluster.is_some() || !ctx.may_block() {
             return refuse("ERR This server cannot take over now");
         }
         accept_failover(ctx, ReplicationId::parse(id))?;

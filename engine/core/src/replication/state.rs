@@ -392,7 +392,8 @@ impl Replication {
     #[must_use]
     pub(super) fn stall_guard(&self, config: &Config) -> Option<Micros> {
         // If replies do not wait for replicas, a failover can lose writes anyway, so `auto` turns the guard off.
-        let chosen = if self.waits_for_acks() {
+        // A linearizable shard needs none.
+        let chosen = if self.waits_for_acks() && !self.needs_majority {
             STALL_GUARD_MS
         } else {
             0

@@ -2,7 +2,7 @@
 
 use super::{bus, finish, has_keys, node_id, refusal};
 use crate::ctx::ServerCtx;
-use crate::replication::roles;
+use crate::replication::{leave_shard, roles};
 use dovetail_base::number::parse_i64;
 use dovetail_cluster::{FailoverMode, NodeAddress};
 use dovetail_command::options::{integer, is};
@@ -111,6 +111,7 @@ pub(super) fn reset(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         (Some(_), _) => return Err(CmdError::Syntax),
     };
     let was_replica = bus(ctx)?.reset(is_hard, has_keys).map_err(refusal)?;
+    leave_shard(ctx);
     if was_replica {
         discard_copy(ctx);
     }

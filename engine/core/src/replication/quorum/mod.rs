@@ -24,6 +24,7 @@ pub(crate) use term::{has_lease, write_marker};
 
 use super::state::Replication;
 use crate::NEVER;
+use crate::ctx::ServerCtx;
 use crate::expire::update_expiry;
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
@@ -231,6 +232,20 @@ fn close(server: &mut ServerState) {
     }
     file::save(server);
     server.replication.quorum = None;
+}
+
+/// Leaves the shard, because the data are about to be discarded. This server can then join another shard, or found one.
+pub(crate) fn leave_shard(ctx: &mut ServerCtx<'_>) {
+    let replication = &mut *ctx.server.replication;
+    let is_replica = replication.is_replica();
+    if let Some(quorum) = &mut replication.quorum {
+        quorum.voter.leave_shard();
+        quorum.on_role_change(is_replica, ctx.now.monotonic);
+        // The AOF may have the next change before the file with the promise is written.
+        ctx.propagation
+            .record_between_units(&[b"PING", Marker::NONE]);
+        replication.update_restriction(ctx.now.monotonic, ctx.config);
+    }
 }
 
 /// Why [`are_replicas_exact`] is required.
