@@ -4,7 +4,8 @@ use crate::programs::{run, run_any};
 use anyhow::{Context as _, Result, ensure};
 use std::env;
 use std::net::Ipv4Addr;
-use std::process::Command;
+use std::process::{Command, Stdio};
+use std::thread;
 
 /// An address that can be cut off. Clients on the same side of the partition use 127.0.0.1.
 pub const CUT_IP: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
@@ -56,6 +57,29 @@ pub fn enter(name: &str) -> Result<Place> {
         "the test {name} did not run:\n{said}"
     );
     Ok(Place::Done)
+}
+
+/// Runs the current test again in an empty network of its own, for as long as it takes. Returns whether this is that run.
+/// What the test writes to standard error appears at once.
+///
+/// # Errors
+/// When the test fails there, or the system allows no such networks.
+pub fn enter_without_timeout() -> Result<bool> {
+    if env::var_os(OWN_NETWORK_VAR).is_some() {
+        return Ok(true);
+    }
+    let test = thread::current();
+    let name = test.name().context("the thread of a test has its name")?;
+    let mut again = Command::new("unshare");
+    again.arg("--net").arg(env::current_exe()?);
+    again.args(["--include-ignored", "--exact", name]);
+    again.env(OWN_NETWORK_VAR, "1").stderr(Stdio::inherit());
+    let said = String::from_utf8_lossy(&again.output()?.stdout).into_owned();
+    ensure!(
+        said.contains("1 passed"),
+        "in a network of its own:\n{said}"
+    );
+    Ok(false)
 }
 
 /// Drops all packets to [`CUT_IP`], or delivers them again.

@@ -14,6 +14,7 @@ mod filters;
 mod idempotent_ids;
 mod linearizable;
 mod mixed_servers;
+mod real_cuts;
 mod replies;
 mod role_changes;
 mod shard;

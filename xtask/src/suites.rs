@@ -297,7 +297,7 @@ pub(crate) const SUITES: &[Suite] = &[
     .waits(),
     suite(
         "root",
-        "does it work in a container, and on a full file system?",
+        "does it work in a container, on a full file system, and with real cuts of the network?",
         one!(
             CargoAsRoot,
             "test --no-fail-fast --tests -- --ignored with_root_"
