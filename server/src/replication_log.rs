@@ -1,10 +1,41 @@
 //! Opens the external log that carries writes to other servers (`replication-log`).
 
-use anyhow::Result;
+use anyhow::{Error, Result, anyhow};
 use dovetail_backends::sys::eventfd::Waker;
 use dovetail_config::Replication;
 use dovetail_seam::replication::ReplicationLink;
 use std::sync::Arc;
+
+/// The broker that an address names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BrokerKind {
+    JetStream,
+    Kafka,
+}
+
+impl BrokerKind {
+    pub(crate) fn of(addresses: &str) -> Self {
+        if addresses.trim_start().starts_with("kafka://") {
+            Self::Kafka
+        } else {
+            Self::JetStream
+        }
+    }
+
+    /// The error of a program that was built without the client of this broker.
+    pub(crate) fn missing(self) -> Error {
+        match self {
+            Self::JetStream => anyhow!(
+                "replication-log needs the client of NATS, which this program was built without. The packages have it; \
+                 with cargo, build with `--features jetstream`"
+            ),
+            Self::Kafka => anyhow!(
+                "replication-log needs the client of Kafka, which this program was built without. Build it with cargo \
+                 and `--features kafka`"
+            ),
+        }
+    }
+}
 
 /// Opens the replication links that the configuration asks for.
 ///
@@ -15,28 +46,38 @@ pub(crate) fn open(
     waker: &Arc<Waker>,
 ) -> Result<Vec<Box<dyn ReplicationLink>>> {
     if config.replication_log.is_empty() {
-        Ok(Vec::new())
-    } else {
-        connect(config, waker)
+        return Ok(Vec::new());
     }
-}
-
-#[cfg(feature = "jetstream")]
-fn connect(config: &Replication, waker: &Arc<Waker>) -> Result<Vec<Box<dyn ReplicationLink>>> {
     let addresses = String::from_utf8_lossy(config.replication_log.expose());
+    let start = starter(BrokerKind::of(&addresses))?;
     let name = config.replication_log_name.to_text();
-    let link = dovetail_log::LogLink::start::<dovetail_jetstream::JetStream>(
-        &addresses,
-        &name,
-        Arc::<Waker>::clone(waker),
-    )?;
-    Ok(vec![Box::new(link)])
+    Ok(vec![start(&addresses, &name, Arc::clone(waker))?])
 }
 
-#[cfg(not(feature = "jetstream"))]
-fn connect(_: &Replication, _: &Arc<Waker>) -> Result<Vec<Box<dyn ReplicationLink>>> {
-    Err(anyhow::anyhow!(
-        "replication-log needs the client of NATS, which this program was built without. The packages have it; with \
-         cargo, build with `--features jetstream`"
-    ))
+/// Starts a link, for the addresses and the name of a log.
+type Start = fn(&str, &str, Arc<Waker>) -> Result<Box<dyn ReplicationLink>>;
+
+fn starter(kind: BrokerKind) -> Result<Start> {
+    let built_in: &[(BrokerKind, Start)] = &[
+        #[cfg(feature = "jetstream")]
+        (
+            BrokerKind::JetStream,
+            start::<dovetail_jetstream::JetStream>,
+        ),
+        #[cfg(feature = "kafka")]
+        (BrokerKind::Kafka, start::<dovetail_kafka::Kafka>),
+    ];
+    let found = built_in.iter().find(|(known, _)| *known == kind);
+    found.map(|(_, start)| *start).ok_or_else(|| kind.missing())
+}
+
+#[cfg(any(feature = "jetstream", feature = "kafka"))]
+fn start<B: dovetail_log::Broker>(
+    addresses: &str,
+    name: &str,
+    waker: Arc<Waker>,
+) -> Result<Box<dyn ReplicationLink>> {
+    Ok(Box::new(dovetail_log::LogLink::start::<B>(
+        addresses, name, waker,
+    )?))
 }

@@ -111,7 +111,10 @@ fn profile_folder() -> Result<PathBuf> {
 
 /// The folder into which `cargo x setup` installs Redis and client libraries: `DOVETAIL_CLIENTS`, or else
 /// `target/clients`.
-pub(crate) fn installed() -> Result<PathBuf> {
+///
+/// # Errors
+/// When the folder of this program is unknown.
+pub fn installed() -> Result<PathBuf> {
     match env::var_os("DOVETAIL_CLIENTS") {
         Some(folder) => Ok(PathBuf::from(folder)),
         None => Ok(profile_folder()?.with_file_name("clients")),

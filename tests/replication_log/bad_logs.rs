@@ -2,51 +2,67 @@
 
 use anyhow::{Result, ensure};
 use dovetail_tests::dataset;
+use dovetail_tests::deadline::patiently;
 use dovetail_tests::durable::field;
 use dovetail_tests::nats::Cluster;
 use dovetail_tests::replicas::{await_same_offset, ensure_same_digests};
-use dovetail_tests::until;
 
-use crate::group::{await_state, follower, launch};
+use crate::group::{await_state, await_stored, follower, launch, restart};
+use crate::log::{Log, each_log};
+
+each_log! {
+    on_kafka:
+        messages_of_strangers_are_ignored,
+        changes_and_snapshots_may_be_longer_than_a_message;
+    on_tansu:
+        a_missing_message_is_noticed_and_replaced_by_a_new_snapshot,
+        a_deleted_snapshot_is_replaced_for_a_new_follower;
+}
 
 #[test]
 fn a_wiped_log_begins_again_and_followers_lose_nothing() -> Result<()> {
+    wipe(&Log::on_jetstream()?)
+}
+
+#[test]
+#[ignore = "needs another broker than Tansu 0.6.0 in DOVETAIL_KAFKA"]
+fn a_deleted_topic_begins_again_on_kafka() -> Result<()> {
+    wipe(&Log::on_kafka()?)
+}
+
+fn wipe(log: &Log) -> Result<()> {
+    let primary = launch(log)?.start()?;
+    dataset::fill(&mut primary.client()?)?;
+    let copy = follower(log)?.start()?;
+    await_same_offset(&[&primary, &copy])?;
+    log.delete()?;
+    primary.client()?.expect("SET after:wipe 1", "+OK\r\n")?;
+    patiently(|| ensure_same_digests(&[&primary, &copy]))
+}
+
+#[test]
+fn a_purged_stream_begins_again() -> Result<()> {
     let log = Cluster::start(1)?;
     let primary = launch(&log)?.start()?;
-    dataset::fill(&mut primary.client()?)?;
     let copy = follower(&log)?.start()?;
     await_same_offset(&[&primary, &copy])?;
-    log.client()?
-        .command("$JS.API.STREAM.DELETE.dovetail", "")?;
-    primary.client()?.expect("SET after:wipe 1", "+OK\r\n")?;
-    ensure_same_digests(&[&primary, &copy])?;
     log.client()?.command("$JS.API.STREAM.PURGE.dovetail", "")?;
     primary.client()?.expect("SET after:purge 1", "+OK\r\n")?;
     ensure_same_digests(&[&primary, &copy])
 }
 
-#[test]
-fn a_missing_message_is_noticed_and_replaced_by_a_new_snapshot() -> Result<()> {
-    let log = Cluster::start(1)?;
+fn a_missing_message_is_noticed_and_replaced_by_a_new_snapshot(log: Log) -> Result<()> {
     let primary = launch(&log)?.start()?;
     await_state(&primary, "publishing")?;
     let mut client = primary.client()?;
-    let sequence = |client: &mut dovetail_tests::Client| {
-        Ok::<u64, anyhow::Error>(field(client, "replication_log_sequence")?.parse()?)
-    };
+    let mut sequences = Vec::new();
     for number in 0..20 {
-        let before = sequence(&mut client)?;
         client.expect(&format!("SET key:{number} {number}"), "+OK\r\n")?;
-        until("the change in the log", || {
-            Ok((sequence(&mut client)? > before).then_some(()))
-        })?;
+        sequences.push(await_stored(&primary)?);
     }
-    let lost = sequence(&mut client)? - 10;
-    let request = format!("{{\"seq\":{lost}}}");
-    log.client()?
-        .command("$JS.API.STREAM.MSG.DELETE.dovetail", &request)?;
+    log.delete_message(sequences[10])?;
     let copy = follower(&log)?.start()?;
-    ensure_same_digests(&[&primary, &copy])?;
+    patiently(|| ensure_same_digests(&[&primary, &copy]))?;
     ensure!(
         copy.log().contains("are missing before message"),
         "{}",
@@ -55,18 +71,15 @@ fn a_missing_message_is_noticed_and_replaced_by_a_new_snapshot() -> Result<()> {
     Ok(())
 }
 
-#[test]
-fn messages_of_strangers_are_ignored() -> Result<()> {
-    let log = Cluster::start(1)?;
+fn messages_of_strangers_are_ignored(log: Log) -> Result<()> {
     let primary = launch(&log)?.start()?;
     let copy = follower(&log)?.start()?;
     await_same_offset(&[&primary, &copy])?;
-    let mut stranger = log.client()?;
     for text in ["*1\r\n$8\r\nFLUSHALL\r\n", "hello"] {
-        stranger.command("dovetail.changes", text)?;
+        log.write("changes", text)?;
         primary.client()?.say("INCR counter")?;
     }
-    stranger.command("dovetail.snapshots", "x")?;
+    log.write("snapshots", "x")?;
     primary.client()?.expect("SET last 1", "+OK\r\n")?;
     ensure_same_digests(&[&primary, &copy])?;
     let late = follower(&log)?.start()?;
@@ -77,6 +90,33 @@ fn messages_of_strangers_are_ignored() -> Result<()> {
         copy.log()
     );
     Ok(())
+}
+
+fn a_deleted_snapshot_is_replaced_for_a_new_follower(log: Log) -> Result<()> {
+    let primary = launch(&log)?.start()?;
+    dataset::fill(&mut primary.client()?)?;
+    await_stored(&primary)?;
+    log.delete_first_snapshot()?;
+    let copy = follower(&log)?.start()?;
+    patiently(|| ensure_same_digests(&[&primary, &copy]))
+}
+
+fn changes_and_snapshots_may_be_longer_than_a_message(log: Log) -> Result<()> {
+    let launch = || anyhow::Ok(launch(&log)?.option("rdbcompression", "no"));
+    let value = vec![b'v'; 2 << 20];
+    let alone = launch()?.without("replication-log").start()?;
+    alone
+        .client()?
+        .call(&[b"SET".as_slice(), b"early", &value])?;
+    alone.client()?.expect("SAVE", "+OK\r\n")?;
+    let primary = restart(&launch()?, alone)?;
+    let copy = follower(&log)?.start()?;
+    patiently(|| ensure_same_digests(&[&primary, &copy]))?;
+    primary
+        .client()?
+        .call(&[b"SET".as_slice(), b"late", &value])?;
+    patiently(|| ensure_same_digests(&[&primary, &copy]))?;
+    copy.client()?.expect("DBSIZE", ":2\r\n")
 }
 
 #[test]

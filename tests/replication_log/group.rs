@@ -1,6 +1,9 @@
 //! A primary and its followers, with a log between them.
 
+use std::path::PathBuf;
+
 use anyhow::{Context as _, Result, ensure};
+use dovetail_tests::deadline::patiently;
 use dovetail_tests::durable::field;
 use dovetail_tests::nats::{self, Cluster};
 use dovetail_tests::process::tail;
@@ -9,20 +12,28 @@ use dovetail_tests::replicas::quick_replication;
 use dovetail_tests::setup::subject;
 use dovetail_tests::{Launch, Server, until};
 
-/// A server that was built with the client of NATS.
-pub(crate) fn launch(log: &Cluster) -> Result<Launch> {
-    let program = subject()?.with_file_name("dovetail-server-jetstream");
+use crate::log::Place;
+
+/// The server that was built with the client of a broker.
+pub(crate) fn program() -> Result<PathBuf> {
+    let program = subject()?.with_file_name("dovetail-server-log");
     ensure!(
         program.is_file(),
-        "{} is missing: `cargo x test --only replication-log` builds it",
+        "{} is missing: the suites `replication-log` and `kafka` of `cargo x test` build it",
         program.display()
     );
-    let launch = quick_replication(Launch::new(&program));
-    Ok(launch.option("replication-log", &log.addresses()))
+    Ok(program)
+}
+
+/// A primary that writes to the log.
+pub(crate) fn launch(log: &impl Place) -> Result<Launch> {
+    let launch = quick_replication(Launch::new(&program()?));
+    let launch = launch.option("replication-log", &log.addresses());
+    Ok(launch.option("replication-log-name", log.name()))
 }
 
 /// The same as a follower of the log.
-pub(crate) fn follower(log: &Cluster) -> Result<Launch> {
+pub(crate) fn follower(log: &impl Place) -> Result<Launch> {
     Ok(launch(log)?.option("replicaof", "replication-log 0"))
 }
 
@@ -33,6 +44,37 @@ pub(crate) fn await_state(server: &Server, state: &str) -> Result<()> {
         Ok((field(&mut client, "replication_log_state")? == state).then_some(()))
     });
     reached.with_context(|| format!("the log of the server ends with:\n{}", tail(&server.log())))
+}
+
+/// Waits until the log has all changes that the primary has made so far. Returns the sequence of its last message.
+pub(crate) fn await_stored(primary: &Server) -> Result<u64> {
+    await_state(primary, "publishing")?;
+    let mut client = primary.client()?;
+    until("all changes in the log", || {
+        let is_stored = field(&mut client, "replication_log_behind_bytes")? == "0";
+        Ok(is_stored.then_some(()))
+    })?;
+    Ok(field(&mut client, "replication_log_sequence")?.parse()?)
+}
+
+/// Waits until the problem that a server reports begins with `text`.
+pub(crate) fn await_problem(server: &Server, text: &str) -> Result<()> {
+    let mut client = server.client()?;
+    let reached = patiently(|| {
+        until(&format!("the problem `{text}`"), || {
+            let problem = field(&mut client, "replication_log_problem")?;
+            Ok(problem.starts_with(text).then_some(()))
+        })
+    });
+    reached.with_context(|| format!("the log of the server ends with:\n{}", tail(&server.log())))
+}
+
+/// Kills a server, and starts it again at once with what is on its disk.
+pub(crate) fn restart(launch: &Launch, server: Server) -> Result<Server> {
+    let port = server.port();
+    let mut server = launch.spawn_in(server.into_dir(), port)?;
+    server.wait_ready()?;
+    Ok(server)
 }
 
 /// The network between one server and the log.

@@ -1,5 +1,5 @@
-//! Changes travel through a log of NATS JetStream: followers have the data of their primary, whatever happens to the log,
-//! to its servers and to the primary.
+//! Changes travel through a log of NATS JetStream or Kafka: followers have the data of their primary, whatever happens to
+//! the log, to its servers and to the primary.
 
 #![forbid(unsafe_code)]
 
@@ -7,5 +7,7 @@ mod bad_logs;
 mod failures;
 mod group;
 mod journal;
+mod kafka;
+mod log;
 mod random_failures;
 mod two_primaries;

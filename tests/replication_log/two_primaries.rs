@@ -1,16 +1,24 @@
 //! Two primaries that use the same log.
 
 use anyhow::{Result, ensure};
+use dovetail_tests::Server;
+use dovetail_tests::deadline::patiently;
 use dovetail_tests::durable::field;
-use dovetail_tests::nats::Cluster;
 use dovetail_tests::replicas::{await_same_offset, ensure_same_digests};
-use dovetail_tests::{Server, until};
 
-use crate::group::{await_state, follower, launch};
+use crate::group::{await_problem, await_state, follower, launch, restart};
+use crate::log::{Log, each_log};
 
-#[test]
-fn the_second_primary_is_refused_until_an_operator_chooses_its_data() -> Result<()> {
-    let log = Cluster::start(1)?;
+each_log! {
+    on_kafka:
+        the_second_primary_is_refused_until_an_operator_chooses_its_data,
+        a_primary_that_comes_back_without_data_reads_the_log_first,
+        a_primary_that_comes_back_with_old_data_reads_the_log_first,
+        a_primary_that_was_replaced_during_a_pause_is_fenced,
+        a_replaced_primary_that_restarts_does_not_take_the_log_away;
+}
+
+fn the_second_primary_is_refused_until_an_operator_chooses_its_data(log: Log) -> Result<()> {
     let first = launch(&log)?.start()?;
     first.client()?.expect("SET from first", "+OK\r\n")?;
     let copy = follower(&log)?.start()?;
@@ -28,47 +36,85 @@ fn the_second_primary_is_refused_until_an_operator_chooses_its_data() -> Result<
     ensure_same_digests(&[&first, &copy])?;
     drop(first);
     // The log and its follower still have the data of the first one.
-    until("another reason", || {
-        let problem = field(&mut second.client()?, "replication_log_problem")?;
-        Ok(problem.starts_with("The log has").then_some(()))
-    })?;
+    await_problem(&second, "The log has")?;
     copy.client()?.expect("GET more", "$1\r\n1\r\n")?;
     second.client()?.expect("REPLICAOF NO ONE", "+OK\r\n")?;
     ensure_same_digests(&[&second, &copy])
 }
 
-/// A primary crashes, and starts again at once with these options and what is on its disk.
-fn restart(log: &Cluster, primary: Server) -> Result<Server> {
-    primary.signal("KILL")?;
-    let port = primary.port();
-    let mut primary = launch(log)?.spawn_in(primary.into_dir(), port)?;
-    primary.wait_ready()?;
-    Ok(primary)
+fn a_primary_that_comes_back_without_data_reads_the_log_first(log: Log) -> Result<()> {
+    come_back(&log, false)
 }
 
-#[test]
-fn a_primary_that_comes_back_without_data_or_with_old_ones_reads_the_log_first() -> Result<()> {
-    for has_snapshot in [false, true] {
-        let log = Cluster::start(1)?;
-        let primary = launch(&log)?.option("save", "").start()?;
-        let copy = follower(&log)?.start()?;
-        await_same_offset(&[&primary, &copy])?;
-        let mut client = primary.client()?;
-        client.expect("SET before 1", "+OK\r\n")?;
-        if has_snapshot {
-            client.expect("SAVE", "+OK\r\n")?;
-        }
-        for number in 0..10 {
-            client.expect(&format!("SET acknowledged:{number} 1"), "+OK\r\n")?;
-        }
-        await_same_offset(&[&primary, &copy])?;
-        let primary = restart(&log, primary)?;
-        await_state(&primary, "publishing")?;
-        for server in [&primary, &copy] {
-            server.client()?.expect("DBSIZE", ":11\r\n")?;
-        }
-        primary.client()?.expect("SET after 1", "+OK\r\n")?;
-        ensure_same_digests(&[&primary, &copy])?;
+fn a_primary_that_comes_back_with_old_data_reads_the_log_first(log: Log) -> Result<()> {
+    come_back(&log, true)
+}
+
+fn come_back(log: &Log, has_snapshot: bool) -> Result<()> {
+    let primary = launch(log)?.option("save", "").start()?;
+    let copy = follower(log)?.start()?;
+    await_same_offset(&[&primary, &copy])?;
+    let mut client = primary.client()?;
+    client.expect("SET before 1", "+OK\r\n")?;
+    if has_snapshot {
+        client.expect("SAVE", "+OK\r\n")?;
     }
-    Ok(())
+    for number in 0..10 {
+        client.expect(&format!("SET acknowledged:{number} 1"), "+OK\r\n")?;
+    }
+    await_same_offset(&[&primary, &copy])?;
+    let primary = restart(&launch(log)?, primary)?;
+    patiently(|| await_state(&primary, "publishing"))?;
+    for server in [&primary, &copy] {
+        server.client()?.expect("DBSIZE", ":11\r\n")?;
+    }
+    primary.client()?.expect("SET after 1", "+OK\r\n")?;
+    ensure_same_digests(&[&primary, &copy])
+}
+
+/// Stops a primary with an AOF by `signal`, and promotes a follower. Returns the former primary, the new one, and
+/// another follower.
+fn replace_primary(log: &Log, signal: &str) -> Result<[Server; 3]> {
+    let former = launch(log)?.option("appendonly", "yes").start()?;
+    let (new, copy) = (follower(log)?.start()?, follower(log)?.start()?);
+    former.client()?.expect("SET from former", "+OK\r\n")?;
+    await_same_offset(&[&former, &new, &copy])?;
+    former.signal(signal)?;
+    new.client()?.expect("REPLICAOF NO ONE", "+OK\r\n")?;
+    patiently(|| await_state(&new, "publishing"))?;
+    new.client()?.expect("SET from new", "+OK\r\n")?;
+    await_same_offset(&[&new, &copy])?;
+    Ok([former, new, copy])
+}
+
+/// Checks that the former primary cannot write to the log, not even after the new one has ended.
+fn ensure_stays_out([former, new, copy]: [Server; 3]) -> Result<()> {
+    former.client()?.expect("SET from stale", "+OK\r\n")?;
+    await_problem(&former, "Another primary writes to this log")?;
+    new.client()?.expect("SET more 1", "+OK\r\n")?;
+    ensure_same_digests(&[&new, &copy])?;
+    ensure!(
+        !new.log().contains("Changes wait"),
+        "the new primary was disturbed:\n{}",
+        new.log()
+    );
+    drop(new);
+    await_problem(&former, "Another primary has written changes")?;
+    copy.client()?.expect("GET from", "$3\r\nnew\r\n")?;
+    former
+        .client()?
+        .expect("REPLICAOF replication-log 0", "+OK\r\n")?;
+    ensure_same_digests(&[&copy, &former])
+}
+
+fn a_primary_that_was_replaced_during_a_pause_is_fenced(log: Log) -> Result<()> {
+    let servers = replace_primary(&log, "STOP")?;
+    servers[0].signal("CONT")?;
+    ensure_stays_out(servers)
+}
+
+fn a_replaced_primary_that_restarts_does_not_take_the_log_away(log: Log) -> Result<()> {
+    let [former, new, copy] = replace_primary(&log, "KILL")?;
+    let former = restart(&launch(&log)?.option("appendonly", "yes"), former)?;
+    ensure_stays_out([former, new, copy])
 }

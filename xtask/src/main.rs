@@ -56,6 +56,9 @@ enum Task {
         /// Install what only long runs use instead: nats-server, and programs such as Celery and nutcracker.
         #[arg(long)]
         programs: bool,
+        /// Build Tansu instead, a broker that speaks the protocol of Kafka. This takes some minutes.
+        #[arg(long, conflicts_with = "programs")]
+        kafka: bool,
     },
     /// Build the Debian package and static programs, which need no library of the system.
     Package {
@@ -123,8 +126,9 @@ fn run(task: Task) -> Result<()> {
         Task::Docs { check: true } => docs::compare(&workspace),
         Task::Docs { check: false } => docs::write(&workspace),
         Task::Surface => surface::run(&workspace),
-        Task::Setup { programs: false } => setup::install(&workspace),
-        Task::Setup { programs: true } => programs::install(&workspace),
+        Task::Setup { kafka: true, .. } => programs::install_tansu(&workspace),
+        Task::Setup { programs: true, .. } => programs::install(&workspace),
+        Task::Setup { .. } => setup::install(&workspace),
         Task::Package { profile, check } if check => package::check(&workspace, &profile),
         Task::Package { profile, .. } => package::build(&workspace, &profile).map(drop),
         Task::Lab { folder } => lab::run(&workspace.root, &folder),

@@ -278,6 +278,12 @@ pub(crate) const SUITES: &[Suite] = &[
     .long()
     .waits(),
     suite(
+        "setup-kafka",
+        "is a broker installed that speaks the protocol of Kafka?",
+        one!(Xtask, "setup --kafka"),
+    )
+    .long(),
+    suite(
         "setup-peers",
         "are the newer servers installed that long runs use?",
         one!(Xtask, "peers"),
@@ -335,13 +341,44 @@ pub(crate) const SUITES: &[Suite] = &[
         &[
             (
                 Program::Cargo,
-                "build --package dovetail-server --features jetstream --bin dovetail-server-jetstream",
+                "build --package dovetail-server --features jetstream --bin dovetail-server-log",
             ),
             (Program::Cargo, "test --package dovetail-log"),
-            (Program::Cargo, "test --no-fail-fast --test replication-log"),
+            (
+                Program::Cargo,
+                "clippy --package dovetail-log --package dovetail-jetstream --all-targets -- -D warnings",
+            ),
+            (
+                Program::Cargo,
+                "test --no-fail-fast --test replication-log -- --skip on_kafka --skip on_tansu",
+            ),
         ],
     )
     .needs(&["build", "setup", "setup-programs"])
+    .long()
+    .waits(),
+    // Only this suite compiles librdkafka. Its server has the same name as that of `replication-log`: both suites wait, so
+    // they never run at the same time.
+    suite(
+        "kafka",
+        "do followers get every change through a log in Kafka?",
+        &[
+            (
+                Program::Cargo,
+                "build --package dovetail-server --features kafka --bin dovetail-server-log",
+            ),
+            (Program::Cargo, "test --package dovetail-kafka --all-features"),
+            (
+                Program::Cargo,
+                "clippy --package dovetail-kafka --all-features --all-targets -- -D warnings",
+            ),
+            (
+                Program::Cargo,
+                "test --no-fail-fast --test replication-log -- on_kafka on_tansu --test-threads 2",
+            ),
+        ],
+    )
+    .needs(&["build", "setup-kafka"])
     .long()
     .waits(),
     // LMDB and redb take a minute to build. The suite `tools` checks the code that their stores share, through the

@@ -11,7 +11,7 @@ use async_nats::jetstream::consumer::DeliverPolicy;
 use async_nats::jetstream::consumer::pull::OrderedConfig;
 use async_nats::jetstream::context::{PublishError, PublishErrorKind};
 use async_nats::jetstream::message::PublishMessage;
-use async_nats::jetstream::object_store::{self, ObjectStore};
+use async_nats::jetstream::object_store::{self, GetErrorKind, ObjectStore};
 use async_nats::jetstream::stream::{
     Config, DiscardPolicy, LastRawMessageErrorKind, RawMessageErrorKind, Stream,
 };
@@ -221,8 +221,11 @@ impl Broker for JetStream {
         })
     }
 
-    async fn get_snapshot(&self, name: &str) -> Result<(u64, Pieces)> {
-        let object = self.snapshots.get(name).await?;
+    async fn get_snapshot(&self, name: &str) -> Result<Option<(u64, Pieces)>> {
+        let object = match self.snapshots.get(name).await {
+            Err(error) if error.kind() == GetErrorKind::NotFound => return Ok(None),
+            found => found?,
+        };
         let bytes = object.info.size as u64;
         let pieces = stream::try_unfold(object, async |mut object| {
             let mut piece = vec![0; PIECE_BYTES];
@@ -230,7 +233,7 @@ impl Broker for JetStream {
             piece.truncate(len);
             Ok((len > 0).then_some((piece, object)))
         });
-        Ok((bytes, Box::pin(pieces)))
+        Ok(Some((bytes, Box::pin(pieces))))
     }
 
     async fn snapshot_bytes(&self, name: &str) -> u64 {
@@ -294,6 +297,8 @@ impl Broker for JetStream {
 }
 
 impl Writer for JetStream {
+    const ENDS_WITH_AN_ERROR: bool = false;
+
     async fn append(&mut self, message: &Message, sequence: u64) -> Result<Confirmation> {
         let subject = match message {
             Message::Changes(_) => changes_subject(&self.name),

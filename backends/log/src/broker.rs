@@ -71,7 +71,7 @@ pub trait Broker: Clone + 'static {
     async fn read_from(&self, sequence: u64) -> Result<Messages>;
     /// Finds the last valid message that announces a snapshot, and returns it with its sequence.
     async fn last_announcement(&self) -> Result<Option<(u64, Announcement)>>;
-    /// Prepares to append messages.
+    /// Prepares to append messages. This may fence the writer of another server.
     async fn writer(&self) -> Result<Self::Writer>;
 
     /// Stores all bytes of `content`. The name of the result begins with `name`.
@@ -80,14 +80,14 @@ pub trait Broker: Clone + 'static {
         name: &str,
         content: impl AsyncRead + Unpin,
     ) -> Result<StoredSnapshot>;
-    /// Returns the length and the bytes of a snapshot.
-    async fn get_snapshot(&self, name: &str) -> Result<(u64, Pieces)>;
+    /// Returns the length and the bytes of a snapshot. `None` if it is missing.
+    async fn get_snapshot(&self, name: &str) -> Result<Option<(u64, Pieces)>>;
     /// The length of a snapshot. 0 if it is missing.
     async fn snapshot_bytes(&self, name: &str) -> u64;
     /// Removes what a failed [`Self::put_snapshot`] has stored.
     async fn discard_snapshot(&self, name: &str);
     /// Removes the messages and snapshots that are older than the `former` snapshot. That one stays beside the `last`
-    /// one, because followers may still be loading it.
+    /// one, because followers may still be loading it. A broker may leave this to its own retention.
     async fn remove_before(&self, former: &Announcement, last: &Announcement) -> Result<()>;
 
     /// Subscribes to the requests of other servers. The returned future answers them until it is dropped.
@@ -101,8 +101,10 @@ pub trait Broker: Clone + 'static {
 /// Appends the messages of one primary.
 ///
 /// Invariant: once another writer has appended a message, the log refuses the next message of this one.
-#[expect(clippy::missing_errors_doc, reason = "as for `Broker`")]
 pub trait Writer {
+    /// Whether the primary needs a new writer after an error.
+    const ENDS_WITH_AN_ERROR: bool;
+
     /// Sends `message` without waiting for its confirmation. `sequence` follows those of all messages before it. A broker
     /// that skips sequences may give the message a later one.
     async fn append(&mut self, message: &Message, sequence: u64) -> Result<Confirmation>;

@@ -1,5 +1,6 @@
 //! The state that the engine and the thread of the log share: the role, new connections, and reports for INFO.
 
+use crate::admission::Standing;
 use crate::pipe::{EngineEnd, TaskEnd, pipe};
 use dovetail_seam::poller::Wake;
 use dovetail_seam::replication::{LinkNotice, LinkRole, LinkStatus};
@@ -13,6 +14,7 @@ struct Reports {
     notices: VecDeque<LinkNotice>,
     /// Connections that the engine has not accepted yet.
     opened: VecDeque<EngineEnd>,
+    standing: Standing,
 }
 
 /// The state that the engine and the thread of the log share.
@@ -41,7 +43,15 @@ impl Control {
 
     /// Tells the thread of the log the new role of the server. `None` means that the server shuts down.
     pub(crate) fn set_role(&self, role: Option<LinkRole>) {
+        if let Some(role) = role {
+            self.lock().standing.on_role(role);
+        }
         self.role.send_replace(role);
+    }
+
+    /// Reads or changes what this server knows about other primaries of the log.
+    pub(crate) fn with_standing<T>(&self, visit: impl FnOnce(&mut Standing) -> T) -> T {
+        visit(&mut self.lock().standing)
     }
 
     /// Waits until the server is a primary (if `is_primary`) or a replica (if not). Also returns if the server shuts

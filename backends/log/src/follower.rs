@@ -5,22 +5,17 @@
 //! the engine has already. If a message is missing, the engine stops before the gap, and gets a new snapshot.
 //! Invariant: the engine gets each byte of the stream once, and in order.
 
-use crate::broker::Broker;
+use crate::broker::{Broker, Pieces};
 use crate::control::Control;
 use crate::log::{Start, find};
 use crate::message::{Announcement, Message, Position};
 use crate::pipe::TaskEnd;
+use crate::tail::{Next, Tail};
 use anyhow::{Context as _, Result, bail};
 use dovetail_aof::{AofItem, Reader};
 use dovetail_base::number::parse_u64;
 use dovetail_core::psync::ReplicationId;
 use futures_util::StreamExt as _;
-use std::time::Duration;
-use tokio::time::timeout;
-
-/// After so long without a message, the follower checks whether the log was replaced, and whether it has more
-/// messages.
-const SILENCE: Duration = Duration::from_secs(5);
 
 /// A gap in the log: changes that the follower needs are missing there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,7 +83,8 @@ async fn follow<B: Broker>(
             let is_new = |known: &Announcement| {
                 known_gap.is_none_or(|gap| known.next_sequence >= gap.sequence)
             };
-            let Some(known) = announced.filter(is_new) else {
+            let Some((known, snapshot)) = open_snapshot(&log, announced.filter(is_new)).await?
+            else {
                 let why = if log.ask_for_snapshot().await {
                     "The log lacks changes, and a new snapshot is on its way"
                 } else {
@@ -97,7 +93,7 @@ async fn follow<B: Broker>(
                 refuse(why).await?;
                 bail!("{why}");
             };
-            send_snapshot(&log, pipe, &known).await?;
+            send_snapshot(pipe, known.snapshot, snapshot).await?;
             let start = Start {
                 sequence: known.next_sequence,
                 id: known.snapshot.id,
@@ -154,11 +150,24 @@ async fn skip_acknowledgements(pipe: &TaskEnd) -> Result<()> {
     Ok(())
 }
 
-async fn send_snapshot(log: &impl Broker, pipe: &TaskEnd, known: &Announcement) -> Result<()> {
+/// Adds the length and the bytes of its snapshot to an announcement. `None` if the broker has deleted them.
+pub(crate) async fn open_snapshot(
+    log: &impl Broker,
+    known: Option<Announcement>,
+) -> Result<Option<(Announcement, (u64, Pieces))>> {
+    let Some(known) = known else {
+        return Ok(None);
+    };
     let found = log.get_snapshot(&known.object).await;
-    let (bytes, mut pieces) =
-        found.with_context(|| format!("cannot read the snapshot {}", known.object))?;
-    let Position { id, offset } = known.snapshot;
+    let found = found.with_context(|| format!("cannot read the snapshot {}", known.object))?;
+    Ok(found.map(|snapshot| (known, snapshot)))
+}
+
+async fn send_snapshot(
+    pipe: &TaskEnd,
+    Position { id, offset }: Position,
+    (bytes, mut pieces): (u64, Pieces),
+) -> Result<()> {
     let line = format!("+FULLRESYNC {id} {offset}\r\n${bytes}\r\n");
     pipe.send(line.into_bytes()).await?;
     while let Some(piece) = pieces.next().await {
@@ -175,34 +184,28 @@ async fn send_changes(
     mut offset: u64,
     gap: &mut Option<Gap>,
 ) -> Result<()> {
-    let mut messages = log.read_from(start.sequence).await?;
-    let mut last = start.sequence.saturating_sub(1);
+    let mut tail = Tail::open(log, start.sequence).await?;
     loop {
-        let Ok(next) = timeout(SILENCE, messages.next()).await else {
-            let newest = log.extent().await?.last;
-            if newest < last {
-                bail!("it was replaced by an older one or an empty one");
+        let (sequence, message) = match tail.next().await? {
+            Next::Message(sequence, message) => (sequence, message),
+            quiet => {
+                if let Next::Again(sequence) = quiet {
+                    control.note(format!("Reading the log again from message {sequence}"));
+                }
+                pipe.report_alive();
+                continue;
             }
-            if newest > last {
-                // Messages exist but do not arrive: the server that was sending them may have been killed.
-                control.note(format!("Reading the log again from message {}", last + 1));
-                messages = log.read_from(last + 1).await?;
-            }
-            pipe.report_alive();
-            continue;
         };
-        let (sequence, message) = next
-            .context("the log has ended")?
-            .context("cannot read the log")?;
-        last = sequence;
-        control.report_sequence(last);
+        control.report_sequence(sequence);
         let position = Position {
             id: start.id,
             offset,
         };
         let changes = match message {
             Ok(Message::Changes(changes)) => changes,
-            Ok(Message::Snapshot(known)) if known.begin == last && known.snapshot != position => {
+            Ok(Message::Snapshot(known))
+                if known.begin == sequence && known.snapshot != position =>
+            {
                 control.note(format!(
                     "The log continues with other data: snapshot {}",
                     known.object
@@ -211,7 +214,7 @@ async fn send_changes(
             }
             Ok(Message::Snapshot(_)) => continue,
             Err(why) => {
-                let problem = format!("Message {last} of the log is ignored: {why}");
+                let problem = format!("Message {sequence} of the log is ignored: {why}");
                 control.report_problem("following", problem);
                 continue;
             }
@@ -221,7 +224,7 @@ async fn send_changes(
             *gap = Some(Gap { offset, sequence });
             let missing = changes.start.offset - offset;
             bail!(
-                "{missing} bytes of changes are missing before message {last}: a new snapshot is needed"
+                "{missing} bytes of changes are missing before message {sequence}: a new snapshot is needed"
             );
         }
         if end <= offset {

@@ -4,12 +4,14 @@
 //! | --- | --- |
 //! | `broker` | the trait that each broker implements in a package of its own |
 //! | `publisher` | writes the changes of a primary to the log |
+//! | `admission` | decides whether a primary may write to the log |
 //! | `follower` | reads them from there for a replica |
 //! | `requests` | what servers ask the one that writes to the log |
 //! | `source` | asks the engine for its changes and for snapshots |
 //! | `cutter` | cuts the stream of changes into messages |
 //! | `message` | the format of the messages |
 //! | `log` | finds positions in the log |
+//! | `tail` | reads the log in order |
 //! | `pipe` | a connection with the engine through memory |
 //! | `control` | the role of the server, and the state for INFO |
 //!
@@ -19,6 +21,7 @@
 
 #![forbid(unsafe_code)]
 
+mod admission;
 mod broker;
 mod control;
 mod cutter;
@@ -29,6 +32,7 @@ mod pipe;
 mod publisher;
 mod requests;
 mod source;
+mod tail;
 
 pub use broker::{Broker, Confirmation, Extent, Messages, Pieces, StoredSnapshot, Writer};
 pub use message::{Announcement, Changes, Invalid, Message, Part, Position};

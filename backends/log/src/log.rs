@@ -55,17 +55,20 @@ pub(crate) async fn find_end(log: &impl Broker) -> Result<End> {
 /// Finds the message at which a follower continues, if it has executed everything before `position`. `None` if
 /// the log lacks some of the changes after `position`.
 pub(crate) async fn find(log: &impl Broker, position: Position) -> Result<Option<Start>> {
-    let Some((_, known)) = log.last_announcement().await? else {
-        return Ok(None);
-    };
+    let known = log.last_announcement().await?.map(|(_, known)| known);
     let extent = log.extent().await?;
-    if known.snapshot == position && extent.first <= known.next_sequence {
+    if let Some(known) = &known
+        && known.snapshot == position
+        && extent.first <= known.next_sequence
+    {
         let sequence = known.next_sequence;
         let id = next_id(log, sequence, extent.last, position).await?;
         return Ok(Some(Start { sequence, id }));
     }
+    // Without an announcement, retention has deleted it together with all that came before it.
+    let first = known.map_or(1, |known| known.begin).max(extent.first);
     // Binary search for the last message that begins before `position`: it has the follower's last change.
-    let mut low = known.begin.max(extent.first);
+    let mut low = first;
     let mut high = extent.last + 1;
     let mut found = None;
     while low < high {
@@ -79,7 +82,13 @@ pub(crate) async fn find(log: &impl Broker, position: Position) -> Result<Option
         }
     }
     let Some((sequence, changes)) = found else {
-        return Ok(None);
+        // The log may begin exactly at `position`.
+        let next = next_changes(log, first, extent.last + 1).await?;
+        let next = next.filter(|(_, next)| next.start == position);
+        return Ok(next.map(|(sequence, _)| Start {
+            sequence,
+            id: position.id,
+        }));
     };
     if changes.start.id != position.id || changes.end().offset < position.offset {
         return Ok(None);

@@ -5,24 +5,24 @@
 //! Invariants: the engine keeps a change until the log has confirmed it. Only one of two primaries can write: the
 //! other one's next message is refused, and it stops.
 
+use crate::admission::{Admitted, admit, readmit, unchanged_end};
 use crate::broker::{Broker, Confirmation, StoredSnapshot, Writer};
 use crate::control::Control;
 use crate::cutter::Cutter;
-use crate::log::{End, find_end};
+use crate::log::End;
 use crate::message::{Announcement, Changes, Message, Position};
 use crate::pipe::Received;
 use crate::requests::Responder;
-use crate::source::{Answer, Source, ask, refusal};
-use anyhow::{Context as _, Result, anyhow, bail};
+use crate::source::{Answer, Source, ask};
+use anyhow::{Context as _, Result, bail, ensure};
 use dovetail_base::DbIndex;
 use dovetail_core::psync::{ReplicationId, SnapshotEnd};
-use dovetail_seam::replication::LinkStatus;
 use futures_util::stream::{FuturesOrdered, StreamExt as _};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::{JoinHandle, JoinSet, spawn_local};
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep};
 
 /// Under load, changes are collected for this long before they are sent, because one message costs as much time as
 /// some hundred changes.
@@ -37,8 +37,6 @@ const RETRY: Duration = Duration::from_secs(1);
 /// The pause before the publisher tries again after a refusal, for example because another primary writes to the
 /// log.
 const REFUSED_RETRY: Duration = Duration::from_secs(5);
-/// The timeout for looking up the end of the log.
-const END_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of messages that wait for their confirmation.
 const IN_FLIGHT_MAX: usize = 64;
 /// The minimum number of bytes of changes between two snapshots. The changes must also be at least as large as the
@@ -95,6 +93,7 @@ struct Beginning {
 /// Writes the changes of a primary to the log, until an error makes it start over.
 struct Publisher<'a, B: Broker> {
     control: &'a Arc<Control>,
+    client: &'a B::Client,
     log: B,
     writer: B::Writer,
     source: Source,
@@ -102,7 +101,7 @@ struct Publisher<'a, B: Broker> {
     cutter: Cutter,
     /// The end of the changes that the log has confirmed.
     confirmed: Position,
-    /// The sequence of the next message.
+    /// The sequence of the next message. A broker that skips sequences may give it a later one.
     next_sequence: u64,
     unconfirmed: VecDeque<Sent>,
     /// Set when the log has refused or lost a message, until it confirms one again.
@@ -119,38 +118,23 @@ struct Publisher<'a, B: Broker> {
     running_snapshot: Option<JoinHandle<Result<Stored>>>,
     /// The tasks that remove old messages and snapshots in the background.
     removal: JoinSet<()>,
-    /// The start offset and the sequence of each message sent since the snapshot in progress began.
+    /// The start offset and the lowest possible sequence of each message sent since the snapshot in progress began.
     marks: VecDeque<(u64, u64)>,
     requests: Responder,
 }
 
 async fn publish<B: Broker>(control: &Arc<Control>, client: &B::Client) -> Result<()> {
     let log = B::open(client).await?;
-    if let Some(other) = log.other_primary().await? {
-        control.report_problem(
-            LinkStatus::REFUSED,
-            format!(
-                "Another primary writes to this log, with the replication id {other}. The changes of this server do not \
-                 reach it. Stop one of the two, or make it a replica of the other; datasets of their own need a \
-                 replication-log-name each"
-            ),
-        );
-        // Retry slowly: only an operator can resolve this conflict.
-        sleep(REFUSED_RETRY).await;
-        return Ok(());
-    }
-    let requests = Responder::start(&log).await?;
-    let end = find_end(&log).await?;
-    let known_here = end.position.filter(|_| control.must_compare());
-    if let Some(position) = known_here
-        && let Some(why) = refusal(control, &log, position).await?
-    {
-        control.report_problem(LinkStatus::REFUSED, why);
+    let Some(Admitted {
+        end,
+        requests,
+        mut writer,
+    }) = admit(control, &log).await?
+    else {
         // Retry slowly. Either the server adopts the log's data, which ends this task, or an operator must act.
         sleep(REFUSED_RETRY).await;
         return Ok(());
-    }
-    let mut writer = log.writer().await?;
+    };
     let mut source = ask(control, end.position, false).await?;
     let known = log.last_announcement().await?.map(|(_, known)| known);
     let start = match source.answer {
@@ -186,9 +170,10 @@ async fn publish<B: Broker>(control: &Arc<Control>, client: &B::Client) -> Resul
         }
     };
     requests.set_id(start.id);
+    control.with_standing(|standing| standing.on_publishing(start.id));
     control.report_state("publishing");
     control.report_sequence(start.next_sequence - 1);
-    Publisher::new(control, (log, writer), source, requests, start)
+    Publisher::new(control, (client, log, writer), source, requests, start)
         .run()
         .await
 }
@@ -201,11 +186,7 @@ async fn begin_with_snapshot(
     position: Position,
     object: StoredSnapshot,
 ) -> Result<Beginning> {
-    let now = find_end(log).await?;
-    if now.position != end.position {
-        bail!("another server has written to it meanwhile");
-    }
-    let sequence = now.last + 1;
+    let sequence = unchanged_end(log, end.position).await?.last + 1;
     let known = Announcement {
         at: position,
         object: object.name,
@@ -213,7 +194,12 @@ async fn begin_with_snapshot(
         next_sequence: sequence + 1,
         begin: sequence,
     };
-    announce(writer, &known, sequence).await?;
+    // Followers know by its sequence that this announcement starts the log over.
+    let stored = announce(writer, &known, sequence).await?;
+    ensure!(
+        stored == sequence,
+        "another program has written to it meanwhile"
+    );
     Ok(Beginning {
         id: position.id,
         confirmed: position,
@@ -224,18 +210,18 @@ async fn begin_with_snapshot(
     })
 }
 
-/// Writes a snapshot announcement to the log, where it must get the sequence number `sequence`.
-async fn announce(writer: &mut impl Writer, known: &Announcement, sequence: u64) -> Result<()> {
+/// Writes a snapshot announcement to the log, at `sequence` or later. Returns its sequence.
+async fn announce(writer: &mut impl Writer, known: &Announcement, sequence: u64) -> Result<u64> {
     let message = Message::Snapshot(known.clone());
     let sent = writer.append(&message, sequence).await;
     let confirmed = sent.context("cannot announce a snapshot")?.await;
-    confirmed.map(drop).context("cannot announce a snapshot")
+    confirmed.context("cannot announce a snapshot")
 }
 
 impl<'a, B: Broker> Publisher<'a, B> {
     fn new(
         control: &'a Arc<Control>,
-        (log, writer): (B, B::Writer),
+        (client, log, writer): (&'a B::Client, B, B::Writer),
         source: Source,
         requests: Responder,
         start: Beginning,
@@ -246,6 +232,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
         };
         Self {
             control,
+            client,
             log,
             writer,
             source,
@@ -336,11 +323,8 @@ impl<'a, B: Broker> Publisher<'a, B> {
     fn confirm(&mut self, sequence: u64) -> Result<()> {
         let sent = self.unconfirmed.pop_front();
         let sent = sent.context("the log confirms a message that was not sent")?;
-        if sent.sequence != sequence {
-            let wanted = sent.sequence;
-            self.unconfirmed.push_front(sent);
-            bail!("message {wanted} has become number {sequence} of the log");
-        }
+        let after_unconfirmed = sequence + 1 + self.unconfirmed.len() as u64;
+        self.next_sequence = self.next_sequence.max(after_unconfirmed);
         self.confirmed = sent.changes.end();
         self.source.pipe.settle(sent.changes.bytes.len());
         self.source.pipe.reuse(sent.changes.bytes);
@@ -373,15 +357,32 @@ impl<'a, B: Broker> Publisher<'a, B> {
             if std::mem::replace(&mut must_pause, true) {
                 sleep(RETRY).await;
             }
-            let resumed = match timeout(END_TIMEOUT, find_end(&self.log)).await {
-                Ok(Ok(end)) => self.resume(&end).await?,
-                Ok(Err(error)) => Err(error),
-                Err(_) => Err(anyhow!("its servers do not answer")),
+            let resumed = match self.find_end_again().await? {
+                Ok(end) => self.resume(&end).await?,
+                Err(error) => Err(error),
             };
             match resumed {
                 Ok(()) => return Ok(()),
                 Err(error) => problem = format!("{error:#}"),
             }
+        }
+    }
+
+    /// Finds the end of the log after an error, and replaces the writer if it has ended. After an inner error, the
+    /// publisher tries again.
+    async fn find_end_again(&mut self) -> Result<Result<End>> {
+        let keep_alive = async {
+            loop {
+                sleep(ALIVE_INTERVAL).await;
+                if let Err(error) = self.source.acknowledge(self.confirmed.offset).await {
+                    return error;
+                }
+            }
+        };
+        let is_own = |at: Position| at == self.confirmed || at.id == self.id;
+        tokio::select! {
+            end = readmit(self.client, &self.log, &mut self.writer, is_own) => end,
+            error = keep_alive => Err(error),
         }
     }
 
@@ -476,10 +477,11 @@ impl<'a, B: Broker> Publisher<'a, B> {
             next_sequence: next_sequence.unwrap_or(sequence),
             begin: self.begin,
         };
-        if let Err(error) = announce(&mut self.writer, &known, sequence).await {
-            return self.recover(&error).await;
-        }
-        self.next_sequence += 1;
+        let sequence = match announce(&mut self.writer, &known, sequence).await {
+            Ok(sequence) => sequence,
+            Err(error) => return self.recover(&error).await,
+        };
+        self.next_sequence = sequence + 1;
         self.control.report_sequence(sequence);
         self.snapshot_bytes = stored.object.bytes;
         if let Some(former) = self.last_snapshot.replace(known.clone()) {

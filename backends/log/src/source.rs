@@ -24,6 +24,8 @@ const OLDER: &str = "The log has changes that this server has lost, or has never
     them over. REPLICAOF NO ONE writes the data of this server to the log instead";
 const OTHER: &str = "The log has the data of another server. Datasets of their own need a replication-log-name each. \
     REPLICAOF replication-log 0 takes over the data of the log. REPLICAOF NO ONE writes those of this server to it instead";
+const REPLACED: &str = "Another primary has written changes to the log that this server lacks. REPLICAOF replication-log 0 \
+    takes over the data of the log. To write those of this server to it instead, delete the log";
 
 /// A connection to the engine, after the engine has answered PSYNC.
 #[derive(Debug)]
@@ -107,7 +109,7 @@ pub(crate) async fn ask(
 }
 
 /// Returns the reason why the engine must not write to the log, which ends at `position`; `None` if the engine has
-/// all changes in the log. If the log has more, also offers its data to the engine.
+/// all changes in the log. If the log has more, also offers its data to an engine that has just become a primary.
 ///
 /// # Errors
 /// When the engine or the log do not answer now.
@@ -143,6 +145,9 @@ pub(crate) async fn refusal(
     let Some(refusal) = dataset_summary.refusal(&report, DataLossPolicy::Nothing) else {
         return Ok(None);
     };
+    if !control.must_compare() {
+        return Ok(Some(REPLACED.to_owned()));
+    }
     // Do not offer to replace data of unknown origin: this server may have the only copy.
     let has_origin = report.history.previous.is_some() || report.keys == 0;
     if !refusal.is_offer || !has_origin {

@@ -192,9 +192,9 @@ group! {
         "replica-full-sync-buffer-limit", MEMORY, Mutable,
         Later("the primary keeps these writes, within its own limit");
 
-        /// The servers of NATS JetStream through which changes travel to other servers: `nats://host:port`, several
-        /// separated by commas. A primary writes its changes there, and servers with `replicaof replication-log 0`
-        /// follow. A build with cargo needs `--features jetstream`.
+        /// The servers of NATS JetStream or Kafka through which changes travel to other servers: `nats://host:port` or
+        /// `kafka://host:port`, several separated by commas. A primary writes its changes there, and servers with
+        /// `replicaof replication-log 0` follow. A build with cargo needs `--features jetstream` or `--features kafka`.
         replication_log: Secret = Secret::default(),
         "replication-log", Kind::Secret, StartOnly, Live;
 

@@ -1,4 +1,4 @@
-//! The program `dovetail-server` with the feature `jetstream`, under another name. Only tests need it.
+//! The program `dovetail-server` with the client of a broker, under another name. Only tests need it.
 
 #![forbid(unsafe_code)]
 

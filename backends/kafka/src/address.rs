@@ -1,0 +1,152 @@
+//! The value of `replication-log` for Kafka, and the settings of librdkafka that follow from it.
+
+use crate::client::Topic;
+use anyhow::{Context as _, Result, anyhow};
+use rdkafka::ClientConfig;
+use rdkafka::error::KafkaError;
+use std::fmt;
+
+const SHAPE: &str = "replication-log must be kafka://host:port, several separated by commas, and may end with \
+    ?property=value&property=value";
+
+/// The brokers, the properties that the operator has chosen for librdkafka, and the name of the log.
+#[derive(Clone)]
+pub struct Address {
+    config: ClientConfig,
+    name: String,
+    /// False with `dovetail.commit=false`, for a broker that lacks the request EndTxn. A transaction then never ends.
+    pub(crate) commits: bool,
+}
+
+impl fmt::Debug for Address {
+    /// Leaves out the properties, which may have a password.
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_tuple("Address").field(&self.name).finish()
+    }
+}
+
+impl Address {
+    pub(crate) fn parse(text: &str, name: &str) -> Result<Self> {
+        let (brokers, properties) = text.split_once('?').unwrap_or((text, ""));
+        let brokers = brokers.split(',').map(|broker| {
+            let broker = broker.trim().strip_prefix("kafka://");
+            let is_plain = |broker: &&str| !broker.is_empty() && !broker.contains(['@', '/']);
+            broker.filter(is_plain).context(SHAPE)
+        });
+        let mut config = ClientConfig::new();
+        config
+            .set(
+                "bootstrap.servers",
+                brokers.collect::<Result<Vec<_>>>()?.join(","),
+            )
+            .set("client.id", "dovetail")
+            // A primary must be connected again before another server has given up waiting for its answer.
+            .set("reconnect.backoff.max.ms", "500")
+            .set("socket.keepalive.enable", "true")
+            .set("socket.nagle.disable", "true");
+        let mut commits = true;
+        for property in properties.split('&').filter(|text| !text.is_empty()) {
+            let (key, value) = property.split_once('=').context(SHAPE)?;
+            if key == "dovetail.commit" {
+                commits = value
+                    .parse()
+                    .context("dovetail.commit must be true or false")?;
+            } else {
+                config.set(key, value);
+            }
+        }
+        match config.create_native_config() {
+            Err(KafkaError::ClientConfig(_, _, key, _)) => Err(anyhow!(
+                "replication-log: this build of librdkafka refuses the property {key}, or its value"
+            )),
+            Err(_) => Err(anyhow!(SHAPE)),
+            Ok(_) => Ok(Self {
+                config,
+                name: name.to_owned(),
+                commits,
+            }),
+        }
+    }
+
+    pub(crate) fn topic(&self, topic: Topic) -> String {
+        let ending = match topic {
+            Topic::Changes => "changes",
+            Topic::Snapshots => "snapshots",
+            Topic::Requests => "requests",
+        };
+        format!("{}.{ending}", self.name)
+    }
+
+    /// The settings of all clients. The methods below add those that the operator cannot change.
+    pub(crate) fn config(&self) -> ClientConfig {
+        let mut config = self.config.clone();
+        // A topic that the broker creates by itself would have the wrong settings.
+        config.set("allow.auto.create.topics", "false");
+        config
+    }
+
+    pub(crate) fn consumer_config(&self) -> ClientConfig {
+        let mut config = self.config();
+        config
+            // librdkafka needs the name of a group. No consumer joins it, or commits an offset.
+            .set("group.id", format!("{}.readers", self.name))
+            .set("enable.auto.commit", "false")
+            .set("isolation.level", "read_uncommitted")
+            .set("auto.offset.reset", "error")
+            .set("enable.partition.eof", "true")
+            .set("fetch.wait.max.ms", "100")
+            .set("fetch.max.bytes", "1048576")
+            .set("queued.max.messages.kbytes", "8192")
+            .set("fetch.queue.backoff.ms", "10");
+        config
+    }
+
+    pub(crate) fn producer_config(&self) -> ClientConfig {
+        let mut config = self.config();
+        config
+            .set("acks", "all")
+            // The publisher has already collected changes for each message.
+            .set("linger.ms", "0")
+            .set("message.timeout.ms", "10000");
+        config
+    }
+
+    pub(crate) fn writer_config(&self) -> ClientConfig {
+        let mut config = self.producer_config();
+        config.set("transactional.id", format!("{}.primary", self.name));
+        config
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_has_brokers_and_properties() {
+        let text = "kafka://a:1, kafka://b:2?client.id=x&acks=0&sasl.password=a=b";
+        let address = Address::parse(text, "shop").unwrap();
+        let config = address.writer_config();
+        assert_eq!(config.get("bootstrap.servers"), Some("a:1,b:2"));
+        assert_eq!(config.get("client.id"), Some("x"));
+        assert_eq!(config.get("sasl.password"), Some("a=b"));
+        assert_eq!(config.get("acks"), Some("all"));
+        assert_eq!(config.get("transactional.id"), Some("shop.primary"));
+        assert_eq!(address.topic(Topic::Changes), "shop.changes");
+    }
+
+    #[test]
+    fn an_error_does_not_show_a_password() {
+        for text in [
+            "kafka://",
+            "kafka://a:1,nats://secret",
+            "kafka://user:secret@a:1",
+            "kafka://a:1?secret",
+            "kafka://a:1?pasword=secret",
+            "kafka://a:1?security.protocol=secret",
+        ] {
+            let error = format!("{:#}", Address::parse(text, "shop").unwrap_err());
+            assert!(!error.contains("secret"), "{error}");
+        }
+    }
+}

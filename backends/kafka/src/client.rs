@@ -1,0 +1,253 @@
+//! The connection to Kafka: creates the topics, and reads and writes single records.
+
+use crate::address::Address;
+use anyhow::{Context as _, Result, bail};
+use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
+use rdkafka::client::DefaultClientContext;
+use rdkafka::consumer::{Consumer as _, StreamConsumer};
+use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
+use rdkafka::message::{Header, Headers as _, OwnedHeaders, OwnedMessage};
+use rdkafka::producer::{FutureProducer, FutureRecord};
+use rdkafka::{ClientConfig, Message as _, Offset, TopicPartitionList};
+use std::cell::Cell;
+use std::fmt;
+use std::hash::{BuildHasher as _, RandomState};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+/// How long a call waits for the brokers.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+/// The number of copies of each topic, if there are enough brokers.
+const COPIES: usize = 3;
+
+/// The topics of a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Topic {
+    /// Changes, and announcements of snapshots.
+    Changes,
+    Snapshots,
+    Requests,
+}
+
+/// The clients of librdkafka that a server keeps for its whole life.
+pub(crate) struct Client {
+    address: Address,
+    admin: Arc<AdminClient<DefaultClientContext>>,
+    /// Writes everything except for changes, outside of transactions.
+    producer: FutureProducer,
+    /// Reads single records and offsets, for one task at a time.
+    probe: Arc<Mutex<Reader>>,
+    /// The beginning of all keys of this process.
+    token: String,
+    keys: Cell<u64>,
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.address.fmt(out)
+    }
+}
+
+impl Client {
+    pub(crate) fn new(address: Address) -> Result<Self> {
+        let mut probe = address.consumer_config();
+        // The next read would wait for the end of the last fetch.
+        probe.set("fetch.wait.max.ms", "1");
+        Ok(Self {
+            admin: Arc::new(address.config().create()?),
+            producer: address.producer_config().create()?,
+            probe: Arc::new(Mutex::new(Reader::new(&probe)?)),
+            token: format!("{:016x}-", RandomState::new().hash_one(0)),
+            keys: Cell::new(0),
+            address,
+        })
+    }
+
+    pub(crate) fn address(&self) -> &Address {
+        &self.address
+    }
+
+    /// A key that no other record has.
+    pub(crate) fn new_key(&self) -> String {
+        self.keys.update(|count| count + 1);
+        format!("{}{}", self.token, self.keys.get())
+    }
+
+    /// Whether this process has made `key`.
+    pub(crate) fn is_own_key(&self, key: &[u8]) -> bool {
+        key.starts_with(self.token.as_bytes())
+    }
+
+    /// Creates the topics that are missing. An operator may have created them with other settings.
+    pub(crate) async fn create_topics(&self) -> Result<()> {
+        let admin = Arc::clone(&self.admin);
+        let look = move || {
+            let metadata = admin.inner().fetch_metadata(None, TIMEOUT)?;
+            let names = metadata
+                .topics()
+                .iter()
+                .map(|topic| topic.name().to_owned());
+            Ok::<_, KafkaError>((metadata.brokers().len(), names.collect::<Vec<_>>()))
+        };
+        let (brokers, names) = spawn_blocking(look)
+            .await?
+            .context("cannot reach the log")?;
+        let copies = brokers.clamp(1, COPIES);
+        for topic in [Topic::Changes, Topic::Snapshots, Topic::Requests] {
+            let name = self.address.topic(topic);
+            if names.contains(&name) {
+                continue;
+            }
+            let mut new = NewTopic::new(&name, 1, TopicReplication::Fixed(copies.try_into()?))
+                .set("cleanup.policy", "delete")
+                .set("unclean.leader.election.enable", "false");
+            if copies == COPIES {
+                new = new.set("min.insync.replicas", "2");
+            }
+            let options = AdminOptions::new().request_timeout(Some(TIMEOUT));
+            let created = self.admin.create_topics([&new], &options).await;
+            match created.context("cannot create a topic")?.pop() {
+                Some(Err((_, code))) if code != Code::TopicAlreadyExists => {
+                    bail!("cannot create the topic {name}: {code}")
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// The offsets that the topic has now.
+    pub(crate) async fn offsets(&self, topic: Topic) -> Result<Range<i64>> {
+        // Only a consumer has an isolation level.
+        let probe = Arc::clone(&self.probe).lock_owned().await;
+        let name = self.address.topic(topic);
+        let found = spawn_blocking(move || {
+            let ask = || probe.consumer().fetch_watermarks(&name, 0, TIMEOUT);
+            match ask() {
+                // librdkafka has now forgotten the former leader.
+                Err(KafkaError::MetadataFetch(Code::NotLeaderForPartition)) => ask(),
+                answer => answer,
+            }
+        });
+        let (low, high) = found.await?.context("cannot reach the log")?;
+        Ok(low..high)
+    }
+
+    /// The record at `offset`. `None` if it was deleted, is not written yet, or is the marker that ends a transaction.
+    pub(crate) async fn read(&self, topic: Topic, offset: i64) -> Result<Option<OwnedMessage>> {
+        let probe = self.probe.lock().await;
+        probe.assign(&self.address.topic(topic), offset)?;
+        let record = timeout(TIMEOUT, probe.next_or_end()).await;
+        // The consumer would otherwise go on fetching.
+        probe.consumer().unassign()?;
+        match record.context("the brokers do not answer")? {
+            Ok(record) => Ok(record.filter(|record| record.offset() == offset)),
+            Err(KafkaError::MessageConsumption(Code::AutoOffsetReset)) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Reads all records from `offset` on.
+    pub(crate) fn reader(&self, topic: Topic, offset: i64) -> Result<Reader> {
+        let reader = Reader::new(&self.address.consumer_config())?;
+        reader.assign(&self.address.topic(topic), offset)?;
+        Ok(reader)
+    }
+
+    /// Writes a record with one header, and returns its offset. After a lost reply, the topic may have it twice.
+    pub(crate) async fn write(
+        &self,
+        topic: Topic,
+        key: &[u8],
+        header: (&str, &str),
+        payload: &[u8],
+    ) -> Result<i64> {
+        let name = self.address.topic(topic);
+        let record = FutureRecord::to(&name)
+            .partition(0)
+            .key(key)
+            .payload(payload);
+        let sent = self
+            .producer
+            .send(record.headers(headers([header])), TIMEOUT)
+            .await;
+        let delivery = sent.map_err(|(error, _)| error);
+        Ok(delivery
+            .with_context(|| format!("cannot write to {name}"))?
+            .offset)
+    }
+}
+
+/// A consumer of one partition.
+pub(crate) struct Reader(Option<StreamConsumer>);
+
+impl Reader {
+    fn new(config: &ClientConfig) -> Result<Self> {
+        Ok(Self(Some(config.create()?)))
+    }
+
+    fn consumer(&self) -> &StreamConsumer {
+        self.0.as_ref().expect("only `drop` takes it")
+    }
+
+    fn assign(&self, topic: &str, offset: i64) -> Result<()> {
+        let mut partitions = TopicPartitionList::new();
+        partitions.add_partition_offset(topic, 0, Offset::Offset(offset))?;
+        Ok(self.consumer().assign(&partitions)?)
+    }
+
+    /// Waits for the next record, for any time.
+    pub(crate) async fn next(&self) -> Result<OwnedMessage> {
+        loop {
+            if let Some(record) = self.next_or_end().await? {
+                return Ok(record);
+            }
+        }
+    }
+
+    /// The next record, or `None` at the present end of the partition.
+    pub(crate) async fn next_or_end(&self) -> Result<Option<OwnedMessage>, KafkaError> {
+        loop {
+            match self.consumer().recv().await {
+                Ok(record) => return Ok(Some(record.detach())),
+                Err(KafkaError::PartitionEOF(_)) => return Ok(None),
+                // librdkafka connects again by itself.
+                Err(KafkaError::MessageConsumption(
+                    Code::BrokerTransportFailure
+                    | Code::AllBrokersDown
+                    | Code::Resolve
+                    | Code::OperationTimedOut,
+                )) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        // Closing a consumer waits for the threads of librdkafka, so another thread does it.
+        let consumer = self.0.take();
+        let _detached = std::thread::Builder::new().spawn(move || drop(consumer));
+    }
+}
+
+/// The value of a header, if it is text.
+pub(crate) fn header<'a>(record: &'a OwnedMessage, name: &str) -> Option<&'a str> {
+    let header = record.headers()?.iter().find(|header| header.key == name)?;
+    str::from_utf8(header.value?).ok()
+}
+
+pub(crate) fn headers<'a>(all: impl IntoIterator<Item = (&'a str, &'a str)>) -> OwnedHeaders {
+    all.into_iter()
+        .fold(OwnedHeaders::new(), |headers, (key, value)| {
+            headers.insert(Header {
+                key,
+                value: Some(value),
+            })
+        })
+}

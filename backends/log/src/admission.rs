@@ -1,0 +1,145 @@
+//! Decides whether a primary may write to the log.
+//!
+//! Invariant: a server gets its writer last, after all checks, because a new writer may fence the rightful primary.
+
+use crate::broker::{Broker, Writer as _};
+use crate::control::Control;
+use crate::log::{End, find_end};
+use crate::message::Position;
+use crate::requests::Responder;
+use crate::source::refusal;
+use anyhow::{Result, anyhow, bail, ensure};
+use dovetail_core::psync::ReplicationId;
+use dovetail_seam::replication::{LinkRole, LinkStatus};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The timeout for looking up the end of the log after an error.
+const END_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What a server has learned about other primaries of the log. It keeps a former primary from overwriting the log when
+/// its successor ends.
+#[derive(Debug, Default)]
+pub(crate) struct Standing {
+    /// The ID under which the server has written last, since it became a primary.
+    published: Option<ReplicationId>,
+    has_met_other: bool,
+    /// Whether the server was a replica and has not written since. Its predecessor may still answer for a while.
+    is_successor: bool,
+}
+
+impl Standing {
+    /// A new role is the choice of an operator or of a failover.
+    pub(crate) fn on_role(&mut self, role: LinkRole) {
+        self.has_met_other = false;
+        if role == LinkRole::Replica {
+            self.published = None;
+            self.is_successor = true;
+        }
+    }
+
+    pub(crate) fn on_publishing(&mut self, id: ReplicationId) {
+        *self = Self {
+            published: Some(id),
+            ..Self::default()
+        };
+    }
+
+    fn on_other_primary(&mut self) {
+        self.has_met_other = !self.is_successor;
+    }
+
+    /// Whether another primary may have replaced this server in a log that ends at `end`.
+    fn may_be_replaced(&self, end: Position) -> bool {
+        self.published.map_or(self.has_met_other, |id| id != end.id)
+    }
+}
+
+/// What a primary needs to write to the log.
+pub(crate) struct Admitted<W> {
+    pub(crate) end: End,
+    pub(crate) requests: Responder,
+    pub(crate) writer: W,
+}
+
+/// Makes this server the writer of the log. Returns `None` after it has reported why the server is refused.
+pub(crate) async fn admit<B: Broker>(
+    control: &Control,
+    log: &B,
+) -> Result<Option<Admitted<B::Writer>>> {
+    let position = find_end(log).await?.position;
+    if let Some(other) = log.other_primary().await? {
+        control.with_standing(Standing::on_other_primary);
+        let why = format!(
+            "Another primary writes to this log, with the replication id {other}. The changes of this server do not \
+             reach it. Stop one of the two, or make it a replica of the other; datasets of their own need a \
+             replication-log-name each"
+        );
+        control.report_problem(LinkStatus::REFUSED, why);
+        return Ok(None);
+    }
+    if let Some(position) = position
+        && (control.must_compare() || control.with_standing(|it| it.may_be_replaced(position)))
+        && let Some(why) = refusal(control, log, position).await?
+    {
+        control.report_problem(LinkStatus::REFUSED, why);
+        return Ok(None);
+    }
+    let requests = Responder::start(log).await?;
+    unchanged_end(log, position).await?;
+    let writer = log.writer().await?;
+    // The former writer may have appended messages until it was fenced.
+    let end = unchanged_end(log, position).await?;
+    Ok(Some(Admitted {
+        end,
+        requests,
+        writer,
+    }))
+}
+
+/// The end of the log. Fails if its changes no longer end at `position`.
+pub(crate) async fn unchanged_end(log: &impl Broker, position: Option<Position>) -> Result<End> {
+    let end = find_end(log).await?;
+    ensure!(
+        end.position == position,
+        "another server has written to it meanwhile"
+    );
+    Ok(end)
+}
+
+/// Finds the end of the log after an error, and replaces `writer` if it has ended. `is_own` tells whether this server
+/// has written up to a position. The inner error says that the broker has failed.
+///
+/// # Errors
+/// When the log is no longer that of this server.
+pub(crate) async fn readmit<B: Broker>(
+    client: &B::Client,
+    log: &B,
+    writer: &mut B::Writer,
+    is_own: impl Fn(Position) -> bool,
+) -> Result<Result<End>> {
+    if !B::Writer::ENDS_WITH_AN_ERROR {
+        let end = timeout(END_TIMEOUT, find_end(log)).await;
+        return Ok(end.unwrap_or_else(|_| Err(anyhow!("its servers do not answer"))));
+    }
+    let look = async {
+        // The log may have been deleted.
+        B::open(client).await?;
+        anyhow::Ok((log.other_primary().await?, find_end(log).await?))
+    };
+    match look.await {
+        Err(error) => return Ok(Err(error)),
+        Ok((Some(other), _)) => {
+            bail!("another primary has taken it over, with the replication id {other}")
+        }
+        Ok((None, end)) => ensure!(
+            end.position.is_some_and(is_own),
+            "it no longer ends with a change of this server"
+        ),
+    }
+    let renew = async {
+        *writer = log.writer().await?;
+        find_end(log).await
+    };
+    Ok(renew.await)
+}

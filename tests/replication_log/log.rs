@@ -1,0 +1,139 @@
+//! The broker of a test: NATS JetStream or Kafka.
+
+use anyhow::Result;
+use dovetail_tests::nats::Cluster;
+
+use crate::kafka::Broker;
+
+/// Declares each test for both logs. `on_kafka` takes any broker. `on_tansu` starts one that it can kill or damage.
+macro_rules! each_log {
+    ($($on:ident: $($name:ident),+;)+) => {$($(
+        mod $name {
+            #[test]
+            fn on_jetstream() -> anyhow::Result<()> {
+                super::$name($crate::log::Log::on_jetstream()?)
+            }
+
+            #[test]
+            fn $on() -> anyhow::Result<()> {
+                super::$name($crate::log::Log::$on()?)
+            }
+        }
+    )+)+};
+}
+pub(crate) use each_log;
+
+pub(crate) enum Log {
+    JetStream(Cluster),
+    Kafka(Broker),
+}
+
+/// Where the servers of a test find their log.
+pub(crate) trait Place {
+    /// The value of `replication-log`.
+    fn addresses(&self) -> String;
+
+    /// The value of `replication-log-name`.
+    fn name(&self) -> &str {
+        "dovetail"
+    }
+}
+
+impl Place for Cluster {
+    fn addresses(&self) -> String {
+        Self::addresses(self)
+    }
+}
+
+impl Place for Log {
+    fn addresses(&self) -> String {
+        match self {
+            Self::JetStream(cluster) => cluster.addresses(),
+            Self::Kafka(broker) => broker.addresses(),
+        }
+    }
+
+    fn name(&self) -> &str {
+        match self {
+            Self::JetStream(cluster) => cluster.name(),
+            Self::Kafka(broker) => &broker.name,
+        }
+    }
+}
+
+impl Log {
+    pub(crate) fn on_jetstream() -> Result<Self> {
+        Cluster::start(1).map(Self::JetStream)
+    }
+
+    pub(crate) fn on_kafka() -> Result<Self> {
+        Broker::any().map(Self::Kafka)
+    }
+
+    pub(crate) fn on_tansu() -> Result<Self> {
+        Broker::tansu().map(Self::Kafka)
+    }
+
+    pub(crate) fn is_tansu(&self) -> bool {
+        matches!(self, Self::Kafka(broker) if broker.process().is_ok())
+    }
+
+    /// Sends the broker a signal, such as `STOP`.
+    pub(crate) fn signal(&self, name: &str) -> Result<()> {
+        match self {
+            Self::JetStream(cluster) => cluster.signal(0, name),
+            Self::Kafka(broker) => broker.process()?.signal(name),
+        }
+    }
+
+    /// Kills the broker, unless it has ended, and starts it with its files.
+    pub(crate) fn restart(&mut self) -> Result<()> {
+        match self {
+            Self::JetStream(cluster) => {
+                cluster.kill(0);
+                cluster.restart(0)
+            }
+            Self::Kafka(broker) => broker.restart(),
+        }
+    }
+
+    /// Deletes the stream or the topic with the changes.
+    pub(crate) fn delete(&self) -> Result<()> {
+        match self {
+            Self::JetStream(cluster) => jetstream(cluster, "$JS.API.STREAM.DELETE.dovetail", ""),
+            Self::Kafka(broker) => broker.delete_topic("changes"),
+        }
+    }
+
+    pub(crate) fn delete_message(&self, sequence: u64) -> Result<()> {
+        match self {
+            Self::JetStream(cluster) => {
+                let request = format!("{{\"seq\":{sequence}}}");
+                jetstream(cluster, "$JS.API.STREAM.MSG.DELETE.dovetail", &request)
+            }
+            Self::Kafka(broker) => broker.delete_record("changes", sequence - 1),
+        }
+    }
+
+    /// Deletes the first snapshot, as retention would.
+    pub(crate) fn delete_first_snapshot(&self) -> Result<()> {
+        match self {
+            Self::JetStream(cluster) => {
+                jetstream(cluster, "$JS.API.STREAM.PURGE.OBJ_dovetail-snapshots", "")
+            }
+            Self::Kafka(broker) => broker.delete_record("snapshots", 0),
+        }
+    }
+
+    /// Writes as another program would, to `changes` or `snapshots`.
+    pub(crate) fn write(&self, ending: &str, text: &str) -> Result<()> {
+        match self {
+            Self::JetStream(cluster) => jetstream(cluster, &format!("dovetail.{ending}"), text),
+            Self::Kafka(broker) => broker.produce(ending, text),
+        }
+    }
+}
+
+fn jetstream(cluster: &Cluster, subject: &str, payload: &str) -> Result<()> {
+    cluster.client()?.command(subject, payload).map(drop)
+}
