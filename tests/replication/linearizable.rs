@@ -7,13 +7,15 @@ use dovetail_tests::replicas::{
     await_replication, await_same_offset, ensure_same_digests, replicate_from,
 };
 use dovetail_tests::setup::Setup;
-use dovetail_tests::{Launch, Server, one_poller};
+use dovetail_tests::{Launch, Server, one_poller, until};
 
 one_poller! {
     a_deposed_primary_answers_no_read,
     a_nominee_that_is_behind_copies_the_writes_that_it_lacks,
     a_replica_answers_reads_only_if_old_data_are_accepted,
     a_client_that_quits_gets_its_replies,
+    a_slow_command_does_not_use_up_the_time_of_the_replicas,
+    a_server_that_restarts_from_an_older_snapshot_has_no_vote,
     a_majority_that_restarts_from_synced_aofs_serves_again,
     servers_that_may_have_lost_writes_wait_for_all_members,
     a_primary_that_has_lost_its_disk_gets_the_data_back,
@@ -78,6 +80,11 @@ fn a_deposed_primary_answers_no_read(setup: &Setup) -> Result<()> {
         replicate_from(old, new.port())?;
         let reply = reader.read()?.text();
         ensure!(reply.starts_with("READONLY "), "lease {lease}: {reply}");
+        for request in ["WATCH owner", "MULTI"] {
+            reader.expect(request, OK)?;
+        }
+        let reply = reader.say("EXEC")?.text();
+        ensure!(reply.starts_with("EXECABORT "), "{reply}");
         ensure_same_digests(&[new, old, other])?;
     }
     Ok(())
@@ -128,6 +135,31 @@ fn a_client_that_quits_gets_its_replies(setup: &Setup) -> Result<()> {
             ensure!(client.read_to_close()?.is_empty());
         }
     }
+    Ok(())
+}
+
+fn a_slow_command_does_not_use_up_the_time_of_the_replicas(setup: &Setup) -> Result<()> {
+    let shard = start(setup.launch())?;
+    let mut client = shard.servers[0].client()?;
+    client.expect("CONFIG SET repl-ack-timeout-ms 1000", OK)?;
+    // On a slow machine the replicas may really be late.
+    until("a reply after a slow command", || {
+        client.send_raw(b"DEBUG SLEEP 1.1\r\nGET owner\r\n")?;
+        Ok((client.read_many(2)?[1].text() == "ann").then_some(()))
+    })
+}
+
+fn a_server_that_restarts_from_an_older_snapshot_has_no_vote(setup: &Setup) -> Result<()> {
+    let shard = start(setup.launch())?;
+    await_same_offset(&shard.all())?;
+    let mut client = shard.servers[1].client()?;
+    client.expect("SAVE", OK)?;
+    client.expect("CONFIG SET appendonly yes appendfsync always", OK)?;
+    await_field(&shard.servers[1], "quorum_durable", |it| it == "1")?;
+    let servers = restart_all(shard)?;
+    let mut client = servers[1].client()?;
+    field(&mut client, "quorum_position")?;
+    ensure!(field(&mut client, "quorum_has_vote")? == "0");
     Ok(())
 }
 

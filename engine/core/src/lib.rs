@@ -323,6 +323,9 @@ impl Machine for Engine {
                 log_slow_replies(server, now);
             }
         }
+        if server.replication.waits_for_acks() {
+            client::start_reply_timeouts(server, now.monotonic);
+        }
         let sleep = if is_script_ready(server) || server.shutdown.is_requested() {
             Micros(0)
         } else {

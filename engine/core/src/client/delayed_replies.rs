@@ -257,6 +257,14 @@ impl DelayedReplies {
         }
     }
 
+    /// Lets the replies that were delayed at the time `began` count as delayed since `now`.
+    pub(super) fn start_timeout(&mut self, began: Micros, now: Micros) {
+        let newest = self.batches.iter_mut().rev();
+        for batch in newest.take_while(|batch| batch.since == began) {
+            batch.since = now;
+        }
+    }
+
     /// Whether a reply was delayed before the time `before`.
     pub(super) fn is_older_than(&self, before: Micros) -> bool {
         self.batches

@@ -36,6 +36,6 @@ pub(crate) use output::Outputs;
 pub(crate) use pause::{HeldSlots, PauseScope, WritePause, pause_writes, resume_writes};
 pub(crate) use postponed::Awaited;
 pub(crate) use read::{Origin, Requests};
-pub(crate) use reply::send_all_replies;
+pub(crate) use reply::{send_all_replies, start_reply_timeouts};
 pub(crate) use session::{Session, SessionFlags};
 pub(crate) use table::Clients;

@@ -16,6 +16,8 @@ use dovetail_seam::machine::Machine as _;
 /// The error for a write that too few replicas have acknowledged.
 const UNCERTAIN: &[u8] =
     b"-UNCERTAIN Too few replicas have acknowledged this write in time. It may or may not take effect.\r\n";
+/// A shorter iteration is not worth correcting timeouts for.
+const LONG_ITERATION: Micros = Micros::from_millis(5);
 
 /// The error line for a read that no majority has confirmed.
 fn unconfirmed_read(is_in_cluster: bool) -> String {
@@ -88,6 +90,21 @@ fn send_delayed_replies(
         !is_over
     });
     server.outputs.delayed = delayed_conns;
+}
+
+/// Lets the timeouts of the replies that this iteration has delayed begin at its end, `now`. Otherwise a slow command would
+/// fail before any replica could answer.
+pub(crate) fn start_reply_timeouts(server: &mut ServerState, now: Micros) {
+    let began = server.now.monotonic;
+    if now.minus(began) < LONG_ITERATION {
+        return;
+    }
+    server.replication.start_round_timeout(began, now);
+    for id in &server.outputs.delayed {
+        if let Some(conn) = server.clients.get_mut(*id) {
+            conn.delayed.start_timeout(began, now);
+        }
+    }
 }
 
 /// Whether replies of this iteration may have to wait: for the AOF, for replicas, or for `nodes.conf`.

@@ -114,7 +114,7 @@ impl Replicator {
             } => {
                 let place = place.map(|place| *place);
                 begin_role(server, place, has_aof, marker.is_some());
-                quorum::on_loaded(server, marker);
+                quorum::on_loaded(server, marker, has_aof);
                 record_expired(&mut server.propagation, &server.config, &expired);
                 server.host.on_ready(&server.config);
             }

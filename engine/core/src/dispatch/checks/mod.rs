@@ -40,7 +40,7 @@ use super::request_info::{
 use crate::client::{Awaited, PauseScope, SessionFlags};
 use crate::evict::{Eviction, OUT_OF_MEMORY};
 use crate::persistence::PersistenceRestriction;
-use crate::replication::{FailoverPhase, ReplicationId, ReplicationRestriction};
+use crate::replication::{FailoverPhase, ReplicationId, ReplicationRestriction, no_quorum_error};
 use dovetail_acl::DeniedIn;
 use dovetail_base::hash_slot::slot_of;
 use dovetail_base::number::parse_u64;
@@ -193,7 +193,7 @@ pub(crate) fn admit_client(
     let request = request_flags(ctx, command, args);
     check_persistence(ctx, command, request)?;
     check_role(ctx, request)?;
-    if ctx.server.replication.is_linearizable() && request.any.intersects(USES_DATA) {
+    if ctx.server.replication.is_linearizable() && uses_data(ctx, command, args, request) {
         check_linearizable(ctx, flags, command)?;
     }
     // A replica's commands are postponed only if they write: it must still acknowledge earlier changes during a
@@ -316,11 +316,11 @@ fn check_persistence(
 fn check_role(ctx: &ServerCtx<'_>, request: RequestFlags) -> Result<(), CmdError> {
     let writes = request.any.intersects(Flags::WRITE);
     let is_refused = match ctx.server.replication.restriction() {
-        ReplicationRestriction::None => false,
+        // `check_linearizable` decides about the second.
+        ReplicationRestriction::None | ReplicationRestriction::NoQuorum { .. } => false,
         ReplicationRestriction::Stale { .. } | ReplicationRestriction::BehindReplica => {
             !request.all.intersects(Flags::STALE)
         }
-        ReplicationRestriction::NoQuorum { .. } => request.any.intersects(USES_DATA),
         _ => writes,
     };
     if is_refused {
@@ -331,12 +331,28 @@ fn check_role(ctx: &ServerCtx<'_>, request: RequestFlags) -> Result<(), CmdError
     }
 }
 
+/// Whether a request reads or writes the dataset. An EXEC that checks keys reads it too.
+fn uses_data(
+    ctx: &ServerCtx<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+    request: RequestFlags,
+) -> bool {
+    let session = ctx.server.clients.session(ctx.conn);
+    let watches = || session.is_some_and(|it| !it.transaction().watched().is_empty());
+    request.any.intersects(USES_DATA) || (runs_queue(ctx, command) && (args.len() > 1 || watches()))
+}
+
 /// Refuses a request that uses data of a linearizable shard, if no majority could confirm its reply.
 fn check_linearizable(
     ctx: &ServerCtx<'_>,
     flags: SessionFlags,
     command: CommandId,
 ) -> Result<(), CmdError> {
+    if let ReplicationRestriction::NoQuorum { is_in_cluster } = ctx.server.replication.restriction()
+    {
+        return Err(CmdError::fixed(no_quorum_error(is_in_cluster)));
+    }
     // A client of a deposed primary does not know that it talks to a replica.
     let accepts_old_data = flags.intersects(SessionFlags::READS_REPLICA)
         || ctx.config.replication.quorum_replica_reads;

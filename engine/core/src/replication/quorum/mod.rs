@@ -176,11 +176,11 @@ impl Replication {
     }
 }
 
-/// Begins after the stored dataset was loaded. It ends with `marker`.
-pub(super) fn on_loaded(server: &mut ServerState, marker: Option<Marker>) {
+/// Begins after the stored dataset was loaded. It ends with `marker`; `has_aof` says that it is that of the AOF.
+pub(super) fn on_loaded(server: &mut ServerState, marker: Option<Marker>, has_aof: bool) {
     // In another mode the file is opened too, to record that the marker no longer describes the data.
     if server.replication.is_linearizable() || marker.is_some() {
-        open(server, marker);
+        open(server, marker, has_aof);
     }
     if !server.replication.is_linearizable() {
         close(server);
@@ -188,7 +188,7 @@ pub(super) fn on_loaded(server: &mut ServerState, marker: Option<Marker>) {
     server.update_restriction();
 }
 
-fn open(server: &mut ServerState, marker: Option<Marker>) {
+fn open(server: &mut ServerState, marker: Option<Marker>, has_aof: bool) {
     let now = server.now.monotonic;
     let (file, stored) = PromiseFile::open(server);
     let voter = Voter::restarted(
@@ -196,7 +196,8 @@ fn open(server: &mut ServerState, marker: Option<Marker>) {
         stored.promise,
         stored.shard,
         marker,
-        stored.is_durable,
+        // A snapshot may be older than the AOF that the file speaks of.
+        stored.is_durable && has_aof,
     );
     let mut quorum = Quorum {
         is_durable: stored.is_durable && voter.is_complete(),
@@ -315,7 +316,7 @@ fn switch_mode(server: &mut ServerState) {
         return;
     }
     if server.replication.needs_majority {
-        open(server, None);
+        open(server, None, false);
     } else {
         close(server);
     }

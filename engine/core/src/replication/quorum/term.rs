@@ -36,6 +36,8 @@ struct Round {
     /// When the iteration began, and when the request was written, by the clock that is read in between.
     began: Micros,
     began_ns: u64,
+    /// From this time on, the round counts towards `repl-ack-timeout-ms`.
+    sent: Micros,
 }
 
 /// The state of the primary of an epoch.
@@ -113,7 +115,7 @@ impl Term {
         match self.pending.front() {
             None => self.last.began.plus(HEARTBEAT),
             Some(_) if self.is_overdue => NEVER,
-            Some(oldest) => oldest.began.plus(ack_timeout(server)),
+            Some(oldest) => oldest.sent.plus(ack_timeout(server)),
         }
     }
 }
@@ -162,6 +164,14 @@ impl Replication {
             return true;
         }
         false
+    }
+
+    /// Notes that the round of the iteration that `began` then was sent only `now`.
+    pub(crate) fn start_round_timeout(&mut self, began: Micros, now: Micros) {
+        let round = self.term_mut().and_then(|term| term.pending.back_mut());
+        if let Some(round) = round.filter(|round| round.sent == began) {
+            round.sent = now;
+        }
     }
 
     /// The offset up to which a majority has confirmed rounds of the present epoch.
@@ -252,6 +262,7 @@ pub(crate) fn begin_round(server: &mut ServerState) {
         records_end: server.propagation.last_record_end(),
         began: server.now.monotonic,
         began_ns: (server.clock_ns)(),
+        sent: server.now.monotonic,
     };
     if let Some(term) = server.replication.term_mut() {
         term.pending.push_back(round);
@@ -303,7 +314,7 @@ pub(super) fn count_acknowledgements(server: &mut ServerState) {
         return;
     };
     while term.pending.pop_front_if(|it| it.end <= released).is_some() {}
-    let is_overdue = term.pending.front().is_some_and(|it| it.began <= overdue);
+    let is_overdue = term.pending.front().is_some_and(|it| it.sent <= overdue);
     if std::mem::replace(&mut term.is_overdue, is_overdue) != is_overdue {
         if is_overdue {
             let line = "Too few replicas acknowledge: this primary refuses reads and writes";
