@@ -36,6 +36,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
 
 pub(crate) const DOWNTIME: &str = "write downtime, ms";
 const AFTER_SUSPICION: &str = "write downtime after the first suspicion, ms";
+const AFTER_DETECTION: &str = "downtime after detection ms";
 pub(crate) const SUSPECTED: &str = "suspected ms";
 pub(crate) const DETECTED: &str = "detected ms";
 pub(crate) const ELECTED: &str = "elected ms";
@@ -114,10 +115,10 @@ fn fail_over(mut deployment: Deployment, row: &mut Row) -> Result<()> {
             .filter(|&&(step, at)| step == label && at >= begin);
         row.detail(label, ends.map(|&(_, at)| at).min().map(millis));
     }
-    row.lower_is_better(
-        AFTER_SUSPICION,
-        row.value_of(SUSPECTED).map(|at| downtime - at),
-    );
+    let [after_suspicion, after_detection] =
+        [SUSPECTED, DETECTED].map(|step| row.value_of(step).map(|at| downtime - at));
+    row.lower_is_better(AFTER_SUSPICION, after_suspicion);
+    row.detail(AFTER_DETECTION, after_detection);
     Ok(())
 }
 

@@ -26,7 +26,7 @@ use crate::parameters::{Parameter, Role};
 use crate::plugins::{self, LOG, WAIT};
 use crate::record::Row;
 use crate::round::{Benchmark, Trial};
-use crate::server::{Kind, Server};
+use crate::server::Kind;
 
 const ACK: Parameter = Parameter::text(
     "ack",
@@ -255,7 +255,12 @@ struct Probe {
 
 impl Probe {
     fn connect(group: &Group) -> Result<Self> {
-        let replicas = group.replicas.iter().map(Server::client);
+        let replicas = group.replicas.iter().map(|replica| {
+            let mut client = replica.client()?;
+            // A replica of a linearizable shard answers reads only after this. Other servers may reject it.
+            client.ask(&["READONLY"])?;
+            Ok(client)
+        });
         Ok(Self {
             primary: group.primary.client()?,
             replicas: replicas.collect::<Result<_>>()?,
