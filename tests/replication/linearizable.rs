@@ -14,6 +14,8 @@ one_poller! {
     a_nominee_that_is_behind_copies_the_writes_that_it_lacks,
     a_replica_answers_reads_only_if_old_data_are_accepted,
     a_client_that_quits_gets_its_replies,
+    requests_before_psync_need_a_majority_too,
+    a_nominee_evicts_no_keys,
     a_slow_command_does_not_use_up_the_time_of_the_replicas,
     a_server_that_restarts_from_an_older_snapshot_has_no_vote,
     a_majority_that_restarts_from_synced_aofs_serves_again,
@@ -138,6 +140,31 @@ fn a_client_that_quits_gets_its_replies(setup: &Setup) -> Result<()> {
     Ok(())
 }
 
+fn requests_before_psync_need_a_majority_too(setup: &Setup) -> Result<()> {
+    let shard = start(setup.launch())?;
+    shard.reach(&[false, false]);
+    let mut client = shard.servers[0].client()?;
+    client.send_raw(b"GET owner\r\nPSYNC ? -1\r\n")?;
+    let mut ruler = shard.servers[0].client()?;
+    await_field(&shard.servers[0], "connected_slaves", |it| it == "3")?;
+    ruler.expect("CONFIG SET repl-ack-timeout-ms 1", OK)?;
+    let reply = client.read()?.text();
+    ensure!(reply.starts_with("READONLY No majority"), "{reply}");
+    Ok(())
+}
+
+fn a_nominee_evicts_no_keys(setup: &Setup) -> Result<()> {
+    let shard = start(setup.launch())?;
+    await_same_offset(&shard.all())?;
+    nominate(&shard.servers[1], &[])?;
+    let mut client = shard.servers[1].client()?;
+    client.expect("CONFIG SET maxmemory-policy allkeys-lru maxmemory 1", OK)?;
+    client.expect("PING", "+PONG\r\n")?;
+    ensure!(field(&mut client, "evicted_keys")? == "0");
+    ensure!(field(&mut client, "quorum_has_vote")? == "0");
+    Ok(())
+}
+
 fn a_slow_command_does_not_use_up_the_time_of_the_replicas(setup: &Setup) -> Result<()> {
     let shard = start(setup.launch())?;
     let mut client = shard.servers[0].client()?;
@@ -159,7 +186,7 @@ fn a_server_that_restarts_from_an_older_snapshot_has_no_vote(setup: &Setup) -> R
     let servers = restart_all(shard)?;
     let mut client = servers[1].client()?;
     field(&mut client, "quorum_position")?;
-    ensure!(field(&mut client, "quorum_has_vote")? == "0");
+    ensure!(field(&mut client, "quorum_complete")? == "0");
     Ok(())
 }
 
@@ -252,6 +279,9 @@ fn failover_swaps_the_roles_without_a_full_resync(setup: &Setup) -> Result<()> {
     new.client()?.expect("SET owner bob", OK)?;
     ensure_same_digests(&[new, old, other])?;
     ensure!(field(&mut new.client()?, "sync_full")? == "0");
+    until("the condition", || {
+        Ok(old.log().contains("Alert (members-chained)").then_some(()))
+    })?;
     ensure_error(old, "GET owner", "READONLY ")
 }
 

@@ -228,8 +228,11 @@ impl Eviction {
 
         let is_known = self.limit == limit;
         let clients = &*ctx.server.clients;
-        // Commands that a pause holds back, and a suspended script, must find the dataset unchanged.
-        let may_remove = !clients.is_paused() && ctx.server.scripts.busy.is_none();
+        // Commands that a pause holds back, and a suspended script, must find the dataset unchanged. A nominee may
+        // yet become a replica.
+        let may_remove = !clients.is_paused()
+            && !ctx.server.replication.is_nominee()
+            && ctx.server.scripts.busy.is_none();
         debug_assert!(
             excess == 0 || limit > 0,
             "without a limit no key may be evicted"

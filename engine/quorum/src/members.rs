@@ -44,6 +44,18 @@ impl Members {
         self.present.iter().chain(&self.next).copied()
     }
 
+    /// Whether `id` is in one of the sets.
+    #[must_use]
+    pub fn contains(&self, id: ServerId) -> bool {
+        self.iter().any(|member| member == id)
+    }
+
+    /// Whether there is one set, of which a plain majority counts.
+    #[must_use]
+    pub const fn is_settled(&self) -> bool {
+        self.next.is_empty() && !self.are_founders
+    }
+
     /// Whether the members for which `agrees` holds are a majority.
     pub fn has_majority(&self, agrees: impl Fn(ServerId) -> bool) -> bool {
         if self.are_founders {

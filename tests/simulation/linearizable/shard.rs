@@ -94,7 +94,7 @@ impl Shard {
         let runs = |id: &str| infos.iter().any(|info| field(info, "quorum_id") == id);
         let has_vote = |info: &String| {
             let members = field(info, "quorum_members");
-            field(info, "quorum_has_vote") != "0"
+            field(info, "quorum_complete") != "0"
                 && members == field(primary, "quorum_members")
                 && members.split(',').all(runs)
         };

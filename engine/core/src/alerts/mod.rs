@@ -14,7 +14,7 @@ use crate::ctx::ServerCtx;
 use crate::memory::reason_to_stop_replica;
 use crate::persistence::PersistenceRestriction;
 use crate::replication::{ReplicationRestriction, replica_address};
-use crate::replication::{foreign_replicas, why_unconfirmed};
+use crate::replication::{chained_members, foreign_replicas, why_unconfirmed};
 use crate::server_state::ServerState;
 use crate::stats::{Counter, Gauge, Job};
 use dovetail_base::Micros;
@@ -52,6 +52,7 @@ const CHECKS: &[(&str, Check)] = &[
     ("clients-refused", clients_refused),
     ("writes-refused", writes_refused),
     ("not-linearizable", not_linearizable),
+    ("members-chained", members_chained),
     ("replica-stopped", replica_stopped),
     ("tiered-replica-stopped", tiering::replica_stopped),
     ("tiered-failed", tiering::failed),
@@ -188,6 +189,14 @@ fn not_linearizable(view: &Look<'_, '_>) -> Option<String> {
             "These replicas are no Dovetail, or have another replication-mode: {replicas}. They do not count for a \
              majority, and acknowledged writes may be lost if one of them is promoted"
         )
+    })
+}
+
+fn members_chained(view: &Look<'_, '_>) -> Option<String> {
+    let server = &view.ctx.server;
+    let members = chained_members(server.replication, server.clients).join(", ");
+    (!members.is_empty()).then(|| {
+        format!("These members follow this replica, and so do not count for a majority: {members}. Point them at the primary")
     })
 }
 

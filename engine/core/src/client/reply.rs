@@ -122,7 +122,10 @@ fn may_delay_replies(server: &ServerState) -> bool {
 /// confirms the reads of this iteration, or 0 if they need no round.
 fn delay_until(server: &ServerState, id: ConnId, round: u64) -> Option<Offsets> {
     let conn = server.clients.get(id)?;
-    let until = if conn.session.flags.intersects(SessionFlags::REPLICA) {
+    // A client may have sent other requests just before PSYNC.
+    let has_data = conn.delayed.has_new_read_replies() || conn.delayed.has_new_write_replies();
+    let is_exempt = !(has_data && server.replication.is_linearizable());
+    let until = if conn.session.has(SessionFlags::REPLICA) && is_exempt {
         Offsets::default()
     } else {
         required_offsets(server, conn, round)

@@ -53,7 +53,9 @@ pub use history::ReplicationId;
 pub(crate) use links::Links;
 pub(crate) use primary::note_overrun;
 pub(crate) use primary_state::{Primary, PrimaryConn};
-pub(crate) use quorum::{foreign_replicas, has_lease, leave_shard, why_unconfirmed, write_marker};
+pub(crate) use quorum::{
+    chained_members, foreign_replicas, has_lease, leave_shard, why_unconfirmed, write_marker,
+};
 pub(crate) use received_stream::Stream;
 pub(crate) use replicas::{Replica, SnapshotParts, Stage};
 pub(crate) use restart::primary_in_cluster;

@@ -34,9 +34,9 @@ pub(crate) enum ReplicationRestriction {
 /// The error of a primary that no majority confirms. Its first word makes client libraries look for the primary again.
 pub(crate) const fn no_quorum_error(is_in_cluster: bool) -> &'static str {
     if is_in_cluster {
-        "CLUSTERDOWN No majority of the copies confirms that this node is the master. The command had no effect."
+        "CLUSTERDOWN No majority of the copies confirms that this node is the master. The command has changed no data."
     } else {
-        "READONLY No majority of the copies confirms that this server is the master. The command had no effect."
+        "READONLY No majority of the copies confirms that this server is the master. The command has changed no data."
     }
 }
 

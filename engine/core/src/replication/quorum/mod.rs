@@ -18,7 +18,7 @@ pub(super) use follower::{
 };
 pub(super) use nominee::{Ballot, on_report};
 pub(super) use status::info;
-pub(crate) use status::{foreign_replicas, why_unconfirmed};
+pub(crate) use status::{chained_members, foreign_replicas, why_unconfirmed};
 pub(super) use term::{begin_round, needs_round};
 pub(crate) use term::{has_lease, write_marker};
 
@@ -320,11 +320,11 @@ fn switch_mode(server: &mut ServerState) {
     } else {
         close(server);
     }
-    let replicas = server
-        .replication
-        .replicas
-        .conns(&|row| !row.conn.is_link());
-    for conn in replicas {
+    let replicas = &server.replication.replicas;
+    let rows = replicas.servers().chain(replicas.in_handshake());
+    // A client that has sent REPLCONF without a port is no replica.
+    let rows = rows.filter(|row| !row.conn.is_link() && row.port != 0);
+    for conn in rows.map(|row| row.conn).collect::<Vec<_>>() {
         server.clients.close_now(conn);
     }
     super::reconnect_to_primary(&mut server.ctx());

@@ -1,6 +1,6 @@
 //! What operators and Sentinel learn about the quorum: INFO, conditions, and why a primary does not serve.
 
-use super::Stage;
+use super::{Quorum, Stage};
 use crate::admin::InfoFields;
 use crate::client::Clients;
 use crate::replication::roles::replica_name;
@@ -23,13 +23,39 @@ pub(crate) fn info(replication: &Replication, out: &mut InfoFields) {
     out.put("quorum_state", state);
     out.put("quorum_id", quorum.voter.id());
     out.put("quorum_epoch", quorum.voter.promise().number);
-    out.put("quorum_has_vote", u8::from(quorum.voter.is_complete()));
+    out.put("quorum_has_vote", u8::from(has_vote(replication, quorum)));
+    out.put("quorum_complete", u8::from(quorum.voter.is_complete()));
     out.put("quorum_durable", u8::from(quorum.file.says_durable()));
     if let Some(marker) = quorum.voter.marker() {
         out.put("quorum_shard", marker.shard);
         out.put("quorum_position", marker.position);
         out.put("quorum_members", &marker.members);
     }
+}
+
+/// Whether the shard could count on this server if another one failed now: it is a member, has forgotten nothing, and leads or
+/// follows.
+fn has_vote(replication: &Replication, quorum: &Quorum) -> bool {
+    let is_connected = match quorum.stage {
+        Stage::Following(_) => replication.primary().is_some_and(|it| it.is_online()),
+        Stage::Nominated(_) | Stage::Copying(_) => false,
+        Stage::Leading(_) => true,
+    };
+    let members = quorum.voter.marker().map(|marker| &marker.members);
+    let is_member = members.is_some_and(|it| it.is_settled() && it.contains(quorum.voter.id()));
+    is_connected && is_member && quorum.voter.is_complete()
+}
+
+/// The members that follow this replica, as after FAILOVER. Their acknowledgements do not reach the primary.
+pub(crate) fn chained_members(replication: &Replication, clients: &Clients) -> Vec<String> {
+    let marker = replication.marker().filter(|_| replication.is_replica());
+    let is_member = |id| marker.is_some_and(|marker| marker.members.contains(id));
+    let rows = replication.replicas.servers();
+    let rows = rows.filter(|row| {
+        row.ballot
+            .is_some_and(|it| !it.is_of_nominee() && is_member(it.report.id))
+    });
+    rows.map(|row| replica_name(row, clients)).collect()
 }
 
 /// Why this server was made a primary, and does not serve. `None` if it serves, or is a replica.

@@ -376,7 +376,6 @@ fn check_members(server: &mut ServerState) {
     let epoch = marker.position.epoch;
     let mut working = vec![epoch.primary];
     for row in replication.replicas.iter() {
-        let is_member = |id| marker.members.iter().any(|member| member == id);
         match (row.ballot, vote_of(row, epoch)) {
             // This replica has voted for an earlier epoch, and would never count.
             (Some(ballot), _) if ballot.report.promise != epoch => {
@@ -384,7 +383,7 @@ fn check_members(server: &mut ServerState) {
             }
             (_, Some((id, offset)))
                 if now.minus(row.last_heard) <= SILENCE_MAX
-                    && (is_member(id) || offset >= in_sync_at)
+                    && (marker.members.contains(id) || offset >= in_sync_at)
                     && !working.contains(&id) =>
             {
                 working.push(id);
