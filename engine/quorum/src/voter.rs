@@ -34,7 +34,7 @@ pub enum Answer {
 pub enum Refusal {
     /// Both have the same ID: one has a copy of the other's file.
     SameId,
-    /// The other server does not have the data of this shard.
+    /// The other server has the data of another shard.
     OtherData,
 }
 
@@ -121,24 +121,22 @@ impl Voter {
     }
 
     /// Decides as a replica about the report of the `other` server. `may_leave` says that an operator wants this server to
-    /// follow it even if the data of this shard are lost by that.
+    /// follow it even if it is in another shard.
     pub fn answer(&mut self, other: &Report, may_leave: bool) -> Answer {
         if other.id == self.id {
             return Answer::Refuse(Refusal::SameId);
         }
         let other_shard = other.data.map(|(shard, _)| shard);
         if self.marker.is_some() && other_shard != self.shard {
-            if may_leave {
-                self.leave_shard();
-                return Answer::Report;
+            if other_shard.is_none() {
+                // It may have lost its data in a restart. As a nominee it gets them from its replicas.
+                return Answer::Wait;
             }
-            // A nominee without data gets them from its replicas.
-            let may_copy = other.role == Role::Nominee && other.data.is_none();
-            return if may_copy {
-                Answer::Wait
-            } else {
-                Answer::Refuse(Refusal::OtherData)
-            };
+            if !may_leave {
+                return Answer::Refuse(Refusal::OtherData);
+            }
+            self.leave_shard();
+            return Answer::Report;
         }
         if other_shard.is_some() && other_shard != self.shard {
             self.leave_shard();

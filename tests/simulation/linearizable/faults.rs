@@ -1,7 +1,7 @@
 //! The faults that all settings have.
 
 use super::options::Durability;
-use super::run::{Run, Setting};
+use super::run::{Run, Setting, WRITERS};
 use super::shard::Server;
 use dovetail_base::Micros;
 use dovetail_tests::sim::Traffic;
@@ -19,8 +19,9 @@ impl Run<'_> {
         let primary = self.primary(shard);
         let any_server = self.any(&self.shards[shard].nodes());
         let victim = self.any(&[primary, any_server]);
-        match self.cluster.rng().below(22) {
-            0..3 => self.isolate(victim),
+        match self.cluster.rng().below(23) {
+            0 | 1 => self.isolate(victim),
+            2 | 16 => self.strand_readers(victim),
             3 => self.cut_link(shard, victim),
             4 => self.split(),
             5 => self.slow_down(victim),
@@ -47,6 +48,17 @@ impl Run<'_> {
     /// Cuts a server off. Its clients still reach it.
     fn isolate(&mut self, node: NodeId) {
         self.cut(&[node], &self.peers_of(node));
+    }
+
+    /// Leaves a server alone with the clients that only read. A write that waits there would also hold back their replies.
+    fn strand_readers(&mut self, node: NodeId) {
+        let writers = &self.clients[..WRITERS];
+        self.cluster.partition(&[node], writers, Traffic::Refused);
+        for writer in writers {
+            self.cluster.reset_connections(node, *writer);
+        }
+        self.cluster.run_for(Micros::from_millis(5));
+        self.isolate(node);
     }
 
     fn cut_link(&mut self, shard: usize, node: NodeId) {

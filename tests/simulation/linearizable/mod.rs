@@ -11,6 +11,7 @@ mod faults;
 mod options;
 mod random;
 mod recorder;
+mod regressions;
 mod run;
 mod script;
 mod sentinel;

@@ -13,6 +13,8 @@ use std::rc::Rc;
 
 /// How often the test looks at the servers while it waits.
 const LOOK: Micros = Micros::from_millis(250);
+/// The first clients read and write. The others only read.
+pub(super) const WRITERS: usize = 4;
 /// A history with fewer answers shows too little.
 const ANSWERS_MIN: usize = 100;
 /// Other simulations check the stored data often. Here that would take most of the time.
@@ -147,7 +149,7 @@ impl<'a> Run<'a> {
             let client = Client {
                 number,
                 recorder: Rc::clone(&self.recorder),
-                only_reads: number >= 4,
+                only_reads: self.clients.len() >= WRITERS,
                 checks_role: !S::REDIRECTS,
                 think_time,
             };

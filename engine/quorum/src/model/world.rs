@@ -332,7 +332,8 @@ impl World {
     fn ask(&mut self, replica: usize, other: usize, role: Role) -> bool {
         let other = Rc::clone(&self.servers[other]);
         let mut voter = self.servers[replica].voter.clone();
-        let answer = voter.answer(&other.report(role), false);
+        // Each `REPLICAOF` allows a replica to leave. Only one that names another shard overrules this one.
+        let answer = voter.answer(&other.report(role), other.log.is_empty());
         let is_equal = role == Role::Replica && self.servers[replica].log == other.log;
         if answer == Answer::Report || (answer == Answer::Sync && !is_equal) {
             let replica = self.server(replica);
