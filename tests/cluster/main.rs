@@ -10,6 +10,7 @@ mod members;
 mod node;
 mod partition;
 mod proofs;
+mod quorum;
 mod replies;
 mod rig;
 mod search;

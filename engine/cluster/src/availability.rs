@@ -3,6 +3,7 @@
 //! A node that does not answer this node is suspected (PFAIL). It has failed (FAIL) when a majority of the primaries
 //! with slots suspects it. The first node that sees this majority tells all others.
 
+use crate::failover::on_sibling_report;
 use crate::flags::{MessageFlags, NodeFlags};
 use crate::message::{Body, GossipEntry, Heartbeat};
 use crate::node::{ME, Node, NodeKey};
@@ -172,6 +173,7 @@ pub(crate) fn on_report(
 ) {
     let now = state.time();
     let unix_ms = state.now.unix_ms();
+    on_sibling_report(state, sender, key, entry.flags.intersects(NodeFlags::DOWN));
     let Some(node) = state.table.get_mut(key) else {
         return;
     };

@@ -12,7 +12,7 @@ use crate::state::NodeState;
 use dovetail_base::Micros;
 use dovetail_base::slot_set::slots_in;
 use dovetail_seam::log_event;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The longest base delay before a replica starts an election. Redis always uses this value.
 const DELAY_MAX: Micros = Micros::from_millis(500);
@@ -58,6 +58,8 @@ pub(crate) struct Failover {
     manual: Option<(ManualFailover, Micros)>,
     /// The deadline for the answer of the replica that this primary has asked to take over.
     offered_until: Option<Micros>,
+    /// The other replicas that cannot reach this node's primary, with the time of their last report.
+    cut_off: BTreeMap<NodeKey, Micros>,
 }
 
 impl Failover {
@@ -92,6 +94,7 @@ impl Failover {
     pub(crate) fn cancel(&mut self) {
         self.election = None;
         self.manual = None;
+        self.cut_off.clear();
     }
 
     /// Ends the election, because `nodes.conf` could not be saved and so the request for votes was never sent.
@@ -186,7 +189,7 @@ fn request_votes(state: &mut NodeState, is_manual: bool) {
     }
     let line = format!("This node asks for votes to replace its primary, in epoch {epoch}");
     state.host.log(log_event::CLUSTER_FAILOVER, &line);
-    let flags = MessageFlags::FORCED_VOTE.only_if(is_manual);
+    let flags = MessageFlags::FORCED_VOTE.only_if(is_manual || has_lost_shard(state));
     state.broadcast(&Body::VoteRequest, flags);
 }
 
@@ -315,7 +318,10 @@ pub(crate) fn on_paused_primary(state: &mut NodeState, sender: NodeKey, header: 
 
 fn may_stand(state: &NodeState, is_manual: bool) -> bool {
     let primary = state.table.my_primary();
-    let Some(primary) = primary.filter(|primary| primary.has_slots()) else {
+    // A linearizable shard may have taken slots that its primary has not claimed yet.
+    let is_linearizable = state.replication.is_linearizable;
+    let is_needed = |node: &&Node| node.has_slots() || is_linearizable && node.is_primary();
+    let Some(primary) = primary.filter(is_needed) else {
         return false;
     };
     if is_manual {
@@ -330,7 +336,37 @@ fn may_stand(state: &NodeState, is_manual: bool) -> bool {
         // allowed and it has keys.
         None => factor == 0 && state.replication.has_keys,
     };
-    primary.has_failed() && !state.settings.never_fails_over && is_fresh
+    (primary.has_failed() || has_lost_shard(state)) && !state.settings.never_fails_over && is_fresh
+}
+
+/// Notes whether `sender` can reach the node `key`, if that is the primary of both `sender` and this node.
+pub(crate) fn on_sibling_report(
+    state: &mut NodeState,
+    sender: NodeKey,
+    key: NodeKey,
+    is_down: bool,
+) {
+    let is_its_replica = |replica| state.table.primary_of(replica) == Some(key);
+    if !state.replication.is_linearizable || !is_its_replica(ME) || !is_its_replica(sender) {
+        return;
+    }
+    if is_down {
+        state.failover.cut_off.insert(sender, state.time());
+    } else {
+        state.failover.cut_off.remove(&sender);
+    }
+}
+
+/// Whether most nodes of this linearizable shard cannot reach its primary. It cannot serve then, although the other
+/// primaries may see nothing wrong with it.
+fn has_lost_shard(state: &NodeState) -> bool {
+    if !state.replication.is_linearizable || !state.table.my_primary().is_some_and(Node::is_down) {
+        return false;
+    }
+    let is_recent = |at: &&Micros| state.time().minus(**at) <= state.settings.report_lifetime();
+    let cut_off = 1 + state.failover.cut_off.values().filter(is_recent).count();
+    let nodes = 2 + siblings(state).count();
+    cut_off > nodes / 2
 }
 
 /// The other replicas of the same primary.
@@ -401,7 +437,13 @@ fn why_no_vote(state: &NodeState, sender: NodeKey, header: &Header<'_>) -> Optio
     let is_forced = header.message_flags.intersects(MessageFlags::FORCED_VOTE);
     let is_outdated = |slot| {
         let owner = state.table.owner(slot).and_then(|key| state.table.get(key));
-        owner.is_some_and(|owner| owner.config_epoch > header.config_epoch)
+        // A replica may have missed the last epoch of its primary, and learns it from no other node. In a linearizable
+        // shard that does no harm: the slot record restores the slots of that epoch.
+        let counts =
+            |owner: &&Node| !state.replication.is_linearizable || Some(owner.id) != header.primary;
+        owner
+            .filter(counts)
+            .is_some_and(|owner| owner.config_epoch > header.config_epoch)
     };
     Some(match primary {
         _ if header.current_epoch < state.current_epoch => "this node knows a newer epoch",

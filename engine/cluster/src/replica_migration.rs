@@ -31,7 +31,9 @@ impl ReplicaMigration {
         let me = state.table.me();
         let own = replicas.get(&me.primary?)?;
         let barrier = usize::try_from(state.settings.migration_barrier).unwrap_or(usize::MAX);
-        if !state.settings.allows_migration || !state.is_ok || own.len() <= barrier {
+        // The replicas of a linearizable shard are its voters, and must stay.
+        let may_leave = state.settings.allows_migration && !state.replication.is_linearizable;
+        if !may_leave || !state.is_ok || own.len() <= barrier {
             return None;
         }
         // One replica moves at a time: among the replicas of the largest shards, the one with the smallest name.

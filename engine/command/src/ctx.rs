@@ -52,6 +52,11 @@ pub enum BlockedOn {
         /// The imported slot, if any, of which this node becomes the owner when the wait ends.
         arrived: Option<u16>,
     },
+    /// CLUSTER SETSLOT IMPORTING in a linearizable shard: until the migration of the slot has ended.
+    SlotImport {
+        /// The hash slot that is arriving.
+        slot: u16,
+    },
     /// CLUSTER FLUSHSLOT: until the slot is empty.
     SlotFlush {
         /// The hash slot that is being emptied.

@@ -2,7 +2,7 @@
 
 use super::slot_moves::{KEYS, SAFE, count, draw, fill, outlive_fault};
 use super::slot_servers::{SlotServers, ask};
-use super::slot_takeovers::{QUORUM, disturb, ensure_clean, own_line, owners};
+use super::slot_takeovers::{ONE_REPLICA, disturb, ensure_clean, own_line, owners};
 use super::{ensure_nothing_lost, run, run_more};
 use dovetail_base::Micros;
 use dovetail_base::hash_slot::slot_of;
@@ -203,7 +203,7 @@ fn move_some(cluster: &mut Cluster, group: &SlotServers, whole: &mut BTreeSet<u1
 #[test]
 fn no_write_is_lost_when_replicas_take_over_while_keys_move() {
     run_more(1, 1440, &|cluster| {
-        let mut group = SlotServers::new(cluster, 3, 3, &[SAFE, QUORUM].concat());
+        let mut group = SlotServers::new(cluster, 3, 3, &[SAFE, ONE_REPLICA].concat());
         fill(cluster, &group.nodes);
         group.add_writers(cluster, WRITERS);
         let mut whole = used_slots();
@@ -271,7 +271,7 @@ fn move_one(cluster: &mut Cluster, group: &SlotServers) -> Result<u16, String> {
 #[test]
 fn a_slot_that_has_arrived_outlives_a_primary_that_could_tell_only_its_replica() {
     run(2, &|cluster| {
-        let group = SlotServers::new(cluster, 3, 3, &[SAFE, QUORUM].concat());
+        let group = SlotServers::new(cluster, 3, 3, &[SAFE, ONE_REPLICA].concat());
         let slot = move_one(cluster, &group)?;
         let [target, replica] = [group.nodes[1], group.nodes[4]];
         let others = [0, 2, 3, 5].map(|index: usize| group.nodes[index]);
@@ -290,7 +290,7 @@ fn a_slot_that_has_arrived_outlives_a_primary_that_could_tell_only_its_replica()
 #[test]
 fn a_primary_that_could_tell_nobody_of_a_slot_follows_the_replica_that_has_replaced_it() {
     run(2, &|cluster| {
-        let group = SlotServers::new(cluster, 3, 3, &[SAFE, QUORUM].concat());
+        let group = SlotServers::new(cluster, 3, 3, &[SAFE, ONE_REPLICA].concat());
         let slot = move_one(cluster, &group)?;
         let target = group.nodes[1];
         let others = [0, 2, 3, 4, 5].map(|index: usize| group.nodes[index]);

@@ -76,7 +76,7 @@ pub(super) fn begin(cluster: &mut Cluster, group: &SlotServers, from: usize, to:
 }
 
 /// The states of all jobs of a node, the latest first.
-pub(super) fn states(cluster: &mut Cluster, node: NodeId) -> Vec<String> {
+pub(crate) fn states(cluster: &mut Cluster, node: NodeId) -> Vec<String> {
     let jobs = cluster.ask(node, &["CLUSTER", "GETSLOTMIGRATIONS"]);
     let jobs = jobs.and_then(|jobs| jobs.items()).unwrap_or_default();
     let states = jobs.into_iter().filter_map(|job| {
@@ -103,7 +103,7 @@ pub(super) fn outlive_fault(cluster: &mut Cluster) {
 }
 
 /// Whether a job with this state has ended.
-pub(super) fn is_over(state: &str) -> bool {
+pub(crate) fn is_over(state: &str) -> bool {
     ["success", "failed", "cancelled"].contains(&state)
 }
 

@@ -38,6 +38,9 @@ impl SlotServers {
             ..Settings::default()
         };
         let history = SlotHistory::default();
+        if lines.contains(&"replication-mode quorum") || lines.contains(&"replication-mode all") {
+            history.allow_unvoted_rivals();
+        }
         let lines = [&SOON, lines].concat();
         let mut nodes = Vec::new();
         let mut disks = Vec::new();

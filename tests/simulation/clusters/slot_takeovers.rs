@@ -12,8 +12,9 @@ use dovetail_tests::sim::Traffic;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
 
 const SECOND: Micros = Micros::from_secs(1);
-/// Clients get their replies when a replica has the write, too.
-pub(super) const QUORUM: [&str; 2] = ["replication-mode quorum", "replication-copies 2"];
+/// Clients get their replies when a replica has the write, too. That is no majority of four, so the shards are not linearizable.
+pub(super) const ONE_REPLICA: [&str; 2] = ["replication-mode one-replica", "replication-copies 4"];
+pub(super) const QUORUM: [&str; 2] = ["replication-mode quorum", "replication-copies 3"];
 /// The longest time until nothing is left of interrupted moves: a node gives up one that does not answer after `repl-timeout`.
 const CLEANING: Micros = Micros::from_secs(90);
 
@@ -120,10 +121,14 @@ fn live(
     replicas: usize,
     rounds: usize,
 ) -> Result<(), String> {
-    // In a cut network, any replica may take over: so each must have a write before it is acknowledged.
-    let copies = format!("replication-copies {}", 1 + replicas / primaries);
-    let durable = ["replication-mode all", &copies];
-    let mut group = SlotServers::new(cluster, primaries, replicas, &[SAFE, durable].concat());
+    // In a cut network, any replica may take over: so several need a linearizable shard.
+    let durable = if replicas == primaries {
+        ONE_REPLICA
+    } else {
+        QUORUM
+    };
+    let lines = [&SAFE[..], &durable, &["quorum-replica-reads yes"]].concat();
+    let mut group = SlotServers::new(cluster, primaries, replicas, &lines);
     if primaries > 3 {
         cluster.check_data_after(1_000);
     }
@@ -185,7 +190,7 @@ fn no_write_is_lost_in_a_cluster_of_50_nodes_while_slots_move() {
 #[test]
 fn a_new_primary_deletes_the_keys_that_were_arriving_at_the_former_one() {
     run(1, &|cluster| {
-        let group = SlotServers::new(cluster, 3, 3, &[SAFE, QUORUM].concat());
+        let group = SlotServers::new(cluster, 3, 3, &[SAFE, ONE_REPLICA].concat());
         fill(cluster, &group.nodes);
         cluster.run_for(SECOND);
         let [target, replica] = [group.nodes[1], group.nodes[4]];
@@ -205,7 +210,7 @@ fn a_new_primary_deletes_the_keys_that_were_arriving_at_the_former_one() {
 #[test]
 fn a_replica_that_comes_later_knows_which_keys_were_arriving() {
     run(1, &|cluster| {
-        let group = SlotServers::new(cluster, 3, 6, &[SAFE, QUORUM].concat());
+        let group = SlotServers::new(cluster, 3, 6, &[SAFE, ONE_REPLICA].concat());
         fill(cluster, &group.nodes);
         cluster.run_for(SECOND);
         let [source, target, first, second] = [0, 1, 4, 7].map(|index: usize| group.nodes[index]);

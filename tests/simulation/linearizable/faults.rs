@@ -19,7 +19,7 @@ impl Run<'_> {
         let primary = self.primary(shard);
         let any_server = self.any(&self.shards[shard].nodes());
         let victim = self.any(&[primary, any_server]);
-        match self.cluster.rng().below(23) {
+        match self.cluster.rng().below(17 + S::OWN_FAULTS) {
             0 | 1 => self.isolate(victim),
             2 | 16 => self.strand_readers(victim),
             3 => self.cut_link(shard, victim),
@@ -46,7 +46,7 @@ impl Run<'_> {
     }
 
     /// Cuts a server off. Its clients still reach it.
-    fn isolate(&mut self, node: NodeId) {
+    pub(super) fn isolate(&mut self, node: NodeId) {
         self.cut(&[node], &self.peers_of(node));
     }
 
@@ -72,7 +72,7 @@ impl Run<'_> {
         self.cut(&some, &others);
     }
 
-    fn cut(&mut self, some: &[NodeId], others: &[NodeId]) {
+    pub(super) fn cut(&mut self, some: &[NodeId], others: &[NodeId]) {
         let cluster = &mut *self.cluster;
         match cluster.rng().below(5) {
             0 => cluster.set_traffic_between(some, others, Traffic::Held),
@@ -101,7 +101,7 @@ impl Run<'_> {
     }
 
     /// Pauses a server, perhaps while it is replaced. When it continues, requests and old acknowledgements wait for it.
-    fn freeze<S: Setting>(&mut self, node: NodeId, setting: &mut S, is_primary: bool) {
+    pub(super) fn freeze<S: Setting>(&mut self, node: NodeId, setting: &mut S, is_primary: bool) {
         self.cluster.freeze(node);
         if is_primary {
             setting.on_primary_hit(self);
@@ -114,7 +114,7 @@ impl Run<'_> {
     }
 
     /// Crashes a server if the shard can afford that, and otherwise cuts it off.
-    fn crash(&mut self, shard: usize, node: NodeId, pace: Micros) {
+    pub(super) fn crash(&mut self, shard: usize, node: NodeId, pace: Micros) {
         let loses_disk = self.one_in(4);
         let forgets = loses_disk || self.options.durability != Durability::Always;
         if forgets && !self.shards[shard].take_loss() {

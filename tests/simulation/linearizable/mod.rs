@@ -8,6 +8,7 @@ mod client;
 mod cluster;
 mod expiry;
 mod faults;
+mod moves;
 mod options;
 mod random;
 mod recorder;

@@ -28,6 +28,8 @@ pub(super) trait Setting {
     const RECOVERY: Micros;
     /// Whether servers send clients to the primary of a key.
     const REDIRECTS: bool = false;
+    /// How many faults of this setting come with 17 of the common ones.
+    const OWN_FAULTS: u64 = 6;
 
     /// Causes a fault of this setting, or a failover on request.
     fn disturb(&mut self, run: &mut Run<'_>);

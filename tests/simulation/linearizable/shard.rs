@@ -1,6 +1,7 @@
 //! The servers of one shard, and how much they may lose before the promise ends.
 
 use super::recorder::Recorder;
+use dovetail_base::hash_slot::{SLOTS, slot_of};
 use dovetail_tests::Value;
 use dovetail_tests::sim::SimDisk;
 use dovetail_tests::sim::cluster::{Cluster, NodeId};
@@ -70,8 +71,10 @@ impl Shard {
 
     /// Whether the shard is whole, and acknowledges a write.
     pub(super) fn serves(&mut self, cluster: &mut Cluster) -> bool {
-        // In a cluster, one of these keys is in the slots of this shard.
-        let writes = ["a", "b", "c", "d", "e", "f"].map(|key| ["SET", key, "1"]);
+        // In a cluster, one of these keys is in the slots of this shard, also after slots have moved.
+        let writes: Vec<_> = (0..16)
+            .map(|part| ["SET".to_owned(), key_in(part), "1".to_owned()])
+            .collect();
         let takes_one = |cluster: &mut Cluster, node| {
             let replies = cluster.ask_all(node, &writes);
             replies.is_some_and(|replies| replies.contains(&Value::ok()))
@@ -111,6 +114,13 @@ impl Shard {
         };
         self.servers.iter().map(info).collect()
     }
+}
+
+/// A key in this sixteenth of the hash slots.
+fn key_in(part: u16) -> String {
+    let mut keys = (0..u16::MAX).map(|number| format!("p{number}"));
+    let key = keys.find(|key| slot_of(key.as_bytes()) / (SLOTS / 16) == part);
+    key.expect("keys are spread over all slots")
 }
 
 /// The value of a field of INFO; empty if it is missing.

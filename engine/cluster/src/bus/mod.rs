@@ -303,6 +303,7 @@ impl ClusterBus {
     fn maintain_failover(&mut self) {
         failover::advance_manual(&mut self.state);
         self.ownership.follow_chain(&mut self.state);
+        self.ownership.follow_newest(&mut self.state);
         failover::advance_election(&mut self.state);
     }
 }

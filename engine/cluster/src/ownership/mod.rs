@@ -240,7 +240,8 @@ impl Ownership {
             let line = format!("owns {taken} more slots");
             state.log_node(log_event::CLUSTER_SLOTS, claimant, &line);
         }
-        if taken_from_mine > 0 {
+        // The claim may be outdated, so a linearizable shard keeps its nodes and their data.
+        if taken_from_mine > 0 && !state.replication.is_linearizable {
             self.on_lost_slots(state, claimant, taken_from_mine);
         }
     }
@@ -299,6 +300,30 @@ impl Ownership {
             && state.table.member(next).is_some_and(Node::is_primary)
         {
             self.follow(state, next);
+        }
+    }
+
+    /// In a linearizable shard, follows the primary with the newest config epoch. Two primaries would split the votes of
+    /// the replicas, and neither need lose all slots to the other while slots move.
+    pub(crate) fn follow_newest(&mut self, state: &mut NodeState) {
+        let shard = state.table.my_shard();
+        if !state.replication.is_linearizable || shard.is_none() {
+            return;
+        }
+        let epoch = state.table.shard_epoch(ME);
+        let others = state.table.others().map(|(_, node)| node);
+        let rivals =
+            others.filter(|it| it.is_primary() && it.shard == shard && it.config_epoch > epoch);
+        let Some(rival) = rivals.max_by_key(|node| node.config_epoch) else {
+            return;
+        };
+        let has_slots = state.table.my_shard_primary().is_some_and(Node::has_slots);
+        if rival.has_slots() || !has_slots {
+            self.follow(state, rival.id);
+        } else if state.table.me().is_primary() {
+            // The rival knows nothing of the slots, and they would be left without an owner. Make it follow this node.
+            state.take_new_epoch();
+            state.announce();
         }
     }
 

@@ -29,6 +29,8 @@ pub struct ReplicationStatus {
     pub has_keys: bool,
     /// Whether this primary has restarted, and may lack data that its replicas have. Then it serves no clients.
     pub may_lack_data: bool,
+    /// Whether a majority of the shard must confirm its primary. Then the bus never moves this node to another shard.
+    pub is_linearizable: bool,
     /// Whether the server has paused writes, as
     /// [`ClusterView::must_pause_writes`](crate::ClusterView::must_pause_writes) demands.
     pub has_paused_writes: bool,

@@ -183,6 +183,13 @@ fn clients_refused(view: &Look<'_, '_>) -> Option<String> {
 
 fn not_linearizable(view: &Look<'_, '_>) -> Option<String> {
     let server = &view.ctx.server;
+    if let Some(cluster) = server.cluster.as_deref().map(|bus| bus.present_view())
+        && server.replication.is_linearizable()
+        && !(cluster.migrating.is_empty() && cluster.importing.is_empty())
+    {
+        let text = "A key-by-key slot migration is open, and a failover may lose its keys. redis-cli --cluster fix ends it";
+        return Some(text.to_owned());
+    }
     let replicas = foreign_replicas(server.replication, server.clients).join(", ");
     (!replicas.is_empty()).then(|| {
         format!(

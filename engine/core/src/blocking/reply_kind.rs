@@ -94,11 +94,15 @@ fn classify_noted_reply(ctx: &mut ServerCtx<'_>, command: CommandId, start: Repl
         return;
     }
     let row = ctx.commands.row(command);
-    if start.is_exec_without_data || shows_nothing(row) {
+    // Its replies show the slot record, which a majority must confirm like data.
+    let is_handover = replication.is_linearizable() && row.spec.name == "syncslots";
+    if start.is_exec_without_data || (shows_nothing(row) && !is_handover) {
         conn.delayed_mut().note_unrelated(end - start.reply_bytes);
     } else if replication.is_linearizable()
         && !replication.is_replica()
-        && (row.flags.intersects(USES_DATA) || row.spec.traits.intersects(Traits::RUNS_QUEUE))
+        && (is_handover
+            || row.flags.intersects(USES_DATA)
+            || row.spec.traits.intersects(Traits::RUNS_QUEUE))
     {
         let place = start.reply_bytes..end;
         ctx.server.clients.note_read_reply(ctx.conn, place);

@@ -13,6 +13,12 @@ use dovetail_base::ConnId;
 use dovetail_command::ctx::BlockedOn;
 use dovetail_command::{CmdError, Outcome};
 
+const FLUSH_GOES_ON: CmdError =
+    CmdError::fixed("ERR CLUSTER FLUSHSLOT goes on, but this client does not wait for it any more");
+const IMPORT_GOES_ON: CmdError = CmdError::fixed(
+    "ERR The slot migration goes on, but this client does not wait for it any more",
+);
+
 /// Why a client is unblocked.
 #[derive(Debug)]
 enum WaitEnd {
@@ -189,11 +195,8 @@ fn reply_to_waiting(ctx: &mut ServerCtx<'_>, on: &BlockedOn, how: WaitEnd) -> Ou
         (_, BlockedOn::Durability { local: 1.., .. }) if !ctx.server.persistence.keeps_aof() => {
             outcome = Err(CmdError::fixed(WAITAOF_NEEDS_AOF));
         }
-        (_, BlockedOn::SlotFlush { .. }) => {
-            let text =
-                "ERR CLUSTER FLUSHSLOT goes on, but this client does not wait for it any more";
-            outcome = Err(CmdError::fixed(text));
-        }
+        (_, BlockedOn::SlotFlush { .. }) => outcome = Err(FLUSH_GOES_ON),
+        (_, BlockedOn::SlotImport { .. }) => outcome = Err(IMPORT_GOES_ON),
         (_, BlockedOn::Migration) => {
             let text = "IOERR MIGRATE was interrupted before the target instance had replied";
             outcome = Err(CmdError::fixed(text));

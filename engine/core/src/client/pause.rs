@@ -30,6 +30,8 @@ pub(crate) struct HeldSlots {
     /// Whether scripts and writes without key arguments are postponed too. Set at the end of a slot migration, when the
     /// slots must not change any more.
     pub(crate) with_unnamed_keys: bool,
+    /// The slots whose reads are postponed too, because a linearizable shard is handing them over.
+    pub(crate) with_reads: SlotSet,
 }
 
 /// An operation that pauses all writes while it runs.

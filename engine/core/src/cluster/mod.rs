@@ -35,6 +35,7 @@ use dovetail_seam::machine::Machine as _;
 use dovetail_seam::poller::Event;
 use slot_cleanup::{SlotCleanup, continue_slot_flush, next_slot_flush};
 use slot_migration::export::Exports;
+use slot_migration::handover::Handovers;
 use slot_migration::import::Imports;
 use slot_migration::requests::SlotRequests;
 use slot_migration::{fail_overtaken_imports, show_adopted_slots};
@@ -50,6 +51,7 @@ pub(crate) struct Node {
     exports: Exports,
     imports: Imports,
     requests: SlotRequests,
+    handovers: Handovers,
     /// When the timers of the migrations are checked next.
     next_tick: Micros,
     slot_cleanup: SlotCleanup,
@@ -117,6 +119,7 @@ impl Node {
         for text in texts {
             pass_on(server, text);
         }
+        self.handovers.follow_record(server);
         show_adopted_slots(server, &view);
         if self.next_view(server) == NEVER {
             return self.slot_cleanup.release_superseded(server);
@@ -131,6 +134,8 @@ impl Node {
         fail_overtaken_imports(server, &view);
         self.slot_cleanup
             .leave_slots(server, before.as_deref(), &view);
+        self.handovers.follow_record(server);
+        self.handovers.compare_with_bus(server);
     }
 
     /// Gives this server the role that the view shows: a primary, or the replica of another node.
@@ -279,6 +284,7 @@ fn replication_status(server: &mut ServerState) -> ReplicationStatus {
         last_contact,
         has_keys: !is_loading && server.keyspace.iter().any(|db| !db.is_empty()),
         may_lack_data: replication.may_lack_data(),
+        is_linearizable: replication.is_linearizable(),
         has_paused_writes: server.clients.has_write_pause(WritePause::Takeover)
             && replication.sealed_offset().is_some(),
     }

@@ -1,6 +1,7 @@
 //! Slot cleanup: updates the `SlotTable` for each new view, and deletes the keys of hash slots that belong to other nodes.
 
 use super::redirect::{end_shard_subscriptions, redirect_blocked_clients};
+use super::slot_migration::handover::may_delete;
 use super::slot_migration::jobs::{TICK, hide_arriving_keys};
 use super::slot_migration::table::SlotEvent;
 use crate::blocking::finish_blocked_command;
@@ -52,6 +53,10 @@ impl SlotCleanup {
         let is_unserved = !lost_by(ClusterView::slots_of_me).is_empty();
         if former == Some(None) && (is_unserved || !view.is_ok) {
             redirect_blocked_clients(server);
+        }
+        if server.replication.is_linearizable() {
+            // The slot record says which keys belong to other nodes. But the view may have ended an import.
+            return hide_arriving_keys(server);
         }
         let is_primary = view.me().primary.is_none();
         if is_primary || former == Some(view.me().primary) {
@@ -151,7 +156,8 @@ fn empty_returning_slots(server: &mut ServerState, was_replica: bool, view: &Clu
 
 /// If old keys of `slot` still wait for deletion, deletes them all at once, because new keys are about to arrive.
 pub(super) fn empty_slot_now(server: &mut ServerState, slot: u16) {
-    if server.migrations.slots.apply(SlotEvent::Emptied, [slot]) && server.has_keys_in(slot) {
+    let was_waiting = server.migrations.slots.apply(SlotEvent::Emptied, [slot]);
+    if was_waiting && server.has_keys_in(slot) && may_delete(server, slot) {
         delete_slot(server, slot, usize::MAX);
     }
 }
@@ -256,7 +262,7 @@ fn delete_some_lost_keys(server: &mut ServerState, slice: &mut TimeSlice) {
         .iter()
         .collect::<Vec<_>>()
     {
-        if server.has_keys_in(slot) {
+        if server.has_keys_in(slot) && may_delete(server, slot) {
             budget -= delete_slot(server, slot, budget);
         }
         if budget == 0 {

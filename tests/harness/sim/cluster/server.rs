@@ -14,9 +14,11 @@ use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::ProcessInfo;
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
 use dovetail_seam::poller::{Event, SystemError, WaitOptions};
+use dovetail_seam::replication::AckPolicyEntry;
 use std::cell::RefCell;
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::sync::LazyLock;
 
 /// The maximum number of ticks until the disk runs a job.
 const JOB_STEPS_MAX: u64 = 2;
@@ -26,6 +28,19 @@ const PORT: u16 = 6379;
 /// The largest number of ticks until the end of a child is reported: sending a snapshot can take
 /// this long.
 const CHILD_STEPS_MAX: u64 = 400;
+
+/// The built-in policies, and `one-replica`. With four copies or more, that is no majority: replies wait for a replica, but
+/// failovers and slot migrations are those of `async`. So a test can demand that they lose nothing.
+static POLICIES: LazyLock<Vec<AckPolicyEntry>> = LazyLock::new(|| {
+    let one_replica = AckPolicyEntry {
+        name: "one-replica",
+        open: |_| {
+            let all = ACK_POLICIES.iter().find(|row| row.name == "all");
+            (all.expect("it is built in").open)(2)
+        },
+    };
+    [ACK_POLICIES, &[one_replica]].concat()
+});
 
 /// A program that runs a server.
 #[derive(Debug)]
@@ -115,7 +130,7 @@ impl Program for ServerProgram {
             },
             disk: Rc::new(RefCell::new(self.disk.clone())),
             persistence: PERSISTENCE_MODES,
-            ack_policies: ACK_POLICIES,
+            ack_policies: &POLICIES,
             replication_links: Vec::new(),
             cluster: bus.map(Box::new),
             ..options(seed)

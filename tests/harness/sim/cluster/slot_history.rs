@@ -19,6 +19,8 @@ struct State {
     candidates: BTreeSet<(u64, NodeId)>,
     /// The highest config epoch that the file of each node has had.
     saved_epochs: BTreeMap<NodeId, u64>,
+    /// Nodes that have taken the same epoch without a vote may claim the same slot.
+    allows_unvoted_rivals: bool,
 }
 
 /// What the file of a node promises to others.
@@ -51,6 +53,11 @@ impl SavedEpochs {
 pub struct SlotHistory(Rc<RefCell<State>>);
 
 impl SlotHistory {
+    /// For linearizable shards, which do not rely on epochs: a primary claims its slots again, also during a takeover.
+    pub fn allow_unvoted_rivals(&self) {
+        self.0.borrow_mut().allows_unvoted_rivals = true;
+    }
+
     /// Asserts that a node sends nothing that contradicts others, or that a restart would forget. `saved` is what its
     /// file contains.
     ///
@@ -115,6 +122,9 @@ impl SlotHistory {
     /// on the other side of a cut can be elected in the same one. They get different epochs when they hear of each other.
     fn record_claims(&self, sender: NodeId, epoch: u64, slots: &SlotBits) {
         let mut state = self.0.borrow_mut();
+        if state.allows_unvoted_rivals && !state.candidates.contains(&(epoch, sender)) {
+            return;
+        }
         let State {
             claims, candidates, ..
         } = &mut *state;

@@ -2,7 +2,7 @@
 //! The jobs run in `cluster::slot_migration`.
 
 use super::topology::text_field;
-use super::{bus, replicas, valid_slot};
+use super::{bus, handover, replicas, valid_slot};
 use crate::client::SessionFlags;
 use crate::cluster::slot_migration::state::{Job, Operation, Stage};
 use crate::ctx::{Caller as _, ServerCtx};
@@ -111,10 +111,13 @@ pub(super) fn migrate_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome
         moves.push((slots, target));
         at = next + 2;
     }
+    let all = moves.iter().flat_map(|(slots, _)| slots.iter()).collect();
+    let source_shard = handover::prepare_export(ctx, &all)?;
     for (slots, target) in moves {
         let name = NodeId::random(ctx.rng);
         let nodes = [view.me().id, target];
-        let job = Job::new(name, Operation::Export, slots, nodes, ctx.now.unix_ms());
+        let mut job = Job::new(name, Operation::Export, slots, nodes, ctx.now.unix_ms());
+        job.source_shard = source_shard;
         add_job(ctx, job);
     }
     ctx.reply.ok();
@@ -207,10 +210,18 @@ pub(super) fn sync_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         return replicas::hear(ctx, args);
     }
     let view = view(ctx)?;
+    if is_option(args, 2, "outcome") {
+        return handover::outcome(ctx, args);
+    }
     if !is_option(args, 2, "establish") {
         return Err(outside_of_job(args.get(2)));
     }
-    let (source, name, slots) = establishment(args)?;
+    let Establishment {
+        source,
+        name,
+        slots,
+        shard,
+    } = establishment(args)?;
     if !view.nodes.iter().any(|node| node.id == source) {
         return refuse("ERR Target node does not know the source node");
     }
@@ -221,6 +232,7 @@ pub(super) fn sync_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if !slots.iter().all(is_owner) {
         return refuse("ERR Target node does not agree about current slot ownership");
     }
+    handover::check_import(ctx, &slots, shard)?;
     let has_keys = |slot| ctx.keyspace.iter().any(|db| db.count_in_slot(slot) > 0);
     let is_foreign = |slot| ctx.server.migrations.slots.is_foreign(slot);
     let is_half_moved =
@@ -235,17 +247,21 @@ pub(super) fn sync_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     };
     if let Some(job) = ctx.server.migrations.running_mut().find(is_asked) {
         job.name = name;
-        job.conn = Some(conn);
-        job.enter(Stage::Connecting, unix_ms);
     } else if ctx.server.migrations.overlapping(&slots).is_some() {
         return refuse("ERR Slot is already being imported on the target by a different migration");
     } else {
         let nodes = [source, view.me().id];
-        let mut job = Job::new(name, Operation::Import, slots, nodes, unix_ms);
-        job.conn = Some(conn);
-        job.enter(Stage::Connecting, unix_ms);
-        add_job(ctx, job);
+        add_job(
+            ctx,
+            Job::new(name, Operation::Import, slots.clone(), nodes, unix_ms),
+        );
     }
+    if let Some(job) = ctx.server.migrations.find_running(name) {
+        job.conn = Some(conn);
+        job.source_shard = shard;
+        job.enter(Stage::Connecting, unix_ms);
+    }
+    handover::expect_copies(ctx, &slots);
     ctx.server.migrations.has_news = true;
     let flags = SessionFlags(SessionFlags::SLOT_SOURCE.0 | SessionFlags::NO_EVICT.0);
     ctx.session().set_flags(flags);
@@ -273,8 +289,19 @@ fn outside_of_job(step: &[u8]) -> CmdError {
     CmdError::quoting("ERR CLUSTER SYNCSLOTS ", &step, why)
 }
 
-/// Parses the arguments of CLUSTER SYNCSLOTS ESTABLISH: the source node, the name of the migration, and the slots.
-pub(super) fn establishment(args: &Args<'_>) -> Result<(NodeId, NodeId, SlotSet), CmdError> {
+/// The arguments of CLUSTER SYNCSLOTS ESTABLISH.
+#[derive(Debug)]
+pub(super) struct Establishment {
+    pub(super) source: NodeId,
+    /// The name of the migration.
+    pub(super) name: NodeId,
+    pub(super) slots: SlotSet,
+    /// The ID of the source's slot record, if its shard is linearizable.
+    shard: Option<NodeId>,
+}
+
+pub(super) fn establishment(args: &Args<'_>) -> Result<Establishment, CmdError> {
+    let mut shard = None;
     let mut source = None;
     let mut name = None;
     let mut slots = None;
@@ -290,12 +317,18 @@ pub(super) fn establishment(args: &Args<'_>) -> Result<(NodeId, NodeId, SlotSet)
         match id {
             Some(_) if is_option(args, at, "source") => source = id,
             Some(_) if is_option(args, at, "name") => name = id,
+            Some(_) if is_option(args, at, "shard") => shard = id,
             _ => return Err(CmdError::Syntax),
         }
         at += 2;
     }
     match (source, name, slots) {
-        (Some(source), Some(name), Some(slots)) => Ok((source, name, slots)),
+        (Some(source), Some(name), Some(slots)) => Ok(Establishment {
+            source,
+            name,
+            slots,
+            shard,
+        }),
         _ => Err(CmdError::Syntax),
     }
 }
@@ -367,6 +400,7 @@ fn import(ctx: &mut ServerCtx<'_>, view: &ClusterView, args: &Args<'_>) -> Outco
     if me.primary.is_some() {
         return refuse("ERR Only a master can import slots");
     }
+    handover::check_primary(ctx)?;
     let owner = |slot| view.owner(slot).map(|owner| owner.id);
     let source = slots.iter().next().and_then(owner);
     let source = source.filter(|source| slots.iter().all(|slot| owner(slot) == Some(*source)));

@@ -4,6 +4,7 @@
 //! The state that they change or show is on disk before the client gets the reply.
 //! Not here: the MOVED and ASK redirections (`dispatch::checks::slots`).
 
+mod handover;
 mod members;
 mod migration;
 mod proof;

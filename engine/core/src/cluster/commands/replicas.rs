@@ -1,7 +1,7 @@
 //! Handles the messages in which a primary tells its replicas about slot migrations. A replica needs them to continue the
 //! migrations after a failover.
 
-use super::migration::{add_job, establishment, is_option, view};
+use super::migration::{Establishment, add_job, establishment, is_option, view};
 use super::{bus, valid_slot};
 use crate::cluster::slot_migration::state::{Job, Operation, Stage};
 use crate::cluster::slot_migration::table::SlotEvent;
@@ -27,7 +27,12 @@ pub(super) fn hear(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Records on this replica that its primary has begun to import slots.
 fn begin_copy(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    let (source, name, slots) = establishment(args)?;
+    let Establishment {
+        source,
+        name,
+        slots,
+        ..
+    } = establishment(args)?;
     if ctx.server.migrations.find_running(name).is_some() {
         // This migration is already known: the primary has repeated the message for another replica.
         return Ok(());

@@ -1,10 +1,10 @@
 //! CLUSTER subcommands about hash slots: their owners, and their keys.
 
-use super::{bus, finish, has_keys, node_id, refusal, require_cluster, slot, valid_slot};
+use super::{bus, finish, handover, has_keys, node_id, refusal, require_cluster, slot, valid_slot};
 use crate::ctx::ServerCtx;
 use dovetail_base::Micros;
 use dovetail_base::hash_slot::slot_of;
-use dovetail_cluster::{SlotChange, SlotSet};
+use dovetail_cluster::{SLOTS, SlotChange, SlotSet};
 use dovetail_command::ctx::BlockedOn;
 use dovetail_command::options::{db_indexes, integer, is, is_flush_mode, timeout_millis};
 use dovetail_command::{CmdError, Options, Outcome, Server as _, Wait, refuse};
@@ -13,6 +13,7 @@ use dovetail_resp::Args;
 
 pub(super) fn add(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let slots = listed(ctx, args)?;
+    handover::reopen(ctx, &slots)?;
     let result = bus(ctx)?.add_slots(&slots);
     finish(ctx, result)
 }
@@ -20,6 +21,9 @@ pub(super) fn add(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 pub(super) fn remove(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let slots = listed(ctx, args)?;
     let result = bus(ctx)?.remove_slots(&slots);
+    if result.is_ok() {
+        handover::disown(ctx, &slots);
+    }
     finish(ctx, result)
 }
 
@@ -93,6 +97,7 @@ pub(super) fn flush(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
         return refuse("ERR DB must be empty to perform CLUSTER FLUSHSLOTS.");
     }
     bus.remove_own_slots();
+    handover::disown(ctx, &(0..SLOTS).collect());
     ctx.reply.ok();
     Ok(())
 }
@@ -103,6 +108,12 @@ pub(super) fn get_keys(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let most = integer(args.get(3))?;
     let (Some(slot), Ok(most)) = (valid_slot(slot), usize::try_from(most)) else {
         return refuse("ERR Invalid slot or number of keys");
+    };
+    // Tools would send these keys with MIGRATE, but the target has newer ones.
+    let most = if ctx.server.migrations.is_closed(slot) {
+        0
+    } else {
+        most
     };
     let keys = ctx.keyspace.peek_db(ctx.db).keys_in_slot(slot, most);
     ctx.reply.bulks(keys);
@@ -118,26 +129,29 @@ pub(super) fn of_key(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 const WRONG_ACTION: CmdError =
     CmdError::fixed("ERR Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP");
 
+fn read_change(options: &mut Options<'_>) -> Result<SlotChange, CmdError> {
+    if options.take("stable") {
+        return Ok(SlotChange::Stable);
+    }
+    let action = options.next().unwrap_or_default();
+    let id = options.next().ok_or(WRONG_ACTION)?;
+    let unknown = |_| CmdError::quoting("ERR I don't know about node ", id, "");
+    if is(action, "migrating") {
+        Ok(SlotChange::Migrating(node_id(id).map_err(unknown)?))
+    } else if is(action, "importing") {
+        Ok(SlotChange::Importing(node_id(id).map_err(unknown)?))
+    } else if is(action, "node") {
+        Ok(SlotChange::Owner(node_id(id)?))
+    } else {
+        Err(WRONG_ACTION)
+    }
+}
+
 pub(super) fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     bus(ctx)?;
     let slot = slot(args.get(2))?;
     let mut options = Options::from(args, 3);
-    let change = if options.take("stable") {
-        SlotChange::Stable
-    } else {
-        let action = options.next().unwrap_or_default();
-        let id = options.next().ok_or(WRONG_ACTION)?;
-        let unknown = |_| CmdError::quoting("ERR I don't know about node ", id, "");
-        if is(action, "migrating") {
-            SlotChange::Migrating(node_id(id).map_err(unknown)?)
-        } else if is(action, "importing") {
-            SlotChange::Importing(node_id(id).map_err(unknown)?)
-        } else if is(action, "node") {
-            SlotChange::Owner(node_id(id)?)
-        } else {
-            return Err(WRONG_ACTION);
-        }
-    };
+    let change = read_change(&mut options)?;
     let words = options.position();
     let deadline = read_timeout(ctx, &mut options)?;
     if ctx.replays_records() {
@@ -148,6 +162,9 @@ pub(super) fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         }
         ctx.reply.ok();
         return Ok(());
+    }
+    if handover::replaces_setslot(ctx, slot) {
+        return handover::set_slot(ctx, slot, change);
     }
     let can_follow = ctx
         .server

@@ -7,7 +7,9 @@
 //! certain that the target has not taken over.
 
 use super::changes::{ChangeFeed, end_slot_feed};
+use super::handover::{change_record, keeps_record};
 use super::jobs::{ACK_PERIOD, enter_stage, fail_move, hide_arriving_keys, write_sync};
+use super::record::Offer;
 use super::state::{GRANT_VALID_FOR, Stage};
 use super::transfer::{ChangedKey, Place, Step, Transfer};
 use crate::client::WritePause;
@@ -66,6 +68,19 @@ pub(super) enum Settling {
     Done,
 }
 
+/// The last steps of an export from a linearizable shard.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Handover {
+    /// The target, whose slot record has this ID, has asked for the permission to take over.
+    Asked(NodeId),
+    /// The record has the offer. The permission is sent when this offset is confirmed.
+    Offered(u64),
+    /// The permission was sent. Clients wait for the new owner.
+    Granted,
+    /// Clients no longer wait. They get MOVED, or TRYAGAIN until the outcome is known.
+    Released,
+}
+
 /// One slot migration from this node to another node.
 #[derive(Debug)]
 pub(super) struct Export {
@@ -80,6 +95,7 @@ pub(super) struct Export {
     pub(super) reader: ValueReader,
     /// The number of replies to AUTH and ESTABLISH that are still missing.
     pub(super) missing_replies: usize,
+    pub(super) is_connected: bool,
     pub(super) heard_at: Micros,
     pub(super) acked_at: Micros,
     pub(super) settling: Settling,
@@ -91,6 +107,7 @@ pub(super) struct Export {
     pub(super) is_throttled: bool,
     pub(super) paused_at: Option<Micros>,
     pub(super) granted_at: Option<Micros>,
+    pub(super) handover: Option<Handover>,
     /// The version of `nodes.conf` which records that this node keeps the slots, after the target has failed.
     kept_in: Option<u64>,
     /// The migration has succeeded: the target owns the slots.
@@ -108,7 +125,22 @@ impl Export {
 
     /// Whether writes to the slots must wait.
     pub(super) const fn holds_writes(&self) -> bool {
-        !self.is_over && (self.is_throttled || self.is_final())
+        !self.is_over
+            && !matches!(self.handover, Some(Handover::Released))
+            && (self.is_throttled || self.is_final())
+    }
+
+    /// Whether the export can take the next step of its handover.
+    fn may_hand_over(&self, server: &ServerState) -> bool {
+        let offers = server.migrations.known.record.offers();
+        match self.handover {
+            // The target keeps one receipt for this shard, so an earlier offer must be settled first.
+            Some(Handover::Asked(shard)) => {
+                keeps_record(server) && !offers.iter().any(|offer| offer.shard == shard)
+            }
+            Some(Handover::Offered(offset)) => server.replication.has_confirmed(offset),
+            _ => false,
+        }
     }
 
     /// Whether the last change was queued for the target, so that no further change may follow.
@@ -202,6 +234,7 @@ impl Exports {
             db: None,
             reader: ValueReader::new(MESSAGE_BYTES_MAX),
             missing_replies: 0,
+            is_connected: false,
             heard_at: now.monotonic,
             acked_at: now.monotonic,
             settling: Settling::Copying,
@@ -210,6 +243,7 @@ impl Exports {
             is_throttled: false,
             paused_at: None,
             granted_at: None,
+            handover: None,
             kept_in: None,
             is_over: false,
             pace: Pace::default(),
@@ -236,7 +270,8 @@ impl Exports {
         let exports = self.all.iter().map(|export| {
             let has_keys = export.missing_replies == 0 && !export.transfer.is_complete();
             let is_free = server.outbound.is_open(export.ticket) && has_room(server, export);
-            if has_new_view(server, export) || (is_free && !export.queue.is_empty()) {
+            let has_step = has_new_view(server, export) || export.may_hand_over(server);
+            if has_step || (is_free && !export.queue.is_empty()) {
                 AT_ONCE
             } else if is_free && has_keys && !export.value.is_awaited() {
                 export.pace.next()
@@ -245,6 +280,12 @@ impl Exports {
             }
         });
         exports.min().unwrap_or(NEVER)
+    }
+
+    /// Whether the target of the export `name` may be about to take its slots.
+    pub(super) fn is_fresh(&self, name: NodeId) -> bool {
+        let mut all = self.all.iter();
+        all.any(|export| export.name == name && export.holds_writes() && export.is_connected)
     }
 
     /// Sends keys and changes, and lets each export take its next step.
@@ -295,8 +336,60 @@ fn is_over(server: &mut ServerState, export: &mut Export) -> Result<bool, String
     if export.granted_at.is_none() {
         return Err("this node does not own all of them any more".to_owned());
     }
+    if export.handover.is_some() {
+        // The view is only a hint: the answer of the target ends the export.
+        export.handover = Some(Handover::Released);
+        return Ok(false);
+    }
     complete_export(server, export);
     Ok(true)
+}
+
+/// Records the offer, or sends the permission once a majority has the offer.
+fn hand_over(server: &mut ServerState, export: &mut Export) {
+    if let Some(Handover::Asked(shard)) = export.handover {
+        let offer = Offer {
+            name: export.name,
+            shard,
+            node: export.target,
+            slots: export.slots().clone(),
+        };
+        change_record(server, |record| record.offer(offer));
+        let offset = server.replication.confirm(&server.propagation);
+        export.handover = Some(Handover::Offered(offset));
+        export.granted_at = Some(server.now.monotonic);
+        enter_stage(
+            &mut server.migrations,
+            server.now,
+            export.name,
+            Stage::Granted,
+        );
+    } else {
+        export.send(b"FAILOVER-GRANTED");
+        export.handover = Some(Handover::Granted);
+    }
+}
+
+/// Ends an export when the slot record has the outcome of its offer. Clients wait until `over_at` at most.
+fn check_offer(
+    server: &mut ServerState,
+    export: &mut Export,
+    over_at: Micros,
+) -> Result<(), String> {
+    if server.now.monotonic > over_at {
+        export.handover = Some(Handover::Released);
+    }
+    let record = &server.migrations.known.record;
+    if record.offers().iter().any(|it| it.name == export.name) {
+        return Ok(());
+    }
+    if export.slots().common(record.foreign()).is_empty() {
+        return Err("the target has not taken over".to_owned());
+    }
+    if !export.holds_writes() {
+        complete_export(server, export);
+    }
+    Ok(())
 }
 
 fn continue_export(server: &mut ServerState, export: &mut Export) -> Result<(), String> {
@@ -308,9 +401,16 @@ fn continue_export(server: &mut ServerState, export: &mut Export) -> Result<(), 
     if is_over(server, export)? {
         return Ok(());
     }
+    if export.may_hand_over(server) {
+        hand_over(server, export);
+    }
     if let Some(granted_at) = export.granted_at {
         give_queue(server, export);
-        return check_grant(server, export, granted_at.plus(GRANT_OVER_AFTER));
+        let over_at = granted_at.plus(GRANT_OVER_AFTER);
+        return match export.handover {
+            Some(_) => check_offer(server, export, over_at),
+            None => check_grant(server, export, over_at),
+        };
     }
     if now.monotonic.minus(export.heard_at) > server.repl_timeout() {
         return Err("the target does not answer".to_owned());

@@ -6,11 +6,11 @@
 //! Invariant: this node takes over only if it has executed every change, and if the replicas have got them as well. After
 //! any error it takes nothing, and removes what has arrived.
 
+use super::handover::{change_record, keeps_record};
 use super::jobs::{enter_stage, fail_move, hide_arriving_keys, note_ack, write_sync};
 use super::replicas::{announce_end, announce_import};
 use super::state::{GRANT_VALID_FOR, Stage};
 use super::table::SlotEvent;
-use crate::NEVER;
 use crate::client::{Conn, SessionFlags};
 use crate::cluster::slot_cleanup::empty_slot_now;
 use crate::dispatch::{
@@ -20,6 +20,7 @@ use crate::replication::has_arg;
 use crate::server_state::{Pace, ServerState, TimeSlice};
 use crate::stats::{Job, error_text};
 use crate::tiering::ReadAhead;
+use crate::{AT_ONCE, NEVER};
 use dovetail_aof::{AofItem, Reader};
 use dovetail_base::hash_slot::slot_of;
 use dovetail_base::ids::IMPORTER;
@@ -51,6 +52,32 @@ struct Answer {
     /// The offset that the replicas must reach first. `None` until the changes of this iteration are in the replication
     /// stream.
     offset: Option<u64>,
+    /// In a linearizable shard, the offset that a majority must confirm instead.
+    round: Option<u64>,
+}
+
+impl Answer {
+    fn is_confirmed(&self, server: &ServerState) -> bool {
+        self.round
+            .is_some_and(|round| server.replication.has_confirmed(round))
+    }
+
+    /// The replicas for which the answer still waits, for a message. `None` if it may be sent.
+    fn awaited(&mut self, server: &mut ServerState) -> Option<String> {
+        if server.replication.is_linearizable() {
+            self.round
+                .get_or_insert_with(|| server.replication.confirm(&server.propagation));
+            return (!self.is_confirmed(server)).then(|| "a majority of the copies".to_owned());
+        }
+        let end = server.replication.backlog().end();
+        let offset = *self.offset.get_or_insert_with(|| {
+            server.replication.request_acks();
+            end
+        });
+        let replica = server.replication.lagging(offset).next()?;
+        let name = server.clients.peer_text(replica.conn());
+        Some(format!("the replica {name}"))
+    }
 }
 
 /// One slot migration from another node to this node.
@@ -173,6 +200,10 @@ impl Imports {
 
     /// When more commands can be executed without a new event.
     pub(super) fn next_import_slice(&self, server: &ServerState) -> Micros {
+        let mut answers = self.all.iter().filter_map(|import| import.answer);
+        if answers.any(|answer| answer.is_confirmed(server)) {
+            return AT_ONCE;
+        }
         let imports = self.all.iter();
         let imports = imports.filter(|import| !import.ahead.is_waiting(&server.keyspace));
         let waiting = imports.filter(|import| import.has_more && !import.is_granted);
@@ -277,7 +308,13 @@ fn execute_imported(dispatcher: &mut Dispatcher<'_>, import: &mut Import) -> Res
             execute_one(dispatcher, &import.slots, &args)?;
             continue;
         }
-        let answer = |word| Some(Answer { word, offset: None });
+        let answer = |word| {
+            Some(Answer {
+                word,
+                offset: None,
+                round: None,
+            })
+        };
         if is(2, b"ack") {
             import.acks += 1;
         } else if is(2, b"snapshot-eof") {
@@ -341,7 +378,7 @@ fn continue_import(server: &mut ServerState, import: &mut Import) -> Result<(), 
         return Err("the source does not answer".to_owned());
     }
     for _ in 0..std::mem::take(&mut import.acks) {
-        answer_source(server, import.conn, b"ACK");
+        answer_source(server, import.conn, &[b"ACK"]);
         note_ack(&mut server.migrations, server.now, import.name);
     }
     if import.is_granted {
@@ -350,21 +387,15 @@ fn continue_import(server: &mut ServerState, import: &mut Import) -> Result<(), 
     let Some(answer) = &mut import.answer else {
         return Ok(());
     };
-    let end = server.replication.backlog().end();
-    let offset = *answer.offset.get_or_insert_with(|| {
-        server.replication.request_acks();
-        end
-    });
-    if let Some(replica) = server.replication.lagging(offset).next() {
+    if let Some(awaited) = answer.awaited(server) {
         if import
             .paused_at
             .is_none_or(|since| now.monotonic.minus(since) <= COPY_TIME_MAX)
         {
             return Ok(());
         }
-        let name = server.clients.peer_text(replica.conn());
         return Err(format!(
-            "the replica {name} of this node has not got all keys in time"
+            "{awaited} of this node has not got all keys in time"
         ));
     }
     let word = answer.word;
@@ -381,14 +412,18 @@ fn continue_import(server: &mut ServerState, import: &mut Import) -> Result<(), 
     if let Some(conn) = server.clients.get_mut(import.conn) {
         conn.session_mut().note_write(end);
     }
-    answer_source(server, import.conn, word);
+    let shard = server.migrations.known.record.id;
+    match shard.filter(|_| stage == Stage::Paused) {
+        Some(shard) => answer_source(server, import.conn, &[word, &shard.digits()]),
+        None => answer_source(server, import.conn, &[word]),
+    }
     enter_stage(&mut server.migrations, server.now, import.name, stage);
     Ok(())
 }
 
-fn answer_source(server: &mut ServerState, conn: ConnId, arg: &[u8]) {
+fn answer_source(server: &mut ServerState, conn: ConnId, argv: &[&[u8]]) {
     let mut bytes = Vec::new();
-    write_sync(&mut bytes, &[arg]);
+    write_sync(&mut bytes, argv);
     server.append_output(conn, &bytes);
 }
 
@@ -399,11 +434,19 @@ fn take_slots_over(server: &mut ServerState, import: &Import) -> Result<(), Stri
     if server.now.monotonic.minus(requested_at) > GRANT_VALID_FOR {
         return Err("the permission of the source has come too late".to_owned());
     }
+    let job = server.migrations.find(import.name);
+    let source_shard = job.and_then(|job| job.source_shard);
+    if source_shard.is_some() && !keeps_record(server) {
+        return Err("this node is not the confirmed primary any more".to_owned());
+    }
     let Some(bus) = server.cluster.as_deref_mut() else {
         return Err("this node is in no cluster".to_owned());
     };
     bus.adopt_slots(&import.slots)
         .map_err(|why| why.to_string())?;
+    if let Some(source) = source_shard {
+        change_record(server, |it| it.take(source, import.name, &import.slots));
+    }
     server
         .migrations
         .slots

@@ -53,6 +53,7 @@ pub(crate) fn hide_arriving_keys(server: &mut ServerState) {
     let mut hidden = copied.clone();
     hidden.extend(server.migrations.slots.orphaned().iter());
     hidden.extend(server.migrations.slots.adopted().iter());
+    hidden.extend(server.migrations.known.closed.iter());
     let bits = (!hidden.is_empty()).then_some(hidden.bits());
     server.keyspace.hide_slots(bits);
     note_copied_slots(server, copied);
@@ -90,7 +91,10 @@ pub(super) fn write_establish(out: &mut Vec<u8>, job: &super::state::Job) {
     let source = job.source.to_string();
     let name = job.name.to_string();
     let mut words = vec!["CLUSTER", "SYNCSLOTS", "ESTABLISH"];
-    words.extend(["SOURCE", &source, "NAME", &name, "SLOTSRANGE"]);
+    words.extend(["SOURCE", &source, "NAME", &name]);
+    let shard = job.source_shard.map(|id| id.to_string());
+    words.extend(shard.iter().flat_map(|id| ["SHARD", id]));
+    words.push("SLOTSRANGE");
     let ranges = range_words(&job.slots);
     words.extend(ranges.iter().map(String::as_str));
     command(out, words);

@@ -7,8 +7,11 @@
 
 mod changes;
 pub(crate) mod export;
+pub(crate) mod handover;
 pub(crate) mod import;
+pub(crate) mod inquiry;
 pub(crate) mod jobs;
+pub(crate) mod record;
 mod replicas;
 pub(crate) mod requests;
 pub(crate) mod state;
@@ -19,16 +22,20 @@ mod transfer;
 use jobs::{TICK, hide_arriving_keys};
 
 use super::Node;
+use crate::blocking::finish_blocked_command;
 use crate::client::HeldSlots;
 use crate::outbound::ConnectionEvent;
 use crate::server_state::ServerState;
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::{ConnId, Micros};
 use dovetail_cluster::{ClusterView, SlotSet};
+use dovetail_command::CmdError;
+use dovetail_command::ctx::BlockedOn;
 use dovetail_seam::machine::ConnectTicket;
 use jobs::fail_move;
 use replicas::announce_end;
 use state::{Operation, Stage};
+use std::collections::BTreeMap;
 use table::SlotEvent;
 use target::on_target_event;
 
@@ -46,7 +53,10 @@ impl Node {
     ) {
         match self.exports.all.iter_mut().find(|it| it.ticket == ticket) {
             Some(export) => on_target_event(server, export, event),
-            None => self.requests.on_slot_owner_event(server, ticket, event),
+            None => {
+                self.handovers.inquiries.on_event(server, ticket, &event);
+                self.requests.on_slot_owner_event(server, ticket, event);
+            }
         }
     }
 
@@ -74,6 +84,10 @@ impl Node {
         if server.is_loading() {
             return;
         }
+        self.handovers.follow_record(server);
+        if server.replication.is_linearizable() {
+            self.handovers.claim_slots(server);
+        }
         if !server.migrations.is_idle() && !server.replication.is_replica() {
             self.end_inherited_jobs(server);
         }
@@ -90,6 +104,10 @@ impl Node {
 
     /// Continues all migrations. Call it after the last change of this iteration has reached the AOF and the replicas.
     pub(crate) fn continue_migrations(&mut self, server: &mut ServerState) {
+        if server.replication.is_linearizable() {
+            let is_fresh = |name| self.exports.is_fresh(name);
+            self.handovers.inquiries.ask(server, is_fresh);
+        }
         if self.has_no_move() || server.is_loading() {
             return;
         }
@@ -120,12 +138,13 @@ impl Node {
         if server.migrations.has_news || server.migrations.has_misled_replicas {
             return AT_ONCE;
         }
+        let handovers = self.handovers.due(server, &self.exports);
         if self.has_no_move() {
-            return NEVER;
+            return handovers;
         }
         let exports = self.exports.next_export_slice(server);
         let imports = self.imports.next_import_slice(server);
-        exports.min(imports).min(self.next_tick)
+        exports.min(imports).min(handovers).min(self.next_tick)
     }
 
     /// Begins the jobs that commands have added, and cleans up after those that have ended.
@@ -153,6 +172,10 @@ impl Node {
             hide_arriving_keys(server);
         }
         self.hold_slots(server);
+        if server.replication.is_linearizable() {
+            self.handovers.compare_with_bus(server);
+            answer_importing_clients(server);
+        }
     }
 
     /// Ends the imports that were running on the former primary when this node replaced it.
@@ -195,6 +218,9 @@ impl Node {
                     held.slots.extend(export.slots().iter())
                 }
                 held.with_unnamed_keys |= export.is_final();
+                if export.is_final() && server.replication.is_linearizable() {
+                    held.with_reads.extend(export.slots().iter());
+                }
             } else {
                 held.slots.extend(export.transfer.begun_slot());
                 held.slots.extend(export.transfer.half_linked_slot());
@@ -204,6 +230,36 @@ impl Node {
         held.slots.extend(flushed);
         let held = Some(held).filter(|held| !held.slots.is_empty());
         server.clients.hold_slots(held);
+    }
+}
+
+/// Answers the clients whose CLUSTER SETSLOT has begun a migration that has ended now.
+fn answer_importing_clients(server: &mut ServerState) {
+    let is_import = |on: &BlockedOn| matches!(on, BlockedOn::SlotImport { .. });
+    if server.blocked.waiting_for(&is_import).is_empty() {
+        return;
+    }
+    let mut outcomes = BTreeMap::new();
+    // The latest job of a slot counts, and comes first.
+    for job in server.migrations.iter().filter(|job| job.slots.len() == 1) {
+        let outcome = match job.stage {
+            Stage::Succeeded => Some(Ok(())),
+            stage if stage.is_over() => Some(Err(CmdError::text(format!(
+                "ERR The slot did not move: {}",
+                job.message
+            )))),
+            _ => None,
+        };
+        outcomes.entry(job.slots.iter().next()).or_insert(outcome);
+    }
+    for (slot, outcome) in outcomes {
+        let Some((slot, outcome)) = slot.zip(outcome) else {
+            continue;
+        };
+        let import = BlockedOn::SlotImport { slot };
+        for conn in server.blocked.waiting_for(&|on| *on == import) {
+            finish_blocked_command(server, conn, outcome.clone(), None);
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 //!
 //! Shape: each change is announced when it happens, with Valkey's commands. A new replica gets `MOVES`, which only
 //! Dovetail knows: it lists the migrating and importing slots, and the leftover keys, at that moment.
+//! The replicas of a linearizable shard need none of this: they have the slot record.
 
 use super::import::Imports;
 use super::jobs::{write_establish, write_sync};
@@ -17,6 +18,9 @@ impl Imports {
     /// Announces all migrations again for replicas that begin to follow this node: they have missed or forgotten earlier
     /// announcements.
     pub(super) fn announce_again(&self, server: &mut ServerState) {
+        if server.replication.is_linearizable() {
+            return;
+        }
         if server
             .replication
             .replicas()
@@ -41,7 +45,7 @@ impl Imports {
 }
 
 fn tell_replicas(replication: &mut Replication, argv: &[&[u8]]) {
-    if replication.streams() {
+    if replication.streams() && !replication.is_linearizable() {
         write_sync(replication.for_replicas_only(), argv);
     }
 }
@@ -54,6 +58,7 @@ pub(super) fn announce_import(
 ) {
     if let Some(job) = migrations.find(name)
         && replication.streams()
+        && !replication.is_linearizable()
     {
         write_establish(replication.for_replicas_only(), job);
     }

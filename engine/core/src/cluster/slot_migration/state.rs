@@ -21,7 +21,11 @@
 //! Invariant: at any time only one of the two nodes accepts writes to the slots. The target ignores a permission that
 //! comes later than [`GRANT_VALID_FOR`] after it has asked, and the source waits longer than that before it accepts writes
 //! again.
+//!
+//! Linearizable shards do not rely on these times (`handover`). They add the IDs of their slot records: `SHARD id` to
+//! `ESTABLISH`, and the ID alone to `REQUEST-FAILOVER`.
 
+use super::handover::KnownRecord;
 use super::table::{SlotEvent, SlotTable};
 
 use dovetail_base::{ConnId, Micros};
@@ -136,6 +140,8 @@ pub(crate) struct Job {
     pub(in crate::cluster) conn: Option<ConnId>,
     /// This node is a replica of the target, and only copies the keys that its primary receives.
     pub(in crate::cluster) is_inherited: bool,
+    /// The ID of the source's slot record, if the shards are linearizable.
+    pub(in crate::cluster) source_shard: Option<NodeId>,
 }
 
 impl Job {
@@ -164,6 +170,7 @@ impl Job {
             pause: Micros(0),
             conn: None,
             is_inherited: false,
+            source_shard: None,
         }
     }
 
@@ -196,9 +203,18 @@ pub(crate) struct SlotMigrations {
     pub(in crate::cluster) slots: SlotTable,
     /// Slots that clients empty with CLUSTER FLUSHSLOT. The first one is in progress.
     pub(in crate::cluster) flushes: VecDeque<u16>,
+    /// The slot record of a linearizable shard.
+    pub(in crate::cluster) known: KnownRecord,
 }
 
 impl SlotMigrations {
+    /// Whether the slot record forbids this shard to serve `slot`, whatever the bus says.
+    #[must_use]
+    #[inline]
+    pub(crate) fn is_closed(&self, slot: u16) -> bool {
+        !self.known.closed.is_empty() && self.known.closed.has(slot)
+    }
+
     /// Notes that a client no longer waits to complete an import, of which the replicas were told already.
     pub(crate) const fn note_abandoned_import(&mut self) {
         self.has_misled_replicas = true;

@@ -1,11 +1,13 @@
 //! The messages that the source of a slot migration exchanges with the target node.
 
-use super::export::{Export, Settling};
+use super::export::{Export, Handover, Settling};
+use super::handover::OTHER_MODE;
 use super::jobs::{enter_stage, fail_move, note_ack, write_establish};
 use super::state::Stage;
 use crate::cluster::SlotMigrations;
 use crate::outbound::{ConnectionEvent, cause_text, server_login, write_login};
 use crate::server_state::ServerState;
+use dovetail_cluster::NodeId;
 use dovetail_config::Config;
 use dovetail_resp::Value;
 
@@ -16,6 +18,7 @@ pub(super) fn on_target_event(
     event: ConnectionEvent<'_>,
 ) {
     export.heard_at = server.now.monotonic;
+    export.is_connected = !matches!(event, ConnectionEvent::Ended(_));
     let name = export.name;
     match event {
         ConnectionEvent::Open => greet_target(&server.migrations, &server.config, export),
@@ -74,7 +77,8 @@ fn on_target_value(server: &mut ServerState, export: &mut Export, value: Value) 
         }
         return;
     }
-    match arg_of(value).as_deref() {
+    let (word, shard) = message_of(value).unzip();
+    match word.as_deref() {
         Some(b"ACK") => {
             if matches!(export.settling, Settling::Asked(_)) {
                 export.settling = Settling::Done;
@@ -83,25 +87,39 @@ fn on_target_value(server: &mut ServerState, export: &mut Export, value: Value) 
         }
         Some(b"REQUEST-PAUSE") => export.pause_asked_at = Some(server.now.monotonic),
         Some(b"REQUEST-FAILOVER") if export.is_final() && export.granted_at.is_none() => {
-            export.granted_at = Some(server.now.monotonic);
-            export.send(b"FAILOVER-GRANTED");
-            enter_stage(&mut server.migrations, server.now, name, Stage::Granted);
+            match (server.replication.is_linearizable(), shard.flatten()) {
+                (true, Some(shard)) => export.handover = Some(Handover::Asked(shard)),
+                (false, None) => {
+                    export.granted_at = Some(server.now.monotonic);
+                    export.send(b"FAILOVER-GRANTED");
+                    enter_stage(&mut server.migrations, server.now, name, Stage::Granted);
+                }
+                _ => fail_move(server, name, OTHER_MODE),
+            }
         }
         _ => fail_move(server, name, "the target has sent an unexpected message"),
     }
 }
 
-/// Extracts `WORD` from the target's message `CLUSTER SYNCSLOTS WORD`, in upper case. `None` for any other message.
-fn arg_of(value: Value) -> Option<Vec<u8>> {
+/// Reads the target's message `CLUSTER SYNCSLOTS WORD [id]`, with the word in upper case. `None` for any other message.
+fn message_of(value: Value) -> Option<(Vec<u8>, Option<NodeId>)> {
     let Value::Array(words) = value else {
         return None;
     };
-    match <[Value; 3]>::try_from(words).ok()? {
-        [Value::Bulk(name), Value::Bulk(sub), Value::Bulk(word)]
-            if name.eq_ignore_ascii_case(b"cluster") && sub.eq_ignore_ascii_case(b"syncslots") =>
-        {
-            Some(word.to_ascii_uppercase())
-        }
-        _ => None,
-    }
+    let [
+        Value::Bulk(name),
+        Value::Bulk(sub),
+        Value::Bulk(word),
+        rest @ ..,
+    ] = words.as_slice()
+    else {
+        return None;
+    };
+    let id = match rest {
+        [] => None,
+        [Value::Bulk(id)] => Some(NodeId::parse(id)?),
+        _ => return None,
+    };
+    let is_known = name.eq_ignore_ascii_case(b"cluster") && sub.eq_ignore_ascii_case(b"syncslots");
+    is_known.then(|| (word.to_ascii_uppercase(), id))
 }

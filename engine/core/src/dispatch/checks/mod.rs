@@ -200,7 +200,7 @@ pub(crate) fn admit_client(
     // pause.
     if (!flags.intersects(SessionFlags::REPLICA) || request.any.intersects(Flags::WRITE))
         && (must_wait_for_pause(ctx, request)
-            || writes_held_slot(ctx, request, command, args)
+            || uses_held_slot(ctx, request, command, args)
             || changes_computed_string(ctx, command, args))
     {
         return Err(Refusal::Postponed(Awaited::EndOfPause));
@@ -451,26 +451,32 @@ fn leaves_primary(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> b
     }
 }
 
-/// Whether a command may write to a hash slot whose writes are paused.
-fn writes_held_slot(
+/// Whether a command may write to a hash slot whose writes are paused, or read one whose reads are.
+fn uses_held_slot(
     ctx: &ServerCtx<'_>,
     request: RequestFlags,
     command: CommandId,
     args: &Args<'_>,
 ) -> bool {
     let writes = Flags::WRITE.union(Flags::MAY_REPLICATE);
+    let writes = request.any.intersects(writes);
     let held = ctx.server.clients.held_slots();
-    let Some(held) = held.filter(|_| request.any.intersects(writes)) else {
+    let Some(held) = held.filter(|held| writes || !held.with_reads.is_empty()) else {
         return false;
+    };
+    let slots = if writes {
+        &held.slots
+    } else {
+        &held.with_reads
     };
     let mut has_keys = false;
     let mut is_held = false;
     each_key(ctx, command, args, &mut |key| {
         has_keys = true;
-        is_held |= held.slots.has(slot_of(key));
+        is_held |= slots.has(slot_of(key));
     });
     let writes_all = !has_keys && request.any.intersects(Flags::WRITE);
-    is_held || (held.with_unnamed_keys && (writes_all || runs_script(ctx, command)))
+    is_held || (writes && held.with_unnamed_keys && (writes_all || runs_script(ctx, command)))
 }
 
 fn admit_script(

@@ -24,6 +24,8 @@ const CROSSES_SLOTS: CmdError =
     CmdError::fixed("CROSSSLOT Keys in request don't hash to the same slot");
 const TRY_AGAIN: CmdError =
     CmdError::fixed("TRYAGAIN Multiple keys request during rehashing of slot");
+const HANDED_OVER: CmdError =
+    CmdError::fixed("TRYAGAIN The hash slot is being handed over to another shard");
 
 /// The hash slots that a script may use.
 #[derive(Debug)]
@@ -73,6 +75,7 @@ pub(crate) fn serves_only_key(
     ctx.commands.row(command).only_key > 0
         && !flags.intersects(SessionFlags::ASKING_STATE)
         && bus.present_view().serves(Key::slot_in(hash))
+        && !ctx.server.migrations.is_closed(Key::slot_in(hash))
 }
 
 /// Checks that this node serves the keys of a client's request.
@@ -109,6 +112,7 @@ pub(super) fn check_slots_in_script(
     each_key(ctx, command, args, &mut |key| {
         let slot = slot_of(key);
         are_here &= *first.get_or_insert(slot) == slot
+            && !ctx.server.migrations.is_closed(slot)
             && (view.is_in_my_shard(slot) || view.importing.contains_key(&slot));
     });
     if first.is_some_and(|slot| view.migrating.contains_key(&slot)) {
@@ -179,6 +183,7 @@ pub(crate) fn judge_slots(
     }
     let moves_keys = row.spec.traits.intersects(Traits::MOVES_KEYS);
     if view.is_mine(slot) || follows_owner && may_read {
+        check_slot_record(ctx, slot)?;
         let target = view.migrating.get(&slot);
         let target = target.and_then(|id| view.nodes.iter().find(|node| node.id == *id));
         let Some(target) = target.filter(|_| !moves_keys) else {
@@ -202,6 +207,17 @@ pub(crate) fn judge_slots(
         };
     }
     Err(redirection(ctx, "MOVED", slot, owner))
+}
+
+/// Refuses a slot that the bus still gives to this shard, although its slot record does not. During the short pause of a
+/// handover, the request is postponed instead.
+fn check_slot_record(ctx: &ServerCtx<'_>, slot: u16) -> Result<(), CmdError> {
+    let held = ctx.server.clients.held_slots();
+    if ctx.server.migrations.is_closed(slot) && !held.is_some_and(|it| it.with_reads.has(slot)) {
+        Err(HANDED_OVER)
+    } else {
+        Ok(())
+    }
 }
 
 fn check_when_down(ctx: &ServerCtx<'_>, flags: Flags, writes: bool) -> Result<(), CmdError> {

@@ -1,0 +1,207 @@
+//! What CLUSTER subcommands about hash slots do differently in a linearizable shard, which has a slot record.
+
+use super::bus;
+use super::migration::{add_job, view};
+use crate::cluster::slot_migration::handover::OTHER_MODE;
+use crate::cluster::slot_migration::inquiry::{DECLINED, TAKEN};
+use crate::cluster::slot_migration::record::SlotRecord;
+use crate::cluster::slot_migration::state::{Job, Operation, Stage};
+use crate::ctx::ServerCtx;
+use dovetail_cluster::{NodeId, SlotChange, SlotSet};
+use dovetail_command::ctx::BlockedOn;
+use dovetail_command::{CmdError, Outcome, Server as _, Wait, refuse};
+use dovetail_resp::Args;
+
+const UNCONFIRMED: CmdError = CmdError::fixed(
+    "TRYAGAIN This node is not the confirmed primary of its shard. It needs as many nodes as replication-copies says",
+);
+const UNSETTLED: CmdError =
+    CmdError::fixed("TRYAGAIN An earlier migration of these slots is not settled yet");
+
+fn keeps_record(ctx: &ServerCtx<'_>) -> bool {
+    ctx.server.migrations.keeps_record(ctx.server.replication)
+}
+
+fn fail_job(ctx: &mut ServerCtx<'_>, name: NodeId, why: &str) {
+    let unix_ms = ctx.now.unix_ms();
+    ctx.server.migrations.end(name, Stage::Failed, why, unix_ms);
+}
+
+/// Refuses a migration on a node of a linearizable shard, unless it is the confirmed primary.
+pub(super) fn check_primary(ctx: &ServerCtx<'_>) -> Outcome {
+    if ctx.server.replication.is_linearizable() && !keeps_record(ctx) {
+        Err(UNCONFIRMED)
+    } else {
+        Ok(())
+    }
+}
+
+/// Changes the slot record, and gives it an ID if it has none.
+fn amend(ctx: &mut ServerCtx<'_>, change: impl FnOnce(&mut SlotRecord)) {
+    let id = NodeId::random(ctx.rng);
+    ctx.server
+        .migrations
+        .change_record(ctx.server.replication, |record| {
+            record.id.get_or_insert(id);
+            change(record);
+        });
+}
+
+/// Checks that this shard may give `slots` away. Returns the ID of its record, if it is linearizable.
+pub(super) fn prepare_export(
+    ctx: &mut ServerCtx<'_>,
+    slots: &SlotSet,
+) -> Result<Option<NodeId>, CmdError> {
+    if !ctx.server.replication.is_linearizable() {
+        return Ok(None);
+    }
+    check_primary(ctx)?;
+    if slots.iter().any(|it| ctx.server.migrations.is_closed(it)) {
+        return Err(UNSETTLED);
+    }
+    if ctx.server.migrations.known.record.id.is_none() {
+        amend(ctx, |_| {});
+    }
+    Ok(ctx.server.migrations.known.record.id)
+}
+
+/// Checks that this shard may receive `slots` from a source with the record `source`.
+pub(super) fn check_import(
+    ctx: &mut ServerCtx<'_>,
+    slots: &SlotSet,
+    source: Option<NodeId>,
+) -> Outcome {
+    if ctx.server.replication.is_linearizable() != source.is_some() {
+        let asked = ctx.server.migrations.overlapping(slots);
+        let asked = asked.filter(|job| job.stage == Stage::Requested);
+        if let Some(name) = asked.map(|job| job.name) {
+            fail_job(ctx, name, OTHER_MODE);
+        }
+        return Err(CmdError::text(format!("ERR {OTHER_MODE}")));
+    }
+    check_primary(ctx)?;
+    let migrations = &ctx.server.migrations;
+    let record = &migrations.known.record;
+    let is_offered = |slot| migrations.is_closed(slot) && !record.foreign().has(slot);
+    let may_be_mine = |slot| record.owned().has(slot) || is_offered(slot);
+    if slots.iter().any(may_be_mine) {
+        Err(UNSETTLED)
+    } else {
+        Ok(())
+    }
+}
+
+/// Records that the keys which arrive in `slots` are only copies.
+pub(super) fn expect_copies(ctx: &mut ServerCtx<'_>, slots: &SlotSet) {
+    if ctx.server.replication.is_linearizable() {
+        amend(ctx, |record| record.expect(slots));
+    }
+}
+
+/// CLUSTER SYNCSLOTS OUTCOME source target name: tells the source whether this shard has taken its offer.
+pub(super) fn outcome(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let id = |at| args.try_get(at).and_then(NodeId::parse);
+    let (Some(source), Some(target), Some(name), 6) = (id(3), id(4), id(5), args.len()) else {
+        return Err(CmdError::Syntax);
+    };
+    check_primary(ctx)?;
+    if ctx.server.migrations.known.record.id != Some(target) {
+        return refuse("ERR The slots were offered to another shard");
+    }
+    // The answer must stay true, so the slots cannot be taken later.
+    fail_job(ctx, name, "the source does not wait any longer");
+    let is_taken = ctx.server.migrations.known.record.has_taken(source, name);
+    let answer = if is_taken { TAKEN } else { DECLINED };
+    // A new marker makes the reply wait for a majority, even under a lease.
+    amend(ctx, |_| {});
+    ctx.reply.bulk(answer.as_bytes());
+    Ok(())
+}
+
+/// Whether CLUSTER SETSLOT is handled by [`set_slot`]. A key-by-key migration that was open before the shard became
+/// linearizable is finished in the usual way.
+pub(super) fn replaces_setslot(ctx: &ServerCtx<'_>, slot: u16) -> bool {
+    let view = ctx.server.cluster.as_deref().map(|bus| bus.present_view());
+    let is_open =
+        view.is_some_and(|it| it.migrating.contains_key(&slot) || it.importing.contains_key(&slot));
+    ctx.server.replication.is_linearizable() && !is_open
+}
+
+/// CLUSTER SETSLOT. Keys cannot move one by one between linearizable shards. So `IMPORTING`, the first step of
+/// `redis-cli --cluster reshard`, migrates the whole slot atomically, and the other steps only check the result.
+pub(super) fn set_slot(ctx: &mut ServerCtx<'_>, slot: u16, change: SlotChange) -> Outcome {
+    let me = view(ctx)?.me().id;
+    let is_mine = bus(ctx)?.owns(slot) && !ctx.server.migrations.is_closed(slot);
+    match change {
+        SlotChange::Importing(_) if is_mine => {
+            let text = format!("ERR I'm already the owner of hash slot {slot}");
+            return Err(CmdError::text(text));
+        }
+        SlotChange::Importing(source) => return import_slot(ctx, slot, source),
+        SlotChange::Migrating(_) if ctx.server.migrations.is_closed(slot) => {}
+        SlotChange::Owner(owner) if is_mine == (owner == me) => {}
+        SlotChange::Stable => {}
+        SlotChange::Migrating(_) | SlotChange::Owner(_) => {
+            return refuse(
+                "ERR With replication-mode quorum or all, slots move only as a whole, and only between nodes in \
+                 these modes. Use CLUSTER MIGRATESLOTS, or begin with SETSLOT IMPORTING on the target",
+            );
+        }
+    }
+    ctx.reply.ok();
+    Ok(())
+}
+
+/// Asks `source` for a slot. The reply waits until the migration has ended.
+fn import_slot(ctx: &mut ServerCtx<'_>, slot: u16, source: NodeId) -> Outcome {
+    check_primary(ctx)?;
+    let view = view(ctx)?;
+    if view.owner(slot).is_none_or(|owner| owner.id != source) {
+        let text = format!("ERR Node {source} is not the owner of hash slot {slot}");
+        return Err(CmdError::text(text));
+    }
+    let slots: SlotSet = [slot].into_iter().collect();
+    if ctx.server.migrations.overlapping(&slots).is_some() {
+        return Err(UNSETTLED);
+    }
+    if !ctx.may_block() {
+        return refuse("ERR A transaction cannot wait for a slot. Use CLUSTER MIGRATION IMPORT");
+    }
+    let name = NodeId::random(ctx.rng);
+    let nodes = [source, view.me().id];
+    let job = Job::new(name, Operation::Import, slots, nodes, ctx.now.unix_ms());
+    add_job(ctx, job);
+    ctx.server
+        .wait(Wait::Event(BlockedOn::SlotImport { slot }, None));
+    Ok(())
+}
+
+/// CLUSTER ADDSLOTS overrules the record: the operator knows that the owner of the slots is gone for good.
+pub(super) fn reopen(ctx: &mut ServerCtx<'_>, slots: &SlotSet) -> Outcome {
+    let migrations = &ctx.server.migrations;
+    let bus = ctx.server.cluster.as_deref();
+    let is_busy = |slot| bus.is_some_and(|bus| bus.owns(slot) || bus.has_other_owner(slot));
+    if !slots.iter().any(|slot| migrations.is_closed(slot)) || slots.iter().any(is_busy) {
+        return Ok(());
+    }
+    check_primary(ctx)?;
+    let is_emptying = |slot| migrations.slots.is_foreign(slot);
+    let is_import = |job: &Job| job.operation == Operation::Import;
+    if slots.iter().any(is_emptying) || migrations.overlapping(slots).is_some_and(is_import) {
+        return Err(UNSETTLED);
+    }
+    // An export waits for the outcome of its offer without a limit.
+    while let Some(name) = ctx.server.migrations.overlapping(slots).map(|job| job.name) {
+        fail_job(ctx, name, "an operator has taken the slots back");
+    }
+    amend(ctx, |record| record.reopen(slots));
+    Ok(())
+}
+
+/// CLUSTER DELSLOTS overrules the record, too. Otherwise this node would claim the slots again.
+pub(super) fn disown(ctx: &mut ServerCtx<'_>, slots: &SlotSet) {
+    let owned = ctx.server.migrations.known.record.owned();
+    if keeps_record(ctx) && !owned.common(slots).is_empty() {
+        amend(ctx, |record| record.disown(slots));
+    }
+}

@@ -1,0 +1,194 @@
+//! Slot migration between linearizable shards: keeps this node and the bus in line with the slot record.
+//!
+//! Shape: a two-phase commit in which the target decides. The source records an offer, and sends `FAILOVER-GRANTED` when
+//! a majority has confirmed that. The target records a receipt. Then the source asks for the outcome (`inquiry`).
+//! Invariant: at most one shard serves a slot. No timeout and no message of the bus reopens a slot or deletes its keys.
+
+use super::export::Exports;
+use super::inquiry::Inquiries;
+use super::jobs::{fail_move, hide_arriving_keys};
+use super::record::SlotRecord;
+use super::table::SlotEvent;
+use crate::cluster::SlotMigrations;
+use crate::replication::Replication;
+use crate::server_state::ServerState;
+use crate::{AT_ONCE, NEVER};
+use dovetail_base::Micros;
+use dovetail_cluster::{NodeId, SLOTS, SlotSet};
+
+/// Why slots cannot move between two nodes of which only one is linearizable.
+pub(in crate::cluster) const OTHER_MODE: &str = "only one of the two nodes runs Dovetail with replication-mode \
+    quorum or all. Use one of these modes on both, or async on all nodes while the slots move";
+
+/// This node's copy of the slot record. It is empty unless the shard is linearizable.
+#[derive(Debug, Default)]
+pub(crate) struct KnownRecord {
+    text: String,
+    pub(in crate::cluster) record: SlotRecord,
+    /// The slots that this shard must not serve.
+    pub(super) closed: SlotSet,
+    /// Another version has written the record. All slots are closed then.
+    is_unreadable: bool,
+}
+
+impl KnownRecord {
+    fn read(text: &str) -> Self {
+        let record = SlotRecord::parse(text);
+        let closed = record.as_ref().map(SlotRecord::closed);
+        Self {
+            text: text.to_owned(),
+            is_unreadable: record.is_none(),
+            record: record.unwrap_or_default(),
+            closed: closed.unwrap_or_else(|| (0..SLOTS).collect()),
+        }
+    }
+}
+
+impl SlotMigrations {
+    /// Whether this node may change the slot record, and act on it.
+    pub(in crate::cluster) fn keeps_record(&self, replication: &Replication) -> bool {
+        replication.is_confirmed_primary() && !self.known.is_unreadable
+    }
+
+    /// Changes the slot record. The change takes effect here at once, and is replicated like a write.
+    pub(in crate::cluster) fn change_record(
+        &mut self,
+        replication: &mut Replication,
+        change: impl FnOnce(&mut SlotRecord),
+    ) {
+        change(&mut self.known.record);
+        self.known.text = self.known.record.write();
+        self.known.closed = self.known.record.closed();
+        let is_set = replication.set_shard_state(self.known.text.clone());
+        debug_assert!(is_set, "only a confirmed primary decides");
+        self.has_news = true;
+    }
+}
+
+pub(super) fn keeps_record(server: &ServerState) -> bool {
+    server.migrations.keeps_record(&server.replication)
+}
+
+pub(super) fn change_record(server: &mut ServerState, change: impl FnOnce(&mut SlotRecord)) {
+    server
+        .migrations
+        .change_record(&mut server.replication, change);
+}
+
+/// Whether the keys of `slot` may be deleted as leftovers of a migration.
+pub(in crate::cluster) fn may_delete(server: &ServerState, slot: u16) -> bool {
+    !server.replication.is_linearizable()
+        || keeps_record(server) && server.migrations.known.record.foreign().has(slot)
+}
+
+/// The role of this node, as far as migrations are concerned.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Role {
+    /// The shard is not linearizable, and has no record.
+    #[default]
+    Asynchronous,
+    /// A replica or a nominee.
+    Reader,
+    /// The confirmed primary.
+    Keeper,
+}
+
+/// The work that the slot record asks of this node.
+#[derive(Debug, Default)]
+pub(in crate::cluster) struct Handovers {
+    role: Role,
+    /// The bus lacks slots of the record. They are claimed once the confirmation of this offset shows that the record is current: the claim of a
+    /// replaced primary would depose its successor.
+    claim: Option<u64>,
+    pub(super) inquiries: Inquiries,
+}
+
+impl Handovers {
+    /// Follows the replicated record and the role. Call it after each change of either, before the next command.
+    pub(in crate::cluster) fn follow_record(&mut self, server: &mut ServerState) {
+        let is_linearizable = server.replication.is_linearizable();
+        if !is_linearizable && self.role == Role::Asynchronous {
+            return;
+        }
+        let text = server.replication.shard_state().filter(|_| is_linearizable);
+        let text = text.unwrap_or_default();
+        if text != server.migrations.known.text {
+            server.migrations.known = KnownRecord::read(text);
+            hide_arriving_keys(server);
+        }
+        let role = match (is_linearizable, keeps_record(server)) {
+            (false, _) => Role::Asynchronous,
+            (true, false) => Role::Reader,
+            (true, true) => Role::Keeper,
+        };
+        if std::mem::replace(&mut self.role, role) != role {
+            self.begin_role(server);
+        }
+    }
+
+    /// Ends all migrations, because the data that they began with may have been replaced.
+    fn begin_role(&mut self, server: &mut ServerState) {
+        let running = server.migrations.running().map(|job| job.name);
+        for name in running.collect::<Vec<NodeId>>() {
+            let why = "this node has got another role in its shard";
+            fail_move(server, name, why);
+        }
+        self.claim = None;
+        self.inquiries.end_all(server);
+        server.migrations.slots.forget_foreign();
+        if self.role == Role::Keeper {
+            let foreign = server.migrations.known.record.foreign().iter();
+            let left: Vec<u16> = foreign.filter(|slot| server.has_keys_in(*slot)).collect();
+            server.migrations.slots.apply(SlotEvent::Lost, left);
+            self.compare_with_bus(server);
+        }
+        hide_arriving_keys(server);
+    }
+
+    /// Prepares a claim if the bus gives slots of this shard to another node.
+    pub(in crate::cluster) fn compare_with_bus(&mut self, server: &mut ServerState) {
+        if keeps_record(server) && self.claim.is_none() && !unclaimed(server).is_empty() {
+            self.claim = Some(server.replication.confirm(&server.propagation));
+        }
+    }
+
+    /// When there is work without a new event.
+    pub(super) fn due(&self, server: &ServerState, exports: &Exports) -> Micros {
+        if self.role != Role::Keeper {
+            NEVER
+        } else if self.is_claim_due(server) {
+            AT_ONCE
+        } else {
+            self.inquiries.due(server, |name| exports.is_fresh(name))
+        }
+    }
+
+    fn is_claim_due(&self, server: &ServerState) -> bool {
+        self.claim
+            .is_some_and(|offset| server.replication.has_confirmed(offset))
+    }
+
+    /// Corrects the bus, if a claim is due.
+    pub(super) fn claim_slots(&mut self, server: &mut ServerState) {
+        if !self.is_claim_due(server) {
+            return;
+        }
+        self.claim = None;
+        let slots = unclaimed(server);
+        if let Some(bus) = server.cluster.as_deref_mut()
+            && !slots.is_empty()
+        {
+            // The bus refuses if it has just made this node a replica. Then the new primary claims the slots.
+            let _ignored = bus.adopt_slots(&slots);
+        }
+    }
+}
+
+/// The slots that this shard owns by its record, but not on the bus.
+fn unclaimed(server: &ServerState) -> SlotSet {
+    let owned = server.migrations.known.record.owned().iter();
+    let bus = server.cluster.as_deref();
+    owned
+        .filter(|slot| bus.is_some_and(|bus| !bus.owns(*slot)))
+        .collect()
+}

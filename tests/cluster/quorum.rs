@@ -1,0 +1,128 @@
+//! Clusters of linearizable shards (`replication-mode quorum`): failovers and slot migrations lose nothing.
+
+use crate::life::dovetail;
+use crate::rig::{Cluster, Member};
+use crate::writers::{Writers, ensure_complete};
+use anyhow::{Result, ensure};
+use dovetail_tests::deadline::until;
+use dovetail_tests::process::Launch;
+
+/// The slot of the key `b`, which belongs to the first node.
+const SLOT: u16 = 3_300;
+
+fn quorum(copies: usize) -> Result<Launch> {
+    let launch = dovetail()?.option("replication-mode", "quorum");
+    Ok(launch.option("replication-copies", &copies.to_string()))
+}
+
+/// Three shards with three copies each.
+fn cluster() -> Result<Cluster> {
+    Cluster::create(&vec![quorum(3)?; 9], 2)
+}
+
+fn has(member: &Member, line: &str) -> Result<bool> {
+    Ok(member.say("INFO replication")?.contains(line))
+}
+
+/// The two replicas of a primary.
+fn replicas_of(cluster: &Cluster, primary: usize) -> Result<[usize; 2]> {
+    let follows = format!("master_port:{}\r\n", cluster.members[primary].port);
+    until("the primary has two replicas", || {
+        let mut found = Vec::new();
+        for (index, member) in cluster.members.iter().enumerate() {
+            if has(member, &follows)? && has(member, "master_link_status:up")? {
+                found.push(index);
+            }
+        }
+        Ok(found.try_into().ok())
+    })
+}
+
+fn ensure_value(cluster: &Cluster, expected: &str) -> Result<()> {
+    let found = cluster.client().call(&["GET", "b"])?.text();
+    ensure!(found == expected, "{found:?}: {}", cluster.states());
+    Ok(())
+}
+
+#[test]
+fn a_write_of_the_majority_outlives_the_election_of_a_replica_that_lacks_it() -> Result<()> {
+    let mut cluster = cluster()?;
+    let [informed, behind] = replicas_of(&cluster, 0)?;
+    cluster.client().call(&["SET", "b", "old"])?;
+    // With these it cannot connect again.
+    cluster.members[behind].say("CONFIG SET masteruser unknown masterauth wrong")?;
+    cluster.members[behind].say("CLIENT KILL TYPE master")?;
+    cluster.client().call(&["SET", "b", "new"])?;
+    cluster.members[informed].freeze()?;
+    cluster.members[0].kill()?;
+    until("the replica without the write is elected", || {
+        Ok(has(&cluster.members[behind], "role:master")?.then_some(()))
+    })?;
+    let mut client = cluster.members[behind].client()?;
+    let reply = client.say("GET b")?;
+    ensure!(reply.is_error(), "one of three answers: {reply}");
+    client.call(&["CONFIG", "SET", "masteruser", "", "masterauth", ""])?;
+    cluster.members[informed].wake()?;
+    ensure_value(&cluster, "new")
+}
+
+#[test]
+fn redis_cli_reshards_while_clients_write_and_the_slots_outlive_both_primaries() -> Result<()> {
+    let mut cluster = cluster()?;
+    let writers = Writers::on(&cluster);
+    // The tool begins with the lowest slot of the source, which is that of the empty key.
+    cluster.client().call(&["SET", "", "moved"])?;
+    cluster.reshard(20, 0, 1)?;
+    cluster.await_owner(19, 1)?;
+    let written = writers.stop()?;
+    cluster.members[0].kill()?;
+    ensure_complete(&cluster, &written)?;
+    cluster.members[0].restart()?;
+    cluster.await_health()?;
+    cluster.members[1].kill()?;
+    ensure!(cluster.client().call(&["GET", ""])?.text() == "moved");
+    ensure_complete(&cluster, &written)
+}
+
+#[test]
+fn slots_move_although_one_replica_of_each_shard_is_down() -> Result<()> {
+    let mut cluster = cluster()?;
+    cluster.client().call(&["SET", "b", "value"])?;
+    let down = [replicas_of(&cluster, 0)?[0], replicas_of(&cluster, 1)?[0]];
+    let source = cluster.members[0].id()?;
+    until("the target is confirmed", || {
+        let reply = cluster.members[1].client()?.say("SET c value")?;
+        Ok((!reply.is_error()).then_some(()))
+    })?;
+    for replica in down {
+        cluster.members[replica].kill()?;
+    }
+    cluster.members[1].say(&format!("CLUSTER SETSLOT {SLOT} IMPORTING {source}"))?;
+    cluster.await_owner(SLOT, 1)?;
+    ensure_value(&cluster, "value")
+}
+
+#[test]
+fn slots_do_not_move_between_a_linearizable_shard_and_another() -> Result<()> {
+    let mut cluster = Cluster::create(&[quorum(2)?, dovetail()?, dovetail()?], 0)?;
+    cluster.add(&quorum(2)?, Some(0))?;
+    cluster.client().call(&["SET", "b", "value"])?;
+    let [strict, other] = [0, 2].map(|index| &cluster.members[index]);
+    let refusal = |member: &Member, request: String| -> Result<()> {
+        let reply = member.client()?.say(&request)?.text();
+        ensure!(reply.contains("quorum or all"), "{request}: {reply}");
+        Ok(())
+    };
+    let id = other.id()?;
+    refusal(strict, format!("CLUSTER SETSLOT 16000 IMPORTING {id}"))?;
+    refusal(strict, format!("CLUSTER SETSLOT {SLOT} MIGRATING {id}"))?;
+    refusal(strict, format!("CLUSTER SETSLOT {SLOT} NODE {id}"))?;
+    strict.say(&format!(
+        "CLUSTER MIGRATESLOTS SLOTSRANGE {SLOT} {SLOT} NODE {id}"
+    ))?;
+    until("the migration has failed", || {
+        let jobs = strict.client()?.say("CLUSTER GETSLOTMIGRATIONS")?;
+        Ok(jobs.to_string().contains("quorum or all").then_some(()))
+    })?;
+    ensure_value(&cluster, "value")
+}

@@ -1,0 +1,213 @@
+//! Linearizable shards hand a slot over, and the bus is wrong about its owner or a node fails at the worst moment.
+
+use super::run;
+use super::slot_moves::{SAFE, states};
+use super::slot_servers::{SlotServers, ask};
+use super::slot_takeovers::{QUORUM, own_line};
+use dovetail_base::Micros;
+use dovetail_tests::Value;
+use dovetail_tests::sim::Traffic;
+use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
+
+const SECOND: Micros = Micros::from_secs(1);
+/// The slot of the key `b`, which belongs to the source at first.
+const SLOT: &str = "3300";
+
+/// Two of three shards. The first node of each begins as its primary.
+struct Shards {
+    source: [NodeId; 3],
+    target: [NodeId; 3],
+}
+
+impl Shards {
+    fn new(cluster: &mut Cluster) -> Result<Self, String> {
+        let group = SlotServers::new(cluster, 3, 6, &[SAFE, QUORUM].concat());
+        cluster.check_data_after(1_000);
+        let [source, target] = [0, 1].map(|first| [0, 3, 6].map(|at| group.nodes[first + at]));
+        await_reply(cluster, &source[..1], "SET b old", "OK")?;
+        await_reply(cluster, &target[..1], "SET c other", "OK")?;
+        Ok(Self { source, target })
+    }
+
+    /// Begins to move the slot, and waits until the source's job has this state.
+    fn move_until(&self, cluster: &mut Cluster, state: &str) -> Result<(), String> {
+        let id = ask(cluster, self.target[0], "MYID");
+        let request = format!("CLUSTER MIGRATESLOTS SLOTSRANGE {SLOT} {SLOT} NODE {id}");
+        await_reply(cluster, &self.source[..1], &request, "OK")?;
+        let has_state = &mut |cluster: &mut Cluster| states(cluster, self.source[0]) == [state];
+        let is_reached = cluster.run_until(Micros::from_secs(5), Micros::from_millis(5), has_state);
+        ensure(is_reached, "the job does not reach its state")
+    }
+
+    /// Stops when the source has recorded its offer, and its replicas do not have it yet.
+    fn move_until_offer(&self, cluster: &mut Cluster) -> Result<(), String> {
+        for replica in &self.source[1..] {
+            cluster.set_delay(self.source[0], *replica, 100_000..=100_000);
+        }
+        self.move_until(cluster, "failover-granted")
+    }
+}
+
+fn ensure(holds: bool, otherwise: &str) -> Result<(), String> {
+    holds.then_some(()).ok_or_else(|| otherwise.to_owned())
+}
+
+fn reply(cluster: &mut Cluster, node: NodeId, request: &str) -> String {
+    let reply = cluster.ask(node, &request.split(' ').collect::<Vec<_>>());
+    reply.as_ref().map(Value::text).unwrap_or_default()
+}
+
+/// Waits until the reply of one of `nodes` contains `part`.
+fn await_reply(
+    cluster: &mut Cluster,
+    nodes: &[NodeId],
+    request: &str,
+    part: &str,
+) -> Result<(), String> {
+    let mut last = Vec::new();
+    let has_come = cluster.run_until(
+        Micros::from_secs(30),
+        Micros::from_millis(100),
+        &mut |cluster| {
+            last = nodes
+                .iter()
+                .map(|node| reply(cluster, *node, request))
+                .collect();
+            last.iter().any(|reply| reply.contains(part))
+        },
+    );
+    ensure(has_come, &format!("{request}: {last:?} instead of {part}"))
+}
+
+fn isolate(cluster: &mut Cluster, nodes: &[NodeId]) {
+    let others: Vec<NodeId> = cluster.nodes().filter(|it| !nodes.contains(it)).collect();
+    cluster.partition(nodes, &others, Traffic::Held);
+}
+
+fn await_deletion(cluster: &mut Cluster, node: NodeId) -> Result<(), String> {
+    let count = ["CLUSTER", "COUNTKEYSINSLOT", SLOT];
+    let is_empty =
+        &mut |cluster: &mut Cluster| cluster.ask(node, &count) == Some(Value::Integer(0));
+    let is_empty = cluster.run_until(Micros::from_secs(30), SECOND, is_empty);
+    ensure(is_empty, "the copy stays")
+}
+
+#[test]
+fn a_replica_that_has_missed_the_move_cannot_take_the_slot_back() {
+    run(1, &|cluster| {
+        let shards = Shards::new(cluster)?;
+        let stale = shards.source[2];
+        isolate(cluster, &[stale]);
+        shards.move_until(cluster, "success")?;
+        await_reply(cluster, &shards.target, "SET b new", "OK")?;
+        // Failed elections give it a newer epoch than the target has.
+        await_reply(cluster, &[stale], "CLUSTER FAILOVER FORCE", "OK")?;
+        cluster.run_for(SECOND);
+        await_reply(cluster, &[stale], "CLUSTER FAILOVER TAKEOVER", "OK")?;
+        cluster.repair_all();
+        cluster.run_for(Micros::from_secs(3));
+        await_reply(cluster, &shards.target, "GET b", "new")?;
+        await_reply(cluster, &[stale], "GET b", "MOVED")
+    });
+}
+
+#[test]
+fn the_source_keeps_an_offered_slot_closed_while_the_target_is_silent() {
+    run(1, &|cluster| {
+        let shards = Shards::new(cluster)?;
+        let partial = "CONFIG SET cluster-require-full-coverage no";
+        await_reply(cluster, &shards.source[..1], partial, "OK")?;
+        shards.move_until_offer(cluster)?;
+        isolate(cluster, &shards.target);
+        cluster.run_for(Micros::from_secs(6));
+        let found = reply(cluster, shards.source[0], "GET b");
+        ensure(found.contains("TRYAGAIN"), &found)?;
+        cluster.repair_all();
+        await_reply(cluster, &shards.source, "GET b", "old")?;
+        await_deletion(cluster, shards.target[0])
+    });
+}
+
+#[test]
+fn the_source_gets_a_slot_back_that_only_the_primary_of_the_target_has_taken() {
+    run(1, &|cluster| {
+        let shards = Shards::new(cluster)?;
+        shards.move_until_offer(cluster)?;
+        cluster.partition(&shards.target[..1], &shards.target[1..], Traffic::Held);
+        await_reply(cluster, &shards.source[..1], "GET b", "MOVED")?;
+        cluster.kill(shards.target[0], CrashKind::Power);
+        await_reply(cluster, &shards.source, "GET b", "old")?;
+        await_deletion(cluster, shards.target[1])
+    });
+}
+
+#[test]
+fn a_new_primary_of_the_source_learns_that_the_target_has_taken_the_slot() {
+    run(1, &|cluster| {
+        let shards = Shards::new(cluster)?;
+        shards.move_until_offer(cluster)?;
+        cluster.set_traffic_between(&shards.target, &shards.source, Traffic::Held);
+        await_reply(cluster, &shards.target, "SET b new", "OK")?;
+        cluster.kill(shards.source[0], CrashKind::Power);
+        await_reply(
+            cluster,
+            &shards.source[1..2],
+            "CLUSTER FAILOVER TAKEOVER",
+            "OK",
+        )?;
+        cluster.run_for(SECOND);
+        let found = reply(cluster, shards.source[1], "GET b");
+        ensure(!found.contains("old"), &found)?;
+        cluster.repair_all();
+        await_deletion(cluster, shards.source[1])?;
+        await_reply(cluster, &shards.target, "GET b", "new")
+    });
+}
+
+#[test]
+fn an_operator_can_reopen_a_slot_whose_target_is_lost() {
+    run(1, &|cluster| {
+        let shards = Shards::new(cluster)?;
+        shards.move_until_offer(cluster)?;
+        for node in shards.target {
+            cluster.kill(node, CrashKind::Power);
+        }
+        let source = &shards.source[..1];
+        await_reply(
+            cluster,
+            source,
+            "CONFIG SET cluster-require-full-coverage no",
+            "OK",
+        )?;
+        await_reply(cluster, source, &format!("CLUSTER DELSLOTS {SLOT}"), "OK")?;
+        await_reply(cluster, source, &format!("CLUSTER ADDSLOTS {SLOT}"), "OK")?;
+        await_reply(cluster, source, "GET b", "old")
+    });
+}
+
+#[test]
+fn a_shard_without_slots_stays_fails_over_and_takes_slots_again() {
+    run(1, &|cluster| {
+        let Shards { source, target } = Shards::new(cluster)?;
+        await_reply(cluster, &target[..1], "CLUSTER MIGRATION IMPORT 0 5461", "")?;
+        await_deletion(cluster, source[0])?;
+        cluster.kill(source[0], CrashKind::Power);
+        await_reply(cluster, &source[1..], "INFO replication", "role:master")?;
+        let id = ask(cluster, target[0], "MYID");
+        let request = format!("CLUSTER SETSLOT {SLOT} IMPORTING {id}");
+        await_reply(cluster, &source[1..], &request, "OK")?;
+        await_reply(cluster, &source[1..], "GET b", "old")
+    });
+}
+
+#[test]
+fn a_primary_that_only_its_replicas_cannot_reach_is_replaced() {
+    run(1, &|cluster| {
+        let [primary, replicas @ ..] = Shards::new(cluster)?.source;
+        cluster.partition(&[primary], &replicas, Traffic::Held);
+        await_reply(cluster, &replicas, "GET b", "old")?;
+        cluster.run_for(SECOND);
+        let line = own_line(cluster, primary);
+        ensure(line.contains("myself,slave"), &line)
+    });
+}
