@@ -15,6 +15,8 @@ pub(crate) enum Invocation {
     Sentinel(Sources),
     /// Run a health check against the server that these arguments would start.
     Check(Question, Box<Self>),
+    /// Print the changes in a replication log. The arguments begin with `--feed`.
+    Feed(Vec<OsString>),
     /// Run another program with its arguments instead of this one.
     Other(Vec<OsString>),
 }
@@ -66,6 +68,7 @@ fn parse_words(
     is_container: bool,
 ) -> Result<Invocation> {
     let question = match words.first().map(|word| word.as_bytes()) {
+        Some(b"--feed") => return Ok(Invocation::Feed(words)),
         Some(b"--check-ready") => Some(Question::IsReady),
         Some(b"--check-alive") => Some(Question::IsAlive),
         _ => None,

@@ -22,8 +22,13 @@ impl BrokerKind {
         }
     }
 
-    /// The error of a program that was built without the client of this broker.
-    pub(crate) fn missing(self) -> Error {
+    /// Finds the entry for this broker. Fails if the program was built without its client.
+    pub(crate) fn choose<T: Copy>(self, built_in: &[(Self, T)]) -> Result<T> {
+        let found = built_in.iter().find(|(kind, _)| *kind == self);
+        found.map(|(_, entry)| *entry).ok_or_else(|| self.missing())
+    }
+
+    fn missing(self) -> Error {
         match self {
             Self::JetStream => anyhow!(
                 "replication-log needs the client of NATS, which this program was built without. The packages have it; \
@@ -67,8 +72,7 @@ fn starter(kind: BrokerKind) -> Result<Start> {
         #[cfg(feature = "kafka")]
         (BrokerKind::Kafka, start::<dovetail_kafka::Kafka>),
     ];
-    let found = built_in.iter().find(|(known, _)| *known == kind);
-    found.map(|(_, start)| *start).ok_or_else(|| kind.missing())
+    kind.choose(built_in)
 }
 
 #[cfg(any(feature = "jetstream", feature = "kafka"))]

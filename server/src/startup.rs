@@ -47,6 +47,7 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backen
         Invocation::Check(question, server) => {
             health::check(question, *server, &backends).map(|()| ExitCode::SUCCESS)
         }
+        Invocation::Feed(words) => crate::feed::run(words, &backends),
         Invocation::Other(words) => entrypoint::run_other(&words).map(|()| ExitCode::SUCCESS),
         Invocation::Server(sources) => {
             let loaded = config_file::load(&sources, &backends)?;

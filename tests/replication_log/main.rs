@@ -5,6 +5,7 @@
 
 mod bad_logs;
 mod failures;
+mod feed;
 mod group;
 mod journal;
 mod kafka;

@@ -6,6 +6,7 @@
 //! | `publisher` | writes the changes of a primary to the log |
 //! | `admission` | decides whether a primary may write to the log |
 //! | `follower` | reads them from there for a replica |
+//! | `feed` | reads them as lines of JSON, for other programs |
 //! | `requests` | what servers ask the one that writes to the log |
 //! | `source` | asks the engine for its changes and for snapshots |
 //! | `cutter` | cuts the stream of changes into messages |
@@ -25,6 +26,7 @@ mod admission;
 mod broker;
 mod control;
 mod cutter;
+pub mod feed;
 mod follower;
 mod log;
 mod message;

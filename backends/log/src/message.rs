@@ -40,6 +40,18 @@ pub struct Position {
     pub offset: u64,
 }
 
+impl Position {
+    /// Reads a position as it is displayed: `ID:OFFSET`.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let (id, offset) = text.split_once(':')?;
+        Some(Self {
+            id: ReplicationId::parse(id.as_bytes())?,
+            offset: parse_u64(offset.as_bytes())?,
+        })
+    }
+}
+
 impl fmt::Display for Position {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{}:{}", self.id, self.offset)
