@@ -90,7 +90,7 @@ fn a_request_that_has_waited_for_replicas_is_late() {
     rig.finish_iteration();
     rig.advance_ms(1_300);
     rig.finish_iteration();
-    assert!(rig.received(client).starts_with("-NOREPLICAS "));
+    assert!(rig.received(client).starts_with("-UNCERTAIN "));
     let reader = rig.connect();
     assert_eq!(rig.late_replies(reader), [late("set", [0, 0, 0, 2000])]);
 }
