@@ -37,6 +37,13 @@ impl Errors<'_> {
     }
 }
 
+/// What the request of a reply has done with the data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Access {
+    Read,
+    Write,
+}
+
 /// A group of delayed replies that are sent together, once the changes up to one offset are stored or acknowledged.
 #[derive(Debug)]
 struct Batch {
@@ -61,10 +68,8 @@ pub(crate) struct DelayedReplies {
     bytes: usize,
     memory: usize,
     spliced: usize,
-    /// Like `iteration_write_replies`, for reads of a linearizable shard.
-    iteration_read_replies: Vec<Range<usize>>,
-    /// Positions of replies to writes among the replies of the current iteration.
-    iteration_write_replies: Vec<Range<usize>>,
+    /// Positions of the replies to writes and to reads of a linearizable shard, among those of the current iteration.
+    iteration_replies: Vec<(Range<usize>, Access)>,
     /// Bytes of this iteration's replies that do not depend on the dataset, such as the reply to
     /// REPLCONF.
     unrelated_bytes: usize,
@@ -106,27 +111,39 @@ impl DelayedReplies {
 
     /// Records that the byte range `place` of this iteration's output is the reply to a write command.
     pub(crate) fn note_write_reply(&mut self, place: Range<usize>) {
-        let before = self.iteration_write_replies.last();
+        let before = self.places_of(Access::Write).next_back();
         debug_assert!(
-            before.is_none_or(|before| before.end <= place.start),
+            before.as_ref().is_none_or(|it| it.end <= place.start),
             "the reply at {place:?} begins inside the one at {before:?}"
         );
-        self.iteration_write_replies.push(place);
+        self.iteration_replies.push((place, Access::Write));
+    }
+
+    /// The positions of this iteration's replies of one kind.
+    fn places_of(&self, access: Access) -> impl DoubleEndedIterator<Item = Range<usize>> {
+        let wanted = self
+            .iteration_replies
+            .iter()
+            .filter(move |it| it.1 == access);
+        wanted.map(|(place, _)| place.clone())
+    }
+
+    /// Removes the positions of this iteration's replies to writes and to reads.
+    fn take_places(&mut self) -> [Vec<Range<usize>>; 2] {
+        let places = [Access::Write, Access::Read].map(|it| self.places_of(it).collect());
+        self.iteration_replies = Vec::new();
+        places
     }
 
     /// Records that the byte ranges `places` of this iteration's output answer reads that a majority must confirm.
     pub(super) fn note_read_replies(&mut self, places: impl Iterator<Item = Range<usize>>) {
-        self.iteration_read_replies.extend(places);
+        self.iteration_replies
+            .extend(places.map(|at| (at, Access::Read)));
     }
 
     /// Whether the connection has got such a reply in the current iteration.
-    pub(super) const fn has_new_read_replies(&self) -> bool {
-        !self.iteration_read_replies.is_empty()
-    }
-
-    /// Discards the notes about these replies, because a lease covers them and they are sent without a delay.
-    pub(super) fn clear_read_replies(&mut self) {
-        self.iteration_read_replies.clear();
+    pub(super) fn has_new_read_replies(&self) -> bool {
+        self.places_of(Access::Read).next().is_some()
     }
 
     /// Replaces all replies that wait for replicas by errors, also those in `output`, the replies of this iteration. No
@@ -137,8 +154,7 @@ impl DelayedReplies {
                 self.refuse(index..index + 1, errors);
             }
         }
-        let writes = std::mem::take(&mut self.iteration_write_replies);
-        let reads = std::mem::take(&mut self.iteration_read_replies);
+        let [writes, reads] = self.take_places();
         if !writes.is_empty() || !reads.is_empty() {
             *output = errors.replace(output, writes, reads);
         }
@@ -173,21 +189,21 @@ impl DelayedReplies {
     /// Whether the connection has got a reply to a write command in the current iteration.
     #[must_use]
     pub(super) fn has_new_write_replies(&self) -> bool {
-        !self.iteration_write_replies.is_empty()
+        self.places_of(Access::Write).next().is_some()
     }
 
     /// Whether a reply to a write command is still unsent: delayed, or written in the current iteration.
     #[must_use]
     pub(crate) fn has_changes(&self) -> bool {
         let mut batches = self.batches.iter();
-        !self.iteration_write_replies.is_empty()
+        self.places_of(Access::Write).next().is_some()
             || batches.any(|batch| !batch.write_replies.is_empty())
     }
 
     /// Discards the notes about this iteration's output, because that output is sent without a delay.
     #[inline]
     pub(super) fn clear_iteration(&mut self) {
-        self.iteration_write_replies.clear();
+        self.iteration_replies.clear();
         self.unrelated_bytes = 0;
         self.cluster_version = 0;
     }
@@ -204,8 +220,7 @@ impl DelayedReplies {
     ) {
         self.bytes += replies.len();
         self.spliced += replies.spliced();
-        let write_replies = std::mem::take(&mut self.iteration_write_replies);
-        let read_replies = std::mem::take(&mut self.iteration_read_replies);
+        let [write_replies, read_replies] = self.take_places();
         debug_assert!(
             write_replies
                 .last()

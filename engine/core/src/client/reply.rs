@@ -247,15 +247,10 @@ pub(crate) fn send_all_replies(
             continue;
         };
         conn.has_replies = false;
-        if let Some(round) = round {
-            if let Some(until) = delay_until(server, id, round) {
-                delay_replies(server, id, until);
-                check_output_limit(server, id);
-                continue;
-            }
-            if let Some(conn) = server.clients.get_mut(id) {
-                conn.delayed.clear_read_replies();
-            }
+        if let Some(until) = round.and_then(|round| delay_until(server, id, round)) {
+            delay_replies(server, id, until);
+            check_output_limit(server, id);
+            continue;
         }
         let Some(conn) = server.clients.get_mut(id) else {
             continue;
