@@ -53,7 +53,7 @@ impl fmt::Display for Anomaly {
 /// A group with some anomaly.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// What is wrong.
+    /// The anomaly that the history shows.
     pub anomaly: Anomaly,
     /// How many groups have this anomaly.
     pub groups: usize,

@@ -18,7 +18,7 @@ const COPIES: usize = 3;
 const DOWN_AFTER_MS: u32 = 700;
 const CONFIG_FILE: &str = "server.conf";
 
-/// Who replaces a primary.
+/// The mechanism that replaces a primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Topology {
     Sentinel,

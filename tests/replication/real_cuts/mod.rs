@@ -67,7 +67,7 @@ const FAULTS: [Fault; 10] = [
 struct Round<'a> {
     deployment: Deployment<'a>,
     random: SmallRng,
-    /// What has happened when, for the message of a failure.
+    /// The faults with their times, for the message of a failure.
     faults: Vec<String>,
 }
 

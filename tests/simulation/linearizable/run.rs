@@ -20,7 +20,7 @@ const ANSWERS_MIN: usize = 100;
 /// Other simulations check the stored data often. Here that would take most of the time.
 const ITERATIONS_PER_DATA_CHECK: u64 = 512;
 
-/// Who nominates the primaries, and the faults that only this setting has.
+/// The mechanism that nominates the primaries, and the faults that only this setting has.
 pub(super) trait Setting {
     /// The longest time between two faults. It must be enough for a failover.
     const PACE: Micros;
