@@ -15,6 +15,7 @@ one_poller! {
     a_replica_answers_reads_only_if_old_data_are_accepted,
     a_client_that_quits_gets_its_replies,
     requests_before_psync_need_a_majority_too,
+    migrate_sends_no_key_without_a_majority,
     a_nominee_evicts_no_keys,
     a_slow_command_does_not_use_up_the_time_of_the_replicas,
     a_server_that_restarts_from_an_older_snapshot_has_no_vote,
@@ -151,6 +152,18 @@ fn requests_before_psync_need_a_majority_too(setup: &Setup) -> Result<()> {
     let reply = client.read()?.text();
     ensure!(reply.starts_with("READONLY No majority"), "{reply}");
     Ok(())
+}
+
+fn migrate_sends_no_key_without_a_majority(setup: &Setup) -> Result<()> {
+    let (shard, target) = (start(setup.launch())?, setup.start()?);
+    let migrate = |timeout| format!("MIGRATE 127.0.0.1 {} owner 0 {timeout} COPY", target.port());
+    let mut client = shard.servers[0].client()?;
+    client.expect(&migrate(60_000), OK)?;
+    target.client()?.expect("DEL owner", ":1\r\n")?;
+    client.expect("CONFIG SET repl-ack-timeout-ms 1000", OK)?;
+    shard.reach(&[false, false]);
+    ensure_error(&shard.servers[0], &migrate(300), "READONLY No majority")?;
+    target.client()?.expect("DBSIZE", ":0\r\n")
 }
 
 fn a_nominee_evicts_no_keys(setup: &Setup) -> Result<()> {

@@ -15,7 +15,9 @@ each_log! {
         a_primary_that_comes_back_without_data_reads_the_log_first,
         a_primary_that_comes_back_with_old_data_reads_the_log_first,
         a_primary_that_was_replaced_during_a_pause_is_fenced,
-        a_replaced_primary_that_restarts_does_not_take_the_log_away;
+        a_replaced_primary_that_restarts_does_not_take_the_log_away,
+        a_replaced_primary_that_restarts_after_its_successor_has_ended_is_refused,
+        a_primary_with_an_aof_goes_on_after_a_crash;
 }
 
 fn the_second_primary_is_refused_until_an_operator_chooses_its_data(log: Log) -> Result<()> {
@@ -117,4 +119,25 @@ fn a_replaced_primary_that_restarts_does_not_take_the_log_away(log: Log) -> Resu
     let [former, new, copy] = replace_primary(&log, "KILL")?;
     let former = restart(&launch(&log)?.option("appendonly", "yes"), former)?;
     ensure_stays_out([former, new, copy])
+}
+
+fn a_replaced_primary_that_restarts_after_its_successor_has_ended_is_refused(
+    log: Log,
+) -> Result<()> {
+    let [former, new, copy] = replace_primary(&log, "KILL")?;
+    drop(new);
+    let former = restart(&launch(&log)?.option("appendonly", "yes"), former)?;
+    await_problem(&former, "Another primary has written changes")?;
+    copy.client()?.expect("GET from", "$3\r\nnew\r\n")
+}
+
+fn a_primary_with_an_aof_goes_on_after_a_crash(log: Log) -> Result<()> {
+    let with_aof = launch(&log)?.option("appendonly", "yes");
+    let (primary, copy) = (with_aof.start()?, follower(&log)?.start()?);
+    primary.client()?.expect("SET before 1", "+OK\r\n")?;
+    await_same_offset(&[&primary, &copy])?;
+    let primary = restart(&with_aof, primary)?;
+    primary.client()?.expect("SET after 1", "+OK\r\n")?;
+    patiently(|| await_state(&primary, "publishing"))?;
+    ensure_same_digests(&[&primary, &copy])
 }

@@ -8,52 +8,14 @@ use crate::log::{End, find_end};
 use crate::message::Position;
 use crate::requests::Responder;
 use crate::source::refusal;
+use crate::standing::Standing;
 use anyhow::{Result, anyhow, bail, ensure};
-use dovetail_core::psync::ReplicationId;
-use dovetail_seam::replication::{LinkRole, LinkStatus};
+use dovetail_seam::replication::LinkStatus;
 use std::time::Duration;
 use tokio::time::timeout;
 
 /// The timeout for looking up the end of the log after an error.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// What a server has learned about other primaries of the log. It keeps a former primary from overwriting the log when
-/// its successor ends.
-#[derive(Debug, Default)]
-pub(crate) struct Standing {
-    /// The ID under which the server has written last, since it became a primary.
-    published: Option<ReplicationId>,
-    has_met_other: bool,
-    /// Whether the server was a replica and has not written since. Its predecessor may still answer for a while.
-    is_successor: bool,
-}
-
-impl Standing {
-    /// A new role is the choice of an operator or of a failover.
-    pub(crate) fn on_role(&mut self, role: LinkRole) {
-        self.has_met_other = false;
-        if role == LinkRole::Replica {
-            self.published = None;
-            self.is_successor = true;
-        }
-    }
-
-    pub(crate) fn on_publishing(&mut self, id: ReplicationId) {
-        *self = Self {
-            published: Some(id),
-            ..Self::default()
-        };
-    }
-
-    fn on_other_primary(&mut self) {
-        self.has_met_other = !self.is_successor;
-    }
-
-    /// Whether another primary may have replaced this server in a log that ends at `end`.
-    fn may_be_replaced(&self, end: Position) -> bool {
-        self.published.map_or(self.has_met_other, |id| id != end.id)
-    }
-}
 
 /// What a primary needs to write to the log.
 pub(crate) struct Admitted<W> {

@@ -1,14 +1,15 @@
 //! The state that the engine and the thread of the log share: the role, new connections, and reports for INFO.
 
-use crate::admission::Standing;
 use crate::pipe::{EngineEnd, TaskEnd, pipe};
+use crate::standing::{Claim, Standing};
 use dovetail_seam::poller::Wake;
 use dovetail_seam::replication::{LinkNotice, LinkRole, LinkStatus};
 use std::collections::VecDeque;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::watch;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Reports {
     status: LinkStatus,
     notices: VecDeque<LinkNotice>,
@@ -24,16 +25,25 @@ pub(crate) struct Control {
     /// The replication role of the server. `None` when the server shuts down.
     role: watch::Sender<Option<LinkRole>>,
     waker: Arc<dyn Wake>,
+    claim_file: PathBuf,
 }
 
 impl Control {
-    pub(crate) fn new(waker: Arc<dyn Wake>) -> Self {
-        let mut reports = Reports::default();
-        reports.status.state = "idle";
+    pub(crate) fn new(claim_file: PathBuf, waker: Arc<dyn Wake>) -> Self {
+        let reports = Reports {
+            status: LinkStatus {
+                state: "idle",
+                ..LinkStatus::default()
+            },
+            notices: VecDeque::new(),
+            opened: VecDeque::new(),
+            standing: Standing::new(Claim::load(&claim_file)),
+        };
         Self {
             reports: Mutex::new(reports),
             role: watch::Sender::new(Some(LinkRole::Replica)),
             waker,
+            claim_file,
         }
     }
 
@@ -52,6 +62,18 @@ impl Control {
     /// Reads or changes what this server knows about other primaries of the log.
     pub(crate) fn with_standing<T>(&self, visit: impl FnOnce(&mut Standing) -> T) -> T {
         visit(&mut self.lock().standing)
+    }
+
+    /// Notes what this server is about to write to the log, also for its next start.
+    pub(crate) fn claim(&self, claim: Claim) {
+        self.lock().standing.on_admitted(claim);
+        if let Err(error) = claim.store(&self.claim_file) {
+            let path = self.claim_file.display();
+            let text = format!(
+                "Cannot write {path}: {error}. After a crash, the log may refuse this server"
+            );
+            self.notify(true, text);
+        }
     }
 
     /// Waits until the server is a primary (if `is_primary`) or a replica (if not). Also returns if the server shuts

@@ -5,6 +5,7 @@
 //! | `broker` | the trait that each broker implements in a package of its own |
 //! | `publisher` | writes the changes of a primary to the log |
 //! | `admission` | decides whether a primary may write to the log |
+//! | `standing` | what a server knows about its place in the log, also after a restart |
 //! | `follower` | reads them from there for a replica |
 //! | `feed` | reads them as lines of JSON, for other programs |
 //! | `requests` | what servers ask the one that writes to the log |
@@ -34,6 +35,7 @@ mod pipe;
 mod publisher;
 mod requests;
 mod source;
+mod standing;
 mod tail;
 
 pub use broker::{Broker, Confirmation, Extent, Messages, Pieces, StoredSnapshot, Writer};
@@ -61,7 +63,7 @@ pub struct LogLink {
 
 impl LogLink {
     /// Starts the thread for the log `name` on the brokers at `addresses`. It connects in the background.
-    /// `waker` wakes the event loop.
+    /// `waker` wakes the event loop. A primary keeps the file `NAME.publisher` in the working directory.
     ///
     /// # Errors
     /// When an address is invalid, or the thread cannot start.
@@ -71,7 +73,7 @@ impl LogLink {
             .enable_all()
             .build();
         let runtime = runtime.context("cannot start the thread for replication-log")?;
-        let control = Arc::new(Control::new(waker));
+        let control = Arc::new(Control::new(format!("{name}.publisher").into(), waker));
         let (followers, requests) = unbounded_channel();
         let shared = Arc::clone(&control);
         let thread = std::thread::Builder::new().name("replication-log".to_owned());

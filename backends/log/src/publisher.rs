@@ -14,6 +14,7 @@ use crate::message::{Announcement, Changes, Message, Position};
 use crate::pipe::Received;
 use crate::requests::Responder;
 use crate::source::{Answer, Source, ask};
+use crate::standing::Claim;
 use anyhow::{Context as _, Result, bail, ensure};
 use dovetail_base::DbIndex;
 use dovetail_core::psync::{ReplicationId, SnapshotEnd};
@@ -137,6 +138,10 @@ async fn publish<B: Broker>(control: &Arc<Control>, client: &B::Client) -> Resul
     };
     let mut source = ask(control, end.position, false).await?;
     let known = log.last_announcement().await?.map(|(_, known)| known);
+    control.claim(Claim {
+        id: source.answer.id(),
+        after: end.position,
+    });
     let start = match source.answer {
         Answer::Changes(id) => {
             let confirmed = end.position.context("the log is empty")?;
@@ -170,7 +175,6 @@ async fn publish<B: Broker>(control: &Arc<Control>, client: &B::Client) -> Resul
         }
     };
     requests.set_id(start.id);
-    control.with_standing(|standing| standing.on_publishing(start.id));
     control.report_state("publishing");
     control.report_sequence(start.next_sequence - 1);
     Publisher::new(control, (client, log, writer), source, requests, start)

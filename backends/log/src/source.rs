@@ -45,6 +45,15 @@ pub(crate) enum Answer {
     Snapshot(Position, SnapshotEnd),
 }
 
+impl Answer {
+    /// The replication ID of the changes that follow.
+    pub(crate) const fn id(self) -> ReplicationId {
+        match self {
+            Self::Changes(id) | Self::Snapshot(Position { id, .. }, _) => id,
+        }
+    }
+}
+
 /// Sends PSYNC to the engine, for the changes after `position`. The engine may answer with a snapshot and the
 /// changes after it. With `wants_snapshot_only`, no changes follow the snapshot.
 ///

@@ -9,8 +9,12 @@ use dovetail_tests::Value;
 use dovetail_tests::sim::cluster::{Cluster, NodeId};
 
 const SECOND: Micros = Micros::from_secs(1);
-/// A replica that takes over has all documents.
-const COPIED: [&str; 2] = ["replication-mode all", "replication-copies 2"];
+/// Each replica has all documents, and answers searches too.
+const COPIED: &[&str] = &[
+    "replication-mode all",
+    "replication-copies 2",
+    "quorum-replica-reads yes",
+];
 const DOCUMENTS: i64 = 60;
 
 fn words_of(command: &str) -> Vec<String> {
@@ -44,7 +48,7 @@ fn await_all(cluster: &mut Cluster, nodes: &[NodeId]) {
 #[test]
 fn a_search_is_whole_or_fails_whatever_happens_to_slots_and_nodes() {
     run_more(1, 960, &|cluster| {
-        let group = SlotServers::new(cluster, 3, 3, &[SAFE, COPIED].concat());
+        let group = SlotServers::new(cluster, 3, 3, &[&SAFE, COPIED].concat());
         let create = words_of("FT.CREATE idx SCHEMA n NUMERIC SORTABLE");
         assert_eq!(cluster.ask(group.nodes[0], &create), Some(Value::ok()));
         let writes = (0..DOCUMENTS).map(|number| words_of(&format!("HSET k{number} n {number}")));

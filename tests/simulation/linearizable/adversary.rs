@@ -13,13 +13,17 @@ const FAULTS: u32 = 12;
 const HESITATION: Micros = Micros::from_millis(20);
 
 pub(super) fn judge(cluster: &mut Cluster, options: Options) -> Result<Verdict, String> {
+    create(cluster, options).judge(&mut Adversary, FAULTS)
+}
+
+pub(super) fn create(cluster: &mut Cluster, options: Options) -> Run<'_> {
     let copies = options.copies;
     let group = options.with_lines(|lines| Group::new(cluster, copies, Topology::Star, lines));
     let shard = Shard::new(Server::all(&group.servers, &group.disks), copies);
-    Run::new(cluster, options, vec![shard]).judge(&mut Adversary, FAULTS)
+    Run::new(cluster, options, vec![shard])
 }
 
-struct Adversary;
+pub(super) struct Adversary;
 
 impl Setting for Adversary {
     const PACE: Micros = Micros::from_millis(1500);
@@ -67,7 +71,7 @@ impl Setting for Adversary {
     }
 }
 
-fn nominate(run: &mut Run<'_>, nominee: NodeId, followers: &[NodeId]) {
+pub(super) fn nominate(run: &mut Run<'_>, nominee: NodeId, followers: &[NodeId]) {
     point(run, nominee, None);
     for follower in followers {
         run.pause(HESITATION);

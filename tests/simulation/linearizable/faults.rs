@@ -9,29 +9,39 @@ use dovetail_tests::sim::cluster::{CrashKind, NodeId, ServerProgram};
 
 /// A shard has at most so many servers.
 const SERVERS_MAX: usize = 5;
+/// In this time, clients write a few times.
+const MOMENT: Micros = Micros::from_millis(200);
 /// Wall clocks jump to these distances from the true time. The longest TTL is half a second.
 const CLOCK_ERRORS_MS: [i64; 7] = [-60_000, -2_000, -200, 0, 200, 2_000, 60_000];
 
 impl Run<'_> {
     /// Causes one random fault. It lasts until the next repair.
     pub(super) fn disturb<S: Setting>(&mut self, setting: &mut S) {
+        if !S::HAS_COMMON_FAULTS {
+            return setting.disturb(self);
+        }
         let shard = self.any_shard();
         let primary = self.primary(shard);
         let any_server = self.any(&self.shards[shard].nodes());
         let victim = self.any(&[primary, any_server]);
-        match self.cluster.rng().below(17 + S::OWN_FAULTS) {
+        match self.cluster.rng().below(19 + S::OWN_FAULTS) {
             0 | 1 => self.isolate(victim),
-            2 | 16 => self.strand_readers(victim),
-            3 => self.cut_link(shard, victim),
-            4 => self.split(),
-            5 => self.slow_down(victim),
-            6 | 7 => self.freeze(victim, setting, victim == primary),
-            8..11 => self.crash(shard, victim, S::PACE),
-            11 => self.crash_several(shard, S::PACE),
-            12 => return self.jump_clock(victim),
-            13 => return self.change_copies(shard),
-            14 => return self.order(victim, &["BGREWRITEAOF"]),
-            15 => return self.hold_up_expiry(primary),
+            2 | 3 => self.strand_readers(victim),
+            4 => self.cut_link(shard, victim),
+            5 => self.split(),
+            6 => self.slow_down(victim),
+            7 | 8 => self.freeze(victim, setting, victim == primary),
+            9..12 => self.crash(shard, victim, S::PACE),
+            12 => self.crash_several(shard, S::PACE),
+            13 => self.fail_disk(shard, victim, setting),
+            14 => self.crash_after_change_of_aof(shard, victim),
+            15 => return self.jump_clock(victim),
+            16 => return self.change_copies(shard),
+            17 => return self.hold_up_expiry(primary),
+            18 => {
+                let save = self.any(&["BGSAVE", "BGREWRITEAOF"]);
+                return self.order(victim, &[save]);
+            }
             _ => return setting.disturb(self),
         }
         if victim == primary {
@@ -51,7 +61,7 @@ impl Run<'_> {
     }
 
     /// Leaves a server alone with the clients that only read. A write that waits there would also hold back their replies.
-    fn strand_readers(&mut self, node: NodeId) {
+    pub(super) fn strand_readers(&mut self, node: NodeId) {
         let writers = &self.clients[..WRITERS];
         self.cluster.partition(&[node], writers, Traffic::Refused);
         for writer in writers {
@@ -120,11 +130,13 @@ impl Run<'_> {
         if forgets && !self.shards[shard].take_loss() {
             return self.isolate(node);
         }
+        if self.one_in(5) {
+            self.order(node, &["SHUTDOWN", "SAVE"]);
+            self.cluster.run_for(MOMENT);
+        }
         self.kill(node);
         if loses_disk {
-            let mut servers = self.shards[shard].servers.iter();
-            let server = servers.find(|server| server.node == node);
-            ServerProgram::wipe(&server.expect("it is in the shard").disk);
+            ServerProgram::wipe(self.shards[shard].disk(node));
             self.cluster.log_event("it loses all its data files");
         }
         if !self.one_in(3) {
@@ -147,6 +159,38 @@ impl Run<'_> {
                 self.cluster.start(node);
             }
         }
+    }
+
+    /// A disk fails at one of its next calls, perhaps in a failover. The server goes on for a while, and then loses its power.
+    fn fail_disk<S: Setting>(&mut self, shard: usize, node: NodeId, setting: &mut S) {
+        if self.options.durability != Durability::Always || !self.cluster.is_alive(node) {
+            return;
+        }
+        let disk = self.shards[shard].disk(node);
+        disk.crash_at_call(Some(disk.stats().calls + 1 + self.cluster.rng().below(12)));
+        let event = format!("the disk of {} will fail", self.cluster.name(node));
+        self.cluster.log_event(&event);
+        setting.on_primary_hit(self);
+        self.pause(S::PACE);
+        self.cluster.kill(node, CrashKind::Power);
+        self.cluster.start(node);
+    }
+
+    /// A server must know after a restart whether its AOF had all that it has acknowledged.
+    fn crash_after_change_of_aof(&mut self, shard: usize, node: NodeId) {
+        if self.options.durability != Durability::Always || !self.shards[shard].take_loss() {
+            return;
+        }
+        let [name, off, on] =
+            self.any(&[["appendfsync", "no", "always"], ["appendonly", "no", "yes"]]);
+        self.order(node, &["CONFIG", "SET", name, off]);
+        self.cluster.run_for(MOMENT);
+        if self.one_in(2) {
+            self.order(node, &["CONFIG", "SET", name, on]);
+            self.pause(MOMENT);
+        }
+        self.cluster.kill(node, CrashKind::Power);
+        self.cluster.start(node);
     }
 
     fn kill(&mut self, node: NodeId) {

@@ -13,6 +13,8 @@ mod options;
 mod random;
 mod recorder;
 mod regressions;
+#[cfg(debug_assertions)]
+mod rules;
 mod run;
 mod script;
 mod sentinel;

@@ -28,8 +28,10 @@ pub(super) trait Setting {
     const RECOVERY: Micros;
     /// Whether servers send clients to the primary of a key.
     const REDIRECTS: bool = false;
-    /// How many faults of this setting come with 17 of the common ones.
+    /// How many faults of this setting come with 19 of the common ones.
     const OWN_FAULTS: u64 = 6;
+    /// Whether the faults of `faults` happen, too.
+    const HAS_COMMON_FAULTS: bool = true;
 
     /// Causes a fault of this setting, or a failover on request.
     fn disturb(&mut self, run: &mut Run<'_>);

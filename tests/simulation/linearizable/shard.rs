@@ -44,6 +44,11 @@ impl Shard {
         self.servers.iter().map(|server| server.node).collect()
     }
 
+    pub(super) fn disk(&self, node: NodeId) -> &SimDisk {
+        let server = self.servers.iter().find(|server| server.node == node);
+        &server.expect("it is in the shard").disk
+    }
+
     /// All servers but one.
     pub(super) fn others(&self, node: NodeId) -> Vec<NodeId> {
         let mut others = self.nodes();

@@ -69,6 +69,9 @@ struct Migrating {
     /// The client that is blocked until the migration ends.
     conn: ConnId,
     ticket: ConnectTicket,
+    /// In a linearizable shard, no key is sent before a majority has confirmed this offset. Otherwise a deposed primary
+    /// could export old values, or writes that are then lost.
+    awaits_majority: Option<u64>,
     is_open: bool,
     /// The connection is a reused one, and the target has not replied on it yet. If it ends now, the target has
     /// probably closed it as idle, so a new one is opened.
@@ -104,8 +107,16 @@ struct Migrating {
 }
 
 impl Migrating {
-    fn new(asked: Migration, conn: ConnId, ticket: ConnectTicket) -> Self {
+    fn new(
+        server: &mut ServerState,
+        asked: Migration,
+        conn: ConnId,
+        ticket: ConnectTicket,
+    ) -> Self {
+        let replication = &mut server.replication;
+        let is_linearizable = replication.is_linearizable();
         Self {
+            awaits_majority: is_linearizable.then(|| replication.confirm(&server.propagation)),
             asked,
             conn,
             ticket,
@@ -256,7 +267,7 @@ impl Migrator {
         let idle = self.idle.reuse(&setup(&asked));
         let ticket =
             idle.unwrap_or_else(|| open_connection(server, Purpose::Migration, target(&asked)));
-        let mut migrating = Migrating::new(*asked, conn, ticket);
+        let mut migrating = Migrating::new(server, *asked, conn, ticket);
         if idle.is_some() {
             migrating.may_reconnect = true;
             migrating.greet(server);
@@ -304,7 +315,8 @@ impl Migrator {
             ConnectionEvent::Drained => {}
             ConnectionEvent::Ended(_) if migrating.may_reconnect => {
                 let ticket = open_connection(server, Purpose::Migration, target(&migrating.asked));
-                *migrating = Migrating::new(migrating.asked.clone(), migrating.conn, ticket);
+                *migrating =
+                    Migrating::new(server, migrating.asked.clone(), migrating.conn, ticket);
             }
             ConnectionEvent::Ended(error) => {
                 if let Some(error) = error {
@@ -456,7 +468,9 @@ fn remove_migrated(server: &mut ServerState, migrating: &Migrating) -> Option<u6
 /// Whether more data can be given to the poller now.
 fn may_send(server: &ServerState, migrating: &Migrating) -> bool {
     let has_more = migrating.next < migrating.asked.keys.len() || !migrating.outgoing.is_empty();
+    let is_confirmed = |offset| server.replication.has_confirmed(offset);
     has_more
+        && migrating.awaits_majority.is_none_or(is_confirmed)
         && !migrating.value.is_awaited()
         && migrating.is_open
         && (migrating.missing_login_replies == 0 || migrating.may_send_before_login())

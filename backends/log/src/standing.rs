@@ -1,0 +1,139 @@
+//! What a server knows about its own place in the log. It keeps a former primary from overwriting the log when its
+//! successor ends.
+//!
+//! Shape: an AOF does not say where in the replication stream it ends. So a publisher stores its [`Claim`] in a file, and
+//! after a restart it knows whether the log still ends with its own changes.
+//! Invariant: a missing, old or torn file only makes the server compare its data with the log.
+
+use crate::message::Position;
+use dovetail_core::psync::ReplicationId;
+use dovetail_seam::replication::LinkRole;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::Path;
+
+/// The part of the log that a publisher writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Claim {
+    /// The replication ID of its changes.
+    pub(crate) id: ReplicationId,
+    /// The end of the log before them. `None` if the log was empty.
+    pub(crate) after: Option<Position>,
+}
+
+impl Claim {
+    /// Whether no other primary has written to a log that ends at `end`, since this claim was made.
+    fn covers(self, end: Position) -> bool {
+        end.id == self.id || Some(end) == self.after
+    }
+
+    /// Reads the claim of an earlier process: a line with the ID, and the position if there is one.
+    pub(crate) fn load(path: &Path) -> Option<Self> {
+        let text = fs::read_to_string(path).ok()?;
+        let mut words = text.split_whitespace();
+        Some(Self {
+            id: ReplicationId::parse(words.next()?.as_bytes())?,
+            after: words.next().and_then(Position::parse),
+        })
+    }
+
+    /// Writes the file, and syncs it.
+    pub(crate) fn store(self, path: &Path) -> io::Result<()> {
+        let after = self.after.map(|it| format!(" {it}")).unwrap_or_default();
+        let mut file = File::create(path)?;
+        file.write_all(format!("{}{after}\n", self.id).as_bytes())?;
+        file.sync_all()
+    }
+}
+
+/// Why a server believes that it is the primary.
+#[derive(Clone, Copy, Debug)]
+enum Reason {
+    /// Its configuration says so, which may be older than the last failover. The claim is that of its last process.
+    Started(Option<Claim>),
+    /// An operator or a failover has chosen it. That may lose the last writes.
+    Chosen,
+    /// It has been admitted to the log.
+    Admitted(Claim),
+}
+
+/// What a server has learned about other primaries of the log.
+#[derive(Debug)]
+pub(crate) struct Standing {
+    reason: Reason,
+    has_role: bool,
+    has_met_other: bool,
+    /// Whether the server was a replica and has not written since. Its predecessor may still answer for a while.
+    is_successor: bool,
+}
+
+impl Standing {
+    pub(crate) const fn new(last_claim: Option<Claim>) -> Self {
+        Self {
+            reason: Reason::Started(last_claim),
+            has_role: false,
+            has_met_other: false,
+            is_successor: false,
+        }
+    }
+
+    /// Each role but the first is the choice of an operator or of a failover.
+    pub(crate) fn on_role(&mut self, role: LinkRole) {
+        let is_first = !std::mem::replace(&mut self.has_role, true);
+        self.has_met_other = false;
+        self.is_successor |= role == LinkRole::Replica;
+        if role == LinkRole::Replica || (!is_first && matches!(self.reason, Reason::Started(_))) {
+            self.reason = Reason::Chosen;
+        }
+    }
+
+    pub(crate) const fn on_admitted(&mut self, claim: Claim) {
+        self.reason = Reason::Admitted(claim);
+        self.has_met_other = false;
+        self.is_successor = false;
+    }
+
+    pub(crate) const fn on_other_primary(&mut self) {
+        self.has_met_other = !self.is_successor;
+    }
+
+    /// Whether another primary may have replaced this server in a log that ends at `end`.
+    pub(crate) fn may_be_replaced(&self, end: Position) -> bool {
+        match self.reason {
+            Reason::Started(claim) => !claim.is_some_and(|claim| claim.covers(end)),
+            Reason::Chosen => self.has_met_other,
+            Reason::Admitted(claim) => !claim.covers(end),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn position(digit: u8, offset: u64) -> Position {
+        let id = ReplicationId::parse(&[b'0' + digit; 40]).expect("forty digits");
+        Position { id, offset }
+    }
+
+    #[test]
+    fn restarted_primary_trusts_only_a_log_that_no_other_has_written_to() {
+        let mut standing = Standing::new(Some(Claim {
+            id: position(2, 0).id,
+            after: Some(position(1, 70)),
+        }));
+        standing.on_role(LinkRole::Primary);
+        let ends = [(2, 90), (1, 70), (1, 71), (3, 90)];
+        let verdicts = ends.map(|(id, offset)| standing.may_be_replaced(position(id, offset)));
+        assert_eq!(verdicts, [false, false, true, true]);
+    }
+
+    #[test]
+    fn primary_without_a_claim_compares_until_an_operator_chooses_it() {
+        let mut standing = Standing::new(None);
+        standing.on_role(LinkRole::ReturnedPrimary);
+        assert!(standing.may_be_replaced(position(1, 5)));
+        standing.on_role(LinkRole::Primary);
+        assert!(!standing.may_be_replaced(position(1, 5)));
+    }
+}
