@@ -126,3 +126,46 @@ fn slots_do_not_move_between_a_linearizable_shard_and_another() -> Result<()> {
     })?;
     ensure_value(&cluster, "value")
 }
+
+#[test]
+fn redis_cli_adds_a_shard_and_removes_it() -> Result<()> {
+    let mut cluster = Cluster::create(&vec![quorum(2)?; 6], 1)?;
+    let library = "#!lua name=lib\nredis.register_function('one', function() return 1 end)";
+    cluster.client().call(&["SET", "b", "value"])?;
+    for member in &cluster.members[..3] {
+        until("the library is loaded", || {
+            let reply = member
+                .client()?
+                .call(&["FUNCTION", "LOAD", "REPLACE", library])?;
+            Ok((!reply.is_error()).then_some(()))
+        })?;
+    }
+    let primary = cluster.add(&quorum(2)?, None)?;
+    let replica = cluster.add(&quorum(2)?, Some(primary))?;
+    until("the new shard has the library", || {
+        let reply = cluster.members[primary].client()?.say("FCALL one 0")?;
+        Ok((reply.integer() == Some(1)).then_some(()))
+    })?;
+    cluster.remove(replica)?;
+    cluster.remove(primary)?;
+    ensure_value(&cluster, "value")
+}
+
+#[test]
+fn a_majority_that_restarts_without_its_primary_elects_one() -> Result<()> {
+    let launch = quorum(3)?.option("appendonly", "yes");
+    let mut cluster = Cluster::create(&vec![launch.option("appendfsync", "always"); 9], 2)?;
+    let replicas = replicas_of(&cluster, 0)?;
+    cluster.client().call(&["SET", "b", "value"])?;
+    until("both replicas keep their votes in a restart", || {
+        let [first, second] = replicas.map(|it| has(&cluster.members[it], "quorum_durable:1"));
+        Ok((first? && second?).then_some(()))
+    })?;
+    for member in [0, replicas[0], replicas[1]] {
+        cluster.members[member].kill()?;
+    }
+    for replica in replicas {
+        cluster.members[replica].restart()?;
+    }
+    ensure_value(&cluster, "value")
+}

@@ -8,6 +8,8 @@ use dovetail_tests::replicas::{
 };
 use dovetail_tests::setup::Setup;
 use dovetail_tests::{Launch, Server, one_poller, until};
+use std::io::{Read as _, Write as _};
+use std::net::TcpListener;
 
 one_poller! {
     a_deposed_primary_answers_no_read,
@@ -16,6 +18,7 @@ one_poller! {
     a_client_that_quits_gets_its_replies,
     requests_before_psync_need_a_majority_too,
     migrate_sends_no_key_without_a_majority,
+    a_primary_that_is_demoted_during_migrate_keeps_the_keys,
     a_nominee_evicts_no_keys,
     a_slow_command_does_not_use_up_the_time_of_the_replicas,
     a_server_that_restarts_from_an_older_snapshot_has_no_vote,
@@ -164,6 +167,32 @@ fn migrate_sends_no_key_without_a_majority(setup: &Setup) -> Result<()> {
     shard.reach(&[false, false]);
     ensure_error(&shard.servers[0], &migrate(300), "READONLY No majority")?;
     target.client()?.expect("DBSIZE", ":0\r\n")
+}
+
+fn a_primary_that_is_demoted_during_migrate_keeps_the_keys(setup: &Setup) -> Result<()> {
+    let shard = start(setup.launch())?;
+    let [old, new, other] = [0, 1, 2].map(|at| &shard.servers[at]);
+    let target = TcpListener::bind("127.0.0.1:0")?;
+    let port = target.local_addr()?.port();
+    let mut client = old.client()?;
+    client.expect("SET second 1", OK)?;
+    client.send_raw(
+        format!("MIGRATE 127.0.0.1 {port} \"\" 0 600000 KEYS owner second\r\n").as_bytes(),
+    )?;
+    // The target accepts SELECT and the first key, and then is silent.
+    let (mut link, _) = target.accept()?;
+    let mut received = Vec::new();
+    while !received.windows(6).any(|it| it == b"second") {
+        let mut byte = [0];
+        link.read_exact(&mut byte)?;
+        received.extend(byte);
+    }
+    link.write_all(b"+OK\r\n+OK\r\n")?;
+    old.client()?.expect("PING", "+PONG\r\n")?;
+    nominate(new, &[other, old])?;
+    await_serving(new)?;
+    ensure!(client.read()?.is_error());
+    ensure_same_digests(&[new, old, other])
 }
 
 fn a_nominee_evicts_no_keys(setup: &Setup) -> Result<()> {

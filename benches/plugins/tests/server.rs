@@ -141,7 +141,10 @@ fn config_set_chooses_backends_of_another_crate_and_built_in_ones_again() {
     assert_eq!(server.info("evicted_keys"), "4");
     server.set("replication-mode first-replica");
     assert_eq!(server.info("replication_min_acks"), "1");
-    assert!(server.call("SET k v").starts_with("READONLY No majority"));
+    // No replica confirms it. The first error comes until the shard is founded, and after the first timeout.
+    let reply = server.call("SET k v");
+    let errors = ["READONLY No majority", "UNCERTAIN "];
+    assert!(errors.iter().any(|it| reply.starts_with(it)), "{reply}");
 
     // A quorum of one copy needs no replica.
     server.set("poller poll persistence-backend hybrid replication-mode quorum");

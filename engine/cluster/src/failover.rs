@@ -331,6 +331,8 @@ fn may_stand(state: &NodeState, is_manual: bool) -> bool {
     // Allow one extra node timeout: the time that the cluster needs to notice the failure.
     let age_max = state.settings.node_timeouts(factor + 1);
     let is_fresh = match state.replication.last_contact {
+        // A nominee with old data first copies what it lacks.
+        _ if is_linearizable => true,
         Some(at) => factor == 0 || state.time().minus(at) <= age_max,
         // This replica has not reached its primary since it started. It may take over only if any age of data is
         // allowed and it has keys.

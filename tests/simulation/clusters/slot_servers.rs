@@ -103,6 +103,8 @@ impl SlotServers {
                 let role = cluster.ask(*node, &["INFO", "replication"]);
                 let role = role.map(|role| role.text()).unwrap_or_default();
                 are_ready &= role.contains("role:master") || role.contains("link_status:up");
+                // A new linearizable shard refuses writes until all its founders have acknowledged.
+                are_ready &= !role.contains("quorum_members:!");
                 owners.push(owned_slots(&ask(cluster, *node, "NODES")));
             }
             last = format!("{owners:#?}");

@@ -1,8 +1,9 @@
-//! Faults that random seeds have found.
+//! Faults that random seeds and reviews have found.
 
 use super::script::{await_reply, nominate, say, shard};
-use crate::clusters::group::Group;
+use crate::clusters::group::{Group, SOON, Topology};
 use dovetail_base::Micros;
+use dovetail_tests::sim::Traffic;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind};
 
 const SECOND: Micros = Micros::from_secs(1);
@@ -19,4 +20,29 @@ fn replicaof_an_empty_server_does_not_give_up_the_data() {
     cluster.run_for(SECOND);
     nominate(cluster, empty, &[primary, other]);
     await_reply(cluster, empty, "GET k", "$1 v");
+}
+
+#[test]
+fn spare_replicas_found_no_second_shard_with_a_primary_that_has_lost_its_data() {
+    let cluster = &mut Cluster::new(0);
+    let lines = [&SOON[..], &["replication-mode quorum", "save \"\""]].concat();
+    let servers = Group::new(cluster, 5, Topology::Star, &lines).servers;
+    let primary = servers[0];
+    await_reply(cluster, primary, "SET k v", "+OK");
+    cluster.run_for(Micros::from_secs(5));
+    let is_member = |node: &_| say(cluster, *node, "INFO replication").contains("has_vote:1");
+    let (members, spares): (Vec<_>, Vec<_>) = servers[1..].iter().copied().partition(is_member);
+    assert_eq!(spares.len(), 2);
+    cluster.partition(&[primary], &members, Traffic::Refused);
+    for node in [primary, spares[0], spares[1]] {
+        cluster.kill(node, CrashKind::Process);
+    }
+    for node in [primary, spares[0], spares[1]] {
+        cluster.start(node);
+    }
+    nominate(cluster, primary, &spares);
+    cluster.run_for(Micros::from_secs(5));
+    assert!(say(cluster, primary, "GET k").starts_with("-READONLY"));
+    cluster.repair_all();
+    await_reply(cluster, primary, "GET k", "$1 v");
 }

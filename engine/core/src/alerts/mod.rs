@@ -52,6 +52,7 @@ const CHECKS: &[(&str, Check)] = &[
     ("clients-refused", clients_refused),
     ("writes-refused", writes_refused),
     ("not-linearizable", not_linearizable),
+    ("slots-undecided", slots_undecided),
     ("members-chained", members_chained),
     ("replica-stopped", replica_stopped),
     ("tiered-replica-stopped", tiering::replica_stopped),
@@ -197,6 +198,17 @@ fn not_linearizable(view: &Look<'_, '_>) -> Option<String> {
              majority, and acknowledged writes may be lost if one of them is promoted"
         )
     })
+}
+
+fn slots_undecided(view: &Look<'_, '_>) -> Option<String> {
+    let server = &view.ctx.server;
+    let (node, slots) = server.migrations.unanswered_offer()?;
+    let bus = server.cluster.as_deref()?;
+    let first = slots.iter().find(|slot| bus.owns(*slot))?;
+    Some(format!(
+        "No shard serves {} slots, the first of which is {first}: the shard of node {node} has not said whether it has taken them",
+        slots.len()
+    ))
 }
 
 fn members_chained(view: &Look<'_, '_>) -> Option<String> {

@@ -84,6 +84,10 @@ fn classify_noted_reply(ctx: &mut ServerCtx<'_>, command: CommandId, start: Repl
         start.last_write <= conn.session().last_write_offset(),
         "the client's last write has moved back"
     );
+    if ctx.server.replication.is_without_shard() {
+        // No round would ever confirm the commands that set up a new node.
+        return conn.delayed_mut().note_unrelated(end - start.reply_bytes);
+    }
     if conn.session().last_write_offset() != start.last_write {
         let place = start.reply_bytes..end;
         ctx.server.clients.note_write_reply(ctx.conn, place);

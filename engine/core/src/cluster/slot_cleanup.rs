@@ -9,6 +9,7 @@ use crate::client::Clients;
 use crate::cluster::SlotMigrations;
 use crate::dispatch::flush_propagation;
 use crate::pubsub::{Topic, pass_on_changes};
+use crate::replication::roles::close_unconfirmed_writers;
 use crate::server_state::{Pace, ServerState, TimeSlice};
 use crate::stats::Job;
 use crate::{AT_ONCE, NEVER};
@@ -59,6 +60,9 @@ impl SlotCleanup {
             return hide_arriving_keys(server);
         }
         let is_primary = view.me().primary.is_none();
+        if is_primary && loses_writes(server, &lost_by(ClusterView::slots_of_me)) {
+            close_unconfirmed_writers(&mut server.clients);
+        }
         if is_primary || former == Some(view.me().primary) {
             let lost = lost_by(ClusterView::slots_of_shard);
             let lost = lost.iter().filter(|slot| view.owner(*slot).is_some());
@@ -152,6 +156,16 @@ fn empty_returning_slots(server: &mut ServerState, was_replica: bool, view: &Clu
     // Pass these deletions to the AOF and the replicas now: this iteration's other changes were passed on already.
     flush_propagation(&mut server.ctx());
     hide_arriving_keys(server);
+}
+
+/// Whether replies that wait for replicas may confirm writes to the `lost` slots, whose new owner has not got the keys from this node.
+fn loses_writes(server: &ServerState, lost: &SlotSet) -> bool {
+    let exports = server.migrations.iter().filter(|job| job.has_handed_over());
+    let is_exported = |slot| exports.clone().any(|job| job.slots.has(slot));
+    server.replication.waits_for_acks()
+        && lost
+            .iter()
+            .any(|slot| server.has_keys_in(slot) && !is_exported(slot))
 }
 
 /// If old keys of `slot` still wait for deletion, deletes them all at once, because new keys are about to arrive.

@@ -62,6 +62,10 @@ const CANNOT_CONNECT: &str = "IOERR error or timeout connecting to the client";
 const CANNOT_WRITE: &str = "IOERR error or timeout writing to target instance";
 const CANNOT_READ: &str = "IOERR error or timeout reading to target instance";
 
+/// The error of a primary whose term has ended during the migration.
+const DEPOSED: &str =
+    "UNCERTAIN This server is no longer the confirmed master. The keys may be on both servers.";
+
 /// A MIGRATE in progress.
 #[derive(Debug)]
 struct Migrating {
@@ -393,6 +397,10 @@ impl Migrator {
             return;
         }
         let conn = migrating.conn;
+        let is_deposed = server.replication.is_nominee() && !migrating.arrived.is_empty();
+        if is_deposed {
+            migrating.lost = Some(DEPOSED);
+        }
         let outcome = migrating.outcome();
         let written_to = self.end_migration(server, &migrating);
         finish_blocked_command(server, conn, outcome, written_to);
@@ -422,9 +430,7 @@ impl Migrator {
             };
             close_connection(server, ticket, how);
         }
-        // A cluster node that has become a replica meanwhile must not delete keys that its primary still has.
-        let is_replica = server.cluster.is_some() && server.replication.is_replica();
-        let removes = asked.source_keys == SourceKeys::Remove && !is_replica;
+        let removes = asked.source_keys == SourceKeys::Remove && may_remove(server);
         let written_to =
             (removes && !migrating.arrived.is_empty()).then(|| remove_migrated(server, migrating));
         resume_writes(&mut server.ctx(), WritePause::Migration);
@@ -463,6 +469,14 @@ fn remove_migrated(server: &mut ServerState, migrating: &Migrating) -> Option<u6
     }
     pass_on_changes(&mut server.ctx());
     is_recorded.then(|| server.propagation.end_offset())
+}
+
+/// Whether this server may still change its data. In a cluster or a linearizable shard, one that is no longer the primary
+/// would delete keys that its successor still has.
+fn may_remove(server: &ServerState) -> bool {
+    let replication = &server.replication;
+    let is_exact = server.cluster.is_some() || replication.is_linearizable();
+    !(is_exact && (replication.is_replica() || replication.is_nominee()))
 }
 
 /// Whether more data can be given to the poller now.

@@ -25,6 +25,8 @@ pub(crate) fn become_primary(ctx: &mut ServerCtx<'_>) {
     ctx.server.replication.restart_check = None;
     ctx.config.replication.replicaof = ReplicaOf(None);
     ctx.server.replication.must_compare = false;
+    // What this server has executed as a replica is in its backlog already, so only the AOF may get it.
+    flush_propagation(ctx);
     let Some(primary) = ctx.server.replication.primary.take() else {
         return ctx
             .server
@@ -39,7 +41,6 @@ pub(crate) fn become_primary(ctx: &mut ServerCtx<'_>) {
         ctx.server.replication.restart_check = Some(RestartCheck::new(now, changes, true));
         ctx.server.replication.must_compare = true;
     }
-    flush_propagation(ctx);
     debug_assert!(
         ctx.server.replication.pending_failover.is_none(),
         "only a primary hands over its role"
@@ -158,14 +159,8 @@ fn update_connections(ctx: &mut ServerCtx<'_>) {
         for conn in blocked.waiting_for(&|on| *on != BlockedOn::Shutdown) {
             blocked.unblock(conn, UnblockReason::RoleChange);
         }
-        // As a replica, this server gets no acknowledgements and cannot know whether these
-        // writes are safe: close the connections.
-        ctx.server.clients.assign_write_replies();
-        let clients = ctx.server.clients.in_order().into_iter();
-        let unsure = clients.filter(|conn| conn.delayed().has_changes());
-        for conn in unsure.map(|conn| conn.id()).collect::<Vec<_>>() {
-            ctx.server.clients.close_now(conn);
-        }
+        // As a replica, this server gets no acknowledgements.
+        close_unconfirmed_writers(ctx.server.clients);
         if ctx.server.clients.has_flag(ctx.conn, SessionFlags::CLOSING) {
             ctx.server.effects.recheck_client();
         }
@@ -181,6 +176,16 @@ fn update_connections(ctx: &mut ServerCtx<'_>) {
         }
         (false, true) => drop(ctx.server.clients.remove(PRIMARY)),
         _ => {}
+    }
+}
+
+/// Closes the connections whose replies to writes still wait, because these writes may be lost.
+pub(crate) fn close_unconfirmed_writers(clients: &mut Clients) {
+    clients.assign_write_replies();
+    let unsure = clients.in_order().into_iter();
+    let unsure = unsure.filter(|conn| conn.delayed().has_changes());
+    for conn in unsure.map(|conn| conn.id()).collect::<Vec<_>>() {
+        clients.close_now(conn);
     }
 }
 

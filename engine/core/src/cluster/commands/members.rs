@@ -86,7 +86,12 @@ pub(super) fn replicate(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let bus = bus(ctx)?;
     match args.len() {
         3 => {
+            let shard = bus.my_shard();
             let result = bus.replicate(node_id(args.get(2))?, has_keys);
+            // Only now is it known that an operator wants this. After a restart the node would keep its data.
+            if bus.my_shard() != shard {
+                leave_shard(ctx);
+            }
             finish(ctx, result)
         }
         4 if is(args.get(2), "no") && is(args.get(3), "one") => {
@@ -111,9 +116,10 @@ pub(super) fn reset(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         (Some(_), _) => return Err(CmdError::Syntax),
     };
     let was_replica = bus(ctx)?.reset(is_hard, has_keys).map_err(refusal)?;
-    leave_shard(ctx);
     if was_replica {
         discard_copy(ctx);
+    } else {
+        leave_shard(ctx);
     }
     ctx.reply.ok();
     Ok(())
@@ -123,6 +129,7 @@ pub(super) fn reset(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 fn discard_copy(ctx: &mut ServerCtx<'_>) {
     // Become a primary at once, so that no further change from the former primary arrives.
     roles::become_primary(ctx);
+    leave_shard(ctx);
     ctx.keyspace.flush_all();
     module::dataset_replaced(ctx);
     ctx.propagate_as(&[b"FLUSHALL"]);

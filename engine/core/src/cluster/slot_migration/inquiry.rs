@@ -161,6 +161,11 @@ impl Inquiry {
         self.hang_up(server);
         if let Some(is_taken) = is_taken.filter(|_| keeps_record(server)) {
             change_record(server, |record| record.settle(self.offer.name, is_taken));
+            if is_taken {
+                server
+                    .migrations
+                    .note_taken(self.offer.name, server.now.unix_ms());
+            }
             let foreign = server.migrations.known.record.foreign();
             let given = self.offer.slots.common(foreign);
             server.migrations.slots.apply(SlotEvent::Lost, given.iter());

@@ -22,11 +22,19 @@ pub(super) fn fail_move(server: &mut ServerState, name: NodeId, why: &str) {
         Operation::Export => format!("to node {}", job.target),
         Operation::Import => format!("from node {}", job.source),
     };
-    let line = format!("{} slots did not move {other}: {why}", job.slots.len());
+    let count = job.slots.len();
+    let mut offers = server.migrations.known.record.offers().iter();
+    let (outcome, why) = if offers.any(|offer| offer.name == name) {
+        let why = format!("{why}; the target may still take the slots");
+        ("may not have moved", why)
+    } else {
+        ("did not move", why.to_owned())
+    };
+    let line = format!("{count} slots {outcome} {other}: {why}");
     server.host.log(log_event::SLOTS_NOT_MOVED, &line);
     server
         .migrations
-        .end(name, Stage::Failed, why, server.now.unix_ms());
+        .end(name, Stage::Failed, &why, server.now.unix_ms());
 }
 
 /// Sets the stage of the migration `name`, if that migration is still running.

@@ -180,6 +180,12 @@ impl Job {
         matches!(self.operation, Operation::Import) && (self.conn.is_some() || self.is_inherited)
     }
 
+    /// Whether this node is the source, and has given the target all changes of the slots.
+    pub(in crate::cluster) fn has_handed_over(&self) -> bool {
+        self.operation == Operation::Export
+            && matches!(self.stage, Stage::Granted | Stage::Succeeded)
+    }
+
     /// Sets the stage of the migration, and the time of that change.
     pub(in crate::cluster) fn enter(&mut self, stage: Stage, unix_ms: u64) {
         debug_assert!(!self.stage.is_over(), "a job ends only once");
@@ -215,13 +221,29 @@ impl SlotMigrations {
         !self.known.closed.is_empty() && self.known.closed.has(slot)
     }
 
+    /// The node to which slots were offered in a migration that has ended, if it has not said whether it has taken them.
+    pub(crate) fn unanswered_offer(&self) -> Option<(NodeId, &SlotSet)> {
+        let mut offers = self.known.record.offers().iter();
+        let offer = offers.find(|offer| self.running().all(|job| job.name != offer.name))?;
+        Some((offer.node, &offer.slots))
+    }
+
+    /// Notes that the target has taken the slots of the migration `name`, although that has failed here.
+    pub(super) fn note_taken(&mut self, name: NodeId, unix_ms: u64) {
+        let is_its = |job: &&mut Job| job.name == name && job.stage == Stage::Failed;
+        if let Some(job) = self.jobs.iter_mut().find(is_its) {
+            (job.stage, job.updated_ms) = (Stage::Succeeded, unix_ms);
+            job.message.clear();
+        }
+    }
+
     /// Notes that a client no longer waits to complete an import, of which the replicas were told already.
     pub(crate) const fn note_abandoned_import(&mut self) {
         self.has_misled_replicas = true;
     }
 
     /// All jobs, the latest first.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Job> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Job> + Clone {
         self.jobs.iter()
     }
 

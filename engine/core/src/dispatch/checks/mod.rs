@@ -51,7 +51,7 @@ use dovetail_command::{CmdError, CommandId, Group};
 use dovetail_config::ShutdownOptions;
 use dovetail_resp::{Args, Protocol};
 use rules::{check_rules_at_exec, denial};
-use slots::check_slots_in_script;
+use slots::{check_slot_of_blocked, check_slots_in_script};
 
 /// Commands with one of these flags concern the server or the connection, not the dataset.
 const NOT_ABOUT_DATA: Flags = Flags::ADMIN.union(Flags::NOSCRIPT);
@@ -118,10 +118,11 @@ pub(crate) fn admit(
     match source {
         Source::Transaction => check_rules_at_exec(ctx, command, args),
         Source::Script(limits) => admit_script(ctx, limits, command, args),
-        // The ACL rules may have changed since the client was blocked.
+        // The ACL rules may have changed since the client was blocked, and its slot may have been handed over.
         Source::Blocked => {
             let flags = ctx.session().flags();
-            check_rules(ctx, flags, command, args)
+            check_rules(ctx, flags, command, args)?;
+            check_slot_of_blocked(ctx, command, args)
         }
         Source::Client => Err(CmdError::fixed(
             "ERR the request has not passed the checks for clients",
@@ -351,6 +352,11 @@ fn check_linearizable(
 ) -> Result<(), CmdError> {
     if let ReplicationRestriction::NoQuorum { is_in_cluster } = ctx.server.replication.restriction()
     {
+        // `redis-cli --cluster add-node` gives a new primary the functions before it can have replicas.
+        let is_setup = &*ctx.commands.row(command).full_name == "function|restore";
+        if is_setup && is_in_cluster && ctx.server.replication.is_without_shard() {
+            return Ok(());
+        }
         return Err(CmdError::fixed(no_quorum_error(is_in_cluster)));
     }
     // A client of a deposed primary does not know that it talks to a replica.

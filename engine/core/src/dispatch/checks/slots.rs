@@ -220,6 +220,21 @@ fn check_slot_record(ctx: &ServerCtx<'_>, slot: u16) -> Result<(), CmdError> {
     }
 }
 
+/// Refuses the command of a blocked client if the slot record has closed its slot. The bus may tell of that much later.
+pub(super) fn check_slot_of_blocked(
+    ctx: &ServerCtx<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), CmdError> {
+    if ctx.server.cluster.is_none() || !ctx.server.replication.is_linearizable() {
+        return Ok(());
+    }
+    match first_slot(ctx, command, args) {
+        (Some(slot), _) if ctx.server.migrations.is_closed(slot) => Err(HANDED_OVER),
+        _ => Ok(()),
+    }
+}
+
 fn check_when_down(ctx: &ServerCtx<'_>, flags: Flags, writes: bool) -> Result<(), CmdError> {
     let config = &ctx.config.cluster;
     if flags.intersects(Flags::PUBSUB) {

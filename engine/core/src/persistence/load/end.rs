@@ -2,6 +2,7 @@
 
 use super::opaque::install_blocks;
 use super::{LoadReason, Loaded, Loading, cancel_obsolete_save, seconds};
+use crate::dispatch::update_recording;
 use crate::server_state::ServerState;
 use crate::shutdown::Shutdown;
 use dovetail_base::DbIndex;
@@ -129,6 +130,9 @@ pub(super) fn reset_after_loading(server: &mut ServerState, loading: &Loading) {
     server.keyspace.set_notify(loading.notify);
     server.keyspace.suspend_expiry(false);
     server.persistence.set_loading(None, &server.config);
+    if loading.reason == LoadReason::PrimaryFile {
+        update_recording(&mut server.ctx());
+    }
 }
 
 /// Propagates a DEL for each expired key that loading has skipped. This could not be done earlier, because no changes

@@ -114,8 +114,7 @@ fn answer_report(
         // The order of the operator is fulfilled. It must not apply to a server that later comes back without its data.
         primary.data_loss_policy = DataLossPolicy::LastWrites;
     }
-    let may_leave = primary.data_loss_policy == DataLossPolicy::Everything
-        || (server.cluster.is_some() && other.role == Role::Primary);
+    let may_leave = primary.data_loss_policy == DataLossPolicy::Everything;
     match quorum.voter.answer(other, may_leave) {
         Answer::Report => send_report(server).map(|()| Gate::Closed),
         Answer::Wait => {
@@ -139,10 +138,16 @@ fn answer_report(
             "MASTER has the same quorum ID as this server. Each server needs a quorum-config-file of its own: \
              stop this one, and remove a file that was copied",
         )),
-        Answer::Refuse(Refusal::OtherData) => Err(PrimaryLost::new(
-            "MASTER does not have the data of this shard, so this replica keeps its own. To give them up, send it \
-             REPLICAOF NO ONE and then REPLICAOF HOST PORT",
-        )),
+        Answer::Refuse(Refusal::OtherData) => {
+            let command = match server.cluster {
+                Some(_) => "CLUSTER REPLICATE",
+                None => "REPLICAOF",
+            };
+            Err(PrimaryLost::new(format!(
+                "MASTER does not have the data of this shard, so this replica keeps its own. To give them up, send it \
+                 {command} NO ONE, and then {command} with its primary"
+            )))
+        }
     }
 }
 

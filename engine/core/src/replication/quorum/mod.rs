@@ -139,6 +139,13 @@ impl Replication {
         })
     }
 
+    /// Whether this server is a primary that has never been in a shard, or has left it. It has nothing to confirm.
+    pub(crate) fn is_without_shard(&self) -> bool {
+        self.quorum.as_deref().is_some_and(|quorum| {
+            matches!(quorum.stage, Stage::Nominated(_)) && quorum.voter.shard().is_none()
+        })
+    }
+
     /// Whether this server is a replica only until it has copied the data that it needs as a primary.
     pub(crate) fn is_copying_as_nominee(&self) -> bool {
         let quorum = self.quorum.as_deref();

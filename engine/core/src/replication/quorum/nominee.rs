@@ -4,12 +4,13 @@ use super::term::Term;
 use super::{Stage, file};
 use crate::ctx::ServerCtx;
 use crate::dispatch::flush_propagation;
+use crate::outbound::address_of_node;
 use crate::replication::data_loss::DataLossPolicy;
 use crate::replication::primary_state::PrimaryConn;
 use crate::replication::replicas::Replica;
 use crate::replication::{execute_received, roles};
 use crate::server_state::ServerState;
-use dovetail_base::Micros;
+use dovetail_base::{Endpoint, Micros};
 use dovetail_cluster::NodeId;
 use dovetail_command::{CmdError, Outcome};
 use dovetail_config::Text;
@@ -133,6 +134,12 @@ pub(super) fn campaign(server: &mut ServerState) {
         quorum.report(now).is_leased,
         copies,
     );
+    // Spare replicas must not found a second shard while a majority of the members may still have the data.
+    let is_here = |id| id == voter.id() || reports.iter().any(|report| report.id == id);
+    let may_found = quorum
+        .file
+        .members()
+        .is_none_or(|it| it.has_majority(is_here));
     let may_copy = now >= campaign.next_copy && may_give_up_data(server);
     // Replicas that still get the stream of an earlier epoch must vote again.
     for conn in server.replication.replicas.conns(&|it| it.ballot.is_some()) {
@@ -143,6 +150,7 @@ pub(super) fn campaign(server: &mut ServerState) {
     }
     match step {
         Step::Copy(id) if may_copy => begin_copying(server, id),
+        Step::Found(..) if !may_found => {}
         Step::Wait | Step::Copy(_) => {}
         step => take_step(server, step),
     }
@@ -200,8 +208,15 @@ fn begin_copying(server: &mut ServerState, id: ServerId) {
     let Some((row, ballot)) = rows.find(|(_, ballot)| ballot.report.id == id) else {
         return;
     };
-    let host = roles::replica_address(row, &server.clients).unwrap_or_default();
-    let port = row.port;
+    // Behind NAT, only the address that the node has announced on the bus leads to it.
+    let announced = ballot.node.and_then(|node| address_of_node(server, node));
+    let (host, port) = match announced.map(|target| target.peer) {
+        Some(Endpoint::Ip(address)) => (address.ip().to_string(), address.port()),
+        _ => {
+            let host = roles::replica_address(row, &server.clients);
+            (host.unwrap_or_default(), row.port)
+        }
+    };
     let line = format!("The replica {host}:{port} is ahead: copying from it before serving");
     server.host.log(log_event::QUORUM_CHANGED, &line);
     flush_propagation(&mut server.ctx());
