@@ -169,3 +169,39 @@ fn a_majority_that_restarts_without_its_primary_elects_one() -> Result<()> {
     }
     ensure_value(&cluster, "value")
 }
+
+#[test]
+fn a_shard_that_restarts_from_older_snapshots_does_not_take_its_slots_back() -> Result<()> {
+    let mut cluster = cluster()?;
+    cluster.client().call(&["SET", "b", "old"])?;
+    let move_slot = |from: usize, to: usize| {
+        let source = cluster.members[from].id()?;
+        until("the slot moves", || {
+            let request = format!("CLUSTER SETSLOT {SLOT} IMPORTING {source}");
+            Ok((!cluster.members[to].client()?.say(&request)?.is_error()).then_some(()))
+        })?;
+        cluster.await_owner(SLOT, to)
+    };
+    // The record of the second shard then says that it owns the slot.
+    move_slot(0, 1)?;
+    let [first, second] = replicas_of(&cluster, 1)?;
+    let shard = [1, first, second];
+    let on_all = |request| {
+        shard
+            .iter()
+            .try_for_each(|it| cluster.members[*it].say(request).map(drop))
+    };
+    on_all("SAVE")?;
+    move_slot(1, 2)?;
+    cluster.client().call(&["SET", "b", "new"])?;
+    for member in shard {
+        cluster.members[member].kill()?;
+    }
+    for member in shard {
+        cluster.members[member].restart()?;
+    }
+    // This key is in another slot of that shard.
+    cluster.client().call(&["SET", "c", "served"])?;
+    cluster.await_owner(SLOT, 2)?;
+    ensure_value(&cluster, "new")
+}

@@ -1,23 +1,22 @@
 //! The file with the ID and the promise of this server (`quorum-config-file`).
 //!
-//! Shape: one line, such as `id 5e0c promise 3@a41f shard 77b2 durable true lease-ms 0 members 5e0c,a41f,c3d9`. The file is
-//! replaced as a whole, while clients wait: it changes only with the primary, the members or the configuration.
+//! Shape: a line such as `id 5e0c promise 3@a41f shard 77b2 durable true lease-ms 0`, and one with the last marker that has changed
+//! the members or the state of the shard. The file is replaced as a whole, while clients wait: it changes only with these, the
+//! primary or the configuration.
 
 use crate::persistence::folder;
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
-use dovetail_quorum::{Epoch, Members, ServerId, ShardId};
+use dovetail_quorum::{Epoch, Marker, Members, ServerId, ShardId};
 use dovetail_seam::disk::{Disk, DiskResult, Open, Sync};
 use dovetail_seam::log_event;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-/// The longest valid file, in bytes.
-const BYTES_MAX: usize = 4096;
 /// The time between two attempts to write the file.
 const RETRY: Micros = Micros::from_secs(1);
 
-/// The contents of the file, without the members.
+/// The first line of the file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Stored {
     pub(super) id: ServerId,
@@ -30,24 +29,23 @@ pub(super) struct Stored {
 }
 
 impl Stored {
-    fn parse(text: &str) -> Option<(Self, Option<Members>)> {
-        let mut words = text.strip_suffix('\n')?.split(' ');
+    fn parse(text: &str) -> Option<Self> {
+        let mut words = text.split(' ');
         let mut value = |name| words.next().filter(|word| *word == name).and(words.next());
-        let stored = Self {
+        Some(Self {
             id: ServerId::parse(value("id")?)?,
             promise: Epoch::parse(value("promise")?)?,
             shard: ShardId::parse(value("shard")?),
             is_durable: value("durable")?.parse().ok()?,
             lease_ms: value("lease-ms")?.parse().ok()?,
-        };
-        Some((stored, Members::parse(value("members")?)))
+        })
     }
 }
 
 impl fmt::Display for Stored {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shard = self.shard.map_or("none".to_owned(), |id| id.to_string());
-        write!(
+        writeln!(
             out,
             "id {} promise {} shard {shard} durable {} lease-ms {}",
             self.id, self.promise, self.is_durable, self.lease_ms
@@ -61,10 +59,8 @@ pub(super) struct PromiseFile {
     path: PathBuf,
     /// `None` if there is no valid file, or a failed write has left its contents unknown.
     stored: Option<Stored>,
-    /// The last members of the shard that this server has known. They outlive data that were lost in a restart.
-    members: Option<Members>,
-    /// The shard of `members`.
-    shard: Option<ShardId>,
+    /// The last change of the members or of the state. It outlives data that were lost in a restart.
+    change: Option<Marker>,
     /// The file may say that the AOF has all that this server has acknowledged.
     says_durable: bool,
     /// Why the last write has failed, and when the next may be tried.
@@ -77,7 +73,11 @@ impl PromiseFile {
         let name = server.config.replication.quorum_config_file.to_text();
         let path = folder(&server.config).join(name);
         let text = read(&mut *server.persistence.disk().borrow_mut(), &path).ok();
-        let (stored, members) = text.as_deref().and_then(Stored::parse).unzip();
+        let mut lines = text.iter().flat_map(|text| text.lines());
+        let stored = lines.next().and_then(Stored::parse);
+        let change = lines
+            .next()
+            .and_then(|line| Marker::read(line.as_bytes(), None));
         if text.is_some() && stored.is_none() {
             let line = format!("{} is damaged: this server gets a new ID", path.display());
             server.host.log(log_event::QUORUM_PROBLEM, &line);
@@ -85,8 +85,7 @@ impl PromiseFile {
         let file = Self {
             path,
             stored,
-            members: members.flatten(),
-            shard: stored.and_then(|stored| stored.shard),
+            change: stored.and(change),
             says_durable: stored.is_some_and(|stored| stored.is_durable),
             failure: None,
         };
@@ -97,8 +96,35 @@ impl PromiseFile {
         (file, stored.unwrap_or_else(new))
     }
 
-    pub(super) const fn members(&self) -> Option<&Members> {
-        self.members.as_ref()
+    /// The last members of the shard that this server has known.
+    pub(super) fn members(&self) -> Option<&Members> {
+        self.change.as_ref().map(|change| &change.members)
+    }
+
+    /// Gives the `marker` of loaded data the newer state of the file. Other shards rely on that state, so it must not go back
+    /// with data that no disk had.
+    pub(super) fn restore_state(&self, marker: &mut Marker) {
+        if let Some(change) = &self.change
+            && change.shard == marker.shard
+            && change.position > marker.position
+        {
+            marker.state.clone_from(&change.state);
+        }
+    }
+
+    /// Notes the last `marker` of a server in `shard`, if the file must have it.
+    fn note_marker(&mut self, shard: Option<ShardId>, marker: Option<&Marker>) {
+        let has_left = self.change.take_if(|it| Some(it.shard) != shard).is_some();
+        let new = marker.filter(|marker| {
+            self.change.as_ref().is_none_or(|known| {
+                marker.position > known.position
+                    && (marker.members != known.members || marker.state != known.state)
+            })
+        });
+        if has_left || new.is_some() {
+            self.change = new.cloned();
+            self.stored = None;
+        }
     }
 
     pub(super) const fn says_durable(&self) -> bool {
@@ -125,15 +151,7 @@ pub(super) fn save(server: &mut ServerState) -> bool {
         lease_ms: quorum.lease.millis,
     };
     let file = &mut quorum.file;
-    let members = match quorum.voter.marker() {
-        Some(marker) => Some(&marker.members),
-        None => file.members().filter(|_| file.shard == wanted.shard),
-    };
-    if members != file.members() {
-        file.members = members.cloned();
-        file.stored = None;
-    }
-    file.shard = wanted.shard;
+    file.note_marker(wanted.shard, quorum.voter.marker());
     if file.stored == Some(wanted) {
         return true;
     }
@@ -141,8 +159,8 @@ pub(super) fn save(server: &mut ServerState) -> bool {
         return false;
     }
     let disk = server.persistence.disk();
-    let members = file.members().map_or("none".to_owned(), Members::to_string);
-    let text = format!("{wanted} members {members}\n");
+    let change = file.change.as_ref().map(|marker| format!("{marker}\n"));
+    let text = format!("{wanted}{}", change.unwrap_or_default());
     match replace(&mut *disk.borrow_mut(), &file.path, &text) {
         Ok(()) => {
             file.stored = Some(wanted);
@@ -165,10 +183,15 @@ pub(super) fn save(server: &mut ServerState) -> bool {
 
 fn read(disk: &mut dyn Disk, path: &Path) -> DiskResult<String> {
     let file = disk.open(path, Open::Read)?;
-    let mut bytes = [0; BYTES_MAX];
-    let len = disk.read(file, 0, &mut bytes);
+    let (mut bytes, mut block) = (Vec::new(), [0; 4096]);
+    let read = loop {
+        match disk.read(file, bytes.len() as u64, &mut block) {
+            Ok(len @ 1..) => bytes.extend_from_slice(&block[..len]),
+            end => break end,
+        }
+    };
     disk.close(file);
-    Ok(String::from_utf8_lossy(&bytes[..len?]).into_owned())
+    read.map(|_| String::from_utf8_lossy(&bytes).into_owned())
 }
 
 fn replace(disk: &mut dyn Disk, path: &Path, text: &str) -> DiskResult<()> {

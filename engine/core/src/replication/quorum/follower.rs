@@ -114,7 +114,8 @@ fn answer_report(
         // The order of the operator is fulfilled. It must not apply to a server that later comes back without its data.
         primary.data_loss_policy = DataLossPolicy::LastWrites;
     }
-    let may_leave = primary.data_loss_policy == DataLossPolicy::Everything;
+    let may_leave =
+        primary.data_loss_policy == DataLossPolicy::Everything && other.role != Role::Nominee;
     match quorum.voter.answer(other, may_leave) {
         Answer::Report => send_report(server).map(|()| Gate::Closed),
         Answer::Wait => {

@@ -195,17 +195,15 @@ pub(super) fn on_loaded(server: &mut ServerState, marker: Option<Marker>, has_ao
     server.update_restriction();
 }
 
-fn open(server: &mut ServerState, marker: Option<Marker>, has_aof: bool) {
+fn open(server: &mut ServerState, mut marker: Option<Marker>, has_aof: bool) {
     let now = server.now.monotonic;
     let (file, stored) = PromiseFile::open(server);
-    let voter = Voter::restarted(
-        stored.id,
-        stored.promise,
-        stored.shard,
-        marker,
-        // A snapshot may be older than the AOF that the file speaks of.
-        stored.is_durable && has_aof,
-    );
+    // A snapshot may be older than the AOF that the file speaks of.
+    let was_durable = stored.is_durable && has_aof;
+    if let Some(marker) = marker.as_mut().filter(|_| !was_durable) {
+        file.restore_state(marker);
+    }
+    let voter = Voter::restarted(stored.id, stored.promise, stored.shard, marker, was_durable);
     let mut quorum = Quorum {
         is_durable: stored.is_durable && voter.is_complete(),
         voter,
