@@ -51,6 +51,8 @@ pub(crate) struct Node {
     pub(crate) slots: SlotSet,
     pub(crate) offset: u64,
     pub(crate) shard: Option<NodeId>,
+    /// The config epoch of the last message in which the node itself has named its shard.
+    pub(crate) shard_named_in: u64,
     pub(crate) announced: Announced,
     pub(crate) known_since: Micros,
     /// When the PING that is still unanswered was sent.
@@ -88,6 +90,7 @@ impl Node {
             slots: SlotSet::default(),
             offset: 0,
             shard: None,
+            shard_named_in: 0,
             announced: Announced::default(),
             known_since: now,
             ping_sent_at: None,

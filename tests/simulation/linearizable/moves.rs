@@ -92,7 +92,9 @@ fn begin_move(run: &mut Run<'_>, source: NodeId, target: NodeId) -> bool {
         first..=last
     });
     let slots: Vec<u16> = slots.collect();
-    if slots.len() < SLOTS_MIN {
+    // The slots of an unfinished job may be gone already.
+    let is_idle = states(run.cluster, source).iter().all(|it| is_over(it));
+    if slots.len() < SLOTS_MIN || !is_idle {
         return false;
     }
     let half = run.any(&<[&[u16]; 2]>::from(slots.split_at(slots.len() / 2)));

@@ -103,6 +103,8 @@ impl Shard {
         let has_vote = |info: &String| {
             let members = field(info, "quorum_members");
             field(info, "quorum_complete") != "0"
+                // With an AOF that is still being rewritten, a server would lose its vote again in a crash.
+                && field(info, "quorum_durable") == field(primary, "quorum_durable")
                 && members == field(primary, "quorum_members")
                 && members.split(',').all(runs)
         };

@@ -244,6 +244,9 @@ impl ClusterBus {
                 Extension::Zone(zone) => announced.zone = text(zone),
             }
         }
+        if let Some(node) = self.state.table.get_mut(sender) {
+            node.shard_named_in = header.config_epoch;
+        }
         if let Some(node) = self.state.table.get_mut(sender)
             && (node.announced != announced || node.shard != shard)
         {

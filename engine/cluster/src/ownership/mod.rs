@@ -312,8 +312,9 @@ impl Ownership {
         }
         let epoch = state.table.shard_epoch(ME);
         let others = state.table.others().map(|(_, node)| node);
-        let rivals =
-            others.filter(|it| it.is_primary() && it.shard == shard && it.config_epoch > epoch);
+        // A node of whose new epoch only others have told may have moved to another shard before it won.
+        let mates = others.filter(|it| it.shard == shard && it.shard_named_in >= it.config_epoch);
+        let rivals = mates.filter(|it| it.is_primary() && it.config_epoch > epoch);
         let Some(rival) = rivals.max_by_key(|node| node.config_epoch) else {
             return;
         };

@@ -1,6 +1,6 @@
 //! A server that was made a primary: it collects the promises of its replicas, and copies data that it lacks.
 
-use super::term::Term;
+use super::term::{Term, write_marker};
 use super::{Stage, file};
 use crate::ctx::ServerCtx;
 use crate::dispatch::flush_propagation;
@@ -199,6 +199,9 @@ fn take_step(server: &mut ServerState, step: Step) {
     server.host.log(log_event::QUORUM_CHANGED, &line);
     file::save(server);
     roles::start_streaming(&mut server.ctx());
+    // The position has moved on. Even if this server is demoted at once, one that copies its stream must get there too.
+    write_marker(server);
+    flush_propagation(&mut server.ctx());
     server.update_restriction();
 }
 
