@@ -51,8 +51,8 @@ pub(crate) struct Node {
     pub(crate) slots: SlotSet,
     pub(crate) offset: u64,
     pub(crate) shard: Option<NodeId>,
-    /// The config epoch of the last message in which the node itself has named its shard.
-    pub(crate) shard_named_in: u64,
+    /// The last config epoch in which the node has named its shard itself, or has taken slots from this node's shard.
+    pub(crate) shard_confirmed_in: u64,
     pub(crate) announced: Announced,
     pub(crate) known_since: Micros,
     /// When the PING that is still unanswered was sent.
@@ -90,7 +90,7 @@ impl Node {
             slots: SlotSet::default(),
             offset: 0,
             shard: None,
-            shard_named_in: 0,
+            shard_confirmed_in: 0,
             announced: Announced::default(),
             known_since: now,
             ping_sent_at: None,

@@ -245,7 +245,7 @@ impl ClusterBus {
             }
         }
         if let Some(node) = self.state.table.get_mut(sender) {
-            node.shard_named_in = header.config_epoch;
+            node.shard_confirmed_in = header.config_epoch;
         }
         if let Some(node) = self.state.table.get_mut(sender)
             && (node.announced != announced || node.shard != shard)

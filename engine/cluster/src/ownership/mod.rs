@@ -240,6 +240,13 @@ impl Ownership {
             let line = format!("owns {taken} more slots");
             state.log_node(log_event::CLUSTER_SLOTS, claimant, &line);
         }
+        if let Some(node) = state
+            .table
+            .get_mut(claimant)
+            .filter(|_| taken_from_mine > 0)
+        {
+            node.shard_confirmed_in = epoch;
+        }
         // The claim may be outdated, so a linearizable shard keeps its nodes and their data.
         if taken_from_mine > 0 && !state.replication.is_linearizable {
             self.on_lost_slots(state, claimant, taken_from_mine);
@@ -313,7 +320,8 @@ impl Ownership {
         let epoch = state.table.shard_epoch(ME);
         let others = state.table.others().map(|(_, node)| node);
         // A node of whose new epoch only others have told may have moved to another shard before it won.
-        let mates = others.filter(|it| it.shard == shard && it.shard_named_in >= it.config_epoch);
+        let mates =
+            others.filter(|it| it.shard == shard && it.shard_confirmed_in >= it.config_epoch);
         let rivals = mates.filter(|it| it.is_primary() && it.config_epoch > epoch);
         let Some(rival) = rivals.max_by_key(|node| node.config_epoch) else {
             return;
