@@ -338,7 +338,10 @@ impl Server {
             let Ok(mut client) = Client::connect(&address) else {
                 return Ok(None);
             };
-            client.send_raw(b"PING\r\n\n")?;
+            // The socket of a killed process may accept connections for a moment, and then resets them.
+            if client.send_raw(b"PING\r\n\n").is_err() {
+                return Ok(None);
+            }
             // After a restart, the log has the line of the first start while the server still loads its data.
             let is_loading = |reply: &Value| reply.to_string().contains("LOADING");
             Ok(client.read().ok().filter(|reply| !is_loading(reply)))

@@ -46,3 +46,15 @@ fn spare_replicas_found_no_second_shard_with_a_primary_that_has_lost_its_data() 
     cluster.repair_all();
     await_reply(cluster, primary, "GET k", "$1 v");
 }
+
+#[test]
+fn a_majority_is_enough_from_the_first_acknowledged_write_on() {
+    let cluster = &mut Cluster::new(0);
+    let lines = [&SOON[..], &["replication-mode quorum"]].concat();
+    let servers = Group::new(cluster, 3, Topology::Star, &lines).servers;
+    let is_acknowledged = &mut |cluster: &mut Cluster| say(cluster, servers[0], "SET k v") == "+OK";
+    assert!(cluster.run_until(Micros::from_secs(20), Micros(100), is_acknowledged));
+    cluster.partition(&servers[..1], &servers[1..], Traffic::Held);
+    nominate(cluster, servers[1], &servers[2..]);
+    await_reply(cluster, servers[1], "GET k", "$1 v");
+}

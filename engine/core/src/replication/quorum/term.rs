@@ -63,6 +63,8 @@ pub(super) struct Term {
     next_members_check: (Micros, u64),
     /// The oldest pending round has waited for `repl-ack-timeout-ms`.
     is_overdue: bool,
+    /// No majority has confirmed yet that the shard can do without one of its founders. Replies wait for that.
+    is_founding: bool,
 }
 
 impl Term {
@@ -79,6 +81,7 @@ impl Term {
             members_end: None,
             next_members_check: (now, u64::MAX),
             is_overdue: false,
+            is_founding: false,
         }
     }
 
@@ -98,6 +101,12 @@ impl Term {
 
     fn confirmed_end(&self) -> u64 {
         self.confirmed.map_or(0, |round| round.end)
+    }
+
+    /// Whether a majority has confirmed the present members in this epoch.
+    fn has_confirmed_members(&self) -> bool {
+        self.members_end
+            .is_some_and(|at| at <= self.confirmed_end())
     }
 
     fn lease(&self) -> Micros {
@@ -176,7 +185,8 @@ impl Replication {
 
     /// The offset up to which a majority has confirmed rounds of the present epoch.
     pub(in crate::replication) fn confirmed_offset(&self) -> u64 {
-        self.term().map_or(0, Term::confirmed_end)
+        let term = self.term().filter(|term| !term.is_founding);
+        term.map_or(0, Term::confirmed_end)
     }
 
     /// Makes the next marker one with all fields, for a replica that begins to follow.
@@ -305,8 +315,10 @@ pub(super) fn count_acknowledgements(server: &mut ServerState) {
     let open = term.pending.iter();
     let open = open.skip_while(|round| round.end <= term.confirmed_end());
     let confirmed = open.take_while(is_confirmed).last().copied();
+    let are_founders = marker.members.are_founders();
     if let Some(term) = server.replication.term_mut() {
         term.confirmed = confirmed.or(term.confirmed);
+        term.is_founding = are_founders || (term.is_founding && !term.has_confirmed_members());
     }
     let released = server.replication.released();
     let overdue = server.now.monotonic.minus(ack_timeout(server));
@@ -392,9 +404,7 @@ fn check_members(server: &mut ServerState) {
         }
     }
     let copies = server.config.replication.replication_copies as usize;
-    if term
-        .members_end
-        .is_some_and(|at| at <= term.confirmed_end())
+    if term.has_confirmed_members()
         && let Some(members) = marker.members.changed(copies, &working)
         && let Some(marker) = quorum.voter.next_marker()
     {
