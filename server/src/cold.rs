@@ -1,7 +1,7 @@
 //! Opens the store for cold values that `tiered-store` names, and describes it in the server's log.
 
 use anyhow::{Result, anyhow};
-use dovetail_backends::cold::COLD_STORES;
+use dovetail_backends::cold::{COLD_STORES, Compressed};
 use dovetail_config::{BackendName, Tiered};
 use dovetail_seam::cold::{ColdSettings, ColdStore, ColdStoreEntry};
 use dovetail_seam::log_event::{self, LogEvent};
@@ -22,7 +22,7 @@ pub(crate) static STORES: LazyLock<Vec<ColdStoreEntry>> = LazyLock::new(|| {
     tables.concat()
 });
 
-/// Opens the configured store among `stores`; `None` for `tiered-store none`.
+/// Opens the configured store among `stores`, and wraps it for compression; `None` for `tiered-store none`.
 pub(crate) fn open(
     config: &Tiered,
     stores: &[ColdStoreEntry],
@@ -41,10 +41,17 @@ pub(crate) fn open(
     };
     let folder = std::path::absolute(config.dir.to_string())
         .map_err(|why| anyhow!("tiered-dir '{}': {why}", config.dir))?;
-    let opened = (entry.open)(ColdSettings { folder, wake });
-    opened
-        .map(Some)
-        .map_err(|why| anyhow!("Can't open the store for cold values: {why}"))
+    let settings = ColdSettings {
+        folder: folder.clone(),
+        wake,
+    };
+    let inner = (entry.open)(settings)
+        .map_err(|why| anyhow!("Can't open the store for cold values: {why}"))?;
+    let mut store = Compressed::new(inner, &folder);
+    store
+        .set_compression(config.compression)
+        .map_err(|why| anyhow!("tiered-compression {why}"))?;
+    Ok(Some(Box::new(store)))
 }
 
 /// The startup lines for the server's log about the store for cold values; none if it has no files.

@@ -155,6 +155,7 @@ fn labels_and_links_that_lead_to_a_cold_value_are_ignored(setup: &Setup) -> Resu
 fn a_value_that_is_too_long_for_the_store_does_not_keep_others_hot(setup: &Setup) -> Result<()> {
     let launch = setup.launch().option("tiered-store", "log");
     let launch = launch.option("tiered-max-disk", "8mb");
+    let launch = launch.option("tiered-compression", "none");
     let server = launch.option("tiered-policy", "lru").start()?;
     let mut client = server.client()?;
     client.expect("SETRANGE long 9000000 x", ":9000001\r\n")?;

@@ -116,6 +116,8 @@ fn kill_again_and_again() -> Result<()> {
     let mut keys = [Versions::default(); KEYS];
     let launch = (setup(0)?.launch())
         .option("tiered-store", "log")
+        // Compressed, these values would not fill one file, and the store would never compact.
+        .option("tiered-compression", "none")
         .option("maxmemory", "4mb")
         .option("appendonly", "yes")
         .option("appendfsync", "always");

@@ -18,6 +18,8 @@ use dovetail_tests::{Launch, Server, Setup, one_poller, until};
 
 one_poller! {
     a_restart_after_a_final_snapshot_reads_and_writes_no_cold_value,
+    compressed_values_survive_snapshots_and_a_change_of_the_codec,
+    compressed_values_count_with_their_full_length_in_memory,
     a_resumed_log_goes_on_and_is_replayed_after_a_kill,
     a_log_with_a_failing_command_is_replayed_until_it_is_rewritten,
     a_resume_file_is_not_used_in_any_doubt,
@@ -97,6 +99,64 @@ fn a_restart_after_a_final_snapshot_reads_and_writes_no_cold_value(setup: &Setup
             .is_some_and(|all| all.len() == 2)
     );
     ensure_no_leak(&server)
+}
+
+fn compressed_values_survive_snapshots_and_a_change_of_the_codec(setup: &Setup) -> Result<()> {
+    let plain = with_little_memory(setup.launch()).option("tiered-compression", "none");
+    let lz4 = plain.clone().option("tiered-compression", "lz4");
+    let ratio = |server: &Server| -> Result<f64> {
+        Ok(field(&mut server.client()?, "tiered_compression_ratio")?.parse()?)
+    };
+    let mut server = start_filled(&plain)?;
+    ensure!(ratio(&server)? == 1.0);
+    let mut client = server.client()?;
+    client.expect("CONFIG SET tiered-compression lz4", "+OK\r\n")?;
+    if !cfg!(feature = "zstd") {
+        let reply = client.say("CONFIG SET tiered-compression zstd")?;
+        ensure!(reply.to_string().contains("--features zstd"), "{reply}");
+    }
+    for_all_ballast(&mut client, "APPEND", |at| at.to_string())?;
+    ensure!(ratio(&server)? > 5.0);
+    let raw = counter(&server, "tiered_entries_raw_bytes")?;
+    ensure!(raw > counter(&server, "tiered_entries")? * 3500, "{raw}");
+    let expected = contents(&mut client)?;
+    for by in ["fork", "slices"] {
+        let mut client = server.client()?;
+        client.expect(&format!("CONFIG SET snapshot-method {by}"), "+OK\r\n")?;
+        client.expect("BGSAVE", "+Background saving started\r\n")?;
+        await_no_child(&mut client)?;
+        ensure!(field(&mut client, "rdb_last_bgsave_status")? == "ok");
+        server = start_in_dir(&lz4, stop(server)?)?;
+        ensure!(ratio(&server)? > 5.0, "{by}");
+        ensure_same(&expected, &contents(&mut server.client()?)?).context(by)?;
+    }
+
+    let server = start_in_dir(&plain, stop_saving(server)?)?;
+    ensure_logged(&server, RESUMED)?;
+    ensure!(ratio(&server)? > 5.0);
+    ensure_same(&expected, &contents(&mut server.client()?)?)?;
+    ensure_no_leak(&server)?;
+    ensure!(counter(&server, "tiered_entries_raw_bytes")? == 0);
+    Ok(())
+}
+
+fn compressed_values_count_with_their_full_length_in_memory(setup: &Setup) -> Result<()> {
+    let launch = with_little_memory(setup.launch()).option("tiered-max-disk", "8mb");
+    let all: Vec<String> = (0..BALLAST_KEYS)
+        .map(|at| format!("ballast:{at}"))
+        .collect();
+    let request = format!("MGET {}", all.join(" "));
+    let ensure_refused = |server: &Server| {
+        let reply = server.client()?.say(&request)?;
+        ensure!(reply.is_error() && reply.to_string().contains("more than half of 'maxmemory'"));
+        Ok(())
+    };
+    // The ballast fits on this disk only because it is compressed.
+    let server = start_filled(&launch)?;
+    ensure_refused(&server)?;
+    let server = start_in_dir(&launch, stop_saving(server)?)?;
+    ensure_logged(&server, RESUMED)?;
+    ensure_refused(&server)
 }
 
 fn a_resumed_log_goes_on_and_is_replayed_after_a_kill(setup: &Setup) -> Result<()> {
@@ -265,6 +325,7 @@ fn loading_keeps_the_first_values_hot_and_ends_if_the_store_is_full(setup: &Setu
     read_some(&server)?;
     let fetched = counter(&server, "tiered_total_fetches")?;
     ensure!(fetched <= 20, "{fetched} of 100 hot values became cold");
+    let launch = launch.option("tiered-compression", "none");
     let refusal = refused(&launch.option("tiered-max-disk", "2mb"), stop(server)?)?;
     ensure!(
         refusal.log.contains("have reached tiered-max-disk"),

@@ -13,11 +13,13 @@ use crate::monitoring::{Visitor, start};
 const VALUE_BYTES: usize = 20_000;
 const VALUES: usize = 400;
 
-/// A server with the store `log` and little memory. Its policy spills the oldest values first.
+/// A server with the store `log` and little memory. Its policy spills the oldest values first, and they take their full
+/// length on the disk.
 fn tiered(setup: &Setup) -> Launch {
     let launch = setup.launch().without("tiered-spill-all");
     launch
         .option("tiered-store", "log")
+        .option("tiered-compression", "none")
         .option("tiered-policy", "exact-lru")
         .option("maxmemory", "6mb")
 }

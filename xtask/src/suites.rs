@@ -399,6 +399,21 @@ pub(crate) const SUITES: &[Suite] = &[
     )
     .long(),
     suite(
+        "zstd",
+        "does the compression of cold values work with Zstandard?",
+        &[
+            (
+                Program::Cargo,
+                "clippy --package dovetail-backends --no-default-features --features zstd --all-targets -- -D warnings",
+            ),
+            (
+                Program::Cargo,
+                "test --package dovetail-backends --no-default-features --features zstd --lib cold::compression",
+            ),
+        ],
+    )
+    .long(),
+    suite(
         "index-libraries",
         "does the lab measure the indexes of hnsw_rs and USearch?",
         one!(
@@ -410,10 +425,10 @@ pub(crate) const SUITES: &[Suite] = &[
     // It has a target folder of its own, because other suites use the ordinary server meanwhile.
     suite(
         "build-libraries",
-        "does the server compile with the stores in LMDB and redb?",
+        "does the server compile with the stores in LMDB and redb, and with Zstandard?",
         one!(
             Cargo,
-            "build --package dovetail-server --features lmdb,redb --target-dir target/libraries"
+            "build --package dovetail-server --features lmdb,redb,zstd --target-dir target/libraries"
         ),
     )
     .long(),

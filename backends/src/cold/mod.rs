@@ -1,8 +1,10 @@
 //! The cold stores for tiering, which keep the values that the engine has spilled.
 
+mod compression;
 mod in_memory;
 pub mod value_log;
 
+pub use compression::Compressed;
 pub use in_memory::InMemory;
 
 use dovetail_seam::cold::ColdStoreEntry;

@@ -181,6 +181,15 @@ choices! {
         /// A child process, unless memory or CPU cores are scarce or the system refuses to fork.
         Auto = "auto",
     }
+    /// The value of `tiered-compression`: the codec for cold values.
+    Compression {
+        /// Values are stored as they are.
+        None = "none",
+        /// LZ4, which is fast.
+        Lz4 = "lz4",
+        /// Zstandard, which saves more space and takes more CPU time.
+        Zstd = "zstd",
+    }
     /// The value of `rdb-version-check`: how the server treats a snapshot with a newer RDB version than it knows.
     RdbVersionCheck {
         /// The server refuses such snapshots.

@@ -32,7 +32,7 @@ use std::collections::BTreeMap;
 
 pub use backend::{BackendName, Selector};
 pub use choice::{
-    AppendFsync, BloomFormat, Choice, ChunkEncoding, ClusterConfigSave, DisklessLoad,
+    AppendFsync, BloomFormat, Choice, ChunkEncoding, ClusterConfigSave, Compression, DisklessLoad,
     DuplicatePolicy, EndpointType, ExpiryCycle, Locality, LogFormat, LogLevel, LogTimestamp,
     OnSearchTimeout, OomScoreAdj, Permission, PropagationError, PubsubDefault, RdbFormat,
     RdbVersionCheck, SanitizePayload, Scorer, SnapshotMethod, Supervision, SyslogFacility,

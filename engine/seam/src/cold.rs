@@ -21,6 +21,7 @@
 
 use super::poller::Wake;
 use dovetail_base::Micros;
+use dovetail_config::Compression;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -88,6 +89,8 @@ pub struct ColdSizes {
     pub values: u64,
     /// The space that the values need on the disk, with their headers.
     pub live_bytes: u64,
+    /// About the space that the values would need besides `live_bytes` if they were not compressed.
+    pub saved_bytes: u64,
     /// The space that the files take on the disk, including that of removed values.
     pub disk_bytes: u64,
     /// The bytes that were put and are not written yet.
@@ -140,6 +143,15 @@ pub trait ColdStore: fmt::Debug {
     /// values whose space is not reclaimed yet.
     fn set_limit(&mut self, bytes: u64);
 
+    /// Chooses the codec for the values that are put from now on. A backend need not implement it: the server wraps each
+    /// store in one that compresses.
+    ///
+    /// # Errors
+    /// When the program was built without this codec. The old one stays in force.
+    fn set_compression(&mut self, _compression: Compression) -> ColdResult<()> {
+        Ok(())
+    }
+
     /// Stores the concatenation of `parts`, which has between one and [`VALUE_BYTES_MAX`] bytes.
     ///
     /// # Errors
@@ -150,8 +162,13 @@ pub trait ColdStore: fmt::Debug {
     fn remove(&mut self, handle: Handle);
 
     /// The bytes that a value adds to [`ColdSizes::live_bytes`]; a sixteenth more is allowed. It must not wait for the
-    /// disk. The engine limits the memory for reads with it.
+    /// disk.
     fn value_bytes(&self, handle: Handle) -> u64;
+
+    /// Like [`Self::value_bytes`], but before compression. The engine limits the memory for reads with it.
+    fn raw_bytes(&self, handle: Handle) -> u64 {
+        self.value_bytes(handle)
+    }
 
     /// Asks for a value. The read begins in one of the next calls of [`Self::tick`], and many run at the same time.
     /// The engine has one read at most for each value.

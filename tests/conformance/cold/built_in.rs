@@ -2,9 +2,10 @@
 //!
 //! The stores that need a library have their rows in `backends/embedded_stores/tests`, so that only a long run builds them.
 
-use dovetail_backends::cold::COLD_STORES;
 use dovetail_backends::cold::value_log::{LogSizes, LogStore, ReadsBy, SystemIo};
-use dovetail_seam::cold::ColdStoreEntry;
+use dovetail_backends::cold::{COLD_STORES, Compressed};
+use dovetail_config::Compression;
+use dovetail_seam::cold::{ColdStore as _, ColdStoreEntry};
 use dovetail_tests::sim::SimBlocks;
 
 /// The log as it runs where the system refuses `io_uring`.
@@ -25,6 +26,17 @@ const SIMULATED_LOG: ColdStoreEntry = ColdStoreEntry {
     },
 };
 
+/// The log as the server uses it by default.
+const COMPRESSED_LOG: ColdStoreEntry = ColdStoreEntry {
+    name: "log",
+    open: |settings| {
+        let folder = settings.folder.clone();
+        let mut store = Compressed::new((row("log").open)(settings)?, &folder);
+        store.set_compression(Compression::Lz4)?;
+        Ok(Box::new(store))
+    },
+};
+
 fn row(name: &str) -> ColdStoreEntry {
     *COLD_STORES.iter().find(|row| row.name == name).unwrap()
 }
@@ -32,6 +44,7 @@ fn row(name: &str) -> ColdStoreEntry {
 crate::cold_store! {
     log: row("log") => values, scans, files, child, keep;
     log_with_threads: LOG_WITH_THREADS => values, scans, files, child, keep;
+    compressed_log: COMPRESSED_LOG => values, scans, files, child, keep;
     simulated_log: SIMULATED_LOG => values, scans, child;
     memory: row("memory") => values, scans, child, no_keep;
 }

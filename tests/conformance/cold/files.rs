@@ -3,7 +3,9 @@
 use super::fixture::{Fixture, Folder, KB, MB};
 use super::values::fill_to_limit;
 use dovetail_base::Micros;
+use dovetail_base::rng::Rng;
 use dovetail_seam::cold::{ColdError, ColdResult, ColdStoreEntry, Refusal, Scanned, Scanner};
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::FileExt as _;
 use std::process::Command;
@@ -116,10 +118,14 @@ pub fn short_values_stay_near_the_limit_too(backend: ColdStoreEntry) {
 }
 
 pub fn a_damaged_value_gives_an_error(backend: ColdStoreEntry) {
-    static MARKED: [u8; 3 * KB] = [0xa5; 3 * KB];
+    // These bytes are in no other value, and reach the file as they are even if the store compresses.
+    let marked = vec![0; 3 * KB].leak();
+    Rng::new(3).fill(marked);
+    let marked = &*marked;
+    let pieces: BTreeSet<&[u8]> = marked.windows(32).collect();
     let mut fixture = Fixture::new(backend);
     fixture.fill(20, KB);
-    let damaged = fixture.offer(&MARKED).unwrap();
+    let damaged = fixture.offer(marked).unwrap();
     // The later values push the marked one out of all buffers and caches.
     let later = fixture.fill(200, 100 * KB);
     fixture.until_written();
@@ -128,8 +134,8 @@ pub fn a_damaged_value_gives_an_error(backend: ColdStoreEntry) {
         let file = fs::File::options().write(true).open(&path).unwrap();
         let bytes = fs::read(&path).unwrap();
         for at in (0..bytes.len()).step_by(KB) {
-            if bytes[at..].starts_with(&MARKED[..32]) {
-                file.write_all_at(&[0xa4], at as u64 + 16).unwrap();
+            if bytes.get(at..at + 32).is_some_and(|it| pieces.contains(it)) {
+                file.write_all_at(&[!bytes[at]], at as u64).unwrap();
                 changes += 1;
             }
         }

@@ -31,6 +31,12 @@ static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {
     bytes
 });
 
+/// Bytes that compress very well. No two pieces of 256 bytes are equal.
+static REPETITIVE: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let pieces = NOISE[..MB / 8].chunks(8).map(|word| word.repeat(32));
+    pieces.collect::<Vec<_>>().concat()
+});
+
 /// The values that a store must have.
 pub(super) type Model = BTreeMap<Handle, &'static [u8]>;
 
@@ -187,6 +193,11 @@ impl Fixture {
         &NOISE[self.below(MB)..][..len]
     }
 
+    /// Compressible bytes, 3 MB at most.
+    pub(super) fn repetitive(&mut self, len: usize) -> &'static [u8] {
+        &REPETITIVE[self.below(MB)..][..len]
+    }
+
     /// The handle of a random value. The store must have one.
     pub(super) fn any(&mut self) -> Handle {
         let last = self.model.last_key_value().unwrap().0.0;
@@ -271,8 +282,13 @@ impl Fixture {
         (0..count).map(put).collect()
     }
 
-    /// Leaves about 4 MB of values of mixed lengths, with gaps between them. The last ones were put in this iteration.
+    /// Leaves about 5 MB of values of mixed lengths, some of them compressible, with gaps between them. The last ones were
+    /// put in this iteration.
     pub(super) fn fill_mixed(&mut self) {
+        for len in [5 * KB; 100].into_iter().chain([200 * KB]) {
+            let value = self.repetitive(len);
+            self.offer_until_ready(value).unwrap();
+        }
         for (count, len) in [
             (300, 20),
             (500, KB),

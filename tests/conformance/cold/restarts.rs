@@ -37,7 +37,8 @@ pub fn kept_values_come_back_under_their_handles(backend: ColdStoreEntry) {
         fixture.check();
         fixture.scan_all(Scanner::Slices);
         let bytes: usize = fixture.model.values().map(|value| value.len()).sum();
-        assert!(fixture.store.sizes().live_bytes >= bytes as u64);
+        let sizes = fixture.store.sizes();
+        assert!(sizes.live_bytes + sizes.saved_bytes >= bytes as u64);
         // The handles that were free before the restart are used again.
         let end = fixture.model.last_key_value().unwrap().0.0;
         assert!(fixture.fill(20, KB).iter().any(|&new| new < Handle(end)));

@@ -227,7 +227,10 @@ fn random_call(fixture: &mut Fixture, scan: &mut Option<Scan>, is_growing: bool)
             _ => 200,
         };
         let len = 1 + fixture.below(longest);
-        let value = fixture.noise(len);
+        let value = match fixture.below(4) {
+            0 => fixture.repetitive(len),
+            _ => fixture.noise(len),
+        };
         let offered = fixture.offer(value);
         return assert!(!matches!(offered, Err(Refusal::Failed(_))), "{offered:?}");
     }

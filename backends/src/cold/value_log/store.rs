@@ -446,6 +446,7 @@ impl ColdStore for LogStore {
         ColdSizes {
             values: self.contents.places.values().into(),
             live_bytes: self.contents.files.live_bytes(),
+            saved_bytes: 0,
             disk_bytes: self.disk_bytes(),
             waiting_bytes: self.contents.appender.waiting_bytes(),
             written_bytes: self.contents.appender.written_bytes(),

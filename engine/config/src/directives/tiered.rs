@@ -2,6 +2,7 @@
 
 use super::{MEMORY, int};
 use crate::backend::{BackendName, Selector};
+use crate::choice::{Compression, choice};
 use crate::directive::group;
 use crate::setting::{Kind, Text};
 
@@ -19,6 +20,12 @@ group! {
         /// files do not replace snapshots or the append-only file.
         dir: Text = Text::from("tiered"),
         "tiered-dir", Kind::PlainText, StartOnly, Live;
+
+        /// How cold values are compressed on disk. `zstd` saves more space than `lz4`, takes several times the CPU
+        /// time, and needs a server that was built with it. Values that shrink by less than an eighth are stored as
+        /// they are. A change applies to the values that are written from then on.
+        compression: Compression = Compression::Lz4,
+        "tiered-compression", choice::<Compression>(), Mutable, Live;
 
         /// The maximum space for cold values on disk; 0 is no limit. About two thirds of it hold values. At
         /// this limit the server evicts keys or refuses writes, as `maxmemory-policy` says.

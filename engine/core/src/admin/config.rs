@@ -2,7 +2,7 @@
 
 use super::row;
 use crate::ctx::{ServerCtx, ServerHandler, ServerSpec, container, help};
-use crate::{acl, cluster, expire, persistence, process, replication, stats};
+use crate::{acl, cluster, expire, persistence, process, replication, stats, tiering};
 use dovetail_base::glob::{CaseFold, is_pattern, matches_within};
 use dovetail_command::budget::ELEMENT_BYTES;
 use dovetail_command::ctx::HostError;
@@ -210,6 +210,7 @@ type ApplyConfig = fn(&mut ServerCtx<'_>, &Changes) -> Result<(), SetError>;
 /// The features that react to CONFIG SET. Those that can fail come first, and of these persistence last: an AOF that was
 /// turned off cannot be continued.
 const FEATURES: &[ApplyConfig] = &[
+    tiering::apply_config,
     process::apply_config,
     process::update_certificates,
     process::update_listeners,

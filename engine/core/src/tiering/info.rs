@@ -44,6 +44,10 @@ fn sizes(ctx: &ServerCtx<'_>, tier: &Tier, out: &mut InfoFields) {
     out.put("tiered_hot_entries", counts.movable);
     out.put("tiered_hot_entries_with_copy", counts.copied);
     out.put_size("tiered_entries_bytes", sizes.live_bytes);
+    let raw_bytes = sizes.live_bytes + sizes.saved_bytes;
+    out.put_size("tiered_entries_raw_bytes", raw_bytes);
+    let factor = ratio(raw_bytes, sizes.live_bytes);
+    out.put("tiered_compression_ratio", format_args!("{factor:.2}"));
     out.put_size("tiered_disk_bytes", sizes.disk_bytes);
     out.put("tiered_max_disk", ctx.config.tiered.max_disk);
     out.put("tiered_pending_stash_bytes", sizes.waiting_bytes);

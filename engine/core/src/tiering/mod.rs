@@ -12,4 +12,4 @@ pub(crate) use held_value::{HeldValue, fetch_soon};
 pub(crate) use info::{STATES, state};
 pub(crate) use read_ahead::{ReadAhead, is_store_behind, is_store_refusing};
 pub(crate) use stats::TieredRequests;
-pub(crate) use store::StoreDriver;
+pub(crate) use store::{StoreDriver, apply_config};

@@ -1,8 +1,10 @@
 //! The hook of the cold store: starts its reads and writes, and logs its failures.
 
+use crate::ctx::ServerCtx;
 use crate::server_state::ServerState;
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::{DbIndex, Micros};
+use dovetail_config::{Changes, SetError};
 use dovetail_dataset::keyspace::cold::{Spilled, Tiering};
 use dovetail_seam::cold::Refusal;
 use dovetail_seam::log_event;
@@ -11,6 +13,15 @@ use dovetail_seam::log_event;
 const BUCKETS_PER_ITERATION: usize = 256;
 /// With `tiered-spill-all`, a database whose hot values cannot be spilled is left alone for this many iterations.
 const ITERATIONS_OF_REST: u8 = 16;
+
+/// Applies CONFIG SET to the store: its codec.
+pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, _changes: &Changes) -> Result<(), SetError> {
+    let Some(tier) = ctx.keyspace.tier() else {
+        return Ok(());
+    };
+    let applied = tier.store().set_compression(ctx.config.tiered.compression);
+    applied.map_err(|why| SetError::refused("tiered-compression", why.0))
+}
 
 /// Polls the store.
 #[derive(Debug, Default)]

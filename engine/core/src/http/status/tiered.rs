@@ -10,7 +10,7 @@ use dovetail_dataset::keyspace::cold::Tier;
 type Row = (&'static str, u64, &'static str);
 
 #[rustfmt::skip]
-pub(super) fn gauges(ctx: &ServerCtx<'_>, tier: &Tier) -> [Row; 9] {
+pub(super) fn gauges(ctx: &ServerCtx<'_>, tier: &Tier) -> [Row; 10] {
     let counts = ctx.keyspace.cold_counts();
     let sizes = tier.sizes();
     let requests = ctx.server.stats.tiered();
@@ -19,6 +19,7 @@ pub(super) fn gauges(ctx: &ServerCtx<'_>, tier: &Tier) -> [Row; 9] {
         ("hot_values", counts.movable as u64, "Values in memory that are large enough to be moved to disk."),
         ("copied_values", counts.copied as u64, "Values in memory that also have a copy on disk."),
         ("live_bytes", sizes.live_bytes, "The space that cold values and copies need on disk."),
+        ("raw_bytes", sizes.live_bytes + sizes.saved_bytes, "The space that cold values and copies would need without compression."),
         ("disk_bytes", sizes.disk_bytes, "The space that the files take, including that of removed values."),
         ("max_disk_bytes", ctx.config.tiered.max_disk, "The value of tiered-max-disk; 0 is no limit."),
         ("unwritten_bytes", sizes.waiting_bytes, "The bytes of spilled values that wait for the disk."),

@@ -198,9 +198,9 @@ impl Tier {
         self.store.borrow().sizes()
     }
 
-    /// About the bytes that the value with `handle` has in the store.
+    /// About the bytes that the value with `handle` has when it is read. It may take fewer in the store.
     pub fn value_bytes(&self, handle: Handle) -> u64 {
-        self.store.borrow().value_bytes(handle)
+        self.store.borrow().raw_bytes(handle)
     }
 
     /// The bytes in the buffers of the store and of the tier, which do not count towards `maxmemory`.

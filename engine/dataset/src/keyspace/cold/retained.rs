@@ -24,7 +24,7 @@ impl Tier {
         let mut retained = self.retained.get();
         for handle in dropped[retained.values..].iter().take(most) {
             retained.values += 1;
-            retained.bytes += self.value_bytes(Handle(*handle));
+            retained.bytes += self.store.borrow().value_bytes(Handle(*handle));
         }
         self.retained.set(retained);
         self.apply_limit();
