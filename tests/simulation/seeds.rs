@@ -26,7 +26,7 @@ pub(crate) fn hold(runs: u64, long: u64, run: &dyn Fn(u64) -> Result<(), String>
 }
 
 /// Turns a panic into an error.
-pub(crate) fn catch(run: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
+pub(crate) fn catch<T>(run: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref().map(|text: &&str| (*text).to_owned()));

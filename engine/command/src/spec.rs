@@ -3,7 +3,9 @@
 
 use super::{Ctx, Outcome};
 use dovetail_base::bit_set::bit_set;
+use dovetail_dataset::value::Value;
 use dovetail_resp::Args;
+use dovetail_seam::value_type::PageReader;
 use std::any::Any;
 
 pub use dovetail_acl::Categories;
@@ -11,6 +13,13 @@ pub use dovetail_acl::Categories;
 /// The function that runs a command. It first checks all arguments, then reads the keys, then changes
 /// them and replies.
 pub type Handler = for<'c, 'a> fn(&mut Ctx<'c>, &Args<'a>) -> Outcome;
+
+/// Asks for the cold pages that a command will touch in the value of one of its keys, and may ask for more. It gets the arguments,
+/// the index of that key among them, and the value, which may have any type.
+pub type PagePlan = for<'a> fn(&Args<'a>, usize, &mut Value, &mut dyn PageReader);
+
+/// The plan of a command that touches no elements, such as LLEN.
+pub const NO_PAGES: PagePlan = |_, _, _, _| {};
 
 bit_set! {
     /// How a command behaves; names as COMMAND reports them.
@@ -430,6 +439,8 @@ pub struct CommandInfo {
     pub categories: Categories,
     /// Where the keys are among the arguments.
     pub keys: &'static [Keys],
+    /// Which cold pages of its keys it needs; `None` stands for all.
+    pub pages: Option<PagePlan>,
     /// Where the channels are among the arguments.
     pub channels: Channels,
     /// The databases that the command uses.
@@ -478,6 +489,7 @@ impl<H: Copy> Spec<H> {
             traits: Traits::none(),
             categories: Categories::none(),
             keys: &[],
+            pages: None,
             channels: Channels::None,
             databases: Databases::Selected,
             group: Group::Generic,
@@ -545,6 +557,13 @@ impl<H: Copy> Spec<H> {
             "a command that writes does not only read"
         );
         self.info.flags = flags;
+        self
+    }
+
+    /// Says which cold pages of its keys the command needs, if not all.
+    #[must_use]
+    pub const fn pages(mut self, plan: PagePlan) -> Self {
+        self.info.pages = Some(plan);
         self
     }
 

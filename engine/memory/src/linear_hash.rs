@@ -137,13 +137,23 @@ impl<B: Default> LinearHash<B> {
     /// Whether the buckets are so full on average that the table should add one.
     #[inline]
     pub(crate) const fn is_full(&self) -> bool {
-        self.elements > GROW * self.buckets.len()
+        self.is_full_with(self.elements)
+    }
+
+    #[inline]
+    pub(crate) const fn is_full_with(&self, elements: usize) -> bool {
+        elements > GROW * self.buckets.len()
     }
 
     /// Whether the buckets are so empty on average that the table should remove one.
     #[inline]
     pub(crate) const fn is_sparse(&self) -> bool {
-        self.elements < SHRINK * self.buckets.len() && self.buckets.len() > 1
+        self.is_sparse_with(self.elements)
+    }
+
+    #[inline]
+    pub(crate) const fn is_sparse_with(&self, elements: usize) -> bool {
+        elements < SHRINK * self.buckets.len() && self.buckets.len() > 1
     }
 
     /// Adds a bucket. `split` moves elements into it.

@@ -346,6 +346,8 @@ impl Life {
                     false if !info.contains("max_disk:0") => true,
                     // EXEC fetches the values of the queued commands, also if one of them was refused.
                     false if is_transaction => true,
+                    // A value with pages counts as hot, also if only its directory is left.
+                    false if !info.contains("tiered_pages:0") => true,
                     false => ["state:failed", "hot_entries:0"]
                         .iter()
                         .any(|reason| info.contains(reason)),

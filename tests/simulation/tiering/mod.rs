@@ -26,6 +26,7 @@ mod life;
 mod no_room;
 mod node;
 mod overruns;
+mod pages;
 mod regressions;
 mod replica;
 mod retained;

@@ -159,7 +159,7 @@ impl Run {
         let lines = format!(
             "maxmemory {maxmemory}\ntiered-policy {}\ntiered-min-value-size {}\nsnapshot-method {}\nrdb-key-save-delay {}\n\
              appendonly {}\nappendfsync {}\naof-use-rdb-preamble {}\nrepl-diskless-sync-delay 0\n\
-             repl-backlog-size 16kb\n",
+             repl-backlog-size 16kb\ntiered-page-size {}\n",
             pick(rng, &TIERED_POLICIES),
             pick(rng, &[0, 64, 64, 200]),
             pick(rng, &["fork", "slices", "slices"]),
@@ -167,6 +167,8 @@ impl Run {
             self.fsync.map_or("no", |_| "yes"),
             self.fsync.unwrap_or("no"),
             pick(rng, &["yes", "yes", "no"]),
+            // The memory for documents has no room for their directories.
+            pick(rng, &[32, 32, 4096]).max(if self.kind == Kind::Indexed { 4096 } else { 0 }),
         );
         self.note(&format!("start: {}", lines.replace('\n', ", ")));
         if self.rng.below(3) == 0 {

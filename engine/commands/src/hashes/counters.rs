@@ -1,6 +1,7 @@
 //! Hashes: incrementing numbers in fields.
 
 use super::{hash_of, limits, row, set_fields};
+use crate::common::pages;
 use dovetail_base::long_double::LongDouble;
 use dovetail_base::number::{Digits, parse_i64};
 use dovetail_command::elements::record_kept_expire_times;
@@ -15,12 +16,14 @@ use dovetail_resp::Args;
 
 pub(crate) const SPECS: &[Spec] = &[
     row("hincrby", 4, "2.0.0", FAST_GROW, hincrby)
+        .pages(pages::first_element)
         .keys(&[Keys::first(CHANGE)])
         .doc(
             "key field increment",
             "Increments the integer in a field of a hash.",
         ),
     row("hincrbyfloat", 4, "2.6.0", FAST_GROW, hincrbyfloat)
+        .pages(pages::first_element)
         .keys(&[Keys::first(CHANGE)])
         .doc(
             "key field increment",

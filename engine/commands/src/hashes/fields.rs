@@ -1,10 +1,12 @@
 //! Hashes: reading, writing and removing fields.
 
 use super::{hash_of, row, set_fields};
+use crate::common::pages;
 use dovetail_command::collections::{read, read_number, remove_elements, reply_item};
 use dovetail_command::rows::{
     DELETE, FAST_GROW, FAST_READ, FAST_WRITE, INSERT, READ, UNORDERED, UPDATE,
 };
+use dovetail_command::spec::NO_PAGES;
 use dovetail_command::spec::{Handler, Traits};
 use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Entry, EventClasses};
@@ -21,6 +23,7 @@ const fn lister(name: &'static str, run: Handler) -> Spec {
 
 pub(crate) const SPECS: &[Spec] = &[
     row("hset", -4, "2.0.0", FAST_GROW, hset)
+        .pages(pages::paired_fields)
         .cost("O(N) where N is the number of pairs")
         .keys(&[Keys::first(UPDATE)])
         .doc(
@@ -29,6 +32,7 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .history(&[("4.0.0", "Several pairs.")]),
     row("hmset", -4, "2.0.0", FAST_GROW, hmset)
+        .pages(pages::paired_fields)
         .cost("O(N) where N is the number of pairs")
         .keys(&[Keys::first(UPDATE)])
         .doc(
@@ -37,17 +41,20 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .deprecated("4.0.0", "`HSET` with several pairs"),
     row("hsetnx", 4, "2.0.0", FAST_GROW, hsetnx)
+        .pages(pages::first_element)
         .keys(&[Keys::first(INSERT)])
         .doc(
             "key field value",
             "Sets a field of a hash if it does not exist.",
         ),
     row("hget", 3, "2.0.0", FAST_READ, hget)
+        .pages(pages::first_element)
         .keys(&[Keys::first(READ)])
         .doc("key field", "Returns the value of a field of a hash."),
     row("hmget", -3, "2.0.0", FAST_READ, |ctx, args| {
         reply_fields(ctx, args, args.iter_from(2))
     })
+    .pages(pages::all_elements)
     .cost("O(N) where N is the number of fields")
     .keys(&[Keys::first(READ)])
     .doc(
@@ -55,17 +62,21 @@ pub(crate) const SPECS: &[Spec] = &[
         "Returns the values of fields of a hash.",
     ),
     row("hdel", -3, "2.0.0", FAST_WRITE, hdel)
+        .pages(pages::all_elements)
         .cost("O(N) where N is the number of fields")
         .keys(&[Keys::first(DELETE)])
         .doc("key field [field ...]", "Removes fields of a hash.")
         .history(&[("2.4.0", "Several fields.")]),
     row("hlen", 2, "2.0.0", FAST_READ, hlen)
+        .pages(NO_PAGES)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc("key", "Returns how many fields a hash has."),
     row("hexists", 3, "2.0.0", FAST_READ, hexists)
+        .pages(pages::first_element)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc("key field", "Checks whether a hash has a field."),
     row("hstrlen", 3, "3.2.0", FAST_READ, hstrlen)
+        .pages(pages::first_element)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc(
             "key field",

@@ -1,6 +1,7 @@
 //! Hashes: HSCAN, and random fields.
 
 use super::{hash_of, row};
+use crate::common::pages;
 use dovetail_base::rng::Rng;
 use dovetail_command::collections::{read, reply_item};
 use dovetail_command::rows::{READ, VARIES};
@@ -15,6 +16,7 @@ use dovetail_resp::{Args, Reply};
 
 pub(crate) const SPECS: &[Spec] = &[
     row("hscan", -3, "2.8.0", Flags::READONLY, hscan)
+        .pages(pages::scanned)
         .cost("O(1) for a call, O(N) for a walk over all N fields")
         .keys(&[Keys::first(READ)])
         .doc(

@@ -7,6 +7,7 @@ use dovetail_command::spec::{Handler, Traits};
 use dovetail_command::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{Db, Entry};
 use dovetail_dataset::value::encoding_of;
+use dovetail_dataset::value::{Kind, kind_of};
 use dovetail_memory::Body;
 use dovetail_resp::Args;
 
@@ -99,7 +100,8 @@ fn refcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     // A cold value needs no read if integers are too short to be spilled.
     let spills_integers = ctx.config.tiered.min_value_size as usize <= size_of::<i64>();
-    let is_shared = (!entry.is_cold() || spills_integers)
+    let is_shared = kind_of(entry) == Kind::String
+        && (!entry.is_cold() || spills_integers)
         && with_value(ctx.keyspace, entry, |entry| {
             matches!(entry.body(), Body::Int(0..SHARED_INTEGERS))
         })?;

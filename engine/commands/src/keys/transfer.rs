@@ -7,6 +7,7 @@ use dovetail_command::collections::notify_key_miss;
 use dovetail_command::options::db_in_cluster;
 use dovetail_command::rows::{CHANGE, CREATE, FAST_WRITE, GROW, OVERWRITE, READ, TAKE};
 use dovetail_command::spec::Databases;
+use dovetail_command::spec::NO_PAGES;
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::{Contents, ElementUse, EventClasses, Key, Stored};
 use dovetail_dataset::value::{Kind, kind_of};
@@ -22,16 +23,19 @@ pub(crate) const SPECS: &[Spec] = &[
             "Copies the value of a key to another key.",
         ),
     row("move", -3, "1.0.0", FAST_WRITE, move_key)
+        .pages(NO_PAGES)
         .may_end_with("REPLACE")
         .keys(&[Keys::first(CHANGE)])
         .databases(Databases::SelectedAnd(2))
         .doc("key db [REPLACE]", "Moves a key to another database.")
         .history(&[("9.2.0", "`REPLACE`.")]),
     row("rename", 3, "1.0.0", Flags::WRITE, rename)
+        .pages(NO_PAGES)
         .cost("O(1), and what destroying the overwritten value costs")
         .keys(&[Keys::at(1, TAKE), Keys::at(2, OVERWRITE)])
         .doc("key newkey", "Renames a key and overwrites the new name."),
     row("renamenx", 3, "1.0.0", FAST_WRITE, renamenx)
+        .pages(NO_PAGES)
         .keys(&[Keys::at(1, TAKE), Keys::at(2, CREATE)])
         .doc(
             "key newkey",

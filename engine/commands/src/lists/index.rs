@@ -1,5 +1,6 @@
 //! Lists: reading and changing elements by index or value.
 
+use super::pages;
 use super::{has_len, limits, list_of, row};
 use dovetail_command::collections::{
     finish_removal, has_elements, notify_key_miss, range_of, read, read_number, remove_key,
@@ -7,6 +8,7 @@ use dovetail_command::collections::{
 };
 use dovetail_command::options::{choice, integer, integer_within, is, parse_as};
 use dovetail_command::rows::{DELETE, FAST_READ, GROW, INSERT, READ, UPDATE};
+use dovetail_command::spec::NO_PAGES;
 use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::EventClasses;
@@ -16,13 +18,16 @@ use dovetail_resp::{Args, Reply};
 
 pub(crate) const SPECS: &[Spec] = &[
     row("llen", 2, "1.0.0", FAST_READ, llen)
+        .pages(NO_PAGES)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc("key", "Returns how many elements a list has."),
     row("lindex", 3, "1.0.0", Flags::READONLY, lindex)
+        .pages(pages::index)
         .cost("O(N) where N is the number of elements passed over; O(1) at both ends")
         .keys(&[Keys::first(READ)])
         .doc("key index", "Returns the element at an index of a list."),
     row("lrange", 4, "1.0.0", Flags::READONLY, lrange)
+        .pages(pages::range)
         .traits(Traits::BOUNDS_OWN_REPLY)
         .cost(
             "O(S+N) where S is the distance to the nearer end and N the number of elements \
@@ -34,6 +39,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Returns the elements between two indexes of a list.",
         ),
     row("lset", 4, "1.0.0", GROW, lset)
+        .pages(pages::index)
         .cost("O(N) where N is the length of the list; O(1) at both ends")
         .keys(&[Keys::first(UPDATE)])
         .doc(
@@ -41,6 +47,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Replaces the element at an index of a list.",
         ),
     row("ltrim", 4, "1.0.0", Flags::WRITE, ltrim)
+        .pages(pages::trim)
         .cost("O(N) where N is the number of elements removed")
         .keys(&[Keys::first(DELETE)])
         .doc(

@@ -1,5 +1,6 @@
 //! Lists: LMOVEM and BLMOVEM, which move several elements at once.
 
+use super::pages;
 use super::push_pop::finish_move;
 use super::{limits, list_of, row};
 use crate::common::{PopEnd as _, pop_count};
@@ -18,6 +19,7 @@ const COST: &str = "O(N) where N is the number of elements moved";
 
 pub(crate) const SPECS: &[Spec] = &[
     row("lmovem", -5, "8.10.0", GROW, lmovem)
+        .pages(pages::counted)
         .cost(COST)
         .keys(MOVED)
         .doc(
@@ -25,6 +27,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Moves several elements from one list to another.",
         ),
     row("blmovem", -6, "8.10.0", BLOCKING_GROW, blmovem)
+        .pages(pages::counted)
         .cost(COST)
         .keys(MOVED)
         .doc(

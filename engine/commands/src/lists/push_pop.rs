@@ -1,5 +1,6 @@
 //! Lists: pushing, popping and moving elements at both ends, including the blocking commands.
 
+use super::pages;
 use super::{has_len, limits, list_of, row};
 use crate::common::{PopEnd, multi_pop, pop_or_wait};
 use dovetail_base::Micros;
@@ -39,6 +40,7 @@ pub(crate) const SPECS: &[Spec] = &[
     pusher("lpush", "1.0.0", |ctx, args| {
         push_args(ctx, args, End::Head, Missing::Create)
     })
+    .pages(pages::head)
     .doc(
         "key element [element ...]",
         "Adds elements to the head of a list.",
@@ -47,6 +49,7 @@ pub(crate) const SPECS: &[Spec] = &[
     pusher("rpush", "1.0.0", |ctx, args| {
         push_args(ctx, args, End::Tail, Missing::Create)
     })
+    .pages(pages::tail)
     .doc(
         "key element [element ...]",
         "Adds elements to the tail of a list.",
@@ -55,6 +58,7 @@ pub(crate) const SPECS: &[Spec] = &[
     pusher("lpushx", "2.2.0", |ctx, args| {
         push_args(ctx, args, End::Head, Missing::Ignore)
     })
+    .pages(pages::head)
     .doc(
         "key element [element ...]",
         "Adds elements to the head of a list if it exists.",
@@ -63,6 +67,7 @@ pub(crate) const SPECS: &[Spec] = &[
     pusher("rpushx", "2.2.0", |ctx, args| {
         push_args(ctx, args, End::Tail, Missing::Ignore)
     })
+    .pages(pages::tail)
     .doc(
         "key element [element ...]",
         "Adds elements to the tail of a list if it exists.",
@@ -71,6 +76,7 @@ pub(crate) const SPECS: &[Spec] = &[
     row("lpop", -2, "1.0.0", FAST_WRITE, |ctx, args| {
         pop(ctx, args, End::Head)
     })
+    .pages(pages::lpop)
     .cost(POP_COST)
     .keys(&[Keys::first(TAKE)])
     .doc("key [count]", "Pops elements from the head of a list.")
@@ -78,17 +84,22 @@ pub(crate) const SPECS: &[Spec] = &[
     row("rpop", -2, "1.0.0", FAST_WRITE, |ctx, args| {
         pop(ctx, args, End::Tail)
     })
+    .pages(pages::rpop)
     .cost(POP_COST)
     .keys(&[Keys::first(TAKE)])
     .doc("key [count]", "Pops elements from the tail of a list.")
     .history(&[("6.2.0", "`count`.")]),
-    mover("lmove", 5, "6.2.0", lmove).flags(GROW).doc(
-        "source destination <LEFT|RIGHT> <LEFT|RIGHT>",
-        "Moves an element from one list to another.",
-    ),
+    mover("lmove", 5, "6.2.0", lmove)
+        .pages(pages::ends)
+        .flags(GROW)
+        .doc(
+            "source destination <LEFT|RIGHT> <LEFT|RIGHT>",
+            "Moves an element from one list to another.",
+        ),
     mover("rpoplpush", 3, "1.2.0", |ctx, args| {
         move_element(ctx, args, (End::Tail, End::Head), None)
     })
+    .pages(pages::ends)
     .flags(GROW)
     .doc(
         "source destination",
@@ -96,12 +107,14 @@ pub(crate) const SPECS: &[Spec] = &[
     )
     .deprecated("6.2.0", "`LMOVE` with `RIGHT` and `LEFT`"),
     mover("blmove", 6, "6.2.0", blmove)
+        .pages(pages::ends)
         .flags(BLOCKING_GROW)
         .doc(
             "source destination <LEFT|RIGHT> <LEFT|RIGHT> timeout",
             "Moves an element from one list to another; blocks until there is one.",
         ),
     mover("brpoplpush", 4, "2.2.0", brpoplpush)
+        .pages(pages::ends)
         .flags(BLOCKING_GROW)
         .doc(
             "source destination timeout",
@@ -112,6 +125,7 @@ pub(crate) const SPECS: &[Spec] = &[
     row("lmpop", -4, "7.0.0", Flags::WRITE, |ctx, args| {
         multi_pop::<End>(ctx, args, false)
     })
+    .pages(pages::counted)
     .cost(MPOP_COST)
     .keys(&[Keys::counted(1, TAKE)])
     .doc(
@@ -121,6 +135,7 @@ pub(crate) const SPECS: &[Spec] = &[
     row("blmpop", -5, "7.0.0", BLOCKING_WRITE, |ctx, args| {
         multi_pop::<End>(ctx, args, true)
     })
+    .pages(pages::counted)
     .cost(MPOP_COST)
     .keys(&[Keys::counted(2, TAKE)])
     .doc(
@@ -130,6 +145,7 @@ pub(crate) const SPECS: &[Spec] = &[
     row("blpop", -3, "2.0.0", BLOCKING_WRITE, |ctx, args| {
         pop_or_wait(ctx, args, End::Head)
     })
+    .pages(pages::ends)
     .cost(PER_KEY)
     .keys(&[Keys::range(1, -2, 1, TAKE)])
     .doc(
@@ -140,6 +156,7 @@ pub(crate) const SPECS: &[Spec] = &[
     row("brpop", -3, "2.0.0", BLOCKING_WRITE, |ctx, args| {
         pop_or_wait(ctx, args, End::Tail)
     })
+    .pages(pages::ends)
     .cost(PER_KEY)
     .keys(&[Keys::range(1, -2, 1, TAKE)])
     .doc(

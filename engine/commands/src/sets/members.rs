@@ -1,12 +1,14 @@
 //! Sets: adding, removing, moving and finding members.
 
 use super::{has_len, limits, reply_members, row, set_of};
+use crate::common::pages;
 use dovetail_command::collections::{
     finish_removal, has_elements, notify_write, read, read_number, remove_elements,
 };
 use dovetail_command::rows::{
     DELETE, FAST_GROW, FAST_READ, FAST_WRITE, INSERT, MOVED, READ, UNORDERED,
 };
+use dovetail_command::spec::NO_PAGES;
 use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Entry, EventClasses, Key, Stored};
@@ -16,29 +18,37 @@ use dovetail_resp::{Args, Reply};
 
 pub(crate) const SPECS: &[Spec] = &[
     row("sadd", -3, "1.0.0", FAST_GROW, sadd)
+        .pages(pages::all_elements)
         .cost("O(N) where N is the number of members")
         .keys(&[Keys::first(INSERT)])
         .doc("key member [member ...]", "Adds members to a set.")
         .history(&[("2.4.0", "Several members.")]),
     row("srem", -3, "1.0.0", FAST_WRITE, srem)
+        .pages(pages::all_elements)
         .cost("O(N) where N is the number of members")
         .keys(&[Keys::first(DELETE)])
         .doc("key member [member ...]", "Removes members of a set.")
         .history(&[("2.4.0", "Several members.")]),
-    row("smove", 4, "1.0.0", FAST_WRITE, smove).keys(MOVED).doc(
-        "source destination member",
-        "Moves a member from one set to another.",
-    ),
+    row("smove", 4, "1.0.0", FAST_WRITE, smove)
+        .pages(pages::last_element)
+        .keys(MOVED)
+        .doc(
+            "source destination member",
+            "Moves a member from one set to another.",
+        ),
     row("sismember", -3, "1.0.0", FAST_READ, sismember)
+        .pages(pages::first_element)
         .may_end_with("XX")
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc("key member [XX]", "Checks whether a set has a member.")
         .history(&[("9.2.0", "`XX`.")]),
     row("smismember", -3, "6.2.0", FAST_READ, smismember)
+        .pages(pages::all_elements)
         .cost("O(N) where N is the number of members asked for")
         .keys(&[Keys::first(READ)])
         .doc("key member [member ...]", "Checks which members a set has."),
     row("scard", 2, "1.0.0", FAST_READ, scard)
+        .pages(NO_PAGES)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc("key", "Returns how many members a set has."),
     row("smembers", 2, "1.0.0", Flags::READONLY, smembers)

@@ -1,6 +1,7 @@
 //! Sets: SSCAN, SRANDMEMBER and SPOP.
 
 use super::{row, set_of};
+use crate::common::pages;
 use dovetail_base::rng::Rng;
 use dovetail_command::collections::{
     finish_removal, non_negative, propagate_list, read, reply_item,
@@ -18,6 +19,7 @@ use dovetail_resp::{Args, Reply};
 
 pub(crate) const SPECS: &[Spec] = &[
     row("sscan", -3, "2.8.0", Flags::READONLY, sscan)
+        .pages(pages::scanned)
         .cost("O(1) for a call, O(N) for a walk over all N members")
         .keys(&[Keys::first(READ)])
         .doc(

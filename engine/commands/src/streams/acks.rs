@@ -2,11 +2,13 @@
 
 use super::add::{CountErrors, counted_ids, ids_at, references_and_ids};
 use super::claim::{Claim, Claimer, Deliveries};
+use super::pages;
 use super::removal::{DELETED, MISSING, NEEDED, Removed};
 use super::{edit, edit_group, find_group, row};
 use dovetail_command::options::is;
 use dovetail_command::rows::{DELETE, FAST_WRITE, UPDATE};
 use dovetail_command::spec::Handler;
+use dovetail_command::spec::NO_PAGES;
 use dovetail_command::{CmdError, Ctx, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::value::stream::DELIVERIES_MAX;
 use dovetail_resp::Args;
@@ -16,19 +18,19 @@ const fn per_id(name: &'static str, arity: i16, since: &'static str, run: Handle
 }
 
 pub(crate) const SPECS: &[Spec] = &[
-    per_id("xack", -4, "5.0.0", xack)
+    per_id("xack", -4, "5.0.0", xack).pages(NO_PAGES)
         .keys(&[Keys::first(UPDATE)])
         .doc(
             "key group id [id ...]",
             "Acknowledges entries: they are no longer pending in the group.",
         ),
-    per_id("xackdel", -6, "8.2.0", xackdel)
+    per_id("xackdel", -6, "8.2.0", xackdel).pages(pages::named)
         .keys(&[Keys::first(DELETE)])
         .doc(
             "key group [<KEEPREF|DELREF|ACKED>] IDS numids id [id ...]",
             "Acknowledges entries and deletes them.",
         ),
-    per_id("xnack", -7, "8.8.0", xnack)
+    per_id("xnack", -7, "8.8.0", xnack).pages(pages::named)
         .keys(&[Keys::first(UPDATE)])
         .doc(
             "key group <SILENT|FAIL|FATAL> IDS numids id [id ...] [RETRYCOUNT count] [FORCE]",

@@ -1,6 +1,7 @@
 //! Streams: adding, trimming and deleting entries, and setting the last id.
 
 use super::idempotent::{Origin, is_addition};
+use super::pages;
 use super::removal::{MISSING, Removed};
 use super::trim::{References, TrimOptions, Trimmed};
 use super::{INVALID_ID, find, id, node_limits, reply_id, row, stream_mut, stream_of};
@@ -17,6 +18,7 @@ use std::ops::Range;
 
 pub(crate) const SPECS: &[Spec] = &[
     row("xadd", -5, "5.0.0", FAST_GROW, xadd)
+        .pages(pages::added)
         .cost("O(1) to add an entry, O(N) to trim N entries")
         .keys(&[Keys::first(UPDATE)])
         .tips(VARIES)
@@ -33,6 +35,7 @@ pub(crate) const SPECS: &[Spec] = &[
             ("8.6.0", "`IDMP` and `IDMPAUTO`."),
         ]),
     row("xtrim", -4, "5.0.0", Flags::WRITE, xtrim)
+        .pages(pages::trimmed)
         .cost("O(N) where N is the number of removed entries")
         .keys(&[Keys::first(DELETE)])
         .tips(VARIES)
@@ -45,10 +48,12 @@ pub(crate) const SPECS: &[Spec] = &[
             ("8.2.0", "`KEEPREF`, `DELREF` and `ACKED`."),
         ]),
     row("xdel", -3, "5.0.0", FAST_WRITE, xdel)
+        .pages(pages::named)
         .cost("O(1) for each entry")
         .keys(&[Keys::first(DELETE)])
         .doc("key id [id ...]", "Deletes entries of a stream."),
     row("xdelex", -5, "8.2.0", FAST_WRITE, xdelex)
+        .pages(pages::named)
         .cost("O(G) for each entry, where G is the number of groups")
         .keys(&[Keys::first(DELETE)])
         .doc(
@@ -56,6 +61,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Deletes entries of a stream, and decides what happens to references of groups.",
         ),
     row("xsetid", -3, "5.0.0", FAST_GROW, xsetid)
+        .pages(pages::last)
         .keys(&[Keys::first(UPDATE)])
         .doc(
             "key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]",

@@ -1,5 +1,6 @@
 //! Streams: XCLAIM and XAUTOCLAIM, which take over the pending entries of other consumers.
 
+use super::pages;
 use super::read_group::{excess_record_bytes, record_delivery};
 use super::{
     edit, edit_group, find_group, id, no_group, note_seen, peek, range_start, record_progress,
@@ -16,6 +17,7 @@ use dovetail_resp::Args;
 
 pub(crate) const SPECS: &[Spec] = &[
     row("xclaim", -6, "5.0.0", FAST_WRITE, xclaim)
+        .pages(pages::named)
         .cost("O(log P) for each id, with P pending entries")
         .keys(&[Keys::first(UPDATE)])
         .tips(VARIES)
@@ -25,6 +27,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Gives pending entries to another consumer of the group.",
         ),
     row("xautoclaim", -6, "6.2.0", FAST_WRITE, xautoclaim)
+        .pages(pages::claimed)
         .cost("O(N) where N is the count")
         .keys(&[Keys::first(DELETE)])
         .tips(VARIES)
@@ -352,9 +355,9 @@ impl Claimer<'_> {
 }
 
 /// How many pending entries XAUTOCLAIM looks at, as a multiple of COUNT.
-const ATTEMPTS: usize = 10;
+pub(super) const ATTEMPTS: usize = 10;
 /// How many entries XAUTOCLAIM takes without COUNT.
-const DEFAULT_COUNT: usize = 100;
+pub(super) const DEFAULT_COUNT: usize = 100;
 
 /// Replies: the cursor for the next call, the entries that were taken over, and the ids of deleted ones.
 fn xautoclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

@@ -6,6 +6,7 @@ use dovetail_command::collections::notify_write;
 use dovetail_command::options::is;
 use dovetail_command::rows::{DELETE, GROW, INSERT, UPDATE, container, help};
 use dovetail_command::spec::Handler;
+use dovetail_command::spec::NO_PAGES;
 use dovetail_command::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Key};
 use dovetail_dataset::value::stream::{self, Stream, StreamId};
@@ -14,7 +15,7 @@ use dovetail_memory::NewBody;
 use dovetail_resp::Args;
 
 const fn sub(name: &'static str, arity: i16, since: &'static str, run: Handler) -> Spec {
-    row(name, arity, since, Flags::WRITE, run)
+    row(name, arity, since, Flags::WRITE, run).pages(NO_PAGES)
 }
 
 const INSERTS: &[Keys] = &[Keys::at(2, INSERT)];

@@ -3,10 +3,12 @@
 //! The producer gives each entry an idempotent id, or lets the server derive one from the fields. The AOF and the
 //! replicas get the id together with the entry, so that a retry after a restart or a failover is recognized, too.
 
+use super::pages;
 use super::{find, id, row, stream_mut};
 use dovetail_base::number::Digits;
 use dovetail_command::options::is;
 use dovetail_command::rows::{FAST_GROW, FAST_WRITE, UPDATE};
+use dovetail_command::spec::NO_PAGES;
 use dovetail_command::{CmdError, Ctx, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::value::stream::{Producers, Retention, Stream, StreamId};
 use dovetail_resp::Args;
@@ -16,6 +18,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 pub(crate) const SPECS: &[Spec] = &[
     row("xcfgset", -2, "8.6.0", FAST_WRITE, xcfgset)
+        .pages(NO_PAGES)
         .cost("O(N) where N is the number of forgotten idempotent ids")
         .keys(&[Keys::first(UPDATE)])
         .doc(
@@ -23,6 +26,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Sets for how long a stream remembers idempotent ids, and how many.",
         ),
     row("xidmprecord", 5, "8.6.2", FAST_GROW, xidmprecord)
+        .pages(pages::named)
         .cost("O(log N)")
         .keys(&[Keys::first(UPDATE)])
         .doc(

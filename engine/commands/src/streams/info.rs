@@ -2,10 +2,12 @@
 
 use super::groups::no_such_group;
 use super::idempotent::retention;
+use super::pages;
 use super::{reply_entries, reply_entry, reply_id, reply_millis, row, stream_of};
 use dovetail_command::budget::BYTES_PER_STEP;
 use dovetail_command::options::{integer, is};
 use dovetail_command::rows::{READ, VARIES, container, help};
+use dovetail_command::spec::NO_PAGES;
 use dovetail_command::spec::{Handler, Traits};
 use dovetail_command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_config::ClaimedVersion;
@@ -22,15 +24,15 @@ const fn sub(name: &'static str, arity: i16, run: Handler) -> Spec {
 pub(crate) const SPECS: &[Spec] = &[container("xinfo", Group::Stream, "5.0.0")
     .doc("", "Inspects streams.")
     .subcommands(&[
-        sub("consumers", 4, consumers)
+        sub("consumers", 4, consumers).pages(NO_PAGES)
             .tips(VARIES)
             .doc("key group", "Lists the consumers of a group.")
             .history(&[("7.2.0", "`inactive`.")]),
-        sub("groups", 3, groups)
+        sub("groups", 3, groups).pages(NO_PAGES)
             .doc("key", "Lists the consumer groups of a stream.")
             .history(&[("7.0.0", "`entries-read` and `lag`.")]),
         help(Group::Stream, "5.0.0"),
-        sub("stream", -3, stream_info)
+        sub("stream", -3, stream_info).pages(pages::info)
             .traits(Traits::BOUNDS_OWN_REPLY)
             .doc(
                 "key [FULL [COUNT count]]",
@@ -170,7 +172,7 @@ fn reply_producers(reply: &mut Reply<'_>, stream: &Stream, retention: Retention)
 
 /// The default COUNT of XINFO STREAM FULL. It limits the entries, and the pending entries of each group and
 /// consumer.
-const DEFAULT_COUNT: usize = 10;
+pub(super) const DEFAULT_COUNT: usize = 10;
 
 fn reply_full_group(
     reply: &mut Reply<'_>,

@@ -3,7 +3,7 @@
 //! Not here: adding and removing entries (`add`, `removal`), the options for trimming (`trim`), and entries that a producer
 //! sends again (`idempotent`); reading (`read`) and its arguments (`request`); consumer groups (`groups`), reading through
 //! them (`read_group`), acknowledging or releasing what was read (`acks`); pending entries (`pending`), and taking them
-//! over (`claim`); XINFO (`info`).
+//! over (`claim`); XINFO (`info`); which cold pages the commands need (`pages`).
 
 pub(crate) mod acks;
 pub(crate) mod add;
@@ -11,6 +11,7 @@ pub(crate) mod claim;
 pub(crate) mod groups;
 pub(crate) mod idempotent;
 pub(crate) mod info;
+mod pages;
 pub(crate) mod pending;
 pub(crate) mod read;
 pub(crate) mod read_group;

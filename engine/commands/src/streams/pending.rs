@@ -3,11 +3,13 @@
 use super::{no_group, range_end, range_start, reply_id, reply_millis, row, stream_of};
 use dovetail_base::number::Digits;
 use dovetail_command::rows::{READ, VARIES};
+use dovetail_command::spec::NO_PAGES;
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec};
 use dovetail_dataset::value::stream::{self, Pending, StreamId};
 use dovetail_resp::{Args, Reply};
 
 pub(crate) const SPECS: &[Spec] = &[row("xpending", -3, "5.0.0", Flags::READONLY, xpending)
+    .pages(NO_PAGES)
     .cost("O(N) for N entries, O(C) for C consumers without a range")
     .keys(&[Keys::first(READ)])
     .tips(VARIES)

@@ -1,11 +1,13 @@
 //! Streams: reading entries by their ids, and waiting for new ones.
 
+use super::pages;
 use super::request::{ReadRequest, add_stream, begin_streams, stream_keys};
 use super::{find, id, peek, range_end, range_start, reply_entries, reply_entry, row, stream_of};
 use dovetail_command::collections::{read, read_number};
 use dovetail_command::ctx::WakeOn;
 use dovetail_command::options::is;
 use dovetail_command::rows::{FAST_READ, READ};
+use dovetail_command::spec::NO_PAGES;
 use dovetail_command::spec::{Handler, Traits};
 use dovetail_command::{
     CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec, refuse,
@@ -23,18 +25,18 @@ const fn range_reader(name: &'static str, run: Handler) -> Spec {
 }
 
 pub(crate) const SPECS: &[Spec] = &[
-    row("xlen", 2, "5.0.0", FAST_READ, xlen)
+    row("xlen", 2, "5.0.0", FAST_READ, xlen).pages(NO_PAGES)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc("key", "Returns the number of entries of a stream."),
-    range_reader("xrange", xrange).doc(
+    range_reader("xrange", xrange).pages(pages::range).doc(
         "key start end [COUNT count]",
         "Returns the entries of a stream with ids in a range.",
     ),
-    range_reader("xrevrange", xrevrange).doc(
+    range_reader("xrevrange", xrevrange).pages(pages::reverse_range).doc(
         "key end start [COUNT count]",
         "Returns the entries of a stream with ids in a range, highest first.",
     ),
-    Spec::new("xread", -4, xread)
+    Spec::new("xread", -4, xread).pages(pages::xread)
         .of(Group::Stream, "5.0.0", "O(N) for N entries")
         .flags(Flags::READONLY.union(Flags::BLOCKING)).traits(Traits::BOUNDS_OWN_REPLY)
         .keys(&[stream_keys(1)])

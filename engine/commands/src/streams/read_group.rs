@@ -1,5 +1,6 @@
 //! Streams: XREADGROUP, which reads through a consumer group.
 
+use super::pages;
 use super::request::{ReadRequest, Room, add_stream, begin_streams, stream_keys};
 use super::{
     find_group, id, no_group, peek, record_progress, reply_entry, reply_id, reply_id_and_fields,
@@ -15,7 +16,7 @@ use dovetail_dataset::keyspace::Key;
 use dovetail_dataset::value::stream::{self, DELIVERIES_MAX, Delivery, Stream, StreamId};
 use dovetail_resp::{Args, Reply};
 
-pub(crate) const SPECS: &[Spec] = &[row("xreadgroup", -7, "5.0.0", BLOCKING_WRITE, xreadgroup)
+pub(crate) const SPECS: &[Spec] = &[row("xreadgroup", -7, "5.0.0", BLOCKING_WRITE, xreadgroup).pages(pages::xreadgroup)
     .cost("O(log P) for each entry, with P pending entries")
     .keys(&[stream_keys(4)])
     .doc(

@@ -34,9 +34,27 @@ pub(super) struct ReadRequest<'a> {
     pub(super) min_idle_ms: Option<u64>,
 }
 
+type ReadDeadline<'f> = &'f dyn Fn(&[u8]) -> Result<Option<Micros>, CmdError>;
+
 impl<'a> ReadRequest<'a> {
     /// Parses the arguments of XREAD, or of XREADGROUP if `is_group`.
     pub(super) fn parse(ctx: &Ctx<'_>, args: &Args<'a>, is_group: bool) -> Result<Self, CmdError> {
+        let request = Self::parse_options(args, is_group, &|arg| timeout_deadline(ctx, arg))?;
+        ctx.afford_each_key(args, request.keys.clone().map(|index| args.get(index)))?;
+        Ok(request)
+    }
+
+    /// The most entries that the reply has of one stream.
+    pub(super) fn entries_max(&self) -> usize {
+        self.count.min(self.max_count)
+    }
+
+    /// Like [`Self::parse`], outside of the handler. `deadline` reads the value of `BLOCK`.
+    pub(super) fn parse_options(
+        args: &Args<'a>,
+        is_group: bool,
+        deadline: ReadDeadline<'_>,
+    ) -> Result<Self, CmdError> {
         let mut request = Self {
             count: usize::MAX,
             max_count: usize::MAX,
@@ -49,7 +67,7 @@ impl<'a> ReadRequest<'a> {
             if is(index, "streams") && options.left() > 0 {
                 break;
             }
-            request.read_option(ctx, index, &mut options, is_group)?;
+            request.read_option(deadline, index, &mut options, is_group)?;
         }
         let streams = options.left();
         if !streams.is_multiple_of(2) {
@@ -67,13 +85,12 @@ impl<'a> ReadRequest<'a> {
         if request.count != usize::MAX && request.max_count < request.count {
             return refuse("ERR MAXCOUNT must be greater than or equal to COUNT");
         }
-        ctx.afford_each_key(args, request.keys.clone().map(|index| args.get(index)))?;
         Ok(request)
     }
 
     fn read_option(
         &mut self,
-        ctx: &Ctx<'_>,
+        deadline: ReadDeadline<'_>,
         arg: &[u8],
         options: &mut Options<'a>,
         is_group: bool,
@@ -89,7 +106,7 @@ impl<'a> ReadRequest<'a> {
         };
         let has_value = options.left() > 0;
         if is(arg, "block") && has_value {
-            self.block = Some(timeout_deadline(ctx, options.value()?)?);
+            self.block = Some(deadline(options.value()?)?);
         } else if is(arg, "count") && has_value {
             let count = usize::try_from(options.integer()?).unwrap_or(0);
             self.count = if count == 0 { usize::MAX } else { count };

@@ -8,6 +8,7 @@ use dovetail_command::options::{choice, integer, is};
 use dovetail_command::{CmdError, Ctx, refuse};
 use dovetail_dataset::value::stream::{Accuracy, Stream, StreamId, Threshold};
 use dovetail_resp::Args;
+use dovetail_seam::value_type::PageReader;
 
 /// What happens to a removed entry in the pending lists of consumer groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -155,6 +156,36 @@ impl TrimOptions {
             references: self.references.unwrap_or_default(),
         }))
     }
+
+    /// Pages in what trimming looks at, after `added` more entries.
+    pub(super) fn page_in(&self, stream: &mut Stream, added: u64, from: &mut dyn PageReader) {
+        let Some(threshold) = self.threshold else {
+            return;
+        };
+        if !self.is_approximate {
+            stream.page_in_threshold(threshold, added, from);
+        }
+        let (last, surplus) = match threshold {
+            Threshold::MaxLen(most) => (StreamId::MAX, (stream.len() + added).saturating_sub(most)),
+            Threshold::MinId(lowest) => (lowest, u64::MAX),
+        };
+        // With these policies, it lists the entries before it removes them.
+        match self
+            .references
+            .filter(|_| !stream.groups().is_empty() && surplus > 0)
+        {
+            Some(References::Delete) => {
+                let surplus = usize::try_from(surplus).unwrap_or(usize::MAX);
+                stream.page_in_range((StreamId::MIN, last), surplus, from);
+            }
+            Some(References::Acknowledged) => {
+                let read = stream.groups().read_by_all().min(last);
+                stream.page_in_range((StreamId::MIN, read), usize::MAX, from);
+                stream.page_in_range((read, last), 1, from);
+            }
+            Some(References::Keep) | None => {}
+        }
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -238,8 +269,8 @@ impl Trim {
         let candidates = self.candidates(stream).take_while(|id| *id <= read);
         let free = candidates.take(most).filter(|id| !groups.need(*id));
         let free: Vec<StreamId> = free.take(surplus).collect();
-        let oldest = self.candidates(stream).zip(&free);
-        let oldest = oldest.take_while(|(id, free)| id == *free && *id < StreamId::MAX);
+        let oldest = free.iter().zip(self.candidates(stream));
+        let oldest = oldest.take_while(|(free, id)| id == *free && *id < StreamId::MAX);
         let (oldest, others) = free.split_at(oldest.count());
         let threshold = oldest.last().and_then(|last| last.next());
         let threshold = threshold.map(Threshold::MinId);

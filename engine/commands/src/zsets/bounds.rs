@@ -2,12 +2,28 @@
 
 use dovetail_base::double::parse_bound;
 use dovetail_command::{CmdError, refuse};
-use dovetail_dataset::value::zset::ZsetRef;
+use dovetail_dataset::value::zset::{Zset, ZsetRef};
+use dovetail_seam::value_type::PageReader;
 use std::ops::Range;
 
+/// Tells whether a member with its score comes before a bound.
+trait Cut: Fn(f64, &[u8]) -> bool {}
+
+impl<F: Fn(f64, &[u8]) -> bool> Cut for F {}
+
+fn page_in_cuts(
+    zset: &mut Zset,
+    (start, end): (impl Cut, impl Cut),
+    from: &mut dyn PageReader,
+) -> bool {
+    let has_start = zset.page_in_partition(&start, from);
+    zset.page_in_partition(&end, from) && has_start
+}
+
 /// The ranks from `start` to `end` in `zset`; empty if the bounds are reversed.
-fn between(zset: ZsetRef<'_>, start: usize, end: usize) -> Range<usize> {
-    let end = end.max(start);
+fn between(zset: ZsetRef<'_>, (start, end): (impl Cut, impl Cut)) -> Range<usize> {
+    let start = zset.partition_point(&start);
+    let end = zset.partition_point(&end).max(start);
     debug_assert!(end <= zset.len(), "the range ends after the last member");
     start..end
 }
@@ -47,16 +63,22 @@ impl ScoreRange {
         Ok(Self { min, max })
     }
 
+    fn cuts(&self) -> (impl Cut, impl Cut) {
+        let Self { min, max } = *self;
+        (
+            move |score, _: &[u8]| score < min.score || min.is_exclusive && score == min.score,
+            move |score, _: &[u8]| score < max.score || !max.is_exclusive && score == max.score,
+        )
+    }
+
     /// The ranks of the members in the range.
     pub(super) fn ranks(&self, zset: ZsetRef<'_>) -> Range<usize> {
-        let Self { min, max } = *self;
-        let start = zset.partition_point(&|score, _| {
-            score < min.score || min.is_exclusive && score == min.score
-        });
-        let end = zset.partition_point(&|score, _| {
-            score < max.score || !max.is_exclusive && score == max.score
-        });
-        between(zset, start, end)
+        between(zset, self.cuts())
+    }
+
+    /// Pages in what [`Self::ranks`] needs. Returns whether that is there.
+    pub(super) fn page_in_bounds(&self, zset: &mut Zset, from: &mut dyn PageReader) -> bool {
+        page_in_cuts(zset, self.cuts(), from)
     }
 }
 
@@ -110,11 +132,21 @@ impl<'a> LexRange<'a> {
         Ok(Self { min, max })
     }
 
+    fn cuts(&self) -> (impl Cut, impl Cut) {
+        let Self { min, max } = *self;
+        (
+            move |_, name: &[u8]| min.cuts_after(name, false),
+            move |_, name: &[u8]| max.cuts_after(name, true),
+        )
+    }
+
     /// The ranks of the members in the range.
     pub(super) fn ranks(&self, zset: ZsetRef<'_>) -> Range<usize> {
-        let Self { min, max } = *self;
-        let start = zset.partition_point(&|_, name| min.cuts_after(name, false));
-        let end = zset.partition_point(&|_, name| max.cuts_after(name, true));
-        between(zset, start, end)
+        between(zset, self.cuts())
+    }
+
+    /// Pages in what [`Self::ranks`] needs. Returns whether that is there.
+    pub(super) fn page_in_bounds(&self, zset: &mut Zset, from: &mut dyn PageReader) -> bool {
+        page_in_cuts(zset, self.cuts(), from)
     }
 }

@@ -1,7 +1,9 @@
 //! Sorted sets: adding and removing members, and changing scores.
 
 use super::bounds::{LexRange, ScoreRange};
-use super::{row, score_at};
+use super::ranges::By;
+use super::{pages, row, score_at};
+use crate::common::pages::all_elements;
 use dovetail_command::collections::{finish_removal, range_of, remove_elements};
 use dovetail_command::options::{integer, is};
 use dovetail_command::rows::{CHANGE, DELETE, FAST_GROW, FAST_WRITE, UPDATE};
@@ -9,6 +11,7 @@ use dovetail_command::sorted_sets::{AddOptions, add_members, zset_of};
 use dovetail_command::spec::Handler;
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{Entry, EventClasses};
+use dovetail_dataset::value::zset::Direction::Ascending;
 use dovetail_dataset::value::zset::{self, ZsetRef};
 use dovetail_resp::Args;
 use std::ops::Range;
@@ -24,6 +27,7 @@ const fn remover(name: &'static str, since: &'static str, run: Handler) -> Spec 
 
 pub(crate) const SPECS: &[Spec] = &[
     row("zadd", -4, "1.2.0", FAST_GROW, zadd)
+        .pages(pages::added)
         .cost("O(log(N)) for each member, where N is the size of the sorted set")
         .keys(&[Keys::first(UPDATE)])
         .doc(
@@ -36,6 +40,7 @@ pub(crate) const SPECS: &[Spec] = &[
             ("6.2.0", "`GT` and `LT`."),
         ]),
     row("zincrby", 4, "1.2.0", FAST_GROW, zincrby)
+        .pages(pages::incremented)
         .cost("O(log(N)) where N is the size of the sorted set")
         .keys(&[Keys::first(CHANGE)])
         .doc(
@@ -43,6 +48,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Increments the score of a member of a sorted set.",
         ),
     row("zrem", -3, "1.2.0", FAST_WRITE, zrem)
+        .pages(all_elements)
         .cost("O(M*log(N)) where N is the size of the sorted set and M the number of members")
         .keys(&[Keys::first(DELETE)])
         .doc(
@@ -50,18 +56,28 @@ pub(crate) const SPECS: &[Spec] = &[
             "Removes members of a sorted set.",
         )
         .history(&[("2.4.0", "Several members.")]),
-    remover("zremrangebyrank", "2.0.0", zremrangebyrank).doc(
-        "key start stop",
-        "Removes the members within a range of ranks.",
-    ),
-    remover("zremrangebyscore", "1.2.0", zremrangebyscore).doc(
-        "key min max",
-        "Removes the members whose scores are within a range.",
-    ),
-    remover("zremrangebylex", "2.8.9", zremrangebylex).doc(
-        "key min max",
-        "Removes the members within a range of names.",
-    ),
+    remover("zremrangebyrank", "2.0.0", zremrangebyrank)
+        .pages(pages::ranks)
+        .doc(
+            "key start stop",
+            "Removes the members within a range of ranks.",
+        ),
+    remover("zremrangebyscore", "1.2.0", zremrangebyscore)
+        .pages(|args, key, value, from| {
+            pages::range(args, (key, Some((By::Score, Ascending))), value, from)
+        })
+        .doc(
+            "key min max",
+            "Removes the members whose scores are within a range.",
+        ),
+    remover("zremrangebylex", "2.8.9", zremrangebylex)
+        .pages(|args, key, value, from| {
+            pages::range(args, (key, Some((By::Lex, Ascending))), value, from)
+        })
+        .doc(
+            "key min max",
+            "Removes the members within a range of names.",
+        ),
 ];
 
 /// Replies: how many members are new; with CH how many are new or changed; with INCR the new score, or
@@ -71,23 +87,28 @@ fn zadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn zincrby(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let mut request = AddRequest::default();
-    request.options.is_increment = true;
-    add(ctx, args, request)
+    add(ctx, args, AddRequest::increment())
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct AddRequest {
-    options: AddOptions,
+pub(super) struct AddRequest {
+    pub(super) options: AddOptions,
     /// CH: the reply also counts members that have a new score.
     counts_changed: bool,
     /// How many options are between the key and the score-member pairs.
-    option_count: usize,
+    pub(super) option_count: usize,
 }
 
 impl AddRequest {
+    /// The request of ZINCRBY.
+    pub(super) fn increment() -> Self {
+        let mut request = Self::default();
+        request.options.is_increment = true;
+        request
+    }
+
     #[inline]
-    fn read(args: &Args<'_>) -> Result<Self, CmdError> {
+    pub(super) fn read(args: &Args<'_>) -> Result<Self, CmdError> {
         let mut request = Self::default();
         let options = &mut request.options;
         while let Some(arg) = args.try_get(2 + request.option_count) {

@@ -8,6 +8,7 @@
 pub(crate) mod algebra;
 mod bounds;
 pub(crate) mod change;
+mod pages;
 pub(crate) mod pops;
 pub(crate) mod ranges;
 pub(crate) mod read;

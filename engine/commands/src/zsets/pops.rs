@@ -1,6 +1,6 @@
 //! Sorted sets: popping members with the lowest or highest scores, including the blocking commands.
 
-use super::row;
+use super::{pages, row};
 use crate::common::{PopEnd, multi_pop, pop_or_wait};
 use dovetail_command::collections::{finish_removal, non_negative, reply_item};
 use dovetail_command::options::choice;
@@ -30,6 +30,7 @@ pub(crate) const SPECS: &[Spec] = &[
     row("zpopmin", -2, "5.0.0", FAST_WRITE, |ctx, args| {
         pop(ctx, args, Direction::Ascending)
     })
+    .pages(|args, _, value, from| pages::popped(Direction::Ascending, args.try_get(2), value, from))
     .cost(COST)
     .keys(ONE)
     .doc(
@@ -38,6 +39,9 @@ pub(crate) const SPECS: &[Spec] = &[
     ),
     row("zpopmax", -2, "5.0.0", FAST_WRITE, |ctx, args| {
         pop(ctx, args, Direction::Descending)
+    })
+    .pages(|args, _, value, from| {
+        pages::popped(Direction::Descending, args.try_get(2), value, from)
     })
     .cost(COST)
     .keys(ONE)
@@ -48,6 +52,7 @@ pub(crate) const SPECS: &[Spec] = &[
     blocking("bzpopmin", |ctx, args| {
         pop_or_wait(ctx, args, Direction::Ascending)
     })
+    .pages(|_, _, value, from| pages::popped(Direction::Ascending, None, value, from))
     .doc(
         "key [key ...] timeout",
         "Pops the member with the lowest score from the first sorted set that is not empty; \
@@ -56,6 +61,7 @@ pub(crate) const SPECS: &[Spec] = &[
     blocking("bzpopmax", |ctx, args| {
         pop_or_wait(ctx, args, Direction::Descending)
     })
+    .pages(|_, _, value, from| pages::popped(Direction::Descending, None, value, from))
     .doc(
         "key [key ...] timeout",
         "Pops the member with the highest score from the first sorted set that is not empty; \
@@ -64,6 +70,7 @@ pub(crate) const SPECS: &[Spec] = &[
     row("zmpop", -4, "7.0.0", Flags::WRITE, |ctx, args| {
         multi_pop::<Direction>(ctx, args, false)
     })
+    .pages(pages::multi_popped)
     .cost(MPOP_COST)
     .keys(&[Keys::counted(1, TAKE)])
     .doc(
@@ -73,6 +80,7 @@ pub(crate) const SPECS: &[Spec] = &[
     row("bzmpop", -5, "7.0.0", BLOCKING_WRITE, |ctx, args| {
         multi_pop::<Direction>(ctx, args, true)
     })
+    .pages(pages::multi_popped)
     .cost(MPOP_COST)
     .keys(&[Keys::counted(2, TAKE)])
     .doc(

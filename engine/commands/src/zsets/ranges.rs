@@ -1,7 +1,7 @@
 //! Sorted sets: ranges by rank, score and name.
 
 use super::bounds::{LexRange, ScoreRange};
-use super::{reply_ranks, row};
+use super::{pages, reply_ranks, row};
 use dovetail_command::collections::{notify_key_miss, range_of, read};
 use dovetail_command::options::{integer, is};
 use dovetail_command::rows::{GROW, OVERWRITE, READ};
@@ -11,6 +11,7 @@ use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, refus
 use dovetail_dataset::value::zset::Direction::{Ascending, Descending};
 use dovetail_dataset::value::zset::{Direction, Zset, ZsetRef};
 use dovetail_resp::{Args, Reply};
+use dovetail_seam::value_type::PageReader;
 use std::ops::Range;
 
 const COST: &str =
@@ -25,6 +26,7 @@ const fn reader(name: &'static str, since: &'static str, run: Handler) -> Spec {
 
 pub(crate) const SPECS: &[Spec] = &[
     reader("zrange", "1.2.0", |ctx, args| reply_range(ctx, args, None))
+        .pages(|args, key, value, from| pages::range(args, (key, None), value, from))
         .doc(
             "key start stop [BYSCORE|BYLEX] [REV] [LIMIT offset count] [WITHSCORES] [XX]",
             "Returns the members within a range of ranks, scores or names.",
@@ -34,6 +36,7 @@ pub(crate) const SPECS: &[Spec] = &[
             ("9.2.0", "`XX`."),
         ]),
     row("zrangestore", -5, "6.2.0", GROW, zrangestore)
+        .pages(|args, _, value, from| pages::range(args, (2, None), value, from))
         .cost(
             "O(log(N)+M) where N is the size of the sorted set and M the number of members stored",
         )
@@ -45,6 +48,9 @@ pub(crate) const SPECS: &[Spec] = &[
     reader("zrevrange", "1.2.0", |ctx, args| {
         reply_range(ctx, args, Some((By::Rank, Descending)))
     })
+    .pages(|args, key, value, from| {
+        pages::range(args, (key, Some((By::Rank, Descending))), value, from)
+    })
     .doc(
         "key start stop [WITHSCORES] [XX]",
         "Returns the members within a range of ranks, highest score first.",
@@ -52,6 +58,9 @@ pub(crate) const SPECS: &[Spec] = &[
     .deprecated("6.2.0", "`ZRANGE` with `REV`"),
     reader("zrangebyscore", "1.0.5", |ctx, args| {
         reply_range(ctx, args, Some((By::Score, Ascending)))
+    })
+    .pages(|args, key, value, from| {
+        pages::range(args, (key, Some((By::Score, Ascending))), value, from)
     })
     .doc(
         "key min max [WITHSCORES] [LIMIT offset count] [XX]",
@@ -62,6 +71,9 @@ pub(crate) const SPECS: &[Spec] = &[
     reader("zrevrangebyscore", "2.2.0", |ctx, args| {
         reply_range(ctx, args, Some((By::Score, Descending)))
     })
+    .pages(|args, key, value, from| {
+        pages::range(args, (key, Some((By::Score, Descending))), value, from)
+    })
     .doc(
         "key max min [WITHSCORES] [LIMIT offset count] [XX]",
         "Returns the members whose scores are within a range, highest first.",
@@ -71,6 +83,9 @@ pub(crate) const SPECS: &[Spec] = &[
     reader("zrangebylex", "2.8.9", |ctx, args| {
         reply_range(ctx, args, Some((By::Lex, Ascending)))
     })
+    .pages(|args, key, value, from| {
+        pages::range(args, (key, Some((By::Lex, Ascending))), value, from)
+    })
     .doc(
         "key min max [LIMIT offset count] [XX]",
         "Returns the members within a range of names.",
@@ -78,6 +93,9 @@ pub(crate) const SPECS: &[Spec] = &[
     .deprecated("6.2.0", "`ZRANGE` with `BYLEX`"),
     reader("zrevrangebylex", "2.8.9", |ctx, args| {
         reply_range(ctx, args, Some((By::Lex, Descending)))
+    })
+    .pages(|args, key, value, from| {
+        pages::range(args, (key, Some((By::Lex, Descending))), value, from)
     })
     .doc(
         "key max min [LIMIT offset count] [XX]",
@@ -109,7 +127,7 @@ fn zrangestore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// The kind of bounds of a range: ranks, scores (BYSCORE) or member names (BYLEX).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum By {
+pub(super) enum By {
     Rank,
     Score,
     Lex,
@@ -123,7 +141,7 @@ enum Bounds<'a> {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct RangeRequest<'a> {
+pub(super) struct RangeRequest<'a> {
     bounds: Bounds<'a>,
     direction: Direction,
     offset: i64,
@@ -137,7 +155,11 @@ struct RangeRequest<'a> {
 impl<'a> RangeRequest<'a> {
     /// Reads the arguments after the key at index `key`, which is 2 only for ZRANGESTORE. `fixed` is what the name of a
     /// command such as ZREVRANGEBYSCORE says. If it is `None`, the options BYSCORE, BYLEX and REV decide.
-    fn read(args: &Args<'a>, key: usize, fixed: Option<(By, Direction)>) -> Result<Self, CmdError> {
+    pub(super) fn read(
+        args: &Args<'a>,
+        key: usize,
+        fixed: Option<(By, Direction)>,
+    ) -> Result<Self, CmdError> {
         let (mut by, mut direction) = fixed.unzip();
         let stores = key == 2;
         let mut offset = 0;
@@ -195,8 +217,17 @@ impl<'a> RangeRequest<'a> {
         })
     }
 
+    /// Pages in what [`Self::ranks`] needs. Returns whether that is there.
+    pub(super) fn page_in_bounds(&self, zset: &mut Zset, from: &mut dyn PageReader) -> bool {
+        match self.bounds {
+            Bounds::Ranks(..) => true,
+            Bounds::Scores(range) => range.page_in_bounds(zset, from),
+            Bounds::Names(range) => range.page_in_bounds(zset, from),
+        }
+    }
+
     /// The ranks of the members in the range, counted from the lowest score.
-    fn ranks(&self, zset: ZsetRef<'_>) -> Range<usize> {
+    pub(super) fn ranks(&self, zset: ZsetRef<'_>) -> Range<usize> {
         let ranks = match self.bounds {
             Bounds::Ranks(start, stop) => {
                 let len = zset.len();

@@ -1,11 +1,12 @@
 //! Sorted sets: scores, ranks and counts.
 
 use super::bounds::{LexRange, ScoreRange};
-use super::row;
+use super::{pages, row};
+use crate::common::pages::{all_elements, first_element};
 use dovetail_command::collections::{read, read_number};
 use dovetail_command::rows::{FAST_READ, READ};
 use dovetail_command::sorted_sets::zset_of;
-use dovetail_command::spec::Handler;
+use dovetail_command::spec::{Handler, NO_PAGES};
 use dovetail_command::{Ctx, KeyFlags, Keys, Options, Outcome, Spec};
 use dovetail_dataset::value::zset::Direction;
 use dovetail_resp::{Args, Reply};
@@ -20,12 +21,14 @@ const fn ranker(name: &'static str, arity: i16, since: &'static str, run: Handle
 
 pub(crate) const SPECS: &[Spec] = &[
     row("zscore", 3, "1.2.0", FAST_READ, zscore)
+        .pages(first_element)
         .keys(&[Keys::first(READ)])
         .doc(
             "key member",
             "Returns the score of a member of a sorted set.",
         ),
     row("zmscore", -3, "6.2.0", FAST_READ, zmscore)
+        .pages(all_elements)
         .cost("O(N) where N is the number of members")
         .keys(&[Keys::first(READ)])
         .doc(
@@ -33,19 +36,25 @@ pub(crate) const SPECS: &[Spec] = &[
             "Returns the scores of members of a sorted set.",
         ),
     row("zcard", 2, "1.2.0", FAST_READ, zcard)
+        .pages(NO_PAGES)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc("key", "Returns how many members a sorted set has."),
-    ranker("zcount", 4, "2.0.0", zcount).doc(
-        "key min max",
-        "Returns how many members have scores within a range.",
-    ),
-    ranker("zlexcount", 4, "2.8.9", zlexcount).doc(
-        "key min max",
-        "Returns how many members are within a range of names.",
-    ),
+    ranker("zcount", 4, "2.0.0", zcount)
+        .pages(pages::score_bounds)
+        .doc(
+            "key min max",
+            "Returns how many members have scores within a range.",
+        ),
+    ranker("zlexcount", 4, "2.8.9", zlexcount)
+        .pages(pages::lex_bounds)
+        .doc(
+            "key min max",
+            "Returns how many members are within a range of names.",
+        ),
     ranker("zrank", -3, "2.0.0", |ctx, args| {
         rank(ctx, args, Direction::Ascending)
     })
+    .pages(first_element)
     .doc(
         "key member [WITHSCORE]",
         "Returns the rank of a member, lowest score first.",
@@ -54,6 +63,7 @@ pub(crate) const SPECS: &[Spec] = &[
     ranker("zrevrank", -3, "2.0.0", |ctx, args| {
         rank(ctx, args, Direction::Descending)
     })
+    .pages(first_element)
     .doc(
         "key member [WITHSCORE]",
         "Returns the rank of a member, highest score first.",

@@ -1,6 +1,7 @@
 //! Sorted sets: ZSCAN, and random members.
 
 use super::{reply_member, row};
+use crate::common::pages;
 use dovetail_base::double::DoubleText;
 use dovetail_base::map::set;
 use dovetail_base::rng::Rng;
@@ -30,6 +31,7 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .tips(VARIES),
     row("zscan", -3, "2.8.0", Flags::READONLY, zscan)
+        .pages(pages::scanned)
         .cost("O(1) for a call, O(N) for a walk over all N members")
         .keys(&[Keys::first(READ)])
         .doc(

@@ -36,6 +36,11 @@ group! {
         min_value_size: u32 = 64,
         "tiered-min-value-size", int(0, 2048), StartOnly, Live;
 
+        /// A list, stream, hash or set of 32 such pages or more moves to disk and back in pages, and a command reads only those
+        /// that it needs. The pages of lists and streams are their nodes. With 0, each value moves as a whole.
+        page_size: u32 = 4096,
+        "tiered-page-size", int(0, 1 << 20), Mutable, Live;
+
         /// The eviction policy that chooses the values to move to disk. `auto` takes the one in
         /// `maxmemory-policy`, or `wtinylfu` if that is `noeviction` or `volatile-ttl`.
         policy: BackendName = BackendName::AUTO.into(),

@@ -58,7 +58,15 @@ pub(crate) fn keep_cold_values(server: &mut ServerState) {
     let mut ctx = server.ctx();
     let is_stored = ctx.server.persistence.resuming.stored_at == Some(change_counters(&ctx));
     let (persistence, mut context) = save_context(&mut ctx);
-    let kept = if is_stored {
+    let tier = context.keyspace.tier();
+    // The resume file has the elements of all pages.
+    let has_few_pages = tier.is_some_and(|tier| tier.pages().1 <= tier.sizes().live_bytes / 2);
+    let kept = if !has_few_pages {
+        Err(
+            "most of them are pages of large collections, which would have to be read and written"
+                .to_owned(),
+        )
+    } else if is_stored {
         persistence.write_resume_file(&mut context, nonce)
     } else {
         Err("this shutdown has left no complete snapshot or append-only file".to_owned())

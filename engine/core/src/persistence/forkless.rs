@@ -3,6 +3,8 @@
 //! Shape: [`Slices`] captures the dataset as it is when it begins ([`Keyspace::begin_capture`]), and encodes the
 //! records in the order of their capture. The bytes go to a file, which a disk thread writes, or to replicas. A long
 //! value is encoded in parts into a separate buffer, which is appended to the output when the value is complete.
+//! A value with cold pages may be larger than memory, so it is the other way round: a frozen copy of it goes straight to the output,
+//! and the records that are captured meanwhile wait in a separate buffer.
 //! Invariants: 1. while many bytes wait for the disk or the replicas, only records that a command is about to change
 //! are captured. 2. the file has its final name only when it is complete.
 //! Not here: when a slice runs, and for how long (`bgsave`).
@@ -11,7 +13,7 @@ use super::caches::Caches;
 use super::write_dataset::{SnapshotOptions, unreadable_value, write_head};
 use bytes::Bytes;
 use dovetail_base::{DbIndex, Micros};
-use dovetail_dataset::keyspace::cold::ColdSnapshot;
+use dovetail_dataset::keyspace::cold::{ColdSnapshot, FrozenValue};
 use dovetail_dataset::keyspace::{DatasetCapture, Entry, Keyspace};
 use dovetail_dataset::rdb::{BlockPosition, ModuleBlock, Usage, Writer};
 use dovetail_dataset::value::parts::PartStart;
@@ -21,6 +23,7 @@ use dovetail_seam::host::{ChildEnd, ChildProgress};
 use dovetail_seam::persistence::SaveKind;
 use dovetail_seam::save_file::{BackgroundSave, Part, Pieces, RawData};
 use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::fmt;
 use std::rc::Rc;
 
@@ -29,6 +32,21 @@ use std::rc::Rc;
 const PIECE_BYTES: usize = 256 << 10;
 /// While more bytes than this wait to be written or sent, only records that are about to change are captured.
 const WAITING_BYTES_MAX: usize = 2 << 20;
+
+/// A value with cold pages that has been captured.
+struct Frozen {
+    db: DbIndex,
+    usage: Option<Usage>,
+    value: FrozenValue,
+}
+
+/// The state while a [`Frozen`] value is partly encoded.
+struct Streaming {
+    next_part: PartStart,
+    /// The records that are captured meanwhile, and the database of the last one.
+    others: Writer<Pieces>,
+    db: Option<DbIndex>,
+}
 
 /// The encoded bytes of the captured records, until they are passed to the disk or the replicas.
 struct Encoded {
@@ -43,6 +61,9 @@ struct Encoded {
     usage_of: Box<dyn Fn(Entry<'_>) -> Option<Usage>>,
     /// The writer of a long value that is partly encoded, and where its next part begins.
     long: Option<(Writer<Pieces>, PartStart)>,
+    /// The first one is being encoded if `streaming` is set.
+    frozen: VecDeque<Frozen>,
+    streaming: Option<Streaming>,
     /// The values that are cold when their records are captured. They are encoded after the hot ones, with `cold_usage`.
     cold: Option<Rc<ColdSnapshot>>,
     cold_usage: Option<Usage>,
@@ -71,11 +92,58 @@ impl Encoded {
     }
 
     fn take(&mut self, db: DbIndex, entry: Entry<'_>) {
+        if let Some(value) = self.cold.as_ref().and_then(|cold| cold.freeze(entry)) {
+            let usage = (self.usage_of)(entry);
+            return self.frozen.push_back(Frozen { db, usage, value });
+        }
         let Some(cold) = self.cold.as_ref().filter(|_| entry.is_cold()).cloned() else {
             return self.key(db, entry, (self.usage_of)(entry));
         };
         let taken = cold.take(db, entry, &mut |entry| self.key(db, entry, self.cold_usage));
         self.failure = self.failure.take().or(taken.err());
+    }
+
+    /// Encodes the next part of the first frozen value. Returns [`Scanned::End`] if there is none.
+    fn write_frozen(&mut self) -> Scanned {
+        let (Some(first), Some(cold)) = (self.frozen.front(), self.cold.clone()) else {
+            return Scanned::End;
+        };
+        if self.streaming.is_none()
+            && let Some(writer) = self.writer_in(first.db)
+        {
+            writer.read_pages_from(cold.tier());
+            self.streaming = Some(Streaming {
+                next_part: PartStart::BEGINNING,
+                others: writer.beside(),
+                db: None,
+            });
+        }
+        let (Some(first), Some(writer), Some(streaming)) = (
+            self.frozen.front_mut(),
+            &mut self.writer,
+            &mut self.streaming,
+        ) else {
+            return Scanned::End;
+        };
+        if !first.value.read_ahead(writer.pages_read()) {
+            return Scanned::Waiting;
+        }
+        self.steps += 1;
+        let entry = first.value.entry();
+        let next = writer.key_part_in_place(entry, first.usage, streaming.next_part);
+        if let Err(error) = writer.take_unreadable(entry.key()) {
+            self.failure = Some(error);
+            return Scanned::Waiting;
+        }
+        if let Some(next) = next {
+            streaming.next_part = next;
+        } else if let Some(streaming) = self.streaming.take() {
+            writer.append(streaming.others);
+            self.db = streaming.db.or(self.db);
+            self.frozen.pop_front();
+            self.keys += 1;
+        }
+        Scanned::More
     }
 
     /// Encodes the next cold values. Call it after all records have been captured.
@@ -127,8 +195,11 @@ impl Encoded {
             debug_assert!(false, "{AFTER_THE_END}");
             return None;
         };
-        if self.db != Some(db) {
-            self.db = Some(db);
+        let (writer, selected) = match &mut self.streaming {
+            Some(streaming) => (&mut streaming.others, &mut streaming.db),
+            None => (writer, &mut self.db),
+        };
+        if selected.replace(db) != Some(db) {
             let (keys, with_ttl) = self.sizes.get(db.index()).copied().unwrap_or_default();
             let Ok(()) = writer.select(u64::from(db.0), keys, with_ttl);
         }
@@ -138,9 +209,14 @@ impl Encoded {
     /// The bytes of memory in all buffers.
     fn memory(&mut self) -> usize {
         let long = self.long.iter_mut().map(|it| &mut it.0);
-        let writers = self.writer.iter_mut().chain(long);
+        let others = self.streaming.iter_mut().map(|it| &mut it.others);
+        let writers = self.writer.iter_mut().chain(long).chain(others);
         let of_writers: usize = writers.map(|it| it.memory() + it.sink().memory()).sum();
-        of_writers + self.rest.memory() + self.cold.as_ref().map_or(0, |cold| cold.memory())
+        let frozen: usize = self.frozen.iter().map(|it| it.value.memory()).sum();
+        of_writers
+            + frozen
+            + self.rest.memory()
+            + self.cold.as_ref().map_or(0, |cold| cold.memory())
     }
 
     /// How many bytes of the unfinished long value are encoded so far.
@@ -219,6 +295,8 @@ impl Slices {
             sizes: sizes.collect(),
             usage_of: Box::new(keyspace.usage_reader()),
             long: None,
+            frozen: VecDeque::new(),
+            streaming: None,
             cold: options.cold.clone(),
             cold_usage: keyspace.usage_of_cold(),
             failure: None,
@@ -285,14 +363,11 @@ impl Slices {
                 let is_delayed = self.key_delay_us > 0 && self.steps() > steps;
                 !is_delayed && self.waiting_bytes() < WAITING_BYTES_MAX && goes_on()
             };
-            let has_more = self.write_caches(&mut goes_on) || keyspace.capture_some(&mut goes_on);
-            let mut scanned = Scanned::More;
-            while !has_more
-                && scanned == Scanned::More
-                && (self.encoder.0.borrow().cold.is_none() || goes_on())
-            {
-                scanned = self.encoder.0.borrow_mut().scan_cold();
-            }
+            let has_caches = self.write_caches(&mut goes_on);
+            let scanned = match has_caches {
+                true => Scanned::More,
+                false => self.write_keys(keyspace, &mut goes_on),
+            };
             self.waits_for_store = scanned == Scanned::Waiting;
             self.next_slice = now.plus(Micros(self.key_delay_us * (self.steps() - steps)));
             if scanned == Scanned::End {
@@ -300,6 +375,30 @@ impl Slices {
             }
         }
         self.peak_bytes = self.peak_bytes.max(self.encoded_bytes());
+    }
+
+    /// Encodes records while `goes_on` returns true: frozen values as soon as there are some, and cold values last.
+    fn write_keys(&self, keyspace: &mut Keyspace, goes_on: &mut dyn FnMut() -> bool) -> Scanned {
+        let has_frozen = || !self.encoder.0.borrow().frozen.is_empty();
+        loop {
+            while has_frozen() {
+                let scanned = self.encoder.0.borrow_mut().write_frozen();
+                if scanned == Scanned::Waiting || !goes_on() {
+                    return scanned;
+                }
+            }
+            let has_more = keyspace.capture_some(&mut || !has_frozen() && goes_on());
+            match (has_frozen(), has_more) {
+                (true, _) => {}
+                (false, true) => return Scanned::More,
+                (false, false) => break,
+            }
+        }
+        let mut scanned = Scanned::More;
+        while scanned == Scanned::More && (self.encoder.0.borrow().cold.is_none() || goes_on()) {
+            scanned = self.encoder.0.borrow_mut().scan_cold();
+        }
+        scanned
     }
 
     /// Encodes parts of the caches of modules. Returns whether more may follow. They come first, because they fit the

@@ -10,7 +10,7 @@
 
 use super::save::SaveContext;
 use super::state::{PersistenceState, folder, snapshot_file};
-use super::write_dataset::{FileSink, SnapshotOptions, write_head};
+use super::write_dataset::{FileSink, SnapshotOptions, write_head, write_hot_key};
 use dovetail_base::DbIndex;
 use dovetail_base::crc64::checksum;
 use dovetail_config::Config;
@@ -258,6 +258,9 @@ fn write_contents(
         ..context.options_without_cold_values()
     };
     let mut writer = Writer::new(sink, options.encoding);
+    if let Some(tier) = context.keyspace.tier() {
+        writer.read_pages_from(tier);
+    }
     write_head(&mut writer, SaveKind::Snapshot, context.functions, &options)?;
     options.module_caches.write_all(&mut writer)?;
     for index in (0..).map(DbIndex).take(context.keyspace.count()) {
@@ -282,7 +285,7 @@ fn write_database(
     let mut cold = Vec::new();
     let mut write = |entry: Entry<'_>| {
         if !entry.is_cold() {
-            return writer.key(entry, usage_of(entry));
+            return write_hot_key(writer, entry, usage_of(entry));
         }
         if cold.len() >= COLD_KEYS_BYTES {
             writer.aux(COLD_KEYS_FIELD, &cold)?;

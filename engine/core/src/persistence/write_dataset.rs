@@ -10,10 +10,10 @@ use dovetail_base::DbIndex;
 use dovetail_command::key_commands::{CommandOutput, write_key};
 use dovetail_command::module::ModuleStates;
 use dovetail_config::REDIS_VERSION;
-use dovetail_dataset::keyspace::cold::ColdSnapshot;
+use dovetail_dataset::keyspace::cold::{ColdSnapshot, paged_value};
 use dovetail_dataset::keyspace::{AfterVisit, Entry, Keyspace};
 use dovetail_dataset::rdb::{
-    BlockPosition, Format as RdbFormat, ModuleBlock, Sink, WriteOptions, Writer,
+    BlockPosition, Format as RdbFormat, ModuleBlock, Sink, Usage, WriteOptions, Writer,
 };
 use dovetail_lua::Functions;
 use dovetail_seam::cold::{ColdError, Scanned, Scanner};
@@ -297,7 +297,7 @@ pub(super) fn unreadable_value(error: &ColdError) -> String {
 }
 
 /// An error of a sink that can also say that a cold value cannot be read.
-trait ColdFailure {
+pub(super) trait ColdFailure {
     fn of(error: ColdError) -> Self;
 }
 
@@ -360,6 +360,17 @@ pub(super) fn write_head<S: Sink>(
     Ok(())
 }
 
+/// Writes a key that is not cold. Its value may have cold pages.
+#[inline]
+pub(super) fn write_hot_key<S: Sink<Error: ColdFailure>>(
+    writer: &mut Writer<S>,
+    entry: Entry<'_>,
+    usage: Option<Usage>,
+) -> Result<(), S::Error> {
+    writer.key(entry, usage)?;
+    writer.take_unreadable(entry.key()).map_err(S::Error::of)
+}
+
 fn write_snapshot<S: Sink<Error: ColdFailure>>(
     sink: S,
     purpose: SaveKind,
@@ -367,6 +378,9 @@ fn write_snapshot<S: Sink<Error: ColdFailure>>(
 ) -> Result<(), S::Error> {
     let options = dataset.options;
     let mut writer = Writer::new(sink, options.encoding);
+    if let Some(cold) = &options.cold {
+        writer.read_pages_from(cold.tier());
+    }
     write_head(&mut writer, purpose, dataset.functions, options)?;
     options.module_caches.write_all(&mut writer)?;
     let databases = if options.parts.keys {
@@ -379,7 +393,7 @@ fn write_snapshot<S: Sink<Error: ColdFailure>>(
         let usage_of = dataset.keyspace.usage_reader();
         let db = dataset.keyspace.peek_db(index);
         writer.select(index.0.into(), db.len() as u64, db.with_ttl() as u64)?;
-        let mut write = |entry: Entry<'_>| writer.key(entry, usage_of(entry));
+        let mut write = |entry: Entry<'_>| write_hot_key(&mut writer, entry, usage_of(entry));
         dataset.each(index, dataset.keyspace.records_usage(), &mut write)?;
     }
     let cold_usage = dataset.keyspace.usage_of_cold();
@@ -439,7 +453,19 @@ fn write_commands(sink: FileSink<'_>, dataset: &mut Dataset<'_, '_>) -> DiskResu
         if let Some(index) = select {
             log::select(&mut out.bytes, index.0);
         }
-        write_key(&mut out, entry);
+        match options
+            .cold
+            .as_ref()
+            .filter(|_| paged_value(entry).is_some())
+        {
+            Some(cold) => {
+                let written = cold
+                    .tier()
+                    .with_value(entry, |entry| write_key(&mut out, entry));
+                written.map_err(DiskError::of)?;
+            }
+            None => write_key(&mut out, entry),
+        }
         out.failure.take().map_or(Ok(()), Err)
     };
     for index in databases {

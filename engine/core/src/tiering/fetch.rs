@@ -7,6 +7,7 @@
 //! `maxmemory` at most, and each of its commands fetches the rest that it needs.
 //! Invariant: nothing is spilled between the last check of a command's keys and its handler.
 
+use super::pages;
 use crate::client::Awaited;
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::{commands_of_exec, runs_queue};
@@ -21,7 +22,7 @@ use dovetail_command::spec::Traits;
 use dovetail_command::table::Row;
 use dovetail_command::{CmdError, CommandId, Group, KeyFlags};
 use dovetail_dataset::keyspace::Key;
-use dovetail_dataset::keyspace::cold::{Share, Tier, Tiering};
+use dovetail_dataset::keyspace::cold::{Share, Tier, Tiering, paged_value};
 use dovetail_resp::Args;
 use dovetail_seam::cold::{ColdError, Handle, Refusal};
 use dovetail_seam::log_event;
@@ -47,6 +48,15 @@ pub(crate) enum Values {
     Awaited,
     /// A value cannot be read, or the values do not fit into memory together. This is the reply.
     Unreadable(CmdError),
+}
+
+/// The reads that one attempt of a request needs.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Reads {
+    /// The request waits for this one. `None` if it has all that it needs.
+    pub(super) last: Option<Handle>,
+    /// Whether the wait counts towards [`WAITS_MAX`]: the attempt has started a read, and may never get all it needs at once.
+    pub(super) counts: bool,
 }
 
 /// The clients that wait for the store, apart from those that the tier lists with their reads.
@@ -79,7 +89,7 @@ impl Fetching {
             && let store = ctx.keyspace.peek_db(ctx.db).store()
             && !store
                 .find(key.hash, key.bytes)
-                .is_some_and(|it| it.is_cold())
+                .is_some_and(|it| it.is_cold() || paged_value(it).is_some())
         {
             ctx.server.stats.tiered_mut().begin_request(true);
             return Values::Hot;
@@ -116,49 +126,65 @@ impl Fetching {
         if ctx.config.tiered.spill_all && waits == 0 {
             spill_keys(ctx, command, args);
         }
-        let needed = match needed_values(ctx, command, args) {
-            Ok(needed) => needed,
+        let reads = match self.start_reads(ctx, &tier, (command, args), waits < WAITS_MAX) {
+            Ok(reads) => reads,
             Err(error) => return Values::Unreadable(error),
         };
-        let mut last = None;
-        let mut has_started = false;
-        let mut failure = None;
-        let mut fetch = |db, key: &[u8], handle| {
-            if let Some((_, error)) = self.failures.iter().find(|(failed, _)| *failed == handle) {
-                failure = Some(unreadable(key, error));
-            } else if waits < WAITS_MAX {
-                has_started |= tier.start_fetch(db, handle);
-            }
-            last = Some(handle);
-        };
-        for (word, handle) in needed {
-            fetch(ctx.db, args.get(word), handle);
-        }
-        let mut share = Share::default();
-        each_cold_of_unit(ctx, command, args, &mut |db, key, handle| {
-            if share.take(&tier, handle) {
-                fetch(db, key.bytes, handle);
-            }
-        });
-        ctx.server.stats.tiered_mut().misses += u64::from(has_started && waits == 0);
-        if let Some(handle) = last.filter(|_| failure.is_none() && waits < WAITS_MAX) {
+        ctx.server.stats.tiered_mut().misses += u64::from(reads.counts && waits == 0);
+        if let Some(handle) = reads.last.filter(|_| waits < WAITS_MAX) {
             tier.wait_for(handle, ctx.conn);
             ctx.server
                 .stats
                 .tiered_mut()
                 .readers
                 .begin(ctx.now.monotonic);
-            ctx.session().note_cold_wait(has_started);
+            ctx.session().note_cold_wait(reads.counts);
             return Values::Awaited;
         }
+        tier.end_gathering(ctx.conn);
         let has_keys = !ctx.commands.row(command).spec.keys.is_empty() || runs_queue(ctx, command);
         ctx.server.stats.tiered_mut().begin_request(has_keys);
-        let result = match (last, failure) {
-            (None, _) => Ok(()),
-            (_, Some(error)) => Err(error),
-            (Some(_), None) => fetch_now(ctx, eviction, command, args),
+        if reads.last.is_none() && waits < WAITS_MAX {
+            return Values::Hot;
+        }
+        fetch_now(ctx, eviction, command, args).map_or_else(Values::Unreadable, |()| Values::Hot)
+    }
+
+    /// Starts to read the cold values and pages of a request, if it `may_wait`.
+    ///
+    /// # Errors
+    /// When a value cannot be read, or the values do not fit into memory together.
+    fn start_reads(
+        &self,
+        ctx: &mut ServerCtx<'_>,
+        tier: &Tier,
+        (command, args): (CommandId, &Args<'_>),
+        may_wait: bool,
+    ) -> Result<Reads, CmdError> {
+        let needed = needed_values(ctx, command, args)?;
+        let mut reads = Reads::default();
+        if may_wait && tier.has_pages() {
+            reads = pages::start_reads(ctx, tier, command, args)?;
+        }
+        let mut failure = None;
+        let mut fetch = |db, key: &[u8], handle| {
+            if let Some((_, error)) = self.failures.iter().find(|(failed, _)| *failed == handle) {
+                failure = Some(unreadable(key, error));
+            } else if may_wait {
+                reads.counts |= tier.start_fetch(db, handle);
+            }
+            reads.last = Some(handle);
         };
-        result.map_or_else(Values::Unreadable, |()| Values::Hot)
+        for (word, handle) in needed {
+            fetch(ctx.db, args.get(word), handle);
+        }
+        let mut share = Share::default();
+        each_cold_of_unit(ctx, command, args, &mut |db, key, handle| {
+            if share.take(tier, handle) {
+                fetch(db, key.bytes, handle);
+            }
+        });
+        failure.map_or(Ok(reads), Err)
     }
 
     /// Makes the values hot whose reads have ended. Returns the clients whose request can run again; some may have
@@ -241,6 +267,9 @@ pub(crate) fn fetch_now(
         let bytes = ctx.host.used_memory().saturating_sub(used);
         demand.add(ctx, bytes)?;
     }
+    if let Some(tier) = ctx.keyspace.tier().filter(|it| it.has_pages()).cloned() {
+        pages::read_now(ctx, &tier, command, args)?;
+    }
     Ok(())
 }
 
@@ -303,11 +332,11 @@ fn is_script(ctx: &ServerCtx<'_>, command: CommandId) -> bool {
 
 /// Starts to fetch the cold values of a request that will run soon, so that the reads of a pipeline overlap.
 pub(crate) fn fetch_ahead(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
-    if let Some(tier) = ctx.keyspace.tier()
+    if let Some(tier) = ctx.keyspace.tier().cloned()
         && tier.pending_reads() < READS_AHEAD_MAX
         && ctx.commands.row(command).spec.accepts(args)
     {
-        let mut has_started = false;
+        let mut has_started = pages::read_ahead(ctx, &tier, ctx.db, (command, args)).has_started;
         each_cold(ctx, ctx.db, command, args, &mut |_, _, handle| {
             has_started |= tier.fetch_ahead(ctx.db, handle);
         });
@@ -368,7 +397,7 @@ pub(super) fn each_cold(
 }
 
 /// Whether a command looks at the value of a key that has these flags, instead of only replacing or removing it.
-fn needs_value(row: &Row, flags: KeyFlags, args: &Args<'_>) -> bool {
+pub(super) fn needs_value(row: &Row, flags: KeyFlags, args: &Args<'_>) -> bool {
     let flags = resolved_flags(row.spec, flags, args);
     let discards = match row.module {
         // The flags of a module's command do not tell: BF.LOADCHUNK adds to the value that it says it overwrites.
@@ -387,11 +416,12 @@ fn spill_keys(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
     }
     let _invalid = find_key(ctx.commands.row(command).spec, args, |word| {
         let key = ctx.keyspace.key(args.get(word.index));
-        let is_long = ctx
-            .keyspace
-            .peek_db(ctx.db)
-            .large(&key)
-            .is_some_and(|value| value.is_long() || value.elements() > Some(SPILLED_ELEMENTS_MAX));
+        let value = ctx.keyspace.peek_db(ctx.db).large(&key);
+        // Of a value that has cold pages, few are in memory.
+        let is_long = value.is_some_and(|value| {
+            !value.has_cold_pages()
+                && (value.is_long() || value.elements() > Some(SPILLED_ELEMENTS_MAX))
+        });
         if let Some(mut tiering) = Tiering::of(ctx.keyspace).filter(|_| !is_long) {
             tiering.spill_key(ctx.db, &key);
         }

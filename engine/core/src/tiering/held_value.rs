@@ -3,9 +3,9 @@
 use dovetail_base::DbIndex;
 use dovetail_command::CmdError;
 use dovetail_command::cold::unreadable;
-use dovetail_dataset::keyspace::Keyspace;
-use dovetail_dataset::keyspace::cold::{Tier, Tiering};
-use dovetail_seam::cold::Handle;
+use dovetail_dataset::keyspace::cold::{PageFetch, ReadMode, Tier, Tiering};
+use dovetail_dataset::keyspace::{Key, Keyspace};
+use dovetail_seam::cold::{ColdResult, Handle};
 use std::rc::Rc;
 
 /// Keeps the value of one key hot: the key that is sent next, or that is being sent in parts.
@@ -19,6 +19,36 @@ struct Hold {
     hash: u64,
     /// The handle of the value, if a read was started for it.
     read: Option<Handle>,
+}
+
+impl Hold {
+    /// Takes in the pages that have been read, and starts to read the next ones. Returns whether the value is whole.
+    fn page_in(&mut self, keyspace: &mut Keyspace, db: DbIndex, key: &Key<'_>) -> ColdResult<bool> {
+        let tier = &*self.tier;
+        if self.read.is_some_and(|read| tier.is_reading(read)) {
+            return Ok(false);
+        }
+        let Some(mut tiering) = Tiering::of(keyspace) else {
+            return Ok(true);
+        };
+        let mut ask = |mode| {
+            let mut fetch = PageFetch::new(tier, mode);
+            tiering
+                .paged_value(db, key)
+                .map(|value| value.page_in(&mut fetch));
+            fetch
+        };
+        if self.read.is_none() {
+            tier.ensure_fits(ask(ReadMode::Measure).missing_bytes)?;
+        }
+        let fetch = ask(ReadMode::Background);
+        if self.read.is_some() && fetch.taken == 0 {
+            // The reads have failed. A second attempt gets the reason.
+            return tiering.fetch_now(db, key).map(|()| true);
+        }
+        self.read = fetch.reads.last().copied();
+        Ok(self.read.is_none())
+    }
 }
 
 impl Drop for Hold {
@@ -52,6 +82,11 @@ impl HeldValue {
                 read: None,
             }
         });
+        if keyspace.peek_db(db).has_cold_pages(&key) {
+            return hold
+                .page_in(keyspace, db, &key)
+                .map_err(|error| unreadable(name, &error));
+        }
         let Some(handle) = keyspace.peek_db(db).cold_handle(&key) else {
             return Ok(true);
         };

@@ -43,6 +43,9 @@ fn sizes(ctx: &ServerCtx<'_>, tier: &Tier, out: &mut InfoFields) {
     out.put("tiered_entries", counts.cold);
     out.put("tiered_hot_entries", counts.movable);
     out.put("tiered_hot_entries_with_copy", counts.copied);
+    let (pages, page_bytes) = tier.pages();
+    out.put("tiered_pages", pages);
+    out.put_size("tiered_pages_bytes", page_bytes);
     out.put_size("tiered_entries_bytes", sizes.live_bytes);
     let raw_bytes = sizes.live_bytes + sizes.saved_bytes;
     out.put_size("tiered_entries_raw_bytes", raw_bytes);

@@ -3,6 +3,7 @@
 mod fetch;
 mod held_value;
 pub(crate) mod info;
+mod pages;
 mod read_ahead;
 mod stats;
 mod store;

@@ -5,6 +5,7 @@
 //! script. So reading ahead only saves time, and no result depends on it.
 
 use super::fetch::each_cold;
+use super::pages;
 use crate::ctx::ServerCtx;
 use dovetail_aof::Reader;
 use dovetail_command::options::db_index;
@@ -69,10 +70,11 @@ impl ReadAhead {
     }
 
     /// Starts the reads for the next changes of `reader`.
-    fn start_window(&mut self, ctx: &ServerCtx<'_>, reader: &Reader) {
+    fn start_window(&mut self, ctx: &mut ServerCtx<'_>, reader: &Reader) {
         let Some(tier) = ctx.keyspace.tier().filter(|tier| tier.sizes().values > 0) else {
             return;
         };
+        let tier = &Rc::clone(tier);
         let mut share = Share::default();
         let mut has_room = true;
         let mut db = ctx.db;
@@ -96,6 +98,8 @@ impl ReadAhead {
                     has_room = share.take(tier, handle);
                 }
             });
+            self.reads
+                .extend(pages::read_ahead(ctx, tier, db, (command, args)).reads);
             has_room && self.reads.len() < READS_PER_WINDOW
         });
         let tier = Rc::clone(tier);

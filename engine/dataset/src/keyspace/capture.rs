@@ -7,9 +7,9 @@
 
 use super::Entry;
 use super::common::Common;
-use crate::value::Value;
+use crate::value::{Value, object_in_memory};
 use dovetail_base::DbIndex;
-use dovetail_memory::{Body, Capture};
+use dovetail_memory::Capture;
 use std::rc::Rc;
 
 /// Receives a point-in-time copy of the dataset (a capture): each record of each database, exactly once.
@@ -75,7 +75,8 @@ impl DbCapture {
 
 impl Capture<Value> for DbCapture {
     fn is_long(&self, entry: Entry<'_>) -> bool {
-        !entry.is_cold() && matches!(entry.body(), Body::Object(value) if value.is_long())
+        // The receiver copies a value that has cold pages, and writes it later.
+        object_in_memory(entry).is_some_and(|value| value.is_long() && !value.has_cold_pages())
     }
 
     fn take(&self, entry: Entry<'_>) {

@@ -6,6 +6,7 @@
 
 use super::access;
 use super::changes::Observers;
+use super::cold::paged_value;
 use super::common::Common;
 use super::evictor::{Evictor, report_hit};
 use super::key::{Key, KeyHasher};
@@ -196,6 +197,12 @@ impl Db {
         let entry = self.store.find(key.hash, key.bytes)?;
         let stub = entry.stub().filter(|_| is_alive(entry, self.now_ms()))?;
         Some(Handle(stub.handle))
+    }
+
+    /// Whether the value of `key` has cold pages. False if the key has expired: no command will read it.
+    pub fn has_cold_pages(&self, key: &Key<'_>) -> bool {
+        let entry = self.store.find(key.hash, key.bytes);
+        entry.is_some_and(|entry| paged_value(entry).is_some() && is_alive(entry, self.now_ms()))
     }
 
     /// Prefetches the buckets and records of several keys.

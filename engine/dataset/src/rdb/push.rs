@@ -7,11 +7,13 @@
 use super::input::Buffered;
 use super::read::{Decoder, Event, EventData, ReadOptions, SkippedKeys, Step};
 use super::{ChecksumStatus, RdbError, Source};
+use crate::keyspace::cold::Tier;
 use bytes::Bytes;
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
 use std::collections::VecDeque;
 use std::convert::Infallible;
+use std::rc::Rc;
 
 /// Stack size of the coroutine. The reader does not recurse, so no input can overflow this stack.
 const STACK_BYTES: usize = 1 << 20;
@@ -74,6 +76,14 @@ impl PushReader {
     #[must_use]
     pub fn new(options: ReadOptions) -> Option<Self> {
         Self::with(Decoder::new(options))
+    }
+
+    /// Like [`Self::new`]. The reader moves the pages of large collections to `tier` while it reads them.
+    #[must_use]
+    pub fn paging_to(tier: Option<&Rc<Tier>>, options: ReadOptions) -> Option<Self> {
+        let mut decoder = Decoder::new(options);
+        decoder.context.tier = tier.cloned();
+        Self::with(decoder)
     }
 
     /// Creates a reader that only validates the snapshot: it does not keep large collections, so it needs little

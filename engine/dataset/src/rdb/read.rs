@@ -7,12 +7,14 @@ pub(super) use decoder::Decoder;
 use super::error::ReadError;
 use super::input::{Buffered, Source};
 use super::module::ModuleBlock;
+use crate::keyspace::cold::Tier;
 use crate::value::restore::Limits;
 use crate::value::{Value, elements_in_record};
 use dovetail_config::RdbVersionCheck;
 use dovetail_memory::NewBody;
 use std::convert::Infallible;
 use std::ops::Range;
+use std::rc::Rc;
 
 /// The reader returns a batch of keys once it has this many bytes, even if it has few keys.
 const BATCH_BYTES: usize = 64 << 10;
@@ -296,6 +298,13 @@ impl<S: Source> Reader<S> {
         let error = None;
         let input = Buffered::new(CheckedSource { source, error }, decoder.new_checksum());
         Self { input, decoder }
+    }
+
+    /// Lets this reader move the pages of large collections to `tier` while it reads them.
+    #[must_use]
+    pub fn paging_to(mut self, tier: Option<&Rc<Tier>>) -> Self {
+        self.decoder.context.tier = tier.cloned();
+        self
     }
 
     /// The number of bytes that have been read.

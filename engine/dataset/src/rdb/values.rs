@@ -3,6 +3,7 @@
 //! An encoding that is a single string is decoded at once. A collection that is written element by element
 //! is read in steps, so that the server can handle clients while it loads a large collection.
 
+mod pages;
 pub(super) mod stream;
 
 use super::error::{RdbErrorKind, StepResult};
@@ -12,6 +13,7 @@ use super::input::Input;
 use super::module::read_items;
 use super::templates::{self, Templates};
 use super::{VALKEY_VERSION, VALKEY_VERSIONS, VERSION_MAX, legacy, value_types};
+use crate::keyspace::cold::Tier;
 use crate::value::restore::{
     BuiltValue, DuplicateFinder, HashLoader, Limits, ListLoader, SetLoader, ZsetLoader,
     hash_from_listpack, set_from_listpack, string_from_bytes, string_from_slice,
@@ -23,7 +25,9 @@ use crate::value::{Kind, with_text};
 use dovetail_config::RdbVersionCheck;
 use dovetail_memory::listpack::foreign;
 use dovetail_seam::value_type::{ModuleId, ModuleItem};
+use pages::Paging;
 use std::borrow::Cow;
+use std::rc::Rc;
 use stream::GroupsReader;
 
 /// The maximum number of elements that one step reads.
@@ -61,6 +65,8 @@ pub(super) struct DecodeContext {
     /// Set if the data is only being validated. The elements of a large collection are then discarded once they are
     /// decoded.
     pub(super) is_check: bool,
+    /// Takes the pages of a collection that would not fit into memory.
+    pub(super) tier: Option<Rc<Tier>>,
 }
 
 impl DecodeContext {
@@ -71,6 +77,7 @@ impl DecodeContext {
             dialect,
             templates: Templates::default(),
             is_check: false,
+            tier: None,
         }
     }
 }
@@ -90,6 +97,7 @@ pub(super) struct PartialValue {
     left: u64,
     /// Set once a step has read elements.
     pub(super) is_started: bool,
+    paging: Option<Box<Paging>>,
 }
 
 #[derive(Debug)]
@@ -233,6 +241,7 @@ impl PartialValue {
             kind,
             left,
             is_started: false,
+            paging: None,
         }
     }
 
@@ -280,6 +289,9 @@ impl PartialValue {
                         value_types::ZSET => f64::from_le_bytes(input.array()?),
                         _ => legacy::text_score(input)?,
                     };
+                    if let Some(tier) = &context.tier {
+                        pages::page_in_place(zset, (member, score), tier)?;
+                    }
                     Ok(zset.add(member, score, &context.limits.zset)?)
                 })?,
                 Parts::Stream(stream) => stream::add_node(stream, input)?,
@@ -294,6 +306,11 @@ impl PartialValue {
         );
         self.left -= done;
         self.is_started = true;
+        if let Some(tier) = &context.tier
+            && !self.page_out(tier, input.offset())?
+        {
+            return Ok(Progress::Parts(self));
+        }
         if self.left > 0 {
             // When the snapshot is only being checked, discard the elements read so far. Keep a stream: its counters
             // must be compared with all its entries.

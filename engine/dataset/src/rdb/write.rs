@@ -8,6 +8,7 @@ mod encoder;
 mod expire_times;
 mod module;
 mod packer;
+mod pages;
 mod parts;
 mod stream;
 
@@ -84,7 +85,7 @@ impl Sink for Vec<u8> {
     }
 
     fn long_text(&mut self, text: &[u8]) -> Result<(), Self::Error> {
-        self.chunk(text)
+        Sink::chunk(self, text)
     }
 }
 
@@ -154,6 +155,8 @@ pub(super) trait Output {
     fn long_text(&mut self, text: &[u8]);
     fn expect_long_text(&mut self, len: usize);
     fn has_failed(&self) -> bool;
+    /// `None` unless values may have cold pages.
+    fn cold_pages(&mut self) -> Option<&mut pages::ColdPages>;
 }
 
 /// Keeps the first error of a sink for [`Writer`], and drops the bytes that follow the error.
@@ -161,6 +164,7 @@ pub(super) trait Output {
 struct CheckedSink<S: Sink> {
     sink: S,
     error: Option<S::Error>,
+    pages: Option<pages::ColdPages>,
 }
 
 impl<S: Sink> Output for CheckedSink<S> {
@@ -184,6 +188,10 @@ impl<S: Sink> Output for CheckedSink<S> {
 
     fn has_failed(&self) -> bool {
         self.error.is_some()
+    }
+
+    fn cold_pages(&mut self) -> Option<&mut pages::ColdPages> {
+        self.pages.as_mut()
     }
 }
 
@@ -214,7 +222,38 @@ pub(super) struct State<O: ?Sized> {
 /// The [`State`] of a writer with any type of sink. Its methods encode the data.
 pub(super) type Encoder<'s> = State<dyn Output + 's>;
 
+impl<O> State<O> {
+    fn new(output: O, options: WriteOptions) -> Self {
+        Self {
+            buffer: Vec::new(),
+            crc: (options.checksum == WriteChecksum::On).then(Crc64::new),
+            long_texts: match options.compression {
+                Compression::On => LongTexts::Compressed(Compressor::new()),
+                Compression::Off => LongTexts::Plain,
+            },
+            packed: Vec::new(),
+            blob: Vec::new(),
+            flushed: 0,
+            format: Format::Redis7,
+            expired: Expired::Included,
+            hidden_until: 0,
+            pending_ids: Vec::new(),
+            serves_clients: false,
+            output,
+        }
+    }
+}
+
 impl<O: ?Sized> State<O> {
+    fn memory(&self) -> usize {
+        let long_texts = match &self.long_texts {
+            LongTexts::Plain => 0,
+            LongTexts::Compressed(_) => Compressor::MEMORY_BYTES,
+            LongTexts::Noted(notes) => notes.capacity() * size_of::<LongText>(),
+        };
+        self.buffer.capacity() + self.packed.capacity() + self.blob.capacity() + long_texts
+    }
+
     fn written(&self) -> u64 {
         self.flushed + self.buffer.len() as u64
     }
@@ -231,23 +270,12 @@ type WriteResult<S> = Result<(), <S as Sink>::Error>;
 impl<S: Sink> Writer<S> {
     /// A writer that sends its data to `sink`.
     pub fn new(sink: S, options: WriteOptions) -> Self {
-        Self(State {
-            buffer: Vec::new(),
-            crc: (options.checksum == WriteChecksum::On).then(Crc64::new),
-            long_texts: match options.compression {
-                Compression::On => LongTexts::Compressed(Compressor::new()),
-                Compression::Off => LongTexts::Plain,
-            },
-            packed: Vec::new(),
-            blob: Vec::new(),
-            flushed: 0,
-            format: Format::Redis7,
-            expired: Expired::Included,
-            hidden_until: 0,
-            pending_ids: Vec::new(),
-            serves_clients: false,
-            output: CheckedSink { sink, error: None },
-        })
+        let output = CheckedSink {
+            sink,
+            error: None,
+            pages: None,
+        };
+        Self(State::new(output, options))
     }
 
     pub(super) fn encoder(&mut self) -> &mut Encoder<'_> {
@@ -280,12 +308,7 @@ impl<S: Sink> Writer<S> {
     /// The bytes of memory in the writer's buffers, without the sink.
     #[must_use]
     pub fn memory(&self) -> usize {
-        let long_texts = match &self.0.long_texts {
-            LongTexts::Plain => 0,
-            LongTexts::Compressed(_) => Compressor::MEMORY_BYTES,
-            LongTexts::Noted(notes) => notes.capacity() * size_of::<LongText>(),
-        };
-        self.0.buffer.capacity() + self.0.packed.capacity() + self.0.blob.capacity() + long_texts
+        self.0.memory()
     }
 
     /// The sink.

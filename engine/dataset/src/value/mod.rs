@@ -28,7 +28,7 @@ use dovetail_memory::intset::{self, Intset};
 pub use dovetail_memory::listpack::Item;
 use dovetail_memory::listpack::{Listpack, foreign};
 use dovetail_memory::{Body, EntryRef, INNER_TAGS, NewBody, RankTree, heap_bytes};
-use dovetail_seam::value_type::{ModuleValue, TypeName, ValueType};
+use dovetail_seam::value_type::{ModuleValue, PageReader, Pageable, TypeName, ValueType};
 use expiring::{is_expiring_tag, packed, tag_for};
 use list::List;
 pub use rebuild::commands_of;
@@ -235,6 +235,32 @@ impl Value {
     #[must_use]
     pub fn is_long(&self) -> bool {
         ask!(self, value => value.is_long())
+    }
+
+    /// The value as one that can move to the cold store in pages.
+    #[must_use]
+    #[inline]
+    pub fn pageable(&self) -> Option<&dyn Pageable> {
+        ask!(self, value => value.pageable())
+    }
+
+    /// Like [`Self::pageable`].
+    pub fn pageable_mut(&mut self) -> Option<&mut dyn Pageable> {
+        ask!(self, value => value.pageable_mut())
+    }
+
+    /// Whether some elements are only in the cold store.
+    #[must_use]
+    #[inline]
+    pub fn has_cold_pages(&self) -> bool {
+        self.pageable().is_some_and(Pageable::has_cold_pages)
+    }
+
+    /// Asks `from` for all cold pages.
+    pub fn page_in(&mut self, from: &mut dyn PageReader) {
+        if let Some(value) = self.pageable_mut() {
+            value.page_in(from);
+        }
     }
 
     /// The hash of a field or member, for [`Self::prefetch_element`]; `None` for types without a hash table.

@@ -11,6 +11,8 @@ use dovetail_seam::value_type::Position;
 pub enum PartStart {
     /// At this byte of a string, node of a list, bucket of a hash or a set, or member of a sorted set.
     Element(usize),
+    /// At the first cold page of a hash or a set from this position on.
+    Page(u64),
     /// Inside a stream.
     Stream(StreamPart),
     /// Inside a module value.
@@ -45,7 +47,7 @@ impl PartStart {
     pub(crate) fn element(self) -> usize {
         match self {
             Self::Element(number) => number,
-            Self::Stream(_) | Self::Module(_) => {
+            Self::Page(_) | Self::Stream(_) | Self::Module(_) => {
                 debug_assert!(false, "{self:?} is no index");
                 0
             }
@@ -55,7 +57,9 @@ impl PartStart {
     /// Converts this position to a position in a stream. `Element` becomes the beginning of the stream.
     pub(crate) const fn in_stream(self) -> StreamPart {
         match self {
-            Self::Element(_) | Self::Module(_) => StreamPart::Entries(StreamId::MIN),
+            Self::Element(_) | Self::Page(_) | Self::Module(_) => {
+                StreamPart::Entries(StreamId::MIN)
+            }
             Self::Stream(position) => position,
         }
     }
@@ -63,7 +67,7 @@ impl PartStart {
     /// This position as a position in a module value. `Element` means the beginning of the value.
     pub(crate) const fn in_module(self) -> Position {
         match self {
-            Self::Element(_) | Self::Stream(_) => Position::START,
+            Self::Element(_) | Self::Page(_) | Self::Stream(_) => Position::START,
             Self::Module(position) => position,
         }
     }

@@ -207,7 +207,7 @@ pub fn commands_from(
     }
     let from = match start {
         PartStart::Element(number) => number,
-        PartStart::Stream(_) | PartStart::Module(_) => 0,
+        PartStart::Page(_) | PartStart::Stream(_) | PartStart::Module(_) => 0,
     };
     let (next, end) = match entry.body() {
         Body::Object(Value::Stream(stream)) => {

@@ -107,6 +107,8 @@ pub enum InvalidValue {
     StreamProducer,
     /// The expire time of a field or member exceeds the maximum.
     ExpireTime,
+    /// A part of the value that was moved to the cold store cannot be read back.
+    Page,
 }
 
 impl From<Unreadable> for InvalidValue {

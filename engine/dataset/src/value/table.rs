@@ -1,8 +1,11 @@
 //! The hash table of large hashes and sets.
 //!
-//! Not here: the expire times of its elements (`expire_times`).
+//! Not here: the expire times of its elements (`expire_times`), and its pages in the cold store (`pages`).
 
 mod expire_times;
+mod pages;
+
+pub(crate) use pages::{SortedRuns, elements_of_page};
 
 use super::sampling::{Random, SelectionSampler};
 use super::{Item, Kind, with_text};
@@ -10,7 +13,8 @@ use ahash::RandomState;
 use dovetail_base::map::Set;
 use dovetail_memory::listpack::Listpack;
 use dovetail_memory::{Inserted, PackedTable, RankTree, Shape, heap_bytes};
-use dovetail_seam::value_type::ValueType;
+use dovetail_seam::value_type::{Pageable, ValueType};
+use pages::Pages;
 use std::ops::Range;
 
 /// [`Table::sample_distinct`] makes one pass over all fields if at least 1/`DRAWS_PER_PASS` of them are wanted.
@@ -29,6 +33,8 @@ pub struct Table {
     hasher: RandomState,
     /// The elements with a TTL, ordered by expire time. `None` if there are none.
     expire_times: Option<Box<RankTree>>,
+    /// `None` unless elements have been in the cold store.
+    pages: Option<Box<Pages>>,
 }
 
 impl Table {
@@ -41,6 +47,7 @@ impl Table {
             }),
             hasher: hasher.clone(),
             expire_times: None,
+            pages: None,
         })
     }
 
@@ -61,13 +68,13 @@ impl Table {
     #[must_use]
     #[inline]
     pub fn len(&self) -> usize {
-        self.fields.len()
+        self.fields.len() + self.pages.as_ref().map_or(0, |it| it.cold_elements)
     }
 
     /// Whether the table is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.fields.is_empty()
+        self.len() == 0
     }
 
     /// A histogram of the hash table: item `n` is the number of buckets with `n` fields.
@@ -80,14 +87,39 @@ impl Table {
     #[must_use]
     #[inline]
     pub fn get(&self, field: &[u8]) -> Option<&[u8]> {
-        self.fields.get(self.hasher.hash_one(field), field)
+        let hash = self.hash(field);
+        let value = self.fields.get(hash, field);
+        if value.is_none() {
+            self.expect_hot(hash);
+        }
+        value
+    }
+
+    /// Makes sure that an element which is not in memory does not exist.
+    #[inline]
+    fn expect_hot(&self, hash: u64) {
+        if let Some(pages) = &self.pages {
+            pages.expect_hot(hash);
+        }
+    }
+
+    /// The table, for work on all its elements.
+    #[inline]
+    fn whole(&self) -> &PackedTable {
+        assert!(!self.has_cold_pages(), "the command needs all pages");
+        &self.fields
     }
 
     /// Whether the table has `member`.
     #[must_use]
     #[inline]
     pub fn contains(&self, member: &[u8]) -> bool {
-        self.fields.contains(self.hasher.hash_one(member), member)
+        let hash = self.hash(member);
+        let is_there = self.fields.contains(hash, member);
+        if !is_there {
+            self.expect_hot(hash);
+        }
+        is_there
     }
 
     /// The hash of `field`, for [`Self::prefetch`].
@@ -112,6 +144,9 @@ impl Table {
             self.fields.shape() == Shape::Pairs || value.is_empty(),
             "the value of a member would be lost"
         );
+        if self.pages.is_some() {
+            return self.insert_paged(field, value);
+        }
         let hasher = &self.hasher;
         let rehash = |field: &[u8]| hasher.hash_one(field);
         self.fields.insert(rehash(field), field, value, &rehash) == Inserted::New
@@ -123,18 +158,24 @@ impl Table {
         if self.expire_times.is_some() {
             self.forget_expire_time(field);
         }
+        if self.pages.is_some() {
+            return self.remove_paged(field);
+        }
         self.fields.remove(self.hasher.hash_one(field), field)
     }
 
     /// Visits the fields of one scan step with their values. Returns the next cursor, 0 at the end. A field
     /// that exists during the whole scan is visited at least once.
     pub fn scan(&self, cursor: u64, visit: &mut dyn FnMut(&[u8], &[u8])) -> u64 {
-        self.fields.scan(cursor, visit)
+        match &self.pages {
+            Some(pages) if pages.cold_elements > 0 => self.scan_paged(pages, cursor, visit),
+            _ => self.fields.scan(cursor, visit),
+        }
     }
 
     /// A random field with its value; all fields have the same chance. `None` if the table is empty.
     pub fn sample(&self, random: Random<'_>) -> Option<(&[u8], &[u8])> {
-        self.fields.sample(random)
+        self.whole().sample(random)
     }
 
     /// Visits `wanted` different random fields with their values. All fields have the same chance.
@@ -173,7 +214,7 @@ impl Table {
 
     /// All fields with their values.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        self.fields.iter()
+        self.whole().iter()
     }
 
     /// The number of buckets, for [`Self::part`].
@@ -184,6 +225,11 @@ impl Table {
 
     /// The fields in these buckets with their values. Fields stay in their buckets while the table does not change.
     pub fn part(&self, buckets: Range<usize>) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.whole().part(buckets)
+    }
+
+    /// Like [`Self::part`], without the elements of cold pages.
+    pub(crate) fn hot_part(&self, buckets: Range<usize>) -> impl Iterator<Item = (&[u8], &[u8])> {
         self.fields.part(buckets)
     }
 }
@@ -192,7 +238,8 @@ impl ValueType for Table {
     fn memory(&self) -> usize {
         let tree = self.expire_times.as_ref();
         let expire_times = tree.map_or(0, |tree| tree.memory() + heap_bytes(size_of::<RankTree>()));
-        heap_bytes(size_of::<Self>()) + self.fields.memory() + expire_times
+        let pages = self.pages.as_deref().map_or(0, Pages::memory);
+        heap_bytes(size_of::<Self>()) + self.fields.memory() + expire_times + pages
     }
 
     fn drain(&mut self, budget: &mut u32) {
@@ -203,19 +250,31 @@ impl ValueType for Table {
             }
             self.expire_times = None;
         }
+        if let Some(pages) = &mut self.pages {
+            pages.drain(budget);
+        }
         self.fields.drain(budget);
     }
 
     fn check(&self) {
         self.fields.check(&|field| self.hash(field));
         self.check_expire_times();
+        self.check_pages();
     }
 
     fn free_effort(&self) -> usize {
-        self.len()
+        self.fields.len() + self.pages.as_deref().map_or(0, Pages::len)
     }
 
     fn elements(&self) -> Option<usize> {
         Some(self.len())
+    }
+
+    fn pageable(&self) -> Option<&dyn Pageable> {
+        Some(self)
+    }
+
+    fn pageable_mut(&mut self) -> Option<&mut dyn Pageable> {
+        Some(self)
     }
 }

@@ -213,6 +213,28 @@ impl PackedTable {
 
     /// Removes `field`; returns whether it existed.
     pub fn remove(&mut self, hash: u64, field: &[u8]) -> bool {
+        let was_there = self.take(hash, field);
+        if was_there && self.table.is_sparse() {
+            self.shrink();
+        }
+        was_there
+    }
+
+    /// Adds or removes a bucket, if a table of `len` fields would. Returns whether it has. For an owner that keeps some of the fields
+    /// elsewhere for a time.
+    pub fn fit(&mut self, len: usize, rehash: Rehash<'_>) -> bool {
+        let buckets = self.buckets();
+        if self.table.is_full_with(len) {
+            self.grow(rehash);
+        } else if self.table.is_sparse_with(len) {
+            self.shrink();
+        }
+        self.buckets() != buckets
+    }
+
+    /// Like [`Self::remove`], but keeps all buckets.
+    #[inline]
+    pub fn take(&mut self, hash: u64, field: &[u8]) -> bool {
         let address = self.table.address(hash);
         let Ok(element) = self.find(self.table.at(address), hash, field) else {
             return false;
@@ -223,9 +245,6 @@ impl PackedTable {
         block.splice(element.start, element.end(), 0);
         self.block_bytes += heap_bytes(block.bytes().len());
         self.table.removed(fill(self.shape));
-        if self.table.is_sparse() {
-            self.shrink();
-        }
         true
     }
 

@@ -84,6 +84,17 @@ impl Leaf {
         self.len as usize
     }
 
+    /// Whether the members are kept elsewhere; see the module `cold`.
+    #[inline]
+    pub(super) const fn is_cold(&self) -> bool {
+        self.len > 0 && self.used == 0
+    }
+
+    /// Makes this leaf cold. The caller must free its long strings.
+    pub(super) fn free_block(&mut self) {
+        (self.block, self.used) = (Box::default(), 0);
+    }
+
     /// Heap bytes of the block.
     pub(super) const fn bytes(&self) -> usize {
         self.block.len()
@@ -235,6 +246,7 @@ impl Leaf {
         /// A multiplication by this moves the lowest bits of all bytes into the highest byte.
         const GATHER: u64 = 0x0102_0408_1020_4080;
         let Some(tags) = self.block.first_chunk::<LEAF_MAX>() else {
+            assert!(!self.is_cold(), "this leaf is cold");
             return 0;
         };
         let mut bits = 0;
@@ -334,7 +346,7 @@ impl Leaf {
         self.len += 1;
     }
 
-    /// Gives an empty leaf its `members`, which are in order, and their `tags`.
+    /// Gives an empty or cold leaf its `members`, which are in order, and their `tags`.
     #[expect(
         clippy::cast_possible_truncation,
         reason = "inline lengths and the number of members fit a byte"
@@ -346,7 +358,7 @@ impl Leaf {
         longs: &mut LongStrings,
     ) {
         debug_assert!(
-            self.len == 0 && members.len() <= LEAF_MAX,
+            self.used == 0 && members.len() <= LEAF_MAX,
             "the leaf has room"
         );
         let size_of = |member: &[u8]| {

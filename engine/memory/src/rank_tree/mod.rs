@@ -12,6 +12,7 @@
 //! removal rewrites one leaf. It moves at most half a leaf to another one, and then updates the index for the
 //! moved members.
 
+mod cold;
 mod index;
 mod inner;
 mod iter;
@@ -20,6 +21,8 @@ mod rebalance;
 #[cfg(test)]
 mod tests;
 mod tree;
+
+pub use cold::LeafRef;
 
 use std::ops::Range;
 
@@ -358,8 +361,10 @@ impl RankTree {
     /// The members from `rank` back to the first, with their scores. Starts with the last member if `rank` is
     /// too large.
     pub fn rev_iter_from(&self, rank: usize) -> impl Iterator<Item = (&[u8], f64)> {
-        let end = rank.saturating_add(1).min(self.len());
-        iter::Backward::new(&self.tree, self.tree.ranked(end))
+        // Not the position of the next member: its leaf may be cold.
+        let mut spot = self.tree.ranked(rank.min(self.len().saturating_sub(1)));
+        spot.at += usize::from(!self.is_empty());
+        iter::Backward::new(&self.tree, spot)
     }
 
     /// The number of leading members for which the predicate `holds` is true. Once it is false for a member, it must
@@ -420,6 +425,10 @@ impl RankTree {
         assert_eq!(self.index.len(), self.len(), "a slot for each member");
         let mut slots = 0;
         for (id, leaf) in self.tree.leaves.iter() {
+            if leaf.is_cold() {
+                slots += leaf.len();
+                continue;
+            }
             for at in 0..leaf.len() {
                 let hash = rehash(leaf.member(at, &self.tree.longs));
                 assert_eq!(leaf.tag(at), tag(hash), "the byte of the hash");
@@ -433,6 +442,9 @@ impl RankTree {
         assert_eq!(slots, self.len(), "number of members");
         self.index.check(|bits, id| {
             let leaf = self.tree.leaf(id);
+            if leaf.is_cold() {
+                return true;
+            }
             let mut members = leaf
                 .tagged(tag(bits))
                 .map(|at| leaf.member(at, &self.tree.longs));

@@ -62,7 +62,7 @@ impl Tree {
                 self.unlink(id);
                 return None;
             }
-            1..LEAF_MIN => {}
+            1..LEAF_MIN if self.cold_leaves == 0 => {}
             _ => return None,
         }
         let parent = leaf.parent;
@@ -277,7 +277,9 @@ impl Tree {
         for ((&id, next), prev) in leaves.iter().zip(nexts).zip(prevs) {
             let leaf = self.leaf(id);
             assert_eq!((leaf.next, leaf.prev), (next, prev), "the links of a leaf");
-            leaf.check(&self.longs);
+            if !leaf.is_cold() {
+                leaf.check(&self.longs);
+            }
             assert!(leaf.len() <= LEAF_MAX && (leaf.len() > 0 || self.len == 0));
         }
         let long = |leaf: &Leaf| {
@@ -285,7 +287,9 @@ impl Tree {
                 .filter(|&at| leaf.long_string(at).is_some())
                 .count()
         };
-        let longs = self.leaves.iter().map(|(_, leaf)| long(leaf));
+        let hot = || self.leaves.iter().filter(|(_, leaf)| !leaf.is_cold());
+        assert_eq!(leaves.len() - hot().count(), self.cold_leaves);
+        let longs = hot().map(|(_, leaf)| long(leaf));
         assert_eq!(
             longs.sum::<usize>(),
             self.longs.len(),
@@ -336,7 +340,8 @@ impl Tree {
                 .iter()
                 .map(|&leaf| self.leaf(leaf).len() as u64);
             assert_eq!(below.sum::<u64>(), count, "the count of a child");
-            if at > 0 {
+            let is_hot = |at: usize| !self.leaf(leaves[at]).is_cold();
+            if at > 0 && is_hot(before - 1) && is_hot(before) {
                 let left = self.leaf(leaves[before - 1]);
                 let right = self.leaf(leaves[before]);
                 let left = left.pair(left.len() - 1, &self.longs);

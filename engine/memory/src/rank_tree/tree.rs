@@ -59,6 +59,7 @@ pub(super) struct Tree {
     pub(super) len: usize,
     pub(super) block_bytes: usize,
     pub(super) inner_bytes: usize,
+    pub(super) cold_leaves: usize,
 }
 
 impl Tree {
@@ -73,6 +74,7 @@ impl Tree {
             len: 0,
             block_bytes: 0,
             inner_bytes: 0,
+            cold_leaves: 0,
         };
         tree.root = tree.inners.add(InnerNode::new(NONE, 0));
         tree.first = tree.leaves.add(Leaf::new(tree.root));
@@ -108,7 +110,7 @@ impl Tree {
 
     /// Goes from the root to a leaf. `choose` returns the position of the child in each inner node.
     #[inline]
-    fn descend(&self, mut choose: impl FnMut(&InnerNode) -> usize) -> u32 {
+    pub(super) fn descend(&self, mut choose: impl FnMut(&InnerNode) -> usize) -> u32 {
         let mut inner = self.inners.get(self.root);
         loop {
             let child = inner.children()[choose(inner)];

@@ -62,6 +62,31 @@ impl<T> Store<T> {
         entry.rewrite(&old, &new, tag, |record| record.write_stub(&new, stub))
     }
 
+    /// The object of the record with this hash and key, or else of the movable one at `locator`, so that parts of it can leave memory
+    /// or come back. That is no change: the record keeps its copy, and a capture gets it in either state.
+    pub fn object_to_page(
+        &mut self,
+        locator: Locator,
+        key: Option<(u64, &[u8])>,
+    ) -> Option<&mut T> {
+        self.captures.before_spill(&self.table, locator);
+        let (segment, pos) = match key {
+            Some((hash, key)) => {
+                self.table.note_unchecked(|| locator);
+                self.table.search(Probe::new(hash), key)?
+            }
+            None => {
+                let (segment, pos) = self.table.find_pos(locator, Among::Movable)?;
+                (NonNull::from(segment), pos)
+            }
+        };
+        // SAFETY: the search just found the item there.
+        let entry = unsafe { EntryMut::with_copy(self, segment, pos) };
+        let mut object = entry.object_pointer()?;
+        // SAFETY: the record owns the box, and the result borrows the store exclusively.
+        Some(unsafe { object.as_mut() })
+    }
+
     /// Gives the cold record of `key` its body back, and keeps `handle` as that of a copy. Returns false and does
     /// nothing unless the record is cold and has this handle.
     pub fn make_hot(

@@ -124,6 +124,11 @@ pub trait ItemWriter {
     /// Whether this part of the value is large enough, so that `save` should return.
     fn is_full(&self) -> bool;
 
+    /// The bytes of a cold page of the value. `None` if they cannot be read: the snapshot fails then, whatever else is written.
+    fn read_page(&mut self, _page: &super::Page) -> Option<Vec<u8>> {
+        unreachable!("only snapshots save a value that has cold pages")
+    }
+
     /// Writes an integer.
     fn unsigned(&mut self, number: u64) {
         self.any_item(&ModuleItem::Unsigned(number));

@@ -15,9 +15,11 @@
 
 mod id;
 mod items;
+mod pages;
 
 pub use id::{ModuleId, TypeName};
 pub use items::{Damaged, ItemReader, ItemWriter, ModuleItem, collect_items};
+pub use pages::{Page, PageInfo, PageReader, PageWriter, Pageable};
 
 use bytes::Bytes;
 use dovetail_memory::heap_bytes;
@@ -82,6 +84,16 @@ pub trait ValueType: Debug + Send {
 
     /// The number of elements, for a collection whose key is removed with its last element; `None` for other values.
     fn elements(&self) -> Option<usize> {
+        None
+    }
+
+    /// The value as one that can move to the cold store in pages. Other values move as a whole.
+    fn pageable(&self) -> Option<&dyn Pageable> {
+        None
+    }
+
+    /// Like [`Self::pageable`].
+    fn pageable_mut(&mut self) -> Option<&mut dyn Pageable> {
         None
     }
 

@@ -50,6 +50,7 @@ pub(super) fn quicklist(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
                 let pack = lzf::decompress(bytes, len).map(Cow::Owned);
                 ("compressed", bytes.len(), pack)
             }
+            StoredNode::Cold { .. } => unreachable!("the list was made hot"),
         };
         let pack = pack.as_deref().map(Listpack::new);
         let elements = pack.map_or(1, Listpack::len);

@@ -63,6 +63,7 @@ fn describe_nodes(ctx: &ServerCtx<'_>, list: &List) -> String {
         StoredNode::Listpack(pack) => pack.len() + FILE_EXTRA_BYTES,
         StoredNode::Plain(element) => element.len(),
         StoredNode::Compressed { len, .. } => len + FILE_EXTRA_BYTES,
+        StoredNode::Cold { .. } => unreachable!("the list was made hot"),
     });
     format!(
         " ql_nodes:{} ql_avg_node:{:.2} ql_listpack_max:{} ql_compressed:{} ql_uncompressed_size:{}",

@@ -22,6 +22,7 @@ use dovetail_aof::write;
 use dovetail_base::{DbIndex, Micros};
 use dovetail_cluster::{ClusterView, NodeId, SlotSet};
 use dovetail_command::key_commands::{StringBatch, write_key_part};
+use dovetail_dataset::keyspace::cold::paged_value;
 use dovetail_dataset::keyspace::{Entry, Keyspace};
 use dovetail_dataset::value::module::linked_keys;
 use dovetail_dataset::value::parts::PartStart;
@@ -531,7 +532,8 @@ fn copy_keys_at(keyspace: &Keyspace, export: &mut Export, place: Place, most: us
     let db = keyspace.peek_db(place.db);
     let mut strings = StringBatch::default();
     let cursor = db.scan_slot(place.slot, place.cursor, KEYS_PER_STEP, &mut |entry| {
-        if entry.is_cold() || export.queue.len() + strings.bytes() >= most {
+        let is_hot = !entry.is_cold() && paged_value(entry).is_none();
+        if !is_hot || export.queue.len() + strings.bytes() >= most {
             fetch_soon(keyspace, place.db, entry.key());
             let key = entry.key().to_vec();
             export.transfer.send_later((place.db, key));

@@ -236,7 +236,9 @@ impl Loader {
     /// Begins to load the primary's snapshot while it is received, beside the old dataset. Returns false if
     /// that is not possible.
     pub(crate) fn begin_async_loading(&mut self, server: &mut ServerState, len: u64) -> bool {
-        let Some(reader) = rdb::PushReader::new(receiving_options(server)) else {
+        let Some(reader) =
+            rdb::PushReader::paging_to(server.keyspace.tier(), receiving_options(server))
+        else {
             return false;
         };
         debug_assert!(
@@ -427,7 +429,7 @@ fn open_part(server: &mut ServerState, loading: &mut Loading) -> LoadResult<()> 
         FileRole::Base => source.begins_with_snapshot()?,
     };
     loading.reading = Some(if is_snapshot {
-        OpenPart::Snapshot(SnapshotPart::new(source, rules(server)))
+        OpenPart::Snapshot(SnapshotPart::new(source, rules(server), &server.keyspace))
     } else {
         OpenPart::Log(Box::new(AofPart::new(server, part, source, 0, &[])))
     });

@@ -81,7 +81,11 @@ pub(super) fn begin_first_load(server: &mut ServerState, stored: Vec<StoredFile>
     };
     match source {
         Ok(source) => {
-            let part = SnapshotPart::new(source.starting_at(found.snapshot_at), options);
+            let part = SnapshotPart::new(
+                source.starting_at(found.snapshot_at),
+                options,
+                &server.keyspace,
+            );
             loading.reading = Some(OpenPart::Snapshot(part));
             loading
         }

@@ -15,7 +15,7 @@ use dovetail_base::number::parse_u64;
 use dovetail_base::{DbIndex, Now};
 use dovetail_cluster::{NodeId, OpenSlot};
 use dovetail_command::module::CachePart;
-use dovetail_dataset::keyspace::{Duplicate, Expired, LoadCounts};
+use dovetail_dataset::keyspace::{Duplicate, Expired, Keyspace, LoadCounts};
 use dovetail_dataset::rdb::{Batch, CACHE_FIELD_PREFIX, Event, PushReader, ReadOptions, Reader};
 use dovetail_lua::{Functions, Loader, Scripts};
 use dovetail_quorum::Marker;
@@ -41,9 +41,11 @@ pub(super) struct SnapshotPart {
 
 impl SnapshotPart {
     /// Reads a snapshot from a file.
-    pub(super) fn new(source: FileSource, rules: ReadOptions) -> Self {
+    pub(super) fn new(source: FileSource, rules: ReadOptions, keyspace: &Keyspace) -> Self {
         Self {
-            reader: SnapshotReader::File(Box::new(Reader::new(source, rules))),
+            reader: SnapshotReader::File(Box::new(
+                Reader::new(source, rules).paging_to(keyspace.tier()),
+            )),
             db: DbIndex(0),
         }
     }

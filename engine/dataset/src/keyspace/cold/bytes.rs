@@ -71,7 +71,12 @@ enum DecodedBody<'b> {
     Restored(Restored),
 }
 
-impl Decoded<'_> {
+impl<'b> Decoded<'b> {
+    pub(super) const fn plain(key: &'b [u8], tag: u8, body: NewBody<'b, Value>) -> Self {
+        let body = DecodedBody::Plain(tag, body);
+        Self { key, body }
+    }
+
     /// Calls `put` with the tag and the body of a record for the value.
     pub(super) fn put<R>(self, put: impl FnOnce(u8, NewBody<'_, Value>) -> R) -> R {
         match self.body {

@@ -13,6 +13,7 @@ use dovetail_memory::Store;
 use dovetail_seam::cold::{ColdError, ColdResult, Handle};
 use std::collections::VecDeque;
 use std::collections::hash_map::Entry as MapEntry;
+use std::rc::Rc;
 
 /// A share is `maxmemory` divided by this, but has at least so many bytes.
 const SHARES: u64 = 16;
@@ -31,9 +32,9 @@ impl Share {
     }
 
     fn take_bytes(&mut self, tier: &Tier, bytes: u64) -> bool {
-        let limit = tier.maxmemory.get();
-        let most = (limit / SHARES).max(SHARE_BYTES_MIN);
-        let fits = limit == 0 || self.bytes == 0 || self.bytes + bytes <= most;
+        let fits = tier.maxmemory.get() == 0
+            || self.bytes == 0
+            || self.bytes + bytes <= tier.share_bytes();
         if fits {
             self.bytes += bytes;
         }
@@ -62,9 +63,24 @@ pub(super) struct Read {
     others: Vec<ConnId>,
     /// Set if no record has the handle any longer, so the value must be removed after the read.
     pub(super) is_dropped: bool,
+    /// The bytes are a page, and go into the cache.
+    is_page: bool,
 }
 
 impl Tier {
+    fn share_bytes(&self) -> u64 {
+        (self.maxmemory.get() / SHARES).max(SHARE_BYTES_MIN)
+    }
+
+    /// Like [`Self::start_fetch`], for a page.
+    pub(super) fn start_page_read(&self, handle: Handle) -> bool {
+        let has_started = self.start_fetch(DbIndex(0), handle);
+        if let Some(read) = self.reads.borrow_mut().get_mut(&handle) {
+            read.is_page = true;
+        }
+        has_started
+    }
+
     /// Begins to fetch the cold value with `handle` for a key in `db`, unless that has begun already. Returns whether
     /// it has begun a read.
     pub fn start_fetch(&self, db: DbIndex, handle: Handle) -> bool {
@@ -88,11 +104,13 @@ impl Tier {
 
     /// Like [`Self::start_fetch`], for a value that nothing waits for yet. It does nothing if the read would be queued.
     pub fn fetch_ahead(&self, db: DbIndex, handle: Handle) -> bool {
+        self.has_room_to_read(handle) && self.start_fetch(db, handle)
+    }
+
+    pub(super) fn has_room_to_read(&self, handle: Handle) -> bool {
         let queue = self.read_queue.borrow();
         let mut running = queue.running;
-        let has_room = queue.waiting.is_empty() && running.take(self, handle);
-        drop(queue);
-        has_room && self.start_fetch(db, handle)
+        queue.waiting.is_empty() && running.take(self, handle)
     }
 
     fn start_queued_reads(&self) {
@@ -158,13 +176,20 @@ impl Tiering<'_> {
             if read.is_dropped {
                 return tier.dropped.borrow_mut().push(handle.0);
             }
-            match stored.and_then(|stored| tier.decode(stored)) {
-                // After SWAPDB the key is in another database. Its clients then ask for it again.
-                Ok(value) => drop(install(keyspace, tier, read.db, handle, value)),
-                Err(error) => {
-                    tier.stats.borrow_mut().read_errors += 1;
-                    failures.push((handle, error));
+            let taken = stored.and_then(|stored| {
+                if read.is_page {
+                    tier.paging
+                        .borrow_mut()
+                        .on_read(handle, stored, tier.share_bytes());
+                } else {
+                    // After SWAPDB the key is in another database. Its clients then ask for it again.
+                    install(keyspace, tier, read.db, handle, tier.decode(stored)?);
                 }
+                Ok(())
+            });
+            if let Err(error) = taken {
+                tier.stats.borrow_mut().read_errors += 1;
+                failures.push((handle, error));
             }
         });
         tier.start_queued_reads();
@@ -175,6 +200,10 @@ impl Tiering<'_> {
     /// # Errors
     /// When the value cannot be read. It stays cold.
     pub fn fetch_now(&mut self, db: DbIndex, key: &Key<'_>) -> ColdResult<()> {
+        let tier = Rc::clone(&self.tier);
+        if let Some(value) = self.paged_value(db, key) {
+            return tier.page_in_now(value);
+        }
         let keyspace = &mut *self.keyspace;
         let tier = &*self.tier;
         let entry = keyspace.peek_db(db).store().find(key.hash, key.bytes);

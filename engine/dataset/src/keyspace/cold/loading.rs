@@ -5,7 +5,7 @@
 //! removes the values that are left. `docs/formats/resume.md` has the format.
 //! Invariant: whatever the bytes are, no two records get the same handle, and none gets a handle that the store lacks.
 
-use super::spill::spill_at;
+use super::spill::spill_wholly;
 use super::{Spilled, Tier, Tiering};
 use crate::keyspace::{Entry, Expired, LoadCounts};
 use crate::rdb::Usage;
@@ -58,14 +58,14 @@ impl HandleSet {
         self.0.iter().map(|byte| u64::from(byte.count_ones())).sum()
     }
 
-    fn insert(&mut self, handle: u32) {
+    pub(super) fn insert(&mut self, handle: u32) {
         let at = handle as usize / 8;
         self.0.resize(self.0.len().max(at + 1), 0);
         self.0[at] |= 1 << (handle % 8);
     }
 
     /// Removes `handle`, and returns whether it was in the set.
-    fn take(&mut self, handle: u32) -> bool {
+    pub(super) fn take(&mut self, handle: u32) -> bool {
         let bit = 1 << (handle % 8);
         let byte = self.0.get_mut(handle as usize / 8);
         byte.is_some_and(|byte| std::mem::replace(byte, *byte & !bit) & bit != 0)
@@ -141,7 +141,7 @@ impl Tiering<'_> {
     pub fn spill_loaded(&mut self, db: DbIndex, hash: u64) -> Spilled {
         let locator = Store::<Value>::locator(hash);
         let db = self.keyspace.load_target(db);
-        spill_at(&self.tier, db, locator, &|_| false)
+        spill_wholly(&self.tier, db, locator)
     }
 
     /// The handles of all values in the store, including those that wait for their removal. Frees flushed databases
@@ -151,7 +151,7 @@ impl Tiering<'_> {
     /// When the store has another number of values.
     pub fn stored_handles(&mut self) -> ColdResult<HandleSet> {
         while self.keyspace.free_some(u32::MAX) {}
-        let mut handles = HandleSet::default();
+        let mut handles = self.tier.paging.borrow().handles.clone();
         for db in self.keyspace.dbs.iter().chain(&self.keyspace.async_load) {
             let Ok(()) = db.store().each_in_memory_order(&mut |entry| {
                 if let Some(handle) = entry.stub().map(|stub| stub.handle).or(entry.copy()) {

@@ -3,7 +3,8 @@
 //! To *spill* a value is to move it to the store, which makes it *cold*. To *fetch* it is to make it *hot* again. A
 //! fetched value keeps its *copy* in the store until it changes, so spilling it again writes nothing.
 //! Shape: [`Tier`] owns the store. `spill` and `fetch` change the records, `snapshot` shows the cold values to a
-//! snapshot, `retained` counts those that only a snapshot needs, and `bytes` is the form of a value in the store.
+//! snapshot, `retained` counts those that only a snapshot needs, and `bytes` is the form of a value in the store. A large collection moves in
+//! `pages` instead, and a snapshot writes a `frozen` copy of it.
 //! Invariants: 1. spilling and fetching are not changes: no client, AOF or replica learns of them. 2. a value stays
 //! in the store while a record has its handle, while it is being read, and while a snapshot runs. 3. nothing reads
 //! the body of a cold record: callers fetch it first, or use [`Tier::with_value`].
@@ -11,13 +12,18 @@
 
 mod bytes;
 mod fetch;
+mod frozen;
 mod loading;
+mod pages;
 mod retained;
 mod snapshot;
 mod spill;
 
 pub use fetch::Share;
+pub use frozen::FrozenValue;
 pub use loading::{ColdKeyError, HandleSet, pack_cold_key};
+pub(crate) use pages::PageSpill;
+pub use pages::{PageFetch, ReadMode, paged_value};
 pub use snapshot::ColdSnapshot;
 pub use spill::Spilled;
 pub(super) use spill::may_spill;
@@ -32,6 +38,7 @@ use dovetail_config::Config;
 use dovetail_memory::{Dropped, HeapPages, Locator, Lookup, Store};
 use dovetail_seam::cold::{ColdError, ColdResult, ColdSizes, ColdStore, Handle};
 use fetch::{Read, ReadQueue};
+use pages::Paging;
 use retained::Retained;
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::VecDeque;
@@ -80,6 +87,7 @@ pub struct Tier {
     /// The reads that have begun and have not been taken.
     reads: RefCell<Map<Handle, Read>>,
     read_queue: RefCell<ReadQueue>,
+    paging: RefCell<Paging>,
     /// Set while a [`ColdSnapshot`] scans the store.
     is_scanning: Cell<bool>,
     /// Set in a process that was forked for SCRIPT DEBUG; see [`Self::become_debug_child`].
@@ -122,8 +130,7 @@ impl Tier {
         min_bytes: usize,
         limits: Limits,
     ) {
-        let mut scratch = Store::new(Rc::new(HeapPages));
-        scratch.set_context(limits.modules.as_context());
+        let scratch = new_scratch(&limits);
         let tier = Rc::new(Self {
             store: RefCell::new(store),
             min_bytes,
@@ -133,6 +140,7 @@ impl Tier {
             retained: Cell::default(),
             reads: RefCell::new(map(0)),
             read_queue: RefCell::default(),
+            paging: RefCell::new(Paging::new()),
             is_scanning: Cell::default(),
             is_debug_child: Cell::default(),
             is_stuck: Cell::default(),
@@ -163,6 +171,7 @@ impl Tier {
         *self.limits.borrow_mut() = bytes::keeping_large(limits);
         self.maxmemory.set(config.memory.maxmemory.bytes);
         self.max_disk.set(config.tiered.max_disk);
+        self.paging.borrow_mut().configure(&config.tiered);
         self.apply_limit();
     }
 
@@ -206,7 +215,7 @@ impl Tier {
     /// The bytes in the buffers of the store and of the tier, which do not count towards `maxmemory`.
     pub fn buffer_memory(&self) -> usize {
         let scratch = self.scratch.try_borrow().map_or(0, |it| it.total_memory());
-        self.store.borrow().buffer_memory() + scratch
+        self.store.borrow().buffer_memory() + scratch + self.paging.borrow().buffer_memory()
     }
 
     /// Whether a snapshot scans the store. Removed values free no space in it until then.
@@ -227,7 +236,7 @@ impl Tier {
     }
 
     fn is_pinned(&self, hash: u64) -> bool {
-        self.pins.borrow().contains(&hash)
+        self.pins.borrow().contains(&hash) || self.paging.borrow().is_gathering(hash)
     }
 
     /// Undoes one call of [`Self::pin`].
@@ -242,12 +251,22 @@ impl Tier {
     pub fn tick(&self, now: Micros) -> Micros {
         let has_more = self.remove_dropped(REMOVALS_PER_ITERATION);
         let due = self.store().tick(now);
+        let due = due.min(self.paging.borrow_mut().tick(now));
         if has_more { now } else { due }
     }
 
     /// Removes up to `most` values that no record needs from the store, or retains them while a snapshot runs. Returns
     /// whether more are left.
     fn remove_dropped(&self, most: usize) -> bool {
+        let dropped = &self.dropped;
+        let has_more_pages = self
+            .paging
+            .borrow_mut()
+            .take_released(&mut dropped.borrow_mut(), most);
+        self.remove_listed(most) || has_more_pages
+    }
+
+    fn remove_listed(&self, most: usize) -> bool {
         if self.is_scanning() {
             return self.retain_dropped(most);
         }
@@ -278,8 +297,8 @@ impl Tier {
             self.dropped.borrow().len() + reads.values().filter(|it| it.is_dropped).count();
         assert_eq!(
             self.sizes().values,
-            (handles + dropped) as u64,
-            "the values in the store, against the handles of records and the dropped ones"
+            (handles + dropped + self.paging.borrow().count()) as u64,
+            "the values in the store, against the handles of records, the pages and the dropped ones"
         );
     }
 
@@ -293,6 +312,14 @@ impl Tier {
         entry: Entry<'_>,
         with: impl FnOnce(Entry<'_>) -> R,
     ) -> ColdResult<R> {
+        if let Some(value) = paged_value(entry) {
+            let whole = Decoded::plain(
+                entry.key(),
+                entry.tag(),
+                self.whole_copy(value)?.into_body(),
+            );
+            return Ok(self.show(whole, entry.expire_time(), with));
+        }
         let Some(stub) = entry.stub() else {
             return Ok(with(entry));
         };
@@ -303,12 +330,20 @@ impl Tier {
 
     /// Reads and decodes a value while all clients wait, and calls `with` with it.
     fn read_now<R>(&self, handle: Handle, with: impl FnOnce(Decoded<'_>) -> R) -> ColdResult<R> {
+        self.read_bytes_now(handle, |stored| self.decode(stored).map(with))
+    }
+
+    fn read_bytes_now<R>(
+        &self,
+        handle: Handle,
+        with: impl FnOnce(&[u8]) -> ColdResult<R>,
+    ) -> ColdResult<R> {
         if self.is_debug_child.get() {
             return Err(ColdError(NO_READS_IN_CHILD.to_owned()));
         }
         let mut buffer = self.buffer.take();
         let read = self.store().read_now(handle, &mut buffer);
-        let result = read.and_then(|()| self.decode(&buffer)).map(with);
+        let result = read.and_then(|()| with(&buffer));
         let stats = &mut *self.stats.borrow_mut();
         stats.blocking_reads += 1;
         stats.read_errors += u64::from(result.is_err());
@@ -339,6 +374,13 @@ impl Tier {
         drop(entry.remove());
         result
     }
+}
+
+/// A table for records that belong to no database.
+fn new_scratch(limits: &Limits) -> Store<Value> {
+    let mut scratch = Store::new(Rc::new(HeapPages));
+    scratch.set_context(limits.modules.as_context());
+    scratch
 }
 
 /// A keyspace that has a [`Tier`], borrowed for spilling and fetching values.

@@ -5,7 +5,7 @@
 //! Cost: a bit for each cold value; four bytes more where keys are not in database 0, and eight more where they have
 //! TTLs.
 
-use super::Tier;
+use super::{FrozenValue, Tier};
 use crate::keyspace::{Entry, Keyspace};
 use dovetail_base::DbIndex;
 use dovetail_seam::cold::{ColdError, ColdResult, Handle, Scanned, Scanner};
@@ -120,9 +120,19 @@ impl ColdSnapshot {
         })
     }
 
-    /// Whether a forked child can write this snapshot.
+    /// Whether a forked child can write this snapshot. It could only scan the store, and pages are needed in their order.
     pub fn allows_child(&self) -> bool {
-        !self.had_cold_values || self.tier.store().allows_child()
+        !self.tier.has_pages() && (!self.had_cold_values || self.tier.store().allows_child())
+    }
+
+    /// The tier, from which a writer reads cold pages.
+    pub const fn tier(&self) -> &Rc<Tier> {
+        &self.tier
+    }
+
+    /// A copy of `entry` that can be written later, if its value has cold pages.
+    pub fn freeze(&self, entry: Entry<'_>) -> Option<FrozenValue> {
+        FrozenValue::of(&self.tier, entry)
     }
 
     /// Prepares the store for a child that writes this snapshot. Call it just before the fork.

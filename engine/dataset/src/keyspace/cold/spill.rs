@@ -4,14 +4,15 @@
 //! in vain for long, a scan of the table follows. Afterwards only the records that change are looked at again.
 //! Invariant: the result is [`Spilled::Nothing`] only if no value can be spilled.
 
+use super::pages::page_out;
 use super::{Tier, Tiering, bytes};
 use crate::keyspace::evict::Evicted;
 use crate::keyspace::{Db, Entry, Key};
 use crate::value::expiring::is_expiring_tag;
-use crate::value::{TAG_MODULE, Value, module};
+use crate::value::{TAG_MODULE, Value, module, object_in_memory};
 use dovetail_base::DbIndex;
 use dovetail_memory::{Among, Body, Locator, Store, Stub, Unchecked};
-use dovetail_seam::cold::{Refusal, VALUE_BYTES_MAX};
+use dovetail_seam::cold::{Handle, Refusal, VALUE_BYTES_MAX};
 use std::cell::Cell;
 
 /// The steps of one search for a value to spill. After the policy has given up, it gets fewer.
@@ -21,10 +22,13 @@ const STEPS_AFTER_GIVING_UP: u32 = 8;
 /// many times.
 const PASSES_MAX: usize = 8;
 
+/// One attempt frees at most this many pages of a value.
+const PAGES_PER_ATTEMPT: usize = 8;
+
 /// The result of an attempt to spill a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Spilled {
-    /// A value has become cold.
+    /// A value, or some of its pages, have become cold.
     Value,
     /// No value was spilled yet, but the next attempt may find one.
     NotYet,
@@ -48,7 +52,7 @@ pub(in crate::keyspace) fn may_spill(entry: Entry<'_>) -> bool {
             false
         }
         _ if entry.tag() == TAG_MODULE && module::number_of(entry).is_none() => false,
-        Body::Object(value) => value.memory() < VALUE_BYTES_MAX,
+        Body::Object(value) => value.pageable().is_some() || value.memory() < VALUE_BYTES_MAX,
         Body::Int(_) | Body::Bytes(_) => true,
     }
 }
@@ -66,6 +70,9 @@ impl Tiering<'_> {
             other => other,
         };
         let tier = &*self.tier;
+        if spilled == Spilled::Nothing && tier.paging.borrow_mut().stop_gathering() {
+            return Spilled::NotYet;
+        }
         tier.stats.borrow_mut().search_steps += u64::from(before - *steps);
         match spilled {
             Spilled::NotYet => {}
@@ -113,6 +120,8 @@ impl Tiering<'_> {
                 let db = &mut dbs[index.index()];
                 let spilled = spill_at(tier, db, victim.key, &|hash| is_used(index, hash));
                 match spilled {
+                    // The value stays the candidate until all its pages are cold, or a command uses it.
+                    Spilled::Value if db.store().find_at(victim.key, Among::Movable).is_some() => {}
                     Spilled::Value => {
                         // If this was the last value to spill, the policy uses all steps that it gets.
                         let mut ahead = given;
@@ -175,7 +184,7 @@ impl Tiering<'_> {
             return Spilled::Nothing;
         }
         let locator = Store::<Value>::locator(key.hash);
-        spill_at(&self.tier, self.keyspace.db(db), locator, &|_| false)
+        spill_wholly(&self.tier, self.keyspace.db(db), locator)
     }
 }
 
@@ -206,6 +215,10 @@ fn spill_unchecked_in(
             spilled = Spilled::NotYet;
         } else if let Some(locator) = records.pop_front() {
             spilled = spill_at(tier, db, locator, &is_used);
+            // A value that has freed some pages may have more.
+            if spilled == Spilled::Value && db.store().find_at(locator, Among::Movable).is_some() {
+                records.push_front(locator);
+            }
             if is_in_use.take() {
                 in_use.push(locator)
             } else {
@@ -235,12 +248,22 @@ fn spill_unchecked_in(
     spilled
 }
 
-/// Spills the movable value at `locator`, unless `is_used` returns true for the hash of its key.
-pub(super) fn spill_at(
+/// Spills the movable value at `locator`, or some of its pages, unless `is_used` returns true for the hash of its key.
+fn spill_at(tier: &Tier, db: &mut Db, locator: Locator, is_used: &dyn Fn(u64) -> bool) -> Spilled {
+    spill_pages_at(tier, db, locator, is_used, PAGES_PER_ATTEMPT)
+}
+
+/// Like [`spill_at`], with all pages.
+pub(super) fn spill_wholly(tier: &Tier, db: &mut Db, locator: Locator) -> Spilled {
+    spill_pages_at(tier, db, locator, &|_| false, usize::MAX)
+}
+
+fn spill_pages_at(
     tier: &Tier,
     db: &mut Db,
     locator: Locator,
     is_used: &dyn Fn(u64) -> bool,
+    pages: usize,
 ) -> Spilled {
     let Some(entry) = db.store().find_at(locator, Among::Movable) else {
         return Spilled::Nothing;
@@ -253,6 +276,12 @@ pub(super) fn spill_at(
         Some(handle) => {
             tier.stats.borrow_mut().unchanged += 1;
             handle
+        }
+        None if object_in_memory(entry).is_some_and(|value| tier.moves_in_pages(value)) => {
+            return page_out(tier, db, locator, pages);
+        }
+        None if object_in_memory(entry).is_some_and(|it| it.memory() >= VALUE_BYTES_MAX) => {
+            return Spilled::Nothing;
         }
         None => match write(tier, entry) {
             Ok(handle) => handle,
@@ -268,22 +297,50 @@ pub(super) fn spill_at(
 /// Puts the value of `entry` into the store, and returns its handle.
 fn write(tier: &Tier, entry: Entry<'_>) -> Result<u32, Spilled> {
     // Ask first: encoding a large collection takes long.
-    while let Some(refusal) = tier.refusal() {
-        let has_dropped = tier.dropped.borrow().len() > tier.retained.get().values;
-        if refusal != Refusal::Full || !has_dropped {
-            return Err(Spilled::Refused(refusal));
-        }
-        tier.remove_dropped(super::REMOVALS_PER_ITERATION);
-    }
-    let put = bytes::encode(entry, |parts, len| (tier.store().put(parts), len));
-    let (handle, len) = put.ok_or(Spilled::Nothing)?;
-    let handle = handle.map_err(|refusal| match refusal {
-        // The store has room for shorter values, so this one must not keep the policy from offering them.
-        Refusal::Full if tier.refusal().is_none() => Spilled::Nothing,
-        _ => Spilled::Refused(refusal),
-    })?;
-    let stats = &mut *tier.stats.borrow_mut();
-    stats.written += 1;
-    stats.written_bytes += len as u64;
+    tier.make_room().map_err(Spilled::Refused)?;
+    let put = bytes::encode(entry, |parts, len| tier.put(parts, len));
+    let handle = put
+        .ok_or(Spilled::Nothing)?
+        .map_err(|it| tier.outcome_of(it))?;
     Ok(handle.0)
+}
+
+impl Tier {
+    /// Removes dropped values while the store is full.
+    ///
+    /// # Errors
+    /// Why the store takes no value.
+    pub(super) fn make_room(&self) -> Result<(), Refusal> {
+        while let Some(refusal) = self.refusal() {
+            let has_dropped = || {
+                let dropped = &mut *self.dropped.borrow_mut();
+                self.paging
+                    .borrow_mut()
+                    .take_released(dropped, super::REMOVALS_PER_ITERATION);
+                dropped.len() > self.retained.get().values
+            };
+            if refusal != Refusal::Full || !has_dropped() {
+                return Err(refusal);
+            }
+            self.remove_dropped(super::REMOVALS_PER_ITERATION);
+        }
+        Ok(())
+    }
+
+    /// Stores `parts`, which have `len` bytes.
+    pub(super) fn put(&self, parts: &[&[u8]], len: usize) -> Result<Handle, Refusal> {
+        let handle = self.store().put(parts)?;
+        let stats = &mut *self.stats.borrow_mut();
+        stats.written += 1;
+        stats.written_bytes += len as u64;
+        Ok(handle)
+    }
+
+    pub(super) fn outcome_of(&self, refusal: Refusal) -> Spilled {
+        match refusal {
+            // The store has room for shorter values, so this one must not keep the policy from offering them.
+            Refusal::Full if self.refusal().is_none() => Spilled::Nothing,
+            _ => Spilled::Refused(refusal),
+        }
+    }
 }

@@ -243,12 +243,10 @@ impl Encoder<'_> {
         if is_expiring_tag(entry.tag()) {
             return self.all_parts(entry);
         }
-        if self.format == Format::Redis6 && self.plain(entry) {
-            return;
-        }
         let bytes = match entry.body() {
             Body::Int(number) => return self.write_item(Item::Int(number)),
             Body::Object(_) => return self.all_parts(entry),
+            Body::Bytes(_) if self.format == Format::Redis6 && self.plain(entry) => return,
             Body::Bytes(bytes) => bytes,
         };
         match kind_of(entry) {

@@ -4,7 +4,7 @@ use super::Encoder;
 use super::parts::PART_BYTES;
 use crate::rdb::module::{ModuleBlock, item_kinds};
 use crate::rdb::opcodes;
-use dovetail_seam::value_type::{ItemWriter, ModuleItem, ModuleValue, Position};
+use dovetail_seam::value_type::{ItemWriter, ModuleItem, ModuleValue, Page, Position};
 
 /// Encodes the items of one part of a value.
 struct Items<'w, 's> {
@@ -40,6 +40,10 @@ impl ItemWriter for Items<'_, '_> {
 
     fn text(&mut self, text: &[u8]) {
         self.begin(item_kinds::TEXT).text(text);
+    }
+
+    fn read_page(&mut self, page: &Page) -> Option<Vec<u8>> {
+        self.out.read_page(page)
     }
 
     fn begin_text(&mut self, len: usize) {

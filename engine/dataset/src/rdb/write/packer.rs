@@ -6,7 +6,10 @@
 //! adds the end mark and the checksum. The result has the same bytes as the output of a normal writer.
 
 use super::encoder::push_length;
-use super::{CHUNK_BYTES, Compression, LongTexts, Sink, WriteOptions, Writer};
+use super::pages::ColdPages;
+use super::{
+    CHUNK_BYTES, Compression, Encoder, LongTexts, Output, Sink, State, WriteOptions, Writer,
+};
 use dovetail_seam::save_file::{LongText, Packer, Pieces, RawData};
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -42,7 +45,7 @@ impl Writer<Pieces> {
             writer.0.long_texts = LongTexts::Noted(Vec::new());
         }
         let packer = FilePacker {
-            writer: Writer::new(Vec::new(), options),
+            state: State::new(Vec::new(), options),
             at: 0,
             long_texts: VecDeque::new(),
         };
@@ -70,16 +73,36 @@ impl Writer<Pieces> {
 /// Compresses and finishes the output of a writer; see [`Writer::in_two_steps`].
 #[derive(Debug)]
 pub struct FilePacker {
-    writer: Writer<Vec<u8>>,
+    state: State<Vec<u8>>,
     /// How many bytes of the writer's output the packer has processed.
     at: u64,
     /// The positions of the long strings that remain to be compressed.
     long_texts: VecDeque<LongText>,
 }
 
+impl Output for Vec<u8> {
+    fn chunk(&mut self, bytes: &[u8]) {
+        self.extend_from_slice(bytes);
+    }
+
+    fn long_text(&mut self, text: &[u8]) {
+        self.extend_from_slice(text);
+    }
+
+    fn expect_long_text(&mut self, _len: usize) {}
+
+    fn has_failed(&self) -> bool {
+        false
+    }
+
+    fn cold_pages(&mut self) -> Option<&mut ColdPages> {
+        None
+    }
+}
+
 impl FilePacker {
     fn add(&mut self, piece: &[u8]) {
-        let out = self.writer.encoder();
+        let out: &mut Encoder<'_> = &mut self.state;
         let begin = self.at;
         let end = self.at + piece.len() as u64;
         // Converts a position in the writer's whole output to an offset in `piece`.
@@ -102,8 +125,8 @@ impl FilePacker {
     }
 
     fn clear(&mut self) {
-        self.writer.sink().clear();
-        self.writer.sink().shrink_to(KEPT_BYTES_MAX);
+        self.state.output.clear();
+        self.state.output.shrink_to(KEPT_BYTES_MAX);
     }
 }
 
@@ -115,29 +138,29 @@ impl Packer for FilePacker {
     fn pack(&mut self, piece: &[u8]) -> &[u8] {
         self.clear();
         // The writer's buffer has less than a chunk from the last piece, and compression makes nothing longer.
-        self.writer.sink().reserve_exact(piece.len() + CHUNK_BYTES);
+        self.state.output.reserve_exact(piece.len() + CHUNK_BYTES);
         self.add(piece);
-        self.writer.sink()
+        &self.state.output
     }
 
     fn end(&mut self) -> &[u8] {
         self.clear();
-        self.writer.encoder().end();
-        self.writer.sink()
+        Encoder::end(&mut self.state);
+        &self.state.output
     }
 
     fn memory_for(&self, raw: &RawData) -> usize {
         // A buffer that grows to some length may get twice as much room.
         let growth = |capacity: usize, len: usize| (2 * len).saturating_sub(capacity);
-        let state = &self.writer.0;
+        let state = &self.state;
         let notes = &self.long_texts;
         let piece = raw.pieces.longest();
         let texts = notes.iter().chain(&raw.long_texts);
         let text = texts.map(|it| it.len).max().unwrap_or(0);
         let note_count =
             notes.capacity() + growth(notes.capacity(), notes.len() + raw.long_texts.len());
-        self.writer.memory()
-            + state.output.sink.capacity().max(piece + CHUNK_BYTES)
+        state.memory()
+            + state.output.capacity().max(piece + CHUNK_BYTES)
             + growth(state.buffer.capacity(), piece.min(2 * CHUNK_BYTES))
             + growth(state.packed.capacity(), text)
             + note_count * size_of::<LongText>()

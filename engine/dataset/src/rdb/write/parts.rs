@@ -101,7 +101,31 @@ impl Encoder<'_> {
             self.write_body(entry);
             return None;
         };
-        if self.format == Format::Redis6 && self.plain(entry) {
+        if value.has_cold_pages() {
+            match (value, from) {
+                (Value::Hash(table) | Value::Set(table), PartStart::Page(position)) => {
+                    let has_values = matches!(value, Value::Hash(_));
+                    return self
+                        .table_pages(table, has_values, position)
+                        .map(PartStart::Page);
+                }
+                (Value::Hash(_) | Value::Set(_), _) => {
+                    let next = self.object_part(value, from.element());
+                    return Some(next.map_or(PartStart::Page(0), PartStart::Element));
+                }
+                (Value::Zset(zset), _) => {
+                    return self
+                        .zset_leaves(zset, from.element())
+                        .map(PartStart::Element);
+                }
+                (Value::List(list), _) if self.format == Format::Redis6 => {
+                    return self
+                        .list_elements(list, from.element())
+                        .map(PartStart::Element);
+                }
+                _ => {}
+            }
+        } else if self.format == Format::Redis6 && self.plain(entry) {
             return None;
         }
         if let Value::Stream(stream) = value {
@@ -126,7 +150,7 @@ impl Encoder<'_> {
                     if self.written() >= until {
                         break;
                     }
-                    self.node(node);
+                    self.with_hot_node(node, Self::node);
                     next += 1;
                 }
                 list.nodes()
@@ -134,8 +158,10 @@ impl Encoder<'_> {
             Value::Hash(table) | Value::Set(table) => {
                 self.length_if_first(from, table.len());
                 let has_values = matches!(value, Value::Hash(_));
-                while next < table.buckets() && self.written() < until {
-                    for (field, value) in table.part(next..next + 1) {
+                // The buckets of cold pages are empty, and there may be millions.
+                let end = table.buckets().min(from + PART_BYTES as usize);
+                while next < end && self.written() < until {
+                    for (field, value) in table.hot_part(next..next + 1) {
                         self.text(field);
                         if has_values {
                             self.text(value);
@@ -206,6 +232,7 @@ impl Encoder<'_> {
             StoredNode::Plain(element) => self.text(element),
             StoredNode::Listpack(pack) => self.pack(pack),
             StoredNode::Compressed { bytes, len } => self.compressed_listpack(bytes, len),
+            StoredNode::Cold { .. } => unreachable!("it was read"),
         }
     }
 
@@ -269,7 +296,20 @@ impl Writer<Pieces> {
         self.encoder().body_part(entry, from)
     }
 
-    /// Adds the key that another writer has written. See [`Self::beside`].
+    /// Like [`Self::key_part`], for the writer of the whole snapshot. No other key may be written until the last part.
+    pub fn key_part_in_place(
+        &mut self,
+        entry: EntryRef<'_, Value>,
+        usage: Option<Usage>,
+        from: PartStart,
+    ) -> Option<PartStart> {
+        let served = std::mem::replace(&mut self.0.serves_clients, true);
+        let next = self.key_part(entry, usage, from);
+        self.0.serves_clients = served;
+        next
+    }
+
+    /// Adds the keys that another writer has written. See [`Self::beside`].
     pub fn append(&mut self, mut other: Self) {
         self.encoder().flush();
         other.encoder().flush();

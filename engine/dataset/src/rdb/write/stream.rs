@@ -91,11 +91,11 @@ impl Encoder<'_> {
         if from == StreamId::MIN {
             self.length(stream.nodes() as u64);
         }
-        stream.visit_nodes(from, |first, pack| {
-            self.length(size_of::<StreamId>() as u64);
-            self.raw(&first.to_bytes());
-            self.pack(pack);
-            self.written() < until
+        stream.visit_nodes(from, self, Self::read_page, |out, first, pack| {
+            out.length(size_of::<StreamId>() as u64);
+            out.raw(&first.to_bytes());
+            out.pack(pack);
+            out.written() < until
         })
     }
 

@@ -5,6 +5,7 @@
 //! memory.
 //! Cost: O(1) at both ends; access by index walks over the nodes from the nearer end.
 
+mod pages;
 mod restore;
 
 pub use restore::ListLoader;
@@ -14,7 +15,7 @@ use super::{End, Limits, positions_equal, push_element};
 use crate::value::item_of;
 use dovetail_memory::listpack::{self, EMPTY, Encoded, Item, Listpack};
 use dovetail_memory::{Splice, heap_bytes};
-use dovetail_seam::value_type::ValueType;
+use dovetail_seam::value_type::{Pageable, ValueType};
 use std::collections::VecDeque;
 use std::ops::Range;
 
@@ -23,6 +24,9 @@ use std::ops::Range;
 pub struct List {
     nodes: VecDeque<Node>,
     len: usize,
+    cold_nodes: u32,
+    /// The search for nodes to page out goes on at this inner node.
+    hand: u32,
 }
 
 impl List {
@@ -33,7 +37,11 @@ impl List {
             0 => VecDeque::new(),
             _ => VecDeque::from([node]),
         };
-        Self { nodes, len }
+        Self {
+            nodes,
+            len,
+            ..Self::default()
+        }
     }
 
     /// The number of elements.
@@ -56,7 +64,10 @@ impl List {
 
     /// A listpack with all elements, if the list is short enough to be converted back to one.
     pub(super) fn as_pack(&self, limits: Limits) -> Option<Vec<u8>> {
-        let node = self.nodes.front().filter(|_| self.nodes.len() == 1)?;
+        let node = self
+            .nodes
+            .front()
+            .filter(|node| self.nodes.len() == 1 && !node.is_cold())?;
         if !limits.allows_shrunk(node.file_bytes(), node.len()) {
             return None;
         }
@@ -250,7 +261,9 @@ impl List {
             skip = 0;
             at += 1;
         }
-        drop(self.nodes.drain(whole));
+        for node in self.nodes.drain(whole) {
+            self.cold_nodes -= u32::from(node.is_cold());
+        }
         // Merge nodes only after a removal in the middle: in a list used as a queue, merging would copy elements
         // that are about to be popped.
         if is_inner {
@@ -377,6 +390,7 @@ impl ValueType for List {
             && let Some(node) = self.nodes.pop_back()
         {
             self.len -= node.len();
+            self.cold_nodes -= u32::from(node.is_cold());
             *budget -= 1;
         }
         debug_assert!(
@@ -398,6 +412,12 @@ impl ValueType for List {
             "no empty node"
         );
         self.nodes.iter().for_each(Node::check);
+        let cold = self.nodes.iter().filter(|node| node.is_cold());
+        assert_eq!(
+            cold.count(),
+            self.cold_nodes as usize,
+            "the number of cold nodes"
+        );
     }
 
     fn free_effort(&self) -> usize {
@@ -411,5 +431,13 @@ impl ValueType for List {
 
     fn elements(&self) -> Option<usize> {
         Some(self.len())
+    }
+
+    fn pageable(&self) -> Option<&dyn Pageable> {
+        Some(self)
+    }
+
+    fn pageable_mut(&mut self) -> Option<&mut dyn Pageable> {
+        Some(self)
     }
 }

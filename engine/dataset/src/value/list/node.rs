@@ -1,5 +1,5 @@
 //! A node of a large list: a listpack with free space at both ends, a compressed listpack, or a single large
-//! element.
+//! element. With tiering it may be a page in the cold store.
 
 use super::Limits;
 use crate::value::item_of;
@@ -7,8 +7,12 @@ use bytes::Bytes;
 use dovetail_base::lzf;
 use dovetail_memory::listpack::{self, EMPTY, Encoded, FILE_EXTRA_BYTES, Item, Listpack};
 use dovetail_memory::{Splice, heap_bytes};
+use dovetail_seam::value_type::{Page, PageReader, PageWriter};
 use std::borrow::Cow;
 
+const IS_COLD: &str = "this node is cold: the row of the command must name its page";
+/// The memory of a cold node.
+const KEPT_BYTES: usize = size_of::<Node>() + Page::MEMORY_BYTES;
 /// Listpacks shorter than this are not compressed.
 const COMPRESS_BYTES_MIN: usize = 48;
 /// When a node has no free space left at its front, at least this many bytes are allocated there.
@@ -28,6 +32,13 @@ pub enum StoredNode<'a> {
         /// The length of the uncompressed listpack.
         len: usize,
     },
+    /// A page with a listpack, or with a single large element.
+    Cold {
+        /// Where the bytes are.
+        page: &'a Page,
+        /// Whether they are a single large element.
+        is_plain: bool,
+    },
 }
 
 /// A node of a large list.
@@ -46,6 +57,13 @@ enum Data {
     Compressed {
         bytes: Box<[u8]>,
         len: usize,
+    },
+    /// A listpack or a single large element that has not changed since it was written to the cold store. `bytes` is `None` while
+    /// it is only there.
+    Paged {
+        page: Page,
+        bytes: Option<Box<[u8]>>,
+        is_plain: bool,
     },
 }
 
@@ -77,6 +95,9 @@ impl Node {
                 self.count,
                 "the number of elements of a node"
             ),
+            Data::Paged { page, bytes, .. } => {
+                assert!(bytes.as_ref().is_none_or(|it| it.len() == page.bytes()));
+            }
             Data::Plain(_) => assert_eq!(self.count, 1, "a large element is alone in its node"),
             Data::Compressed { bytes, len } => assert!(
                 bytes.len() < *len && *len >= COMPRESS_BYTES_MIN,
@@ -91,7 +112,44 @@ impl Node {
     }
 
     fn is_plain(&self) -> bool {
-        matches!(self.data, Data::Plain(_))
+        matches!(
+            self.data,
+            Data::Plain(_) | Data::Paged { is_plain: true, .. }
+        )
+    }
+
+    /// Whether the elements are only in the cold store.
+    #[inline]
+    pub(super) const fn is_cold(&self) -> bool {
+        matches!(self.data, Data::Paged { bytes: None, .. })
+    }
+
+    pub(super) const fn has_page(&self) -> bool {
+        matches!(self.data, Data::Paged { .. })
+    }
+
+    /// Frees the elements. Returns false if they cannot be stored.
+    pub(super) fn page_out(&mut self, out: &mut dyn PageWriter) -> bool {
+        let page = match &self.data {
+            Data::Paged { page, .. } => Some(page.clone()),
+            Data::Plain(element) => out.write(element, KEPT_BYTES),
+            _ => self.pack().and_then(|pack| out.write(&pack, KEPT_BYTES)),
+        };
+        let Some(page) = page else { return false };
+        self.data = Data::Paged {
+            page,
+            bytes: None,
+            is_plain: self.is_plain(),
+        };
+        true
+    }
+
+    /// Returns whether this cold node has got its elements back.
+    pub(super) fn page_in(&mut self, from: &mut dyn PageReader) -> bool {
+        if let Data::Paged { page, bytes, .. } = &mut self.data {
+            *bytes = from.read(page).map(Vec::into_boxed_slice);
+        }
+        !self.is_cold()
     }
 
     pub(super) fn memory(&self) -> usize {
@@ -99,6 +157,9 @@ impl Node {
             Data::Packed(buffer) => heap_bytes(buffer.bytes.capacity()),
             Data::Plain(element) => heap_bytes(element.len()),
             Data::Compressed { bytes, .. } => heap_bytes(bytes.len()),
+            Data::Paged { bytes, .. } => {
+                Page::MEMORY_BYTES + bytes.as_ref().map_or(0, |it| heap_bytes(it.len()))
+            }
         }
     }
 
@@ -108,6 +169,9 @@ impl Node {
             Data::Packed(buffer) => buffer.bytes().len() + FILE_EXTRA_BYTES,
             Data::Plain(element) => element.len(),
             Data::Compressed { len, .. } => len + FILE_EXTRA_BYTES,
+            Data::Paged { page, is_plain, .. } => {
+                page.bytes() + if *is_plain { 0 } else { FILE_EXTRA_BYTES }
+            }
         }
     }
 
@@ -115,7 +179,8 @@ impl Node {
     pub(super) fn pack(&self) -> Option<Cow<'_, [u8]>> {
         match &self.data {
             Data::Packed(buffer) => Some(Cow::Borrowed(buffer.bytes())),
-            Data::Plain(_) => None,
+            Data::Plain(_) | Data::Paged { is_plain: true, .. } => None,
+            Data::Paged { bytes, .. } => Some(Cow::Borrowed(bytes.as_ref().expect(IS_COLD))),
             Data::Compressed { bytes, len } => Some(Cow::Owned(decompress(bytes, *len))),
         }
     }
@@ -126,6 +191,15 @@ impl Node {
             Data::Packed(buffer) => StoredNode::Listpack(buffer.bytes()),
             Data::Plain(element) => StoredNode::Plain(element),
             Data::Compressed { bytes, len } => StoredNode::Compressed { bytes, len: *len },
+            Data::Paged {
+                page,
+                bytes,
+                is_plain,
+            } => match (bytes, *is_plain) {
+                (Some(element), true) => StoredNode::Plain(element),
+                (Some(pack), false) => StoredNode::Listpack(pack),
+                (None, is_plain) => StoredNode::Cold { page, is_plain },
+            },
         }
     }
 
@@ -137,7 +211,7 @@ impl Node {
         count: usize,
         limits: Limits,
     ) -> Option<Encoded<'w>> {
-        if self.is_plain() || limits.is_large(text) {
+        if !self.is_editable() || limits.is_large(text) {
             return None;
         }
         let element = Encoded::new(item_of(text));
@@ -146,10 +220,29 @@ impl Node {
             .then_some(element)
     }
 
+    /// Whether the node has a listpack in memory.
+    #[inline]
+    fn is_editable(&self) -> bool {
+        matches!(self.data, Data::Packed(_)) || !(self.is_plain() || self.is_cold())
+    }
+
+    /// Gives the node a listpack that can be changed.
+    #[cold]
+    fn open(&mut self) {
+        if let Some(pack) = self.pack() {
+            self.data = Data::Packed(DoubleEndedBuffer {
+                bytes: pack.into_owned(),
+                start: 0,
+            });
+        }
+    }
+
     /// Calls `change` to modify the listpack, and returns its result. The node must not be a single large element.
     /// It is uncompressed afterwards.
     pub(super) fn edit<R>(&mut self, change: impl FnOnce(&mut DoubleEndedBuffer) -> R) -> R {
-        self.decompress();
+        if !matches!(self.data, Data::Packed(_)) {
+            self.open();
+        }
         let Data::Packed(buffer) = &mut self.data else {
             unreachable!("a single large element is replaced, not edited");
         };
@@ -161,10 +254,12 @@ impl Node {
     /// Skips `skip` elements and visits the rest. Stops and returns false as soon as `visit` returns false.
     pub(super) fn visit(&self, skip: usize, visit: &mut dyn FnMut(Item<'_>) -> bool) -> bool {
         debug_assert!(skip <= self.count, "there are not {skip} elements to skip");
-        if let Data::Plain(element) = &self.data {
+        let Some(pack) = self.pack() else {
+            let StoredNode::Plain(element) = self.stored() else {
+                panic!("{IS_COLD}");
+            };
             return skip > 0 || visit(Item::Bytes(element));
-        }
-        let pack = self.pack().unwrap_or_default();
+        };
         let pack = Listpack::new(&pack);
         pack.between(pack.seek(skip), pack.end()).all(visit)
     }
@@ -180,7 +275,7 @@ impl Node {
     /// Whether this node and `other` fit into one listpack within `limits`, so that they can be merged.
     pub(super) fn can_join(&self, other: &Self, limits: Limits) -> bool {
         let bytes = self.file_bytes() + other.file_bytes();
-        !self.is_plain() && !other.is_plain() && limits.allows(bytes, self.count + other.count)
+        self.is_editable() && other.is_editable() && limits.allows(bytes, self.count + other.count)
     }
 
     /// Appends the elements of `other`. Neither node may be a single large element.
@@ -244,11 +339,8 @@ impl Node {
     }
 
     pub(super) fn decompress(&mut self) {
-        if let Data::Compressed { bytes, len } = &self.data {
-            self.data = Data::Packed(DoubleEndedBuffer {
-                bytes: decompress(bytes, *len),
-                start: 0,
-            });
+        if matches!(self.data, Data::Compressed { .. }) {
+            self.open();
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::{Form, Limits, SetRef};
 use crate::value::restore::{BuiltValue, InvalidValue, once};
+use crate::value::table::Table;
 use crate::value::{Item, TAG_SET, TAG_SET_INTSET, Value};
 use dovetail_memory::intset::{self, Intset};
 
@@ -23,6 +24,14 @@ impl SetLoader {
     #[inline]
     pub fn add(&mut self, member: &[u8], limits: &Limits) -> Result<(), InvalidValue> {
         once(self.0.add(Item::Bytes(member), limits))
+    }
+
+    /// The set so far, if it is a hash table.
+    pub(crate) fn table_mut(&mut self) -> Option<&mut Table> {
+        match &mut self.0 {
+            Form::Large(table) => Some(table),
+            Form::Ints(_) | Form::Small(_) => None,
+        }
     }
 
     /// Returns the set. A compact encoding is appended to `out`.

@@ -30,7 +30,9 @@ impl<'a> Iterator for Entries<'a> {
                 }
             }
             let next = self.nodes.next().map(|(_, node)| node);
-            self.current = next.or_else(|| self.tail.take())?.stored();
+            let next = next.or_else(|| self.tail.take());
+            // A node outside of the range may be cold.
+            self.current = next.filter(|node| node.first <= self.to)?.stored();
         }
     }
 }
@@ -60,6 +62,9 @@ impl<'a> Iterator for ReverseEntries<'a> {
             };
             let from = self.from;
             let to = self.to;
+            if next.first > to {
+                continue;
+            }
             let inside = next.entries().take_while(|entry| entry.id <= to);
             self.current.extend(inside.filter(|entry| entry.id >= from));
         }

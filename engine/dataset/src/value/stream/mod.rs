@@ -12,6 +12,7 @@ mod info;
 mod node;
 mod number;
 mod packed;
+mod pages;
 mod pending;
 mod producers;
 mod rebuild;
@@ -29,8 +30,9 @@ pub(super) use rebuild::commands_from;
 pub use snapshot::{Counters, LoadedDelivery};
 
 use dovetail_memory::heap_bytes;
-use dovetail_seam::value_type::ValueType;
+use dovetail_seam::value_type::{Pageable, ValueType};
 use node::Node;
+use pages::Pages;
 use std::collections::BTreeMap;
 
 /// The limit for the count of entries ever added: commands and replies use signed 64-bit integers.
@@ -60,6 +62,8 @@ struct Extra {
     groups: Groups,
     /// See [`Stream::producers`].
     producers: Option<Box<Producers>>,
+    /// `None` unless nodes have been in the cold store.
+    pages: Option<Box<Pages>>,
 }
 
 /// Which entries trimming keeps: the `MAXLEN` or `MINID` argument of XTRIM and XADD.
@@ -212,8 +216,9 @@ impl Stream {
     /// these. Returns the id of the last existing entry.
     fn forget_deleted_end(&mut self) -> StreamId {
         if self.tail.is_empty()
-            && let Some((_, last)) = self.full.pop_last()
+            && let Some((key, last)) = self.full.pop_last()
         {
+            self.forget_page(key, last.is_cold());
             self.tail = last;
         }
         self.tail.forget_deleted_end()
@@ -236,6 +241,9 @@ impl Stream {
                 let is_removed = node.delete(id);
                 if node.is_empty() {
                     self.full.remove(&last);
+                }
+                if is_removed {
+                    self.forget_page(last, false);
                 }
                 is_removed
             }
@@ -313,7 +321,10 @@ impl Stream {
 
     fn remove_first_node(&mut self) {
         let node = match self.full.pop_first() {
-            Some((_, node)) => node,
+            Some((key, node)) => {
+                self.forget_page(key, node.is_cold());
+                node
+            }
             None => std::mem::take(&mut self.tail),
         };
         self.len -= node.len();
@@ -326,7 +337,11 @@ impl Stream {
         }
         let removed = u16::try_from(count).unwrap_or(u16::MAX);
         match self.full.first_entry() {
-            Some(mut first) => first.get_mut().remove_front(removed),
+            Some(mut first) => {
+                first.get_mut().remove_front(removed);
+                let key = *first.key();
+                self.forget_page(key, false);
+            }
             None => self.tail.remove_front(removed),
         }
         self.len -= u64::from(removed);
@@ -350,7 +365,10 @@ impl ValueType for Stream {
         let extra = extra.map_or(0, |extra| {
             let producers = extra.producers.as_ref();
             let producers = producers.map_or(0, |producers| producers.memory());
-            heap_bytes(size_of::<Extra>()) + extra.groups.memory() + producers
+            heap_bytes(size_of::<Extra>())
+                + extra.groups.memory()
+                + producers
+                + self.pages().map_or(0, Pages::memory)
         });
         heap_bytes(size_of::<Self>()) + nodes.sum::<usize>() + self.tail.memory() + extra
     }
@@ -398,6 +416,7 @@ impl ValueType for Stream {
             "more entries than were ever added"
         );
         self.groups().check();
+        self.check_pages();
         if let Some(producers) = self.producers() {
             producers.check();
         }
@@ -406,5 +425,13 @@ impl ValueType for Stream {
     /// A stream with more than 16 allocations (nodes, groups, consumers and so on) is long.
     fn is_long(&self) -> bool {
         self.free_effort() > 16
+    }
+
+    fn pageable(&self) -> Option<&dyn Pageable> {
+        Some(self)
+    }
+
+    fn pageable_mut(&mut self) -> Option<&mut dyn Pageable> {
+        Some(self)
     }
 }

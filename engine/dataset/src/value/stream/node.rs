@@ -84,6 +84,22 @@ impl Node {
         self.live == 0
     }
 
+    /// Whether the entries are only in the cold store. Reading them panics then.
+    #[inline]
+    pub(super) fn is_cold(&self) -> bool {
+        self.data.is_empty() && self.live > 0
+    }
+
+    /// The bytes of the node's page.
+    pub(super) fn data(&self) -> &[u8] {
+        &self.data
+    }
+
+    /// Frees the bytes of the page, or gives them back.
+    pub(super) fn replace_data(&mut self, data: Box<[u8]>) {
+        self.data = data;
+    }
+
     pub(super) fn memory(&self) -> usize {
         match self.data.len() {
             0 => 0,
@@ -280,6 +296,9 @@ impl Node {
 
     /// Deletes an entry. Returns whether there was one.
     pub(super) fn delete(&mut self, id: StreamId) -> bool {
+        if id < self.first {
+            return false;
+        }
         let mut stored = self.stored();
         let Some(found) = stored.find(|stored| stored.entry.id >= id) else {
             return false;
@@ -379,6 +398,9 @@ impl Node {
     /// Asserts that the entries are in order, from the first one to `last`, and that the counts are right.
     pub(super) fn check(&self, last: StreamId) {
         assert!(!self.is_empty(), "a node without entries is left");
+        if self.is_cold() {
+            return assert!(self.first <= last, "an entry after {last:?}");
+        }
         assert_eq!(
             self.entries().count() as u64,
             self.len(),

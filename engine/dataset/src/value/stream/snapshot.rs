@@ -13,6 +13,7 @@ use crate::value::item_of;
 use crate::value::restore::InvalidValue;
 use dovetail_base::number::Digits;
 use dovetail_memory::listpack::{self, EMPTY, Encoded, Item, Iter, Listpack, foreign};
+use dovetail_seam::value_type::Page;
 
 /// The flag of a deleted entry.
 const DELETED: i64 = 1;
@@ -26,22 +27,31 @@ const NO_LIMITS: Limits = Limits {
 
 impl Stream {
     /// Calls `visit` with the first id and the listpack of each node, starting at the entry id `from`, until `visit`
-    /// returns false. Returns the id at which to continue; `None` at the end.
-    pub(crate) fn visit_nodes(
+    /// returns false. Returns the id at which to continue; `None` at the end. Both functions get `out`. It ends at a cold node that `read`
+    /// cannot get.
+    pub(crate) fn visit_nodes<O: ?Sized>(
         &self,
         from: StreamId,
-        mut visit: impl FnMut(StreamId, &[u8]) -> bool,
+        out: &mut O,
+        read: impl Fn(&mut O, &Page) -> Option<Vec<u8>>,
+        mut visit: impl FnMut(&mut O, StreamId, &[u8]) -> bool,
     ) -> Option<StreamId> {
         let mut pack = Vec::new();
         for (last, node) in self.full.range(from..) {
-            write_listpack(node, &mut pack);
-            if !visit(node.first, &pack) {
+            if node.is_cold() {
+                let mut node = node.clone();
+                node.replace_data(read(out, self.page_of(*last))?.into());
+                write_listpack(&node, &mut pack);
+            } else {
+                write_listpack(node, &mut pack);
+            }
+            if !visit(out, node.first, &pack) {
                 return last.next();
             }
         }
         if !self.tail.is_empty() {
             write_listpack(&self.tail, &mut pack);
-            visit(self.tail.first, &pack);
+            visit(out, self.tail.first, &pack);
         }
         None
     }

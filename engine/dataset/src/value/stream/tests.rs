@@ -56,12 +56,17 @@ fn reloaded(stream: &Stream) -> Stream {
     while let Some(id) = from {
         // Two nodes at a time.
         let mut nodes = 0;
-        from = stream.visit_nodes(id, |first, pack| {
-            nodes += 1;
-            let loaded = copy.load_node(first, pack);
-            loaded.expect("a stream reads its own nodes");
-            nodes < 2
-        });
+        from = stream.visit_nodes(
+            id,
+            &mut (),
+            |(), _| None,
+            |(), first, pack| {
+                nodes += 1;
+                let loaded = copy.load_node(first, pack);
+                loaded.expect("a stream reads its own nodes");
+                nodes < 2
+            },
+        );
     }
     let counters = counters(stream);
     copy.load_counters(counters).expect("the counters fit");

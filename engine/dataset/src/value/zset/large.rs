@@ -1,9 +1,10 @@
 //! Large sorted sets (a skiplist in Redis): a tree of members in order, with an index by member, and the hasher of the
 //! index.
 
+use super::pages::Pages;
 use ahash::RandomState;
 use dovetail_memory::{RankTree, heap_bytes};
-use dovetail_seam::value_type::ValueType;
+use dovetail_seam::value_type::{Pageable, ValueType};
 use std::ops::Range;
 
 /// How many lookups of one command are prefetched together.
@@ -13,8 +14,10 @@ const LOOKUPS: usize = 16;
 #[derive(Clone, Debug)]
 pub struct Zset {
     /// The members in order. Methods of the tree that need the hasher are wrapped below.
-    pub(in crate::value) ranked: RankTree,
-    hasher: RandomState,
+    pub(crate) ranked: RankTree,
+    pub(super) hasher: RandomState,
+    /// `None` unless leaves have been in the cold store.
+    pub(super) pages: Option<Box<Pages>>,
 }
 
 impl Zset {
@@ -24,6 +27,7 @@ impl Zset {
         Self {
             ranked: RankTree::new(),
             hasher,
+            pages: None,
         }
     }
 
@@ -31,7 +35,11 @@ impl Zset {
     #[must_use]
     pub fn from_sorted(members: &[(impl AsRef<[u8]>, f64)], hasher: RandomState) -> Self {
         let ranked = RankTree::from_sorted(members, &|member| hasher.hash_one(member));
-        Self { ranked, hasher }
+        Self {
+            ranked,
+            hasher,
+            pages: None,
+        }
     }
 
     /// The number of members.
@@ -100,14 +108,20 @@ impl Zset {
         self.ranked.rev_iter_from(rank)
     }
 
-    /// Visits the members of one scan step. Returns the next cursor, 0 at the end.
+    /// Visits the members of one scan step. Returns the next cursor, 0 at the end. It stands still at a cold leaf.
     pub(super) fn scan(&self, cursor: u64, visit: &mut dyn FnMut(&[u8], f64)) -> u64 {
+        if cursor != 0 && self.has_cold_pages() && self.is_cold_at(cursor) {
+            return cursor;
+        }
         self.ranked.scan(cursor, &|member| self.hash(member), visit)
     }
 
     /// Sets the score of `member`, which must not be NaN. Returns its previous score, if it had one.
     #[inline]
     pub fn insert(&mut self, member: &[u8], score: f64) -> Option<f64> {
+        if self.pages.is_some() {
+            self.before_change(member, Some(score));
+        }
         let hasher = &self.hasher;
         let hash = self.hash(member);
         let rehash = |member: &[u8]| hasher.hash_one(member);
@@ -117,6 +131,9 @@ impl Zset {
     /// Removes `member` and returns its score.
     #[inline]
     pub fn remove(&mut self, member: &[u8]) -> Option<f64> {
+        if self.pages.is_some() {
+            self.before_change(member, None);
+        }
         let hasher = &self.hasher;
         let hash = self.hash(member);
         let rehash = |member: &[u8]| hasher.hash_one(member);
@@ -126,6 +143,9 @@ impl Zset {
     pub(super) fn remove_range(&mut self, ranks: Range<usize>) {
         debug_assert!(ranks.end <= self.len(), "there are no ranks {ranks:?}");
         let left = self.len() - ranks.len();
+        if self.pages.is_some() {
+            self.before_removal(ranks.clone());
+        }
         let hasher = &self.hasher;
         let rehash = |member: &[u8]| hasher.hash_one(member);
         self.ranked.remove_range(ranks, &rehash, &mut |_, _| {});
@@ -135,15 +155,20 @@ impl Zset {
 
 impl ValueType for Zset {
     fn memory(&self) -> usize {
-        self.ranked.memory() + heap_bytes(size_of::<Self>())
+        let pages = self.pages.as_deref().map_or(0, Pages::memory);
+        self.ranked.memory() + heap_bytes(size_of::<Self>()) + pages
     }
 
     fn drain(&mut self, budget: &mut u32) {
+        if let Some(pages) = &mut self.pages {
+            pages.drain(budget);
+        }
         self.ranked.drain(budget);
     }
 
     fn check(&self) {
         self.ranked.check(&|member| self.hash(member));
+        self.check_pages();
     }
 
     fn free_effort(&self) -> usize {
@@ -152,5 +177,13 @@ impl ValueType for Zset {
 
     fn elements(&self) -> Option<usize> {
         Some(self.len())
+    }
+
+    fn pageable(&self) -> Option<&dyn Pageable> {
+        Some(self)
+    }
+
+    fn pageable_mut(&mut self) -> Option<&mut dyn Pageable> {
+        Some(self)
     }
 }

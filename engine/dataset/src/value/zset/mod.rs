@@ -5,12 +5,14 @@
 //! encoding anew.
 
 mod large;
+mod pages;
 mod small;
 #[cfg(test)]
 mod tests;
 
 pub use super::hash::Limits;
 pub use large::Zset;
+pub(crate) use pages::members_of_page;
 pub use small::Pairs;
 pub(super) use small::push as push_pair;
 

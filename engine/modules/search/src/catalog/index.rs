@@ -15,6 +15,7 @@ use dovetail_base::Micros;
 use dovetail_command::CmdError;
 use dovetail_command::cold::with_value;
 use dovetail_dataset::keyspace::cold::Tier;
+use dovetail_dataset::keyspace::cold::paged_value;
 use dovetail_dataset::keyspace::{Entry, Keyspace};
 use dovetail_dataset::value::{Kind, kind_of};
 use dovetail_seam::index::{DocId, DocSet, FieldIndex, Progress, Steps};
@@ -633,9 +634,10 @@ impl Index {
         let mut documents = 0;
         let mut length = 0;
         let mut visit = |entry: Entry<'_>| {
+            let is_cold = entry.is_cold() || paged_value(entry).is_some();
             let may_fit = self.schema.covers(entry.key())
                 && kind_of(entry) == stored_kind(key_type)
-                && (entry.is_cold() || Source::of(entry, key_type).is_some());
+                && (is_cold || Source::of(entry, key_type).is_some());
             match self
                 .doc_of(entry.key())
                 .and_then(|doc| self.documents.get(doc))
@@ -645,10 +647,7 @@ impl Index {
                     documents += 1;
                     length += u64::from(document.length);
                 }
-                None => assert!(
-                    !is_complete || !may_fit || entry.is_cold(),
-                    "a key is left out"
-                ),
+                None => assert!(!is_complete || !may_fit || is_cold, "a key is left out"),
             }
         };
         let mut cursor = store.scan(0, &mut visit);

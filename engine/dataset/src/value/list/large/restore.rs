@@ -44,6 +44,11 @@ impl List {
 pub struct ListLoader(List);
 
 impl ListLoader {
+    /// The list so far.
+    pub(crate) const fn list_mut(&mut self) -> &mut List {
+        &mut self.0
+    }
+
     /// Appends an element.
     pub fn add(&mut self, element: &[u8], limits: Limits) {
         self.0.push(End::Tail, element, limits);
@@ -91,6 +96,7 @@ impl ListLoader {
         }
         if let Some(node) = list.nodes.front()
             && list.nodes.len() == 1
+            && !node.is_cold()
             && limits.allows(node.file_bytes(), node.len())
             && let Some(pack) = node.pack()
         {

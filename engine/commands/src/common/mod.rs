@@ -1,5 +1,7 @@
 //! Code that several families of commands share: parsing arguments, propagating changes, and pops from several keys.
 
+pub(crate) mod pages;
+
 use dovetail_base::double::DoubleText;
 use dovetail_base::number::Digits;
 use dovetail_command::collections::{key_count, wait_deadline};

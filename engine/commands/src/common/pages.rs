@@ -1,0 +1,80 @@
+//! Which pages of a hash, a set or a sorted set the commands need that name elements.
+
+use dovetail_base::number::parse_u64;
+use dovetail_command::options::is;
+use dovetail_command::scan::parse_cursor;
+use dovetail_dataset::value::Value;
+use dovetail_resp::Args;
+use dovetail_seam::value_type::PageReader;
+
+/// The `COUNT` of a scan that has none.
+const SCAN_COUNT: u64 = 10;
+
+fn page_in<'a>(
+    value: &mut Value,
+    fields: impl Iterator<Item = &'a [u8]>,
+    from: &mut dyn PageReader,
+) {
+    for field in fields {
+        match value {
+            Value::Hash(table) | Value::Set(table) => table.page_in_field(field, from),
+            Value::Zset(zset) => drop(zset.page_in_member(field, from)),
+            _ => return,
+        }
+    }
+}
+
+/// The field or member after the key, as in HGET.
+pub(crate) fn first_element(
+    args: &Args<'_>,
+    _: usize,
+    value: &mut Value,
+    from: &mut dyn PageReader,
+) {
+    page_in(value, args.iter_from(2).take(1), from);
+}
+
+/// The last argument, as in SMOVE.
+pub(crate) fn last_element(
+    args: &Args<'_>,
+    _: usize,
+    value: &mut Value,
+    from: &mut dyn PageReader,
+) {
+    page_in(value, args.iter_from(args.len() - 1), from);
+}
+
+/// All arguments after the key, as in SADD.
+pub(crate) fn all_elements(
+    args: &Args<'_>,
+    _: usize,
+    value: &mut Value,
+    from: &mut dyn PageReader,
+) {
+    page_in(value, args.iter_from(2), from);
+}
+
+/// The fields of pairs, as in HSET.
+pub(crate) fn paired_fields(
+    args: &Args<'_>,
+    _: usize,
+    value: &mut Value,
+    from: &mut dyn PageReader,
+) {
+    page_in(value, args.iter_from(2).step_by(2), from);
+}
+
+/// HSCAN, SSCAN and ZSCAN. Their step ends at the first cold page.
+pub(crate) fn scanned(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
+    let options = args.iter_from(3).zip(args.iter_from(3).skip(1));
+    let counts = options.filter(|(name, _)| is(name, "count"));
+    let count = counts.filter_map(|(_, count)| parse_u64(count)).max();
+    let count = count.unwrap_or(SCAN_COUNT);
+    match (value, parse_cursor(args.get(2))) {
+        (Value::Hash(table) | Value::Set(table), Ok(cursor)) => {
+            table.page_in_scan(cursor, count, from)
+        }
+        (Value::Zset(zset), Ok(cursor)) => zset.page_in_scan(cursor, count, from),
+        _ => {}
+    }
+}

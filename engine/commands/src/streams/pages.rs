@@ -1,0 +1,181 @@
+//! Which pages of a stream each command needs. A command with wrong arguments needs none: it fails before it looks at entries.
+
+use super::claim::{ATTEMPTS, DEFAULT_COUNT};
+use super::request::ReadRequest;
+use super::trim::TrimOptions;
+use super::{range_end, range_start};
+use dovetail_base::number::parse_i64;
+use dovetail_command::options::is;
+use dovetail_dataset::value::Value;
+use dovetail_dataset::value::stream::{Stream, StreamId};
+use dovetail_resp::Args;
+use dovetail_seam::value_type::PageReader;
+
+const ALL: (StreamId, StreamId) = (StreamId::MIN, StreamId::MAX);
+
+/// The number after the last `COUNT` from argument `first` on.
+fn count(args: &Args<'_>, first: usize) -> Option<usize> {
+    let options = args.iter_from(first).zip(args.iter_from(first).skip(1));
+    let (_, count) = options.filter(|(name, _)| is(name, "count")).last()?;
+    Some(usize::try_from(parse_i64(count)?).unwrap_or(0))
+}
+
+/// XRANGE.
+pub(super) fn range(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
+    if let (Value::Stream(stream), Ok(first), Ok(last)) =
+        (value, range_start(args.get(2)), range_end(args.get(3)))
+    {
+        stream.page_in_range((first, last), count(args, 4).unwrap_or(usize::MAX), from);
+    }
+}
+
+/// XREVRANGE.
+pub(super) fn reverse_range(
+    args: &Args<'_>,
+    _: usize,
+    value: &mut Value,
+    from: &mut dyn PageReader,
+) {
+    if let (Value::Stream(stream), Ok(first), Ok(last)) =
+        (value, range_start(args.get(3)), range_end(args.get(2)))
+    {
+        stream.page_in_reverse_range((first, last), count(args, 4).unwrap_or(usize::MAX), from);
+    }
+}
+
+/// XADD.
+pub(super) fn added(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
+    if let (Value::Stream(stream), Ok(options)) = (value, TrimOptions::parse(args)) {
+        options.page_in(stream, 1, from);
+    }
+}
+
+/// XTRIM.
+pub(super) fn trimmed(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
+    if let (Value::Stream(stream), Ok(options)) = (value, TrimOptions::parse(args)) {
+        options.page_in(stream, 0, from);
+    }
+}
+
+/// The commands that name entries by their ids. Another number among the arguments only makes it fetch too much.
+pub(super) fn named(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
+    if let Value::Stream(stream) = value {
+        let ids = args.iter_from(2).filter_map(|arg| StreamId::parse(arg, 0));
+        ids.for_each(|id| stream.page_in_entry(id, from));
+    }
+}
+
+/// XSETID.
+pub(super) fn last(_: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
+    if let Value::Stream(stream) = value {
+        stream.page_in_reverse_range(ALL, 0, from);
+    }
+}
+
+/// XINFO STREAM.
+pub(super) fn info(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
+    if let Value::Stream(stream) = value {
+        let shown = match args.try_get(5).map(parse_i64) {
+            Some(Some(0)) => usize::MAX,
+            Some(Some(count @ 1..)) => usize::try_from(count).unwrap_or(usize::MAX),
+            _ => super::info::DEFAULT_COUNT,
+        };
+        stream.page_in_range(ALL, shown, from);
+        stream.page_in_reverse_range(ALL, 0, from);
+    }
+}
+
+/// XAUTOCLAIM.
+pub(super) fn claimed(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
+    if let (Value::Stream(stream), Ok(start)) = (value, range_start(args.get(5))) {
+        let most = count(args, 6)
+            .unwrap_or(DEFAULT_COUNT)
+            .saturating_mul(ATTEMPTS);
+        let group = stream.groups().get(args.get(2)).into_iter();
+        let pending = group.flat_map(|group| group.pending().range(start..=StreamId::MAX));
+        let ids: Vec<StreamId> = pending.take(most).map(|it| it.id).collect();
+        ids.iter().for_each(|id| stream.page_in_entry(*id, from));
+    }
+}
+
+/// XREAD.
+pub(super) fn xread(args: &Args<'_>, key: usize, value: &mut Value, from: &mut dyn PageReader) {
+    read(args, key, false, value, from);
+}
+
+/// XREADGROUP.
+pub(super) fn xreadgroup(
+    args: &Args<'_>,
+    key: usize,
+    value: &mut Value,
+    from: &mut dyn PageReader,
+) {
+    read(args, key, true, value, from);
+}
+
+fn read(args: &Args<'_>, key: usize, is_group: bool, value: &mut Value, from: &mut dyn PageReader) {
+    let request = ReadRequest::parse_options(args, is_group, &|_| Ok(None));
+    let (Value::Stream(stream), Ok(request)) = (value, request) else {
+        return;
+    };
+    let ids = request
+        .streams(args)
+        .filter(|(name, _)| *name == args.get(key));
+    // With a group, the second mention of a key goes on where the first has ended.
+    let count = request.entries_max().saturating_mul(ids.clone().count());
+    for (_, id) in ids {
+        match request.group {
+            Some(reader) => read_group(
+                stream,
+                reader,
+                (id, count, request.min_idle_ms.is_some()),
+                from,
+            ),
+            None if id == b"+" => stream.page_in_reverse_range(ALL, 0, from),
+            None => page_in_after(stream, StreamId::parse(id, 0), count, from),
+        }
+    }
+}
+
+fn page_in_after(
+    stream: &mut Stream,
+    id: Option<StreamId>,
+    count: usize,
+    from: &mut dyn PageReader,
+) {
+    if let Some(first) = id.and_then(StreamId::next) {
+        stream.page_in_range((first, StreamId::MAX), count, from);
+    }
+}
+
+fn read_group(
+    stream: &mut Stream,
+    (group, consumer): (&[u8], &[u8]),
+    (id, count, claims): (&[u8], usize, bool),
+    from: &mut dyn PageReader,
+) {
+    let Some(group) = stream.groups().get(group) else {
+        return;
+    };
+    let last_delivered = group.last_delivered;
+    let first = StreamId::parse(id, 0).and_then(StreamId::next);
+    let pending: Vec<StreamId> = match (first, group.find_consumer(consumer)) {
+        (Some(first), Some(consumer)) => {
+            let own = group.pending_of(consumer, first..=StreamId::MAX);
+            own.take(count).map(|it| it.id).collect()
+        }
+        // Which entries are idle depends on the time at which the command runs.
+        _ if claims && id == b">" => group
+            .pending()
+            .range(ALL.0..=ALL.1)
+            .map(|it| it.id)
+            .collect(),
+        _ => Vec::new(),
+    };
+    pending
+        .iter()
+        .for_each(|id| stream.page_in_entry(*id, from));
+    if id == b">" {
+        page_in_after(stream, Some(last_delivered), count, from);
+    }
+}

@@ -1,0 +1,127 @@
+//! Which pages of a sorted set each command needs. A command with wrong arguments needs none: it fails before it looks at members.
+
+use super::bounds::{LexRange, ScoreRange};
+use super::change::AddRequest;
+use super::ranges::{By, RangeRequest};
+use super::score_at;
+use dovetail_base::number::parse_i64;
+use dovetail_command::collections::range_of;
+use dovetail_command::options::is;
+use dovetail_dataset::value::Value;
+use dovetail_dataset::value::zset::{Direction, Zset, ZsetRef};
+use dovetail_resp::Args;
+use dovetail_seam::value_type::PageReader;
+
+fn add(args: &Args<'_>, request: AddRequest, value: &mut Value, from: &mut dyn PageReader) {
+    let Value::Zset(zset) = value else { return };
+    let first = 2 + request.option_count;
+    let count = (args.len() - first) / 2;
+    for at in (first..args.len()).step_by(2) {
+        let (Ok(mut score), member) = (score_at(args.get(at)), args.get(at + 1)) else {
+            return;
+        };
+        if request.options.is_increment {
+            if !zset.page_in_member(member, from) {
+                return;
+            }
+            score += zset.score(member).unwrap_or(0.0);
+        }
+        if !score.is_nan() {
+            zset.page_in_insertion((member, score), count, from);
+        }
+    }
+}
+
+/// ZADD.
+pub(super) fn added(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
+    if let Ok(request) = AddRequest::read(args) {
+        add(args, request, value, from);
+    }
+}
+
+/// ZINCRBY.
+pub(super) fn incremented(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
+    add(args, AddRequest::increment(), value, from);
+}
+
+/// The commands that return or store a range. `fixed` and `key` are those of [`RangeRequest::read`].
+pub(super) fn range(
+    args: &Args<'_>,
+    (key, fixed): (usize, Option<(By, Direction)>),
+    value: &mut Value,
+    from: &mut dyn PageReader,
+) {
+    if let (Value::Zset(zset), Ok(request)) = (value, RangeRequest::read(args, key, fixed))
+        && request.page_in_bounds(zset, from)
+    {
+        zset.page_in_ranks(request.ranks(ZsetRef::Large(zset)), from);
+    }
+}
+
+/// ZCOUNT.
+pub(super) fn score_bounds(
+    args: &Args<'_>,
+    _: usize,
+    value: &mut Value,
+    from: &mut dyn PageReader,
+) {
+    if let (Value::Zset(zset), Ok(range)) = (value, ScoreRange::read(args.get(2), args.get(3))) {
+        range.page_in_bounds(zset, from);
+    }
+}
+
+/// ZLEXCOUNT.
+pub(super) fn lex_bounds(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
+    if let (Value::Zset(zset), Ok(range)) = (value, LexRange::read(args.get(2), args.get(3))) {
+        range.page_in_bounds(zset, from);
+    }
+}
+
+/// ZREMRANGEBYRANK.
+pub(super) fn ranks(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
+    if let (Value::Zset(zset), Some(start), Some(stop)) =
+        (value, parse_i64(args.get(2)), parse_i64(args.get(3)))
+    {
+        zset.page_in_ranks(range_of(start, stop, zset.len()), from);
+    }
+}
+
+fn page_in_end(zset: &mut Zset, end: Direction, count: usize, from: &mut dyn PageReader) {
+    let (len, count) = (zset.len(), count.min(zset.len()));
+    match end {
+        Direction::Ascending => zset.page_in_ranks(0..count, from),
+        Direction::Descending => zset.page_in_ranks(len - count..len, from),
+    }
+}
+
+/// The commands that pop at one `end`, as many members as the argument `count` says.
+pub(super) fn popped(
+    end: Direction,
+    count: Option<&[u8]>,
+    value: &mut Value,
+    from: &mut dyn PageReader,
+) {
+    if let (Value::Zset(zset), Some(count)) = (value, count.map_or(Some(1), parse_i64)) {
+        page_in_end(zset, end, usize::try_from(count).unwrap_or(0), from);
+    }
+}
+
+/// ZMPOP and BZMPOP, which end with `MIN` or `MAX`, and maybe with a count.
+pub(super) fn multi_popped(
+    args: &Args<'_>,
+    _: usize,
+    value: &mut Value,
+    from: &mut dyn PageReader,
+) {
+    let last = args.len() - 1;
+    let (end, count) = match args.get(last) {
+        end if is(end, "min") || is(end, "max") => (end, None),
+        count => (args.get(last - 2), Some(count)),
+    };
+    let end = if is(end, "min") {
+        Direction::Ascending
+    } else {
+        Direction::Descending
+    };
+    popped(end, count, value, from);
+}

@@ -1,0 +1,154 @@
+//! Brings the cold pages that a command needs into memory, before the command runs.
+//!
+//! The row of a command says which pages it needs (`Spec::pages`). Without that, it needs all pages of its keys.
+
+use super::fetch::{Reads, needs_value};
+use crate::ctx::ServerCtx;
+use crate::dispatch::commands_of_exec;
+use crate::evict::note_time;
+use crate::stats::Job;
+use dovetail_base::DbIndex;
+use dovetail_command::cold::unreadable;
+use dovetail_command::keys::find_key;
+use dovetail_command::spec::Traits;
+use dovetail_command::{CmdError, CommandId, Group};
+use dovetail_dataset::keyspace::cold::{PageFetch, ReadMode, Tier, Tiering};
+use dovetail_resp::Args;
+use dovetail_seam::value_type::PageReader as _;
+
+/// Lets each paged value among the keys of a command in `db` ask `fetch` for its pages. Returns the index of the last key that lacks some.
+fn ask_values(
+    ctx: &mut ServerCtx<'_>,
+    db: DbIndex,
+    (command, args): (CommandId, &Args<'_>),
+    fetch: &mut PageFetch<'_>,
+) -> Option<usize> {
+    let row = ctx.commands.row(command);
+    // The commands of a script ask for themselves.
+    if row.spec.traits.intersects(Traits::IGNORES_VALUES) || row.spec.group == Group::Scripting {
+        return None;
+    }
+    let mut lacking = None;
+    let _invalid = find_key(row.spec, args, |word| {
+        let key = ctx.keyspace.key(args.get(word.index));
+        let missing = fetch.missing;
+        // No command reads a key that has expired.
+        if ctx.keyspace.peek_db(db).has_cold_pages(&key)
+            && needs_value(row, word.flags, args)
+            && let Some(mut tiering) = Tiering::of(ctx.keyspace)
+            && let Some(value) = tiering.paged_value(db, &key)
+        {
+            match row.spec.pages {
+                Some(plan) => plan(args, word.index, value, fetch),
+                None => value.page_in(fetch),
+            }
+        }
+        lacking = (fetch.missing > missing).then_some(word.index).or(lacking);
+        fetch.failure.is_some()
+    });
+    lacking
+}
+
+/// The bytes of all missing pages; `None` if none is missing.
+///
+/// # Errors
+/// When they do not fit into memory. A change that was accepted once is never refused.
+fn measure(
+    ctx: &mut ServerCtx<'_>,
+    tier: &Tier,
+    request: (CommandId, &Args<'_>),
+) -> Result<Option<u64>, CmdError> {
+    let mut fetch = PageFetch::new(tier, ReadMode::Measure);
+    if ask_values(ctx, ctx.db, request, &mut fetch).is_none() {
+        return Ok(None);
+    }
+    if tier.ensure_fits(fetch.missing_bytes).is_err() && !ctx.replays_records() {
+        return Err(CmdError::text(format!(
+            "OOM this command needs {} MB of cold pages at once, which is more than 'maxmemory'. Use a range, a count or a cursor",
+            fetch.missing_bytes >> 20
+        )));
+    }
+    Ok(Some(fetch.missing_bytes))
+}
+
+/// Takes in the pages of a client's request that have been read, and starts to read the others. For
+/// EXEC, that includes the pages which its commands would need now.
+///
+/// # Errors
+/// When the pages do not fit into memory.
+pub(super) fn start_reads(
+    ctx: &mut ServerCtx<'_>,
+    tier: &Tier,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<Reads, CmdError> {
+    let mut fetch = PageFetch::new(tier, ReadMode::Background);
+    let lacking = ask_values(ctx, ctx.db, (command, args), &mut fetch);
+    let mut counts = fetch.has_started;
+    // A request that needs many pages takes many turns. The first pages must stay meanwhile.
+    if let Some(word) = lacking.filter(|_| fetch.is_full()) {
+        let bytes = measure(ctx, tier, (command, args))?.unwrap_or(0);
+        let limit = ctx.config.memory.maxmemory.bytes;
+        let hash = ctx.keyspace.key(args.get(word)).hash;
+        let is_protected =
+            (limit == 0 || bytes <= limit / 2) && tier.gather(hash, ctx.conn, ctx.now.monotonic);
+        counts &= !is_protected || fetch.taken == 0;
+    }
+    let queue = commands_of_exec(ctx, command).iter();
+    let queue: Vec<_> = queue.map(|it| (it.command, it.args.clone())).collect();
+    for (command, args) in &queue {
+        let selects = ctx
+            .commands
+            .row(*command)
+            .spec
+            .traits
+            .intersects(Traits::SELECTS_DATABASE);
+        if selects {
+            break;
+        }
+        ask_values(ctx, ctx.db, (*command, &args.args()), &mut fetch);
+        counts |= fetch.has_started;
+    }
+    let last = fetch.reads.last().copied();
+    Ok(Reads { last, counts })
+}
+
+/// Starts to read the pages of a command that will run soon in `db`.
+pub(super) fn read_ahead<'t>(
+    ctx: &mut ServerCtx<'_>,
+    tier: &'t Tier,
+    db: DbIndex,
+    request: (CommandId, &Args<'_>),
+) -> PageFetch<'t> {
+    let mut fetch = PageFetch::new(tier, ReadMode::Ahead);
+    if tier.has_pages() {
+        ask_values(ctx, db, request, &mut fetch);
+    }
+    fetch
+}
+
+/// Pages in all that a command needs, while all clients wait.
+///
+/// # Errors
+/// When a page cannot be read, or the pages do not fit into memory.
+pub(super) fn read_now(
+    ctx: &mut ServerCtx<'_>,
+    tier: &Tier,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), CmdError> {
+    if measure(ctx, tier, (command, args))?.is_none() {
+        return Ok(());
+    }
+    let (begun, reads) = ((ctx.clock_ns)(), tier.stats().blocking_reads);
+    let mut fetch = PageFetch::new(tier, ReadMode::Blocking);
+    let lacking = ask_values(ctx, ctx.db, (command, args), &mut fetch);
+    if tier.stats().blocking_reads > reads {
+        let nanos = note_time(ctx, Job::BlockingRead, "tiered-blocking-read", begun);
+        ctx.server.stats.tiered_mut().add_blocking_read(nanos);
+    }
+    match lacking.zip(fetch.failure) {
+        Some((word, error)) => Err(unreadable(args.get(word), &error)),
+        None => Ok(()),
+    }
+}

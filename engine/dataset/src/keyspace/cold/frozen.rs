@@ -1,0 +1,88 @@
+//! A paged value as it was when a snapshot began. It shares its pages with the live value, which may go on changing.
+
+use super::{Tier, new_scratch, paged_value};
+use crate::keyspace::Entry;
+use crate::value::Value;
+use dovetail_memory::{Lookup, Store};
+use dovetail_seam::value_type::{Page, PageReader};
+use std::rc::Rc;
+
+/// So many pages are read ahead.
+const PAGES_AHEAD: usize = 64;
+/// The next part is written when so many pages are there. If it needs more, it reads them while all clients wait.
+const PAGES_PER_PART: usize = 8;
+
+/// A copy of the record of a paged value, which a snapshot writes in parts.
+#[derive(Debug)]
+pub struct FrozenValue {
+    tier: Rc<Tier>,
+    /// Has the one record.
+    store: Store<Value>,
+    key: Box<[u8]>,
+    /// The cold pages, in the order in which they are written.
+    pages: Vec<Page>,
+    /// The reads of the pages before this one have been started.
+    started: usize,
+    memory: usize,
+}
+
+struct Listing(Vec<Page>);
+
+impl PageReader for Listing {
+    fn read(&mut self, page: &Page) -> Option<Vec<u8>> {
+        self.0.push(page.clone());
+        None
+    }
+
+    fn is_full(&self) -> bool {
+        false
+    }
+}
+
+impl FrozenValue {
+    /// Copies the directory and the hot elements of `entry`. `None` if it has no cold pages.
+    pub(super) fn of(tier: &Rc<Tier>, entry: Entry<'_>) -> Option<Self> {
+        let mut value = paged_value(entry)?.duplicate();
+        let mut listing = Listing(Vec::new());
+        value.page_in(&mut listing);
+        let memory = value.memory() + size_of_val(listing.0.as_slice());
+        let mut store = new_scratch(&tier.limits.borrow());
+        if let Lookup::Vacant(vacant) = store.entry(0, entry.key()) {
+            vacant.insert(entry.tag(), value.into_body(), entry.expire_time());
+        }
+        Some(Self {
+            tier: Rc::clone(tier),
+            store,
+            key: entry.key().into(),
+            pages: listing.0,
+            started: 0,
+            memory,
+        })
+    }
+
+    /// The record.
+    #[must_use]
+    pub fn entry(&self) -> Entry<'_> {
+        self.store.find(0, &self.key).expect("it was inserted")
+    }
+
+    /// The bytes of memory that the copy takes.
+    #[must_use]
+    pub const fn memory(&self) -> usize {
+        self.memory
+    }
+
+    /// Reads ahead, after `written` pages have been written. Returns false if the next part should wait: the store wakes the
+    /// event loop then.
+    pub fn read_ahead(&mut self, written: usize) -> bool {
+        let until = |count: usize| self.pages.len().min(written + count);
+        for page in
+            &self.pages[self.started.clamp(until(0), until(PAGES_AHEAD))..until(PAGES_AHEAD)]
+        {
+            self.tier.prefetch_page(page);
+        }
+        self.started = until(PAGES_AHEAD);
+        let mut next = self.pages[until(0)..until(PAGES_PER_PART)].iter();
+        !next.any(|page| self.tier.is_reading(page.handle()))
+    }
+}

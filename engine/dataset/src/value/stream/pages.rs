@@ -1,0 +1,210 @@
+//! Paging of streams: each node but the tail is a page. Groups, pending entries and idempotent ids stay in memory.
+//!
+//! A cold node keeps its first id and its counts, so that whole nodes are trimmed without a read.
+
+use super::node::Node;
+use super::{Stream, StreamId, Threshold};
+use dovetail_seam::value_type::{Page, PageReader, PageWriter, Pageable, ValueType as _};
+use std::collections::BTreeMap;
+
+/// A stream with more nodes is worth paging whatever their size is.
+const NODES_MANY: usize = 64;
+/// The bytes of a page in the directory, in a B-tree that is two thirds full.
+const DIRECTORY_BYTES: usize = size_of::<(StreamId, Page)>() * 3 / 2 + Page::MEMORY_BYTES;
+
+/// The directory of a stream.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Pages {
+    /// The pages of cold nodes, and of nodes that have not changed since they were cold, by the key of the node.
+    by_node: BTreeMap<StreamId, Page>,
+    cold_nodes: usize,
+    /// The search for nodes to free goes on here.
+    hand: StreamId,
+}
+
+impl Pages {
+    pub(super) fn memory(&self) -> usize {
+        size_of::<Self>() + self.by_node.len() * DIRECTORY_BYTES
+    }
+
+    /// Returns whether it is of use to ask for further nodes.
+    fn page_in(&mut self, key: StreamId, node: &mut Node, from: &mut dyn PageReader) -> bool {
+        if node.is_cold()
+            && let Some(data) = from.read(&self.by_node[&key])
+        {
+            node.replace_data(data.into());
+            self.cold_nodes -= 1;
+        }
+        !from.is_full()
+    }
+
+    /// Returns false if `out` wants no more.
+    fn page_out(&mut self, key: StreamId, node: &mut Node, out: &mut dyn PageWriter) -> bool {
+        let has_page = self.by_node.contains_key(&key);
+        if !has_page && !out.has_room() {
+            return true;
+        }
+        if !out.wants_page() {
+            return false;
+        }
+        if !has_page {
+            let Some(page) = out.write(node.data(), 2 * DIRECTORY_BYTES) else {
+                return true;
+            };
+            self.by_node.insert(key, page);
+        }
+        node.replace_data(Box::default());
+        self.cold_nodes += 1;
+        true
+    }
+}
+
+impl Stream {
+    pub(super) fn pages(&self) -> Option<&Pages> {
+        self.extra.as_ref()?.pages.as_deref()
+    }
+
+    fn nodes_and_pages(&mut self) -> Option<(&mut BTreeMap<StreamId, Node>, &mut Pages)> {
+        let pages = self.extra.as_mut()?.pages.as_deref_mut()?;
+        Some((&mut self.full, pages))
+    }
+
+    /// The page of the cold node with this key.
+    pub(super) fn page_of(&self, key: StreamId) -> &Page {
+        &self.pages().expect("a node is cold").by_node[&key]
+    }
+
+    /// Drops the page of the node with this key, which has changed or is gone.
+    pub(super) fn forget_page(&mut self, key: StreamId, was_cold: bool) {
+        if let Some((_, pages)) = self.nodes_and_pages() {
+            pages.by_node.remove(&key);
+            pages.cold_nodes -= usize::from(was_cold);
+        }
+    }
+
+    /// Pages in the first `count` entries with ids from `first` to `last`, and the one after them.
+    pub fn page_in_range(
+        &mut self,
+        (first, last): (StreamId, StreamId),
+        count: usize,
+        from: &mut dyn PageReader,
+    ) {
+        let Some((nodes, pages)) = self.nodes_and_pages() else {
+            return;
+        };
+        let mut entries = 0;
+        for (key, node) in nodes.range_mut(first..) {
+            if node.first > last || entries > count as u64 || !pages.page_in(*key, node, from) {
+                break;
+            }
+            // Of a node that begins earlier, no entry may count.
+            entries += if node.first >= first { node.len() } else { 0 };
+        }
+    }
+
+    /// Like [`Self::page_in_range`], for the last `count` entries.
+    pub fn page_in_reverse_range(
+        &mut self,
+        (first, last): (StreamId, StreamId),
+        count: usize,
+        from: &mut dyn PageReader,
+    ) {
+        let mut entries = if self.last_added() <= last {
+            self.tail.len()
+        } else {
+            0
+        };
+        let Some((nodes, pages)) = self.nodes_and_pages().filter(|_| first <= last) else {
+            return;
+        };
+        let end = nodes.range(last..).next().map_or(last, |(key, _)| *key);
+        for (key, node) in nodes.range_mut(first..=end).rev() {
+            if entries > count as u64 || (node.first <= last && !pages.page_in(*key, node, from)) {
+                break;
+            }
+            entries += if *key <= last { node.len() } else { 0 };
+        }
+    }
+
+    /// Pages in the entry with this id, if there is one.
+    pub fn page_in_entry(&mut self, id: StreamId, from: &mut dyn PageReader) {
+        if !from.is_full() {
+            self.page_in_range((id, id), 1, from);
+        }
+    }
+
+    /// Pages in the node in which exact trimming ends, after `added` more entries.
+    pub fn page_in_threshold(
+        &mut self,
+        threshold: Threshold,
+        added: u64,
+        from: &mut dyn PageReader,
+    ) {
+        let lowest = match threshold {
+            Threshold::MinId(lowest) => Some(lowest),
+            Threshold::MaxLen(most) if self.len + added <= most => None,
+            Threshold::MaxLen(most) => {
+                let mut left = self.len + added;
+                let mut nodes = self.full.values();
+                let kept = nodes.find(|node| {
+                    left -= node.len();
+                    left < most
+                });
+                kept.map(|node| node.first)
+            }
+        };
+        if let Some(lowest) = lowest {
+            self.page_in_entry(lowest, from);
+        }
+    }
+
+    /// Asserts that each cold node has a page, and that each page has a node.
+    pub(super) fn check_pages(&self) {
+        let cold = || self.full.iter().filter(|(_, node)| node.is_cold());
+        let none = Pages::default();
+        let pages = self.pages().unwrap_or(&none);
+        assert_eq!(cold().count(), pages.cold_nodes, "the number of cold nodes");
+        assert!(cold().all(|(key, _)| pages.by_node.contains_key(key)));
+        assert!(pages.by_node.keys().all(|key| self.full.contains_key(key)));
+    }
+}
+
+impl Pageable for Stream {
+    fn is_worth_paging(&self, min_bytes: usize) -> bool {
+        let nodes = || self.full.values().map(Node::memory).sum::<usize>();
+        // If the groups take most of the memory, only spilling the whole stream frees it.
+        self.full.len() > NODES_MANY || nodes() >= min_bytes.max(self.memory() / 2)
+    }
+
+    fn has_cold_pages(&self) -> bool {
+        self.pages().is_some_and(|pages| pages.cold_nodes > 0)
+    }
+
+    fn page_out(&mut self, out: &mut dyn PageWriter) -> bool {
+        self.extra().pages.get_or_insert_default();
+        let Some((nodes, pages)) = self.nodes_and_pages() else {
+            return false;
+        };
+        let before = pages.cold_nodes;
+        for start in [pages.hand, StreamId::MIN] {
+            if pages.cold_nodes == nodes.len() {
+                break;
+            }
+            for (key, node) in nodes.range_mut(start..).filter(|(_, node)| !node.is_cold()) {
+                pages.hand = *key;
+                if !pages.page_out(*key, node, out) {
+                    return pages.cold_nodes > before;
+                }
+            }
+            // A new node follows the last one, so most calls need not begin again at the first.
+            if pages.cold_nodes > before {
+                break;
+            }
+        }
+        pages.cold_nodes > before
+    }
+
+    fn page_in(&mut self, from: &mut dyn PageReader) {
+        self.page_in_range((StreamId::MIN, StreamId::MAX), usize::MAX, from);
+    }
+}

@@ -1,0 +1,424 @@
+//! Paging of hashes and sets: a page has the elements in one range of hashes.
+//!
+//! Shape: the *position* of an element is its hash with the bits reversed, which is the order of a scan. The table has the elements
+//! that are in memory, and keeps as many buckets as all elements would need. So the elements of a page are in a few buckets.
+//! Format of a page: each field and its value, with their lengths as varints.
+//! Invariants: 1. the ranges do not overlap. 2. The table has no element of a cold range, and exactly the elements of the page of
+//! any other range. 3. Positions outside of all ranges are in memory.
+
+use super::Table;
+use crate::value::restore::{InvalidValue, once};
+use dovetail_base::varint::{push_text, take_text};
+use dovetail_memory::Inserted;
+use dovetail_seam::value_type::{Page, PageReader, PageWriter, Pageable};
+use std::collections::BTreeMap;
+
+/// A table that has fewer elements for its bytes is a document rather than a collection: it is mostly read as a whole.
+const ELEMENT_BYTES_MAX: usize = 256;
+/// The bytes of a page in the directory, in a B-tree that is two thirds full.
+const DIRECTORY_BYTES: usize = size_of::<(u64, HashRange)>() * 3 / 2 + Page::MEMORY_BYTES;
+/// The memory of the empty buckets, for each cold element.
+const BUCKET_SHARE_BYTES: usize = 2;
+const IS_COLD: &str = "the page of this element is cold: the row of the command must name it";
+
+/// The positions whose elements have a page.
+#[derive(Clone, Debug)]
+struct HashRange {
+    last: u64,
+    elements: u32,
+    is_cold: bool,
+    page: Page,
+}
+
+/// The directory of a table.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Pages {
+    /// By their first positions.
+    ranges: BTreeMap<u64, HashRange>,
+    pub(super) cold_elements: usize,
+    /// The search for elements to free goes on here.
+    hand: u64,
+}
+
+impl Pages {
+    pub(super) fn memory(&self) -> usize {
+        size_of::<Self>() + self.ranges.len() * DIRECTORY_BYTES
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.ranges.len()
+    }
+
+    /// Drops up to `budget` pages, for lazy freeing.
+    pub(super) fn drain(&mut self, budget: &mut u32) {
+        while *budget > 0 && self.ranges.pop_last().is_some() {
+            *budget -= 1;
+        }
+    }
+
+    fn containing(&self, position: u64) -> Option<(u64, &HashRange)> {
+        let (first, range) = self.ranges.range(..=position).next_back()?;
+        (position <= range.last).then_some((*first, range))
+    }
+
+    /// The ranges that have positions from `position` on.
+    fn from(&self, position: u64) -> impl Iterator<Item = (u64, &HashRange)> {
+        let first = self
+            .containing(position)
+            .map_or(position, |(first, _)| first);
+        self.ranges
+            .range(first..)
+            .map(|(first, range)| (*first, range))
+    }
+
+    /// # Panics
+    /// If the element with `hash` would be cold.
+    pub(super) fn expect_hot(&self, hash: u64) {
+        let range = self.containing(hash.reverse_bits());
+        assert!(range.is_none_or(|(_, range)| !range.is_cold), "{IS_COLD}");
+    }
+
+    /// Drops the page of the element with `hash`, which changes.
+    fn forget(&mut self, hash: u64) {
+        if let Some((first, range)) = self.containing(hash.reverse_bits()) {
+            assert!(!range.is_cold, "{IS_COLD}");
+            self.ranges.remove(&first);
+        }
+    }
+}
+
+/// The fields and values in the bytes of a page.
+pub(crate) fn elements_of_page(mut page: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    std::iter::from_fn(move || {
+        (!page.is_empty()).then(|| (take_text(&mut page), take_text(&mut page)))
+    })
+}
+
+impl Table {
+    /// [`Self::insert`] for a table with a directory.
+    #[cold]
+    pub(super) fn insert_paged(&mut self, field: &[u8], value: &[u8]) -> bool {
+        let hash = self.hash(field);
+        // Adding a member that is there already leaves its page as it is.
+        if self.fields.get(hash, field) == Some(value) {
+            return false;
+        }
+        self.pages.get_or_insert_default().forget(hash);
+        let is_new = self.take_in(field, value);
+        self.fit_buckets();
+        is_new
+    }
+
+    /// [`Self::remove`] for a table with a directory.
+    #[cold]
+    pub(super) fn remove_paged(&mut self, field: &[u8]) -> bool {
+        let hash = self.hash(field);
+        let pages = self.pages.get_or_insert_default();
+        let was_there = self.fields.take(hash, field);
+        if was_there {
+            pages.forget(hash);
+            // A bucket has several elements, but at most one goes for each call.
+            self.fit_buckets();
+        } else {
+            pages.expect_hot(hash);
+        }
+        was_there
+    }
+
+    fn take_in(&mut self, field: &[u8], value: &[u8]) -> bool {
+        let hasher = &self.hasher;
+        let rehash = |field: &[u8]| hasher.hash_one(field);
+        self.fields.insert(rehash(field), field, value, &rehash) == Inserted::New
+    }
+
+    fn fit_buckets(&mut self) -> bool {
+        self.fit_buckets_to(self.len())
+    }
+
+    fn fit_buckets_to(&mut self, len: usize) -> bool {
+        let hasher = &self.hasher;
+        self.fields.fit(len, &|field| hasher.hash_one(field))
+    }
+
+    /// Visits the elements in memory from position `first` to `last`, or to the end of the bucket if that comes before. Returns the
+    /// last position that it has covered.
+    fn visit_bucket(&self, first: u64, last: u64, visit: &mut dyn FnMut(&[u8], &[u8])) -> u64 {
+        let next = self.fields.scan(first.reverse_bits(), &mut |field, value| {
+            if (first..=last).contains(&self.hash(field).reverse_bits()) {
+                visit(field, value);
+            }
+        });
+        last.min(next.reverse_bits().wrapping_sub(1))
+    }
+
+    /// [`Self::scan`] for a table with cold pages. It stands still at a cold page.
+    pub(super) fn scan_paged(
+        &self,
+        pages: &Pages,
+        cursor: u64,
+        visit: &mut dyn FnMut(&[u8], &[u8]),
+    ) -> u64 {
+        let position = cursor.reverse_bits();
+        let last = match pages.from(position).next() {
+            Some((first, range)) if first <= position && range.is_cold => {
+                assert!(cursor != 0, "{IS_COLD}");
+                return cursor;
+            }
+            Some((first, range)) if first <= position => range.last,
+            Some((first, _)) => first - 1,
+            None => u64::MAX,
+        };
+        self.visit_bucket(position, last, visit)
+            .wrapping_add(1)
+            .reverse_bits()
+    }
+
+    /// The first cold page from `position` on, and the position after it, if there is one.
+    pub(crate) fn cold_page_from(&self, position: u64) -> Option<(&Page, Option<u64>)> {
+        let mut ranges = self.pages.as_ref()?.from(position);
+        let (_, range) = ranges.find(|(_, range)| range.is_cold)?;
+        Some((&range.page, range.last.checked_add(1)))
+    }
+
+    /// Pages in the place of `field`, whether it exists or not.
+    pub fn page_in_field(&mut self, field: &[u8], from: &mut dyn PageReader) {
+        let position = self.hash(field).reverse_bits();
+        self.page_in_positions(position, position, from);
+    }
+
+    /// Pages in about `count` elements from the `cursor` of a scan on.
+    pub fn page_in_scan(&mut self, cursor: u64, count: u64, from: &mut dyn PageReader) {
+        let first = cursor.reverse_bits();
+        let span = (u64::MAX / self.len().max(1) as u64).saturating_mul(count);
+        self.page_in_positions(first, first.saturating_add(span), from);
+    }
+
+    fn page_in_positions(&mut self, first: u64, last: u64, from: &mut dyn PageReader) {
+        let Some(mut pages) = self.pages.take() else {
+            return;
+        };
+        let start = pages.containing(first).map_or(first, |(start, _)| start);
+        for (_, range) in pages.ranges.range_mut(start..=last) {
+            if from.is_full() {
+                break;
+            }
+            if let Some(page) = range.is_cold.then(|| from.read(&range.page)).flatten() {
+                for (field, value) in elements_of_page(&page) {
+                    self.take_in(field, value);
+                }
+                range.is_cold = false;
+                pages.cold_elements -= range.elements as usize;
+            }
+        }
+        self.pages = Some(pages);
+    }
+
+    /// Encodes the elements from position `first` on as a page, and returns it with its last position, which is at most `limit`.
+    fn encode(&self, first: u64, limit: u64, page_bytes: usize) -> (Vec<u8>, u64) {
+        let mut page = Vec::with_capacity(2 * page_bytes.min(64 << 10));
+        let mut cut = None;
+        let mut position = first;
+        loop {
+            let last = self.visit_bucket(position, limit, &mut |field, value| {
+                push_text(&mut page, field);
+                push_text(&mut page, value);
+            });
+            if page.len() >= page_bytes {
+                let (len, at) = *cut.get_or_insert((page.len(), last));
+                // A page that has grown a little is not split: the rest would be tiny.
+                if page.len() - len > page_bytes / 2 {
+                    page.truncate(len);
+                    return (page, at);
+                }
+            }
+            if last == limit {
+                return (page, last);
+            }
+            position = last + 1;
+        }
+    }
+
+    fn free_elements_of(&mut self, page: &[u8]) -> usize {
+        let fields = elements_of_page(page).map(|(field, _)| field);
+        fields
+            .filter(|field| self.fields.take(self.hasher.hash_one(field), field))
+            .count()
+    }
+
+    /// Frees the elements of the range or the gap that begins at `first`. Returns the last position that it has handled; `None` if
+    /// `out` wants no more. No new page goes beyond `limit`.
+    fn page_out_at(
+        &mut self,
+        pages: &mut Pages,
+        first: u64,
+        limit: u64,
+        out: &mut dyn PageWriter,
+    ) -> Option<u64> {
+        if let Some((start, _)) = pages.containing(first) {
+            let range = pages.ranges.get_mut(&start)?;
+            if !range.is_cold {
+                out.wants_page().then_some(())?;
+                let (page, _) = self.encode(start, range.last, usize::MAX);
+                pages.cold_elements += self.free_elements_of(&page);
+                range.is_cold = true;
+            }
+            return Some(range.last);
+        }
+        let next = pages.ranges.range(first..).next();
+        let limit = next.map_or(limit, |(start, _)| limit.min(start - 1));
+        if !out.has_room() {
+            return Some(limit);
+        }
+        let (bytes, last) = self.encode(first, limit, out.page_bytes());
+        if !bytes.is_empty() {
+            out.wants_page().then_some(())?;
+            let kept_bytes =
+                DIRECTORY_BYTES + elements_of_page(&bytes).count() * BUCKET_SHARE_BYTES;
+            if let Some(page) = out.write(&bytes, kept_bytes) {
+                let elements = self.free_elements_of(&bytes);
+                pages.cold_elements += elements;
+                let elements = u32::try_from(elements).expect("a page has at most 128 MB");
+                let is_cold = true;
+                pages.ranges.insert(
+                    first,
+                    HashRange {
+                        last,
+                        elements,
+                        is_cold,
+                        page,
+                    },
+                );
+            }
+        }
+        Some(last)
+    }
+
+    /// Frees elements from the hand on, up to position `limit`. Returns whether it has got there.
+    fn page_out_until(&mut self, limit: u64, out: &mut dyn PageWriter) -> bool {
+        let mut pages = self.pages.take().unwrap_or_default();
+        let mut is_done = self.fields.is_empty() || pages.hand > limit;
+        while !is_done {
+            // Passing cold neighbours in one go is much faster than looking each one up.
+            let mut first = pages.hand;
+            for (start, range) in pages.from(first) {
+                if start > first || !range.is_cold || range.last >= limit {
+                    break;
+                }
+                first = range.last + 1;
+            }
+            pages.hand = first;
+            let Some(last) = self.page_out_at(&mut pages, first, limit, out) else {
+                break;
+            };
+            pages.hand = last.wrapping_add(1);
+            is_done = last >= limit || self.fields.is_empty();
+        }
+        self.pages = Some(pages);
+        is_done
+    }
+
+    /// Asserts the invariants of the directory.
+    pub(super) fn check_pages(&self) {
+        let Some(pages) = &self.pages else { return };
+        let (mut cold, mut before) = (0, None);
+        for (first, range) in pages.from(0) {
+            assert!(
+                before < Some(first) && first <= range.last,
+                "ranges overlap"
+            );
+            before = Some(range.last);
+            let (page, _) = self.encode(first, range.last, usize::MAX);
+            let (hot, elements) = (elements_of_page(&page).count(), range.elements as usize);
+            assert_eq!(
+                hot,
+                if range.is_cold { 0 } else { elements },
+                "the elements of a range"
+            );
+            cold += elements - hot;
+        }
+        assert_eq!(cold, pages.cold_elements, "the number of cold elements");
+    }
+}
+
+impl Pageable for Table {
+    fn is_worth_paging(&self, min_bytes: usize) -> bool {
+        self.fields.memory() >= min_bytes && self.len() >= min_bytes / ELEMENT_BYTES_MAX
+    }
+
+    #[inline]
+    fn has_cold_pages(&self) -> bool {
+        self.pages.as_ref().is_some_and(|it| it.cold_elements > 0)
+    }
+
+    fn page_out(&mut self, out: &mut dyn PageWriter) -> bool {
+        let before = self.fields.len();
+        // The hand may have stood behind the last elements.
+        for _ in 0..2 {
+            if !self.page_out_until(u64::MAX, out) || self.fields.len() < before {
+                break;
+            }
+        }
+        self.fields.len() < before
+    }
+
+    fn page_in(&mut self, from: &mut dyn PageReader) {
+        self.page_in_positions(0, u64::MAX, from);
+    }
+}
+
+/// Builds a table that does not fit into memory from elements in any order: an external merge sort by their positions. Adding them
+/// one by one would read and write a page for each.
+#[derive(Debug, Default)]
+pub(crate) struct SortedRuns {
+    /// Tables that were paged out as soon as they were large. Only their pages are left.
+    runs: Vec<BTreeMap<u64, HashRange>>,
+    elements: usize,
+}
+
+impl SortedRuns {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.runs.is_empty()
+    }
+
+    /// Turns the cold pages of `table` into a run. It keeps its other elements.
+    pub(crate) fn add(&mut self, table: &mut Table) {
+        if let Some(pages) = table.pages.take().filter(|pages| pages.cold_elements > 0) {
+            self.elements += pages.cold_elements;
+            self.runs.push(pages.ranges);
+        }
+    }
+
+    /// Moves the first page of all runs into `table`, and pages out the positions that no run has any longer.
+    ///
+    /// # Errors
+    /// When an element occurs twice, or the page cannot be read.
+    pub(crate) fn merge_page(
+        &mut self,
+        table: &mut Table,
+        from: &mut dyn PageReader,
+        out: &mut dyn PageWriter,
+    ) -> Result<(), InvalidValue> {
+        let start = |run: &BTreeMap<u64, HashRange>| run.keys().next().copied();
+        let run = self.runs.iter_mut().min_by_key(|run| start(run));
+        let Some((_, range)) = run.and_then(BTreeMap::pop_first) else {
+            return Ok(());
+        };
+        self.runs.retain(|run| !run.is_empty());
+        while table.fit_buckets_to(table.len() + self.elements) {}
+        self.elements -= range.elements as usize;
+        let page = from.read(&range.page).ok_or(InvalidValue::Page)?;
+        for (field, value) in elements_of_page(&page) {
+            once(table.take_in(field, value))?;
+        }
+        // The span of 16 pages: each call of `page_out_until` ends with a short page.
+        let span = (u64::MAX / (table.len() + self.elements) as u64)
+            .saturating_mul(16 * u64::from(range.elements));
+        let hand = table.pages.as_ref().map_or(0, |pages| pages.hand);
+        if let Some(next) = self.runs.iter().filter_map(start).min()
+            && next.saturating_sub(hand) > span
+        {
+            table.page_out_until(next - 1, out);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,303 @@
+//! Paging of sorted sets: each leaf of the tree is a page. The inner nodes and the index by member stay in memory.
+//!
+//! Format of a page: for each member in order, its length as a varint, its bytes, and its score as a little-endian double.
+//! Invariant: each cold leaf has a page, and each page has exactly the members of its leaf.
+
+use super::Zset;
+use dovetail_base::varint::{push_text, take_text};
+use dovetail_memory::LeafRef;
+use dovetail_seam::value_type::{Page, PageReader, PageWriter, Pageable};
+use std::ops::Range;
+
+/// The memory that stays for each cold member, in the index, and for each cold leaf, in the tree and the directory.
+const INDEX_BYTES: usize = 12;
+const LEAF_BYTES: usize = 80 + Page::MEMORY_BYTES;
+/// A split leaves so many members in each leaf.
+const HALF_LEAF: usize = 32;
+
+/// The directory of a sorted set.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Pages {
+    /// The pages of cold leaves, and of leaves that have not changed since they were cold, by the id of the leaf.
+    by_leaf: Vec<Option<Page>>,
+    count: usize,
+    /// The search for leaves to free goes on at this rank.
+    hand: usize,
+}
+
+impl Pages {
+    pub(super) fn memory(&self) -> usize {
+        size_of::<Self>()
+            + self.by_leaf.capacity() * size_of::<Option<Page>>()
+            + self.count * Page::MEMORY_BYTES
+    }
+
+    /// Drops up to `budget` pages, for lazy freeing.
+    pub(super) fn drain(&mut self, budget: &mut u32) {
+        while *budget > 0
+            && let Some(page) = self.by_leaf.pop()
+        {
+            self.count -= usize::from(page.is_some());
+            *budget -= 1;
+        }
+    }
+
+    fn get(&self, leaf: LeafRef) -> Option<&Page> {
+        self.by_leaf.get(leaf.id as usize)?.as_ref()
+    }
+
+    fn insert(&mut self, leaf: LeafRef, page: Page) {
+        let at = leaf.id as usize;
+        self.by_leaf.resize(self.by_leaf.len().max(at + 1), None);
+        self.by_leaf[at] = Some(page);
+        self.count += 1;
+    }
+
+    /// Drops the page of a leaf that may change.
+    fn forget(&mut self, leaf: LeafRef) {
+        assert!(
+            !leaf.is_cold,
+            "this leaf is cold: the row of the command must name its page"
+        );
+        let page = self.by_leaf.get_mut(leaf.id as usize);
+        self.count -= usize::from(page.and_then(Option::take).is_some());
+    }
+}
+
+/// The members and scores in the bytes of a page.
+pub(crate) fn members_of_page(mut page: &[u8]) -> Vec<(&[u8], f64)> {
+    let mut members = Vec::with_capacity(2 * HALF_LEAF);
+    while !page.is_empty() {
+        let member = take_text(&mut page);
+        let (score, rest) = page.split_first_chunk().expect("a score follows");
+        members.push((member, f64::from_le_bytes(*score)));
+        page = rest;
+    }
+    members
+}
+
+impl Zset {
+    /// The directory, for a change. Without a cold leaf it is dropped, because a change may then join any leaves.
+    fn pages_to_change(&mut self) -> Option<Box<Pages>> {
+        self.pages.take().filter(|_| self.has_cold_pages())
+    }
+
+    /// Drops the pages that change if `member` gets this score, or is removed.
+    #[cold]
+    pub(super) fn before_change(&mut self, member: &[u8], score: Option<f64>) {
+        if let Some(mut pages) = self.pages_to_change() {
+            let new = score.map(|score| self.ranked.leaf_for(score, member));
+            let leaves = self.ranked.leaves_of(self.hash(member)).chain(new);
+            leaves.for_each(|leaf| pages.forget(leaf));
+            self.pages = Some(pages);
+        }
+    }
+
+    /// Drops the pages of the members with these ranks.
+    #[cold]
+    pub(super) fn before_removal(&mut self, ranks: Range<usize>) {
+        if let Some(mut pages) = self.pages_to_change() {
+            self.leaves_down(ranks).for_each(|leaf| pages.forget(leaf));
+            self.pages = Some(pages);
+        }
+    }
+
+    /// The leaves of the members with these ranks, from the highest down.
+    fn leaves_down(&self, ranks: Range<usize>) -> impl Iterator<Item = LeafRef> {
+        let last = ranks
+            .clone()
+            .next_back()
+            .map(|rank| self.ranked.leaf_at(rank));
+        let first = last.map(|(leaf, before)| (leaf, ranks.end - 1 - before));
+        let leaves = std::iter::successors(first, move |(leaf, start)| {
+            let [previous, _] = self.ranked.neighbours(*leaf);
+            let previous = previous.filter(|_| *start > ranks.start)?;
+            Some((previous, start - previous.len))
+        });
+        leaves.map(|(leaf, _)| leaf)
+    }
+
+    /// The leaf of the member with this rank, and its page if it is cold.
+    pub(crate) fn leaf_at(&self, rank: usize) -> (LeafRef, Option<&Page>) {
+        let (leaf, _) = self.ranked.leaf_at(rank);
+        (leaf, leaf.is_cold.then(|| self.page_of(leaf)))
+    }
+
+    fn page_of(&self, leaf: LeafRef) -> &Page {
+        let page = self.pages.as_ref().and_then(|pages| pages.get(leaf));
+        page.expect("a cold leaf has a page")
+    }
+
+    /// Returns whether the leaf is in memory afterwards.
+    fn page_in_leaf(&mut self, leaf: LeafRef, from: &mut dyn PageReader) -> bool {
+        // The same leaf may be in a list twice.
+        if !self.ranked.leaf_now(leaf).is_cold {
+            return true;
+        }
+        let page = (!from.is_full()).then(|| from.read(self.page_of(leaf)));
+        let Some(page) = page.flatten() else {
+            return false;
+        };
+        let hasher = &self.hasher;
+        let rehash = |member: &[u8]| hasher.hash_one(member);
+        self.ranked.make_hot(leaf, &members_of_page(&page), &rehash);
+        true
+    }
+
+    fn page_in_leaves(&mut self, leaves: Vec<LeafRef>, from: &mut dyn PageReader) -> bool {
+        let missing = leaves
+            .into_iter()
+            .filter(|it| !self.page_in_leaf(*it, from));
+        missing.count() == 0
+    }
+
+    /// Pages in `member`, whether it exists or not. Returns whether it can be looked up now.
+    pub fn page_in_member(&mut self, member: &[u8], from: &mut dyn PageReader) -> bool {
+        let leaves = self.ranked.leaves_of(self.hash(member));
+        self.page_in_leaves(leaves.filter(|it| it.is_cold).collect(), from)
+    }
+
+    /// Pages in what it takes to give `member` a score, as one of `count` members that a command sets.
+    pub fn page_in_insertion(
+        &mut self,
+        (member, score): (&[u8], f64),
+        count: usize,
+        from: &mut dyn PageReader,
+    ) {
+        let mut leaves = vec![self.ranked.leaf_for(score, member)];
+        for old in self.ranked.leaves_of(self.hash(member)) {
+            leaves.push(old);
+            // If the command empties this leaf or a half of it, a neighbour gets the later members that belong there.
+            if count > old.len.min(HALF_LEAF) {
+                leaves.extend(self.ranked.neighbours(old).into_iter().flatten());
+            }
+        }
+        self.page_in_leaves(leaves, from);
+    }
+
+    /// Pages in the members with these ranks, which must exist.
+    pub fn page_in_ranks(&mut self, ranks: Range<usize>, from: &mut dyn PageReader) {
+        let mut end = ranks.end;
+        // A few at a time, because most attempts get only the first ones.
+        while end > ranks.start && !from.is_full() {
+            let start = ranks.start.max(end.saturating_sub(64 * HALF_LEAF));
+            let start = start - self.ranked.leaf_at(start).1;
+            let leaves = self.leaves_down(start..end).filter(|it| it.is_cold);
+            self.page_in_leaves(leaves.collect(), from);
+            end = start;
+        }
+    }
+
+    /// Pages in what `partition_point` needs for `holds`. Returns whether it is there.
+    pub fn page_in_partition(
+        &mut self,
+        holds: &dyn Fn(f64, &[u8]) -> bool,
+        from: &mut dyn PageReader,
+    ) -> bool {
+        self.page_in_leaf(self.ranked.leaf_of_partition(holds), from)
+    }
+
+    /// Pages in about `count` members from the `cursor` of a scan on.
+    pub fn page_in_scan(&mut self, mut cursor: u64, count: u64, from: &mut dyn PageReader) {
+        let mut leaves = Vec::new();
+        loop {
+            cursor = self.ranked.leaves_of_scan(cursor, |leaf| leaves.push(leaf));
+            if cursor == 0 || leaves.len() as u64 >= count {
+                break;
+            }
+        }
+        leaves.sort_unstable_by_key(|leaf| leaf.id);
+        leaves.dedup();
+        self.page_in_leaves(leaves, from);
+    }
+
+    /// Whether the step of a scan at `cursor` would meet a cold leaf.
+    pub(super) fn is_cold_at(&self, cursor: u64) -> bool {
+        let mut is_cold = false;
+        self.ranked
+            .leaves_of_scan(cursor, |leaf| is_cold |= leaf.is_cold);
+        is_cold
+    }
+
+    fn encode(&self, leaf: LeafRef) -> Vec<u8> {
+        let mut page = Vec::with_capacity(64 * leaf.len);
+        self.ranked.visit_leaf(leaf, |member, score| {
+            push_text(&mut page, member);
+            page.extend_from_slice(&score.to_le_bytes());
+        });
+        page
+    }
+
+    /// Frees `leaf`, unless it is cold or cannot be stored. Returns false if `out` wants no more.
+    fn page_out_leaf(
+        &mut self,
+        pages: &mut Pages,
+        leaf: LeafRef,
+        out: &mut dyn PageWriter,
+    ) -> bool {
+        let has_page = pages.get(leaf).is_some();
+        if leaf.is_cold || !(has_page || out.has_room()) {
+            return true;
+        }
+        if !out.wants_page() {
+            return false;
+        }
+        if !has_page {
+            let kept_bytes = LEAF_BYTES + leaf.len * INDEX_BYTES;
+            let Some(page) = out.write(&self.encode(leaf), kept_bytes) else {
+                return true;
+            };
+            pages.insert(leaf, page);
+        }
+        self.ranked.make_cold(leaf);
+        true
+    }
+
+    /// Asserts the invariant, as far as that needs no read.
+    pub(super) fn check_pages(&self) {
+        let mut count = 0;
+        for leaf in self.leaves_down(0..self.len()) {
+            let page = self.pages.as_ref().and_then(|pages| pages.get(leaf));
+            count += usize::from(page.is_some());
+            match page {
+                Some(page) if !leaf.is_cold => assert_eq!(page.bytes(), self.encode(leaf).len()),
+                _ => assert_eq!(page.is_some(), leaf.is_cold, "a cold leaf has a page"),
+            }
+        }
+        assert_eq!(count, self.pages.as_ref().map_or(0, |pages| pages.count));
+    }
+}
+
+impl Pageable for Zset {
+    fn is_worth_paging(&self, min_bytes: usize) -> bool {
+        self.ranked.leaf_count() > 1 && self.ranked.memory() >= min_bytes
+    }
+
+    #[inline]
+    fn has_cold_pages(&self) -> bool {
+        self.ranked.cold_leaves() > 0
+    }
+
+    fn page_out(&mut self, out: &mut dyn PageWriter) -> bool {
+        let mut pages = self.pages.take().unwrap_or_default();
+        let (count, before) = (self.ranked.leaf_count(), self.ranked.cold_leaves());
+        let (mut leaf, at) = self.ranked.leaf_at(pages.hand % self.len().max(1));
+        pages.hand = pages.hand % self.len().max(1) - at;
+        for _ in 0..count {
+            let is_done = self.is_empty() || self.ranked.cold_leaves() == count;
+            if is_done || !self.page_out_leaf(&mut pages, leaf, out) {
+                break;
+            }
+            (pages.hand, leaf) = match self.ranked.neighbours(leaf) {
+                [_, Some(next)] => (pages.hand + leaf.len, next),
+                [_, None] => (0, self.ranked.leaf_at(0).0),
+            };
+        }
+        self.pages = Some(pages);
+        self.ranked.cold_leaves() > before
+    }
+
+    fn page_in(&mut self, from: &mut dyn PageReader) {
+        self.page_in_ranks(0..self.len(), from);
+    }
+}

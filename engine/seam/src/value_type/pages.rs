@@ -1,0 +1,110 @@
+//! Paging: a large value moves its elements to the cold store a page at a time, and keeps a directory in memory.
+//!
+//! A page is *cold* if its elements are only in the store. The value decides what a page is, and how it is encoded. The engine
+//! decides when pages leave memory. Before a command runs, its row says which pages it needs (`Spec::pages`).
+//!
+//! Contract:
+//! 1. Paging is no change: replies, the digest and the saved items are the same with any pages cold.
+//! 2. A value keeps the [`Page`] of elements that it has paged in, until they change. So reading writes nothing.
+//! 3. A value never treats a cold element as missing. It panics if a handler touches one.
+//! 4. [`Pageable::page_in`] asks for the pages in the order in which the value saves them.
+
+use crate::cold::Handle;
+use std::sync::Arc;
+use std::sync::mpsc::Sender;
+
+/// Some bytes in the cold store. They never change, and are removed when the last clone is dropped.
+#[derive(Clone, Debug)]
+pub struct Page(Arc<Stored>);
+
+/// What the engine counts of a page.
+#[derive(Clone, Copy, Debug)]
+pub struct PageInfo {
+    /// The name of the bytes in the store.
+    pub handle: Handle,
+    /// The number of these bytes.
+    pub bytes: u32,
+    /// See [`PageWriter::write`].
+    pub kept_bytes: u32,
+}
+
+#[derive(Debug)]
+struct Stored {
+    info: PageInfo,
+    /// A channel, because lazy freeing drops values on another thread.
+    released: Sender<PageInfo>,
+}
+
+impl Drop for Stored {
+    fn drop(&mut self) {
+        // This fails only if the store is gone.
+        let _ignored = self.released.send(self.info);
+    }
+}
+
+impl Page {
+    /// The bytes of memory that a page takes besides its place in a directory.
+    pub const MEMORY_BYTES: usize = 48;
+
+    /// For the engine: a page that sends its `info` to `released` when it is dropped.
+    #[must_use]
+    pub fn new(info: PageInfo, released: Sender<PageInfo>) -> Self {
+        Self(Arc::new(Stored { info, released }))
+    }
+
+    /// The name of the bytes in the store.
+    #[must_use]
+    pub fn handle(&self) -> Handle {
+        self.0.info.handle
+    }
+
+    /// The number of bytes that were written.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.0.info.bytes as usize
+    }
+}
+
+/// Takes the pages that a value moves out of memory.
+pub trait PageWriter {
+    /// The size that pages should have, in bytes (`tiered-page-size`).
+    fn page_bytes(&self) -> usize;
+
+    /// Whether the value should free one more page. Call it once for each page.
+    fn wants_page(&mut self) -> bool;
+
+    /// Whether the store takes new pages now. If not, the value frees only elements whose [`Page`] it still has.
+    fn has_room(&self) -> bool;
+
+    /// Stores `bytes`, which are not empty. `None` if the store refuses them: the elements must stay in memory then.
+    ///
+    /// `kept_bytes` is about the memory that the value keeps for the page while it is cold. When the directories of all values
+    /// take half of `maxmemory`, further values are spilled as a whole.
+    fn write(&mut self, bytes: &[u8], kept_bytes: usize) -> Option<Page>;
+}
+
+/// Gives a value the bytes of its cold pages.
+pub trait PageReader {
+    /// The bytes that were written. `None` if they are not here yet, or cannot be read. The value then goes on to ask for the
+    /// other pages that it needs, so that their reads overlap. The engine calls it again, or gives the client an error.
+    fn read(&mut self, page: &Page) -> Option<Vec<u8>>;
+
+    /// Whether it is no use to ask for further pages now.
+    fn is_full(&self) -> bool;
+}
+
+/// A value that can have cold pages. `server/examples/paged_type.rs` shows a type from outside.
+pub trait Pageable {
+    /// Whether the value should move in pages, because it has about `min_bytes` or more. Otherwise it is spilled as a whole.
+    /// Should cost O(1).
+    fn is_worth_paging(&self, min_bytes: usize) -> bool;
+
+    /// Whether any page is cold. Must cost O(1).
+    fn has_cold_pages(&self) -> bool;
+
+    /// Frees pages while `out` wants them. Returns whether it has freed any.
+    fn page_out(&mut self, out: &mut dyn PageWriter) -> bool;
+
+    /// Asks for all cold pages, until `from` is full, and takes in those that it gets.
+    fn page_in(&mut self, from: &mut dyn PageReader);
+}

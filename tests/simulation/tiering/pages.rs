@@ -1,0 +1,343 @@
+//! Large collections move in pages: each command gives the reply of a server without tiering, and reads only what it needs.
+
+use super::behaviour::Rig;
+use super::contents::{compare, contents, in_fixed_order, shortened};
+use super::node::{Disks, Node};
+use super::workload::pick;
+use crate::seeds;
+use dovetail_base::rng::Rng;
+use dovetail_base::{ConnId, Micros};
+use dovetail_tests::Value;
+use dovetail_tests::sim::SimDisk;
+use std::collections::BTreeSet;
+
+const RUNS: u64 = 4;
+const LONG: u64 = 200;
+const COMMANDS_PER_RUN: usize = 1_200;
+/// The number of elements with which a collection begins.
+const ELEMENTS: u64 = 300;
+
+/// `@l`, `@h`, `@e`, `@x` and `@z` are the keys of a list, a hash, a set, a stream and a sorted set. `@m` is an element, `@i` an index,
+/// `@n` a count, `@id` the id of an entry, and `@new` a higher one. A word with `|` is one of its parts.
+const COMMANDS: &[&str] = &[
+    "LPUSH|RPUSH|LPUSHX|RPUSHX @l @m @m @m",
+    "LPUSH|RPUSH @l @long",
+    "LPOP|RPOP|LLEN @l",
+    "LPOP|RPOP @l @n",
+    "LINDEX @l @i",
+    "LSET @l @i @m|@long",
+    "LRANGE @l @i @i",
+    "LTRIM @l @n -3|-1|-20|200",
+    "LINSERT @l BEFORE|AFTER @m @m",
+    "LREM @l -1|0|1 @m",
+    "LPOS @l @m",
+    "LMOVE @l @l LEFT|RIGHT LEFT|RIGHT",
+    "RPOPLPUSH @l @l",
+    "LMPOP 2 @l @l LEFT|RIGHT COUNT @n",
+    "LMOVEM @l @l LEFT|RIGHT LEFT|RIGHT COUNT|EXACTLY @n OBO|BULK",
+    "BLPOP|BRPOP @l @l 0.001",
+    "SORT @l ALPHA LIMIT 0 3",
+    "HSET @h @m @m @m @long",
+    "HSETNX @h @m @m",
+    "HINCRBY|HINCRBYFLOAT @h counter @n",
+    "HGET|HEXISTS|HSTRLEN @h @m",
+    "HMGET|HDEL @h @m @m @m",
+    "HLEN|HLEN|HGETALL @h",
+    "HGETDEL @h FIELDS 1 @m",
+    "HPEXPIREAT @h 99999999999999 FIELDS 1 @m",
+    "HPERSIST @h FIELDS 2 @m @m",
+    "SADD|SREM|SMISMEMBER @e @m @m @m",
+    "SISMEMBER @e @m",
+    "SMOVE @e @e @m",
+    "SCARD|SCARD|SMEMBERS @e",
+    "SINTERCARD 2 @e @e",
+    "SUNIONSTORE @e @e @e",
+    "XADD @x @new field @m|@long",
+    "XADD @x MAXLEN @kept @new field @m",
+    "XADD @x MAXLEN ~ @kept @new field @m",
+    "XTRIM @x MINID @low",
+    "XTRIM @x MAXLEN @kept KEEPREF|DELREF|ACKED",
+    "XDEL @x @id @id",
+    "XDELEX @x KEEPREF|DELREF|ACKED IDS 2 @id @id",
+    "XRANGE @x @id|- @id|+ COUNT @n",
+    "XREVRANGE @x @id|+ @id|- COUNT @n",
+    "XREAD COUNT @n STREAMS @x @x @id|+ @id",
+    "XLEN @x",
+    "XINFO STREAM|GROUPS @x",
+    "XSETID @x @new",
+    "XGROUP CREATE @x group @id",
+    "XGROUP SETID @x group @id",
+    "XREADGROUP GROUP group a|b COUNT @n STREAMS @x >|>|0|@id",
+    "XACK @x group @id @id",
+    "XACKDEL @x group IDS 1 @id",
+    "XNACK @x group FAIL IDS 1 @id FORCE",
+    "XCLAIM @x group a|b 0 @id @id FORCE",
+    "XAUTOCLAIM @x group a|b 0 @id COUNT @n",
+    "XPENDING @x group",
+    "ZADD @z @score @m",
+    "ZADD @z XX|NX|GT|CH @score @m @score @m @score @long @score @m",
+    "ZINCRBY @z @i @m",
+    "ZSCORE|ZRANK|ZREVRANK @z @m",
+    "ZMSCORE|ZREM @z @m @m @m",
+    "ZCARD|ZPOPMIN|ZPOPMAX @z",
+    "ZPOPMIN|ZPOPMAX @z @n",
+    "ZMPOP 2 @z @z MIN|MAX COUNT @n",
+    "BZPOPMIN|BZPOPMAX @z 0.001",
+    "ZCOUNT @z @score @score|+inf",
+    "ZRANGE|ZREVRANGE @z @i @i WITHSCORES",
+    "ZRANGEBYSCORE|ZREVRANGEBYSCORE @z @score @score LIMIT @kept|0|@n @n",
+    "ZRANGE @z @score @score BYSCORE REV",
+    "ZRANGESTORE z:2 @z @i @i",
+    "ZREMRANGEBYRANK @z 100 103|170",
+    "ZREMRANGEBYSCORE @z 200|300 (210|304",
+    "ZINTERCARD 2 @z @z",
+    "ZADD names 0 @m 0 @m 0 @m",
+    "ZRANGEBYLEX|ZLEXCOUNT names -|[element-01|(element-04 +|[element-03",
+    "ZREMRANGEBYLEX names [element-025 (element-027",
+    "EVAL return(redis.call('LINDEX',ARGV[1],ARGV[2])) 0 @l @i",
+    "EVAL return(redis.call('HSET',KEYS[1],ARGV[1],redis.call('XLEN',ARGV[2]))) 1 @h @m @x",
+];
+
+/// Commands on whole keys, which are rarer.
+const KEY_COMMANDS: [&str; 9] = [
+    "COPY @l @l REPLACE",
+    "COPY @h @h REPLACE",
+    "COPY @x @x DB 1 REPLACE",
+    "RENAME @e @e",
+    "MOVE @h 1",
+    "UNLINK @l|@h|@e|@x|@z",
+    "SWAPDB 0 1",
+    "DEBUG DIGEST-VALUE @l @h @e @z",
+    "BGSAVE",
+];
+
+/// A tiered server and one without tiering, which get the same commands.
+struct Pair {
+    rng: Rng,
+    nodes: [(Node, ConnId); 2],
+    last_id: u64,
+}
+
+impl Pair {
+    fn new(seed: u64) -> Self {
+        let mut rng = Rng::new(seed);
+        let shared = format!(
+            "list-max-listpack-size {}\nlist-compress-depth {}\nstream-node-max-entries {}\n",
+            pick(&mut rng, &[1, 4, 16]),
+            pick(&mut rng, &[0, 0, 1]),
+            pick(&mut rng, &[2, 8]),
+        );
+        let start = |disks, lines: &str| {
+            let mut node = Node::start(&disks, lines, seed, Micros::from_secs(1));
+            let conn = node.connect();
+            (node, conn)
+        };
+        Self {
+            rng,
+            nodes: [
+                start(Disks::tiered(seed), &shared),
+                start(Disks::untiered(SimDisk::new(seed)), &shared),
+            ],
+            last_id: 0,
+        }
+    }
+
+    fn word(&mut self, word: &str) -> String {
+        let rng = &mut self.rng;
+        let word = pick(rng, &word.split('|').collect::<Vec<_>>());
+        let Some(name) = word.strip_prefix('@') else {
+            return word.to_owned();
+        };
+        match name {
+            "m" => format!("element-{:04}", rng.below(2 * ELEMENTS)),
+            "long" => self.word("@m").repeat(30),
+            "i" => (rng.below(2 * ELEMENTS).cast_signed() - ELEMENTS.cast_signed()).to_string(),
+            "score" => rng.below(2 * ELEMENTS).to_string(),
+            "n" => pick(rng, &["1", "2", "5", "20"]).to_owned(),
+            "kept" => (ELEMENTS / 2 + rng.below(ELEMENTS)).to_string(),
+            "id" => format!("{}-1", rng.below(self.last_id + 2)),
+            "low" => rng.below(self.last_id / 4 + 1).to_string(),
+            "new" => {
+                self.last_id += 1;
+                format!("{}-1", self.last_id)
+            }
+            _ => format!("{name}:{}", rng.below(2)),
+        }
+    }
+
+    fn expand(&mut self, template: &str) -> String {
+        let words = template.split(' ').map(|word| self.word(word));
+        words.collect::<Vec<_>>().join(" ")
+    }
+
+    fn ask(&mut self, commands: &[String]) -> Result<(), String> {
+        let nodes = self.nodes.each_mut();
+        let replies = seeds::catch(|| Ok(nodes.map(|(node, conn)| node.ask_all(*conn, commands))));
+        let [found, expected] =
+            replies.map_err(|why| format!("{}: {why}", shortened(&commands.join(", "))))?;
+        for ((command, found), expected) in commands.iter().zip(found).zip(expected) {
+            let [found, expected] = [found, expected].map(|it| in_fixed_order(command, &it));
+            // Only one of the servers may still write its last snapshot.
+            if found != expected && command != "BGSAVE" {
+                let message = format!("{command} gives {found}\ninstead of {expected}");
+                return Err(message.lines().map(shortened).collect());
+            }
+        }
+        Ok(())
+    }
+
+    fn fill(&mut self) -> Result<(), String> {
+        for _ in 0..ELEMENTS / 5 {
+            let templates = [
+                "RPUSH @l @m @m @m @m @m @m @m @m @m @long",
+                "HSET @h @m @m @m @m @m @m @m @m @m @m @m @m @m @m @m @long",
+                "SADD @e @m @m @m @m @m @m @m @m @m @m @m @m",
+                "ZADD @z @score @m @score @m @score @m @score @m @score @m @score @long",
+                "ZADD @z @score @m @score @m @score @m @score @m @score @m @score @m",
+                "ZADD names 0 @m 0 @m 0 @m 0 @m 0 @m",
+            ];
+            let templates = templates.iter().chain(&["XADD @x @new field @m"; 10]);
+            let commands: Vec<String> = templates.map(|it| self.expand(it)).collect();
+            self.ask(&commands)?;
+        }
+        Ok(())
+    }
+
+    /// One command, a pipeline or a transaction.
+    fn step(&mut self) -> Result<(), String> {
+        let kind = self.rng.below(60);
+        let count = if kind < 10 { 4 } else { 1 };
+        let templates = if kind == 59 { &KEY_COMMANDS } else { COMMANDS };
+        let mut commands = Vec::new();
+        for _ in 0..count {
+            let template = pick(&mut self.rng, templates);
+            commands.push(self.expand(template));
+        }
+        if kind < 5 {
+            commands.retain(|it| !it.starts_with("HGETALL") && !it.starts_with("SMEMBERS"));
+            commands.insert(0, "MULTI".to_owned());
+            commands.push("EXEC".to_owned());
+        }
+        self.ask(&commands)
+    }
+
+    /// Compares what a scan of each server finds.
+    fn scan(&mut self) -> Result<(), String> {
+        let template = pick(&mut self.rng, &["HSCAN @h", "SSCAN @e", "ZSCAN @z"]);
+        let (scan, count) = (self.expand(template), self.word("@n"));
+        let [found, expected] = self.nodes.each_mut().map(|(node, conn)| {
+            let (mut cursor, mut seen) = ("0".to_owned(), BTreeSet::new());
+            loop {
+                let reply = node.ask(*conn, &format!("{scan} {cursor} COUNT {count}"));
+                let reply = reply.items().expect("a cursor and elements");
+                seen.extend(reply[1].items().expect("elements").iter().map(Value::text));
+                cursor = reply[0].text();
+                if cursor == "0" {
+                    return seen;
+                }
+            }
+        });
+        (found == expected)
+            .then_some(())
+            .ok_or(format!("{scan} differs"))
+    }
+
+    fn run(&mut self) -> Result<(), String> {
+        let mut most_pages = 0;
+        for step in 0..COMMANDS_PER_RUN {
+            if step % 400 == 0 {
+                self.fill()?;
+            }
+            if step % 25 == 0 {
+                // Without it, the pages that commands have needed stay in memory.
+                let spills = pick(&mut self.rng, &["yes", "yes", "no"]);
+                let (node, conn) = &mut self.nodes[0];
+                node.ask(*conn, &format!("CONFIG SET tiered-spill-all {spills}"));
+            }
+            self.step()?;
+            if step % 300 == 299 {
+                self.scan()?;
+                let (node, conn) = &mut self.nodes[0];
+                most_pages = node.metric(*conn, "tiered_pages").max(most_pages);
+                for (node, conn) in &mut self.nodes {
+                    node.until("the snapshot ends", |node| {
+                        node.metric(*conn, "rdb_bgsave_in_progress") == 0
+                    });
+                    assert_eq!(node.ask(*conn, "DEBUG RELOAD"), Value::ok());
+                }
+            }
+        }
+        assert!(most_pages > 0, "nothing was paged");
+        let [found, expected] = self.nodes.each_mut().map(|(node, _)| contents(node));
+        compare("at the end", (&found, &expected), |_| true)
+    }
+}
+
+#[test]
+fn each_command_replies_as_without_tiering_whichever_pages_are_cold() {
+    seeds::hold(RUNS, LONG, &|seed| seeds::catch(|| Pair::new(seed).run()));
+}
+
+/// The key `big` gets 3 MB, which is several times `maxmemory`.
+const BIG_ELEMENTS: usize = 15_000;
+/// For each type: the command that adds element `#`, one that reads element 12345, and one that counts.
+const BIG_TYPES: [[&str; 3]; 5] = [
+    ["RPUSH big #", "LINDEX big 12344", "LLEN big"],
+    ["XADD big *-1 f #", "XRANGE big 12345 12345", "XLEN big"],
+    ["HSET big * #", "HGET big 12345", "HLEN big"],
+    ["SADD big #", "SISMEMBER big #", "SCARD big"],
+    ["ZADD big * #", "ZSCORE big #", "ZCARD big"],
+];
+const BIG_CONFIG: &str =
+    "maxmemory 1mb\ntiered-page-size 1024\nlist-max-listpack-size 8\nstream-node-max-entries 8";
+
+fn with_element(template: &str, number: usize) -> String {
+    let command = template.replace('*', &number.to_string());
+    command.replace('#', &format!("{number:010}").repeat(20))
+}
+
+fn with_big(add: &str) -> Rig {
+    let mut rig = Rig::new(BIG_CONFIG);
+    let conn = rig.node.connect();
+    let commands: Vec<_> = (1..=BIG_ELEMENTS).map(|it| with_element(add, it)).collect();
+    for commands in commands.chunks(100) {
+        let replies = rig.node.ask_all(conn, commands);
+        let error = replies.iter().find(|it| matches!(it, Value::Error(_)));
+        assert_eq!(error, None, "{add}");
+    }
+    rig.node.close(conn);
+    rig
+}
+
+#[test]
+fn a_collection_larger_than_memory_is_read_in_pages_saved_and_loaded_within_memory() {
+    for [add, read, count] in BIG_TYPES {
+        let mut rig = with_big(add);
+        let read = with_element(read, 12_345);
+        let fetches = rig.metric("tiered_total_fetches");
+        let element = rig.ask(&read);
+        assert!(rig.metric("tiered_total_fetches") <= fetches + 2, "{read}");
+
+        rig.node.meter.take_peak();
+        rig.ask("BGSAVE");
+        rig.pass(Micros::from_secs(5));
+        assert_eq!(rig.metric("rdb_changes_since_last_save"), 0, "{add}");
+        let peak = rig.node.meter.take_peak();
+        assert!(peak < 4 << 20, "{add}: the snapshot has taken {peak} bytes");
+
+        let conn = rig.node.connect();
+        rig.node.send(conn, &["SHUTDOWN NOSAVE"]);
+        let mut rig = rig.restarted(BIG_CONFIG);
+        let peak = rig.node.meter.take_peak();
+        assert!(peak < 2 << 20, "{add}: loading has taken {peak} bytes");
+        assert_eq!(rig.ask(&read), element);
+        assert_eq!(
+            rig.ask(count).to_string(),
+            Value::Integer(15_000).to_string()
+        );
+
+        rig.ask("DEL big");
+        rig.pass(Micros::from_secs(1));
+        assert_eq!(rig.metric("tiered_pages"), 0, "{add}");
+    }
+}
