@@ -560,7 +560,8 @@ impl<H: Copy> Spec<H> {
         self
     }
 
-    /// Says which cold pages of its keys the command needs, if not all.
+    /// Says which cold pages of its keys the command needs, if not all. If Redis 7.0 lacks the command, its handler must
+    /// propagate commands then: the whole value cannot be sent in their place.
     #[must_use]
     pub const fn pages(mut self, plan: PagePlan) -> Self {
         self.info.pages = Some(plan);

@@ -63,6 +63,13 @@ const COMMANDS: &[&str] = &[
     "XREVRANGE @x @id|+ @id|- COUNT @n",
     "XREAD COUNT @n STREAMS @x @x @id|+ @id",
     "XLEN @x",
+    "XREAD MAXSIZE 1|50|400 STREAMS @x @id",
+    "XREADGROUP GROUP group a MAXSIZE 1|50|400 STREAMS @x >|0",
+    "XTRIM @x MAXLEN|MINID ~ @low DELREF|ACKED LIMIT @n",
+    "GET|STRLEN|BITCOUNT|PFCOUNT|HKEYS|SPOP @l|@x|@z",
+    "OBJECT ENCODING @l|@h|@e|@x|@z",
+    "XIDMPRECORD @x producer @m @id",
+    "XCFGSET @x IDMP-MAXSIZE @n",
     "XINFO STREAM|GROUPS @x",
     "XSETID @x @new",
     "XGROUP CREATE @x group @id",
@@ -122,7 +129,7 @@ impl Pair {
     fn new(seed: u64) -> Self {
         let mut rng = Rng::new(seed);
         let shared = format!(
-            "list-max-listpack-size {}\nlist-compress-depth {}\nstream-node-max-entries {}\n",
+            "appendonly yes\nlist-max-listpack-size {}\nlist-compress-depth {}\nstream-node-max-entries {}\n",
             pick(&mut rng, &[1, 4, 16]),
             pick(&mut rng, &[0, 0, 1]),
             pick(&mut rng, &[2, 8]),
@@ -318,6 +325,10 @@ fn a_collection_larger_than_memory_is_read_in_pages_saved_and_loaded_within_memo
         let element = rig.ask(&read);
         assert!(rig.metric("tiered_total_fetches") <= fetches + 2, "{read}");
 
+        assert!(rig.ask("GET big").text().starts_with("WRONGTYPE"));
+        rig.ask("OBJECT ENCODING big");
+        assert!(rig.metric("tiered_total_fetches") <= fetches + 2, "{add}");
+
         rig.node.meter.take_peak();
         rig.ask("BGSAVE");
         rig.pass(Micros::from_secs(5));
@@ -340,4 +351,18 @@ fn a_collection_larger_than_memory_is_read_in_pages_saved_and_loaded_within_memo
         rig.pass(Micros::from_secs(1));
         assert_eq!(rig.metric("tiered_pages"), 0, "{add}");
     }
+}
+
+#[test]
+fn trimming_acknowledged_entries_reads_only_the_oldest_pages() {
+    let mut rig = with_big(BIG_TYPES[1][0]);
+    rig.ask("XGROUP CREATE big group $");
+    let fetches = rig.metric("tiered_total_fetches");
+    let trim = format!("XTRIM big MAXLEN {} ACKED", BIG_ELEMENTS - 3);
+    assert_eq!(rig.ask(&trim), Value::Integer(3));
+    assert_eq!(
+        rig.ask("XTRIM big MAXLEN ~ 5 DELREF LIMIT 5"),
+        Value::Integer(5)
+    );
+    assert!(rig.metric("tiered_total_fetches") <= fetches + 6);
 }

@@ -3,7 +3,7 @@
 use super::row;
 use dovetail_command::cold::with_value;
 use dovetail_command::rows::{VARIES, container, help};
-use dovetail_command::spec::{Handler, Traits};
+use dovetail_command::spec::{Handler, NO_PAGES, Traits};
 use dovetail_command::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{Db, Entry};
 use dovetail_dataset::value::encoding_of;
@@ -22,7 +22,9 @@ const fn sub(name: &'static str, since: &'static str, run: Handler) -> Spec {
 pub(crate) const SPECS: &[Spec] = &[container("object", Group::Generic, "2.2.3")
     .doc("", "Inspects how values are stored.")
     .subcommands(&[
-        sub("encoding", "2.2.3", encoding).doc("key", "Returns the encoding of a key's value."),
+        sub("encoding", "2.2.3", encoding)
+            .pages(NO_PAGES)
+            .doc("key", "Returns the encoding of a key's value."),
         sub("freq", "4.0.0", freq)
             .traits(Traits::IGNORES_VALUES)
             .doc("key", "Returns the logarithmic access frequency of a key."),

@@ -264,6 +264,7 @@ fn xidmprecord(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         _ => {
             producers.remember(producer, name, entry, now_ms);
             db.count_change(key.bytes);
+            ctx.propagate_optional(&[b"XIDMPRECORD", key.bytes, producer, name, args.get(4)]);
         }
     }
     ctx.reply.ok();

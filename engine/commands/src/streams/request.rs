@@ -46,7 +46,10 @@ impl<'a> ReadRequest<'a> {
 
     /// The most entries that the reply has of one stream.
     pub(super) fn entries_max(&self) -> usize {
-        self.count.min(self.max_count)
+        // An entry takes at least so many bytes of the reply.
+        const ENTRY_BYTES_MIN: usize = 16;
+        let fitting = self.max_size / ENTRY_BYTES_MIN + 1;
+        self.count.min(self.max_count).min(fitting)
     }
 
     /// Like [`Self::parse`], outside of the handler. `deadline` reads the value of `BLOCK`.

@@ -169,18 +169,26 @@ impl TrimOptions {
             Threshold::MaxLen(most) => (StreamId::MAX, (stream.len() + added).saturating_sub(most)),
             Threshold::MinId(lowest) => (lowest, u64::MAX),
         };
+        let limit = self.limit.filter(|limit| self.is_approximate && *limit > 0);
+        let limited =
+            |count: u64| usize::try_from(count.min(limit.unwrap_or(count))).unwrap_or(usize::MAX);
         // With these policies, it lists the entries before it removes them.
         match self
             .references
             .filter(|_| !stream.groups().is_empty() && surplus > 0)
         {
             Some(References::Delete) => {
-                let surplus = usize::try_from(surplus).unwrap_or(usize::MAX);
-                stream.page_in_range((StreamId::MIN, last), surplus, from);
+                stream.page_in_range((StreamId::MIN, last), limited(surplus), from);
             }
             Some(References::Acknowledged) => {
                 let read = stream.groups().read_by_all().min(last);
-                stream.page_in_range((StreamId::MIN, read), usize::MAX, from);
+                // It passes over the entries that are pending.
+                let pending = stream
+                    .groups()
+                    .iter()
+                    .map(|(_, it)| it.pending().len() as u64);
+                let count = limited(surplus.saturating_add(pending.sum()));
+                stream.page_in_range((StreamId::MIN, read), count, from);
                 stream.page_in_range((read, last), 1, from);
             }
             Some(References::Keep) | None => {}

@@ -13,8 +13,22 @@ use dovetail_command::keys::find_key;
 use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, CommandId, Group};
 use dovetail_dataset::keyspace::cold::{PageFetch, ReadMode, Tier, Tiering};
+use dovetail_dataset::value::Value;
 use dovetail_resp::Args;
 use dovetail_seam::value_type::PageReader as _;
+
+/// Whether no command of `group` looks at the elements of the paged `value`.
+const fn is_wrong_type(group: Group, value: &Value) -> bool {
+    match group {
+        Group::String | Group::Bitmap | Group::Hyperloglog => true,
+        Group::List => !matches!(value, Value::List(_)),
+        Group::Hash => !matches!(value, Value::Hash(_)),
+        Group::Set => !matches!(value, Value::Set(_)),
+        Group::SortedSet | Group::Geo => !matches!(value, Value::Zset(_) | Value::Set(_)),
+        Group::Stream => !matches!(value, Value::Stream(_)),
+        _ => false,
+    }
+}
 
 /// Lets each paged value among the keys of a command in `db` ask `fetch` for its pages. Returns the index of the last key that lacks some.
 fn ask_values(
@@ -40,6 +54,7 @@ fn ask_values(
         {
             match row.spec.pages {
                 Some(plan) => plan(args, word.index, value, fetch),
+                None if is_wrong_type(row.spec.group, value) => {}
                 None => value.page_in(fetch),
             }
         }
