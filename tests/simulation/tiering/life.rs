@@ -528,10 +528,22 @@ impl Life {
     /// Checks that the store takes values, and that memory is within its limit unless all values are cold.
     fn check_memory(&mut self, run: &mut Run) -> Result<(), String> {
         let conn = self.server.connect();
+        let used_by = |server: &mut Node| {
+            let used = server.metric(conn, "used_memory");
+            used.saturating_sub(server.metric(conn, "mem_not_counted_for_evict"))
+        };
+        let used = used_by(&mut self.server);
+        let mut limit = self.maxmemory;
+        if used > limit + EXCESS_BYTES_MAX && self.server.metric(conn, "tiered_pages") > 0 {
+            // The directories of tiny pages may fill the memory: find out how much must stay.
+            self.server.ask(conn, "CONFIG SET tiered-spill-all yes");
+            (0..200).for_each(|_| self.server.tick_at_once());
+            self.server.ask(conn, "CONFIG SET tiered-spill-all no");
+            limit = limit.max(used_by(&mut self.server));
+        }
         let mut metric = |name| self.server.metric(conn, name);
-        let used = metric("used_memory").saturating_sub(metric("mem_not_counted_for_evict"));
-        if used > self.maxmemory + EXCESS_BYTES_MAX && metric("tiered_hot_entries") > 0 {
-            return Err(format!("{used} bytes are used of {}", self.maxmemory));
+        if used > limit + EXCESS_BYTES_MAX && metric("tiered_hot_entries") > 0 {
+            return Err(format!("{used} bytes are used of {limit}"));
         }
         // The memory of the new connection may have spilled values, which keep the store busy until they are written.
         self.come_to_rest(run)?;

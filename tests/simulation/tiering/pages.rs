@@ -11,8 +11,8 @@ use dovetail_tests::Value;
 use dovetail_tests::sim::SimDisk;
 use std::collections::BTreeSet;
 
-const RUNS: u64 = 4;
-const LONG: u64 = 200;
+const RUNS: u64 = 8;
+const LONG: u64 = 100;
 const COMMANDS_PER_RUN: usize = 1_200;
 /// The number of elements with which a collection begins.
 const ELEMENTS: u64 = 300;
@@ -283,6 +283,12 @@ impl Pair {
 #[test]
 fn each_command_replies_as_without_tiering_whichever_pages_are_cold() {
     seeds::hold(RUNS, LONG, &|seed| seeds::catch(|| Pair::new(seed).run()));
+}
+
+/// The bytes of a dropped page were cached, and the next page with its handle got them.
+#[test]
+fn a_read_that_outlives_its_page_is_not_taken_for_another_page() {
+    Pair::new(21).run().expect("the replies are equal");
 }
 
 /// The key `big` gets 3 MB, which is several times `maxmemory`.

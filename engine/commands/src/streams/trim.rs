@@ -244,6 +244,14 @@ impl Trim {
         }
     }
 
+    /// The most entries that this trim removes.
+    fn limit(&self) -> usize {
+        match self.accuracy {
+            Accuracy::Nodes { most: most @ 1.. } => usize::try_from(most).unwrap_or(usize::MAX),
+            _ => usize::MAX,
+        }
+    }
+
     /// How many entries exceed the MAXLEN or MINID threshold.
     fn surplus(&self, stream: &Stream) -> usize {
         let surplus = match self.threshold {
@@ -255,7 +263,7 @@ impl Trim {
 
     /// Trims, and acknowledges the removed entries in all groups. Returns how many there were.
     fn remove_with_references(&self, stream: &mut Stream, removed: &mut Removed) -> u64 {
-        let surplus = self.surplus(stream);
+        let surplus = self.surplus(stream).min(self.limit());
         let mut ids: Vec<StreamId> = self.candidates(stream).take(surplus).collect();
         let count = stream.trim(self.threshold, self.accuracy);
         ids.truncate(usize::try_from(count).unwrap_or(usize::MAX));
@@ -266,16 +274,12 @@ impl Trim {
     /// Trims with ACKED: removes only entries that no group needs. If an old entry must stay, a newer entry may be
     /// removed instead, so that the stream still reaches its MAXLEN.
     fn remove_free(&self, stream: &mut Stream) -> Trimmed {
-        let most = match self.accuracy {
-            Accuracy::Nodes { most: most @ 1.. } => usize::try_from(most).unwrap_or(usize::MAX),
-            _ => usize::MAX,
-        };
         let groups = stream.groups();
         let surplus = self.surplus(stream);
         // Keep all entries that some group has not read yet: stop at the last id that every group has read.
         let read = groups.read_by_all();
         let candidates = self.candidates(stream).take_while(|id| *id <= read);
-        let free = candidates.take(most).filter(|id| !groups.need(*id));
+        let free = candidates.take(self.limit()).filter(|id| !groups.need(*id));
         let free: Vec<StreamId> = free.take(surplus).collect();
         let oldest = free.iter().zip(self.candidates(stream));
         let oldest = oldest.take_while(|(free, id)| id == *free && *id < StreamId::MAX);

@@ -212,6 +212,8 @@ impl PageWriter for PageSpill<'_> {
             .and_then(|()| self.tier.put(&[bytes], bytes.len()));
         let handle = put.map_err(|refusal| self.refusal = Some(refusal)).ok()?;
         let paging = &mut *self.tier.paging.borrow_mut();
+        // The read of a former page with this handle may have ended after that page was dropped.
+        paging.take_cached(handle);
         paging.handles.insert(handle.0);
         paging.count += 1;
         paging.bytes += u64::from(len);
