@@ -4,11 +4,12 @@ use anyhow::{Context, Result, ensure};
 use dovetail_tests::{Client, Server, Setup, Value, one_poller, until};
 use std::collections::BTreeSet;
 
-/// Starts a server that spills all values to its log.
+/// Starts a server that spills all values to its log, each as a whole.
 fn start(setup: &Setup) -> Result<(Server, Client)> {
     let launch = setup.launch().option("tiered-store", "log");
     let launch = launch.option("tiered-spill-all", "yes");
     let launch = launch.option("tiered-min-value-size", "0");
+    let launch = launch.option("tiered-page-size", "0");
     let server = launch.option("redis-version", "8.10.0").start()?;
     let client = server.client()?;
     Ok((server, client))

@@ -364,9 +364,10 @@ impl Slices {
                 !is_delayed && self.waiting_bytes() < WAITING_BYTES_MAX && goes_on()
             };
             let has_caches = self.write_caches(&mut goes_on);
-            let scanned = match has_caches {
-                true => Scanned::More,
-                false => self.write_keys(keyspace, &mut goes_on),
+            let scanned = if has_caches {
+                Scanned::More
+            } else {
+                self.write_keys(keyspace, &mut goes_on)
             };
             self.waits_for_store = scanned == Scanned::Waiting;
             self.next_slice = now.plus(Micros(self.key_delay_us * (self.steps() - steps)));

@@ -144,10 +144,15 @@ impl Fetching {
         tier.end_gathering(ctx.conn);
         let has_keys = !ctx.commands.row(command).spec.keys.is_empty() || runs_queue(ctx, command);
         ctx.server.stats.tiered_mut().begin_request(has_keys);
-        if reads.last.is_none() && waits < WAITS_MAX {
-            return Values::Hot;
-        }
-        fetch_now(ctx, eviction, command, args).map_or_else(Values::Unreadable, |()| Values::Hot)
+        let fetched = match reads.last {
+            Some(_) => fetch_now(ctx, eviction, command, args),
+            // A request that may not wait has not asked for its pages yet.
+            None if waits >= WAITS_MAX && tier.has_pages() => {
+                pages::read_now(ctx, &tier, command, args)
+            }
+            None => Ok(()),
+        };
+        fetched.map_or_else(Values::Unreadable, |()| Values::Hot)
     }
 
     /// Starts to read the cold values and pages of a request, if it `may_wait`.

@@ -33,9 +33,9 @@ impl Hold {
         };
         let mut ask = |mode| {
             let mut fetch = PageFetch::new(tier, mode);
-            tiering
-                .paged_value(db, key)
-                .map(|value| value.page_in(&mut fetch));
+            if let Some(value) = tiering.paged_value(db, key) {
+                value.page_in(&mut fetch);
+            }
             fetch
         };
         if self.read.is_none() {

@@ -85,7 +85,10 @@ impl RankTree {
             .visit(0..leaf.len, &tree.longs, &mut visit);
     }
 
-    /// Frees the members of a leaf that has some.
+    /// Frees the members of a leaf.
+    ///
+    /// # Panics
+    /// If it is empty or cold.
     pub fn make_cold(&mut self, leaf: LeafRef) {
         let tree = &mut self.tree;
         let leaf = tree.leaves.get_mut(leaf.id);
@@ -99,6 +102,9 @@ impl RankTree {
     }
 
     /// Gives a cold leaf its `members` back.
+    ///
+    /// # Panics
+    /// If it is not cold, or has another number of members.
     pub fn make_hot(&mut self, leaf: LeafRef, members: &[(&[u8], f64)], rehash: Rehash<'_>) {
         let tree = &mut self.tree;
         let leaf = tree.leaves.get_mut(leaf.id);

@@ -62,6 +62,7 @@ impl FrozenValue {
 
     /// The record.
     #[must_use]
+    #[expect(clippy::missing_panics_doc, reason = "the store has this one record")]
     pub fn entry(&self) -> Entry<'_> {
         self.store.find(0, &self.key).expect("it was inserted")
     }

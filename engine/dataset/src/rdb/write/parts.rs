@@ -20,6 +20,8 @@ use dovetail_seam::value_type::{LONG_STRING_BYTES, Position};
 
 /// The approximate number of bytes of a large collection that are written in one step.
 pub(super) const PART_BYTES: u64 = 16 << 10;
+/// A part of a hash or a set has at most so many buckets.
+const PART_BUCKETS: usize = 1 << 16;
 /// The number of bytes of a long string that are written in one step.
 const STRING_PART_BYTES: usize = 256 << 10;
 
@@ -159,7 +161,7 @@ impl Encoder<'_> {
                 self.length_if_first(from, table.len());
                 let has_values = matches!(value, Value::Hash(_));
                 // The buckets of cold pages are empty, and there may be millions.
-                let end = table.buckets().min(from + PART_BYTES as usize);
+                let end = table.buckets().min(from + PART_BUCKETS);
                 while next < end && self.written() < until {
                     for (field, value) in table.hot_part(next..next + 1) {
                         self.text(field);
