@@ -338,19 +338,19 @@ impl Life {
             }
             Outcome::Refused(error, info, is_transaction) => {
                 run.note(&error);
-                let has_reason = match error.contains("IOERR") {
-                    true => run.kind == Kind::Failing,
+                let has_reason = if error.contains("IOERR") {
+                    run.kind == Kind::Failing
+                } else {
                     // A script may have fetched values since it began without memory.
-                    false if error.contains("script") => true,
-                    // A long value may not fit although the store is not full.
-                    false if !info.contains("max_disk:0") => true,
-                    // EXEC fetches the values of the queued commands, also if one of them was refused.
-                    false if is_transaction => true,
-                    // A value with pages counts as hot, also if only its directory is left.
-                    false if !info.contains("tiered_pages:0") => true,
-                    false => ["state:failed", "hot_entries:0"]
-                        .iter()
-                        .any(|reason| info.contains(reason)),
+                    error.contains("script")
+                        // A long value may not fit although the store is not full.
+                        || !info.contains("max_disk:0")
+                        // EXEC fetches the values of the queued commands, also if one of them was refused.
+                        || is_transaction
+                        // A value with pages counts as hot, also if only its directory is left.
+                        || !info.contains("tiered_pages:0")
+                        || info.contains("state:failed")
+                        || info.contains("hot_entries:0")
                 };
                 if has_reason {
                     Ok(())

@@ -86,7 +86,8 @@ impl Codecs {
     /// Replaces the contents of `into` by the value that was compressed to `stored`, and has `most` bytes at most.
     ///
     /// # Errors
-    /// What is wrong with `stored`.
+    /// When `stored` is cut off, names an unknown codec, or has a block that the library refuses. The text goes into the
+    /// client's error.
     pub(super) fn decompress(
         &mut self,
         stored: &[u8],

@@ -55,7 +55,8 @@ struct Coder {
     buffer: Vec<u8>,
 }
 
-/// What is left of one step of the inner store's scan. Its values can be thousands of times longer when decompressed.
+/// A scan keeps here the values that the inner store has given it, and shows them in later steps. It cannot show them all at
+/// once, because they can be thousands of times longer when decompressed.
 #[derive(Debug, Default)]
 struct Backlog {
     /// The values that were not shown yet, as they are stored, and their bytes.

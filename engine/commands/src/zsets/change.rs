@@ -1,7 +1,6 @@
 //! Sorted sets: adding and removing members, and changing scores.
 
 use super::bounds::{LexRange, ScoreRange};
-use super::ranges::By;
 use super::{pages, row, score_at};
 use crate::common::pages::all_elements;
 use dovetail_command::collections::{finish_removal, range_of, remove_elements};
@@ -11,7 +10,6 @@ use dovetail_command::sorted_sets::{AddOptions, add_members, zset_of};
 use dovetail_command::spec::Handler;
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{Entry, EventClasses};
-use dovetail_dataset::value::zset::Direction::Ascending;
 use dovetail_dataset::value::zset::{self, ZsetRef};
 use dovetail_resp::Args;
 use std::ops::Range;
@@ -63,17 +61,13 @@ pub(crate) const SPECS: &[Spec] = &[
             "Removes the members within a range of ranks.",
         ),
     remover("zremrangebyscore", "1.2.0", zremrangebyscore)
-        .pages(|args, key, value, from| {
-            pages::range(args, (key, Some((By::Score, Ascending))), value, from)
-        })
+        .pages(pages::scores)
         .doc(
             "key min max",
             "Removes the members whose scores are within a range.",
         ),
     remover("zremrangebylex", "2.8.9", zremrangebylex)
-        .pages(|args, key, value, from| {
-            pages::range(args, (key, Some((By::Lex, Ascending))), value, from)
-        })
+        .pages(pages::names)
         .doc(
             "key min max",
             "Removes the members within a range of names.",

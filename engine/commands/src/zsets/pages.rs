@@ -58,6 +58,26 @@ pub(super) fn range(
     }
 }
 
+/// ZRANGEBYSCORE and ZREMRANGEBYSCORE.
+pub(super) fn scores(args: &Args<'_>, key: usize, value: &mut Value, from: &mut dyn PageReader) {
+    range(
+        args,
+        (key, Some((By::Score, Direction::Ascending))),
+        value,
+        from,
+    );
+}
+
+/// ZRANGEBYLEX and ZREMRANGEBYLEX.
+pub(super) fn names(args: &Args<'_>, key: usize, value: &mut Value, from: &mut dyn PageReader) {
+    range(
+        args,
+        (key, Some((By::Lex, Direction::Ascending))),
+        value,
+        from,
+    );
+}
+
 /// ZCOUNT.
 pub(super) fn score_bounds(
     args: &Args<'_>,

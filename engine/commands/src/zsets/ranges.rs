@@ -59,9 +59,7 @@ pub(crate) const SPECS: &[Spec] = &[
     reader("zrangebyscore", "1.0.5", |ctx, args| {
         reply_range(ctx, args, Some((By::Score, Ascending)))
     })
-    .pages(|args, key, value, from| {
-        pages::range(args, (key, Some((By::Score, Ascending))), value, from)
-    })
+    .pages(pages::scores)
     .doc(
         "key min max [WITHSCORES] [LIMIT offset count] [XX]",
         "Returns the members whose scores are within a range.",
@@ -83,9 +81,7 @@ pub(crate) const SPECS: &[Spec] = &[
     reader("zrangebylex", "2.8.9", |ctx, args| {
         reply_range(ctx, args, Some((By::Lex, Ascending)))
     })
-    .pages(|args, key, value, from| {
-        pages::range(args, (key, Some((By::Lex, Ascending))), value, from)
-    })
+    .pages(pages::names)
     .doc(
         "key min max [LIMIT offset count] [XX]",
         "Returns the members within a range of names.",

@@ -384,13 +384,11 @@ impl Tier {
         )
     }
 
-    /// Starts to read `page` unless it is in the cache. Returns whether it is there.
-    pub(super) fn prefetch_page(&self, page: &Page) -> bool {
-        let is_cached = self.paging.borrow().is_cached(page.handle());
-        if !is_cached {
+    /// Starts to read `page` unless it is in the cache.
+    pub(super) fn prefetch_page(&self, page: &Page) {
+        if !self.paging.borrow().is_cached(page.handle()) {
             self.start_page_read(page.handle());
         }
-        is_cached
     }
 
     /// Keeps the pages of the key with `hash` in memory for a moment, because its request waits for more of them. Returns false if
