@@ -10,13 +10,13 @@ use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
 /// The stores that need a library. Each is built only with the feature of its name.
-pub(crate) const OPTIONAL: [&str; 2] = ["lmdb", "redb"];
+pub(crate) const OPTIONAL: [&str; 1] = ["redb"];
 
 /// The stores that this program was built with.
 pub(crate) static STORES: LazyLock<Vec<ColdStoreEntry>> = LazyLock::new(|| {
     let tables = [
         COLD_STORES,
-        #[cfg(any(feature = "lmdb", feature = "redb"))]
+        #[cfg(feature = "redb")]
         dovetail_embedded_stores::STORES,
     ];
     tables.concat()

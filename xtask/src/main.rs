@@ -100,7 +100,7 @@ pub(crate) struct TestArgs {
     #[arg(long, value_name = "NAME")]
     poller: Option<String>,
     /// Make each server in the tests move all its values to this store for cold values, after each request. For
-    /// `lmdb` and `redb`, run the suite `build-libraries` first.
+    /// `redb`, run the suite `build-libraries` first.
     #[arg(long, value_name = "STORE")]
     tiered: Option<String>,
     /// Print the suites.

@@ -381,11 +381,11 @@ pub(crate) const SUITES: &[Suite] = &[
     .needs(&["build", "setup-kafka"])
     .long()
     .waits(),
-    // LMDB and redb take a minute to build. The suite `tools` checks the code that their stores share, through the
+    // redb takes half a minute to build. The suite `tools` checks the code that all such stores share, through the
     // example in benches/plugins.
     suite(
         "cold-libraries",
-        "do the stores in LMDB and redb keep the contract of their seam?",
+        "does the store in redb keep the contract of its seam?",
         &[
             (
                 Program::Cargo,
@@ -425,10 +425,10 @@ pub(crate) const SUITES: &[Suite] = &[
     // It has a target folder of its own, because other suites use the ordinary server meanwhile.
     suite(
         "build-libraries",
-        "does the server compile with the stores in LMDB and redb, and with Zstandard?",
+        "does the server compile with the store in redb, and with Zstandard?",
         one!(
             Cargo,
-            "build --package dovetail-server --features lmdb,redb,zstd --target-dir target/libraries"
+            "build --package dovetail-server --features redb,zstd --target-dir target/libraries"
         ),
     )
     .long(),
@@ -456,7 +456,6 @@ pub(crate) const SUITES: &[Suite] = &[
         .tiered("memory")
         .long(),
     all_spilled("spilled-log", "log").needs(SERVERS),
-    all_spilled("spilled-lmdb", "lmdb").needs(&["build", "setup", "build-libraries"]),
     all_spilled("spilled-redb", "redb").needs(&["build", "setup", "build-libraries"]),
     target!("programs", "do programs that use Redis do their work with it?")
         .needs(&["build", "setup", "setup-programs"])

@@ -8,7 +8,7 @@ use crate::workspace::Workspace;
 /// The folder into which the suite `build-libraries` builds a server that has the stores in [`LIBRARIES`].
 const LIBRARIES_TARGET: &str = "target/libraries";
 /// The stores that the ordinary server lacks.
-const LIBRARIES: [&str; 2] = ["lmdb", "redb"];
+const LIBRARIES: [&str; 1] = ["redb"];
 
 /// The tests that cannot pass with each value in the store: the suite, a part of the test's name, and the reason.
 const LEFT_OUT: &[(&str, &str, &str)] = &[

@@ -1,4 +1,4 @@
-//! Cold stores for tiering that use an embedded database: `tiered-store lmdb` and `tiered-store redb`.
+//! Cold stores for tiering that use an embedded database. `tiered-store redb` is the example.
 //!
 //! Such a library waits for the disk in each call, so [`open`] runs it on threads and makes a `ColdStore` of it. To add
 //! a library, implement [`Library`] and describe it in a [`Kind`].
@@ -11,17 +11,15 @@
 //! | `writes` | the values and removals that the library does not have yet |
 //! | `scan` | the position of a scan |
 //! | `threads` | the threads that call the library |
-//! | `lmdb`, `redb` | the libraries, each behind the feature of its name |
+//! | `redb` | the library, behind the feature of its name |
 //!
 //! Keys are numbers that only grow, because B-trees append several times faster than they insert at random. Nothing is
-//! synced. Neither library checks what it reads, so each value has a checksum. That does not cover the pages of the
+//! synced. A library need not check what it reads, so each value has a checksum. That does not cover the pages of the
 //! tree: damage there can crash the process. For this reason a store never opens the files of an earlier process, and
 //! keeps no values across a restart. A forked child cannot use a library either, so snapshots are written in slices.
 
-#![deny(unsafe_code)]
+#![forbid(unsafe_code)]
 
-#[cfg(feature = "lmdb")]
-pub mod lmdb;
 mod records;
 #[cfg(feature = "redb")]
 pub mod redb;
@@ -39,8 +37,6 @@ use std::path::Path;
 
 /// The stores whose features are on.
 pub static STORES: &[ColdStoreEntry] = &[
-    #[cfg(feature = "lmdb")]
-    lmdb::STORE,
     #[cfg(feature = "redb")]
     redb::STORE,
 ];

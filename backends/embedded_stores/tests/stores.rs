@@ -1,4 +1,4 @@
-//! Checks that the stores in LMDB and redb keep the contract of the `ColdStore` trait.
+//! Checks that the store in redb keeps the contract of the `ColdStore` trait.
 
 #![forbid(unsafe_code)]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -7,7 +7,7 @@ use dovetail_backends::sys::alloc::Counting;
 use dovetail_embedded_stores::STORES;
 use dovetail_seam::cold::ColdStoreEntry;
 
-/// With this allocator, the cases see the memory of the libraries, too.
+/// With this allocator, the cases see the memory of the library, too.
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
@@ -16,6 +16,5 @@ fn row(name: &str) -> ColdStoreEntry {
 }
 
 dovetail_conformance::cold_store! {
-    lmdb: row("lmdb") => values, scans, files, no_child, no_keep;
     redb: row("redb") => values, scans, files, no_child, no_keep;
 }

@@ -6,7 +6,7 @@
 //! | [`host::Host`] | the process: log, signals, listeners, children | of the server, of the simulation |
 //! | [`machine::Machine`] | the program that the event loop runs | the engine, Sentinel, a benchmark's responder |
 //! | [`disk::Disk`] | files and when they are durable | of the system, of the simulation |
-//! | [`cold::ColdStore`] | where values lie that do not fit into memory | log, lmdb, redb, memory |
+//! | [`cold::ColdStore`] | where values lie that do not fit into memory | log, redb, memory |
 //! | [`eviction::EvictionPolicy`] | which key to evict when memory is full | random, ttl, lru, lfu and others |
 //! | [`persistence::Persistence`] | how the dataset is stored | rdb, aof, hybrid; none |
 //! | [`replication::AckPolicy`] | how many replicas must acknowledge a write before its reply | async, quorum, all |

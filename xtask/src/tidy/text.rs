@@ -24,13 +24,8 @@ const PLACES: &[&str] = &[
     concat!("C:", "\\Users\\"),
 ];
 
-/// The places that may lift the lint against unsafe code. The second one does it for `backends/src/sys`, and the third
-/// one for the function that opens LMDB.
-const UNSAFE: &[&str] = &[
-    "engine/memory/",
-    "backends/src/lib.rs",
-    "backends/embedded_stores/src/lmdb.rs",
-];
+/// The places that may lift the lint against unsafe code. The second one does it for `backends/src/sys`.
+const UNSAFE: &[&str] = &["engine/memory/", "backends/src/lib.rs"];
 
 pub(super) fn check(file: &SourceFile, findings: &mut Vec<Finding>) {
     let mut report =
@@ -108,7 +103,7 @@ mod tests {
     fn only_some_files_may_allow_unsafe_blocks() {
         let text = concat!("//! A.\n#[expect(unsafe", "_code)]\n");
         assert_eq!(findings("a.rs", text), [(2, "unsafe")]);
-        assert_eq!(findings("backends/embedded_stores/src/lmdb.rs", text), []);
+        assert_eq!(findings("backends/src/lib.rs", text), []);
     }
 
     #[test]

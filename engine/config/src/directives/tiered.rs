@@ -10,7 +10,7 @@ group! {
     /// Cold values on disk (tiering).
     Tiered at tiered {
         /// Where the server keeps cold values when `maxmemory` is reached, instead of evicting their keys:
-        /// `log` (its own files), `lmdb` or `redb` (libraries, if the server was built with them), or
+        /// `log` (its own files), `redb` (a library, if the server was built with it), or
         /// `none`, which keeps all values in memory. Keys always stay in memory. It needs `maxmemory`;
         /// docs/operations/tiering.md explains the rest.
         store: BackendName = BackendName::NONE.into(),
