@@ -191,6 +191,11 @@ impl Run<'_> {
         }
         self.cluster.kill(node, CrashKind::Power);
         self.cluster.start(node);
+        // A CONFIG REWRITE from a failover may have saved the change. Later crashes would then lose data, too.
+        let repair = [&["CONFIG", "SET", name, on][..], &["CONFIG", "REWRITE"]];
+        for words in repair {
+            self.cluster.ask(node, words);
+        }
     }
 
     fn kill(&mut self, node: NodeId) {
