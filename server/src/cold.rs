@@ -41,13 +41,10 @@ pub(crate) fn open(
     };
     let folder = std::path::absolute(config.dir.to_string())
         .map_err(|why| anyhow!("tiered-dir '{}': {why}", config.dir))?;
-    let settings = ColdSettings {
-        folder: folder.clone(),
-        wake,
-    };
+    let settings = ColdSettings { folder, wake };
     let inner = (entry.open)(settings)
         .map_err(|why| anyhow!("Can't open the store for cold values: {why}"))?;
-    let mut store = Compressed::new(inner, &folder);
+    let mut store = Compressed::new(inner);
     store
         .set_compression(config.compression)
         .map_err(|why| anyhow!("tiered-compression {why}"))?;

@@ -3,6 +3,7 @@
 
 #![forbid(unsafe_code)]
 
+mod checkpoints;
 mod commands;
 mod compatibility;
 mod corrupt;

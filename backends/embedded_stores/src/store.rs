@@ -15,7 +15,7 @@ use dovetail_backends::sys::file::try_lock;
 use dovetail_base::Micros;
 use dovetail_seam::cold::{
     ColdError, ColdResult, ColdSettings, ColdSizes, ColdStore, Handle, ReadVisitor, Refusal,
-    Scanned, Scanner,
+    Scanned, Scanner, StartFrom,
 };
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -203,7 +203,8 @@ impl Store {
 }
 
 impl ColdStore for Store {
-    fn start(&mut self, _stamp: Option<u64>) -> ColdResult<bool> {
+    fn start(&mut self, _nonce: u64, from: StartFrom<'_>) -> ColdResult<()> {
+        from.without_index()?;
         let folder = self.settings.folder.display();
         let failed = |cause: &dyn fmt::Display| ColdError(format!("can't use {folder}: {cause}"));
         self.lock = Some(self.lock_folder().map_err(|why| failed(&why))?);
@@ -212,7 +213,7 @@ impl ColdStore for Store {
         let library = (self.kind.create)(&self.file()).map_err(|why| failed(&why))?;
         let threads = Threads::start(library, self.file(), Arc::clone(&self.settings.wake));
         self.threads = Some(threads.map_err(|why| failed(&why))?);
-        Ok(false)
+        Ok(())
     }
 
     fn set_limit(&mut self, bytes: u64) {

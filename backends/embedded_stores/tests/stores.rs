@@ -16,5 +16,5 @@ fn row(name: &str) -> ColdStoreEntry {
 }
 
 dovetail_conformance::cold_store! {
-    redb: row("redb") => values, scans, files, no_child, no_keep;
+    redb: row("redb") => values, scans, files, no_child, no_checkpoints;
 }

@@ -3,6 +3,7 @@
 use dovetail_base::Micros;
 use dovetail_seam::cold::{
     ColdError, ColdResult, ColdSizes, ColdStore, Handle, ReadVisitor, Refusal, Scanned, Scanner,
+    StartFrom,
 };
 use std::ops::Range;
 
@@ -35,8 +36,8 @@ impl InMemory {
 }
 
 impl ColdStore for InMemory {
-    fn start(&mut self, _stamp: Option<u64>) -> ColdResult<bool> {
-        Ok(false)
+    fn start(&mut self, _nonce: u64, from: StartFrom<'_>) -> ColdResult<()> {
+        from.without_index()
     }
 
     fn set_limit(&mut self, bytes: u64) {

@@ -1,5 +1,6 @@
 //! The cold stores for tiering, which keep the values that the engine has spilled.
 
+mod checksum;
 mod compression;
 mod in_memory;
 pub mod value_log;

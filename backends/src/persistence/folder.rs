@@ -268,6 +268,7 @@ impl Folder {
         let format = match format {
             Format::Rdb => BaseFormat::Rdb,
             Format::Commands => BaseFormat::Commands,
+            Format::Checkpoint => BaseFormat::Checkpoint,
         };
         let listed = self.manifest.next_base(&self.prefix, format);
         self.skip_used_names(listed, |seq| names::base(&self.prefix, seq, format))

@@ -5,6 +5,7 @@
 //! | `rdb` | snapshots | |
 //! | `aof` | snapshots on request, and the AOF | commands |
 //! | `hybrid` | the same | an RDB snapshot |
+//! | `checkpoint` | the same | a checkpoint: the cold values stay in their store |
 //!
 //! Shape: all file access goes through handles of the engine's [`Disk`](dovetail_seam::disk::Disk), which
 //! tests replace. Names and contents of the files: `aof`, `docs/formats/aof.md`.
@@ -39,6 +40,10 @@ pub static PERSISTENCE_MODES: &[PersistenceEntry] = &[
     PersistenceEntry {
         name: aof::name(Format::Rdb),
         open: |disk, settings| open_aof(&disk, settings, Format::Rdb),
+    },
+    PersistenceEntry {
+        name: aof::name(Format::Checkpoint),
+        open: |disk, settings| open_aof(&disk, settings, Format::Checkpoint),
     },
 ];
 

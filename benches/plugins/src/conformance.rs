@@ -8,5 +8,5 @@ use dovetail_bench::backends::poller::readiness::Readiness;
 dovetail_conformance::eviction_policy!(two_choices: policy::ENTRY);
 dovetail_conformance::ack_policy!(first_replica: ack::ENTRY => |_copies| 2);
 dovetail_conformance::persistence!(one_file: persistence::ENTRY => snapshots, log);
-dovetail_conformance::cold_store!(slots: cold::STORE => values, scans, files, no_child, no_keep);
+dovetail_conformance::cold_store!(slots: cold::STORE => values, scans, files, no_child, no_checkpoints);
 dovetail_conformance::poller!(spinning: Readiness<poller::Spinning>);

@@ -159,7 +159,7 @@ fn config_set_chooses_backends_of_another_crate_and_built_in_ones_again() {
 #[test]
 fn unknown_names_and_contradictions_change_nothing() {
     let folder = folder("refused");
-    let names = "one of the following: auto, rdb, aof, hybrid, one-file";
+    let names = "one of the following: auto, rdb, aof, hybrid, checkpoint, one-file";
     assert!(refusal(&folder, "--persistence-backend x").contains(names));
     let contradiction = refusal(&folder, "--persistence-backend rdb --appendonly yes");
     assert!(contradiction.contains("persistence-backend rdb means appendonly no"));

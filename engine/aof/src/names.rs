@@ -9,6 +9,8 @@ pub enum BaseFormat {
     Rdb,
     /// Commands.
     Commands,
+    /// A snapshot that has handles instead of the cold values (`persistence-backend checkpoint`).
+    Checkpoint,
 }
 
 impl BaseFormat {
@@ -17,6 +19,8 @@ impl BaseFormat {
     pub fn of(bytes: &[u8]) -> Self {
         if bytes.starts_with(b"REDIS") || bytes.starts_with(b"VALKEY") {
             Self::Rdb
+        } else if bytes.starts_with(b"DOVETAIL") {
+            Self::Checkpoint
         } else {
             Self::Commands
         }
@@ -55,6 +59,7 @@ pub fn base(prefix: &str, seq: u64, format: BaseFormat) -> String {
     let suffix = match format {
         BaseFormat::Rdb => "rdb",
         BaseFormat::Commands => "aof",
+        BaseFormat::Checkpoint => "checkpoint",
     };
     format!("{prefix}.{seq}.base.{suffix}")
 }
@@ -125,7 +130,7 @@ pub fn file_kind(prefix: &str, name: &str) -> Option<FileKind> {
     let (seq, kind) = rest.split_once('.')?;
     let seq = parse_u64(seq.as_bytes()).filter(|seq| *seq > 0)?;
     match kind {
-        "base.rdb" | "base.aof" => Some(FileKind::Base(seq)),
+        "base.rdb" | "base.aof" | "base.checkpoint" => Some(FileKind::Base(seq)),
         "incr.aof" => Some(FileKind::Incr(seq)),
         _ => None,
     }

@@ -611,7 +611,7 @@ impl Reader {
 
     fn unknown_record(&mut self) -> Stop {
         let reason = match BaseFormat::of(&self.buf[self.start..self.filled]) {
-            BaseFormat::Rdb => FormatError::Snapshot,
+            BaseFormat::Rdb | BaseFormat::Checkpoint => FormatError::Snapshot,
             BaseFormat::Commands => FormatError::Record,
         };
         self.invalid_byte(self.start, reason)

@@ -1,8 +1,8 @@
 //! The seam for tiered storage: the cold store holds the values that the engine has spilled from memory.
 //!
 //! A store keeps byte strings, and gives each a [`Handle`]. It knows nothing of keys, types or databases. The engine
-//! decides which values are cold, and keeps their handles in the table of keys. A store need not survive a crash:
-//! snapshots and the AOF make the data durable.
+//! decides which values are cold, and keeps their handles in the table of keys. A store need not survive a crash, because
+//! snapshots and the AOF have all values. One that implements [`Checkpoints`] does, and can hold the only copy.
 //!
 //! Contract (`tests/conformance/cold` checks it for every backend):
 //! 1. *Exact bytes.* From the moment at which [`ColdStore::put`] returns until [`ColdStore::remove`], each read gives
@@ -18,6 +18,10 @@
 //! 6. *No policy.* A store does not log, and removes no value by itself.
 //!
 //! The engine never removes a value while it is being read, or while a scan runs.
+
+mod checkpoint;
+
+pub use checkpoint::{CheckpointEnd, Checkpoints, StartFrom};
 
 use super::poller::Wake;
 use dovetail_base::Micros;
@@ -93,6 +97,8 @@ pub struct ColdSizes {
     pub saved_bytes: u64,
     /// The space that the files take on the disk, including that of removed values.
     pub disk_bytes: u64,
+    /// The part of `disk_bytes` that only checkpoints need. It does not count towards the limit of the store.
+    pub checkpoint_bytes: u64,
     /// The bytes that were put and are not written yet.
     pub waiting_bytes: u64,
     /// The bytes that were written to the disk since the start, including those that were copied.
@@ -131,13 +137,13 @@ pub type ReadVisitor<'a> = dyn FnMut(Handle, ColdResult<&[u8]>) + 'a;
 /// }
 /// ```
 pub trait ColdStore: fmt::Debug {
-    /// Prepares the store. It is the first call, and may wait for the disk. If the last process has called
-    /// [`Self::keep`] with `stamp`, its values are back under their old handles, and the result is true. In all other
-    /// cases the store is empty, and old files are removed. Values come back once at most.
+    /// Prepares the store. It is the first call, and may wait for the disk. `nonce` is a random number, with which a store can
+    /// tell its files from those of all other processes.
     ///
     /// # Errors
-    /// When the store cannot work, for example because its directory is not writable.
-    fn start(&mut self, stamp: Option<u64>) -> ColdResult<bool>;
+    /// When the store cannot work, for example because its directory is not writable, or cannot start `from` there. It has
+    /// changed no file then, unless it has failed to remove the old ones, and the engine may call this again.
+    fn start(&mut self, nonce: u64, from: StartFrom<'_>) -> ColdResult<()>;
 
     /// Limits the space on the disk to about `bytes`; 0 is no limit. The store keeps a part of it free for removed
     /// values whose space is not reclaimed yet.
@@ -211,15 +217,10 @@ pub trait ColdStore: fmt::Debug {
     /// Whether [`Scanner::Child`] may scan this store. If not, snapshots are written in slices.
     fn allows_child(&self) -> bool;
 
-    /// Makes all values durable, so that the next process gets them back from [`Self::start`] with the same `stamp`.
-    /// It is the last call, and waits for the disk. Without it, dropping the store removes its files.
-    ///
-    /// # Errors
-    /// When the disk fails, or this store cannot keep values. The next process then loads them from a snapshot or AOF.
-    fn keep(&mut self, _stamp: u64) -> ColdResult<()> {
-        Err(ColdError(
-            "this store keeps no values across a restart".to_owned(),
-        ))
+    /// The checkpoints of this store, if it has any. Without them, dropping the store removes its files, and each start loads
+    /// all values from a snapshot or AOF.
+    fn checkpoints(&mut self) -> Option<&mut dyn Checkpoints> {
+        None
     }
 
     /// The sizes and counters.

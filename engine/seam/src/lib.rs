@@ -8,7 +8,7 @@
 //! | [`disk::Disk`] | files and when they are durable | of the system, of the simulation |
 //! | [`cold::ColdStore`] | where values lie that do not fit into memory | log, redb, memory |
 //! | [`eviction::EvictionPolicy`] | which key to evict when memory is full | random, ttl, lru, lfu and others |
-//! | [`persistence::Persistence`] | how the dataset is stored | rdb, aof, hybrid; none |
+//! | [`persistence::Persistence`] | how the dataset is stored | rdb, aof, hybrid, checkpoint; none |
 //! | [`replication::AckPolicy`] | how many replicas must acknowledge a write before its reply | async, quorum, all |
 //! | [`value_type::ValueType`] | how a value is kept, saved and freed | the types of Redis, JSON, sketches, time series |
 //! | [`index::FieldIndex`] | how a search finds the documents with some value | text, tags, numbers, geo points, shapes, flat, hnsw |

@@ -68,6 +68,9 @@ pub enum Format {
     Rdb,
     /// The commands that rebuild the dataset.
     Commands,
+    /// Only for a base file: like RDB, but the cold values stay in their store, and the file says where they lie. The engine
+    /// makes the store durable before it calls [`Persistence::finish_save`]. Without tiering, it writes RDB instead.
+    Checkpoint,
 }
 
 /// The configuration of persistence.
@@ -344,6 +347,10 @@ pub trait Persistence: fmt::Debug {
     fn name(&self) -> &'static str;
     /// Whether this backend writes an AOF. If so, it needs the records of every iteration.
     fn keeps_aof(&self) -> bool;
+    /// Whether the base files of this backend have [`Format::Checkpoint`].
+    fn writes_checkpoints(&self) -> bool {
+        false
+    }
     /// Applies a changed configuration. An AOF that has begun keeps its directory and file names.
     fn apply(&mut self, settings: &Settings);
     /// Finds the stored files. May move files from an older layout into the present one.

@@ -59,7 +59,7 @@ fn has_suffix(path: &Path, suffix: &str) -> bool {
 
 /// Detects the type of a file from its first bytes, or else from its name; `None` if both are unknown.
 pub(crate) fn detect_type(head: &[u8], path: &Path) -> Option<FileType> {
-    if BaseFormat::of(head) == BaseFormat::Rdb {
+    if BaseFormat::of(head) != BaseFormat::Commands {
         return Some(FileType::Snapshot);
     }
     let mut lines = head.split_inclusive(|byte| *byte == b'\n');

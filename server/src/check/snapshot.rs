@@ -319,7 +319,7 @@ pub(crate) fn library_name(source: &[u8]) -> &[u8] {
 /// Whether the last bytes of a snapshot file are the right checksum of everything before; `None` if there is no
 /// checksum. This shows whether a file has changed, even if this version cannot read all of it.
 pub(crate) fn is_checksum_right(mut source: SourceFile) -> io::Result<Option<bool>> {
-    let is_snapshot = BaseFormat::of(source.head()) == BaseFormat::Rdb;
+    let is_snapshot = BaseFormat::of(source.head()) != BaseFormat::Commands;
     let Some(mut left) = source.len().checked_sub(SUM_BYTES).filter(|_| is_snapshot) else {
         return Ok(None);
     };

@@ -30,8 +30,7 @@ const SIMULATED_LOG: ColdStoreEntry = ColdStoreEntry {
 const COMPRESSED_LOG: ColdStoreEntry = ColdStoreEntry {
     name: "log",
     open: |settings| {
-        let folder = settings.folder.clone();
-        let mut store = Compressed::new((row("log").open)(settings)?, &folder);
+        let mut store = Compressed::new((row("log").open)(settings)?);
         store.set_compression(Compression::Lz4)?;
         Ok(Box::new(store))
     },
@@ -42,11 +41,11 @@ fn row(name: &str) -> ColdStoreEntry {
 }
 
 crate::cold_store! {
-    log: row("log") => values, scans, files, child, keep;
-    log_with_threads: LOG_WITH_THREADS => values, scans, files, child, keep;
-    compressed_log: COMPRESSED_LOG => values, scans, files, child, keep;
+    log: row("log") => values, scans, files, child, checkpoints;
+    log_with_threads: LOG_WITH_THREADS => values, scans, files, child, checkpoints;
+    compressed_log: COMPRESSED_LOG => values, scans, files, child, checkpoints;
     simulated_log: SIMULATED_LOG => values, scans, child;
-    memory: row("memory") => values, scans, child, no_keep;
+    memory: row("memory") => values, scans, child, no_checkpoints;
 }
 
 #[test]

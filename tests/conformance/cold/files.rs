@@ -1,10 +1,12 @@
 //! Cases for stores with files: their memory, their space on the disk, their folder, and a disk that fails.
 
-use super::fixture::{Fixture, Folder, KB, MB};
+use super::fixture::{Fixture, Folder, KB, MB, nonce};
 use super::values::fill_to_limit;
 use dovetail_base::Micros;
 use dovetail_base::rng::Rng;
-use dovetail_seam::cold::{ColdError, ColdResult, ColdStoreEntry, Refusal, Scanned, Scanner};
+use dovetail_seam::cold::{
+    ColdError, ColdResult, ColdStoreEntry, Refusal, Scanned, Scanner, StartFrom,
+};
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::FileExt as _;
@@ -20,8 +22,8 @@ fn assert_names(error: &ColdError, folder: &Folder) {
 }
 
 /// Opens and starts a store, and drops it.
-fn try_start(backend: ColdStoreEntry, folder: &Folder) -> ColdResult<bool> {
-    folder.open(backend)?.start(None)
+fn try_start(backend: ColdStoreEntry, folder: &Folder) -> ColdResult<()> {
+    folder.open(backend)?.start(nonce(), StartFrom::Empty)
 }
 
 pub fn memory_is_bounded_however_fast_values_come(backend: ColdStoreEntry) {
@@ -183,7 +185,7 @@ pub fn dropping_the_store_removes_its_files_and_no_others(backend: ColdStoreEntr
     let foreign = folder.path().join("dump.rdb");
     fs::create_dir_all(folder.path()).unwrap();
     fs::write(&foreign, "data").unwrap();
-    let (mut fixture, _) = Fixture::start(backend, folder, None);
+    let mut fixture = Fixture::start(backend, folder, StartFrom::Empty);
     fixture.fill_mixed();
     assert!(fixture.folder.bytes() > MB as u64);
     // The store is dropped in the middle of its work.
@@ -202,9 +204,8 @@ pub fn dropping_the_store_removes_its_files_and_no_others(backend: ColdStoreEntr
 pub fn the_files_of_a_killed_process_are_removed(backend: ColdStoreEntry) {
     let mut killed = Fixture::new(backend);
     killed.fill_mixed();
-    for stamp in [None, Some(0)] {
-        let (mut fixture, has_values) = Fixture::start(backend, killed.folder.copy(), stamp);
-        assert!(!has_values);
+    for from in [StartFrom::Empty, StartFrom::Replaced] {
+        let mut fixture = Fixture::start(backend, killed.folder.copy(), from);
         fixture.until("the files are gone", |fixture| {
             fixture.folder.bytes() < MB as u64
         });
@@ -226,7 +227,7 @@ pub fn the_folder_is_locked_while_the_store_lives(backend: ColdStoreEntry) {
     assert!(fixture.folder.bytes() > MB as u64);
     fixture.check();
     let (folder, _) = fixture.stop();
-    assert_eq!(try_start(backend, &folder), Ok(false));
+    assert_eq!(try_start(backend, &folder), Ok(()));
 }
 
 /// Lets all writes of this process fail that go beyond this offset of a file.

@@ -4,6 +4,7 @@ use dovetail_base::Micros;
 use dovetail_base::rng::Rng;
 use dovetail_seam::cold::{
     ColdResult, ColdSettings, ColdStore, ColdStoreEntry, Handle, Refusal, Scanned, Scanner,
+    StartFrom,
 };
 use dovetail_seam::poller::Wake;
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +44,12 @@ pub(super) type Model = BTreeMap<Handle, &'static [u8]>;
 /// Whether `DOVETAIL_LONG=1` requests a long run.
 pub(super) fn is_long() -> bool {
     std::env::var("DOVETAIL_LONG").is_ok_and(|value| value == "1")
+}
+
+/// A number that no other store of this process gets.
+pub(super) fn nonce() -> u64 {
+    static COUNT: AtomicU32 = AtomicU32::new(0);
+    COUNT.fetch_add(1, Ordering::Relaxed).into()
 }
 
 /// Remembers a wake until the fixture has seen it.
@@ -152,21 +159,15 @@ pub(super) struct Fixture {
 
 impl Fixture {
     pub(super) fn new(backend: ColdStoreEntry) -> Self {
-        let (fixture, has_values) = Self::start(backend, Folder::new(), None);
-        assert!(!has_values);
-        fixture
+        Self::start(backend, Folder::new(), StartFrom::Empty)
     }
 
-    /// Starts a store in `folder`. Also returns the result of `start`.
-    pub(super) fn start(
-        backend: ColdStoreEntry,
-        folder: Folder,
-        stamp: Option<u64>,
-    ) -> (Self, bool) {
+    /// Starts a store in `folder`.
+    pub(super) fn start(backend: ColdStoreEntry, folder: Folder, from: StartFrom<'_>) -> Self {
         let wake_flag = Arc::<WakeFlag>::default();
         let mut store = folder.open_with(backend, Arc::clone(&wake_flag)).unwrap();
-        let has_values = store.start(stamp).unwrap();
-        let fixture = Self {
+        store.start(nonce(), from).unwrap();
+        Self {
             store,
             folder,
             model: Model::new(),
@@ -174,8 +175,7 @@ impl Fixture {
             rng: Rng::new(2),
             now: Micros::from_secs(1),
             wake_flag,
-        };
-        (fixture, has_values)
+        }
     }
 
     /// Drops the store.

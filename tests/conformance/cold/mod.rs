@@ -1,10 +1,10 @@
 //! The suite for stores of cold values.
 
 #[doc(hidden)]
+pub mod checkpoints;
+#[doc(hidden)]
 pub mod files;
 mod fixture;
-#[doc(hidden)]
-pub mod restarts;
 #[doc(hidden)]
 pub mod scans;
 #[doc(hidden)]
@@ -18,14 +18,14 @@ use std::process::Command;
 /// Set in the environment of a process that runs a single case.
 const ALONE: &str = "DOVETAIL_ISOLATED";
 
-/// Tests the `ColdStore` of a `ColdStoreEntry`: `cold_store!(slots: STORE => values, scans, files, no_child, no_keep);`.
+/// Tests the `ColdStore` of a `ColdStoreEntry`: `cold_store!(slots: STORE => values, scans, files, no_child, no_checkpoints);`.
 ///
 /// An entry names the groups of cases that apply to its store:
 ///
 /// - `values` and `scans`: all stores;
 /// - `files`: stores that keep their values in files;
 /// - `child` or `no_child`: whether a forked child may scan the store;
-/// - `keep` or `no_keep`: whether the store can keep its values across a restart.
+/// - `checkpoints` or `no_checkpoints`: whether the store has checkpoints. Each group fails for a store of the other kind.
 #[macro_export]
 macro_rules! cold_store {
     ($($module:ident: $entry:expr => $($group:ident),*);* $(;)?) => { $(
@@ -77,14 +77,19 @@ macro_rules! cold_store {
     (@no_child $entry:expr) => { $crate::cold_store!(@together $entry =>
         scans::the_store_allows_no_child,
     ); };
-    (@keep $entry:expr) => { $crate::cold_store!(@alone $entry =>
-        restarts::kept_values_come_back_under_their_handles,
-        restarts::an_empty_store_can_be_kept,
-        restarts::another_stamp_or_none_gives_an_empty_store,
-        restarts::kept_values_come_back_once_at_most,
+    (@checkpoints $entry:expr) => { $crate::cold_store!(@alone $entry =>
+        checkpoints::a_start_has_the_values_of_the_instant_at_which_the_checkpoint_began,
+        checkpoints::an_empty_store_has_a_checkpoint_too,
+        checkpoints::a_checkpoint_is_held_until_another_is_committed,
+        checkpoints::held_files_do_not_count_towards_the_limit,
+        checkpoints::scans_and_checkpoints_run_at_the_same_time,
+        checkpoints::only_a_committed_checkpoint_prevents_an_empty_start,
+        checkpoints::a_damaged_index_fails_the_start_and_changes_no_file,
+        checkpoints::a_stale_or_foreign_index_gives_no_other_bytes,
+        checkpoints::a_damaged_value_fails_no_start_and_no_checkpoint,
     ); };
-    (@no_keep $entry:expr) => { $crate::cold_store!(@alone $entry =>
-        restarts::the_store_says_that_it_keeps_nothing,
+    (@no_checkpoints $entry:expr) => { $crate::cold_store!(@alone $entry =>
+        checkpoints::the_store_has_no_checkpoints_and_refuses_an_index,
     ); };
     (@together $entry:expr => $($group:ident::$case:ident,)*) => { $(
         #[test]

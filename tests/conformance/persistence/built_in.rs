@@ -16,12 +16,13 @@ crate::persistence! {
     rdb: row("rdb") => snapshots;
     aof: row("aof") => snapshots, log;
     hybrid: row("hybrid") => snapshots, log;
+    checkpoint: row("checkpoint") => snapshots, log;
 }
 
 #[test]
 fn no_backend_is_left_out() {
     let names = PERSISTENCE_MODES.iter().map(|row| row.name);
-    assert!(names.eq(["rdb", "aof", "hybrid"]));
+    assert!(names.eq(["rdb", "aof", "hybrid", "checkpoint"]));
 }
 
 /// The backends that keep a log.

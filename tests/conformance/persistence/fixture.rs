@@ -81,6 +81,7 @@ impl<P: TestFolder> Fixture<P> {
             no_fsync_on_rewrite: false,
             base_format: match entry.name {
                 "aof" => Format::Commands,
+                "checkpoint" => Format::Checkpoint,
                 _ => Format::Rdb,
             },
             timestamps: false,
@@ -343,6 +344,7 @@ impl<P: TestFolder> Fixture<P> {
         let suffix = match self.settings.base_format {
             Format::Rdb => "rdb",
             Format::Commands => "aof",
+            Format::Checkpoint => "checkpoint",
         };
         format!("{LOG}.{seq}.base.{suffix}")
     }
@@ -473,7 +475,7 @@ pub(super) fn record(number: u64) -> Vec<u8> {
 pub(super) fn whole(format: Format, number: u64) -> Vec<u8> {
     match format {
         Format::Commands => record(number),
-        Format::Rdb => {
+        Format::Rdb | Format::Checkpoint => {
             let options = WriteOptions {
                 compression: Compression::Off,
                 checksum: WriteChecksum::On,

@@ -1,7 +1,8 @@
 //! A simulated disk for the files of the store `log`: it is slow, stalls, fills up, fails and returns damaged bytes.
 //!
 //! Shape: the test holds a [`SimBlocks`], and the store gets a clone as its [`BlockIo`]. Each request gets a delay from
-//! the seed and takes effect when it ends, so requests overtake each other.
+//! the seed and takes effect when it ends, so requests overtake each other. A crash is [`SimBlocks::kill`], and a power
+//! failure is that and [`SimBlocks::lose_power`].
 
 use super::meter::unmeasured;
 use dovetail_backends::cold::value_log::{
@@ -13,11 +14,14 @@ use dovetail_seam::cold::ColdResult;
 use dovetail_seam::poller::{SystemError, Wake};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
 /// The time that passes with each call of the store, if the test does not move the clock.
 const CALL_US: u64 = 50;
+/// The unit in which a write is torn.
+const SECTOR_BYTES: usize = 512;
 
 /// The faults of a [`SimBlocks`]. Chances are in 256ths. The default is a disk that works.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,6 +32,8 @@ pub struct BlockFaults {
     pub damaged_reads: u64,
     /// The chance that any other operation fails. A write has then written only a part of its bytes.
     pub failed_writes: u64,
+    /// A further chance that a sync fails. A power failure may then lose its changes, whatever later syncs say.
+    pub failed_syncs: u64,
     /// The bytes that all files together may have.
     pub capacity: Option<u64>,
 }
@@ -39,20 +45,72 @@ pub struct BlockStats {
     pub reads: u64,
     /// The calls in which the event loop has waited for the disk.
     pub waits: u64,
+    /// The requests of any kind that have ended.
+    pub requests: u64,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct File {
     bytes: Vec<u8>,
     /// The space that [`Operation::Allocate`] has taken.
     allocated: u64,
-    /// The number of bytes at the beginning that outlive a power failure.
+    /// The length that outlives a power failure.
     synced: usize,
+    /// The writes that a power failure may lose.
+    writes: Vec<(Range<usize>, Unsynced)>,
+}
+
+/// A change that no sync has made durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Unsynced {
+    /// It was made when this many requests had started. Only a later sync covers it.
+    After(u64),
+    /// Its sync has failed. As in Linux, later syncs succeed and do not cover it.
+    Dropped,
+}
+
+impl Unsynced {
+    /// Notes that the sync with this number has ended. Returns whether the change is still not durable.
+    fn outlasts(&mut self, sync: u64, result: IoResult) -> bool {
+        if result.is_err() {
+            *self = Self::Dropped;
+        }
+        !matches!(*self, Self::After(started) if started < sync)
+    }
 }
 
 impl File {
     fn len(&self) -> u64 {
         self.allocated.max(self.bytes.len() as u64)
+    }
+
+    fn sync(&mut self, number: u64, result: IoResult) {
+        self.writes.retain_mut(|(range, write)| {
+            let stays = write.outlasts(number, result);
+            if !stays {
+                self.synced = self.synced.max(range.end);
+            }
+            stays
+        });
+    }
+
+    /// Keeps, loses or tears each write that is not synced, and may cut the file after its synced bytes.
+    fn lose_power(&mut self, rng: &mut Rng) {
+        for (range, _) in std::mem::take(&mut self.writes) {
+            let lost_quarters = [0, 1, 4][below(rng, 3)];
+            for sector in self.bytes[range].chunks_mut(SECTOR_BYTES) {
+                match (rng.below(4) < lost_quarters, rng.below(4)) {
+                    (false, _) => {}
+                    (true, 0) => rng.fill(sector),
+                    (true, _) => sector.fill(0),
+                }
+            }
+        }
+        if rng.below(2) == 0 {
+            let kept = below(rng, self.bytes.len() - self.synced + 1);
+            self.bytes.truncate(self.synced + kept);
+        }
+        self.synced = self.bytes.len();
     }
 }
 
@@ -60,6 +118,10 @@ struct State {
     rng: Rng,
     now: Micros,
     files: BTreeMap<FileId, File>,
+    /// For each name whose last change is not durable, the file that it had before.
+    old_files: BTreeMap<FileId, (Option<File>, Unsynced)>,
+    /// The number of requests after which all fail.
+    last_request: Option<u64>,
     /// The requests that have not ended, by the time of their end and their number.
     running: BTreeMap<(Micros, u64), Request>,
     started: u64,
@@ -93,6 +155,8 @@ impl SimBlocks {
             rng: Rng::new(seed ^ 0xb10c),
             now: Micros(0),
             files: BTreeMap::new(),
+            old_files: BTreeMap::new(),
+            last_request: None,
             running: BTreeMap::new(),
             started: 0,
             ended: VecDeque::new(),
@@ -113,6 +177,14 @@ impl SimBlocks {
         let disk = Self::new(seed);
         disk.0.borrow_mut().wake = Some(wake);
         disk
+    }
+
+    /// Another disk without faults, which has the same files.
+    #[must_use]
+    pub fn copy(&self) -> Self {
+        let copy = Self::new(1);
+        copy.0.borrow_mut().files = self.0.borrow().files.clone();
+        copy
     }
 
     /// Replaces all faults.
@@ -169,19 +241,49 @@ impl SimBlocks {
         self.0.borrow().stats
     }
 
-    /// Drops `process`, which owns the store, as if it were killed: it changes no file any more.
-    pub fn kill<P>(&self, process: P) {
-        self.0.borrow_mut().is_detached = true;
-        drop(process);
-        self.0.borrow_mut().is_detached = false;
+    /// Lets `count` more requests end as usual. The next one is torn, and all later ones fail without effect, until
+    /// [`Self::kill`]. So a test can stop the machine at any request.
+    pub fn fail_after(&self, count: u64) {
+        let state = &mut *self.0.borrow_mut();
+        state.last_request = Some(state.stats.requests + count);
     }
 
-    /// Cuts each file at a random place after its synced bytes.
+    /// Whether a request has failed because of [`Self::fail_after`].
+    #[must_use]
+    pub fn has_stopped(&self) -> bool {
+        self.0.borrow().requests_since_stop() > 0
+    }
+
+    /// Drops `process`, which owns the store, as if it were killed. Each request in flight takes effect or not, and later ones
+    /// change no file. What is not synced stays so.
+    pub fn kill<P>(&self, process: P) {
+        let mut state = self.0.borrow_mut();
+        while !state.running.is_empty() {
+            state.is_detached = state.happens(128);
+            state.end_next();
+        }
+        state.is_detached = true;
+        drop(state);
+        drop(process);
+        let state = &mut *self.0.borrow_mut();
+        state.is_detached = false;
+        state.last_request = None;
+    }
+
+    /// A power failure, after [`Self::kill`]. Each write that is not synced may be lost or torn, and each creation or removal
+    /// that is not synced may be undone.
     pub fn lose_power(&self) {
-        let State { files, rng, .. } = &mut *self.0.borrow_mut();
-        for file in files.values_mut() {
-            let kept = below(rng, file.bytes.len() - file.synced + 1);
-            file.bytes.truncate(file.synced + kept);
+        let _unmeasured = unmeasured();
+        let state = &mut *self.0.borrow_mut();
+        for (id, (old, _)) in std::mem::take(&mut state.old_files) {
+            match (state.rng.below(3), old) {
+                (0, _) => {}
+                (1, Some(old)) => drop(state.files.insert(id, old)),
+                _ => drop(state.files.remove(&id)),
+            }
+        }
+        for file in state.files.values_mut() {
+            file.lose_power(&mut state.rng);
         }
     }
 }
@@ -215,17 +317,30 @@ impl State {
 
     fn end_next(&mut self) {
         let _unmeasured = unmeasured();
-        let (_, mut request) = self.running.pop_first().expect("a request is in flight");
+        let ((_, number), mut request) = self.running.pop_first().expect("a request is in flight");
+        self.stats.requests += 1;
+        let since_stop = self.requests_since_stop();
         let result = match &mut request.operation {
             _ if self.is_detached => Ok(()),
+            Operation::Write(offset, buffer) if since_stop == 1 => {
+                let torn = below(&mut self.rng, buffer.len() / BLOCK_BYTES + 1) * BLOCK_BYTES;
+                let written = self.write(request.file, *offset, &buffer[..torn]);
+                written.and(fault("write", libc::EIO))
+            }
+            _ if since_stop > 0 => fault("request", libc::EIO),
             Operation::Read(offset, buffer) => self.read(request.file, *offset, buffer),
             Operation::Write(offset, buffer) => self.write(request.file, *offset, buffer),
-            other => self.manage(request.file, other),
+            other => self.manage(number, request.file, other),
         };
         if result.is_err() {
             self.last_failure = self.now;
         }
         self.ended.push_back(Completion { request, result });
+    }
+
+    fn requests_since_stop(&self) -> u64 {
+        let last = self.last_request.unwrap_or(u64::MAX);
+        self.stats.requests.saturating_sub(last)
     }
 
     fn happens(&mut self, chance: u64) -> bool {
@@ -259,7 +374,7 @@ impl State {
         let mut len = bytes.len();
         let mut result = Ok(());
         if self.happens(self.faults.failed_writes) {
-            len = below(&mut self.rng, len);
+            len = below(&mut self.rng, len.max(1));
             result = fault("write", libc::EIO);
         }
         let free = self.free();
@@ -273,7 +388,10 @@ impl State {
             let gap = (start + len).saturating_sub(file.bytes.len());
             file.bytes.append(&mut vec![0; gap]);
             file.bytes[start..][..len].copy_from_slice(&bytes[..len]);
-            file.synced = file.synced.min(start);
+            let range = start..start + len;
+            file.writes
+                .retain(|(old, _)| old.start < start || old.end > range.end);
+            file.writes.push((range, Unsynced::After(self.started)));
         }
         result
     }
@@ -283,28 +401,48 @@ impl State {
         capacity.saturating_sub(self.used())
     }
 
-    /// Runs an operation that transfers no bytes.
-    fn manage(&mut self, id: FileId, operation: &Operation) -> IoResult {
-        if matches!(operation, Operation::Allocate(_)) {
-            self.files.remove(&id);
-        }
-        if self.happens(self.faults.failed_writes) {
-            return fault("change", libc::EIO);
+    /// Creates, empties or removes a file.
+    fn replace(&mut self, id: FileId, file: Option<File>) {
+        let old = match file {
+            Some(file) => self.files.insert(id, file),
+            None => self.files.remove(&id),
+        };
+        let change = Unsynced::After(self.started);
+        self.old_files.entry(id).or_insert((old, change)).1 = change;
+    }
+
+    /// Runs the operation with this number, which transfers no bytes.
+    fn manage(&mut self, number: u64, id: FileId, operation: &Operation) -> IoResult {
+        let is_sync = matches!(operation, Operation::Sync | Operation::SyncFolder);
+        let mut result = Ok(());
+        if self.happens(self.faults.failed_writes)
+            || (is_sync && self.happens(self.faults.failed_syncs))
+        {
+            result = fault("change", libc::EIO);
         }
         match *operation {
-            Operation::Create => drop(self.files.insert(id, File::default())),
-            Operation::Allocate(bytes) if bytes > self.free() => {
-                return fault("allocate", libc::ENOSPC);
-            }
-            Operation::Allocate(bytes) => self.files.entry(id).or_default().allocated = bytes,
-            Operation::Remove => drop(self.files.remove(&id)),
             Operation::Sync => {
                 let file = self.files.get_mut(&id).expect("the file was created");
-                file.synced = file.bytes.len();
+                file.sync(number, result);
             }
-            Operation::SyncFolder | Operation::Read(..) | Operation::Write(..) => {}
+            Operation::SyncFolder => {
+                let old_files = &mut self.old_files;
+                old_files.retain(|_, (_, change)| change.outlasts(number, result));
+            }
+            Operation::Allocate(allocated) => {
+                self.replace(id, None);
+                result?;
+                if allocated > self.free() {
+                    return fault("allocate", libc::ENOSPC);
+                }
+                self.files.entry(id).or_default().allocated = allocated;
+            }
+            _ if result.is_err() => {}
+            Operation::Create => self.replace(id, Some(File::default())),
+            Operation::Remove => self.replace(id, None),
+            Operation::Read(..) | Operation::Write(..) => {}
         }
-        Ok(())
+        result
     }
 }
 

@@ -38,6 +38,15 @@ impl Rig {
         Self::start(disks, lines, now)
     }
 
+    /// The next server on the same disks, after a power failure.
+    pub(super) fn after_power_failure(self, lines: &str) -> Self {
+        let (disks, now) = (self.node.disks.clone(), self.node.now);
+        self.node.kill();
+        disks.files.crash_power();
+        self.cold.lose_power();
+        Self::start(disks, lines, now)
+    }
+
     fn start(disks: Disks, lines: &str, now: Micros) -> Self {
         let mut node = Node::start(&disks, &format!("maxmemory 300kb\n{lines}\n"), 1, now);
         Self {

@@ -1,13 +1,13 @@
 //! The life of one server process: clients work, the disk fails, and each promise is checked as soon as possible.
 
-use super::Kind;
 use super::clients::{CLIENTS, Clients, FIRST_BLOCKING, NOTIFICATIONS, Outcome};
 use super::contents::{Contents, compare, contents, shortened};
 use super::node::{Disks, Node};
 use super::replica::Replica;
-use super::run::{Run, TIERED_POLICIES};
+use super::run::{BACKENDS, Run, TIERED_POLICIES};
 use super::searcher::Searcher;
 use super::workload::pick;
+use super::{Kind, Storage};
 use dovetail_base::{ConnId, Micros};
 use dovetail_seam::machine::Machine;
 use dovetail_tests::Value;
@@ -86,7 +86,7 @@ impl Life {
         let has_index = run.has_index();
         let mut replica = run.replica.take();
         if replica.is_none() && (has_index || run.rng.below(3) == 0) {
-            replica = Some(Replica::start(&mut run.rng, run.now, has_index)?);
+            replica = Some(Replica::start(run)?);
         }
         Ok(Self {
             cold: run.disks.cold.clone().expect("the server is tiered"),
@@ -156,6 +156,16 @@ impl Life {
                 self.leaver = Some(conn);
             }
             21..26 => self.search_again(),
+            26..34 if run.storage == Storage::Checkpoints => {
+                let command = match run.rng.below(4) {
+                    0 => format!(
+                        "CONFIG SET persistence-backend {}",
+                        pick(&mut run.rng, &BACKENDS)
+                    ),
+                    _ => "BGREWRITEAOF".to_owned(),
+                };
+                self.send(run, ADMIN, vec![vec![command]]);
+            }
             _ => {
                 let client = pick(&mut run.rng, &[1, 2, 3, 4]);
                 if self.clients.pending(client) < PENDING_MAX {
@@ -241,6 +251,7 @@ impl Life {
             (Kind::Failing, 3) => faults.damaged_reads = chance,
             (Kind::Failing, 4) => faults.failed_writes = chance,
             (Kind::Failing, 5 | 6) => faults.capacity = Some(cold.used() + rng.below(50_000)),
+            (Kind::Failing, 7) => faults.failed_syncs = chance,
             (Kind::Limited, 2..8) => {
                 let limit = pick(rng, &[1, 50, 100, 200, 400, 0]);
                 let command = format!("CONFIG SET tiered-max-disk {limit}kb");

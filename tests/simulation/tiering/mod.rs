@@ -13,9 +13,11 @@
 //! 6. After each way to end, the next start succeeds. A replica executes all that it has received from a primary that dies.
 //! 7. A search of either server waits, fails with a reason, or finds what the keys say, also as the first request.
 //!
+//! Each kind of run exists twice: once the store is thrown away after a crash, and once it has the only copy ([`Storage`]).
 //! The checks of the engine add that the store has no value that no key needs.
 
 mod behaviour;
+mod checkpoints;
 mod clients;
 mod contents;
 mod damage;
@@ -58,13 +60,22 @@ enum Kind {
     Indexed,
 }
 
-fn hold(kind: Kind) {
+/// What makes the cold values durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Storage {
+    /// Snapshots or the AOF have a copy of each.
+    Copies,
+    /// The store, under `persistence-backend checkpoint`. Sometimes the server changes to another backend, and back.
+    Checkpoints,
+}
+
+fn hold(kind: Kind, storage: Storage) {
     let runs = match kind {
         Kind::Indexed => INDEXED_RUNS,
         _ => RUNS,
     };
     seeds::hold(runs, LONG, &|seed| {
-        let mut run = Run::new(kind, seed);
+        let mut run = Run::new(kind, storage, seed);
         let ended = seeds::catch(|| run.run());
         ended.map_err(|why| format!("{kind:?}, seed {seed}\n{}\n{why}", run.event_log()))
     });
@@ -72,20 +83,40 @@ fn hold(kind: Kind) {
 
 #[test]
 fn a_slow_disk_changes_no_reply_and_loses_nothing() {
-    hold(Kind::Slow);
+    hold(Kind::Slow, Storage::Copies);
 }
 
 #[test]
 fn a_failing_or_full_disk_gives_errors_and_loses_nothing() {
-    hold(Kind::Failing);
+    hold(Kind::Failing, Storage::Copies);
 }
 
 #[test]
 fn at_the_limit_of_the_disk_only_the_policy_removes_keys() {
-    hold(Kind::Limited);
+    hold(Kind::Limited, Storage::Copies);
 }
 
 #[test]
 fn the_first_answer_of_a_search_is_whole_after_each_restart_and_resync() {
-    hold(Kind::Indexed);
+    hold(Kind::Indexed, Storage::Copies);
+}
+
+#[test]
+fn checkpoints_on_a_slow_disk_lose_nothing() {
+    hold(Kind::Slow, Storage::Checkpoints);
+}
+
+#[test]
+fn checkpoints_on_a_failing_or_full_disk_lose_nothing() {
+    hold(Kind::Failing, Storage::Checkpoints);
+}
+
+#[test]
+fn checkpoints_at_the_limit_of_the_disk_lose_nothing() {
+    hold(Kind::Limited, Storage::Checkpoints);
+}
+
+#[test]
+fn checkpoints_restore_the_documents_of_an_index() {
+    hold(Kind::Indexed, Storage::Checkpoints);
 }

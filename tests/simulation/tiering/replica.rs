@@ -1,9 +1,10 @@
 //! A tiered replica, and its connection to the primary.
 
+use super::Storage;
 use super::node::{Disks, Node};
+use super::run::Run;
 use super::searcher::Searcher;
 use super::workload::pick;
-use dovetail_base::rng::Rng;
 use dovetail_base::{ConnId, Micros};
 use dovetail_tests::sim::BlockFaults;
 
@@ -24,15 +25,19 @@ pub(super) struct Replica {
 
 impl Replica {
     /// Starts a replica without data.
-    pub(super) fn start(rng: &mut Rng, now: Micros, has_index: bool) -> Result<Self, String> {
-        let lines = format!(
+    pub(super) fn start(run: &mut Run) -> Result<Self, String> {
+        let rng = &mut run.rng;
+        let mut lines = format!(
             "maxmemory {}kb\nrepl-diskless-load {}\nappendonly {}\nrepl-backlog-size 16kb\n",
             pick(rng, &[100, 200, 400]),
             pick(rng, &["disabled", "swapdb", "on-empty-db"]),
             pick(rng, &["yes", "no"]),
         );
-        let mut replica = Self::with_config(&lines, rng.bits(), now);
-        replica.searcher = Searcher::during_load(&mut replica.node, has_index)?;
+        if run.storage == Storage::Checkpoints {
+            lines += "persistence-backend checkpoint\n";
+        }
+        let mut replica = Self::with_config(&lines, rng.bits(), run.now);
+        replica.searcher = Searcher::during_load(&mut replica.node, run.has_index())?;
         Ok(replica)
     }
 

@@ -1,14 +1,16 @@
 //! One run from a seed: the processes that follow each other on one machine, and the checks between them.
 
-use super::Kind;
 use super::contents::{compare, contents, copy_files};
 use super::life::{Ending, Life};
 use super::node::{Disks, Node};
 use super::replica::Replica;
 use super::searcher::store_fixed_documents;
 use super::workload::{Workload, pick};
+use super::{Kind, Storage};
 use dovetail_base::Micros;
 use dovetail_base::rng::Rng;
+use dovetail_tests::Value;
+use dovetail_tests::sim::{SimBlocks, SimDisk};
 use std::collections::VecDeque;
 
 /// The number of events that are kept for the message of a failed run.
@@ -29,6 +31,15 @@ pub(super) const TIERED_POLICIES: [&str; 13] = [
     "lirs",
     "tinylfu",
 ];
+/// The values of `persistence-backend` for [`Storage::Checkpoints`], by their weights.
+pub(super) const BACKENDS: [&str; 6] = [
+    "checkpoint",
+    "checkpoint",
+    "checkpoint",
+    "checkpoint",
+    "hybrid",
+    "aof",
+];
 /// The values of `maxmemory`, in kilobytes. Keys and buffers alone may fill the smallest.
 const MAXMEMORY_KB: [u64; 4] = [200, 260, 320, 400];
 /// The memory for the keys of the fixed documents, and for the clients that search them.
@@ -37,6 +48,7 @@ const DOCUMENTS_BYTES: u64 = 150 << 10;
 /// The state that outlives the processes of a run.
 pub(super) struct Run {
     pub(super) kind: Kind,
+    pub(super) storage: Storage,
     pub(super) rng: Rng,
     pub(super) workload: Workload,
     pub(super) disks: Disks,
@@ -51,12 +63,14 @@ pub(super) struct Run {
 }
 
 impl Run {
-    pub(super) fn new(kind: Kind, seed: u64) -> Self {
+    pub(super) fn new(kind: Kind, storage: Storage, seed: u64) -> Self {
         let mut rng = Rng::new(seed ^ ((kind as u64) << 32));
         let disks = Disks::tiered(seed);
         disks.files.set_job_steps(0..=rng.below(3));
+        let without_log = (storage == Storage::Checkpoints).then_some("always");
         Self {
             kind,
+            storage,
             workload: Workload::new(rng.bits(), kind == Kind::Indexed),
             replica: None,
             index_bytes: 0,
@@ -64,7 +78,12 @@ impl Run {
             now: Micros::from_secs(1),
             fsync: pick(
                 &mut rng,
-                &[Some("always"), Some("always"), Some("everysec"), None],
+                &[
+                    Some("always"),
+                    Some("always"),
+                    Some("everysec"),
+                    without_log,
+                ],
             ),
             events: VecDeque::new(),
             rng,
@@ -144,8 +163,11 @@ impl Run {
 
     /// Starts a server without tiering on a copy of the files.
     fn twin(&self) -> Node {
-        let disks = Disks::untiered(copy_files(&self.disks.files));
-        let mut twin = Node::start(&disks, self.log_line(), 1, self.now);
+        let (files, lines) = match self.storage {
+            Storage::Copies => (copy_files(&self.disks.files), self.log_line()),
+            Storage::Checkpoints => (self.snapshot_of_checkpoint(), ""),
+        };
+        let mut twin = Node::start(&Disks::untiered(files), lines, 1, self.now);
         let conn = twin.connect();
         twin.ask(conn, "CONFIG SET appendonly no");
         // A change of role ends the wait of a restarted primary for its replicas, which never connect to the twin.
@@ -153,10 +175,23 @@ impl Run {
         twin
     }
 
+    /// A disk with a snapshot of what a start finds in the AOF and the store.
+    fn snapshot_of_checkpoint(&self) -> SimDisk {
+        let copies = Disks {
+            files: copy_files(&self.disks.files),
+            cold: self.disks.cold.as_ref().map(SimBlocks::copy),
+        };
+        let mut node = Node::start(&copies, self.log_line(), 1, self.now);
+        let conn = node.connect();
+        assert_eq!(node.ask(conn, "SAVE"), Value::ok());
+        node.kill();
+        copies.files
+    }
+
     fn begin_life(&mut self, twin: Node) -> Result<Life, String> {
         let maxmemory = self.draw_maxmemory();
         let rng = &mut self.rng;
-        let lines = format!(
+        let mut lines = format!(
             "maxmemory {maxmemory}\ntiered-policy {}\ntiered-min-value-size {}\nsnapshot-method {}\nrdb-key-save-delay {}\n\
              appendonly {}\nappendfsync {}\naof-use-rdb-preamble {}\nrepl-diskless-sync-delay 0\n\
              repl-backlog-size 16kb\ntiered-page-size {}\n",
@@ -170,6 +205,9 @@ impl Run {
             // The memory for documents has no room for their directories.
             pick(rng, &[32, 32, 4096]).max(if self.kind == Kind::Indexed { 4096 } else { 0 }),
         );
+        if self.storage == Storage::Checkpoints {
+            lines += &format!("persistence-backend {}\n", pick(rng, &BACKENDS));
+        }
         self.note(&format!("start: {}", lines.replace('\n', ", ")));
         if self.rng.below(3) == 0 {
             self.interrupt_start(&lines);

@@ -4,16 +4,17 @@
 //! Shape: an entry is 0 if the value is not compressed. Else it is like a floating-point number with twelve significant
 //! bits, rounded up. Chunks without a compressed value are not allocated, so incompressible values cost no memory.
 
+use crate::cold::checksum::{CheckedReader, Checksum};
 use dovetail_seam::cold::{Handle, VALUE_BYTES_MAX};
-use std::fs::{self, File};
-use std::io::{self, BufReader, BufWriter, Read as _, Write as _};
-use std::path::Path;
-use xxhash_rust::xxh3::Xxh3;
+use std::io::{self, Read};
+use std::ops::Range;
 
 const CHUNK_ENTRIES: usize = 2048;
 const FRACTION_BITS: u32 = 11;
-/// The start of the file. The digit is the version of the file and of the compressed values.
-const MAGIC: [u8; 8] = *b"DVTCOMP1";
+/// The start of the table in an index. The digit is the version of the table and of the compressed values.
+const MAGIC: [u8; 8] = *b"DVTCOMP2";
+/// A part of an index ends with the chunk that gives it this length.
+const PART_BYTES: usize = 56 << 10;
 
 /// The entries of consecutive handles, little-endian.
 type Chunk = [[u8; 2]; CHUNK_ENTRIES];
@@ -95,48 +96,58 @@ impl Lengths {
         self.allocated * size_of::<Chunk>() + self.chunks.capacity() * size_of::<Box<Chunk>>()
     }
 
-    /// Writes the table to the file `path`, and syncs it.
-    pub(super) fn save(&self, path: &Path, stamp: u64) -> io::Result<()> {
-        let folder = path.parent().unwrap_or(path);
-        fs::create_dir_all(folder)?;
-        let mut file = BufWriter::new(File::create(path)?);
-        let mut checksum = Xxh3::new();
-        let head = [MAGIC, stamp.to_le_bytes()];
-        let chunks = self.chunks.iter();
-        let chunks = chunks.map(|chunk| chunk.as_deref().unwrap_or(&EMPTY).as_flattened());
-        for bytes in [head.as_flattened()].into_iter().chain(chunks) {
-            checksum.update(bytes);
-            file.write_all(bytes)?;
+    /// Reads what a [`LengthsWriter`] has written, and no byte after it. The result is only for [`Self::get`].
+    pub(super) fn read(from: &mut dyn Read) -> io::Result<Self> {
+        let mut input = CheckedReader::new(from);
+        if input.array()? != MAGIC {
+            return Err(io::Error::other("its version is not valid"));
         }
-        file.write_all(&checksum.digest().to_le_bytes())?;
-        file.into_inner()?.sync_all()?;
-        File::open(folder)?.sync_all()
+        let mut table = Self::default();
+        for _ in 0..input.number()? {
+            let mut chunk = None;
+            if input.array()? != [0] {
+                input.read_exact(chunk.insert(Box::new(EMPTY)).as_flattened_mut())?;
+            }
+            table.chunks.push(chunk);
+        }
+        input.finish().map(|()| table)
+    }
+}
+
+/// Writes the table in parts. It also writes the lengths of values that are put meanwhile.
+#[derive(Debug)]
+pub(super) struct LengthsWriter {
+    /// The chunks that are not written yet.
+    chunks: Range<usize>,
+    checksum: Checksum,
+}
+
+impl LengthsWriter {
+    pub(super) fn new(table: &Lengths) -> Self {
+        Self {
+            chunks: 0..table.chunks.len(),
+            checksum: Checksum::default(),
+        }
     }
 
-    /// Reads what [`Self::save`] has written. `None` if the file is missing or damaged, or has another stamp.
-    pub(super) fn load(path: &Path, stamp: u64) -> Option<Self> {
-        let file = File::open(path).ok()?;
-        let count = file.metadata().ok()?.len() / size_of::<Chunk>() as u64;
-        let mut file = BufReader::new(file);
-        let mut head = [[0; 8]; 2];
-        file.read_exact(head.as_flattened_mut()).ok()?;
-        if head != [MAGIC, stamp.to_le_bytes()] {
-            return None;
+    /// Appends the next part to `out`. Returns whether more follows.
+    pub(super) fn write(&mut self, table: &Lengths, out: &mut Vec<u8>) -> bool {
+        let start = out.len();
+        if self.chunks.start == 0 {
+            out.extend(MAGIC);
+            out.extend((self.chunks.end as u64).to_le_bytes());
         }
-        let mut checksum = Xxh3::new();
-        checksum.update(head.as_flattened());
-        let mut table = Self::default();
-        let mut chunk = EMPTY;
-        for _ in 0..count {
-            file.read_exact(chunk.as_flattened_mut()).ok()?;
-            checksum.update(chunk.as_flattened());
-            let values = chunk.iter().filter(|entry| **entry != [0; 2]).count();
-            table.chunks.push((values > 0).then(|| Box::new(chunk)));
-            table.allocated += usize::from(values > 0);
-            table.values += values;
+        while out.len() - start < PART_BYTES
+            && let Some(number) = self.chunks.next()
+        {
+            let chunk = table.chunks.get(number).and_then(Option::as_deref);
+            out.push(chunk.is_some().into());
+            out.extend_from_slice(chunk.map_or(&[], |chunk| chunk.as_flattened()));
         }
-        let mut stored = [0; 8];
-        file.read_exact(&mut stored).ok()?;
-        (stored == checksum.digest().to_le_bytes()).then_some(table)
+        self.checksum.add(&out[start..]);
+        if self.chunks.is_empty() {
+            out.extend(self.checksum.bytes());
+        }
+        !self.chunks.is_empty()
     }
 }

@@ -18,12 +18,12 @@ use codec::Codecs;
 use dovetail_base::Micros;
 use dovetail_config::Compression;
 use dovetail_seam::cold::{
-    ColdError, ColdResult, ColdSizes, ColdStore, Handle, ReadVisitor, Refusal, Scanned, Scanner,
-    VALUE_BYTES_MAX,
+    CheckpointEnd, Checkpoints, ColdError, ColdResult, ColdSizes, ColdStore, Handle, ReadVisitor,
+    Refusal, Scanned, Scanner, StartFrom, VALUE_BYTES_MAX,
 };
-use lengths::Lengths;
+use lengths::{Lengths, LengthsWriter};
 use std::collections::VecDeque;
-use std::path::{Path, PathBuf};
+use std::task::Poll;
 
 /// Shorter values are not compressed: they have too few repetitions.
 const VALUE_BYTES_MIN: usize = 128;
@@ -31,14 +31,13 @@ const VALUE_BYTES_MIN: usize = 128;
 const SCAN_STEP_BYTES: usize = 64 << 10;
 /// The buffer keeps at most this many bytes between two uses.
 const BUFFER_BYTES_KEPT: usize = 128 << 10;
-/// The file that has the [`Lengths`] from a clean shutdown to the next start.
-const INDEX_FILE: &str = "cold-compression.index";
 
 /// A store that compresses the values of another one.
 #[derive(Debug)]
 pub struct Compressed {
     inner: Box<dyn ColdStore>,
-    index_file: PathBuf,
+    /// Set while the running checkpoint has not written the whole table of lengths.
+    lengths_writer: Option<LengthsWriter>,
     compression: Compression,
     backoff: Backoff,
     coder: Coder,
@@ -111,19 +110,24 @@ impl Coder {
 }
 
 impl Compressed {
-    /// Wraps `inner`, which is not started yet and has its files in `folder`. Values are not compressed until
+    /// Wraps `inner`, which is not started yet. Values are not compressed until
     /// [`ColdStore::set_compression`] chooses a codec.
     #[must_use]
-    pub fn new(inner: Box<dyn ColdStore>, folder: &Path) -> Self {
+    pub fn new(inner: Box<dyn ColdStore>) -> Self {
         Self {
             inner,
-            index_file: folder.join(INDEX_FILE),
+            lengths_writer: None,
             compression: Compression::None,
             backoff: Backoff::default(),
             coder: Coder::default(),
             saved_bytes: 0,
             backlog: Backlog::default(),
         }
+    }
+
+    fn inner_checkpoints(&mut self) -> &mut dyn Checkpoints {
+        let checkpoints = self.inner.checkpoints();
+        checkpoints.expect("this store has checkpoints only if the inner one has")
     }
 
     /// About the bytes that compression saves for one value.
@@ -149,16 +153,30 @@ impl Compressed {
 }
 
 impl ColdStore for Compressed {
-    fn start(&mut self, stamp: Option<u64>) -> ColdResult<bool> {
-        // Without their lengths the kept values cannot be read, so the inner store must drop them.
-        let kept = stamp.and_then(|stamp| Lengths::load(&self.index_file, stamp));
-        let has_values = self.inner.start(stamp.filter(|_| kept.is_some()))?;
-        // A file that stays does no harm: the values of its stamp do not come back again.
-        let _ignored = std::fs::remove_file(&self.index_file);
-        self.coder.lengths = kept.filter(|_| has_values).unwrap_or_default();
+    fn start(&mut self, nonce: u64, from: StartFrom<'_>) -> ColdResult<()> {
+        let has_checkpoints = self.inner.checkpoints().is_some();
+        let index = match from {
+            StartFrom::Index(index) if has_checkpoints => index,
+            _ => return self.inner.start(nonce, from),
+        };
+        // The table comes first, because the inner store removes files as soon as it has accepted its part.
+        let table = Lengths::read(index).map_err(|why| {
+            ColdError(format!(
+                "the index of the compressed values is damaged: {why}"
+            ))
+        })?;
+        self.inner.start(nonce, StartFrom::Index(index))?;
+        // The table also has values that were put after the checkpoint had begun.
+        let mut lengths = Lengths::default();
+        self.handles(&mut |handle| {
+            if let Some(len) = table.get(handle) {
+                lengths.insert(handle, len);
+            }
+        });
+        self.coder.lengths = lengths;
         let handles = self.coder.lengths.handles();
         self.saved_bytes = handles.map(|handle| self.saving(handle)).sum();
-        Ok(has_values)
+        Ok(())
     }
 
     fn set_limit(&mut self, bytes: u64) {
@@ -294,10 +312,9 @@ impl ColdStore for Compressed {
         self.inner.allows_child()
     }
 
-    fn keep(&mut self, stamp: u64) -> ColdResult<()> {
-        self.inner.keep(stamp)?;
-        let saved = self.coder.lengths.save(&self.index_file, stamp);
-        saved.map_err(|why| ColdError(format!("{}: {why}", self.index_file.display())))
+    fn checkpoints(&mut self) -> Option<&mut dyn Checkpoints> {
+        self.inner.checkpoints()?;
+        Some(self)
     }
 
     fn sizes(&self) -> ColdSizes {
@@ -310,5 +327,43 @@ impl ColdStore for Compressed {
     fn buffer_memory(&self) -> usize {
         let own = self.coder.buffer.capacity() + self.coder.codecs.memory() + self.backlog.bytes;
         self.inner.buffer_memory() + own
+    }
+}
+
+impl Checkpoints for Compressed {
+    fn begin(&mut self) {
+        self.lengths_writer = Some(LengthsWriter::new(&self.coder.lengths));
+        self.inner_checkpoints().begin();
+    }
+
+    fn write_index(&mut self, out: &mut Vec<u8>) -> bool {
+        let Some(writer) = &mut self.lengths_writer else {
+            return self.inner_checkpoints().write_index(out);
+        };
+        if !writer.write(&self.coder.lengths, out) {
+            self.lengths_writer = None;
+        }
+        true
+    }
+
+    fn poll_durable(&mut self) -> Poll<ColdResult<()>> {
+        self.inner_checkpoints().poll_durable()
+    }
+
+    fn wait_until_durable(&mut self) -> ColdResult<()> {
+        self.inner_checkpoints().wait_until_durable()
+    }
+
+    fn end(&mut self, end: CheckpointEnd) {
+        self.lengths_writer = None;
+        self.inner_checkpoints().end(end);
+    }
+
+    fn release(&mut self) {
+        self.inner_checkpoints().release();
+    }
+
+    fn handles(&mut self, visit: &mut dyn FnMut(Handle)) {
+        self.inner_checkpoints().handles(visit);
     }
 }

@@ -2,12 +2,8 @@
 
 use super::codec::BLOCK_BYTES;
 use super::*;
-use crate::cold::{InMemory, value_log};
-use crate::sys::eventfd::Waker;
+use crate::cold::InMemory;
 use dovetail_base::rng::Rng;
-use dovetail_seam::cold::ColdSettings;
-use std::fs;
-use std::sync::Arc;
 
 const CODECS: &[Compression] = &[
     Compression::Lz4,
@@ -16,7 +12,7 @@ const CODECS: &[Compression] = &[
 ];
 
 fn store(compression: Compression) -> Compressed {
-    let mut store = Compressed::new(Box::new(InMemory::default()), Path::new("unused"));
+    let mut store = Compressed::new(Box::new(InMemory::default()));
     store.set_compression(compression).unwrap();
     store
 }
@@ -197,58 +193,4 @@ fn the_end_of_a_scan_and_its_errors_wait_for_the_backlog() {
             assert_eq!((shown, scanned), (vec![Handle(number)], expected));
         }
     }
-}
-
-#[test]
-fn kept_values_come_back_only_with_an_intact_index() {
-    let name = format!("dovetail-compression-{}", std::process::id());
-    let folder = std::env::temp_dir().join(name);
-    let open = |folder: &Path| {
-        let wake = Arc::new(Waker::new().unwrap());
-        let settings = ColdSettings {
-            folder: folder.to_owned(),
-            wake,
-        };
-        Compressed::new(value_log::open(settings).unwrap(), folder)
-    };
-    type Change = fn(Vec<u8>) -> Option<Vec<u8>>;
-    let changes: [Change; 4] = [
-        Some,
-        |_| None,
-        |bytes| Some(bytes[..bytes.len() - 1].to_vec()),
-        |bytes| Some([&bytes[..16], &[0xff], &bytes[17..]].concat()),
-    ];
-    for (number, change) in changes.into_iter().enumerate() {
-        let old = folder.join(format!("old-{number}"));
-        let mut store = open(&old);
-        store.start(None).unwrap();
-        store.set_compression(Compression::Lz4).unwrap();
-        let handle = store.put(&[&text(5000)]).unwrap();
-        let before = (store.raw_bytes(handle), store.sizes().saved_bytes);
-        store.keep(7).unwrap();
-        drop(store);
-        // The child process of another test could still hold the lock of the old folder.
-        let new = folder.join(format!("new-{number}"));
-        fs::create_dir(&new).unwrap();
-        for entry in fs::read_dir(&old).unwrap() {
-            let name = entry.unwrap().file_name();
-            fs::rename(old.join(&name), new.join(&name)).unwrap();
-        }
-        let index = new.join(INDEX_FILE);
-        match change(fs::read(&index).unwrap()) {
-            Some(bytes) => fs::write(&index, bytes).unwrap(),
-            None => fs::remove_file(&index).unwrap(),
-        }
-        let mut store = open(&new);
-        assert_eq!(store.start(Some(7)), Ok(number == 0));
-        assert_eq!(store.sizes().values, u64::from(number == 0));
-        assert!(!index.exists());
-        if number == 0 {
-            assert_eq!((store.raw_bytes(handle), store.sizes().saved_bytes), before);
-            let mut value = Vec::new();
-            store.read_now(handle, &mut value).unwrap();
-            assert_eq!(value, text(5000));
-        }
-    }
-    fs::remove_dir_all(folder).unwrap();
 }

@@ -9,6 +9,7 @@ use super::device::{Device, RETRY_AFTER};
 use super::files::{Creation, Files};
 use super::io::{BLOCK_BYTES, FileId, IoResult, Operation};
 use super::places::Place;
+use super::record::Identity;
 use super::sizes::LogSizes;
 use dovetail_base::Micros;
 use dovetail_seam::cold::ColdError;
@@ -127,7 +128,8 @@ impl Appender {
         self.heads[stream as usize].sealed_bytes + self.sizes.buffer_bytes > share
     }
 
-    /// Appends a record of `size` bytes, which `write` pushes to a buffer. This may need a new file, so the caller must
+    /// Appends a record of `size` bytes, which `write` pushes to a buffer of the file with that identity.
+    /// This may need a new file, so the caller must
     /// have checked that a file id is free.
     pub(super) fn append(
         &mut self,
@@ -135,7 +137,7 @@ impl Appender {
         size: usize,
         files: &mut Files,
         device: &mut Device,
-        write: impl FnOnce(&mut Buffer),
+        write: impl FnOnce(&mut Buffer, Identity),
     ) -> Place {
         let open = self.heads[stream as usize].open.as_ref();
         if open.is_some_and(|open| open.len() + size > open.capacity()) {
@@ -144,12 +146,18 @@ impl Appender {
         let head = &mut self.heads[stream as usize];
         let usual = self.sizes.buffer_bytes;
         let file = *head.file.get_or_insert_with(|| files.add());
+        let identity = files[file].identity;
+        let first = usize::from(files[file].len == 0) * Identity::RECORD_BYTES;
         let open = head
             .open
-            .get_or_insert_with(|| device.pool.empty(size.max(usual)));
-        write(open);
+            .get_or_insert_with(|| device.pool.empty((first + size).max(usual)));
+        if first > 0 {
+            identity.append_first_record(open);
+            files.lengthen(file, first);
+        }
+        write(open, identity);
         let place = files.add_record(file, size);
-        self.waiting_bytes += size as u64;
+        self.waiting_bytes += (first + size) as u64;
         if open.len() >= usual || files[file].len >= self.file_bytes {
             self.seal(stream, files);
         }
@@ -165,23 +173,57 @@ impl Appender {
             let offset = files[file].len - records_len;
             buffer.pad_to(BLOCK_BYTES);
             files.lengthen(file, buffer.len() - records_len);
-            files[file].users += 1;
             self.waiting_bytes += (buffer.len() - records_len) as u64;
-            head.sealed_bytes += buffer.capacity();
             head.seal_at = None;
-            self.queue.push_back(Sealed {
-                stream,
-                file,
-                offset,
-                buffer: Arc::new(buffer),
-                progress: Progress::Queued,
-                failure: None,
-            });
+            self.enqueue(stream, (file, offset), buffer, files);
         }
         if files[file].len >= self.file_bytes {
-            head.file = None;
+            self.heads[stream as usize].file = None;
             files.close(file);
         }
+    }
+
+    fn enqueue(&mut self, stream: Stream, at: (FileId, usize), buffer: Buffer, files: &mut Files) {
+        let (file, offset) = at;
+        files[file].users += 1;
+        self.heads[stream as usize].sealed_bytes += buffer.capacity();
+        self.queue.push_back(Sealed {
+            stream,
+            file,
+            offset,
+            buffer: Arc::new(buffer),
+            progress: Progress::Queued,
+            failure: None,
+        });
+    }
+
+    /// Queues a buffer that an earlier process could not write.
+    pub(super) fn resume(
+        &mut self,
+        file: FileId,
+        offset: usize,
+        buffer: Buffer,
+        files: &mut Files,
+    ) {
+        self.waiting_bytes += buffer.len() as u64;
+        self.enqueue(Stream::Puts, (file, offset), buffer, files);
+    }
+
+    /// Appends no more records to `file`.
+    pub(super) fn close(&mut self, file: FileId, files: &mut Files) {
+        for stream in STREAMS {
+            if self.heads[stream as usize].file == Some(file) {
+                self.seal(stream, files);
+                if self.heads[stream as usize].file.take().is_some() {
+                    files.close(file);
+                }
+            }
+        }
+    }
+
+    /// The sealed buffers in the order of their queue, each with its file and its offset.
+    pub(super) fn sealed(&self) -> impl Iterator<Item = (FileId, usize, &Arc<Buffer>)> {
+        self.queue.iter().map(|it| (it.file, it.offset, &it.buffer))
     }
 
     /// Queues all open buffers.
@@ -253,7 +295,8 @@ impl Appender {
             if sealed.progress != Progress::Queued {
                 continue;
             }
-            if file.is_obsolete() {
+            // A checkpoint that has ended needs no buffer: its bytes are in the file, or in its index.
+            if file.is_obsolete() && !file.holds.by_running {
                 sealed.progress = Progress::Done;
                 sealed.failure = None;
             } else if is_paused {
@@ -262,7 +305,7 @@ impl Appender {
                 file.creation = Creation::Running;
                 file.users += 1;
                 device.start(sealed.file, Operation::Create);
-            } else if file.creation == Creation::Done && self.writes_in_flight < WRITES_MAX {
+            } else if file.creation >= Creation::Done && self.writes_in_flight < WRITES_MAX {
                 sealed.progress = Progress::Writing;
                 self.writes_in_flight += 1;
                 let write = Operation::Write(sealed.offset as u64, Arc::clone(&sealed.buffer));

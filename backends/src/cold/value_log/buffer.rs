@@ -26,11 +26,6 @@ impl Buffer {
         self.memory.len()
     }
 
-    /// Sets the length, which must not exceed the capacity. New bytes are arbitrary.
-    pub(super) fn set_len(&mut self, len: usize) {
-        self.len = len;
-    }
-
     /// Appends `bytes`, which must fit into the capacity.
     pub(super) fn push(&mut self, bytes: &[u8]) {
         self.memory[self.len..][..bytes.len()].copy_from_slice(bytes);

@@ -10,7 +10,6 @@ use super::device::Device;
 use super::files::{DataFile, FILES_MAX, Files};
 use super::io::{BLOCK_BYTES, FileId};
 use super::reads::Contents;
-use super::record::ALIGNMENT;
 use super::walk::{Step, Walk};
 use dovetail_base::Micros;
 
@@ -90,16 +89,25 @@ impl Compaction {
         self.debt = 0;
     }
 
-    /// Begins to compact the emptiest file. If no file is worth that now, returns when the pause of a failed file ends.
+    /// Lets the next search run at once.
+    pub(super) fn search_again(&mut self) {
+        self.search_from = (0, Micros(0));
+    }
+
+    /// Begins to compact a file whose sync has failed, or else the emptiest one.
+    /// If no file is worth that now, returns when the pause of a failed file ends.
     pub(super) fn begin(&mut self, token: u64, contents: &mut Contents, now: Micros) -> Micros {
         let files = &mut contents.files;
         if files.changed_bytes() < self.search_from.0 && now < self.search_from.1 {
             return self.search_from.1;
         }
         let ready = candidates(files).filter(|(_, file)| file.compact_from <= now);
-        let emptiest = ready.min_by_key(|(_, file)| (file.live_bytes() << 20) / file.len as u64);
+        let emptiest = ready.min_by_key(|(_, file)| {
+            let live_share = (file.live_bytes() << 20) / file.len as u64;
+            (file.failed_sync.is_none(), live_share)
+        });
         if let Some((id, file)) = emptiest {
-            self.running = Some((id, Walk::new(token, [(id, file.len)], self.ahead_bytes)));
+            self.running = Some((id, Walk::new(token, [(id, file.end())], self.ahead_bytes)));
             self.search_from = (0, Micros(0));
             files[id].users += 1;
             return Micros::NEVER;
@@ -133,10 +141,8 @@ impl Compaction {
             }
             match walk.step(contents, device) {
                 Step::Live(record, old) => {
-                    let copy = |to: &mut Buffer| {
-                        to.push(record.bytes);
-                        to.pad_to(ALIGNMENT);
-                    };
+                    let from = contents.files[id].identity;
+                    let copy = |buffer: &mut Buffer, to| record.copy(from, to, buffer);
                     let appender = &mut contents.appender;
                     let files = &mut contents.files;
                     let new = appender.append(Stream::Copies, record.size(), files, device, copy);
@@ -163,7 +169,7 @@ impl Compaction {
     }
 
     /// Stops compacting the current file. If the file still has values, it is not tried again before a pause has passed.
-    pub(super) fn end(&mut self, files: &mut Files, now: Micros) {
+    fn end(&mut self, files: &mut Files, now: Micros) {
         let Some((id, _)) = self.running.take() else {
             return;
         };
@@ -185,6 +191,7 @@ fn candidates(files: &Files) -> impl Iterator<Item = (FileId, &DataFile)> {
         // Even in a copy, records that fit badly into the buffers can take three times their size. A file that takes
         // more than four times the size of its records gets smaller by a copy.
         let is_mostly_padding = file.record_bytes * 4 < file.len as u64 && file.len > BLOCK_BYTES;
-        file.is_closed && file.values > 0 && (has_dead_bytes || is_mostly_padding)
+        let is_worth_it = has_dead_bytes || is_mostly_padding || file.failed_sync.is_some();
+        file.is_closed && file.values > 0 && is_worth_it
     })
 }

@@ -1,12 +1,14 @@
 //! What each data file holds, and the removal of files that hold no value any more.
 //!
-//! Invariant: a file is removed only when it is closed, has no value, and no request or write buffer uses it. Its id is
-//! used again only after the removal has succeeded.
+//! Invariant: a file is removed only when it is closed, has no value, no checkpoint holds it, and no request or write buffer
+//! uses it. Its id is used again only after the removal has succeeded.
 
 use super::device::{Device, RETRY_AFTER};
 use super::io::{FileId, IoResult, Operation};
 use super::places::Place;
+use super::record::Identity;
 use dovetail_base::Micros;
+use dovetail_seam::cold::ColdError;
 use std::ops::{Index, IndexMut};
 
 /// The number of ids for data files.
@@ -15,19 +17,37 @@ pub(super) const FILES_MAX: usize = FileId::RESERVE.0 as usize;
 const REMOVALS_MAX: usize = 1;
 
 /// Whether a file exists on the disk.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Creation {
     #[default]
     Needed,
     Running,
     Done,
+    /// A sync of the directory is in flight that has begun after the creation.
+    Syncing,
+    Durable,
+}
+
+/// Which checkpoints have values in a file.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Holds {
+    pub(super) by_running: bool,
+    pub(super) by_ended: bool,
 }
 
 /// A file of records.
 #[derive(Debug, Default)]
 pub(super) struct DataFile {
+    pub(super) identity: Identity,
     /// The length, including the bytes that are not written yet.
     pub(super) len: usize,
+    /// The bytes at the end that an earlier process has written after its last checkpoint. They only take space.
+    pub(super) tail: usize,
+    /// The length that survives a power failure.
+    pub(super) synced: usize,
+    /// Why the bytes after `synced`, or the name, may be lost. Such a file is never synced again.
+    pub(super) failed_sync: Option<ColdError>,
+    pub(super) holds: Holds,
     /// The offsets at which the written chunks end. A chunk is one or more whole write buffers, so no record
     /// crosses its end.
     pub(super) chunk_ends: Vec<usize>,
@@ -59,6 +79,20 @@ impl DataFile {
             .unwrap_or(0)
     }
 
+    /// The offset at which the records end.
+    pub(super) fn end(&self) -> usize {
+        self.len - self.tail
+    }
+
+    /// Whether the file survives a power failure with `len` bytes.
+    pub(super) fn is_durable(&self, len: usize) -> bool {
+        self.creation == Creation::Durable && self.synced >= len
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        self.holds.by_running || self.holds.by_ended
+    }
+
     /// The offset up to which the file is on the disk.
     pub(super) fn written(&self) -> usize {
         self.chunk_ends.last().copied().unwrap_or(0)
@@ -73,7 +107,7 @@ impl DataFile {
         self.chunk_ends.push(end);
     }
 
-    /// Whether the file only waits for its removal.
+    /// Whether the file only waits for its removal, or for the end of the checkpoints that hold it.
     pub(super) fn is_obsolete(&self) -> bool {
         self.is_closed && self.values == 0
     }
@@ -87,10 +121,19 @@ pub(super) struct Files {
     /// The lengths of all files.
     bytes: u64,
     live_bytes: u64,
-    /// The obsolete files whose removal is not in flight.
+    /// The obsolete files that are not held, and whose removal is not in flight.
     obsolete: Vec<FileId>,
     /// The lengths of all obsolete files.
     obsolete_bytes: u64,
+    /// The lengths of the obsolete files that are held.
+    checkpoint_bytes: u64,
+    /// The number of files that have values and a failed sync.
+    unsyncable: usize,
+    /// While a sync is in flight: the length of its file that was written when it began.
+    syncing: Option<usize>,
+    /// The random number of this process, and the number of files that it has added.
+    nonce: u64,
+    added: u64,
     removals_in_flight: usize,
     /// The earliest time for the next removal, after one has failed.
     remove_from: Micros,
@@ -115,6 +158,22 @@ impl Files {
         self.obsolete_bytes
     }
 
+    pub(super) fn checkpoint_bytes(&self) -> u64 {
+        self.checkpoint_bytes
+    }
+
+    pub(super) fn has_unsyncable(&self) -> bool {
+        self.unsyncable > 0
+    }
+
+    pub(super) fn is_syncing(&self) -> bool {
+        self.syncing.is_some()
+    }
+
+    pub(super) fn set_nonce(&mut self, nonce: u64) {
+        self.nonce = nonce;
+    }
+
     pub(super) fn changed_bytes(&self) -> u64 {
         self.changed_bytes
     }
@@ -134,6 +193,8 @@ impl Files {
         let id = u16::try_from(free.unwrap_or(self.files.len()));
         let id = FileId(id.expect("there are fewer files than ids"));
         self.insert(id, DataFile::default());
+        self.added += 1;
+        self[id].identity = Identity::new(self.nonce, self.added);
         id
     }
 
@@ -191,9 +252,72 @@ impl Files {
     }
 
     fn note_if_obsolete(&mut self, id: FileId) {
-        if self[id].is_obsolete() {
-            self.obsolete_bytes += self[id].len as u64;
+        if !self[id].is_obsolete() {
+            return;
+        }
+        self.unsyncable -= usize::from(self[id].failed_sync.is_some());
+        self.obsolete_bytes += self[id].len as u64;
+        if self[id].is_held() {
+            self.checkpoint_bytes += self[id].len as u64;
+        } else {
             self.obsolete.push(id);
+        }
+    }
+
+    /// Lets `change` set the holds of each file. It must not begin to hold an obsolete one.
+    pub(super) fn change_holds(&mut self, change: impl Fn(&mut DataFile)) {
+        for (file, id) in self.files.iter_mut().zip(0..=u16::MAX) {
+            let Some(file) = file else { continue };
+            let was_held = file.is_held();
+            change(file);
+            if was_held && !file.is_held() && file.is_obsolete() {
+                self.checkpoint_bytes -= file.len as u64;
+                self.obsolete.push(FileId(id));
+            }
+        }
+    }
+
+    /// Starts a sync of a file, or of the directory for the sake of that file. No other sync may be in flight.
+    pub(super) fn start_sync(&mut self, id: FileId, operation: Operation, device: &mut Device) {
+        if matches!(operation, Operation::SyncFolder) {
+            self.change_creations(Creation::Done, Creation::Syncing);
+        }
+        self[id].users += 1;
+        self.syncing = Some(self[id].written());
+        device.start(id, operation);
+    }
+
+    pub(super) fn on_synced(&mut self, id: FileId, operation: &Operation, result: IoResult) {
+        self[id].users -= 1;
+        let written = self.syncing.take().unwrap_or(0);
+        match (operation, result) {
+            (Operation::Sync, Ok(())) => self[id].synced = written,
+            (_, Ok(())) => self.change_creations(Creation::Syncing, Creation::Durable),
+            (_, Err(_)) => self.change_creations(Creation::Syncing, Creation::Done),
+        }
+    }
+
+    fn change_creations(&mut self, from: Creation, to: Creation) {
+        for file in self.files.iter_mut().flatten() {
+            if file.creation == from && file.failed_sync.is_none() {
+                file.creation = to;
+            }
+        }
+    }
+
+    /// The files whose creation a failed sync of the directory may have lost.
+    pub(super) fn with_unsynced_names(&self) -> impl Iterator<Item = FileId> {
+        let is_new =
+            |file: &DataFile| (Creation::Running..Creation::Durable).contains(&file.creation);
+        self.iter()
+            .filter(move |(_, file)| is_new(file))
+            .map(|(id, _)| id)
+    }
+
+    /// Notes that a sync has failed for a closed file.
+    pub(super) fn on_failed_sync(&mut self, id: FileId, error: ColdError) {
+        if self[id].failed_sync.replace(error).is_none() && !self[id].is_obsolete() {
+            self.unsyncable += 1;
         }
     }
 

@@ -14,8 +14,8 @@ pub const BLOCK_BYTES: usize = crate::sys::aligned::ALIGNMENT;
 pub struct FileId(pub u16);
 
 impl FileId {
-    /// The file that holds the location table between a clean shutdown and the next start.
-    pub const INDEX: Self = Self(u16::MAX);
+    /// The empty file that exists while the log has the only copy of a checkpoint's values.
+    pub const MARKER: Self = Self(u16::MAX);
     /// The file that occupies space, which compaction gets when the disk is full. All lower ids are data files.
     pub const RESERVE: Self = Self(u16::MAX - 1);
 }
@@ -33,7 +33,7 @@ pub enum Operation {
     Write(u64, Arc<Buffer>),
     /// Fills the whole buffer from this offset. Reading beyond the end of the file is a failure.
     Read(u64, Buffer),
-    /// Makes the contents of the file durable.
+    /// Makes the writes to the file durable that have ended. After a failure they may be lost, even if a later sync succeeds.
     Sync,
     /// Makes all creations and removals of files durable. The file of the request does not matter.
     SyncFolder,
@@ -86,8 +86,8 @@ pub struct Completion {
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub trait BlockIo: fmt::Debug {
-    /// Creates and locks the directory, and opens the files that an earlier log has left. Returns them with their
-    /// lengths. It is the first call, and may wait for the disk.
+    /// Creates and locks the directory, and returns the files that an earlier log has left, with their lengths. It is the
+    /// first call, and may wait for the disk. It is repeated if the start of the log has failed.
     ///
     /// # Errors
     /// When the directory is not writable, or another process uses it.

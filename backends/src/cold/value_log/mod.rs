@@ -6,7 +6,7 @@
 //! | module | task |
 //! | --- | --- |
 //! | `store` | implements the seam with the parts below |
-//! | `index` | writes the location table at a clean shutdown, and loads it |
+//! | `checkpoint`, `index`, `marker` | sync the files of a checkpoint; describe them; protect them from other starts |
 //! | `compaction` | chooses a file, and copies its live records |
 //! | `scan` | shows all values |
 //! | `reserve` | keeps room for compaction on a full disk |
@@ -18,11 +18,13 @@
 
 mod appender;
 mod buffer;
+mod checkpoint;
 mod compaction;
 mod device;
 mod files;
 mod index;
 mod io;
+mod marker;
 mod places;
 mod reads;
 mod record;

@@ -8,14 +8,14 @@ use super::io::FileId;
 use super::record::ALIGNMENT;
 use dovetail_seam::cold::Handle;
 
-/// The bytes of an entry, in memory and in the index file.
+/// The bytes of an entry, in memory and in an index.
 pub(super) type Entry = [u8; 6];
 
 const CHUNK_ENTRIES: usize = 8192;
 const OFFSET_SHIFT: u32 = 16;
 const CLASS_SHIFT: u32 = 39;
 /// Ends the list of free handles. No value gets this handle.
-const NO_HANDLE: u32 = u32::MAX;
+pub(super) const NO_HANDLE: u32 = u32::MAX;
 
 /// Where a record lies. It is never a free entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +37,10 @@ impl Place {
     pub(super) fn from_entry(entry: Entry) -> Option<Self> {
         let bits = bits_of(entry);
         (bits >> CLASS_SHIFT != 0).then_some(Self(bits))
+    }
+
+    pub(super) fn entry(self) -> Entry {
+        entry_of(self.0)
     }
 
     pub(super) fn file(self) -> FileId {
@@ -155,15 +159,6 @@ impl Places {
         self.end
     }
 
-    /// The entries of all handles that were used so far, chunk by chunk.
-    pub(super) fn entries(&self) -> impl Iterator<Item = &[Entry]> {
-        let starts = (0..self.end as usize).step_by(CHUNK_ENTRIES);
-        self.chunks
-            .iter()
-            .zip(starts)
-            .map(|(chunk, start)| &chunk[..CHUNK_ENTRIES.min(self.end as usize - start)])
-    }
-
     fn free(&mut self, handle: u32) {
         *self.entry_mut(handle) = entry_of(self.first_free.into());
         self.first_free = handle;
@@ -207,6 +202,6 @@ mod tests {
             assert_eq!(places.next_handle(), Some(Handle(handle)));
             places.add(place);
         }
-        assert_eq!(places.entries().map(<[_]>::len).sum::<usize>(), 10_001);
+        assert_eq!(places.len(), 10_001);
     }
 }

@@ -6,7 +6,7 @@ use super::device::Device;
 use super::files::Files;
 use super::io::{FileId, IoResult, Operation, Request};
 use super::places::{Place, Places};
-use super::record;
+use super::record::{self, Identity};
 use dovetail_seam::cold::{ColdError, ColdResult, Handle, ReadVisitor};
 use std::collections::VecDeque;
 
@@ -31,6 +31,7 @@ pub(super) struct Contents {
 #[derive(Debug)]
 struct Window {
     file: FileId,
+    identity: Identity,
     /// The offset of the buffer in the file.
     offset: usize,
     /// The start of the record in the buffer.
@@ -65,6 +66,7 @@ impl Window {
         };
         let window = Self {
             file,
+            identity: contents.files[file].identity,
             offset,
             start: at - offset,
             buffer,
@@ -74,7 +76,7 @@ impl Window {
 
     /// The value, after its record was checked.
     fn value(&self, handle: Handle, device: &Device) -> ColdResult<&[u8]> {
-        let range = record::find_value(&self.buffer, self.start, handle);
+        let range = record::find_value(&self.buffer, self.start, self.identity, handle);
         let range = range.ok_or_else(|| device.damage(self.file, self.offset + self.start))?;
         Ok(&self.buffer[range])
     }
@@ -166,12 +168,13 @@ impl Reads {
         }
     }
 
-    pub(super) fn on_read(&mut self, read: EndedRead, device: &Device) {
+    pub(super) fn on_read(&mut self, read: EndedRead, files: &Files, device: &Device) {
         self.in_flight -= 1;
         let handle = Handle((read.token & 0xFFFF_FFFF) as u32);
         let window = match read.result {
             Ok(()) => Ok(Window {
                 file: read.file,
+                identity: files[read.file].identity,
                 offset: read.offset,
                 start: ((read.token >> 32) & 0xFFFF) as usize,
                 buffer: read.buffer,

@@ -28,7 +28,11 @@ impl Scan {
         contents.appender.seal_all(&mut contents.files);
         let files = || contents.files.iter().filter(|(_, file)| file.values > 0);
         Self {
-            walk: Walk::new(token, files().map(|(id, file)| (id, file.len)), ahead_bytes),
+            walk: Walk::new(
+                token,
+                files().map(|(id, file)| (id, file.end())),
+                ahead_bytes,
+            ),
             expected: files().map(|(_, file)| file.values).collect(),
             failure: None,
             child_reader: None,

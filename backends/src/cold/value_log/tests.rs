@@ -6,7 +6,9 @@ use crate::sys::eventfd::Waker;
 use crate::sys::poll;
 use dovetail_base::Micros;
 use dovetail_base::rng::Rng;
-use dovetail_seam::cold::{Handle, Refusal, Scanned, Scanner};
+use dovetail_seam::cold::{
+    CheckpointEnd, Checkpoints, Handle, Refusal, Scanned, Scanner, StartFrom,
+};
 use dovetail_seam::poller::SystemError;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -15,6 +17,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 const VALUE_BYTES: usize = 1024;
+/// The offset of the first value's record in a file.
+const FIRST_VALUE: usize = record::Identity::RECORD_BYTES;
 
 /// Files in memory. Each request ends at once.
 #[derive(Debug, Default)]
@@ -119,7 +123,7 @@ impl Rig {
             rng: Rng::new(1),
             now: Micros(0),
         };
-        rig.store.start(None).unwrap();
+        rig.store.start(1, StartFrom::Empty).unwrap();
         (0..count).for_each(|_| rig.put().unwrap());
         rig.run_for(Micros::from_secs(1));
         rig
@@ -177,16 +181,25 @@ impl Rig {
         scanned.map(|_| count)
     }
 
+    /// Commits a checkpoint, and returns its index.
+    fn checkpoint(&mut self) -> Vec<u8> {
+        let mut index = Vec::new();
+        self.store.begin();
+        while self.store.write_index(&mut index) {}
+        self.store.wait_until_durable().unwrap();
+        self.store.end(CheckpointEnd::Committed);
+        index
+    }
+
     /// Starts a new store on a copy of the disk, after `change` has changed its files.
-    fn restart(&self, change: impl FnOnce(&mut Disk)) -> (LogStore, bool) {
+    fn restart(&self, mut index: &[u8], change: impl FnOnce(&mut Disk)) -> ColdResult<LogStore> {
         let mut disk = Disk {
             files: self.disk.borrow().files.clone(),
             ..Disk::default()
         };
         change(&mut disk);
         let mut store = LogStore::new(Box::new(Rc::new(RefCell::new(disk))), LogSizes::TINY);
-        let is_restored = store.start(Some(7)).unwrap();
-        (store, is_restored)
+        store.start(2, StartFrom::Index(&mut index)).map(|()| store)
     }
 }
 
@@ -238,7 +251,7 @@ fn damage_costs_one_value_and_causes_no_busy_loop() {
     // The checksum, the length, the handle and the value of the first record.
     for offset in [0, 4, 5, 7, 8, 11, 500] {
         let mut rig = Rig::with_values(LogSizes::TINY, 400);
-        rig.disk.borrow_mut().files.get_mut(&FileId(0)).unwrap()[offset] ^= 1;
+        rig.disk.borrow_mut().files.get_mut(&FileId(0)).unwrap()[FIRST_VALUE + offset] ^= 1;
         let (damaged, _) = rig.values.remove(0);
         assert!(rig.scan().unwrap_err().0.starts_with("file 0: "));
         // The two records behind the damaged one stay.
@@ -260,33 +273,51 @@ fn damage_in_a_dead_record_fails_no_scan() {
     for offset in [0, 4, 5, 8] {
         let mut rig = Rig::with_values(LogSizes::TINY, 20);
         rig.store.remove(rig.values.remove(0).0);
-        rig.disk.borrow_mut().files.get_mut(&FileId(0)).unwrap()[offset] ^= 8;
+        rig.disk.borrow_mut().files.get_mut(&FileId(0)).unwrap()[FIRST_VALUE + offset] ^= 8;
         assert_eq!(rig.scan(), Ok(19));
     }
 }
 
 #[test]
-fn damaged_index_or_missing_data_gives_an_empty_store() {
+fn a_start_names_the_file_that_is_missing_short_or_foreign() {
     let mut rig = Rig::with_values(LogSizes::TINY, 30);
     (0..5).for_each(|_| rig.remove_any());
-    rig.store.keep(7).unwrap();
-    let (store, is_restored) = rig.restart(|_| {});
-    assert!(is_restored);
+    let index = rig.checkpoint();
+    let store = rig.restart(&index, |_| {}).unwrap();
     assert_eq!(store.sizes().live_bytes, rig.store.sizes().live_bytes);
-    let assert_empty = |change: &dyn Fn(&mut Disk)| {
-        let (store, is_restored) = rig.restart(change);
-        assert_eq!((is_restored, store.sizes().values), (false, 0));
+    let assert_fails = |why: &str, change: &dyn Fn(&mut Vec<u8>)| {
+        let change = |disk: &mut Disk| {
+            change(disk.files.get_mut(&FileId(0)).unwrap());
+            disk.files.retain(|_, bytes| !bytes.is_empty());
+        };
+        let error = rig.restart(&index, change).unwrap_err();
+        assert!(error.0.starts_with(why), "{error}");
     };
-    let index = rig.disk.borrow().files[&FileId::INDEX].clone();
-    for at in 0..=index.iter().rposition(|&byte| byte != 0).unwrap() {
-        for bits in [0x01, 0xFF] {
-            assert_empty(&|disk| disk.files.get_mut(&FileId::INDEX).unwrap()[at] ^= bits);
-        }
+    assert_fails("file 0 is missing", &Vec::clear);
+    assert_fails("file 0 is too short", &|bytes| bytes.truncate(100));
+    let other = rig.disk.borrow().files[&FileId(1)][..100].to_vec();
+    assert_fails("file 0 belongs to another checkpoint", &|bytes| {
+        bytes[..100].copy_from_slice(&other);
+    });
+}
+
+#[test]
+fn a_checkpoint_frees_a_disk_that_the_last_one_has_filled() {
+    let mut rig = Rig::with_values(LogSizes::TINY, 1000);
+    rig.checkpoint();
+    rig.disk.borrow_mut().capacity = Some(3 << 19);
+    (0..1000).for_each(|_| rig.remove_any());
+    while rig.store.refusal().is_none() {
+        while rig.put().is_ok() {}
+        rig.run_for(Micros::from_secs(5));
     }
-    for file in [FileId(0), FileId::INDEX] {
-        assert_empty(&|disk| disk.files.get_mut(&file).unwrap().truncate(100));
-        assert_empty(&|disk| drop(disk.files.remove(&file)));
-    }
+    assert!(rig.store.sizes().checkpoint_bytes > 900 << 10);
+    let index = rig.checkpoint();
+    let values = rig.restart(&index, |_| {}).unwrap().sizes().values;
+    assert_eq!(values, rig.values.len() as u64);
+    rig.run_for(Micros::from_secs(5));
+    assert_eq!(rig.store.refusal(), None);
+    rig.check();
 }
 
 #[test]
@@ -315,7 +346,7 @@ fn ended_read_makes_the_eventfd_of_the_loop_readable() {
         wake: waker.clone(),
     };
     let mut store = open(settings).unwrap();
-    store.start(None).unwrap();
+    store.start(1, StartFrom::Empty).unwrap();
     let sleep = || {
         let mut watched = [poll::Entry::new(waker.as_fd().as_raw_fd(), Interest::READ)];
         while poll::wait(&mut watched, Some(Micros::from_secs(120))).is_err() {}

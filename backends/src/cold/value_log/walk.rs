@@ -200,7 +200,8 @@ impl Walk {
             let place = contents.places.get(record.handle);
             let place = place.filter(|it| (it.file(), it.offset()) == (chunk.file, offset));
             let is_live = place.is_some();
-            if (is_live || !cursor.is_searching) && record.is_intact() {
+            let identity = contents.files[chunk.file].identity;
+            if (is_live || !cursor.is_searching) && record.is_intact(identity) {
                 cursor.advance(record.size(), false);
                 cursor.found += u32::from(is_live);
                 return place.map_or(Step::Skipped, |place| Step::Live(record, place));

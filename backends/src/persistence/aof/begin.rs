@@ -172,7 +172,7 @@ impl Opener<'_> {
         let make = |bytes: &[u8]| self.files.make(&path, bytes).map(|()| bytes.len() as u64);
         let base_len = match (snapshot, format) {
             (Some(part), _) => copy_snapshot(&self.files, part, &path)?,
-            (None, Format::Rdb) => make(empty_snapshot)?,
+            (None, Format::Rdb | Format::Checkpoint) => make(empty_snapshot)?,
             (None, Format::Commands) => make(&[])?,
         };
         let mut manifest = Manifest {

@@ -1,4 +1,4 @@
-//! The modes `aof` and `hybrid`: a base file with the dataset, and an AOF of the changes since then.
+//! The modes `aof`, `hybrid` and `checkpoint`: a base file with the dataset, and an AOF of the changes since then.
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -29,15 +29,16 @@ use dovetail_seam::save_file::{BackgroundSave, Packer};
 use open_aof::OpenAof;
 use std::task::Poll;
 
-/// The name of the persistence mode (`aof` or `hybrid`) whose base files have this format.
+/// The name of the persistence mode whose base files have this format.
 pub(super) const fn name(base_format: Format) -> &'static str {
     match base_format {
         Format::Commands => "aof",
         Format::Rdb => "hybrid",
+        Format::Checkpoint => "checkpoint",
     }
 }
 
-/// The persistence modes `aof` and `hybrid`: they write an AOF, and snapshots on request.
+/// The persistence modes `aof`, `hybrid` and `checkpoint`: they write an AOF, and snapshots on request.
 #[derive(Debug)]
 pub(super) struct Log {
     /// The disk handle of the event loop. The jobs of the open AOF use other handles.
@@ -75,6 +76,10 @@ impl Persistence for Log {
 
     fn keeps_aof(&self) -> bool {
         true
+    }
+
+    fn writes_checkpoints(&self) -> bool {
+        self.settings.base_format == Format::Checkpoint
     }
 
     fn apply(&mut self, settings: &Settings) {

@@ -110,6 +110,8 @@ group! {
 
         /// The backend that stores the dataset. `auto` is `rdb` with `appendonly no`, else `hybrid` or `aof` as
         /// `aof-use-rdb-preamble` says. Any other name sets these two directives to what its backend does.
+        /// `checkpoint` is for tiering: it keeps an AOF whose base file leaves the cold values in `tiered-dir`. So they are
+        /// on disk only once, and a start does not read them. A copy of the AOF alone is then no backup.
         /// When CONFIG SET switches from one AOF backend to another, both are written until the new one is complete.
         backend: BackendName = BackendName::AUTO.into(),
         "persistence-backend", Kind::Backend(Selector::Persistence), Mutable(Storage, PersistenceBackend), Live;

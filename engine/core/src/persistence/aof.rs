@@ -71,6 +71,13 @@ fn report_aof_write(server: &mut ServerState, micros: u64, was_syncing: bool) {
 
 /// Applies CONFIG SET: passes the settings to the backend, and switches to another one if that is asked for.
 pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result<(), SetError> {
+    if let Some(tier) = ctx.keyspace.tier() {
+        let fits = ctx
+            .server
+            .persistence
+            .check_store(ctx.config, &mut **tier.store());
+        fits.map_err(|why| SetError::refused("persistence-backend", why))?;
+    }
     ctx.server.persistence.apply(ctx.config);
     if !changes.affect(Apply::PersistenceBackend) {
         return Ok(());

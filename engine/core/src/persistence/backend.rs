@@ -4,6 +4,7 @@
 //! file. The *marker*, a file in `dir`, names the backend whose AOF is complete. A restart loads that AOF, whatever the
 //! configuration says, and then switches to the configured backend. Without such a switch there is no marker.
 
+use super::checkpoint::StoredCheckpoint;
 use super::resume::{NO_SUCH_FILE, with_file};
 use super::state::{PersistenceState, folder, settings};
 use dovetail_base::Now;
@@ -11,7 +12,7 @@ use dovetail_config::{BackendName, Config};
 use dovetail_dataset::rdb;
 use dovetail_seam::disk::{Disk, DiskResult, Open, Sync};
 use dovetail_seam::persistence::{
-    AofFailure, AofStart, NULL, NullPersistence, PersistError, PersistResult, Persistence,
+    AofFailure, AofStart, Format, NULL, NullPersistence, PersistError, PersistResult, Persistence,
     PersistenceEntry, Progress, Save, SharedDisk, StoredFiles,
 };
 use std::path::PathBuf;
@@ -20,6 +21,8 @@ use std::path::PathBuf;
 const SNAPSHOTS_ONLY: &str = "rdb";
 const LOG: &str = "aof";
 const LOG_ON_SNAPSHOT: &str = "hybrid";
+/// The backend that shares the files of these two.
+const LOG_ON_CHECKPOINT: &str = "checkpoint";
 /// No more than this is read of the marker.
 const MARKER_BYTES_MAX: usize = 256;
 
@@ -133,6 +136,15 @@ pub(super) fn built_in_aof(
     find(backends, name).unwrap_or(&NULL)
 }
 
+/// The format of the AOF's base file.
+pub(super) fn base_format(config: &Config) -> Format {
+    match config.persistence.backend.as_str() {
+        LOG_ON_CHECKPOINT => Format::Checkpoint,
+        _ if config.persistence.aof_use_rdb_preamble => Format::Rdb,
+        _ => Format::Commands,
+    }
+}
+
 fn find(backends: &'static [PersistenceEntry], name: &str) -> Option<&'static PersistenceEntry> {
     backends.iter().find(|row| row.name == name)
 }
@@ -195,6 +207,9 @@ impl PersistenceState {
     /// # Errors
     /// When the files are damaged or cannot be read, or this program lacks the backend that has written them.
     pub(super) fn stored_at_start(&mut self, config: &Config) -> Result<StoredFiles, String> {
+        if let Some(found) = self.found_at_start.take() {
+            return found;
+        }
         let marker = Marker::of(config);
         let mut note = None;
         if self.keeps_aof() {
@@ -209,7 +224,7 @@ impl PersistenceState {
                     )
                 })?;
                 self.store = (entry.open)(self.disk.clone(), &settings(config, self.pid));
-                // `aof` and `hybrid` share their files, and turn into each other by their settings.
+                // The built-in AOF backends share their files, and turn into each other by their settings.
                 self.apply(config);
                 if self.needs_switch(config) {
                     self.selection.backend = entry.name.into();
@@ -303,7 +318,10 @@ impl PersistenceState {
             let lost_by_old = self.close_old(now).err();
             self.transition = None;
             // No AOF has the data any more, and the new backend may have none of them.
-            if config.persistence.backend != BackendName::AUTO {
+            // The store holds the files of a checkpoint until it has them.
+            if config.persistence.backend != BackendName::AUTO
+                || self.checkpoint != StoredCheckpoint::None
+            {
                 self.snapshot_scheduled = true;
                 self.owed_snapshot = Some(self.saves_begun);
             }

@@ -106,7 +106,16 @@ impl PersistenceState {
             save.purpose, purpose,
             "the result would count for the other kind of save"
         );
-        let mut options = context.snapshot_options();
+        if save.format == persistence::Format::Checkpoint {
+            let tier = context.keyspace.tier();
+            if !tier.is_some_and(|tier| tier.has_checkpoints()) {
+                save.format = persistence::Format::Rdb;
+            }
+        }
+        let mut options = match save.format {
+            persistence::Format::Checkpoint => context.checkpoint_options(),
+            _ => context.snapshot_options(),
+        };
         if save.format == persistence::Format::Commands && !options.allows_child() {
             // All servers recognize a snapshot in a base file by its first bytes, whatever the name of the file is.
             save.format = persistence::Format::Rdb;
@@ -117,6 +126,7 @@ impl PersistenceState {
         match save.format {
             persistence::Format::Rdb => self.report_format(context, options.format),
             persistence::Format::Commands => options.prefer_commands(context.modules),
+            persistence::Format::Checkpoint => {}
         }
         let begun = self.begin_background(Some(&save), context, &options);
         if begun.is_err() {
@@ -157,12 +167,12 @@ impl PersistenceState {
         context: &mut SaveContext<'_>,
         options: &SnapshotOptions,
     ) -> Result<String, String> {
-        let is_snapshot = save.is_none_or(|save| save.format == persistence::Format::Rdb);
-        let way = if is_snapshot {
-            context.config.persistence.snapshot_method
-        } else {
+        let way = match save.map(|save| save.format) {
+            None | Some(persistence::Format::Rdb) => context.config.persistence.snapshot_method,
             // An AOF base file made of commands, not RDB, can only be written by a child process.
-            SnapshotMethod::Fork
+            Some(persistence::Format::Commands) => SnapshotMethod::Fork,
+            // Spilling and fetching would make a child copy most of the memory.
+            Some(persistence::Format::Checkpoint) => SnapshotMethod::Slices,
         };
         // Why `snapshot-method auto` uses no child process.
         let mut reason = None;

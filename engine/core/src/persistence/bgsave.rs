@@ -59,7 +59,9 @@ pub(crate) fn cancel_running_save(ctx: &mut ServerCtx<'_>) {
 /// Begins a save if one is due.
 pub(crate) fn begin_due_save(ctx: &mut ServerCtx<'_>) {
     let changes = ctx.keyspace.change_count();
-    if let Some(due) = ctx.server.persistence.due(ctx.now, changes, ctx.config) {
+    let persistence = &*ctx.server.persistence;
+    let due = persistence.due(ctx.now, changes, ctx.config);
+    if let Some(due) = due.or_else(|| persistence.checkpoint_due(ctx.now, ctx.keyspace)) {
         if let Some(why) = &due.why {
             ctx.host.log(log_event::SAVE_DUE, why);
         }

@@ -1,6 +1,7 @@
 //! Saves the dataset at shutdown, before the process ends.
 
 use super::bgsave::{cancel_running_save, save_context};
+use super::checkpoint::StoredCheckpoint;
 use crate::ctx::ServerCtx;
 use crate::dispatch::flush_propagation;
 use crate::server_state::ServerState;
@@ -50,24 +51,18 @@ pub(crate) fn prepare_shutdown(
 /// Keeps the cold values for the next start, if the stored snapshot or AOF has all changes. It is the last work of the
 /// process.
 pub(crate) fn keep_cold_values(server: &mut ServerState) {
-    if server.keyspace.tier().is_none() || server.keyspace.cold_counts().cold == 0 {
+    let has_values = server.keyspace.tier().is_some_and(|tier| tier.has_pages())
+        || server.keyspace.cold_counts().cold > 0;
+    // The next start finds the values of a checkpoint without a resume file.
+    if !has_values || server.persistence.checkpoint != StoredCheckpoint::None {
         return;
     }
-    let nonce = server.rng.bits();
     let begun = (server.clock_ns)();
     let mut ctx = server.ctx();
     let is_stored = ctx.server.persistence.resuming.stored_at == Some(change_counters(&ctx));
     let (persistence, mut context) = save_context(&mut ctx);
-    let tier = context.keyspace.tier();
-    // The resume file has the elements of all pages.
-    let has_few_pages = tier.is_some_and(|tier| tier.pages().1 <= tier.sizes().live_bytes / 2);
-    let kept = if !has_few_pages {
-        Err(
-            "most of them are pages of large collections, which would have to be read and written"
-                .to_owned(),
-        )
-    } else if is_stored {
-        persistence.write_resume_file(&mut context, nonce)
+    let kept = if is_stored {
+        persistence.write_resume_file(&mut context)
     } else {
         Err("this shutdown has left no complete snapshot or append-only file".to_owned())
     };

@@ -5,6 +5,7 @@
 //! value is encoded in parts into a separate buffer, which is appended to the output when the value is complete.
 //! A value with cold pages may be larger than memory, so it is the other way round: a frozen copy of it goes straight to the output,
 //! and the records that are captured meanwhile wait in a separate buffer.
+//! A checkpoint is such a snapshot, in which `CheckpointWriter` takes the records whose values are in the store.
 //! Invariants: 1. while many bytes wait for the disk or the replicas, only records that a command is about to change
 //! are captured. 2. the file has its final name only when it is complete.
 //! Not here: when a slice runs, and for how long (`bgsave`).
@@ -13,12 +14,12 @@ use super::caches::Caches;
 use super::write_dataset::{SnapshotOptions, unreadable_value, write_head};
 use bytes::Bytes;
 use dovetail_base::{DbIndex, Micros};
-use dovetail_dataset::keyspace::cold::{ColdSnapshot, FrozenValue};
+use dovetail_dataset::keyspace::cold::{CheckpointWriter, ColdSnapshot, FrozenValue, Tier};
 use dovetail_dataset::keyspace::{DatasetCapture, Entry, Keyspace};
 use dovetail_dataset::rdb::{BlockPosition, ModuleBlock, Usage, Writer};
 use dovetail_dataset::value::parts::PartStart;
 use dovetail_lua::Functions;
-use dovetail_seam::cold::{ColdError, Scanned, Scanner};
+use dovetail_seam::cold::{CheckpointEnd, ColdError, Scanned, Scanner};
 use dovetail_seam::host::{ChildEnd, ChildProgress};
 use dovetail_seam::persistence::SaveKind;
 use dovetail_seam::save_file::{BackgroundSave, Part, Pieces, RawData};
@@ -26,6 +27,7 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::fmt;
 use std::rc::Rc;
+use std::task::Poll;
 
 /// The minimum size of a write to the disk, except at the end. Also the maximum size of a piece for replicas, so
 /// that a slow replica does not exceed `client-output-buffer-limit` at once.
@@ -67,6 +69,9 @@ struct Encoded {
     /// The values that are cold when their records are captured. They are encoded after the hot ones, with `cold_usage`.
     cold: Option<Rc<ColdSnapshot>>,
     cold_usage: Option<Usage>,
+    /// Set instead of `cold` if the snapshot is a checkpoint.
+    checkpoint: Option<CheckpointWriter>,
+    tier: Option<Rc<Tier>>,
     /// Why a cold value cannot be read, so that the snapshot fails.
     failure: Option<ColdError>,
     keys: u64,
@@ -92,7 +97,14 @@ impl Encoded {
     }
 
     fn take(&mut self, db: DbIndex, entry: Entry<'_>) {
-        if let Some(value) = self.cold.as_ref().and_then(|cold| cold.freeze(entry)) {
+        if self.take_for_checkpoint(db, entry) {
+            return;
+        }
+        if let Some(value) = self
+            .tier
+            .as_ref()
+            .and_then(|tier| FrozenValue::of(tier, entry))
+        {
             let usage = (self.usage_of)(entry);
             return self.frozen.push_back(Frozen { db, usage, value });
         }
@@ -103,15 +115,35 @@ impl Encoded {
         self.failure = self.failure.take().or(taken.err());
     }
 
+    /// Returns whether `entry` is encoded without its value, because a checkpoint leaves that in the store.
+    fn take_for_checkpoint(&mut self, db: DbIndex, entry: Entry<'_>) -> bool {
+        let others = self.streaming.as_mut().map(|it| &mut it.others);
+        let (Some(checkpoint), Some(writer)) =
+            (&mut self.checkpoint, others.or(self.writer.as_mut()))
+        else {
+            return false;
+        };
+        let Ok(is_taken) = checkpoint.write_key(writer, db, entry);
+        self.keys += u64::from(is_taken);
+        self.steps += u64::from(is_taken);
+        is_taken
+    }
+
+    /// Encodes the next part of the index of a checkpoint. Returns false if none was left.
+    fn write_index(&mut self) -> bool {
+        let both = self.checkpoint.as_mut().zip(self.writer.as_mut());
+        both.is_some_and(|(checkpoint, writer)| checkpoint.write_index(writer) == Ok(true))
+    }
+
     /// Encodes the next part of the first frozen value. Returns [`Scanned::End`] if there is none.
     fn write_frozen(&mut self) -> Scanned {
-        let (Some(first), Some(cold)) = (self.frozen.front(), self.cold.clone()) else {
+        let (Some(first), Some(tier)) = (self.frozen.front(), self.tier.clone()) else {
             return Scanned::End;
         };
         if self.streaming.is_none()
             && let Some(writer) = self.writer_in(first.db)
         {
-            writer.read_pages_from(cold.tier());
+            writer.read_pages_from(&tier);
             self.streaming = Some(Streaming {
                 next_part: PartStart::BEGINNING,
                 others: writer.beside(),
@@ -170,6 +202,9 @@ impl Encoded {
 
     /// Encodes the next part of a long value. Returns whether it was the last one.
     fn part(&mut self, db: DbIndex, entry: Entry<'_>) -> bool {
+        if self.long.is_none() && self.take_for_checkpoint(db, entry) {
+            return true;
+        }
         let begun = self.long.take();
         let new = || Some((self.writer.as_ref()?.beside(), PartStart::BEGINNING));
         let Some((mut long, from)) = begun.or_else(new) else {
@@ -217,6 +252,7 @@ impl Encoded {
             + frozen
             + self.rest.memory()
             + self.cold.as_ref().map_or(0, |cold| cold.memory())
+            + self.checkpoint.as_ref().map_or(0, CheckpointWriter::memory)
     }
 
     /// How many bytes of the unfinished long value are encoded so far.
@@ -286,6 +322,10 @@ impl Slices {
         (mut writer, file): (Writer<Pieces>, Option<Box<dyn BackgroundSave>>),
     ) -> Self {
         let Ok(()) = write_head(&mut writer, purpose, functions, options);
+        let checkpoint = options.is_checkpoint.then(|| {
+            let Ok(()) = CheckpointWriter::write_head(&mut writer, keyspace);
+            CheckpointWriter::begin(keyspace).expect("the store has checkpoints")
+        });
         let sizes = keyspace.iter();
         let sizes = sizes.map(|db| (db.len() as u64, db.with_ttl() as u64));
         let encoder = Rc::new(Encoder(RefCell::new(Encoded {
@@ -299,6 +339,8 @@ impl Slices {
             streaming: None,
             cold: options.cold.clone(),
             cold_usage: keyspace.usage_of_cold(),
+            checkpoint,
+            tier: keyspace.tier().cloned(),
             failure: None,
             keys: 0,
             steps: 0,
@@ -363,8 +405,8 @@ impl Slices {
                 let is_delayed = self.key_delay_us > 0 && self.steps() > steps;
                 !is_delayed && self.waiting_bytes() < WAITING_BYTES_MAX && goes_on()
             };
-            let has_caches = self.write_caches(&mut goes_on);
-            let scanned = if has_caches {
+            let has_more = self.write_index_and_caches(&mut goes_on);
+            let scanned = if has_more {
                 Scanned::More
             } else {
                 self.write_keys(keyspace, &mut goes_on)
@@ -402,18 +444,15 @@ impl Slices {
         scanned
     }
 
-    /// Encodes parts of the caches of modules. Returns whether more may follow. They come first, because they fit the
-    /// keys the better the less has changed.
-    fn write_caches(&self, goes_on: &mut dyn FnMut() -> bool) -> bool {
+    /// Encodes parts of the index of a checkpoint, and then of the caches of modules. Returns whether more may follow. They come first: the
+    /// store removes no value until its index is written, and caches fit the keys the better the less has changed.
+    fn write_index_and_caches(&self, goes_on: &mut dyn FnMut() -> bool) -> bool {
         let write = |writer: &mut _| self.module_caches.write_next(writer) == Ok(true);
         loop {
-            let has_written = self
-                .encoder
-                .0
-                .borrow_mut()
-                .writer
-                .as_mut()
-                .is_some_and(write);
+            let has_written = {
+                let encoded = &mut *self.encoder.0.borrow_mut();
+                encoded.write_index() || encoded.writer.as_mut().is_some_and(write)
+            };
             if !has_written || !goes_on() {
                 return has_written;
             }
@@ -425,6 +464,9 @@ impl Slices {
         self.is_captured = true;
         let mut encoded = self.encoder.0.borrow_mut();
         if let Some(mut writer) = encoded.writer.take() {
+            if let Some(checkpoint) = &mut encoded.checkpoint {
+                let Ok(()) = checkpoint.flush(&mut writer);
+            }
             let Ok(()) = writer.module_blocks(&self.module_blocks, BlockPosition::AfterKeys);
             encoded.rest = match self.file {
                 Some(_) => writer.into_raw(),
@@ -467,20 +509,23 @@ impl Slices {
             cow_bytes: [self.encoded_bytes() as u64, self.peak_bytes as u64],
             reported_at: Micros(0),
         };
-        if let Some(error) = &self.encoder.0.borrow().failure {
-            // The caller removes the file, so no job may still write it.
-            if let Some(file) = &mut self.file {
-                file.cancel();
+        let is_durable = match self.poll_store() {
+            Ok(is_durable) => is_durable,
+            Err(why) => {
+                // The caller removes the file, so no job may still write it.
+                if let Some(file) = &mut self.file {
+                    file.cancel();
+                }
+                return (progress, Some(ChildEnd::Failed(why)));
             }
-            return (progress, Some(ChildEnd::Failed(unreadable_value(error))));
-        }
+        };
         let Some(file) = &mut self.file else {
             let is_over = self.is_captured && waiting == 0;
             return (progress, is_over.then_some(ChildEnd::Done));
         };
         let end = match file.is_ready() {
             Err(error) => Some(ChildEnd::Failed(error.to_string())),
-            Ok(true) if self.is_handed_over => Some(ChildEnd::Done),
+            Ok(true) if self.is_handed_over => is_durable.then_some(ChildEnd::Done),
             Ok(true) if self.is_captured || waiting >= PIECE_BYTES => {
                 let mut encoded = self.encoder.0.borrow_mut();
                 let part = if self.is_captured {
@@ -495,6 +540,34 @@ impl Slices {
             Ok(_) => None,
         };
         (progress, end)
+    }
+
+    /// Whether the values that the file names in the store are durable.
+    ///
+    /// # Errors
+    /// Why the snapshot fails because of the store.
+    fn poll_store(&self) -> Result<bool, String> {
+        let encoded = self.encoder.0.borrow();
+        if let Some(error) = &encoded.failure {
+            return Err(unreadable_value(error));
+        }
+        match encoded
+            .checkpoint
+            .as_ref()
+            .map(CheckpointWriter::poll_durable)
+        {
+            None | Some(Poll::Ready(Ok(()))) => Ok(true),
+            Some(Poll::Pending) => Ok(false),
+            Some(Poll::Ready(Err(error))) => {
+                Err(format!("the cold values cannot be made durable: {error}"))
+            }
+        }
+    }
+
+    /// Notes what has become of the file, if it is a checkpoint. Returns whether it is one.
+    pub(super) fn end_checkpoint_as(&self, end: CheckpointEnd) -> bool {
+        let checkpoint = &mut self.encoder.0.borrow_mut().checkpoint;
+        checkpoint.as_mut().map(|it| it.set_end(end)).is_some()
     }
 
     /// Ends the snapshot before it is complete. The caller removes the file.

@@ -7,6 +7,7 @@ mod backend;
 mod begin_save;
 mod bgsave;
 mod caches;
+mod checkpoint;
 pub(crate) mod commands;
 mod exit;
 mod forkless;

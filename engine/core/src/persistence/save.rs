@@ -3,6 +3,7 @@
 //! Not here: how a save in the background begins (`begin_save`).
 
 use super::caches::Caches;
+use super::checkpoint::StoredCheckpoint;
 use super::state::{PersistenceState, RunningSave, SaveHistory, SavedBy};
 use super::write_dataset::{SnapshotOptions, write_file};
 use crate::replication::{SnapshotParts, StreamPosition};
@@ -13,6 +14,7 @@ use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::keyspace::cold::ColdSnapshot;
 use dovetail_dataset::rdb::{Compression, Format, WriteChecksum, WriteOptions};
 use dovetail_lua::Functions;
+use dovetail_seam::cold::CheckpointEnd;
 use dovetail_seam::host::{ChildEnd, Host, ProgressReporter};
 use dovetail_seam::log_event::{self, LogEvent, LogValue};
 use dovetail_seam::persistence::{Save, SaveKind};
@@ -82,8 +84,16 @@ impl SaveContext<'_> {
         }
     }
 
-    /// Unlike [`Self::snapshot_options`], this does not change the store for cold values.
-    pub(super) fn options_without_cold_values(&mut self) -> SnapshotOptions {
+    /// The options of a checkpoint that begins now.
+    pub(super) fn checkpoint_options(&mut self) -> SnapshotOptions {
+        let mut options = self.options_without_cold_values();
+        options.is_checkpoint = true;
+        // A damaged handle would give a key another value.
+        options.encoding.checksum = WriteChecksum::On;
+        options
+    }
+
+    fn options_without_cold_values(&mut self) -> SnapshotOptions {
         let this = &self.config.persistence;
         SnapshotOptions {
             encoding: WriteOptions {
@@ -108,6 +118,7 @@ impl SaveContext<'_> {
             position: self.position,
             marker: self.marker.map(ToString::to_string),
             cold: None,
+            is_checkpoint: false,
             format: self.keyspace.snapshot_format(this.rdb_format.into()),
             parts: SnapshotParts::ALL,
             module_blocks: if this.rdb_save_module_data {
@@ -147,6 +158,13 @@ impl ProgressReporter for BlockingReporter<'_> {
     }
 }
 
+impl RunningSave {
+    /// Notes what has become of the file, if it is a checkpoint. Returns whether it is one.
+    fn end_checkpoint_as(&self, end: CheckpointEnd) -> bool {
+        matches!(&self.by, SavedBy::Slices(slices) if slices.end_checkpoint_as(end))
+    }
+}
+
 impl PersistenceState {
     pub(super) fn history_mut(&mut self, purpose: SaveKind) -> &mut SaveHistory {
         match purpose {
@@ -175,6 +193,7 @@ impl PersistenceState {
                 self.saved_changes = context.keyspace.change_count();
                 self.owed_snapshot = None;
                 self.record_success(SaveKind::Snapshot, context.now, 0);
+                self.release_obsolete_checkpoint(context.keyspace);
             }
             Err(why) => {
                 let line = format!("Error saving the DB: {why}");
@@ -210,6 +229,15 @@ impl PersistenceState {
     pub(super) fn poll_save(&mut self, context: &mut SaveContext<'_>) -> Option<FinishedSave> {
         let end = self.poll_end(context)?;
         let running = self.running.take()?;
+        if end == ChildEnd::Done && running.purpose() == SaveKind::Base {
+            self.checkpoint = match self.checkpoint {
+                _ if running.end_checkpoint_as(CheckpointEnd::Committed) => {
+                    StoredCheckpoint::Committed
+                }
+                StoredCheckpoint::None => StoredCheckpoint::None,
+                _ => StoredCheckpoint::Replaced,
+            };
+        }
         if running.is_in_slices() {
             // After a disk error, the remaining keys need not be captured.
             context.keyspace.end_capture();
@@ -217,6 +245,7 @@ impl PersistenceState {
         let failure = end.failure();
         if !running.is_for_replicas() {
             self.record_end(&running, &end, context);
+            self.release_obsolete_checkpoint(context.keyspace);
         }
         let now = context.now.monotonic;
         Some(FinishedSave {
@@ -246,6 +275,9 @@ impl PersistenceState {
                 return Some(end);
             }
             running.written_at = Some(context.now.monotonic);
+            if running.end_checkpoint_as(CheckpointEnd::Possible) {
+                self.checkpoint = StoredCheckpoint::Possible;
+            }
             self.store.finish_save(context.now, save)
         };
         match taken_over {

@@ -68,6 +68,18 @@ impl PersistenceState {
         due(SaveKind::Base, Some(why))
     }
 
+    /// Whether an AOF rewrite that no client has asked for may start now.
+    pub(super) fn may_start_rewrite(&self, now: Now) -> bool {
+        let is_idle = self.running.is_none() && self.load.is_none();
+        let rested =
+            |last| self.rewrites.failure.is_none() || now.monotonic.minus(last) > BASE_RETRY;
+        is_idle
+            && self.keeps_aof()
+            && self.obstacle_to_rewrite().is_none()
+            && self.rewrites.last_try.is_none_or(rested)
+            && !self.waits_after_failures(now)
+    }
+
     /// The configured save points. Empty if persistence is not available.
     #[must_use]
     pub(crate) fn save_points<'c>(&self, config: &'c Config) -> &'c [SavePoint] {

@@ -6,6 +6,7 @@
 //! Not here: loading (`load`), file formats (`dovetail_dataset::rdb`, `dovetail_aof`), file names and the order
 //! of file operations (the backend).
 
+use super::checkpoint::StoredCheckpoint;
 use super::resume::Resuming;
 use super::{Reload, aof_position, backend, resume, write_dataset};
 use dovetail_base::ConnId;
@@ -22,8 +23,8 @@ use dovetail_seam::disk::DiskError;
 use dovetail_seam::host::ChildProgress;
 use dovetail_seam::log_event::{self, LogEvent};
 use dovetail_seam::persistence::{
-    AofFailure, AofStart, FileRole, Format, Fsync, PersistResult, Persistence, PersistenceEntry,
-    Progress, Save, SaveKind, Settings, SharedDisk, StoredFile, StoredFiles, unfinished_stem,
+    AofFailure, AofStart, FileRole, Fsync, PersistResult, Persistence, PersistenceEntry, Progress,
+    Save, SaveKind, Settings, SharedDisk, StoredFile, StoredFiles, unfinished_stem,
 };
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -205,7 +206,6 @@ pub(crate) struct PersistenceState {
     pub(super) load: Option<LoadProgress>,
     /// Whether another dataset is being loaded while the old one is served.
     pub(super) is_async_loading: bool,
-    /// A shutdown that a signal has requested, and that waits until the first rewrite has made the append-only file
     /// A DEBUG RELOAD or DEBUG LOADAOF that runs at the end of the iteration, and its client.
     pub(super) requested_reload: Option<(Reload, ConnId)>,
     /// How many keys the last load has stored, and how many it found expired, for INFO.
@@ -227,6 +227,9 @@ pub(crate) struct PersistenceState {
     pub(super) slowest_sync: Micros,
     /// The state of keeping cold values across a restart.
     pub(super) resuming: Resuming,
+    pub(super) checkpoint: StoredCheckpoint,
+    /// The files to load, if the store for cold values has needed them before loading begins.
+    pub(super) found_at_start: Option<Result<StoredFiles, String>>,
 }
 
 impl PersistenceState {
@@ -280,6 +283,8 @@ impl PersistenceState {
             flush_delay_us: 0,
             slowest_sync: Micros(0),
             resuming: Resuming::default(),
+            checkpoint: StoredCheckpoint::None,
+            found_at_start: None,
         })
     }
 
@@ -746,11 +751,7 @@ pub(super) fn settings(config: &Config, pid: u32) -> Settings {
             AppendFsync::No => Fsync::No,
         },
         no_fsync_on_rewrite: this.no_appendfsync_on_rewrite,
-        base_format: if this.aof_use_rdb_preamble {
-            Format::Rdb
-        } else {
-            Format::Commands
-        },
+        base_format: backend::base_format(config),
         timestamps: this.aof_timestamp_enabled,
         checksums: this.aof_checksum,
         keeps_history: this.aof_disable_auto_gc,

@@ -58,6 +58,8 @@ pub(super) struct SnapshotOptions {
     pub(super) module_commands: Vec<u8>,
     /// The cold values of the snapshot; `None` if tiering is off.
     pub(super) cold: Option<Rc<ColdSnapshot>>,
+    /// The file is a checkpoint: the cold values stay in their store.
+    pub(super) is_checkpoint: bool,
 }
 
 impl SnapshotOptions {
@@ -125,6 +127,7 @@ pub(super) fn write_file(
     let written = match save.format {
         Format::Rdb => write_snapshot(sink, save.purpose, &mut dataset),
         Format::Commands => write_commands(sink, &mut dataset),
+        Format::Checkpoint => unreachable!("checkpoints are written in slices"),
     };
     dataset.counter.finish();
     file.complete(disk, save, written)
@@ -327,7 +330,11 @@ pub(super) fn write_head<S: Sink>(
     functions: &Functions,
     options: &SnapshotOptions,
 ) -> Result<(), S::Error> {
-    writer.begin_format(options.format)?;
+    if options.is_checkpoint {
+        writer.begin_checkpoint()?;
+    } else {
+        writer.begin_format(options.format)?;
+    }
     let is_base = u8::from(purpose == SaveKind::Base);
     let fields = [
         ("redis-ver", REDIS_VERSION.to_owned()),

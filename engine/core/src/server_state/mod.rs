@@ -126,7 +126,8 @@ impl ServerState {
         .map_err(StartError::Persistence)?;
         if let Some(store) = options.cold {
             let program = Path::new(&options.identity.executable);
-            attach_cold_store(store, &mut keyspace, &mut persistence, &config, program)?;
+            let start = (program, rng.bits());
+            attach_cold_store(store, &mut keyspace, &mut persistence, &config, start)?;
         }
         keyspace.configure(&config);
         let mut stats = Stats::new(commands.len());
@@ -373,11 +374,11 @@ fn attach_cold_store(
     keyspace: &mut Keyspace,
     persistence: &mut PersistenceState,
     config: &Config,
-    program: &Path,
+    (program, nonce): (&Path, u64),
 ) -> Result<(), StartError> {
     let limits = keyspace.limits(&config.encodings);
     persistence
-        .start_cold_store(&mut *store, config, program, &limits.modules)
+        .start_cold_store(&mut *store, (config, &limits), program, nonce)
         .map_err(|why| StartError::ColdStore(why.to_string()))?;
     let min_bytes = config.tiered.min_value_size as usize;
     Tier::attach(keyspace, store, min_bytes, limits);

@@ -52,6 +52,7 @@ fn sizes(ctx: &ServerCtx<'_>, tier: &Tier, out: &mut InfoFields) {
     let factor = ratio(raw_bytes, sizes.live_bytes);
     out.put("tiered_compression_ratio", format_args!("{factor:.2}"));
     out.put_size("tiered_disk_bytes", sizes.disk_bytes);
+    out.put_size("tiered_checkpoint_bytes", sizes.checkpoint_bytes);
     out.put("tiered_max_disk", ctx.config.tiered.max_disk);
     out.put("tiered_pending_stash_bytes", sizes.waiting_bytes);
     out.put("tiered_pending_read_cnt", tier.pending_reads());

@@ -14,6 +14,8 @@ const KEY_SHOWN_MAX: usize = 128;
 pub enum RdbErrorKind {
     /// The data does not begin with the magic bytes of a snapshot.
     NotRdb,
+    /// The data is a checkpoint, where a complete snapshot is needed.
+    Checkpoint,
     /// An unsupported RDB version. Holds the first bytes of the file, such as `REDIS0013`.
     Version(Box<str>),
     /// The data ends before the end of the snapshot.
@@ -80,6 +82,10 @@ impl fmt::Display for RdbErrorKind {
             Self::NotRdb => {
                 out.write_str("this is not an RDB file: it does not begin with REDIS or VALKEY")
             }
+            Self::Checkpoint => out.write_str(
+                "this is a checkpoint, whose cold values are in tiered-dir. It works only as the base file of its AOF, \
+                 in a server that has this tiered-dir and its tiered-store. BGSAVE there writes a complete RDB file",
+            ),
             Self::Version(version) => write!(
                 out,
                 "the RDB version {version} is not supported, only REDIS0001 to REDIS{VERSION_MAX:04} \

@@ -46,6 +46,12 @@ pub const VALKEY_VERSION: u16 = *VALKEY_VERSIONS.start();
 /// The RDB versions of Valkey that this server reads.
 pub const VALKEY_VERSIONS: RangeInclusive<u16> = 80..=81;
 
+/// A checkpoint begins with these bytes, so that no other program takes it for a snapshot and ignores its cold keys. The digit is
+/// the version of `docs/formats/checkpoint.md`.
+const CHECKPOINT_MAGIC: &[u8; 9] = b"DOVETAIL1";
+/// The format of the hot values in a checkpoint: the one that loses least.
+const CHECKPOINT_FORMAT: Format = Format::Redis812;
+
 /// The names of the auxiliary fields with the caches of modules begin with this. Other servers skip the fields.
 pub const CACHE_FIELD_PREFIX: &[u8] = b"cache:";
 /// The name of the auxiliary field that precedes a stream and holds the ids of its idempotent XADDs. Other servers

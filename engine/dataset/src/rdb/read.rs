@@ -307,6 +307,13 @@ impl<S: Source> Reader<S> {
         self
     }
 
+    /// Lets this reader accept a checkpoint. The caller must then handle its auxiliary fields, which have the cold keys.
+    #[must_use]
+    pub const fn accepting_checkpoint(mut self) -> Self {
+        self.decoder.accepts_checkpoint = true;
+        self
+    }
+
     /// The number of bytes that have been read.
     #[must_use]
     pub fn offset(&self) -> u64 {

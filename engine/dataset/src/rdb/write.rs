@@ -16,7 +16,7 @@ pub use packer::FilePacker;
 pub(super) use stream::producers_to_save;
 
 use super::read::Usage;
-use super::{BlockPosition, Format, ModuleBlock, opcodes};
+use super::{BlockPosition, CHECKPOINT_FORMAT, CHECKPOINT_MAGIC, Format, ModuleBlock, opcodes};
 use crate::value::Value;
 use crate::value::expiring::Expired;
 use crate::value::stream::StreamId;
@@ -330,10 +330,22 @@ impl<S: Sink> Writer<S> {
     /// # Errors
     /// See [`Self::begin`].
     pub fn begin_format(&mut self, format: Format) -> WriteResult<S> {
+        self.begin_with(format, format.magic().as_bytes())
+    }
+
+    /// Writes the header of a checkpoint: see [`crate::keyspace::cold::CheckpointWriter`].
+    ///
+    /// # Errors
+    /// See [`Self::begin`].
+    pub fn begin_checkpoint(&mut self) -> WriteResult<S> {
+        self.begin_with(CHECKPOINT_FORMAT, CHECKPOINT_MAGIC)
+    }
+
+    fn begin_with(&mut self, format: Format, magic: &[u8]) -> WriteResult<S> {
         debug_assert_eq!(self.written(), 0, "a file begins with the magic bytes");
         self.0.format = format;
         self.0.buffer.reserve(CHUNK_BYTES + CHUNK_BYTES / 8);
-        self.write(|out| out.raw(format.magic().as_bytes()))
+        self.write(|out| out.raw(magic))
     }
 
     /// Writes information about the file, such as the version of the server.

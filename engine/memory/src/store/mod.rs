@@ -266,6 +266,11 @@ impl<T> Store<T> {
         self.captures.begin(&self.table, to);
     }
 
+    /// Passes the record of the key with `hash` to the running capture now, unless that has it already.
+    pub fn capture_now(&self, hash: u64) {
+        self.captures.before_change(&self.table, Probe::new(hash));
+    }
+
     /// Whether a running capture still has records to pass to its receiver.
     #[inline]
     pub fn is_capturing(&self) -> bool {

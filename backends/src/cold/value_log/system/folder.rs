@@ -22,7 +22,7 @@ pub(super) const NOT_OPEN: SystemError = SystemError::described("the file is not
 /// The name of a file in the directory.
 pub(super) fn name_of(file: FileId) -> String {
     match file {
-        FileId::INDEX => "cold-log.index".to_owned(),
+        FileId::MARKER => "cold-log.checkpoint".to_owned(),
         FileId::RESERVE => "cold-log.reserve".to_owned(),
         FileId(number) => format!("cold-log.{number:05}"),
     }
@@ -31,7 +31,7 @@ pub(super) fn name_of(file: FileId) -> String {
 /// The file that has exactly this name, if the log uses that name.
 fn file_named(name: &str) -> Option<FileId> {
     let number = name.strip_prefix("cold-log.")?.parse().map(FileId);
-    let mut files = number.into_iter().chain([FileId::INDEX, FileId::RESERVE]);
+    let mut files = number.into_iter().chain([FileId::MARKER, FileId::RESERVE]);
     files.find(|&file| name_of(file) == name)
 }
 
@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn only_the_exact_names_belong_to_the_log() {
-        for file in [FileId(0), FileId(65_533), FileId::INDEX, FileId::RESERVE] {
+        for file in [FileId(0), FileId(65_533), FileId::MARKER, FileId::RESERVE] {
             assert_eq!(file_named(&name_of(file)), Some(file));
         }
         for name in [

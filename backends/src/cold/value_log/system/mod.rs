@@ -131,15 +131,20 @@ impl SystemIo {
 
 impl BlockIo for SystemIo {
     fn open(&mut self) -> ColdResult<Vec<(FileId, u64)>> {
-        let mut folder = Folder::lock(&self.settings.folder)?;
-        direct::make_room_for_descriptors();
-        self.read_alignment = folder.probe()?;
+        let threads = match self.threads.take() {
+            Some(threads) => threads,
+            None => {
+                let mut folder = Folder::lock(&self.settings.folder)?;
+                direct::make_room_for_descriptors();
+                self.read_alignment = folder.probe()?;
+                self.start_threads(folder).map_err(no_thread)?
+            }
+        };
         let mut found = Vec::new();
-        for (id, file, len) in folder.open_files()? {
+        for (id, file, len) in self.threads.insert(threads).folder.open_files()? {
             self.files.insert(id, Arc::new(file));
             found.push((id, len));
         }
-        self.threads = Some(self.start_threads(folder).map_err(no_thread)?);
         Ok(found)
     }
 

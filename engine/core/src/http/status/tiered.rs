@@ -10,7 +10,7 @@ use dovetail_dataset::keyspace::cold::Tier;
 type Row = (&'static str, u64, &'static str);
 
 #[rustfmt::skip]
-pub(super) fn gauges(ctx: &ServerCtx<'_>, tier: &Tier) -> [Row; 10] {
+pub(super) fn gauges(ctx: &ServerCtx<'_>, tier: &Tier) -> [Row; 11] {
     let counts = ctx.keyspace.cold_counts();
     let sizes = tier.sizes();
     let requests = ctx.server.stats.tiered();
@@ -21,6 +21,7 @@ pub(super) fn gauges(ctx: &ServerCtx<'_>, tier: &Tier) -> [Row; 10] {
         ("live_bytes", sizes.live_bytes, "The space that cold values and copies need on disk."),
         ("raw_bytes", sizes.live_bytes + sizes.saved_bytes, "The space that cold values and copies would need without compression."),
         ("disk_bytes", sizes.disk_bytes, "The space that the files take, including that of removed values."),
+        ("checkpoint_bytes", sizes.checkpoint_bytes, "The space that only the last checkpoint needs."),
         ("max_disk_bytes", ctx.config.tiered.max_disk, "The value of tiered-max-disk; 0 is no limit."),
         ("unwritten_bytes", sizes.waiting_bytes, "The bytes of spilled values that wait for the disk."),
         ("keys_memory_bytes", memory_of_keys(ctx), "An estimate of the memory that all keys and their tables take."),

@@ -230,7 +230,7 @@ fn replay(
         }
         Err(ReplayError::Unreadable(error)) => Err(format!(
             "The command '{}' at byte {at} of the append only file {name} needs a cold value that cannot be read: \
-             {error}. Check the disk of tiered-dir",
+             {error}. Check the disk of tiered-dir. If the AOF begins with a checkpoint, dovetail-check --fix drops the damaged values",
             shown(args.get(0))
         )),
         // Loading fails: the command changed data on the server that logged it, and this server cannot repeat that.

@@ -11,7 +11,7 @@ mod opaque;
 pub(super) mod reload;
 mod resume;
 pub(crate) mod snapshot;
-mod source;
+pub(super) mod source;
 mod spilling;
 
 use super::bgsave::save_context;
@@ -24,10 +24,12 @@ use crate::server_state::ServerState;
 use crate::tiering::{ReadAhead, is_store_refusing};
 use crate::{AT_ONCE, NEVER};
 use aof::{AofPart, load_commands};
+use dovetail_aof::names::BaseFormat;
 use dovetail_base::ids::LOADER;
 use dovetail_base::{DbIndex, Micros};
 use dovetail_cluster::OpenSlot;
 use dovetail_command::module;
+use dovetail_dataset::keyspace::cold::CheckpointLoad;
 use dovetail_dataset::keyspace::{EventClasses, KeyName};
 use dovetail_dataset::rdb;
 use dovetail_dataset::value::module::StoredType;
@@ -96,6 +98,8 @@ struct Loading {
     ahead: ReadAhead,
     /// Set while the resume file is loaded instead of the stored files.
     resume: Option<Resume>,
+    /// Set while a checkpoint is loaded.
+    checkpoint: Option<CheckpointLoad>,
 }
 
 impl Loading {
@@ -325,7 +329,7 @@ impl Loader {
                 "it has more data after its end".to_owned()
             }
             Ok(true) => {
-                finish_resuming(server, &mut loading);
+                finish_resuming(&mut loading);
                 return finish_loading(server, *loading);
             }
             Err(why) if loading.resume.is_some() => {
@@ -423,15 +427,20 @@ fn open_part(server: &mut ServerState, loading: &mut Loading) -> LoadResult<()> 
         ));
     }
     let mut source = FileSource::open(server.persistence.disk(), &part.path)?;
-    let is_snapshot = match part.role {
-        FileRole::Snapshot => true,
-        FileRole::Increment => false,
-        FileRole::Base => source.begins_with_snapshot()?,
+    let format = match part.role {
+        FileRole::Snapshot => BaseFormat::Rdb,
+        FileRole::Increment => BaseFormat::Commands,
+        FileRole::Base => source.format()?,
     };
-    loading.reading = Some(if is_snapshot {
-        OpenPart::Snapshot(SnapshotPart::new(source, rules(server), &server.keyspace))
-    } else {
+    // Without tiering, the reader of snapshots refuses a checkpoint, and says why.
+    let is_checkpoint = format == BaseFormat::Checkpoint && server.keyspace.tier().is_some();
+    loading.reading = Some(if format == BaseFormat::Commands {
         OpenPart::Log(Box::new(AofPart::new(server, part, source, 0, &[])))
+    } else if is_checkpoint {
+        loading.checkpoint = CheckpointLoad::begin(&server.keyspace);
+        OpenPart::Snapshot(SnapshotPart::of_checkpoint(source, server))
+    } else {
+        OpenPart::Snapshot(SnapshotPart::new(source, rules(server), &server.keyspace))
     });
     loading.ahead = ReadAhead::default();
     Ok(())

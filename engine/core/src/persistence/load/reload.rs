@@ -1,6 +1,7 @@
 //! DEBUG RELOAD and DEBUG LOADAOF: the dataset is loaded again, at once.
 
 use super::end::{end_loading, fail_loading, record_expired};
+use super::source::FileSource;
 use super::{LoadReason, Loader, flush_all, load_slice, new_loading, open_part};
 use crate::blocking::announce_own_changes;
 use crate::client::Clients;
@@ -10,6 +11,7 @@ use crate::persistence::aof::flush_aof;
 use crate::persistence::bgsave::save_context;
 use crate::server_state::ServerState;
 use crate::stats::reply_with_error;
+use dovetail_aof::names::BaseFormat;
 use dovetail_base::ConnId;
 use dovetail_command::{CmdError, Outcome, refuse};
 
@@ -77,7 +79,16 @@ impl Loader {
         }
         let parts = if reload == Reload::Aof {
             let stored = server.persistence.stored_aof(&server.config);
-            stored.map_err(|error| error.to_string())?.files
+            let files = stored.map_err(|error| error.to_string())?.files;
+            if let Some(first) = files.first()
+                && FileSource::open(server.persistence.disk(), &first.path)?.format()?
+                    == BaseFormat::Checkpoint
+            {
+                return Err(
+                    "the AOF begins with a checkpoint, which only a restart can load".to_owned(),
+                );
+            }
+            files
         } else {
             server.persistence.snapshot_part(&server.config)?
         };

@@ -5,12 +5,10 @@
 use super::end::reset_after_loading;
 use super::snapshot::SnapshotPart;
 use super::source::FileSource;
-use super::{LoadReason, LoadResult, Loading, OpenPart, flush_all, new_loading, rules};
+use super::{LoadReason, Loading, OpenPart, flush_all, new_loading};
+use crate::persistence::resume::HEAD_BYTES;
 use crate::server_state::ServerState;
-use dovetail_base::DbIndex;
-use dovetail_dataset::keyspace::cold::{HandleSet, Tiering};
-use dovetail_dataset::keyspace::{Expired, LoadCounts};
-use dovetail_dataset::rdb::{ReadOptions, VerifyChecksum};
+use dovetail_dataset::keyspace::cold::CheckpointLoad;
 use dovetail_seam::host::Host;
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{AofEnd, StoredFile};
@@ -20,33 +18,6 @@ pub(super) struct Resume {
     /// The stored files that have the same data, and the end of their AOF.
     stored: Vec<StoredFile>,
     aof_end: AofEnd,
-    /// The values in the store that no loaded key has named yet.
-    unclaimed: HandleSet,
-}
-
-impl Resume {
-    /// Stores the cold keys of an auxiliary field in the database `db`.
-    pub(super) fn load_cold_keys(
-        &mut self,
-        server: &mut ServerState,
-        db: DbIndex,
-        packed: &[u8],
-        expired: Expired,
-    ) -> LoadResult<LoadCounts> {
-        let usage = server.keyspace.usage_of_cold();
-        let mut tiering = Tiering::of(&mut server.keyspace).ok_or("tiering is off")?;
-        tiering
-            .load_cold_keys(db, packed, &mut self.unclaimed, (expired, usage))
-            .map_err(|error| error.to_string())
-    }
-
-    /// Removes the values that no key has named from the store. Returns the stored files.
-    fn end(self, server: &ServerState) -> Vec<StoredFile> {
-        if let Some(tier) = server.keyspace.tier() {
-            tier.release(&self.unclaimed);
-        }
-        self.stored
-    }
 }
 
 /// Begins the load at the start: of the resume file if it can be used, and else of the files `stored`.
@@ -73,19 +44,11 @@ pub(super) fn begin_first_load(server: &mut ServerState, stored: Vec<StoredFile>
     loading.resume = Some(Resume {
         stored,
         aof_end: found.aof_end,
-        unclaimed: found.handles,
     });
-    let options = ReadOptions {
-        verify: VerifyChecksum::Yes,
-        ..rules(server)
-    };
+    loading.checkpoint = CheckpointLoad::begin(&server.keyspace);
     match source {
         Ok(source) => {
-            let part = SnapshotPart::new(
-                source.starting_at(found.snapshot_at),
-                options,
-                &server.keyspace,
-            );
+            let part = SnapshotPart::of_checkpoint(source.starting_at(HEAD_BYTES), server);
             loading.reading = Some(OpenPart::Snapshot(part));
             loading
         }
@@ -94,10 +57,10 @@ pub(super) fn begin_first_load(server: &mut ServerState, stored: Vec<StoredFile>
 }
 
 /// Ends a load that has succeeded. If the resume file was loaded, sets `loading` as if it had read the stored files.
-pub(super) fn finish_resuming(server: &ServerState, loading: &mut Loading) {
+pub(super) fn finish_resuming(loading: &mut Loading) {
     if let Some(resume) = loading.resume.take() {
         loading.end = resume.aof_end;
-        loading.parts = resume.end(server);
+        loading.parts = resume.stored;
         loading.index = loading.parts.len();
     }
 }
@@ -105,7 +68,10 @@ pub(super) fn finish_resuming(server: &ServerState, loading: &mut Loading) {
 /// Discards what `failed` has loaded of the resume file, and begins to load the stored files.
 pub(super) fn fall_back(server: &mut ServerState, failed: &mut Loading, why: &str) -> Box<Loading> {
     log_refusal(&mut *server.host, why);
-    let stored = failed.resume.take().map(|resume| resume.end(server));
+    let stored = failed.resume.take().map(|resume| resume.stored);
+    if let Some(checkpoint) = failed.checkpoint.take() {
+        checkpoint.end();
+    }
     flush_all(server);
     reset_after_loading(server, failed);
     new_loading(server, stored.unwrap_or_default(), LoadReason::Start)

@@ -4,9 +4,8 @@ use super::aof::AofPart;
 use super::opaque::{install_blocks, log_carried};
 use super::source::FileSource;
 use super::spilling::keys_that_fit;
-use super::{LoadReason, LoadResult, Loading, OpenPart, SnapshotPosition, must_pause};
+use super::{LoadReason, LoadResult, Loading, OpenPart, SnapshotPosition, must_pause, rules};
 use crate::persistence::aof_position::STORED_OFFSET_LIMIT;
-use crate::persistence::resume::COLD_KEYS_FIELD;
 use crate::replication::{Ancestors, ReplicationId};
 use crate::server_state::ServerState;
 use bytes::Bytes;
@@ -15,8 +14,11 @@ use dovetail_base::number::parse_u64;
 use dovetail_base::{DbIndex, Now};
 use dovetail_cluster::{NodeId, OpenSlot};
 use dovetail_command::module::CachePart;
+use dovetail_dataset::keyspace::cold::CheckpointField;
 use dovetail_dataset::keyspace::{Duplicate, Expired, Keyspace, LoadCounts};
-use dovetail_dataset::rdb::{Batch, CACHE_FIELD_PREFIX, Event, PushReader, ReadOptions, Reader};
+use dovetail_dataset::rdb::{
+    Batch, CACHE_FIELD_PREFIX, Event, PushReader, ReadOptions, Reader, VerifyChecksum,
+};
 use dovetail_lua::{Functions, Loader, Scripts};
 use dovetail_quorum::Marker;
 use dovetail_seam::host::Host;
@@ -46,6 +48,19 @@ impl SnapshotPart {
             reader: SnapshotReader::File(Box::new(
                 Reader::new(source, rules).paging_to(keyspace.tier()),
             )),
+            db: DbIndex(0),
+        }
+    }
+
+    /// Reads a checkpoint from a file.
+    pub(super) fn of_checkpoint(source: FileSource, server: &ServerState) -> Self {
+        let rules = ReadOptions {
+            verify: VerifyChecksum::Yes,
+            ..rules(server)
+        };
+        let reader = Reader::new(source, rules).accepting_checkpoint();
+        Self {
+            reader: SnapshotReader::File(Box::new(reader.paging_to(server.keyspace.tier()))),
             db: DbIndex(0),
         }
     }
@@ -112,10 +127,9 @@ pub(super) fn load_keys(
                 name: b"cluster-slot-states",
                 value,
             } => loading.open_slots = read_open_slots(value),
-            Event::Aux {
-                name: COLD_KEYS_FIELD,
-                value,
-            } => load_cold_keys(server, loading, part.db, value).map_err(located)?,
+            Event::Aux { name, value } if let Some(field) = CheckpointField::of(name) => {
+                load_cold_keys(server, loading, field, value).map_err(located)?;
+            }
             Event::Aux { name, value } => match name.strip_prefix(CACHE_FIELD_PREFIX) {
                 Some(label) => loading.module_caches.push(CachePart {
                     label: label.to_vec(),
@@ -139,7 +153,7 @@ pub(super) fn load_keys(
                 let left = file.len.saturating_sub(offset);
                 let reserved = keys_that_fit(&server.keyspace, &server.config, keys);
                 server.keyspace.reserve_keys(part.db, reserved, left);
-                if loading.resume.is_none() {
+                if loading.checkpoint.is_none() {
                     loading.spilling.announce(part.db, keys);
                 }
             }
@@ -168,16 +182,17 @@ fn load_batch(
     Ok(())
 }
 
-/// Stores the cold keys of an auxiliary field in the database `db`, and counts them. Only a resume file has any.
+/// Stores the cold keys of an auxiliary field, and counts them. Outside of a checkpoint, the field is ignored.
 fn load_cold_keys(
     server: &mut ServerState,
     loading: &mut Loading,
-    db: DbIndex,
-    packed: &[u8],
+    field: CheckpointField,
+    value: &[u8],
 ) -> LoadResult<()> {
     let expired = rule_for_expired_keys(server, loading);
-    if let Some(resume) = &mut loading.resume {
-        let counts = resume.load_cold_keys(server, db, packed, expired)?;
+    if let Some(checkpoint) = &mut loading.checkpoint {
+        let loaded = checkpoint.load(&mut server.keyspace, (field, value), expired);
+        let (db, counts) = loaded.map_err(|error| error.to_string())?;
         count_keys(server, loading, db, counts);
     }
     Ok(())
@@ -259,6 +274,9 @@ pub(super) fn end_snapshot(
         loading.expired_names.len() as u64 <= loading.expired,
         "replicas would delete keys that have not expired"
     );
+    if let Some(checkpoint) = loading.checkpoint.take() {
+        checkpoint.end();
+    }
     log_carried(&server.commands, &mut *server.host, loading);
     // During an asynchronous load, the old dataset keeps its blocks until it is replaced.
     if loading.reason != LoadReason::PrimaryStream {

@@ -10,7 +10,7 @@ use std::path::Path;
 const MAGIC_BYTES: usize = 9;
 
 /// A file that is being read.
-pub(super) struct FileSource {
+pub(in crate::persistence) struct FileSource {
     disk: SharedDisk,
     file: FileId,
     at: u64,
@@ -21,27 +21,27 @@ impl FileSource {
     ///
     /// # Errors
     /// The error of the disk, as a sentence.
-    pub(super) fn open(disk: SharedDisk, path: &Path) -> Result<Self, String> {
+    pub(in crate::persistence) fn open(disk: SharedDisk, path: &Path) -> Result<Self, String> {
         let file = disk.borrow_mut().open(path, Open::Read);
         let file = file.map_err(|error| error.to_string())?;
         Ok(Self { disk, file, at: 0 })
     }
 
     /// Makes the next read begin at offset `at`.
-    pub(super) fn starting_at(mut self, at: u64) -> Self {
+    pub(in crate::persistence) fn starting_at(mut self, at: u64) -> Self {
         self.at = at;
         self
     }
 
-    /// Whether the file begins with a snapshot.
+    /// The format with which the file begins.
     ///
     /// # Errors
     /// The error of the disk, as a sentence.
-    pub(super) fn begins_with_snapshot(&mut self) -> Result<bool, String> {
+    pub(in crate::persistence) fn format(&mut self) -> Result<BaseFormat, String> {
         let mut magic = [0; MAGIC_BYTES];
         let read = self.disk.borrow_mut().read(self.file, 0, &mut magic);
         let read = read.map_err(|error| error.to_string())?;
-        Ok(BaseFormat::of(&magic[..read]) == BaseFormat::Rdb)
+        Ok(BaseFormat::of(&magic[..read]))
     }
 }
 

@@ -41,7 +41,8 @@ impl PageReader for Listing {
 
 impl FrozenValue {
     /// Copies the directory and the hot elements of `entry`. `None` if it has no cold pages.
-    pub(super) fn of(tier: &Rc<Tier>, entry: Entry<'_>) -> Option<Self> {
+    #[must_use]
+    pub fn of(tier: &Rc<Tier>, entry: Entry<'_>) -> Option<Self> {
         let mut value = paged_value(entry)?.duplicate();
         let mut listing = Listing(Vec::new());
         value.page_in(&mut listing);

@@ -1,20 +1,17 @@
 //! Tiering while a dataset is loaded: spills values as they arrive, and restores cold keys without their values.
 //!
-//! Shape: before a restart, [`pack_cold_key`] describes each cold record, and [`Tiering::stored_handles`] lists all
-//! values of the store. Afterwards each restored record takes its handle out of that list, and [`Tier::release`]
-//! removes the values that are left. `docs/formats/resume.md` has the format.
+//! Shape: in a checkpoint, [`pack_cold_key`] describes each cold record. After a restart each restored record takes its handle out of
+//! the list of all values of the store, and [`Tier::release`] removes the values that are left.
 //! Invariant: whatever the bytes are, no two records get the same handle, and none gets a handle that the store lacks.
 
-use super::spill::spill_wholly;
+use super::spill::{may_spill, spill_wholly};
 use super::{Spilled, Tier, Tiering};
 use crate::keyspace::{Entry, Expired, LoadCounts};
 use crate::rdb::Usage;
 use crate::value::expiring::is_expiring_tag;
-use crate::value::{TAG_MODULE, Value};
+use crate::value::{TAG_MODULE, Value, module};
 use dovetail_base::DbIndex;
 use dovetail_memory::{Lookup, NewBody, Store, Stub};
-use dovetail_seam::cold::{ColdError, ColdResult};
-use std::convert::Infallible;
 use std::fmt;
 
 /// The bits of the first byte of a packed key that hold the tag of its record.
@@ -24,8 +21,8 @@ const HAS_TTL: u8 = 0x80;
 /// The buckets of this many cold keys are prefetched together.
 const KEYS_PER_GROUP: usize = 32;
 
-/// Why the cold keys of a resume file cannot be loaded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Why the cold keys of a checkpoint cannot be loaded.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ColdKeyError {
     /// The bytes are no cold key.
     Damaged,
@@ -33,15 +30,27 @@ pub enum ColdKeyError {
     Duplicate,
     /// The store has no unclaimed value with the handle of the key.
     NoValue,
+    /// The server has fewer databases.
+    NoDatabase(DbIndex),
+    /// This program lacks the module type with this name.
+    NoType(String),
 }
 
 impl fmt::Display for ColdKeyError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(match self {
-            Self::Damaged => "a cold key is damaged",
-            Self::Duplicate => "a key occurs twice in the same database",
-            Self::NoValue => "the store has no value for a cold key",
-        })
+        match self {
+            Self::Damaged => out.write_str("a cold key is damaged"),
+            Self::Duplicate => out.write_str("a key occurs twice in the same database"),
+            Self::NoValue => out.write_str("the store has no value for a cold key"),
+            Self::NoDatabase(DbIndex(db)) => write!(
+                out,
+                "there are keys in database {db}, but there are not so many databases (see the directive databases)"
+            ),
+            Self::NoType(name) => write!(
+                out,
+                "a cold value has the type {name}, and this program lacks its module"
+            ),
+        }
     }
 }
 
@@ -72,11 +81,16 @@ impl HandleSet {
     }
 }
 
-/// Appends the record of a cold key to `out`, for [`Tiering::load_cold_keys`]. Does nothing for a hot key.
-pub fn pack_cold_key(entry: Entry<'_>, out: &mut Vec<u8>) {
+/// Appends the record of a key to `out`, for [`Tiering::load_cold_keys`]. Returns false and does nothing if the store lacks its value.
+pub(super) fn pack_cold_key(entry: Entry<'_>, out: &mut Vec<u8>) -> bool {
+    let copy = || {
+        let (handle, note) = (entry.copy()?, module::number_of(entry).unwrap_or(0));
+        may_spill(entry).then_some(Stub { handle, note })
+    };
     // Only values whose keys are shorter than 4 GiB are spilled.
-    let (Some(stub), Ok(len)) = (entry.stub(), u32::try_from(entry.key().len())) else {
-        return;
+    let (Some(stub), Ok(len)) = (entry.stub().or_else(copy), u32::try_from(entry.key().len()))
+    else {
+        return false;
     };
     let expire_time = entry.expire_time();
     out.extend([entry.tag() | expire_time.map_or(0, |_| HAS_TTL), stub.note]);
@@ -86,6 +100,7 @@ pub fn pack_cold_key(entry: Entry<'_>, out: &mut Vec<u8>) {
         out.extend(expire_time.to_le_bytes());
     }
     out.extend_from_slice(entry.key());
+    true
 }
 
 /// The record of a cold key, as [`pack_cold_key`] has written it.
@@ -126,7 +141,7 @@ impl<'b> ColdKey<'b> {
 impl Tier {
     /// Removes the values with these handles from the store, during the next event loop iterations. No record may have
     /// them.
-    pub fn release(&self, handles: &HandleSet) {
+    pub(super) fn release(&self, handles: &HandleSet) {
         let bytes = (0..=u32::MAX).step_by(8).zip(&handles.0);
         let all = bytes.flat_map(|(first, byte)| {
             let bits = (0..8).filter(move |bit| byte >> bit & 1 == 1);
@@ -144,65 +159,36 @@ impl Tiering<'_> {
         spill_wholly(&self.tier, db, locator)
     }
 
-    /// The handles of all values in the store, including those that wait for their removal. Frees flushed databases
-    /// first, so it may take long.
-    ///
-    /// # Errors
-    /// When the store has another number of values.
-    pub fn stored_handles(&mut self) -> ColdResult<HandleSet> {
-        while self.keyspace.free_some(u32::MAX) {}
-        let mut handles = self.tier.paging.borrow().handles.clone();
-        for db in self.keyspace.dbs.iter().chain(&self.keyspace.async_load) {
-            let Ok(()) = db.store().each_in_memory_order(&mut |entry| {
-                if let Some(handle) = entry.stub().map(|stub| stub.handle).or(entry.copy()) {
-                    handles.insert(handle);
-                }
-                Ok::<(), Infallible>(())
-            });
-        }
-        let dropped = self.tier.dropped.borrow();
-        let reads = self.tier.reads.borrow();
-        let others = dropped.iter().copied().chain(reads.keys().map(|it| it.0));
-        others.for_each(|handle| handles.insert(handle));
-        let known = handles.count();
-        let stored = self.tier.sizes().values;
-        if known == stored {
-            Ok(handles)
-        } else {
-            Err(ColdError(format!(
-                "the store has {stored} values, but the server knows of {known}"
-            )))
-        }
-    }
-
     /// Stores the cold keys in `packed` in the database `db`, with `usage`, and takes their handles out of
-    /// `unclaimed`.
+    /// `unclaimed`. `types` has the name and the present number of each module type, by its number in `packed`.
     ///
     /// # Errors
     /// When a key is damaged or exists already, or its handle is not in `unclaimed`. The keys before it stay loaded.
-    pub fn load_cold_keys(
+    pub(super) fn load_cold_keys(
         &mut self,
         db: DbIndex,
         mut packed: &[u8],
         unclaimed: &mut HandleSet,
+        types: &[(String, Option<u8>)],
         (expired, usage): (Expired, Option<Usage>),
     ) -> Result<LoadCounts, ColdKeyError> {
         let keyspace = &mut *self.keyspace;
-        let types = keyspace.common.modules.borrow().types.names().count();
         let mut counts = LoadCounts::default();
         let mut group = Vec::new();
         while !packed.is_empty() {
             while !packed.is_empty() && group.len() < KEYS_PER_GROUP {
-                let key = ColdKey::unpack(&mut packed, types).ok_or(ColdKeyError::Damaged)?;
+                let key = ColdKey::unpack(&mut packed, types.len()).ok_or(ColdKeyError::Damaged)?;
                 let hash = keyspace.key(key.name).hash;
                 keyspace.peek_db(db).prefetch_bucket(hash);
                 group.push((key, hash));
             }
-            for (key, hash) in group.drain(..) {
+            for (mut key, hash) in group.drain(..) {
                 if counts.skips(key.name, key.expire_time, keyspace.now.unix_ms(), expired) {
                     continue;
                 }
                 if key.tag == TAG_MODULE {
+                    let (name, number) = &types[usize::from(key.stub.note)];
+                    key.stub.note = number.ok_or_else(|| ColdKeyError::NoType(name.clone()))?;
                     let number = NewBody::Bytes(&[key.stub.note]);
                     let mut modules = keyspace.common.modules.borrow_mut();
                     modules.note_value(key.tag, &number);

@@ -4,13 +4,14 @@
 //! fetched value keeps its *copy* in the store until it changes, so spilling it again writes nothing.
 //! Shape: [`Tier`] owns the store. `spill` and `fetch` change the records, `snapshot` shows the cold values to a
 //! snapshot, `retained` counts those that only a snapshot needs, and `bytes` is the form of a value in the store. A large collection moves in
-//! `pages` instead, and a snapshot writes a `frozen` copy of it.
+//! `pages` instead, and a snapshot writes a `frozen` copy of it. A `checkpoint` saves handles instead of values.
 //! Invariants: 1. spilling and fetching are not changes: no client, AOF or replica learns of them. 2. a value stays
 //! in the store while a record has its handle, while it is being read, and while a snapshot runs. 3. nothing reads
 //! the body of a cold record: callers fetch it first, or use [`Tier::with_value`].
 //! Not here: when values are spilled, and which requests wait (`core::tiering`).
 
 mod bytes;
+mod checkpoint;
 mod fetch;
 mod frozen;
 mod loading;
@@ -19,9 +20,10 @@ mod retained;
 mod snapshot;
 mod spill;
 
+pub use checkpoint::{CheckpointField, CheckpointLoad, CheckpointWriter, IndexReader};
 pub use fetch::Share;
 pub use frozen::FrozenValue;
-pub use loading::{ColdKeyError, HandleSet, pack_cold_key};
+pub use loading::{ColdKeyError, HandleSet};
 pub(crate) use pages::PageSpill;
 pub use pages::{PageFetch, ReadMode, paged_value};
 pub use snapshot::ColdSnapshot;
@@ -90,6 +92,8 @@ pub struct Tier {
     paging: RefCell<Paging>,
     /// Set while a [`ColdSnapshot`] scans the store.
     is_scanning: Cell<bool>,
+    /// Set while a [`CheckpointWriter`] exists.
+    is_checkpointing: Cell<bool>,
     /// Set in a process that was forked for SCRIPT DEBUG; see [`Self::become_debug_child`].
     is_debug_child: Cell<bool>,
     /// Set if the last attempt to spill has failed, so that fetched values are noted in `borrowed`.
@@ -142,6 +146,7 @@ impl Tier {
             read_queue: RefCell::default(),
             paging: RefCell::new(Paging::new()),
             is_scanning: Cell::default(),
+            is_checkpointing: Cell::default(),
             is_debug_child: Cell::default(),
             is_stuck: Cell::default(),
             borrowed: RefCell::default(),

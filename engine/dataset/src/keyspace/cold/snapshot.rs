@@ -5,7 +5,7 @@
 //! Cost: a bit for each cold value; four bytes more where keys are not in database 0, and eight more where they have
 //! TTLs.
 
-use super::{FrozenValue, Tier};
+use super::Tier;
 use crate::keyspace::{Entry, Keyspace};
 use dovetail_base::DbIndex;
 use dovetail_seam::cold::{ColdError, ColdResult, Handle, Scanned, Scanner};
@@ -128,11 +128,6 @@ impl ColdSnapshot {
     /// The tier, from which a writer reads cold pages.
     pub const fn tier(&self) -> &Rc<Tier> {
         &self.tier
-    }
-
-    /// A copy of `entry` that can be written later, if its value has cold pages.
-    pub fn freeze(&self, entry: Entry<'_>) -> Option<FrozenValue> {
-        FrozenValue::of(&self.tier, entry)
     }
 
     /// Prepares the store for a child that writes this snapshot. Call it just before the fork.

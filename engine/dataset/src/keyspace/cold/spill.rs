@@ -272,6 +272,10 @@ fn spill_pages_at(
     if !may_spill(entry) || is_used(hash) || tier.is_pinned(hash) {
         return Spilled::Nothing;
     }
+    if tier.is_checkpointing.get() && entry.copy().is_none() {
+        // The index of the checkpoint lacks the handles that the value gets now.
+        db.store().capture_now(hash);
+    }
     let handle = match entry.copy() {
         Some(handle) => {
             tier.stats.borrow_mut().unchanged += 1;

@@ -11,6 +11,7 @@ use crate::rdb::module::read_block;
 use crate::rdb::values::{
     DecodeContext, Dialect, PartialValue, Progress, begin_value, read_string, stream::producers,
 };
+use crate::rdb::{CHECKPOINT_FORMAT, CHECKPOINT_MAGIC};
 use crate::rdb::{PRODUCERS_FIELD, opcodes, value_types};
 use crate::value::restore::{BuiltBody, BuiltValue, InvalidValue};
 use crate::value::stream::Producers;
@@ -39,6 +40,7 @@ pub(in crate::rdb) struct Decoder {
     pub(in crate::rdb) data: EventData,
     /// The RDB version; 0 until the header has been read.
     pub(super) version: u16,
+    pub(super) accepts_checkpoint: bool,
     verify: VerifyChecksum,
     versions: RdbVersionCheck,
     batch_max: usize,
@@ -62,6 +64,7 @@ impl Decoder {
             context: DecodeContext::new(options.limits, Dialect::Redis),
             data: EventData::default(),
             version: 0,
+            accepts_checkpoint: false,
             verify: options.verify,
             versions: options.versions,
             batch_max: options.batch.max(1),
@@ -144,6 +147,14 @@ impl Decoder {
     fn read_header(&mut self, input: &mut Input<'_>) -> StepResult<()> {
         // Report a file that is shorter than the header as "not a snapshot", not as truncated.
         let magic: [u8; 9] = input.array().map_err(|_| RdbErrorKind::NotRdb)?;
+        if magic[..8] == CHECKPOINT_MAGIC[..8] {
+            self.version = CHECKPOINT_FORMAT.version();
+            return match (self.accepts_checkpoint, magic == *CHECKPOINT_MAGIC) {
+                (true, true) => Ok(()),
+                (true, false) => Err(RdbErrorKind::Unsupported("a checkpoint of a later version")),
+                (false, _) => Err(RdbErrorKind::Checkpoint),
+            };
+        }
         let number = |digits: &[u8]| -> Option<u16> {
             let is_number = digits.iter().all(u8::is_ascii_digit);
             let text = std::str::from_utf8(digits).ok()?;

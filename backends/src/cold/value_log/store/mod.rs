@@ -1,23 +1,26 @@
 //! The store itself: it implements the seam, decides when to compact and when to refuse values, and gives each
 //! completed request to its part.
 
+mod checkpoints;
+
 use super::appender::{Appender, Stream};
+use super::checkpoint::Checkpoint;
 use super::compaction::Compaction;
 use super::device::{Device, is_out_of_space};
 use super::files::{FILES_MAX, Files};
 use super::io::{BLOCK_BYTES, BlockIo, Completion, FileId, Operation};
+use super::marker::Marker;
 use super::places::Places;
 use super::reads::{self, Contents, EndedRead, Reads};
+use super::record;
 use super::reserve::Reserve;
 use super::scan::Scan;
 use super::sizes::LogSizes;
-use super::{index, record};
 use dovetail_base::Micros;
 use dovetail_seam::cold::{
-    ColdError, ColdResult, ColdSizes, ColdStore, Handle, ReadVisitor, Refusal, Scanned, Scanner,
-    VALUE_BYTES_MAX,
+    Checkpoints, ColdError, ColdResult, ColdSizes, ColdStore, Handle, ReadVisitor, Refusal,
+    Scanned, Scanner, StartFrom, VALUE_BYTES_MAX,
 };
-use std::collections::BTreeMap;
 
 /// Compaction begins when the files take this much space, in percent of the live bytes. A lower number saves space,
 /// and causes more writes.
@@ -46,8 +49,12 @@ pub struct LogStore {
     scan: Option<Scan>,
     /// The token for the reads of the next walk.
     next_token: u64,
-    /// Whether the files are removed when the store is dropped.
-    owns_files: bool,
+    checkpoint: Option<Checkpoint>,
+    marker: Marker,
+    /// Set if the event loop must run once more, because the state of the checkpoint has changed.
+    has_news: bool,
+    /// Until this is set, dropping the store changes no file.
+    is_started: bool,
 }
 
 impl LogStore {
@@ -69,7 +76,10 @@ impl LogStore {
             reserve: Reserve::default(),
             scan: None,
             next_token: 0,
-            owns_files: false,
+            checkpoint: None,
+            marker: Marker::default(),
+            has_news: false,
+            is_started: false,
         }
     }
 
@@ -114,7 +124,15 @@ impl LogStore {
         let dead = files.bytes() - files.obsolete_bytes() - live;
         // In a small store, the reserve and the open files alone would exceed the percentage.
         let is_wasteful = disk * 100 > live * DISK_PERCENT && dead > live / 3 + file_bytes;
-        is_wasteful || self.lacks_space()
+        // On a full disk, a checkpoint frees space without copies, and it may need the rest of the space for its own file.
+        let awaits_checkpoint = self.reserve.shortage().is_some() && files.checkpoint_bytes() > 0;
+        files.has_unsyncable() || (!awaits_checkpoint && (is_wasteful || self.lacks_space()))
+    }
+
+    /// Whether compaction may run. It must not during a scan, or while an index is written.
+    fn may_move_records(&self) -> bool {
+        let checkpoint = self.checkpoint.as_ref();
+        self.scan.is_none() && checkpoint.is_none_or(|it| it.index.is_none())
     }
 
     /// Whether the files are near their limit, or the disk is full.
@@ -126,10 +144,10 @@ impl LogStore {
     /// Whether puts must wait until space is reclaimed.
     fn waits_for_space(&self) -> bool {
         let is_reclaiming = self.compaction.is_running() || self.contents.files.is_removing();
-        let is_at_limit = is_reclaiming && self.disk_bytes() >= self.limit;
-        // Puts never wait during a scan: it stops compaction, but no value is removed meanwhile, so the files grow by
-        // live bytes only.
-        self.scan.is_none()
+        let disk = self.disk_bytes() - self.contents.files.checkpoint_bytes();
+        let is_at_limit = is_reclaiming && disk >= self.limit;
+        // Puts never wait while compaction is stopped: no value is removed meanwhile, so the files grow by live bytes only.
+        self.may_move_records()
             && (is_at_limit || self.compaction.is_behind(self.sizes.waiting_bytes_max))
     }
 
@@ -158,12 +176,18 @@ impl LogStore {
             operation if file == FileId::RESERVE => {
                 self.reserve.on_ended(operation, result, device)
             }
+            operation if file == FileId::MARKER => {
+                self.marker.on_ended(operation, result, device.now);
+            }
             Operation::Create => appender.on_created(file, result, files, device),
             Operation::Write(offset, _) => appender.on_written(file, *offset, result, device),
             Operation::Remove => files.on_removed(file, result, device.now),
-            Operation::Allocate(_) | Operation::Sync | Operation::SyncFolder => {}
+            Operation::Sync | Operation::SyncFolder => {
+                files.on_synced(file, &request.operation, result);
+            }
+            Operation::Allocate(_) => {}
         }
-        match (request.operation, result) {
+        match (&request.operation, result) {
             (Operation::Create | Operation::Write(..), Err(fault)) if is_out_of_space(fault) => {
                 self.reserve.on_full_disk(device.error(file, fault));
             }
@@ -171,13 +195,16 @@ impl LogStore {
                 appender.end_pause();
                 self.reserve.end_pause();
             }
+            (Operation::Sync | Operation::SyncFolder, Err(fault)) => {
+                self.distrust(file, &request.operation, fault);
+            }
             _ => {}
         }
     }
 
     fn on_read(&mut self, read: EndedRead) {
         if Reads::owns(read.token) {
-            return self.reads.on_read(read, &self.device);
+            return self.reads.on_read(read, &self.contents.files, &self.device);
         }
         let scan = self.scan.as_mut().map(|scan| &mut scan.walk);
         let mut walks = scan.into_iter().chain(self.compaction.walk());
@@ -193,13 +220,14 @@ impl LogStore {
         let contents = &mut self.contents;
         let device = &mut self.device;
         let mut due = contents.appender.start_writes(&mut contents.files, device);
-        if self.scan.is_none() {
+        if self.scan.is_none() && !self.marker.is_leaving() {
             due = due.min(contents.files.start_removal(device));
         }
         let is_failing = contents.appender.failure().is_some();
         let wanted = self.wanted_reserve();
         due = due.min(self.reserve.adjust(wanted, is_failing, &mut self.device));
-        if self.scan.is_none() && !self.compaction.is_running() {
+        due = due.min(self.start_syncs());
+        if self.may_move_records() && !self.compaction.is_running() {
             due = due.min(self.begin_compaction());
         }
         self.device.io.submit();
@@ -221,7 +249,7 @@ impl LogStore {
     fn work(&mut self) -> (bool, Micros) {
         self.take_completions();
         let due = self.start_requests();
-        if self.scan.is_some() || !self.compaction.is_running() {
+        if !self.may_move_records() || !self.compaction.is_running() {
             return (false, due);
         }
         let next_step = self.compaction.next_step();
@@ -231,58 +259,11 @@ impl LogStore {
         let has_moved = self.compaction.step(&mut self.contents, &mut self.device);
         (has_moved, self.start_requests())
     }
-
-    /// Writes all buffers, and waits until no request is in flight.
-    fn flush(&mut self) -> ColdResult<()> {
-        let files = &mut self.contents.files;
-        let appender = &mut self.contents.appender;
-        self.scan = None;
-        self.compaction.end(files, self.device.now);
-        appender.seal_all(files);
-        appender.end_pause();
-        loop {
-            let files = &mut self.contents.files;
-            let appender = &mut self.contents.appender;
-            appender.start_writes(files, &mut self.device);
-            files.start_removal(&mut self.device);
-            self.reserve.adjust(0, false, &mut self.device);
-            if !self.wait_for_completion() {
-                break;
-            }
-        }
-        let appender = &self.contents.appender;
-        match (appender.queued(), appender.failure()) {
-            (0, _) => Ok(()),
-            (_, Some(failure)) => Err(failure.clone()),
-            (_, None) => Err(ColdError("some values could not be written".to_owned())),
-        }
-    }
 }
 
 impl ColdStore for LogStore {
-    fn start(&mut self, stamp: Option<u64>) -> ColdResult<bool> {
-        let mut found = BTreeMap::new();
-        found.extend(self.device.io.open()?);
-        let buffer_bytes = self.sizes.buffer_bytes;
-        let device = &mut self.device;
-        let loaded = stamp.and_then(|stamp| index::load(stamp, &found, buffer_bytes, device));
-        if found.remove(&FileId::INDEX).is_some() {
-            // The removal of the index must be durable before a data file changes.
-            device.run(FileId::INDEX, Operation::Remove)?;
-            device.run(FileId::INDEX, Operation::SyncFolder)?;
-        }
-        for (id, _) in loaded.iter().flat_map(|(_, files)| files.iter()) {
-            found.remove(&id);
-        }
-        for id in found.into_keys() {
-            device.start(id, Operation::Remove);
-        }
-        device.finish_all()?;
-        let is_restored = loaded.is_some();
-        (self.contents.places, self.contents.files) = loaded.unwrap_or_default();
-        self.owns_files = true;
-        self.adapt_file_bytes();
-        Ok(is_restored)
+    fn start(&mut self, nonce: u64, from: StartFrom<'_>) -> ColdResult<()> {
+        self.start_from(nonce, from)
     }
 
     fn set_limit(&mut self, bytes: u64) {
@@ -309,9 +290,15 @@ impl ColdStore for LogStore {
         }
         let handle = self.contents.places.next_handle().ok_or(Refusal::Full)?;
         let queued = appender.queued();
-        let place = appender.append(Stream::Puts, size, files, &mut self.device, |buffer| {
-            record::append(buffer, handle, parts, value_len);
-        });
+        let place = appender.append(
+            Stream::Puts,
+            size,
+            files,
+            &mut self.device,
+            |buffer, file| {
+                record::append(buffer, file, handle, parts, value_len);
+            },
+        );
         self.contents.places.add(place);
         self.compaction.on_put(size);
         // The disk gets a full buffer at once: loading a snapshot puts many values in one iteration.
@@ -358,7 +345,7 @@ impl ColdStore for LogStore {
         if appender.queued() > queued {
             due = due.min(self.start_requests());
         }
-        if has_moved || self.reads.has_work() {
+        if std::mem::take(&mut self.has_news) || has_moved || self.reads.has_work() {
             now
         } else {
             due
@@ -428,18 +415,8 @@ impl ColdStore for LogStore {
         true
     }
 
-    fn keep(&mut self, stamp: u64) -> ColdResult<()> {
-        self.flush()?;
-        let Contents { places, files, .. } = &self.contents;
-        for (id, _) in files.iter().filter(|(_, file)| file.values > 0) {
-            self.device.start(id, Operation::Sync);
-        }
-        self.device.finish_all()?;
-        self.device.run(FileId::INDEX, Operation::SyncFolder)?;
-        let buffer_bytes = self.sizes.buffer_bytes;
-        index::write(stamp, places, files, buffer_bytes, &mut self.device)?;
-        self.owns_files = false;
-        Ok(())
+    fn checkpoints(&mut self) -> Option<&mut dyn Checkpoints> {
+        Some(self)
     }
 
     fn sizes(&self) -> ColdSizes {
@@ -448,6 +425,7 @@ impl ColdStore for LogStore {
             live_bytes: self.contents.files.live_bytes(),
             saved_bytes: 0,
             disk_bytes: self.disk_bytes(),
+            checkpoint_bytes: self.contents.files.checkpoint_bytes(),
             waiting_bytes: self.contents.appender.waiting_bytes(),
             written_bytes: self.contents.appender.written_bytes(),
             copied_bytes: self.compaction.copied_bytes(),
@@ -457,20 +435,5 @@ impl ColdStore for LogStore {
 
     fn buffer_memory(&self) -> usize {
         self.device.pool.memory()
-    }
-}
-
-impl Drop for LogStore {
-    fn drop(&mut self) {
-        // Failures do not matter here: the next start removes the files that are left.
-        let _ignored = self.device.finish_all();
-        if self.owns_files {
-            let _ignored = self.device.run(FileId::INDEX, Operation::Remove);
-            let data_files = self.contents.files.iter().map(|(id, _)| id);
-            for id in data_files.chain([FileId::RESERVE]) {
-                self.device.start(id, Operation::Remove);
-            }
-            let _ignored = self.device.finish_all();
-        }
     }
 }

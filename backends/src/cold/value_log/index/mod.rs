@@ -1,0 +1,12 @@
+//! The index of a checkpoint, from which the next process gets all values back without reading them.
+//!
+//! `docs/formats/cold-log.md` has the format.
+
+mod read;
+mod write;
+
+pub(super) use read::Index;
+pub(super) use write::{IndexWriter, NotedFile};
+
+/// The first bytes of an index. The last one is the version of the format, also that of the data files.
+const MAGIC: [u8; 8] = *b"DVTCOLD2";

@@ -1,0 +1,182 @@
+//! The start and the end of the store, and its checkpoints.
+
+use super::super::checkpoint::Checkpoint;
+use super::super::index::Index;
+use super::super::io::{FileId, Operation};
+use super::super::marker::Marker;
+use super::LogStore;
+use dovetail_base::Micros;
+use dovetail_seam::cold::{CheckpointEnd, Checkpoints, ColdError, ColdResult, Handle, StartFrom};
+use dovetail_seam::poller::SystemError;
+use std::collections::BTreeMap;
+use std::task::Poll;
+
+impl LogStore {
+    /// Takes over the files that `from` needs, and removes all others.
+    pub(super) fn start_from(&mut self, nonce: u64, from: StartFrom<'_>) -> ColdResult<()> {
+        let device = &mut self.device;
+        let mut found = BTreeMap::from_iter(device.io.open()?);
+        let has_marker = found.remove(&FileId::MARKER).is_some();
+        let mut index = None;
+        match from {
+            StartFrom::Empty if has_marker => {
+                return Err(ColdError(format!(
+                    "{} says that its directory has the only copy of the values of a checkpoint. Start with `persistence-backend \
+                     checkpoint` and the same `dir` as before, or remove that directory to lose these values",
+                    device.io.name(FileId::MARKER)
+                )));
+            }
+            StartFrom::Replaced if has_marker => {
+                device.run(FileId::MARKER, Operation::Remove)?;
+                device.run(FileId::MARKER, Operation::SyncFolder)?;
+            }
+            StartFrom::Empty | StartFrom::Replaced => {}
+            StartFrom::Index(bytes) => {
+                let read = index.insert(Index::read(bytes, &mut device.pool)?);
+                read.compare(&found, device)?;
+            }
+        }
+        let needed = |id| index.as_ref().is_some_and(|index| index.needs(id));
+        for &id in found.keys().filter(|&&id| !needed(id)) {
+            device.start(id, Operation::Remove);
+        }
+        device.finish_all()?;
+        if let Some(index) = index {
+            index.install(&mut self.contents, &found);
+            if has_marker {
+                self.marker = Marker::found();
+            }
+        }
+        self.contents.files.set_nonce(nonce);
+        self.is_started = true;
+        self.adapt_file_bytes();
+        Ok(())
+    }
+
+    /// Starts the next request for the checkpoint or the marker. One runs at a time: of two syncs of the directory, only one
+    /// might report a failure that concerns both. Returns when to call this again if no request ends before.
+    pub(super) fn start_syncs(&mut self) -> Micros {
+        if self.contents.files.is_syncing() {
+            return Micros::NEVER;
+        }
+        let due = self.marker.adjust(&mut self.device);
+        if let Some(checkpoint) = &mut self.checkpoint
+            && checkpoint.outcome.is_none()
+            && !self.marker.has_request()
+        {
+            checkpoint.advance(&mut self.contents, &mut self.device);
+            self.has_news |= checkpoint.outcome.is_some();
+        }
+        due
+    }
+
+    /// After a failed sync, the system may have dropped what it could not write, and the next sync would succeed. So the files
+    /// that it concerns are closed, and compaction copies their records.
+    pub(super) fn distrust(&mut self, file: FileId, operation: &Operation, fault: SystemError) {
+        let files = &mut self.contents.files;
+        let concerned = match operation {
+            Operation::Sync => vec![file],
+            _ => files.with_unsynced_names().collect(),
+        };
+        for id in concerned {
+            let error = self.device.error(id, fault);
+            let why = format!("{error}. Checkpoints fail until its values are copied or removed");
+            self.contents.appender.close(id, files);
+            files.on_failed_sync(id, ColdError(why));
+        }
+        self.compaction.search_again();
+    }
+}
+
+impl Checkpoints for LogStore {
+    fn begin(&mut self) {
+        self.end(CheckpointEnd::Discarded);
+        self.checkpoint = Some(Checkpoint::begin(&mut self.contents));
+        self.start_requests();
+    }
+
+    fn write_index(&mut self, out: &mut Vec<u8>) -> bool {
+        let Some(Checkpoint { index, .. }) = &mut self.checkpoint else {
+            return false;
+        };
+        index.take_if(|index| !index.write(&self.contents, out));
+        index.is_some()
+    }
+
+    fn poll_durable(&mut self) -> Poll<ColdResult<()>> {
+        self.take_completions();
+        self.start_requests();
+        let Some(checkpoint) = &self.checkpoint else {
+            return Poll::Ready(Err(ColdError("no checkpoint has begun".to_owned())));
+        };
+        let outcome = checkpoint.outcome.clone();
+        outcome.map_or(Poll::Pending, Poll::Ready)
+    }
+
+    fn wait_until_durable(&mut self) -> ColdResult<()> {
+        loop {
+            if let Poll::Ready(outcome) = self.poll_durable() {
+                return outcome;
+            }
+            if !self.wait_for_completion() {
+                self.contents.appender.end_pause();
+            }
+        }
+    }
+
+    fn end(&mut self, end: CheckpointEnd) {
+        let Some(checkpoint) = self.checkpoint.take() else {
+            return;
+        };
+        debug_assert!(end == CheckpointEnd::Discarded || checkpoint.outcome == Some(Ok(())));
+        self.contents.files.change_holds(|file| {
+            let is_named = std::mem::take(&mut file.holds.by_running);
+            match end {
+                CheckpointEnd::Discarded => {}
+                CheckpointEnd::Possible => file.holds.by_ended |= is_named,
+                CheckpointEnd::Committed => file.holds.by_ended = is_named,
+            }
+        });
+        if end == CheckpointEnd::Committed {
+            self.marker.want(true);
+        }
+        self.start_requests();
+    }
+
+    fn release(&mut self) {
+        let files = &mut self.contents.files;
+        files.change_holds(|file| file.holds.by_ended = false);
+        self.marker.want(false);
+        self.start_requests();
+    }
+
+    fn handles(&mut self, visit: &mut dyn FnMut(Handle)) {
+        let places = &self.contents.places;
+        let handles = (0..places.len()).map(Handle);
+        handles
+            .filter(|&handle| places.get(handle).is_some())
+            .for_each(visit);
+    }
+}
+
+impl Drop for LogStore {
+    /// Finishes the marker, and removes the files that no checkpoint holds. After a failure, the next start removes them.
+    fn drop(&mut self) {
+        while self.wait_for_completion() {}
+        if !self.is_started {
+            return;
+        }
+        self.marker.end_pause();
+        self.marker.adjust(&mut self.device);
+        while self.wait_for_completion() {
+            self.marker.adjust(&mut self.device);
+        }
+        self.device.start(FileId::RESERVE, Operation::Remove);
+        for (id, file) in self.contents.files.iter() {
+            if !file.is_held() && !self.marker.is_leaving() {
+                self.device.start(id, Operation::Remove);
+            }
+        }
+        let _ignored = self.device.finish_all();
+    }
+}

@@ -1,0 +1,191 @@
+//! `persistence-backend checkpoint`: the base file of the AOF leaves the cold values in their store, which then has the only copy.
+//!
+//! Shape: a checkpoint is an AOF rewrite in slices (`forkless`), whose file is put to use when the store is durable (`save`). This
+//! file starts the store from one, decides when the next one is due, and lets the store release the last one.
+//! Invariant: the store holds each checkpoint that a start may load, until the whole dataset is in newer files.
+//! Not here: the contents of the file (`dovetail_dataset::keyspace::cold`).
+
+use super::load::source::FileSource;
+use super::schedule::DueSave;
+use super::state::{PersistenceState, settings};
+use super::{backend, resume};
+use dovetail_aof::names::BaseFormat;
+use dovetail_base::Now;
+use dovetail_config::Config;
+use dovetail_dataset::keyspace::Keyspace;
+use dovetail_dataset::keyspace::cold::IndexReader;
+use dovetail_dataset::rdb::{ReadOptions, Reader, VerifyChecksum};
+use dovetail_dataset::value::restore::Limits;
+use dovetail_seam::cold::{ColdError, ColdResult, ColdStore, Refusal, StartFrom};
+use dovetail_seam::persistence::{FileRole, SaveKind, StoredFile};
+use std::path::Path;
+
+/// A checkpoint is due when the space that only the last one needs is this fraction of the live bytes in the store.
+const HELD_SHARE: u64 = 8;
+
+/// Whether the stored AOF begins with a checkpoint.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum StoredCheckpoint {
+    /// It does not, and the store holds none.
+    #[default]
+    None,
+    /// It may: the manifest is being replaced, or that has failed.
+    Possible,
+    /// It does.
+    Committed,
+    /// A base file with all values has replaced it. The store still holds it.
+    Replaced,
+}
+
+/// What a store needs to start.
+pub(super) struct StoreStart<'s> {
+    pub(super) store: &'s mut dyn ColdStore,
+    pub(super) nonce: u64,
+    pub(super) limits: &'s Limits,
+    pub(super) config: &'s Config,
+}
+
+impl StoreStart<'_> {
+    /// Starts the store from the index in the checkpoint that `source` reads.
+    pub(super) fn with_index_in(&mut self, source: FileSource) -> Result<(), String> {
+        let options = ReadOptions {
+            limits: self.limits.clone(),
+            verify: VerifyChecksum::No,
+            versions: self.config.persistence.rdb_version_check,
+            batch: 1,
+        };
+        if self.store.checkpoints().is_none() {
+            return Err(no_checkpoints(self.config));
+        }
+        let mut index = IndexReader::new(Reader::new(source, options));
+        let started = self.store.start(self.nonce, StartFrom::Index(&mut index));
+        started.map_err(|error| index.failure().map_or(error.0, str::to_owned))
+    }
+}
+
+fn no_checkpoints(config: &Config) -> String {
+    let store = &config.tiered.store;
+    format!("tiered-store {store} has no checkpoints; log has")
+}
+
+impl PersistenceState {
+    /// Starts the store for cold values: from the checkpoint of the AOF, or from the resume file, or else empty. `executable` is the
+    /// path of this program.
+    ///
+    /// # Errors
+    /// When the store cannot start, or the stored files need values that it lacks.
+    pub(crate) fn start_cold_store(
+        &mut self,
+        store: &mut dyn ColdStore,
+        (config, limits): (&Config, &Limits),
+        executable: &Path,
+        nonce: u64,
+    ) -> ColdResult<()> {
+        self.check_store(config, store).map_err(ColdError)?;
+        self.resuming = resume::Resuming::new(&self.disk, executable, &limits.modules);
+        let stored = self.stored_at_start(config);
+        let first = stored.iter().flat_map(|it| it.files.first()).next();
+        let base = first.filter(|file| file.role == FileRole::Base).cloned();
+        let problem = stored.as_ref().err().cloned();
+        self.found_at_start = Some(stored);
+        let mut start = StoreStart {
+            store,
+            nonce,
+            limits,
+            config,
+        };
+        if let Some(base) = &base
+            && self.start_from_base(&mut start, base).map_err(ColdError)?
+        {
+            return Ok(());
+        }
+        if self.resume_cold_store(&mut start) {
+            return Ok(());
+        }
+        let from = base.map_or(StartFrom::Empty, |_| StartFrom::Replaced);
+        let started = start.store.start(nonce, from);
+        // The store may refuse only because the checkpoint was not found.
+        started.map_err(|error| problem.map_or(error, ColdError))
+    }
+
+    /// Starts the store if `base` is a checkpoint. Returns whether it is one.
+    fn start_from_base(
+        &mut self,
+        start: &mut StoreStart<'_>,
+        base: &StoredFile,
+    ) -> Result<bool, String> {
+        let mut source = FileSource::open(self.disk(), &base.path)?;
+        if source.format()? != BaseFormat::Checkpoint {
+            return Ok(false);
+        }
+        let started = start.with_index_in(source);
+        started.map_err(|why| format!("the checkpoint {} cannot be used: {why}", base.name))?;
+        self.checkpoint = StoredCheckpoint::Committed;
+        Ok(true)
+    }
+
+    /// Checks that `store` can do what the backend that `config` selects needs.
+    ///
+    /// # Errors
+    /// Why it cannot.
+    pub(super) fn check_store(
+        &self,
+        config: &Config,
+        store: &mut dyn ColdStore,
+    ) -> Result<(), String> {
+        let entry = backend::selected(self.backends, config);
+        let wanted = (entry.open)(self.disk(), &settings(config, self.pid));
+        if wanted.writes_checkpoints() && store.checkpoints().is_none() {
+            let why = no_checkpoints(config);
+            return Err(format!(
+                "persistence-backend {} cannot be used: {why}",
+                entry.name
+            ));
+        }
+        Ok(())
+    }
+
+    /// The AOF rewrite that must start now because of the store, if any. Growth of the AOF starts checkpoints, too.
+    pub(super) fn checkpoint_due(&self, now: Now, keyspace: &Keyspace) -> Option<DueSave> {
+        let tier = keyspace.tier().filter(|_| self.may_start_rewrite(now))?;
+        let sizes = tier.sizes();
+        let held = sizes.checkpoint_bytes;
+        // A checkpoint that frees less than its own length is not worth writing.
+        let is_much = held > (sizes.live_bytes / HELD_SHARE).max(self.progress.base_size);
+        let is_needed = held > 0 && matches!(tier.refusal(), Some(Refusal::Failed(_)));
+        let why = match (self.store.writes_checkpoints(), self.checkpoint) {
+            (true, StoredCheckpoint::Committed) if is_much || is_needed => format!(
+                "Starting a checkpoint, which frees {} MB in tiered-dir",
+                held >> 20
+            ),
+            (true, StoredCheckpoint::Committed) => return None,
+            (true, _) if sizes.values > 0 => {
+                "Starting the first checkpoint of the cold values".to_owned()
+            }
+            (false, StoredCheckpoint::Committed | StoredCheckpoint::Possible) => format!(
+                "Starting to rewrite the AOF with all cold values, for persistence-backend {}",
+                self.name()
+            ),
+            _ => return None,
+        };
+        Some(DueSave {
+            purpose: SaveKind::Base,
+            why: Some(why),
+        })
+    }
+
+    /// Lets the store release its checkpoint if newer files have the whole dataset.
+    pub(super) fn release_obsolete_checkpoint(&mut self, keyspace: &Keyspace) {
+        let is_obsolete = match self.checkpoint {
+            StoredCheckpoint::None => false,
+            _ if !self.keeps_aof() => self.owed_snapshot.is_none(),
+            // During a switch, a start still loads the AOF of the old backend.
+            StoredCheckpoint::Replaced => self.transition.is_none(),
+            StoredCheckpoint::Possible | StoredCheckpoint::Committed => false,
+        };
+        if is_obsolete && let Some(tier) = keyspace.tier() {
+            tier.release_checkpoints();
+            self.checkpoint = StoredCheckpoint::None;
+        }
+    }
+}

@@ -1,0 +1,348 @@
+//! Checkpoints: snapshots that have the index of the store and the handles of the cold values, instead of these values.
+//!
+//! Shape: what a snapshot lacks is in auxiliary fields ([`CheckpointField`]). [`CheckpointWriter`] writes them. A start first gives the
+//! index to the store ([`IndexReader`]), and then loads the keys ([`CheckpointLoad`]). `docs/formats/checkpoint.md` has the format.
+//! Invariant: a checkpoint names only handles that the store had when it began. So while one is written, a record is captured
+//! before it is spilled.
+
+use super::loading::{ColdKeyError, HandleSet, pack_cold_key};
+use super::{ColdSnapshot, Tier, Tiering};
+use crate::keyspace::{Entry, Expired, Keyspace, LoadCounts};
+use crate::rdb::{Event, Reader, Sink, Source, Writer};
+use dovetail_base::DbIndex;
+use dovetail_seam::cold::{CheckpointEnd, Checkpoints, ColdResult};
+use std::rc::Rc;
+use std::task::Poll;
+use std::{fmt, io};
+
+/// A field of cold keys is written when it has so many bytes.
+const KEYS_BYTES: usize = 32 << 10;
+
+/// An auxiliary field that only checkpoints have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckpointField {
+    /// A part of the index of the store.
+    Index,
+    /// The names of the module types, in the order of their numbers.
+    Types,
+    /// The handles of values that `dovetail-check` has found damaged. Their keys or pages are not loaded.
+    Lost,
+    /// The number of a database, and keys with their handles.
+    Keys,
+    /// The number of a database, and one key with the directory of its pages.
+    PagedKey,
+}
+
+impl CheckpointField {
+    const ALL: [Self; 5] = [
+        Self::Keys,
+        Self::PagedKey,
+        Self::Index,
+        Self::Types,
+        Self::Lost,
+    ];
+
+    /// The name of the field in the file.
+    #[must_use]
+    pub const fn name(self) -> &'static [u8] {
+        match self {
+            Self::Index => b"cold-index",
+            Self::Types => b"cold-types",
+            Self::Lost => b"cold-lost",
+            Self::Keys => b"cold-keys",
+            Self::PagedKey => b"cold-paged-key",
+        }
+    }
+
+    /// The field with this name, if there is one.
+    #[must_use]
+    pub fn of(name: &[u8]) -> Option<Self> {
+        Self::ALL.into_iter().find(|field| field.name() == name)
+    }
+}
+
+/// A checkpoint of the store, from its beginning until its file is in use or given up. Dropping it ends it.
+#[derive(Debug)]
+pub struct CheckpointWriter {
+    tier: Rc<Tier>,
+    /// Keeps the engine from removing values until the index is written.
+    retention: Option<ColdSnapshot>,
+    /// The field of the cold keys that are not written yet. It is empty, or begins with `keys_db`.
+    keys: Vec<u8>,
+    keys_db: DbIndex,
+    end: CheckpointEnd,
+}
+
+impl CheckpointWriter {
+    /// Begins a checkpoint of `keyspace` as it is now. Its records must be captured from now on, or not change. `None` if it has
+    /// no store with checkpoints.
+    pub fn begin(keyspace: &Keyspace) -> Option<Self> {
+        let tier = keyspace.tier().filter(|tier| tier.has_checkpoints())?;
+        let retention = ColdSnapshot::begin(keyspace);
+        tier.with_checkpoints(|store| store.begin());
+        tier.is_checkpointing.set(true);
+        Some(Self {
+            tier: Rc::clone(tier),
+            retention,
+            keys: Vec::new(),
+            keys_db: DbIndex(0),
+            end: CheckpointEnd::Discarded,
+        })
+    }
+
+    /// The tier. Values of types that cannot save their directory are written with its pages.
+    #[must_use]
+    pub const fn tier(&self) -> &Rc<Tier> {
+        &self.tier
+    }
+
+    /// The bytes of memory in its buffer.
+    #[must_use]
+    pub const fn memory(&self) -> usize {
+        self.keys.capacity()
+    }
+
+    /// Writes what loading must know before the first key: the module types, and the sizes of the databases.
+    ///
+    /// # Errors
+    /// Those of the sink. The same holds for the other methods that write.
+    pub fn write_head<S: Sink>(
+        writer: &mut Writer<S>,
+        keyspace: &Keyspace,
+    ) -> Result<(), S::Error> {
+        writer.aux(
+            CheckpointField::Types.name(),
+            type_names(keyspace).join(" ").as_bytes(),
+        )?;
+        let mut filled = (0..).zip(keyspace.iter()).filter(|(_, db)| !db.is_empty());
+        filled
+            .try_for_each(|(index, db)| writer.select(index, db.len() as u64, db.with_ttl() as u64))
+    }
+
+    /// Writes the next part of the index. Returns false if none was left.
+    ///
+    /// # Errors
+    /// See [`Self::write_head`].
+    pub fn write_index<S: Sink>(&mut self, writer: &mut Writer<S>) -> Result<bool, S::Error> {
+        if self.retention.is_none() {
+            return Ok(false);
+        }
+        let mut part = Vec::new();
+        if self
+            .tier
+            .with_checkpoints(|store| store.write_index(&mut part))
+            != Some(true)
+        {
+            self.retention = None;
+        }
+        writer.aux(CheckpointField::Index.name(), &part)?;
+        Ok(true)
+    }
+
+    /// Writes `entry` of the database `db` if the store has its value, or pages of it. Returns false if the caller must write it as
+    /// any other key.
+    ///
+    /// # Errors
+    /// See [`Self::write_head`].
+    pub fn write_key<S: Sink>(
+        &mut self,
+        writer: &mut Writer<S>,
+        db: DbIndex,
+        entry: Entry<'_>,
+    ) -> Result<bool, S::Error> {
+        if !entry.is_cold() && entry.copy().is_none() {
+            return Ok(false);
+        }
+        if db != self.keys_db || self.keys.len() >= KEYS_BYTES {
+            self.flush(writer)?;
+        }
+        if self.keys.is_empty() {
+            self.keys_db = db;
+            self.keys.extend(db.0.to_le_bytes());
+        }
+        Ok(pack_cold_key(entry, &mut self.keys))
+    }
+
+    /// Writes the keys that [`Self::write_key`] has collected. Call it after the last key.
+    ///
+    /// # Errors
+    /// See [`Self::write_head`].
+    pub fn flush<S: Sink>(&mut self, writer: &mut Writer<S>) -> Result<(), S::Error> {
+        if !self.keys.is_empty() {
+            writer.aux(CheckpointField::Keys.name(), &self.keys)?;
+            self.keys.clear();
+        }
+        Ok(())
+    }
+
+    /// Whether the values are durable. Until then, the file must not be put to use.
+    ///
+    /// # Errors
+    /// When the store cannot write or sync them.
+    pub fn poll_durable(&self) -> Poll<ColdResult<()>> {
+        let durable = self.tier.with_checkpoints(|store| store.poll_durable());
+        durable.unwrap_or(Poll::Ready(Ok(())))
+    }
+
+    /// Waits until the values are durable.
+    ///
+    /// # Errors
+    /// See [`Self::poll_durable`].
+    pub fn wait_until_durable(&self) -> ColdResult<()> {
+        let durable = self
+            .tier
+            .with_checkpoints(|store| store.wait_until_durable());
+        durable.unwrap_or(Ok(()))
+    }
+
+    /// Notes what has become of the file so far. The store learns of it when this writer is dropped.
+    pub const fn set_end(&mut self, end: CheckpointEnd) {
+        self.end = end;
+    }
+}
+
+impl Drop for CheckpointWriter {
+    fn drop(&mut self) {
+        self.tier.is_checkpointing.set(false);
+        self.tier.with_checkpoints(|store| store.end(self.end));
+    }
+}
+
+impl Tier {
+    /// Whether the store can make checkpoints.
+    pub fn has_checkpoints(&self) -> bool {
+        self.store().checkpoints().is_some()
+    }
+
+    /// Lets the store reclaim the space of its checkpoints, because no start will use them.
+    pub fn release_checkpoints(&self) {
+        self.with_checkpoints(|store| store.release());
+    }
+
+    fn with_checkpoints<R>(&self, with: impl FnOnce(&mut dyn Checkpoints) -> R) -> Option<R> {
+        self.store().checkpoints().map(with)
+    }
+}
+
+fn type_names(keyspace: &Keyspace) -> Vec<String> {
+    let modules = keyspace.common.modules.borrow();
+    modules.types.names().map(|name| name.to_string()).collect()
+}
+
+/// Reads the index of the store out of a checkpoint, and skips everything else.
+#[derive(Debug)]
+pub struct IndexReader<S: Source> {
+    /// `None` after the end of the file, or an error.
+    reader: Option<Reader<S>>,
+    part: io::Cursor<Vec<u8>>,
+    failure: Option<String>,
+}
+
+impl<S: Source> IndexReader<S> {
+    /// Takes a reader that is at the beginning of the checkpoint.
+    pub fn new(reader: Reader<S>) -> Self {
+        Self {
+            reader: Some(reader.accepting_checkpoint()),
+            part: io::Cursor::default(),
+            failure: None,
+        }
+    }
+
+    /// Why the file could not be read, if the index has ended for that reason.
+    pub fn failure(&self) -> Option<&str> {
+        self.failure.as_deref()
+    }
+}
+
+impl<S: Source<Error: fmt::Display>> io::Read for IndexReader<S> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let read = self.part.read(into)?;
+            let Some(reader) = self
+                .reader
+                .as_mut()
+                .filter(|_| read == 0 && !into.is_empty())
+            else {
+                return Ok(read);
+            };
+            match reader.next() {
+                Ok(Event::Aux { name, value }) if name == CheckpointField::Index.name() => {
+                    self.part = io::Cursor::new(value.to_vec());
+                }
+                Ok(Event::End(_)) => self.reader = None,
+                Ok(_) => {}
+                Err(error) => {
+                    self.failure = Some(error.to_string());
+                    self.reader = None;
+                }
+            }
+        }
+    }
+}
+
+/// Loads the cold keys of the checkpoint from which the store has started.
+#[derive(Debug)]
+pub struct CheckpointLoad {
+    tier: Rc<Tier>,
+    /// The values in the store that no loaded key has named yet.
+    unclaimed: HandleSet,
+    /// For each number of a module type in the file: its name, and its number in this program if it has that type.
+    types: Vec<(String, Option<u8>)>,
+}
+
+impl CheckpointLoad {
+    /// Call it before anything is put into the store. `None` without tiering.
+    #[must_use]
+    pub fn begin(keyspace: &Keyspace) -> Option<Self> {
+        let tier = Rc::clone(keyspace.tier()?);
+        let mut unclaimed = HandleSet::default();
+        tier.with_checkpoints(|store| store.handles(&mut |handle| unclaimed.insert(handle.0)))?;
+        Some(Self {
+            tier,
+            unclaimed,
+            types: Vec::new(),
+        })
+    }
+
+    /// Loads a field. Returns the database and the counts of its keys.
+    ///
+    /// # Errors
+    /// When the field is damaged, or does not fit the store or this program.
+    pub fn load(
+        &mut self,
+        keyspace: &mut Keyspace,
+        (field, value): (CheckpointField, &[u8]),
+        expired: Expired,
+    ) -> Result<(DbIndex, LoadCounts), ColdKeyError> {
+        match field {
+            CheckpointField::Index | CheckpointField::Lost | CheckpointField::PagedKey => {}
+            CheckpointField::Types => {
+                let ours = type_names(keyspace);
+                let number = |name: &str| (0..=u8::MAX).zip(&ours).find(|it| it.1 == name);
+                let names = String::from_utf8_lossy(value);
+                let names = names.split_whitespace();
+                let types = names.map(|name| (name.to_owned(), number(name).map(|it| it.0)));
+                self.types = types.collect();
+            }
+            CheckpointField::Keys => {
+                let (db, packed) = value.split_first_chunk().ok_or(ColdKeyError::Damaged)?;
+                let db = DbIndex(u32::from_le_bytes(*db));
+                if db.index() >= keyspace.count() {
+                    return Err(ColdKeyError::NoDatabase(db));
+                }
+                let rules = (expired, keyspace.usage_of_cold());
+                let tier = Rc::clone(&self.tier);
+                let mut tiering = Tiering { keyspace, tier };
+                let counts =
+                    tiering.load_cold_keys(db, packed, &mut self.unclaimed, &self.types, rules)?;
+                return Ok((db, counts));
+            }
+        }
+        Ok((DbIndex(0), LoadCounts::default()))
+    }
+
+    /// Removes the values that no key has named from the store.
+    pub fn end(self) {
+        self.tier.release(&self.unclaimed);
+    }
+}

@@ -1,0 +1,127 @@
+//! `persistence-backend checkpoint` with real files: restarts, starts that must be refused, and complete copies.
+
+use std::fs;
+
+use anyhow::{Context, Result, ensure};
+use dovetail_tests::ballast::{
+    BALLAST_KEYS, counter, ensure_mostly_cold, for_all_ballast, with_little_memory, write_ballast,
+};
+use dovetail_tests::durable::{
+    aof_folder, await_field, await_no_child, contents, ensure_same, field, refused, start_in_dir,
+    stop,
+};
+use dovetail_tests::oracle::launch_redis7;
+use dovetail_tests::process::{TempDir, tail};
+use dovetail_tests::{Launch, Server, Setup, one_poller};
+
+one_poller! {
+    a_start_after_a_kill_reads_no_cold_value,
+    a_start_without_the_store_or_the_aof_is_refused_and_removes_nothing,
+    a_snapshot_and_a_replica_get_all_values,
+    #[ignore = "needs Redis 7.0"]
+    redis_refuses_a_checkpoint,
+}
+
+fn with_checkpoints(setup: &Setup) -> Launch {
+    with_little_memory(setup.launch()).option("persistence-backend", "checkpoint")
+}
+
+/// Makes a checkpoint of the present data.
+fn checkpoint(server: &Server) -> Result<()> {
+    let mut client = server.client()?;
+    // An error says that the server has begun one by itself, with older data.
+    while client.say("BGREWRITEAOF")?.is_error() {
+        await_field(&mut client, "aof_rewrite_in_progress", "0")?;
+    }
+    await_field(&mut client, "aof_rewrite_scheduled", "0")?;
+    await_field(&mut client, "aof_rewrite_in_progress", "0")?;
+    ensure!(field(&mut client, "aof_last_bgrewrite_status")? == "ok");
+    Ok(())
+}
+
+fn start_checkpointed(launch: &Launch) -> Result<Server> {
+    let server = launch.start()?;
+    write_ballast(&server)?;
+    ensure_mostly_cold(&server)?;
+    checkpoint(&server)?;
+    Ok(server)
+}
+
+fn kill(mut server: Server) -> Result<TempDir> {
+    server.signal("KILL")?;
+    server.wait_exit()?;
+    Ok(server.into_dir())
+}
+
+fn a_start_after_a_kill_reads_no_cold_value(setup: &Setup) -> Result<()> {
+    let launch = with_checkpoints(setup);
+    let server = start_checkpointed(&launch)?;
+    let expected = contents(&mut server.client()?)?;
+    let server = start_in_dir(&launch, kill(server)?)?;
+    ensure!(counter(&server, "tiered_total_fetches")? == 0);
+    ensure!(counter(&server, "tiered_total_stashes")? < BALLAST_KEYS / 10);
+    ensure_same(&expected, &contents(&mut server.client()?)?)?;
+
+    // Now all values of that checkpoint are replaced, and further ones begin by themselves.
+    for_all_ballast(&mut server.client()?, "APPEND", |at| at.to_string())?;
+    let expected = contents(&mut server.client()?)?;
+    let server = start_in_dir(&launch, kill(server)?)?;
+    let mut client = server.client()?;
+    ensure_same(&expected, &contents(&mut client)?)?;
+    client.expect("FLUSHALL", "+OK\r\n")?;
+    await_field(&mut client, "tiered_entries_bytes", "0")
+}
+
+fn a_start_without_the_store_or_the_aof_is_refused_and_removes_nothing(
+    setup: &Setup,
+) -> Result<()> {
+    let launch = with_checkpoints(setup);
+    let server = start_checkpointed(&launch)?;
+    let expected = contents(&mut server.client()?)?;
+    let mut dir = stop(server)?;
+    let with = |name, value| launch.clone().option(name, value);
+    for (wrong, reason) in [
+        (launch.clone().without("tiered-store"), "is a checkpoint"),
+        (with("tiered-dir", "elsewhere"), "cannot be used"),
+        (with("persistence-backend", "rdb"), "checkpoint"),
+        (with("appenddirname", "elsewhere"), "checkpoint"),
+        (with("databases", "1"), "databases"),
+    ] {
+        let refusal = refused(&wrong, dir).context(reason)?;
+        ensure!(refusal.log.contains(reason), "{}", tail(&refusal.log));
+        dir = refusal.dir;
+    }
+    let server = start_in_dir(&launch, dir)?;
+    ensure_same(&expected, &contents(&mut server.client()?)?)
+}
+
+fn a_snapshot_and_a_replica_get_all_values(setup: &Setup) -> Result<()> {
+    let launch = with_checkpoints(setup).option("repl-diskless-sync-delay", "0");
+    let server = start_checkpointed(&launch)?;
+    let mut client = server.client()?;
+    let expected = contents(&mut client)?;
+    client.say("BGSAVE SCHEDULE")?;
+    await_field(&mut client, "rdb_saves", "1")?;
+    await_no_child(&mut client)?;
+    let dir = TempDir::new()?;
+    fs::rename(server.dir().join("dump.rdb"), dir.path().join("dump.rdb"))?;
+    let plain = start_in_dir(&setup.launch(), dir)?;
+    ensure_same(&expected, &contents(&mut plain.client()?)?)?;
+
+    // The replica has a checkpoint of other data, which the full resync replaces.
+    let replica = start_checkpointed(&launch)?;
+    let mut client = replica.client()?;
+    for_all_ballast(&mut client, "APPEND", |at| at.to_string())?;
+    client.expect(&format!("REPLICAOF 127.0.0.1 {}", server.port()), "+OK\r\n")?;
+    await_field(&mut client, "master_link_status", "up")?;
+    checkpoint(&replica)?;
+    let restarted = start_in_dir(&launch, kill(replica)?)?;
+    ensure!(counter(&restarted, "tiered_total_stashes")? < BALLAST_KEYS / 4);
+    ensure_same(&expected, &contents(&mut restarted.client()?)?)
+}
+
+fn redis_refuses_a_checkpoint(setup: &Setup) -> Result<()> {
+    let dir = stop(start_checkpointed(&with_checkpoints(setup))?)?;
+    ensure!(aof_folder(dir.path()).exists());
+    refused(&launch_redis7()?.option("appendonly", "yes"), dir).map(drop)
+}

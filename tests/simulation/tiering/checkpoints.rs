@@ -1,0 +1,148 @@
+//! Single claims about `persistence-backend checkpoint`: what a start reads, what damage costs, and when space is freed.
+
+use super::behaviour::{Rig, value};
+use dovetail_base::Micros;
+use dovetail_tests::Value;
+use dovetail_tests::sim::BlockFaults;
+
+const CHECKPOINTS: &str = "persistence-backend checkpoint\nappendfsync always";
+const KEYS: usize = 200;
+/// The fields of the hash that moves in pages.
+const FIELDS: usize = 3_000;
+
+fn field(number: usize) -> String {
+    format!("<field-{number:05}>").repeat(10)
+}
+
+/// A server with cold strings and a paged hash, all of which are in a checkpoint.
+fn checkpointed() -> Rig {
+    let mut rig = Rig::new(CHECKPOINTS);
+    rig.fill(0..KEYS);
+    for number in 0..FIELDS {
+        rig.ask(&format!("HSET large {number} {}", field(number)));
+    }
+    rig.ask("CONFIG SET tiered-spill-all yes");
+    rig.pass(Micros::from_secs(1));
+    rig.ask("CONFIG SET tiered-spill-all no");
+    assert!(rig.metric("tiered_pages") > 50);
+    rewrite(&mut rig);
+    rig
+}
+
+/// Rewrites the AOF, and checks that this succeeds.
+fn rewrite(rig: &mut Rig) {
+    rig.until("aof_rewrite_in_progress", 0);
+    assert!(!rig.ask("BGREWRITEAOF").is_error());
+    rig.until("aof_rewrite_in_progress", 0);
+    let info = rig.ask("INFO persistence").text();
+    assert!(info.contains("aof_last_bgrewrite_status:ok"), "{info}");
+}
+
+/// The errors that the fields of the hash give. All other fields must be right.
+fn errors_of_fields(rig: &mut Rig) -> Vec<String> {
+    let error_of = |number| match rig.ask(&format!("HGET large {number}")) {
+        reply if reply.is_error() => Some(reply.text()),
+        reply => {
+            assert_eq!(reply.text(), field(number));
+            None
+        }
+    };
+    (0..FIELDS).filter_map(error_of).collect()
+}
+
+fn expect_all(rig: &mut Rig) {
+    rig.expect_values(0..KEYS);
+    assert_eq!(errors_of_fields(rig), [""; 0]);
+}
+
+#[test]
+fn a_start_after_a_power_failure_reads_only_the_values_that_the_log_changes() {
+    let mut rig = checkpointed();
+    assert!(rig.metric("aof_base_size") < 20_000, "it has no values");
+    rig.ask("APPEND k7 !");
+    rig.ask("HSET large new 1");
+    let reads = rig.cold.stats().reads;
+    let mut rig = rig.after_power_failure(CHECKPOINTS);
+    assert_eq!(rig.metric("tiered_total_fetches"), 2);
+    assert_eq!(rig.metric("tiered_total_stashes"), 0);
+    let reads = rig.cold.stats().reads - reads;
+    assert!(reads < KEYS as u64 / 2, "{reads} reads");
+    assert_eq!(rig.ask("GET k7").text(), value(7) + "!");
+    assert_eq!(rig.ask("HDEL large new"), Value::Integer(1));
+    rig.set(7);
+    expect_all(&mut rig);
+}
+
+#[test]
+fn damage_costs_one_value_or_page_and_fails_no_start_and_no_checkpoint() {
+    let rig = checkpointed();
+    rig.cold.damage(value(3).as_bytes());
+    rig.cold.damage(field(1_000).as_bytes());
+    let mut rig = rig.after_power_failure(CHECKPOINTS);
+    rewrite(&mut rig);
+    let mut rig = rig.after_power_failure(CHECKPOINTS);
+    let error = rig.ask("GET k3").text();
+    assert!(error.starts_with("IOERR the value of the key 'k3'"));
+    rig.expect_values(4..KEYS);
+    let errors = errors_of_fields(&mut rig);
+    assert!((1..100).contains(&errors.len()), "{} errors", errors.len());
+    let names_key = |it: &String| it.starts_with("IOERR") && it.contains("'large'");
+    assert!(errors.iter().all(names_key), "{errors:?}");
+}
+
+#[test]
+fn the_space_of_removed_values_is_freed_without_a_command() {
+    let mut rig = checkpointed();
+    let used = rig.cold.used();
+    (0..KEYS).for_each(|number| drop(rig.ask(&format!("DEL k{number}"))));
+    rig.pass(Micros::from_secs(3));
+    assert!(rig.cold.used() < used * 2 / 3, "of {used}");
+    let mut rig = rig.after_power_failure(CHECKPOINTS);
+    assert_eq!(rig.ask("DBSIZE"), Value::Integer(1));
+}
+
+#[test]
+fn deletions_free_a_full_disk() {
+    let mut rig = checkpointed();
+    rig.cold.set_faults(BlockFaults {
+        capacity: Some(rig.cold.used()),
+        ..BlockFaults::default()
+    });
+    let refused = (KEYS..1_000).find(|number| rig.set(*number).is_error());
+    let refused = refused.expect("the disk is full");
+    (0..KEYS).for_each(|number| drop(rig.ask(&format!("DEL k{number}"))));
+    rig.pass(Micros::from_secs(10));
+    rig.fill(refused..refused + 50);
+    rig.after_power_failure(CHECKPOINTS)
+        .expect_values(KEYS..refused + 50);
+}
+
+#[test]
+fn after_a_change_to_another_backend_its_files_have_all_values() {
+    for (change, next_start) in [
+        ("persistence-backend hybrid", "appendonly yes"),
+        ("persistence-backend aof", "appendonly yes"),
+        ("persistence-backend rdb", ""),
+        ("appendonly no", ""),
+    ] {
+        let mut rig = checkpointed();
+        assert_eq!(rig.ask(&format!("CONFIG SET {change}")), Value::ok());
+        rig.pass(Micros::from_secs(5));
+        let mut rig = rig.after_power_failure(next_start);
+        assert!(rig.metric("tiered_total_stashes") > 0, "{change}");
+        expect_all(&mut rig);
+    }
+}
+
+#[test]
+fn a_crash_during_the_change_to_another_backend_loses_nothing() {
+    for backend in ["hybrid", "aof"] {
+        for millis in [0, 100, 120, 200, 400] {
+            let mut rig = checkpointed();
+            rig.ask("CONFIG SET rdb-key-save-delay 1000");
+            rig.ask(&format!("CONFIG SET persistence-backend {backend}"));
+            rig.pass(Micros::from_millis(millis));
+            rig.after_power_failure(CHECKPOINTS).expect_values(0..KEYS);
+        }
+    }
+}
