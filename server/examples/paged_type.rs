@@ -16,8 +16,8 @@ use dovetail_engine::dataset::value::Value;
 use dovetail_engine::dataset::value::module::{boxed, boxed_mut};
 use dovetail_engine::resp::{Args, Reply};
 use dovetail_engine::seam::value_type::{
-    Damaged, ItemReader, ItemWriter, ModuleId, ModuleType, ModuleValue, Page, PageReader,
-    PageWriter, Pageable, Position, TypeName, ValueType,
+    Damaged, DirectoryReader, DirectoryWriter, ItemReader, ItemWriter, ModuleId, ModuleType,
+    ModuleValue, Page, PageReader, PageWriter, Pageable, Position, TypeName, ValueType,
 };
 use dovetail_server::{Backends, CountingAllocator};
 use std::any::Any;
@@ -46,6 +46,7 @@ static JOURNAL: ModuleType = ModuleType {
     versions: 1..=1,
     load,
     unpack: None,
+    load_directory: Some(load_directory),
 };
 
 impl Journal {
@@ -103,6 +104,17 @@ impl Pageable for Journal {
             self.page_in_entry(index, from);
         }
     }
+
+    /// The list of pages says everything. Another type would add counts or bounds to `out.bytes()`.
+    fn save_directory(&self, out: &mut dyn DirectoryWriter) -> bool {
+        for entry in &self.entries {
+            match &entry.page {
+                Some(page) => out.page(page),
+                None => out.elements(entry.text.as_ref().expect("it is hot"), ENTRY_BYTES),
+            }
+        }
+        true
+    }
 }
 
 impl ValueType for Journal {
@@ -151,6 +163,20 @@ fn load(_version: u16, items: &mut ItemReader) -> Result<Box<dyn ModuleValue>, D
     while items.left() > 0 {
         let text = Some(items.text()?).filter(|text| !text.is_empty());
         journal.push(text.ok_or(Damaged("an entry is empty"))?);
+    }
+    Ok(Box::new(journal))
+}
+
+fn load_directory(
+    _version: u16,
+    from: &mut DirectoryReader<'_>,
+) -> Result<Box<dyn ModuleValue>, Damaged> {
+    let mut journal = Journal::default();
+    while let Some(page) = from.next_page() {
+        // The entry of a lost page is left out.
+        if page.is_some() {
+            journal.entries.push(Entry { text: None, page });
+        }
     }
     Ok(Box::new(journal))
 }

@@ -66,6 +66,28 @@ pub fn take_text<'a>(bytes: &mut &'a [u8]) -> &'a [u8] {
     text
 }
 
+/// Like [`take`], for bytes that are not trusted. `None` if the number is incomplete, or does not fit into a `T`.
+#[inline]
+pub fn try_take<T: TryFrom<u64>>(bytes: &mut &[u8]) -> Option<T> {
+    let mut number = 0;
+    for shift in (0..u64::BITS).step_by(7) {
+        let byte = *bytes.split_off_first()?;
+        let bits = u64::from(byte & 0x7f);
+        number |= Some(bits << shift).filter(|it| it >> shift == bits)?;
+        if byte < 0x80 {
+            return number.try_into().ok();
+        }
+    }
+    None
+}
+
+/// Like [`take_text`], for bytes that are not trusted. `None` if the string is incomplete.
+#[inline]
+pub fn try_take_text<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let len: usize = try_take(bytes)?;
+    bytes.split_off(..len)
+}
+
 #[cfg(test)]
 mod tests {
     #[test]
@@ -77,6 +99,10 @@ mod tests {
             let mut rest = &bytes[..];
             assert_eq!(super::take(&mut rest), number);
             assert!(rest.is_empty());
+            assert_eq!(super::try_take(&mut &bytes[..]), Some(number));
+            assert_eq!(super::try_take::<u64>(&mut &bytes[..bytes.len() - 1]), None);
         }
+        let too_large = [[0xff; 9].as_slice(), &[2]].concat();
+        assert_eq!(super::try_take::<u64>(&mut &too_large[..]), None);
     }
 }

@@ -70,7 +70,7 @@ pub use packed_table::{Inserted, PackedTable, Rehash, Shape};
 pub use pages::{ChunkKind, HeapPages, PageSource};
 pub use prefetch::prefetch;
 pub use radix_queue::{Locator, RadixQueue};
-pub use rank_tree::{LeafRef, RankTree};
+pub use rank_tree::{ColdTreeBuilder, LeafRef, RankTree};
 pub use record::{Body, NewBody, Stub};
 pub use slab::EntryId;
 pub use splice::Splice;

@@ -43,6 +43,7 @@ static STATS: ModuleType = ModuleType {
     versions: 1..=VERSION,
     load,
     unpack: None,
+    load_directory: None,
 };
 
 impl ValueType for Stats {

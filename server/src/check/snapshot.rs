@@ -6,13 +6,13 @@ use super::source::SourceFile;
 use dovetail_aof::names::BaseFormat;
 use dovetail_backends::sys::clock;
 use dovetail_base::crc64::Crc64;
-use dovetail_base::map;
 use dovetail_config::{Encodings, RdbVersionCheck};
 use dovetail_core::SnapshotCheck;
 use dovetail_dataset::rdb::{
     Batch, CACHE_FIELD_PREFIX, ChecksumStatus, Event, RdbError, ReadError, ReadOptions, Reader,
     Source as _, VerifyChecksum, value_types,
 };
+use dovetail_dataset::value::ElementHasher;
 use dovetail_dataset::value::module::ModuleTypes;
 use dovetail_dataset::value::restore::Limits;
 use dovetail_seam::value_type::TypeName;
@@ -144,7 +144,11 @@ fn secret_seed() -> u64 {
 pub(crate) fn read_options(batch: usize) -> ReadOptions {
     let seed = secret_seed();
     ReadOptions {
-        limits: Limits::with_modules(&Encodings::default(), &map::hasher(seed), known_types()),
+        limits: Limits::with_modules(
+            &Encodings::default(),
+            &ElementHasher::new(seed),
+            known_types(),
+        ),
         verify: VerifyChecksum::Yes,
         versions: RdbVersionCheck::Strict,
         batch,

@@ -326,7 +326,7 @@ impl Combination {
     fn combine<'k>(&self, keyspace: &'k Keyspace, db: DbIndex, args: &Args<'_>) -> Members<'k> {
         let inputs = self.inputs(keyspace, db, args);
         debug_assert_eq!(inputs.len(), self.keys.len(), "each key is an input");
-        let positions = Positions::with_hasher(keyspace.hasher().clone());
+        let positions = Positions::with_hasher(keyspace.hasher().state().clone());
         let mut result = Members::new();
         match self.op {
             Op::Union => result = unite(&inputs, self.aggregate, positions),

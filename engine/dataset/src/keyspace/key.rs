@@ -1,14 +1,14 @@
 //! Keys and their hashes.
 
+use crate::value::ElementHasher;
 use ahash::RandomState;
 use dovetail_base::hash_slot::slot_of;
-use dovetail_base::map::hasher;
 use dovetail_memory::{group_in, hash_with_group, position_in_group};
 
 /// Computes the hashes of keys. In a cluster, it puts the key's hash slot into bits that lookups do not use.
 #[derive(Clone, Debug)]
 pub struct KeyHasher {
-    state: RandomState,
+    state: ElementHasher,
     knows_slots: bool,
 }
 
@@ -17,7 +17,7 @@ impl KeyHasher {
     #[must_use]
     pub fn new(seed: u64, knows_slots: bool) -> Self {
         Self {
-            state: hasher(seed),
+            state: ElementHasher::new(seed),
             knows_slots,
         }
     }
@@ -34,9 +34,14 @@ impl KeyHasher {
         }
     }
 
-    /// The underlying hasher, which does not add the hash slot. Use it for maps, hash fields and set members.
+    /// The underlying hasher, which does not add the hash slot. Use it for maps.
     #[must_use]
     pub fn state(&self) -> &RandomState {
+        self.state.state()
+    }
+
+    /// The same hasher, for hash fields and set members.
+    pub(super) const fn for_elements(&self) -> &ElementHasher {
         &self.state
     }
 

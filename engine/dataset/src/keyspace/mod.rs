@@ -46,8 +46,7 @@ pub use load::{Duplicate, Expired, LoadCounts};
 pub use past::ReadTime;
 pub use watch::Watched;
 
-use crate::value::Value;
-use ahash::RandomState;
+use crate::value::{ElementHasher, Value};
 use dovetail_base::hash_slot::{SLOTS, slot_of};
 use dovetail_base::map::Set;
 use dovetail_base::{ConnId, DbIndex, Now};
@@ -254,8 +253,8 @@ impl Keyspace {
 
     /// The hasher for the members of collections. Use [`Self::key`] for keys.
     #[must_use]
-    pub fn hasher(&self) -> &RandomState {
-        self.hasher.state()
+    pub fn hasher(&self) -> &ElementHasher {
+        self.hasher.for_elements()
     }
 
     /// Sets whether lookups update the idle time and LFU counter of keys. CLIENT NO-TOUCH turns this off.

@@ -5,8 +5,7 @@
 use super::expiring::{self, KeptExpireTime, LiveView, is_expiring_tag};
 use super::sampling::{self, Random, SelectionSampler};
 use super::table::Table;
-use super::{Kind, PACK_BYTES_MAX, TAG_HASH, Value, item_of, pairs_in};
-use ahash::RandomState;
+use super::{ElementHasher, Kind, PACK_BYTES_MAX, TAG_HASH, Value, item_of, pairs_in};
 use dovetail_memory::listpack::{self, EMPTY, Encoded, Finder, Item, Listpack};
 use dovetail_memory::{Body, EntryMut, EntryRef, NewBody, VacantEntry};
 
@@ -18,7 +17,7 @@ pub struct Limits {
     /// The maximum number of bytes of a field, value or member.
     pub value_bytes: usize,
     /// The hasher of the hash table.
-    pub hasher: RandomState,
+    pub hasher: ElementHasher,
 }
 
 impl Limits {

@@ -6,8 +6,10 @@
 //! Small values are stored in the record of their key: integers, short strings, and compact collections. The tag of
 //! the record says which one it is. A large value is a boxed [`Value`], to which the record points.
 
+pub(crate) mod directory;
 pub mod expiring;
 pub mod hash;
+mod hasher;
 pub mod hyperloglog;
 pub mod list;
 pub mod module;
@@ -30,6 +32,7 @@ use dovetail_memory::listpack::{Listpack, foreign};
 use dovetail_memory::{Body, EntryRef, INNER_TAGS, NewBody, RankTree, heap_bytes};
 use dovetail_seam::value_type::{ModuleValue, PageReader, Pageable, TypeName, ValueType};
 use expiring::{is_expiring_tag, packed, tag_for};
+pub use hasher::ElementHasher;
 use list::List;
 pub use rebuild::commands_of;
 use stream::Stream;

@@ -9,10 +9,9 @@ use super::stream::Stream;
 use super::table::Table;
 use super::zset::Zset;
 use super::{
-    INT_TEXT_MAX, Item, Kind, PACK_BYTES_MAX, TAG_HASH, TAG_SET, TAG_STREAM, TAG_ZSET, Value,
-    canonical, hash, item_of, kind_of_tag, list, set, string, with_text, zset,
+    ElementHasher, INT_TEXT_MAX, Item, Kind, PACK_BYTES_MAX, TAG_HASH, TAG_SET, TAG_STREAM,
+    TAG_ZSET, Value, canonical, hash, item_of, kind_of_tag, list, set, string, with_text, zset,
 };
-use ahash::RandomState;
 use bytes::Bytes;
 use dovetail_base::double::{DoubleText, integral, parse_score};
 use dovetail_base::number::parse_i64;
@@ -48,13 +47,17 @@ pub struct Limits {
 impl Limits {
     /// The configured limits, without module types. This allocates, so commands use `Keyspace::limits` instead.
     #[must_use]
-    pub fn of(encodings: &Encodings, hasher: &RandomState) -> Self {
+    pub fn of(encodings: &Encodings, hasher: &ElementHasher) -> Self {
         Self::with_modules(encodings, hasher, ModuleTypes::default())
     }
 
     /// The configured limits, and the module types that can be read.
     #[must_use]
-    pub fn with_modules(encodings: &Encodings, hasher: &RandomState, modules: ModuleTypes) -> Self {
+    pub fn with_modules(
+        encodings: &Encodings,
+        hasher: &ElementHasher,
+        modules: ModuleTypes,
+    ) -> Self {
         let size = |limit: u64| usize::try_from(limit).unwrap_or(usize::MAX);
         Self {
             list: list::Limits {
@@ -218,7 +221,7 @@ impl DuplicateFinder {
         &mut self,
         tag: u8,
         pack: Listpack<'_>,
-        hasher: &RandomState,
+        hasher: &ElementHasher,
         out: &mut Vec<u8>,
     ) -> Result<BuiltValue, InvalidValue> {
         let step = if tag == TAG_SET { 1 } else { 2 };
@@ -227,7 +230,12 @@ impl DuplicateFinder {
     }
 
     /// Checks that no field or member occurs twice in `pack`. `step` is 2 if a value or score follows each, else 1.
-    fn has_no_duplicates(&mut self, pack: Listpack<'_>, step: usize, hasher: &RandomState) -> bool {
+    fn has_no_duplicates(
+        &mut self,
+        pack: Listpack<'_>,
+        step: usize,
+        hasher: &ElementHasher,
+    ) -> bool {
         let bytes = pack.as_bytes();
         let count = pack.len() / step;
         debug_assert_eq!(
@@ -346,7 +354,7 @@ pub(crate) fn hash_from_listpack(
 
 fn table_from_listpack(
     pack: Listpack<'_>,
-    hasher: &RandomState,
+    hasher: &ElementHasher,
 ) -> Result<Box<Table>, InvalidValue> {
     let table = Table::from_listpack(Kind::Hash, pack, hasher);
     once(2 * table.len() == pack.len())?;

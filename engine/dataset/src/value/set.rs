@@ -10,8 +10,10 @@ use super::expiring::{self, KeptExpireTime, LiveView, is_expiring_tag};
 use super::hash::{self, HashRef};
 use super::sampling::{self, Random, SelectionSampler};
 use super::table::Table;
-use super::{Kind, PACK_BYTES_MAX, TAG_SET, TAG_SET_INTSET, Value, canonical, item_of, with_text};
-use ahash::RandomState;
+use super::{
+    ElementHasher, Kind, PACK_BYTES_MAX, TAG_SET, TAG_SET_INTSET, Value, canonical, item_of,
+    with_text,
+};
 use dovetail_memory::intset::{self, Intset};
 use dovetail_memory::listpack::{self, EMPTY, Encoded, Item, Listpack};
 use dovetail_memory::{Body, EntryMut, EntryRef, NewBody, Splice, VacantEntry};
@@ -26,7 +28,7 @@ pub struct Limits {
     /// The maximum number of bytes of a member of a listpack.
     pub value_bytes: usize,
     /// The hasher of the hash table.
-    pub hasher: RandomState,
+    pub hasher: ElementHasher,
 }
 
 impl Limits {

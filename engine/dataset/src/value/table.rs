@@ -8,8 +8,7 @@ mod pages;
 pub(crate) use pages::{SortedRuns, elements_of_page};
 
 use super::sampling::{Random, SelectionSampler};
-use super::{Item, Kind, with_text};
-use ahash::RandomState;
+use super::{ElementHasher, Item, Kind, with_text};
 use dovetail_base::map::Set;
 use dovetail_memory::listpack::Listpack;
 use dovetail_memory::{Inserted, PackedTable, RankTree, Shape, heap_bytes};
@@ -30,7 +29,7 @@ const _: () = assert!(
 #[derive(Clone, Debug)]
 pub struct Table {
     fields: PackedTable,
-    hasher: RandomState,
+    hasher: ElementHasher,
     /// The elements with a TTL, ordered by expire time. `None` if there are none.
     expire_times: Option<Box<RankTree>>,
     /// `None` unless elements have been in the cold store.
@@ -39,7 +38,7 @@ pub struct Table {
 
 impl Table {
     /// An empty table for a hash or a set, as `kind` says.
-    pub(super) fn new(kind: Kind, hasher: &RandomState) -> Box<Self> {
+    pub(super) fn new(kind: Kind, hasher: &ElementHasher) -> Box<Self> {
         Box::new(Self {
             fields: PackedTable::new(match kind {
                 Kind::Hash => Shape::Pairs,
@@ -52,7 +51,11 @@ impl Table {
     }
 
     /// A table with the elements of `pack`, which is a small hash or set, as `kind` says.
-    pub(super) fn from_listpack(kind: Kind, pack: Listpack<'_>, hasher: &RandomState) -> Box<Self> {
+    pub(super) fn from_listpack(
+        kind: Kind,
+        pack: Listpack<'_>,
+        hasher: &ElementHasher,
+    ) -> Box<Self> {
         let mut table = Self::new(kind, hasher);
         let mut items = pack.iter();
         while let Some(element) = items.next() {
@@ -201,7 +204,7 @@ impl Table {
             }
             return;
         }
-        let mut seen: Set<&[u8]> = Set::with_hasher(self.hasher.clone());
+        let mut seen: Set<&[u8]> = Set::with_hasher(self.hasher.state().clone());
         while seen.len() < wanted
             && let Some((field, value)) = self.sample(random)
         {

@@ -4,7 +4,10 @@
 //! stay right, and a lookup knows which leaves it needs. A method that touches a member of a cold leaf panics.
 //! While any leaf is cold, no leaves are joined or balanced: a change touches only the leaves of its members.
 
-use super::tree::Spot;
+use super::index::Index;
+use super::inner::Separator;
+use super::leaf::compare;
+use super::tree::{LEAF_MAX, Spot, Tree};
 use super::{RankTree, tag};
 use crate::arena::NONE;
 use crate::packed_table::Rehash;
@@ -85,6 +88,34 @@ impl RankTree {
             .visit(0..leaf.len, &tree.longs, &mut visit);
     }
 
+    /// Calls `visit` with each leaf in order, and with its separator: a score and a string that sort after all earlier members,
+    /// and not after those of the leaf. That of the first leaf means nothing.
+    pub fn each_leaf(&self, visit: &mut dyn FnMut(LeafRef, (f64, &[u8]))) {
+        self.each_leaf_below(self.tree.root, (0.0, &[]), visit);
+    }
+
+    fn each_leaf_below(
+        &self,
+        node: u32,
+        first: (f64, &[u8]),
+        visit: &mut dyn FnMut(LeafRef, (f64, &[u8])),
+    ) {
+        let inner = self.tree.inners.get(node);
+        for (at, &child) in inner.children().iter().enumerate() {
+            let separator = if at == 0 { first } else { inner.separator(at) };
+            match inner.level {
+                0 => visit(self.leaf_ref(child), separator),
+                _ => self.each_leaf_below(child, separator, visit),
+            }
+        }
+    }
+
+    /// Calls `visit` with the low 32 bits of the hash of each member, and the id of its leaf.
+    #[inline]
+    pub fn each_slot(&self, visit: impl FnMut(u32, u32)) {
+        self.index.each(visit);
+    }
+
     /// Frees the members of a leaf.
     ///
     /// # Panics
@@ -116,5 +147,55 @@ impl RankTree {
         leaf.fill(members, tags, &mut tree.longs);
         tree.block_bytes += leaf.bytes();
         tree.cold_leaves -= 1;
+    }
+}
+
+/// Builds a [`RankTree`] whose leaves are all cold, from what [`RankTree::each_leaf`] and [`RankTree::each_slot`] have shown. It
+/// does not trust its input.
+#[derive(Debug)]
+pub struct ColdTreeBuilder {
+    tree: Tree,
+    /// The separator of the last leaf, unless that is the first one.
+    last: Option<Separator>,
+}
+
+impl Default for ColdTreeBuilder {
+    fn default() -> Self {
+        Self {
+            tree: Tree::new(),
+            last: None,
+        }
+    }
+}
+
+impl ColdTreeBuilder {
+    /// Adds a leaf with `len` members after all others. `None` if no leaf can have that length or that separator.
+    pub fn push(&mut self, len: u8, (score, member): (f64, &[u8])) -> Option<LeafRef> {
+        let last = self.last.as_ref();
+        let is_in_order =
+            last.is_none_or(|last| compare((last.0, &last.1), (score, member)).is_lt());
+        if !(1..=LEAF_MAX).contains(&len.into()) || score.is_nan() || !is_in_order {
+            return None;
+        }
+        self.last = (self.tree.len > 0).then(|| (score, member.into()));
+        Some(LeafRef {
+            id: self.tree.push_cold_leaf(len, (score, member.into())),
+            len: len.into(),
+            is_cold: true,
+        })
+    }
+
+    /// Adds the index. `None` unless each leaf has as many `slots` as members.
+    pub fn finish(self, slots: impl Iterator<Item = (u32, u32)> + Clone) -> Option<RankTree> {
+        let tree = self.tree;
+        // No leaf was removed, so their ids count from 0.
+        let mut missing: Vec<usize> = tree.leaves.iter().map(|(_, leaf)| leaf.len()).collect();
+        for (_, leaf) in slots.clone() {
+            let missing = missing.get_mut(leaf as usize)?;
+            *missing = missing.checked_sub(1)?;
+        }
+        missing.iter().all(|it| *it == 0).then_some(())?;
+        let index = Index::of(tree.len, slots.map(|(hash, leaf)| (hash.into(), leaf)));
+        Some(RankTree { tree, index })
     }
 }

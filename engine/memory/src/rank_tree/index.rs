@@ -4,6 +4,7 @@
 //! a member's hash and the id of its leaf. The member itself is stored only in the leaf.
 
 use crate::chunked_vec::heap_bytes;
+use crate::hash::low_u32;
 use crate::linear_hash::{GROW, LinearHash, Siblings};
 use crate::prefetch;
 
@@ -50,24 +51,24 @@ impl Index {
         }
     }
 
-    /// The index of the members with these `hashes`. `leaf_of` returns the leaf of the nth. Allocates each bucket once.
-    pub(super) fn of(hashes: &[u64], leaf_of: impl Fn(usize) -> u32) -> Self {
+    /// The index of `len` members, given as their hashes and leaves. Allocates each bucket once.
+    pub(super) fn of(len: usize, members: impl Iterator<Item = (u64, u32)> + Clone) -> Self {
         let mut table = LinearHash::<Slots>::new();
-        while table.buckets() < hashes.len().div_ceil(GROW).min(BUCKETS_MAX) {
+        while table.buckets() < len.div_ceil(GROW).min(BUCKETS_MAX) {
             table.grow(|_| {}, fill);
         }
         let mut missing = vec![0; table.buckets()];
-        for &hash in hashes {
+        for (hash, _) in members.clone() {
             missing[table.address(hash)] += 1;
         }
         for (address, &count) in missing.iter().enumerate() {
             table.at_mut(address).0 = std::iter::repeat_n(0, count).collect();
             (1..=count).for_each(|fill| table.added(fill));
         }
-        for (nth, &hash) in hashes.iter().enumerate() {
+        for (hash, leaf) in members {
             let address = table.address(hash);
             missing[address] -= 1;
-            table.at_mut(address).0[missing[address]] = slot(hash, leaf_of(nth));
+            table.at_mut(address).0[missing[address]] = slot(hash, leaf);
         }
         let slot_bytes = table.iter().map(Slots::bytes).sum();
         Self { table, slot_bytes }
@@ -189,6 +190,16 @@ impl Index {
             .iter()
             .for_each(|&slot| visit(slot >> 32, leaf(slot)));
         next
+    }
+
+    /// Calls `visit` with the 32 hash bits and the leaf of each slot.
+    #[inline]
+    pub(super) fn each(&self, mut visit: impl FnMut(u32, u32)) {
+        for slots in self.table.iter() {
+            for &slot in &slots.0 {
+                visit(low_u32(slot >> 32), leaf(slot));
+            }
+        }
     }
 
     /// Removes the last bucket with its slots.

@@ -95,6 +95,12 @@ impl Leaf {
         (self.block, self.used) = (Box::default(), 0);
     }
 
+    /// Makes this empty leaf a cold one with `len` members.
+    pub(super) fn set_cold_len(&mut self, len: u8) {
+        debug_assert_eq!(self.len, 0, "the leaf is empty");
+        self.len = len;
+    }
+
     /// Heap bytes of the block.
     pub(super) const fn bytes(&self) -> usize {
         self.block.len()

@@ -22,7 +22,7 @@ mod rebalance;
 mod tests;
 mod tree;
 
-pub use cold::LeafRef;
+pub use cold::{ColdTreeBuilder, LeafRef};
 
 use std::ops::Range;
 
@@ -83,7 +83,11 @@ impl RankTree {
         let leaves: Vec<u32> = parts
             .map(|(members, hashes)| tree.push_leaf(members, hashes.iter().copied().map(tag)))
             .collect();
-        let index = Index::of(&hashes, |nth| leaves[nth / LEAF_MAX]);
+        let slots = hashes.iter().enumerate();
+        let index = Index::of(
+            hashes.len(),
+            slots.map(|(nth, &hash)| (hash, leaves[nth / LEAF_MAX])),
+        );
         Self { tree, index }
     }
 

@@ -261,6 +261,20 @@ impl Tree {
         self.last
     }
 
+    /// Adds a cold leaf with `len` members after all others, and returns its id.
+    pub(super) fn push_cold_leaf(&mut self, len: u8, separator: Separator) -> u32 {
+        if self.len > 0 {
+            let old = self.last;
+            let sides = [old, self.leaves.add(Leaf::new(self.leaf(old).parent))];
+            self.replace_in_list(old, sides);
+            self.enter(old, sides, separator, Edge::Last);
+        }
+        self.leaves.get_mut(self.last).set_cold_len(len);
+        self.cold_leaves += 1;
+        self.count(self.last, len.into());
+        self.last
+    }
+
     /// Changes the score of a member that stays in the same leaf.
     pub(super) fn shift(&mut self, spot: Spot, member: &[u8], score: f64) {
         let before = self.leaf(spot.leaf).before(score, member, &self.longs);

@@ -19,6 +19,7 @@ pub(crate) static TYPE: ModuleType = ModuleType {
     versions: 1..=1,
     load,
     unpack: None,
+    load_directory: None,
 };
 
 /// The most characters in a suggestion.

@@ -19,6 +19,7 @@ pub(crate) static TYPE: ModuleType = ModuleType {
     versions: 0..=9,
     load,
     unpack: None,
+    load_directory: None,
 };
 
 /// The duplicate policies, by their numbers in a file.

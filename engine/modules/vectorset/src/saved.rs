@@ -34,6 +34,7 @@ pub(crate) static TYPE: ModuleType = ModuleType {
     versions: 0..=0,
     load: |_, items| Ok(Box::new(load(items)?)),
     unpack: None,
+    load_directory: None,
 };
 
 /// The flag for a set with a projection.

@@ -13,10 +13,12 @@
 //!
 //! Not here: the commands of a type. They are rows of a `Module` in `dovetail_command::module`.
 
+mod directory;
 mod id;
 mod items;
 mod pages;
 
+pub use directory::{DirectoryReader, DirectoryWriter};
 pub use id::{ModuleId, TypeName};
 pub use items::{Damaged, ItemReader, ItemWriter, ModuleItem, collect_items};
 pub use pages::{Page, PageInfo, PageReader, PageWriter, Pageable};
@@ -156,6 +158,7 @@ pub enum Rebuilt {
 ///     versions: 0..=0,
 ///     load: |_, items| Ok(Box::new(Counter(items.unsigned()?))),
 ///     unpack: None,
+///     load_directory: None,
 /// };
 ///
 /// #[derive(Clone, Debug)]
@@ -248,6 +251,8 @@ pub trait ModuleValue: ValueType + Any {
 pub type Load = fn(u16, &mut ItemReader) -> Result<Box<dyn ModuleValue>, Damaged>;
 /// Makes a value from the bytes that [`ModuleValue::packed`] has returned.
 pub type Unpack = fn(&[u8]) -> Box<dyn ModuleValue>;
+/// Makes a value from what [`Pageable::save_directory`] has written. The number is the version of [`ModuleValue::id`] at that time.
+pub type LoadDirectory = fn(u16, &mut DirectoryReader<'_>) -> Result<Box<dyn ModuleValue>, Damaged>;
 
 /// A type of module values. Declare it as a `static`: the engine tells types apart by their addresses.
 #[derive(Debug)]
@@ -260,4 +265,6 @@ pub struct ModuleType {
     pub load: Load,
     /// `None` for a type whose values are never packed.
     pub unpack: Option<Unpack>,
+    /// It must take all pages and bytes. `None` for a type whose values save no directory.
+    pub load_directory: Option<LoadDirectory>,
 }

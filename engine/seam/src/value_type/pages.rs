@@ -8,7 +8,10 @@
 //! 2. A value keeps the [`Page`] of elements that it has paged in, until they change. So reading writes nothing.
 //! 3. A value never treats a cold element as missing. It panics if a handler touches one.
 //! 4. [`Pageable::page_in`] asks for the pages in the order in which the value saves them.
+//! 5. A checkpoint keeps pages across restarts and upgrades. So their format is as durable as that of the saved items, and
+//!    must not depend on the process or the CPU.
 
+use super::DirectoryWriter;
 use crate::cold::Handle;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
@@ -56,6 +59,18 @@ impl Page {
     #[must_use]
     pub fn handle(&self) -> Handle {
         self.0.info.handle
+    }
+
+    /// For the engine: what it counts of this page.
+    #[must_use]
+    pub fn info(&self) -> PageInfo {
+        self.0.info
+    }
+
+    /// Whether the page has a clone, as after COPY.
+    #[must_use]
+    pub fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
     }
 
     /// The number of bytes that were written.
@@ -107,4 +122,10 @@ pub trait Pageable {
 
     /// Asks for all cold pages, until `from` is full, and takes in those that it gets.
     fn page_in(&mut self, from: &mut dyn PageReader);
+
+    /// Saves the value for a checkpoint without reading a page; [`ModuleType::load_directory`](super::ModuleType) loads it. All
+    /// clients wait meanwhile. Returns false if the type cannot do that: each checkpoint then reads and saves all its elements.
+    fn save_directory(&self, _out: &mut dyn DirectoryWriter) -> bool {
+        false
+    }
 }

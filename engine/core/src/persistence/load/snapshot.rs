@@ -193,6 +193,11 @@ fn load_cold_keys(
     if let Some(checkpoint) = &mut loading.checkpoint {
         let loaded = checkpoint.load(&mut server.keyspace, (field, value), expired);
         let (db, counts) = loaded.map_err(|error| error.to_string())?;
+        for loss in checkpoint.take_losses() {
+            server
+                .host
+                .log(log_event::LOAD_PART_SKIPPED, &loss.to_string());
+        }
         count_keys(server, loading, db, counts);
     }
     Ok(())

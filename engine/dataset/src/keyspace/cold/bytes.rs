@@ -1,16 +1,15 @@
 //! The serialized form of a value in the cold store.
 //!
 //! Format: `[form, 1 B] [tag of the record, 1 B] [length of the key, 4 B, little-endian] [key] [value]`. The key is
-//! there for snapshots, which read the store from front to end. A value that was in its record is copied as it is,
-//! and so is a long string. Other values are stored as the payload of DUMP. A stream is `[payload with its counters
-//! and groups] [the rest, packed] [length of the payload, 8 B]`. The store detects damage.
+//! there for snapshots, which read the store from front to end. The store detects damage. Checkpoints keep these bytes across
+//! upgrades, so a changed format needs a new form: see `docs/formats/cold-values.md`.
 
 use crate::keyspace::Entry;
 use crate::rdb::VerifyChecksum;
 use crate::rdb::dump::{FooterCheck, Restored, dump_exactly, restore};
-use crate::value::Value;
 use crate::value::restore::Limits;
 use crate::value::string::body_of_shared;
+use crate::value::{TAG_MODULE, Value};
 use bytes::Bytes;
 use dovetail_memory::{Body, NewBody};
 use dovetail_seam::cold::{ColdError, ColdResult, VALUE_BYTES_MAX};
@@ -22,6 +21,12 @@ const LONG_STRING: u8 = 2;
 const PAYLOAD: u8 = 3;
 const STREAM: u8 = 4;
 
+/// The check of a payload from [`dump_exactly`].
+pub(super) const NO_CHECKSUM: FooterCheck = FooterCheck {
+    checksum: VerifyChecksum::No,
+    ..FooterCheck::STRICT
+};
+
 /// Calls `put` with the pieces of the stored form of `entry`, and with its length. `None` if it is too long.
 pub(super) fn encode<R>(entry: Entry<'_>, put: impl FnOnce(&[&[u8]], usize) -> R) -> Option<R> {
     let (number, mut payload);
@@ -30,7 +35,8 @@ pub(super) fn encode<R>(entry: Entry<'_>, put: impl FnOnce(&[&[u8]], usize) -> R
             number = value.to_le_bytes();
             (INT, &number)
         }
-        Body::Bytes(bytes) => (IN_RECORD, bytes),
+        // A packed module value begins with the number of its type, which another server may give to another type.
+        Body::Bytes(bytes) if entry.tag() != TAG_MODULE => (IN_RECORD, bytes),
         Body::Object(Value::String(text)) => (LONG_STRING, text),
         Body::Object(Value::Stream(stream)) => {
             payload = dump_exactly(entry);
@@ -39,7 +45,7 @@ pub(super) fn encode<R>(entry: Entry<'_>, put: impl FnOnce(&[&[u8]], usize) -> R
             payload.extend(len.to_le_bytes());
             (STREAM, &payload)
         }
-        Body::Object(_) => {
+        Body::Bytes(_) | Body::Object(_) => {
             payload = dump_exactly(entry);
             (PAYLOAD, &payload)
         }
@@ -98,23 +104,20 @@ pub(super) fn decode<'b>(stored: &'b [u8], limits: &Limits) -> ColdResult<Decode
         INT => NewBody::Int(i64::from_le_bytes(*value.first_chunk().ok_or_else(cut)?)),
         IN_RECORD => NewBody::Bytes(value),
         LONG_STRING => body_of_shared(Bytes::copy_from_slice(value)),
-        _ => {
-            let check = FooterCheck {
-                checksum: VerifyChecksum::No,
-                ..FooterCheck::STRICT
-            };
+        PAYLOAD | STREAM => {
             let (payload, packed) = match form {
                 STREAM => split_stream(value).ok_or_else(cut)?,
                 _ => (value, &[][..]),
             };
-            let restored = restore(payload, limits.clone(), check);
+            let restored = restore(payload, limits.clone(), NO_CHECKSUM);
             let mut restored = restored.map_err(|why| damaged(&why))?;
             if let Some(stream) = restored.stream_mut() {
-                stream.unpack(packed);
+                stream.unpack(packed).ok_or_else(cut)?;
             }
             let body = DecodedBody::Restored(restored);
             return Ok(Decoded { key, body });
         }
+        _ => return Err(damaged(&"its form is unknown")),
     };
     let body = DecodedBody::Plain(tag, body);
     Ok(Decoded { key, body })

@@ -3,10 +3,12 @@
 //! Shape: what a snapshot lacks is in auxiliary fields ([`CheckpointField`]). [`CheckpointWriter`] writes them. A start first gives the
 //! index to the store ([`IndexReader`]), and then loads the keys ([`CheckpointLoad`]). `docs/formats/checkpoint.md` has the format.
 //! Invariant: a checkpoint names only handles that the store had when it began. So while one is written, a record is captured
-//! before it is spilled.
+//! before it, or any of its pages, is spilled.
 
+use super::claims::{Claims, Loss};
+use super::directory::pack_paged_key;
 use super::loading::{ColdKeyError, HandleSet, pack_cold_key};
-use super::{ColdSnapshot, Tier, Tiering};
+use super::{ColdSnapshot, Tier, Tiering, paged_value};
 use crate::keyspace::{Entry, Expired, Keyspace, LoadCounts};
 use crate::rdb::{Event, Reader, Sink, Source, Writer};
 use dovetail_base::DbIndex;
@@ -150,6 +152,14 @@ impl CheckpointWriter {
         db: DbIndex,
         entry: Entry<'_>,
     ) -> Result<bool, S::Error> {
+        if paged_value(entry).is_some() {
+            let mut field = db.0.to_le_bytes().to_vec();
+            let is_packed = pack_paged_key(entry, &mut field);
+            if is_packed {
+                writer.aux(CheckpointField::PagedKey.name(), &field)?;
+            }
+            return Ok(is_packed);
+        }
         if !entry.is_cold() && entry.copy().is_none() {
             return Ok(false);
         }
@@ -284,8 +294,7 @@ impl<S: Source<Error: fmt::Display>> io::Read for IndexReader<S> {
 #[derive(Debug)]
 pub struct CheckpointLoad {
     tier: Rc<Tier>,
-    /// The values in the store that no loaded key has named yet.
-    unclaimed: HandleSet,
+    claims: Claims,
     /// For each number of a module type in the file: its name, and its number in this program if it has that type.
     types: Vec<(String, Option<u8>)>,
 }
@@ -299,7 +308,7 @@ impl CheckpointLoad {
         tier.with_checkpoints(|store| store.handles(&mut |handle| unclaimed.insert(handle.0)))?;
         Some(Self {
             tier,
-            unclaimed,
+            claims: Claims::new(unclaimed),
             types: Vec::new(),
         })
     }
@@ -315,7 +324,8 @@ impl CheckpointLoad {
         expired: Expired,
     ) -> Result<(DbIndex, LoadCounts), ColdKeyError> {
         match field {
-            CheckpointField::Index | CheckpointField::Lost | CheckpointField::PagedKey => {}
+            CheckpointField::Index => {}
+            CheckpointField::Lost => self.claims.declare_lost(value)?,
             CheckpointField::Types => {
                 let ours = type_names(keyspace);
                 let number = |name: &str| (0..=u8::MAX).zip(&ours).find(|it| it.1 == name);
@@ -324,7 +334,7 @@ impl CheckpointLoad {
                 let types = names.map(|name| (name.to_owned(), number(name).map(|it| it.0)));
                 self.types = types.collect();
             }
-            CheckpointField::Keys => {
+            CheckpointField::Keys | CheckpointField::PagedKey => {
                 let (db, packed) = value.split_first_chunk().ok_or(ColdKeyError::Damaged)?;
                 let db = DbIndex(u32::from_le_bytes(*db));
                 if db.index() >= keyspace.count() {
@@ -333,16 +343,24 @@ impl CheckpointLoad {
                 let rules = (expired, keyspace.usage_of_cold());
                 let tier = Rc::clone(&self.tier);
                 let mut tiering = Tiering { keyspace, tier };
-                let counts =
-                    tiering.load_cold_keys(db, packed, &mut self.unclaimed, &self.types, rules)?;
+                let counts = if field == CheckpointField::Keys {
+                    tiering.load_cold_keys(db, packed, &mut self.claims, &self.types, rules)?
+                } else {
+                    tiering.load_paged_key(db, packed, &mut self.claims, rules)?
+                };
                 return Ok((db, counts));
             }
         }
         Ok((DbIndex(0), LoadCounts::default()))
     }
 
+    /// Takes the keys that [`Self::load`] has skipped, or loaded without some pages, because of [`CheckpointField::Lost`].
+    pub fn take_losses(&mut self) -> Vec<Loss> {
+        std::mem::take(&mut self.claims.losses)
+    }
+
     /// Removes the values that no key has named from the store.
     pub fn end(self) {
-        self.tier.release(&self.unclaimed);
+        self.tier.release(&self.claims.unclaimed);
     }
 }

@@ -4,6 +4,7 @@
 //! the list of all values of the store, and [`Tier::release`] removes the values that are left.
 //! Invariant: whatever the bytes are, no two records get the same handle, and none gets a handle that the store lacks.
 
+use super::claims::Claims;
 use super::spill::{may_spill, spill_wholly};
 use super::{Spilled, Tier, Tiering};
 use crate::keyspace::{Entry, Expired, LoadCounts};
@@ -12,12 +13,13 @@ use crate::value::expiring::is_expiring_tag;
 use crate::value::{TAG_MODULE, Value, module};
 use dovetail_base::DbIndex;
 use dovetail_memory::{Lookup, NewBody, Store, Stub};
+use dovetail_seam::cold::Handle;
 use std::fmt;
 
 /// The bits of the first byte of a packed key that hold the tag of its record.
 const TAG_BITS: u8 = 0x0f;
 /// Set in the first byte of a packed key that has a TTL.
-const HAS_TTL: u8 = 0x80;
+pub(super) const HAS_TTL: u8 = 0x80;
 /// The buckets of this many cold keys are prefetched together.
 const KEYS_PER_GROUP: usize = 32;
 
@@ -34,6 +36,10 @@ pub enum ColdKeyError {
     NoDatabase(DbIndex),
     /// This program lacks the module type with this name.
     NoType(String),
+    /// The store does not take the elements of a paged value that had no page.
+    NoRoom,
+    /// A paged value must be read, because this program computes other hashes. One of its pages is damaged.
+    Unreadable,
 }
 
 impl fmt::Display for ColdKeyError {
@@ -42,6 +48,12 @@ impl fmt::Display for ColdKeyError {
             Self::Damaged => out.write_str("a cold key is damaged"),
             Self::Duplicate => out.write_str("a key occurs twice in the same database"),
             Self::NoValue => out.write_str("the store has no value for a cold key"),
+            Self::NoRoom => {
+                out.write_str("the store takes no more pages; free some space on its disk")
+            }
+            Self::Unreadable => {
+                out.write_str("a page of a value cannot be read; run dovetail-check")
+            }
             Self::NoDatabase(DbIndex(db)) => write!(
                 out,
                 "there are keys in database {db}, but there are not so many databases (see the directive databases)"
@@ -159,16 +171,16 @@ impl Tiering<'_> {
         spill_wholly(&self.tier, db, locator)
     }
 
-    /// Stores the cold keys in `packed` in the database `db`, with `usage`, and takes their handles out of
-    /// `unclaimed`. `types` has the name and the present number of each module type, by its number in `packed`.
+    /// Stores the cold keys in `packed` in the database `db`, with `usage`, and claims their handles. A key whose value
+    /// is lost is skipped. `types` has the name and the present number of each module type, by its number in `packed`.
     ///
     /// # Errors
-    /// When a key is damaged or exists already, or its handle is not in `unclaimed`. The keys before it stay loaded.
+    /// When a key is damaged or exists already, or its handle cannot be claimed. The keys before it stay loaded.
     pub(super) fn load_cold_keys(
         &mut self,
         db: DbIndex,
         mut packed: &[u8],
-        unclaimed: &mut HandleSet,
+        claims: &mut Claims,
         types: &[(String, Option<u8>)],
         (expired, usage): (Expired, Option<Usage>),
     ) -> Result<LoadCounts, ColdKeyError> {
@@ -186,6 +198,10 @@ impl Tiering<'_> {
                 if counts.skips(key.name, key.expire_time, keyspace.now.unix_ms(), expired) {
                     continue;
                 }
+                if claims.is_lost(Handle(key.stub.handle)) {
+                    claims.note_loss(db, key.name, None);
+                    continue;
+                }
                 if key.tag == TAG_MODULE {
                     let (name, number) = &types[usize::from(key.stub.note)];
                     key.stub.note = number.ok_or_else(|| ColdKeyError::NoType(name.clone()))?;
@@ -198,7 +214,7 @@ impl Tiering<'_> {
                 let Lookup::Vacant(vacant) = db.store_mut().entry(hash, key.name) else {
                     return Err(ColdKeyError::Duplicate);
                 };
-                if !unclaimed.take(key.stub.handle) {
+                if !claims.unclaimed.take(key.stub.handle) {
                     return Err(ColdKeyError::NoValue);
                 }
                 let vacant = vacant.with_access(access_bits);

@@ -4,7 +4,8 @@
 //! fetched value keeps its *copy* in the store until it changes, so spilling it again writes nothing.
 //! Shape: [`Tier`] owns the store. `spill` and `fetch` change the records, `snapshot` shows the cold values to a
 //! snapshot, `retained` counts those that only a snapshot needs, and `bytes` is the form of a value in the store. A large collection moves in
-//! `pages` instead, and a snapshot writes a `frozen` copy of it. A `checkpoint` saves handles instead of values.
+//! `pages` instead, and a snapshot writes a `frozen` copy of it. A `checkpoint` saves handles instead of values, and the
+//! `directory` of a paged one. `claims` gives the handles back to their keys.
 //! Invariants: 1. spilling and fetching are not changes: no client, AOF or replica learns of them. 2. a value stays
 //! in the store while a record has its handle, while it is being read, and while a snapshot runs. 3. nothing reads
 //! the body of a cold record: callers fetch it first, or use [`Tier::with_value`].
@@ -12,6 +13,8 @@
 
 mod bytes;
 mod checkpoint;
+mod claims;
+mod directory;
 mod fetch;
 mod frozen;
 mod loading;
@@ -21,6 +24,8 @@ mod snapshot;
 mod spill;
 
 pub use checkpoint::{CheckpointField, CheckpointLoad, CheckpointWriter, IndexReader};
+pub use claims::Loss;
+pub use directory::pages_of_paged_key;
 pub use fetch::Share;
 pub use frozen::FrozenValue;
 pub use loading::{ColdKeyError, HandleSet};

@@ -125,6 +125,17 @@ impl Paging {
         }
     }
 
+    /// Makes a value of the store a page.
+    pub(super) fn add(&mut self, info: PageInfo) -> Page {
+        // The read of a former page with this handle may have ended after that page was dropped.
+        self.take_cached(info.handle);
+        self.handles.insert(info.handle.0);
+        self.count += 1;
+        self.bytes += u64::from(info.bytes);
+        self.kept_bytes += u64::from(info.kept_bytes);
+        Page::new(info, self.released.0.clone())
+    }
+
     /// Appends the handles of up to `most` pages that values have dropped to `dropped`. Returns whether more may be left.
     pub(super) fn take_released(&mut self, dropped: &mut Vec<u32>, most: usize) -> bool {
         for _ in 0..most.min(self.count) {
@@ -211,20 +222,11 @@ impl PageWriter for PageSpill<'_> {
             .make_room()
             .and_then(|()| self.tier.put(&[bytes], bytes.len()));
         let handle = put.map_err(|refusal| self.refusal = Some(refusal)).ok()?;
-        let paging = &mut *self.tier.paging.borrow_mut();
-        // The read of a former page with this handle may have ended after that page was dropped.
-        paging.take_cached(handle);
-        paging.handles.insert(handle.0);
-        paging.count += 1;
-        paging.bytes += u64::from(len);
-        let kept_bytes = u32::try_from(kept_bytes).unwrap_or(u32::MAX);
-        paging.kept_bytes += u64::from(kept_bytes);
-        let info = PageInfo {
+        Some(self.tier.paging.borrow_mut().add(PageInfo {
             handle,
             bytes: len,
-            kept_bytes,
-        };
-        Some(Page::new(info, paging.released.0.clone()))
+            kept_bytes: u32::try_from(kept_bytes).unwrap_or(u32::MAX),
+        }))
     }
 }
 

@@ -393,7 +393,7 @@ fn elements_are_counted_in_every_encoding() {
         zset_max_listpack_entries: 0,
         ..dovetail_config::Encodings::default()
     };
-    large.limits = Limits::of(&encodings, &dovetail_base::map::hasher(1));
+    large.limits = Limits::of(&encodings, &crate::value::ElementHasher::new(1));
     for options in [small, large] {
         let mut reader = Reader::new(file.as_slice(), options);
         let Ok(Event::Keys(batch)) = reader.next() else {

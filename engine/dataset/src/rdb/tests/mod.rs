@@ -21,10 +21,10 @@ use crate::value::stream::{self, Delivery, Group, Stream, StreamId};
 use crate::value::string::StringRef;
 use crate::value::zset::ZsetRef;
 use crate::value::{
-    Kind, TAG_STREAM, Value, encoding_of, hash, kind_of, list, set, string, with_text, zset,
+    ElementHasher, Kind, TAG_STREAM, Value, encoding_of, hash, kind_of, list, set, string,
+    with_text, zset,
 };
 use dovetail_base::crc64::checksum;
-use dovetail_base::map::hasher;
 use dovetail_config::{Encodings, RdbVersionCheck};
 use dovetail_memory::{Body, EntryRef, HeapPages, Lookup, NewBody, Store};
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,7 +53,7 @@ pub(super) type Known = (Content, &'static str, Option<u64>);
 pub(super) type Dataset = BTreeMap<Vec<u8>, Known>;
 
 pub(super) fn limits() -> Limits {
-    Limits::of(&Encodings::default(), &hasher(1))
+    Limits::of(&Encodings::default(), &ElementHasher::new(1))
 }
 
 pub(super) fn options() -> ReadOptions {

@@ -3,8 +3,7 @@
 use super::{Expired, KeptExpireTime, each, earliest, edit, expire_time_of, hidden_len, is_hollow};
 use crate::value::hash::{self, HashRef, Limits};
 use crate::value::set::{self, SetRef};
-use crate::value::{Value, check, encoding_of, with_text};
-use dovetail_base::map::hasher;
+use crate::value::{ElementHasher, Value, check, encoding_of, with_text};
 use dovetail_memory::{DueInside, HeapPages, Lookup, Store};
 use proptest::prelude::*;
 use std::cell::Cell;
@@ -56,7 +55,7 @@ impl Rig {
         let limits = Limits {
             entries,
             value_bytes: 30,
-            hasher: hasher(5),
+            hasher: ElementHasher::new(5),
         };
         let model = BTreeMap::new();
         Self {
@@ -279,7 +278,7 @@ fn an_intset_can_have_expire_times() {
         ints: 10,
         entries: 5,
         value_bytes: 10,
-        hasher: hasher(1),
+        hasher: ElementHasher::new(1),
     };
     let Lookup::Vacant(vacant) = store.entry(1, b"k") else {
         panic!("the store is empty");

@@ -1,8 +1,7 @@
 //! Compares hashes in both encodings with a plain map.
 
 use super::{HashRef, Limits, create, remove, set};
-use crate::value::{Value, encoding_of, with_text};
-use dovetail_base::map::hasher;
+use crate::value::{ElementHasher, Value, encoding_of, with_text};
 use dovetail_memory::{HeapPages, Lookup, Store};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -34,7 +33,7 @@ proptest! {
         steps in proptest::collection::vec(step(), 1..80),
         entries in 1usize..40,
     ) {
-        let limits = Limits { entries, value_bytes: 30, hasher: hasher(7) };
+        let limits = Limits { entries, value_bytes: 30, hasher: ElementHasher::new(7) };
         let mut store: Store<Value> = Store::new(Rc::new(HeapPages));
         let mut model = BTreeMap::new();
         for step in steps {

@@ -4,10 +4,10 @@
 use super::Limits;
 use crate::value::item_of;
 use bytes::Bytes;
-use dovetail_base::lzf;
+use dovetail_base::{lzf, varint};
 use dovetail_memory::listpack::{self, EMPTY, Encoded, FILE_EXTRA_BYTES, Item, Listpack};
 use dovetail_memory::{Splice, heap_bytes};
-use dovetail_seam::value_type::{Page, PageReader, PageWriter};
+use dovetail_seam::value_type::{DirectoryWriter, Page, PageReader, PageWriter};
 use std::borrow::Cow;
 
 const IS_COLD: &str = "this node is cold: the row of the command must name its page";
@@ -142,6 +142,30 @@ impl Node {
             is_plain: self.is_plain(),
         };
         true
+    }
+
+    /// Adds this node to the directory of its list. A single large element has the count 0 there.
+    pub(super) fn save(&self, out: &mut dyn DirectoryWriter) {
+        match &self.data {
+            Data::Paged { page, .. } => out.page(page),
+            Data::Plain(element) => out.elements(element, KEPT_BYTES),
+            Data::Packed(buffer) => out.elements(buffer.bytes(), KEPT_BYTES),
+            Data::Compressed { bytes, len } => out.elements(&decompress(bytes, *len), KEPT_BYTES),
+        }
+        let count = if self.is_plain() { 0 } else { self.count };
+        varint::push(out.bytes(), count as u64);
+    }
+
+    /// The cold node for which [`Self::save`] has written `count`.
+    pub(super) fn cold(page: Page, count: usize) -> Self {
+        Self {
+            data: Data::Paged {
+                page,
+                bytes: None,
+                is_plain: count == 0,
+            },
+            count: count.max(1),
+        }
     }
 
     /// Returns whether this cold node has got its elements back.

@@ -11,7 +11,8 @@ use super::restore::BuiltValue;
 use super::{TAG_MODULE, Value};
 use dovetail_memory::{Body, EntryMut, EntryRef, NewBody};
 use dovetail_seam::value_type::{
-    Damaged, ItemReader, ModuleId, ModuleItem, ModuleType, ModuleValue, PACKED_BYTES_MAX, TypeName,
+    Damaged, ItemReader, LoadDirectory, ModuleId, ModuleItem, ModuleType, ModuleValue,
+    PACKED_BYTES_MAX, TypeName,
 };
 use std::any::Any;
 use std::fmt;
@@ -149,6 +150,11 @@ impl ModuleTypes {
         Ok(BuiltValue::in_buffer(TAG_MODULE, bytes, out))
     }
 
+    /// The function that loads the directories of values with `id`, if this server has one.
+    pub(crate) fn directory_loader(&self, id: ModuleId) -> Option<LoadDirectory> {
+        directory_loader_in(&self.0, id)
+    }
+
     /// Calls `put` with the body of a record for `value`.
     pub(crate) fn with_body<R>(
         &self,
@@ -171,6 +177,18 @@ impl ModuleTypes {
         let number = number.and_then(|number| u8::try_from(number).ok());
         number.expect("the type of a packed value is in the list of its module")
     }
+}
+
+fn directory_loader_in(types: &TypeList, id: ModuleId) -> Option<LoadDirectory> {
+    let mut types = types.iter();
+    let found = types.find(|it| it.name == id.name() && it.versions.contains(&id.version()));
+    found?.load_directory
+}
+
+/// Whether the server that has `entry` can load the directories of values with `id`.
+pub(crate) fn can_load_directory(entry: EntryRef<'_, Value>, id: ModuleId) -> bool {
+    let types = entry.context().downcast_ref();
+    types.is_some_and(|types| directory_loader_in(types, id).is_some())
 }
 
 /// The type and the bytes of the value of `entry`, if it is a packed module value.

@@ -1,8 +1,7 @@
 //! Compares sets in all encodings with a plain set.
 
 use super::{Form, Limits, SetBuilder, SetRef, add, add_to_pack, create, remove};
-use crate::value::{Item, Value, encoding_of, with_text};
-use dovetail_base::map::hasher;
+use crate::value::{ElementHasher, Item, Value, encoding_of, with_text};
 use dovetail_memory::{HeapPages, Lookup, Store};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
@@ -22,7 +21,7 @@ fn limits() -> Limits {
         ints: 24,
         entries: 12,
         value_bytes: 30,
-        hasher: hasher(7),
+        hasher: ElementHasher::new(7),
     }
 }
 
@@ -89,7 +88,7 @@ fn member_that_no_listpack_can_encode_is_refused() {
         ints: 0,
         entries: usize::MAX,
         value_bytes: usize::MAX,
-        hasher: hasher(1),
+        hasher: ElementHasher::new(1),
     };
     let Form::Small(mut pack) = Form::new(2, &limits) else {
         panic!("a small set is a listpack");

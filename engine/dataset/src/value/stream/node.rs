@@ -377,22 +377,34 @@ impl Node {
 
     /// Appends this node to `out`, exactly as it is.
     pub(super) fn pack(&self, out: &mut Vec<u8>) {
+        self.pack_cold(out);
+        push_text(out, &self.data);
+    }
+
+    /// Appends what this node keeps while it is cold.
+    pub(super) fn pack_cold(&self, out: &mut Vec<u8>) {
         number::push_id(out, self.first);
         for count in [self.listpack_bytes, self.live.into(), self.deleted.into()] {
             push(out, count.into());
         }
-        push_text(out, &self.data);
     }
 
     /// Decodes what [`Self::pack`] has written at the beginning of `packed`, and advances past it.
-    pub(super) fn unpack(packed: &mut &[u8]) -> Self {
-        Self {
-            first: number::take_id(packed),
-            listpack_bytes: take(packed).try_into().unwrap_or(u32::MAX),
-            live: take(packed).try_into().unwrap_or(u16::MAX),
-            deleted: take(packed).try_into().unwrap_or(u16::MAX),
-            data: take_text(packed).into(),
-        }
+    pub(super) fn unpack(packed: &mut &[u8]) -> Option<Self> {
+        let mut node = Self::unpack_cold(packed)?;
+        node.data = number::try_take_text(packed)?.into();
+        (!node.is_cold()).then_some(node)
+    }
+
+    /// The same for [`Self::pack_cold`].
+    pub(super) fn unpack_cold(packed: &mut &[u8]) -> Option<Self> {
+        Some(Self {
+            first: number::take_id(packed)?,
+            listpack_bytes: number::try_take(packed)?,
+            live: number::try_take(packed)?,
+            deleted: number::try_take(packed)?,
+            data: Box::default(),
+        })
     }
 
     /// Asserts that the entries are in order, from the first one to `last`, and that the counts are right.

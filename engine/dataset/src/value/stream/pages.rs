@@ -3,14 +3,21 @@
 //! A cold node keeps its first id and its counts, so that whole nodes are trimmed without a read.
 
 use super::node::Node;
+use super::number::{push_id, take_id};
 use super::{Stream, StreamId, Threshold};
-use dovetail_seam::value_type::{Page, PageReader, PageWriter, Pageable, ValueType as _};
+use crate::value::directory::{IMPOSSIBLE, ensure};
+use dovetail_seam::value_type::{
+    Damaged, DirectoryReader, DirectoryWriter, Page, PageReader, PageWriter, Pageable,
+    ValueType as _,
+};
 use std::collections::BTreeMap;
 
 /// A stream with more nodes is worth paging whatever their size is.
 const NODES_MANY: usize = 64;
 /// The bytes of a page in the directory, in a B-tree that is two thirds full.
 const DIRECTORY_BYTES: usize = size_of::<(StreamId, Page)>() * 3 / 2 + Page::MEMORY_BYTES;
+/// The memory that stays for a cold node.
+const KEPT_BYTES: usize = 2 * DIRECTORY_BYTES;
 
 /// The directory of a stream.
 #[derive(Clone, Debug, Default)]
@@ -48,7 +55,7 @@ impl Pages {
             return false;
         }
         if !has_page {
-            let Some(page) = out.write(node.data(), 2 * DIRECTORY_BYTES) else {
+            let Some(page) = out.write(node.data(), KEPT_BYTES) else {
                 return true;
             };
             self.by_node.insert(key, page);
@@ -158,6 +165,32 @@ impl Stream {
         }
     }
 
+    /// Loads what `save_directory` has written into a stream that has its counters and groups, but no entries.
+    pub(crate) fn load_directory(&mut self, from: &mut DirectoryReader<'_>) -> Result<(), Damaged> {
+        ensure(self.nodes() == 0)?;
+        self.unpack_head(&mut from.bytes).ok_or(IMPOSSIBLE)?;
+        let mut pages = Box::<Pages>::default();
+        let mut before = StreamId::MIN;
+        while let Some(page) = from.next_page() {
+            let key = take_id(&mut from.bytes).ok_or(IMPOSSIBLE)?;
+            let node = Node::unpack_cold(&mut from.bytes).ok_or(IMPOSSIBLE)?;
+            ensure(before < node.first && node.first <= key && !node.is_empty())?;
+            before = key;
+            let Some(page) = page else {
+                // As if XDEL had removed the entries. Otherwise groups would report a wrong lag.
+                self.extra().max_deleted_id = self.max_deleted_id().max(key);
+                continue;
+            };
+            self.len += node.len();
+            self.full.insert(key, node);
+            pages.by_node.insert(key, page);
+            pages.cold_nodes += 1;
+        }
+        self.extra().pages = Some(pages);
+        ensure(self.tail.is_empty() || before < self.tail.first)?;
+        ensure(before.max(self.last_added()) <= self.last_id && self.len <= self.entries_added())
+    }
+
     /// Asserts that each cold node has a page, and that each page has a node.
     pub(super) fn check_pages(&self) {
         let cold = || self.full.iter().filter(|(_, node)| node.is_cold());
@@ -206,5 +239,21 @@ impl Pageable for Stream {
 
     fn page_in(&mut self, from: &mut dyn PageReader) {
         self.page_in_range((StreamId::MIN, StreamId::MAX), usize::MAX, from);
+    }
+
+    /// The caller saves the counters and the groups.
+    fn save_directory(&self, out: &mut dyn DirectoryWriter) -> bool {
+        self.pack_head(out.bytes());
+        let pages = self.pages().into_iter().flat_map(|pages| &pages.by_node);
+        let mut pages = pages.peekable();
+        for (key, node) in &self.full {
+            match pages.next_if(|(of, _)| *of == key) {
+                Some((_, page)) => out.page(page),
+                None => out.elements(node.data(), KEPT_BYTES),
+            }
+            push_id(out.bytes(), *key);
+            node.pack_cold(out.bytes());
+        }
+        true
     }
 }

@@ -6,7 +6,7 @@
 //! in the future, the age counts from when the stream first notices this.
 //! Cost: logarithmic. Producers and ids are sorted by age, so expired ones come first.
 
-use super::number::{push, push_id, push_text, take, take_id, take_text};
+use super::number::{push, push_id, push_text, take_id, try_take, try_take_text};
 use super::{Stream, StreamId};
 use dovetail_memory::heap_bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -256,22 +256,20 @@ impl Producers {
     }
 
     /// Decodes what [`Self::pack`] has written at the beginning of `packed`, and advances past it.
-    pub(super) fn unpack(packed: &mut &[u8]) -> Self {
-        let [secs, ids] = [(); 2].map(|()| take(packed).try_into().unwrap_or(u32::MAX));
+    pub(super) fn unpack(packed: &mut &[u8]) -> Option<Self> {
+        let (secs, ids) = (try_take(packed)?, try_take(packed)?);
         let mut all = Self::new(Retention { secs, ids });
-        all.added = take(packed);
-        all.duplicates = take(packed);
-        for _ in 0..take(packed) {
-            all.edit(take_text(packed), |producer| {
-                for _ in 0..take(packed) {
-                    let id = take_text(packed);
-                    let ms = take(packed);
-                    let entry = take_id(packed);
-                    producer.remember(id.into(), Added { ms, entry });
-                }
-            });
+        all.added = try_take(packed)?;
+        all.duplicates = try_take(packed)?;
+        for _ in 0..try_take::<u64>(packed)? {
+            let name = try_take_text(packed)?;
+            for _ in 0..try_take::<u64>(packed)? {
+                let id = try_take_text(packed)?;
+                let (ms, entry) = (try_take(packed)?, take_id(packed)?);
+                all.edit(name, |it| it.remember(id.into(), Added { ms, entry }));
+            }
         }
-        all
+        Some(all)
     }
 
     pub(super) fn memory(&self) -> usize {
@@ -391,7 +389,7 @@ mod tests {
         producers.remember(b"q", b"a", id(90_001), 5500);
         producers.duplicates = 7;
         producers.pack(&mut packed);
-        assert_eq!(Producers::unpack(&mut &packed[..]), producers);
+        assert_eq!(Producers::unpack(&mut &packed[..]), Some(producers));
     }
 
     #[test]

@@ -6,11 +6,13 @@
 //! Invariants: 1. the ranges do not overlap. 2. The table has no element of a cold range, and exactly the elements of the page of
 //! any other range. 3. Positions outside of all ranges are in memory.
 
+mod directory;
+
 use super::Table;
 use crate::value::restore::{InvalidValue, once};
 use dovetail_base::varint::{push_text, take_text};
 use dovetail_memory::Inserted;
-use dovetail_seam::value_type::{Page, PageReader, PageWriter, Pageable};
+use dovetail_seam::value_type::{DirectoryWriter, Page, PageReader, PageWriter, Pageable};
 use std::collections::BTreeMap;
 
 /// A table that has fewer elements for its bytes is a document rather than a collection: it is mostly read as a whole.
@@ -85,6 +87,11 @@ impl Pages {
             self.ranges.remove(&first);
         }
     }
+}
+
+/// The memory that stays for a cold page with so many elements.
+const fn kept_bytes(elements: usize) -> usize {
+    DIRECTORY_BYTES + elements * BUCKET_SHARE_BYTES
 }
 
 /// The fields and values in the bytes of a page.
@@ -194,6 +201,8 @@ impl Table {
     }
 
     fn page_in_positions(&mut self, first: u64, last: u64, from: &mut dyn PageReader) {
+        // A table from a directory with very large pages gets its remaining buckets now.
+        while self.pages.is_some() && self.fit_buckets() {}
         let Some(mut pages) = self.pages.take() else {
             return;
         };
@@ -272,8 +281,7 @@ impl Table {
         let (bytes, last) = self.encode(first, limit, out.page_bytes());
         if !bytes.is_empty() {
             out.wants_page().then_some(())?;
-            let kept_bytes =
-                DIRECTORY_BYTES + elements_of_page(&bytes).count() * BUCKET_SHARE_BYTES;
+            let kept_bytes = kept_bytes(elements_of_page(&bytes).count());
             if let Some(page) = out.write(&bytes, kept_bytes) {
                 let elements = self.free_elements_of(&bytes);
                 pages.cold_elements += elements;
@@ -363,6 +371,11 @@ impl Pageable for Table {
 
     fn page_in(&mut self, from: &mut dyn PageReader) {
         self.page_in_positions(0, u64::MAX, from);
+    }
+
+    fn save_directory(&self, out: &mut dyn DirectoryWriter) -> bool {
+        let pages = self.pages.as_deref().filter(|_| !self.has_ttls());
+        pages.map(|pages| self.save_ranges(pages, out)).is_some()
     }
 }
 

@@ -2,7 +2,7 @@
 //! index.
 
 use super::pages::Pages;
-use ahash::RandomState;
+use crate::value::ElementHasher;
 use dovetail_memory::{RankTree, heap_bytes};
 use dovetail_seam::value_type::{Pageable, ValueType};
 use std::ops::Range;
@@ -15,7 +15,7 @@ const LOOKUPS: usize = 16;
 pub struct Zset {
     /// The members in order. Methods of the tree that need the hasher are wrapped below.
     pub(crate) ranked: RankTree,
-    pub(super) hasher: RandomState,
+    pub(super) hasher: ElementHasher,
     /// `None` unless leaves have been in the cold store.
     pub(super) pages: Option<Box<Pages>>,
 }
@@ -23,7 +23,7 @@ pub struct Zset {
 impl Zset {
     /// An empty sorted set.
     #[must_use]
-    pub fn new(hasher: RandomState) -> Self {
+    pub fn new(hasher: ElementHasher) -> Self {
         Self {
             ranked: RankTree::new(),
             hasher,
@@ -33,7 +33,7 @@ impl Zset {
 
     /// A sorted set of distinct `members` with their scores, which must be in order.
     #[must_use]
-    pub fn from_sorted(members: &[(impl AsRef<[u8]>, f64)], hasher: RandomState) -> Self {
+    pub fn from_sorted(members: &[(impl AsRef<[u8]>, f64)], hasher: ElementHasher) -> Self {
         let ranked = RankTree::from_sorted(members, &|member| hasher.hash_one(member));
         Self {
             ranked,

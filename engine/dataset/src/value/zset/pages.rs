@@ -3,10 +3,12 @@
 //! Format of a page: for each member in order, its length as a varint, its bytes, and its score as a little-endian double.
 //! Invariant: each cold leaf has a page, and each page has exactly the members of its leaf.
 
+mod directory;
+
 use super::Zset;
 use dovetail_base::varint::{push_text, take_text};
 use dovetail_memory::LeafRef;
-use dovetail_seam::value_type::{Page, PageReader, PageWriter, Pageable};
+use dovetail_seam::value_type::{DirectoryWriter, Page, PageReader, PageWriter, Pageable};
 use std::ops::Range;
 
 /// The memory that stays for each cold member, in the index, and for each cold leaf, in the tree and the directory.
@@ -62,6 +64,11 @@ impl Pages {
         let page = self.by_leaf.get_mut(leaf.id as usize);
         self.count -= usize::from(page.and_then(Option::take).is_some());
     }
+}
+
+/// The memory that stays while `leaf` is cold.
+const fn kept_bytes(leaf: LeafRef) -> usize {
+    LEAF_BYTES + leaf.len * INDEX_BYTES
 }
 
 /// The members and scores in the bytes of a page.
@@ -243,8 +250,7 @@ impl Zset {
             return false;
         }
         if !has_page {
-            let kept_bytes = LEAF_BYTES + leaf.len * INDEX_BYTES;
-            let Some(page) = out.write(&self.encode(leaf), kept_bytes) else {
+            let Some(page) = out.write(&self.encode(leaf), kept_bytes(leaf)) else {
                 return true;
             };
             pages.insert(leaf, page);
@@ -299,5 +305,10 @@ impl Pageable for Zset {
 
     fn page_in(&mut self, from: &mut dyn PageReader) {
         self.page_in_ranks(0..self.len(), from);
+    }
+
+    fn save_directory(&self, out: &mut dyn DirectoryWriter) -> bool {
+        let pages = self.pages.as_deref();
+        pages.map(|pages| self.save_leaves(pages, out)).is_some()
     }
 }

@@ -4,8 +4,7 @@ use super::{
     Direction, Limits, NewMembers, Zset, ZsetRef, create, expect_members, insert, remove,
     remove_range, store,
 };
-use crate::value::{Item, Value, encoding_of, with_text};
-use dovetail_base::map::hasher;
+use crate::value::{ElementHasher, Item, Value, encoding_of, with_text};
 use dovetail_memory::{HeapPages, Lookup, NewBody, Store};
 use dovetail_seam::value_type::ValueType;
 use proptest::prelude::*;
@@ -18,7 +17,7 @@ fn limits(entries: usize, value: usize) -> Limits {
     Limits {
         entries,
         value_bytes: value,
-        hasher: hasher(7),
+        hasher: ElementHasher::new(7),
     }
 }
 
@@ -247,7 +246,7 @@ fn a_sorted_set_becomes_a_listpack_again_only_when_stored_as_a_whole() {
         (&b"0123456789"[..], "listpack"),
         (b"0123456789a", "skiplist"),
     ] {
-        let mut zset = Zset::new(hasher(7));
+        let mut zset = Zset::new(ElementHasher::new(7));
         zset.insert(member, 1.0);
         store(zset, &limits, |tag, body| {
             let is_small = matches!(body, NewBody::Bytes(_));
@@ -259,7 +258,7 @@ fn a_sorted_set_becomes_a_listpack_again_only_when_stored_as_a_whole() {
 
 #[test]
 fn a_large_sorted_set_is_freed_in_steps() {
-    let mut zset = Zset::new(hasher(7));
+    let mut zset = Zset::new(ElementHasher::new(7));
     for n in 0..1000_u32 {
         zset.insert(n.to_string().as_bytes(), f64::from(n));
     }

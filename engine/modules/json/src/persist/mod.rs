@@ -31,6 +31,7 @@ pub(crate) static JSON: ModuleType = ModuleType {
     versions: 0..=4,
     load,
     unpack: Some(|bytes| Box::new(Document::new(bytes))),
+    load_directory: None,
 };
 
 fn load(version: u16, items: &mut ItemReader) -> Result<Box<dyn ModuleValue>, Damaged> {

@@ -1,13 +1,31 @@
 //! Paging of lists: each node is a page.
 
-use super::List;
-use dovetail_seam::value_type::{PageReader, PageWriter, Pageable, ValueType as _};
+use super::{List, Node};
+use crate::value::directory::ensure;
+use dovetail_seam::value_type::{
+    Damaged, DirectoryReader, DirectoryWriter, PageReader, PageWriter, Pageable, ValueType as _,
+};
 use std::ops::Range;
 
 /// A list with more nodes is worth paging whatever their size is.
 const NODES_MANY: usize = 64;
 
 impl List {
+    /// Loads what [`Pageable::save_directory`] has written.
+    pub(crate) fn load_directory(from: &mut DirectoryReader<'_>) -> Result<Self, Damaged> {
+        let mut list = Self::default();
+        while let Some(page) = from.next_page() {
+            let count: usize = from.number()?;
+            let Some(page) = page else { continue };
+            ensure(count <= page.bytes() && list.cold_nodes < u32::MAX)?;
+            let node = Node::cold(page, count);
+            list.len += node.len();
+            list.cold_nodes += 1;
+            list.nodes.push_back(node);
+        }
+        Ok(list)
+    }
+
     /// Pages in the elements with these indexes, as far as they exist.
     pub fn page_in_range(&mut self, range: Range<usize>, from: &mut dyn PageReader) {
         let end = range.end.min(self.len);
@@ -70,5 +88,10 @@ impl Pageable for List {
 
     fn page_in(&mut self, from: &mut dyn PageReader) {
         self.page_in_nodes(0..self.nodes(), from);
+    }
+
+    fn save_directory(&self, out: &mut dyn DirectoryWriter) -> bool {
+        self.nodes.iter().for_each(|node| node.save(out));
+        true
     }
 }

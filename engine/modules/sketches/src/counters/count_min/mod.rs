@@ -19,6 +19,7 @@ pub(crate) static TYPE: ModuleType = ModuleType {
     versions: 0..=0,
     load: |_, items| Ok(Box::new(CountMin::load(items)?)),
     unpack: None,
+    load_directory: None,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]

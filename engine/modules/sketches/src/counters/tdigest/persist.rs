@@ -16,6 +16,7 @@ pub(crate) static TYPE: ModuleType = ModuleType {
     versions: 0..=0,
     load: |_, items| Ok(Box::new(Digest::load(items)?)),
     unpack: None,
+    load_directory: None,
 };
 
 /// Whether `number` is a whole number from `low` to `high`.

@@ -18,6 +18,7 @@ pub(crate) static TYPE: ModuleType = ModuleType {
     versions: 0..=0,
     load: |_, items| Ok(Box::new(TopK::load(items)?)),
     unpack: None,
+    load_directory: None,
 };
 
 const RECORD_BYTES: usize = 24;

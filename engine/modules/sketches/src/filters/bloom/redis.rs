@@ -21,6 +21,7 @@ pub(crate) static TYPE: ModuleType = ModuleType {
     versions: 0..=VERSION,
     load: |version, items| Ok(RedisBloom::load(version, items)?.into_value()),
     unpack: Some(|bytes| Box::new(RedisBloom::unpack(bytes))),
+    load_directory: None,
 };
 
 /// Option: the sizes of tables are not rounded up to a power of two. Only filters from old versions lack it.

@@ -25,6 +25,7 @@ pub(crate) static TYPE: ModuleType = ModuleType {
     versions: VERSION as u16..=VERSION as u16,
     load: |_, items| Ok(Box::new(ValkeyBloom::load(items)?)),
     unpack: None,
+    load_directory: None,
 };
 
 /// The keys of the two hash functions of a filter.

@@ -20,6 +20,7 @@ pub(crate) static TYPE: ModuleType = ModuleType {
     versions: 0..=VERSION,
     load: |version, items| Ok(Cuckoo::load(version, items)?.into_value()),
     unpack: Some(|bytes| Box::new(Cuckoo::unpack(bytes))),
+    load_directory: None,
 };
 
 /// The maximum number of tables that the format allows.

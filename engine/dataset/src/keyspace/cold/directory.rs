@@ -1,0 +1,331 @@
+//! Paged values in a checkpoint: saves each as its directory, and loads it without reading a page.
+//!
+//! Shape: this file has the key and the list of pages, which are the same for all types. Each type has its own bytes
+//! (`Pageable::save_directory`). Elements that have no page are in the list with their bytes, and go to the store when they are
+//! loaded. So a type only has to build a value whose pages are all cold. `docs/formats/cold-values.md` has the format.
+//! Invariant: the bytes are not trusted, because the checksum of the file is verified only at its end.
+
+#[cfg(test)]
+mod tests;
+
+use super::bytes::NO_CHECKSUM;
+use super::claims::Claims;
+use super::loading::HAS_TTL;
+use super::{ColdKeyError, PageFetch, PageSpill, ReadMode, Tier, Tiering, paged_value};
+use crate::keyspace::{Entry, Expired, LoadCounts};
+use crate::rdb::Usage;
+use crate::rdb::dump::{dump_exactly, restore_within};
+use crate::value::directory::Rehashing;
+use crate::value::expiring::is_expiring_tag;
+use crate::value::list::List;
+use crate::value::table::Table;
+use crate::value::zset::Zset;
+use crate::value::{
+    Kind, TAG_HASH, TAG_LIST, TAG_MODULE, TAG_SET, TAG_STREAM, TAG_ZSET, Value, module,
+};
+use dovetail_base::DbIndex;
+use dovetail_base::varint::{push, push_text, try_take, try_take_text};
+use dovetail_memory::Lookup;
+use dovetail_seam::cold::{Handle, VALUE_BYTES_MAX};
+use dovetail_seam::value_type::{
+    Damaged, DirectoryReader, DirectoryWriter, ModuleId, Page, PageInfo, PageWriter as _,
+};
+
+/// The version of the directories and of the pages of the built-in types.
+const VERSION: u8 = 1;
+/// The kinds of items in the list of pages: a page of one value, a page that other values may have too, and elements without a page.
+const STORED: u8 = 0;
+const SHARED: u8 = 1;
+const INLINE: u8 = 2;
+
+/// Writes the list of pages straight to the output, and collects the type's own bytes.
+struct Packer<'o> {
+    out: &'o mut Vec<u8>,
+    own: Vec<u8>,
+    /// Whether the store will take all elements that have no page.
+    can_be_loaded: bool,
+}
+
+impl DirectoryWriter for Packer<'_> {
+    fn page(&mut self, page: &Page) {
+        let info = page.info();
+        self.out
+            .push(if page.is_shared() { SHARED } else { STORED });
+        push(self.out, info.kept_bytes.into());
+        push(self.out, info.bytes.into());
+        self.out.extend_from_slice(&info.handle.0.to_le_bytes());
+    }
+
+    fn elements(&mut self, bytes: &[u8], kept_bytes: usize) {
+        self.can_be_loaded &= (1..=VALUE_BYTES_MAX).contains(&bytes.len());
+        if self.can_be_loaded {
+            self.out.push(INLINE);
+            push(
+                self.out,
+                u32::try_from(kept_bytes).unwrap_or(u32::MAX).into(),
+            );
+            push_text(self.out, bytes);
+        }
+    }
+
+    fn bytes(&mut self) -> &mut Vec<u8> {
+        &mut self.own
+    }
+}
+
+/// Appends the key of `entry` and the directory of its value to `out`, for [`Tiering::load_paged_key`]. It reads no page.
+///
+/// Returns false, and appends nothing, if the value has no cold pages or cannot be saved in this way: its type has no directories,
+/// its elements have TTLs, or one of them is too long for a page.
+pub(super) fn pack_paged_key(entry: Entry<'_>, out: &mut Vec<u8>) -> bool {
+    let Some(value) = paged_value(entry).filter(|_| !is_expiring_tag(entry.tag())) else {
+        return false;
+    };
+    let mut own = Vec::new();
+    match value {
+        Value::Module(value) if !module::can_load_directory(entry, value.id()) => return false,
+        Value::Module(value) => own.extend(value.id().0.to_le_bytes()),
+        Value::Stream(_) => push_text(&mut own, &dump_exactly(entry)),
+        _ => {}
+    }
+    let (start, expire_time) = (out.len(), entry.expire_time());
+    out.extend([VERSION, entry.tag() | expire_time.map_or(0, |_| HAS_TTL)]);
+    out.extend(expire_time.into_iter().flat_map(u64::to_le_bytes));
+    push_text(out, entry.key());
+    out.extend(0_u64.to_le_bytes());
+    let list = out.len();
+    let mut packer = Packer {
+        out,
+        own,
+        can_be_loaded: true,
+    };
+    let is_saved = value
+        .pageable()
+        .is_some_and(|it| it.save_directory(&mut packer));
+    let Packer {
+        own, can_be_loaded, ..
+    } = packer;
+    if !(is_saved && can_be_loaded) {
+        out.truncate(start);
+        return false;
+    }
+    let list_bytes = (out.len() - list) as u64;
+    out[list - size_of::<u64>()..list].copy_from_slice(&list_bytes.to_le_bytes());
+    out.extend_from_slice(&own);
+    true
+}
+
+/// What [`pack_paged_key`] has written.
+struct PagedKey<'b> {
+    name: &'b [u8],
+    tag: u8,
+    expire_time: Option<u64>,
+    pages: Vec<Listed<'b>>,
+    own: &'b [u8],
+}
+
+/// An item in the list of pages.
+enum Listed<'b> {
+    Stored { info: PageInfo, is_shared: bool },
+    Inline { bytes: &'b [u8], kept_bytes: u32 },
+}
+
+fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
+    bytes.split_off(..N)?.try_into().ok()
+}
+
+impl<'b> PagedKey<'b> {
+    fn unpack(mut bytes: &'b [u8]) -> Option<Self> {
+        let bytes = &mut bytes;
+        let [VERSION, first] = take(bytes)? else {
+            return None;
+        };
+        let expire_time = match first & HAS_TTL {
+            0 => None,
+            _ => Some(u64::try_from(i64::from_le_bytes(take(bytes)?)).ok()?),
+        };
+        let name = try_take_text(bytes)?;
+        let list_bytes = usize::try_from(u64::from_le_bytes(take(bytes)?)).ok()?;
+        let mut list = bytes.split_off(..list_bytes)?;
+        let mut pages = Vec::new();
+        while !list.is_empty() {
+            pages.push(Listed::unpack(&mut list)?);
+        }
+        Some(Self {
+            name,
+            tag: first & !HAS_TTL,
+            expire_time,
+            pages,
+            own: bytes,
+        })
+    }
+}
+
+impl<'b> Listed<'b> {
+    fn unpack(list: &mut &'b [u8]) -> Option<Self> {
+        let [kind] = take(list)?;
+        let kept_bytes = try_take(list)?;
+        let bytes =
+            try_take::<u32>(list).filter(|it| (1..=VALUE_BYTES_MAX).contains(&(*it as usize)))?;
+        match kind {
+            STORED | SHARED => {
+                let handle = Handle(u32::from_le_bytes(take(list)?));
+                Some(Self::Stored {
+                    info: PageInfo {
+                        handle,
+                        bytes,
+                        kept_bytes,
+                    },
+                    is_shared: kind == SHARED,
+                })
+            }
+            INLINE => Some(Self::Inline {
+                bytes: list.split_off(..bytes as usize)?,
+                kept_bytes,
+            }),
+            _ => None,
+        }
+    }
+}
+
+/// The key and the handles of the pages in a field `cold-paged-key`. `packed` is what follows the number of the database. `None` if
+/// the bytes are damaged.
+#[must_use]
+pub fn pages_of_paged_key(packed: &[u8]) -> Option<(&[u8], Vec<Handle>)> {
+    let key = PagedKey::unpack(packed)?;
+    let handles = key.pages.iter().filter_map(|page| match page {
+        Listed::Stored { info, .. } => Some(info.handle),
+        Listed::Inline { .. } => None,
+    });
+    Some((key.name, handles.collect()))
+}
+
+impl From<Damaged> for ColdKeyError {
+    fn from(_: Damaged) -> Self {
+        Self::Damaged
+    }
+}
+
+impl Tier {
+    /// Stores elements that had no page. They may exceed `tiered-max-disk`: a server whose store is full must be able to start.
+    fn put_inline(&self, bytes: &[u8], kept_bytes: u32) -> Result<Page, ColdKeyError> {
+        let write = || PageSpill::waiting(self).write(bytes, kept_bytes as usize);
+        let page = write().or_else(|| {
+            let max_disk = self.max_disk.replace(0);
+            self.apply_limit();
+            let page = write();
+            self.max_disk.set(max_disk);
+            self.apply_limit();
+            page
+        });
+        page.ok_or(ColdKeyError::NoRoom)
+    }
+
+    /// Makes the value of a record with `tag` from its directory.
+    fn load_directory(
+        &self,
+        tag: u8,
+        from: &mut DirectoryReader<'_>,
+    ) -> Result<Value, ColdKeyError> {
+        let limits = self.limits.borrow().clone();
+        let mut fetch = PageFetch::new(self, ReadMode::Blocking);
+        let rehashing = &mut Rehashing {
+            hasher: &limits.hash.hasher,
+            from: &mut fetch,
+            out: &mut PageSpill::waiting(self),
+            run_bytes: self.run_bytes().unwrap_or(usize::MAX),
+        };
+        let value = match tag {
+            TAG_LIST => List::load_directory(from).map(|it| Value::List(Box::new(it))),
+            TAG_HASH => Table::load_directory(Kind::Hash, from, rehashing).map(Value::Hash),
+            TAG_SET => Table::load_directory(Kind::Set, from, rehashing).map(Value::Set),
+            TAG_ZSET => Zset::load_directory(from, rehashing).map(|it| Value::Zset(Box::new(it))),
+            TAG_STREAM => {
+                let restored = restore_within(from.text()?, limits.clone(), NO_CHECKSUM, 0);
+                let mut restored = restored.map_err(|_| ColdKeyError::Damaged)?;
+                let mut stream =
+                    std::mem::take(restored.stream_mut().ok_or(ColdKeyError::Damaged)?);
+                stream.load_directory(from)?;
+                Ok(Value::Stream(Box::new(stream)))
+            }
+            TAG_MODULE => {
+                let id = ModuleId(u64::from_le_bytes(from.array()?));
+                let load = limits.modules.directory_loader(id);
+                let load = load.ok_or_else(|| ColdKeyError::NoType(id.name().to_string()))?;
+                load(id.version(), from).map(Value::Module)
+            }
+            _ => return Err(ColdKeyError::Damaged),
+        };
+        match value {
+            _ if fetch.failure.is_some() => Err(ColdKeyError::Unreadable),
+            Ok(value) if from.is_finished() => Ok(value),
+            _ => Err(ColdKeyError::Damaged),
+        }
+    }
+}
+
+impl Tiering<'_> {
+    /// Stores the key that [`pack_paged_key`] has written in the database `db`, with `usage`, and claims its pages. The value lacks
+    /// the elements of lost pages. A collection that has no others is skipped; a stream stays, with its groups.
+    ///
+    /// It reads no page, unless this program computes other hashes than the one that has saved a hash, a set or a sorted set.
+    ///
+    /// # Errors
+    /// See [`ColdKeyError`]. Pages that were claimed until then are removed from the store.
+    pub(super) fn load_paged_key(
+        &mut self,
+        db: DbIndex,
+        packed: &[u8],
+        claims: &mut Claims,
+        (expired, usage): (Expired, Option<Usage>),
+    ) -> Result<LoadCounts, ColdKeyError> {
+        let (keyspace, tier) = (&mut *self.keyspace, &*self.tier);
+        let saved = PagedKey::unpack(packed).ok_or(ColdKeyError::Damaged)?;
+        let mut counts = LoadCounts::default();
+        if counts.skips(
+            saved.name,
+            saved.expire_time,
+            keyspace.now.unix_ms(),
+            expired,
+        ) {
+            return Ok(counts);
+        }
+        let pages = saved.pages.into_iter().map(|page| match page {
+            Listed::Stored { info, is_shared } => claims.page(tier, info, is_shared),
+            Listed::Inline { bytes, kept_bytes } => tier.put_inline(bytes, kept_bytes).map(Some),
+        });
+        let pages: Vec<_> = pages.collect::<Result<_, _>>()?;
+        let lost = pages.iter().filter(|page| page.is_none()).count();
+        let value = tier.load_directory(saved.tag, &mut DirectoryReader::new(pages, saved.own))?;
+        let is_empty = saved.tag != TAG_STREAM && value.elements() == Some(0);
+        if lost > 0 {
+            claims.note_loss(db, saved.name, (!is_empty).then_some(lost));
+        }
+        if is_empty {
+            return if lost > 0 {
+                Ok(counts)
+            } else {
+                Err(ColdKeyError::Damaged)
+            };
+        }
+        let (key, body) = (keyspace.key(saved.name), value.into_body());
+        keyspace
+            .common
+            .modules
+            .borrow_mut()
+            .note_value(saved.tag, &body);
+        let access_bits = keyspace.common.access.initial_bits_for(usage);
+        let db = keyspace.load_target(db);
+        let Lookup::Vacant(vacant) = db.store_mut().entry(key.hash, key.bytes) else {
+            return Err(ColdKeyError::Duplicate);
+        };
+        vacant
+            .with_access(access_bits)
+            .insert(saved.tag, body, saved.expire_time);
+        if saved.tag == TAG_MODULE {
+            db.index_labels(&key);
+        }
+        counts.loaded += 1;
+        Ok(counts)
+    }
+}

@@ -1,0 +1,116 @@
+//! Saves and loads the directory of a hash or a set. `docs/formats/cold-values.md` has the format.
+
+use super::{HashRange, Pages, SortedRuns, Table, elements_of_page, kept_bytes};
+use crate::value::directory::{IMPOSSIBLE, Rehashing, ensure};
+use crate::value::{ElementHasher, Kind};
+use dovetail_base::varint;
+use dovetail_seam::value_type::{
+    Damaged, DirectoryReader, DirectoryWriter, Pageable as _, ValueType as _,
+};
+
+/// Elements that have no page are saved in pages of about this size.
+const NEW_PAGE_BYTES: usize = 4 << 10;
+/// Loading allocates buckets for at most so many elements of each page, because the counts are not trusted yet.
+const TRUSTED_ELEMENTS: usize = 4096;
+
+fn push_range(out: &mut Vec<u8>, first: u64, last: u64, elements: usize) {
+    out.extend_from_slice(&first.to_le_bytes());
+    out.extend_from_slice(&last.to_le_bytes());
+    varint::push(out, elements as u64);
+}
+
+impl Table {
+    pub(super) fn save_ranges(&self, pages: &Pages, out: &mut dyn DirectoryWriter) {
+        out.bytes().extend(self.hasher.to_bytes());
+        let mut gap = Some(0);
+        for (&first, range) in &pages.ranges {
+            if let Some(gap) = gap.filter(|gap| *gap < first) {
+                self.save_gap(gap, first - 1, out);
+            }
+            out.page(&range.page);
+            push_range(out.bytes(), first, range.last, range.elements as usize);
+            gap = range.last.checked_add(1);
+        }
+        if let Some(gap) = gap {
+            self.save_gap(gap, u64::MAX, out);
+        }
+    }
+
+    /// Saves the elements from position `first` to `limit`, which have no page.
+    fn save_gap(&self, mut first: u64, limit: u64, out: &mut dyn DirectoryWriter) {
+        loop {
+            let (bytes, last) = self.encode(first, limit, NEW_PAGE_BYTES);
+            let elements = elements_of_page(&bytes).count();
+            if elements > 0 {
+                out.elements(&bytes, kept_bytes(elements));
+                push_range(out.bytes(), first, last, elements);
+            }
+            if last == limit {
+                return;
+            }
+            first = last + 1;
+        }
+    }
+
+    /// Loads what `save_directory` has written for a hash or a set, as `kind` says.
+    pub(crate) fn load_directory(
+        kind: Kind,
+        from: &mut DirectoryReader<'_>,
+        rehashing: &mut Rehashing<'_>,
+    ) -> Result<Box<Self>, Damaged> {
+        let hasher = ElementHasher::from_bytes(from.array()?);
+        let mut pages = Box::<Pages>::default();
+        let mut before = None;
+        while let Some(page) = from.next_page() {
+            let first = u64::from_le_bytes(from.array()?);
+            let last = u64::from_le_bytes(from.array()?);
+            let elements: u32 = from.number()?;
+            ensure(before < Some(first) && first <= last && elements > 0)?;
+            before = Some(last);
+            let Some(page) = page else { continue };
+            ensure(elements as usize <= page.bytes() / 2)?;
+            pages.cold_elements += elements as usize;
+            let is_cold = true;
+            pages.ranges.insert(
+                first,
+                HashRange {
+                    last,
+                    elements,
+                    is_cold,
+                    page,
+                },
+            );
+        }
+        let Some(hasher) = hasher else {
+            return Self::rehashed(kind, *pages, rehashing);
+        };
+        let mut table = Self::new(kind, &hasher);
+        while table.fit_buckets_to(pages.cold_elements.min(pages.len() * TRUSTED_ELEMENTS)) {}
+        table.pages = Some(pages);
+        Ok(table)
+    }
+
+    /// A table with the elements of `old`, in new pages.
+    fn rehashed(kind: Kind, old: Pages, with: &mut Rehashing<'_>) -> Result<Box<Self>, Damaged> {
+        let mut table = Self::new(kind, with.hasher);
+        let mut runs = SortedRuns::default();
+        let mut kept = 0;
+        for range in old.ranges.into_values() {
+            let page = with.read(&range.page, |rest| varint::try_take_text(rest).is_some())?;
+            for (field, value) in elements_of_page(&page) {
+                ensure((kind == Kind::Hash || value.is_empty()) && table.insert(field, value))?;
+            }
+            if table.memory().saturating_sub(kept) > with.run_bytes {
+                table.page_out(with.out);
+                runs.add(&mut table);
+                kept = table.memory();
+            }
+        }
+        while !runs.is_empty() {
+            let merged = runs.merge_page(&mut table, with.from, with.out);
+            merged.map_err(|_| IMPOSSIBLE)?;
+        }
+        while table.page_out(with.out) {}
+        Ok(table)
+    }
+}
