@@ -11,6 +11,7 @@ mod disk_errors;
 mod idempotent_ids;
 mod kill_under_load;
 mod payloads;
+mod soak;
 mod startup;
 mod tiered_kill;
 mod tiering;

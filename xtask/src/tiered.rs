@@ -35,6 +35,11 @@ const LEFT_OUT: &[(&str, &str, &str)] = &[
         "a snapshot records a cold value as long unused",
     ),
     (
+        "persistence",
+        "soak::",
+        "it chooses its own store, and checks the memory of that",
+    ),
+    (
         "process",
         "evicting::",
         "these tests expect values to fill the memory, and their keys to be evicted",
