@@ -185,6 +185,15 @@ fn stores_go_through_all_phases_of_tiering() {
 }
 
 #[test]
+fn each_kind_of_data_is_loaded_changed_and_recovered() {
+    let params =
+        "on-disk server=dovetail maxmemory=4M size=1M length=700 requests=100 quiet=0.01 --dir .";
+    let record = compare(&folder("on-disk"), params, &[]).unwrap();
+    assert_measured(&record, &["dovetail-epoll hybrid"]);
+    assert_eq!(values_of(&record, "first answer after kill -9, s").len(), 6);
+}
+
+#[test]
 fn plugin_index_is_drawn_beside_the_graph() {
     let folder = folder("index");
     let params = "index=hnsw,signs keys=200 dimension=8 M=4,8 --export paper";
@@ -195,9 +204,9 @@ fn plugin_index_is_drawn_beside_the_graph() {
 
 #[test]
 fn stalls_are_measured_during_each_kind_of_work() {
-    let params = "stalls during=insert,snapshot,json-members snapshot=fork,slices server=dovetail keys=2k batch=1";
+    let params = "stalls during=insert,snapshot,hash,json-members snapshot=fork,slices server=dovetail keys=2k batch=1";
     let record = compare(&folder("stalls"), params, &[]).unwrap();
     assert_measured(&record, &["dovetail-fork", "dovetail-slices"]);
-    assert_eq!(record.matches("\"max stall in server").count(), 6);
+    assert_eq!(record.matches("\"max stall in server").count(), 8);
     assert_eq!(record.matches("\"max stall at the start").count(), 2);
 }

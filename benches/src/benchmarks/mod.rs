@@ -8,6 +8,7 @@ pub(crate) mod eviction;
 pub(crate) mod expiry;
 mod latency;
 mod memory;
+mod on_disk;
 pub(crate) mod persistence;
 pub(crate) mod replication;
 pub(crate) mod requests;
@@ -48,6 +49,7 @@ pub(crate) static CATALOG: &[Listed] = &[
         ],
     ),
     Listed::Single(&tiering::BENCHMARK),
+    Listed::Single(&on_disk::BENCHMARK),
     Listed::Single(&search::BENCHMARK),
     Listed::Single(&vectors::BENCHMARK),
 ];

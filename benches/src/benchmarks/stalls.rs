@@ -46,6 +46,7 @@ type Work = fn(&Scenario, &mut Stalls, &mut Row) -> Result<()>;
 const WORK: &[(&str, Work)] = &[
     ("insert", insert),
     ("snapshot", snapshot),
+    ("hash", |scenario, stalls, _| hash(scenario, stalls)),
     ("json-orders", |scenario, stalls, _| json(scenario, stalls, ORDERS)),
     ("json-numbers", |scenario, stalls, _| json(scenario, stalls, NUMBERS)),
     ("json-members", |scenario, stalls, _| json(scenario, stalls, MEMBERS)),
@@ -68,8 +69,8 @@ const WARM_UP: u32 = 10_000;
 /// During a snapshot, each step of this many asks for INFO instead of writing.
 const INFO_EVERY: u32 = 64;
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1200);
-/// The number of batches that update a document.
-const JSON_BATCHES: u32 = 1_000;
+/// The number of batches that update a document or a hash.
+const UPDATES: u32 = 1_000;
 /// The pause after a document is written, in which the server frees that request. This is no cost of an update.
 const SETTLING: Duration = Duration::from_millis(300);
 
@@ -177,6 +178,23 @@ fn snapshot(scenario: &Scenario, stalls: &mut Stalls, row: &mut Row) -> Result<(
     Ok(())
 }
 
+/// Overwrites random fields of one hash with `keys` fields. With tiering and little memory, most of them are cold.
+fn hash(scenario: &Scenario, stalls: &mut Stalls) -> Result<()> {
+    const HSET: &str = "HSET large field:__key__ __data__";
+    let fields = scenario.u32_of("keys");
+    let bytes = scenario.usize_of("bytes");
+    stalls.writer.repeat_command(fields, HSET, bytes)?;
+    // A server may skip the write of an equal value.
+    let set = Request::parse(HSET, bytes + 1)?;
+    stalls.begin()?;
+    for _ in 0..UPDATES {
+        stalls.write(scenario.u32_of("batch"), |_, rng, out| {
+            set.write_numbered(rng.random_range(0..fields), out);
+        })?;
+    }
+    Ok(())
+}
+
 /// Sets numbers at random paths of one document, which is as large as `keys` values of `bytes` bytes.
 fn json(scenario: &Scenario, stalls: &mut Stalls, layout: Layout) -> Result<()> {
     let (element_bytes, document, path) = layout;
@@ -192,7 +210,7 @@ fn json(scenario: &Scenario, stalls: &mut Stalls, layout: Layout) -> Result<()> 
     })?;
     thread::sleep(SETTLING);
     stalls.begin()?;
-    for _ in 0..JSON_BATCHES {
+    for _ in 0..UPDATES {
         stalls.write(scenario.u32_of("batch"), |_, rng, out| {
             // The numbers have 1 to 19 digits, so that most updates change the size of the document.
             let value = (rng.random::<u64>() >> rng.random_range(1..64)).to_string();

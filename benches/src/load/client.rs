@@ -116,7 +116,7 @@ impl Client {
     pub(crate) fn product_version(&mut self) -> String {
         let info = self.info_of_each("server").map(|mut all| all.remove(0));
         let info = info.unwrap_or_default();
-        for product in ["dovetail", "valkey", "redis"] {
+        for product in ["dovetail", "kvrocks", "valkey", "redis"] {
             if let Some(version) = info.field(&format!("{product}_version")) {
                 return format!("{product} {version}");
             }

@@ -108,6 +108,10 @@ impl Server {
         Client::connect(self.addr).context("connecting to the server")
     }
 
+    pub(crate) fn directory(&self) -> &Path {
+        self.child.dir()
+    }
+
     /// The total size of the files in the server's directory, in bytes, without its log of messages.
     pub(crate) fn data_bytes(&self) -> u64 {
         size_of_path(self.child.dir()).saturating_sub(size_of_path(self.child.log_path()))

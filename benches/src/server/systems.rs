@@ -1,6 +1,6 @@
 //! Which systems are measured: Dovetail, the null responder, and other servers ("peers").
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use serde::{Deserialize, Serialize};
@@ -84,13 +84,33 @@ impl System {
         system
     }
 
+    /// Like [`Self::with_options`], but the options that the system already has count.
+    pub(crate) fn with_defaults<'a>(&self, options: impl IntoIterator<Item = &'a str>) -> Self {
+        let mut system = self.clone();
+        (system.options).splice(..0, options.into_iter().map(str::to_owned));
+        system
+    }
+
+    /// Whether the program is Apache Kvrocks, whose options differ from those of `redis-server`.
+    pub(crate) fn is_kvrocks(&self) -> bool {
+        let program = self.command.first().map(Path::new);
+        program.is_some_and(|path| path.ends_with("kvrocks"))
+    }
+
+    /// Whether the system has `tiered-store`, as another build of Dovetail has. A peer is started to find out; if that
+    /// fails, the answer is yes, so that the measurement reports the error.
+    pub(crate) fn has_tiering(&self) -> bool {
+        let known = || peers::directives_among(self, &["tiered-store".to_owned()]);
+        self.kind != Kind::Peer || !known().is_ok_and(|names| names.is_empty())
+    }
+
     /// Whether the system is known to be a single process. Otherwise its CPU time may be the sum of several nodes.
     pub(crate) fn is_one_process(&self) -> bool {
         self.remote.is_none() && self.shards <= 1
     }
 
     /// The command that starts the system on `port`. If the command contains `{port}`, only that is replaced. Otherwise
-    /// the options of `redis-server` are appended: port, address, and no persistence.
+    /// the options of `redis-server` are appended: port, address, and no persistence. Kvrocks gets its own, with one worker thread.
     pub(crate) fn command_on(&self, port: u16) -> Vec<String> {
         let port = port.to_string();
         let command = self.command.iter().map(|arg| arg.replace("{port}", &port));
@@ -100,6 +120,10 @@ impl System {
             let more = match &self.kind {
                 Kind::Null(poller) => vec!["--poller", poller, "--port", &port],
                 Kind::Dovetail(poller) => [&["--poller", poller][..], &default].concat(),
+                Kind::Peer if self.is_kvrocks() => {
+                    let own = ["--dir", ".", "--log-dir", "stdout", "--workers", "1"];
+                    [&default[..4], &own].concat()
+                }
                 Kind::Peer => [&default[..], &["--appendonly", "no"]].concat(),
             };
             command.extend(more.into_iter().map(str::to_owned));
