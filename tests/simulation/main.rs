@@ -14,6 +14,7 @@ mod seeds;
 mod sliced_queries;
 mod snapshots;
 mod tiering;
+mod value_log;
 
 use dovetail_backends::sys::alloc::Counting;
 use dovetail_base::{ListenerId, Micros, Now};
