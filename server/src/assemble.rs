@@ -161,7 +161,8 @@ fn engine(
         let failed = |why| anyhow!("Can't open the replication link {link}: {why}");
         replication_links.push((entry.open)(Arc::clone(&waker)).map_err(failed)?);
     }
-    let cold = cold::open(&config.tiered, backends.cold_stores(), waker)?;
+    let descriptors = crate::process::descriptors_for_store(&config);
+    let cold = cold::open(&config.tiered, backends.cold_stores(), waker, descriptors)?;
     let options = EngineOptions {
         server_families: SERVER_FAMILIES,
         families: FAMILIES,

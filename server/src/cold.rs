@@ -27,6 +27,7 @@ pub(crate) fn open(
     config: &Tiered,
     stores: &[ColdStoreEntry],
     wake: Arc<dyn Wake>,
+    descriptors: usize,
 ) -> Result<Option<Box<dyn ColdStore>>> {
     let name = config.store.as_str();
     if name == BackendName::NONE {
@@ -41,7 +42,11 @@ pub(crate) fn open(
     };
     let folder = std::path::absolute(config.dir.to_string())
         .map_err(|why| anyhow!("tiered-dir '{}': {why}", config.dir))?;
-    let settings = ColdSettings { folder, wake };
+    let settings = ColdSettings {
+        folder,
+        wake,
+        descriptors,
+    };
     let inner = (entry.open)(settings)
         .map_err(|why| anyhow!("Can't open the store for cold values: {why}"))?;
     let mut store = Compressed::new(inner);
@@ -106,7 +111,8 @@ mod tests {
                 store: name.into(),
                 ..Tiered::default()
             };
-            let error = open(&config, COLD_STORES, Arc::new(Waker::new().unwrap())).unwrap_err();
+            let wake = Arc::new(Waker::new().unwrap());
+            let error = open(&config, COLD_STORES, wake, 100).unwrap_err();
             let advice = format!("build with `--features {name}`");
             assert!(error.to_string().ends_with(&advice), "{error}");
         }

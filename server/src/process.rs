@@ -121,6 +121,13 @@ pub(crate) fn descriptors_in_use() -> usize {
     fs::read_dir("/proc/self/fd").map_or(0, Iterator::count)
 }
 
+/// The descriptors that are left for the store for cold values when all clients are connected.
+pub(crate) fn descriptors_for_store(config: &Config) -> usize {
+    let (_, most) = system::descriptor_limit();
+    let others = u64::from(RESERVED_DESCRIPTORS) + u64::from(config.limits.maxclients);
+    usize::try_from(most.saturating_sub(others)).unwrap_or(usize::MAX)
+}
+
 /// The descriptors for the files of the store for cold values.
 fn store_descriptors(config: &Config) -> u64 {
     match config.tiered.store.as_str() {

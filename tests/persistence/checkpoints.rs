@@ -22,12 +22,12 @@ one_poller! {
     redis_refuses_a_checkpoint,
 }
 
-fn with_checkpoints(setup: &Setup) -> Launch {
+pub(crate) fn with_checkpoints(setup: &Setup) -> Launch {
     with_little_memory(setup.launch()).option("persistence-backend", "checkpoint")
 }
 
 /// Makes a checkpoint of the present data.
-fn checkpoint(server: &Server) -> Result<()> {
+pub(crate) fn checkpoint(server: &Server) -> Result<()> {
     let mut client = server.client()?;
     // An error says that the server has begun one by itself, with older data.
     while client.say("BGREWRITEAOF")?.is_error() {
@@ -39,7 +39,7 @@ fn checkpoint(server: &Server) -> Result<()> {
     Ok(())
 }
 
-fn start_checkpointed(launch: &Launch) -> Result<Server> {
+pub(crate) fn start_checkpointed(launch: &Launch) -> Result<Server> {
     let server = launch.start()?;
     write_ballast(&server)?;
     ensure_mostly_cold(&server)?;
@@ -47,7 +47,7 @@ fn start_checkpointed(launch: &Launch) -> Result<Server> {
     Ok(server)
 }
 
-fn kill(mut server: Server) -> Result<TempDir> {
+pub(crate) fn kill(mut server: Server) -> Result<TempDir> {
     server.signal("KILL")?;
     server.wait_exit()?;
     Ok(server.into_dir())

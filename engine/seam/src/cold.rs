@@ -238,6 +238,8 @@ pub struct ColdSettings {
     pub folder: PathBuf,
     /// Wakes the event loop.
     pub wake: Arc<dyn Wake>,
+    /// The descriptors that the store may use. Clients need the rest.
+    pub descriptors: usize,
 }
 
 impl fmt::Debug for ColdSettings {

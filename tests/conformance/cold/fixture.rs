@@ -102,7 +102,11 @@ impl Folder {
         wake: Arc<WakeFlag>,
     ) -> ColdResult<Box<dyn ColdStore>> {
         let folder = self.0.clone();
-        (backend.open)(ColdSettings { folder, wake })
+        (backend.open)(ColdSettings {
+            folder,
+            wake,
+            descriptors: 500,
+        })
     }
 
     pub(super) fn files(&self) -> Vec<PathBuf> {

@@ -76,7 +76,7 @@ pub struct Completion {
 /// use std::sync::Arc;
 ///
 /// let folder = std::env::temp_dir().join(format!("dovetail-block-io-{}", std::process::id()));
-/// let settings = ColdSettings { folder: folder.clone(), wake: Arc::new(Waker::new()?) };
+/// let settings = ColdSettings { folder: folder.clone(), wake: Arc::new(Waker::new()?), descriptors: 100 };
 /// let mut io = SystemIo::new(settings, ReadsBy::Threads)?;
 /// assert!(io.open()?.is_empty());
 /// io.start(Request { token: 7, file: FileId(0), operation: Operation::Create });

@@ -344,6 +344,7 @@ fn ended_read_makes_the_eventfd_of_the_loop_readable() {
     let settings = ColdSettings {
         folder: folder.clone(),
         wake: waker.clone(),
+        descriptors: 100,
     };
     let mut store = open(settings).unwrap();
     store.start(1, StartFrom::Empty).unwrap();

@@ -54,7 +54,7 @@ pub(super) struct Folder {
 impl Folder {
     /// Creates the directory if it does not exist, and locks it.
     pub(super) fn lock(path: &Path) -> ColdResult<Self> {
-        let is_new = !path.exists();
+        let missing = path.ancestors().take_while(|it| !it.exists()).count();
         std::fs::create_dir_all(path).map_err(|error| error_at(path, error))?;
         let path = path.canonicalize().map_err(|error| error_at(path, error))?;
         let fd = file::open(&path, Purpose::Folder).map_err(|fault| error_at(&path, fault))?;
@@ -63,10 +63,17 @@ impl Folder {
                 "another process keeps its cold values here; give each server its own tiered-dir";
             return Err(error_at(&path, why));
         }
+        // A power failure must not take the directory from a checkpoint. A parent that may not be read cannot be synced.
+        for parent in path.ancestors().skip(1).take(missing.max(1)) {
+            let synced = file::open(parent, Purpose::Folder).and_then(|it| file::sync_all(&it));
+            if let Some(fault) = synced.err().filter(|fault| fault.errno == libc::EIO) {
+                return Err(error_at(parent, fault));
+            }
+        }
         Ok(Self {
             path,
             fd,
-            is_new,
+            is_new: missing > 0,
             io_mode: IoMode::Direct,
         })
     }
@@ -75,19 +82,25 @@ impl Folder {
         self.path.join(name_of(file))
     }
 
-    /// Opens the files of an earlier log, and returns them with their lengths.
-    pub(super) fn open_files(&self) -> ColdResult<Vec<(FileId, DirectFile, u64)>> {
-        let mut files = Vec::new();
+    pub(super) fn open(&self, file: FileId) -> Result<DirectFile, SystemError> {
+        DirectFile::open(&self.path_of(file), self.io_mode)
+    }
+
+    /// Opens each file of an earlier log, and gives it to `take` with its length.
+    pub(super) fn open_files(
+        &self,
+        take: &mut dyn FnMut(FileId, DirectFile, u64),
+    ) -> ColdResult<()> {
         for entry in std::fs::read_dir(&self.path).map_err(|error| error_at(&self.path, error))? {
             let entry = entry.map_err(|error| error_at(&self.path, error))?;
             if let Some(id) = entry.file_name().to_str().and_then(file_named) {
                 let failed = |fault| error_at(&entry.path(), fault);
-                let file = DirectFile::open(&entry.path(), self.io_mode).map_err(failed)?;
+                let file = self.open(id).map_err(failed)?;
                 let len = file::length(file.file()).map_err(failed)?;
-                files.push((id, file, len));
+                take(id, file, len);
             }
         }
-        Ok(files)
+        Ok(())
     }
 
     /// Checks that files can be written here, and returns the smallest unit in which they can be read. It removes the
@@ -120,11 +133,21 @@ impl Folder {
         request: &mut Request,
         file: &mut Option<Arc<DirectFile>>,
     ) -> IoResult {
-        let open = file.as_deref().ok_or(NOT_OPEN);
+        let is_kept = file.is_some();
+        let open = || {
+            file.clone()
+                .map_or_else(|| self.open(request.file).map(Arc::new), Ok)
+        };
         match &mut request.operation {
-            Operation::Read(offset, buffer) => open?.read_all_at(*offset, buffer),
-            Operation::Write(offset, buffer) => open?.write_all_at(*offset, buffer),
-            Operation::Sync => file::sync_data(open?.file()),
+            Operation::Read(offset, buffer) => open()?.read_all_at(*offset, buffer),
+            Operation::Write(offset, buffer) if is_kept => open()?.write_all_at(*offset, buffer),
+            Operation::Write(offset, buffer) => {
+                // The system may forget that it has failed to write a file that no process has open.
+                let open = open()?;
+                open.write_all_at(*offset, buffer)?;
+                file::sync_data(open.file())
+            }
+            Operation::Sync => file::sync_data(open()?.file()),
             Operation::SyncFolder => file::sync_all(&self.fd),
             Operation::Create => {
                 *file = Some(Arc::new(DirectFile::create(

@@ -3,6 +3,8 @@
 //! The kernel signals completions of the ring directly on the event loop's eventfd, which every poller watches. They are
 //! then taken from shared memory, without a system call. A transfer that the ring does not complete in full is repeated
 //! by a thread, which finishes it or learns the reason.
+//!
+//! Only the files with low ids stay open, as many as [`ColdSettings::descriptors`] allows. A thread opens another one for each request.
 
 mod child_reader;
 mod folder;
@@ -33,6 +35,8 @@ const RING_ENTRIES: u32 = 512;
 const FILE_THREADS: usize = 3;
 /// The number of threads that read, if there is no ring.
 const READ_THREADS: usize = 16;
+/// The descriptors for the directory, the ring, the wakers, and the files that threads have opened for one request.
+const OTHER_DESCRIPTORS: usize = 8 + 2 * (FILE_THREADS + READ_THREADS);
 
 /// How the log reads and writes its files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +59,8 @@ pub struct SystemIo {
     /// After each result, the threads wake this waker as well as the event loop. [`BlockIo::wait`] sleeps on it.
     waker: Arc<Waker>,
     files: OpenFiles,
+    /// Whether a data file was ever left closed.
+    lacks_descriptors: bool,
     read_alignment: usize,
     /// `None` until the directory is open.
     threads: Option<Threads>,
@@ -95,6 +101,7 @@ impl SystemIo {
             _relay: relay,
             waker: Arc::new(Waker::new().map_err(failed)?),
             files: OpenFiles::new(),
+            lacks_descriptors: false,
             read_alignment: BLOCK_BYTES,
             threads: None,
         })
@@ -120,6 +127,18 @@ impl SystemIo {
         })
     }
 
+    /// Keeps a file open if there is a descriptor for it.
+    fn keep_open(&mut self, id: FileId, file: Arc<DirectFile>) {
+        if id >= FileId::RESERVE {
+            return;
+        }
+        if usize::from(id.0) + OTHER_DESCRIPTORS < self.settings.descriptors {
+            self.files.insert(id, file);
+        } else {
+            self.lacks_descriptors = true;
+        }
+    }
+
     fn give_to_thread(&self, job: Job) {
         let threads = self.threads.as_ref().expect("the folder is opened first");
         match (&job.request.operation, &threads.for_reads) {
@@ -140,11 +159,12 @@ impl BlockIo for SystemIo {
                 self.start_threads(folder).map_err(no_thread)?
             }
         };
+        let folder = Arc::clone(&self.threads.insert(threads).folder);
         let mut found = Vec::new();
-        for (id, file, len) in self.threads.insert(threads).folder.open_files()? {
-            self.files.insert(id, Arc::new(file));
+        folder.open_files(&mut |id, file, len| {
+            self.keep_open(id, Arc::new(file));
             found.push((id, len));
-        }
+        })?;
         Ok(found)
     }
 
@@ -182,7 +202,7 @@ impl BlockIo for SystemIo {
         }
         let (Job { request, file }, result) = self.threads.as_ref()?.results.try_recv().ok()?;
         if let (Operation::Create, Some(file)) = (&request.operation, file) {
-            self.files.insert(request.file, file);
+            self.keep_open(request.file, file);
         }
         Some(Completion { request, result })
     }
@@ -209,7 +229,10 @@ impl BlockIo for SystemIo {
     }
 
     fn read_now(&mut self, file: FileId, offset: u64, into: &mut Buffer) -> IoResult {
-        read_now(&self.files, file, offset, into)
+        match (self.files.get(&file), &self.threads) {
+            (None, Some(threads)) => threads.folder.open(file)?.read_all_at(offset, into),
+            _ => read_now(&self.files, file, offset, into),
+        }
     }
 
     fn read_alignment(&self) -> usize {
@@ -217,7 +240,7 @@ impl BlockIo for SystemIo {
     }
 
     fn reader_for_child(&self) -> Option<Box<dyn BlockIo>> {
-        self.ring.as_ref()?;
+        self.ring.as_ref().filter(|_| !self.lacks_descriptors)?;
         Some(Box::new(ChildReader::new(self.files.clone()).ok()?))
     }
 
