@@ -7,6 +7,7 @@ mod checkpoints;
 mod commands;
 mod compatibility;
 mod corrupt;
+mod damaged_store;
 mod descriptors;
 mod disk_errors;
 mod idempotent_ids;

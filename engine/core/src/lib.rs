@@ -43,7 +43,7 @@ mod tiering;
 mod tracking;
 mod transaction;
 
-pub use crate::persistence::SnapshotCheck;
+pub use crate::persistence::{SnapshotCheck, checkpoint_in_resume_file};
 pub use ctx::{ServerCtx, ServerHandler, ServerSpec, Subsystems, server_spec};
 pub use dovetail_command::ctx::MonotonicClock;
 pub use http::endpoint::HttpEndpoint;

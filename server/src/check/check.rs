@@ -2,7 +2,7 @@
 
 use super::report::{Checked, Damage, FileReport, Role, Unreadable, Verdict};
 use super::source::SourceFile;
-use super::{folder, log, snapshot};
+use super::{checkpoint, folder, log, snapshot};
 use dovetail_aof::names::BaseFormat;
 use dovetail_aof::{Manifest, Tail};
 use dovetail_command::opaque::module_of_command;
@@ -134,8 +134,11 @@ fn read_file(
     is_last: bool,
     args: &Arguments,
 ) -> Result<Verdict, Unreadable> {
-    let source = SourceFile::open(&report.path)?;
+    let mut source = SourceFile::open(&report.path)?;
     report.bytes = source.len();
+    if report.role == Role::Alone {
+        source.skip_resume_head();
+    }
     let head = source.head();
     let file_type = match report.role {
         Role::Increment => FileType::Log,
@@ -163,9 +166,11 @@ fn check_snapshot(
     is_last: bool,
     args: &Arguments,
 ) -> Result<Verdict, Unreadable> {
+    let len = source.len();
     let (snapshot, rest) = snapshot::read(source, args).map_err(Unreadable::reading)?;
     let end = snapshot.end;
     let is_base = snapshot.is_base();
+    let is_checkpoint = snapshot.is_checkpoint();
     let refusal = snapshot.refusal.clone();
     let is_none = matches!(&rest, Err(error) if error.reason == RdbErrorKind::NotRdb);
     report.snapshot = (!is_none).then_some(snapshot);
@@ -176,7 +181,14 @@ fn check_snapshot(
     if let Some(why) = refusal {
         return Ok(Verdict::Refused(why));
     }
-    report.unused = report.bytes - end;
+    if is_checkpoint {
+        let values = checkpoint::verify(&report.path, args.tiered_dir.as_deref())?;
+        let values = report.cold.insert(values);
+        if values.is_damaged() {
+            return Ok(Verdict::Damaged(Damage::Cold(values.damaged_keys.len())));
+        }
+    }
+    report.unused = len - end;
     if report.unused == 0 {
         return Ok(Verdict::Whole);
     }

@@ -1,5 +1,6 @@
 //! Converts the results to JSON.
 
+use super::checkpoint::ColdValues;
 use super::counts::Count;
 use super::json::{Json, object};
 use super::log::Log;
@@ -19,6 +20,8 @@ pub(crate) struct Entry {
     pub(crate) cut: Option<Cut>,
     /// Why a requested truncation was not made.
     pub(crate) not_cut: Option<String>,
+    /// The cold values before their repair, or why a requested repair was not made.
+    pub(crate) salvage: Option<Result<ColdValues, String>>,
 }
 
 impl Entry {
@@ -28,6 +31,7 @@ impl Entry {
             checked,
             cut: None,
             not_cut: None,
+            salvage: None,
         }
     }
 }
@@ -43,6 +47,8 @@ pub(crate) fn document(entries: &[Entry], status: Status) -> Json {
             "replaced": Json::list(&entry.checked.history),
             "cut": entry.cut.as_ref().map(cut),
             "not_cut": entry.not_cut.as_ref(),
+            "repaired": entry.salvage.as_ref().and_then(|it| it.as_ref().ok()).map(cold),
+            "not_repaired": entry.salvage.as_ref().and_then(|it| it.as_ref().err()),
         }
     });
     object! { "status": status.as_str(), "checked": Json::list(each) }
@@ -68,7 +74,34 @@ fn file(file: &FileReport) -> Json {
         "unused_bytes": file.unused,
         "whole_file_checksum_right": file.is_checksum_right,
         "snapshot": file.snapshot.as_ref().map(snapshot),
+        "cold": file.cold.as_ref().map(cold),
         "log": file.log.as_ref().map(log),
+    }
+}
+
+fn cold(values: &ColdValues) -> Json {
+    let files = values.files.iter().map(|file| {
+        let fault = file.fault.map(|fault| fault.to_string());
+        object! { "path": &file.path, "fault": fault, "damaged": file.damaged }
+    });
+    let keys = values.damaged_keys.iter().map(|key| {
+        object! {
+            "key": &*key.name,
+            "db": u64::from(key.db),
+            "damaged_pages": key.pages.map(|(damaged, _)| damaged),
+            "pages": key.pages.map(|(_, all)| all),
+        }
+    });
+    object! {
+        "tiered_dir": &values.folder,
+        "keys": values.keys,
+        "paged_keys": values.paged_keys,
+        "pages": values.pages,
+        "intact": values.intact,
+        "damaged": values.damaged.len(),
+        "given_up": values.lost.len(),
+        "damaged_files": Json::list(files),
+        "damaged_keys": Json::list(keys),
     }
 }
 

@@ -7,6 +7,7 @@
 //! | `folder` | finds and reads manifests |
 //! | `source` | reads files in pieces and shows the progress |
 //! | `snapshot`, `modules`, `log` | count the contents of snapshots and AOFs |
+//! | `checkpoint`, `salvage` | verify the cold values of a checkpoint; give up the damaged ones, after asking |
 //! | `trial` | loads an AOF as a server does |
 //! | `counts` | counters of bounded size |
 //! | `report` | the results |
@@ -19,6 +20,7 @@
 #![forbid(unsafe_code)]
 
 mod check;
+mod checkpoint;
 mod convert;
 mod counts;
 mod folder;
@@ -29,6 +31,7 @@ mod modules;
 mod preview;
 mod repair;
 mod report;
+mod salvage;
 mod snapshot;
 mod source;
 mod text_report;
@@ -76,6 +79,7 @@ fn convert(format: Format, args: &Arguments) -> Option<Status> {
         allows_loss: args.allow_loss,
         dropped_types: &args.drop_type,
         arg_bytes: args.proto_max_bulk_len,
+        tiered_dir: args.tiered_dir.as_deref(),
     };
     match convert::convert(&request) {
         Ok(report) => {
@@ -118,7 +122,7 @@ fn examine(path: &Path, args: &Arguments) -> Checked {
     checked
 }
 
-/// Checks one path of the command line, and truncates the AOF if requested.
+/// Checks one path of the command line, and repairs or truncates the AOF if requested.
 fn check_path(path: &Path, args: &Arguments) -> (Entry, Status) {
     let checked = examine(path, args);
     if !args.json {
@@ -126,7 +130,7 @@ fn check_path(path: &Path, args: &Arguments) -> (Entry, Status) {
     }
     let request = match args.truncate_to_timestamp {
         Some(until) => CutRequest::Later(until),
-        None if args.fix => CutRequest::Tail,
+        None if args.fix => return fix(checked, args),
         None => {
             let status = checked.status();
             return (Entry::new(checked), status);
@@ -135,11 +139,47 @@ fn check_path(path: &Path, args: &Arguments) -> (Entry, Status) {
     cut_if_allowed(checked, request, args)
 }
 
+/// The stream for questions.
+fn talk(args: &Arguments) -> Box<dyn Write> {
+    if args.json {
+        Box::new(io::stderr())
+    } else {
+        Box::new(io::stdout())
+    }
+}
+
+/// Gives up damaged cold values, and then removes a torn tail.
+fn fix(mut checked: Checked, args: &Arguments) -> (Entry, Status) {
+    let Some(damaged) = salvage::damaged(&checked) else {
+        return cut_if_allowed(checked, CutRequest::Tail, args);
+    };
+    let outcome = salvage::salvage(damaged, args.yes, &mut talk(args));
+    let outcome = outcome.map(|()| damaged.1.clone());
+    let remark = match &outcome {
+        Ok(values) if values.is_resume_file => {
+            checked.files.clear();
+            "Removed.\n".to_owned()
+        }
+        Ok(_) => {
+            checked = examine(&checked.path, args);
+            let verdicts = text_report::verdict_text(&checked);
+            format!("Repaired and synced to the disk. Checked again:\n{verdicts}")
+        }
+        Err(why) => format!("Not repaired: {why}\n"),
+    };
+    if !args.json {
+        print(&remark);
+    }
+    let (mut entry, status) = match checked.status() {
+        Status::Damaged if outcome.is_ok() => cut_if_allowed(checked, CutRequest::Tail, args),
+        status => (Entry::new(checked), status),
+    };
+    entry.salvage = Some(outcome.map_err(|why| why.to_string()));
+    (entry, status)
+}
+
 fn cut_if_allowed(checked: Checked, request: CutRequest, args: &Arguments) -> (Entry, Status) {
-    let mut out = io::stdout();
-    let mut err = io::stderr();
-    let talk: &mut dyn Write = if args.json { &mut err } else { &mut out };
-    let outcome = repair::repair(&checked, request, args.yes, talk);
+    let outcome = repair::repair(&checked, request, args.yes, &mut talk(args));
     let mut entry = Entry::new(checked);
     let remark = match outcome {
         Ok(Outcome::Done(cut)) => {

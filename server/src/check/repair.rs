@@ -218,7 +218,7 @@ fn explain(plan: &Plan<'_>, talk: &mut dyn Write) -> io::Result<()> {
 }
 
 /// Asks whether to continue. Only an answer that starts with `y` means yes.
-fn ask(answers: &mut dyn BufRead, talk: &mut dyn Write) -> io::Result<bool> {
+pub(crate) fn ask(answers: &mut dyn BufRead, talk: &mut dyn Write) -> io::Result<bool> {
     write!(talk, "Continue? [y/N]: ")?;
     talk.flush()?;
     let mut answer = Vec::new();

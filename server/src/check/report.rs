@@ -1,7 +1,9 @@
 //! The results of a check.
 
+use super::checkpoint::ColdValues;
 use super::log::{EnclosedCommands, Log};
 use super::snapshot::Snapshot;
+use super::text_report::plural;
 use dovetail_aof::{AofError, ManifestError, Tail};
 use dovetail_command::opaque::LOG_ADVICE;
 use dovetail_dataset::rdb::RdbError;
@@ -73,6 +75,8 @@ pub(crate) enum Damage {
     /// The file is empty, although its name says that it should be a snapshot.
     Empty,
     Manifest(ManifestError),
+    /// The store of a checkpoint has lost values or pages of this number of keys, or a file.
+    Cold(usize),
 }
 
 impl fmt::Display for Damage {
@@ -88,6 +92,12 @@ impl fmt::Display for Damage {
             Self::Missing => out.write_str("the manifest lists it, but it does not exist"),
             Self::Empty => out.write_str("it is empty, but a snapshot never is"),
             Self::Manifest(error) => error.fmt(out),
+            Self::Cold(0) => out.write_str("a file in tiered-dir is not as it was written"),
+            Self::Cold(keys) => write!(
+                out,
+                "cold data of {} cannot be read",
+                plural(*keys as u64, "key")
+            ),
         }
     }
 }
@@ -201,6 +211,8 @@ pub(crate) struct FileReport {
     pub(crate) bytes: u64,
     /// The snapshot in the file, as far as it was read.
     pub(crate) snapshot: Option<Snapshot>,
+    /// The cold values, if the file is an intact checkpoint.
+    pub(crate) cold: Option<ColdValues>,
     /// The commands in the file, as far as they were read.
     pub(crate) log: Option<Log>,
     /// Bytes after the end of the snapshot; servers ignore them.
@@ -219,6 +231,7 @@ impl FileReport {
             role,
             bytes: 0,
             snapshot: None,
+            cold: None,
             log: None,
             unused: 0,
             is_checksum_right: None,

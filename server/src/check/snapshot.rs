@@ -8,6 +8,7 @@ use dovetail_backends::sys::clock;
 use dovetail_base::crc64::Crc64;
 use dovetail_config::{Encodings, RdbVersionCheck};
 use dovetail_core::SnapshotCheck;
+use dovetail_dataset::keyspace::cold::CheckpointField;
 use dovetail_dataset::rdb::{
     Batch, CACHE_FIELD_PREFIX, ChecksumStatus, Event, RdbError, ReadError, ReadOptions, Reader,
     Source as _, VerifyChecksum, value_types,
@@ -116,6 +117,10 @@ impl Snapshot {
         found.map(|(_, value)| &*value.text)
     }
 
+    pub(crate) fn is_checkpoint(&self) -> bool {
+        BaseFormat::of(self.magic.as_bytes()) == BaseFormat::Checkpoint
+    }
+
     /// Whether the snapshot is the base of an AOF, as its field `aof-base` or `aof-preamble` says.
     pub(crate) fn is_base(&self) -> bool {
         ["aof-base", "aof-preamble"]
@@ -166,7 +171,7 @@ pub(crate) fn read(
     let mut counter = Counter::new(magic.to_string(), args.top);
     let mut check = SnapshotCheck::new(args.databases as usize, Some(secret_seed()));
     // Read one key at a time, so that all keys before a damaged one are counted.
-    let mut reader = Reader::new(source, read_options(1));
+    let mut reader = Reader::new(source, read_options(1)).accepting_checkpoint();
     let result = loop {
         let at = reader.offset();
         match reader.next() {
@@ -234,7 +239,9 @@ impl Counter {
         match event {
             Event::Keys(batch) => self.keys(batch),
             Event::Aux { name, value } => {
-                if self.snapshot.aux.len() < KEPT_MAX && !name.starts_with(CACHE_FIELD_PREFIX) {
+                let is_data =
+                    name.starts_with(CACHE_FIELD_PREFIX) || CheckpointField::of(name).is_some();
+                if self.snapshot.aux.len() < KEPT_MAX && !is_data {
                     let field = (Excerpt::of(name), Excerpt::of(value));
                     self.snapshot.aux.push(field);
                 }

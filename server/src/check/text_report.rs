@@ -1,5 +1,6 @@
 //! Prints the results as text.
 
+use super::checkpoint::ColdValues;
 use super::counts::{Count, Tally};
 use super::log::Log;
 use super::report::{Checked, FileReport, Role, Verdict};
@@ -64,6 +65,9 @@ fn describe(out: &mut String, file: &FileReport) {
     if let Some(snapshot) = &file.snapshot {
         describe_snapshot(out, snapshot, file.bytes);
     }
+    if let Some(values) = &file.cold {
+        describe_cold(out, values);
+    }
     if let Some(log) = &file.log {
         describe_log(out, log, file.bytes);
     }
@@ -127,7 +131,12 @@ fn describe_snapshot(out: &mut String, snapshot: &Snapshot, bytes: u64) {
     };
     let magic = &snapshot.magic;
     let len = grouped(len);
-    put!(out, "  snapshot, {magic}, {len} bytes, {end}");
+    let (form, no_keys) = if snapshot.is_checkpoint() {
+        ("checkpoint", "no hot keys")
+    } else {
+        ("snapshot", "no keys")
+    };
+    put!(out, "  {form}, {magic}, {len} bytes, {end}");
     let aux = snapshot.aux.iter().map(|(name, value)| {
         let date = (*name.text == *b"ctime").then(|| seconds_of(&value.text));
         let date = date.flatten().map(|at| format!(" ({})", date_text(at)));
@@ -152,10 +161,61 @@ fn describe_snapshot(out: &mut String, snapshot: &Snapshot, bytes: u64) {
     }
     out.push_str(&modules_table(snapshot).print());
     if snapshot.total.keys.number == 0 {
-        return put!(out, "  no keys");
+        return put!(out, "  {no_keys}");
     }
     for table in [kinds_table, databases_table, keys_table] {
         out.push_str(&table(snapshot).print());
+    }
+}
+
+/// Describes the cold values of a checkpoint, and names each damaged file and key.
+fn describe_cold(out: &mut String, values: &ColdValues) {
+    put!(
+        out,
+        "\n  besides, in {}: {}, and {} with {}",
+        values.folder.display(),
+        plural(values.keys, "cold key"),
+        plural(values.paged_keys, "paged key"),
+        plural(values.pages, "page")
+    );
+    let (intact, damaged) = (grouped(values.intact), grouped(values.damaged.len() as u64));
+    put!(
+        out,
+        "  values and pages: {intact} intact, {damaged} damaged"
+    );
+    if !values.lost.is_empty() {
+        let lost = grouped(values.lost.len() as u64);
+        put!(out, "  given up by --fix, and not loaded: {lost}");
+    }
+    for file in &values.files {
+        let fault = file
+            .fault
+            .map_or("is damaged".to_owned(), |it| it.to_string());
+        let (path, damaged) = (file.path.display(), grouped(file.damaged));
+        put!(
+            out,
+            "  {path} {fault}; values and pages that cannot be read: {damaged}"
+        );
+    }
+    for key in &values.damaged_keys {
+        let part = key.pages.map_or("its value".to_owned(), |(damaged, all)| {
+            format!(
+                "{} of its {}",
+                grouped(damaged as u64),
+                plural(all as u64, "page")
+            )
+        });
+        let name = quote_if_needed(&key.name);
+        let name = String::from_utf8_lossy(&name);
+        put!(out, "  damaged key in database {}: {name} ({part})", key.db);
+    }
+    if values.is_damaged() && values.is_resume_file {
+        put!(out, "  --fix removes this resume file, which loses nothing");
+    } else if values.is_damaged() {
+        put!(
+            out,
+            "  --fix gives up these values and pages, and keeps all others"
+        );
     }
 }
 

@@ -46,7 +46,7 @@ fn replay(log: &Path, args: &Arguments, bytes_max: u64) -> Result<bool, String> 
     config.limits.databases = args.databases;
     config.limits.proto_max_bulk_len = args.proto_max_bulk_len;
     let before = resident_bytes();
-    let mut engine = begin_replay(log, config, Box::new(NullHost))?;
+    let mut engine = begin_replay(log, args.tiered_dir.as_deref(), config, Box::new(NullHost))?;
     while !replay_more(&mut engine)? {
         if resident_bytes().saturating_sub(before) > bytes_max {
             return Ok(false);

@@ -13,6 +13,7 @@ The type of FILE is detected from its content:
   a log              an AOF file: commands, or a snapshot followed by commands
   a manifest         the list of the files of a log: all of them are checked, in order
   a folder           such as appendonlydir: the manifest in it is checked
+  a checkpoint       the base of a log under `persistence-backend checkpoint`, or a resume file
 
 A file is intact only if a server loads it. So the commands of a log are also run, which needs as
 much memory as a server with these data. A snapshot needs memory for its largest value, and up to
@@ -22,6 +23,11 @@ A crash can leave a torn tail: the last file of a log ends within a record or a 
 with zeros. --fix removes the torn tail. Other damage is never removed: damage in the middle of a
 log, in a snapshot, or in a file that is not the last of its log. Stop the server before you change
 its files.
+
+The cold values of a checkpoint are in the server's tiered-dir. Each value and each page is read, and
+each damaged key is named; the server must be stopped for that. --fix gives up the damaged values
+and pages, and keeps all others. It removes a resume file instead, which loses nothing. --convert
+of the folder makes a copy that has all values.
 
 --convert makes a copy for another server, also an older one, of a snapshot, a log or a folder:
   dovetail-check --convert redis7 dump.rdb old.rdb
@@ -57,7 +63,7 @@ pub struct Arguments {
     /// Number of largest keys to show
     #[arg(long, value_name = "N", default_value_t = 10)]
     pub top: usize,
-    /// Remove the torn tail of a log, after asking
+    /// Remove the torn tail of a log, and the damaged cold values of a checkpoint, after asking
     #[arg(long, conflicts_with = "truncate_to_timestamp")]
     pub fix: bool,
     /// Remove all commands of a log after this time, after asking; needs timestamps (#TS:) in the log
@@ -90,6 +96,9 @@ pub struct Arguments {
     #[arg(long, value_name = "N", default_value_t = Config::default().limits.databases)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..), conflicts_with = "convert")]
     pub databases: u32,
+    /// Directory with the cold values of a checkpoint [default: `tiered` in the server's dir]
+    #[arg(long, value_name = "DIR")]
+    pub tiered_dir: Option<PathBuf>,
     /// Check only the format of a log, with little memory; a server may still refuse its commands
     #[arg(long, conflicts_with = "convert")]
     pub no_replay: bool,

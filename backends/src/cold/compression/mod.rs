@@ -23,6 +23,7 @@ use dovetail_seam::cold::{
 };
 use lengths::{Lengths, LengthsWriter};
 use std::collections::VecDeque;
+use std::io::Read;
 use std::task::Poll;
 
 /// Shorter values are not compressed: they have too few repetitions.
@@ -109,6 +110,17 @@ impl Coder {
     }
 }
 
+/// Reads the part of an index that precedes the part of the inner store.
+fn read_table(index: &mut dyn Read) -> ColdResult<Lengths> {
+    let damaged = |why| format!("the index of the compressed values is damaged: {why}");
+    Lengths::read(index).map_err(|why| ColdError(damaged(why)))
+}
+
+/// Like [`read_table`], for a caller that decompresses nothing.
+pub(super) fn skip_table(index: &mut dyn Read) -> ColdResult<()> {
+    read_table(index).map(drop)
+}
+
 impl Compressed {
     /// Wraps `inner`, which is not started yet. Values are not compressed until
     /// [`ColdStore::set_compression`] chooses a codec.
@@ -160,11 +172,7 @@ impl ColdStore for Compressed {
             _ => return self.inner.start(nonce, from),
         };
         // The table comes first, because the inner store removes files as soon as it has accepted its part.
-        let table = Lengths::read(index).map_err(|why| {
-            ColdError(format!(
-                "the index of the compressed values is damaged: {why}"
-            ))
-        })?;
+        let table = read_table(index)?;
         self.inner.start(nonce, StartFrom::Index(index))?;
         // The table also has values that were put after the checkpoint had begun.
         let mut lengths = Lengths::default();

@@ -36,10 +36,11 @@ mod system;
 mod walk;
 
 pub use buffer::Buffer;
+pub use index::FileFault;
 pub use io::{BLOCK_BYTES, BlockIo, Completion, FileId, IoResult, Operation, Request};
 pub use sizes::LogSizes;
-pub use store::LogStore;
-pub use system::{ReadsBy, SystemIo};
+pub use store::{DamagedFile, Inspection, LogStore};
+pub use system::{ReadsBy, SystemIo, lock_folder};
 
 use dovetail_seam::cold::{ColdResult, ColdSettings, ColdStore};
 

@@ -32,5 +32,6 @@ pub(crate) use load::reload::{Reload, request_reload};
 pub use load::snapshot::SnapshotCheck;
 pub(crate) use load::snapshot::check_snapshot;
 pub(crate) use load::{Loaded, Loader, receiving_options};
+pub use resume::checkpoint_in_resume_file;
 pub(crate) use save::FinishedSave;
 pub(crate) use state::{PersistenceRestriction, PersistenceState, RunningSave, folder};

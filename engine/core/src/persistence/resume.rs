@@ -38,6 +38,13 @@ const SAMPLE_BYTES: usize = 4096;
 /// `ENOENT` ("No such file or directory").
 pub(super) const NO_SUCH_FILE: i32 = 2;
 
+/// If `bytes` are the beginning of a resume file, the offset at which its checkpoint begins.
+#[must_use]
+pub fn checkpoint_in_resume_file(bytes: &[u8]) -> Option<usize> {
+    let offset = HEAD_NUMBERS * 8;
+    (bytes.starts_with(&MAGIC.to_le_bytes()) && bytes.len() > offset).then_some(offset)
+}
+
 /// A resume file whose cold values are in the store.
 #[derive(Debug)]
 pub(crate) struct Resumable {

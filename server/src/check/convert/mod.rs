@@ -33,6 +33,8 @@ pub(crate) struct Request<'r> {
     pub(crate) dropped_types: &'r [String],
     /// Longest allowed argument of a command in an AOF.
     pub(crate) arg_bytes: u64,
+    /// The directory with the cold values of a checkpoint, unless it is the default one.
+    pub(crate) tiered_dir: Option<&'r Path>,
 }
 
 /// Why a conversion produced no output.

@@ -7,8 +7,11 @@ use super::report::Contents;
 use super::snapshot::convert_with;
 use super::{ConvertError, Request};
 use crate::check::manifest_at;
+use crate::checkpoint::store_for;
+use crate::folder::read_manifest;
 use crate::report::Unreadable;
 use crate::source::SourceFile;
+use dovetail_aof::Manifest;
 use dovetail_backends::disk::SystemDisk;
 use dovetail_backends::persistence::files_in_manifest;
 use dovetail_backends::sys::memory::MappedPages;
@@ -20,7 +23,7 @@ use dovetail_core::embed::Embedded;
 use dovetail_seam::host::{
     AllocatorHost, ConfigHost, ForkHost, Host, LogHost, NetworkHost, ProcessHost,
 };
-use dovetail_seam::log_event::{LOAD_CARRIED, LogEvent, LogLevel};
+use dovetail_seam::log_event::{CONDITION_BEGAN, LOAD_CARRIED, LogEvent, LogLevel};
 use dovetail_seam::persistence::{
     AofStart, FileRole, Format, PersistError, PersistResult, Persistence, PersistenceEntry,
     Progress, Save, SaveKind, Settings, SharedDisk, StoredFile, StoredFiles,
@@ -67,7 +70,8 @@ fn run_commands(request: &Request<'_>, log: &Path, snapshot: &Path) -> Result<()
     config.persistence.rdb_format = RdbFormat::Redis8;
     config.limits.databases = DATABASES;
     config.limits.proto_max_bulk_len = request.arg_bytes;
-    let mut engine = begin_replay(log, config, Box::new(ReplayHost)).map_err(ConvertError::log)?;
+    let engine = begin_replay(log, request.tiered_dir, config, Box::new(ReplayHost));
+    let mut engine = engine.map_err(ConvertError::log)?;
     while !replay_more(&mut engine).map_err(ConvertError::log)? {}
     match &*engine.call(clock::now(), &[b"SAVE"]) {
         b"+OK\r\n" => Ok(()),
@@ -81,17 +85,26 @@ fn text_of(path: &Path) -> Result<Text, String> {
 }
 
 /// Starts an engine that loads the AOF at `log` as a server does, but never changes it. It can save to `dbfilename`,
-/// unless that is empty.
+/// unless that is empty. `tiered_dir` is the option `--tiered-dir`.
 pub(crate) fn begin_replay(
     log: &Path,
+    tiered_dir: Option<&Path>,
     mut config: Config,
     host: Box<dyn Host>,
 ) -> Result<Embedded, String> {
     config.persistence.appendfilename = text_of(log)?;
     config.persistence.save = SavePoints(Vec::new());
     let seed = entropy::seed().map_err(|error| error.to_string())?;
+    let cold = match first_file(log) {
+        Some(base) => store_for(&base, tiered_dir)?,
+        None => None,
+    };
+    if cold.is_some() {
+        config.tiered.store = "log".into();
+    }
     let options = EngineOptions {
         config,
+        cold,
         pages: Rc::new(MappedPages::new()),
         host,
         disk: Rc::new(RefCell::new(SystemDisk::new())),
@@ -99,6 +112,15 @@ pub(crate) fn begin_replay(
         ..dovetail_engine::options(seed)
     };
     Embedded::new(options, clock::now()).map_err(|error| error.to_string())
+}
+
+/// The first file of the AOF at `log`. `None` if it cannot be found, which loading reports.
+fn first_file(log: &Path) -> Option<PathBuf> {
+    let Some(manifest) = manifest_at(log).ok()? else {
+        return Some(log.to_owned());
+    };
+    let listed = Manifest::parse(&read_manifest(&manifest).ok()?).ok()?;
+    Some(manifest.with_file_name(listed.base?.name))
 }
 
 /// Loads the next part of the AOF. Returns whether all is loaded, or why a server refuses the AOF.
@@ -111,12 +133,12 @@ pub(crate) fn replay_more(engine: &mut Embedded) -> Result<bool, String> {
 }
 
 /// Shows warnings to the user. Warnings about the data of modules are left out: the report of the conversion lists
-/// these data.
+/// these data. So are alerts, which concern only a server.
 struct ReplayHost;
 
 impl LogHost for ReplayHost {
     fn log(&mut self, event: LogEvent, line: &str) {
-        if event.level == LogLevel::Warning && event != LOAD_CARRIED {
+        if event.level == LogLevel::Warning && event != LOAD_CARRIED && event != CONDITION_BEGAN {
             // Nothing can be done if standard error is closed.
             let _ignored = writeln!(io::stderr(), "{line}");
         }

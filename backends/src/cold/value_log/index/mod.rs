@@ -5,6 +5,7 @@
 mod read;
 mod write;
 
+pub use read::FileFault;
 pub(super) use read::Index;
 pub(super) use write::{IndexWriter, NotedFile};
 

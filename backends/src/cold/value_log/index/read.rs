@@ -14,6 +14,7 @@ use super::MAGIC;
 use crate::cold::checksum::CheckedReader;
 use dovetail_seam::cold::{ColdError, ColdResult, VALUE_BYTES_MAX};
 use std::collections::BTreeMap;
+use std::fmt;
 use std::io::{self, Read};
 
 /// The number of locations that are read at once.
@@ -27,6 +28,27 @@ pub(in super::super) struct Index {
     files: Vec<Option<DataFile>>,
     /// The buffers that are not in their files, each with its offset.
     carried: Vec<(FileId, usize, Buffer)>,
+}
+
+/// Why a store cannot start with a data file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileFault {
+    /// It does not exist.
+    Missing,
+    /// It ends before the length in the index.
+    Short,
+    /// It has only the name of the file in the index.
+    Foreign,
+}
+
+impl fmt::Display for FileFault {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            Self::Missing => "is missing",
+            Self::Short => "is too short",
+            Self::Foreign => "belongs to another checkpoint",
+        })
+    }
 }
 
 fn ensure(is_valid: bool, what: &str) -> io::Result<()> {
@@ -158,35 +180,46 @@ impl Index {
         files.filter(|(_, file)| file.written() > 0)
     }
 
-    /// Checks that the files on the disk are those of the index. `found` has their lengths.
-    pub(in super::super) fn compare(
+    /// The files on the disk that are not those of the index. `found` has their lengths.
+    pub(in super::super) fn faults(
         &self,
         found: &BTreeMap<FileId, u64>,
         device: &mut Device,
-    ) -> ColdResult<()> {
+    ) -> Vec<(FileId, FileFault)> {
         let mut block = device.pool.of_len(BLOCK_BYTES);
-        for (id, file) in self.stored() {
+        let faults = self.stored().filter_map(|(id, file)| {
             let mut identity = || {
                 device.io.read_now(id, 0, &mut block).ok()?;
                 Identity::in_first_record(&block)
             };
             let fault = match found.get(&id) {
-                None => "is missing",
-                Some(&len) if len < file.written() as u64 => "is too short",
+                None => FileFault::Missing,
                 // A first record that cannot be read is only damage. The checksums of the others depend on the identity, too.
-                Some(_) if identity().is_some_and(|it| it != file.identity) => {
-                    "belongs to another checkpoint"
-                }
-                Some(_) => continue,
+                Some(_) if identity().is_some_and(|it| it != file.identity) => FileFault::Foreign,
+                Some(&len) if len < file.written() as u64 => FileFault::Short,
+                Some(_) => return None,
             };
-            return Err(ColdError(format!(
-                "{} {fault}, and the checkpoint has {} values in it. Check that tiered-dir names the directory that belongs to \
-                 the checkpoint. If the file is lost, dovetail-check names its keys and can remove them",
-                device.io.name(id),
-                file.values
-            )));
-        }
-        Ok(())
+            Some((id, fault))
+        });
+        faults.collect()
+    }
+
+    /// Fails if there are [`Self::faults`].
+    pub(in super::super) fn compare(
+        &self,
+        found: &BTreeMap<FileId, u64>,
+        device: &mut Device,
+    ) -> ColdResult<()> {
+        let Some(&(id, fault)) = self.faults(found, device).first() else {
+            return Ok(());
+        };
+        let file = self.files[usize::from(id.0)].as_ref();
+        Err(ColdError(format!(
+            "{} {fault}, and the checkpoint has {} values in it. Check that tiered-dir names the directory that belongs to \
+             the checkpoint. If the file is lost, dovetail-check names its keys and can remove them",
+            device.io.name(id),
+            file.map_or(0, |file| file.values)
+        )))
     }
 
     /// Whether the values need this file of the disk.

@@ -2,6 +2,9 @@
 //! completed request to its part.
 
 mod checkpoints;
+mod inspect;
+
+pub use inspect::{DamagedFile, Inspection};
 
 use super::appender::{Appender, Stream};
 use super::checkpoint::Checkpoint;
@@ -55,6 +58,8 @@ pub struct LogStore {
     has_news: bool,
     /// Until this is set, dropping the store changes no file.
     is_started: bool,
+    /// False if the store is read-only: its copies would fill the memory.
+    compacts: bool,
 }
 
 impl LogStore {
@@ -80,6 +85,7 @@ impl LogStore {
             marker: Marker::default(),
             has_news: false,
             is_started: false,
+            compacts: true,
         }
     }
 
@@ -235,7 +241,7 @@ impl LogStore {
     }
 
     fn begin_compaction(&mut self) -> Micros {
-        if !self.wants_compaction() {
+        if !self.compacts || !self.wants_compaction() {
             self.compaction.forget_debt();
             return Micros::NEVER;
         }

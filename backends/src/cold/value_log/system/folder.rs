@@ -29,13 +29,13 @@ pub(super) fn name_of(file: FileId) -> String {
 }
 
 /// The file that has exactly this name, if the log uses that name.
-fn file_named(name: &str) -> Option<FileId> {
+pub(super) fn file_named(name: &str) -> Option<FileId> {
     let number = name.strip_prefix("cold-log.")?.parse().map(FileId);
     let mut files = number.into_iter().chain([FileId::MARKER, FileId::RESERVE]);
     files.find(|&file| name_of(file) == name)
 }
 
-fn error_at(path: &Path, why: impl Display) -> ColdError {
+pub(super) fn error_at(path: &Path, why: impl Display) -> ColdError {
     ColdError(format!("{}: {why}", path.display()))
 }
 

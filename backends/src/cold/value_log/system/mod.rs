@@ -8,7 +8,11 @@
 
 mod child_reader;
 mod folder;
+mod read_only;
 mod workers;
+
+pub(super) use read_only::ReadOnlyIo;
+pub use read_only::lock_folder;
 
 use super::buffer::Buffer;
 use super::io::{BLOCK_BYTES, BlockIo, Completion, FileId, IoResult, Operation, Request};

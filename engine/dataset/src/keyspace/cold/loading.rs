@@ -150,6 +150,17 @@ impl<'b> ColdKey<'b> {
     }
 }
 
+/// The keys and their handles in a field `cold-keys`. `packed` is what follows the number of the database. `None` if the bytes are damaged.
+#[must_use]
+pub fn handles_of_cold_keys(mut packed: &[u8]) -> Option<Vec<(&[u8], Handle)>> {
+    let mut keys = Vec::new();
+    while !packed.is_empty() {
+        let key = ColdKey::unpack(&mut packed, usize::MAX)?;
+        keys.push((key.name, Handle(key.stub.handle)));
+    }
+    Some(keys)
+}
+
 impl Tier {
     /// Removes the values with these handles from the store, during the next event loop iterations. No record may have
     /// them.

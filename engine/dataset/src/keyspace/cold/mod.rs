@@ -28,7 +28,7 @@ pub use claims::Loss;
 pub use directory::pages_of_paged_key;
 pub use fetch::Share;
 pub use frozen::FrozenValue;
-pub use loading::{ColdKeyError, HandleSet};
+pub use loading::{ColdKeyError, HandleSet, handles_of_cold_keys};
 pub(crate) use pages::PageSpill;
 pub use pages::{PageFetch, ReadMode, paged_value};
 pub use snapshot::ColdSnapshot;

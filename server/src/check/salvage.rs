@@ -1,0 +1,174 @@
+//! Repairs a checkpoint: gives up its damaged cold values and pages, so that a server loads all others.
+//!
+//! The checkpoint gets the field `cold-lost`. Files of the store that are missing or too short are filled with zeros.
+//! Invariant: no byte that the store has is changed. After a crash in between, another run completes the repair.
+
+use super::checkpoint::ColdValues;
+use super::folder::folder_of;
+use super::repair::{ask, io_error};
+use super::report::{Checked, FileReport};
+use super::text_report::plural;
+use anyhow::{Result, anyhow, bail};
+use dovetail_backends::cold::value_log::{DamagedFile, FileFault, lock_folder};
+use dovetail_base::crc64::Crc64;
+use dovetail_dataset::keyspace::cold::CheckpointField;
+use dovetail_dataset::rdb::{Compression, WriteChecksum, WriteOptions, Writer};
+use std::fs::{self, File, Metadata, OpenOptions};
+use std::io::{self, Read as _, Write};
+use std::os::unix::fs::{MetadataExt as _, fchown};
+use std::path::Path;
+
+const MAGIC_BYTES: usize = 9;
+const SUM_BYTES: usize = 8;
+/// The number of handles in one field.
+const FIELD_HANDLES: usize = 8192;
+
+/// The checkpoint in `checked` whose cold values are damaged, if there is one.
+pub(crate) fn damaged(checked: &Checked) -> Option<(&FileReport, &ColdValues)> {
+    let mut files = checked.files.iter();
+    files.find_map(|file| Some((file, file.cold.as_ref().filter(|it| it.is_damaged())?)))
+}
+
+/// Repairs the checkpoint if the user agrees, as `repair::repair` does. An error says why it is not repaired.
+pub(crate) fn salvage(
+    (file, values): (&FileReport, &ColdValues),
+    has_agreed: bool,
+    talk: &mut dyn Write,
+) -> Result<()> {
+    let path = &file.path;
+    let _lock = lock_folder(&values.folder).map_err(|why| anyhow!(why.0))?;
+    if !values.is_resume_file {
+        refuse_other_store(values, has_agreed)?;
+    }
+    let failed = |error| io_error("ask about", path, &error);
+    writeln!(talk, "{}: {}", path.display(), consequences(values)).map_err(failed)?;
+    if !has_agreed && !ask(&mut io::stdin().lock(), talk).map_err(failed)? {
+        bail!("the answer was not yes");
+    }
+    if values.is_resume_file {
+        return fs::remove_file(path).map_err(|error| io_error("remove", path, &error));
+    }
+    let model = fs::metadata(path).map_err(|error| io_error("look at", path, &error))?;
+    if !values.damaged.is_empty() {
+        declare_lost(file, values, &model).map_err(|error| io_error("rewrite", path, &error))?;
+    }
+    for file in values.files.iter().filter(|file| file.fault.is_some()) {
+        lengthen(file, &model).map_err(|error| io_error("lengthen", &file.path, &error))?;
+    }
+    Ok(())
+}
+
+/// Fails if the directory seems to be that of another server: the values may then be intact elsewhere.
+fn refuse_other_store(values: &ColdValues, has_agreed: bool) -> Result<()> {
+    let mut files = values.files.iter();
+    if let Some(file) = files.find(|file| file.fault == Some(FileFault::Foreign)) {
+        bail!(
+            "{} belongs to another checkpoint. Check --tiered-dir. If it is right, move that file away",
+            file.path.display()
+        );
+    }
+    if has_agreed && values.intact == 0 {
+        bail!(
+            "no value in {} is intact. Check --tiered-dir. If it is right, run without --yes",
+            values.folder.display()
+        );
+    }
+    Ok(())
+}
+
+fn consequences(values: &ColdValues) -> String {
+    if values.is_resume_file {
+        return "this resume file will be removed. The next start then loads the snapshot or the AOF, which has all values."
+            .to_owned();
+    }
+    let keys = &values.damaged_keys;
+    let paged = keys.iter().filter(|key| key.pages.is_some()).count();
+    format!(
+        "{} will be lost, and {} will lose the elements of the damaged pages.\n\
+         The commands after the checkpoint then run without these data, so check the keys that they change or derive from them.\n\
+         This cannot be undone. If a replica or a backup has the data, use that instead.",
+        plural((keys.len() - paged) as u64, "key"),
+        plural(paged as u64, "collection"),
+    )
+}
+
+/// Gives a new file the owner and the permissions of `model`, so that the server can use it after a repair by root.
+fn imitate(file: &File, model: &Metadata) -> io::Result<()> {
+    if file.metadata()?.uid() != model.uid() {
+        fchown(file, Some(model.uid()), Some(model.gid()))?;
+    }
+    file.set_permissions(model.permissions())
+}
+
+fn sync_folder_of(path: &Path) -> io::Result<()> {
+    File::open(folder_of(path))?.sync_all()
+}
+
+fn lengthen(damaged: &DamagedFile, model: &Metadata) -> io::Result<()> {
+    let is_new = damaged.fault == Some(FileFault::Missing);
+    let mut options = OpenOptions::new();
+    let file = options.write(true).create_new(is_new).open(&damaged.path)?;
+    if is_new {
+        imitate(&file, model)?;
+    }
+    file.set_len(damaged.len.max(file.metadata()?.len()))?;
+    file.sync_all()?;
+    sync_folder_of(&damaged.path)
+}
+
+/// The magic of a checkpoint, and the fields that give up the damaged values.
+fn head_with_losses(values: &ColdValues) -> Vec<u8> {
+    let options = WriteOptions {
+        compression: Compression::Off,
+        checksum: WriteChecksum::On,
+    };
+    let mut writer = Writer::new(Vec::new(), options);
+    let Ok(()) = writer.begin_checkpoint();
+    let handles: Vec<_> = values.damaged.iter().map(|it| it.0.to_le_bytes()).collect();
+    for handles in handles.chunks(FIELD_HANDLES) {
+        let Ok(()) = writer.aux(CheckpointField::Lost.name(), handles.as_flattened());
+    }
+    let Ok((mut head, _)) = writer.finish();
+    // The end mark and the checksum.
+    head.truncate(head.len() - 1 - SUM_BYTES);
+    head
+}
+
+/// Replaces the checkpoint by a copy that has the field `cold-lost`.
+fn declare_lost(file: &FileReport, values: &ColdValues, model: &Metadata) -> io::Result<()> {
+    let temporary = file.path.with_extension("repairing");
+    let end = file.snapshot.as_ref().map_or(0, |snapshot| snapshot.end);
+    let replace = || {
+        let mut copy = File::create(&temporary)?;
+        imitate(&copy, model)?;
+        let head = head_with_losses(values);
+        copy_with_head(File::open(&file.path)?, end, &head, &mut copy)?;
+        copy.sync_all()?;
+        fs::rename(&temporary, &file.path)?;
+        sync_folder_of(&file.path)
+    };
+    replace().inspect_err(|_| drop(fs::remove_file(&temporary)))
+}
+
+/// Copies a file whose checkpoint ends at `end`, with `head` instead of its magic, and a new checksum.
+fn copy_with_head(mut from: File, end: u64, head: &[u8], to: &mut File) -> io::Result<()> {
+    let (mut old, mut new) = (Crc64::new(), Crc64::new());
+    let mut buffer = vec![0; 1 << 20];
+    from.read_exact(&mut buffer[..MAGIC_BYTES])?;
+    old.update(&buffer[..MAGIC_BYTES]);
+    new.update(head);
+    to.write_all(head)?;
+    let mut body = from.take(end.saturating_sub((MAGIC_BYTES + SUM_BYTES) as u64));
+    while let len @ 1.. = body.read(&mut buffer)? {
+        old.update(&buffer[..len]);
+        new.update(&buffer[..len]);
+        to.write_all(&buffer[..len])?;
+    }
+    let (mut from, mut sum) = (body.into_inner(), [0; SUM_BYTES]);
+    from.read_exact(&mut sum)?;
+    if sum != old.value().to_le_bytes() {
+        return Err(io::Error::other("it has changed since it was checked"));
+    }
+    to.write_all(&new.value().to_le_bytes())?;
+    io::copy(&mut from, to).map(drop)
+}
