@@ -5,7 +5,7 @@
 use super::{CmdError, Ctx, Wait};
 use dovetail_dataset::keyspace::cold::{Share, Spilled, Tiering};
 use dovetail_dataset::keyspace::{Entry, Key, Keyspace};
-use dovetail_seam::cold::{ColdError, Refusal};
+use dovetail_seam::cold::{ColdError, Handle, Refusal};
 use std::rc::Rc;
 
 /// Messages show at most this many bytes of a key.
@@ -42,6 +42,24 @@ pub fn with_value<R>(
     }
 }
 
+/// Like [`with_value`], for a handler that looks at no element but these `fields` of a hash. Only their pages are read.
+///
+/// # Errors
+/// When the value is cold and cannot be read.
+pub fn with_fields<R>(
+    keyspace: &Keyspace,
+    entry: Entry<'_>,
+    fields: &[&[u8]],
+    with: impl FnOnce(Entry<'_>) -> R,
+) -> Result<R, CmdError> {
+    match keyspace.tier() {
+        Some(tier) => tier
+            .with_fields(entry, fields, with)
+            .map_err(|error| unreadable(entry.key(), &error)),
+        None => Ok(with(entry)),
+    }
+}
+
 /// Makes the value of the key `name` hot if it is cold. All clients wait for the disk.
 ///
 /// # Errors
@@ -63,8 +81,7 @@ pub fn await_values(ctx: &mut Ctx<'_>, names: impl Iterator<Item = Vec<u8>>) -> 
     let Some(tier) = ctx.keyspace.tier().map(Rc::clone) else {
         return false;
     };
-    let may_wait = !ctx.replays_records() && ctx.may_block();
-    if !may_wait || ctx.server.cold_waits(ctx.conn) >= WAITS_MAX {
+    if !may_await(ctx) {
         return false;
     }
     let db = ctx.keyspace.peek_db(ctx.db);
@@ -79,13 +96,22 @@ pub fn await_values(ctx: &mut Ctx<'_>, names: impl Iterator<Item = Vec<u8>>) -> 
         has_started |= tier.start_fetch(ctx.db, handle);
         last = Some(handle);
     }
-    let Some(handle) = last else {
-        return false;
-    };
-    tier.wait_for(handle, ctx.conn);
-    ctx.server.note_cold_wait(ctx.conn, has_started, ctx.now);
+    last.map(|handle| await_read(ctx, handle, has_started))
+        .is_some()
+}
+
+/// Whether the running request may wait for the store once more.
+pub(crate) fn may_await(ctx: &mut Ctx<'_>) -> bool {
+    !ctx.replays_records() && ctx.may_block() && ctx.server.cold_waits(ctx.conn) < WAITS_MAX
+}
+
+/// Makes the request run again when the running read of `handle` has ended. `counts` says whether the wait counts towards the limit.
+pub(crate) fn await_read(ctx: &mut Ctx<'_>, handle: Handle, counts: bool) {
+    if let Some(tier) = ctx.keyspace.tier() {
+        tier.wait_for(handle, ctx.conn);
+    }
+    ctx.server.note_cold_wait(ctx.conn, counts, ctx.now);
     ctx.server.wait(Wait::Store);
-    true
 }
 
 /// Spills the value of `key` if memory is over `maxmemory`. For a command that creates any number of keys. If the disk is

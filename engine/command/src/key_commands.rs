@@ -11,6 +11,7 @@ use dovetail_dataset::value::rebuild::{
 };
 use dovetail_dataset::value::string::StringRef;
 use dovetail_dataset::value::{Item, with_text};
+use dovetail_seam::value_type::Page;
 
 /// Elements per command when a large value is written as commands.
 const ITEMS_PER_COMMAND: usize = 64;
@@ -50,6 +51,10 @@ pub trait CommandOutput {
     fn buffer(&mut self) -> &mut Vec<u8>;
     /// Called after each command, so that the implementation can write out and empty a full buffer.
     fn flush_if_full(&mut self) {}
+    /// See [`CommandSink::read_page`].
+    fn read_page(&mut self, _page: &Page) -> Option<Vec<u8>> {
+        unreachable!("this output gets no value with cold pages")
+    }
 }
 
 impl CommandOutput for Vec<u8> {
@@ -224,6 +229,10 @@ impl<O: CommandOutput> CommandSink for CommandBatch<'_, O> {
         let argv: Vec<&[u8]> = texts.iter().map(Vec::as_slice).collect();
         log::optional(self.out.buffer(), &argv);
         self.out.flush_if_full();
+    }
+
+    fn read_page(&mut self, page: &Page) -> Option<Vec<u8>> {
+        self.out.read_page(page)
     }
 
     fn restore(&mut self, entry: Entry<'_>) {

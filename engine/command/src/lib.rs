@@ -22,6 +22,7 @@ pub mod module;
 mod not_yet;
 pub mod opaque;
 pub mod options;
+pub mod paged;
 pub mod propagation;
 pub mod rows;
 pub mod sample;

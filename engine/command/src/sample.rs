@@ -3,9 +3,12 @@
 use super::collections::notify_key_miss;
 use super::options::{integer_within, is};
 use super::{CmdError, Ctx, Outcome};
+use crate::paged::{self, Drawing};
 use crate::refuse;
 use dovetail_base::rng::Rng;
 use dovetail_dataset::keyspace::Entry;
+use dovetail_dataset::value::pieces::Element;
+use dovetail_dataset::value::{Kind, object_in_memory};
 use dovetail_resp::{Args, Reply};
 
 /// The minimum size of an element in a reply: that of an empty bulk string.
@@ -92,6 +95,32 @@ impl SampleRequest {
             rng: ctx.rng,
         };
         found(entry, sampler)
+    }
+
+    /// Like [`Self::sample`], if the key is of this `kind` and has cold pages; otherwise it returns `None`. `show` writes an element.
+    #[cold]
+    pub fn sample_paged(
+        self,
+        ctx: &mut Ctx<'_>,
+        args: &Args<'_>,
+        kind: Kind,
+        show: &dyn Fn(&mut Reply<'_>, Element<'_>),
+    ) -> Option<Outcome> {
+        let key = ctx.key(args.get(1));
+        let count = usize::try_from(self.count.map_or(1, i64::unsigned_abs)).ok()?;
+        let draw = match paged::draw(ctx, (&key, kind), count, self.count >= Some(0)) {
+            Ok(Drawing::NotPaged) => return None,
+            Ok(Drawing::Waits) => return Some(Ok(())),
+            Ok(Drawing::Done(draw)) => draw,
+            Err(error) => return Some(Err(error)),
+        };
+        let value = object_in_memory(ctx.keyspace.peek_db(ctx.db).read(&key)?)?;
+        if self.count.is_some() {
+            let is_flat = self.is_paired && !ctx.reply.is_resp3();
+            ctx.reply.array(count << u32::from(is_flat));
+        }
+        draw.visit(value, &mut |element| show(&mut ctx.reply, element));
+        Some(Ok(()))
     }
 
     /// Refuses a count whose reply would be too large even if all elements were empty. A count that passes may still

@@ -35,6 +35,8 @@ pub trait Server {
     fn is_lone_change(&self, conn: ConnId) -> bool;
     /// Whether a script has called the running command.
     fn is_in_script(&self) -> bool;
+    /// Whether a connection has turned on client-side caching.
+    fn is_tracking(&self, conn: ConnId) -> bool;
     /// For client-side caching: notes that a connection has read a key that its request does not name.
     fn track_read(&mut self, conn: ConnId, db: DbIndex, key: &Key<'_>);
 

@@ -107,6 +107,10 @@ bit_set! {
         BOUNDS_OWN_REPLY = 16, "bounds_own_reply";
         /// May make a replica leave its primary, so the changes that it has received run first: REPLICAOF, SHUTDOWN.
         LEAVES_PRIMARY = 17, "leaves_primary";
+        /// Goes through the smallest of its sets and looks up those members in the others, so it needs only their pages: SINTER.
+        INTERSECTS = 18, "intersects";
+        /// The same with its first set, unless going through the others is less work: SDIFF.
+        SUBTRACTS = 19, "subtracts";
     }
 }
 

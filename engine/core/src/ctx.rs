@@ -216,6 +216,10 @@ impl Server for Subsystems<'_> {
         self.scripts.is_running
     }
 
+    fn is_tracking(&self, conn: ConnId) -> bool {
+        self.clients.has_flag(conn, SessionFlags::TRACKING)
+    }
+
     fn track_read(&mut self, conn: ConnId, db: DbIndex, key: &Key<'_>) {
         if self
             .tracking

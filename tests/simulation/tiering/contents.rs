@@ -61,9 +61,18 @@ pub(super) fn in_fixed_order(command: &str, reply: &Value) -> Value {
             let pairs = items.chunks(2).map(|pair| Value::Array(pair.to_vec()));
             Value::Array(sorted(&Value::Array(pairs.collect())))
         }
-        Value::Array(_) if command.starts_with("SMEMBERS") => Value::Array(sorted(reply)),
+        Value::Array(_) if is_unordered(command) => Value::Array(sorted(reply)),
         _ => reply.clone(),
     }
+}
+
+/// Whether `command` returns single elements in no defined order.
+pub(super) fn is_unordered(command: &str) -> bool {
+    let name = command.split(' ').next();
+    matches!(
+        name,
+        Some("SMEMBERS" | "SINTER" | "SDIFF" | "HKEYS" | "HVALS")
+    )
 }
 
 /// Fails if a key differs for which `counts` returns true.

@@ -35,6 +35,7 @@ mod retained;
 mod run;
 mod search;
 mod searcher;
+mod slices;
 mod workload;
 
 use crate::seeds;

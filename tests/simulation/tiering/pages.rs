@@ -1,7 +1,7 @@
 //! Large collections move in pages: each command gives the reply of a server without tiering, and reads only what it needs.
 
 use super::behaviour::Rig;
-use super::contents::{compare, contents, in_fixed_order, shortened};
+use super::contents::{compare, contents, in_fixed_order, is_unordered, shortened};
 use super::node::{Disks, Node};
 use super::workload::pick;
 use crate::seeds;
@@ -31,6 +31,9 @@ const COMMANDS: &[&str] = &[
     "LINSERT @l BEFORE|AFTER @m @m",
     "LREM @l -1|0|1 @m",
     "LPOS @l @m",
+    "LPOS @l @m RANK 1|2|-1|-2 COUNT 0|@n MAXLEN 0|@kept",
+    "SORT @l BY nosort GET h:*->element-0001 GET *",
+    "SORT digits BY h:*->element-0002 GET h:*->element-0003 GET h:*->counter ALPHA",
     "LMOVE @l @l LEFT|RIGHT LEFT|RIGHT",
     "RPOPLPUSH @l @l",
     "LMPOP 2 @l @l LEFT|RIGHT COUNT @n",
@@ -46,12 +49,22 @@ const COMMANDS: &[&str] = &[
     "HGETDEL @h FIELDS 1 @m",
     "HPEXPIREAT @h 99999999999999 FIELDS 1 @m",
     "HPERSIST @h FIELDS 2 @m @m",
+    "HPEXPIRETIME|HEXPIRETIME @h FIELDS 2 @m @m",
+    "HKEYS|HVALS @h",
     "SADD|SREM|SMISMEMBER @e @m @m @m",
     "SISMEMBER @e @m",
     "SMOVE @e @e @m",
     "SCARD|SCARD|SMEMBERS @e",
     "SINTERCARD 2 @e @e",
     "SUNIONSTORE @e @e @e",
+    "SPEXPIRETIME @e MEMBERS 2 @m @m",
+    "SINTERSTORE|SDIFFSTORE e:2 few|@e|none @e few|@e|@e|@l",
+    "SINTER|SDIFF few|few|none @e @e",
+    "SINTER|SDIFF @e few",
+    "SINTERCARD|SDIFFCARD 2|3 few|@e @e few|@e",
+    "ZINTER|ZDIFF 2 few|few|@z|@e @z|@z|@e|few WITHSCORES",
+    "ZINTERSTORE|ZDIFFSTORE z:2 3 few|@z @z|@e @z|few",
+    "ZINTERCARD 2 few|@z @z|few LIMIT 0|1",
     "XADD @x @new field @m|@long",
     "XADD @x MAXLEN @kept @new field @m",
     "XADD @x MAXLEN ~ @kept @new field @m",
@@ -98,6 +111,16 @@ const COMMANDS: &[&str] = &[
     "ZREMRANGEBYRANK @z 100 103|170",
     "ZREMRANGEBYSCORE @z 200|300 (210|304",
     "ZINTERCARD 2 @z @z",
+    "GEOADD places @degrees @degrees @m @degrees @degrees @m",
+    "GEOADD places XX|NX|CH @degrees @degrees @m",
+    "GEOPOS|GEOHASH|GEODIST places @m @m",
+    "GEOSEARCH places FROMMEMBER @m BYRADIUS @n|@score km ASC WITHDIST",
+    "GEOSEARCH places FROMLONLAT @degrees @degrees BYBOX @score @score km COUNT @n ANY",
+    "GEOSEARCH places BYPOLYGON 3 1 1 @degrees 2 3 @degrees ASC",
+    "GEOSEARCHSTORE z:2 places FROMMEMBER @m BYRADIUS @score km",
+    "GEORADIUS|GEORADIUS_RO places @degrees @degrees @score km",
+    "GEORADIUSBYMEMBER|GEORADIUSBYMEMBER_RO places @m @score km",
+    "GEORADIUSBYMEMBER places @m @score km STORE|STOREDIST z:2",
     "ZADD names 0 @m 0 @m 0 @m",
     "ZRANGEBYLEX|ZLEXCOUNT names -|[element-01|(element-04 +|[element-03",
     "ZREMRANGEBYLEX names [element-025 (element-027",
@@ -106,7 +129,9 @@ const COMMANDS: &[&str] = &[
 ];
 
 /// Commands on whole keys, which are rarer.
-const KEY_COMMANDS: [&str; 9] = [
+const KEY_COMMANDS: &[&str] = &[
+    "COPY @z @z REPLACE",
+    "COPY @e @e REPLACE",
     "COPY @l @l REPLACE",
     "COPY @h @h REPLACE",
     "COPY @x @x DB 1 REPLACE",
@@ -116,6 +141,14 @@ const KEY_COMMANDS: [&str; 9] = [
     "SWAPDB 0 1",
     "DEBUG DIGEST-VALUE @l @h @e @z",
     "BGSAVE",
+];
+
+/// Commands that draw random elements, each with one that finds or removes an element.
+const DRAWS: [(&str, &str); 4] = [
+    ("SPOP @e @n", "SREM"),
+    ("SRANDMEMBER @e @n|@i", "SISMEMBER"),
+    ("HRANDFIELD @h @n|@i", "HEXISTS"),
+    ("ZRANDMEMBER @z @n|@i", "ZSCORE"),
 ];
 
 /// A tiered server and one without tiering, which get the same commands.
@@ -160,6 +193,7 @@ impl Pair {
             "long" => self.word("@m").repeat(30),
             "i" => (rng.below(2 * ELEMENTS).cast_signed() - ELEMENTS.cast_signed()).to_string(),
             "score" => rng.below(2 * ELEMENTS).to_string(),
+            "degrees" => format!("{}.{:02}", rng.below(10), rng.below(100)),
             "n" => pick(rng, &["1", "2", "5", "20"]).to_owned(),
             "kept" => (ELEMENTS / 2 + rng.below(ELEMENTS)).to_string(),
             "id" => format!("{}-1", rng.below(self.last_id + 2)),
@@ -202,26 +236,54 @@ impl Pair {
                 "ZADD @z @score @m @score @m @score @m @score @m @score @m @score @long",
                 "ZADD @z @score @m @score @m @score @m @score @m @score @m @score @m",
                 "ZADD names 0 @m 0 @m 0 @m 0 @m 0 @m",
+                "GEOADD places @degrees @degrees @m @degrees @degrees @m @degrees @degrees @m",
+                "GEOADD places @degrees @degrees @m @degrees @degrees @m @degrees @degrees @m",
             ];
             let templates = templates.iter().chain(&["XADD @x @new field @m"; 10]);
             let commands: Vec<String> = templates.map(|it| self.expand(it)).collect();
             self.ask(&commands)?;
         }
-        Ok(())
+        let templates = [
+            "DEL few digits",
+            "SADD few @m @m @m @m",
+            "RPUSH digits 0 1 2",
+        ];
+        let commands = templates.map(|it| self.expand(it));
+        self.ask(&commands)
+    }
+
+    /// Checks that random elements exist, and that there are as many as without tiering.
+    fn draw(&mut self) -> Result<(), String> {
+        let (draw, exists) = pick(&mut self.rng, &DRAWS);
+        let command = self.expand(draw);
+        let key = command.split(' ').nth(1).expect("a key");
+        let [(tiered, conn), (plain, plain_conn)] = &mut self.nodes;
+        let drawn = tiered.ask(*conn, &command);
+        let expected = plain.ask(*plain_conn, &command.replace("SPOP", "SRANDMEMBER"));
+        let names: BTreeSet<_> = drawn.elements().iter().map(Value::text).collect();
+        let is_right = drawn.elements().len() == expected.elements().len()
+            && (command.contains(" -") || names.len() == drawn.elements().len())
+            && names.iter().all(|name| {
+                let reply = plain.ask(*plain_conn, &format!("{exists} {key} {name}"));
+                !reply.is_null() && (exists == "ZSCORE" || reply == Value::Integer(1))
+            });
+        is_right
+            .then_some(())
+            .ok_or(format!("{command} gives {drawn}"))
     }
 
     /// One command, a pipeline or a transaction.
     fn step(&mut self) -> Result<(), String> {
         let kind = self.rng.below(60);
         let count = if kind < 10 { 4 } else { 1 };
-        let templates = if kind == 59 { &KEY_COMMANDS } else { COMMANDS };
+        let templates = if kind == 59 { KEY_COMMANDS } else { COMMANDS };
         let mut commands = Vec::new();
         for _ in 0..count {
             let template = pick(&mut self.rng, templates);
             commands.push(self.expand(template));
         }
         if kind < 5 {
-            commands.retain(|it| !it.starts_with("HGETALL") && !it.starts_with("SMEMBERS"));
+            commands.retain(|it| !it.starts_with("HGETALL") && !is_unordered(it));
             commands.insert(0, "MULTI".to_owned());
             commands.push("EXEC".to_owned());
         }
@@ -262,6 +324,9 @@ impl Pair {
                 node.ask(*conn, &format!("CONFIG SET tiered-spill-all {spills}"));
             }
             self.step()?;
+            if step % 20 == 0 {
+                self.draw()?;
+            }
             if step % 300 == 299 {
                 self.scan()?;
                 let (node, conn) = &mut self.nodes[0];
@@ -292,34 +357,38 @@ fn a_read_that_outlives_its_page_is_not_taken_for_another_page() {
 }
 
 /// The key `big` gets 3 MB, which is several times `maxmemory`.
-const BIG_ELEMENTS: usize = 15_000;
+pub(super) const BIG_ELEMENTS: usize = 15_000;
 /// For each type: the command that adds element `#`, one that reads element 12345, and one that counts.
-const BIG_TYPES: [[&str; 3]; 5] = [
+pub(super) const BIG_TYPES: [[&str; 3]; 5] = [
     ["RPUSH big #", "LINDEX big 12344", "LLEN big"],
     ["XADD big *-1 f #", "XRANGE big 12345 12345", "XLEN big"],
     ["HSET big * #", "HGET big 12345", "HLEN big"],
     ["SADD big #", "SISMEMBER big #", "SCARD big"],
     ["ZADD big * #", "ZSCORE big #", "ZCARD big"],
 ];
-const BIG_CONFIG: &str =
+pub(super) const BIG_CONFIG: &str =
     "maxmemory 1mb\ntiered-page-size 1024\nlist-max-listpack-size 8\nstream-node-max-entries 8";
 
-fn with_element(template: &str, number: usize) -> String {
+pub(super) fn with_element(template: &str, number: usize) -> String {
     let command = template.replace('*', &number.to_string());
     command.replace('#', &format!("{number:010}").repeat(20))
 }
 
-fn with_big(add: &str) -> Rig {
+pub(super) fn with_big(add: &str) -> Rig {
     let mut rig = Rig::new(BIG_CONFIG);
-    let conn = rig.node.connect();
+    add_big(&mut rig.node, add);
+    rig
+}
+
+pub(super) fn add_big(node: &mut Node, add: &str) {
+    let conn = node.connect();
     let commands: Vec<_> = (1..=BIG_ELEMENTS).map(|it| with_element(add, it)).collect();
     for commands in commands.chunks(100) {
-        let replies = rig.node.ask_all(conn, commands);
+        let replies = node.ask_all(conn, commands);
         let error = replies.iter().find(|it| matches!(it, Value::Error(_)));
         assert_eq!(error, None, "{add}");
     }
-    rig.node.close(conn);
-    rig
+    node.close(conn);
 }
 
 #[test]

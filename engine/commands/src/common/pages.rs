@@ -1,9 +1,12 @@
-//! Which pages of a hash, a set or a sorted set the commands need that name elements.
+//! Which pages of a hash, a set or a sorted set the commands need.
 
-use dovetail_base::number::parse_u64;
+use dovetail_base::number::{parse_i64, parse_u64};
 use dovetail_command::options::is;
 use dovetail_command::scan::parse_cursor;
+use dovetail_dataset::keyspace::cold::{FrozenElements, page_in_if_few};
 use dovetail_dataset::value::Value;
+use dovetail_dataset::value::draw::Draw;
+use dovetail_dataset::value::table::Table;
 use dovetail_resp::Args;
 use dovetail_seam::value_type::PageReader;
 
@@ -76,5 +79,28 @@ pub(crate) fn scanned(args: &Args<'_>, _: usize, value: &mut Value, from: &mut d
         }
         (Value::Zset(zset), Ok(cursor)) => zset.page_in_scan(cursor, count, from),
         _ => {}
+    }
+}
+
+/// HGETALL, SMEMBERS and similar commands, which reply in slices.
+pub(crate) fn listed(_: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
+    if matches!(value, Value::Hash(_) | Value::Set(_)) {
+        page_in_if_few(from, |from| value.page_in(from));
+    }
+}
+
+/// All elements of `table`, for such a reply.
+pub(crate) fn frozen(table: &Table) -> FrozenElements {
+    FrozenElements::new(table.pieces(0).map(|(piece, _)| piece))
+}
+
+/// SPOP, SRANDMEMBER and similar commands. For a small count, the handler draws first and then asks for the pages.
+pub(crate) fn drawn(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
+    let count = args.try_get(2).map_or(Some(1), parse_i64);
+    let count = count.map(|it| usize::try_from(it.unsigned_abs()).unwrap_or(usize::MAX));
+    if matches!(value, Value::Hash(_) | Value::Set(_) | Value::Zset(_))
+        && count.is_some_and(|count| !Draw::suits(value, count))
+    {
+        value.page_in(from);
     }
 }

@@ -3,9 +3,11 @@
 //! Not here: searching (`search`) with its arguments (`request`), and the geometry.
 
 mod geometry;
+mod pages;
 mod request;
 pub(crate) mod search;
 
+use crate::common::pages::all_elements;
 use crate::common::propagate_zadd;
 use dovetail_base::number::Digits;
 use dovetail_command::collections::read;
@@ -32,6 +34,7 @@ const fn row(
 
 pub(crate) const SPECS: &[Spec] = &[
     row("geoadd", -5, "3.2.0", GROW, geoadd)
+        .pages(pages::added)
         .cost("O(log(N)) for each place, where N is the size of the sorted set")
         .keys(&[Keys::first(UPDATE)])
         .doc(
@@ -42,6 +45,7 @@ pub(crate) const SPECS: &[Spec] = &[
     row("geopos", -2, "3.2.0", Flags::READONLY, |ctx, args| {
         reply_each(ctx, args, NullReply::NullArray, reply_point)
     })
+    .pages(all_elements)
     .cost("O(1) for each member")
     .keys(&[Keys::first(READ)])
     .doc(
@@ -49,12 +53,14 @@ pub(crate) const SPECS: &[Spec] = &[
         "Returns the longitude and the latitude of members.",
     ),
     row("geodist", -4, "3.2.0", Flags::READONLY, geodist)
+        .pages(all_elements)
         .keys(&[Keys::first(READ)])
         .doc(
             "key member1 member2 [M|KM|FT|MI]",
             "Returns the distance between two members.",
         ),
     row("geohash", -2, "3.2.0", Flags::READONLY, geohash)
+        .pages(all_elements)
         .cost("O(1) for each member")
         .keys(&[Keys::first(READ)])
         .doc(

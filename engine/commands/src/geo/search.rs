@@ -4,7 +4,7 @@ use super::geometry::Area;
 use super::geometry::Shape;
 use super::geometry::{Point, bits_of};
 use super::request::{AreaQuery, Details, Form, Order, Target};
-use super::{reply_distance, reply_point, row};
+use super::{pages, reply_distance, reply_point, row};
 use dovetail_base::double::DoubleText;
 use dovetail_command::budget::{Budget, ELEMENT_BYTES, OverBudget};
 use dovetail_command::collections::{notify_key_miss, reply_item};
@@ -22,7 +22,7 @@ use std::ops::RangeInclusive;
 const COST: &str = "O(N+log(M)) where N is the number of places in and around the area and M \
                     the size of the sorted set";
 /// In a sorted set with at most this many members, checking all of them is faster than searching by score.
-const FEW_MEMBERS: usize = 64;
+pub(super) const FEW_MEMBERS: usize = 64;
 /// The maximum number of members in one propagated ZADD.
 const RECORD_MEMBERS: usize = 10_000;
 
@@ -37,6 +37,7 @@ pub(crate) const SPECS: &[Spec] = &[
     reader("geosearch", -7, "6.2.0", |ctx, args| {
         search(ctx, args, Form::Search)
     })
+    .pages(|args, _, value, from| pages::searched(args, Form::Search, value, from))
     .doc(
         "key [FROMMEMBER member|FROMLONLAT longitude latitude] <BYRADIUS radius <M|KM|FT|MI>|\
          BYBOX width height <M|KM|FT|MI>|BYPOLYGON num-vertices longitude latitude \
@@ -47,6 +48,7 @@ pub(crate) const SPECS: &[Spec] = &[
     row("geosearchstore", -8, "6.2.0", GROW, |ctx, args| {
         search(ctx, args, Form::SearchStore)
     })
+    .pages(|args, _, value, from| pages::searched(args, Form::SearchStore, value, from))
     .cost(COST)
     .keys(&[Keys::first(OVERWRITE), Keys::at(2, READ)])
     .doc(
@@ -59,6 +61,7 @@ pub(crate) const SPECS: &[Spec] = &[
     row("georadius", -6, "3.2.0", GROW, |ctx, args| {
         search(ctx, args, Form::Radius)
     })
+    .pages(|args, _, value, from| pages::searched(args, Form::Radius, value, from))
     .traits(Traits::MAY_ONLY_READ)
     .cost(COST)
     .keys(&[
@@ -76,6 +79,7 @@ pub(crate) const SPECS: &[Spec] = &[
     reader("georadius_ro", -6, "3.2.10", |ctx, args| {
         search(ctx, args, Form::RadiusReadOnly)
     })
+    .pages(|args, _, value, from| pages::searched(args, Form::RadiusReadOnly, value, from))
     .doc(
         "key longitude latitude radius <M|KM|FT|MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
          [COUNT count [ANY]] [ASC|DESC]",
@@ -86,6 +90,7 @@ pub(crate) const SPECS: &[Spec] = &[
     row("georadiusbymember", -5, "3.2.0", GROW, |ctx, args| {
         search(ctx, args, Form::RadiusByMember)
     })
+    .pages(|args, _, value, from| pages::searched(args, Form::RadiusByMember, value, from))
     .traits(Traits::MAY_ONLY_READ)
     .cost(COST)
     .keys(&[
@@ -106,6 +111,7 @@ pub(crate) const SPECS: &[Spec] = &[
     reader("georadiusbymember_ro", -5, "3.2.10", |ctx, args| {
         search(ctx, args, Form::RadiusByMemberReadOnly)
     })
+    .pages(|args, _, value, from| pages::searched(args, Form::RadiusByMemberReadOnly, value, from))
     .doc(
         "key member radius <M|KM|FT|MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
          [COUNT count [ANY]] [ASC|DESC]",

@@ -2,6 +2,7 @@
 
 use super::fields::reply_fields;
 use super::row;
+use crate::common::pages;
 use dovetail_command::collections::reply_item;
 use dovetail_command::elements::{
     self, ChangedElements, FIELDS, add_with_ttl, element_expire_time, elements_at, finish,
@@ -28,6 +29,7 @@ const fn setter(name: &'static str, run: Handler) -> Spec {
 
 const fn getter(name: &'static str, run: Handler) -> Spec {
     row(name, -5, "7.4.0", FAST_READ, run)
+        .pages(pages::all_elements)
         .cost(COST)
         .keys(const { &[Keys::first(READ)] })
 }
@@ -120,6 +122,7 @@ pub(crate) const SPECS: &[Spec] = &[
         "Sets fields of a hash together with their expire time.",
     ),
     row("hgetdel", -5, "8.0.0", FAST_WRITE, hgetdel)
+        .pages(pages::all_elements)
         .cost(COST)
         .keys(&[Keys::first(TAKE)])
         .doc(

@@ -8,9 +8,9 @@ use dovetail_command::rows::{
 };
 use dovetail_command::spec::NO_PAGES;
 use dovetail_command::spec::{Handler, Traits};
-use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
+use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec, paged};
 use dovetail_dataset::keyspace::{Entry, EventClasses};
-use dovetail_dataset::value::{Item, hash, with_text};
+use dovetail_dataset::value::{Item, Value, hash, with_text};
 use dovetail_resp::{Args, Reply};
 
 const fn lister(name: &'static str, run: Handler) -> Spec {
@@ -18,6 +18,7 @@ const fn lister(name: &'static str, run: Handler) -> Spec {
         .traits(Traits::BOUNDS_OWN_REPLY)
         .cost("O(N) where N is the size of the hash")
         .keys(const { &[Keys::first(READ)] })
+        .pages(pages::listed)
         .tips(UNORDERED)
 }
 
@@ -197,11 +198,34 @@ enum Halves {
     Both,
 }
 
+impl Halves {
+    #[inline(always)]
+    fn show(self, reply: &mut Reply<'_>, field: Item<'_>, value: Item<'_>) {
+        if self != Self::Values {
+            reply_item(reply, field);
+        }
+        if self != Self::Fields {
+            reply_item(reply, value);
+        }
+    }
+}
+
 fn reply_all(ctx: &mut Ctx<'_>, args: &Args<'_>, halves: Halves) -> Outcome {
     let head = |reply: &mut Reply<'_>, len| match halves {
         Halves::Both => reply.map(len),
         Halves::Fields | Halves::Values => reply.array(len),
     };
+    let select = |value: &Value| match value {
+        Value::Hash(table) => Some(pages::frozen(table)),
+        _ => None,
+    };
+    if paged::is_possible(ctx)
+        && let Some(outcome) = paged::reply_elements(ctx, args, &select, &head, &|reply, it| {
+            halves.show(reply, it.name, Item::Bytes(it.value));
+        })
+    {
+        return outcome;
+    }
     let missing = |reply: &mut Reply<'_>| head(reply, 0);
     read(ctx, args, missing, |entry, reply| {
         let hash = hash_of(entry)?;
@@ -209,12 +233,7 @@ fn reply_all(ctx: &mut Ctx<'_>, args: &Args<'_>, halves: Halves) -> Outcome {
         head(reply, hash.len());
         hash.for_each(|field, value| {
             shown += 1;
-            if halves != Halves::Values {
-                reply_item(reply, field);
-            }
-            if halves != Halves::Fields {
-                reply_item(reply, value);
-            }
+            halves.show(reply, field, value);
         });
         debug_assert_eq!(shown, hash.len(), "the fields in the reply");
         Ok(())

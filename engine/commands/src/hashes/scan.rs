@@ -9,9 +9,9 @@ use dovetail_command::sample::SampleRequest;
 use dovetail_command::scan::{
     ScanCommand, ScanOptions, parse_cursor, reply_empty_scan, reply_scan,
 };
-use dovetail_command::{Ctx, Flags, Keys, Outcome, Spec};
+use dovetail_command::{Ctx, Flags, Keys, Outcome, Spec, paged};
 use dovetail_dataset::value::hash::HashRef;
-use dovetail_dataset::value::{Item, with_text};
+use dovetail_dataset::value::{Item, Kind, with_text};
 use dovetail_resp::{Args, Reply};
 
 pub(crate) const SPECS: &[Spec] = &[
@@ -25,6 +25,7 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .tips(VARIES),
     row("hrandfield", -2, "6.2.0", Flags::READONLY, hrandfield)
+        .pages(pages::drawn)
         .cost("O(N) where N is the number of fields returned")
         .keys(&[Keys::first(READ)])
         .doc(
@@ -92,6 +93,13 @@ fn hrandfield(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             reply_item(reply, value);
         }
     };
+    if paged::is_possible(ctx)
+        && let Some(outcome) = request.sample_paged(ctx, args, Kind::Hash, &|reply, it| {
+            show(reply, it.name, Item::Bytes(it.value));
+        })
+    {
+        return outcome;
+    }
     request.sample(ctx, args, |entry, sampler| {
         let hash = hash_of(entry)?;
         let mut all = Vec::new();

@@ -5,7 +5,7 @@ use super::row;
 use dovetail_base::double::{after_space, parse_score};
 use dovetail_base::hash_slot::slot_of;
 use dovetail_command::budget::{Budget, GROWS_TOO_MUCH};
-use dovetail_command::cold::{await_values, with_value};
+use dovetail_command::cold::{await_values, with_fields};
 use dovetail_command::collections::{
     has_elements, notify_key_miss, notify_write, propagate_stored, remove_if_exists,
 };
@@ -384,7 +384,7 @@ fn look_up(
     let Some(entry) = ctx.keyspace.peek_db(ctx.db).find(&ctx.keyspace.key(&name)) else {
         return Ok(None);
     };
-    let copied = with_value(ctx.keyspace, entry, |entry| match field {
+    let copied = with_fields(ctx.keyspace, entry, field.as_slice(), |entry| match field {
         Some(field) => {
             let value = HashRef::of(entry)?.get(field)?;
             Some(with_text(value, copy))

@@ -10,11 +10,17 @@ use dovetail_command::spec::Databases;
 use dovetail_command::spec::NO_PAGES;
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::{Contents, ElementUse, EventClasses, Key, Stored};
-use dovetail_dataset::value::{Kind, kind_of};
+use dovetail_dataset::value::{Kind, Value, kind_of};
 use dovetail_resp::Args;
 
 pub(crate) const SPECS: &[Spec] = &[
     row("copy", -3, "6.2.0", GROW, copy)
+        // The copy shares the pages. That of a module's value is propagated as a whole.
+        .pages(|_, _, value, from| {
+            if matches!(value, Value::Module(_)) {
+                value.page_in(from);
+            }
+        })
         .cost("O(N) for a collection of N elements, O(1) for a string")
         .keys(&[Keys::at(1, READ), Keys::at(2, OVERWRITE)])
         .databases(Databases::SelectedAndAfter("DB"))

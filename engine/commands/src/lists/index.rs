@@ -1,5 +1,6 @@
 //! Lists: reading and changing elements by index or value.
 
+use super::paged::{self, Purpose, Searched};
 use super::pages;
 use super::{has_len, limits, list_of, row};
 use dovetail_command::collections::{
@@ -12,6 +13,7 @@ use dovetail_command::spec::NO_PAGES;
 use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::EventClasses;
+use dovetail_dataset::keyspace::cold::ListQuery;
 use dovetail_dataset::value::item_of;
 use dovetail_dataset::value::list::{self, End, ListRef};
 use dovetail_resp::{Args, Reply};
@@ -55,6 +57,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Removes all elements of a list outside a range of indexes.",
         ),
     row("lrem", 4, "1.0.0", Flags::WRITE, lrem)
+        .pages(pages::searched)
         .cost("O(N+M) where N is the length of the list and M the number of elements removed")
         .keys(&[Keys::first(DELETE)])
         .doc(
@@ -62,6 +65,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Removes the elements of a list that equal a value.",
         ),
     row("linsert", 5, "2.2.0", GROW, linsert)
+        .pages(pages::searched)
         .cost("O(N) where N is the number of elements passed over to find the pivot")
         .keys(&[Keys::first(INSERT)])
         .doc(
@@ -69,6 +73,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Inserts an element before or after another element of a list.",
         ),
     row("lpos", -3, "6.0.6", Flags::READONLY, lpos)
+        .pages(pages::searched)
         .cost("O(N) where N is the number of elements compared")
         .keys(&[Keys::first(READ)])
         .doc(
@@ -103,6 +108,11 @@ fn lindex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn lrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let start = integer(args.get(2))?;
     let stop = integer(args.get(3))?;
+    if dovetail_command::paged::is_possible(ctx)
+        && let Some(outcome) = paged::reply_range(ctx, args, start, stop)
+    {
+        return outcome;
+    }
     let missing = |reply: &mut Reply<'_>| reply.array(0);
     read(ctx, args, missing, |entry, reply| {
         let list = list_of(entry)?;
@@ -181,6 +191,15 @@ fn lrem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     let limits = limits(ctx);
     let key = ctx.key(args.get(1));
+    let query = ListQuery {
+        element: args.get(3),
+        end,
+        matches_max: most,
+        elements_max: usize::MAX,
+    };
+    if let Searched::Waits = paged::search(ctx, &key, &query, Purpose::Change)? {
+        return Ok(());
+    }
     let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(&key) else {
         ctx.reply.integer(0);
         return Ok(());
@@ -198,6 +217,17 @@ fn linsert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let behind = choice(args.get(2), &[("before", 0), ("after", 1)]).ok_or(CmdError::Syntax)?;
     let limits = limits(ctx);
     let key = ctx.key(args.get(1));
+    let query = ListQuery {
+        element: args.get(3),
+        end: End::Head,
+        matches_max: 1,
+        elements_max: usize::MAX,
+    };
+    let known = match paged::search(ctx, &key, &query, Purpose::Change)? {
+        Searched::NotPaged => None,
+        Searched::Waits => return Ok(()),
+        Searched::Found(indexes) => Some(indexes.first().copied()),
+    };
     let db = ctx.keyspace.db(ctx.db);
     let Some(mut entry) = db.edit(&key) else {
         ctx.reply.integer(0);
@@ -205,18 +235,10 @@ fn linsert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     let list = list_of(entry.as_ref())?;
     let len = list.len();
-    let pivot = item_of(args.get(3));
-    let mut at = 0;
-    let mut found = false;
-    list.visit_from(End::Head, &mut |item| {
-        found = item == pivot;
-        at += usize::from(!found);
-        !found
-    });
-    if !found {
+    let Some(at) = known.unwrap_or_else(|| first_index(list, args.get(3))) else {
         ctx.reply.integer(-1);
         return Ok(());
-    }
+    };
     debug_assert!(at < len, "the pivot is no element of the list");
     list::insert(&mut entry, at + behind, args.get(4), limits);
     debug_assert!(has_len(&entry, len + 1), "LINSERT adds one element");
@@ -224,6 +246,18 @@ fn linsert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     ctx.notify(EventClasses::LIST, "linsert", key.bytes);
     ctx.reply.count(len + 1);
     Ok(())
+}
+
+fn first_index(list: ListRef<'_>, wanted: &[u8]) -> Option<usize> {
+    let wanted = item_of(wanted);
+    let mut at = 0;
+    let mut found = false;
+    list.visit_from(End::Head, &mut |item| {
+        found = item == wanted;
+        at += usize::from(!found);
+        !found
+    });
+    found.then_some(at)
 }
 
 struct Search {
@@ -268,17 +302,22 @@ impl Search {
         Ok(search)
     }
 
+    /// How many indexes to return at most.
+    const fn positions(&self) -> usize {
+        match self.count {
+            None => 1,
+            Some(0) => usize::MAX,
+            Some(count) => count,
+        }
+    }
+
     /// Finds the indexes of the matches, in search order.
     fn run(&self, list: ListRef<'_>, wanted: &[u8]) -> Vec<usize> {
         let wanted = item_of(wanted);
         let mut found = Vec::new();
         let mut matches = 0;
         let mut compared = 0;
-        let positions = match self.count {
-            None => 1,
-            Some(0) => usize::MAX,
-            Some(count) => count,
-        };
+        let positions = self.positions();
         list.visit_from(self.end, &mut |item| {
             if item == wanted {
                 if matches >= self.skip {
@@ -304,9 +343,26 @@ impl Search {
 fn lpos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let search = Search::read(args)?;
     let key = ctx.key(args.get(1));
-    let positions = match ctx.keyspace.peek_db(ctx.db).read(&key) {
-        Some(entry) => search.run(list_of(entry)?, args.get(2)),
-        None => {
+    let skip = usize::try_from(search.skip).unwrap_or(usize::MAX);
+    let query = ListQuery {
+        element: args.get(2),
+        end: search.end,
+        matches_max: search.positions().saturating_add(skip),
+        elements_max: if search.most == 0 {
+            usize::MAX
+        } else {
+            search.most
+        },
+    };
+    let known = match paged::search(ctx, &key, &query, Purpose::Count)? {
+        Searched::NotPaged => None,
+        Searched::Waits => return Ok(()),
+        Searched::Found(indexes) => Some(indexes.into_iter().skip(skip).collect()),
+    };
+    let positions = match (ctx.keyspace.peek_db(ctx.db).read(&key), known) {
+        (Some(_), Some(positions)) => positions,
+        (Some(entry), None) => search.run(list_of(entry)?, args.get(2)),
+        (None, _) => {
             notify_key_miss(ctx, &key);
             Vec::new()
         }

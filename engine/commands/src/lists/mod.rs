@@ -5,6 +5,7 @@
 
 pub(crate) mod index;
 pub(crate) mod move_many;
+mod paged;
 mod pages;
 pub(crate) mod push_pop;
 

@@ -5,6 +5,7 @@
 use dovetail_base::number::parse_i64;
 use dovetail_command::collections::range_of;
 use dovetail_command::options::is;
+use dovetail_dataset::keyspace::cold::page_in_if_few;
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::list::End;
 use dovetail_resp::Args;
@@ -85,7 +86,15 @@ pub(super) fn index(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn
 /// LRANGE.
 pub(super) fn range(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
     if let Value::List(list) = value {
-        list.page_in_range(indexes(args, 3, list.len()), from);
+        let range = indexes(args, 3, list.len());
+        page_in_if_few(from, |from| list.page_in_range(range.clone(), from));
+    }
+}
+
+/// LPOS, LREM and LINSERT, which search a longer list in slices.
+pub(super) fn searched(_: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
+    if matches!(value, Value::List(_)) {
+        page_in_if_few(from, |from| value.page_in(from));
     }
 }
 

@@ -24,7 +24,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .cost(INTER_COST)
         .keys(&[Keys::all(READ)])
         .doc("key [key ...]", "Returns the intersection of several sets.")
-        .traits(Traits::LISTS_UNORDERED)
+        .traits(Traits::LISTS_UNORDERED.union(Traits::INTERSECTS))
         .tips(UNORDERED),
     row("sunion", -2, "1.0.0", Flags::READONLY, |ctx, args| {
         reply_combined(ctx, args, unite)
@@ -43,11 +43,12 @@ pub(crate) const SPECS: &[Spec] = &[
         "key [key ...]",
         "Returns the members of the first set that are in no other set.",
     )
-    .traits(Traits::LISTS_UNORDERED)
+    .traits(Traits::LISTS_UNORDERED.union(Traits::SUBTRACTS))
     .tips(UNORDERED),
     row("sinterstore", -3, "1.0.0", GROW, |ctx, args| {
         store(ctx, args, common, "sinterstore")
     })
+    .traits(Traits::INTERSECTS)
     .cost(INTER_COST)
     .keys(STORED)
     .doc(
@@ -66,6 +67,7 @@ pub(crate) const SPECS: &[Spec] = &[
     row("sdiffstore", -3, "1.0.0", GROW, |ctx, args| {
         store(ctx, args, subtract, "sdiffstore")
     })
+    .traits(Traits::SUBTRACTS)
     .cost(COST)
     .keys(STORED)
     .doc(

@@ -1,6 +1,7 @@
 //! Sets: members with expire times (TTLs).
 
 use super::row;
+use crate::common::pages;
 use dovetail_command::elements::{self, MEMBERS, add_with_ttl, reply_expire_times};
 use dovetail_command::expire::Unit;
 use dovetail_command::rows::{FAST_GROW, FAST_READ, FAST_WRITE, INSERT, READ, UPDATE, VARIES};
@@ -17,6 +18,7 @@ const fn setter(name: &'static str, run: Handler) -> Spec {
 
 const fn getter(name: &'static str, run: Handler) -> Spec {
     row(name, -5, "8.12.0", FAST_READ, run)
+        .pages(pages::all_elements)
         .cost(COST)
         .keys(const { &[Keys::first(READ)] })
 }

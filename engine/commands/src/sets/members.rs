@@ -3,15 +3,16 @@
 use super::{has_len, limits, reply_members, row, set_of};
 use crate::common::pages;
 use dovetail_command::collections::{
-    finish_removal, has_elements, notify_write, read, read_number, remove_elements,
+    finish_removal, has_elements, notify_write, read, read_number, remove_elements, reply_item,
 };
 use dovetail_command::rows::{
     DELETE, FAST_GROW, FAST_READ, FAST_WRITE, INSERT, MOVED, READ, UNORDERED,
 };
 use dovetail_command::spec::NO_PAGES;
 use dovetail_command::spec::Traits;
-use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
+use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec, paged};
 use dovetail_dataset::keyspace::{Entry, EventClasses, Key, Stored};
+use dovetail_dataset::value::Value;
 use dovetail_dataset::value::set::{self, SetRef};
 use dovetail_memory::Lookup;
 use dovetail_resp::{Args, Reply};
@@ -52,6 +53,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc("key", "Returns how many members a set has."),
     row("smembers", 2, "1.0.0", Flags::READONLY, smembers)
+        .pages(pages::listed)
         .cost("O(N) where N is the size of the set")
         .keys(&[Keys::first(READ)])
         .doc("key", "Returns all members of a set.")
@@ -172,6 +174,18 @@ fn scard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn smembers(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let select = |value: &Value| match value {
+        Value::Set(table) => Some(pages::frozen(table)),
+        _ => None,
+    };
+    let head = |reply: &mut Reply<'_>, len| reply.set(len);
+    if paged::is_possible(ctx)
+        && let Some(outcome) = paged::reply_elements(ctx, args, &select, &head, &|reply, it| {
+            reply_item(reply, it.name)
+        })
+    {
+        return outcome;
+    }
     let missing = |reply: &mut Reply<'_>| reply.set(0);
     read(ctx, args, missing, |entry, reply| {
         reply_members(reply, set_of(entry)?);

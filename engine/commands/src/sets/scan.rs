@@ -6,6 +6,7 @@ use dovetail_base::rng::Rng;
 use dovetail_command::collections::{
     finish_removal, non_negative, propagate_list, read, reply_item,
 };
+use dovetail_command::paged::{self, Drawing};
 use dovetail_command::rows::{FAST_WRITE, READ, TAKE, VARIES};
 use dovetail_command::sample::SampleRequest;
 use dovetail_command::scan::{
@@ -13,8 +14,9 @@ use dovetail_command::scan::{
 };
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, Key};
+use dovetail_dataset::value::draw::Draw;
 use dovetail_dataset::value::set::{self, SetRef};
-use dovetail_dataset::value::{Item, with_text};
+use dovetail_dataset::value::{Item, Kind, object_in_memory, with_text};
 use dovetail_resp::{Args, Reply};
 
 pub(crate) const SPECS: &[Spec] = &[
@@ -28,12 +30,14 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .tips(VARIES),
     row("srandmember", -2, "1.0.0", Flags::READONLY, srandmember)
+        .pages(pages::drawn)
         .cost("O(N) where N is the number of members returned")
         .keys(&[Keys::first(READ)])
         .doc("key [count]", "Returns random members of a set.")
         .tips(VARIES)
         .history(&[("2.6.0", "`count`.")]),
     row("spop", -2, "1.0.0", FAST_WRITE, spop)
+        .pages(pages::drawn)
         .cost("O(N) where N is the number of members taken")
         .keys(&[Keys::first(TAKE)])
         .doc(
@@ -90,7 +94,15 @@ fn srandmember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 3 {
         return Err(CmdError::Syntax);
     }
-    SampleRequest::read_count(args)?.sample(ctx, args, |entry, sampler| {
+    let request = SampleRequest::read_count(args)?;
+    if paged::is_possible(ctx)
+        && let Some(outcome) = request.sample_paged(ctx, args, Kind::Set, &|reply, it| {
+            reply_item(reply, it.name)
+        })
+    {
+        return outcome;
+    }
+    request.sample(ctx, args, |entry, sampler| {
         let set = set_of(entry)?;
         let mut all = Vec::new();
         let one = |reply: &mut Reply<'_>, rng: &mut Rng| {
@@ -133,17 +145,30 @@ fn spop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     let len = set_of(entry)?.len();
     let taken = len.min(count.unwrap_or(1));
+    let mut draw = None;
+    if paged::is_possible(ctx) {
+        match paged::draw(ctx, (&key, Kind::Set), count.unwrap_or(1), true)? {
+            Drawing::NotPaged => {}
+            Drawing::Waits => return Ok(()),
+            Drawing::Done(done) => draw = Some(done),
+        }
+    }
     if count.is_some() {
         ctx.reply.set(taken);
     }
     if taken > 0 {
-        pop_members(ctx, &key, taken, len);
+        pop_members(ctx, &key, (taken, len), draw.as_ref());
     }
     Ok(())
 }
 
-/// Pops `count` random members from a set of `len` members and writes them to the reply.
-fn pop_members(ctx: &mut Ctx<'_>, key: &Key<'_>, count: usize, len: usize) {
+/// Pops `count` random members from a set of `len` members and writes them to the reply. `draw` has them if the set is paged.
+fn pop_members(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    (count, len): (usize, usize),
+    draw: Option<&Draw>,
+) {
     debug_assert!(count <= len, "a set of {len} members has no {count}");
     let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(key) else {
         return;
@@ -154,14 +179,18 @@ fn pop_members(ctx: &mut Ctx<'_>, key: &Key<'_>, count: usize, len: usize) {
     let reply = &mut ctx.reply;
     let rng = &mut *ctx.rng;
     let (mut taken, mut shown): (Vec<Box<[u8]>>, _) = (Vec::new(), 0);
-    set.sample_distinct(count, &mut || rng.bits(), |member| {
+    let mut take = |member: Item<'_>| {
         reply_item(reply, member);
         shown += 1;
         // Remove members one by one only if some remain; otherwise the whole key is removed.
         if count < len {
             taken.push(with_text(member, |text| text.into()));
         }
-    });
+    };
+    match draw.and_then(|draw| Some((draw, object_in_memory(entry.as_ref())?))) {
+        Some((draw, value)) => draw.visit(value, &mut |it| take(it.name)),
+        None => set.sample_distinct(count, &mut || rng.bits(), take),
+    }
     debug_assert_eq!(shown, count, "the members in the reply");
     for member in &taken {
         set::remove(&mut entry, member);

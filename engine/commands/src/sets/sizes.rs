@@ -5,6 +5,7 @@ use super::{limits, row};
 use dovetail_command::collections::{count_limit, key_count};
 use dovetail_command::options::is;
 use dovetail_command::rows::READ;
+use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::value::hyperloglog::{Element, Union};
 use dovetail_dataset::value::set::SetRef;
@@ -19,6 +20,7 @@ const COMPARED_SETS_MAX: usize = 8;
 
 pub(crate) const SPECS: &[Spec] = &[
     row("sintercard", -3, "7.0.0", Flags::READONLY, sintercard)
+        .traits(Traits::INTERSECTS)
         .cost(INTER_COST)
         .keys(COUNTED)
         .doc(
@@ -33,6 +35,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Returns the size of the union of several sets, or with `APPROX` an estimate.",
         ),
     row("sdiffcard", -3, "8.10.0", Flags::READONLY, sdiffcard)
+        .traits(Traits::SUBTRACTS)
         .cost(COST)
         .keys(COUNTED)
         .doc(

@@ -8,6 +8,7 @@ use dovetail_command::collections::{count_limit, notify_key_miss};
 use dovetail_command::options::{integer, is};
 use dovetail_command::rows::{GROW, OVERWRITE, READ};
 use dovetail_command::sorted_sets::store_result;
+use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::value::Item;
@@ -38,6 +39,7 @@ pub(crate) const SPECS: &[Spec] = &[
     row("zinter", -3, "6.2.0", Flags::READONLY, |ctx, args| {
         reply_combined(ctx, args, Op::Inter)
     })
+    .traits(Traits::INTERSECTS)
     .cost(INTER_COST)
     .keys(&[Keys::counted(1, READ)])
     .doc(
@@ -48,6 +50,7 @@ pub(crate) const SPECS: &[Spec] = &[
     row("zdiff", -3, "6.2.0", Flags::READONLY, |ctx, args| {
         reply_combined(ctx, args, Op::Diff)
     })
+    .traits(Traits::SUBTRACTS)
     .cost(COST)
     .keys(&[Keys::counted(1, READ)])
     .doc(
@@ -67,6 +70,7 @@ pub(crate) const SPECS: &[Spec] = &[
     row("zinterstore", -4, "2.0.0", GROW, |ctx, args| {
         store_combined(ctx, args, Op::Inter)
     })
+    .traits(Traits::INTERSECTS)
     .cost(INTER_COST)
     .keys(STORED)
     .doc(
@@ -77,6 +81,7 @@ pub(crate) const SPECS: &[Spec] = &[
     row("zdiffstore", -4, "6.2.0", GROW, |ctx, args| {
         store_combined(ctx, args, Op::Diff)
     })
+    .traits(Traits::SUBTRACTS)
     .cost(COST)
     .keys(STORED)
     .doc(
@@ -84,6 +89,7 @@ pub(crate) const SPECS: &[Spec] = &[
         "Stores the members of the first sorted set that are in no other.",
     ),
     row("zintercard", -3, "7.0.0", Flags::READONLY, zintercard)
+        .traits(Traits::INTERSECTS)
         .cost("O(N*K) where N is the size of the smallest input and K the number of inputs")
         .keys(&[Keys::counted(1, READ)])
         .doc(

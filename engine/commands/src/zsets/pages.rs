@@ -7,6 +7,7 @@ use super::score_at;
 use dovetail_base::number::parse_i64;
 use dovetail_command::collections::range_of;
 use dovetail_command::options::is;
+use dovetail_dataset::keyspace::cold::page_in_if_few;
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::zset::{Direction, Zset, ZsetRef};
 use dovetail_resp::Args;
@@ -44,7 +45,22 @@ pub(super) fn incremented(args: &Args<'_>, _: usize, value: &mut Value, from: &m
     add(args, AddRequest::increment(), value, from);
 }
 
-/// The commands that return or store a range. `fixed` and `key` are those of [`RangeRequest::read`].
+/// The commands that return a range, which reply in slices. `fixed` is that of [`RangeRequest::read`].
+pub(super) fn listed(
+    args: &Args<'_>,
+    fixed: Option<(By, Direction)>,
+    value: &mut Value,
+    from: &mut dyn PageReader,
+) {
+    if let (Value::Zset(zset), Ok(request)) = (value, RangeRequest::read(args, 1, fixed))
+        && request.page_in_bounds(zset, from)
+    {
+        let ranks = request.ranks(ZsetRef::Large(zset));
+        page_in_if_few(from, |from| zset.page_in_ranks(ranks.clone(), from));
+    }
+}
+
+/// The commands that store or remove a range. `fixed` and `key` are those of [`RangeRequest::read`].
 pub(super) fn range(
     args: &Args<'_>,
     (key, fixed): (usize, Option<(By, Direction)>),
@@ -58,7 +74,7 @@ pub(super) fn range(
     }
 }
 
-/// ZRANGEBYSCORE and ZREMRANGEBYSCORE.
+/// ZREMRANGEBYSCORE.
 pub(super) fn scores(args: &Args<'_>, key: usize, value: &mut Value, from: &mut dyn PageReader) {
     range(
         args,
@@ -68,7 +84,7 @@ pub(super) fn scores(args: &Args<'_>, key: usize, value: &mut Value, from: &mut 
     );
 }
 
-/// ZRANGEBYLEX and ZREMRANGEBYLEX.
+/// ZREMRANGEBYLEX.
 pub(super) fn names(args: &Args<'_>, key: usize, value: &mut Value, from: &mut dyn PageReader) {
     range(
         args,

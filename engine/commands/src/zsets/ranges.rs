@@ -1,13 +1,15 @@
 //! Sorted sets: ranges by rank, score and name.
 
 use super::bounds::{LexRange, ScoreRange};
-use super::{pages, reply_ranks, row};
+use super::{pages, reply_member, reply_ranks, row};
 use dovetail_command::collections::{notify_key_miss, range_of, read};
 use dovetail_command::options::{integer, is};
 use dovetail_command::rows::{GROW, OVERWRITE, READ};
 use dovetail_command::sorted_sets::{store_result, zset_of};
 use dovetail_command::spec::{Handler, Traits};
-use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, refuse};
+use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, paged, refuse};
+use dovetail_dataset::keyspace::cold::FrozenElements;
+use dovetail_dataset::value::Value;
 use dovetail_dataset::value::zset::Direction::{Ascending, Descending};
 use dovetail_dataset::value::zset::{Direction, Zset, ZsetRef};
 use dovetail_resp::{Args, Reply};
@@ -26,7 +28,7 @@ const fn reader(name: &'static str, since: &'static str, run: Handler) -> Spec {
 
 pub(crate) const SPECS: &[Spec] = &[
     reader("zrange", "1.2.0", |ctx, args| reply_range(ctx, args, None))
-        .pages(|args, key, value, from| pages::range(args, (key, None), value, from))
+        .pages(|args, _, value, from| pages::listed(args, None, value, from))
         .doc(
             "key start stop [BYSCORE|BYLEX] [REV] [LIMIT offset count] [WITHSCORES] [XX]",
             "Returns the members within a range of ranks, scores or names.",
@@ -48,9 +50,7 @@ pub(crate) const SPECS: &[Spec] = &[
     reader("zrevrange", "1.2.0", |ctx, args| {
         reply_range(ctx, args, Some((By::Rank, Descending)))
     })
-    .pages(|args, key, value, from| {
-        pages::range(args, (key, Some((By::Rank, Descending))), value, from)
-    })
+    .pages(|args, _, value, from| pages::listed(args, Some((By::Rank, Descending)), value, from))
     .doc(
         "key start stop [WITHSCORES] [XX]",
         "Returns the members within a range of ranks, highest score first.",
@@ -59,7 +59,7 @@ pub(crate) const SPECS: &[Spec] = &[
     reader("zrangebyscore", "1.0.5", |ctx, args| {
         reply_range(ctx, args, Some((By::Score, Ascending)))
     })
-    .pages(pages::scores)
+    .pages(|args, _, value, from| pages::listed(args, Some((By::Score, Ascending)), value, from))
     .doc(
         "key min max [WITHSCORES] [LIMIT offset count] [XX]",
         "Returns the members whose scores are within a range.",
@@ -69,9 +69,7 @@ pub(crate) const SPECS: &[Spec] = &[
     reader("zrevrangebyscore", "2.2.0", |ctx, args| {
         reply_range(ctx, args, Some((By::Score, Descending)))
     })
-    .pages(|args, key, value, from| {
-        pages::range(args, (key, Some((By::Score, Descending))), value, from)
-    })
+    .pages(|args, _, value, from| pages::listed(args, Some((By::Score, Descending)), value, from))
     .doc(
         "key max min [WITHSCORES] [LIMIT offset count] [XX]",
         "Returns the members whose scores are within a range, highest first.",
@@ -81,7 +79,7 @@ pub(crate) const SPECS: &[Spec] = &[
     reader("zrangebylex", "2.8.9", |ctx, args| {
         reply_range(ctx, args, Some((By::Lex, Ascending)))
     })
-    .pages(pages::names)
+    .pages(|args, _, value, from| pages::listed(args, Some((By::Lex, Ascending)), value, from))
     .doc(
         "key min max [LIMIT offset count] [XX]",
         "Returns the members within a range of names.",
@@ -90,9 +88,7 @@ pub(crate) const SPECS: &[Spec] = &[
     reader("zrevrangebylex", "2.8.9", |ctx, args| {
         reply_range(ctx, args, Some((By::Lex, Descending)))
     })
-    .pages(|args, key, value, from| {
-        pages::range(args, (key, Some((By::Lex, Descending))), value, from)
-    })
+    .pages(|args, _, value, from| pages::listed(args, Some((By::Lex, Descending)), value, from))
     .doc(
         "key max min [LIMIT offset count] [XX]",
         "Returns the members within a range of names, last first.",
@@ -253,9 +249,33 @@ impl<'a> RangeRequest<'a> {
     }
 }
 
+/// [`reply_range`] for a sorted set with cold pages; `None` for any other key.
+#[cold]
+fn reply_paged(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &RangeRequest<'_>) -> Option<Outcome> {
+    let select = |value: &Value| {
+        let Value::Zset(zset) = value else {
+            return None;
+        };
+        let ranks = request.ranks(ZsetRef::Large(zset));
+        let is_cold = zset.has_cold_ranks(ranks.clone());
+        is_cold.then(|| FrozenElements::new(zset.pieces(ranks, request.direction)))
+    };
+    let head = |reply: &mut Reply<'_>, len: usize| {
+        reply.array(len << u32::from(request.with_scores && !reply.is_resp3()));
+    };
+    paged::reply_elements(ctx, args, &select, &head, &|reply, it| {
+        reply_member(reply, it.name, it.score, request.with_scores);
+    })
+}
+
 /// Replies: an array of members, with their scores if WITHSCORES is given. With XX, null when the key does not exist.
 fn reply_range(ctx: &mut Ctx<'_>, args: &Args<'_>, fixed: Option<(By, Direction)>) -> Outcome {
     let request = RangeRequest::read(args, 1, fixed)?;
+    if paged::is_possible(ctx)
+        && let Some(outcome) = reply_paged(ctx, args, &request)
+    {
+        return outcome;
+    }
     let missing = |reply: &mut Reply<'_>| {
         if request.tells_missing {
             reply.null_array()

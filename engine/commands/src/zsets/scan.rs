@@ -12,14 +12,15 @@ use dovetail_command::scan::{
     ScanCommand, ScanOptions, parse_cursor, reply_empty_scan, reply_scan,
 };
 use dovetail_command::sorted_sets::zset_of;
-use dovetail_command::{Ctx, Flags, Keys, Outcome, Spec};
+use dovetail_command::{Ctx, Flags, Keys, Outcome, Spec, paged};
 use dovetail_dataset::value::sampling::{SelectionSampler, random_index};
 use dovetail_dataset::value::zset::{Direction, ZsetRef};
-use dovetail_dataset::value::{Item, with_text};
+use dovetail_dataset::value::{Item, Kind, with_text};
 use dovetail_resp::{Args, Reply};
 
 pub(crate) const SPECS: &[Spec] = &[
     row("zrandmember", -2, "6.2.0", Flags::READONLY, zrandmember)
+        .pages(pages::drawn)
         .cost(
             "O(N*log(S)) where N is the number of members returned and S the size of the sorted \
              set",
@@ -44,6 +45,13 @@ pub(crate) const SPECS: &[Spec] = &[
 /// Replies: a member or null; with a count an array, where a negative count allows repetitions.
 fn zrandmember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = SampleRequest::read_with_pairs(args, "withscores")?;
+    if paged::is_possible(ctx)
+        && let Some(outcome) = request.sample_paged(ctx, args, Kind::SortedSet, &|reply, it| {
+            reply_member(reply, it.name, it.score, request.is_paired);
+        })
+    {
+        return outcome;
+    }
     request.sample(ctx, args, |entry, sampler| {
         let zset = zset_of(entry)?;
         let one = |reply: &mut Reply<'_>, rng: &mut Rng| {

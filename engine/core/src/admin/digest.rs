@@ -1,11 +1,14 @@
 //! DEBUG DIGEST: equal datasets have equal digests, in whatever order they were written.
 
+use crate::tiering::PageSource;
 use dovetail_command::CmdError;
 use dovetail_command::cold::with_value;
 use dovetail_command::options::db_indexes;
+use dovetail_dataset::keyspace::cold::paged_value;
 use dovetail_dataset::keyspace::{Entry, Keyspace};
 use dovetail_dataset::value::rebuild::{AddCommand, Arg, CommandSink, ExpireTimeCommand, Order};
-use dovetail_dataset::value::{Item, Kind, commands_of, kind_of, module, with_text};
+use dovetail_dataset::value::{Item, Kind, Value, commands_of, kind_of, module, with_text};
+use dovetail_seam::value_type::Page;
 use sha1_smol::Sha1;
 
 /// A digest; all zeros for an empty dataset or a missing key.
@@ -19,14 +22,15 @@ fn add(sum: &mut Digest, other: Digest) {
 }
 
 /// The state for computing the digest of one value, element by element.
-struct ValueDigest {
+struct ValueDigest<'p> {
     sha: Sha1,
     /// The sum of the digests of all elements whose order does not count.
     unordered: Digest,
     order: Order,
+    pages: Option<&'p mut PageSource>,
 }
 
-impl CommandSink for ValueDigest {
+impl CommandSink for ValueDigest<'_> {
     fn begin(&mut self, command: AddCommand) {
         self.order = command.order;
     }
@@ -53,6 +57,10 @@ impl CommandSink for ValueDigest {
         self.element(words);
     }
 
+    fn read_page(&mut self, page: &Page) -> Option<Vec<u8>> {
+        self.pages.as_mut()?.read(page)
+    }
+
     fn restore(&mut self, entry: Entry<'_>) {
         module::with_value(entry, |value| {
             feed(&mut self.sha, value.id().name().as_str().as_bytes());
@@ -76,13 +84,14 @@ fn feed(sha: &mut Sha1, part: &[u8]) {
 }
 
 /// Computes one digest over the parts in `prefix`, the value of `entry` and its expire time.
-fn digest(prefix: &[&[u8]], entry: Entry<'_>) -> Digest {
+fn digest(prefix: &[&[u8]], entry: Entry<'_>, pages: Option<&mut PageSource>) -> Digest {
     let mut sha = Sha1::new();
     prefix.iter().for_each(|part| feed(&mut sha, part));
     let mut value = ValueDigest {
         sha,
         unordered: Digest::default(),
         order: Order::Kept,
+        pages,
     };
     match kind_of(entry) {
         // The commands of a module value may depend on its history; its own digest does not.
@@ -95,8 +104,19 @@ fn digest(prefix: &[&[u8]], entry: Entry<'_>) -> Digest {
     sha.digest().bytes()
 }
 
-pub(super) fn of_value(entry: Entry<'_>) -> Digest {
-    digest(&[], entry)
+/// Like [`digest`], for a value that may be cold. A collection is read page by page, unless it is the value of a module.
+pub(super) fn of_value(
+    keyspace: &Keyspace,
+    prefix: &[&[u8]],
+    entry: Entry<'_>,
+) -> Result<Digest, CmdError> {
+    let is_paged = paged_value(entry).is_some_and(|it| !matches!(it, Value::Module(_)));
+    let Some(tier) = keyspace.tier().filter(|_| is_paged) else {
+        return with_value(keyspace, entry, |entry| digest(prefix, entry, None));
+    };
+    let mut pages = PageSource::new(tier);
+    let digest = digest(prefix, entry, Some(&mut pages));
+    pages.outcome(entry.key()).map(|()| digest)
 }
 
 /// The digest of all keys of all databases.
@@ -104,10 +124,11 @@ pub(super) fn of_all(keyspace: &Keyspace) -> Result<Digest, CmdError> {
     let mut sum = Digest::default();
     let mut failure = None;
     for index in db_indexes(keyspace) {
-        let of_key = |entry: Entry<'_>| digest(&[&index.0.to_le_bytes(), entry.key()], entry);
+        let of_key =
+            |entry: Entry<'_>| of_value(keyspace, &[&index.0.to_le_bytes(), entry.key()], entry);
         let mut cursor = 0;
         while failure.is_none() {
-            let mut visit = |entry: Entry<'_>| match with_value(keyspace, entry, of_key) {
+            let mut visit = |entry: Entry<'_>| match of_key(entry) {
                 Ok(digest) => add(&mut sum, digest),
                 Err(error) => failure = Some(error),
             };

@@ -9,8 +9,10 @@
 //! are kept.
 
 pub(crate) mod command;
+mod paged;
 mod request;
 
+use paged::{PagedRestore, Step};
 use request::Migration;
 pub(crate) use request::RequestedMigration;
 
@@ -29,12 +31,14 @@ use bytes::Bytes;
 use dovetail_aof::write;
 use dovetail_base::number::Digits;
 use dovetail_base::{ConnId, Micros, Now};
+use dovetail_command::cold::unreadable;
 use dovetail_command::ctx::BlockedOn;
 use dovetail_command::propagation::RemovalCommand;
 use dovetail_command::{CmdError, Outcome};
 use dovetail_dataset::keyspace::EventClasses;
+use dovetail_dataset::keyspace::cold::FrozenValue;
 use dovetail_dataset::rdb::Compression;
-use dovetail_dataset::rdb::dump::PartialDump;
+use dovetail_dataset::rdb::dump::{PagedDump, PartialDump};
 use dovetail_resp::{Value, ValueReader};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::ConnectTicket;
@@ -61,6 +65,8 @@ type Setup = (Target, Vec<Bytes>, i64);
 const CANNOT_CONNECT: &str = "IOERR error or timeout connecting to the client";
 const CANNOT_WRITE: &str = "IOERR error or timeout writing to target instance";
 const CANNOT_READ: &str = "IOERR error or timeout reading to target instance";
+/// The error for a value that has become unreadable while it was sent.
+const CANNOT_READ_PAGE: &str = "IOERR a page of the value cannot be read from disk";
 
 /// The error of a primary whose term has ended during the migration.
 const DEPOSED: &str =
@@ -95,6 +101,8 @@ struct Migrating {
     unreadable: Option<CmdError>,
     /// The part of the current key's payload that is serialized so far, if the value takes several iterations.
     dump: Option<PartialDump>,
+    /// The same for a value with cold pages, with the expire time of its key.
+    paged: Option<(PagedRestore, Option<u64>)>,
     /// Serialized data that was not given to the poller yet.
     outgoing: VecDeque<Bytes>,
     /// Keys that were sent and have no reply yet.
@@ -133,6 +141,7 @@ impl Migrating {
             fetched: 0,
             unreadable: None,
             dump: None,
+            paged: None,
             outgoing: VecDeque::new(),
             awaited: VecDeque::new(),
             arrived: Vec::new(),
@@ -186,8 +195,13 @@ impl Migrating {
         let has_all = self.missing_login_replies == 0
             && self.next == self.asked.keys.len()
             && self.outgoing.is_empty()
+            && self.paged.is_none()
             && self.awaited.is_empty();
         self.lost.is_some() || (self.is_open && has_all)
+    }
+
+    fn waits_for_store(&self) -> bool {
+        self.value.is_awaited() || self.paged.as_ref().is_some_and(|(it, _)| it.is_awaited())
     }
 
     /// Whether keys may be sent before the replies to AUTH and SELECT. They may if the target is database 0,
@@ -223,6 +237,7 @@ impl Migrating {
             self.missing_login_replies -= 1;
             if error.is_some() {
                 self.is_refused = true;
+                self.paged.take_if(|(restore, _)| !restore.has_begun());
                 self.next = self.asked.keys.len();
             }
         } else if let Some(key) = self.awaited.pop_front() {
@@ -373,7 +388,7 @@ impl Migrator {
             return;
         };
         // Waiting for the disk does not count for the target's timeout.
-        if migrating.deadline.is_none() || migrating.value.is_awaited() {
+        if migrating.deadline.is_none() || migrating.waits_for_store() {
             migrating.restart_timeout(server.now);
         }
         let is_late = migrating
@@ -481,11 +496,13 @@ fn may_remove(server: &ServerState) -> bool {
 
 /// Whether more data can be given to the poller now.
 fn may_send(server: &ServerState, migrating: &Migrating) -> bool {
-    let has_more = migrating.next < migrating.asked.keys.len() || !migrating.outgoing.is_empty();
+    let has_more = migrating.next < migrating.asked.keys.len()
+        || !migrating.outgoing.is_empty()
+        || migrating.paged.is_some();
     let is_confirmed = |offset| server.replication.has_confirmed(offset);
     has_more
         && migrating.awaits_majority.is_none_or(is_confirmed)
-        && !migrating.value.is_awaited()
+        && !migrating.waits_for_store()
         && migrating.is_open
         && (migrating.missing_login_replies == 0 || migrating.may_send_before_login())
         && server.outbound.unsent(migrating.ticket) == 0
@@ -510,6 +527,9 @@ fn send_keys(server: &mut ServerState, migrating: &mut Migrating) {
 
 /// Serializes the next key that still exists. Returns false if there is none, or if it needs another iteration.
 fn dump_next(server: &mut ServerState, migrating: &mut Migrating) -> bool {
+    if migrating.paged.is_some() {
+        return dump_paged(server, migrating);
+    }
     let asked = &migrating.asked;
     let compression = if server.config.persistence.rdbcompression {
         Compression::On
@@ -538,16 +558,25 @@ fn dump_next(server: &mut ServerState, migrating: &mut Migrating) -> bool {
             migrating.next += 1;
             continue;
         };
+        let expire_time = entry.expire_time();
+        if let Some(value) = server
+            .keyspace
+            .tier()
+            .and_then(|it| FrozenValue::of(it, entry))
+        {
+            migrating.value.release();
+            migrating.paged = Some((
+                PagedRestore::new(PagedDump::new(value, compression)),
+                expire_time,
+            ));
+            return false;
+        }
         let mut dump = dump.unwrap_or_else(|| PartialDump::new(compression));
         if !dump.advance(entry) {
             migrating.dump = Some(dump);
             return false;
         }
-        let now_ms = server.keyspace.now().unix_ms();
-        let ttl = entry
-            .expire_time()
-            .map_or(0, |at| at.saturating_sub(now_ms).max(1));
-        let request = restore_request(server, asked, name, ttl, dump.finish());
+        let request = restore_request(server, asked, (name, expire_time), dump.finish());
         migrating.outgoing.extend(request);
         debug_assert!(
             migrating
@@ -563,14 +592,57 @@ fn dump_next(server: &mut ServerState, migrating: &mut Migrating) -> bool {
     false
 }
 
-/// The command that creates a key on the target, in pieces.
-fn restore_request(
+/// Does a step for a value with cold pages. Returns whether there are bytes to send.
+fn dump_paged(server: &ServerState, migrating: &mut Migrating) -> bool {
+    let Some((restore, expire_time)) = migrating.paged.take() else {
+        return false;
+    };
+    let (asked, has_begun) = (&migrating.asked, restore.has_begun());
+    let (step, rest) = match restore.advance() {
+        Ok(done) => done,
+        Err(_) if has_begun => {
+            migrating.lost = Some(CANNOT_READ_PAGE);
+            return false;
+        }
+        Err(error) => {
+            migrating.unreadable = Some(unreadable(&asked.keys[migrating.next], &error));
+            migrating.next = asked.keys.len();
+            return false;
+        }
+    };
+    match step {
+        Step::Counting => {}
+        Step::Counted(len) => {
+            let head = restore_head(
+                server,
+                asked,
+                (&asked.keys[migrating.next], expire_time),
+                len,
+            );
+            migrating.outgoing.push_back(head.into());
+            migrating.awaited.push_back(migrating.next);
+            migrating.next += 1;
+        }
+        Step::Pieces(pieces) => migrating.outgoing.extend(pieces),
+    }
+    if rest.is_none() {
+        let mut end = Vec::new();
+        end_restore(asked, &mut end);
+        migrating.outgoing.push_back(end.into());
+    }
+    migrating.paged = rest.map(|rest| (rest, expire_time));
+    !migrating.outgoing.is_empty()
+}
+
+/// The beginning of the command that creates a key on the target, before its payload of `len` bytes.
+fn restore_head(
     server: &ServerState,
     asked: &Migration,
-    name: &[u8],
-    ttl: u64,
-    payload: Vec<Bytes>,
-) -> VecDeque<Bytes> {
+    (name, expire_time): (&[u8], Option<u64>),
+    len: usize,
+) -> Vec<u8> {
+    let now_ms = server.keyspace.now().unix_ms();
+    let ttl = expire_time.map_or(0, |at| at.saturating_sub(now_ms).max(1));
     // In a cluster, ASKING is needed: the target owns the slot only after all its keys have arrived.
     let command: &[u8] = if server.cluster.is_some() {
         b"RESTORE-ASKING"
@@ -583,7 +655,26 @@ fn restore_request(
     for word in [command, name, Digits::of_u64(ttl).as_bytes()] {
         write::bulk(&mut request, word);
     }
-    write::bulk_header(&mut request, payload.iter().map(Bytes::len).sum());
+    write::bulk_header(&mut request, len);
+    request
+}
+
+/// Appends what follows the payload in that command.
+fn end_restore(asked: &Migration, request: &mut Vec<u8>) {
+    request.extend_from_slice(b"\r\n");
+    if asked.on_conflict == OnConflict::Replace {
+        write::bulk(request, b"REPLACE");
+    }
+}
+
+/// The whole command for a key with its name and its expire time, in pieces.
+fn restore_request(
+    server: &ServerState,
+    asked: &Migration,
+    key: (&[u8], Option<u64>),
+    payload: Vec<Bytes>,
+) -> VecDeque<Bytes> {
+    let mut request = restore_head(server, asked, key, payload.iter().map(Bytes::len).sum());
     let mut pieces = VecDeque::new();
     for piece in payload {
         if piece.len() < COPIED_BYTES {
@@ -592,10 +683,7 @@ fn restore_request(
             pieces.extend([std::mem::take(&mut request).into(), piece]);
         }
     }
-    request.extend_from_slice(b"\r\n");
-    if replaces {
-        write::bulk(&mut request, b"REPLACE");
-    }
+    end_restore(asked, &mut request);
     pieces.push_back(request.into());
     pieces
 }

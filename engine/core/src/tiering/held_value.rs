@@ -3,9 +3,11 @@
 use dovetail_base::DbIndex;
 use dovetail_command::CmdError;
 use dovetail_command::cold::unreadable;
-use dovetail_dataset::keyspace::cold::{PageFetch, ReadMode, Tier, Tiering};
+use dovetail_dataset::keyspace::cold::{PageFetch, ReadMode, Tier, Tiering, paged_value};
 use dovetail_dataset::keyspace::{Key, Keyspace};
-use dovetail_seam::cold::{ColdResult, Handle};
+use dovetail_dataset::value::Value;
+use dovetail_seam::cold::{ColdError, ColdResult, Handle};
+use dovetail_seam::value_type::Page;
 use std::rc::Rc;
 
 /// Keeps the value of one key hot: the key that is sent next, or that is being sent in parts.
@@ -59,7 +61,8 @@ impl Drop for Hold {
 
 impl HeldValue {
     /// Keeps the value of the key `name` hot from now on, instead of the previous one. Returns false if the value is
-    /// still being fetched: call it again when [`Self::is_awaited`] returns false.
+    /// still being fetched: call it again when [`Self::is_awaited`] returns false. A collection keeps its cold pages, unless
+    /// it is the value of a module: send a frozen copy of it.
     ///
     /// # Errors
     /// When the value cannot be read.
@@ -82,7 +85,7 @@ impl HeldValue {
                 read: None,
             }
         });
-        if keyspace.peek_db(db).has_cold_pages(&key) {
+        if let Some(Value::Module(_)) = keyspace.peek_db(db).peek(&key).and_then(paged_value) {
             return hold
                 .page_in(keyspace, db, &key)
                 .map_err(|error| unreadable(name, &error));
@@ -120,5 +123,39 @@ pub(crate) fn fetch_soon(keyspace: &Keyspace, db: DbIndex, name: &[u8]) {
         && let Some(handle) = keyspace.peek_db(db).cold_handle(&keyspace.key(name))
     {
         tier.fetch_ahead(db, handle);
+    }
+}
+
+/// Reads the pages of a value that is turned into commands.
+#[derive(Debug)]
+pub(crate) struct PageSource {
+    tier: Rc<Tier>,
+    /// The number of pages that were read.
+    pub(crate) read: usize,
+    failure: Option<ColdError>,
+}
+
+impl PageSource {
+    pub(crate) fn new(tier: &Rc<Tier>) -> Self {
+        Self {
+            tier: Rc::clone(tier),
+            read: 0,
+            failure: None,
+        }
+    }
+
+    /// The bytes of `page`. All clients wait unless it was read ahead.
+    pub(crate) fn read(&mut self, page: &Page) -> Option<Vec<u8>> {
+        self.read += 1;
+        let read = self.tier.read_page(page);
+        read.map_err(|error| self.failure = Some(error)).ok()
+    }
+
+    /// # Errors
+    /// When a page of the key `name` could not be read.
+    pub(crate) fn outcome(&self, name: &[u8]) -> Result<(), CmdError> {
+        self.failure
+            .as_ref()
+            .map_or(Ok(()), |error| Err(unreadable(name, error)))
     }
 }

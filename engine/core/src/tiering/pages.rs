@@ -3,6 +3,7 @@
 //! The row of a command says which pages it needs (`Spec::pages`). Without that, it needs all pages of its keys.
 
 use super::fetch::{Reads, needs_value};
+use super::operands::Probes;
 use crate::ctx::ServerCtx;
 use crate::dispatch::commands_of_exec;
 use crate::evict::note_time;
@@ -10,6 +11,7 @@ use crate::stats::Job;
 use dovetail_base::DbIndex;
 use dovetail_command::cold::unreadable;
 use dovetail_command::keys::find_key;
+use dovetail_command::paged::too_many_pages;
 use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, CommandId, Group};
 use dovetail_dataset::keyspace::cold::{PageFetch, ReadMode, Tier, Tiering};
@@ -43,6 +45,22 @@ fn ask_values(
         return None;
     }
     let mut lacking = None;
+    let mut probes = Probes::of(ctx, db, (command, args));
+    // The set that is gone through comes first, because its members name the pages of the others.
+    if let Some(word) = probes
+        .as_ref()
+        .filter(|it| it.is_paged())
+        .and_then(|it| it.word)
+    {
+        let key = ctx.keyspace.key(args.get(word));
+        let mut tiering = Tiering::of(ctx.keyspace)?;
+        let value = tiering.paged_value(db, &key)?;
+        value.page_in(fetch);
+        if value.has_cold_pages() {
+            return Some(word);
+        }
+        probes = Probes::of(ctx, db, (command, args));
+    }
     let _invalid = find_key(row.spec, args, |word| {
         let key = ctx.keyspace.key(args.get(word.index));
         let missing = fetch.missing;
@@ -55,7 +73,10 @@ fn ask_values(
             match row.spec.pages {
                 Some(plan) => plan(args, word.index, value, fetch),
                 None if is_wrong_type(row.spec.group, value) => {}
-                None => value.page_in(fetch),
+                None => match &probes {
+                    Some(probes) => probes.page_in(value, fetch),
+                    None => value.page_in(fetch),
+                },
             }
         }
         lacking = (fetch.missing > missing).then_some(word.index).or(lacking);
@@ -78,10 +99,7 @@ fn measure(
         return Ok(None);
     }
     if tier.ensure_fits(fetch.missing_bytes).is_err() && !ctx.replays_records() {
-        return Err(CmdError::text(format!(
-            "OOM this command needs {} MB of cold pages at once, which is more than 'maxmemory'. Use a range, a count or a cursor",
-            fetch.missing_bytes >> 20
-        )));
+        return Err(too_many_pages(fetch.missing_bytes));
     }
     Ok(Some(fetch.missing_bytes))
 }

@@ -8,6 +8,7 @@ use super::{
     Compression, RdbError, RdbErrorKind, Sink, Source, VERSION, VerifyChecksum, WriteOptions,
     Writer, opcodes, value_types,
 };
+use crate::keyspace::cold::{FrozenValue, Pause};
 use crate::value::parts::PartStart;
 use crate::value::restore::{BuiltBody, BuiltValue, Limits, string_from_bytes};
 use crate::value::stream::Stream;
@@ -17,6 +18,7 @@ use bytes::Bytes;
 use dovetail_base::crc64::{Crc64, checksum};
 use dovetail_config::RdbVersionCheck;
 use dovetail_memory::{EntryRef, NewBody};
+use dovetail_seam::cold::{ColdResult, Handle};
 use std::borrow::Cow;
 use std::convert::Infallible;
 use std::fmt;
@@ -103,6 +105,73 @@ impl PartialDump {
     pub fn finish(mut self) -> Vec<Bytes> {
         self.writer.encoder().end_payload();
         self.writer.into_sink()
+    }
+}
+
+/// The payload of a value that has cold pages. It is handed out in pieces, so it may be larger than memory.
+#[derive(Debug)]
+pub struct PagedDump {
+    value: FrozenValue,
+    dump: PartialDump,
+    compression: Compression,
+}
+
+impl PagedDump {
+    /// Starts the payload of `value`.
+    #[must_use]
+    pub fn new(value: FrozenValue, compression: Compression) -> Self {
+        let mut dump = PartialDump::new(compression);
+        dump.writer.read_pages_from(value.tier());
+        Self {
+            value,
+            dump,
+            compression,
+        }
+    }
+
+    /// Starts the same payload again.
+    #[must_use]
+    pub fn restarted(mut self) -> Self {
+        self.value.rewind();
+        Self::new(self.value, self.compression)
+    }
+
+    /// The bytes of memory that it keeps.
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        self.value.memory() + self.dump.writer.memory()
+    }
+
+    /// The running read that the next part waits for.
+    #[must_use]
+    pub fn awaited(&self) -> Option<Handle> {
+        self.value.awaited(self.dump.writer.pages_read())
+    }
+
+    /// Appends the next pieces to `out`. Returns `None` when the payload is complete. Unless it `may_wait`, all clients wait
+    /// for the reads.
+    ///
+    /// # Errors
+    /// When a page cannot be read.
+    pub fn advance(&mut self, out: &mut Vec<Bytes>, may_wait: bool) -> ColdResult<Option<Pause>> {
+        /// One step writes so many parts.
+        const PARTS: usize = 8;
+        let PartialDump { writer, from } = &mut self.dump;
+        for _ in 0..PARTS {
+            if may_wait && !self.value.read_ahead(writer.pages_read()) {
+                break;
+            }
+            let entry = self.value.entry();
+            let next = writer.encoder().payload_part(entry, *from);
+            writer.take_unreadable(entry.key())?;
+            if next.is_none() {
+                writer.encoder().end_payload();
+            }
+            out.append(writer.sink());
+            let Some(next) = next else { return Ok(None) };
+            *from = next;
+        }
+        Ok(Some(self.awaited().map_or(Pause::Turn, Pause::Read)))
     }
 }
 

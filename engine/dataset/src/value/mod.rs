@@ -7,6 +7,7 @@
 //! the record says which one it is. A large value is a boxed [`Value`], to which the record points.
 
 pub(crate) mod directory;
+pub mod draw;
 pub mod expiring;
 pub mod hash;
 mod hasher;
@@ -14,6 +15,7 @@ pub mod hyperloglog;
 pub mod list;
 pub mod module;
 pub mod parts;
+pub mod pieces;
 pub mod rebuild;
 pub mod restore;
 pub mod sampling;

@@ -5,14 +5,15 @@ use super::expiring::{self, Expired};
 use super::hash::HashRef;
 use super::list::ListRef;
 use super::parts::PartStart;
+use super::pieces::{Content, Piece};
 use super::set::SetRef;
 use super::string::StringRef;
 use super::table::Table;
 use super::zset::{Direction, ZsetRef};
-use super::{Item, Kind, TAG_MODULE, Value, kind_of, module, stream, with_text};
+use super::{Item, Kind, TAG_MODULE, Value, kind_of, module, object_in_memory, stream, with_text};
 use dovetail_base::double::DoubleText;
 use dovetail_memory::{Body, EntryRef};
-use dovetail_seam::value_type::{Position, Rebuilt};
+use dovetail_seam::value_type::{Page, Position, Rebuilt};
 use std::ops::Range;
 
 /// [`commands_from`] writes at least this many elements in a part, unless fewer are left.
@@ -143,6 +144,11 @@ pub trait CommandSink {
 
     /// Adds a RESTORE of the whole value of `entry`, for a type that has no commands which build a value.
     fn restore(&mut self, entry: EntryRef<'_, Value>);
+
+    /// The bytes of a cold page. `None` if they cannot be read: the commands end then, and are useless.
+    fn read_page(&mut self, _page: &Page) -> Option<Vec<u8>> {
+        unreachable!("this sink gets no value with cold pages")
+    }
 }
 
 /// Begins the command that adds this number of `elements` to the value of `entry`.
@@ -164,7 +170,8 @@ fn begin(entry: EntryRef<'_, Value>, elements: usize, out: &mut dyn CommandSink)
 
 /// Writes the commands that recreate the value of `entry`.
 pub fn commands_of(entry: EntryRef<'_, Value>, out: &mut dyn CommandSink) {
-    if matches!(kind_of(entry), Kind::Stream | Kind::Module) {
+    let is_paged = object_in_memory(entry).is_some_and(Value::has_cold_pages);
+    if is_paged || matches!(kind_of(entry), Kind::Stream | Kind::Module) {
         let mut from = PartStart::BEGINNING;
         while let Some(next) = commands_from(entry, from, out) {
             from = next;
@@ -214,6 +221,13 @@ pub fn commands_from(
             let next = stream::commands_from(stream, entry.now_ms(), start.in_stream(), out);
             return next.map(PartStart::Stream);
         }
+        Body::Object(value) if value.has_cold_pages() => {
+            let from = match start {
+                PartStart::Page(position) => position,
+                _ => 0,
+            };
+            return add_piece(entry, value, from, out).map(PartStart::Page);
+        }
         Body::Object(Value::List(list)) => {
             let (nodes, elements) = list.part(from, PART_ELEMENTS);
             begin(entry, elements, out);
@@ -239,6 +253,44 @@ pub fn commands_from(
         }
     };
     (next < end).then_some(PartStart::Element(next))
+}
+
+/// Adds one piece of a value that has cold pages, in the order in which it asks for them. Returns where the next one begins.
+fn add_piece(
+    entry: EntryRef<'_, Value>,
+    value: &Value,
+    from: u64,
+    out: &mut dyn CommandSink,
+) -> Option<u64> {
+    let at = usize::try_from(from).ok()?;
+    let until = |end: usize, step: usize| (at + step < end).then_some(from + step as u64);
+    let (piece, next): (Piece, _) = match value {
+        Value::Hash(table) | Value::Set(table) => table.pieces(from).next()?,
+        Value::List(list) => (list.piece(at), until(list.nodes(), 1)),
+        Value::Zset(zset) => {
+            let piece = zset
+                .pieces(0..zset.len() - at, Direction::Descending)
+                .next()?;
+            let next = until(zset.len(), piece.len());
+            (piece, next)
+        }
+        _ => unreachable!("the other types write their parts themselves"),
+    };
+    let page;
+    let bytes = match &piece.content {
+        Content::Hot(bytes) => &**bytes,
+        Content::Cold(cold) => {
+            page = out.read_page(cold)?;
+            &page
+        }
+    };
+    begin(entry, piece.len(), out);
+    piece.visit(bytes, &mut |it| match value {
+        Value::Hash(_) => out.element(&[Arg::Item(it.name), Arg::Item(Item::Bytes(it.value))]),
+        Value::Zset(_) => out.element(&[Arg::Score(it.score), Arg::Item(it.name)]),
+        _ => out.element(&[Arg::Item(it.name)]),
+    });
+    next
 }
 
 /// Adds the members of a sorted set that have these ranks.

@@ -5,6 +5,7 @@
 mod expire_times;
 mod pages;
 
+pub(super) use pages::Place;
 pub(crate) use pages::{SortedRuns, elements_of_page};
 
 use super::sampling::{Random, SelectionSampler};

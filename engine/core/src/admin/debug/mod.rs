@@ -16,7 +16,7 @@ use crate::replication::ReplicationId;
 use dovetail_base::Micros;
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_base::number::{parse_double, parse_i64};
-use dovetail_command::cold::{spill_if_full, with_value};
+use dovetail_command::cold::spill_if_full;
 use dovetail_command::collections::non_negative;
 use dovetail_command::options::is;
 use dovetail_command::rows::ADMIN;
@@ -225,7 +225,7 @@ fn digest_value(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let mut digests = Vec::new();
     for arg in args.iter_from(2) {
         let entry = ctx.keyspace.peek_db(ctx.db).peek(&ctx.key(arg));
-        let digest = entry.map(|entry| with_value(ctx.keyspace, entry, digest::of_value));
+        let digest = entry.map(|entry| digest::of_value(ctx.keyspace, &[], entry));
         digests.push(digest.transpose()?.unwrap_or_default());
     }
     ctx.reply.array(digests.len());

@@ -9,6 +9,7 @@
 use super::changes::{ChangeFeed, end_slot_feed};
 use super::handover::{change_record, keeps_record};
 use super::jobs::{ACK_PERIOD, enter_stage, fail_move, hide_arriving_keys, write_sync};
+use super::paged_key::PagedKey;
 use super::record::Offer;
 use super::state::{GRANT_VALID_FOR, Stage};
 use super::transfer::{ChangedKey, Place, Step, Transfer};
@@ -21,6 +22,7 @@ use crate::{AT_ONCE, NEVER};
 use dovetail_aof::write;
 use dovetail_base::{DbIndex, Micros};
 use dovetail_cluster::{ClusterView, NodeId, SlotSet};
+use dovetail_command::CmdError;
 use dovetail_command::key_commands::{StringBatch, write_key_part};
 use dovetail_dataset::keyspace::cold::paged_value;
 use dovetail_dataset::keyspace::{Entry, Keyspace};
@@ -116,6 +118,8 @@ pub(super) struct Export {
     pace: Pace,
     /// Keeps the value of the key that is sent next in memory, until its last part is queued.
     value: HeldValue,
+    /// The key that is partly sent, if it had cold pages.
+    paged: Option<PagedKey>,
 }
 
 impl Export {
@@ -191,6 +195,35 @@ impl Export {
         }
     }
 
+    /// Queues the next part of `entry`, if that has or had cold pages. Returns false for any other key.
+    fn add_paged(
+        &mut self,
+        keyspace: &Keyspace,
+        (db, entry): (DbIndex, Entry<'_>),
+        from: PartStart,
+    ) -> Result<bool, CmdError> {
+        let next = if from == PartStart::BEGINNING {
+            self.paged = PagedKey::of(keyspace, entry);
+            Some(PagedKey::START)
+        } else {
+            self.select(db);
+            let part = self
+                .paged
+                .as_mut()
+                .map(|it| it.add_part(&mut self.queue, from));
+            part.transpose()?.flatten()
+        };
+        if let Some(next) = next.filter(|_| self.paged.is_some()) {
+            self.transfer
+                .continue_later((db, entry.key().to_vec()), next);
+        }
+        Ok(self.paged.is_some())
+    }
+
+    fn waits_for_store(&self) -> bool {
+        self.value.is_awaited() || self.paged.as_ref().is_some_and(PagedKey::is_awaited)
+    }
+
     /// Adds a message of `CLUSTER SYNCSLOTS` to the queue.
     pub(super) fn send(&mut self, arg: &[u8]) {
         write_sync(&mut self.queue, &[arg]);
@@ -249,6 +282,7 @@ impl Exports {
             is_over: false,
             pace: Pace::default(),
             value: HeldValue::default(),
+            paged: None,
         });
     }
 
@@ -274,7 +308,7 @@ impl Exports {
             let has_step = has_new_view(server, export) || export.may_hand_over(server);
             if has_step || (is_free && !export.queue.is_empty()) {
                 AT_ONCE
-            } else if is_free && has_keys && !export.value.is_awaited() {
+            } else if is_free && has_keys && !export.waits_for_store() {
                 export.pace.next()
             } else {
                 NEVER
@@ -464,7 +498,11 @@ fn copy_keys(server: &mut ServerState, export: &mut Export) -> Result<(), String
                     export.select(db);
                     write::command(&mut export.queue, [b"DEL".as_slice(), &key]);
                 }
-                if let Some(entry) = entry {
+                if let Some(entry) = entry
+                    && !export
+                        .add_paged(&server.keyspace, (db, entry), from)
+                        .map_err(|it| line_of(&it))?
+                {
                     // The key has changed while it was sent in parts, so send it in one piece now.
                     let most = if is_old { usize::MAX } else { most };
                     export.add_key(db, entry, from, most);
@@ -490,12 +528,23 @@ fn copy_keys(server: &mut ServerState, export: &mut Export) -> Result<(), String
 /// # Errors
 /// When it cannot be read.
 fn hold_next_value(keyspace: &mut Keyspace, export: &mut Export) -> Result<bool, String> {
+    export
+        .paged
+        .take_if(|_| export.transfer.begun_slot().is_none());
+    if let Some(paged) = &mut export.paged {
+        export.value.release();
+        return Ok(paged.read_ahead());
+    }
     let Some((db, name)) = export.transfer.next_key() else {
         export.value.release();
         return Ok(true);
     };
     let held = export.value.hold(keyspace, db, name);
-    held.map_err(|error| String::from_utf8_lossy(&error.line()).into_owned())
+    held.map_err(|error| line_of(&error))
+}
+
+fn line_of(error: &CmdError) -> String {
+    String::from_utf8_lossy(&error.line()).into_owned()
 }
 
 /// Tells the target that the copy is complete, unless it knows that already. All keys must have been queued.

@@ -11,6 +11,7 @@ pub(crate) mod handover;
 pub(crate) mod import;
 pub(crate) mod inquiry;
 pub(crate) mod jobs;
+mod paged_key;
 pub(crate) mod record;
 mod replicas;
 pub(crate) mod requests;

@@ -10,7 +10,7 @@ use dovetail_dataset::keyspace::cold::Tier;
 type Row = (&'static str, u64, &'static str);
 
 #[rustfmt::skip]
-pub(super) fn gauges(ctx: &ServerCtx<'_>, tier: &Tier) -> [Row; 11] {
+pub(super) fn gauges(ctx: &ServerCtx<'_>, tier: &Tier) -> [Row; 13] {
     let counts = ctx.keyspace.cold_counts();
     let sizes = tier.sizes();
     let requests = ctx.server.stats.tiered();
@@ -18,6 +18,8 @@ pub(super) fn gauges(ctx: &ServerCtx<'_>, tier: &Tier) -> [Row; 11] {
         ("cold_values", counts.cold as u64, "Values that are only on disk."),
         ("hot_values", counts.movable as u64, "Values in memory that are large enough to be moved to disk."),
         ("copied_values", counts.copied as u64, "Values in memory that also have a copy on disk."),
+        ("pages", tier.pages().0 as u64, "Pages of large collections on disk."),
+        ("pages_bytes", tier.pages().1, "The bytes of these pages, before compression."),
         ("live_bytes", sizes.live_bytes, "The space that cold values and copies need on disk."),
         ("raw_bytes", sizes.live_bytes + sizes.saved_bytes, "The space that cold values and copies would need without compression."),
         ("disk_bytes", sizes.disk_bytes, "The space that the files take, including that of removed values."),

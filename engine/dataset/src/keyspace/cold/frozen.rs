@@ -4,13 +4,14 @@ use super::{Tier, new_scratch, paged_value};
 use crate::keyspace::Entry;
 use crate::value::Value;
 use dovetail_memory::{Lookup, Store};
+use dovetail_seam::cold::Handle;
 use dovetail_seam::value_type::{Page, PageReader};
 use std::rc::Rc;
 
 /// So many pages are read ahead.
-const PAGES_AHEAD: usize = 64;
+const PAGES_AHEAD: usize = 128;
 /// The next part is written when so many pages are there. If it needs more, it reads them while all clients wait.
-const PAGES_PER_PART: usize = 8;
+const PAGES_PER_PART: usize = 32;
 
 /// A copy of the record of a paged value, which a snapshot writes in parts.
 #[derive(Debug)]
@@ -84,7 +85,24 @@ impl FrozenValue {
             self.tier.prefetch_page(page);
         }
         self.started = until(PAGES_AHEAD);
-        let mut next = self.pages[until(0)..until(PAGES_PER_PART)].iter();
-        !next.any(|page| self.tier.is_reading(page.handle()))
+        self.awaited(written).is_none()
+    }
+
+    /// Prepares to write the value once more.
+    pub const fn rewind(&mut self) {
+        self.started = 0;
+    }
+
+    /// A running read that the next part should wait for, after `written` pages have been written.
+    #[must_use]
+    pub fn awaited(&self, written: usize) -> Option<Handle> {
+        let next = self.pages.get(written..)?.iter().take(PAGES_PER_PART);
+        next.map(Page::handle).rfind(|it| self.tier.is_reading(*it))
+    }
+
+    /// The tier that has the pages.
+    #[must_use]
+    pub const fn tier(&self) -> &Rc<Tier> {
+        &self.tier
     }
 }

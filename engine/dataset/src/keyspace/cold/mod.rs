@@ -5,7 +5,7 @@
 //! Shape: [`Tier`] owns the store. `spill` and `fetch` change the records, `snapshot` shows the cold values to a
 //! snapshot, `retained` counts those that only a snapshot needs, and `bytes` is the form of a value in the store. A large collection moves in
 //! `pages` instead, and a snapshot writes a `frozen` copy of it. A `checkpoint` saves handles instead of values, and the
-//! `directory` of a paged one. `claims` gives the handles back to their keys.
+//! `directory` of a paged one. `claims` gives the handles back to their keys. Commands go through many pages in `slices`.
 //! Invariants: 1. spilling and fetching are not changes: no client, AOF or replica learns of them. 2. a value stays
 //! in the store while a record has its handle, while it is being read, and while a snapshot runs. 3. nothing reads
 //! the body of a cold record: callers fetch it first, or use [`Tier::with_value`].
@@ -17,9 +17,11 @@ mod claims;
 mod directory;
 mod fetch;
 mod frozen;
+mod list_search;
 mod loading;
 mod pages;
 mod retained;
+mod slices;
 mod snapshot;
 mod spill;
 
@@ -28,9 +30,11 @@ pub use claims::Loss;
 pub use directory::pages_of_paged_key;
 pub use fetch::Share;
 pub use frozen::FrozenValue;
+pub use list_search::{ListMatch, ListQuery, ListSearch};
 pub use loading::{ColdKeyError, HandleSet, handles_of_cold_keys};
 pub(crate) use pages::PageSpill;
-pub use pages::{PageFetch, ReadMode, paged_value};
+pub use pages::{PageFetch, ReadMode, has_more_pages, page_in_if_few, paged_value};
+pub use slices::{FrozenElements, Pause, Slices};
 pub use snapshot::ColdSnapshot;
 pub use spill::Spilled;
 pub(super) use spill::may_spill;
@@ -95,6 +99,8 @@ pub struct Tier {
     reads: RefCell<Map<Handle, Read>>,
     read_queue: RefCell<ReadQueue>,
     paging: RefCell<Paging>,
+    /// The memory that all [`Slices`] count.
+    slices_memory: Cell<usize>,
     /// Set while a [`ColdSnapshot`] scans the store.
     is_scanning: Cell<bool>,
     /// Set while a [`CheckpointWriter`] exists.
@@ -150,6 +156,7 @@ impl Tier {
             reads: RefCell::new(map(0)),
             read_queue: RefCell::default(),
             paging: RefCell::new(Paging::new()),
+            slices_memory: Cell::default(),
             is_scanning: Cell::default(),
             is_checkpointing: Cell::default(),
             is_debug_child: Cell::default(),
@@ -225,7 +232,8 @@ impl Tier {
     /// The bytes in the buffers of the store and of the tier, which do not count towards `maxmemory`.
     pub fn buffer_memory(&self) -> usize {
         let scratch = self.scratch.try_borrow().map_or(0, |it| it.total_memory());
-        self.store.borrow().buffer_memory() + scratch + self.paging.borrow().buffer_memory()
+        let pages = self.paging.borrow().buffer_memory() + self.slices_memory.get();
+        self.store.borrow().buffer_memory() + scratch + pages
     }
 
     /// Whether a snapshot scans the store. Removed values free no space in it until then.
@@ -336,6 +344,32 @@ impl Tier {
         self.read_now(Handle(stub.handle), |value| {
             self.show(value, entry.expire_time(), with)
         })
+    }
+
+    /// Like [`Self::with_value`], for a caller that looks at no element but these `fields` of a hash. Of a paged value, only
+    /// their pages are read.
+    ///
+    /// # Errors
+    /// When the value or a page cannot be read.
+    pub fn with_fields<R>(
+        &self,
+        entry: Entry<'_>,
+        fields: &[&[u8]],
+        with: impl FnOnce(Entry<'_>) -> R,
+    ) -> ColdResult<R> {
+        let table = match paged_value(entry) {
+            Some(Value::Hash(table)) => table,
+            Some(_) => return Ok(with(entry)),
+            None => return self.with_value(entry, with),
+        };
+        let mut fetch = PageFetch::new(self, ReadMode::Blocking);
+        let Some(excerpt) = table.excerpt(fields, &mut fetch) else {
+            return Err(fetch
+                .failure
+                .unwrap_or_else(|| unreachable!("a blocking read fails with a reason")));
+        };
+        let excerpt = Decoded::plain(entry.key(), entry.tag(), Value::Hash(excerpt).into_body());
+        Ok(self.show(excerpt, entry.expire_time(), with))
     }
 
     /// Reads and decodes a value while all clients wait, and calls `with` with it.

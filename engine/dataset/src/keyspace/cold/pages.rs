@@ -378,12 +378,19 @@ impl Tier {
     }
 
     /// The bytes of `page`: from the cache, or else from the disk while all clients wait.
-    pub(crate) fn read_page(&self, page: &Page) -> ColdResult<Vec<u8>> {
+    ///
+    /// # Errors
+    /// When it cannot be read.
+    pub fn read_page(&self, page: &Page) -> ColdResult<Vec<u8>> {
         let cached = self.paging.borrow_mut().take_cached(page.handle());
         cached.map_or_else(
             || self.read_bytes_now(page.handle(), |bytes| Ok(bytes.to_vec())),
             Ok,
         )
+    }
+
+    pub(super) fn is_cached(&self, handle: Handle) -> bool {
+        self.paging.borrow().is_cached(handle)
     }
 
     /// Starts to read `page` unless it is in the cache.
@@ -433,13 +440,53 @@ impl Tier {
     /// # Errors
     /// When they exceed `maxmemory`, and are more than a value that moves as a whole may have.
     pub fn ensure_fits(&self, bytes: u64) -> ColdResult<()> {
-        match self.maxmemory.get() {
-            limit @ 1.. if bytes > limit.max(VALUE_BYTES_MAX as u64) => Err(ColdError(format!(
-                "its {} MB do not fit into maxmemory at once",
-                bytes >> 20
-            ))),
-            _ => Ok(()),
+        if bytes <= self.whole_bytes_max() {
+            return Ok(());
         }
+        Err(ColdError(format!(
+            "its {} MB do not fit into maxmemory at once",
+            bytes >> 20
+        )))
+    }
+
+    /// How many bytes of pages a command may have in memory together, or in its reply.
+    pub fn whole_bytes_max(&self) -> u64 {
+        match self.maxmemory.get() {
+            0 => u64::MAX,
+            limit => limit.max(VALUE_BYTES_MAX as u64),
+        }
+    }
+}
+
+/// Counts pages, until there are more than `most`.
+struct PageCount {
+    pages: usize,
+    most: usize,
+}
+
+impl PageReader for PageCount {
+    fn read(&mut self, _: &Page) -> Option<Vec<u8>> {
+        self.pages += 1;
+        None
+    }
+
+    fn is_full(&self) -> bool {
+        self.pages > self.most
+    }
+}
+
+/// Whether `plan` asks for more than `most` pages. Nothing is read.
+pub fn has_more_pages(most: usize, plan: impl FnOnce(&mut dyn PageReader)) -> bool {
+    let mut count = PageCount { pages: 0, most };
+    plan(&mut count);
+    count.is_full()
+}
+
+/// The plan of a command whose handler can go through cold pages in [`Slices`](super::Slices). A few pages are paged in all the
+/// same, so that a small collection stays in memory while it is used.
+pub fn page_in_if_few(from: &mut dyn PageReader, mut plan: impl FnMut(&mut dyn PageReader)) {
+    if !has_more_pages(PAGES_PER_ATTEMPT, &mut plan) {
+        plan(from);
     }
 }
 

@@ -273,7 +273,8 @@ impl List {
         self.update_compression(None, limits);
     }
 
-    /// Removes up to `most` elements that are equal to `element`, beginning at `end`. Returns their number.
+    /// Removes up to `most` elements that are equal to `element`, beginning at `end`. Returns their number. It passes cold
+    /// nodes: the caller has searched them, and has paged in those with a match.
     pub(super) fn remove_equal(
         &mut self,
         element: &[u8],
@@ -293,6 +294,9 @@ impl List {
                 count - 1 - step
             };
             let node = &mut self.nodes[at];
+            if node.is_cold() {
+                continue;
+            }
             let matching = positions_equal(element, end, most - removed, node.len(), |visit| {
                 match end {
                     End::Head => node.visit(0, visit),

@@ -4,11 +4,12 @@
 //! entries that exist. So the groups come first: the commands add a placeholder for each pending id, claim the
 //! placeholders, and trim them. Then they add the real entries. Unlike XDEL, trimming leaves no trace in the counters.
 
-use super::{Group, Groups, Pending, Producers, Stream, StreamId};
+use super::{Entry, Group, Groups, Pending, Producers, Stream, StreamId};
 use crate::value::Item;
 use crate::value::parts::{GroupPart, StreamPart};
 use crate::value::rebuild::{Arg, CommandSink};
 use dovetail_base::number::Digits;
+use dovetail_seam::value_type::Pageable as _;
 
 /// The commands for this many nodes of a stream are written in one step.
 const PART_NODES: usize = 4;
@@ -125,15 +126,29 @@ fn add_placeholders(groups: &Groups, from: StreamId, out: &mut dyn CommandSink) 
 
 /// Writes XADD for the entries of the next [`PART_NODES`] nodes from `from` on. Returns the id at which to continue.
 fn add_entries(stream: &Stream, from: StreamId, out: &mut dyn CommandSink) -> Option<StreamId> {
-    let last = stream.full.range(from..).nth(PART_NODES - 1);
+    let nodes = if stream.has_cold_pages() {
+        1
+    } else {
+        PART_NODES
+    };
+    let last = stream.full.range(from..).nth(nodes - 1);
     let end = last.map_or(StreamId::MAX, |(id, _)| *id);
-    for entry in stream.range(from, end) {
-        let id = entry.id.text();
-        let mut command = argv("XADD", &[id.as_bytes()]);
-        command.extend(entry.texts().map(text));
-        out.command(&command);
+    if let Some((_, node)) = last.filter(|(_, node)| node.is_cold()) {
+        let mut node = node.clone();
+        node.replace_data(out.read_page(stream.page_of(end))?.into());
+        let entries = node.stored().filter(|it| !it.is_deleted);
+        entries.for_each(|it| add_entry(&it.entry, out));
+    } else {
+        stream.range(from, end).for_each(|it| add_entry(&it, out));
     }
     end.next()
+}
+
+fn add_entry(entry: &Entry<'_>, out: &mut dyn CommandSink) {
+    let id = entry.id.text();
+    let mut command = argv("XADD", &[id.as_bytes()]);
+    command.extend(entry.texts().map(text));
+    out.command(&command);
 }
 
 /// Writes commands for the next consumers and pending entries, starting at the given position in group number

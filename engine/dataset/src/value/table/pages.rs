@@ -7,6 +7,9 @@
 //! any other range. 3. Positions outside of all ranges are in memory.
 
 mod directory;
+mod reading;
+
+pub(in crate::value) use reading::Place;
 
 use super::Table;
 use crate::value::restore::{InvalidValue, once};

@@ -5,7 +5,8 @@
 
 mod directory;
 
-use super::Zset;
+use super::{Direction, Zset};
+use crate::value::pieces::{Content, Layout, Piece};
 use dovetail_base::varint::{push_text, take_text};
 use dovetail_memory::LeafRef;
 use dovetail_seam::value_type::{DirectoryWriter, Page, PageReader, PageWriter, Pageable};
@@ -128,6 +129,43 @@ impl Zset {
     pub(crate) fn leaf_at(&self, rank: usize) -> (LeafRef, Option<&Page>) {
         let (leaf, _) = self.ranked.leaf_at(rank);
         (leaf, leaf.is_cold.then(|| self.page_of(leaf)))
+    }
+
+    /// Whether a member with one of these ranks is cold.
+    #[must_use]
+    pub fn has_cold_ranks(&self, ranks: Range<usize>) -> bool {
+        self.leaves_down(ranks).any(|leaf| leaf.is_cold)
+    }
+
+    /// The members with these ranks, which must exist, leaf by leaf.
+    pub fn pieces(
+        &self,
+        mut ranks: Range<usize>,
+        direction: Direction,
+    ) -> impl Iterator<Item = Piece> {
+        std::iter::from_fn(move || {
+            let (layout, rank) = match direction {
+                Direction::Ascending => (Layout::Leaf, ranks.clone().next()?),
+                Direction::Descending => (Layout::ReversedLeaf, ranks.clone().next_back()?),
+            };
+            let (leaf, before) = self.ranked.leaf_at(rank);
+            let (start, end) = (rank - before, rank - before + leaf.len);
+            let wanted = ranks.start.max(start) - start..ranks.end.min(end) - start;
+            match direction {
+                Direction::Ascending => ranks.start = end,
+                Direction::Descending => ranks.end = start,
+            }
+            let content = if leaf.is_cold {
+                Content::Cold(self.page_of(leaf).clone())
+            } else {
+                Content::Hot(self.encode(leaf).as_slice().into())
+            };
+            Some(Piece {
+                layout,
+                content,
+                wanted,
+            })
+        })
     }
 
     fn page_of(&self, leaf: LeafRef) -> &Page {

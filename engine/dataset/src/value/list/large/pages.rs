@@ -1,14 +1,39 @@
 //! Paging of lists: each node is a page.
 
-use super::{List, Node};
+use super::List;
+use crate::value::Item;
 use crate::value::directory::ensure;
-use dovetail_seam::value_type::{
-    Damaged, DirectoryReader, DirectoryWriter, PageReader, PageWriter, Pageable, ValueType as _,
-};
+use crate::value::list::node::Node;
+use crate::value::list::{End, StoredNode};
+use crate::value::pieces::{Content, Layout, Piece};
+use dovetail_seam::value_type::{Damaged, DirectoryReader, DirectoryWriter, Page, PageReader, PageWriter, Pageable, ValueType as _};
 use std::ops::Range;
 
 /// A list with more nodes is worth paging whatever their size is.
 const NODES_MANY: usize = 64;
+
+impl Node {
+    /// The elements with these indexes.
+    fn piece(&self, wanted: Range<usize>) -> Piece {
+        let (layout, content) = match self.stored() {
+            StoredNode::Cold {
+                page,
+                is_plain: true,
+            } => (Layout::Plain, Content::Cold(page.clone())),
+            StoredNode::Cold { page, .. } => (Layout::Listpack, Content::Cold(page.clone())),
+            StoredNode::Plain(element) => (Layout::Plain, Content::Hot(element.into())),
+            StoredNode::Listpack(_) | StoredNode::Compressed { .. } => (
+                Layout::Listpack,
+                Content::Hot(self.pack().unwrap_or_default().into()),
+            ),
+        };
+        Piece {
+            layout,
+            content,
+            wanted,
+        }
+    }
+}
 
 impl List {
     /// Loads what [`Pageable::save_directory`] has written.
@@ -26,6 +51,61 @@ impl List {
         Ok(list)
     }
 
+    /// The elements with these indexes, which must exist, node by node.
+    pub fn pieces(&self, range: Range<usize>) -> impl Iterator<Item = Piece> {
+        let (first, mut skipped) = if range.is_empty() {
+            (0, 0)
+        } else {
+            self.locate(range.start)
+        };
+        let mut left = range.len();
+        self.nodes.range(first..).map_while(move |node| {
+            let start = std::mem::take(&mut skipped);
+            let len = left.min(node.len() - start);
+            left -= len;
+            (len > 0).then(|| node.piece(start..start + len))
+        })
+    }
+
+    /// Whether an element with one of these indexes is cold. They must exist.
+    #[must_use]
+    pub fn has_cold_elements(&self, range: Range<usize>) -> bool {
+        !range.is_empty() && {
+            let (first, last) = (self.locate(range.start).0, self.locate(range.end - 1).0);
+            self.nodes.range(first..=last).any(Node::is_cold)
+        }
+    }
+
+    /// The number of the node that comes after `passed` others from `end`.
+    pub(crate) fn node_from(&self, end: End, passed: usize) -> usize {
+        match end {
+            End::Head => passed,
+            End::Tail => self.nodes() - 1 - passed,
+        }
+    }
+
+    /// The elements of the node `at`.
+    pub(crate) fn piece(&self, at: usize) -> Piece {
+        self.nodes[at].piece(0..self.nodes[at].len())
+    }
+
+    /// The number of elements of the node `at`, and its page if it is cold.
+    pub(crate) fn node(&self, at: usize) -> (usize, Option<&Page>) {
+        let node = &self.nodes[at];
+        match node.stored() {
+            StoredNode::Cold { page, .. } => (node.len(), Some(page)),
+            _ => (node.len(), None),
+        }
+    }
+
+    /// Visits the elements of the node `at`, which must be in memory.
+    pub(crate) fn visit_node(&self, at: usize, visit: &mut dyn FnMut(Item<'_>)) {
+        self.nodes[at].visit(0, &mut |item| {
+            visit(item);
+            true
+        });
+    }
+
     /// Pages in the elements with these indexes, as far as they exist.
     pub fn page_in_range(&mut self, range: Range<usize>, from: &mut dyn PageReader) {
         let end = range.end.min(self.len);
@@ -35,7 +115,8 @@ impl List {
         }
     }
 
-    fn page_in_nodes(&mut self, nodes: Range<usize>, from: &mut dyn PageReader) {
+    /// Pages in the nodes with these numbers.
+    pub fn page_in_nodes(&mut self, nodes: Range<usize>, from: &mut dyn PageReader) {
         for node in self.nodes.range_mut(nodes).filter(|node| node.is_cold()) {
             if from.is_full() {
                 break;

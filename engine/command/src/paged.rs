@@ -1,0 +1,248 @@
+//! How a handler works on a collection with cold pages, if the row of its command cannot name the pages (`Spec::pages`).
+//!
+//! | the handler | calls |
+//! | --- | --- |
+//! | replies with many elements | [`reply_elements`] |
+//! | needs random elements | [`draw`] |
+//! | learns which pages it needs as it goes | [`await_pages`] |
+//! | goes through the pages itself | [`pause`] |
+//!
+//! The request may wait, and then runs again from its start. Commands that cannot wait read while all clients wait.
+
+use crate::cold::{await_read, may_await, unreadable};
+use crate::module::{keep, may_suspend, resume, suspend};
+use crate::{CmdError, Ctx, Outcome};
+use dovetail_dataset::keyspace::cold::{
+    FrozenElements, PageFetch, Pause, ReadMode, Slices, Tiering, paged_value,
+};
+use dovetail_dataset::keyspace::{Entry, Key};
+use dovetail_dataset::value::draw::Draw;
+use dovetail_dataset::value::expiring::is_expiring_tag;
+use dovetail_dataset::value::pieces::Element;
+use dovetail_dataset::value::{Kind, Value, kind_of, object_in_memory};
+use dovetail_resp::{Args, Reply, ReplyBuf};
+use dovetail_seam::value_type::PageReader;
+use std::any::Any;
+
+/// The error for a reply that cannot be built in memory.
+pub const REPLY_TOO_LARGE: CmdError = CmdError::fixed(
+    "OOM the reply needs more than 'maxmemory' or the client's output buffer. Use a range, a count or a cursor",
+);
+
+/// The error for a command whose cold pages have so many `bytes` that they do not fit into memory.
+#[must_use]
+pub fn too_many_pages(bytes: u64) -> CmdError {
+    CmdError::text(format!(
+        "OOM this command needs {} MB of cold pages at once, which is more than 'maxmemory'. Use a range, a count or a cursor",
+        bytes >> 20
+    ))
+}
+
+/// Whether any value may have cold pages. If not, a handler needs nothing of this module.
+#[inline]
+#[must_use]
+pub fn is_possible(ctx: &Ctx<'_>) -> bool {
+    ctx.keyspace.tier().is_some()
+}
+
+/// The value of `key` if it has cold pages. That does not count as an access.
+#[must_use]
+pub fn value_of<'c>(ctx: &'c Ctx<'_>, key: &Key<'_>) -> Option<&'c Value> {
+    paged_value(ctx.keyspace.peek_db(ctx.db).peek(key)?)
+}
+
+/// Ends a slice. The handler must return `Ok` without a reply and without any change. In its next run it gets `progress` from
+/// [`resume`].
+pub fn pause<T: Any>(ctx: &mut Ctx<'_>, pause: Pause, progress: T) {
+    match pause {
+        Pause::Turn => suspend(ctx, progress),
+        Pause::Read(handle) => {
+            await_read(ctx, handle, false);
+            keep(ctx, progress);
+        }
+    }
+}
+
+/// Whether the running command may show a value as it was in an earlier slice. A client that caches keys would get the
+/// invalidation first, and then keep the old value.
+pub fn may_reply_later(ctx: &mut Ctx<'_>) -> bool {
+    may_suspend(ctx) && !ctx.server.is_tracking(ctx.conn)
+}
+
+/// Pages in what `plan` asks for in the value of `key`. If it returns true, the handler must return without a reply and without any
+/// change, and the request runs again when the pages have arrived.
+///
+/// # Errors
+/// When a page cannot be read, or the pages do not fit into memory.
+pub fn await_pages(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    plan: &dyn Fn(&mut Value, &mut dyn PageReader),
+) -> Result<bool, CmdError> {
+    let Some(tier) = ctx.keyspace.tier().cloned() else {
+        return Ok(false);
+    };
+    let ask = |ctx: &mut Ctx<'_>, mode| {
+        let mut fetch = PageFetch::new(&tier, mode);
+        if let Some(mut tiering) = Tiering::of(ctx.keyspace)
+            && let Some(value) = tiering.paged_value(ctx.db, key)
+        {
+            plan(value, &mut fetch);
+        }
+        fetch
+    };
+    let bytes = ask(ctx, ReadMode::Measure).missing_bytes;
+    if tier.ensure_fits(bytes).is_err() && !ctx.replays_records() {
+        return Err(too_many_pages(bytes));
+    }
+    if may_await(ctx) {
+        let fetch = ask(ctx, ReadMode::Background);
+        let last = fetch.reads.last();
+        return Ok(last
+            .map(|it| await_read(ctx, *it, fetch.has_started))
+            .is_some());
+    }
+    let failure = ask(ctx, ReadMode::Blocking).failure;
+    failure.map_or(Ok(false), |error| Err(unreadable(key.bytes, &error)))
+}
+
+/// A reply that is written in slices.
+struct PartialReply {
+    elements: FrozenElements,
+    /// The number of all elements.
+    len: usize,
+    buf: ReplyBuf,
+    slices: Slices,
+}
+
+impl PartialReply {
+    /// Makes room for the whole reply, judging by its beginning. Growing a large buffer would copy it.
+    fn reserve(&mut self) {
+        const SAMPLE_BYTES: usize = 64 << 10;
+        let (bytes, shown) = (self.buf.len(), self.len - self.elements.left());
+        if bytes >= SAMPLE_BYTES && shown > 0 && self.buf.capacity() - bytes < 4 * SAMPLE_BYTES {
+            let rest = (bytes / shown + 1).saturating_mul(self.elements.left());
+            let room = self.buf.most().saturating_sub(bytes);
+            self.buf
+                .tail()
+                .reserve_exact(rest.saturating_add(rest / 8).min(room));
+        }
+    }
+}
+
+/// Replies with elements of the key at argument 1 if that has cold pages, as they are in the first slice. Otherwise it returns
+/// `None`, and the handler goes on as usual. The row of the command asks for its pages with `page_in_if_few`.
+///
+/// `select` returns the elements, or `None` for another type. `head` begins the reply for their number, and `show` writes each.
+#[cold]
+pub fn reply_elements(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    select: &dyn Fn(&Value) -> Option<FrozenElements>,
+    head: &dyn Fn(&mut Reply<'_>, usize),
+    show: &dyn Fn(&mut Reply<'_>, Element<'_>),
+) -> Option<Outcome> {
+    let protocol = ctx.reply.protocol;
+    let mut partial = resume::<PartialReply>(ctx).or_else(|| {
+        let (key, tier) = (ctx.key(args.get(1)), ctx.keyspace.tier()?);
+        let elements = select(value_of(ctx, &key)?)?;
+        ctx.keyspace.peek_db(ctx.db).read(&key);
+        let mut buf = ReplyBuf::new();
+        let slices = Slices::new(tier);
+        buf.limit(slices.reply_bytes_max().min(ctx.reply.buf.most()).max(1));
+        let len = elements.left();
+        head(
+            &mut Reply {
+                buf: &mut buf,
+                protocol,
+            },
+            len,
+        );
+        Some(PartialReply {
+            elements,
+            len,
+            buf,
+            slices,
+        })
+    })?;
+    partial.slices.begin(may_reply_later(ctx));
+    while partial.elements.left() > 0 && !partial.buf.is_cut() {
+        let reply = &mut Reply {
+            buf: &mut partial.buf,
+            protocol,
+        };
+        match partial
+            .elements
+            .visit_piece(&mut partial.slices, &mut |it| show(reply, it))
+        {
+            Ok(None) => {}
+            Ok(Some(reason)) => {
+                partial.reserve();
+                partial
+                    .slices
+                    .set_memory(partial.elements.memory() + partial.buf.memory());
+                pause(ctx, reason, partial);
+                return Some(Ok(()));
+            }
+            Err(error) => return Some(Err(unreadable(args.get(1), &error))),
+        }
+    }
+    if partial.buf.is_cut() {
+        return Some(Err(REPLY_TOO_LARGE));
+    }
+    // The connection's buffer would get the lower limit.
+    partial.buf.limit(usize::MAX);
+    ctx.reply.buf.append(&mut partial.buf);
+    Some(Ok(()))
+}
+
+/// The result of [`draw`].
+#[derive(Debug)]
+pub enum Drawing {
+    /// The key has no cold pages, or another type. The handler goes on as usual.
+    NotPaged,
+    /// The handler must return `Ok` without a reply.
+    Waits,
+    /// The elements are in memory.
+    Done(Draw),
+}
+
+/// Draws `count` random elements of `key`, if that is of this `kind` and has cold pages. The row of the command asks for all
+/// pages unless the count [suits](Draw::suits) the value.
+///
+/// # Errors
+/// When a page cannot be read.
+#[cold]
+pub fn draw(
+    ctx: &mut Ctx<'_>,
+    (key, kind): (&Key<'_>, Kind),
+    count: usize,
+    is_distinct: bool,
+) -> Result<Drawing, CmdError> {
+    let fits = |entry: &Entry<'_>| kind_of(*entry) == kind && !is_expiring_tag(entry.tag());
+    // Drawing again after a wait would favour the elements that are in memory.
+    let mut kept = resume::<Draw>(ctx);
+    loop {
+        let entry = ctx.keyspace.peek_db(ctx.db).peek(key).filter(fits);
+        let new = || {
+            Draw::new(paged_value(entry?)?, count, is_distinct, &mut || {
+                ctx.rng.bits()
+            })
+        };
+        let Some(draw) = kept.take().filter(|_| entry.is_some()).or_else(new) else {
+            return Ok(Drawing::NotPaged);
+        };
+        if await_pages(ctx, key, &|value, from| draw.page_in(value, from))? {
+            keep(ctx, draw);
+            return Ok(Drawing::Waits);
+        }
+        let value = ctx
+            .keyspace
+            .peek_db(ctx.db)
+            .peek(key)
+            .and_then(object_in_memory);
+        if value.is_some_and(|value| draw.is_valid(value)) {
+            return Ok(Drawing::Done(draw));
+        }
+    }
+}

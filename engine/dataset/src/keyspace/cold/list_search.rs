@@ -1,0 +1,171 @@
+//! Searches a list that has cold pages for an element, in slices, while other clients may change it: LPOS, LREM and LINSERT.
+//!
+//! Shape: a page never changes, so the matches in it are remembered. A first walk reads the pages in slices. Its result does not count,
+//! because nodes may have moved meanwhile. A second walk has the result at once, and reads only what the first has missed.
+
+use super::slices::{Pause, Slices};
+use crate::value::list::{End, List};
+use crate::value::{Item, item_of};
+use dovetail_base::map::{Map, map};
+use dovetail_seam::cold::{ColdResult, Handle};
+use dovetail_seam::value_type::Page;
+
+/// What is searched.
+#[derive(Clone, Copy, Debug)]
+pub struct ListQuery<'a> {
+    /// The wanted element.
+    pub element: &'a [u8],
+    /// Where the search begins.
+    pub end: End,
+    /// It ends after so many matches.
+    pub matches_max: usize,
+    /// It ends after so many elements.
+    pub elements_max: usize,
+}
+
+/// An element that was found.
+#[derive(Clone, Copy, Debug)]
+pub struct ListMatch {
+    /// The number of its node.
+    pub node: usize,
+    /// Its index in the list.
+    pub index: usize,
+}
+
+/// What a walk has passed.
+#[derive(Clone, Copy, Debug, Default)]
+struct Passed {
+    nodes: usize,
+    elements: usize,
+    matches: usize,
+}
+
+/// The progress of one search.
+#[derive(Debug)]
+pub struct ListSearch {
+    slices: Slices,
+    /// The pages that were read, with the positions of their matches. Each is kept, so that no other page gets its handle.
+    known: Map<Handle, (Page, Vec<usize>)>,
+    /// `None` after the first walk.
+    passed: Option<Passed>,
+}
+
+impl ListSearch {
+    /// A search that has not begun.
+    #[must_use]
+    pub fn new(slices: Slices) -> Self {
+        Self {
+            slices,
+            known: map(0),
+            passed: Some(Passed::default()),
+        }
+    }
+
+    /// Does a slice of the first walk, if the search `may_pause`. Returns `None` if [`Self::matches`] comes next.
+    ///
+    /// # Errors
+    /// When a page cannot be read.
+    pub fn advance(
+        &mut self,
+        list: &List,
+        query: &ListQuery<'_>,
+        may_pause: bool,
+    ) -> ColdResult<Option<Pause>> {
+        let Some(mut passed) = self.passed.take().filter(|_| may_pause) else {
+            return Ok(None);
+        };
+        self.slices.begin(true);
+        if self.walk(list, query, &mut passed, &mut |_| {})? {
+            return Ok(None);
+        }
+        self.passed = Some(passed);
+        // Most searches end early, so the reads ahead grow with the pages that were of no use.
+        let next = (passed.nodes..list.nodes()).take(1 + self.known.len());
+        let next = next.filter_map(|passed| list.node(list.node_from(query.end, passed)).1);
+        Ok(Some(self.slices.pause(next)))
+    }
+
+    /// The matches in the order of the search. All clients wait for the pages that are not known.
+    ///
+    /// # Errors
+    /// When a page cannot be read.
+    pub fn matches(&mut self, list: &List, query: &ListQuery<'_>) -> ColdResult<Vec<ListMatch>> {
+        let mut found = Vec::new();
+        self.slices.begin(false);
+        self.walk(list, query, &mut Passed::default(), &mut |it| {
+            found.push(it)
+        })?;
+        Ok(found)
+    }
+
+    /// Returns false if the slice ends before the search.
+    fn walk(
+        &mut self,
+        list: &List,
+        query: &ListQuery<'_>,
+        passed: &mut Passed,
+        found: &mut dyn FnMut(ListMatch),
+    ) -> ColdResult<bool> {
+        while passed.nodes < list.nodes()
+            && passed.elements < query.elements_max
+            && passed.matches < query.matches_max
+        {
+            let node = list.node_from(query.end, passed.nodes);
+            let Some(mut positions) = self.positions(list, node, item_of(query.element))? else {
+                return Ok(false);
+            };
+            let (len, _) = list.node(node);
+            if query.end == End::Tail {
+                positions = positions.iter().rev().map(|it| len - 1 - it).collect();
+            }
+            let distances = positions.iter().map(|it| passed.elements + it);
+            let distances = distances.filter(|it| *it < query.elements_max);
+            for distance in distances.take(query.matches_max - passed.matches) {
+                let index = match query.end {
+                    End::Head => distance,
+                    // In the first walk, the list may have become shorter.
+                    End::Tail => list.len().saturating_sub(1 + distance),
+                };
+                found(ListMatch { node, index });
+            }
+            passed.nodes += 1;
+            passed.elements += len;
+            passed.matches += positions.len();
+        }
+        Ok(true)
+    }
+
+    /// The positions of `wanted` in one node; `None` if the slice ends before it.
+    fn positions(
+        &mut self,
+        list: &List,
+        node: usize,
+        wanted: Item<'_>,
+    ) -> ColdResult<Option<Vec<usize>>> {
+        /// Comparing an element in memory takes as long as reading so many bytes.
+        const ELEMENT_BYTES: usize = 8;
+        let (mut positions, mut next) = (Vec::new(), 0);
+        let mut compare = |item: Item<'_>| {
+            positions.extend((item == wanted).then_some(next));
+            next += 1;
+        };
+        let (len, page) = list.node(node);
+        let Some(page) = page else {
+            let visited = self
+                .slices
+                .spend(len * ELEMENT_BYTES)
+                .then(|| list.visit_node(node, &mut compare));
+            return Ok(visited.map(|()| positions));
+        };
+        if let Some((_, known)) = self.known.get(&page.handle()) {
+            return Ok(Some(known.clone()));
+        }
+        let Some(bytes) = self.slices.read(page)? else {
+            return Ok(None);
+        };
+        list.piece(node).visit(&bytes, &mut |it| compare(it.name));
+        self.known
+            .insert(page.handle(), (page.clone(), positions.clone()));
+        Ok(Some(positions))
+    }
+}

@@ -1,0 +1,169 @@
+//! Goes through more cold pages than should be in memory together: each is read, used and dropped, a slice at a time.
+
+use super::Tier;
+use crate::value::pieces::{Content, Element, Piece};
+use dovetail_seam::cold::{ColdResult, Handle};
+use dovetail_seam::value_type::Page;
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+/// One slice uses about so many bytes. That takes less than a millisecond.
+const SLICE_BYTES: usize = 256 << 10;
+/// A page counts as at least so many bytes, because each read has a fixed cost.
+const PAGE_BYTES_MIN: usize = 2 << 10;
+
+/// What work that is not complete needs before its next slice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pause {
+    /// Only that other clients get their turn.
+    Turn,
+    /// The end of this read.
+    Read(Handle),
+}
+
+/// Gives pages to work that runs in slices, and counts the memory that the work keeps meanwhile as a buffer.
+#[derive(Debug)]
+pub struct Slices {
+    tier: Rc<Tier>,
+    /// The bytes that this slice may still use; `None` if the work cannot pause.
+    left: Option<usize>,
+    /// Whether the read of the next page was started before the last pause.
+    has_asked: bool,
+    memory: usize,
+}
+
+impl Slices {
+    /// For new work.
+    #[must_use]
+    pub fn new(tier: &Rc<Tier>) -> Self {
+        Self {
+            tier: Rc::clone(tier),
+            left: None,
+            has_asked: false,
+            memory: 0,
+        }
+    }
+
+    /// Begins a slice. Unless the work `may_pause`, it runs to its end, and all clients wait for its reads. The same holds when
+    /// all paused work together keeps too much memory. Returns whether the slice may end before the work.
+    pub fn begin(&mut self, may_pause: bool) -> bool {
+        let has_room = self.tier.slices_memory.get() as u64 <= self.tier.whole_bytes_max();
+        self.left = (may_pause && has_room).then_some(SLICE_BYTES);
+        self.left.is_some()
+    }
+
+    /// The largest reply that the work may build.
+    #[must_use]
+    pub fn reply_bytes_max(&self) -> usize {
+        usize::try_from(self.tier.whole_bytes_max()).unwrap_or(usize::MAX)
+    }
+
+    /// Says how much memory the work keeps.
+    pub fn set_memory(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.memory, bytes);
+        self.tier.slices_memory.update(|all| all - before + bytes);
+    }
+
+    /// Counts work on `bytes`. Returns false if the slice was over already.
+    pub(super) fn spend(&mut self, bytes: usize) -> bool {
+        let goes_on = self.left != Some(0);
+        self.left = self.left.map(|left| left.saturating_sub(bytes));
+        goes_on
+    }
+
+    /// The bytes of the next page; `None` if the slice ends before it.
+    pub(super) fn read(&mut self, page: &Page) -> ColdResult<Option<Vec<u8>>> {
+        let (tier, handle) = (&self.tier, page.handle());
+        // If the read has failed, or another client has taken its bytes, only a blocking read makes sure that the work goes on.
+        let is_overdue = std::mem::take(&mut self.has_asked) && !tier.is_reading(handle);
+        let is_ready = self.left.is_none() || is_overdue || tier.is_cached(handle);
+        if !is_ready || !self.spend(page.bytes().max(PAGE_BYTES_MIN)) {
+            return Ok(None);
+        }
+        self.tier.stats.borrow_mut().fetched += 1;
+        self.tier.read_page(page).map(Some)
+    }
+
+    /// Ends a slice, and starts to read the `next` pages, for two slices at most.
+    pub(super) fn pause<'p>(&mut self, next: impl Iterator<Item = &'p Page>) -> Pause {
+        let (mut pause, mut bytes) = (Pause::Turn, 0);
+        for page in next {
+            self.tier.prefetch_page(page);
+            if bytes < SLICE_BYTES && self.tier.is_reading(page.handle()) {
+                pause = Pause::Read(page.handle());
+            }
+            bytes += page.bytes().max(PAGE_BYTES_MIN);
+            if bytes >= 2 * SLICE_BYTES {
+                break;
+            }
+        }
+        self.has_asked = true;
+        pause
+    }
+}
+
+impl Drop for Slices {
+    fn drop(&mut self) {
+        self.set_memory(0);
+    }
+}
+
+/// Some elements of a paged collection as they were at one moment. The collection may go on changing.
+#[derive(Debug)]
+pub struct FrozenElements {
+    pieces: VecDeque<Piece>,
+    len: usize,
+    memory: usize,
+}
+
+impl FrozenElements {
+    /// Takes the pieces of a collection.
+    pub fn new(pieces: impl Iterator<Item = Piece>) -> Self {
+        let pieces: VecDeque<Piece> = pieces.collect();
+        let copied: usize = pieces.iter().map(Piece::memory).sum();
+        Self {
+            len: pieces.iter().map(Piece::len).sum(),
+            memory: copied + pieces.capacity() * size_of::<Piece>(),
+            pieces,
+        }
+    }
+
+    /// The number of elements that have not been visited.
+    #[must_use]
+    pub const fn left(&self) -> usize {
+        self.len
+    }
+
+    /// The bytes of memory that it takes.
+    #[must_use]
+    pub const fn memory(&self) -> usize {
+        self.memory
+    }
+
+    /// Visits the elements of the next piece, and drops it. Returns why not, if the slice ends before that.
+    ///
+    /// # Errors
+    /// When its page cannot be read.
+    pub fn visit_piece(
+        &mut self,
+        slices: &mut Slices,
+        visit: &mut dyn FnMut(Element<'_>),
+    ) -> ColdResult<Option<Pause>> {
+        let Some(piece) = self.pieces.front() else {
+            return Ok(None);
+        };
+        let visited = match &piece.content {
+            Content::Hot(bytes) => slices.spend(bytes.len()).then(|| piece.visit(bytes, visit)),
+            Content::Cold(page) => slices.read(page)?.map(|bytes| piece.visit(&bytes, visit)),
+        };
+        if visited.is_none() {
+            // Pages that lie far ahead would leave the cache before they are used.
+            let near = self.pieces.iter().take(2 * SLICE_BYTES / PAGE_BYTES_MIN);
+            return Ok(Some(slices.pause(near.filter_map(Piece::page))));
+        }
+        self.len -= piece.len();
+        self.memory -= piece.memory();
+        self.pieces.pop_front();
+        Ok(None)
+    }
+}

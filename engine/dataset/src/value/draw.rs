@@ -1,0 +1,108 @@
+//! Random elements of a hash, a set or a sorted set that has cold pages.
+//!
+//! The places of the elements are drawn first, from the directory alone, and their pages are read afterwards. So all elements have
+//! the same chance, whichever are in memory.
+//! Cost: for a hash or a set, one pass over the directory.
+
+use super::Value;
+use super::pieces::Element;
+use super::sampling::{Random, random_index};
+use super::table::{DRAWS_PER_PASS, Place};
+use dovetail_seam::value_type::PageReader;
+use std::collections::BTreeSet;
+
+/// A command that draws more elements needs all pages.
+const DRAWS_MAX: usize = 16_384;
+
+/// The places of some random elements.
+#[derive(Debug)]
+pub struct Draw(Places);
+
+#[derive(Debug)]
+enum Places {
+    Table(Vec<Place>),
+    Ranks(Vec<usize>),
+}
+
+impl Draw {
+    /// Whether `count` elements are few enough to be drawn from `value`. Otherwise a command needs all its pages.
+    #[must_use]
+    pub fn suits(value: &Value, count: usize) -> bool {
+        let len = match value {
+            Value::Hash(table) | Value::Set(table) => table.len(),
+            Value::Zset(zset) => zset.len(),
+            _ => 0,
+        };
+        count <= DRAWS_MAX && count * DRAWS_PER_PASS < len
+    }
+
+    /// Draws `count` elements. `None` unless that [suits](Self::suits) the value.
+    pub fn new(value: &Value, count: usize, is_distinct: bool, random: Random<'_>) -> Option<Self> {
+        Some(Self(match value {
+            _ if !Self::suits(value, count) => return None,
+            Value::Hash(table) | Value::Set(table) => {
+                Places::Table(table.places(several(count, is_distinct, || table.draw(random))))
+            }
+            Value::Zset(zset) => Places::Ranks(several(count, is_distinct, || {
+                random_index(zset.len(), random)
+            })),
+            _ => return None,
+        }))
+    }
+
+    /// Pages in the drawn elements.
+    pub fn page_in(&self, value: &mut Value, from: &mut dyn PageReader) {
+        match (&self.0, value) {
+            (Places::Table(places), Value::Hash(table) | Value::Set(table)) => {
+                places
+                    .iter()
+                    .for_each(|place| table.page_in_place(place, from));
+            }
+            (Places::Ranks(ranks), Value::Zset(zset)) => {
+                let len = zset.len();
+                for rank in ranks.iter().filter(|rank| **rank < len) {
+                    zset.page_in_ranks(*rank..rank + 1, from);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether each place still has an element, after [`Self::page_in`]. Other clients may have changed the value meanwhile.
+    #[must_use]
+    pub fn is_valid(&self, value: &Value) -> bool {
+        match (&self.0, value) {
+            (Places::Table(places), Value::Hash(table) | Value::Set(table)) => places
+                .iter()
+                .all(|place| table.visit_place(place, &mut |_| {})),
+            (Places::Ranks(ranks), Value::Zset(zset)) => ranks.iter().all(|it| *it < zset.len()),
+            _ => false,
+        }
+    }
+
+    /// Visits the drawn elements. The draw must be [valid](Self::is_valid).
+    pub fn visit(&self, value: &Value, visit: &mut dyn FnMut(Element<'_>)) {
+        match (&self.0, value) {
+            (Places::Table(places), Value::Hash(table) | Value::Set(table)) => {
+                for place in places {
+                    table.visit_place(place, visit);
+                }
+            }
+            (Places::Ranks(ranks), Value::Zset(zset)) => {
+                let members = ranks.iter().filter_map(|rank| zset.iter_from(*rank).next());
+                members.map(Element::scored).for_each(visit);
+            }
+            _ => debug_assert!(false, "the draw is not valid"),
+        }
+    }
+}
+
+fn several<T: Copy + Ord>(
+    count: usize,
+    is_distinct: bool,
+    one: impl FnMut() -> Option<T>,
+) -> Vec<T> {
+    let mut seen = BTreeSet::new();
+    let drawn = std::iter::from_fn(one).filter(|it| !is_distinct || seen.insert(*it));
+    drawn.take(count).collect()
+}

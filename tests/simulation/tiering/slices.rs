@@ -1,0 +1,221 @@
+//! Commands that go through a collection larger than memory: other clients never wait for the disk, and memory stays small.
+
+use super::behaviour::Rig;
+use super::contents::{in_fixed_order, shortened};
+use super::node::{Disks, Node};
+use super::pages::{BIG_ELEMENTS, BIG_TYPES, add_big, with_big, with_element};
+use dovetail_base::{ConnId, Micros};
+use dovetail_tests::Value;
+use dovetail_tests::sim::SimDisk;
+use dovetail_tests::value::request;
+
+const LIST: &str = BIG_TYPES[0][0];
+const HASH: &str = BIG_TYPES[2][0];
+const SET: &str = BIG_TYPES[3][0];
+const ZSET: &str = BIG_TYPES[4][0];
+
+/// A server without tiering, and a connection to it.
+fn untiered() -> (Node, ConnId) {
+    let disks = Disks::untiered(SimDisk::new(1));
+    let mut node = Node::start(&disks, "", 1, Micros::from_secs(1));
+    let conn = node.connect();
+    (node, conn)
+}
+
+/// The same with the key `big`.
+fn untiered_with_big(add: &str) -> (Node, ConnId) {
+    let (mut node, conn) = untiered();
+    add_big(&mut node, add);
+    (node, conn)
+}
+
+fn reply_of(node: &mut Node, conn: ConnId) -> Value {
+    let mut replies = Vec::new();
+    node.until("the reply arrives", |node| {
+        replies = node.take_replies(conn);
+        !replies.is_empty()
+    });
+    replies.remove(0)
+}
+
+/// Compares the replies to `commands` with those of a server without tiering. `#` is element 12345.
+fn expect_equal_replies(add: &str, commands: &[&str]) {
+    let (mut rig, (mut plain, conn)) = (with_big(add), untiered_with_big(add));
+    for template in commands {
+        let command = with_element(template, 12_345);
+        let blocking_reads = rig.metric("tiered_blocking_reads");
+        rig.node.meter.take_peak();
+        let found = in_fixed_order(&command, &rig.ask(&command));
+        let peak = rig.node.meter.take_peak();
+        let expected = in_fixed_order(&command, &plain.ask(conn, &command));
+        assert!(!expected.is_error(), "{template}: {expected}");
+        assert!(
+            found == expected,
+            "{template}: {}",
+            shortened(&found.to_string())
+        );
+        assert_eq!(
+            rig.metric("tiered_blocking_reads"),
+            blocking_reads,
+            "{template}"
+        );
+        let most = (3 << 20) + 2 * found.encode().len();
+        assert!(peak as usize <= most, "{template} has taken {peak} bytes");
+    }
+    assert_eq!(
+        rig.ask("DEBUG DIGEST"),
+        plain.ask(conn, "DEBUG DIGEST"),
+        "{add}"
+    );
+}
+
+#[test]
+fn a_large_list_is_searched_and_listed_in_slices() {
+    let commands = [
+        "LRANGE big 3 -3",
+        "LPOS big #",
+        "LPOS big none RANK -1",
+        "LINSERT big AFTER # new",
+        "LINSERT big BEFORE none new",
+        "COPY big copy",
+        "LREM big 0 #",
+        "LREM big -1 new",
+        "LPOS copy new COUNT 0",
+    ];
+    expect_equal_replies(LIST, &commands);
+}
+
+#[test]
+fn a_large_hash_is_listed_in_slices() {
+    let commands = [
+        "HGETALL big",
+        "HKEYS big",
+        "COPY big copy",
+        "HDEL big 1 2 3",
+        "HVALS copy",
+    ];
+    expect_equal_replies(HASH, &commands);
+}
+
+#[test]
+fn a_large_set_is_listed_in_slices_and_intersected_by_lookups() {
+    let commands = [
+        "SMEMBERS big",
+        "SADD few # none",
+        "SINTER big few",
+        "SDIFF few big",
+    ];
+    expect_equal_replies(SET, &commands);
+}
+
+#[test]
+fn a_large_sorted_set_is_listed_in_slices() {
+    let commands = [
+        "ZRANGE big 5 -5 WITHSCORES",
+        "ZREVRANGEBYSCORE big 14000 (77 LIMIT 3 13000",
+        "ZADD few 1 # 2 none",
+        "ZINTER 2 big few WITHSCORES",
+    ];
+    expect_equal_replies(ZSET, &commands);
+}
+
+#[test]
+fn a_reply_in_slices_shows_the_value_at_its_beginning() {
+    let mut rig = with_big(HASH);
+    let reader = rig.send(&["HKEYS big"]);
+    assert_eq!(rig.ask("DEL big"), Value::Integer(1));
+    assert_eq!(rig.node.take_replies(reader), []);
+    assert_eq!(
+        reply_of(&mut rig.node, reader).elements().len(),
+        BIG_ELEMENTS
+    );
+    rig.until("tiered_pages", 0);
+}
+
+#[test]
+fn a_search_in_slices_sees_the_changes_that_were_made_meanwhile() {
+    let mut rig = with_big(LIST);
+    let reader = rig.send(&["LPOS big new COUNT 0"]);
+    rig.ask("LPUSH big new first");
+    assert_eq!(rig.node.take_replies(reader), []);
+    assert_eq!(
+        reply_of(&mut rig.node, reader).elements(),
+        [Value::Integer(1)]
+    );
+}
+
+#[test]
+fn random_elements_need_only_their_pages() {
+    let draws = [
+        (SET, "SPOP"),
+        (SET, "SRANDMEMBER"),
+        (HASH, "HRANDFIELD"),
+        (ZSET, "ZRANDMEMBER"),
+    ];
+    for (add, draw) in draws {
+        let mut rig = with_big(add);
+        let fetches = rig.metric("tiered_total_fetches");
+        assert!(rig.ask(&format!("{draw} big")).bytes().is_some(), "{draw}");
+        assert_eq!(
+            rig.ask(&format!("{draw} big 5")).elements().len(),
+            5,
+            "{draw}"
+        );
+        assert!(rig.metric("tiered_total_fetches") <= fetches + 6, "{draw}");
+    }
+}
+
+#[test]
+fn a_pattern_of_sort_reads_only_the_page_of_its_field() {
+    let mut rig = with_big(HASH);
+    rig.ask("RPUSH names big");
+    let reads = rig.metric("tiered_blocking_reads");
+    let expected = Value::bulks(&[with_element("#", 77)]);
+    assert_eq!(rig.ask("SORT names BY nosort GET *->77"), expected);
+    assert!(rig.metric("tiered_blocking_reads") <= reads + 1);
+}
+
+/// Lets the server of `rig` send the key `big` to `target` with MIGRATE.
+fn migrate(rig: &mut Rig, (target, target_conn): &mut (Node, ConnId)) -> Value {
+    let client = rig.send(&["MIGRATE 127.0.0.1 7000 big 0 60000"]);
+    let source = &mut rig.node;
+    source.until("it connects", |node| !node.dialled.is_empty());
+    let ticket = source.dialled.remove(0);
+    let link = source.complete(ticket);
+    let mut sent = Vec::new();
+    source.until("RESTORE is sent", |node| {
+        sent.extend(node.take_bytes(link).expect("the link is open"));
+        Value::decode_all(&sent).is_ok_and(|all| all.iter().any(|it| it.elements().len() > 3))
+    });
+    for request in Value::decode_all(&sent).expect("requests") {
+        target.deliver(*target_conn, &mut request.encode());
+        source.deliver(link, &mut reply_of(target, *target_conn).encode());
+    }
+    reply_of(source, client)
+}
+
+#[test]
+fn dump_and_migrate_write_a_large_collection_in_slices() {
+    for [add, ..] in BIG_TYPES {
+        let (mut rig, mut target) = (with_big(add), untiered());
+        let digest = rig.ask("DEBUG DIGEST-VALUE big");
+        let blocking_reads = rig.metric("tiered_blocking_reads");
+        let payload = rig.ask("DUMP big");
+        let restore = [
+            b"RESTORE",
+            &b"dumped"[..],
+            b"0",
+            payload.bytes().expect("a payload"),
+        ];
+        target.0.deliver(target.1, &mut request(&restore));
+        assert_eq!(reply_of(&mut target.0, target.1), Value::ok(), "{add}");
+
+        assert_eq!(migrate(&mut rig, &mut target), Value::ok(), "{add}");
+        assert_eq!(rig.metric("tiered_blocking_reads"), blocking_reads, "{add}");
+        for key in ["dumped", "big"] {
+            let found = target.0.ask(target.1, &format!("DEBUG DIGEST-VALUE {key}"));
+            assert_eq!(found, digest, "{add}: {key}");
+        }
+        rig.until("tiered_pages", 0);
+    }
+}
