@@ -2,8 +2,9 @@
 //!
 //! The dispatcher fetches the values of all named keys before the handler runs, so most handlers do not need this module.
 
+use super::module::may_suspend;
 use super::{CmdError, Ctx, Wait};
-use dovetail_dataset::keyspace::cold::{Share, Spilled, Tiering};
+use dovetail_dataset::keyspace::cold::{ReadBatch, Share, Spilled, Tiering};
 use dovetail_dataset::keyspace::{Entry, Key, Keyspace};
 use dovetail_seam::cold::{ColdError, Handle, Refusal};
 use std::rc::Rc;
@@ -49,7 +50,7 @@ pub fn with_value<R>(
 pub fn with_fields<R>(
     keyspace: &Keyspace,
     entry: Entry<'_>,
-    fields: &[&[u8]],
+    fields: &[impl AsRef<[u8]>],
     with: impl FnOnce(Entry<'_>) -> R,
 ) -> Result<R, CmdError> {
     match keyspace.tier() {
@@ -98,6 +99,12 @@ pub fn await_values(ctx: &mut Ctx<'_>, names: impl Iterator<Item = Vec<u8>>) -> 
     }
     last.map(|handle| await_read(ctx, handle, has_started))
         .is_some()
+}
+
+/// Like [`await_values`], for the reads of `batch`.
+pub fn await_batch(ctx: &mut Ctx<'_>, batch: &ReadBatch) -> bool {
+    let awaited = batch.awaited().filter(|_| may_suspend(ctx));
+    awaited.map(|it| await_read(ctx, it, false)).is_some()
 }
 
 /// Whether the running request may wait for the store once more.

@@ -10,12 +10,12 @@ use dovetail_tests::sim::SimDisk;
 use dovetail_tests::value::request;
 
 const LIST: &str = BIG_TYPES[0][0];
-const HASH: &str = BIG_TYPES[2][0];
+pub(super) const HASH: &str = BIG_TYPES[2][0];
 const SET: &str = BIG_TYPES[3][0];
 const ZSET: &str = BIG_TYPES[4][0];
 
 /// A server without tiering, and a connection to it.
-fn untiered() -> (Node, ConnId) {
+pub(super) fn untiered() -> (Node, ConnId) {
     let disks = Disks::untiered(SimDisk::new(1));
     let mut node = Node::start(&disks, "", 1, Micros::from_secs(1));
     let conn = node.connect();

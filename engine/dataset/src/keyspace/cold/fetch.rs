@@ -51,11 +51,19 @@ pub(super) struct ReadQueue {
     waiting: VecDeque<(Handle, u64)>,
 }
 
+/// Where the bytes of a read go.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Destination {
+    /// Into the record of the key, which was in this database when the read began.
+    Record(DbIndex),
+    PageCache,
+    BatchCache,
+}
+
 /// A read that the store has not finished.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Read {
-    /// The database in which the key was when the read began.
-    db: DbIndex,
+    destination: Destination,
     /// The bytes of the value.
     bytes: u64,
     /// The first client that waits for the value, and all later ones. Some may have disconnected.
@@ -63,8 +71,6 @@ pub(super) struct Read {
     others: Vec<ConnId>,
     /// Set if no record has the handle any longer, so the value must be removed after the read.
     pub(super) is_dropped: bool,
-    /// The bytes are a page, and go into the cache.
-    is_page: bool,
 }
 
 impl Tier {
@@ -74,25 +80,39 @@ impl Tier {
 
     /// Like [`Self::start_fetch`], for a page.
     pub(super) fn start_page_read(&self, handle: Handle) -> bool {
-        let has_started = self.start_fetch(DbIndex(0), handle);
-        if let Some(read) = self.reads.borrow_mut().get_mut(&handle) {
-            read.is_page = true;
-        }
-        has_started
+        self.start_read(Destination::PageCache, handle)
+    }
+
+    /// Like [`Self::start_fetch`], for a value that stays cold.
+    pub(super) fn start_batch_read(&self, handle: Handle) {
+        self.start_read(Destination::BatchCache, handle);
     }
 
     /// Begins to fetch the cold value with `handle` for a key in `db`, unless that has begun already. Returns whether
     /// it has begun a read.
     pub fn start_fetch(&self, db: DbIndex, handle: Handle) -> bool {
+        self.start_read(Destination::Record(db), handle)
+    }
+
+    fn start_read(&self, destination: Destination, handle: Handle) -> bool {
         let mut reads = self.reads.borrow_mut();
-        let MapEntry::Vacant(vacant) = reads.entry(handle) else {
-            return false;
+        let vacant = match reads.entry(handle) {
+            MapEntry::Vacant(vacant) => vacant,
+            MapEntry::Occupied(mut read) => {
+                // A hot value serves the batch too.
+                if read.get().destination == Destination::BatchCache {
+                    read.get_mut().destination = destination;
+                }
+                return false;
+            }
         };
         let bytes = self.value_bytes(handle);
         vacant.insert(Read {
-            db,
+            destination,
             bytes,
-            ..Read::default()
+            first: None,
+            others: Vec::new(),
+            is_dropped: false,
         });
         self.read_queue
             .borrow_mut()
@@ -177,13 +197,20 @@ impl Tiering<'_> {
                 return tier.dropped.borrow_mut().push(handle.0);
             }
             let taken = stored.and_then(|stored| {
-                if read.is_page {
-                    tier.paging
-                        .borrow_mut()
-                        .on_read(handle, stored, tier.share_bytes());
-                } else {
+                match read.destination {
                     // After SWAPDB the key is in another database. Its clients then ask for it again.
-                    install(keyspace, tier, read.db, handle, tier.decode(stored)?);
+                    Destination::Record(db) => {
+                        install(keyspace, tier, db, handle, tier.decode(stored)?);
+                    }
+                    Destination::PageCache => {
+                        let paging = &mut *tier.paging.borrow_mut();
+                        paging.on_read(handle, stored, tier.share_bytes());
+                    }
+                    Destination::BatchCache => {
+                        if let Some(cache) = tier.batch_cache() {
+                            cache.borrow_mut().insert(handle, stored);
+                        }
+                    }
                 }
                 Ok(())
             });

@@ -5,12 +5,14 @@
 //! Shape: [`Tier`] owns the store. `spill` and `fetch` change the records, `snapshot` shows the cold values to a
 //! snapshot, `retained` counts those that only a snapshot needs, and `bytes` is the form of a value in the store. A large collection moves in
 //! `pages` instead, and a snapshot writes a `frozen` copy of it. A `checkpoint` saves handles instead of values, and the
-//! `directory` of a paged one. `claims` gives the handles back to their keys. Commands go through many pages in `slices`.
+//! `directory` of a paged one. `claims` gives the handles back to their keys. Commands go through many pages in `slices`,
+//! and a `batch` reads values ahead.
 //! Invariants: 1. spilling and fetching are not changes: no client, AOF or replica learns of them. 2. a value stays
 //! in the store while a record has its handle, while it is being read, and while a snapshot runs. 3. nothing reads
 //! the body of a cold record: callers fetch it first, or use [`Tier::with_value`].
 //! Not here: when values are spilled, and which requests wait (`core::tiering`).
 
+mod batch;
 mod bytes;
 mod checkpoint;
 mod claims;
@@ -25,6 +27,7 @@ mod slices;
 mod snapshot;
 mod spill;
 
+pub use batch::ReadBatch;
 pub use checkpoint::{CheckpointField, CheckpointLoad, CheckpointWriter, IndexReader};
 pub use claims::Loss;
 pub use directory::pages_of_paged_key;
@@ -53,7 +56,7 @@ use pages::Paging;
 use retained::Retained;
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::VecDeque;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 /// At most this many dropped values are removed from the store in one event loop iteration.
 const REMOVALS_PER_ITERATION: usize = 4096;
@@ -99,6 +102,7 @@ pub struct Tier {
     reads: RefCell<Map<Handle, Read>>,
     read_queue: RefCell<ReadQueue>,
     paging: RefCell<Paging>,
+    batch_cache: RefCell<Weak<RefCell<batch::BatchCache>>>,
     /// The memory that all [`Slices`] count.
     slices_memory: Cell<usize>,
     /// Set while a [`ColdSnapshot`] scans the store.
@@ -156,6 +160,7 @@ impl Tier {
             reads: RefCell::new(map(0)),
             read_queue: RefCell::default(),
             paging: RefCell::new(Paging::new()),
+            batch_cache: RefCell::default(),
             slices_memory: Cell::default(),
             is_scanning: Cell::default(),
             is_checkpointing: Cell::default(),
@@ -233,7 +238,8 @@ impl Tier {
     pub fn buffer_memory(&self) -> usize {
         let scratch = self.scratch.try_borrow().map_or(0, |it| it.total_memory());
         let pages = self.paging.borrow().buffer_memory() + self.slices_memory.get();
-        self.store.borrow().buffer_memory() + scratch + pages
+        let batches = self.batch_cache().map_or(0, |it| it.borrow().memory());
+        self.store.borrow().buffer_memory() + scratch + pages + batches
     }
 
     /// Whether a snapshot scans the store. Removed values free no space in it until then.
@@ -354,7 +360,7 @@ impl Tier {
     pub fn with_fields<R>(
         &self,
         entry: Entry<'_>,
-        fields: &[&[u8]],
+        fields: &[impl AsRef<[u8]>],
         with: impl FnOnce(Entry<'_>) -> R,
     ) -> ColdResult<R> {
         let table = match paged_value(entry) {
@@ -372,9 +378,12 @@ impl Tier {
         Ok(self.show(excerpt, entry.expire_time(), with))
     }
 
-    /// Reads and decodes a value while all clients wait, and calls `with` with it.
+    /// Reads and decodes a value while all clients wait, unless a batch has read it, and calls `with` with it.
     fn read_now<R>(&self, handle: Handle, with: impl FnOnce(Decoded<'_>) -> R) -> ColdResult<R> {
-        self.read_bytes_now(handle, |stored| self.decode(stored).map(with))
+        match self.batched_bytes(handle) {
+            Some(stored) => self.decode(&stored).map(with),
+            None => self.read_bytes_now(handle, |stored| self.decode(stored).map(with)),
+        }
     }
 
     fn read_bytes_now<R>(

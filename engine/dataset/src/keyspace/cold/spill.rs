@@ -334,6 +334,9 @@ impl Tier {
     /// Stores `parts`, which have `len` bytes.
     pub(super) fn put(&self, parts: &[&[u8]], len: usize) -> Result<Handle, Refusal> {
         let handle = self.store().put(parts)?;
+        if let Some(cache) = self.batch_cache() {
+            cache.borrow_mut().forget(handle);
+        }
         let stats = &mut *self.stats.borrow_mut();
         stats.written += 1;
         stats.written_bytes += len as u64;

@@ -46,6 +46,17 @@ impl Load {
         self.loads_all || self.columns.iter().any(reads)
     }
 
+    /// The fields that it reads; `None` for all.
+    fn paths(&self) -> Option<Vec<Vec<u8>>> {
+        let paths = self.columns.iter().filter_map(|(_, origin)| match origin {
+            Origin::SortedOrList(_, path) | Origin::Path(path) | Origin::Digits(path) => {
+                Some(path.clone())
+            }
+            Origin::Key | Origin::Terms | Origin::Sorted(_) => None,
+        });
+        (!self.loads_all).then(|| paths.collect())
+    }
+
     /// Fills `row`. Returns false if it needs the value of a key that had expired.
     pub(super) fn run(&self, row: &mut Row, around: &mut Around<'_>) -> Result<bool, CmdError> {
         let index = around.index;
@@ -71,9 +82,14 @@ impl Load {
         let budget = &around.costs.row;
         let mut steps = 0;
         let fill = |source: Source<'_>| self.read(&source, index, row, budget);
-        let read = around
-            .view
-            .read((index, keyspace), doc, false, (budget, &mut steps), fill)?;
+        let read = around.view.read(
+            (index, keyspace),
+            doc,
+            false,
+            (budget, &mut steps),
+            || self.paths(),
+            fill,
+        )?;
         around
             .costs
             .spend(usize::try_from(steps).unwrap_or(usize::MAX))?;

@@ -36,7 +36,7 @@ pub(crate) use page::Page;
 pub(crate) use request::{Paging, Request};
 
 use crate::budget::RowBudget;
-use crate::catalog::{Catalog, Claim, Remainder, SharedIndex};
+use crate::catalog::{Catalog, Claim, QueryAhead, Remainder, SharedIndex};
 use crate::expression::Value;
 use crate::matching::Search;
 use dovetail_base::Micros;
@@ -44,7 +44,7 @@ use dovetail_command::budget::Budget;
 use dovetail_command::module::shards::NodeId;
 use dovetail_command::module::state;
 use dovetail_command::{CmdError, Ctx, Outcome};
-use dovetail_seam::index::{Progress, Steps};
+use dovetail_seam::index::{DocId, Progress, Steps};
 use feed::Feed;
 use plan::Plan;
 use row::{Around, Costs, Next, Row};
@@ -81,6 +81,7 @@ pub(crate) struct Aggregation {
     adds_scores: bool,
     costs: Costs,
     pipeline: Pipeline,
+    ahead: QueryAhead,
 }
 
 /// The stages, and how far the rows have come.
@@ -148,6 +149,24 @@ impl Pipeline {
         self.stages
             .iter()
             .any(|it| matches!(it, Stage::Limit { left: 0, .. }))
+    }
+
+    /// Up to `count` documents whose values are loaded next.
+    fn upcoming(&self, search: &mut Search, count: usize) -> Vec<DocId> {
+        let loads_from = |from: usize| {
+            let holds =
+                |it: &&Stage| matches!(it, Stage::Order(_) | Stage::Sort(_) | Stage::Group(_));
+            let mut passed = self.stages[from..].iter().take_while(|it| !holds(it));
+            passed.any(|it| matches!(it, Stage::Load(load) if load.reads_values()))
+        };
+        match (search.is_done(), self.stages.get(self.giving)) {
+            (false, _) if loads_from(0) => search.upcoming(count),
+            (true, Some(Stage::Order(order))) if loads_from(self.giving + 1) => {
+                order.upcoming(count)
+            }
+            (true, Some(Stage::Sort(sort))) if loads_from(self.giving + 1) => sort.upcoming(count),
+            _ => Vec::new(),
+        }
     }
 
     /// Takes the rows of the shards, and then goes on like [`Self::pull`].
@@ -260,6 +279,7 @@ impl Aggregation {
             loads,
             paging: request.paging,
             adds_scores,
+            ahead: QueryAhead::default(),
             costs: Costs {
                 steps: 0,
                 room,
@@ -352,6 +372,13 @@ impl Aggregation {
             view.close();
         }
         Ok(progress)
+    }
+
+    /// Reads the cold values for the next time slice ahead. Returns whether the request must wait for them.
+    pub(crate) fn awaits_values(&mut self, ctx: &mut Ctx<'_>) -> bool {
+        let view = self.search.shared_view();
+        let upcoming = |count| self.pipeline.upcoming(&mut self.search, count);
+        self.feed.is_none() && self.ahead.must_wait(ctx, &view, upcoming)
     }
 
     /// Must be called before other commands can change the index.

@@ -77,6 +77,20 @@ impl Order {
         Next::Row
     }
 
+    /// The documents of the next `count` rows.
+    pub(super) fn upcoming(&self, count: usize) -> Vec<DocId> {
+        let mut next: Vec<(u64, DocId)> = Vec::new();
+        for (lowest, run) in &self.runs {
+            if next.len() == count && next.last().is_some_and(|last| last.0 < *lowest) {
+                break;
+            }
+            next.extend(run.iter().rev().take(count));
+            next.sort();
+            next.truncate(count);
+        }
+        next.into_iter().map(|(_, doc)| doc).collect()
+    }
+
     /// Frees a run. Returns false if there is none.
     pub(super) fn free(&mut self) -> bool {
         self.runs.pop_first().is_some()
@@ -185,6 +199,11 @@ impl Sort {
         *row = first.0;
         row.position = self.given;
         Next::Row
+    }
+
+    /// The documents of the next `count` rows.
+    pub(super) fn upcoming(&self, count: usize) -> Vec<DocId> {
+        self.rows.iter().take(count).map(|it| it.0.doc).collect()
     }
 
     /// Frees a row. Returns false if there is none.

@@ -3,6 +3,7 @@
 use super::DB;
 use super::documents::{Document, Documents};
 use super::fields::{Buffers, Failures, FieldState, replace};
+use super::read_ahead::ScanAhead;
 use super::slots::Served;
 use super::source::{COLD_STEPS, Source, Values, number_at, text_at};
 use super::texts::Texts;
@@ -13,9 +14,8 @@ use crate::schema::{FieldKind, KeyType, Members, Schema};
 use crate::text::{Analysis, Language};
 use dovetail_base::Micros;
 use dovetail_command::CmdError;
-use dovetail_command::cold::with_value;
-use dovetail_dataset::keyspace::cold::Tier;
-use dovetail_dataset::keyspace::cold::paged_value;
+use dovetail_command::cold::{with_fields, with_value};
+use dovetail_dataset::keyspace::cold::{ReadBatch, Tier, paged_value};
 use dovetail_dataset::keyspace::{Entry, Keyspace};
 use dovetail_dataset::value::{Kind, kind_of};
 use dovetail_seam::index::{DocId, DocSet, FieldIndex, Progress, Steps};
@@ -57,6 +57,7 @@ pub(crate) struct Index {
     text: Box<dyn FieldIndex>,
     fields: Vec<FieldState>,
     scan: Option<Scan>,
+    ahead: ScanAhead,
     /// Whether a scan was ever begun. Without one (SKIPINITIALSCAN), older keys may be missing from the index.
     was_scanned: bool,
     /// Whether the work that the indexes of fields have deferred during a scan may still go on.
@@ -99,6 +100,11 @@ impl Index {
     /// Whether [`Self::scan`] has something to do.
     pub(super) fn has_keys_to_take(&self) -> bool {
         self.scan.is_some() || !self.deferred.is_empty()
+    }
+
+    /// The cold values without which it can take no key now.
+    pub(crate) fn awaited_batch(&self) -> Option<&ReadBatch> {
+        self.ahead.running().filter(|_| self.deferred.is_empty())
     }
 
     /// All documents that are not hidden.
@@ -257,6 +263,7 @@ impl Index {
             documents: Documents::new(members.seed, served),
             text: members.open_text(),
             scan: None,
+            ahead: ScanAhead::default(),
             was_scanned: false,
             is_catching_up: false,
             unread: BTreeSet::new(),
@@ -296,6 +303,7 @@ impl Index {
 
     pub(super) fn mark_dropped(&mut self) {
         self.pins.close();
+        self.ahead = ScanAhead::default();
         self.is_dropped = true;
     }
 
@@ -360,6 +368,7 @@ impl Index {
             self.keep_old_key(entry, keyspace.tier().map(|it| &**it));
         }
         let key_type = self.schema.key_type;
+        let paths = entry.and_then(paged_value).map(|_| self.schema.paths());
         let put = |entry: Entry<'_>| {
             let source = Source::of(entry, key_type).filter(|it| self.passes_filter(key, it));
             let budget = RowBudget::default();
@@ -368,7 +377,10 @@ impl Index {
             is_put
         };
         let entry = entry.filter(|entry| kind_of(*entry) == stored_kind(key_type));
-        let outcome = entry.map_or(Ok(false), |entry| with_value(keyspace, entry, put));
+        let outcome = entry.map_or(Ok(false), |entry| match paths {
+            Some(paths) => with_fields(keyspace, entry, &paths, put),
+            None => with_value(keyspace, entry, put),
+        });
         if let Err(error) = &outcome {
             if self.unread.insert(key.to_vec()) {
                 self.failures
@@ -558,13 +570,29 @@ impl Index {
         Progress::Done
     }
 
-    /// Continues the scan.
-    pub(super) fn scan(&mut self, keyspace: &Keyspace, buffers: &mut Buffers, mut steps: Steps) {
+    /// Continues the scan. All clients wait for the cold values that it meets.
+    pub(super) fn scan(&mut self, keyspace: &Keyspace, buffers: &mut Buffers, steps: Steps) {
+        self.scan_buckets(keyspace, buffers, steps, false);
+    }
+
+    /// Continues the scan. If it `may_wait`, it stops until the next cold values have been read.
+    fn scan_buckets(
+        &mut self,
+        keyspace: &Keyspace,
+        buffers: &mut Buffers,
+        mut steps: Steps,
+        may_wait: bool,
+    ) {
         if self.take_deferred(keyspace, buffers, &mut steps) == Progress::More {
             return;
         }
         let store = keyspace.peek_db(DB).store();
         while let Some(mut scan) = self.scan {
+            let (schema, kind) = (&self.schema, stored_kind(self.schema.key_type));
+            let is_needed = |it: Entry<'_>| schema.covers(it.key()) && kind_of(it) == kind;
+            if may_wait && !self.ahead.admits(keyspace, scan.cursor, &is_needed) {
+                break;
+            }
             scan.cursor = store.scan(scan.cursor, &mut |entry| {
                 scan.seen += 1;
                 if self.schema.covers(entry.key()) {
@@ -575,6 +603,7 @@ impl Index {
             });
             self.scan = (scan.cursor != 0).then_some(Scan { waits: 0, ..scan });
             if self.scan.is_none() {
+                self.ahead = ScanAhead::default();
                 self.defer_work(false);
             }
             if !steps.spend(BUCKET_STEPS) {
@@ -614,7 +643,7 @@ impl Index {
                 scan.waits += 1;
                 member.work(&mut steps);
             }
-            _ => self.scan(keyspace, buffers, steps),
+            _ => self.scan_buckets(keyspace, buffers, steps, true),
         }
         self.is_catching_up = self.is_catching_up && self.has_work();
     }

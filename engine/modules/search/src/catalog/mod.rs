@@ -11,6 +11,7 @@
 //! | `claims` | the memory of the rows of queries |
 //! | `versions` | the old versions of documents that paused queries need |
 //! | `index` | one index: how it takes a key, and scans the database |
+//! | `read_ahead` | reads the cold values of documents in batches |
 //! | `view` | an index and its keys as they were when a query began |
 //! | `cursors` | aggregations that wait for their next read |
 //! | `copies` | in a cluster: definitions that are copied between shards |
@@ -22,6 +23,7 @@ mod cursors;
 mod documents;
 mod fields;
 mod index;
+mod read_ahead;
 mod room;
 mod saved;
 mod slots;
@@ -38,6 +40,7 @@ pub(crate) use cursors::{CURSORS_MAX, Cursor, Cursors, PART_IDS, Remainder};
 pub(crate) use documents::Document;
 pub(crate) use fields::Failures;
 pub(crate) use index::Index;
+pub(crate) use read_ahead::QueryAhead;
 pub(crate) use source::{KEY_STEPS, Source};
 pub(crate) use view::{Counter, DENSE, LOOKUP, View};
 
@@ -396,7 +399,11 @@ impl ModuleState for Catalog {
             return Micros(0);
         }
         let timers = self.next_expiry.min(self.cursors.due());
-        if self.busy.is_empty() {
+        if self
+            .busy
+            .iter()
+            .all(|it| it.borrow().awaited_batch().is_some())
+        {
             timers
         } else {
             timers.min(self.room.retry_at)

@@ -5,12 +5,13 @@ use crate::expression::Value;
 use crate::schema::{Field, FieldKind, KeyType, json_path};
 use dovetail_base::double::parse_score;
 use dovetail_command::budget::ELEMENT_BYTES;
-use dovetail_dataset::keyspace::Entry;
+use dovetail_dataset::keyspace::{Entry, Keyspace};
 use dovetail_dataset::value::hash::HashRef;
 use dovetail_dataset::value::with_text;
 use dovetail_indexes::vectors::encode;
 use dovetail_json::path::{Node as _, Number, PathError, View};
 use dovetail_json::{ValueRef, document_of, print};
+use dovetail_seam::cold::Handle;
 use dovetail_seam::index::VectorSettings;
 use std::hash::{Hash, Hasher};
 use std::ops::ControlFlow;
@@ -320,12 +321,12 @@ fn json_input(node: ValueRef<'_>) -> u64 {
 }
 
 /// The steps for finding the key `entry` and reading its value, which may be on disk.
-pub(super) fn load_steps(entry: Entry<'_>) -> u64 {
-    if entry.is_cold() {
-        COLD_STEPS
-    } else {
-        KEY_STEPS
-    }
+pub(super) fn load_steps(keyspace: &Keyspace, entry: Entry<'_>) -> u64 {
+    let Some((tier, stub)) = keyspace.tier().zip(entry.stub()) else {
+        return KEY_STEPS;
+    };
+    let batched = tier.batched_bytes(Handle(stub.handle));
+    batched.map_or(COLD_STEPS, |bytes| 2 * KEY_STEPS + bytes.len() as u64 / 16)
 }
 
 /// The string at `path`, if there is a path.

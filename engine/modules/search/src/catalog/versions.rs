@@ -248,7 +248,8 @@ fn copy_of(entry: Entry<'_>, tier: Option<&Tier>) -> (Copied, usize) {
             (Err(TOO_LARGE), 0)
         }
     };
-    let Some(tier) = tier else {
+    // The copy of a value with cold pages shares them.
+    let Some(tier) = tier.filter(|_| entry.is_cold()) else {
         return copy(entry);
     };
     let copied = tier.with_value(entry, copy);

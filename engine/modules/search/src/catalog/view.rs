@@ -8,9 +8,10 @@ use super::source::{KEY_STEPS, Source, load_steps};
 use super::versions::{OldKey, Pin};
 use super::{Catalog, DB, Index, SharedIndex};
 use crate::budget::RowBudget;
-use dovetail_command::cold::with_value;
+use dovetail_command::cold::{with_fields, with_value};
 use dovetail_command::module::state;
 use dovetail_command::{CmdError, Ctx, Outcome};
+use dovetail_dataset::keyspace::cold::paged_value;
 use dovetail_dataset::keyspace::{Entry, Keyspace, ReadTime};
 use dovetail_seam::index::{Condition, DocId, DocSet, FieldIndex, Progress, Steps, TermInfo};
 use std::borrow::Cow;
@@ -120,24 +121,30 @@ impl View {
     }
 
     /// Calls `with` with the value of a document, unless its key had expired. With `is_access`, this counts for
-    /// eviction and in the statistics. Adds what it has cost to `steps`. The value is input for `budget`.
+    /// eviction and in the statistics. Adds what it has cost to `steps`. The value is input for `budget`. `paths` returns the
+    /// fields that `with` looks at, or `None` for all; it is called only for a hash with cold pages.
     pub(crate) fn read<R>(
         &self,
         (index, keyspace): (&Index, &Keyspace),
         doc: DocId,
         is_access: bool,
         (budget, steps): (&RowBudget, &mut u64),
+        paths: impl FnOnce() -> Option<Vec<Vec<u8>>>,
         with: impl FnOnce(Source<'_>) -> R,
     ) -> Result<Option<R>, CmdError> {
         let with = |entry: Entry<'_>| {
             budget.allow_entry(entry);
             Source::of(entry, index.schema().key_type).map(with)
         };
+        let read = |entry: Entry<'_>| match paged_value(entry).and_then(|_| paths()) {
+            Some(paths) => with_fields(keyspace, entry, &paths, with),
+            None => with_value(keyspace, entry, with),
+        };
         let pin = self.as_pin();
         if let Some((pin, old)) = pin.and_then(|pin| Some((pin, pin.old_key(doc)?))) {
             *steps += KEY_STEPS;
             return match old {
-                OldKey::Value(copy) => Ok(pin.time.read_copy(&mut copy?.borrow_mut(), with)),
+                OldKey::Value(copy) => pin.time.read_copy(&mut copy?.borrow_mut(), read),
                 OldKey::Expired => Ok(None),
                 OldKey::Alive => unreachable!("the query has said that it reads no values"),
             };
@@ -146,10 +153,10 @@ impl View {
             *steps += KEY_STEPS;
             return Ok(None);
         };
-        *steps += load_steps(entry);
+        *steps += load_steps(keyspace, entry);
         match pin {
-            Some(pin) => pin.time.read(|| with_value(keyspace, entry, with)),
-            None => with_value(keyspace, entry, with),
+            Some(pin) => pin.time.read(|| read(entry)),
+            None => read(entry),
         }
     }
 

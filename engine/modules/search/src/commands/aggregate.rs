@@ -118,9 +118,13 @@ impl Running {
     }
 
     /// Works on the page: for one time slice, or to its end if the request cannot be suspended.
-    pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>) -> Result<Progress, CmdError> {
+    pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>) -> SliceResult<Progress> {
         // The rules of the user may have changed since the last slice.
         common::check_use(ctx, self.aggregation.index.borrow().schema())?;
+        if self.aggregation.awaits_values(ctx) {
+            self.aggregation.before_pause(ctx);
+            return Err(Stop::Waits);
+        }
         let mut steps = resumable::steps(ctx, &self.aggregation.index);
         let progress = self.aggregation.advance(ctx, &mut self.page, &mut steps)?;
         if progress == Progress::More {

@@ -7,7 +7,7 @@
 use super::aggregate::{Running, take};
 use super::cluster::{Answers, BAD_ANSWER, Round};
 use super::common;
-use super::resumable::{Continuation, SliceResult, pause, resumed};
+use super::resumable::{Continuation, SliceResult, Stop, pause, resumed};
 use crate::aggregate::{Aggregation, Batch, Page, Side};
 use crate::catalog::{Catalog, PART_IDS};
 use dovetail_base::Micros;
@@ -189,9 +189,13 @@ fn work(
     match running.advance(ctx) {
         Ok(Progress::More) => return pause(continuation, running),
         Ok(Progress::Done) => running.page.reply_batch(&mut ctx.reply),
-        Err(error) => {
+        Err(stop @ (Stop::Yield | Stop::Waits)) => {
+            *continuation = Some(Box::new(running));
+            return Err(stop);
+        }
+        Err(failure) => {
             running.discard(ctx);
-            return Err(error.into());
+            return Err(failure);
         }
     }
     if running.page.is_full() {

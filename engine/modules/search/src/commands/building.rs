@@ -3,9 +3,10 @@
 //! A request that waits does slices of the build itself. So it needs no wakeup, and it takes no time from the build.
 
 use super::common;
-use super::resumable::{Continuation, SliceResult, pause, resumed};
+use super::resumable::{Continuation, SliceResult, Stop, pause, resumed};
 use crate::catalog::Catalog;
 use dovetail_base::Micros;
+use dovetail_command::cold::await_batch;
 use dovetail_command::module::{may_suspend, state};
 use dovetail_command::{CmdError, Ctx};
 use dovetail_seam::index::Progress;
@@ -56,6 +57,14 @@ pub(super) fn await_index(
     });
     if now >= deadline.0 || !may_suspend(ctx) {
         return Err(LOADING.into());
+    }
+    if index
+        .borrow()
+        .awaited_batch()
+        .is_some_and(|it| await_batch(ctx, it))
+    {
+        *continuation = Some(Box::new(deadline));
+        return Err(Stop::Waits);
     }
     pause(continuation, deadline)
 }

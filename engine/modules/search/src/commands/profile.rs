@@ -3,7 +3,7 @@
 use super::aggregate::Running;
 use super::cluster;
 use super::common::SINCE;
-use super::resumable::{Continuation, SliceResult, pause, resumed};
+use super::resumable::{Continuation, SliceResult, Stop, pause, resumed};
 use super::search::Job;
 use crate::matching::{Search, begin_profile, named};
 use dovetail_command::options::is;
@@ -62,7 +62,7 @@ fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, continuation: &mut Continuation) -> 
     let mut running =
         resumed(continuation).map_or_else(|| Running::start(ctx, args, query_at), Ok)?;
     let progress = match running.aggregation.paging {
-        Some(_) => Err(CmdError::fixed("FT.PROFILE does not support cursor")),
+        Some(_) => Err(CmdError::fixed("FT.PROFILE does not support cursor").into()),
         None => running.advance(ctx),
     };
     match progress {
@@ -72,10 +72,14 @@ fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, continuation: &mut Continuation) -> 
             let stages: Vec<_> = running.aggregation.stages().collect();
             write(ctx, &running.aggregation.search, &stages, is_limited(args));
         }
-        Err(_) => {}
+        Err(stop @ (Stop::Yield | Stop::Waits)) => {
+            *continuation = Some(Box::new(running));
+            return Err(stop);
+        }
+        Err(Stop::Failed(_)) => {}
     }
     running.discard(ctx);
-    Ok(progress.map(drop)?)
+    progress.map(drop)
 }
 
 /// Writes the profile of `search`, whose hits have gone through `stages`. The time is that of all its time slices.

@@ -174,6 +174,23 @@ impl Search {
         matches!(self.run.stage, Stage::Done)
     }
 
+    /// Up to `count` documents that it will probably visit next.
+    pub(crate) fn upcoming(&mut self, count: usize) -> Vec<DocId> {
+        match &mut self.run.stage {
+            Stage::Check(candidates) if self.query.knn.is_none() && !self.is_calibrating => {
+                let lacking = count.saturating_sub(candidates.batch.len());
+                let later: Vec<_> = candidates.rest.by_ref().take(lacking).collect();
+                candidates.batch.splice(..0, later.into_iter().rev());
+                candidates.batch.iter().rev().copied().collect()
+            }
+            Stage::Deliver(next) => {
+                let nearest = self.run.nearest.iter().skip(*next);
+                nearest.take(count).map(|(doc, _)| *doc).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
     /// The terms and tags by which a hit matches, and the steps that finding them has cost.
     pub(crate) fn matched_terms(
         &mut self,

@@ -167,6 +167,18 @@ impl Schema {
         }
     }
 
+    /// All fields of a hash that indexing it may look at.
+    pub(crate) fn paths(&self) -> Vec<Vec<u8>> {
+        let special = [&self.language_field, &self.score_field, &self.payload_field];
+        let filtered = self.filter.iter().flat_map(|it| it.properties());
+        let paths = self.fields.iter().map(|it| &it.path);
+        paths
+            .chain(special.into_iter().flatten())
+            .chain(filtered)
+            .cloned()
+            .collect()
+    }
+
     /// Whether `key` has one of the prefixes.
     #[inline]
     pub(crate) fn covers(&self, key: &[u8]) -> bool {

@@ -69,9 +69,13 @@ impl Table {
     }
 
     /// A hash with those of `fields` that this one has. `None` if `from` lacks a page.
-    pub(crate) fn excerpt(&self, fields: &[&[u8]], from: &mut dyn PageReader) -> Option<Box<Self>> {
+    pub(crate) fn excerpt(
+        &self,
+        fields: &[impl AsRef<[u8]>],
+        from: &mut dyn PageReader,
+    ) -> Option<Box<Self>> {
         let mut excerpt = Self::new(Kind::Hash, &self.hasher);
-        for field in fields {
+        for field in fields.iter().map(AsRef::as_ref) {
             let position = self.hash(field).reverse_bits();
             let range = self.pages.as_ref().and_then(|it| it.containing(position));
             let page;
@@ -79,7 +83,7 @@ impl Table {
                 Some((_, range)) => {
                     page = from.read(&range.page)?;
                     elements_of_page(&page)
-                        .find_map(|(name, value)| (name == *field).then_some(value))
+                        .find_map(|(name, value)| (name == field).then_some(value))
                 }
                 None => self.get(field),
             };

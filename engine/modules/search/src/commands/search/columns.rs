@@ -123,6 +123,21 @@ impl Columns {
         self.content == Content::Whole || self.named.iter().any(reads)
     }
 
+    /// The fields that the content needs; `None` for all.
+    pub(super) fn paths(&self, schema: &Schema) -> Option<Vec<Vec<u8>>> {
+        let paths = self.named.iter().filter_map(|(_, origin)| match origin {
+            Origin::Field(at) => Some(schema.fields[*at].path.clone()),
+            Origin::Path(path) => Some(path.clone()),
+            Origin::Distance(_) | Origin::Key => None,
+        });
+        (self.content != Content::Whole).then(|| paths.collect())
+    }
+
+    /// Whether the order needs the values of the keys.
+    pub(super) const fn sorts_by_key(&self) -> bool {
+        self.sorts_by_key
+    }
+
     /// Whether the content or the order needs the values of the keys.
     pub(super) fn needs_values(&self) -> bool {
         self.reads_values() || self.sorts_by_key
@@ -162,7 +177,14 @@ impl Columns {
         // Use dialect 2, in which a JSONPath gives its first match instead of an array of all matches.
         let budget = self.budget();
         let load = |source: Source<'_>| source.load(&field.path, 2, &budget);
-        let value = view.read((index, keyspace), doc, false, (&budget, steps), load)?;
+        let value = view.read(
+            (index, keyspace),
+            doc,
+            false,
+            (&budget, steps),
+            || Some(vec![field.path.clone()]),
+            load,
+        )?;
         *steps += budget.steps();
         value.unwrap_or(Ok(None)).map_err(CmdError::text)
     }

@@ -18,6 +18,7 @@ use super::building::await_index;
 use super::cluster;
 use super::common::{self, SINCE};
 use super::resumable::{self, Continuation, SliceResult, Stop, resumed};
+use crate::catalog::QueryAhead;
 use crate::matching::Search;
 use crate::query;
 use columns::Columns;
@@ -88,6 +89,7 @@ pub(super) fn part(
 pub(super) struct Job {
     pub(super) search: Search,
     ranking: Ranking,
+    ahead: QueryAhead,
     pub(super) page: Page,
 }
 
@@ -165,6 +167,7 @@ impl Job {
         Ok(Self {
             search,
             ranking,
+            ahead: QueryAhead::default(),
             page: Page::new(columns, extras, of_client, ctx),
         })
     }
@@ -174,6 +177,13 @@ impl Job {
         let ranking = &mut self.ranking;
         let page = &mut self.page;
         let view = search.shared_view();
+        if page.columns.sorts_by_key()
+            && self
+                .ahead
+                .must_wait(ctx, &view, |count| search.upcoming(count))
+        {
+            return Err(Stop::Waits);
+        }
         let steps = &mut resumable::steps(ctx, &view.index);
         let mut failure = None;
         let progress = search.advance(ctx.keyspace, steps, &mut |index, hit| {

@@ -65,6 +65,8 @@ impl Page {
         }
         let reads_values = self.columns.reads_values();
         let budget = self.columns.budget();
+        let paths = keyspace.tier().filter(|it| it.has_pages());
+        let paths = paths.and_then(|_| self.columns.paths(index.schema()));
         let write = |source: Option<Source<'_>>| {
             self.write(row, (index, search), source, sort_value, &budget)
         };
@@ -74,6 +76,7 @@ impl Page {
                 row.doc,
                 true,
                 (&budget, &mut steps),
+                || paths,
                 |it| write(Some(it)),
             )?
         } else {
