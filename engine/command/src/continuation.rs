@@ -51,6 +51,14 @@ impl Continuations {
         Some((*found.value.downcast().ok()?, found.nanos))
     }
 
+    /// Whether `request` of a client has left any progress.
+    #[must_use]
+    pub fn has(&self, conn: ConnId, request: u64) -> bool {
+        self.progress
+            .get(&conn)
+            .is_some_and(|it| it.request == request)
+    }
+
     /// Keeps the answers of other nodes for `request` of a client.
     pub fn keep_answers(&mut self, conn: ConnId, request: u64, answers: Vec<Answer>) {
         self.answers.insert(conn, (request, answers));

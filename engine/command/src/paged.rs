@@ -3,6 +3,7 @@
 //! | the handler | calls |
 //! | --- | --- |
 //! | replies with many elements | [`reply_elements`] |
+//! | copies or freezes the whole value | [`page_out_first`] |
 //! | needs random elements | [`draw`] |
 //! | learns which pages it needs as it goes | [`await_pages`] |
 //! | goes through the pages itself | [`pause`] |
@@ -12,6 +13,7 @@
 use crate::cold::{await_read, may_await, unreadable};
 use crate::module::{keep, may_suspend, resume, suspend};
 use crate::{CmdError, Ctx, Outcome};
+use dovetail_base::Micros;
 use dovetail_dataset::keyspace::cold::{
     FrozenElements, PageFetch, Pause, ReadMode, Slices, Tiering, paged_value,
 };
@@ -104,6 +106,45 @@ pub fn await_pages(
     }
     let failure = ask(ctx, ReadMode::Blocking).failure;
     failure.map_or(Ok(false), |error| Err(unreadable(key.bytes, &error)))
+}
+
+/// A value with less memory is copied in about a millisecond.
+const COPIED_BYTES_MAX: usize = 512 << 10;
+/// Other clients may bring pages back, and the disk may be behind. So paging out ends after this time.
+const PAGING_OUT_MAX: Micros = Micros::from_secs(1);
+
+/// The progress of [`page_out_first`].
+struct PagingOut {
+    until: Micros,
+}
+
+/// Pages out a slice of the key at argument 1, if that is mostly cold and `is_wanted` returns true for it. A copy shares cold pages,
+/// but all clients wait while the elements in memory are copied. If it returns true, the handler must return `Ok` without a reply.
+#[cold]
+pub fn page_out_first(ctx: &mut Ctx<'_>, args: &Args<'_>, is_wanted: fn(&Value) -> bool) -> bool {
+    let (key, db, now) = (ctx.key(args.get(1)), ctx.db, ctx.now.monotonic);
+    let kept = resume::<PagingOut>(ctx);
+    let request = ctx.server.request_number(ctx.conn);
+    if ctx.server.continuations_mut().has(ctx.conn, request) || !may_reply_later(ctx) {
+        return false;
+    }
+    let (Some(tier), Some(mut tiering)) = (ctx.keyspace.tier().cloned(), Tiering::of(ctx.keyspace))
+    else {
+        return false;
+    };
+    let Some(value) = tiering.paged_value(db, &key).filter(|it| is_wanted(it)) else {
+        return false;
+    };
+    let begin = || {
+        let (memory, mut cold) = (value.memory(), PageFetch::new(&tier, ReadMode::Measure));
+        value.page_in(&mut cold);
+        let until = now.plus(PAGING_OUT_MAX);
+        (memory > COPIED_BYTES_MAX && cold.missing_bytes >= memory as u64)
+            .then_some(PagingOut { until })
+    };
+    let progress = kept.or_else(begin);
+    let progress = progress.filter(|it| now < it.until && tiering.spill_slice(db, &key));
+    progress.map(|it| suspend(ctx, it)).is_some()
 }
 
 /// A reply that is written in slices.

@@ -1,5 +1,6 @@
 //! Simulated clusters: servers, clients, and random faults from a seed.
 
+mod cold_slots;
 mod failover;
 pub(crate) mod group;
 mod hash_slots;

@@ -88,7 +88,7 @@ pub(crate) fn states(cluster: &mut Cluster, node: NodeId) -> Vec<String> {
 }
 
 /// The state of the latest job of a node.
-fn state(cluster: &mut Cluster, node: NodeId) -> String {
+pub(super) fn state(cluster: &mut Cluster, node: NodeId) -> String {
     let mut states = states(cluster, node).into_iter();
     states.next().unwrap_or_default()
 }

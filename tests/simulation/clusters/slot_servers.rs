@@ -6,10 +6,10 @@ use super::{Writers, ensure_nothing_lost, run, run_more};
 use dovetail_base::Micros;
 use dovetail_cluster::{SLOTS, Settings};
 use dovetail_tests::Value;
-use dovetail_tests::sim::SimDisk;
 use dovetail_tests::sim::cluster::{
     Cluster, CrashKind, Discovery, NodeId, ServerProgram, SlotHistory,
 };
+use dovetail_tests::sim::{SimBlocks, SimDisk};
 
 const SECOND: Micros = Micros::from_secs(1);
 /// The longest time until all nodes agree.
@@ -33,6 +33,16 @@ impl SlotServers {
         replicas: usize,
         lines: &[&str],
     ) -> Self {
+        Self::with_cold_disk(cluster, (primaries, replicas), lines, None)
+    }
+
+    /// The same; the last primary has its cold values on `cold`.
+    pub(super) fn with_cold_disk(
+        cluster: &mut Cluster,
+        (primaries, replicas): (usize, usize),
+        lines: &[&str],
+        mut cold: Option<SimBlocks>,
+    ) -> Self {
         let settings = Settings {
             node_timeout: SECOND,
             ..Settings::default()
@@ -47,6 +57,7 @@ impl SlotServers {
         for number in 0..primaries + replicas {
             let server = ServerProgram::new(cluster.rng().bits(), &lines);
             disks.push(server.disk());
+            let server = server.with_cold_disk(cold.take_if(|_| number + 1 == primaries));
             let server = server.in_cluster(settings.clone(), &history);
             nodes.push(cluster.add(&format!("n{number}"), Box::new(server)));
         }

@@ -1,10 +1,10 @@
-//! Indexes and queries read cold documents in batches, and only the pages of the fields that they need.
+//! Indexes, queries and snapshots read cold documents in batches, and only the pages of the fields that they need.
 
 use super::behaviour::Rig;
 use super::node::Node;
-use super::pages::{with_big, with_element};
-use super::slices::{HASH, untiered};
-use dovetail_base::ConnId;
+use super::pages::with_element;
+use super::slices::{HASH, untiered, with_big};
+use dovetail_base::{ConnId, Micros};
 use dovetail_tests::Value;
 
 const DOCUMENTS: usize = 1_000;
@@ -33,7 +33,11 @@ fn with_cold_documents() -> Rig {
 #[test]
 fn indexes_are_built_without_reads_for_which_all_clients_wait() {
     let mut rig = with_cold_documents();
+    rig.stall(true);
     let conn = rig.send(&[CREATE, &CREATE.replace(" i ", " other ")]);
+    rig.pass(Micros::from_millis(100));
+    assert!(rig.metric("tiered_pending_read_cnt") >= 32);
+    rig.stall(false);
     assert_eq!(rig.replies(conn).len(), 2);
     rig.ask(&CREATE.replace(" i ", " awaited "));
     for index in ["awaited", "i", "other"] {
@@ -94,4 +98,33 @@ fn an_index_reads_only_the_pages_of_its_fields() {
     assert_eq!(found.elements()[1..], [Value::bulk("big"), row.clone()]);
     assert_eq!(rig.ask("FT.AGGREGATE i * LOAD 1 77").elements()[1], row);
     assert!(rig.metric("tiered_blocking_reads") <= reads + 12);
+}
+
+#[test]
+fn a_snapshot_reads_many_values_with_each_request() {
+    let mut rig = with_cold_documents();
+    assert_eq!(rig.ask("CONFIG SET snapshot-method slices"), Value::ok());
+    let before = rig.cold.stats();
+    rig.ask("BGSAVE");
+    rig.until("rdb_changes_since_last_save", 0);
+    let (reads, waits) = (
+        rig.cold.stats().reads - before.reads,
+        rig.cold.stats().waits - before.waits,
+    );
+    assert!(reads <= DOCUMENTS as u64 / 4, "{reads} reads");
+    assert_eq!(waits, 0);
+}
+
+#[test]
+fn a_snapshot_reads_pages_ahead() {
+    let mut rig = with_big(HASH);
+    rig.until("tiered_pending_stash_bytes", 0);
+    let blocking_reads = rig.metric("tiered_blocking_reads");
+    rig.stall(true);
+    rig.ask("BGSAVE");
+    rig.pass(Micros::from_millis(100));
+    assert!(rig.metric("tiered_pending_read_cnt") >= 32);
+    rig.stall(false);
+    rig.until("rdb_changes_since_last_save", 0);
+    assert_eq!(rig.metric("tiered_blocking_reads"), blocking_reads);
 }

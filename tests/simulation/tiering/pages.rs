@@ -376,13 +376,13 @@ pub(super) fn with_element(template: &str, number: usize) -> String {
 
 pub(super) fn with_big(add: &str) -> Rig {
     let mut rig = Rig::new(BIG_CONFIG);
-    add_big(&mut rig.node, add);
+    add_elements(&mut rig.node, add, BIG_ELEMENTS);
     rig
 }
 
-pub(super) fn add_big(node: &mut Node, add: &str) {
+pub(super) fn add_elements(node: &mut Node, add: &str, count: usize) {
     let conn = node.connect();
-    let commands: Vec<_> = (1..=BIG_ELEMENTS).map(|it| with_element(add, it)).collect();
+    let commands: Vec<_> = (1..=count).map(|it| with_element(add, it)).collect();
     for commands in commands.chunks(100) {
         let replies = node.ask_all(conn, commands);
         let error = replies.iter().find(|it| matches!(it, Value::Error(_)));

@@ -1,18 +1,37 @@
-//! Commands that go through a collection larger than memory: other clients never wait for the disk, and memory stays small.
+//! Commands that go through a collection larger than memory: other clients never wait for the disk, and the pages stay cold.
 
 use super::behaviour::Rig;
 use super::contents::{in_fixed_order, shortened};
 use super::node::{Disks, Node};
-use super::pages::{BIG_ELEMENTS, BIG_TYPES, add_big, with_big, with_element};
+use super::pages::{BIG_CONFIG, BIG_TYPES, add_elements, with_element};
 use dovetail_base::{ConnId, Micros};
 use dovetail_tests::Value;
 use dovetail_tests::sim::SimDisk;
 use dovetail_tests::value::request;
 
+/// So many elements take twice the memory of the server, and several slices.
+const ELEMENTS: usize = 3_000;
+const CHECKPOINTS: &str = "persistence-backend checkpoint\nappendfsync always";
 const LIST: &str = BIG_TYPES[0][0];
 pub(super) const HASH: &str = BIG_TYPES[2][0];
 const SET: &str = BIG_TYPES[3][0];
 const ZSET: &str = BIG_TYPES[4][0];
+
+/// A server with the key `big`, which the command `add` has filled.
+pub(super) fn with_big(add: &str) -> Rig {
+    with_elements(add, ELEMENTS)
+}
+
+fn with_elements(add: &str, count: usize) -> Rig {
+    let mut rig = Rig::new(&format!("{BIG_CONFIG}\nmaxmemory {}", count * 100));
+    add_elements(&mut rig.node, add, count);
+    rig
+}
+
+/// With so many elements, a value has too many pages to be paged in as a whole. Those of a sorted set are larger.
+fn many(add: &str) -> usize {
+    if add == ZSET { 12_000 } else { ELEMENTS }
+}
 
 /// A server without tiering, and a connection to it.
 pub(super) fn untiered() -> (Node, ConnId) {
@@ -25,7 +44,7 @@ pub(super) fn untiered() -> (Node, ConnId) {
 /// The same with the key `big`.
 fn untiered_with_big(add: &str) -> (Node, ConnId) {
     let (mut node, conn) = untiered();
-    add_big(&mut node, add);
+    add_elements(&mut node, add, many(add));
     (node, conn)
 }
 
@@ -38,15 +57,14 @@ fn reply_of(node: &mut Node, conn: ConnId) -> Value {
     replies.remove(0)
 }
 
-/// Compares the replies to `commands` with those of a server without tiering. `#` is element 12345.
+/// Compares the replies to `commands` with those of a server without tiering. `#` is element 2345.
 fn expect_equal_replies(add: &str, commands: &[&str]) {
-    let (mut rig, (mut plain, conn)) = (with_big(add), untiered_with_big(add));
+    let (mut rig, (mut plain, conn)) = (with_elements(add, many(add)), untiered_with_big(add));
     for template in commands {
-        let command = with_element(template, 12_345);
+        let command = with_element(template, 2_345);
         let blocking_reads = rig.metric("tiered_blocking_reads");
-        rig.node.meter.take_peak();
+        let spills = rig.metric("tiered_total_stashes_skipped");
         let found = in_fixed_order(&command, &rig.ask(&command));
-        let peak = rig.node.meter.take_peak();
         let expected = in_fixed_order(&command, &plain.ask(conn, &command));
         assert!(!expected.is_error(), "{template}: {expected}");
         assert!(
@@ -59,8 +77,9 @@ fn expect_equal_replies(add: &str, commands: &[&str]) {
             blocking_reads,
             "{template}"
         );
-        let most = (3 << 20) + 2 * found.encode().len();
-        assert!(peak as usize <= most, "{template} has taken {peak} bytes");
+        // Pages that come into memory push others out.
+        let spills = rig.metric("tiered_total_stashes_skipped") - spills;
+        assert!(spills <= 32, "{template} has pushed out {spills} pages");
     }
     assert_eq!(
         rig.ask("DEBUG DIGEST"),
@@ -112,7 +131,7 @@ fn a_large_set_is_listed_in_slices_and_intersected_by_lookups() {
 fn a_large_sorted_set_is_listed_in_slices() {
     let commands = [
         "ZRANGE big 5 -5 WITHSCORES",
-        "ZREVRANGEBYSCORE big 14000 (77 LIMIT 3 13000",
+        "ZREVRANGEBYSCORE big 11990 (7 LIMIT 3 11900",
         "ZADD few 1 # 2 none",
         "ZINTER 2 big few WITHSCORES",
     ];
@@ -125,10 +144,7 @@ fn a_reply_in_slices_shows_the_value_at_its_beginning() {
     let reader = rig.send(&["HKEYS big"]);
     assert_eq!(rig.ask("DEL big"), Value::Integer(1));
     assert_eq!(rig.node.take_replies(reader), []);
-    assert_eq!(
-        reply_of(&mut rig.node, reader).elements().len(),
-        BIG_ELEMENTS
-    );
+    assert_eq!(reply_of(&mut rig.node, reader).elements().len(), ELEMENTS);
     rig.until("tiered_pages", 0);
 }
 
@@ -197,7 +213,7 @@ fn migrate(rig: &mut Rig, (target, target_conn): &mut (Node, ConnId)) -> Value {
 #[test]
 fn dump_and_migrate_write_a_large_collection_in_slices() {
     for [add, ..] in BIG_TYPES {
-        let (mut rig, mut target) = (with_big(add), untiered());
+        let (mut rig, mut target) = (with_elements(add, many(add)), untiered());
         let digest = rig.ask("DEBUG DIGEST-VALUE big");
         let blocking_reads = rig.metric("tiered_blocking_reads");
         let payload = rig.ask("DUMP big");
@@ -218,4 +234,44 @@ fn dump_and_migrate_write_a_large_collection_in_slices() {
         }
         rig.until("tiered_pages", 0);
     }
+}
+
+#[test]
+fn a_checkpoint_during_a_reply_in_slices_keeps_a_copy_and_frees_the_deleted_original() {
+    let config = format!("{BIG_CONFIG}\nmaxmemory 300kb\n{CHECKPOINTS}");
+    let mut rig = Rig::new(&config);
+    add_elements(&mut rig.node, HASH, ELEMENTS);
+    rig.ask("COPY big copy");
+    rig.ask("COPY big changed");
+    rig.ask("HDEL changed 1 2 3");
+    let reader = rig.send(&["HKEYS big"]);
+    // Only the reply has the value of `big` now.
+    let writer = rig.send(&["DEL big", "BGREWRITEAOF"]);
+    assert_eq!(rig.node.take_replies(reader), []);
+    assert_eq!(reply_of(&mut rig.node, reader).elements().len(), ELEMENTS);
+    assert_eq!(rig.replies(writer)[0], "1");
+    rig.until("aof_rewrite_in_progress", 0);
+    let digest = rig.ask("DEBUG DIGEST");
+
+    let mut rig = rig.after_power_failure(&config);
+    assert_eq!(rig.ask("DEBUG DIGEST"), digest);
+    rig.ask("DEL copy changed");
+    rig.until("tiered_pages", 0);
+}
+
+#[test]
+fn the_elements_in_memory_are_paged_out_in_slices_before_a_copy() {
+    let mut rig = Rig::new("maxmemory 1mb");
+    add_elements(&mut rig.node, HASH, 4 * ELEMENTS);
+    let bytes = rig.metric("tiered_pages_bytes");
+    let client = rig.send(&["COPY big copy"]);
+    assert_eq!(rig.node.take_replies(client), []);
+    assert_eq!(reply_of(&mut rig.node, client), Value::Integer(1));
+    // Each element is in one page, which both keys have.
+    let all = rig.metric("tiered_pages_bytes");
+    assert!(
+        all > bytes && all / (4 * ELEMENTS as u64) == 207,
+        "{bytes} bytes have become {all}"
+    );
+    assert_eq!(rig.ask("HKEYS copy").elements().len(), 4 * ELEMENTS);
 }

@@ -220,6 +220,11 @@ fn reply_all(ctx: &mut Ctx<'_>, args: &Args<'_>, halves: Halves) -> Outcome {
         _ => None,
     };
     if paged::is_possible(ctx)
+        && paged::page_out_first(ctx, args, |it| matches!(it, Value::Hash(_)))
+    {
+        return Ok(());
+    }
+    if paged::is_possible(ctx)
         && let Some(outcome) = paged::reply_elements(ctx, args, &select, &head, &|reply, it| {
             halves.show(reply, it.name, Item::Bytes(it.value));
         })

@@ -72,6 +72,9 @@ const CHECKED_BYTES: usize = 1024;
 /// Replies: the payload, or null when the key does not exist.
 fn dump(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
+    if paged::is_possible(ctx) && paged::page_out_first(ctx, args, |_| true) {
+        return Ok(());
+    }
     if paged::is_possible(ctx)
         && let Some(dumping) = resume(ctx).or_else(|| Dumping::of(ctx, &key))
     {

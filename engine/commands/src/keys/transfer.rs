@@ -8,7 +8,7 @@ use dovetail_command::options::db_in_cluster;
 use dovetail_command::rows::{CHANGE, CREATE, FAST_WRITE, GROW, OVERWRITE, READ, TAKE};
 use dovetail_command::spec::Databases;
 use dovetail_command::spec::NO_PAGES;
-use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec};
+use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, paged};
 use dovetail_dataset::keyspace::{Contents, ElementUse, EventClasses, Key, Stored};
 use dovetail_dataset::value::{Kind, Value, kind_of};
 use dovetail_resp::Args;
@@ -69,6 +69,11 @@ fn copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let to = ctx.key(args.get(2));
     if to_db == ctx.db && from.bytes == to.bytes {
         return Err(CmdError::SameObject);
+    }
+    if paged::is_possible(ctx)
+        && paged::page_out_first(ctx, args, |it| !matches!(it, Value::Module(_)))
+    {
+        return Ok(());
     }
     expire_destination(ctx, to_db, &to);
     let Some(source) = ctx.keyspace.peek_db(ctx.db).read(&from) else {

@@ -179,6 +179,10 @@ fn smembers(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         _ => None,
     };
     let head = |reply: &mut Reply<'_>, len| reply.set(len);
+    if paged::is_possible(ctx) && paged::page_out_first(ctx, args, |it| matches!(it, Value::Set(_)))
+    {
+        return Ok(());
+    }
     if paged::is_possible(ctx)
         && let Some(outcome) = paged::reply_elements(ctx, args, &select, &head, &|reply, it| {
             reply_item(reply, it.name)

@@ -2,8 +2,10 @@
 
 use super::bus::{BUS_PORT, Process};
 use super::{CrashKind, Program, SlotHistory, StartInfo};
+use crate::sim::SimBlocks;
 use crate::sim::disk::SimDisk;
 use crate::sim::host::{ChildPace, SimProcess};
+use dovetail_backends::cold::value_log::{LogSizes, LogStore};
 use dovetail_backends::persistence::PERSISTENCE_MODES;
 use dovetail_backends::replication::ACK_POLICIES;
 use dovetail_base::{ConnId, ListenerId, ListenerPurpose, Now};
@@ -11,6 +13,7 @@ use dovetail_cluster::Settings;
 use dovetail_config::{Config, ConfigSource};
 use dovetail_engine::{Engine, EngineOptions, options};
 use dovetail_resp::ReplyBuf;
+use dovetail_seam::cold::ColdStore;
 use dovetail_seam::host::ProcessInfo;
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
 use dovetail_seam::poller::{Event, SystemError, WaitOptions};
@@ -49,6 +52,8 @@ pub struct ServerProgram {
     process: Option<SimProcess>,
     /// The settings and the process of the cluster bus, if the server is a node of a cluster.
     bus: Option<(Settings, Rc<RefCell<Process>>)>,
+    /// The disk for cold values, if the server is tiered.
+    cold: Option<SimBlocks>,
     lives: u32,
 }
 
@@ -71,6 +76,7 @@ impl ServerProgram {
             disk,
             process: None,
             bus: None,
+            cold: None,
             lives: 0,
         }
     }
@@ -82,6 +88,12 @@ impl ServerProgram {
             bus: Some((settings, Process::new(history))),
             ..self
         }
+    }
+
+    /// The same server with its cold values on this disk. The test must advance the disk, and wake the server with requests.
+    #[must_use]
+    pub fn with_cold_disk(self, cold: Option<SimBlocks>) -> Self {
+        Self { cold, ..self }
     }
 
     /// Its disk, to inject faults.
@@ -119,6 +131,8 @@ impl Program for ServerProgram {
         self.lives += 1;
         let bus = self.bus.as_ref();
         let bus = bus.map(|(settings, bus)| Process::start_bus(bus, settings.clone(), birth));
+        let store =
+            |io| Box::new(LogStore::new(Box::new(io), LogSizes::TINY)) as Box<dyn ColdStore>;
         let options = EngineOptions {
             config,
             host: process.host(),
@@ -133,6 +147,7 @@ impl Program for ServerProgram {
             ack_policies: &POLICIES,
             replication_links: Vec::new(),
             cluster: bus.map(Box::new),
+            cold: self.cold.clone().map(store),
             ..options(seed)
         };
         self.process = Some(process);

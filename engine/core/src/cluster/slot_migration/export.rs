@@ -42,6 +42,10 @@ const SLICE_NANOS: u64 = 200_000;
 const STEPS_MAX: u32 = 64;
 /// How many keys of a slot an export scans at a time.
 const KEYS_PER_STEP: usize = 64;
+/// While an export waits for a cold value, it fetches those of about so many further keys.
+const KEYS_AHEAD: usize = 128;
+/// It looks for them in at most so many steps of the scan.
+const STEPS_AHEAD: usize = 1024;
 /// More data is given to the poller while it has fewer unsent bytes than this.
 const UNSENT_BYTES_MAX: usize = 256 << 10;
 /// Clients that write to the migrating slots wait when the queue for the target exceeds this many bytes.
@@ -514,6 +518,9 @@ fn copy_keys(server: &mut ServerState, export: &mut Export) -> Result<(), String
             break;
         }
     }
+    if export.value.is_awaited() {
+        fetch_upcoming(&server.keyspace, &export.transfer);
+    }
     let taken = slice.finish(server);
     if export.transfer.is_complete() {
         end_copy(server, export)
@@ -541,6 +548,30 @@ fn hold_next_value(keyspace: &mut Keyspace, export: &mut Export) -> Result<bool,
     };
     let held = export.value.hold(keyspace, db, name);
     held.map_err(|error| line_of(&error))
+}
+
+/// Starts to fetch the cold values that the scan meets next. A slot may have too few keys to keep the disk busy.
+fn fetch_upcoming(keyspace: &Keyspace, transfer: &Transfer) {
+    let mut seen = 0;
+    let places = transfer
+        .upcoming(keyspace.count())
+        .take(STEPS_AHEAD * keyspace.count());
+    for place in places
+        .filter(|it| !keyspace.peek_db(it.db).is_empty())
+        .take(STEPS_AHEAD)
+    {
+        let db = keyspace.peek_db(place.db);
+        let cursor = db.scan_slot(place.slot, place.cursor, KEYS_PER_STEP, &mut |entry| {
+            seen += 1;
+            if entry.is_cold() {
+                fetch_soon(keyspace, place.db, entry.key());
+            }
+        });
+        // The values of later slots would be spilled again before the rest of this one is sent.
+        if cursor != 0 || seen >= KEYS_AHEAD {
+            break;
+        }
+    }
 }
 
 fn line_of(error: &CmdError) -> String {

@@ -145,6 +145,18 @@ impl Transfer {
         Some(Place { slot, db, cursor })
     }
 
+    /// The position of the scan, and then the beginning of each later slot in each of the `databases`.
+    pub(super) fn upcoming(&self, databases: usize) -> impl Iterator<Item = Place> {
+        let next = self.next_place();
+        let starts = self.unread.iter().rev().flat_map(move |&slot| {
+            let cursor = 0;
+            let dbs = (0..).map(DbIndex).take(databases);
+            dbs.map(move |db| Place { slot, db, cursor })
+        });
+        let later = starts.filter(move |start| Some(*start) > next);
+        next.into_iter().chain(later)
+    }
+
     /// Moves the scan to `cursor`: all keys before it were sent or given to [`Self::send_later`]. Cursor 0 moves on
     /// to the next of the `databases`, and after the last one to the next slot.
     pub(crate) fn advance(&mut self, cursor: u64, databases: usize) {

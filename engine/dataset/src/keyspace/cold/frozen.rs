@@ -24,6 +24,8 @@ pub struct FrozenValue {
     pages: Vec<Page>,
     /// The reads of the pages before this one have been started.
     started: usize,
+    /// The last page that was read ahead twice. If that fails too, a blocking read gets the reason.
+    repeated: Option<usize>,
     memory: usize,
 }
 
@@ -58,6 +60,7 @@ impl FrozenValue {
             key: entry.key().into(),
             pages: listing.0,
             started: 0,
+            repeated: None,
             memory,
         })
     }
@@ -78,6 +81,14 @@ impl FrozenValue {
     /// Reads ahead, after `written` pages have been written. Returns false if the next part should wait: the store wakes the
     /// event loop then.
     pub fn read_ahead(&mut self, written: usize) -> bool {
+        // The cache drops the pages while the receiver of the value is slow.
+        let is_lost = |it: Handle| !self.tier.is_cached(it) && !self.tier.is_reading(it);
+        if written < self.started
+            && is_lost(self.pages[written].handle())
+            && self.repeated.replace(written) != Some(written)
+        {
+            self.started = written;
+        }
         let until = |count: usize| self.pages.len().min(written + count);
         for page in
             &self.pages[self.started.clamp(until(0), until(PAGES_AHEAD))..until(PAGES_AHEAD)]
@@ -91,6 +102,7 @@ impl FrozenValue {
     /// Prepares to write the value once more.
     pub const fn rewind(&mut self) {
         self.started = 0;
+        self.repeated = None;
     }
 
     /// A running read that the next part should wait for, after `written` pages have been written.

@@ -186,6 +186,14 @@ impl Tiering<'_> {
         let locator = Store::<Value>::locator(key.hash);
         spill_wholly(&self.tier, self.keyspace.db(db), locator)
     }
+
+    /// Frees as many pages of `key` as a slice of work may. Returns whether a further call may free more.
+    pub fn spill_slice(&mut self, db: DbIndex, key: &Key<'_>) -> bool {
+        const PAGES_PER_SLICE: usize = 32;
+        let (db, locator) = (self.keyspace.db(db), Store::<Value>::locator(key.hash));
+        let spilled = spill_pages_at(&self.tier, db, locator, &|_| false, PAGES_PER_SLICE);
+        matches!(spilled, Spilled::Value | Spilled::Refused(Refusal::Busy))
+    }
 }
 
 /// Spills a value of `db` that has changed since this function last checked it. If there is none, it continues the

@@ -6,7 +6,10 @@ use crate::value::directory::ensure;
 use crate::value::list::node::Node;
 use crate::value::list::{End, StoredNode};
 use crate::value::pieces::{Content, Layout, Piece};
-use dovetail_seam::value_type::{Damaged, DirectoryReader, DirectoryWriter, Page, PageReader, PageWriter, Pageable, ValueType as _};
+use dovetail_seam::value_type::{
+    Damaged, DirectoryReader, DirectoryWriter, Page, PageReader, PageWriter, Pageable,
+    ValueType as _,
+};
 use std::ops::Range;
 
 /// A list with more nodes is worth paging whatever their size is.
