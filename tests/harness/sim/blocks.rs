@@ -201,6 +201,12 @@ impl SimBlocks {
         }
     }
 
+    /// The number of files.
+    #[must_use]
+    pub fn files(&self) -> usize {
+        self.0.borrow().files.len()
+    }
+
     /// Sets the longest time that a later request takes.
     pub fn set_delay(&self, most: Micros) {
         self.0.borrow_mut().delay_us_max = most.0;

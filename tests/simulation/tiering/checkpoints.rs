@@ -66,7 +66,8 @@ fn a_start_after_a_power_failure_reads_only_the_values_that_the_log_changes() {
     assert_eq!(rig.metric("tiered_total_fetches"), 2);
     assert_eq!(rig.metric("tiered_total_stashes"), 0);
     let reads = rig.cold.stats().reads - reads;
-    assert!(reads < KEYS as u64 / 2, "{reads} reads");
+    // The store checks the first block of each file.
+    assert!(reads <= rig.cold.files() as u64 + 2, "{reads} reads");
     assert_eq!(rig.ask("GET k7").text(), value(7) + "!");
     assert_eq!(rig.ask("HDEL large new"), Value::Integer(1));
     rig.set(7);
@@ -76,14 +77,14 @@ fn a_start_after_a_power_failure_reads_only_the_values_that_the_log_changes() {
 #[test]
 fn damage_costs_one_value_or_page_and_fails_no_start_and_no_checkpoint() {
     let rig = checkpointed();
-    rig.cold.damage(value(3).as_bytes());
+    rig.cold.damage(value(KEYS - 1).as_bytes());
     rig.cold.damage(field(1_000).as_bytes());
     let mut rig = rig.after_power_failure(CHECKPOINTS);
     rewrite(&mut rig);
     let mut rig = rig.after_power_failure(CHECKPOINTS);
-    let error = rig.ask("GET k3").text();
-    assert!(error.starts_with("IOERR the value of the key 'k3'"));
-    rig.expect_values(4..KEYS);
+    let error = rig.ask("GET k199").text();
+    assert!(error.starts_with("IOERR the value of the key 'k199'"));
+    rig.expect_values(0..KEYS - 1);
     let errors = errors_of_fields(&mut rig);
     assert!((1..100).contains(&errors.len()), "{} errors", errors.len());
     let names_key = |it: &String| it.starts_with("IOERR") && it.contains("'large'");
@@ -123,7 +124,7 @@ fn after_a_change_to_another_backend_its_files_have_all_values() {
         ("persistence-backend hybrid", "appendonly yes"),
         ("persistence-backend aof", "appendonly yes"),
         ("persistence-backend rdb", ""),
-        ("appendonly no", ""),
+        ("persistence-backend auto appendonly no", ""),
     ] {
         let mut rig = checkpointed();
         assert_eq!(rig.ask(&format!("CONFIG SET {change}")), Value::ok());
