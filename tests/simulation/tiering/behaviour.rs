@@ -48,7 +48,11 @@ impl Rig {
     }
 
     fn start(disks: Disks, lines: &str, now: Micros) -> Self {
-        let mut node = Node::start(&disks, &format!("maxmemory 300kb\n{lines}\n"), 1, now);
+        Self::start_with_seed(disks, lines, now, 1)
+    }
+
+    pub(super) fn start_with_seed(disks: Disks, lines: &str, now: Micros, seed: u64) -> Self {
+        let mut node = Node::start(&disks, &format!("maxmemory 300kb\n{lines}\n"), seed, now);
         Self {
             conn: node.connect(),
             node,

@@ -75,6 +75,36 @@ fn a_start_after_a_power_failure_reads_only_the_values_that_the_log_changes() {
 }
 
 #[test]
+fn an_automatic_checkpoint_has_no_values_and_leaves_them_hot() {
+    let mut rig = Rig::new(CHECKPOINTS);
+    rig.fill(0..KEYS);
+    let hot = rig.metric("tiered_hot_entries");
+    assert!(hot > 20 && rig.metric("tiered_hot_entries_with_copy") < hot);
+    rig.ask(
+        "CONFIG SET rdbcompression no auto-aof-rewrite-min-size 1 auto-aof-rewrite-percentage 1",
+    );
+    rig.pass(Micros::from_secs(3));
+    assert!(rig.metric("aof_current_size") < 10_000, "it has no values");
+    assert!(rig.metric("tiered_hot_entries") + 2 >= hot);
+    rig.ask("APPEND k199 !");
+    let mut rig = rig.after_power_failure(CHECKPOINTS);
+    assert_eq!(rig.metric("tiered_hot_entries"), 1);
+    assert_eq!(rig.ask("GET k199").text(), value(199) + "!");
+    rig.expect_values(0..KEYS - 1);
+}
+
+#[test]
+fn a_start_from_a_checkpoint_keeps_the_order_of_the_table() {
+    let mut rig = checkpointed();
+    let keys = |rig: &mut Rig| rig.ask("SCAN 0 COUNT 1000 MATCH k?");
+    let before = keys(&mut rig);
+    let (disks, now) = (rig.node.disks.clone(), rig.node.now);
+    rig.node.kill();
+    let mut rig = Rig::start_with_seed(disks, CHECKPOINTS, now, 2);
+    assert_eq!(keys(&mut rig), before);
+}
+
+#[test]
 fn damage_costs_one_value_or_page_and_fails_no_start_and_no_checkpoint() {
     let rig = checkpointed();
     rig.cold.damage(value(KEYS - 1).as_bytes());

@@ -14,7 +14,8 @@ use super::writer::Writer;
 use dovetail_base::{Micros, Now};
 use dovetail_seam::disk::{DiskError, Sync};
 use dovetail_seam::persistence::{
-    AofEnd, AofFailure, Fsync, PersistError, PersistResult, Progress, Save, Settings, StoredFile,
+    AofEnd, AofFailure, Format, Fsync, PersistError, PersistResult, Progress, Save, Settings,
+    StoredFile,
 };
 use std::collections::VecDeque;
 use std::task::Poll;
@@ -77,6 +78,8 @@ pub(super) struct OpenAof {
     earlier_bytes: u64,
     /// Size of the AOF at startup, or after the last rewrite.
     size_after_rewrite: u64,
+    /// The same without the current incremental file of that time.
+    base_bytes: u64,
     running_snapshots: u32,
     folder: Folder,
     /// The jobs that change the directory. Each returns the new state of the directory.
@@ -113,6 +116,7 @@ impl OpenAof {
             released: offset,
             earlier_bytes: opened.earlier_bytes,
             size_after_rewrite: opened.earlier_bytes + opened.increment.len,
+            base_bytes: opened.earlier_bytes,
             running_snapshots: 0,
             folder: opened.folder,
             folder_jobs: Jobs::new(opened.files.new_handle()),
@@ -166,7 +170,11 @@ impl OpenAof {
         let waits_for_job = self.writer.has_job() || !self.rotations.is_empty();
         progress.next_deadline = deadlines.min().filter(|_| !waits_for_job);
         progress.size = self.total_bytes();
-        progress.base_size = self.size_after_rewrite;
+        progress.base_size = match self.settings.base_format {
+            // What was appended during a checkpoint counts as growth: it may take longer to load than the checkpoint itself.
+            Format::Checkpoint => self.base_bytes,
+            _ => self.size_after_rewrite,
+        };
         progress.buffered += self.held_bytes();
         let held = self.rotations.iter().map(|held| held.records.capacity());
         progress.buffer_memory += held.sum::<usize>();
@@ -431,6 +439,7 @@ impl OpenAof {
         }
         self.listing = Listing::Listed;
         self.earlier_bytes = base.len;
+        self.base_bytes = base.len;
         self.size_after_rewrite = self.total_bytes();
         // If this sync has failed, a power loss may leave the old or the new manifest. The files of both still
         // exist.

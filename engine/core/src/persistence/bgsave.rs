@@ -1,16 +1,21 @@
 //! BGSAVE and BGREWRITEAOF: begins and ends RDB snapshots and AOF rewrites. `persistence::write_dataset` writes the files.
 
 use super::save::{FinishedSave, SaveContext};
+use super::schedule::DueSave;
 use super::state::{PersistenceState, RunningSave};
 use crate::ctx::ServerCtx;
 use crate::dispatch::flush_propagation;
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::Job;
+use dovetail_dataset::keyspace::cold::Tiering;
+use dovetail_seam::cold::Scanned;
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::persistence::SaveKind;
 
 /// How long a slice of a snapshot takes, in nanoseconds.
 const SLICE_NANOS: u64 = 200_000;
+/// The same for a write-back. It must outrun clients that write at full speed, or they dirty as many values as it writes.
+const WRITE_BACK_NANOS: u64 = 1_000_000;
 /// The maximum number of steps of a slice, each with a few keys.
 const STEPS_MAX: u32 = 1024;
 
@@ -56,18 +61,55 @@ pub(crate) fn cancel_running_save(ctx: &mut ServerCtx<'_>) {
     }
 }
 
-/// Begins a save if one is due.
+/// Begins a save if one is due, or the write-back that precedes it.
 pub(crate) fn begin_due_save(ctx: &mut ServerCtx<'_>) {
-    let changes = ctx.keyspace.change_count();
-    let persistence = &*ctx.server.persistence;
-    let due = persistence.due(ctx.now, changes, ctx.config);
-    if let Some(due) = due.or_else(|| persistence.checkpoint_due(ctx.now, ctx.keyspace)) {
-        if let Some(why) = &due.why {
-            ctx.host.log(log_event::SAVE_DUE, why);
+    let due = due_save(ctx);
+    let persistence = &mut *ctx.server.persistence;
+    match due {
+        Some(due) if persistence.writes_back_before(&due, ctx.keyspace) => {
+            persistence.write_back.get_or_insert_default();
         }
-        // `start_save` logs an error itself. The save is tried again when it is next due.
-        drop(start_save(ctx, due.purpose));
+        Some(due) => begin(ctx, &due),
+        None => persistence.write_back = None,
     }
+}
+
+fn due_save(ctx: &ServerCtx<'_>) -> Option<DueSave> {
+    let persistence = &*ctx.server.persistence;
+    let due = persistence.due(ctx.now, ctx.keyspace.change_count(), ctx.config);
+    due.or_else(|| persistence.checkpoint_due(ctx.now, ctx.keyspace))
+}
+
+fn begin(ctx: &mut ServerCtx<'_>, due: &DueSave) {
+    if let Some(why) = &due.why {
+        ctx.host.log(log_event::SAVE_DUE, why);
+    }
+    // `start_save` logs an error itself. The save is tried again when it is next due.
+    drop(start_save(ctx, due.purpose));
+}
+
+/// Runs a slice of the write-back, if there is one, and begins the checkpoint after the last. Returns whether the next iteration is
+/// due at once. Otherwise the store wakes the event loop.
+pub(crate) fn write_back_slice(server: &mut ServerState) -> bool {
+    let pass = server.persistence.write_back.take();
+    let is_idle = server.persistence.running.is_none() && !server.is_loading();
+    let Some(mut pass) = pass.filter(|_| is_idle) else {
+        return false;
+    };
+    let mut slice = TimeSlice::begin(server, Job::Snapshot).limited(WRITE_BACK_NANOS, STEPS_MAX);
+    let mut tiering = Tiering::of(&mut server.keyspace).expect("a write-back has a store");
+    let first = tiering.write_back(&mut pass);
+    let mut last = first;
+    while last == Scanned::More && slice.goes_on() {
+        last = tiering.write_back(&mut pass);
+    }
+    slice.finish(server);
+    if last != Scanned::End {
+        server.persistence.write_back = Some(pass);
+    } else if let Some(due) = due_save(&server.ctx()) {
+        begin(&mut server.ctx(), &due);
+    }
+    first != Scanned::Waiting
 }
 
 /// Checks whether the background save has finished, and returns it if so: replicas may wait for its snapshot.

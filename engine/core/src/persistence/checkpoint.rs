@@ -43,6 +43,8 @@ pub(super) struct StoreStart<'s> {
     pub(super) nonce: u64,
     pub(super) limits: &'s Limits,
     pub(super) config: &'s Config,
+    /// The hash seed of the checkpoint from which the store has started.
+    hash_seed: Option<u64>,
 }
 
 impl StoreStart<'_> {
@@ -59,7 +61,9 @@ impl StoreStart<'_> {
         }
         let mut index = IndexReader::new(Reader::new(source, options));
         let started = self.store.start(self.nonce, StartFrom::Index(&mut index));
-        started.map_err(|error| index.failure().map_or(error.0, str::to_owned))
+        started.map_err(|error| index.failure().map_or(error.0, str::to_owned))?;
+        self.hash_seed = index.seed();
+        Ok(())
     }
 }
 
@@ -70,7 +74,7 @@ fn no_checkpoints(config: &Config) -> String {
 
 impl PersistenceState {
     /// Starts the store for cold values: from the checkpoint of the AOF, or from the resume file, or else empty. `executable` is the
-    /// path of this program.
+    /// path of this program. Returns the hash seed of that checkpoint or file.
     ///
     /// # Errors
     /// When the store cannot start, or the stored files need values that it lacks.
@@ -80,7 +84,7 @@ impl PersistenceState {
         (config, limits): (&Config, &Limits),
         executable: &Path,
         nonce: u64,
-    ) -> ColdResult<()> {
+    ) -> ColdResult<Option<u64>> {
         self.check_store(config, store).map_err(ColdError)?;
         self.resuming = resume::Resuming::new(&self.disk, executable, &limits.modules);
         let stored = self.stored_at_start(config);
@@ -93,19 +97,21 @@ impl PersistenceState {
             nonce,
             limits,
             config,
+            hash_seed: None,
         };
         if let Some(base) = &base
             && self.start_from_base(&mut start, base).map_err(ColdError)?
         {
-            return Ok(());
+            return Ok(start.hash_seed);
         }
         if self.resume_cold_store(&mut start) {
-            return Ok(());
+            return Ok(start.hash_seed);
         }
         let from = base.map_or(StartFrom::Empty, |_| StartFrom::Replaced);
         let started = start.store.start(nonce, from);
         // The store may refuse only because the checkpoint was not found.
-        started.map_err(|error| problem.map_or(error, ColdError))
+        started.map_err(|error| problem.map_or(error, ColdError))?;
+        Ok(None)
     }
 
     /// Starts the store if `base` is a checkpoint. Returns whether it is one.
@@ -172,6 +178,14 @@ impl PersistenceState {
             purpose: SaveKind::Base,
             why: Some(why),
         })
+    }
+
+    /// Whether dirty values are written back before `due` begins: if it is a checkpoint that nobody waits for, and the store is in
+    /// use. A dataset that fits into memory stays in the checkpoint, and so is hot after a start.
+    pub(super) fn writes_back_before(&self, due: &DueSave, keyspace: &Keyspace) -> bool {
+        let is_automatic = due.purpose == SaveKind::Base && due.why.is_some();
+        let is_in_use = keyspace.tier().is_some_and(|it| it.sizes().values > 0);
+        is_automatic && is_in_use && self.store.writes_checkpoints()
     }
 
     /// Lets the store release its checkpoint if newer files have the whole dataset.

@@ -24,7 +24,7 @@ pub(crate) use aof::{
 };
 pub(crate) use bgsave::{
     begin_due_save, cancel_running_save, check_save, report_fork, save_context,
-    save_empty_snapshot, start_save, write_snapshot_slice,
+    save_empty_snapshot, start_save, write_back_slice, write_snapshot_slice,
 };
 pub(crate) use exit::{keep_cold_values, prepare_shutdown};
 pub(crate) use load::end::record_expired;

@@ -18,6 +18,7 @@ use dovetail_base::{Micros, Now};
 use dovetail_config::{AppendFsync, Config, ShutdownOptions};
 use dovetail_dataset::keyspace::LoadCounts;
 use dovetail_dataset::keyspace::cold::ColdSnapshot;
+use dovetail_dataset::keyspace::cold::WriteBack;
 use dovetail_dataset::rdb::{self, VerifyChecksum};
 use dovetail_seam::disk::DiskError;
 use dovetail_seam::host::ChildProgress;
@@ -196,6 +197,8 @@ pub(crate) struct PersistenceState {
     pub(super) owed_snapshot: Option<u64>,
     /// A rewrite of the append-only file starts as soon as no other save is running.
     pub(super) rewrite_scheduled: bool,
+    /// The write-back before the checkpoint that is due.
+    pub(super) write_back: Option<WriteBack>,
     /// The backend is switched at the end of this iteration.
     pub(super) switch_scheduled: bool,
     /// Results of snapshots.
@@ -268,6 +271,7 @@ impl PersistenceState {
             snapshot_scheduled: false,
             owed_snapshot: None,
             rewrite_scheduled: false,
+            write_back: None,
             switch_scheduled: false,
             snapshots: SaveHistory::default(),
             rewrites: SaveHistory::default(),

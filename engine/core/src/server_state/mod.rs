@@ -377,9 +377,13 @@ fn attach_cold_store(
     (program, nonce): (&Path, u64),
 ) -> Result<(), StartError> {
     let limits = keyspace.limits(&config.encodings);
-    persistence
+    let hash_seed = persistence
         .start_cold_store(&mut *store, (config, &limits), program, nonce)
         .map_err(|why| StartError::ColdStore(why.to_string()))?;
+    if let Some(seed) = hash_seed.filter(|_| config.memory.hash_seed.is_empty()) {
+        keyspace.set_hash_seed(seed);
+    }
+    let limits = keyspace.limits(&config.encodings);
     let min_bytes = config.tiered.min_value_size as usize;
     Tier::attach(keyspace, store, min_bytes, limits);
     Ok(())

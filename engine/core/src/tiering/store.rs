@@ -1,6 +1,7 @@
 //! The hook of the cold store: starts its reads and writes, and logs its failures.
 
 use crate::ctx::ServerCtx;
+use crate::persistence::write_back_slice;
 use crate::server_state::ServerState;
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::{DbIndex, Micros};
@@ -83,6 +84,10 @@ impl StoreDriver {
                     .log(log_event::TIERED_NOTE, "Cold values can be written again");
             }
             _ => {}
+        }
+        // It comes before the writers that wait for the store, or they could postpone a checkpoint for ever.
+        if server.scripts.busy.is_none() && write_back_slice(server) {
+            self.due = Some(AT_ONCE);
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! An asynchronous load fills a second set of databases while the old ones are served, and then replaces them.
 
-use super::{Db, Key, Keyspace};
+use super::{Db, Key, KeyHasher, Keyspace};
 use crate::rdb::{Batch, ModuleBlock};
 use crate::value::expiring::{is_expiring_tag, note_stored};
 use crate::value::module::{ModuleTypes, StoredType};
@@ -83,6 +83,16 @@ impl Keyspace {
             db.store_mut().set_context(types.as_context());
         }
         self.common.modules.borrow_mut().types = types;
+    }
+
+    /// Hashes keys with `seed` from now on. Call it before the keyspace is configured or used.
+    pub fn set_hash_seed(&mut self, seed: u64) {
+        self.hasher = KeyHasher::new(seed, self.hasher.knows_slots());
+        for (index, db) in (0..).map(DbIndex).zip(&mut self.dbs) {
+            debug_assert!(db.is_empty(), "the keys would be lost");
+            let (pages, common) = (Rc::clone(&self.pages), Rc::clone(&self.common));
+            *db = Db::new(index, pages, self.hasher.clone(), common);
+        }
     }
 
     /// The module types of the values that were stored since the last [`Self::flush_all`], even if their keys have

@@ -356,6 +356,19 @@ impl<S: Sink> Writer<S> {
         self.write(|out| out.aux(name, value))
     }
 
+    /// Like [`Self::aux`], and never compresses `value`.
+    ///
+    /// # Errors
+    /// See [`Self::begin`].
+    pub(crate) fn plain_aux(&mut self, name: &[u8], value: &[u8]) -> WriteResult<S> {
+        self.0.buffer.push(opcodes::AUX);
+        self.write(|out| {
+            out.text(name);
+            out.length(value.len() as u64);
+            out.raw(value);
+        })
+    }
+
     /// Writes the source of a function library.
     ///
     /// # Errors

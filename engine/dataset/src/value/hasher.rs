@@ -22,6 +22,10 @@ impl ElementHasher {
         }
     }
 
+    pub(crate) const fn seed(&self) -> u64 {
+        self.seed
+    }
+
     /// The hash of `item`.
     #[inline]
     pub fn hash_one(&self, item: impl Hash) -> u64 {

@@ -187,6 +187,15 @@ impl<'a, T> EntryMut<'a, T> {
         object
     }
 
+    /// Adds the handle of a copy to the record.
+    pub(super) fn add_copy(&mut self, handle: u32) {
+        let old = self.record().plan();
+        assert!(!old.has_copy(), "the handle of the copy would be lost");
+        let new = old.with_copy(true);
+        self.reshape(&old, &new, self.record().expire_time_word(), Room::Exact);
+        self.record_mut().write_copy(&new, handle);
+    }
+
     /// Removes the handle of the copy from the record.
     #[cold]
     fn drop_copy(&mut self) {

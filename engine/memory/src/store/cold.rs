@@ -62,6 +62,20 @@ impl<T> Store<T> {
         entry.rewrite(&old, &new, tag, |record| record.write_stub(&new, stub))
     }
 
+    /// Notes that `handle` names a copy of the body of the record that [`Self::make_cold`] would find.
+    ///
+    /// # Panics
+    /// If there is no such record, or it has a copy.
+    pub fn set_copy(&mut self, locator: Locator, handle: u32) {
+        let found = self.table.find_pos(locator, Among::Movable);
+        let (segment, pos) = found.expect("the caller has just read the record");
+        self.captures.before_spill(&self.table, locator);
+        let segment = NonNull::from(segment);
+        // SAFETY: the search just found the item there; a capture only reads records.
+        let mut entry = unsafe { EntryMut::with_copy(self, segment, pos) };
+        entry.add_copy(handle);
+    }
+
     /// The object of the record with this hash and key, or else of the movable one at `locator`, so that parts of it can leave memory
     /// or come back. That is no change: the record keeps its copy, and a capture gets it in either state.
     pub fn object_to_page(

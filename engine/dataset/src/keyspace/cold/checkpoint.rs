@@ -27,6 +27,8 @@ pub enum CheckpointField {
     Index,
     /// The names of the module types, in the order of their numbers.
     Types,
+    /// The seed of the hashes of the keys. With the same seed, loading fills the table in order.
+    Seed,
     /// The handles of values that `dovetail-check` has found damaged. Their keys or pages are not loaded.
     Lost,
     /// The number of a database, and keys with their handles.
@@ -36,11 +38,12 @@ pub enum CheckpointField {
 }
 
 impl CheckpointField {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 6] = [
         Self::Keys,
         Self::PagedKey,
         Self::Index,
         Self::Types,
+        Self::Seed,
         Self::Lost,
     ];
 
@@ -50,6 +53,7 @@ impl CheckpointField {
         match self {
             Self::Index => b"cold-index",
             Self::Types => b"cold-types",
+            Self::Seed => b"cold-seed",
             Self::Lost => b"cold-lost",
             Self::Keys => b"cold-keys",
             Self::PagedKey => b"cold-paged-key",
@@ -104,7 +108,7 @@ impl CheckpointWriter {
         self.keys.capacity()
     }
 
-    /// Writes what loading must know before the first key: the module types, and the sizes of the databases.
+    /// Writes what loading must know before the first key: the hash seed, the module types, and the sizes of the databases.
     ///
     /// # Errors
     /// Those of the sink. The same holds for the other methods that write.
@@ -112,6 +116,8 @@ impl CheckpointWriter {
         writer: &mut Writer<S>,
         keyspace: &Keyspace,
     ) -> Result<(), S::Error> {
+        let seed = keyspace.hasher.for_elements().seed();
+        writer.aux(CheckpointField::Seed.name(), &seed.to_le_bytes())?;
         writer.aux(
             CheckpointField::Types.name(),
             type_names(keyspace).join(" ").as_bytes(),
@@ -137,7 +143,7 @@ impl CheckpointWriter {
         {
             self.retention = None;
         }
-        writer.aux(CheckpointField::Index.name(), &part)?;
+        writer.plain_aux(CheckpointField::Index.name(), &part)?;
         Ok(true)
     }
 
@@ -179,7 +185,8 @@ impl CheckpointWriter {
     /// See [`Self::write_head`].
     pub fn flush<S: Sink>(&mut self, writer: &mut Writer<S>) -> Result<(), S::Error> {
         if !self.keys.is_empty() {
-            writer.aux(CheckpointField::Keys.name(), &self.keys)?;
+            // LZF would save a third, and make both a checkpoint and a start slower by as much.
+            writer.plain_aux(CheckpointField::Keys.name(), &self.keys)?;
             self.keys.clear();
         }
         Ok(())
@@ -245,6 +252,7 @@ pub struct IndexReader<S: Source> {
     /// `None` after the end of the file, or an error.
     reader: Option<Reader<S>>,
     part: io::Cursor<Vec<u8>>,
+    seed: Option<u64>,
     failure: Option<String>,
 }
 
@@ -254,8 +262,14 @@ impl<S: Source> IndexReader<S> {
         Self {
             reader: Some(reader.accepting_checkpoint()),
             part: io::Cursor::default(),
+            seed: None,
             failure: None,
         }
+    }
+
+    /// The value of [`CheckpointField::Seed`], once the index has been read.
+    pub const fn seed(&self) -> Option<u64> {
+        self.seed
     }
 
     /// Why the file could not be read, if the index has ended for that reason.
@@ -278,6 +292,9 @@ impl<S: Source<Error: fmt::Display>> io::Read for IndexReader<S> {
             match reader.next() {
                 Ok(Event::Aux { name, value }) if name == CheckpointField::Index.name() => {
                     self.part = io::Cursor::new(value.to_vec());
+                }
+                Ok(Event::Aux { name, value }) if name == CheckpointField::Seed.name() => {
+                    self.seed = value.try_into().ok().map(u64::from_le_bytes);
                 }
                 Ok(Event::End(_)) => self.reader = None,
                 Ok(_) => {}
@@ -324,7 +341,7 @@ impl CheckpointLoad {
         expired: Expired,
     ) -> Result<(DbIndex, LoadCounts), ColdKeyError> {
         match field {
-            CheckpointField::Index => {}
+            CheckpointField::Index | CheckpointField::Seed => {}
             CheckpointField::Lost => self.claims.declare_lost(value)?,
             CheckpointField::Types => {
                 let ours = type_names(keyspace);

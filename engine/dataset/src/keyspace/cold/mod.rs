@@ -5,8 +5,8 @@
 //! Shape: [`Tier`] owns the store. `spill` and `fetch` change the records, `snapshot` shows the cold values to a
 //! snapshot, `retained` counts those that only a snapshot needs, and `bytes` is the form of a value in the store. A large collection moves in
 //! `pages` instead, and a snapshot writes a `frozen` copy of it. A `checkpoint` saves handles instead of values, and the
-//! `directory` of a paged one. `claims` gives the handles back to their keys. Commands go through many pages in `slices`,
-//! and a `batch` reads values ahead.
+//! `directory` of a paged one. `write_back` precedes it, and `claims` gives the handles back to their keys. Commands go through many
+//! pages in `slices`, and a `batch` reads values ahead.
 //! Invariants: 1. spilling and fetching are not changes: no client, AOF or replica learns of them. 2. a value stays
 //! in the store while a record has its handle, while it is being read, and while a snapshot runs. 3. nothing reads
 //! the body of a cold record: callers fetch it first, or use [`Tier::with_value`].
@@ -26,6 +26,7 @@ mod retained;
 mod slices;
 mod snapshot;
 mod spill;
+mod write_back;
 
 pub use batch::ReadBatch;
 pub use checkpoint::{CheckpointField, CheckpointLoad, CheckpointWriter, IndexReader};
@@ -41,6 +42,7 @@ pub use slices::{FrozenElements, Pause, Slices};
 pub use snapshot::ColdSnapshot;
 pub use spill::Spilled;
 pub(super) use spill::may_spill;
+pub use write_back::WriteBack;
 
 use self::bytes::Decoded;
 use super::{Entry, Keyspace};
@@ -69,7 +71,7 @@ const NO_READS_IN_CHILD: &str = "a forked debugging session has only the values 
 /// The counters of tiering.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TierStats {
-    /// Values that were spilled by writing them to the store.
+    /// Values and pages that were written to the store.
     pub written: u64,
     /// The bytes of these values.
     pub written_bytes: u64,

@@ -307,7 +307,7 @@ fn spill_pages_at(
 }
 
 /// Puts the value of `entry` into the store, and returns its handle.
-fn write(tier: &Tier, entry: Entry<'_>) -> Result<u32, Spilled> {
+pub(super) fn write(tier: &Tier, entry: Entry<'_>) -> Result<u32, Spilled> {
     // Ask first: encoding a large collection takes long.
     tier.make_room().map_err(Spilled::Refused)?;
     let put = bytes::encode(entry, |parts, len| tier.put(parts, len));
