@@ -34,6 +34,10 @@ impl Shards {
         let id = ask(cluster, self.target[0], "MYID");
         let request = format!("CLUSTER MIGRATESLOTS SLOTSRANGE {SLOT} {SLOT} NODE {id}");
         await_reply(cluster, &self.source[..1], &request, "OK")?;
+        self.await_state(cluster, state)
+    }
+
+    fn await_state(&self, cluster: &mut Cluster, state: &str) -> Result<(), String> {
         let has_state = &mut |cluster: &mut Cluster| states(cluster, self.source[0]) == [state];
         let is_reached = cluster.run_until(Micros::from_secs(5), Micros::from_millis(5), has_state);
         ensure(is_reached, "the job does not reach its state")
@@ -41,10 +45,14 @@ impl Shards {
 
     /// Stops when the source has recorded its offer, and its replicas do not have it yet.
     fn move_until_offer(&self, cluster: &mut Cluster) -> Result<(), String> {
+        self.delay_offer(cluster);
+        self.move_until(cluster, "failover-granted")
+    }
+
+    fn delay_offer(&self, cluster: &mut Cluster) {
         for replica in &self.source[1..] {
             cluster.set_delay(self.source[0], *replica, 100_000..=100_000);
         }
-        self.move_until(cluster, "failover-granted")
     }
 }
 
@@ -209,5 +217,37 @@ fn a_primary_that_only_its_replicas_cannot_reach_is_replaced() {
         cluster.run_for(SECOND);
         let line = own_line(cluster, primary);
         ensure(line.contains("myself,slave"), &line)
+    });
+}
+
+#[test]
+fn setslot_importing_succeeds_only_when_a_majority_has_the_receipt() {
+    run(1, &|cluster| {
+        let shards = Shards::new(cluster)?;
+        shards.delay_offer(cluster);
+        let id = ask(cluster, shards.source[0], "MYID");
+        let request = ["CLUSTER", "SETSLOT", SLOT, "IMPORTING", &id];
+        let mut client = cluster.post(shards.target[0], &request).ok_or("refused")?;
+        shards.await_state(cluster, "failover-granted")?;
+        cluster.partition(&shards.target[..1], &shards.target[1..], Traffic::Held);
+        let mut received = Vec::new();
+        let has_reply = &mut |_: &mut Cluster| client.read(&mut received) != Some(0);
+        cluster.run_until(Micros::from_secs(30), Micros::from_millis(100), has_reply);
+        let found = String::from_utf8_lossy(&received);
+        ensure(found.starts_with("-UNCERTAIN"), &found)
+    });
+}
+
+#[test]
+fn a_nominee_refuses_flushslot() {
+    run(1, &|cluster| {
+        let nominee = Shards::new(cluster)?.source[2];
+        await_reply(cluster, &[nominee], "INFO keyspace", "keys=1")?;
+        isolate(cluster, &[nominee]);
+        await_reply(cluster, &[nominee], "CLUSTER FAILOVER TAKEOVER", "OK")?;
+        await_reply(cluster, &[nominee], "INFO", "quorum_state:nominee")?;
+        let found = reply(cluster, nominee, &format!("CLUSTER FLUSHSLOT {SLOT}"));
+        ensure(found.starts_with("READONLY"), &found)?;
+        await_reply(cluster, &[nominee], "INFO keyspace", "keys=1")
     });
 }

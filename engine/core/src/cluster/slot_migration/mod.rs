@@ -258,8 +258,12 @@ fn answer_importing_clients(server: &mut ServerState) {
             continue;
         };
         let import = BlockedOn::SlotImport { slot };
+        // The receipt is a write: the source takes the slot back unless a majority has it.
+        let written_to = outcome
+            .is_ok()
+            .then(|| server.propagation.last_record_end());
         for conn in server.blocked.waiting_for(&|on| *on == import) {
-            finish_blocked_command(server, conn, outcome.clone(), None);
+            finish_blocked_command(server, conn, outcome.clone(), written_to);
         }
     }
 }
