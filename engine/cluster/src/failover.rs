@@ -359,16 +359,17 @@ pub(crate) fn on_sibling_report(
     }
 }
 
-/// Whether most nodes of this linearizable shard cannot reach its primary. It cannot serve then, although the other
+/// Whether most members of this linearizable shard cannot reach its primary. It cannot serve then, although the other
 /// primaries may see nothing wrong with it.
 fn has_lost_shard(state: &NodeState) -> bool {
     if !state.replication.is_linearizable || !state.table.my_primary().is_some_and(Node::is_down) {
         return false;
     }
     let is_recent = |at: &&Micros| state.time().minus(**at) <= state.settings.report_lifetime();
-    let cut_off = 1 + state.failover.cut_off.values().filter(is_recent).count();
-    let nodes = 2 + siblings(state).count();
-    cut_off > nodes / 2
+    // Spare replicas send no reports.
+    let reports = state.failover.cut_off.values().filter(is_recent).count();
+    let members = state.replication.copies.min(2 + siblings(state).count());
+    reports + usize::from(!state.replication.is_spare) > members / 2
 }
 
 /// The other replicas of the same primary.

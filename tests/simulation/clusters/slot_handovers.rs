@@ -221,6 +221,21 @@ fn a_primary_that_only_its_replicas_cannot_reach_is_replaced() {
 }
 
 #[test]
+fn a_spare_replica_does_not_keep_a_primary_that_the_members_cannot_reach() {
+    run(1, &|cluster| {
+        let nodes = SlotServers::new(cluster, 3, 7, &[SAFE, QUORUM].concat()).nodes;
+        cluster.check_data_after(1_000);
+        let (primary, replicas) = (nodes[0], [nodes[3], nodes[6], nodes[9]]);
+        await_reply(cluster, &[primary], "SET b old", "OK")?;
+        let has_vote = |node: &NodeId| reply(cluster, *node, "INFO").contains("has_vote:1");
+        let members: Vec<NodeId> = replicas.into_iter().filter(has_vote).collect();
+        ensure(members.len() == 2, "one replica is spare")?;
+        cluster.partition(&[primary], &members, Traffic::Held);
+        await_reply(cluster, &replicas, "GET b", "old")
+    });
+}
+
+#[test]
 fn setslot_importing_succeeds_only_when_a_majority_has_the_receipt() {
     run(1, &|cluster| {
         let shards = Shards::new(cluster)?;

@@ -148,7 +148,17 @@ impl NodeState {
         for (_, node) in part.filter(is_wanted).take(wanted) {
             self.write_entry(node, out);
         }
-        for node in self.table.suspected() {
+        // The other replicas count the reports about their primary as those of members.
+        let unreported = self
+            .table
+            .me()
+            .primary
+            .filter(|_| self.replication.is_spare);
+        for node in self
+            .table
+            .suspected()
+            .filter(|node| Some(node.id) != unreported)
+        {
             self.write_entry(node, out);
         }
     }

@@ -285,6 +285,8 @@ fn replication_status(server: &mut ServerState) -> ReplicationStatus {
         has_keys: !is_loading && server.keyspace.iter().any(|db| !db.is_empty()),
         may_lack_data: replication.may_lack_data(),
         is_linearizable: replication.is_linearizable(),
+        copies: server.config.replication.replication_copies as usize,
+        is_spare: replication.is_linearizable() && replication.is_spare(),
         has_paused_writes: server.clients.has_write_pause(WritePause::Takeover)
             && replication.sealed_offset().is_some(),
     }

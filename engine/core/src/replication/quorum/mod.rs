@@ -146,6 +146,14 @@ impl Replication {
         })
     }
 
+    /// Whether this server is none of the members of its linearizable shard, as far as it knows.
+    pub(crate) fn is_spare(&self) -> bool {
+        self.quorum.as_deref().is_some_and(|quorum| {
+            let members = quorum.file.members();
+            members.is_none_or(|members| !members.contains(quorum.voter.id()))
+        })
+    }
+
     /// Whether this server is a replica only until it has copied the data that it needs as a primary.
     pub(crate) fn is_copying_as_nominee(&self) -> bool {
         let quorum = self.quorum.as_deref();
