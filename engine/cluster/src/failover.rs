@@ -287,7 +287,7 @@ pub(crate) fn on_manual_failover_request(state: &mut NodeState, sender: NodeKey)
         let line = "asks this replica to take over";
         state.log_node(log_event::CLUSTER_FAILOVER, sender, line);
         begin_manual_failover(state, true);
-    } else if state.table.primary_of(sender) == Some(ME) {
+    } else if state.table.primary_of(sender) == Some(ME) && state.table.me().is_primary() {
         state.failover.offered_until = None;
         enter_manual(state, ManualFailover::Serving(sender));
         let line = "takes over: this primary holds back writes until then";
@@ -316,12 +316,19 @@ pub(crate) fn on_paused_primary(state: &mut NodeState, sender: NodeKey, header: 
     }
 }
 
+/// Whether this node is known to have the shard ID of its primary, if its shard is linearizable. A replica that was promoted with
+/// another ID would split its shard, or serve the slots of another one.
+pub(crate) fn shares_shard_id(state: &NodeState) -> bool {
+    let is_in_doubt = |primary: &Node| primary.moved_to.is_some() || primary.owes_shard_id();
+    !state.replication.is_linearizable || !state.table.my_primary().is_some_and(is_in_doubt)
+}
+
 fn may_stand(state: &NodeState, is_manual: bool) -> bool {
     let primary = state.table.my_primary();
     // A linearizable shard may have taken slots that its primary has not claimed yet.
     let is_linearizable = state.replication.is_linearizable;
     let is_needed = |node: &&Node| node.has_slots() || is_linearizable && node.is_primary();
-    let Some(primary) = primary.filter(is_needed) else {
+    let Some(primary) = primary.filter(is_needed).filter(|_| shares_shard_id(state)) else {
         return false;
     };
     if is_manual {
@@ -448,10 +455,16 @@ fn why_no_vote(state: &NodeState, sender: NodeKey, header: &Header<'_>) -> Optio
             .filter(counts)
             .is_some_and(|owner| owner.config_epoch > header.config_epoch)
     };
+    let shard = state.table.get(sender).and_then(|node| node.shard);
+    let has_left = |primary: &Node| {
+        let shards = primary.shard.zip(shard);
+        state.replication.is_linearizable && shards.is_some_and(|(one, other)| one != other)
+    };
     Some(match primary {
         _ if header.current_epoch < state.current_epoch => "this node knows a newer epoch",
         _ if header.current_epoch <= state.last_vote_epoch => "this node has voted in it",
         None => "it is no replica of a known primary",
+        Some(primary) if has_left(primary) => "its primary is in another shard",
         Some(primary) if !primary.has_failed() && !is_forced => "its primary works",
         Some(_) if slots_in(header.slots).any(is_outdated) => {
             "some of its slots have a newer owner"

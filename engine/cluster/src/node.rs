@@ -53,6 +53,9 @@ pub(crate) struct Node {
     pub(crate) shard: Option<NodeId>,
     /// The last config epoch in which the node has named its shard itself, or has taken slots from this node's shard.
     pub(crate) shard_confirmed_in: u64,
+    /// The other shard that the node names now, if it is the primary of this replica in a linearizable shard. `shard` stays
+    /// the former one, which is that of this replica.
+    pub(crate) moved_to: Option<NodeId>,
     pub(crate) announced: Announced,
     pub(crate) known_since: Micros,
     /// When the PING that is still unanswered was sent.
@@ -91,6 +94,7 @@ impl Node {
             offset: 0,
             shard: None,
             shard_confirmed_in: 0,
+            moved_to: None,
             announced: Announced::default(),
             known_since: now,
             ping_sent_at: None,
@@ -139,6 +143,11 @@ impl Node {
     /// Whether the node is a primary with slots. Only such nodes vote.
     pub(crate) fn has_slots(&self) -> bool {
         !self.slots.is_empty()
+    }
+
+    /// Whether the node has a shard ID, and has not told it yet. Redis 7.0 has none.
+    pub(crate) fn owes_shard_id(&self) -> bool {
+        self.shard.is_none() && self.has(NodeFlags::LIGHT_PUBLISH)
     }
 
     /// The connection that this process has opened to the node, and the one that the node has opened.

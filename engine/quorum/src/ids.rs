@@ -37,6 +37,9 @@ impl ServerId {
 }
 
 impl ShardId {
+    /// Stands for the shard that an operator has moved a server to, until the server has heard from it.
+    pub const UNKNOWN: Self = Self(0);
+
     /// Parses the hexadecimal digits that [`fmt::Display`] writes.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {

@@ -189,6 +189,12 @@ impl Voter {
         self.forget();
     }
 
+    /// Leaves the shard for another one. Unlike the data of a server in no shard, those here may then be replaced.
+    pub fn change_shard(&mut self) {
+        self.leave_shard();
+        self.shard = Some(ShardId::UNKNOWN);
+    }
+
     fn forget(&mut self) {
         // Without a promise, the server has never acknowledged anything.
         self.is_complete = self.promise == Epoch::default();

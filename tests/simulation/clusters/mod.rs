@@ -19,7 +19,7 @@ mod slot_group;
 mod slot_handovers;
 pub(crate) mod slot_moves;
 pub(crate) mod slot_servers;
-mod slot_takeovers;
+pub(crate) mod slot_takeovers;
 mod writer;
 
 use crate::seeds;

@@ -235,6 +235,54 @@ fn a_spare_replica_does_not_keep_a_primary_that_the_members_cannot_reach() {
     });
 }
 
+/// Moves a replica of the source to the target, and promotes it before it reaches a node there.
+fn promote_in_other_shard(cluster: &mut Cluster, shards: &Shards) -> Result<NodeId, String> {
+    let moved = &shards.source[2..];
+    await_reply(cluster, moved, "INFO keyspace", "keys=1")?;
+    cluster.partition(moved, &shards.target, Traffic::Held);
+    let request = format!(
+        "CLUSTER REPLICATE {}",
+        ask(cluster, shards.target[0], "MYID")
+    );
+    await_reply(cluster, moved, &request, "OK")?;
+    await_reply(cluster, moved, "CLUSTER FAILOVER TAKEOVER", "OK")?;
+    Ok(moved[0])
+}
+
+#[test]
+fn a_replica_that_is_promoted_before_it_has_the_keys_of_its_new_shard_copies_them() {
+    run(1, &|cluster| {
+        let shards = Shards::new(cluster)?;
+        let moved = promote_in_other_shard(cluster, &shards)?;
+        cluster.repair_all();
+        await_reply(cluster, &[moved], "GET c", "other")
+    });
+}
+
+#[test]
+fn a_nominee_does_not_copy_from_a_replica_of_its_former_shard() {
+    run(1, &|cluster| {
+        let shards = Shards::new(cluster)?;
+        let moved = promote_in_other_shard(cluster, &shards)?;
+        await_reply(cluster, &[moved], "INFO", "quorum_state:nominee")?;
+        // A real replica sends this report only if that connection is faster than the bus.
+        let behind = shards.source[1];
+        let info = reply(cluster, behind, "INFO");
+        let [id, shard, position] =
+            ["quorum_id:", "quorum_shard:", "quorum_position:"].map(|name| {
+                let value = info.lines().find_map(|line| line.strip_prefix(name));
+                value.expect("a field of INFO")
+            });
+        let (promise, _) = position.split_once('+').ok_or(position)?;
+        let report = format!("{id}:replica:{promise}:true:false:0:{shard}:{position}");
+        let node = ask(cluster, behind, "MYID");
+        let _open = cluster.post(moved, &["REPLCONF", "quorum", &report, "node", &node]);
+        cluster.run_for(SECOND);
+        let info = reply(cluster, moved, "INFO");
+        ensure(!info.contains("quorum_shard"), &info)
+    });
+}
+
 #[test]
 fn setslot_importing_succeeds_only_when_a_majority_has_the_receipt() {
     run(1, &|cluster| {

@@ -19,7 +19,7 @@ pub(super) const QUORUM: [&str; 2] = ["replication-mode quorum", "replication-co
 const CLEANING: Micros = Micros::from_secs(90);
 
 /// What a node says about itself in CLUSTER NODES; empty if it does not answer.
-pub(super) fn own_line(cluster: &mut Cluster, node: NodeId) -> String {
+pub(crate) fn own_line(cluster: &mut Cluster, node: NodeId) -> String {
     let nodes = ask(cluster, node, "NODES");
     let own = nodes.lines().find(|line| line.contains("myself"));
     own.unwrap_or_default().to_owned()

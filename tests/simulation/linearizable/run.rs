@@ -5,6 +5,7 @@ use super::options::Options;
 use super::random::{any, one_in, span};
 use super::recorder::Recorder;
 use super::shard::Shard;
+use crate::clusters::slot_takeovers::own_line;
 use dovetail_base::Micros;
 use dovetail_history::{Verdict, Workload};
 use dovetail_tests::sim::cluster::{Cluster, NodeId};
@@ -205,7 +206,10 @@ impl<'a> Run<'a> {
             return Ok(());
         }
         let infos = self.shards.iter().flat_map(|it| it.infos(self.cluster));
-        let infos: Vec<String> = infos.map(|info| info.replace("\r\n", " ")).collect();
+        let mut infos: Vec<String> = infos.map(|info| info.replace("\r\n", " ")).collect();
+        // In a cluster, a whole shard does not serve if slots have no owner.
+        let servers = self.servers().into_iter();
+        infos.extend(servers.map(|node| own_line(self.cluster, node)));
         let (infos, options) = (infos.join("\n"), &self.options);
         Err(format!("{infos}\n{options:?}\n{otherwise}"))
     }

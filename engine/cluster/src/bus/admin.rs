@@ -137,7 +137,15 @@ impl ClusterBus {
         if me.is_primary() && (me.has_slots() || has_keys) {
             return refuse("To set a master the node must be empty and without assigned slots.");
         }
-        if me.primary != Some(id) {
+        let is_new = me.primary != Some(id);
+        let node = self.state.table.get_mut(key);
+        let moved = node.filter(|node| node.moved_to.is_some());
+        let has_moved = moved.is_some();
+        if let Some(node) = moved {
+            // The operator wants this node in the new shard of its primary.
+            node.shard = node.moved_to.take();
+        }
+        if is_new || has_moved {
             self.ownership.follow(&mut self.state, id);
         }
         Ok(())
@@ -174,6 +182,11 @@ impl ClusterBus {
         };
         let is_lost = primary.has_failed() || primary.link.is_none();
         match mode {
+            FailoverMode::Takeover if !self.shares_shard_id() => {
+                return refuse(
+                    "This replica does not know that its master is in the same shard. Try again later, or use another replica",
+                );
+            }
             FailoverMode::Complete if is_lost => {
                 return refuse("Master is down or failed, please use CLUSTER FAILOVER FORCE");
             }

@@ -230,6 +230,20 @@ impl ClusterBus {
         me.has_slots() && self.state.table.replicas_of(me.id).next().is_some()
     }
 
+    /// Whether this node is known to have the shard ID of its primary. Until then, a replica of a linearizable shard
+    /// cannot be promoted.
+    #[must_use]
+    pub fn shares_shard_id(&self) -> bool {
+        failover::shares_shard_id(&self.state)
+    }
+
+    /// Whether the node `id` has last named another shard than that of this node.
+    #[must_use]
+    pub fn is_in_other_shard(&self, id: NodeId) -> bool {
+        let shard = self.state.table.member(id).and_then(|node| node.shard);
+        shard.is_some_and(|shard| shard != self.my_shard())
+    }
+
     /// Asks the replica with the most data to take over, because this primary is shutting down or has lost data.
     /// Returns whether a replica can do so.
     pub fn offer_takeover(&mut self) -> bool {

@@ -11,6 +11,7 @@ use crate::message::{
 };
 use crate::node::{Announced, ME, Node, NodeKey};
 use dovetail_base::Micros;
+use dovetail_base::node_id::NodeId;
 use dovetail_seam::log_event;
 
 /// The size limit for a message from a known node. It fits the largest payload of PUBLISH, with its channel.
@@ -223,11 +224,8 @@ impl ClusterBus {
             let is_usable = text.len() <= NAME_BYTES_MAX && !text.contains([' ', ',', '\n', '\r']);
             String::from(if is_usable { text } else { "" })
         };
-        let Some(node) = self.state.table.get(sender) else {
-            return;
-        };
         let mut announced = Announced::default();
-        let mut shard = node.shard;
+        let mut shard = None;
         let mut removed = None;
         for extension in extensions.known() {
             match extension {
@@ -244,19 +242,42 @@ impl ClusterBus {
                 Extension::Zone(zone) => announced.zone = text(zone),
             }
         }
-        if let Some(node) = self.state.table.get_mut(sender) {
-            node.shard_confirmed_in = header.config_epoch;
-        }
         if let Some(node) = self.state.table.get_mut(sender)
-            && (node.announced != announced || node.shard != shard)
+            && node.announced != announced
         {
-            self.state.is_changed |= node.announced != announced;
+            self.state.is_changed = true;
             node.announced = announced;
-            node.shard = shard;
             self.saves.save_soon(&self.state);
+        }
+        if let Some(shard) = shard {
+            self.on_shard_id(sender, header, shard);
         }
         if let Some((id, secs)) = removed {
             self.members.on_removal(&mut self.state, id, secs);
+        }
+    }
+
+    /// Notes the shard that `sender` names in a heartbeat.
+    fn on_shard_id(&mut self, sender: NodeKey, header: &Header<'_>, shard: NodeId) {
+        let state = &mut self.state;
+        let decides_my_shard =
+            state.replication.is_linearizable && state.table.primary_of(ME) == Some(sender);
+        let node = state.table.get_mut(sender);
+        let Some(node) = node.filter(|node| header.current_epoch >= node.current_epoch) else {
+            return;
+        };
+        node.shard_confirmed_in = header.config_epoch;
+        let has_left = decides_my_shard && node.shard.is_some_and(|known| known != shard);
+        node.moved_to = has_left.then_some(shard);
+        if !has_left && node.shard.replace(shard) != Some(shard) {
+            self.saves.save_soon(state);
+            if decides_my_shard {
+                state.note_change();
+                state.announce();
+            }
+        }
+        if state.table.me().shard == Some(shard) {
+            self.ownership.on_shard_mate(state, sender, header);
         }
     }
 

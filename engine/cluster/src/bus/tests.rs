@@ -1,5 +1,7 @@
 //! Whatever other nodes send, this one keeps its invariants, and answers the next PING.
 
+mod shards;
+
 use super::*;
 use crate::failover;
 use crate::flags::MessageFlags;

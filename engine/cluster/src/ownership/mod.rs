@@ -1,8 +1,9 @@
 //! Decides which primary owns a slot: the one that claims it with the highest config epoch.
 //!
 //! This module also changes the role of a node that loses its last slot or wins an election. `setslot` handles the
-//! slots that operators move.
+//! slots that operators move, and `linearizable` keeps a linearizable shard together.
 
+mod linearizable;
 mod setslot;
 
 pub use setslot::SlotChange;
@@ -93,7 +94,11 @@ impl Ownership {
                 });
             }
         }
-        yield_epoch(state, sender, header);
+        // In a linearizable shard it does not matter which of two primaries wins. If the message is a delayed one, each
+        // would become the replica of the other.
+        if !state.replication.is_linearizable {
+            yield_epoch(state, sender, header);
+        }
         if let Some(node) = state.table.get_mut(sender) {
             node.set_role(header.primary);
             state.note_change();
@@ -301,38 +306,16 @@ impl Ownership {
 
     /// If this node's primary has become a replica itself, follows the primary of that node.
     pub(crate) fn follow_chain(&mut self, state: &mut NodeState) {
-        let next = state.table.my_primary().and_then(|node| node.primary);
+        // The primary may have moved to another shard. A linearizable shard that has an ID finds its primary by that.
+        let is_linearizable = state.replication.is_linearizable;
+        let primary = state.table.my_primary();
+        let primary = primary.filter(|node| !is_linearizable || node.shard.is_none());
+        let next = primary.and_then(|node| node.primary);
         // Follow only a known primary: in outdated information, two nodes can appear as replicas of each other.
         if let Some(next) = next.filter(|next| *next != state.table.me().id)
             && state.table.member(next).is_some_and(Node::is_primary)
         {
             self.follow(state, next);
-        }
-    }
-
-    /// In a linearizable shard, follows the primary with the newest config epoch. Two primaries would split the votes of
-    /// the replicas, and neither need lose all slots to the other while slots move.
-    pub(crate) fn follow_newest(&mut self, state: &mut NodeState) {
-        let shard = state.table.my_shard();
-        if !state.replication.is_linearizable || shard.is_none() {
-            return;
-        }
-        let epoch = state.table.shard_epoch(ME);
-        let others = state.table.others().map(|(_, node)| node);
-        // A node of whose new epoch only others have told may have moved to another shard before it won.
-        let mates =
-            others.filter(|it| it.shard == shard && it.shard_confirmed_in >= it.config_epoch);
-        let rivals = mates.filter(|it| it.is_primary() && it.config_epoch > epoch);
-        let Some(rival) = rivals.max_by_key(|node| node.config_epoch) else {
-            return;
-        };
-        let has_slots = state.table.my_shard_primary().is_some_and(Node::has_slots);
-        if rival.has_slots() || !has_slots {
-            self.follow(state, rival.id);
-        } else if state.table.me().is_primary() {
-            // The rival knows nothing of the slots, and they would be left without an owner. Make it follow this node.
-            state.take_new_epoch();
-            state.announce();
         }
     }
 

@@ -2,7 +2,7 @@
 
 use super::{bus, finish, has_keys, node_id, refusal};
 use crate::ctx::ServerCtx;
-use crate::replication::{leave_shard, roles};
+use crate::replication::{change_shard, leave_shard, roles};
 use dovetail_base::number::parse_i64;
 use dovetail_cluster::{FailoverMode, NodeAddress};
 use dovetail_command::options::{integer, is};
@@ -90,7 +90,7 @@ pub(super) fn replicate(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             let result = bus.replicate(node_id(args.get(2))?, has_keys);
             // Only now is it known that an operator wants this. After a restart the node would keep its data.
             if bus.my_shard() != shard {
-                leave_shard(ctx);
+                change_shard(ctx);
             }
             finish(ctx, result)
         }

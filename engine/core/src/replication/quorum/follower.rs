@@ -12,6 +12,7 @@ use crate::replication::history::ReplicationId;
 use crate::replication::primary_state::PrimaryConn;
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
+use dovetail_cluster::ClusterBus;
 use dovetail_quorum::{Answer, Refusal, Report, Role};
 use dovetail_seam::log_event;
 
@@ -116,7 +117,13 @@ fn answer_report(
     }
     let may_leave =
         primary.data_loss_policy == DataLossPolicy::Everything && other.role != Role::Nominee;
-    match quorum.voter.answer(other, may_leave) {
+    // The shard must not count on a replica that cannot be promoted yet.
+    let is_ready = server
+        .cluster
+        .as_deref()
+        .is_none_or(ClusterBus::shares_shard_id);
+    let answer = is_ready.then(|| quorum.voter.answer(other, may_leave));
+    match answer.unwrap_or(Answer::Wait) {
         Answer::Report => send_report(server).map(|()| Gate::Closed),
         Answer::Wait => {
             let [least, most] = REPORT_PERIOD;

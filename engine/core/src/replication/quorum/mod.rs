@@ -262,6 +262,17 @@ pub(crate) fn leave_shard(ctx: &mut ServerCtx<'_>) {
     }
 }
 
+/// Leaves the shard, because an operator has moved this node to another one. A replica has the keys of its former shard until
+/// it syncs. If it is nominated before that, they must not keep it from copying those of the new shard.
+pub(crate) fn change_shard(ctx: &mut ServerCtx<'_>) {
+    leave_shard(ctx);
+    if ctx.server.replication.is_replica()
+        && let Some(quorum) = &mut ctx.server.replication.quorum
+    {
+        quorum.voter.change_shard();
+    }
+}
+
 /// Why [`are_replicas_exact`] is required.
 pub(super) const INEXACT_REPLICAS: &str = "A replica that may become the primary of a linearizable shard \
     needs replica-read-only and replica-ignore-maxmemory";

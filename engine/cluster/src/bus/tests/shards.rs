@@ -1,0 +1,227 @@
+//! A shard keeps one primary, its nodes and its slots, although messages come late or not at all.
+
+use super::*;
+use std::ops::Range;
+
+/// The shard of the node under test, and its slots.
+const MINE: u64 = 100;
+const MY_SLOTS: Range<u16> = 0..5001;
+const OTHER: u64 = 200;
+
+/// What another node says about itself.
+#[derive(Clone)]
+struct Peer {
+    number: u64,
+    primary: Option<u64>,
+    epoch: u64,
+    slots: Range<u16>,
+    shard: Option<u64>,
+}
+
+/// The fourth node, when it has replaced the first one.
+const SUCCESSOR: Peer = Peer {
+    number: 4,
+    primary: None,
+    epoch: 5,
+    slots: MY_SLOTS,
+    shard: Some(MINE),
+};
+
+/// The primary of another shard.
+const STRANGER: Peer = Peer {
+    number: 2,
+    primary: None,
+    epoch: 2,
+    slots: 5001..10_001,
+    shard: Some(OTHER),
+};
+
+impl Rig {
+    fn in_shard(is_linearizable: bool) -> Self {
+        let mut rig = Self::new(1);
+        rig.bus.state.table.me_mut().shard = Some(id(MINE));
+        rig.bus.set_replication(ReplicationStatus {
+            is_linearizable,
+            copies: 3,
+            ..ReplicationStatus::default()
+        });
+        rig
+    }
+
+    fn hear(&mut self, peer: &Peer) {
+        let mut facts = Vec::new();
+        if let Some(shard) = peer.shard {
+            Extension::Shard(id(shard)).write(&mut facts);
+        }
+        let extensions = Extensions::new(peer.shard.is_some().into(), &facts);
+        let pong = Body::Heartbeat(Heartbeat::Pong, Gossip::default(), extensions);
+        self.receive(peer, &pong, MessageFlags::EXTENSIONS);
+    }
+
+    fn receive(&mut self, peer: &Peer, body: &Body<'_>, message_flags: MessageFlags) {
+        let slots: SlotSet = peer.slots.clone().collect();
+        let header = Header {
+            address: NodeAddress {
+                port: 6379,
+                secondary_port: 0,
+                bus_port: 16_379,
+                ip: format!("10.0.0.{}", peer.number).parse().ok(),
+            },
+            current_epoch: peer.epoch.max(self.bus.state.current_epoch),
+            config_epoch: peer.epoch,
+            offset: 0,
+            sender: id(peer.number),
+            slots: slots.bits(),
+            primary: peer.primary.map(id),
+            flags: NodeFlags::LIGHT_PUBLISH
+                | peer
+                    .primary
+                    .map_or(NodeFlags::PRIMARY, |_| NodeFlags::REPLICA),
+            is_cluster_ok: true,
+            message_flags,
+        };
+        let mut bytes = Vec::new();
+        message::write(&mut bytes, &header, body);
+        let conn = self.accept();
+        self.send(conn, &mut bytes);
+        self.end_iteration();
+        self.bus.maintain_failover();
+    }
+
+    fn primary(&self) -> Option<NodeId> {
+        self.bus.state.table.me().primary
+    }
+}
+
+#[test]
+fn a_promoted_node_does_not_follow_its_replica_because_of_a_late_message() {
+    let mut rig = Rig::in_shard(true);
+    rig.hear(&SUCCESSOR);
+    assert!(rig.bus.failover(FailoverMode::Takeover).is_ok());
+    // The former primary has taken the same epoch, and has then given way.
+    let late = Peer {
+        epoch: 6,
+        ..SUCCESSOR
+    };
+    rig.hear(&Peer {
+        primary: Some(1),
+        ..late.clone()
+    });
+    rig.hear(&late);
+    assert_eq!((rig.primary(), rig.bus.owns(0)), (None, true));
+}
+
+#[test]
+fn a_replica_pauses_no_writes_for_the_manual_failover_of_its_former_replica() {
+    let mut rig = Rig::in_shard(false);
+    rig.hear(&SUCCESSOR);
+    let behind = Peer {
+        number: 3,
+        primary: Some(1),
+        epoch: 1,
+        ..SUCCESSOR
+    };
+    rig.receive(&behind, &Body::StartManualFailover, MessageFlags::none());
+    assert!(!rig.bus.state.failover.must_pause_writes());
+}
+
+#[test]
+fn a_primary_follows_its_successor_only_when_that_has_all_its_slots() {
+    let mut rig = Rig::in_shard(true);
+    rig.hear(&Peer {
+        slots: 0..100,
+        ..SUCCESSOR
+    });
+    assert_eq!((rig.primary(), rig.bus.owns(100)), (None, true));
+    rig.hear(&SUCCESSOR);
+    assert_eq!(rig.primary(), Some(id(4)));
+}
+
+#[test]
+fn a_primary_takes_the_slots_of_an_older_one_only_in_its_own_shard() {
+    let mut rig = Rig::in_shard(true);
+    rig.bus.state.take_new_epoch();
+    rig.hear(&STRANGER);
+    assert!(!rig.bus.owns(5001));
+    rig.hear(&Peer {
+        shard: Some(MINE),
+        ..STRANGER
+    });
+    assert!(rig.bus.owns(5001));
+}
+
+#[test]
+fn a_replica_is_not_promoted_before_it_knows_the_id_of_its_shard() {
+    let mut rig = Rig::in_shard(true);
+    rig.hear(&Peer {
+        shard: None,
+        ..STRANGER
+    });
+    rig.bus.remove_own_slots();
+    assert!(rig.bus.replicate(id(2), false).is_ok());
+    assert!(rig.bus.failover(FailoverMode::Takeover).is_err());
+    assert!(rig.bus.failover(FailoverMode::Force).is_ok());
+    rig.end_iteration();
+    assert!(!rig.bus.state.failover.is_electing());
+    rig.hear(&STRANGER);
+    assert!(rig.bus.failover(FailoverMode::Takeover).is_ok());
+    assert_eq!(rig.bus.my_shard(), id(OTHER));
+}
+
+#[test]
+fn a_replica_stays_in_its_shard_when_its_former_primary_moves_to_another_one() {
+    let mut rig = Rig::in_shard(true);
+    rig.hear(&STRANGER);
+    rig.hear(&SUCCESSOR);
+    rig.hear(&Peer {
+        number: 4,
+        primary: Some(2),
+        ..STRANGER
+    });
+    assert_eq!((rig.primary(), rig.bus.my_shard()), (Some(id(4)), id(MINE)));
+    // There it is promoted, with a newer epoch than the primary of this shard has.
+    rig.hear(&Peer {
+        number: 4,
+        epoch: 7,
+        ..STRANGER
+    });
+    assert!(rig.bus.failover(FailoverMode::Takeover).is_err());
+    rig.hear(&Peer {
+        number: 3,
+        epoch: 6,
+        ..SUCCESSOR
+    });
+    assert_eq!(rig.primary(), Some(id(3)));
+}
+
+#[test]
+fn a_replica_gets_no_vote_to_replace_the_primary_of_another_shard() {
+    let mut rig = Rig::in_shard(true);
+    rig.hear(&STRANGER);
+    for (shard, vote) in [(MINE, 0), (OTHER, 5)] {
+        let replica = Peer {
+            number: 4,
+            primary: Some(2),
+            shard: Some(shard),
+            ..STRANGER
+        };
+        rig.hear(&replica);
+        rig.bus.state.current_epoch = 5;
+        rig.receive(&replica, &Body::VoteRequest, MessageFlags::FORCED_VOTE);
+        assert_eq!(rig.bus.state.last_vote_epoch, vote);
+    }
+}
+
+#[test]
+fn an_operator_can_send_a_replica_after_its_primary_into_another_shard() {
+    let mut rig = Rig::in_shard(true);
+    rig.hear(&SUCCESSOR);
+    rig.hear(&Peer {
+        number: 4,
+        epoch: 7,
+        ..STRANGER
+    });
+    assert!(rig.bus.replicate(id(4), true).is_ok());
+    assert_eq!(rig.bus.my_shard(), id(OTHER));
+    assert!(rig.bus.shares_shard_id());
+}

@@ -1,0 +1,71 @@
+//! Keeps a linearizable shard together: all its nodes follow one primary, which claims all its slots (decision 0040).
+//!
+//! Invariants: 1. a primary becomes a replica only of a node with a newer config epoch, so no nodes follow each other in a
+//! circle; 2. it does so only when it has no slots left, because no slot record would restore those that have never moved;
+//! 3. only an operator changes the shard ID of a node.
+
+use super::Ownership;
+use crate::message::{Header, Heartbeat};
+use crate::node::{ME, Node, NodeKey};
+use crate::state::NodeState;
+use dovetail_base::slot_set::SlotSet;
+use dovetail_seam::log_event;
+
+impl Ownership {
+    /// Follows the primary of this shard with the newest config epoch. Two primaries would split the votes of the replicas.
+    pub(crate) fn follow_newest(&mut self, state: &mut NodeState) {
+        let shard = state.table.my_shard();
+        if !state.replication.is_linearizable || shard.is_none() {
+            return;
+        }
+        if let Some(primary) = state.table.primary_of(ME)
+            && state.table.is(primary, Node::owes_shard_id)
+        {
+            return state.send_heartbeat_to(primary, Heartbeat::Ping);
+        }
+        let present = state.table.my_shard_primary();
+        let has_left = present.is_some_and(|node| node.moved_to.is_some());
+        let has_slots = !has_left && present.is_some_and(Node::has_slots);
+        let epoch = state.table.shard_epoch(ME);
+        let is_rival = |(_, node): &(NodeKey, &Node)| {
+            // A node of whose new epoch only others have told may have moved to another shard before it won.
+            let is_mate = node.shard == shard && node.shard_confirmed_in >= node.config_epoch;
+            let is_newer = has_left || node.config_epoch > epoch;
+            is_mate && node.moved_to.is_none() && node.is_primary() && is_newer
+        };
+        let rivals = state.table.others().filter(is_rival);
+        let Some((key, rival)) = rivals.max_by_key(|(_, node)| node.config_epoch) else {
+            return;
+        };
+        let is_primary = state.table.me().is_primary();
+        if !has_slots || (!is_primary && rival.has_slots()) {
+            self.follow(state, rival.id);
+        } else if is_primary && !rival.is_down() {
+            // The rival takes the remaining slots when it hears of them.
+            state.send_heartbeat_to(key, Heartbeat::Pong);
+        }
+    }
+
+    /// Takes the slots of `sender` if it is an older primary of this shard. The heartbeat with this `header` must itself have
+    /// named the shard: the slots of another shard would be served without their keys.
+    pub(crate) fn on_shard_mate(
+        &mut self,
+        state: &mut NodeState,
+        sender: NodeKey,
+        header: &Header<'_>,
+    ) {
+        let me = state.table.me();
+        let is_older = header.primary.is_none() && header.config_epoch < me.config_epoch;
+        let is_successor = state.replication.is_linearizable && me.is_primary() && is_older;
+        let Some(node) = state.table.get(sender).filter(|_| is_successor) else {
+            return;
+        };
+        let slots = node.slots.common(&SlotSet::from_bits(header.slots));
+        if !slots.is_empty() {
+            self.give_slots(state, &slots, Some(ME));
+            let line = format!("leaves {} slots to this node, its successor", slots.len());
+            state.log_node(log_event::CLUSTER_ROLE, sender, &line);
+            state.announce();
+        }
+    }
+}
