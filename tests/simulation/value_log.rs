@@ -77,7 +77,7 @@ impl Machine {
     }
 
     fn below(&mut self, bound: usize) -> usize {
-        usize::try_from(self.rng.below(bound as u64)).unwrap()
+        usize::try_from(self.rng.below(bound as u64)).expect("it is below a usize")
     }
 
     fn open(&self) -> Compressed {
@@ -124,7 +124,7 @@ impl Machine {
                 self.crash(store);
                 continue;
             }
-            started.unwrap();
+            started.expect("the store starts on a sound disk");
             self.coverage.starts_from_index += u64::from(saved.is_some());
             return Life {
                 store,
@@ -321,7 +321,9 @@ impl Life<'_> {
     fn run(mut self) {
         self.check();
         let compression = [Compression::None, Compression::Lz4][self.below(2)];
-        self.store.set_compression(compression).unwrap();
+        self.store
+            .set_compression(compression)
+            .expect("each build has these codecs");
         let limit = [0, 0, 400 << 10][self.below(3)];
         self.store.set_limit(limit);
         self.change_faults();
