@@ -84,8 +84,7 @@ impl Load {
         let fill = |source: Source<'_>| self.read(&source, index, row, budget);
         let read = around.view.read(
             (index, keyspace),
-            doc,
-            false,
+            (doc, false),
             (budget, &mut steps),
             || self.paths(),
             fill,

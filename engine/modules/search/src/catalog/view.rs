@@ -126,8 +126,7 @@ impl View {
     pub(crate) fn read<R>(
         &self,
         (index, keyspace): (&Index, &Keyspace),
-        doc: DocId,
-        is_access: bool,
+        (doc, is_access): (DocId, bool),
         (budget, steps): (&RowBudget, &mut u64),
         paths: impl FnOnce() -> Option<Vec<Vec<u8>>>,
         with: impl FnOnce(Source<'_>) -> R,

@@ -179,8 +179,7 @@ impl Columns {
         let load = |source: Source<'_>| source.load(&field.path, 2, &budget);
         let value = view.read(
             (index, keyspace),
-            doc,
-            false,
+            (doc, false),
             (&budget, steps),
             || Some(vec![field.path.clone()]),
             load,

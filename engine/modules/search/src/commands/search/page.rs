@@ -73,8 +73,7 @@ impl Page {
         let written = if reads_values {
             view.read(
                 (index, keyspace),
-                row.doc,
-                true,
+                (row.doc, true),
                 (&budget, &mut steps),
                 || paths,
                 |it| write(Some(it)),
