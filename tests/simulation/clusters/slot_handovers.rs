@@ -314,3 +314,21 @@ fn a_nominee_refuses_flushslot() {
         await_reply(cluster, &[nominee], "INFO keyspace", "keys=1")
     });
 }
+
+#[test]
+fn a_primary_that_is_demoted_as_it_records_an_offer_can_be_copied() {
+    run(4, &|cluster| {
+        let shards = Shards::new(cluster)?;
+        let [former, nominee, third] = shards.source;
+        // The request for the slot and the news of the failover will reach the primary together.
+        cluster.set_delay(shards.target[0], former, 50_000..=50_000);
+        shards.move_until(cluster, "failover-paused")?;
+        cluster.run_for(Micros::from_millis(10));
+        isolate(cluster, &[former, third]);
+        await_reply(cluster, &[nominee], "CLUSTER FAILOVER FORCE", "OK")?;
+        await_reply(cluster, &[nominee], "INFO", "quorum_state:nominee")?;
+        cluster.repair_all();
+        isolate(cluster, &[third]);
+        await_reply(cluster, &[nominee], "INFO", "quorum_state:primary")
+    });
+}

@@ -6,6 +6,7 @@ use super::data_loss::DataLossPolicy;
 use super::disconnect::close_primary_conn;
 use super::history::{History, ReplicationId};
 use super::primary_state::Primary;
+use super::quorum::write_last_marker;
 use super::replicas::Replica;
 use super::restart_check::RestartCheck;
 use crate::blocking::UnblockReason;
@@ -63,6 +64,7 @@ pub(crate) fn become_replica_of(
     port: u16,
     data_loss_policy: DataLossPolicy,
 ) {
+    write_last_marker(ctx);
     flush_propagation(ctx);
     if ctx.server.replication.is_nominee() {
         ctx.server.replication.return_to_previous_id();

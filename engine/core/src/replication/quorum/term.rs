@@ -6,6 +6,7 @@
 
 use super::nominee::{Ballot, Campaign};
 use super::{Stage, acknowledges_from_disk};
+use crate::ctx::ServerCtx;
 use crate::replication::replicas::{self, Replica};
 use crate::replication::state::Replication;
 use crate::server_state::ServerState;
@@ -13,6 +14,7 @@ use crate::{AT_ONCE, NEVER};
 use dovetail_base::Micros;
 use dovetail_command::Propagation;
 use dovetail_config::Config;
+use dovetail_dataset::keyspace::Keyspace;
 use dovetail_quorum::{Epoch, ServerId};
 use dovetail_seam::log_event;
 use std::collections::VecDeque;
@@ -213,14 +215,26 @@ pub(crate) fn has_lease(server: &ServerState) -> bool {
 /// Appends a marker to the changes of this iteration, if there are any. Call it before they go to the AOF.
 #[inline]
 pub(crate) fn write_marker(server: &mut ServerState) {
-    let Some(quorum) = server.replication.quorum.as_deref_mut() else {
+    let replication = &mut server.replication;
+    mark(replication, &mut server.propagation, &server.keyspace);
+}
+
+/// Writes the marker that is due, because this primary steps down before the iteration ends. Its position may have moved on, and a
+/// nominee that copies its stream must get there too.
+pub(in crate::replication) fn write_last_marker(ctx: &mut ServerCtx<'_>) {
+    mark(ctx.server.replication, ctx.propagation, ctx.keyspace);
+}
+
+#[inline]
+fn mark(replication: &mut Replication, propagation: &mut Propagation, keyspace: &Keyspace) {
+    let Some(quorum) = replication.quorum.as_deref_mut() else {
         return;
     };
     let Stage::Leading(term) = &mut quorum.stage else {
         return;
     };
     term.is_last_fresh = false;
-    if !term.lacks_marker(&server.propagation) {
+    if !term.lacks_marker(propagation) {
         return;
     }
     let Some(marker) = quorum.voter.next_marker() else {
@@ -231,7 +245,6 @@ pub(crate) fn write_marker(server: &mut ServerState) {
     } else {
         marker.short_text()
     };
-    let propagation = &mut server.propagation;
     propagation.record_between_units(&[b"PING", text.as_bytes()]);
     let end = propagation.last_record_end();
     term.marker_end = end;
@@ -239,11 +252,8 @@ pub(crate) fn write_marker(server: &mut ServerState) {
     term.wants_round = true;
     // A suspended script may have changed the data after the marker.
     let is_last = !propagation.has_open_records();
-    let marked = (
-        server.replication.stream_offset(end),
-        server.keyspace.change_count(),
-    );
-    if let Some(quorum) = &mut server.replication.quorum {
+    let marked = (replication.stream_offset(end), keyspace.change_count());
+    if let Some(quorum) = &mut replication.quorum {
         quorum.marked = is_last.then_some(marked);
     }
 }
