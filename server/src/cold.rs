@@ -65,8 +65,8 @@ pub(crate) fn report(config: &Tiered) -> Vec<(LogEvent, String)> {
     };
     let shown = folder.display();
     let note = format!(
-        "When memory is full, cold values go to the store {store} in {shown}. Its files do not replace snapshots or \
-         the append-only file"
+        "When memory is full, cold values go to the store {store} in {shown}. Its files outlive a crash only \
+         with persistence-backend checkpoint"
     );
     let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
     let mut lines = vec![(log_event::TIERED_NOTE, note)];

@@ -23,6 +23,9 @@ pub struct LeafRef {
     pub is_cold: bool,
 }
 
+/// Receives a leaf, and the score and the string of its separator.
+type LeafVisitor<'v> = dyn FnMut(LeafRef, (f64, &[u8])) + 'v;
+
 impl RankTree {
     /// The number of cold leaves.
     #[inline]
@@ -90,16 +93,11 @@ impl RankTree {
 
     /// Calls `visit` with each leaf in order, and with its separator: a score and a string that sort after all earlier members,
     /// and not after those of the leaf. That of the first leaf means nothing.
-    pub fn each_leaf(&self, visit: &mut dyn FnMut(LeafRef, (f64, &[u8]))) {
+    pub fn each_leaf(&self, visit: &mut LeafVisitor<'_>) {
         self.each_leaf_below(self.tree.root, (0.0, &[]), visit);
     }
 
-    fn each_leaf_below(
-        &self,
-        node: u32,
-        first: (f64, &[u8]),
-        visit: &mut dyn FnMut(LeafRef, (f64, &[u8])),
-    ) {
+    fn each_leaf_below(&self, node: u32, first: (f64, &[u8]), visit: &mut LeafVisitor<'_>) {
         let inner = self.tree.inners.get(node);
         for (at, &child) in inner.children().iter().enumerate() {
             let separator = if at == 0 { first } else { inner.separator(at) };
