@@ -147,11 +147,16 @@ fn a_repair_loses_only_the_damaged_value_and_page(setup: &Setup) -> Result<()> {
 fn missing_and_short_files_are_named_and_repaired(setup: &Setup) -> Result<()> {
     let launch = with_checkpoints(setup).option("tiered-compression", "none");
     let server = start_checkpointed(&launch)?;
-    let mut expected = contents(&mut server.client()?)?;
+    // Chance decides which file has the keys of other types, and whether they lose only pages.
+    let ballast = |server: &Server| -> Result<Contents> {
+        let mut all = contents(&mut server.client()?)?;
+        all.retain(|(_, key), _| key.starts_with(b"ballast:"));
+        Ok(all)
+    };
+    let mut expected = ballast(&server)?;
     checkpoint(&server)?;
     let dir = kill(server)?;
     let aof = aof_folder(dir.path());
-    // The first file also has the keys of other types.
     let files = Vec::from_iter(store_files(dir.path())?);
     fs::remove_file(&files[1].0)?;
     fs::write(&files[2].0, &files[2].1[..100_001])?;
@@ -162,9 +167,10 @@ fn missing_and_short_files_are_named_and_repaired(setup: &Setup) -> Result<()> {
     let missing = format!("{} is missing", name(1));
     let short = format!("{} is too short", name(2));
     let report = check(&["--fix", "--yes"], &aof, true, &[&missing, &short])?;
-    ensure!(remove_named(&mut expected, &report)? > 1000);
+    let named = Vec::from_iter(report.lines().filter(|it| it.contains(": ballast:")));
+    ensure!(remove_named(&mut expected, &named.join("\n"))? > 1000);
     let server = start_in_dir(&launch, refusal.dir)?;
-    ensure_same(&expected, &contents(&mut server.client()?)?)?;
+    ensure_same(&expected, &ballast(&server)?)?;
     checkpoint(&server)?;
     let dir = kill(server)?;
     let report = check(&[], &aof_folder(dir.path()), true, &[", 0 damaged"])?;

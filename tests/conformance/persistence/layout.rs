@@ -222,11 +222,13 @@ pub(super) fn sizes_are_those_of_the_files<P: TestFolder>(fixture: &mut Fixture<
     check(fixture, true);
     fixture.write_save(&save, 3).unwrap();
     fixture.finish_save(save).unwrap();
-    check(fixture, false);
+    // After a checkpoint, all that follows it counts as growth.
+    let backend = (fixture.entry.open)(fixture.disk.clone(), &fixture.settings);
+    check(fixture, backend.writes_checkpoints());
     fixture.append(1);
     check(fixture, true);
     fixture.restart();
-    check(fixture, false);
+    check(fixture, backend.writes_checkpoints());
 }
 
 pub(super) fn replaced_files_are_kept_if_configured<P: TestFolder>(fixture: &mut Fixture<P>) {

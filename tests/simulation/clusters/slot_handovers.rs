@@ -40,7 +40,8 @@ impl Shards {
     fn await_state(&self, cluster: &mut Cluster, state: &str) -> Result<(), String> {
         let has_state = &mut |cluster: &mut Cluster| states(cluster, self.source[0]) == [state];
         let is_reached = cluster.run_until(Micros::from_secs(5), Micros::from_millis(5), has_state);
-        ensure(is_reached, "the job does not reach its state")
+        let found = states(cluster, self.source[0]);
+        ensure(is_reached, &format!("the job is {found:?}, not {state}"))
     }
 
     /// Stops when the source has recorded its offer, and its replicas do not have it yet.
@@ -321,7 +322,7 @@ fn a_primary_that_is_demoted_as_it_records_an_offer_can_be_copied() {
         let shards = Shards::new(cluster)?;
         let [former, nominee, third] = shards.source;
         // The request for the slot and the news of the failover will reach the primary together.
-        cluster.set_delay(shards.target[0], former, 50_000..=50_000);
+        cluster.set_delay(shards.target[0], former, 200_000..=200_000);
         shards.move_until(cluster, "failover-paused")?;
         cluster.run_for(Micros::from_millis(10));
         isolate(cluster, &[former, third]);

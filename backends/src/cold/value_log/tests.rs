@@ -48,7 +48,10 @@ impl Disk {
 
     fn read(&mut self, file: FileId, offset: u64, into: &mut [u8]) -> IoResult {
         self.reads += 1;
-        into.copy_from_slice(&self.files[&file][usize::try_from(offset).unwrap()..][..into.len()]);
+        let offset = usize::try_from(offset).unwrap();
+        let bytes = self.files[&file].get(offset..offset + into.len());
+        let (op, errno) = ("read", libc::EIO);
+        into.copy_from_slice(bytes.ok_or(SystemError { op, errno })?);
         Ok(())
     }
 

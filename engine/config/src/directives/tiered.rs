@@ -17,7 +17,7 @@ group! {
         "tiered-store", Kind::Backend(Selector::ColdStore), StartOnly, Live;
 
         /// The directory for the files of cold values; a relative name is in `dir`. Use a local SSD. These
-        /// files do not replace snapshots or the append-only file.
+        /// files outlive a crash only with `persistence-backend checkpoint`.
         dir: Text = Text::from("tiered"),
         "tiered-dir", Kind::PlainText, StartOnly, Live;
 

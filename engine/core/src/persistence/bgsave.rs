@@ -77,7 +77,7 @@ pub(crate) fn begin_due_save(ctx: &mut ServerCtx<'_>) {
 fn due_save(ctx: &ServerCtx<'_>) -> Option<DueSave> {
     let persistence = &*ctx.server.persistence;
     let due = persistence.due(ctx.now, ctx.keyspace.change_count(), ctx.config);
-    due.or_else(|| persistence.checkpoint_due(ctx.now, ctx.keyspace))
+    due.or_else(|| persistence.checkpoint_due(ctx.now, ctx.keyspace, ctx.config))
 }
 
 fn begin(ctx: &mut ServerCtx<'_>, due: &DueSave) {

@@ -152,12 +152,19 @@ impl PersistenceState {
     }
 
     /// The AOF rewrite that must start now because of the store, if any. Growth of the AOF starts checkpoints, too.
-    pub(super) fn checkpoint_due(&self, now: Now, keyspace: &Keyspace) -> Option<DueSave> {
+    pub(super) fn checkpoint_due(
+        &self,
+        now: Now,
+        keyspace: &Keyspace,
+        config: &Config,
+    ) -> Option<DueSave> {
         let tier = keyspace.tier().filter(|_| self.may_start_rewrite(now))?;
         let sizes = tier.sizes();
         let held = sizes.checkpoint_bytes;
         // A checkpoint that frees less than its own length is not worth writing.
         let is_much = held > (sizes.live_bytes / HELD_SHARE).max(self.progress.base_size);
+        // With timestamps, an operator may want to go back to before the deletions that have left this space.
+        let is_much = is_much && !config.persistence.aof_timestamp_enabled;
         let is_needed = held > 0 && matches!(tier.refusal(), Some(Refusal::Failed(_)));
         let why = match (self.store.writes_checkpoints(), self.checkpoint) {
             (true, StoredCheckpoint::Committed) if is_much || is_needed => format!(

@@ -117,7 +117,7 @@ impl Slab {
         // SAFETY: the caller's promise.
         let old = unsafe { self.address(id) };
         debug_assert!(bytes <= self.capacity(id), "the record has this many bytes");
-        let (new_id, new) = self.allocate(bytes, super::Room::Exact);
+        let (new_id, new) = self.allocate(self.capacity(id), super::Room::Exact);
         debug_assert!(
             !self.is_leaving(new_id),
             "the record moves to a page that stays"

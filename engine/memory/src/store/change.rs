@@ -163,14 +163,15 @@ impl<'a, T> EntryMut<'a, T> {
     ) -> Option<Box<T>> {
         let expire_time = self.record().expire_time_word();
         let object = self.take_object();
-        let slab = &self.store.table.slab;
-        if slab.stays(self.id, old.bytes(), new.bytes()) {
+        let table = &self.store.table;
+        let bytes = table.cell_bytes(new);
+        if table.slab.stays(self.id, table.cell_bytes(old), bytes) {
             let mut record = self.record_mut();
             record.slide_key(old, new);
             record.write_head(new, tag, expire_time);
             write(&mut record);
         } else {
-            let (id, at) = self.store.table.slab.allocate(new.bytes(), Room::Exact);
+            let (id, at) = self.store.table.slab.allocate(bytes, Room::Exact);
             // SAFETY: the cell is fresh, ours alone, and has room for the plan.
             let mut record = unsafe { RecordMut::new(at) };
             record.write_head(new, tag, expire_time);
@@ -191,8 +192,9 @@ impl<'a, T> EntryMut<'a, T> {
     pub(super) fn add_copy(&mut self, handle: u32) {
         let old = self.record().plan();
         assert!(!old.has_copy(), "the handle of the copy would be lost");
-        let new = old.with_copy(true);
+        let (new, id) = (old.with_copy(true), self.id);
         self.reshape(&old, &new, self.record().expire_time_word(), Room::Exact);
+        debug_assert_eq!(self.id, id, "the cell has room for the handle");
         self.record_mut().write_copy(&new, handle);
     }
 
@@ -298,13 +300,14 @@ impl<'a, T> EntryMut<'a, T> {
     /// Changes the layout of the record. Key and body stay.
     fn reshape(&mut self, old: &Plan, new: &Plan, expire_time_word: Option<u64>, room: Room) {
         let tag = self.record().tag();
-        let slab = &self.store.table.slab;
-        if slab.stays(self.id, old.bytes(), new.bytes()) {
+        let table = &self.store.table;
+        let bytes = table.cell_bytes(new);
+        if table.slab.stays(self.id, table.cell_bytes(old), bytes) {
             let mut record = self.record_mut();
             record.slide_all(old, new);
             record.write_head(new, tag, expire_time_word);
         } else {
-            let (id, at) = self.store.table.slab.allocate(new.bytes(), room);
+            let (id, at) = self.store.table.slab.allocate(bytes, room);
             // SAFETY: the cell is fresh, ours alone, and has room for the plan.
             let mut record = unsafe { RecordMut::new(at) };
             record.write_head(new, tag, expire_time_word);

@@ -16,8 +16,14 @@ use crate::table::Among;
 impl<T> Store<T> {
     /// Lets the records of this empty store become cold. Bodies of at least `min_bytes` are movable. `dropped`
     /// receives the handles of removed and changed records.
+    ///
+    /// # Panics
+    /// If the store has records.
     pub fn allow_cold(&mut self, min_bytes: usize, dropped: Dropped) {
-        debug_assert!(self.is_empty(), "these records would not be counted");
+        assert!(
+            self.is_empty(),
+            "these records would lack room for a handle"
+        );
         self.table.cold = Some(Cold {
             min_bytes,
             dropped,

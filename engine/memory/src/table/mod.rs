@@ -270,7 +270,7 @@ impl<T> Table<T> {
         expire_time_word: Option<u64>,
     ) -> Position {
         let plan = Plan::new(key.len(), expire_time_word.is_some(), &body);
-        let (id, at) = self.slab.allocate(plan.bytes(), Room::Exact);
+        let (id, at) = self.slab.allocate(self.cell_bytes(&plan), Room::Exact);
         // SAFETY: the cell is fresh, ours alone, and has room for the plan.
         let mut record = unsafe { RecordMut::new(at) };
         record.write_head(&plan, tag, expire_time_word);
@@ -290,6 +290,16 @@ impl<T> Table<T> {
             }
         }
         position
+    }
+
+    /// The bytes that a record with this layout needs in its cell. A movable one always has room for the handle of a copy. Otherwise
+    /// a write-back would move many records to another size class at once, and leave their pages half empty.
+    #[inline]
+    pub(crate) fn cell_bytes(&self, plan: &Plan) -> usize {
+        match &self.cold {
+            Some(cold) if cold.is_movable(plan) => plan.with_copy(true).bytes(),
+            _ => plan.bytes(),
+        }
     }
 
     /// Updates the counters after a record has changed its layout. Returns whether it has become movable.
@@ -584,7 +594,7 @@ impl<T> Table<T> {
         self.each_pos(|segment, pos| {
             let id = segment.slot(pos).id();
             let plan = self.record(id).plan();
-            assert!(plan.bytes() <= self.slab.capacity(id));
+            assert!(self.cell_bytes(&plan) <= self.slab.capacity(id));
             len += 1;
             objects += usize::from(plan.kind() == Kind::Object);
             requested += plan.bytes();

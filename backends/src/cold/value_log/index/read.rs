@@ -208,15 +208,21 @@ impl Index {
     pub(in super::super) fn compare(
         &self,
         found: &BTreeMap<FileId, u64>,
+        has_marker: bool,
         device: &mut Device,
     ) -> ColdResult<()> {
         let Some(&(id, fault)) = self.faults(found, device).first() else {
             return Ok(());
         };
         let file = self.files[usize::from(id.0)].as_ref();
+        let advice = if has_marker {
+            "If the file is lost, dovetail-check names its keys and can remove them"
+        } else {
+            "If the server has run with another persistence-backend since, the checkpoint is obsolete: start with that backend"
+        };
         Err(ColdError(format!(
             "{} {fault}, and the checkpoint has {} values in it. Check that tiered-dir names the directory that belongs to \
-             the checkpoint. If the file is lost, dovetail-check names its keys and can remove them",
+             the checkpoint. {advice}",
             device.io.name(id),
             file.map_or(0, |file| file.values)
         )))

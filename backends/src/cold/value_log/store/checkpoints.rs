@@ -33,7 +33,7 @@ impl LogStore {
             StartFrom::Empty | StartFrom::Replaced => {}
             StartFrom::Index(bytes) => {
                 let read = index.insert(Index::read(bytes, &mut device.pool)?);
-                read.compare(&found, device)?;
+                read.compare(&found, has_marker, device)?;
             }
         }
         let needed = |id| index.as_ref().is_some_and(|index| index.needs(id));
