@@ -297,6 +297,7 @@ mod tests {
         say(&server, &appends.collect::<Vec<_>>().join("\r\n"));
         assert!(say(&server, "JOURNAL.GET k 7").contains(&text(7)));
         assert!(say(&server, "INFO tiered").contains("tiered_pages:20\r"));
+        assert!(folder.join("tiered").exists());
         let replies = say(
             &server,
             "COPY k copy\r\nDEBUG RELOAD\r\nJOURNAL.GET copy 3\r\nJOURNAL.GET k 19",

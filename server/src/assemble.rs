@@ -131,7 +131,7 @@ impl Assembly {
     /// The startup lines for the server's log about the available memory and CPU time, and the disk for cold values.
     pub(crate) fn about_resources(&self) -> Vec<(LogEvent, String)> {
         let mut lines = self.resources.report(self.engine.config());
-        lines.extend(cold::report(&self.engine.config().tiered));
+        lines.extend(cold::report(self.engine.config()));
         lines
     }
 
@@ -162,7 +162,7 @@ fn engine(
         replication_links.push((entry.open)(Arc::clone(&waker)).map_err(failed)?);
     }
     let descriptors = crate::process::descriptors_for_store(&config);
-    let cold = cold::open(&config.tiered, backends.cold_stores(), waker, descriptors)?;
+    let cold = cold::open(&config, backends.cold_stores(), waker, descriptors)?;
     let options = EngineOptions {
         server_families: SERVER_FAMILIES,
         families: FAMILIES,

@@ -2,11 +2,13 @@
 
 use anyhow::{Result, anyhow};
 use dovetail_backends::cold::{COLD_STORES, Compressed};
-use dovetail_config::{BackendName, Tiered};
+use dovetail_config::{BackendName, Config};
 use dovetail_seam::cold::{ColdSettings, ColdStore, ColdStoreEntry};
 use dovetail_seam::log_event::{self, LogEvent};
 use dovetail_seam::poller::Wake;
-use std::path::Path;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 
 /// The stores that need a library. Each is built only with the feature of its name.
@@ -22,14 +24,20 @@ pub(crate) static STORES: LazyLock<Vec<ColdStoreEntry>> = LazyLock::new(|| {
     tables.concat()
 });
 
+/// `tiered-dir`, in `dir` if it is relative. A program that embeds the server has a working directory of its own.
+fn folder(config: &Config) -> PathBuf {
+    let dir = Path::new(OsStr::from_bytes(config.process.dir.as_bytes()));
+    dir.join(config.tiered.dir.to_string())
+}
+
 /// Opens the configured store among `stores`, and wraps it for compression; `None` for `tiered-store none`.
 pub(crate) fn open(
-    config: &Tiered,
+    config: &Config,
     stores: &[ColdStoreEntry],
     wake: Arc<dyn Wake>,
     descriptors: usize,
 ) -> Result<Option<Box<dyn ColdStore>>> {
-    let name = config.store.as_str();
+    let name = config.tiered.store.as_str();
     if name == BackendName::NONE {
         return Ok(None);
     }
@@ -40,8 +48,8 @@ pub(crate) fn open(
              with cargo, build with `--features {name}`"
         ));
     };
-    let folder = std::path::absolute(config.dir.to_string())
-        .map_err(|why| anyhow!("tiered-dir '{}': {why}", config.dir))?;
+    let folder = std::path::absolute(folder(config))
+        .map_err(|why| anyhow!("tiered-dir '{}': {why}", config.tiered.dir))?;
     let settings = ColdSettings {
         folder,
         wake,
@@ -51,15 +59,15 @@ pub(crate) fn open(
         .map_err(|why| anyhow!("Can't open the store for cold values: {why}"))?;
     let mut store = Compressed::new(inner);
     store
-        .set_compression(config.compression)
+        .set_compression(config.tiered.compression)
         .map_err(|why| anyhow!("tiered-compression {why}"))?;
     Ok(Some(Box::new(store)))
 }
 
 /// The startup lines for the server's log about the store for cold values; none if it has no files.
-pub(crate) fn report(config: &Tiered) -> Vec<(LogEvent, String)> {
-    let store = config.store.as_str();
-    let folder = std::fs::canonicalize(config.dir.to_string());
+pub(crate) fn report(config: &Config) -> Vec<(LogEvent, String)> {
+    let store = config.tiered.store.as_str();
+    let folder = std::fs::canonicalize(folder(config));
     let (Ok(folder), false) = (folder, matches!(store, "none" | "memory")) else {
         return Vec::new();
     };
@@ -107,10 +115,8 @@ mod tests {
     #[test]
     fn a_store_that_was_not_built_names_its_feature() {
         for name in OPTIONAL {
-            let config = Tiered {
-                store: name.into(),
-                ..Tiered::default()
-            };
+            let mut config = Config::default();
+            config.tiered.store = name.into();
             let wake = Arc::new(Waker::new().unwrap());
             let error = open(&config, COLD_STORES, wake, 100).unwrap_err();
             let advice = format!("build with `--features {name}`");
