@@ -94,6 +94,33 @@ fn an_automatic_checkpoint_has_no_values_and_leaves_them_hot() {
 }
 
 #[test]
+fn an_automatic_checkpoint_pages_out_the_changed_elements_and_no_others() {
+    let mut rig = checkpointed();
+    rig.ask("CONFIG SET maxmemory 10mb");
+    (0..10).for_each(|number| drop(rig.ask(&format!("HGET large {number}"))));
+    for number in 100..130 {
+        rig.ask(&format!("HSET large {number} {}", field(number)));
+    }
+    let (base, stashes) = (
+        rig.metric("aof_base_size"),
+        rig.metric("tiered_total_stashes"),
+    );
+    rig.ask(
+        "CONFIG SET rdbcompression no auto-aof-rewrite-min-size 1 auto-aof-rewrite-percentage 1",
+    );
+    rig.pass(Micros::from_secs(3));
+    assert!(rig.metric("tiered_total_stashes") > stashes + 10);
+    assert!(rig.metric("aof_current_size") < base + 10_000);
+    let fetches = rig.metric("tiered_total_fetches");
+    (0..10).for_each(|number| drop(rig.ask(&format!("HGET large {number}"))));
+    assert!(
+        rig.metric("tiered_total_fetches") < fetches + 8,
+        "clean pages stay"
+    );
+    expect_all(&mut rig.after_power_failure(CHECKPOINTS));
+}
+
+#[test]
 fn a_start_from_a_checkpoint_keeps_the_order_of_the_table() {
     let mut rig = checkpointed();
     let keys = |rig: &mut Rig| rig.ask("SCAN 0 COUNT 1000 MATCH k?");

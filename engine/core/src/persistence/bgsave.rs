@@ -7,7 +7,7 @@ use crate::ctx::ServerCtx;
 use crate::dispatch::flush_propagation;
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::Job;
-use dovetail_dataset::keyspace::cold::Tiering;
+use dovetail_dataset::keyspace::cold::{Tiering, WriteBack};
 use dovetail_seam::cold::Scanned;
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::persistence::SaveKind;
@@ -61,12 +61,26 @@ pub(crate) fn cancel_running_save(ctx: &mut ServerCtx<'_>) {
     }
 }
 
+/// Starts an AOF rewrite that a client has asked for, or the write-back that precedes it.
+///
+/// # Errors
+/// See [`start_save`].
+pub(super) fn start_rewrite(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
+    let persistence = &mut *ctx.server.persistence;
+    if !persistence.writes_back(ctx.keyspace) {
+        return start_save(ctx, SaveKind::Base);
+    }
+    persistence.rewrite_scheduled = true;
+    persistence.write_back = Some(WriteBack::default());
+    Ok(())
+}
+
 /// Begins a save if one is due, or the write-back that precedes it.
 pub(crate) fn begin_due_save(ctx: &mut ServerCtx<'_>) {
     let due = due_save(ctx);
     let persistence = &mut *ctx.server.persistence;
     match due {
-        Some(due) if persistence.writes_back_before(&due, ctx.keyspace) => {
+        Some(due) if due.purpose == SaveKind::Base && persistence.writes_back(ctx.keyspace) => {
             persistence.write_back.get_or_insert_default();
         }
         Some(due) => begin(ctx, &due),
@@ -107,6 +121,7 @@ pub(crate) fn write_back_slice(server: &mut ServerState) -> bool {
     if last != Scanned::End {
         server.persistence.write_back = Some(pass);
     } else if let Some(due) = due_save(&server.ctx()) {
+        server.persistence.written_back = pass.written_bytes();
         begin(&mut server.ctx(), &due);
     }
     first != Scanned::Waiting

@@ -161,8 +161,9 @@ impl PersistenceState {
         let tier = keyspace.tier().filter(|_| self.may_start_rewrite(now))?;
         let sizes = tier.sizes();
         let held = sizes.checkpoint_bytes;
-        // A checkpoint that frees less than its own length is not worth writing.
-        let is_much = held > (sizes.live_bytes / HELD_SHARE).max(self.progress.base_size);
+        // A checkpoint that frees less than it writes is not worth it.
+        let cost = self.progress.base_size + self.written_back;
+        let is_much = held > (sizes.live_bytes / HELD_SHARE).max(cost);
         // With timestamps, an operator may want to go back to before the deletions that have left this space.
         let is_much = is_much && !config.persistence.aof_timestamp_enabled;
         let is_needed = held > 0 && matches!(tier.refusal(), Some(Refusal::Failed(_)));
@@ -187,12 +188,11 @@ impl PersistenceState {
         })
     }
 
-    /// Whether dirty values are written back before `due` begins: if it is a checkpoint that nobody waits for, and the store is in
-    /// use. A dataset that fits into memory stays in the checkpoint, and so is hot after a start.
-    pub(super) fn writes_back_before(&self, due: &DueSave, keyspace: &Keyspace) -> bool {
-        let is_automatic = due.purpose == SaveKind::Base && due.why.is_some();
+    /// Whether a write-back precedes the next AOF rewrite: if that is a checkpoint, the AOF works, and the store is in use. A dataset
+    /// that fits into memory stays in the checkpoint, and so is hot after a start.
+    pub(super) fn writes_back(&self, keyspace: &Keyspace) -> bool {
         let is_in_use = keyspace.tier().is_some_and(|it| it.sizes().values > 0);
-        is_automatic && is_in_use && self.store.writes_checkpoints()
+        is_in_use && self.store.writes_checkpoints() && self.progress.failure.is_none()
     }
 
     /// Lets the store release its checkpoint if newer files have the whole dataset.

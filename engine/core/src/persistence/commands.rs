@@ -1,6 +1,6 @@
 //! Saving: SAVE, BGSAVE, BGREWRITEAOF, LASTSAVE.
 
-use super::bgsave::{save_context, start_save};
+use super::bgsave::{save_context, start_rewrite, start_save};
 use super::state::RunningSave;
 use crate::admin::row;
 use crate::ctx::{ServerCtx, ServerSpec};
@@ -36,7 +36,7 @@ pub(crate) const SPECS: &[ServerSpec] = &[
 /// Replies: that the rewrite was started, or will start after the current save.
 fn bgrewriteaof(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     let running = running_save(ctx);
-    if running == Some(SaveKind::Base) {
+    if running == Some(SaveKind::Base) || ctx.server.persistence.write_back.is_some() {
         return refuse("ERR Background append only file rewriting already in progress");
     }
     // A save must not begin in the middle of a transaction.
@@ -46,7 +46,7 @@ fn bgrewriteaof(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
             .simple("Background append only file rewriting scheduled");
         return Ok(());
     }
-    start_save(ctx, SaveKind::Base).map_err(|_| {
+    start_rewrite(ctx).map_err(|_| {
         "ERR Can't execute an AOF background rewriting. Please check the server logs for more information."
     })?;
     ctx.reply

@@ -67,10 +67,17 @@ fn rewrites(view: &View<'_, '_>, out: &mut InfoFields) {
     let record = &persistence.rewrites;
     let is_rewriting = persistence.is_rewriting();
     out.put("aof_enabled", u8::from(persistence.keeps_aof()));
-    out.put("aof_rewrite_in_progress", u8::from(is_rewriting));
+    let is_writing_back = persistence.write_back.is_some();
+    out.put(
+        "aof_rewrite_in_progress",
+        u8::from(is_rewriting || is_writing_back),
+    );
     // Enabling `appendonly` inside a transaction also schedules a rewrite, which begins at the end of the iteration.
     let is_scheduled = persistence.rewrite_scheduled || persistence.switch_scheduled;
-    out.put("aof_rewrite_scheduled", u8::from(is_scheduled));
+    out.put(
+        "aof_rewrite_scheduled",
+        u8::from(is_scheduled && !is_writing_back),
+    );
     out.put("aof_last_rewrite_time_sec", seconds(record.last_secs));
     let secs = running_secs(view, is_rewriting);
     out.put("aof_current_rewrite_time_sec", secs);

@@ -199,6 +199,8 @@ pub(crate) struct PersistenceState {
     pub(super) rewrite_scheduled: bool,
     /// The write-back before the checkpoint that is due.
     pub(super) write_back: Option<WriteBack>,
+    /// The bytes that the last one has written.
+    pub(super) written_back: u64,
     /// The backend is switched at the end of this iteration.
     pub(super) switch_scheduled: bool,
     /// Results of snapshots.
@@ -272,6 +274,7 @@ impl PersistenceState {
             owed_snapshot: None,
             rewrite_scheduled: false,
             write_back: None,
+            written_back: 0,
             switch_scheduled: false,
             snapshots: SaveHistory::default(),
             rewrites: SaveHistory::default(),

@@ -88,8 +88,9 @@ pub trait PageWriter {
     /// Whether the value should free one more page. Call it once for each page.
     fn wants_page(&mut self) -> bool;
 
-    /// Whether the store takes new pages now. If not, the value frees only elements whose [`Page`] it still has.
-    fn has_room(&self) -> bool;
+    /// Whether the value should consider elements whose [`Page`] it still has, or those without one. A full store wants only the
+    /// former, and the write-back before a checkpoint only the latter.
+    fn wants_kind(&self, has_page: bool) -> bool;
 
     /// Stores `bytes`, which are not empty. `None` if the store refuses them: the elements must stay in memory then.
     ///

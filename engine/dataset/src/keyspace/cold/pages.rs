@@ -176,18 +176,34 @@ pub(crate) struct PageSpill<'t> {
     pages_left: usize,
     /// Whether all clients wait while the store is busy.
     waits: bool,
+    /// Whether only dirty elements are freed.
+    is_write_back: bool,
     refusal: Option<Refusal>,
 }
 
 impl<'t> PageSpill<'t> {
-    /// A writer for all pages of a value that is being loaded.
-    pub(crate) fn waiting(tier: &'t Tier) -> Self {
+    /// A writer for up to `pages` pages.
+    pub(super) const fn new(tier: &'t Tier, pages: usize) -> Self {
         Self {
             tier,
-            pages_left: usize::MAX,
-            waits: true,
+            pages_left: pages,
+            waits: false,
+            is_write_back: false,
             refusal: None,
         }
+    }
+
+    /// A writer for all pages of a value, which waits for the disk.
+    pub(crate) const fn waiting(tier: &'t Tier) -> Self {
+        let mut out = Self::new(tier, usize::MAX);
+        out.waits = true;
+        out
+    }
+
+    /// This writer, for only the elements that have no page.
+    pub(super) const fn for_write_back(mut self) -> Self {
+        self.is_write_back = true;
+        self
     }
 }
 
@@ -206,7 +222,10 @@ impl PageWriter for PageSpill<'_> {
         is_wanted
     }
 
-    fn has_room(&self) -> bool {
+    fn wants_kind(&self, has_page: bool) -> bool {
+        if has_page {
+            return !self.is_write_back;
+        }
         // With a busy store, `wants_page` ends the search for pages that need no write.
         matches!(self.refusal, None | Some(Refusal::Busy))
     }
@@ -230,14 +249,9 @@ impl PageWriter for PageSpill<'_> {
     }
 }
 
-/// Frees up to `pages` pages of the value at `locator`.
-pub(super) fn page_out(tier: &Tier, db: &mut Db, locator: Locator, pages: usize) -> Spilled {
-    let mut out = PageSpill {
-        tier,
-        pages_left: pages,
-        waits: false,
-        refusal: None,
-    };
+/// Frees the pages of the value at `locator` that `out` wants.
+pub(super) fn page_out(db: &mut Db, locator: Locator, mut out: PageSpill<'_>) -> Spilled {
+    let (tier, pages) = (out.tier, out.pages_left);
     let value = db.store_mut().object_to_page(locator, None);
     let mut value = value.and_then(Value::pageable_mut);
     let mut has_freed = false;

@@ -45,9 +45,10 @@ impl Slices {
     }
 
     /// Begins a slice. Unless the work `may_pause`, it runs to its end, and all clients wait for its reads. The same holds when
-    /// all paused work together keeps too much memory. Returns whether the slice may end before the work.
+    /// all other paused work together keeps too much memory. Returns whether the slice may end before the work.
     pub fn begin(&mut self, may_pause: bool) -> bool {
-        let has_room = self.tier.slices_memory.get() as u64 <= self.tier.whole_bytes_max();
+        let of_others = self.tier.slices_memory.get() - self.memory;
+        let has_room = of_others as u64 <= self.tier.whole_bytes_max();
         self.left = (may_pause && has_room).then_some(SLICE_BYTES);
         self.left.is_some()
     }

@@ -4,7 +4,7 @@
 //! in vain for long, a scan of the table follows. Afterwards only the records that change are looked at again.
 //! Invariant: the result is [`Spilled::Nothing`] only if no value can be spilled.
 
-use super::pages::page_out;
+use super::pages::{PageSpill, page_out};
 use super::{Tier, Tiering, bytes};
 use crate::keyspace::evict::Evicted;
 use crate::keyspace::{Db, Entry, Key};
@@ -23,7 +23,7 @@ const STEPS_AFTER_GIVING_UP: u32 = 8;
 const PASSES_MAX: usize = 8;
 
 /// One attempt frees at most this many pages of a value.
-const PAGES_PER_ATTEMPT: usize = 8;
+pub(super) const PAGES_PER_ATTEMPT: usize = 8;
 
 /// The result of an attempt to spill a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -290,7 +290,7 @@ fn spill_pages_at(
             handle
         }
         None if object_in_memory(entry).is_some_and(|value| tier.moves_in_pages(value)) => {
-            return page_out(tier, db, locator, pages);
+            return page_out(db, locator, PageSpill::new(tier, pages));
         }
         None if object_in_memory(entry).is_some_and(|it| it.memory() >= VALUE_BYTES_MAX) => {
             return Spilled::Nothing;

@@ -1,11 +1,14 @@
-//! Write-back: gives dirty hot values a copy in the store before a checkpoint, which then has only their handles.
+//! Write-back: puts dirty values and pages into the store before a checkpoint, which then has only their handles.
 //!
-//! Shape: one pass over all databases. The values stay hot, and spilling them later writes nothing.
+//! Shape: one pass over all databases, in steps. A value gets a copy and stays hot. The dirty elements of a paged collection become cold
+//! pages. Clients may dirty those faster than the pass writes them, so its last step writes the rest. Otherwise the checkpoint would
+//! copy them into memory, also in one step.
 //! Invariant: a checkpoint is right without it. So the pass skips what it cannot write, and ends when the store lacks room.
 
-use super::spill::{may_spill, write};
-use super::{Spilled, Tier, Tiering};
-use crate::keyspace::Db;
+use super::pages::{PageSpill, page_out};
+use super::spill::{PAGES_PER_ATTEMPT, may_spill, write};
+use super::{Spilled, Tier, Tiering, paged_value};
+use crate::keyspace::{Db, Entry};
 use crate::value::{Value, object_in_memory};
 use dovetail_memory::{Among, Locator, Store};
 use dovetail_seam::cold::{Refusal, Scanned, VALUE_BYTES_MAX};
@@ -21,6 +24,11 @@ pub struct WriteBack {
     cursor: Option<u64>,
     /// The values that the scan has found, and that are not written yet.
     found: Vec<Locator>,
+    /// The paged collections that the pass has met, with their databases.
+    collections: Vec<(usize, Locator)>,
+    /// The value of `written` at which the pass leaves the last of them, because it has had all its memory written.
+    enough: u64,
+    written: u64,
 }
 
 impl Default for WriteBack {
@@ -29,13 +37,22 @@ impl Default for WriteBack {
             db: 0,
             cursor: Some(0),
             found: Vec::new(),
+            collections: Vec::new(),
+            enough: 0,
+            written: 0,
         }
     }
 }
 
 impl WriteBack {
-    /// Looks for more values without a copy. Returns false if `db` has no more.
-    fn search(&mut self, db: &Db) -> bool {
+    /// The bytes that the pass has given to the store.
+    #[must_use]
+    pub const fn written_bytes(&self) -> u64 {
+        self.written
+    }
+
+    /// Looks for more values without a copy, and goes on to the next database if there are none.
+    fn search(&mut self, db: &Db) {
         let counts = db.store().cold_counts();
         if counts.movable <= counts.copied {
             self.cursor = None;
@@ -50,53 +67,85 @@ impl WriteBack {
             });
             self.cursor = (next != 0).then_some(next);
         }
-        self.cursor.is_some() || !self.found.is_empty()
+        if self.cursor.is_none() && self.found.is_empty() {
+            self.db += 1;
+            self.cursor = Some(0);
+        }
     }
-}
 
-impl Tiering<'_> {
-    /// Writes one value back, or looks for more. No snapshot may run.
-    pub fn write_back(&mut self, pass: &mut WriteBack) -> Scanned {
-        let Some(db) = self.keyspace.dbs.get_mut(pass.db) else {
-            return Scanned::End;
+    /// Writes the value at `locator`, or some of its pages. Returns [`Spilled::NotYet`] if it has more.
+    fn write(&mut self, tier: &Tier, db: &mut Db, locator: Locator) -> Spilled {
+        let Some(entry) = dirty_at(tier, db, locator) else {
+            return Spilled::Nothing;
         };
-        let Some(&locator) = pass.found.last() else {
-            if !pass.search(db) {
-                pass.db += 1;
-                pass.cursor = Some(0);
+        if let Some(value) = paged_value(entry) {
+            if self.collections.last() != Some(&(self.db, locator)) {
+                self.collections.push((self.db, locator));
+                self.enough = self.written + value.memory() as u64;
             }
-            return Scanned::More;
-        };
-        match write_back_at(&self.tier, db, locator) {
-            Err(Refusal::Busy) => Scanned::Waiting,
-            Err(_) => Scanned::End,
-            Ok(()) => {
-                pass.found.pop();
-                Scanned::More
+            let out = PageSpill::new(tier, PAGES_PER_ATTEMPT).for_write_back();
+            return match page_out(db, locator, out) {
+                Spilled::Value if self.written < self.enough => Spilled::NotYet,
+                other => other,
+            };
+        }
+        // A large value that is wholly in memory is in use, and the checkpoint writes it in parts.
+        let is_large = |it: &Value| tier.moves_in_pages(it) || it.memory() >= VALUE_BYTES_MAX;
+        if object_in_memory(entry).is_some_and(is_large) {
+            return Spilled::Nothing;
+        }
+        match write(tier, entry) {
+            Ok(handle) => {
+                db.store_mut().set_copy(locator, handle);
+                Spilled::Value
             }
+            Err(failure) => failure,
         }
     }
 }
 
-/// Gives the value at `locator` a copy, unless it has one or does not move as a whole.
-fn write_back_at(tier: &Tier, db: &mut Db, locator: Locator) -> Result<(), Refusal> {
-    let entry = db.store().find_at(locator, Among::Movable);
-    let Some(entry) = entry.filter(|it| it.copy().is_none() && may_spill(*it)) else {
-        return Ok(());
-    };
-    let is_large = |value: &Value| tier.moves_in_pages(value) || value.memory() >= VALUE_BYTES_MAX;
-    if object_in_memory(entry).is_some_and(is_large) {
-        return Ok(());
+impl Tiering<'_> {
+    /// Takes the next step of `pass`. No snapshot may run.
+    pub fn write_back(&mut self, pass: &mut WriteBack) -> Scanned {
+        let before = self.tier.stats().written_bytes;
+        let scanned = self.write_back_step(pass);
+        pass.written += self.tier.stats().written_bytes - before;
+        scanned
     }
-    // Copies must not fill the store: keys would be evicted for them.
-    let max_disk = tier.max_disk.get();
-    if max_disk > 0 && tier.sizes().live_bytes >= max_disk / 2 {
-        return Err(Refusal::Full);
+
+    fn write_back_step(&mut self, pass: &mut WriteBack) -> Scanned {
+        let tier = &*self.tier;
+        // The pass must not fill the store: keys would be evicted for that.
+        let max_disk = tier.max_disk.get();
+        if max_disk > 0 && tier.sizes().live_bytes >= max_disk / 2 {
+            return Scanned::End;
+        }
+        let Some(db) = self.keyspace.dbs.get_mut(pass.db) else {
+            for (index, locator) in pass.collections.drain(..) {
+                let db = &mut self.keyspace.dbs[index];
+                if dirty_at(tier, db, locator).and_then(paged_value).is_some() {
+                    page_out(db, locator, PageSpill::waiting(tier).for_write_back());
+                }
+            }
+            return Scanned::End;
+        };
+        let Some(&locator) = pass.found.last() else {
+            pass.search(db);
+            return Scanned::More;
+        };
+        match pass.write(tier, db, locator) {
+            Spilled::Refused(Refusal::Busy) => return Scanned::Waiting,
+            Spilled::Refused(_) => return Scanned::End,
+            Spilled::NotYet => {}
+            Spilled::Value | Spilled::Nothing => pass.found.truncate(pass.found.len() - 1),
+        }
+        Scanned::More
     }
-    match write(tier, entry) {
-        Ok(handle) => db.store_mut().set_copy(locator, handle),
-        Err(Spilled::Refused(refusal)) => return Err(refusal),
-        Err(_) => {}
-    }
-    Ok(())
+}
+
+/// The record at `locator`, if its value has no copy and may go to the store now.
+fn dirty_at<'d>(tier: &Tier, db: &'d Db, locator: Locator) -> Option<Entry<'d>> {
+    let entry = db.store().find_at(locator, Among::Movable)?;
+    let is_free = !tier.is_pinned(db.hasher.hash(entry.key()));
+    (entry.copy().is_none() && may_spill(entry) && is_free).then_some(entry)
 }

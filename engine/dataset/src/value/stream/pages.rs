@@ -48,7 +48,7 @@ impl Pages {
     /// Returns false if `out` wants no more.
     fn page_out(&mut self, key: StreamId, node: &mut Node, out: &mut dyn PageWriter) -> bool {
         let has_page = self.by_node.contains_key(&key);
-        if !has_page && !out.has_room() {
+        if !out.wants_kind(has_page) {
             return true;
         }
         if !out.wants_page() {

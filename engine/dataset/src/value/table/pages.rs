@@ -268,7 +268,7 @@ impl Table {
     ) -> Option<u64> {
         if let Some((start, _)) = pages.containing(first) {
             let range = pages.ranges.get_mut(&start)?;
-            if !range.is_cold {
+            if !range.is_cold && out.wants_kind(true) {
                 out.wants_page().then_some(())?;
                 let (page, _) = self.encode(start, range.last, usize::MAX);
                 pages.cold_elements += self.free_elements_of(&page);
@@ -278,7 +278,7 @@ impl Table {
         }
         let next = pages.ranges.range(first..).next();
         let limit = next.map_or(limit, |(start, _)| limit.min(start - 1));
-        if !out.has_room() {
+        if !out.wants_kind(false) {
             return Some(limit);
         }
         let (bytes, last) = self.encode(first, limit, out.page_bytes());

@@ -281,7 +281,7 @@ impl Zset {
         out: &mut dyn PageWriter,
     ) -> bool {
         let has_page = pages.get(leaf).is_some();
-        if leaf.is_cold || !(has_page || out.has_room()) {
+        if leaf.is_cold || !out.wants_kind(has_page) {
             return true;
         }
         if !out.wants_page() {

@@ -131,7 +131,7 @@ impl List {
     /// Frees the node `at`, unless it is cold or cannot be stored. Returns false if `out` wants no more.
     fn page_out_node(&mut self, at: usize, out: &mut dyn PageWriter) -> bool {
         let node = &mut self.nodes[at];
-        if node.is_cold() || !(node.has_page() || out.has_room()) {
+        if node.is_cold() || !out.wants_kind(node.has_page()) {
             return true;
         }
         let is_wanted = self.cold_nodes < u32::MAX && out.wants_page();
