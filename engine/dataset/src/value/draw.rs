@@ -50,17 +50,21 @@ impl Draw {
         }))
     }
 
-    /// Pages in the drawn elements.
+    /// Pages in the drawn elements, in the order of their pages.
     pub fn page_in(&self, value: &mut Value, from: &mut dyn PageReader) {
         match (&self.0, value) {
             (Places::Table(places), Value::Hash(table) | Value::Set(table)) => {
-                places
-                    .iter()
-                    .for_each(|place| table.page_in_place(place, from));
+                for place in BTreeSet::from_iter(places) {
+                    table.page_in_place(place, from);
+                }
             }
             (Places::Ranks(ranks), Value::Zset(zset)) => {
                 let len = zset.len();
-                for rank in ranks.iter().filter(|rank| **rank < len) {
+                for rank in ranks
+                    .iter()
+                    .filter(|rank| **rank < len)
+                    .collect::<BTreeSet<_>>()
+                {
                     zset.page_in_ranks(*rank..rank + 1, from);
                 }
             }

@@ -292,6 +292,8 @@ pub struct PageFetch<'t> {
     pub missing: usize,
     /// See `missing`.
     pub missing_bytes: u64,
+    /// The last of them. A value may ask for a page several times in a row, which counts once.
+    last_missing: Option<Handle>,
     /// The reads that it needs, whoever has begun them.
     pub reads: Vec<Handle>,
     /// Whether this attempt has begun a read.
@@ -309,6 +311,7 @@ impl<'t> PageFetch<'t> {
             taken: 0,
             missing: 0,
             missing_bytes: 0,
+            last_missing: None,
             reads: Vec::new(),
             has_started: false,
             failure: None,
@@ -331,6 +334,9 @@ impl PageReader for PageFetch<'_> {
             self.taken += 1;
             tier.stats.borrow_mut().fetched += 1;
             return bytes;
+        }
+        if self.last_missing.replace(handle) == Some(handle) {
+            return None;
         }
         self.missing += 1;
         self.missing_bytes += page.bytes() as u64;

@@ -146,6 +146,7 @@ impl Tiering<'_> {
 /// The record at `locator`, if its value has no copy and may go to the store now.
 fn dirty_at<'d>(tier: &Tier, db: &'d Db, locator: Locator) -> Option<Entry<'d>> {
     let entry = db.store().find_at(locator, Among::Movable)?;
-    let is_free = !tier.is_pinned(db.hasher.hash(entry.key()));
+    // A request that gathers pages is no obstacle: those are clean, and stay.
+    let is_free = !tier.pins.borrow().contains(&db.hasher.hash(entry.key()));
     (entry.copy().is_none() && may_spill(entry) && is_free).then_some(entry)
 }

@@ -19,7 +19,7 @@ pub(in crate::value) enum Drawn {
 }
 
 /// The element with some `index` among the `elements` that have positions from `first` to `last`.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::value) struct Place {
     first: u64,
     last: u64,
