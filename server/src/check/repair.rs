@@ -82,7 +82,10 @@ pub(crate) fn repair(
 fn damage(file: &FileReport) -> Error {
     let path = file.path.display();
     let verdict = &file.verdict;
-    anyhow!("{path} has other damage than a torn tail: {verdict}")
+    match verdict {
+        Verdict::Unreadable(_) => anyhow!("{path} is {verdict}"),
+        _ => anyhow!("{path} has other damage than a torn tail: {verdict}"),
+    }
 }
 
 fn not_last(path: &Path, manifest: &Path) -> Error {
