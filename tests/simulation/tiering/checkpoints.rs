@@ -99,6 +99,7 @@ fn an_automatic_checkpoint_pages_out_the_changed_elements_and_no_others() {
     rig.ask("CONFIG SET maxmemory 10mb");
     (0..10).for_each(|number| drop(rig.ask(&format!("HGET large {number}"))));
     for number in 100..130 {
+        rig.ask(&format!("HSET large {number} changed"));
         rig.ask(&format!("HSET large {number} {}", field(number)));
     }
     let (base, stashes) = (
@@ -118,6 +119,27 @@ fn an_automatic_checkpoint_pages_out_the_changed_elements_and_no_others() {
         "clean pages stay"
     );
     expect_all(&mut rig.after_power_failure(CHECKPOINTS));
+}
+
+#[test]
+fn a_write_back_is_a_part_of_its_rewrite_and_leaves_large_values_alone() {
+    let mut rig = Rig::new(CHECKPOINTS);
+    rig.fill(0..KEYS);
+    rig.until("aof_rewrite_in_progress", 0);
+    rig.ask("CONFIG SET maxmemory 20mb");
+    rig.ask("SETRANGE long 2000000 x");
+    rig.fill(KEYS..2 * KEYS);
+    let rewrites = rig.metric("aof_rewrites");
+    let stashed = rig.metric("tiered_total_stashed_bytes");
+    rig.cold.stall(rig.node.now.plus(Micros::from_secs(2)));
+    assert!(rig.ask("BGREWRITEAOF").text().ends_with("started"));
+    assert_eq!(rig.metric("aof_rewrite_in_progress"), 1);
+    assert_eq!(rig.metric("aof_rewrites"), rewrites, "it has not begun");
+    assert!(rig.ask("BGSAVE").is_error() && rig.ask("BGREWRITEAOF").is_error());
+    rig.until("aof_rewrite_in_progress", 0);
+    assert_eq!(rig.metric("aof_rewrites"), rewrites + 1);
+    let stashed = rig.metric("tiered_total_stashed_bytes") - stashed;
+    assert!((800_000..2_000_000).contains(&stashed), "{stashed}");
 }
 
 #[test]

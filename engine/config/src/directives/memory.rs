@@ -128,7 +128,8 @@ group! {
 
         /// Seed of the hash function of keys. Servers of the same version with the same seed return keys in the same order,
         /// so clients can go on with a SCAN after a failover. Keep it secret: an attacker who knows it can choose keys
-        /// that make the server slow. If it is empty, the server draws a new one at each start.
+        /// that make the server slow. If it is empty, the server draws a new one at each start. But with tiering, a start from a
+        /// checkpoint or a resume file keeps the last one: to replace a seed that is no longer secret, set a new one once.
         hash_seed: Secret = Secret::default(),
         "hash-seed", Kind::Secret, StartOnly, Live;
 

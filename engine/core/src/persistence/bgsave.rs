@@ -7,7 +7,7 @@ use crate::ctx::ServerCtx;
 use crate::dispatch::flush_propagation;
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::Job;
-use dovetail_dataset::keyspace::cold::{Tiering, WriteBack};
+use dovetail_dataset::keyspace::cold::Tiering;
 use dovetail_seam::cold::Scanned;
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::persistence::SaveKind;
@@ -61,31 +61,33 @@ pub(crate) fn cancel_running_save(ctx: &mut ServerCtx<'_>) {
     }
 }
 
-/// Starts an AOF rewrite that a client has asked for, or the write-back that precedes it.
+/// Starts an AOF rewrite, or the write-back that precedes it.
 ///
 /// # Errors
 /// See [`start_save`].
 pub(super) fn start_rewrite(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
     let persistence = &mut *ctx.server.persistence;
     if !persistence.writes_back(ctx.keyspace) {
+        persistence.write_back = None;
         return start_save(ctx, SaveKind::Base);
     }
+    // The rewrite stays due, whatever the write-back does to the reasons for it.
     persistence.rewrite_scheduled = true;
-    persistence.write_back = Some(WriteBack::default());
+    persistence.write_back.get_or_insert_default();
     Ok(())
 }
 
-/// Begins a save if one is due, or the write-back that precedes it.
+/// Begins a save if one is due.
 pub(crate) fn begin_due_save(ctx: &mut ServerCtx<'_>) {
-    let due = due_save(ctx);
-    let persistence = &mut *ctx.server.persistence;
-    match due {
-        Some(due) if due.purpose == SaveKind::Base && persistence.writes_back(ctx.keyspace) => {
-            persistence.write_back.get_or_insert_default();
-        }
-        Some(due) => begin(ctx, &due),
-        None => persistence.write_back = None,
+    let Some(due) = due_save(ctx) else { return };
+    if let Some(why) = &due.why {
+        ctx.host.log(log_event::SAVE_DUE, why);
     }
+    // An error is logged already. The save is tried again when it is next due.
+    drop(match due.purpose {
+        SaveKind::Base => start_rewrite(ctx),
+        SaveKind::Snapshot => start_save(ctx, SaveKind::Snapshot),
+    });
 }
 
 fn due_save(ctx: &ServerCtx<'_>) -> Option<DueSave> {
@@ -94,20 +96,12 @@ fn due_save(ctx: &ServerCtx<'_>) -> Option<DueSave> {
     due.or_else(|| persistence.checkpoint_due(ctx.now, ctx.keyspace, ctx.config))
 }
 
-fn begin(ctx: &mut ServerCtx<'_>, due: &DueSave) {
-    if let Some(why) = &due.why {
-        ctx.host.log(log_event::SAVE_DUE, why);
-    }
-    // `start_save` logs an error itself. The save is tried again when it is next due.
-    drop(start_save(ctx, due.purpose));
-}
-
 /// Runs a slice of the write-back, if there is one, and begins the checkpoint after the last. Returns whether the next iteration is
 /// due at once. Otherwise the store wakes the event loop.
 pub(crate) fn write_back_slice(server: &mut ServerState) -> bool {
-    let pass = server.persistence.write_back.take();
+    // It pauses while a replica gets a snapshot, or a dataset is loaded.
     let is_idle = server.persistence.running.is_none() && !server.is_loading();
-    let Some(mut pass) = pass.filter(|_| is_idle) else {
+    let Some(mut pass) = server.persistence.write_back.take_if(|_| is_idle) else {
         return false;
     };
     let mut slice = TimeSlice::begin(server, Job::Snapshot).limited(WRITE_BACK_NANOS, STEPS_MAX);
@@ -120,9 +114,9 @@ pub(crate) fn write_back_slice(server: &mut ServerState) -> bool {
     slice.finish(server);
     if last != Scanned::End {
         server.persistence.write_back = Some(pass);
-    } else if let Some(due) = due_save(&server.ctx()) {
+    } else if due_save(&server.ctx()).is_some_and(|due| due.purpose == SaveKind::Base) {
         server.persistence.written_back = pass.written_bytes();
-        begin(&mut server.ctx(), &due);
+        drop(start_save(&mut server.ctx(), SaveKind::Base));
     }
     first != Scanned::Waiting
 }

@@ -162,7 +162,7 @@ impl PersistenceState {
         let sizes = tier.sizes();
         let held = sizes.checkpoint_bytes;
         // A checkpoint that frees less than it writes is not worth it.
-        let cost = self.progress.base_size + self.written_back;
+        let cost = self.progress.base_size + self.written_back.min(sizes.live_bytes);
         let is_much = held > (sizes.live_bytes / HELD_SHARE).max(cost);
         // With timestamps, an operator may want to go back to before the deletions that have left this space.
         let is_much = is_much && !config.persistence.aof_timestamp_enabled;

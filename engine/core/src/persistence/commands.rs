@@ -36,7 +36,7 @@ pub(crate) const SPECS: &[ServerSpec] = &[
 /// Replies: that the rewrite was started, or will start after the current save.
 fn bgrewriteaof(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     let running = running_save(ctx);
-    if running == Some(SaveKind::Base) || ctx.server.persistence.write_back.is_some() {
+    if running == Some(SaveKind::Base) {
         return refuse("ERR Background append only file rewriting already in progress");
     }
     // A save must not begin in the middle of a transaction.
@@ -81,11 +81,11 @@ fn bgsave(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// What is being saved. A write-back is a part of its rewrite.
 fn running_save(ctx: &ServerCtx<'_>) -> Option<SaveKind> {
-    ctx.server
-        .persistence
-        .running_save()
-        .map(RunningSave::purpose)
+    let persistence = &*ctx.server.persistence;
+    let running = persistence.running_save().map(RunningSave::purpose);
+    running.or(persistence.write_back.as_ref().map(|_| SaveKind::Base))
 }
 
 /// Replies: unix seconds of the last successful save; before the first one, the start of the server.

@@ -441,6 +441,7 @@ impl PersistenceState {
     /// Kills a running rewrite, because its append-only file is switched off, or belongs to a dataset that is replaced.
     pub(super) fn kill_rewrite(&mut self, context: &mut SaveContext<'_>) {
         self.rewrite_scheduled = false;
+        self.write_back = None;
         if let Some(running) = self.running.as_ref().filter(|_| self.is_rewriting()) {
             let line = match running.by {
                 SavedBy::Child(pid) => format!("Killing running AOF rewrite child: {pid}"),

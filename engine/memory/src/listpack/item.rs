@@ -39,7 +39,7 @@ impl<'a> Encoded<'a> {
     /// # Panics
     /// When the bytes are longer than 4 GiB.
     #[must_use]
-    #[inline]
+    #[inline(always)] // Where only the length is needed, most of it then folds away.
     pub fn new(item: Item<'a>) -> Self {
         let mut head = [0; 9];
         let (head_len, text): (u8, &[u8]) = match item {

@@ -9,12 +9,14 @@ use super::pages::{PageSpill, page_out};
 use super::spill::{PAGES_PER_ATTEMPT, may_spill, write};
 use super::{Spilled, Tier, Tiering, paged_value};
 use crate::keyspace::{Db, Entry};
-use crate::value::{Value, object_in_memory};
-use dovetail_memory::{Among, Locator, Store};
-use dovetail_seam::cold::{Refusal, Scanned, VALUE_BYTES_MAX};
+use crate::value::Value;
+use dovetail_memory::{Among, Body, Locator, Store};
+use dovetail_seam::cold::{Refusal, Scanned};
 
 /// One step looks at this many buckets of the table.
 const BUCKETS_PER_STEP: usize = 16;
+/// A larger value would take too long for one step. The checkpoint writes it in parts, as it does a collection without a cold page.
+const VALUE_BYTES_MAX: usize = 1 << 20;
 
 /// How far a pass has got.
 #[derive(Debug)]
@@ -89,9 +91,12 @@ impl WriteBack {
                 other => other,
             };
         }
-        // A large value that is wholly in memory is in use, and the checkpoint writes it in parts.
-        let is_large = |it: &Value| tier.moves_in_pages(it) || it.memory() >= VALUE_BYTES_MAX;
-        if object_in_memory(entry).is_some_and(is_large) {
+        let is_large = match entry.body() {
+            Body::Object(value) => value.memory() > VALUE_BYTES_MAX || tier.moves_in_pages(value),
+            Body::Bytes(bytes) => bytes.len() > VALUE_BYTES_MAX,
+            Body::Int(_) => false,
+        };
+        if is_large {
             return Spilled::Nothing;
         }
         match write(tier, entry) {
@@ -115,9 +120,9 @@ impl Tiering<'_> {
 
     fn write_back_step(&mut self, pass: &mut WriteBack) -> Scanned {
         let tier = &*self.tier;
-        // The pass must not fill the store: keys would be evicted for that.
+        // The store is full at two thirds of its limit. The pass must not get there: keys would be evicted for it.
         let max_disk = tier.max_disk.get();
-        if max_disk > 0 && tier.sizes().live_bytes >= max_disk / 2 {
+        if max_disk > 0 && tier.sizes().live_bytes >= max_disk / 8 * 5 {
             return Scanned::End;
         }
         let Some(db) = self.keyspace.dbs.get_mut(pass.db) else {

@@ -1,6 +1,6 @@
 //! Saves paged values in random states, and loads them as another process would.
 
-use super::super::pages::page_out;
+use super::super::pages::{PageSpill, page_out};
 use super::super::{HandleSet, Loss, bytes};
 use super::*;
 use crate::keyspace::Keyspace;
@@ -270,7 +270,7 @@ impl Process {
     fn page_out(&mut self, pages: u64) {
         let locator = Store::<Value>::locator(self.keyspace.key(KEY).hash);
         for _ in 0..pages {
-            page_out(&self.tier, self.keyspace.db(DB), locator, 1);
+            page_out(self.keyspace.db(DB), locator, PageSpill::new(&self.tier, 1));
         }
     }
 
