@@ -33,6 +33,8 @@ impl Replica {
             pick(rng, &["disabled", "swapdb", "on-empty-db"]),
             pick(rng, &["yes", "no"]),
         );
+        // After a crash the replica does not know its position, so a FLUSHALL that it has missed would look like a loss.
+        lines += "replica-min-keys-percent 0\n";
         if run.storage == Storage::Checkpoints {
             lines += "persistence-backend checkpoint\n";
         }
