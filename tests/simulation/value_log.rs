@@ -5,7 +5,7 @@
 
 use crate::seeds;
 use dovetail_backends::cold::Compressed;
-use dovetail_backends::cold::value_log::{LogSizes, LogStore};
+use dovetail_backends::cold::value_log::{FileId, LogSizes, LogStore};
 use dovetail_base::Micros;
 use dovetail_base::rng::Rng;
 use dovetail_config::Compression;
@@ -59,6 +59,8 @@ struct Life<'m> {
     /// The running checkpoint, and whether its index is complete.
     running: Option<(Saved, bool)>,
     faults: BlockFaults,
+    /// False if an earlier process has failed to sync the marker, which this one cannot know.
+    can_protect: bool,
 }
 
 impl Machine {
@@ -131,6 +133,7 @@ impl Machine {
                 model: saved.unwrap_or_default().model,
                 running: None,
                 faults: self.sound(),
+                can_protect: !self.disk.has_failed_to_sync(FileId::MARKER),
                 machine: self,
             };
         }
@@ -310,7 +313,7 @@ impl Life<'_> {
             let sizes = self.store.sizes();
             if is_committed && self.store.refusal().is_none() && sizes.checkpoint_bytes == 0 {
                 assert!(self.machine.disk.used() <= sizes.disk_bytes, "files leak");
-                self.machine.is_protected = true;
+                self.machine.is_protected = self.can_protect;
                 return self.check();
             }
         }

@@ -201,6 +201,15 @@ impl SimBlocks {
         }
     }
 
+    /// Whether the sync of the directory has failed since this file was created or removed, so that no later one covers it.
+    #[must_use]
+    pub fn has_failed_to_sync(&self, id: FileId) -> bool {
+        matches!(
+            self.0.borrow().old_files.get(&id),
+            Some((_, Unsynced::Dropped))
+        )
+    }
+
     /// The number of files.
     #[must_use]
     pub fn files(&self) -> usize {
@@ -417,6 +426,11 @@ impl State {
         self.old_files.entry(id).or_insert((old, change)).1 = change;
     }
 
+    fn is_durably_empty(&self, id: FileId) -> bool {
+        let is_empty = self.files.get(&id).is_some_and(|file| file.len() == 0);
+        is_empty && !self.old_files.contains_key(&id)
+    }
+
     /// Runs the operation with this number, which transfers no bytes.
     fn manage(&mut self, number: u64, id: FileId, operation: &Operation) -> IoResult {
         let is_sync = matches!(operation, Operation::Sync | Operation::SyncFolder);
@@ -444,6 +458,8 @@ impl State {
                 self.files.entry(id).or_default().allocated = allocated;
             }
             _ if result.is_err() => {}
+            // Emptying a durable file that is empty changes nothing.
+            Operation::Create if self.is_durably_empty(id) => {}
             Operation::Create => self.replace(id, Some(File::default())),
             Operation::Remove => self.replace(id, None),
             Operation::Read(..) | Operation::Write(..) => {}
