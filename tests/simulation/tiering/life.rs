@@ -25,8 +25,8 @@ const PENDING_MAX: usize = 6;
 const ADMIN: usize = 0;
 /// The store tries a failed operation again within this time. Writers may wait for that while the server sleeps.
 const RETRY_MAX: Micros = Micros::from_secs(1);
-/// A wait that takes more steps counts as hanging, or as a loop that never sleeps.
-const STEPS_MAX: u32 = 5_000;
+/// A wait that takes more steps counts as hanging, or as a loop that never sleeps. While a client searches, they last a second.
+const STEPS_MAX: u32 = 50_000;
 /// The memory of an idle server may exceed `maxmemory` by this many bytes, which INFO itself may need.
 const EXCESS_BYTES_MAX: u64 = 32 << 10;
 
