@@ -36,6 +36,16 @@ const LEFT_OUT: &[(&str, &str, &str)] = &[
     ),
     (
         "persistence",
+        "a_rewrite_keeps_writes_made_during_it",
+        HAS_PAGES,
+    ),
+    (
+        "persistence",
+        "aof_use_rdb_preamble_can_change_at_runtime",
+        HAS_PAGES,
+    ),
+    (
+        "persistence",
         "soak::",
         "it chooses its own store, and checks the memory of that",
     ),
@@ -58,9 +68,7 @@ const NEED_A_CHILD: &[(&str, &[&str])] = &[
         "persistence",
         &[
             "a_log_that_must_wait_for_a_snapshot_is_shown_as_scheduled",
-            "a_rewrite_keeps_writes_made_during_it",
             "a_server_killed_while_appendonly_is_switched_on_starts_without_a_log",
-            "aof_use_rdb_preamble_can_change_at_runtime",
             "attempts_to_begin_a_log_are_mentioned_in_the_output",
             "automatic_rewrites_pause_after_three_failures",
             "no_appendfsync_on_rewrite_delays_syncs_until_the_rewrite_ends",
@@ -99,6 +107,7 @@ const NEED_A_CHILD: &[(&str, &[&str])] = &[
 
 const NO_CHILD: &str =
     "it needs a child process or a base file of commands, and a child cannot read this store";
+const HAS_PAGES: &str = "it needs a child process or a base file of commands, and there is neither while cold pages exist";
 const NO_SPARE_ROOM: &str = "a string loses its spare room when it is spilled";
 const FILLS_MEMORY: &str = "it sets maxmemory for a server whose values stay in memory";
 const MEASURES_MEMORY: &str = "it measures the memory of values";

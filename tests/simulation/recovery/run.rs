@@ -249,31 +249,16 @@ impl RecoveryRun {
             let faults = self.disk.stats().faults;
             let told = format!("process {}: {}", self.pid, self.describe_config());
             self.log_event(told);
-            let mut server =
-                SimServer::begin(&self.disk, self.config.clone(), self.pid, at(self.us));
-            server.load(at(self.us));
-            let failure = server.engine.failure().map(str::to_owned);
-            let seen = match failure {
-                None if !self.disk.is_dead() => server.dataset(at(self.us)),
-                _ => None,
-            };
-            for (_, line) in server.process.take_lines() {
-                self.log_event(format!("log: {line}"));
-            }
-            let Some(seen) = seen else {
-                let has_faults = self.disk.stats().faults > faults || self.disk.is_dead();
-                if !has_faults && self.is_damaged {
-                    // The server must refuse damaged files, so the run ends here.
-                    return Ok(None);
+            let (server, seen) = match self.start() {
+                Ok(started) => started,
+                Err(why) if self.disk.stats().faults > faults || self.disk.is_dead() => {
+                    self.log_event(format!("does not start: {why}"));
+                    self.die();
+                    continue;
                 }
-                if !has_faults {
-                    let why = failure.unwrap_or_default();
-                    return Err(format!("the process does not start: {why}"));
-                }
-                self.log_event(format!("does not start: {failure:?}"));
-                drop(server);
-                self.die();
-                continue;
+                // The server must refuse damaged files, so the run ends here.
+                Err(_) if self.is_damaged => return Ok(None),
+                Err(why) => return Err(format!("the process does not start: {why}")),
             };
             self.disk.crash_at_call(None);
             self.disk.clear_faults();
@@ -281,6 +266,23 @@ impl RecoveryRun {
             self.compare(&seen)?;
             return Ok(Some(server));
         }
+    }
+
+    /// Starts a process, and returns it with its dataset, or why it does not serve.
+    fn start(&mut self) -> Result<(SimServer, super::model::Model), String> {
+        let now = at(self.us);
+        let mut server =
+            SimServer::try_begin(&self.disk, self.config.clone(), self.pid, now, |_| {})?;
+        server.load(now);
+        let failure = server.engine.failure().map(str::to_owned);
+        let seen = match failure {
+            None if !self.disk.is_dead() => server.dataset(now),
+            _ => None,
+        };
+        for (_, line) in server.process.take_lines() {
+            self.log_event(format!("log: {line}"));
+        }
+        Ok((server, seen.ok_or_else(|| failure.unwrap_or_default())?))
     }
 
     fn compare(&mut self, seen: &super::model::Model) -> Result<(), String> {

@@ -53,6 +53,17 @@ impl SimServer {
         now: Now,
         adjust: impl FnOnce(&mut EngineOptions),
     ) -> Self {
+        Self::try_begin(disk, config, pid, now, adjust).expect("the engine starts")
+    }
+
+    /// Like [`Self::begin_with`], on a disk that may fail: an engine with a cold store reads files at once.
+    pub(crate) fn try_begin(
+        disk: &SimDisk,
+        config: Config,
+        pid: u32,
+        now: Now,
+        adjust: impl FnOnce(&mut EngineOptions),
+    ) -> Result<Self, String> {
         let process = SimProcess::new(disk.clone(), u64::from(pid));
         let mut options = EngineOptions {
             config,
@@ -68,16 +79,16 @@ impl SimServer {
         };
         adjust(&mut options);
         let options = dovetail_tests::tiered::apply(options);
-        let mut engine = Engine::new(options).expect("nothing is renamed");
+        let mut engine = Engine::new(options).map_err(|error| error.to_string())?;
         let mut out = Outbox::default();
         engine.start(now, "none", &mut out);
-        Self {
+        Ok(Self {
             engine,
             process,
             disk: disk.clone(),
             out,
             conns: 0,
-        }
+        })
     }
 
     /// Runs turns until the dataset is loaded, or the simulated machine has crashed.
@@ -163,8 +174,13 @@ impl SimServer {
 
     /// Checks that the engine requests no action that needs a poller.
     fn act(&mut self) {
+        // A client that waits for cold values is paused. Its requests are delivered all the same, as those on their way are.
+        let may_pause = self.is_tiered();
         for action in self.out.actions.drain(..) {
-            let is_idle = matches!(action, Action::Options(_));
+            let is_idle = match action {
+                Action::Pause(..) => may_pause,
+                _ => matches!(action, Action::Options(_)),
+            };
             assert!(is_idle, "unexpected action {action:?}");
         }
     }
