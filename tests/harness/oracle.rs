@@ -42,6 +42,8 @@ pub fn redis7_program(name: &str) -> Result<PathBuf> {
 pub enum NewerServer {
     /// Redis 8.0
     Redis8,
+    /// Redis 8.8, with vector sets and no other module
+    Redis88,
     /// Redis 8.10
     Redis810,
     /// Valkey 9.1
@@ -67,6 +69,7 @@ impl NewerServer {
         };
         let program = folder.join(match self {
             Self::Redis8 => "redis8/redis-server",
+            Self::Redis88 => "redis88/bin/redis-server",
             Self::Redis810 => "redis810/redis-server",
             Self::Valkey9 => "valkey9/valkey-server",
             Self::RedisWithModules => "types/bin/redis-full",

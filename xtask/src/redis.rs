@@ -38,7 +38,7 @@ pub(crate) fn install(folder: &Path) -> Result<()> {
     if version_in(folder).is_err()
         && let Err(debian) = from_debian(folder)
     {
-        from_conda_forge(folder).with_context(|| {
+        from_conda_forge(folder, SERIES).with_context(|| {
             format!("it needs Debian 12, Ubuntu 24.04 or `micromamba`. With apt: {debian:#}\nWith micromamba")
         })?;
     }
@@ -91,10 +91,11 @@ fn from_debian(folder: &Path) -> Result<()> {
     version_in(folder).map(drop)
 }
 
-fn from_conda_forge(folder: &Path) -> Result<()> {
+/// Installs the newest Redis of a `series`, such as `7.0.`, into `folder`.
+pub(crate) fn from_conda_forge(folder: &Path, series: &str) -> Result<()> {
     // micromamba refuses a folder that it has not made.
     remove_folder(folder)?;
     let options = "create --quiet --yes --override-channels --channel conda-forge --prefix";
-    let package = format!("redis-server={SERIES}*");
+    let package = format!("redis-server={series}*");
     output_of(program("micromamba", options).arg(folder).arg(package)).map(drop)
 }
