@@ -126,6 +126,56 @@ const WORDS: &str = r#"
 > FT.EXPLAIN i boy
 "UNION \{\n  boy\n  ~young(expanded)\n  +boy(expanded)\n}\n"
 
+# EXPANDER chooses what a word finds besides itself
+> FT.CREATE i SCHEMA t TEXT
++OK
+> FT.SYNUPDATE i seat sofas couch
++OK
+> HSET a t couch
+:1
+> HSET b t sofa
+:1
+> FT.SEARCH i sofas NOCONTENT EXPANDER SYNONYM
+= a
+> FT.SEARCH i sofas NOCONTENT EXPANDER SBSTEM
+= b
+> FT.SEARCH i sofas NOCONTENT EXPANDER DEFAULT
+= a b
+> FT.SEARCH i sofas NOCONTENT EXPANDER SBSTEM VERBATIM
+=
+> FT.SEARCH i sofas EXPANDER other
+-No such expander other
+
+# an empty parameter finds nothing in a field without INDEXEMPTY
+> FT.CREATE i SCHEMA brand TAG INDEXEMPTY maker TAG t TEXT
++OK
+> HSET a brand "" maker "" t ""
+:3
+> FT.SEARCH i "@maker:{$b} | @brand:{$b}" NOCONTENT PARAMS 2 b "" DIALECT 2
+= a
+> FT.SEARCH i "@maker:{$b} | @t:$b" NOCONTENT PARAMS 2 b "" DIALECT 2
+=
+
+# a pattern with too many terms keeps the word itself, and then the nearest terms
+> FT.CREATE i SCHEMA t TEXT NOSTEM
++OK
+> HSET a t "bulk hulk milk silk awalk bywalk catwalk"
+:1
+> HSET b t walk
+:1
+> HSET c t wall
+:1
+> CONFIG SET search-max-prefix-expansions 3
++OK
+> FT.SEARCH i %%walk%% NOCONTENT INKEYS 2 b c
+= b c
+> FT.SEARCH i *walk NOCONTENT INKEYS 2 b c
+= b
+> FT.SEARCH i *walk* NOCONTENT INKEYS 2 b c
+= b
+> CONFIG SET search-max-prefix-expansions 200
++OK
+
 # words that sound alike are not supported
 > FT.CREATE i SCHEMA t TEXT PHONETIC dm:en
 -PHONETIC is not supported

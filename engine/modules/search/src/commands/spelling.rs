@@ -475,6 +475,7 @@ fn begin(
         parameters: &[],
         language: index.schema().language,
         is_verbatim: true,
+        expander: query::Expander::All,
         keeps_stop_words: true,
         fields: TextFields::MAX,
         proximity: Proximity::default(),

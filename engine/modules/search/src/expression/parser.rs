@@ -77,6 +77,8 @@ struct Parser<'t> {
     near: &'t [u8],
     tokens: usize,
     depth: usize,
+    /// What stood in the parentheses that have just ended, if it is the first operand of the next outer ones.
+    closed: Option<Node>,
     properties: Vec<Vec<u8>>,
 }
 
@@ -195,15 +197,39 @@ impl<'t> Parser<'t> {
             self.advance()?;
             rest.push((*operator, self.level(level + 1)?));
         }
-        Ok(if rest.is_empty() {
-            first
-        } else {
-            Node::Chain(Box::new(first), rest)
+        Ok(match first {
+            // A chain is computed from left to right, so one that begins with another one can continue it.
+            Node::Chain(first, mut all) => {
+                all.append(&mut rest);
+                Node::Chain(first, all)
+            }
+            _ if rest.is_empty() => first,
+            _ => Node::Chain(Box::new(first), rest),
         })
+    }
+
+    /// What follows `(`. Parentheses that open together are read in a loop, so `((a || b) || c) || d` is not nested.
+    fn in_parentheses(&mut self) -> Result<Node, String> {
+        let mut open = 1;
+        while self.take("(")? {
+            open += 1;
+        }
+        loop {
+            let inner = self.level(0)?;
+            self.require_sign(")")?;
+            open -= 1;
+            if open == 0 {
+                return Ok(inner);
+            }
+            self.closed = Some(inner);
+        }
     }
 
     /// One operand. All recursion passes through here.
     fn operand(&mut self) -> Result<Node, String> {
+        if let Some(closed) = self.closed.take() {
+            return Ok(closed);
+        }
         self.depth += 1;
         if self.depth > DEPTH_MAX {
             return Err("The expression is nested too deeply".into());
@@ -227,11 +253,7 @@ impl<'t> Parser<'t> {
                 return Err(format!("Unknown symbol '{}'", shown(name)));
             }
             (_, b"!") => Node::Not(Box::new(self.level(1)?)),
-            (_, b"(") => {
-                let inner = self.level(0)?;
-                self.require_sign(")")?;
-                inner
-            }
+            (_, b"(") => self.in_parentheses()?,
             (_, sign) => {
                 let factor = number(if sign == b"-" { -1.0 } else { 1.0 });
                 let times = Operator::Arithmetic(|a, b| a * b);

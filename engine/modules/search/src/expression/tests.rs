@@ -160,12 +160,15 @@ fn numbers_have_twelve_digits_unless_they_are_integers() {
 
 #[test]
 fn nesting_and_sizes_are_limited() {
-    for opening in ["(", "!", "-", "abs("] {
+    for opening in ["(1+", "!", "-", "abs("] {
         assert_eq!(
             result(&opening.repeat(1000)),
             "The expression is nested too deeply"
         );
     }
+    let chain = format!("{}1{}", "(".repeat(1000), "*1+2)".repeat(1000));
+    assert_eq!(result(&chain), "2001");
+    assert_eq!(result("((1+2)*3-(4))*2"), "10");
     assert_eq!(result(&["1"; 4000].join("+")), "4000");
     assert_eq!(result(&["1"; 5000].join("+")), "The expression is too long");
     assert_eq!(

@@ -52,7 +52,23 @@ pub(super) struct Expansion {
     /// The pattern that is being expanded, and how many terms it has so far.
     next: usize,
     count: u64,
+    /// See [`narrowed`].
+    pass: u8,
     from: Resume,
+}
+
+/// The pattern for an early `pass` over the terms of `pattern`; `None` for the last pass, which takes the rest. The word
+/// itself comes first, and then the nearest terms, so MAXPREFIXEXPANSIONS cuts off only the worst.
+fn narrowed(pattern: &Pattern, pass: u8) -> Option<Pattern> {
+    match pattern {
+        Pattern::Fuzzy(word, _) | Pattern::Suffix(word) | Pattern::Infix(word) if pass == 0 => {
+            Some(Pattern::Exact(word.clone()))
+        }
+        Pattern::Fuzzy(word, distance) if pass < *distance => {
+            Some(Pattern::Fuzzy(word.clone(), pass))
+        }
+        _ => None,
+    }
 }
 
 impl Expansion {
@@ -82,6 +98,13 @@ impl Expansion {
             let is_short = matches!(pattern, Pattern::Prefix(it) | Pattern::Suffix(it) | Pattern::Infix(it)
                 if (it.len() as u64) < bounds.min_prefix);
             let takes_all = field.is_some() || matches!(pattern, Pattern::Exact(_));
+            let narrow = narrowed(pattern, self.pass);
+            let earlier = self
+                .pass
+                .checked_sub(1)
+                .and_then(|it| narrowed(pattern, it));
+            let was_taken = earlier.as_ref().map(dovetail_indexes::selector);
+            let pattern = narrow.as_ref().unwrap_or(pattern);
             let before = self.terms.len();
             let mut counting = 0;
             let mut held = Ok(());
@@ -89,6 +112,7 @@ impl Expansion {
             let progress = inverted.map_or(Progress::Done, |inverted| {
                 inverted.terms(pattern, &mut self.from, steps, &mut |token| {
                     if (takes_all || is_plain_word(token.text))
+                        && !was_taken.as_ref().is_some_and(|it| it(token.text))
                         && let documents @ 1.. = counter.count(inverted, token, &mut counting)
                     {
                         held = budget.hold((size_of::<Part>() + token.text.len()) as u64);
@@ -119,14 +143,29 @@ impl Expansion {
             if progress == Progress::More {
                 return Ok(progress);
             }
-            self.next += 1;
-            self.count = 0;
-            self.from = None;
+            self.end_pass(narrow.is_none() || self.count >= bounds.max_expansions);
             if !may_go_on {
                 return Ok(Progress::More);
             }
         }
         Ok(Progress::Done)
+    }
+
+    /// Goes on to the next pass, or after the last one to the next pattern.
+    fn end_pass(&mut self, is_last: bool) {
+        self.from = None;
+        if !is_last {
+            self.pass += 1;
+            return;
+        }
+        if self.pass > 0 {
+            // The order decides which term counts in a score.
+            let first = self.terms.partition_point(|it| it.0 < self.next);
+            self.terms[first..].sort_by(|a, b| a.1.text.cmp(&b.1.text));
+        }
+        self.next += 1;
+        self.count = 0;
+        self.pass = 0;
     }
 
     /// The plan for `root`, when the search is done.

@@ -8,14 +8,14 @@ use super::search::Search;
 use crate::arguments::{ABSENT, MALFORMED, bad};
 use crate::budget::refusal;
 use crate::catalog::SharedIndex;
-use crate::query::{self, Node, Proximity, Query, Reading, Test, metres_in};
+use crate::query::{self, Expander, Node, Proximity, Query, Reading, Test, metres_in};
 use crate::schema::{FieldKind, Schema};
 use crate::text::{Language, shown};
 use dovetail_base::double::parse_score;
 use dovetail_base::number::{parse_i64, parse_u64};
 use dovetail_command::Ctx;
 use dovetail_command::budget::Budget;
-use dovetail_command::options::{Options, is};
+use dovetail_command::options::Options;
 use dovetail_config::{Scorer, Search as Directives};
 use dovetail_indexes::geo;
 use dovetail_seam::index::{Condition, Point, TextFields};
@@ -32,6 +32,7 @@ pub(crate) struct Request<'a> {
     /// TIMEOUT: how long the request waits for its index.
     pub(crate) timeout_ms: Option<u64>,
     is_verbatim: bool,
+    expander: Expander,
     keeps_stop_words: bool,
     /// INFIELDS; empty for all.
     fields: BTreeSet<&'a [u8]>,
@@ -100,9 +101,8 @@ impl<'a> Request<'a> {
             self.language = Some(language.ok_or("No such language")?);
         } else if options.take("expander") {
             let name = value(options, "EXPANDER")?;
-            if !is(name, "default") {
-                return Err(format!("No such expander {}", shown(name)));
-            }
+            let unknown = || format!("No such expander {}", shown(name));
+            self.expander = Expander::named(name).ok_or_else(unknown)?;
         } else if options.take("scorer") {
             let name = value(options, "SCORER")?;
             let unknown = || format!("No such scorer {}", shown(name));
@@ -176,6 +176,7 @@ impl<'a> Request<'a> {
             parameters: &self.parameters,
             language: self.language(schema),
             is_verbatim: self.is_verbatim,
+            expander: self.expander,
             keeps_stop_words: self.keeps_stop_words,
             fields: if self.fields.is_empty() {
                 TextFields::MAX

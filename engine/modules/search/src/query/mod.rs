@@ -36,11 +36,17 @@ pub(crate) struct Node {
     pub(crate) test: Test,
     /// `$weight`; 1 without it.
     pub(crate) weight: f64,
+    /// Whether `@field:` stands before it.
+    is_scoped: bool,
 }
 
 impl From<Test> for Node {
     fn from(test: Test) -> Self {
-        Self { test, weight: 1.0 }
+        Self {
+            test,
+            weight: 1.0,
+            is_scoped: false,
+        }
     }
 }
 
@@ -58,6 +64,16 @@ impl Node {
     pub(crate) fn each_test(&self, visit: &mut dyn FnMut(&Test)) {
         visit(&self.test);
         self.parts().iter().for_each(|it| it.each_test(visit));
+    }
+
+    /// Whether its parts may become those of a group of the same kind that begins with it.
+    fn is_plain(&self) -> bool {
+        self.weight == 1.0 && !self.is_scoped
+    }
+
+    /// The number of nodes from this one down to its first leaf.
+    fn left_depth(&self) -> usize {
+        std::iter::successors(Some(self), |it| it.parts().first()).count()
     }
 
     /// The text fields in which the node looks, if it asks only for terms, and for all of them in the same fields.
@@ -136,17 +152,44 @@ pub(crate) struct Knn {
     pub(crate) distance_as: Vec<u8>,
 }
 
+/// What a term of a query finds besides itself.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Expander {
+    /// All that the others find.
+    #[default]
+    All,
+    Stems,
+    Synonyms,
+}
+
+impl Expander {
+    /// The expander with this name after EXPANDER, in any case.
+    pub(crate) fn named(name: &[u8]) -> Option<Self> {
+        match &name.to_ascii_uppercase()[..] {
+            b"DEFAULT" => Some(Self::All),
+            b"SBSTEM" => Some(Self::Stems),
+            b"SYNONYM" => Some(Self::Synonyms),
+            _ => None,
+        }
+    }
+
+    fn includes(self, other: Self) -> bool {
+        self == Self::All || self == other
+    }
+}
+
 /// What a request says about its query, besides the text.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reading<'r> {
     pub(crate) schema: &'r Schema,
     /// From 1 to 4.
     pub(crate) dialect: u8,
-    /// PARAMS: names and values.
+    /// PARAMS: names and values, sorted by name.
     pub(crate) parameters: &'r [(&'r [u8], &'r [u8])],
     pub(crate) language: Language,
     /// VERBATIM: no stems and no synonyms.
     pub(crate) is_verbatim: bool,
+    pub(crate) expander: Expander,
     /// NOSTOPWORDS.
     pub(crate) keeps_stop_words: bool,
     /// INFIELDS, or all bits.

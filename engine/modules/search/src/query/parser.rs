@@ -4,9 +4,12 @@
 //! before a pattern, a number or a parameter binds tightest: `@name:john sm*` looks for both in the field.
 //!
 //! In dialect 1, a row of plain terms binds tightest, then `|`, `@field:`, "and", `-` and `~`.
+//!
+//! Libraries join filters two at a time: `((a | b) | c) | d`. Such a chain is read in a loop, and becomes one group. So
+//! only real nesting counts towards [`MAX_DEPTH`], which bounds the stack of all code that walks the tree.
 
 use super::lexer::{Kind, Lexer, Token};
-use super::terms::PATTERNS;
+use super::terms::{PATTERNS, is_expansion};
 use super::{Node, Query, Reading, Test};
 use crate::budget::refusal;
 use crate::schema::Field;
@@ -22,6 +25,7 @@ const MAX_LENGTH: usize = 2 << 20;
 /// The steps for a node, besides its memory: reading its term, finding its stem, and planning it.
 const NODE_STEPS: u64 = 30;
 const TOO_LARGE: &str = "The query is too large";
+const TOO_DEEP: &str = "The query is nested too deeply";
 
 /// A part of a query; `None` if it has only stop words.
 pub(super) type Part = Result<Option<Node>, String>;
@@ -39,6 +43,8 @@ pub(crate) fn parse(text: &[u8], reading: &Reading<'_>, budget: &Budget) -> Resu
         scope: None,
         distance_names: BTreeSet::new(),
         depth: 0,
+        deepest: 0,
+        closed: None,
         outer_operands: 0,
         budget,
     };
@@ -55,7 +61,12 @@ pub(super) struct Parser<'q> {
     /// The text fields of the `@field:` around the current token.
     pub(super) scope: Option<TextFields>,
     pub(super) distance_names: BTreeSet<Vec<u8>>,
+    /// How many operands are around the current token.
     depth: usize,
+    /// The greatest depth of an operand so far in the current parentheses.
+    deepest: usize,
+    /// What stood in the parentheses that have just ended, if it is the first operand of the next outer ones.
+    closed: Option<Option<Node>>,
     /// Operands and operators outside of parentheses. The filter of KNN must be a single one.
     outer_operands: usize,
     pub(super) budget: &'q Budget,
@@ -115,11 +126,9 @@ impl<'q> Parser<'q> {
         let mut value = token.text;
         if token.is_parameter {
             let parameters = self.reading.parameters;
-            let position = parameters.iter().position(|it| it.0 == token.text);
+            let position = parameters.binary_search_by_key(&token.text, |it| it.0);
             let position =
-                position.ok_or_else(|| format!("No such parameter `{}`", shown(token.text)))?;
-            // Count the linear search too, so that a query with very many parameters cannot take too long.
-            self.spend(position as u64 / 4)?;
+                position.map_err(|_| format!("No such parameter `{}`", shown(token.text)))?;
             value = parameters[position].1;
         }
         self.use_room(value.len())?;
@@ -216,11 +225,21 @@ impl<'q> Parser<'q> {
     fn union(&mut self) -> Part {
         let mut parts = Vec::new();
         loop {
-            parts.extend(if self.is_dialect_1() {
+            let part = if self.is_dialect_1() {
                 self.operand()?
             } else {
                 self.intersection(b"")?
-            });
+            };
+            let may_flatten = parts.is_empty()
+                && self.kind() == Kind::Mark(b'|')
+                && part.as_ref().is_some_and(Node::is_plain);
+            match part {
+                Some(Node {
+                    test: Test::Or(any),
+                    ..
+                }) if may_flatten && !is_expansion(&any) => parts = any,
+                _ => parts.extend(part),
+            }
             if !self.eat(b'|') {
                 return Ok(match parts.len() {
                     0 | 1 => parts.pop(),
@@ -257,10 +276,8 @@ impl<'q> Parser<'q> {
 
     /// Adds a part to an intersection. `(a b) c` is `a b c`, which matters for the distances between the terms.
     fn append(&self, parts: &mut Vec<Node>, part: Option<Node>) {
-        let is_plain =
-            |it: &Node| it.weight == 1.0 && it.common_fields().is_none_or(|it| it == self.fields());
         let Some(part) = part else { return };
-        let may_flatten = parts.is_empty() && is_plain(&part);
+        let may_flatten = parts.is_empty() && part.is_plain();
         match part.test {
             Test::And(all, near) if may_flatten && near == self.reading.proximity => *parts = all,
             _ => parts.push(part),
@@ -289,36 +306,77 @@ impl<'q> Parser<'q> {
 
     /// An operand with the operators before it and the attributes after it.
     fn single_operand(&mut self) -> Part {
-        if self.depth == MAX_DEPTH {
-            return Err("The query is nested too deeply".to_owned());
+        let mut part = match self.closed.take() {
+            Some(part) => part,
+            None => self.bare_operand()?,
+        };
+        while self.kind() == Kind::Arrow && self.lexer.peek() == Kind::Mark(b'{') {
+            self.attributes_of(part.as_mut())?;
         }
+        Ok(part)
+    }
+
+    /// An operand with the operators before it. All recursion passes through here.
+    fn bare_operand(&mut self) -> Part {
         self.use_room(0)?;
         let is_unary = matches!(self.kind(), Kind::Mark(b'-' | b'~'));
         if self.depth == 0 {
             self.outer_operands += 1 + usize::from(is_unary);
         }
         self.depth += 1;
-        let mut part = match self.kind() {
+        self.reach(self.depth)?;
+        let part = match self.kind() {
             Kind::Mark(b'-') => self.unary(Test::Not, b"-~\"")?,
             Kind::Mark(b'~') => self.unary(Test::Optional, b"~")?,
-            Kind::Mark(b'(') => {
-                self.lexer.advance();
-                let part = self.expression()?;
-                if self.kind() == Kind::Arrow {
-                    self.lexer.advance();
-                    return Err(self.unexpected());
-                }
-                self.require(b')')?;
-                part
-            }
+            Kind::Mark(b'(') => self.in_parentheses()?,
             Kind::Field if self.is_dialect_1() || self.scope.is_none() => self.in_field()?,
             Kind::Word if self.is_at_missing() => Some(self.missing()?.into()),
             _ => self.terms()?,
         };
         self.depth -= 1;
-        while self.kind() == Kind::Arrow && self.lexer.peek() == Kind::Mark(b'{') {
-            self.attributes_of(part.as_mut())?;
+        Ok(part)
+    }
+
+    /// Notes that an operand has this depth.
+    fn reach(&mut self, depth: usize) -> Result<(), String> {
+        self.deepest = self.deepest.max(depth);
+        if depth > MAX_DEPTH {
+            return Err(TOO_DEEP.to_owned());
         }
+        Ok(())
+    }
+
+    /// What stands in parentheses. Those that open together are read from the innermost to the outermost.
+    fn in_parentheses(&mut self) -> Part {
+        let left_depth = |part: &Option<Node>| part.as_ref().map(Node::left_depth);
+        let outer = std::mem::replace(&mut self.deepest, self.depth);
+        let mut open = 0;
+        while self.eat(b'(') {
+            open += 1;
+        }
+        let mut part = self.up_to_parenthesis()?;
+        for _ in 1..open {
+            let before = left_depth(&part);
+            self.spend(4 + before.unwrap_or(0) as u64)?;
+            self.closed = Some(part);
+            part = self.up_to_parenthesis()?;
+            if left_depth(&part) > before {
+                // The inner group was not flattened, so all its operands have moved down.
+                self.reach(self.deepest + 1)?;
+            }
+        }
+        self.reach(outer)?;
+        Ok(part)
+    }
+
+    /// An expression, and the `)` after it.
+    fn up_to_parenthesis(&mut self) -> Part {
+        let part = self.expression()?;
+        if self.kind() == Kind::Arrow {
+            self.lexer.advance();
+            return Err(self.unexpected());
+        }
+        self.require(b')')?;
         Ok(part)
     }
 
@@ -361,7 +419,10 @@ impl<'q> Parser<'q> {
         self.scope = Some(fields & outer.unwrap_or(TextFields::MAX));
         let part = self.factor();
         self.scope = outer;
-        part
+        Ok(part?.map(|it| Node {
+            is_scoped: true,
+            ..it
+        }))
     }
 
     fn is_at_missing(&self) -> bool {

@@ -2,7 +2,7 @@
 
 use super::lexer::{Kind, Token};
 use super::parser::{Parser, Part};
-use super::{Node, Proximity, Test};
+use super::{Expander, Node, Proximity, Test};
 use crate::text::{self, STEM_MARK, SYNONYM_MARK, unescape};
 use dovetail_seam::index::Pattern;
 
@@ -59,8 +59,12 @@ impl<'q> Parser<'q> {
         let found = self.field(name, Some("TAG"))?;
         let keeps_case = found.is_some_and(|it| it.1.is_case_sensitive());
         let mut patterns = Vec::new();
+        let mut names_empty = false;
         loop {
-            patterns.push(self.tag(keeps_case)?);
+            let is_parameter = self.lexer.token.is_parameter;
+            let pattern = self.tag(keeps_case)?;
+            names_empty |= !is_parameter && pattern == Pattern::Exact(Vec::new());
+            patterns.push(pattern);
             // Dialect 1 takes any number of closing braces, and goes on with the list after them.
             while self.is_dialect_1() && self.eat(b'}') {}
             if !self.eat(b'|') {
@@ -73,7 +77,7 @@ impl<'q> Parser<'q> {
         let Some((field, found)) = found else {
             return Ok(Test::Nothing);
         };
-        if !found.indexes_empty && patterns.contains(&Pattern::Exact(Vec::new())) {
+        if !found.indexes_empty && names_empty {
             return Err(NEEDS_INDEXEMPTY.to_owned());
         }
         Ok(Test::Tags { field, patterns })
@@ -208,10 +212,15 @@ impl<'q> Parser<'q> {
             return self.verbatim(token);
         }
         let term = self.term(token)?;
-        let groups = self.reading.schema.synonyms.groups_of(&term).iter();
-        let marked = groups.map(|it| [&[SYNONYM_MARK][..], it].concat());
-        let mut others: Vec<_> = marked.collect();
-        if let Some(stem) = self.reading.language.stem(&term) {
+        let expander = self.reading.expander;
+        let mut others = Vec::new();
+        if expander.includes(Expander::Synonyms) {
+            let groups = self.reading.schema.synonyms.groups_of(&term).iter();
+            others.extend(groups.map(|it| [&[SYNONYM_MARK][..], it].concat()));
+        }
+        if expander.includes(Expander::Stems)
+            && let Some(stem) = self.reading.language.stem(&term)
+        {
             others.push([&[STEM_MARK], stem.as_bytes()].concat());
             others.extend((stem.as_bytes() != term).then(|| stem.as_bytes().to_vec()));
         }
@@ -227,10 +236,11 @@ impl<'q> Parser<'q> {
         Ok(Test::Or(parts).into())
     }
 
-    /// The term of a token. The empty one needs a field that can have it.
+    /// The term of a token. The empty one needs a field that can have it, unless it is the value of a parameter.
     fn term(&mut self, token: Token<'q>) -> Result<Vec<u8>, String> {
         let term = plain(self.value(token)?);
         if term.is_empty()
+            && !token.is_parameter
             && let Some(scope @ 1..) = self.scope
             && self.reading.schema.text_bits(|it| it.indexes_empty) & scope == 0
         {

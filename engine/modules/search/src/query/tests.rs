@@ -16,13 +16,13 @@ const SCHEMA: &str = "SCHEMA t TEXT u TEXT e TEXT INDEXEMPTY INDEXMISSING g TAG 
     w VECTOR HNSW 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2";
 
 const PARAMETERS: &[(&[u8], &[u8])] = &[
-    (b"x", b"Hello"),
-    (b"two", b"aa bb"),
-    (b"em", b""),
-    (b"k", b"3"),
-    (b"f", b"1.5"),
     (b"b", b"aaaaaaaa"),
+    (b"em", b""),
+    (b"f", b"1.5"),
+    (b"k", b"3"),
     (b"sh", b"POLYGON((0 0,0 1,1 1,0 0))"),
+    (b"two", b"aa bb"),
+    (b"x", b"Hello"),
 ];
 
 fn schema() -> Schema {
@@ -44,6 +44,7 @@ fn reading(schema: &Schema, dialect: u8, is_verbatim: bool) -> Reading<'_> {
         parameters: PARAMETERS,
         language: Language::default(),
         is_verbatim,
+        expander: Expander::All,
         keeps_stop_words: false,
         fields: TextFields::MAX,
         proximity: Proximity::default(),
@@ -158,12 +159,52 @@ fn the_options_of_the_request_reach_words_and_intersections() {
     );
 }
 
+/// `first`, joined with `next` so many times, each time in new parentheses.
+fn chain(first: &str, next: &str, count: usize) -> String {
+    let open = "(".repeat(count * next.matches(')').count());
+    format!("{open}{first}{}", next.repeat(count))
+}
+
+#[test]
+fn a_chain_that_is_joined_two_at_a_time_is_one_group() {
+    let schema = schema();
+    for (dialect, first, next) in [
+        (2, "@g:{a}", " | @g:{b})"),
+        (2, "@g:{a}", " -@g:{b})"),
+        (2, "@t:aa", " @t:bb)"),
+        (2, "running", "|dogs)"),
+        (1, "aa", "|bb)"),
+        (1, "@n:[1 2]", " @n:[1 2])"),
+    ] {
+        let query = chain(first, next, 5000);
+        let reading = reading(&schema, dialect, false);
+        let query = parse(query.as_bytes(), &reading, &Budget::new(LIMITS)).unwrap();
+        assert_eq!(query.root.parts().len(), 5001, "{next}");
+    }
+}
+
+#[test]
+fn a_chain_that_cannot_be_one_group_counts_as_nesting() {
+    let schema = schema();
+    let outcome = |query: &str| outcome(query.as_bytes(), &reading(&schema, 2, true));
+    let mixed = |first: &str| chain(first, "|bb) cc)", 20);
+    assert!(outcome(&mixed("aa")).starts_with("INTERSECT { UNION { INTERSECT {"));
+    let inside = |inner: String| mixed(&format!("aa {inner}"));
+    for query in [
+        chain("aa", "|bb) cc)", 5000),
+        chain("aa", "|bb)=>{$weight:2}", 5000),
+        inside(inside(mixed("aa"))),
+    ] {
+        assert_eq!(outcome(&query), "-The query is nested too deeply");
+    }
+}
+
 #[test]
 fn deep_and_large_queries_are_refused() {
     let schema = schema();
     let large = vec![b'a'; 1 << 20];
     for dialect in [1, 2] {
-        for operator in ["(", "-", "~", "(aa|"] {
+        for operator in ["(aa ", "-", "~", "(aa|", "((aa|"] {
             let query = operator.repeat(1000);
             let found = outcome(query.as_bytes(), &reading(&schema, dialect, true));
             assert_eq!(found, "-The query is nested too deeply");
@@ -219,6 +260,10 @@ aa-1 1.5ab 12ab aa!bb,cc=dd<ee  ->  INTERSECT { aa INTERSECT { -1 1.5 } ab 12ab 
 aa\ bb\-cc aa\bb _  ->  INTERSECT { aa bb-cc aa bb }
 $x|$two  ->  UNION { hello aa bb }
 @e:""  ->  @e:""
+@t:$em @g:{$em}  ->  INTERSECT { @t:"" TAG:@g { "" } }
+((aa|bb)|cc)|(dd|ee)  ->  UNION { aa bb cc UNION { dd ee } }
+((@t:aa @t:bb) cc) dd  ->  INTERSECT { @t:aa @t:bb cc dd }
+(((aa|bb)=>{$weight:2}|cc) dd)  ->  INTERSECT { UNION { UNION { aa bb } => { $weight: 2; } cc } dd }
 @g:{aa the 1.50|"x-y"*|*$k|w'a*'}  ->  TAG:@g { aa the 1.50 PREFIX{x-y*} SUFFIX{*3} WILDCARD{a*} }
 @h:{$x|""}  ->  TAG:@h { Hello "" }
 @n:[(1,+inf] @n:[-$k] @n:[(-$k 1e+2]
@@ -257,7 +302,7 @@ a**  ->  -Syntax error at offset 2 near a
 @g:{a  ->  -Syntax error at offset 4 near a
 @g|h:{a}  ->  -Syntax error at offset 5 near h
 @g:{""}  ->  -Use `INDEXEMPTY` in field creation in order to index and query for empty strings
-@t:$em  ->  -Use `INDEXEMPTY` in field creation in order to index and query for empty strings
+@t:""  ->  -Use `INDEXEMPTY` in field creation in order to index and query for empty strings
 $zz  ->  -No such parameter `zz`
 ismissing(@t)  ->  -'ismissing' requires field 't' to be defined with 'INDEXMISSING'
 @n:[(1]  ->  -Syntax error at offset 6 near 1
