@@ -1,13 +1,15 @@
 //! The state that a module keeps beside the keys, such as the indexes of search.
 //!
 //! Shape: the state follows the keys of database 0, and does its long work in the background. What must outlast the
-//! process it keeps in [`Keyspace::module_blocks`], which every snapshot contains.
+//! process it gives to each snapshot as [blocks](ModuleState::blocks). After a load it finds them in
+//! [`Keyspace::module_blocks`].
 //! Invariant: no state is borrowed between two commands.
 
 use super::Module;
 use crate::Ctx;
 use dovetail_base::{DbIndex, Micros};
-use dovetail_dataset::keyspace::Keyspace;
+use dovetail_dataset::keyspace::{KeyFilter, Keyspace};
+use dovetail_dataset::rdb::ModuleBlock;
 use dovetail_seam::index::IndexType;
 use dovetail_seam::value_type::{ModuleId, ModuleValue as _};
 use std::any::{Any, TypeId};
@@ -65,6 +67,12 @@ pub trait ModuleState: Any + Debug {
     /// after [`state_changed`], [`Self::dataset_replaced`] and [`Self::work`].
     fn follows_keys(&self) -> bool;
 
+    /// The keys that it follows. A write to another key costs only this test, unless another state follows that key.
+    /// The test runs while the state may be borrowed.
+    fn followed_keys(&self) -> KeyFilter {
+        KeyFilter::new(|_| true)
+    }
+
     /// A key of database 0 was created, changed or removed, by a command, by expiry or by eviction. The call comes
     /// before the next command, also in a transaction or a script, and may be repeated. The value may be cold: read it
     /// with [`with_value`](crate::cold::with_value).
@@ -76,6 +84,17 @@ pub trait ModuleState: Any + Debug {
 
     /// Whether the state reads the blocks with this type and version. All others are opaque to the server.
     fn reads_block(&self, id: ModuleId) -> bool;
+
+    /// Makes the blocks that a snapshot gets besides [`Keyspace::module_blocks`]. They are made only for that, so a change
+    /// of the state need not copy all of it. The state first removes the blocks of the keyspace that these replace.
+    fn blocks(&self) -> Vec<ModuleBlock> {
+        Vec::new()
+    }
+
+    /// The types and versions of [`Self::blocks`]. It must be quick.
+    fn block_ids(&self) -> Vec<ModuleId> {
+        Vec::new()
+    }
 
     /// Gives `out` the commands that build what the blocks of this state say, for an AOF that is rewritten without a
     /// snapshot. They run in database 0, before it has keys.
@@ -163,9 +182,29 @@ impl ModuleStates {
         times.min().unwrap_or(Micros::NEVER)
     }
 
-    /// Tells `keyspace` whether any state follows its keys.
+    /// Tells `keyspace` which of its keys the states follow.
     pub fn update_following(&self, keyspace: &mut Keyspace) {
-        keyspace.set_followed(self.iter().any(|state| state.borrow().follows_keys()));
+        let followers = self.iter().filter(|state| state.borrow().follows_keys());
+        let filters = followers.map(|state| state.borrow().followed_keys());
+        keyspace.set_followed(filters.reduce(|first, second| {
+            KeyFilter::new(move |key| first.selects(key) || second.selects(key))
+        }));
+    }
+
+    /// The blocks for a snapshot: those of `keyspace`, and those of all states.
+    #[must_use]
+    pub fn blocks(&self, keyspace: &Keyspace) -> Vec<ModuleBlock> {
+        let mut blocks = keyspace.module_blocks().to_vec();
+        blocks.extend(self.iter().flat_map(|state| state.borrow().blocks()));
+        blocks
+    }
+
+    /// The types and versions of [`Self::blocks`].
+    #[must_use]
+    pub fn block_ids(&self, keyspace: &Keyspace) -> Vec<ModuleId> {
+        let blocks = keyspace.module_blocks();
+        let own = self.iter().flat_map(|state| state.borrow().block_ids());
+        blocks.iter().map(|it| it.data.id()).chain(own).collect()
     }
 
     /// Gives `out` the commands that build all states.
@@ -252,7 +291,7 @@ pub fn dataset_replaced(ctx: &mut Ctx<'_>) {
 /// Drops the blocks that states read, because database 0 is flushed. Opaque blocks stay.
 pub fn drop_blocks(ctx: &mut Ctx<'_>) {
     let mut blocks = ctx.keyspace.module_blocks().to_vec();
-    let before = blocks.len();
+    let before = ctx.modules.block_ids(ctx.keyspace).len();
     blocks.retain(|block| !ctx.modules.reads_block(block.data.id()));
     if blocks.len() < before {
         ctx.keyspace.set_module_blocks(blocks);

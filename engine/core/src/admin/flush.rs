@@ -50,6 +50,7 @@ fn dbsize(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
 
 fn flushall(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let is_lazy = is_lazy(ctx, args)?;
+    module::drop_blocks(ctx);
     ctx.keyspace.flush_all();
     module::dataset_replaced(ctx);
     debug_assert!(
@@ -95,6 +96,8 @@ fn swapdb(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         "the numbers of keys"
     );
     if (first == DbIndex(0)) != (second == DbIndex(0)) {
+        let blocks = ctx.modules.blocks(ctx.keyspace);
+        ctx.keyspace.set_module_blocks(blocks);
         module::dataset_replaced(ctx);
     }
     ctx.reply.ok();

@@ -122,7 +122,7 @@ impl SaveContext<'_> {
             format: self.keyspace.snapshot_format(this.rdb_format.into()),
             parts: SnapshotParts::ALL,
             module_blocks: if this.rdb_save_module_data {
-                self.keyspace.module_blocks()
+                self.modules.blocks(self.keyspace).into()
             } else {
                 Rc::default()
             },

@@ -10,7 +10,6 @@ use dovetail_command::Module;
 use dovetail_command::opaque::{module_name, module_with_type};
 use dovetail_dataset::value::module::StoredType;
 use dovetail_seam::log_event;
-use dovetail_seam::value_type::ModuleValue as _;
 
 /// Logs a line for each replica that may be unable to hold a type that was not checked for it yet.
 pub(super) fn warn_of_missing_modules(server: &mut ServerState) {
@@ -19,8 +18,8 @@ pub(super) fn warn_of_missing_modules(server: &mut ServerState) {
     }
     let mut types = server.keyspace.stored_module_types();
     if server.config.persistence.rdb_save_module_data {
-        let blocks = server.keyspace.module_blocks();
-        types.extend(blocks.iter().map(|it| it.data.id()).map(|id| StoredType {
+        let ids = server.modules.block_ids(&server.keyspace);
+        types.extend(ids.into_iter().map(|id| StoredType {
             name: id.name(),
             opaque_version: (!server.modules.reads_block(id)).then(|| id.version()),
         }));

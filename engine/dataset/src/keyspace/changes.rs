@@ -23,6 +23,32 @@ use std::rc::Rc;
 /// A key with its database.
 pub type KeyName = (DbIndex, Box<[u8]>);
 
+/// Selects the keys whose changes the states of modules want to know.
+#[derive(Clone)]
+pub struct KeyFilter(Rc<KeyTest>);
+
+type KeyTest = dyn Fn(&[u8]) -> bool;
+
+impl KeyFilter {
+    /// The keys for which `test` returns true. It runs within each write.
+    pub fn new(test: impl Fn(&[u8]) -> bool + 'static) -> Self {
+        Self(Rc::new(test))
+    }
+
+    /// Whether it selects `key`.
+    #[inline]
+    #[must_use]
+    pub fn selects(&self, key: &[u8]) -> bool {
+        self.0(key)
+    }
+}
+
+impl std::fmt::Debug for KeyFilter {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str("KeyFilter")
+    }
+}
+
 /// One thing that has happened to a key, with the data that the executor needs to pass it on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
@@ -166,9 +192,9 @@ pub(super) struct Observers {
     pub(super) waiters: Waiters,
     /// Set while any client uses client-side caching. Every changed key is then noted, for invalidation messages.
     pub(super) is_cached: bool,
-    /// Set while the state of a module follows the keys, as the indexes of search do.
-    pub(super) is_followed: bool,
-    /// Set if any client watches, is blocked on or caches a key, or if `is_followed` is set. If it is not set, a write
+    /// The keys that the states of modules follow, as the indexes of search do.
+    pub(super) followed: Option<KeyFilter>,
+    /// Set if any client watches, is blocked on or caches a key, or if keys are `followed`. If it is not set, a write
     /// skips all these checks.
     any: bool,
 }
@@ -181,7 +207,7 @@ impl Observers {
             watch: Watch::new(hasher.clone()),
             waiters: Waiters::new(hasher.clone()),
             is_cached: false,
-            is_followed: false,
+            followed: None,
             any: false,
         }
     }
@@ -198,7 +224,11 @@ impl Observers {
     }
 
     fn is_needed(&self) -> bool {
-        self.watch.len() + self.waiters.len() > 0 || self.is_cached || self.is_followed
+        self.has_clients() || self.followed.is_some()
+    }
+
+    fn has_clients(&self) -> bool {
+        self.watch.len() + self.waiters.len() > 0 || self.is_cached
     }
 
     /// Notes that `key` was created, changed or removed, for the clients that watch, wait for or cache it.
@@ -220,7 +250,11 @@ impl Observers {
 
     #[inline(never)]
     fn note_change(&self, key: &[u8]) {
-        self.note_change_for(key, &mut self.watch.watchers(key));
+        if self.has_clients() {
+            self.note_change_for(key, &mut self.watch.watchers(key));
+        } else {
+            self.followed_changed(key);
+        }
     }
 
     #[inline(never)]
@@ -236,7 +270,7 @@ impl Observers {
     }
 
     fn followed_changed(&self, key: &[u8]) {
-        if self.is_followed {
+        if self.followed.as_ref().is_some_and(|it| it.selects(key)) {
             self.common.changes.add(Change::Followed(key.into()));
         }
     }
@@ -365,12 +399,13 @@ mod tests {
     }
 
     #[test]
-    fn only_the_keys_of_database_0_are_followed() {
+    fn only_the_selected_keys_of_database_0_are_followed() {
         let mut keyspace = keyspace();
-        keyspace.set_followed(true);
+        keyspace.set_followed(Some(KeyFilter::new(|key| key != b"unwanted")));
+        set(&mut keyspace, DB, b"unwanted", ExpireTime::Clear);
         set(&mut keyspace, DbIndex(1), b"other", ExpireTime::Clear);
         set(&mut keyspace, DB, b"first", ExpireTime::Clear);
-        keyspace.set_followed(false);
+        keyspace.set_followed(None);
         set(&mut keyspace, DB, b"second", ExpireTime::Clear);
         let first = Change::Followed(b"first"[..].into());
         assert_eq!(keyspace.take_changes(), [first]);

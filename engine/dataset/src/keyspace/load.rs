@@ -102,7 +102,7 @@ impl Keyspace {
         self.common.modules.borrow().stored.clone()
     }
 
-    /// The data of modules beside the keys, such as definitions of indexes: from the loaded snapshot, or from a state.
+    /// The data of modules beside the keys, such as definitions of indexes: those that no state has taken over since the load.
     #[must_use]
     pub fn module_blocks(&self) -> Rc<[ModuleBlock]> {
         Rc::clone(&self.common.modules.borrow().blocks)

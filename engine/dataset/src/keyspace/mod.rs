@@ -30,7 +30,7 @@ mod watch;
 
 pub use capture::DatasetCapture;
 use capture::DbCapture;
-pub use changes::{Change, EventClasses, KeyEvent, KeyName};
+pub use changes::{Change, EventClasses, KeyEvent, KeyFilter, KeyName};
 pub use check::Waiter;
 use cold::Tier;
 use common::Common;
@@ -409,10 +409,10 @@ impl Keyspace {
         }
     }
 
-    /// Sets whether the state of a module follows the keys of database 0. If it does, every change of one is noted.
-    pub fn set_followed(&mut self, is_on: bool) {
+    /// Sets the keys of database 0 that the states of modules follow. Every change of one is noted.
+    pub fn set_followed(&mut self, keys: Option<KeyFilter>) {
         let observers = &mut self.dbs[0].observers;
-        observers.is_followed = is_on;
+        observers.followed = keys;
         observers.note_clients();
     }
 
@@ -425,7 +425,7 @@ impl Keyspace {
     /// Whether the state of a module follows the keys of database 0.
     #[must_use]
     pub fn is_followed(&self) -> bool {
-        self.dbs[0].observers.is_followed
+        self.dbs[0].observers.followed.is_some()
     }
 
     /// While `is_collecting` is set, [`Self::has_changes`] always returns true. Client-side caching sets it while it

@@ -122,8 +122,7 @@ impl Catalog {
     /// Appends `schema` and the aliases of its index to `items`.
     fn add_definition(&self, schema: &Schema, items: &mut Items) {
         schema.save(items);
-        let aliases = self.aliases.iter().filter(|it| *it.1 == schema.name);
-        items.strings(&aliases.map(|it| it.0.clone()).collect::<Vec<_>>());
+        items.strings(&self.aliases.with_value(&schema.name));
     }
 
     /// [`Schema::checksum`] of an index.
@@ -155,10 +154,10 @@ impl Catalog {
     pub(super) fn copy_args(&self) -> Vec<Vec<u8>> {
         let mut items = self.definitions();
         items.count(self.dictionaries.len());
-        for (name, argv) in &self.dictionaries {
+        for (name, dictionary) in &self.dictionaries {
             items
                 .string(name)
-                .strings(&argv.iter().cloned().collect::<Vec<_>>());
+                .strings(&dictionary.words().iter().cloned().collect::<Vec<_>>());
         }
         args_of(items)
     }

@@ -206,7 +206,7 @@ impl Index {
     }
 
     /// Counts a command that uses the index.
-    pub(crate) const fn count_use(&mut self, now: Micros) {
+    pub(crate) fn count_use(&mut self, now: Micros) {
         self.uses += 1;
         self.keep_alive(now);
     }
@@ -280,20 +280,20 @@ impl Index {
         }
     }
 
-    /// Replaces the schema by one that has the same fields, and perhaps more after them.
-    pub(super) fn add_to_schema(&mut self, schema: Schema, members: &Members) {
-        let added = schema.fields[self.fields.len()..].iter();
+    /// Changes the schema. It must keep its prefixes and its fields, and may get more fields after them.
+    pub(super) fn revise(&mut self, members: &Members, change: impl FnOnce(&mut Schema)) {
+        change(&mut self.schema);
+        let added = self.schema.fields[self.fields.len()..].iter();
         self.fields
             .extend(added.map(|it| FieldState::new(members.open(it))));
-        self.schema = schema;
         self.revision += 1;
         self.revised_at = self.documents.last_sequence;
         self.checksum.set(None);
     }
 
-    /// Lets the idle time of a temporary index begin anew.
-    pub(super) const fn keep_alive(&mut self, now: Micros) {
-        self.active_at = now;
+    /// Lets the idle time of a temporary index begin no earlier than `at`.
+    pub(super) fn keep_alive(&mut self, at: Micros) {
+        self.active_at = self.active_at.max(at);
     }
 
     pub(super) fn expires_at(&self) -> Micros {
@@ -337,8 +337,7 @@ impl Index {
 
     /// Hides or shows the document of `key`, if it has one.
     pub(super) fn follow_slot_of(&mut self, key: &[u8]) {
-        let doc = self.schema.covers(key).then(|| self.doc_of(key)).flatten();
-        if let Some(doc) = doc {
+        if let Some(doc) = self.doc_of(key) {
             self.documents.follow_slot(doc, key);
         }
     }

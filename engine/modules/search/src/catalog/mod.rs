@@ -3,6 +3,9 @@
 //! | module | task |
 //! | --- | --- |
 //! | `source` | reads the fields of a hash or a JSON document |
+//! | `prefixes` | finds the indexes that cover a key |
+//! | `names` | the table of aliases, and that of deadlines |
+//! | `dictionary` | the words of a dictionary for spell checking |
 //! | `slots` | in a cluster: hides the documents of slots that are not served |
 //! | `room` | whether there is memory for building indexes |
 //! | `documents` | the numbers of the documents, and what is known of each |
@@ -20,9 +23,12 @@
 mod claims;
 mod copies;
 mod cursors;
+mod dictionary;
 mod documents;
 mod fields;
 mod index;
+mod names;
+mod prefixes;
 mod read_ahead;
 mod room;
 mod saved;
@@ -37,6 +43,7 @@ mod view;
 pub(crate) use claims::Claim;
 pub(crate) use copies::{CatalogCopy, Definition};
 pub(crate) use cursors::{CURSORS_MAX, Cursor, Cursors, PART_IDS, Remainder};
+pub(crate) use dictionary::Dictionary;
 pub(crate) use documents::Document;
 pub(crate) use fields::Failures;
 pub(crate) use index::Index;
@@ -49,15 +56,17 @@ use copies::Copies;
 use dovetail_base::{DbIndex, Micros};
 use dovetail_command::module::{self, CachePart, CacheParts, ModuleState};
 use dovetail_command::{CmdError, Ctx};
-use dovetail_dataset::keyspace::{EventClasses, Keyspace};
+use dovetail_dataset::keyspace::{EventClasses, KeyFilter, Keyspace};
 use dovetail_dataset::rdb::ModuleBlock;
 use dovetail_seam::index::{IndexType, Progress, Steps};
 use dovetail_seam::value_type::ModuleId;
 use fields::Buffers;
+use names::Names;
+use prefixes::Prefixes;
 use room::Room;
 use slots::Slots;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use view::Pinned;
 
@@ -82,11 +91,11 @@ pub(crate) type SharedIndex = Rc<RefCell<Index>>;
 /// The state of the module.
 #[derive(Debug, Default)]
 pub(crate) struct Catalog {
-    pub(crate) dictionaries: BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>>,
+    pub(crate) dictionaries: BTreeMap<Vec<u8>, Dictionary>,
     pub(crate) cursors: Cursors,
     pub(crate) copies: Copies,
     /// For each alias, the name of an index that exists.
-    pub(crate) aliases: BTreeMap<Vec<u8>, Vec<u8>>,
+    pub(crate) aliases: Names<Vec<u8>>,
     pub(crate) members: Members,
     pub(crate) room: Room,
     /// The steps of a query in one time slice, if not the usual ones.
@@ -94,10 +103,18 @@ pub(crate) struct Catalog {
     slots: Slots,
     pinned: Pinned,
     indexes: BTreeMap<Vec<u8>, SharedIndex>,
+    /// The same indexes by their prefixes. The keyspace shares them, to leave out the keys that no index covers.
+    prefixes: Rc<RefCell<Prefixes<SharedIndex>>>,
     /// The indexes that have work to do, which take turns. Dropped ones stay until they are freed.
     busy: VecDeque<SharedIndex>,
-    /// No temporary index expires before this time.
+    /// For each temporary index, a time before which it does not expire. A use of the index does not change it.
+    deadlines: Names<Micros>,
+    /// When they are looked at next.
     next_expiry: Micros,
+    /// The last time at which the server was seen to keep what has expired.
+    held_at: Micros,
+    /// Whether the blocks that were loaded are out of date.
+    has_changed: bool,
     /// The blocks of this module that could not be read. They are saved again as they are.
     carried: Vec<ModuleBlock>,
     buffers: Buffers,
@@ -128,32 +145,48 @@ impl Catalog {
         self.indexes.get(name).or_else(by_alias).cloned()
     }
 
-    /// Adds an index. If one has the name of `schema` already, it gets the additional fields or synonyms. With `scans`,
-    /// the existing keys are indexed too.
+    /// Adds an index. If one has the name of `schema` already, it gets the additional fields. With `scans`, the existing
+    /// keys are indexed too.
     pub(crate) fn define(&mut self, keyspace: &Keyspace, schema: Schema, scans: bool) {
-        let shared = match self.indexes.get(&schema.name) {
-            Some(shared) => {
-                shared.borrow_mut().add_to_schema(schema, &self.members);
-                Rc::clone(shared)
-            }
-            None => {
-                let name = schema.name.clone();
-                let served = self.slots.served.clone();
-                let index = Index::new(schema, &self.members, served, keyspace.now().monotonic);
-                let shared = Rc::new(RefCell::new(index));
-                self.indexes.insert(name, Rc::clone(&shared));
-                shared
-            }
-        };
+        if let Some(shared) = self.indexes.get(&schema.name).cloned() {
+            return self.revise(keyspace, &shared, scans, |it| *it = schema);
+        }
+        let name = schema.name.clone();
+        let served = self.slots.served.clone();
+        let index = Index::new(schema, &self.members, served, keyspace.now().monotonic);
+        if index.schema().temporary_ms.is_some() {
+            self.deadlines.insert(name.clone(), index.expires_at());
+            self.next_expiry = self.next_expiry.min(index.expires_at());
+        }
+        let shared = Rc::new(RefCell::new(index));
+        self.prefixes
+            .borrow_mut()
+            .insert(&shared.borrow().schema().prefixes, &shared);
+        self.indexes.insert(name, Rc::clone(&shared));
+        self.begin_work(keyspace, &shared, scans);
+    }
+
+    /// Adds fields or synonyms to the schema of an index. With `scans`, its documents are indexed again.
+    pub(crate) fn revise(
+        &mut self,
+        keyspace: &Keyspace,
+        shared: &SharedIndex,
+        scans: bool,
+        change: impl FnOnce(&mut Schema),
+    ) {
+        shared.borrow_mut().revise(&self.members, change);
+        self.begin_work(keyspace, shared, scans);
+    }
+
+    fn begin_work(&mut self, keyspace: &Keyspace, shared: &SharedIndex, scans: bool) {
         let mut index = shared.borrow_mut();
-        self.next_expiry = self.next_expiry.min(index.expires_at());
         if scans {
             index.begin_scan();
             if keyspace.peek_db(DB).len() <= SMALL_DATABASE {
                 index.scan(keyspace, &mut self.buffers, SMALL_SCAN);
             }
         }
-        enqueue(&mut self.busy, &shared, &mut index);
+        enqueue(&mut self.busy, shared, &mut index);
     }
 
     /// Notes that the scan of an index, if one runs, is not the result of a client's command: clients have used the
@@ -217,7 +250,9 @@ impl Catalog {
             return;
         };
         self.copies.note_removal(name, ctx.now.monotonic);
-        self.aliases.retain(|_, target| target.as_slice() != name);
+        for alias in self.aliases.with_value(&name.to_vec()) {
+            self.aliases.remove(&alias);
+        }
         self.retire(&shared);
         if deletes {
             delete_documents(ctx, &shared.borrow(), 0, propagate);
@@ -244,9 +279,13 @@ impl Catalog {
         Progress::More
     }
 
-    /// Frees an index in the background.
+    /// Frees an index in the background. It gets no more keys.
     fn retire(&mut self, shared: &SharedIndex) {
         let mut index = shared.borrow_mut();
+        self.deadlines.remove(&index.schema().name);
+        self.prefixes
+            .borrow_mut()
+            .remove(&index.schema().prefixes, |it| Rc::ptr_eq(it, shared));
         index.mark_dropped();
         enqueue(&mut self.busy, shared, &mut index);
     }
@@ -256,35 +295,39 @@ impl Catalog {
         if let Some(shared) = self.busy.pop_front() {
             let mut index = shared.borrow_mut();
             index.is_queued = false;
+            if index.scanned().is_some() {
+                index.keep_alive(keyspace.now().monotonic);
+            }
             index.work(keyspace, &mut self.buffers, STEP);
             enqueue(&mut self.busy, &shared, &mut index);
         }
     }
 
-    /// Drops one temporary index that was idle for too long.
+    /// Looks at the temporary index with the earliest deadline, and drops it if it was idle for too long.
     fn expire(&mut self, ctx: &mut Ctx<'_>) {
         let now = ctx.now.monotonic;
-        for index in self.indexes.values() {
-            // A replica does not see the queries that its primary gets. After a failover, the idle time begins anew.
+        // A replica does not see the queries that its primary gets. After a failover, the idle time begins anew.
+        if ctx.keeps_expired() && self.deadlines.lowest().is_some() {
+            self.held_at = now;
+            self.next_expiry = now.plus(EXPIRY_RETRY);
+            return;
+        }
+        if let Some((_, name)) = self.deadlines.lowest().filter(|it| it.0 <= now).cloned() {
+            let mut index = self.indexes[&name].borrow_mut();
             // An index that ended during its scan would leave some of its documents behind.
-            if ctx.keeps_expired() || index.borrow().scanned().is_some() {
-                index.borrow_mut().keep_alive(now);
-            }
-        }
-        let times = self
-            .indexes
-            .iter()
-            .map(|(name, it)| (it.borrow().expires_at(), name));
-        match times.min() {
-            None | Some((Micros::NEVER, _)) => self.next_expiry = Micros::NEVER,
-            Some(_) if ctx.keeps_expired() => self.next_expiry = now.plus(EXPIRY_RETRY),
-            Some((at, _)) if at > now => self.next_expiry = at.min(now.plus(EXPIRY_RETRY)),
-            Some((_, name)) => {
-                let name = name.clone();
+            let is_scanning = index.scanned().is_some();
+            index.keep_alive(if is_scanning { now } else { self.held_at });
+            let deadline = index.expires_at();
+            drop(index);
+            if deadline > now {
+                self.deadlines.insert(name, deadline);
+            } else {
                 self.drop_index(ctx, &name, true, module::propagate);
-                self.save(ctx.keyspace);
+                self.note_change(ctx.keyspace);
             }
         }
+        let next = |it: &(Micros, _)| it.0.min(now.plus(EXPIRY_RETRY));
+        self.next_expiry = self.deadlines.lowest().map_or(Micros::NEVER, next);
     }
 }
 
@@ -324,32 +367,44 @@ impl ModuleState for Catalog {
         !self.indexes.is_empty()
     }
 
+    fn followed_keys(&self) -> KeyFilter {
+        // The filter holds no index, because the pins of an index hold parts of the keyspace.
+        let prefixes = Rc::downgrade(&self.prefixes);
+        KeyFilter::new(move |key| {
+            let prefixes = prefixes.upgrade();
+            prefixes.is_some_and(|it| it.borrow().covering(key).next().is_some())
+        })
+    }
+
     fn key_changed(&mut self, keyspace: &Keyspace, key: &[u8]) {
         self.buffers.spent = 0;
-        for shared in self.indexes.values() {
+        // An expired key stays a document until it is removed: on a replica it may yet lose its TTL.
+        let store = keyspace.peek_db(DB).store();
+        let entry = store.find(keyspace.key(key).hash, key);
+        for shared in self.prefixes.borrow().covering(key) {
             let mut index = shared.borrow_mut();
-            if index.schema().covers(key) {
-                // An expired key stays a document until it is removed: on a replica it may yet lose its TTL.
-                let store = keyspace.peek_db(DB).store();
-                let entry = store.find(keyspace.key(key).hash, key);
-                if self.buffers.spent < KEY_STEPS_MAX {
-                    index.follow(keyspace, key, entry, &mut self.buffers)
-                } else {
-                    index.defer(keyspace, key, entry, &mut self.buffers)
-                }
-                enqueue(&mut self.busy, shared, &mut index);
+            if self.buffers.spent < KEY_STEPS_MAX {
+                index.follow(keyspace, key, entry, &mut self.buffers)
+            } else {
+                index.defer(keyspace, key, entry, &mut self.buffers)
             }
+            enqueue(&mut self.busy, shared, &mut index);
         }
     }
 
     fn dataset_replaced(&mut self, keyspace: &Keyspace) {
-        for name in self.indexes.keys().chain(self.aliases.keys()) {
+        for name in self
+            .indexes
+            .keys()
+            .chain(self.aliases.iter().map(|it| it.0))
+        {
             self.copies.note_removal(name, keyspace.now().monotonic);
         }
+        self.prefixes.take();
         for shared in std::mem::take(&mut self.indexes).values() {
             self.retire(shared);
         }
-        self.aliases.clear();
+        self.aliases = Names::default();
         self.dictionaries.clear();
         self.load(keyspace);
     }
@@ -358,15 +413,23 @@ impl ModuleState for Catalog {
         self.owns(id)
     }
 
+    fn blocks(&self) -> Vec<ModuleBlock> {
+        self.own_ids().map(|id| self.block(id)).collect()
+    }
+
+    fn block_ids(&self) -> Vec<ModuleId> {
+        self.own_ids().collect()
+    }
+
     fn commands(&self, out: &mut dyn FnMut(&[&[u8]])) {
         for index in self.indexes.values() {
             index.borrow().schema().commands(out);
         }
-        for (alias, name) in &self.aliases {
+        for (alias, name) in self.aliases.iter() {
             out(&[b"FT._ALIASADDIFNX", alias, name]);
         }
-        for (name, terms) in &self.dictionaries {
-            saved::dictionary_commands(name, terms.iter(), out);
+        for (name, dictionary) in &self.dictionaries {
+            saved::dictionary_commands(name, dictionary.words().iter(), out);
         }
     }
 
@@ -391,7 +454,8 @@ impl ModuleState for Catalog {
     }
 
     fn is_ready(&self) -> bool {
-        !self.indexes.values().any(|it| it.borrow().is_rebuilding())
+        let mut busy = self.busy.iter().map(|it| it.borrow());
+        !busy.any(|it| !it.is_dropped() && it.is_rebuilding())
     }
 
     fn due(&self) -> Micros {
@@ -443,7 +507,7 @@ impl ModuleState for Catalog {
                 index.check(keyspace);
             }
         }
-        let mut targets = self.aliases.values();
+        let mut targets = self.aliases.iter().map(|it| it.1);
         assert!(targets.all(|it| self.has_index(it)), "aliases have indexes");
     }
 }

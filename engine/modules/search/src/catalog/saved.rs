@@ -12,9 +12,7 @@ use dovetail_command::module::CachePart;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::rdb::{BlockPosition, ModuleBlock};
 use dovetail_dataset::value::module::Opaque;
-use dovetail_seam::value_type::{
-    Damaged, ItemReader, ModuleId, ModuleItem, ModuleValue as _, TypeName,
-};
+use dovetail_seam::value_type::{Damaged, ItemReader, ModuleId, ModuleValue as _, TypeName};
 use std::collections::BTreeSet;
 
 /// The blocks, in the versions that are written.
@@ -37,44 +35,61 @@ impl Catalog {
     /// Whether the catalog understands the blocks with `id`. It does not if it has failed to read one, and has written
     /// none itself.
     pub(super) fn owns(&self, id: ModuleId) -> bool {
-        let is_written = (id == INDEXES && !self.indexes.is_empty())
-            || (id == DICTIONARIES && !self.dictionaries.is_empty());
-        is_written || (is_known(id) && self.carried.iter().all(|it| it.data.id() != id))
+        self.ids_in_use().any(|it| it == id)
+            || (is_known(id) && self.carried.iter().all(|it| it.data.id() != id))
     }
 
-    /// Replaces the blocks of the module by those that say what the catalog has now.
-    pub(crate) fn save(&self, keyspace: &mut Keyspace) {
-        let mut dictionaries = Items::default();
-        dictionaries.count(self.dictionaries.len());
-        for (name, terms) in &self.dictionaries {
-            dictionaries.string(name).count(terms.len());
-            for term in terms {
-                dictionaries.string(term).double(1.0);
+    /// The blocks that have content. Empty ones are left out, so that a server without the module can load the snapshot.
+    fn ids_in_use(&self) -> impl Iterator<Item = ModuleId> {
+        let indexes = (!self.indexes.is_empty()).then_some(INDEXES);
+        let dictionaries = (!self.dictionaries.is_empty()).then_some(DICTIONARIES);
+        indexes.into_iter().chain(dictionaries)
+    }
+
+    /// Notes a change of what is saved. The first one removes the blocks that were loaded: from then on, the catalog makes
+    /// its own for each snapshot.
+    pub(crate) fn note_change(&mut self, keyspace: &mut Keyspace) {
+        if !std::mem::replace(&mut self.has_changed, true) {
+            let loaded = keyspace.module_blocks();
+            let kept = loaded.iter().filter(|block| !is_ours(block));
+            keyspace.set_module_blocks(kept.chain(&self.carried).cloned().collect());
+        }
+    }
+
+    /// The blocks that the catalog makes for a snapshot.
+    pub(super) fn own_ids(&self) -> impl Iterator<Item = ModuleId> {
+        self.ids_in_use().filter(|_| self.has_changed)
+    }
+
+    /// Makes the block of one of [`Self::own_ids`].
+    pub(super) fn block(&self, id: ModuleId) -> ModuleBlock {
+        let (position, items) = match id {
+            DICTIONARIES => (BlockPosition::AfterKeys, self.dictionary_items()),
+            _ => (BlockPosition::BeforeKeys, self.definitions()),
+        };
+        ModuleBlock {
+            position,
+            data: Opaque::new(id, items.0),
+            file_bytes: 0,
+        }
+    }
+
+    fn dictionary_items(&self) -> Items {
+        let mut items = Items::default();
+        items.count(self.dictionaries.len());
+        for (name, dictionary) in &self.dictionaries {
+            items.string(name).count(dictionary.words().len());
+            for term in dictionary.words() {
+                items.string(term).double(1.0);
             }
         }
-        let own = [
-            (INDEXES, BlockPosition::BeforeKeys, self.definitions().0),
-            (DICTIONARIES, BlockPosition::AfterKeys, dictionaries.0),
-        ];
-        // Leave out empty blocks, so that a server without the module can load the snapshot.
-        let own = own.into_iter();
-        let own = own.filter(|it| it.2 != [ModuleItem::Unsigned(0)]);
-        let own = own.map(|(id, position, items)| ModuleBlock {
-            position,
-            data: Opaque::new(id, items),
-            file_bytes: 0,
-        });
-        let before = keyspace.module_blocks();
-        let kept = before
-            .iter()
-            .filter(|block| !is_ours(block))
-            .chain(&self.carried);
-        keyspace.set_module_blocks(kept.cloned().chain(own).collect());
+        items
     }
 
     /// Fills the empty catalog from the blocks. A block that cannot be read as a whole goes to `carried`.
     pub(super) fn load(&mut self, keyspace: &Keyspace) {
         self.carried.clear();
+        self.has_changed = false;
         for block in keyspace.module_blocks().iter().filter(|it| is_ours(it)) {
             let id = block.data.id();
             let items = &mut ItemReader::new(block.data.items().to_vec());
@@ -107,8 +122,9 @@ impl Catalog {
         check_end(items)?;
         for Definition { schema, aliases } in indexes {
             let name = schema.name.clone();
-            self.aliases
-                .extend(aliases.into_iter().map(|it| (it, name.clone())));
+            for alias in aliases {
+                self.aliases.insert(alias, name.clone());
+            }
             // As in Redis, also after SKIPINITIALSCAN: a snapshot does not say which keys were documents.
             self.define(keyspace, schema, true);
             self.mark_rebuild(&name);

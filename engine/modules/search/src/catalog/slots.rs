@@ -10,7 +10,7 @@ use dovetail_seam::index::{Progress, Steps};
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// The work of one call, and what it counts for a slot, for a key, and for a key in each index.
+/// The work of one call, and what it counts for a slot, for a key, and for a key in each index that covers it.
 const SLICE: Steps = Steps(20_000);
 const SLOT_STEPS: u64 = 2;
 const KEY_STEPS: u64 = 80;
@@ -65,7 +65,7 @@ impl Catalog {
         if slots.pending.is_empty() {
             return Progress::Done;
         }
-        let key_steps = KEY_STEPS + INDEX_STEPS * self.indexes.len() as u64;
+        let prefixes = self.prefixes.borrow();
         for slot in slots.pending.clone().iter() {
             while slots.pending.has(slot) {
                 if !steps.spend(SLOT_STEPS) {
@@ -75,10 +75,11 @@ impl Catalog {
                     0
                 } else {
                     db.scan_slot(slot, slots.cursor, BATCH, &mut |entry| {
-                        for index in self.indexes.values() {
+                        for index in prefixes.covering(entry.key()) {
                             index.borrow_mut().follow_slot_of(entry.key());
+                            steps.spend(INDEX_STEPS);
                         }
-                        steps.spend(key_steps);
+                        steps.spend(KEY_STEPS);
                     })
                 };
                 if slots.cursor == 0 {

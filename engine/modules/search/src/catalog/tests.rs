@@ -66,8 +66,12 @@ impl Server {
 
     /// The items of each block, after the catalog has written them.
     fn saved(&mut self) -> Vec<Vec<ModuleItem>> {
-        self.catalog.save(&mut self.keyspace);
-        let blocks = self.keyspace.module_blocks();
+        self.catalog.note_change(&mut self.keyspace);
+        let blocks = [
+            self.keyspace.module_blocks().to_vec(),
+            self.catalog.blocks(),
+        ]
+        .concat();
         blocks.iter().map(|it| it.data.items().to_vec()).collect()
     }
 
@@ -79,7 +83,7 @@ impl Server {
         let present = || catalog.resolve(argv[1]).unwrap().borrow().schema().clone();
         let schema = match argv[0] {
             b"FT._ALIASADDIFNX" => {
-                return drop(catalog.aliases.insert(argv[1].into(), argv[2].into()));
+                return catalog.aliases.insert(argv[1].into(), argv[2].into());
             }
             b"FT._ALTERIFNX" => present().with_fields(&mut from(4), &catalog.members),
             b"FT.SYNUPDATE" => {
@@ -203,7 +207,11 @@ fn a_newer_version_is_read_if_it_has_the_known_form_and_otherwise_carried() {
         assert!(!server.catalog.reads_block(id) && !server.catalog.follows_keys());
         server.say(DEFINITIONS[2]);
         assert_eq!(server.saved()[..2], [items("7"), newer.clone()]);
-        server.catalog.dataset_replaced(&server.keyspace);
+        let blocks = [
+            server.keyspace.module_blocks().to_vec(),
+            server.catalog.blocks(),
+        ];
+        let mut server = Server::loading(blocks.concat());
         assert!(server.catalog.has_index(b"c"));
         assert_eq!(server.saved().len(), 3);
     }
@@ -266,4 +274,50 @@ fn a_scan_in_steps_misses_no_write_and_a_dropped_index_is_freed_in_steps() {
     assert!(index.borrow().is_dropped());
     assert!(server.settle() > 10);
     assert_eq!(Rc::strong_count(&index), 1);
+}
+
+#[test]
+fn a_write_touches_only_the_indexes_that_cover_its_key() {
+    let mut server = Server::loading(Vec::new());
+    (0..50).for_each(|n| server.say(&format!("FT.CREATE i{n} PREFIX 1 t{n}: SCHEMA n NUMERIC")));
+    let followed = server.catalog.followed_keys();
+    assert!(followed.selects(b"t7:1") && !followed.selects(b"t7") && !followed.selects(b"other"));
+    let mut others = server.catalog.indexes.clone();
+    let index = others.remove(b"i7".as_slice()).unwrap();
+    // Any look at an index that is borrowed panics.
+    let _borrowed: Vec<_> = others.values().map(|it| it.borrow_mut()).collect();
+    server.write("t7:1", Some(1));
+    server.write("other", Some(1));
+    assert_eq!(index.borrow().all_docs().len(), 1);
+    assert!(server.catalog.is_ready() && server.catalog.due() == Micros::NEVER);
+}
+
+#[test]
+fn a_change_of_a_definition_copies_neither_the_others_nor_its_lists_of_words() {
+    let mut server = Server::loading(vec![block("ft_index0", 23, items(REAL_INDEXES))]);
+    assert!(
+        server.catalog.blocks().is_empty(),
+        "those that were loaded serve"
+    );
+    let [index, other] = [b"a", b"b"].map(|name| server.catalog.resolve(name).unwrap());
+    let addresses = || {
+        let index = index.borrow();
+        let stop_words = index.schema().stop_words.own_words().unwrap();
+        (
+            stop_words.as_ptr(),
+            index.schema().synonyms.groups_of(b"boy").as_ptr(),
+        )
+    };
+    let before = addresses();
+    let borrowed = other.borrow_mut();
+    server.say("FT._ALTERIFNX a SCHEMA ADD x TAG");
+    let add = |schema: &mut Schema| schema.synonyms.add(b"g3", b"girl");
+    server.catalog.revise(&server.keyspace, &index, false, add);
+    server.say("FT.CREATE d SCHEMA n NUMERIC");
+    server.catalog.note_change(&mut server.keyspace);
+    assert_eq!(addresses(), before);
+    assert!(server.keyspace.module_blocks().is_empty());
+    assert_eq!(server.catalog.block_ids().len(), 1);
+    drop(borrowed);
+    assert_eq!(server.saved()[0][0], ModuleItem::Unsigned(4));
 }

@@ -80,6 +80,6 @@ pub(super) const UNKNOWN_INDEX_CAPITAL: CmdError = CmdError::fixed("Unknown Inde
 /// Reports a change of a definition or a dictionary, so that snapshots, the AOF and the replicas get it. The catalog
 /// and its indexes must not be borrowed.
 pub(super) fn definitions_changed(ctx: &mut Ctx<'_>) {
-    state::<Catalog>(ctx).borrow().save(ctx.keyspace);
+    state::<Catalog>(ctx).borrow_mut().note_change(ctx.keyspace);
     state_changed(ctx);
 }

@@ -63,7 +63,7 @@ pub(super) const SPECS: &[Spec] = &[
     ),
     row("ft.aliasdel", 2, "O(1)", Flags::WRITE).doc("alias", "Deletes an alias."),
     row("ft._aliasdelifx", 2, "O(1)", Flags::WRITE).doc("alias", "Deletes an alias if it exists."),
-    row("ft.synupdate", -4, "O(N) for N synonyms", GROW).doc(
+    row("ft.synupdate", -4, "O(N) for N words", GROW).doc(
         "index group [SKIPINITIALSCAN] word [word ...]",
         "Adds words to a group of synonyms.",
     ),
@@ -264,8 +264,8 @@ fn check_alias(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<bool, CmdError> {
 
 /// Checks that the client may use the index to which an existing `alias` leads.
 fn open_aliased(ctx: &Ctx<'_>, alias: &[u8]) -> Outcome {
-    let name = state::<Catalog>(ctx).borrow().aliases[alias].clone();
-    common::open(ctx, &name, |_| UNKNOWN_INDEX).map(drop)
+    let name = state::<Catalog>(ctx).borrow().aliases.get(alias).cloned();
+    common::open(ctx, &name.ok_or(UNKNOWN_INDEX)?, |_| UNKNOWN_INDEX).map(drop)
 }
 
 fn set_alias(ctx: &mut Ctx<'_>, args: &Args<'_>, command: &str) -> Outcome {
@@ -314,13 +314,14 @@ fn update_synonyms(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         comparisons.saturating_mul(1 + args.get(2).len() as u64 / 64),
         bytes,
     )?;
-    let mut schema = index.borrow().schema().clone();
     let mut options = Options::from(args, 3);
     let scans = !options.take("SKIPINITIALSCAN");
-    while let Some(arg) = options.next() {
-        schema.synonyms.add(args.get(2), arg);
-    }
-    (state::<Catalog>(ctx).borrow_mut()).define(ctx.keyspace, schema, scans);
+    let add = |schema: &mut Schema| {
+        while let Some(arg) = options.next() {
+            schema.synonyms.add(args.get(2), arg);
+        }
+    };
+    (state::<Catalog>(ctx).borrow_mut()).revise(ctx.keyspace, &index, scans, add);
     changed(ctx, args, "FT.SYNUPDATE")
 }
 

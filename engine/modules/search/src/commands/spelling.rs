@@ -6,7 +6,7 @@ use super::common::{self, SINCE, UNKNOWN_INDEX_CAPITAL};
 use super::resumable::{self, Continuation, SliceResult, Stop, pause, resumed};
 use crate::arguments::whole_number;
 use crate::budget::refusal;
-use crate::catalog::{Catalog, Counter, DENSE, Index, LOOKUP, View};
+use crate::catalog::{Catalog, Counter, DENSE, Dictionary, Index, LOOKUP, View};
 use crate::matching::{BAD_DIALECT, default_dialect, named};
 use crate::query::{self, Node, Proximity, Reading, Test};
 use crate::text::{is_plain_word, lower};
@@ -49,8 +49,6 @@ pub(super) const SPECS: &[Spec] = &[
         .doc("dictionary", "Returns the words of a dictionary."),
 ];
 
-type Dictionary = BTreeSet<Vec<u8>>;
-
 /// Calls `change` with each argument of the request, and replies how often it has changed the dictionary.
 fn edit(ctx: &mut Ctx<'_>, args: &Args<'_>, change: fn(&mut Dictionary, &[u8]) -> bool) -> Outcome {
     common::check_dictionary(ctx, args.get(1), KeyAccess::WRITE)?;
@@ -60,7 +58,7 @@ fn edit(ctx: &mut Ctx<'_>, args: &Args<'_>, change: fn(&mut Dictionary, &[u8]) -
     let mut terms = terms.unwrap_or_default();
     let changes = args.iter_from(2).filter(|it| change(&mut terms, it));
     let count = changes.count();
-    if !terms.is_empty() {
+    if !terms.words().is_empty() {
         state.borrow_mut().dictionaries.insert(name.to_vec(), terms);
     }
     if count > 0 {
@@ -74,13 +72,13 @@ fn edit(ctx: &mut Ctx<'_>, args: &Args<'_>, change: fn(&mut Dictionary, &[u8]) -
 /// FT.DICTADD on this node.
 pub(super) fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     edit(ctx, args, |terms, term| {
-        !term.is_empty() && terms.insert(term.to_vec())
+        !term.is_empty() && terms.insert(term)
     })
 }
 
 /// FT.DICTDEL on this node.
 pub(super) fn remove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    edit(ctx, args, |terms, term| terms.remove(term))
+    edit(ctx, args, Dictionary::remove)
 }
 
 fn dump(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -96,8 +94,8 @@ pub(super) fn dump_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Continuation
     common::check_dictionary(ctx, args.get(1), KeyAccess::READ)?;
     let state = module::state::<Catalog>(ctx);
     let catalog = state.borrow();
-    let terms = catalog.dictionaries.get(args.get(1));
-    ctx.reply.set(terms.map_or(0, Dictionary::len));
+    let terms = catalog.dictionaries.get(args.get(1)).map(Dictionary::words);
+    ctx.reply.set(terms.map_or(0, BTreeSet::len));
     for term in terms.into_iter().flatten() {
         ctx.reply.bulk(term);
     }
@@ -303,15 +301,8 @@ impl Check {
 
     /// Removes the terms that one of the `excluded` dictionaries has in any case.
     fn exclude(&mut self, excluded: &[&Dictionary]) {
-        let mut left: BTreeSet<_> = self.terms.iter().map(|it| it.term.clone()).collect();
-        // A dictionary is sorted by the terms as they were added. So it takes one pass for all terms of the query.
-        for term in excluded.iter().copied().flatten() {
-            if left.is_empty() {
-                break;
-            }
-            left.remove(&*lower(term));
-        }
-        self.terms.retain(|it| left.contains(&it.term));
+        let is_excluded = |term: &[u8]| excluded.iter().any(|it| it.has_in_any_case(term));
+        self.terms.retain(|it| !is_excluded(&it.term));
     }
 
     /// Looks for similar terms in the included dictionaries and in the index.
@@ -363,14 +354,14 @@ impl Check {
         let mut check = Self::default();
         let shards = answers.len();
         let mut terms = BTreeMap::<_, (usize, BTreeMap<_, u64>)>::new();
-        let mut missing: Option<Dictionary> = None;
+        let mut missing: Option<BTreeSet<Vec<u8>>> = None;
         for (_, answer) in &answers {
             let [Value::Integer(total), Value::Array(names), unknown @ ..] = elements(answer)?
             else {
                 return None;
             };
             check.total = check.total.checked_add(u64::try_from(*total).ok()?)?;
-            let mut lacking = Dictionary::new();
+            let mut lacking = BTreeSet::new();
             for name in names {
                 let Value::Bulk(name) = name else { return None };
                 if missing.as_ref().is_none_or(|it| it.contains(name)) {
@@ -509,9 +500,11 @@ fn begin(
         });
         is_known
     });
+    let lookups = (check.terms.len() * excluded.len()) as u64;
+    budget.spend(lookups * LOOKUP).map_err(refusal)?;
     check.exclude(&excluded);
     if !check.terms.is_empty() {
-        for term in included.into_iter().flatten() {
+        for term in included.into_iter().flat_map(Dictionary::words) {
             budget.add_input(ELEMENT_BYTES + term.len() as u64);
             budget
                 .reserve(ELEMENT_BYTES + term.len() as u64)

@@ -1,13 +1,14 @@
-//! The lists of words that belong to an index: stop words and synonyms.
+//! The lists of words that belong to an index: stop words and synonyms. The copy of a schema shares them.
 
 use super::lower;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 /// The words that are too common to be indexed. The default has 33 English ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StopWords {
     /// Sorted.
-    own: Option<Vec<Vec<u8>>>,
+    own: Option<Rc<[Vec<u8>]>>,
 }
 
 impl StopWords {
@@ -18,7 +19,9 @@ impl StopWords {
         }
         words.sort_unstable();
         words.dedup();
-        Self { own: Some(words) }
+        Self {
+            own: Some(words.into()),
+        }
     }
 
     /// The words in lower case and sorted, unless they are the default ones.
@@ -41,12 +44,14 @@ impl StopWords {
 
 /// For each word, the groups of synonyms to which it belongs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Synonyms(BTreeMap<Vec<u8>, Vec<Vec<u8>>>);
+pub(crate) struct Synonyms(Rc<BTreeMap<Vec<u8>, Vec<Vec<u8>>>>);
 
 impl Synonyms {
     /// Adds a word in any case to a group.
     pub(crate) fn add(&mut self, group: &[u8], word: &[u8]) {
-        let groups = self.0.entry(lower(word).into_owned()).or_default();
+        let groups = Rc::make_mut(&mut self.0)
+            .entry(lower(word).into_owned())
+            .or_default();
         if !groups.iter().any(|it| it == group) {
             groups.push(group.to_vec());
         }
