@@ -1,29 +1,29 @@
 //! The languages of documents and queries, and their stemmers.
 
-use rust_stemmers::{Algorithm, Stemmer};
+use frostem::{Algorithm, Stemmer};
 use std::borrow::Cow;
 
 /// The names with their stemmers, in the order of their numbers in snapshots.
 const LANGUAGES: [(&str, Option<Algorithm>); 29] = [
     ("english", Some(Algorithm::English)),
     ("arabic", Some(Algorithm::Arabic)),
-    ("basque", None),
-    ("catalan", None),
+    ("basque", Some(Algorithm::Basque)),
+    ("catalan", Some(Algorithm::Catalan)),
     ("chinese", None),
     ("danish", Some(Algorithm::Danish)),
-    ("dutch", Some(Algorithm::Dutch)),
+    // The algorithm of Redis. Snowball 3 has given the name `dutch` to another one.
+    ("dutch", Some(Algorithm::DutchPorter)),
     ("finnish", Some(Algorithm::Finnish)),
     ("french", Some(Algorithm::French)),
     ("german", Some(Algorithm::German)),
-    // The stemmer of the library panics on some words.
-    ("greek", None),
-    ("hindi", None),
+    ("greek", Some(Algorithm::Greek)),
+    ("hindi", Some(Algorithm::Hindi)),
     ("hungarian", Some(Algorithm::Hungarian)),
     ("italian", Some(Algorithm::Italian)),
-    ("indonesian", None),
-    ("irish", None),
-    ("lithuanian", None),
-    ("nepali", None),
+    ("indonesian", Some(Algorithm::Indonesian)),
+    ("irish", Some(Algorithm::Irish)),
+    ("lithuanian", Some(Algorithm::Lithuanian)),
+    ("nepali", Some(Algorithm::Nepali)),
     ("norwegian", Some(Algorithm::Norwegian)),
     ("portuguese", Some(Algorithm::Portuguese)),
     ("romanian", Some(Algorithm::Romanian)),
@@ -32,9 +32,9 @@ const LANGUAGES: [(&str, Option<Algorithm>); 29] = [
     ("swedish", Some(Algorithm::Swedish)),
     ("tamil", Some(Algorithm::Tamil)),
     ("turkish", Some(Algorithm::Turkish)),
-    ("armenian", None),
-    ("serbian", None),
-    ("yiddish", None),
+    ("armenian", Some(Algorithm::Armenian)),
+    ("serbian", Some(Algorithm::Serbian)),
+    ("yiddish", Some(Algorithm::Yiddish)),
 ];
 
 /// Words with fewer bytes are indexed without their stems.
@@ -76,7 +76,7 @@ impl Language {
         if word.len() > LONGEST_WORD {
             return None;
         }
-        let stem = Stemmer::create(algorithm).stem(str::from_utf8(word).ok()?);
+        let stem = Stemmer::new(algorithm).stem(str::from_utf8(word).ok()?);
         (!stem.is_empty()).then_some(stem)
     }
 

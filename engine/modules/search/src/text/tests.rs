@@ -65,6 +65,19 @@ fn a_remembered_stem_is_not_used_for_another_language() {
 }
 
 #[test]
+fn each_language_has_the_stems_of_the_real_engine() {
+    for line in STEMS.trim().lines() {
+        let [language, word, stem] = line.split(' ').collect::<Vec<_>>()[..] else {
+            panic!("{line}");
+        };
+        let language = Language::from_name(language.as_bytes()).unwrap();
+        assert_eq!(language.stem(word.as_bytes()).unwrap(), stem, "{line}");
+    }
+}
+
+const STEMS: &str = include_str!("stems.txt");
+
+#[test]
 fn the_length_counts_plain_words_and_the_highest_frequency_counts_all() {
     for (weight, text, expected) in [
         (1.0, "running runs run runner", (4, 2)),
