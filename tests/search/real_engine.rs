@@ -65,6 +65,37 @@ fn with_peers_snapshots_with_indexes_cross_in_both_directions() -> Result<(), Sh
     })
 }
 
+#[test]
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_phonetic_fields_cross_in_both_directions() -> Result<(), ShortError> {
+    each_round(1, |_, launches| {
+        let index = [
+            "FT.CREATE i SCHEMA name TEXT WEIGHT 2 PHONETIC dm:es t TEXT",
+            "HSET a name Jon t smith",
+            "HSET b name al,John,Smyth t jon",
+            "HSET c name Schmidt,Jane,Joan",
+        ];
+        for from in [0, 1] {
+            let writer = launches[from].start()?;
+            write(&writer, &index.map(split))?;
+            writer.client()?.expect("SAVE", "+OK\r\n")?;
+            let files = copy_with(writer.dir(), "stdout.log", b"")?;
+            let reader = start_in_dir(&launches[1 - from], files)?;
+            await_index(&mut reader.client()?, "i")?;
+            for query in ["jan", "@t:john", "@name:smith", "all", "shmit"] {
+                let search =
+                    format!("FT.SEARCH i {query} WITHSCORES SCORER TFIDF.DOCNORM NOCONTENT");
+                let [one, other] = [
+                    writer.client()?.say(&search)?,
+                    reader.client()?.say(&search)?,
+                ];
+                ensure!(is_alike(&one, &other), "{query}: {one} and {other}");
+            }
+        }
+        Ok(())
+    })
+}
+
 /// Calls `case` with several seeds, and with the launches of Dovetail and of Redis.
 fn each_round(
     rounds: u64,

@@ -8,6 +8,8 @@ use crate::run_cases;
 one_poller! {
     words_are_found_as_written,
     hits_are_marked_as_written,
+    #[cfg(feature = "phonetic")]
+    words_that_sound_alike_are_found,
 }
 
 fn words_are_found_as_written(setup: &Setup) -> Result<()> {
@@ -16,6 +18,11 @@ fn words_are_found_as_written(setup: &Setup) -> Result<()> {
 
 fn hits_are_marked_as_written(setup: &Setup) -> Result<()> {
     run_cases(setup, &with_replies(MARKS))
+}
+
+#[cfg(feature = "phonetic")]
+fn words_that_sound_alike_are_found(setup: &Setup) -> Result<()> {
+    run_cases(setup, &with_replies(SOUNDS))
 }
 
 /// Writes out replies of FT.SEARCH for both protocols: `= KEY...` has only these keys, and `= KEY: NAME => VALUE, ...` has
@@ -175,10 +182,61 @@ const WORDS: &str = r#"
 = b
 > CONFIG SET search-max-prefix-expansions 200
 +OK
+"#;
 
-# words that sound alike are not supported
-> FT.CREATE i SCHEMA t TEXT PHONETIC dm:en
--PHONETIC is not supported
+#[cfg(feature = "phonetic")]
+const SOUNDS: &str = r#"
+# a word finds those that sound alike, in fields with PHONETIC
+> FT.CREATE i SCHEMA name TEXT PHONETIC dm:en t TEXT
++OK
+> HSET a name "Jon Smyth" t Philip
+:2
+> FT.SEARCH i "john smith" NOCONTENT
+= a
+> FT.SEARCH i filip NOCONTENT
+=
+> FT.SEARCH i john NOCONTENT VERBATIM
+=
+> FT.SEARCH i john NOCONTENT EXPANDER PHONETIC
+= a
+> FT.SEARCH i john NOCONTENT EXPANDER SBSTEM
+=
+> FT.SEARCH i john RETURN 1 name HIGHLIGHT
+= a: "name" => "<b>Jon</b> Smyth"
+> FT.EXPLAIN i smiths
+"UNION \{\n  smiths\n  <SM0S(expanded)\n  +smith(expanded)\n  smith(expanded)\n}\n"
+> DEBUG RELOAD
++OK
+> FT.SEARCH i @name:john NOCONTENT
+= a
+
+# $phonetic switches it off for a term or a group
+> FT.CREATE i SCHEMA name TEXT PHONETIC dm:en t TEXT
++OK
+> HSET a name "Jon Smyth"
+:1
+> FT.SEARCH i "@name:john=>{$phonetic:true}" NOCONTENT DIALECT 2
+= a
+> FT.SEARCH i "@name:john=>{$phonetic:false}" NOCONTENT DIALECT 2
+=
+> FT.SEARCH i "jon=>{$phonetic:false} smith" NOCONTENT DIALECT 2
+= a
+> FT.SEARCH i "(jon smith)=>{$phonetic:false}" NOCONTENT DIALECT 2
+=
+> FT.SEARCH i "@t:john=>{$phonetic:true}" DIALECT 2
+-field does not support phonetics
+
+# a letter with an accent sounds like the plain one, and a code is no word
+> FT.CREATE i SCHEMA t TEXT
++OK
+> HSET a name "\xc3\x89mile Gar\xc3\xa7on \xe4\xb8\xadch\xe4\xb8\xad Jon"
+:1
+> FT.ALTER i SCHEMA ADD name TEXT PHONETIC dm:fr
++OK
+> FT.SEARCH i "emil garson" NOCONTENT
+= a
+> FT.SEARCH i "w'<*'" NOCONTENT DIALECT 2
+=
 "#;
 
 const MARKS: &str = r#"

@@ -34,6 +34,7 @@ impl Texts {
                 number,
                 weight: text.weight,
                 has_stems: text.has_stems,
+                is_phonetic: text.is_phonetic,
                 indexes_empty: field.indexes_empty,
             };
             values.strings().for_each(|it| self.values.push(it));

@@ -6,7 +6,7 @@
 use super::common::{self, SINCE, UNKNOWN_INDEX};
 use super::{building, cluster, spelling};
 use crate::catalog::Catalog;
-use crate::schema::{Field, Schema};
+use crate::schema::Schema;
 use crate::text::lower;
 use dovetail_base::DbIndex;
 use dovetail_command::budget::ELEMENT_BYTES;
@@ -126,13 +126,12 @@ fn changed(ctx: &mut Ctx<'_>, args: &Args<'_>, command: &str) -> Outcome {
     Ok(())
 }
 
-/// PHONETIC is not implemented. It is accepted from a primary or the AOF all the same, because otherwise the whole
-/// index would be lost.
-fn refuse_phonetic(ctx: &Ctx<'_>, fields: &[Field]) -> Outcome {
-    if fields.iter().any(Field::is_phonetic) && !ctx.replays_records() {
-        return Err(CmdError::fixed("PHONETIC is not supported"));
+/// A schema that needs another build is accepted from a primary or the AOF, because otherwise the index would be lost.
+fn check_features(ctx: &Ctx<'_>, schema: &Schema) -> Outcome {
+    if ctx.replays_records() {
+        return Ok(());
     }
-    Ok(())
+    schema.check_features().map_err(CmdError::text)
 }
 
 fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -146,7 +145,7 @@ fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let schema = Schema::parse(name, &mut Options::from(args, 2), &catalog.borrow().members);
     let schema = schema.map_err(CmdError::text)?;
-    refuse_phonetic(ctx, &schema.fields)?;
+    check_features(ctx, &schema)?;
     common::check_acl(ctx, &schema, schema.temporary_ms.is_some())?;
     if catalog.borrow().aliases.contains_key(name) {
         // The new index will get the queries for the alias of the same name. So the client must be allowed to use the
@@ -180,7 +179,7 @@ fn alter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         .with_fields(&mut options, &catalog.borrow().members);
     match schema.map_err(CmdError::text) {
         Ok(schema) => {
-            refuse_phonetic(ctx, &schema.fields[index.borrow().schema().fields.len()..])?;
+            check_features(ctx, &schema)?;
             catalog.borrow_mut().define(ctx.keyspace, schema, scans);
         }
         Err(error) if is_known => return unchanged(ctx, error),

@@ -4,9 +4,9 @@ use super::lexer::Kind;
 use super::parser::Parser;
 use super::terms::{TERMS, is_expansion};
 use super::{Node, Proximity, Test};
-use crate::text::shown;
+use crate::text::{PHONETIC_MARK, shown};
 use dovetail_base::number::{parse_double, parse_i64};
-use dovetail_seam::index::Condition;
+use dovetail_seam::index::{Condition, Pattern};
 
 /// A name and its value.
 pub(super) type Attribute<'q> = (&'q [u8], &'q [u8]);
@@ -79,10 +79,36 @@ impl<'q> Parser<'q> {
                 };
             }
             b"inorder" => proximity.is_in_order = truth()? || self.reading.proximity.is_in_order,
-            b"phonetic" if truth()? => return Err("field does not support phonetics".to_owned()),
-            b"phonetic" => {}
+            b"phonetic" => {
+                let is_on = truth()?;
+                if !self.set_phonetic(node, is_on)? && is_on {
+                    return Err("field does not support phonetics".to_owned());
+                }
+            }
             _ => return Err(format!("Invalid attribute {}", shown(name))),
         }
         Ok(())
+    }
+
+    /// Takes the phonetic codes from the terms below `node`, unless `is_on`. Returns whether one of these terms is looked
+    /// for in a field with PHONETIC.
+    fn set_phonetic(&self, node: &mut Node, is_on: bool) -> Result<bool, String> {
+        self.spend(2)?;
+        let is_code = |it: &Node| matches!(&it.test, Test::Term(Pattern::Exact(term), _) if term.first() == Some(&PHONETIC_MARK));
+        if let Test::Or(parts) = &mut node.test
+            && !is_on
+            && is_expansion(parts)
+            && let Some(at) = parts.iter().rposition(is_code)
+        {
+            parts.remove(at);
+        }
+        let parts = match &mut node.test {
+            Test::Term(_, fields) => return Ok(self.has_phonetic(*fields)),
+            Test::And(parts, _) | Test::Or(parts) => &mut parts[..],
+            Test::Not(part) | Test::Optional(part) => std::slice::from_mut(&mut **part),
+            _ => return Ok(false),
+        };
+        let mut each = parts.iter_mut();
+        each.try_fold(false, |any, it| Ok(any | self.set_phonetic(it, is_on)?))
     }
 }

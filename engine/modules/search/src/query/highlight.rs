@@ -2,8 +2,8 @@
 
 use super::{Node, Query, Test};
 use crate::budget::RowBudget;
-use crate::schema::{FieldKind, Schema};
-use crate::text::{self, Language, STEM_MARK, SYNONYM_MARK, shown};
+use crate::schema::{FieldKind, Schema, TextOptions};
+use crate::text::{self, Language, PHONETIC_MARK, STEM_MARK, SYNONYM_MARK, phonetic, shown};
 use dovetail_base::number::parse_u64;
 use dovetail_command::Options;
 use dovetail_seam::index::Pattern;
@@ -106,13 +106,7 @@ impl Highlighter {
             return Ok(None);
         }
         budget.spend(BYTE_STEPS * text.len())?;
-        let hits = hits(
-            query,
-            schema,
-            options.has_stems.then_some(language),
-            text,
-            budget,
-        )?;
+        let hits = hits(query, schema, (*options, language), text, budget)?;
         let tags = highlight.map_or(0, |it| it.open.len() + it.close.len());
         let separators = summary.map_or(0, |it| it.fragments.min(hits.len()) * it.separator.len());
         budget.reserve(text.len() + hits.len() * tags + separators)?;
@@ -261,11 +255,11 @@ fn write_marked(
     out.extend_from_slice(&text[part]);
 }
 
-/// The words of a text that the query asks for in any field. `stems` is the language, if the field has stems.
+/// The words of a text that the query asks for in any field.
 fn hits(
     query: &Query,
     schema: &Schema,
-    stems: Option<Language>,
+    (options, language): (TextOptions, Language),
     text: &[u8],
     budget: &RowBudget,
 ) -> Result<Vec<Hit>, String> {
@@ -286,11 +280,13 @@ fn hits(
         let groups = schema.synonyms.groups_of(&term);
         let group_steps = groups.iter().map(|it| 8 + it.len() / 8).sum::<usize>();
         budget.spend(selectors.len() * (2 + term.len()) + group_steps)?;
-        let stem = || stems?.indexed_stem(&term);
+        let stem = || options.has_stems.then(|| language.indexed_stem(&term))?;
+        let code = || options.is_phonetic.then(|| phonetic::indexed_code(&term))?;
         if terms.contains(&term[..])
             || selectors.iter().any(|selects| selects(&term))
             || groups.iter().any(|it| has_marked(SYNONYM_MARK, it))
             || stem().is_some_and(|it| has_marked(STEM_MARK, it.as_bytes()))
+            || code().is_some_and(|it| has_marked(PHONETIC_MARK, it.as_bytes()))
         {
             hits.push(Hit { span, position });
         }

@@ -1,7 +1,7 @@
 //! The query language: the tree of a query, its parser for all dialects, and its text in FT.EXPLAIN.
 //!
 //! The tree is ready to run: parameters are replaced, escapes and stop words are gone, terms are in lower case, names
-//! are positions in the schema, and each term is joined with its stem and its synonyms.
+//! are positions in the schema, and each term is joined with its stem, its synonyms and its phonetic code.
 
 mod attributes;
 mod explain;
@@ -94,7 +94,7 @@ pub(crate) enum Test {
     All,
     /// An empty query, or a part that nothing can match.
     Nothing,
-    /// A term that the pattern selects, in one of these text fields. Stems begin with `+`, groups of synonyms with `~`.
+    /// A term that the pattern selects, in one of these text fields. [`crate::text`] has the marks of stems and the like.
     Term(Pattern, TextFields),
     /// `@field:{...}`: one of the patterns.
     Tags {
@@ -160,6 +160,7 @@ pub(crate) enum Expander {
     All,
     Stems,
     Synonyms,
+    Phonetic,
 }
 
 impl Expander {
@@ -169,6 +170,7 @@ impl Expander {
             b"DEFAULT" => Some(Self::All),
             b"SBSTEM" => Some(Self::Stems),
             b"SYNONYM" => Some(Self::Synonyms),
+            b"PHONETIC" => Some(Self::Phonetic),
             _ => None,
         }
     }
@@ -187,7 +189,7 @@ pub(crate) struct Reading<'r> {
     /// PARAMS: names and values, sorted by name.
     pub(crate) parameters: &'r [(&'r [u8], &'r [u8])],
     pub(crate) language: Language,
-    /// VERBATIM: no stems and no synonyms.
+    /// VERBATIM: no stems, synonyms and phonetic codes.
     pub(crate) is_verbatim: bool,
     pub(crate) expander: Expander,
     /// NOSTOPWORDS.

@@ -3,8 +3,8 @@
 use super::lexer::{Kind, Token};
 use super::parser::{Parser, Part};
 use super::{Expander, Node, Proximity, Test};
-use crate::text::{self, STEM_MARK, SYNONYM_MARK, unescape};
-use dovetail_seam::index::Pattern;
+use crate::text::{self, PHONETIC_MARK, STEM_MARK, SYNONYM_MARK, phonetic, unescape};
+use dovetail_seam::index::{Pattern, TextFields};
 
 /// The tokens that stand for one term.
 pub(super) const TERMS: &[Kind] = &[Kind::Word, Kind::Number, Kind::Parameter, Kind::Quoted];
@@ -17,7 +17,7 @@ const WILDCARD_PART_MAX: usize = 128;
 const NEEDS_INDEXEMPTY: &str =
     "Use `INDEXEMPTY` in field creation in order to index and query for empty strings";
 
-/// Whether these alternatives are a term followed by its stems and synonyms.
+/// Whether these alternatives are a term followed by its stems, synonyms and phonetic code.
 pub(super) fn is_expansion(parts: &[Node]) -> bool {
     matches!(parts.get(1).map(|it| &it.test),
         Some(Test::Term(Pattern::Exact(term), _)) if !text::is_plain_word(term))
@@ -31,6 +31,7 @@ fn plain(raw: &[u8]) -> Vec<u8> {
 impl<'q> Parser<'q> {
     /// A term, a pattern or a phrase. In dialect 1 also a row of terms.
     pub(super) fn terms(&mut self) -> Part {
+        self.reading.schema.check_features()?;
         match self.kind() {
             Kind::Mark(b'%') => self.fuzzy().map(Some),
             Kind::Mark(b'"') => self.terms_in_quotes().map(Some),
@@ -206,7 +207,7 @@ impl<'q> Parser<'q> {
         Ok(self.leaf(Pattern::Exact(term)))
     }
 
-    /// The term of a token, or one of its synonyms, or a term with the same stem, or that stem itself.
+    /// The term of a token, or one of its synonyms, or a term that sounds alike or has the same stem, or that stem itself.
     fn expanded(&mut self, token: Token<'q>) -> Result<Node, String> {
         if self.is_verbatim || (token.kind == Kind::Number && !self.is_dialect_1()) {
             return self.verbatim(token);
@@ -217,6 +218,12 @@ impl<'q> Parser<'q> {
         if expander.includes(Expander::Synonyms) {
             let groups = self.reading.schema.synonyms.groups_of(&term).iter();
             others.extend(groups.map(|it| [&[SYNONYM_MARK][..], it].concat()));
+        }
+        if expander.includes(Expander::Phonetic)
+            && self.has_phonetic(self.fields())
+            && let Some(code) = phonetic::code(&term)
+        {
+            others.push([&[PHONETIC_MARK], code.as_bytes()].concat());
         }
         if expander.includes(Expander::Stems)
             && let Some(stem) = self.reading.language.stem(&term)
@@ -247,6 +254,11 @@ impl<'q> Parser<'q> {
             return Err(NEEDS_INDEXEMPTY.to_owned());
         }
         Ok(term)
+    }
+
+    /// Whether one of `fields` has PHONETIC.
+    pub(super) const fn has_phonetic(&self, fields: TextFields) -> bool {
+        self.reading.schema.phonetic_fields & fields != 0
     }
 
     /// Asks for `pattern` in the fields that are selected here.

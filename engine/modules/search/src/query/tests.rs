@@ -26,7 +26,11 @@ const PARAMETERS: &[(&[u8], &[u8])] = &[
 ];
 
 fn schema() -> Schema {
-    let terms = OwnedArgs::from_argv(&SCHEMA.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+    schema_of(SCHEMA)
+}
+
+fn schema_of(text: &str) -> Schema {
+    let terms = OwnedArgs::from_argv(&text.split(' ').map(str::as_bytes).collect::<Vec<_>>());
     let members = Members {
         seed: 0,
         types: dovetail_indexes::INDEXES.to_vec(),
@@ -219,6 +223,18 @@ fn deep_and_large_queries_are_refused() {
     assert_eq!(
         outcome(query.as_bytes(), &reading),
         format!("-{}", OverBudget::Memory)
+    );
+}
+
+#[test]
+#[cfg(not(feature = "phonetic"))]
+fn an_index_that_needs_another_build_answers_no_query_for_a_term() {
+    let schema = schema_of("SCHEMA t TEXT PHONETIC dm:en g TAG");
+    let reading = reading(&schema, 2, false);
+    assert_eq!(outcome(b"@g:{a}", &reading), "TAG:@g { a }");
+    assert_eq!(
+        outcome(b"@g:{a} jon", &reading),
+        "-PHONETIC needs a server that is built with the cargo feature 'phonetic'"
     );
 }
 

@@ -15,7 +15,7 @@ pub(crate) mod vector;
 pub(crate) use describe::surface_name;
 
 use crate::expression::Expression;
-use crate::text::{Language, StopWords, Synonyms, shown};
+use crate::text::{Language, StopWords, Synonyms, lacks_feature, shown};
 use dovetail_json::path::Path;
 use dovetail_seam::index::{FieldIndex, IndexType, Kind, Settings, TextFields, VectorSettings};
 use std::collections::BTreeMap;
@@ -69,6 +69,8 @@ pub(crate) struct Schema {
     pub(crate) options: Options,
     /// FT.ALTER appends fields, so the position of a field never changes.
     pub(crate) fields: Vec<Field>,
+    /// The bits of the text fields with PHONETIC.
+    pub(crate) phonetic_fields: TextFields,
     /// The position of each name in `fields`.
     positions: BTreeMap<Vec<u8>, usize>,
 }
@@ -167,6 +169,15 @@ impl Schema {
         }
     }
 
+    /// Refuses a schema whose texts this build cannot index. One from a snapshot or a primary is kept all the same, but
+    /// answers no query for a term.
+    pub(crate) fn check_features(&self) -> Result<(), String> {
+        if self.phonetic_fields != 0 && !cfg!(feature = "phonetic") {
+            return Err(lacks_feature("PHONETIC", "phonetic"));
+        }
+        Ok(())
+    }
+
     /// All fields of a hash that indexing it may look at.
     pub(crate) fn paths(&self) -> Vec<Vec<u8>> {
         let special = [&self.language_field, &self.score_field, &self.payload_field];
@@ -223,6 +234,9 @@ impl Schema {
             let next = u8::try_from(self.text_fields()).ok();
             let next = next.filter(|next| u32::from(*next) < TextFields::BITS);
             text.number = Some(next.ok_or("Schema is limited to 128 TEXT fields")?);
+        }
+        if field.is_phonetic() {
+            self.phonetic_fields |= field.text_bit();
         }
         self.positions.insert(field.name.clone(), self.fields.len());
         self.fields.push(field);

@@ -1,9 +1,10 @@
-//! Text analysis: the tokenizer, stemming, stop words and synonyms.
+//! Text analysis: the tokenizer, stemming, phonetic codes, stop words and synonyms.
 //!
-//! The text index has three kinds of terms: plain ones, stems behind `+`, and groups of synonyms behind `~`.
+//! The text index has four kinds of terms: plain ones, stems behind `+`, phonetic codes behind `<`, and groups of synonyms behind `~`.
 
 mod language;
 mod lists;
+pub(crate) mod phonetic;
 mod terms;
 #[cfg(test)]
 mod tests;
@@ -16,12 +17,19 @@ pub(crate) use tokenizer::{is_escapable, is_plain, lower, normalize, spans, tags
 
 /// Stands before a stem.
 pub(crate) const STEM_MARK: u8 = b'+';
+/// Stands before a phonetic code.
+pub(crate) const PHONETIC_MARK: u8 = b'<';
 /// Stands before the name of a group of synonyms.
 pub(crate) const SYNONYM_MARK: u8 = b'~';
 
-/// Whether a term of the text index is neither a stem nor a group of synonyms.
+/// Whether a term of the text index is a word as it was written, in lower case.
 pub(crate) const fn is_plain_word(word: &[u8]) -> bool {
-    !matches!(word, [STEM_MARK | SYNONYM_MARK, ..])
+    !matches!(word, [STEM_MARK | PHONETIC_MARK | SYNONYM_MARK, ..])
+}
+
+/// The error for `what`, in a build without the cargo feature that it needs.
+pub(crate) fn lacks_feature(what: &str, feature: &str) -> String {
+    format!("{what} needs a server that is built with the cargo feature '{feature}'")
 }
 
 /// Bytes from a client as text for an error or an explanation.

@@ -1,6 +1,9 @@
 //! The terms of one document, with their stems and synonyms, as the inverted index gets them.
 
-use super::{Language, STEM_MARK, SYNONYM_MARK, StopWords, Synonyms, is_plain, normalize, spans};
+use super::{
+    Language, PHONETIC_MARK, STEM_MARK, SYNONYM_MARK, StopWords, Synonyms, is_plain, normalize,
+    phonetic, spans,
+};
 use dovetail_memory::prefetch;
 use dovetail_seam::index::Value;
 use std::ops::Range;
@@ -30,6 +33,7 @@ pub(crate) struct TextField {
     pub(crate) number: u8,
     pub(crate) weight: f64,
     pub(crate) has_stems: bool,
+    pub(crate) is_phonetic: bool,
     pub(crate) indexes_empty: bool,
 }
 
@@ -139,7 +143,7 @@ impl Terms {
         self.batch = batch;
     }
 
-    /// Adds the words of `batch`, each with its stem and its synonyms, and empties it.
+    /// Adds the words of `batch`, each with its stem, its phonetic code and its synonyms, and empties it.
     fn add_batch(
         &mut self,
         analysis: &Analysis<'_>,
@@ -153,6 +157,14 @@ impl Terms {
             let start = self.bytes.len();
             if field.has_stems && self.write_stem(analysis.language, term.clone(), hash) {
                 self.push(start, field.number, 1);
+            }
+            if field.is_phonetic
+                && let Some(code) = phonetic::indexed_code(&self.bytes[term.clone()])
+            {
+                let start = self.bytes.len();
+                self.bytes.push(PHONETIC_MARK);
+                self.bytes.extend_from_slice(code.as_bytes());
+                self.push(start, field.number, weight);
             }
             if analysis.synonyms.is_empty() {
                 continue;

@@ -7,6 +7,7 @@ const FIELD: TextField = TextField {
     number: 0,
     weight: 1.0,
     has_stems: true,
+    is_phonetic: false,
     indexes_empty: false,
 };
 
