@@ -135,3 +135,59 @@ fn a_cursor_ends_with_an_error_when_slots_change() -> Result<()> {
     ensure!(reply.text().contains("slots have changed"), "{reply}");
     Ok(())
 }
+
+/// What follows `FT.HYBRID i`. The scorer needs no statistics, and no two hits of a window are equal.
+const HYBRID: &[&str] = &[
+    "SEARCH rank SCORER DISMAX VSIM @v !!",
+    "SEARCH rank SCORER DISMAX YIELD_SCORE_AS s VSIM @v !! KNN 2 K 7 FILTER odd YIELD_SCORE_AS w LOAD 2 pad __score LIMIT 2 30",
+    "SEARCH rank SCORER DISMAX VSIM @v !! RANGE 2 RADIUS 999 COMBINE LINEAR 6 ALPHA 0.01 BETA 1 WINDOW 9 LOAD * FILTER @m>1",
+    "SEARCH rank SCORER DISMAX VSIM @v !! GROUPBY 1 @g REDUCE TOLIST 1 __key REDUCE MAX 1 __score AS s SORTBY 1 @s",
+    "SEARCH * VSIM @v !! COMBINE RRF 2 WINDOW 2000 LOAD 1 pad SORTBY 1 @n LIMIT 1400 3",
+    "SEARCH none VSIM @v !! LIMIT 0 0",
+];
+
+#[test]
+fn hybrid_searches_have_the_ranks_of_a_single_server() -> Result<()> {
+    let cluster = three_shards()?;
+    let single = dovetail()?.start()?;
+    let one = &mut single.client()?;
+    let node = &mut cluster.members[1].client()?;
+    one.expect(CREATE, "+OK\r\n")?;
+    fill(|words| one.call(words))?;
+    let mut routed = cluster.client();
+    for n in (0..60).step_by(2) {
+        let words = ["HSET", &format!("d{n}"), "t", &"rank ".repeat(1 + n)];
+        one.call(&words)?;
+        routed.call(&words)?;
+    }
+    let ask = |client: &mut Client, text: &str| -> Result<Vec<Value>> {
+        let reply = client.say(&format!("FT.HYBRID i {text}"))?;
+        Ok(reply.items().with_context(|| format!("{text}: {reply}"))?[..4].to_vec())
+    };
+    for text in HYBRID {
+        let (expected, found) = (ask(one, text)?, ask(node, text)?);
+        ensure!(
+            found == expected,
+            "{text}: {} and {}",
+            found[3],
+            expected[3]
+        );
+    }
+    let first_pages = |client: &mut Client| -> Result<Vec<Value>> {
+        let ids = ask(
+            client,
+            "SEARCH rank SCORER DISMAX VSIM @v !! WITHCURSOR COUNT 99",
+        )?;
+        let ids = ids.iter().filter_map(Value::integer);
+        ids.map(|id| client.say(&format!("FT.CURSOR READ i {id}")))
+            .collect()
+    };
+    ensure!(first_pages(node)? == first_pages(one)?, "cursors");
+    // The nearest six are in one slot, and each shard looks for only its third of them.
+    for n in 0..6 {
+        routed.call(&["HSET", &format!("{{a}}{n}"), "v", "AA"])?;
+    }
+    let rows = &ask(node, "SEARCH none VSIM @v AA KNN 4 K 6 SHARD_K_RATIO 0.1")?[3];
+    ensure!(rows.to_string().matches("{a}").count() == 2, "{rows}");
+    Ok(())
+}

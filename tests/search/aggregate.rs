@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::field;
 use dovetail_tests::{Client, Setup, Value, one_poller, until};
 
-use crate::{await_index, named, run_cases};
+use crate::{await_index, brief, named, run_cases};
 
 one_poller! {
     pipelines_give_their_rows,
@@ -100,19 +100,6 @@ const SHAPES: &str = r#"
 > FT.CURSOR READ i x
 -Bad cursor ID
 "#;
-
-/// A reply without types and quotes.
-fn brief(value: &Value) -> String {
-    match (value.items(), value.integer()) {
-        (Some(items), _) => format!(
-            "[{}]",
-            items.iter().map(brief).collect::<Vec<_>>().join(" ")
-        ),
-        (_, Some(number)) => number.to_string(),
-        _ if value.is_null() => "nil".into(),
-        _ => value.text(),
-    }
-}
 
 /// Sends `request`, and compares the reply as [`brief`] shows it.
 fn check(client: &mut Client, request: &str, expected: &str) -> Result<()> {

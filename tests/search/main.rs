@@ -8,6 +8,7 @@ mod aggregate;
 mod budget;
 mod define;
 mod hidden;
+mod hybrid;
 mod life;
 mod memory;
 mod queries;
@@ -31,6 +32,19 @@ fn named(pairs: &Value, name: &str) -> Result<Value> {
     let pair = items.chunks_exact(2).find(|pair| pair[0].text() == name);
     pair.map(|pair| pair[1].clone())
         .with_context(|| format!("no {name} in {pairs}"))
+}
+
+/// A reply without types and quotes.
+fn brief(value: &Value) -> String {
+    match (value.items(), value.integer()) {
+        (Some(items), _) => format!(
+            "[{}]",
+            items.iter().map(brief).collect::<Vec<_>>().join(" ")
+        ),
+        (_, Some(number)) => number.to_string(),
+        _ if value.is_null() => "nil".into(),
+        _ => value.text(),
+    }
 }
 
 /// Waits until the index has seen all keys.

@@ -35,7 +35,7 @@ fn a_query_ends_when_its_user_loses_the_right_to_the_documents() {
     call(
         server,
         admin,
-        "FT.CREATE i PREFIX 1 doc: SCHEMA n NUMERIC g TAG",
+        "FT.CREATE i PREFIX 1 doc: SCHEMA n NUMERIC g TAG v VECTOR FLAT 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2",
     );
     call(server, admin, FILL);
     call(server, admin, "ACL SETUSER u on nopass +@all");
@@ -43,6 +43,7 @@ fn a_query_ends_when_its_user_loses_the_right_to_the_documents() {
     for query in [
         "FT.SEARCH i * LIMIT 0 6000",
         "FT.AGGREGATE i * LOAD 1 n",
+        "FT.HYBRID i SEARCH * VSIM @v a",
         "FT.TAGVALS i g",
     ] {
         call(server, admin, "ACL SETUSER u ~doc:*");

@@ -71,6 +71,8 @@ const QUERIES: &[&str] = &[
     "FT.AGGREGATE h * LOAD 2 x t WITHCURSOR COUNT 7",
     "FT.AGGREGATE j * SORTBY 1 @n MAX 50 LOAD 1 $ WITHCURSOR COUNT 7",
     "FT.AGGREGATE h * GROUPBY 1 @n REDUCE COUNT 0 WITHCURSOR COUNT 7",
+    "FT.HYBRID h SEARCH word#|rare* VSIM @w ## KNN 2 K 15 FILTER -@g:{tag#} LOAD 3 __key __score x LIMIT 0 30",
+    "FT.HYBRID h SEARCH wor* SCORER BM25STD.NORM VSIM @v ## RANGE 2 RADIUS 1# COMBINE LINEAR GROUPBY 1 @g REDUCE SUM 1 __score",
     "FT.TAGVALS h g",
     "FT.SPELLCHECK h wordx^rarex#^@t:wor# DISTANCE 2",
 ];
@@ -186,12 +188,12 @@ impl Run {
             return Err(format!("{query:?}: {}", replies[3]));
         };
         let is_right = if plain.len() == query.len() {
-            replies[4] == *wanted
+            timeless(&replies[4]) == timeless(wanted)
         } else {
             self.rows_of_cursor(replies[4].clone()) == items(wanted)[1..]
         };
         // The first two differ if the query has found expired keys, and so has removed them.
-        if !wanted.is_error() && (is_right || first != wanted) {
+        if !wanted.is_error() && (is_right || timeless(first) != timeless(wanted)) {
             Ok(())
         } else {
             Err(format!("{query:?}:\n got {}\nwant {wanted}", replies[4]))
@@ -225,6 +227,14 @@ impl Run {
             Err("the queries have hardly paused".to_owned())
         }
     }
+}
+
+/// The elements of a reply, without the time that FT.HYBRID has at its end.
+fn timeless(reply: &Value) -> Vec<Value> {
+    let elements = items(reply).into_iter();
+    elements
+        .take_while(|it| it.text() != "execution_time")
+        .collect()
 }
 
 fn items(value: &Value) -> Vec<Value> {

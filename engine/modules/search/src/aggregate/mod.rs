@@ -1,4 +1,4 @@
-//! The steps of FT.AGGREGATE.
+//! The steps of FT.AGGREGATE and FT.HYBRID.
 //!
 //! Each hit of the search becomes a row, and passes through the stages until one of them holds it: a sorting or a
 //! grouping. When the search is done, each such stage in turn gives its rows to those after it. Rows that pass the last
@@ -11,15 +11,19 @@
 //! | `load` | the values of documents |
 //! | `sort` | `SORTBY`, and document order |
 //! | `reducers`, `group` | `GROUPBY` |
+//! | `fusion` | the first stage of FT.HYBRID, which combines two rankings |
 //! | `stage` | all kinds of stages |
 //! | `request` | reads the arguments of a request |
 //! | `plan` | makes the stages for a request |
+//! | `hybrid` | the arguments, the searches and the plan of FT.HYBRID |
 //! | `page` | the rows of one reply |
 //! | `split` | in a cluster: divides the stages between the shards and the coordinator |
 //! | `wire`, `feed` | the rows on their way between them |
 
 mod feed;
+mod fusion;
 mod group;
+mod hybrid;
 mod load;
 mod page;
 mod plan;
@@ -33,15 +37,16 @@ mod wire;
 
 pub(crate) use feed::Batch;
 pub(crate) use page::Page;
-pub(crate) use request::{Paging, Request};
+pub(crate) use request::{Form, Paging, Request};
 
 use crate::budget::RowBudget;
 use crate::catalog::{Catalog, Claim, QueryAhead, Remainder, SharedIndex};
 use crate::expression::Value;
 use crate::matching::Search;
+use crate::schema::Schema;
 use dovetail_base::Micros;
 use dovetail_command::budget::Budget;
-use dovetail_command::module::shards::NodeId;
+use dovetail_command::module::shards::{self, NodeId};
 use dovetail_command::module::state;
 use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_seam::index::{DocId, Progress, Steps};
@@ -69,6 +74,9 @@ pub(crate) struct Aggregation {
     pub(crate) index: SharedIndex,
     /// A coordinator does not run this search: its rows come from `feed`.
     pub(crate) search: Search,
+    /// The vector search of FT.HYBRID. It runs after `search`, on the same view.
+    pub(crate) similar: Option<Search>,
+    pub(crate) form: Form,
     pub(crate) side: Side,
     feed: Option<Feed>,
     /// On a coordinator: the number from which the shards compute the ids of their cursors, and when they were last
@@ -78,7 +86,6 @@ pub(crate) struct Aggregation {
     /// The number of loaded columns. A shard compares it with the coordinator's, to detect that their schemas differ.
     pub(crate) loads: u64,
     pub(crate) paging: Option<Paging>,
-    adds_scores: bool,
     costs: Costs,
     pipeline: Pipeline,
     ahead: QueryAhead,
@@ -98,6 +105,7 @@ struct Pipeline {
     counted: usize,
     /// The position of the last stage that reads documents.
     last_load: Option<usize>,
+    adds_scores: bool,
 }
 
 impl Pipeline {
@@ -154,8 +162,12 @@ impl Pipeline {
     /// Up to `count` documents whose values are loaded next.
     fn upcoming(&self, search: &mut Search, count: usize) -> Vec<DocId> {
         let loads_from = |from: usize| {
-            let holds =
-                |it: &&Stage| matches!(it, Stage::Order(_) | Stage::Sort(_) | Stage::Group(_));
+            let holds = |it: &&Stage| {
+                matches!(
+                    it,
+                    Stage::Order(_) | Stage::Sort(_) | Stage::Group(_) | Stage::Fuse(_)
+                )
+            };
             let mut passed = self.stages[from..].iter().take_while(|it| !holds(it));
             passed.any(|it| matches!(it, Stage::Load(load) if load.reads_values()))
         };
@@ -165,8 +177,46 @@ impl Pipeline {
                 order.upcoming(count)
             }
             (true, Some(Stage::Sort(sort))) if loads_from(self.giving + 1) => sort.upcoming(count),
+            (true, Some(Stage::Fuse(fusion))) if loads_from(1) => fusion.upcoming(count),
             _ => Vec::new(),
         }
+    }
+
+    /// Takes the hits of `search`.
+    fn read_search(
+        &mut self,
+        search: &mut Search,
+        around: &mut Around<'_>,
+        page: &mut Page,
+        steps: &mut Steps,
+    ) -> Result<Progress, CmdError> {
+        let is_hybrid = matches!(self.stages.first(), Some(Stage::Fuse(_)));
+        let mut row = Row::default();
+        let mut outcome = Ok(());
+        let progress = search.advance(around.keyspace, steps, &mut |index, hit| {
+            row.reset(hit.doc, index.sequence_of(hit.doc));
+            if is_hybrid {
+                fusion::set_hit(&mut row, hit);
+            } else {
+                let distances = hit.distances.iter().map(|it| it.map(Value::Number));
+                row.values.extend(distances);
+            }
+            if self.adds_scores {
+                row.values.push(Some(Value::Number(hit.score)));
+            }
+            if outcome.is_ok() {
+                outcome = self.push(0, &mut row, around, page);
+            }
+            // Only on a shard can a hit pass all stages at once. When that fills the page, or fails, report enough steps to end
+            // the time slice.
+            let ending = if page.is_full() || outcome.is_err() {
+                u64::MAX / 2
+            } else {
+                0
+            };
+            ROW_STEPS + ending + take(&mut around.costs.steps)
+        });
+        outcome.and(progress)
     }
 
     /// Takes the rows of the shards, and then goes on like [`Self::pull`].
@@ -205,12 +255,10 @@ impl Pipeline {
         while !page.is_full()
             && let Some(stage) = self.stages.get_mut(self.giving)
         {
-            if let Stage::Group(group) = stage
-                && let Some(groups) = group.len_before_first()
-            {
-                page.count = groups as u64;
+            if let Some(total) = stage.total() {
+                page.count = total as u64;
             }
-            match stage.pop(&mut row, around) {
+            match stage.pop(&mut row, around)? {
                 Next::Row => {
                     self.counters[self.giving] += 1;
                     self.push(self.giving + 1, &mut row, around, page)?;
@@ -226,29 +274,67 @@ impl Pipeline {
     }
 }
 
+/// The search of a request, and the second one if it has two.
+fn searches(
+    ctx: &Ctx<'_>,
+    index: &SharedIndex,
+    request: &Request<'_>,
+    side: Side,
+    budget: Budget,
+) -> Result<(Search, Option<Search>), String> {
+    let options = &request.matching;
+    let Some(hybrid) = &request.hybrid else {
+        let search = options.start(ctx, index, request.query, request.adds_scores, budget)?;
+        return Ok((search, None));
+    };
+    let shards = match side {
+        Side::Shard => shards::list(ctx).map_or(1, |it| it.len().max(1)),
+        _ => 1,
+    };
+    let [text, similar] = hybrid.searches(ctx, index, (request.query, options), shards, budget)?;
+    Ok(match request.form {
+        Form::Text => (text, None),
+        Form::Vectors => (similar, None),
+        _ => (text, Some(similar)),
+    })
+}
+
+/// Makes stages of the steps of `request`, for the hits of `search`.
+fn plan<'s>(
+    ctx: &mut Ctx<'_>,
+    schema: &'s Schema,
+    request: &mut Request<'_>,
+    search: &Search,
+) -> Result<Plan<'s>, String> {
+    let mut names = match &request.hybrid {
+        Some(hybrid) => hybrid.columns(schema)?,
+        None => search.distance_names().to_vec(),
+    };
+    names.extend(request.adds_scores.then(|| b"__score".to_vec()));
+    let dialect = request.matching.dialect(&ctx.config.search);
+    let mut plan = Plan::new(schema, names, dialect, ctx.rng.bits());
+    let (steps, budget) = (take(&mut request.steps), search.budget());
+    match &request.hybrid {
+        Some(hybrid) => hybrid.plan(&mut plan, (request.form, steps), budget)?,
+        None => steps.into_iter().try_for_each(|it| plan.add(it, budget))?,
+    }
+    Ok(plan)
+}
+
 impl Aggregation {
     /// Prepares the aggregation of `index` that `request` asks for. Its stages may hold `room` bytes.
     pub(crate) fn start(
         ctx: &mut Ctx<'_>,
         index: SharedIndex,
-        request: Request<'_>,
+        mut request: Request<'_>,
         side: Side,
         room: usize,
         budget: Budget,
     ) -> Result<Self, String> {
-        let options = &request.matching;
-        let adds_scores = request.adds_scores;
-        let config = &ctx.config.search;
-        let mut search = options.start(ctx, &index, request.query, adds_scores, budget)?;
-        let mut names = search.distance_names().to_vec();
-        names.extend(adds_scores.then(|| b"__score".to_vec()));
-        let hits_have_values = !names.is_empty();
+        let (mut search, similar) = searches(ctx, &index, &request, side, budget)?;
+        let hits_have_values = request.adds_scores || !search.distance_names().is_empty();
         let borrowed = index.borrow();
-        let dialect = options.dialect(config);
-        let mut plan = Plan::new(borrowed.schema(), names, dialect, ctx.rng.bits());
-        for step in request.steps {
-            plan.add(step, search.budget())?;
-        }
+        let mut plan = plan(ctx, borrowed.schema(), &mut request, &search)?;
         let nearest = search.query().knn.as_ref().map(|knn| knn.count);
         let orders_hits = plan.order_hits(nearest, hits_have_values);
         // Like Redis, it counts only the documents that were needed up to the first row, unless WITHCOUNT is given.
@@ -272,13 +358,14 @@ impl Aggregation {
         let aggregation = Self {
             index,
             search,
+            similar,
+            form: request.form,
             side,
             feed,
             token: 0,
             asked_at: Micros(0),
             loads,
             paging: request.paging,
-            adds_scores,
             ahead: QueryAhead::default(),
             costs: Costs {
                 steps: 0,
@@ -293,6 +380,7 @@ impl Aggregation {
                 stages,
                 names,
                 giving: 0,
+                adds_scores: request.adds_scores,
                 counted,
             },
         };
@@ -330,37 +418,18 @@ impl Aggregation {
         if let Some(feed) = &mut self.feed {
             return self.pipeline.read_feed(feed, &mut around, page, steps);
         }
-        let mut row = Row::default();
-        let mut outcome = Ok(());
-        let progress = self
-            .search
-            .advance(around.keyspace, steps, &mut |index, hit| {
-                row.reset(hit.doc, index.sequence_of(hit.doc));
-                let distances = hit.distances.iter().map(|it| it.map(Value::Number));
-                row.values.extend(distances);
-                if self.adds_scores {
-                    row.values.push(Some(Value::Number(hit.score)));
-                }
-                if outcome.is_ok() {
-                    outcome = self.pipeline.push(0, &mut row, &mut around, page);
-                }
-                // Only on a shard can a hit pass all stages at once. When that fills the page, or fails, report enough steps to end
-                // the time slice.
-                let ending = if page.is_full() || outcome.is_err() {
-                    u64::MAX / 2
-                } else {
-                    0
-                };
-                ROW_STEPS + ending + take(&mut around.costs.steps)
-            });
-        outcome?;
-        if progress? == Progress::More && !page.is_full() {
-            return Ok(Progress::More);
+        for search in [&mut self.search].into_iter().chain(&mut self.similar) {
+            let progress = self
+                .pipeline
+                .read_search(search, &mut around, page, steps)?;
+            if progress == Progress::More && !page.is_full() {
+                return Ok(Progress::More);
+            }
         }
         if let [Stage::Count] = self.pipeline.stages[..] {
             page.count = self.search.hits();
         }
-        let has_all_hits = self.search.is_done();
+        let has_all_hits = self.search.is_done() && self.similar.iter().all(Search::is_done);
         around.search = Some(&mut self.search);
         let progress = self.pipeline.pull(&mut around, page, steps)?;
         if has_all_hits
@@ -432,7 +501,9 @@ impl Remainder for Aggregation {
     }
 
     fn bytes(&self) -> usize {
-        self.costs.claim.bytes() + usize::try_from(self.search.budget().memory()).unwrap_or(0)
+        let searches = self.similar.iter().chain([&self.search]);
+        let bytes: u64 = searches.map(|it| it.budget().memory()).sum();
+        self.costs.claim.bytes() + usize::try_from(bytes).unwrap_or(0)
     }
 }
 

@@ -2,8 +2,8 @@
 
 use super::row::{Costs, Row};
 use super::wire::pack;
-use crate::matching::{Rows, named};
-use dovetail_command::{CmdError, Outcome};
+use crate::matching::{Rows, elapsed_millis, named};
+use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_resp::{Protocol, Reply};
 
 #[derive(Debug)]
@@ -11,6 +11,8 @@ pub(crate) struct Page {
     rows: Rows,
     protocol: Protocol,
     rows_max: usize,
+    /// Whether it has the shape of FT.HYBRID.
+    is_hybrid: bool,
     /// The documents or groups that were counted since the page began.
     pub(super) count: u64,
     /// The value of `count` when the first row was added.
@@ -26,9 +28,18 @@ impl Page {
             rows: Rows::new(reply),
             protocol: reply.protocol,
             rows_max,
+            is_hybrid: false,
             count: 0,
             total: None,
             batch: None,
+        }
+    }
+
+    /// An empty page for all rows of FT.HYBRID.
+    pub(crate) fn for_hybrid(reply: &Reply<'_>) -> Self {
+        Self {
+            is_hybrid: true,
+            ..Self::new(reply, usize::MAX)
         }
     }
 
@@ -60,12 +71,12 @@ impl Page {
             buf: &mut self.rows.buf,
             protocol: self.protocol,
         };
-        if reply.is_resp3() {
+        if reply.is_resp3() && !self.is_hybrid {
             reply.map(2);
-        }
-        row.reply(names, named("extra_attributes", &mut reply));
-        if reply.is_resp3() {
+            row.reply(names, named("extra_attributes", &mut reply));
             named("values", &mut reply).array(0);
+        } else {
+            row.reply(names, &mut reply);
         }
         self.total.get_or_insert(self.count);
         costs.steps += 15 * row.values.len() as u64;
@@ -81,8 +92,25 @@ impl Page {
     }
 
     /// Writes the total and the rows: see [`Rows::reply`].
-    pub(crate) fn reply(&mut self, is_profiled: bool, reply: &mut Reply<'_>) {
+    pub(crate) fn reply(&mut self, is_profiled: bool, ctx: &mut Ctx<'_>) {
         let total = self.total.unwrap_or(self.count);
-        self.rows.reply(total, 1, is_profiled, reply);
+        if !self.is_hybrid {
+            return self.rows.reply(total, 1, is_profiled, &mut ctx.reply);
+        }
+        let millis = elapsed_millis(ctx);
+        let reply = &mut ctx.reply;
+        if is_profiled && !reply.is_resp3() {
+            reply.array(2);
+        }
+        reply.map(4 + usize::from(is_profiled && reply.is_resp3()));
+        reply.simple("total_results");
+        reply.unsigned(total);
+        reply.simple("results");
+        reply.array(self.rows.len);
+        reply.buf.append(&mut self.rows.buf);
+        reply.simple("warnings");
+        reply.array(0);
+        reply.simple("execution_time");
+        reply.double(millis);
     }
 }

@@ -12,7 +12,7 @@ use crate::schema::{FieldKind, KeyType, Schema};
 use crate::text::shown;
 use dovetail_command::budget::Budget;
 
-/// The rows that `SORTBY` gives without `MAX` or `LIMIT`.
+/// The rows that `SORTBY` and FT.HYBRID give without `MAX` or `LIMIT`.
 const SORTED_ROWS: usize = 10;
 /// About the memory for a property that a step names.
 const NAME_BYTES: u64 = 128;
@@ -31,11 +31,11 @@ pub(super) struct Plan<'s> {
     /// The columns that hold the index's value for sorting (such as text in lower case). A later `LOAD` replaces it
     /// with the stored value.
     normalized: Vec<usize>,
-    schema: &'s Schema,
+    pub(super) schema: &'s Schema,
     dialect: u8,
     seed: u64,
     /// Whether the rows are groups, which have no document.
-    is_grouped: bool,
+    pub(super) is_grouped: bool,
     loads_all: bool,
     /// Whether a stage needs `matched_terms()`, which can only be computed when the search is done.
     asks_search: bool,
@@ -131,6 +131,7 @@ impl<'s> Plan<'s> {
                     most = skip.saturating_add(*left);
                 }
                 Stage::Limit { .. } => {}
+                Stage::Fuse(_) => return false,
                 _ if nearest.is_none() && !self.asks_search => return false,
                 _ => {}
             }

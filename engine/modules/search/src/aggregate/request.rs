@@ -1,5 +1,6 @@
-//! Reads the arguments of FT.AGGREGATE after the query.
+//! Reads the arguments of FT.AGGREGATE and FT.HYBRID.
 
+use super::hybrid::Hybrid;
 use super::reducers::Function;
 use crate::arguments::{
     self, ABSENT, MALFORMED, Renamed, bad, read_format, renamed, unknown, whole_number,
@@ -56,11 +57,26 @@ pub(crate) struct Paging {
     pub(crate) idle: Micros,
 }
 
-/// What FT.AGGREGATE asks for.
+/// Where the rows of an aggregation come from.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Form {
+    /// From the query of FT.AGGREGATE.
+    #[default]
+    Aggregate,
+    /// From both searches of FT.HYBRID.
+    Hybrid,
+    /// From one of them, for its cursor.
+    Text,
+    Vectors,
+}
+
+/// What FT.AGGREGATE or FT.HYBRID asks for.
 #[derive(Default)]
 pub(crate) struct Request<'a> {
     pub(crate) paging: Option<Paging>,
+    pub(super) form: Form,
     pub(super) query: &'a [u8],
+    pub(super) hybrid: Option<Hybrid<'a>>,
     pub(super) matching: matching::Request<'a>,
     pub(super) steps: Vec<Step<'a>>,
     pub(super) adds_scores: bool,
@@ -84,18 +100,27 @@ fn bare(name: &[u8]) -> &[u8] {
 }
 
 impl<'a> Request<'a> {
-    /// Reads `args` from the query on, which is the argument at `from`. `LIMIT` may ask for `rows_max`.
+    /// Reads `args` from the query on, or from the `SEARCH` before it, which is the argument at `from`. `LIMIT` may ask for `rows_max`.
     pub(crate) fn read(
         args: &Args<'a>,
-        from: usize,
+        (from, form): (usize, Form),
         rows_max: usize,
         budget: &Budget,
     ) -> Result<Self, String> {
         let mut options = Options::from(args, from);
+        let is_hybrid = form != Form::Aggregate;
+        if is_hybrid && !options.take("SEARCH") {
+            return Err("SEARCH is required".into());
+        }
         let mut request = Self {
+            form,
             query: options.next().ok_or("No query string provided")?,
             ..Self::default()
         };
+        if is_hybrid {
+            request.matching = matching::Request::in_dialect(2);
+            request.hybrid = Some(Hybrid::read(&mut options, from, &mut request.matching)?);
+        }
         while let Some(arg) = options.peek() {
             let at = options.position();
             if request.matching.read_option(&mut options)? {
@@ -108,6 +133,15 @@ impl<'a> Request<'a> {
             if request.steps.len() > ITEMS_MAX {
                 return Err(format!("Cannot run more than {ITEMS_MAX} steps"));
             }
+        }
+        let is_sorted = |it: &Step<'_>| matches!(it, Step::Arrange(step) if step.keys.is_some());
+        let is_unsorted = request.hybrid.as_ref().is_some_and(|it| it.is_unsorted);
+        if is_unsorted && request.steps.iter().any(is_sorted) {
+            return Err("NOSORT is not allowed with SORTBY".into());
+        }
+        if form == Form::Hybrid {
+            // Without LIMIT, this step has the default.
+            request.arrange(rows_max, |_| Ok(()))?;
         }
         Ok(request)
     }
@@ -149,11 +183,19 @@ impl<'a> Request<'a> {
             "SORTBY" => self.arrange(rows_max, |step| step.read_sorting(options))?,
             "LIMIT" => self.arrange(rows_max, |step| step.read_limit(options))?,
             "WITHCURSOR" => self.paging = Some(read_paging(options)?),
-            "ADDSCORES" => self.adds_scores = true,
+            "ADDSCORES" if self.hybrid.is_none() => self.adds_scores = true,
+            "NOSORT" => {
+                return Ok(self
+                    .hybrid
+                    .as_mut()
+                    .map(|it| it.is_unsorted = true)
+                    .is_some());
+            }
             "WITHCOUNT" | "WITHOUTCOUNT" => self.counts_all = keyword == "WITHCOUNT",
             "FORMAT" => read_format(options)?,
             "RETURN" | "HIGHLIGHT" | "SUMMARIZE" => {
-                return Err(format!("{keyword} is not supported on FT.AGGREGATE"));
+                let command = self.hybrid.as_ref().map_or("AGGREGATE", |_| "HYBRID");
+                return Err(format!("{keyword} is not supported on FT.{command}"));
             }
             _ => return Ok(false),
         }

@@ -2,7 +2,7 @@
 
 use crate::budget::RowBudget;
 use crate::catalog::{Claim, Index, View};
-use crate::expression::{MATCHED_TERMS, Value};
+use crate::expression::{HIDDEN, Value};
 use crate::matching::Search;
 use dovetail_base::rng::Rng;
 use dovetail_command::budget::Limits;
@@ -57,7 +57,7 @@ impl Row {
     /// Writes the map of its values. A column hides a field of the same name.
     pub(super) fn reply(&self, names: &[Vec<u8>], reply: &mut Reply<'_>) {
         let columns = names.iter().zip(&self.values);
-        let columns = columns.filter(|it| it.0 != MATCHED_TERMS);
+        let columns = columns.filter(|it| !it.0.starts_with(HIDDEN));
         let columns = columns.filter_map(|(name, value)| Some((&name[..], value.as_ref()?)));
         let fields = self.fields.iter().map(|(name, value)| (&name[..], value));
         let fields = fields.filter(|field| columns.clone().all(|column| column.0 != field.0));

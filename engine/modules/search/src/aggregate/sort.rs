@@ -173,15 +173,24 @@ impl Sort {
         Self::new(Rc::clone(&self.keys), self.most)
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    /// Whether `row` would be among the rows that it keeps.
+    pub(super) fn admits(&self, row: &Row) -> bool {
+        let is_after_row = |last: &Ranked| compare(&self.keys, row, &last.0).is_le();
+        self.rows.len() < self.most || self.rows.last().is_some_and(is_after_row)
+    }
+
     pub(super) fn push(&mut self, row: &Row, costs: &mut Costs) -> Outcome {
-        if self.rows.len() >= self.most {
-            let is_before_row = |last: &Ranked| compare(&self.keys, row, &last.0).is_gt();
-            if self.rows.last().is_none_or(is_before_row) {
-                return Ok(());
-            }
-            if let Some(last) = self.rows.pop_last() {
-                costs.release(last.0.bytes());
-            }
+        if !self.admits(row) {
+            return Ok(());
+        }
+        if self.rows.len() >= self.most
+            && let Some(last) = self.rows.pop_last()
+        {
+            costs.release(last.0.bytes());
         }
         self.rows.insert(Ranked(row.clone(), Rc::clone(&self.keys)));
         // In a large tree, most comparisons wait for memory.

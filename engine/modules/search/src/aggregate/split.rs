@@ -50,6 +50,7 @@ fn share_of(stage: &mut Stage) -> Option<Stage> {
         Stage::Count => Some(Stage::Count),
         Stage::Sort(sort) => Some(Stage::Sort(sort.twin())),
         Stage::Group(group) => group.split_off_part().map(Stage::Group),
+        Stage::Fuse(fusion) => Some(Stage::Fuse(fusion.split_off_part())),
         _ => None,
     }
 }
@@ -59,6 +60,7 @@ fn share_of(stage: &mut Stage) -> Option<Stage> {
 /// rows, and the most hits of the shards that it adds.
 pub(super) fn counting(stages: &[Stage], is_needed: bool, nearest: Option<usize>) -> (usize, u64) {
     match (is_needed, nearest, stages.first()) {
+        (_, _, Some(Stage::Fuse(_))) => (usize::MAX, 0),
         (true, Some(_), _) => (1, 0),
         (true, None, None | Some(Stage::Limit { .. })) => (0, 0),
         _ => (usize::MAX, nearest.unwrap_or(usize::MAX) as u64),

@@ -1,5 +1,6 @@
 //! The stages through which rows pass.
 
+use super::fusion::Fusion;
 use super::group::Group;
 use super::load::Load;
 use super::row::{Around, Costs, Next, Row};
@@ -46,6 +47,7 @@ pub(super) enum Stage {
     Order(Order),
     Sort(Sort),
     Group(Group),
+    Fuse(Fusion),
 }
 
 impl Stage {
@@ -59,6 +61,7 @@ impl Stage {
             Self::Count => "Counter",
             Self::Order(_) | Self::Sort(_) => "Sorter",
             Self::Group(_) => "Grouper",
+            Self::Fuse(_) => "Hybrid Merger",
         }
     }
 
@@ -95,17 +98,28 @@ impl Stage {
             Self::Order(order) => order.push(row, around.costs)?,
             Self::Sort(sort) => sort.push(row, around.costs)?,
             Self::Group(group) => group.push(row, around)?,
+            Self::Fuse(fusion) => fusion.push(row, around)?,
         }
         Ok(false)
     }
 
     /// Gives the next row that it holds.
-    pub(super) fn pop(&mut self, row: &mut Row, around: &mut Around<'_>) -> Next {
-        match self {
+    pub(super) fn pop(&mut self, row: &mut Row, around: &mut Around<'_>) -> Result<Next, CmdError> {
+        Ok(match self {
             Self::Order(order) => order.pop(row, around.costs),
             Self::Sort(sort) => sort.pop(row, around.costs),
             Self::Group(group) => group.pop(row, around.costs),
+            Self::Fuse(fusion) => fusion.pop(row, around.costs)?,
             _ => Next::End,
+        })
+    }
+
+    /// The number of its rows, if that is the total of the reply and it has given none yet.
+    pub(super) fn total(&self) -> Option<usize> {
+        match self {
+            Self::Group(group) => group.len_before_first(),
+            Self::Fuse(fusion) => fusion.len_before_first(),
+            _ => None,
         }
     }
 
@@ -115,6 +129,7 @@ impl Stage {
             Self::Order(order) => order.free(),
             Self::Sort(sort) => sort.free(),
             Self::Group(group) => group.free(),
+            Self::Fuse(fusion) => fusion.free(),
             _ => false,
         }
     }

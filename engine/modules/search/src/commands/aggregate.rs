@@ -5,7 +5,7 @@ use super::building;
 use super::cluster::{self, Lookup, Round};
 use super::common::{self, SINCE};
 use super::resumable::{self, Continuation, SliceResult, Stop};
-use crate::aggregate::{Aggregation, Page, Request, Side};
+use crate::aggregate::{Aggregation, Form, Page, Request, Side};
 use crate::catalog::{CURSORS_MAX, Catalog, Cursor, PART_IDS, SharedIndex};
 use dovetail_base::Micros;
 use dovetail_base::number::parse_u64;
@@ -56,11 +56,11 @@ pub(super) struct Running {
 }
 
 impl Running {
-    /// Waits until the index that argument 1 names is built. The query is the argument at `from`.
+    /// Waits until the index that argument 1 names is built. For `from`, see [`Request::read`].
     pub(super) fn await_index(
         ctx: &mut Ctx<'_>,
         args: &Args<'_>,
-        from: usize,
+        from: (usize, Form),
         continuation: &mut Continuation,
     ) -> SliceResult {
         building::await_index(ctx, args.get(1), continuation, |ctx| {
@@ -70,10 +70,27 @@ impl Running {
         })
     }
 
-    /// Begins an aggregation of the index that argument 1 names. The query is the argument at `from`.
-    pub(super) fn start(ctx: &mut Ctx<'_>, args: &Args<'_>, from: usize) -> Result<Self, CmdError> {
+    /// Begins an aggregation of the index that argument 1 names.
+    pub(super) fn start(
+        ctx: &mut Ctx<'_>,
+        args: &Args<'_>,
+        from: (usize, Form),
+    ) -> Result<Self, CmdError> {
         let index = common::open(ctx, args.get(1), common::no_such_index)?;
         Self::on(ctx, index, args, from, Side::Whole)
+    }
+
+    /// Begins an aggregation of `index` on all shards.
+    pub(super) fn coordinate(
+        ctx: &mut Ctx<'_>,
+        index: SharedIndex,
+        args: &Args<'_>,
+        form: Form,
+    ) -> Result<Self, CmdError> {
+        let mut running = Self::on(ctx, index, args, (2, form), Side::Coordinator)?;
+        let round = batches::first_round(ctx, args, &mut running.aggregation);
+        running.round = Some((ShardRequest::Rows, round));
+        Ok(running)
     }
 
     /// Begins one `side` of an aggregation of `index`.
@@ -81,7 +98,7 @@ impl Running {
         ctx: &mut Ctx<'_>,
         index: SharedIndex,
         args: &Args<'_>,
-        from: usize,
+        from: (usize, Form),
         side: Side,
     ) -> Result<Self, CmdError> {
         let rows_max = usize::try_from(ctx.config.search.max_aggregate_results);
@@ -108,8 +125,11 @@ impl Running {
     pub(super) fn of(ctx: &Ctx<'_>, aggregation: Box<Aggregation>, id: Option<u64>) -> Self {
         let rows = aggregation.paging.map_or(usize::MAX, |paging| paging.count);
         Self {
+            page: match aggregation.form {
+                Form::Hybrid => Page::for_hybrid(&ctx.reply),
+                _ => Page::new(&ctx.reply, rows),
+            },
             aggregation,
-            page: Page::new(&ctx.reply, rows),
             id,
             round: None,
             is_deleted: false,
@@ -154,6 +174,13 @@ impl Running {
         state::<Catalog>(ctx).borrow_mut().cursors.park(id, cursor)
     }
 
+    /// Stores the aggregation as the cursor of a client, and returns its id.
+    pub(super) fn park_for_client(self, ctx: &mut Ctx<'_>) -> u64 {
+        let id = self.id.unwrap_or_else(|| 1 + ctx.rng.below(1 << 30));
+        let idle = self.aggregation.paging.map(|paging| paging.idle);
+        self.park(ctx, id, idle.unwrap_or_default())
+    }
+
     /// Does the work of a time slice, and replies if the page is complete.
     fn run(mut self, ctx: &mut Ctx<'_>) -> Outcome {
         match (self.run_slice(ctx), self.failure.clone()) {
@@ -176,7 +203,7 @@ impl Running {
     }
 
     /// Does the work of a time slice. After `Ok`, the page is complete.
-    fn run_slice(&mut self, ctx: &mut Ctx<'_>) -> SliceResult {
+    pub(super) fn run_slice(&mut self, ctx: &mut Ctx<'_>) -> SliceResult {
         if self.aggregation.side == Side::Whole && !self.is_deleted && cluster::is_spread(ctx) {
             // A cursor from the time when this node was the only shard would miss the documents that have left.
             return Err(batches::GONE.into());
@@ -213,23 +240,27 @@ impl Running {
             ctx.reply.ok();
             return self.discard(ctx);
         }
-        let Some(paging) = self.aggregation.paging else {
-            self.page.reply(false, &mut ctx.reply);
+        if self.aggregation.paging.is_none() {
+            self.page.reply(false, ctx);
             return self.discard(ctx);
-        };
+        }
         ctx.reply.array(2);
-        self.page.reply(false, &mut ctx.reply);
+        self.page.reply(false, ctx);
         if !self.page.is_full() {
             ctx.reply.integer(0);
             return self.discard(ctx);
         }
-        let id = self.id.unwrap_or_else(|| 1 + ctx.rng.below(1 << 30));
-        let id = self.park(ctx, id, paging.idle);
+        let id = self.park_for_client(ctx);
         ctx.reply.unsigned(id);
     }
 }
 
 fn aggregate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    run(ctx, args, Form::Aggregate)
+}
+
+/// Runs or continues the aggregation of a client.
+pub(super) fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
     let is_spread = cluster::is_spread(ctx);
     if !is_spread && cluster::is_behind(ctx) {
         return Ok(());
@@ -245,8 +276,8 @@ fn aggregate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     if !is_spread {
         let mut continuation: Continuation = module::resume(ctx).flatten();
-        return match Running::await_index(ctx, args, 2, &mut continuation) {
-            Ok(()) => Running::start(ctx, args, 2)?.run(ctx),
+        return match Running::await_index(ctx, args, (2, form), &mut continuation) {
+            Ok(()) => Running::start(ctx, args, (2, form))?.run(ctx),
             Err(stop) => stop.outcome(ctx, continuation),
         };
     }
@@ -255,10 +286,7 @@ fn aggregate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         Ok(index) => index.ok_or_else(|| common::no_such_index(args.get(1)))?,
         Err(stop) => return stop.outcome(ctx, lookup),
     };
-    let mut running = Running::on(ctx, index, args, 2, Side::Coordinator)?;
-    let round = batches::first_round(ctx, args, &mut running.aggregation);
-    running.round = Some((ShardRequest::Rows, round));
-    running.run(ctx)
+    Running::coordinate(ctx, index, args, form)?.run(ctx)
 }
 
 fn cursor(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

@@ -1,4 +1,4 @@
-//! FT.AGGREGATE in a cluster: how the coordinator gets rows from the shards, in batches.
+//! FT.AGGREGATE and FT.HYBRID in a cluster: how the coordinator gets rows from the shards, in batches.
 //!
 //! Between two batches, the aggregation of a shard waits as a cursor. Its id follows from a token of the coordinator
 //! and from the shard's slots. Each batch has the next token, so none is lost by a repeated request, or given for other
@@ -8,13 +8,13 @@ use super::aggregate::{Running, take};
 use super::cluster::{Answers, BAD_ANSWER, Round};
 use super::common;
 use super::resumable::{Continuation, SliceResult, Stop, pause, resumed};
-use crate::aggregate::{Aggregation, Batch, Page, Side};
+use crate::aggregate::{Aggregation, Batch, Form, Page, Side};
 use crate::catalog::{Catalog, PART_IDS};
 use dovetail_base::Micros;
 use dovetail_base::number::parse_u64;
 use dovetail_command::module::shards::NodeId;
 use dovetail_command::module::{shards, state};
-use dovetail_command::options::is;
+use dovetail_command::options::{choice, is};
 use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_resp::{Args, Value};
 use dovetail_seam::index::Progress;
@@ -27,6 +27,14 @@ const PATIENCE: Micros = Micros::from_secs(120);
 const SILENCE_MAX: Micros = Micros::from_secs(30);
 /// A shard with this many cursors begins no further aggregation.
 const PARTS_MAX: usize = 16_384;
+
+/// The subcommand of `FT._SHARD` that begins each form of aggregation.
+const FORMS: [(&str, Form); 4] = [
+    ("AGGREGATE", Form::Aggregate),
+    ("HYBRID", Form::Hybrid),
+    ("HYBRID.SEARCH", Form::Text),
+    ("HYBRID.VSIM", Form::Vectors),
+];
 
 /// The error for a cursor that has lost the rows of a shard.
 pub(super) const GONE: CmdError = CmdError::fixed(
@@ -81,10 +89,14 @@ pub(super) fn first_round(ctx: &mut Ctx<'_>, args: &Args<'_>, of: &mut Aggregati
     let numbers = [of.token, of.loads, config.default_dialect.into()].map(|it| it.to_string());
     let [token, loads, dialect] = numbers.each_ref().map(String::as_bytes);
     let name = of.index.borrow().schema().name.clone();
-    let head = [b"AGGREGATE", &name[..], token, loads, args.get(2)];
+    let head = [FORMS[of.form as usize].0.as_bytes(), &name, token, loads];
     let scorer = config.default_scorer.keyword().as_bytes();
-    let defaults = [b"DIALECT", dialect, b"SCORER", scorer];
-    let argv = head.into_iter().chain(defaults).chain(args.iter_from(3));
+    let (defaults, options_at): (&[&[u8]], _) = match of.form {
+        Form::Aggregate => (&[args.get(2), b"DIALECT", dialect, b"SCORER", scorer], 3),
+        _ => (&[args.get(2), args.get(3), b"SCORER", scorer], 4),
+    };
+    let argv = head.into_iter().chain(defaults.iter().copied());
+    let argv = argv.chain(args.iter_from(options_at));
     Round::new(argv.map(Vec::from).collect(), None)
 }
 
@@ -119,14 +131,15 @@ fn cursor_id(ctx: &Ctx<'_>, args: &Args<'_>, later: u64) -> Result<u64, CmdError
     Ok(PART_IDS + (token.wrapping_add(later) ^ shards::own_slots(ctx)) % PART_IDS)
 }
 
-/// `AGGREGATE index token loads query ...`: the first batch.
+/// `AGGREGATE index token loads query ...`, or another of the [`FORMS`]: the first batch.
 pub(super) fn first_part(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
     continuation: &mut Continuation,
 ) -> SliceResult {
     let id = cursor_id(ctx, args, 0)?;
-    Running::await_index(ctx, args, 4, continuation)?;
+    let from = (4, choice(args.get(0), &FORMS).ok_or(CmdError::Syntax)?);
+    Running::await_index(ctx, args, from, continuation)?;
     if let Some(running) = resumed(continuation) {
         return work(ctx, running, id, continuation);
     }
@@ -139,7 +152,7 @@ pub(super) fn first_part(
         catalog.borrow_mut().cursors.discard(earlier);
     }
     let index = common::open(ctx, args.get(1), common::no_such_index)?;
-    let mut running = Running::on(ctx, index, args, 4, Side::Shard)?;
+    let mut running = Running::on(ctx, index, args, from, Side::Shard)?;
     if parse_u64(args.get(3)) != Some(running.aggregation.loads) {
         let text =
             "ERR the shards have different fields in this index; repeat FT.ALTER if it has failed";

@@ -7,7 +7,8 @@
 //! | `tags` | TAGVALS |
 //! | `search` | SEARCH, EXPLAIN, EXPLAINCLI |
 //! | `aggregate` | AGGREGATE, CURSOR |
-//! | `batches` | the rows of AGGREGATE on their way from the shards of a cluster |
+//! | `hybrid` | HYBRID |
+//! | `batches` | the rows of AGGREGATE and HYBRID on their way from the shards of a cluster |
 //! | `profile` | PROFILE |
 //! | `spelling` | SPELLCHECK, DICT* |
 //! | `suggest` | SUG* |
@@ -23,6 +24,7 @@ mod building;
 mod cluster;
 mod common;
 mod define;
+mod hybrid;
 mod inspect;
 mod profile;
 mod resumable;
@@ -40,6 +42,7 @@ pub(crate) const FAMILIES: &[&[Spec]] = &[
     inspect::SPECS,
     search::SPECS,
     aggregate::SPECS,
+    hybrid::SPECS,
     profile::SPECS,
     spelling::SPECS,
     suggest::SPECS,

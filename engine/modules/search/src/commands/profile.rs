@@ -5,7 +5,8 @@ use super::cluster;
 use super::common::SINCE;
 use super::resumable::{Continuation, SliceResult, Stop, pause, resumed};
 use super::search::Job;
-use crate::matching::{Search, begin_profile, named};
+use crate::aggregate::Form;
+use crate::matching::{Search, begin_profile, elapsed_millis, named};
 use dovetail_command::options::is;
 use dovetail_command::rows::VARIES;
 use dovetail_command::spec::Traits;
@@ -23,12 +24,15 @@ pub(super) const SPECS: &[Spec] = &[Spec::new("ft.profile", -5, profile)
     .traits(Traits::BOUNDS_OWN_REPLY)
     .tips(VARIES)
     .doc(
-        "index <SEARCH | AGGREGATE> [LIMITED] QUERY query [option ...]",
+        "index <SEARCH | AGGREGATE | HYBRID> [LIMITED] QUERY query [option ...]",
         "Runs a search or an aggregation, and also returns its time and the work of its parts.",
     )];
 
 fn profile(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    if !is(args.get(2), "search") && !is(args.get(2), "aggregate") {
+    if !["search", "aggregate", "hybrid"]
+        .iter()
+        .any(|it| is(args.get(2), it))
+    {
         return Err(CmdError::fixed("No `SEARCH` or `AGGREGATE` provided"));
     }
     let query_at = 4 + usize::from(is_limited(args));
@@ -55,12 +59,17 @@ fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, continuation: &mut Continuation) -> 
     if is(args.get(2), "search") {
         let mut job = Job::run(ctx, args, query_at, None, continuation)?;
         job.page.finish(job.search.hits(), true, &mut ctx.reply);
-        write(ctx, &job.search, &[], is_limited(args));
+        write(ctx, &[&job.search], &[], is_limited(args));
         return Ok(());
     }
-    Running::await_index(ctx, args, query_at, continuation)?;
-    let mut running =
-        resumed(continuation).map_or_else(|| Running::start(ctx, args, query_at), Ok)?;
+    let form = if is(args.get(2), "hybrid") {
+        Form::Hybrid
+    } else {
+        Form::Aggregate
+    };
+    let from = (query_at, form);
+    Running::await_index(ctx, args, from, continuation)?;
+    let mut running = resumed(continuation).map_or_else(|| Running::start(ctx, args, from), Ok)?;
     let progress = match running.aggregation.paging {
         Some(_) => Err(CmdError::fixed("FT.PROFILE does not support cursor").into()),
         None => running.advance(ctx),
@@ -68,9 +77,11 @@ fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, continuation: &mut Continuation) -> 
     match progress {
         Ok(Progress::More) => return pause(continuation, running),
         Ok(Progress::Done) => {
-            running.page.reply(true, &mut ctx.reply);
+            running.page.reply(true, ctx);
             let stages: Vec<_> = running.aggregation.stages().collect();
-            write(ctx, &running.aggregation.search, &stages, is_limited(args));
+            let mut searches = vec![&running.aggregation.search];
+            searches.extend(&running.aggregation.similar);
+            write(ctx, &searches, &stages, is_limited(args));
         }
         Err(stop @ (Stop::Yield | Stop::Waits)) => {
             *continuation = Some(Box::new(running));
@@ -82,9 +93,9 @@ fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, continuation: &mut Continuation) -> 
     progress.map(drop)
 }
 
-/// Writes the profile of `search`, whose hits have gone through `stages`. The time is that of all its time slices.
-fn write(ctx: &mut Ctx<'_>, search: &Search, stages: &[(&str, u64)], is_limited: bool) {
-    let nanos = ctx.server.earlier_ns() + (ctx.clock_ns)().saturating_sub(ctx.measured_ns);
+/// Writes the profile of `searches`, whose hits have gone through `stages`. The time is that of all its time slices.
+fn write(ctx: &mut Ctx<'_>, searches: &[&Search], stages: &[(&str, u64)], is_limited: bool) {
+    let millis = elapsed_millis(ctx);
     let reply = named("profile", &mut ctx.reply);
     let is_resp3 = reply.is_resp3();
     if is_resp3 {
@@ -93,15 +104,16 @@ fn write(ctx: &mut Ctx<'_>, search: &Search, stages: &[(&str, u64)], is_limited:
         reply.array(4)
     }
     section("Total profile time", 1, reply);
-    reply.double(nanos as f64 / 1e6);
+    reply.double(millis);
     section("Warning", 0, reply);
     if is_resp3 {
         reply.simple("None");
     }
-    list("Iterators profile", 1, reply);
-    search.profile(is_limited, reply);
+    list("Iterators profile", searches.len(), reply);
+    searches.iter().for_each(|it| it.profile(is_limited, reply));
+    let hits = searches.iter().map(|it| it.hits()).sum();
     list("Result processors profile", 1 + stages.len(), reply);
-    for (name, counter) in [("Index", search.hits())].iter().chain(stages) {
+    for (name, counter) in [("Index", hits)].iter().chain(stages) {
         begin_profile(name, *counter, 0, 0, reply);
     }
 }

@@ -16,7 +16,7 @@ mod time;
 mod tree;
 mod value;
 
-pub(crate) use parser::MATCHED_TERMS;
+pub(crate) use parser::{HIDDEN, MATCHED_TERMS};
 pub(crate) use tree::Failure;
 pub(crate) use value::{Value, number_text};
 

@@ -10,7 +10,9 @@ use crate::text::{shown, unescape};
 use dovetail_base::double::parse_bound;
 use std::cmp::Ordering;
 
-/// The property that `matched_terms()` reads. Replies do not show it.
+/// Replies do not show a property whose name begins with this.
+pub(crate) const HIDDEN: &[u8] = b"\0";
+/// The property that `matched_terms()` reads. It is [`HIDDEN`].
 pub(crate) const MATCHED_TERMS: &[u8] = b"\0matched_terms";
 /// How deep parentheses, calls and signs may be nested.
 const DEPTH_MAX: usize = 64;

@@ -68,6 +68,19 @@ pub(crate) fn read_list<'a>(
 }
 
 impl<'a> Request<'a> {
+    /// A request whose default dialect does not depend on the configuration.
+    pub(crate) fn in_dialect(dialect: u8) -> Self {
+        Self {
+            dialect: Some(dialect),
+            ..Self::default()
+        }
+    }
+
+    /// PARAMS: names and values.
+    pub(crate) fn parameters(&self) -> &[(&'a [u8], &'a [u8])] {
+        &self.parameters
+    }
+
     /// Reads the next option with its values. Returns false, and reads nothing, if it is not one of the shared options.
     pub(crate) fn read_option(&mut self, options: &mut Options<'a>) -> Result<bool, String> {
         if options.take("dialect") {
@@ -204,10 +217,22 @@ impl<'a> Request<'a> {
         needs_scores: bool,
         budget: Budget,
     ) -> Result<Search, String> {
+        let query = self.query(shared.borrow().schema(), text, &ctx.config.search, &budget)?;
+        Ok(self.search(ctx, shared, query, needs_scores, budget))
+    }
+
+    /// Like [`Self::start`], for a query that is parsed.
+    pub(crate) fn search(
+        &self,
+        ctx: &Ctx<'_>,
+        shared: &SharedIndex,
+        query: Query,
+        needs_scores: bool,
+        budget: Budget,
+    ) -> Search {
         let config = &ctx.config.search;
         let index = shared.borrow();
         index.note_dialect(self.dialect(config));
-        let query = self.query(index.schema(), text, config, &budget)?;
         let scoring = Scoring {
             scorer: self.scorer.unwrap_or(config.default_scorer),
             documents: index.counted_docs(),
@@ -226,13 +251,7 @@ impl<'a> Request<'a> {
             min_prefix: config.min_prefix,
             max_expansions: config.max_prefix_expansions,
         };
-        Ok(Search::new(
-            Rc::clone(shared),
-            query,
-            bounds,
-            scorer,
-            budget,
-        ))
+        Search::new(Rc::clone(shared), query, bounds, scorer, budget)
     }
 }
 

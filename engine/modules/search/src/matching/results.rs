@@ -1,7 +1,7 @@
 //! The form that the replies of FT.SEARCH and FT.AGGREGATE share: a total, and rows.
 
 use crate::catalog::Claim;
-use dovetail_command::{CmdError, Outcome};
+use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_resp::{Reply, ReplyBuf};
 
 /// The least size of a piece; see [`Rows::end_row`].
@@ -73,4 +73,10 @@ pub(crate) fn named<'r, 'b>(name: &str, reply: &'r mut Reply<'b>) -> &'r mut Rep
         reply.simple(name);
     }
     reply
+}
+
+/// The time of all slices of the running request so far.
+pub(crate) fn elapsed_millis(ctx: &Ctx<'_>) -> f64 {
+    let nanos = ctx.server.earlier_ns() + (ctx.clock_ns)().saturating_sub(ctx.measured_ns);
+    nanos as f64 / 1e6
 }

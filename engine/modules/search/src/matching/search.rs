@@ -44,6 +44,8 @@ pub(crate) struct Search {
     highest: Option<f64>,
     is_calibrating: bool,
     is_only_counting: bool,
+    /// Whether another search needs documents of the view, too.
+    is_view_shared: bool,
     /// Whether the query asks for terms of a text.
     has_terms: bool,
     hits: u64,
@@ -133,6 +135,7 @@ impl Search {
             highest: None,
             is_calibrating: scorer.needs_scores && scorer.scoring.scorer == Scorer::Normalized,
             is_only_counting: false,
+            is_view_shared: false,
             has_terms,
             hits: 0,
             query,
@@ -162,6 +165,13 @@ impl Search {
     /// What the search sees. The caller must pin it before other commands run.
     pub(crate) fn shared_view(&self) -> Rc<View> {
         Rc::clone(&self.view)
+    }
+
+    /// Lets it see what `other` sees. Neither may have begun.
+    pub(crate) fn share_view(&mut self, other: &mut Self) {
+        self.view = other.shared_view();
+        self.is_view_shared = true;
+        other.is_view_shared = true;
     }
 
     /// The budget that holds its memory.
@@ -312,7 +322,7 @@ impl Search {
         if !self.view.sees_all(index) {
             candidates &= self.view.docs(index);
         }
-        if !self.is_calibrating {
+        if !self.is_calibrating && !self.is_view_shared {
             self.view.narrow(&candidates);
         }
         if precision == Precision::Exact && self.query.knn.is_some() {

@@ -18,6 +18,7 @@ pub(crate) use explain::explain;
 pub(crate) use highlight::Highlighter;
 pub(crate) use parser::parse;
 pub(crate) use ranges::metres_in;
+pub(crate) use vectors::{Reach, Similarity};
 
 use crate::schema::{Field, Schema};
 use crate::text::Language;
@@ -28,6 +29,25 @@ pub(crate) struct Query {
     pub(crate) root: Node,
     /// `=>[KNN ...]`, for which `root` is the filter.
     pub(crate) knn: Option<Knn>,
+}
+
+impl From<Node> for Query {
+    fn from(root: Node) -> Self {
+        Self { root, knn: None }
+    }
+}
+
+impl Query {
+    /// Its root; `None` if it asks for vectors anywhere.
+    pub(crate) fn without_vectors(self) -> Option<Node> {
+        let mut has_vectors = self.knn.is_some();
+        self.root.each_test(&mut |test| {
+            if let Test::Field { condition, .. } = test {
+                has_vectors |= matches!(condition, Condition::Near { .. });
+            }
+        });
+        (!has_vectors).then_some(self.root)
+    }
 }
 
 /// A part of a query with its attributes.
@@ -74,6 +94,16 @@ impl Node {
     /// The number of nodes from this one down to its first leaf.
     fn left_depth(&self) -> usize {
         std::iter::successors(Some(self), |it| it.parts().first()).count()
+    }
+
+    /// Lets the tags in and below this node only filter, and add nothing to scores.
+    pub(crate) fn unscore_tags(&mut self) {
+        match &mut self.test {
+            Test::Tags { .. } => self.weight = 0.0,
+            Test::And(parts, _) | Test::Or(parts) => parts.iter_mut().for_each(Self::unscore_tags),
+            Test::Optional(part) => part.unscore_tags(),
+            _ => {}
+        }
     }
 
     /// The text fields in which the node looks, if it asks only for terms, and for all of them in the same fields.

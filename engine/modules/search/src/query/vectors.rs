@@ -1,23 +1,25 @@
-//! The parts of a query that ask for vectors: `KNN` and `VECTOR_RANGE`.
+//! The parts of a query that ask for vectors: `KNN` and `VECTOR_RANGE`, and `VSIM` of FT.HYBRID.
 
 use super::attributes::Attribute;
 use super::lexer::{Kind, Token};
 use super::parser::Parser;
 use super::ranges::{NUMBERS, invalid_number};
 use super::terms::TERMS;
-use super::{Knn, Node, Query, Test};
+use super::{Knn, Node, Proximity, Query, Test};
 use crate::expression::number_text;
 use crate::schema::vector::FLAT;
-use crate::schema::{Field, FieldKind};
+use crate::schema::{Field, FieldKind, Schema};
 use crate::text::shown;
 use dovetail_base::number::parse_double;
 use dovetail_command::options::is;
-use dovetail_seam::index::Condition;
+use dovetail_seam::index::{Condition, Metric};
 
 /// The attribute that names the distance.
 const YIELD: &str = "yield_distance_as";
 /// The names of [`Options`], as attributes.
 const OPTIONS: [&str; 4] = ["ef_runtime", "epsilon", "batch_size", "hybrid_policy"];
+/// With this effort, an index compares all allowed vectors.
+const EXACT_EFFORT: usize = u32::MAX as usize;
 
 /// The kinds of searches for vectors. Each allows other options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,16 +153,7 @@ impl<'q> Parser<'q> {
 
     /// The value of a parameter, which must be a vector for `field`.
     fn vector(&mut self, field: &Field, parameter: Token<'q>) -> Result<Vec<u8>, String> {
-        let vector = self.value(parameter)?;
-        match field.kind {
-            FieldKind::Vector(_, settings) if settings.bytes() != vector.len() => Err(format!(
-                "Error parsing vector similarity query: query vector blob size ({}) does not match index's \
-                 expected size ({}).",
-                vector.len(),
-                settings.bytes()
-            )),
-            _ => Ok(vector.to_vec()),
-        }
+        checked(field, self.value(parameter)?)
     }
 
     /// Reserves the name of a distance.
@@ -176,10 +169,116 @@ impl<'q> Parser<'q> {
     }
 }
 
+/// Which vectors a [`Similarity`] asks for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Reach {
+    Nearest(usize),
+    Within(f64),
+}
+
+/// A search for vectors that a request gives as arguments, not in a query.
+#[derive(Debug)]
+pub(crate) struct Similarity<'a> {
+    pub(crate) field: &'a [u8],
+    /// `$` and the name of a parameter, or the vector itself.
+    pub(crate) vector: &'a [u8],
+    pub(crate) reach: Reach,
+    /// The names and values of [`Options`].
+    pub(crate) options: Vec<Attribute<'a>>,
+}
+
+impl Similarity<'_> {
+    fn field<'s>(&self, schema: &'s Schema) -> Result<(usize, &'s Field, Metric), String> {
+        let name = shown(self.field);
+        let found = schema.field(self.field).filter(|it| it.1.is_indexed);
+        let (at, field) = found.ok_or_else(|| format!("Unknown field `{name}`"))?;
+        match field.kind {
+            FieldKind::Vector(_, settings) => Ok((at, field, settings.metric)),
+            _ => Err(format!("Expected a VECTOR field `{name}`")),
+        }
+    }
+
+    pub(crate) fn metric(&self, schema: &Schema) -> Result<Metric, String> {
+        Ok(self.field(schema)?.2)
+    }
+
+    fn vector(&self, field: &Field, parameters: &[Attribute<'_>]) -> Result<Vec<u8>, String> {
+        let Some(name) = self.vector.strip_prefix(b"$") else {
+            return checked(field, self.vector);
+        };
+        match parameters.iter().find(|it| it.0 == name) {
+            Some((_, vector)) => checked(field, vector),
+            // Without PARAMS, it can be a vector that begins with the byte of `$`.
+            None => (checked(field, self.vector).ok())
+                .filter(|_| parameters.is_empty() || !name.is_ascii())
+                .ok_or_else(|| format!("No such parameter `{}`", shown(name))),
+        }
+    }
+
+    /// The query for the vectors among the documents of `filter`. Its hits have one distance.
+    pub(crate) fn query(
+        &self,
+        schema: &Schema,
+        parameters: &[Attribute<'_>],
+        filter: Node,
+    ) -> Result<Query, String> {
+        let (field, found, _) = self.field(schema)?;
+        let vector = self.vector(found, parameters)?;
+        let search = match self.reach {
+            Reach::Nearest(_) => Search::Hybrid,
+            Reach::Within(_) => Search::Range,
+        };
+        // RedisVL sends the options of graphs for all fields. An exact search meets any of them.
+        let options = Options::check(true, search, &self.options)?;
+        let is_exact = options.is_ad_hoc == Some(true);
+        Ok(match self.reach {
+            Reach::Nearest(count) => Query {
+                root: filter,
+                knn: Some(Knn {
+                    field,
+                    count,
+                    vector,
+                    ef_runtime: is_exact.then_some(EXACT_EFFORT).or(options.ef_runtime),
+                    distance_as: Vec::new(),
+                }),
+            },
+            Reach::Within(radius) => {
+                let range = Test::Field {
+                    field,
+                    condition: Condition::Near {
+                        vector,
+                        radius,
+                        epsilon: options.epsilon,
+                    },
+                    distance_as: Some(Vec::new()),
+                };
+                Node::from(Test::And(vec![range.into(), filter], Proximity::default())).into()
+            }
+        })
+    }
+}
+
+/// A copy of `vector`, which must fit `field`.
+fn checked(field: &Field, vector: &[u8]) -> Result<Vec<u8>, String> {
+    match field.kind {
+        FieldKind::Vector(_, settings) if settings.bytes() != vector.len() => Err(format!(
+            "Error parsing vector similarity query: query vector blob size ({}) does not match index's \
+             expected size ({}).",
+            vector.len(),
+            settings.bytes()
+        )),
+        _ => Ok(vector.to_vec()),
+    }
+}
+
 impl Options {
     /// Checks the options of a search in `field`.
     fn read(field: &Field, search: Search, all: &[Attribute<'_>]) -> Result<Self, String> {
         let has_graph = !matches!(field.kind, FieldKind::Vector(FLAT, _));
+        Self::check(has_graph, search, all)
+    }
+
+    fn check(has_graph: bool, search: Search, all: &[Attribute<'_>]) -> Result<Self, String> {
         let mut options = Self::default();
         let set = |it: &Attribute<'_>| options.set(has_graph, search, *it);
         let read = all.iter().try_for_each(set);

@@ -38,6 +38,9 @@ pub(in super::super) const SPECS: &[Spec] = &[Spec::new("ft._shard", -5, shard)
 const PARTS: &[(&str, usize, bool, SliceFn)] = &[
     ("SEARCH", 4, true, search::part),
     ("AGGREGATE", 5, true, batches::first_part),
+    ("HYBRID", 5, true, batches::first_part),
+    ("HYBRID.SEARCH", 5, true, batches::first_part),
+    ("HYBRID.VSIM", 5, true, batches::first_part),
     ("ROWS", 4, false, batches::next_part),
     ("INFO", 2, true, inspect::info_part),
     ("TAGVALS", 3, true, tags::part),

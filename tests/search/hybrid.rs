@@ -1,0 +1,263 @@
+//! FT.HYBRID.
+
+use anyhow::{Context, Result, ensure};
+use dovetail_tests::{Client, Setup, one_poller, until};
+use std::collections::BTreeMap;
+
+use crate::{brief, named};
+
+one_poller! {
+    requests_give_their_rows,
+    rankings_follow_from_ft_search_and_exact_distances,
+    scores_of_vectors_follow_their_metric,
+    replies_have_the_shape_of_each_protocol,
+    each_search_gets_a_cursor,
+    an_expired_key_takes_no_rank,
+}
+
+/// By the text `red` they rank a, b, c. Their distances from `a` are 9, 0, 1 and 4.
+const DOCUMENTS: &str =
+    "FT.CREATE i SCHEMA t TEXT g TAG n NUMERIC v VECTOR FLAT 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2
+HSET a t red,red,red g x n 1 v d
+HSET b t red,red g y n 2 v a
+HSET c t red g x n 3 v b
+HSET d t blue g y n 4 v c";
+
+/// What follows `FT.HYBRID i`, each with the total and the rows, or with the error.
+const REQUESTS: &str = "
+SEARCH red VSIM @v $q PARAMS 2 q a
+4 [[__score 0.032522474881 __key b] [__score 0.032018442623 __key a] [__score 0.0320020481311 __key c] [__score 0.015873015873 __key d]]
+SEARCH red VSIM @v a COMBINE RRF 4 CONSTANT 0 WINDOW 2
+3 [[__score 1.5 __key b] [__score 1 __key a] [__score 0.5 __key c]]
+SEARCH red VSIM @v a KNN 4 K 1 EF_RUNTIME 5 COMBINE RRF 2 CONSTANT 1 LIMIT 1 1
+3 [[__score 0.5 __key a]]
+SEARCH red SCORER DISMAX YIELD_SCORE_AS s VSIM @v a RANGE 2 RADIUS 4 YIELD_SCORE_AS w COMBINE LINEAR 6 ALPHA 1 BETA 10 YIELD_SCORE_AS z
+4 [[s 2 w 1 z 12 __key b] [s 1 w 0.5 z 6 __key c] [s 3 z 3 __key a] [w 0.2 z 2 __key d]]
+SEARCH @g:{x} VSIM @v a KNN 2 K 1 COMBINE LINEAR
+3 [[__score 0.7 __key b] [__score 0 __key a] [__score 0 __key c]]
+SEARCH blue VSIM @v a FILTER @g:{x} LOAD 1 n
+3 [[n 3] [n 4] [n 1]]
+SEARCH none VSIM @v a KNN 2 K 1 FILTER 3 @n>$n POLICY ADHOC LOAD 1 @__key PARAMS 2 n 2
+1 [[__key c]]
+SEARCH none VSIM @v a RANGE 4 RADIUS 4 EPSILON 0.1 FILTER 1 @g:{x} COMBINE RRF 2 CONSTANT 1 LOAD 6 @__score AS s @__key AS k
+1 [[s 0.5 k c]]
+SEARCH red VSIM @v a LOAD * LIMIT 0 1
+4 [[t red,red g y n 2 v a]]
+SEARCH red VSIM @v a LOAD 1 n APPLY upper(@__key) AS k FILTER @__score<0.0321 SORTBY 2 @n DESC MAX 2
+4 [[n 4 k D] [n 3 k C]]
+SEARCH red VSIM @v a GROUPBY 1 @g REDUCE FIRST_VALUE 1 @__key AS best REDUCE SUM 1 @n AS n
+2 [[g x best a n 4] [g y best b n 6]]
+SEARCH red VSIM @v a NOSORT LOAD 1 n
+4 [[n 1] [n 2] [n 3] [n 4]]
+SEARCH red VSIM @v a LOAD 1 n APPLY matched_terms() AS w LIMIT 0 1
+4 [[n 2 w [red]]]
+SEARCH red VSIM @v a LIMIT 0 0
+4 []
+red VSIM @v a LIMIT 0 0
+SEARCH is required
+SEARCH red SCORER BM25 TIMEOUT 1
+VSIM is required
+SEARCH red LIMIT 0 1 VSIM @v a
+Unknown argument `LIMIT` at position 2 for SEARCH
+SEARCH red VSIM v a
+Missing @ prefix for vector field name
+SEARCH red VSIM @n a
+Expected a VECTOR field `n`
+SEARCH red VSIM @v $q
+No such parameter `q`
+SEARCH red VSIM @v a KNN 0
+Bad arguments for KNN: K is required
+SEARCH red VSIM @v a KNN 4 K 1 SHARD_K_RATIO 2
+Bad arguments for SHARD_K_RATIO: Value is outside acceptable bounds
+SEARCH red VSIM @v a KNN 4 K 1 RADIUS 2
+Error parsing vector similarity parameters: Invalid option
+SEARCH red VSIM @v a FILTER 2 red LIMIT 0 1
+Bad arguments for FILTER: The count does not match its arguments
+SEARCH red VSIM @v a FILTER red POLICY OTHER
+Error parsing vector similarity parameters: invalid hybrid policy was given
+SEARCH red VSIM @v a COMBINE LINEAR 2 ALPHA 1
+Bad arguments for LINEAR: BETA is required
+SEARCH red VSIM @v a COMBINE RRF 2 ALPHA 1
+Bad arguments for RRF: Unknown or repeated option `ALPHA`
+SEARCH red YIELD_SCORE_AS n VSIM @v a
+Property `n` already exists in schema
+SEARCH red YIELD_SCORE_AS s VSIM @v a YIELD_SCORE_AS s
+Property `s` specified more than once
+SEARCH red VSIM @v a NOSORT SORTBY 1 @n
+NOSORT is not allowed with SORTBY
+";
+
+fn with_documents(client: &mut Client) -> Result<()> {
+    for line in DOCUMENTS.lines() {
+        ensure!(!client.say(line)?.is_error(), "{line}");
+    }
+    Ok(())
+}
+
+/// The total and the rows of `FT.HYBRID i request`, or its error.
+fn outcome(client: &mut Client, request: &str) -> Result<String> {
+    let reply = client.say(&format!("FT.HYBRID i {request}"))?;
+    if reply.is_error() {
+        return Ok(reply.text());
+    }
+    let (total, rows) = (named(&reply, "total_results")?, named(&reply, "results")?);
+    Ok(format!("{} {}", brief(&total), brief(&rows)))
+}
+
+fn requests_give_their_rows(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let client = &mut server.client()?;
+    with_documents(client)?;
+    let lines: Vec<_> = REQUESTS.trim().lines().collect();
+    for pair in lines.chunks(2) {
+        let found = outcome(client, pair[0])?;
+        ensure!(found == pair[1], "{}: {found}", pair[0]);
+    }
+    let nested = ["SEARCH", "*=>[KNN 1 @v $q]", "VSIM", "@v", "$q"];
+    let reply =
+        client.call(&[&["FT.HYBRID", "i"], &nested[..], &["PARAMS", "2", "q", "a"]].concat())?;
+    ensure!(reply.text() == "Vector expressions are not allowed in FT.HYBRID SEARCH");
+    Ok(())
+}
+
+fn rankings_follow_from_ft_search_and_exact_distances(setup: &Setup) -> Result<()> {
+    const WINDOW: usize = 40;
+    let server = setup.start()?;
+    let client = &mut server.client()?;
+    client.say("FT.CREATE i SCHEMA t TEXT v VECTOR HNSW 6 TYPE UINT8 DIM 2 DISTANCE_METRIC L2")?;
+    let mut nearest = Vec::new();
+    for n in 0..3000_u32 {
+        let text = format!(
+            "w{} w{} w{}{}",
+            n % 7,
+            n % 11,
+            n % 13,
+            " pad".repeat(n as usize % 17)
+        );
+        let vector = [n * 7 % 61, n * 11 % 59].map(|it| 48 + it);
+        let letters: String = vector.into_iter().filter_map(char::from_u32).collect();
+        let key = format!("d{n}");
+        client.call(&["HSET", &key, "t", &text, "v", &letters])?;
+        let distance: u32 = vector.iter().map(|it| it.abs_diff(65).pow(2)).sum();
+        nearest.push((key, 1.0 / (1.0 + f64::from(distance))));
+    }
+    nearest.sort_by(|a, b| b.1.total_cmp(&a.1));
+    let found = client.say(&format!(
+        "FT.SEARCH i w1|w5 WITHSCORES NOCONTENT LIMIT 0 {WINDOW}"
+    ))?;
+    let found = found.items().context("no hits")?;
+    let pairs = found[1..].chunks(2);
+    let best = pairs.map(|it| Ok((it[0].text(), it[1].text().parse()?)));
+    let rankings = [best.collect::<Result<_>>()?, nearest[..WINDOW].to_vec()];
+    for method in ["RRF 4 CONSTANT 10", "LINEAR 6 ALPHA 0.25 BETA 2"] {
+        let mut expected = BTreeMap::<String, f64>::new();
+        for (ranking, weight) in rankings.iter().zip([0.25, 2.0]) {
+            for ((key, score), rank) in ranking.iter().zip(1..) {
+                let shares = [weight * score, 1.0 / f64::from(10 + rank)];
+                *expected.entry(key.clone()).or_default() +=
+                    shares[usize::from(method.starts_with('R'))];
+            }
+        }
+        let reply = client.say(&format!(
+            "FT.HYBRID i SEARCH w1|w5 VSIM @v AA KNN 2 K 99 FILTER * POLICY ADHOC COMBINE {method} WINDOW {WINDOW} LIMIT 0 99"
+        ))?;
+        let mut previous = f64::INFINITY;
+        for row in &named(&reply, "results")?.items().context("no rows")? {
+            let score: f64 = named(row, "__score")?.text().parse()?;
+            let wanted = expected.remove(&named(row, "__key")?.text());
+            let is_right = wanted.is_some_and(|it| (it - score).abs() < 1e-9);
+            ensure!(
+                is_right && score <= previous,
+                "{method}: {row}, not {wanted:?}"
+            );
+            previous = score;
+        }
+        ensure!(expected.is_empty(), "{method} lacks {expected:?}");
+    }
+    let reply = client.say("FT.HYBRID i SEARCH w1 VSIM @v AA")?;
+    ensure!(named(&reply, "results")?.items().map(|it| it.len()) == Some(10));
+    Ok(())
+}
+
+fn scores_of_vectors_follow_their_metric(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let client = &mut server.client()?;
+    for (key, vector) in [("a", "[-1,0]"), ("b", "[0,1]"), ("c", "[1,0]")] {
+        client.say(&format!("JSON.SET {key} $ {vector}"))?;
+    }
+    for (metric, second, third) in [
+        ("COSINE", "0.5", "0"),
+        ("IP", "0.5", "0"),
+        ("L2", "0.333333333333", "0.2"),
+    ] {
+        client.say(&format!(
+            "FT.CREATE i ON JSON SCHEMA $ AS v VECTOR FLAT 6 TYPE INT8 DIM 2 DISTANCE_METRIC {metric}"
+        ))?;
+        let found = outcome(client, "SEARCH none VSIM @v \x01\0 YIELD_SCORE_AS s LOAD 0")?;
+        ensure!(
+            found == format!("3 [[s 1] [s {second}] [s {third}]]"),
+            "{metric}: {found}"
+        );
+        client.say("FT.DROPINDEX i")?;
+    }
+    Ok(())
+}
+
+fn replies_have_the_shape_of_each_protocol(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let client = &mut server.client()?;
+    with_documents(client)?;
+    let request = "SEARCH red VSIM @v a LOAD 1 n LIMIT 0 1";
+    for (protocol, head, row, time) in [(2, "*8", "*2", '$'), (3, "%4", "%1", ',')] {
+        client.say(&format!("HELLO {protocol}"))?;
+        let reply = client.say(&format!("FT.HYBRID i {request}"))?;
+        let expected = format!(
+            "{head} +total_results :4 +results *1 {row} $1 n $1 2 +warnings *0 +execution_time {time}"
+        );
+        let found = String::from_utf8(reply.encode())?.replace("\r\n", " ");
+        ensure!(found.starts_with(&expected), "{found}");
+        let profiled = brief(&client.say(&format!("FT.PROFILE i HYBRID QUERY {request}"))?);
+        for part in [
+            "results [[n 2]]",
+            "Type VECTOR Counter 4",
+            "Type Index Counter 7",
+            "Hybrid Merger",
+        ] {
+            ensure!(profiled.contains(part), "{part} in {profiled}");
+        }
+    }
+    Ok(())
+}
+
+fn each_search_gets_a_cursor(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let client = &mut server.client()?;
+    with_documents(client)?;
+    let ids = client.say("FT.HYBRID i SEARCH red SCORER DISMAX VSIM @v a WITHCURSOR COUNT 2")?;
+    client.say("DEL b")?;
+    for (name, rows) in [
+        ("SEARCH", "[[3 [__score 3 __key a] [__score 2 __key b]]"),
+        ("VSIM", "[[4 [__score 1 __key b] [__score 0.5 __key c]]"),
+        ("SEARCH", "[[0 [__score 1 __key c]] 0]"),
+    ] {
+        let id = brief(&named(&ids, name)?);
+        let found = brief(&client.say(&format!("FT.CURSOR READ i {id}"))?);
+        ensure!(found.starts_with(rows), "{name}: {found}");
+    }
+    Ok(())
+}
+
+fn an_expired_key_takes_no_rank(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let client = &mut server.client()?;
+    with_documents(client)?;
+    client.expect("DEBUG SET-ACTIVE-EXPIRE 0", "+OK\r\n")?;
+    client.expect("PEXPIRE a 1", ":1\r\n")?;
+    until("the next key is the first", || {
+        let found = outcome(
+            client,
+            "SEARCH red VSIM @v a FILTER none COMBINE RRF 4 CONSTANT 0 WINDOW 1",
+        )?;
+        Ok((found == "1 [[__score 1 __key b]]").then_some(()))
+    })
+}
