@@ -11,6 +11,7 @@ mod hidden;
 mod hybrid;
 mod life;
 mod memory;
+mod quantized;
 mod queries;
 mod real_engine;
 mod text;

@@ -23,19 +23,24 @@ one_poller! {
 const NEAREST: &str = "*=>[KNN 10 @v $q AS d]";
 const ORIGIN: [u8; 8] = [0; 8];
 
-fn floats(numbers: &[f32]) -> Vec<u8> {
+pub(crate) fn floats(numbers: &[f32]) -> Vec<u8> {
     numbers.iter().flat_map(|it| it.to_le_bytes()).collect()
 }
 
 /// A command whose last argument is a vector.
-fn with_vector(command: &str, vector: &[f32]) -> Command {
+pub(crate) fn with_vector(command: &str, vector: &[f32]) -> Command {
     let mut command = words(command);
     command.push(floats(vector));
     command
 }
 
 /// Creates an index whose last field is one of vectors. `definition` ends with its algorithm.
-fn create(client: &mut Client, name: &str, definition: &str, attributes: &str) -> Result<()> {
+pub(crate) fn create(
+    client: &mut Client,
+    name: &str,
+    definition: &str,
+    attributes: &str,
+) -> Result<()> {
     let count = attributes.split(' ').count();
     client.expect(
         &format!("FT.CREATE {name} {definition} {count} {attributes}"),
@@ -45,7 +50,12 @@ fn create(client: &mut Client, name: &str, definition: &str, attributes: &str) -
 }
 
 /// The results of a query as `key=distance`, the nearest first; or its error.
-fn search(client: &mut Client, index: &str, query: &str, vector: &[u8]) -> Result<String> {
+pub(crate) fn search(
+    client: &mut Client,
+    index: &str,
+    query: &str,
+    vector: &[u8],
+) -> Result<String> {
     let mut command = words(&format!("FT.SEARCH {index}"));
     command.push(query.into());
     command.extend(words("RETURN 1 d SORTBY d DIALECT 2 PARAMS 2 q"));

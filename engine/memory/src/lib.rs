@@ -32,6 +32,7 @@ mod chunked_vec;
 mod cold;
 mod crc16;
 mod directory;
+pub mod dot_product;
 mod entry_ref;
 mod expire_time_queues;
 mod expire_times;

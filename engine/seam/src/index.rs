@@ -13,6 +13,7 @@
 //! 5. The same calls give the same results. An index uses no clock and no randomness of its own.
 //! 6. A value or condition of another [`Kind`] never panics: it is ignored, or finds nothing.
 //! 7. A cache only saves time. Whatever bytes [`FieldIndex::load_cache`] gets, the other points hold.
+//! 8. Distances are exact, unless the index [is lossy](FieldIndex::is_lossy). Then they are lower bounds.
 
 use std::any::Any;
 use std::fmt::Debug;
@@ -271,7 +272,16 @@ pub trait FieldIndex: Debug {
     /// Text: loads what [`Self::occurrences`] will read of these documents into the CPU cache.
     fn prefetch(&self, _docs: &[DocId]) {}
 
+    /// Vectors: whether it keeps them only in a compressed form. That needs [`Settings::may_be_lossy`].
+    ///
+    /// Each distance of such an index is a lower bound of the true one, also in [`Condition::Near`]. So it finds a few
+    /// documents too many, and the server *reranks* them: it reads their vectors from their keys.
+    fn is_lossy(&self) -> bool {
+        false
+    }
+
     /// Vectors: when it is done, `found` has the nearest documents with their distances, the nearest first, each once.
+    /// A lossy index gives all documents that may be among the nearest, so perhaps more than [`Nearest::count`].
     /// Every call of one search gets the same `found`, which is empty at first.
     fn nearest(
         &self,
@@ -359,6 +369,17 @@ pub enum Metric {
     Cosine,
 }
 
+/// The compression that the schema of a vector field asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Compression {
+    /// `COMPRESSION`, such as `SQ8` or `LVQ8`.
+    pub name: &'static str,
+    /// `REDUCE`: the number of components after a dimensionality reduction.
+    pub reduce: Option<usize>,
+    /// `TRAINING_THRESHOLD`: the number of vectors from which a method may learn.
+    pub training_threshold: Option<usize>,
+}
+
 /// The attributes of a vector field.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct VectorSettings {
@@ -376,9 +397,26 @@ pub struct VectorSettings {
     pub ef_runtime: usize,
     /// `EPSILON`: see [`Condition::Near`].
     pub epsilon: f64,
+    /// Set only for components that are floats.
+    pub compression: Option<Compression>,
 }
 
 impl VectorSettings {
+    /// The settings of a field that has only the mandatory attributes.
+    #[must_use]
+    pub const fn new(component: Component, dimension: usize, metric: Metric) -> Self {
+        Self {
+            component,
+            dimension,
+            metric,
+            links: 16,
+            ef_construction: 200,
+            ef_runtime: 10,
+            epsilon: 0.01,
+            compression: None,
+        }
+    }
+
     /// The length of a vector in bytes.
     #[must_use]
     pub const fn bytes(&self) -> usize {
@@ -401,6 +439,9 @@ pub struct Settings {
     pub is_spherical: bool,
     /// Set for [`Kind::Vector`].
     pub vector: Option<VectorSettings>,
+    /// For [`Kind::Vector`]: whether the index [may compress](FieldIndex::is_lossy) its vectors. It is true if the schema
+    /// asks for that, or if the server reads the keys quickly: they are hashes, and none is cold.
+    pub may_be_lossy: bool,
 }
 
 /// A backend of this seam.

@@ -3,8 +3,8 @@
 use super::fixture::{DOCS, Fixture, Recall};
 use super::model::{OwnedValue, selects};
 use dovetail_seam::index::{
-    Condition, DocId, DocSet, IndexType, Kind, Nearest, Occurrences, Pattern, Progress, Relation,
-    Steps, TextFields,
+    Compression, Condition, DocId, DocSet, IndexType, Kind, Nearest, Occurrences, Pattern,
+    Progress, Relation, Steps, TextFields,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow};
@@ -337,6 +337,58 @@ pub fn the_nearest_documents_come_first(backend: Backend) {
             good.take(best.len()).count() as u64,
             best.len() as u64,
         );
+    }
+    recall.assert_high();
+}
+
+pub fn a_lossy_index_gives_lower_bounds_and_leaves_out_nothing_that_may_be_near(backend: Backend) {
+    assert!(
+        !Fixture::new(backend, 0).index.is_lossy(),
+        "it was not allowed to be"
+    );
+    let compression = Compression {
+        name: "SQ8",
+        reduce: None,
+        training_threshold: None,
+    };
+    let mut fixture = Fixture::with_compression(backend, 0, Some(compression));
+    (0..DOCS).for_each(|_| _ = fixture.change(10));
+    let mut recall = Recall::default();
+    for _ in 0..30 {
+        let vector = &fixture.random.vector();
+        let search = Nearest {
+            vector,
+            count: 10,
+            effort: None,
+            among: None,
+        };
+        let mut found = Vec::new();
+        fixture.search(false, |index, from, steps| {
+            index.nearest(search, from, steps, &mut found)
+        });
+        let distance = |doc: &DocId| {
+            let distances = fixture.docs[doc]
+                .iter()
+                .filter_map(|it| it.distance(vector));
+            distances.fold(f64::INFINITY, f64::min)
+        };
+        assert!(
+            found.is_sorted_by_key(|it| it.1) && found.iter().all(|it| it.1 <= distance(&it.0))
+        );
+        let mut all: Vec<f64> = fixture.docs.keys().map(distance).collect();
+        all.sort_by(f64::total_cmp);
+        let good = found.iter().filter(|it| distance(&it.0) <= all[9]);
+        recall.count(backend, good.take(10).count() as u64, 10);
+
+        let condition = fixture.condition();
+        let expected = fixture.expected(&condition);
+        assert!(
+            expected
+                .iter()
+                .all(|doc| fixture.index.matches(doc, &condition))
+        );
+        let found = fixture.find(false, &condition);
+        recall.count(backend, found.intersection_len(&expected), expected.len());
     }
     recall.assert_high();
 }

@@ -3,8 +3,8 @@
 use super::model::{DIMENSION, OwnedValue, Random};
 use dovetail_base::rng::Rng;
 use dovetail_seam::index::{
-    Component, Condition, DocId, DocSet, FieldIndex, IndexType, Metric, Progress, Resume, Settings,
-    Steps, VectorSettings,
+    Component, Compression, Condition, DocId, DocSet, FieldIndex, IndexType, Metric, Progress,
+    Resume, Settings, Steps, VectorSettings,
 };
 use std::collections::BTreeMap;
 
@@ -23,14 +23,21 @@ pub(super) struct Fixture {
 impl Fixture {
     /// An empty index. `seed` is given to the index; the changes are always the same.
     pub(super) fn new(backend: &'static IndexType, seed: u64) -> Self {
+        Self::with_compression(backend, seed, None)
+    }
+
+    /// Like [`Self::new`]. With a `compression`, the index may be lossy.
+    pub(super) fn with_compression(
+        backend: &'static IndexType,
+        seed: u64,
+        compression: Option<Compression>,
+    ) -> Self {
         let vector = Some(VectorSettings {
-            component: Component::Float32,
-            dimension: DIMENSION,
-            metric: Metric::L2,
             links: 8,
             ef_construction: 40,
             ef_runtime: 20,
-            epsilon: 0.01,
+            compression,
+            ..VectorSettings::new(Component::Float32, DIMENSION, Metric::L2)
         });
         Self {
             backend,
@@ -38,6 +45,7 @@ impl Fixture {
                 seed,
                 is_spherical: false,
                 vector,
+                may_be_lossy: compression.is_some(),
             }),
             docs: BTreeMap::new(),
             random: Random(Rng::new(41)),

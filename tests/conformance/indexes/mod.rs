@@ -28,7 +28,10 @@ macro_rules! index {
         patterns_select_their_terms_in_order,
         occurrences_are_those_of_the_document,
     ); };
-    (@vectors $entry:expr) => { $crate::index!(@cases $entry => the_nearest_documents_come_first,); };
+    (@vectors $entry:expr) => { $crate::index!(@cases $entry =>
+        the_nearest_documents_come_first,
+        a_lossy_index_gives_lower_bounds_and_leaves_out_nothing_that_may_be_near,
+    ); };
     (@cases $entry:expr => $($case:ident,)*) => { $(
         #[test]
         fn $case() {

@@ -90,20 +90,22 @@ pub(super) fn measure(trial: Trial<'_>, data: &Data, row: &mut Row) -> Result<()
     })
 }
 
+fn settings(trial: Trial<'_>, data: &Data) -> VectorSettings {
+    let dimension = trial.scenario.usize_of("dimension");
+    VectorSettings {
+        links: trial.scenario.usize_of(LINKS),
+        ef_construction: EF_CONSTRUCTION,
+        ef_runtime: NEAREST,
+        ..VectorSettings::new(Component::Float32, dimension, data.metric)
+    }
+}
+
 /// Makes an index with all vectors, which has no work left.
 fn build(trial: Trial<'_>, index_type: &IndexType, data: &Data) -> Box<dyn FieldIndex> {
     let mut index = (index_type.open)(&Settings {
         seed: trial.seed,
-        is_spherical: false,
-        vector: Some(VectorSettings {
-            component: Component::Float32,
-            dimension: trial.scenario.usize_of("dimension"),
-            metric: data.metric,
-            links: trial.scenario.usize_of(LINKS),
-            ef_construction: EF_CONSTRUCTION,
-            ef_runtime: NEAREST,
-            epsilon: 0.01,
-        }),
+        vector: Some(settings(trial, data)),
+        ..Settings::default()
     });
     let mut steps = Steps::ALL;
     for (doc, vector) in (0..).zip(&data.vectors) {

@@ -172,7 +172,7 @@ impl Pipeline {
             passed.any(|it| matches!(it, Stage::Load(load) if load.reads_values()))
         };
         match (search.is_done(), self.stages.get(self.giving)) {
-            (false, _) if loads_from(0) => search.upcoming(count),
+            (false, _) => search.upcoming(count, loads_from(0)),
             (true, Some(Stage::Order(order))) if loads_from(self.giving + 1) => {
                 order.upcoming(count)
             }

@@ -253,7 +253,10 @@ impl Index {
 /// What the catalog does.
 impl Index {
     pub(super) fn new(schema: Schema, members: &Members, served: Served, now: Micros) -> Self {
-        let states = schema.fields.iter().map(|it| members.open(it));
+        let states = schema
+            .fields
+            .iter()
+            .map(|it| members.open(it, schema.key_type));
         Self {
             fields: states.map(FieldState::new).collect(),
             schema,
@@ -285,7 +288,7 @@ impl Index {
         change(&mut self.schema);
         let added = self.schema.fields[self.fields.len()..].iter();
         self.fields
-            .extend(added.map(|it| FieldState::new(members.open(it))));
+            .extend(added.map(|it| FieldState::new(members.open(it, self.schema.key_type))));
         self.revision += 1;
         self.revised_at = self.documents.last_sequence;
         self.checksum.set(None);

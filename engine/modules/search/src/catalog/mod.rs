@@ -16,6 +16,7 @@
 //! | `index` | one index: how it takes a key, and scans the database |
 //! | `read_ahead` | reads the cold values of documents in batches |
 //! | `view` | an index and its keys as they were when a query began |
+//! | `originals` | the exact vectors of documents, for reranking |
 //! | `cursors` | aggregations that wait for their next read |
 //! | `copies` | in a cluster: definitions that are copied between shards |
 //! | `saved` | the blocks in snapshots, and the commands for a rewritten AOF |
@@ -28,6 +29,7 @@ mod documents;
 mod fields;
 mod index;
 mod names;
+mod originals;
 mod prefixes;
 mod read_ahead;
 mod room;
@@ -47,6 +49,7 @@ pub(crate) use dictionary::Dictionary;
 pub(crate) use documents::Document;
 pub(crate) use fields::Failures;
 pub(crate) use index::Index;
+pub(crate) use originals::Originals;
 pub(crate) use read_ahead::QueryAhead;
 pub(crate) use source::{KEY_STEPS, Source};
 pub(crate) use view::{Counter, DENSE, LOOKUP, View};
@@ -124,7 +127,11 @@ impl Catalog {
     /// A catalog without indexes, whose fields will be indexed by the first of `types` that fits.
     pub(crate) fn new(seed: u64, types: Vec<&'static IndexType>) -> Self {
         Self {
-            members: Members { seed, types },
+            members: Members {
+                seed,
+                types,
+                is_tiered: false,
+            },
             next_expiry: Micros::NEVER,
             ..Self::default()
         }
@@ -148,6 +155,7 @@ impl Catalog {
     /// Adds an index. If one has the name of `schema` already, it gets the additional fields. With `scans`, the existing
     /// keys are indexed too.
     pub(crate) fn define(&mut self, keyspace: &Keyspace, schema: Schema, scans: bool) {
+        self.members.is_tiered = keyspace.tier().is_some();
         if let Some(shared) = self.indexes.get(&schema.name).cloned() {
             return self.revise(keyspace, &shared, scans, |it| *it = schema);
         }

@@ -29,6 +29,8 @@ pub(crate) struct View {
     pub(crate) index: SharedIndex,
     /// From the first pause on: the documents that were shown, and their pin.
     pinned: OnceCell<(DocSet, Rc<Pin>)>,
+    /// See [`Self::keep_values`].
+    keeps_values: Cell<bool>,
 }
 
 impl View {
@@ -37,7 +39,14 @@ impl View {
         Self {
             index,
             pinned: OnceCell::new(),
+            keeps_values: Cell::new(false),
         }
+    }
+
+    /// Allows [`Self::read`], whatever [`Self::pin`] is told. Call it before that.
+    pub(crate) fn keep_values(&self) {
+        debug_assert!(self.keeps_values.get() || self.as_pin().is_none());
+        self.keeps_values.set(true);
     }
 
     /// Keeps the view as it is while other commands run. Without `reads_values`, [`Self::read`] may not be called.
@@ -53,6 +62,7 @@ impl View {
             let needed = index.all_docs() | index.hidden();
             let bytes = index.document_bytes();
             let has_garbage = Rc::clone(&pinned.has_garbage);
+            let reads_values = reads_values || self.keeps_values.get();
             let pin = Pin::new(time, needed, claim, reads_values, bytes, has_garbage);
             let pin = Rc::new(pin);
             index.pins.add(Rc::clone(&pin));

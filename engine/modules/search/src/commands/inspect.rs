@@ -5,9 +5,9 @@ use super::common::{self, SINCE, UNKNOWN_INDEX};
 use super::resumable::{self, Continuation, SliceResult};
 use super::stats::IndexStats;
 use crate::arguments::whole_number;
-use crate::catalog::{CURSORS_MAX, Catalog, Failures};
-use crate::schema::vector::{COMPONENTS, FLAT, METRICS, name_of};
-use crate::schema::{Field, FieldKind, Schema, surface_name};
+use crate::catalog::{CURSORS_MAX, Catalog, Failures, Index};
+use crate::schema::vector::{COMPONENTS, FLAT, METRICS, VAMANA, name_of};
+use crate::schema::{Field, FieldKind, Members, Schema, surface_name};
 use crate::text::Language;
 use dovetail_base::number::parse_i64;
 use dovetail_command::module::state;
@@ -17,6 +17,7 @@ use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_config::{Choice as _, OnSearchTimeout, Scorer, Search};
 use dovetail_resp::{Args, Reply};
+use dovetail_seam::index::{FieldIndex, VectorSettings};
 
 pub(super) const SPECS: &[Spec] = &[
     Spec::new("ft.info", -2, info)
@@ -104,12 +105,12 @@ fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             for (_, answer) in answers {
                 stats.add_answer(answer).ok_or(BAD_ANSWER)?;
             }
-            describe(ctx, index.borrow().schema(), stats);
+            describe(ctx, &index.borrow(), stats);
         }
     } else if !cluster::is_behind(ctx) {
         let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
         let stats = IndexStats::of(ctx, &index.borrow());
-        describe(ctx, index.borrow().schema(), stats);
+        describe(ctx, &index.borrow(), stats);
     }
     Ok(())
 }
@@ -122,7 +123,8 @@ pub(super) fn info_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Continuation
 }
 
 /// Writes the reply of FT.INFO.
-fn describe(ctx: &mut Ctx<'_>, schema: &Schema, mut stats: IndexStats) {
+fn describe(ctx: &mut Ctx<'_>, index: &Index, mut stats: IndexStats) {
+    let schema = index.schema();
     stats
         .failures
         .resize_with(1 + schema.fields.len(), Failures::default);
@@ -132,7 +134,10 @@ fn describe(ctx: &mut Ctx<'_>, schema: &Schema, mut stats: IndexStats) {
     names(map.member("index_options"), &schema.options.names());
     definition(map.member("index_definition"), schema);
     map.member("attributes").array(schema.fields.len());
-    schema.fields.iter().for_each(|it| attribute(map.reply, it));
+    for (at, field) in schema.fields.iter().enumerate() {
+        let is_lossy = index.field_index(at).is_some_and(FieldIndex::is_lossy);
+        attribute(map.reply, field, &catalog.borrow().members, is_lossy);
+    }
     sizes(&mut map, &stats);
     map.member("hash_indexing_failures")
         .unsigned(stats.failures[0].count);
@@ -202,7 +207,7 @@ fn begin_field<'m, 'r>(reply: &'m mut Reply<'r>, field: &Field) -> Map<'m, 'r> {
     map
 }
 
-fn attribute(reply: &mut Reply<'_>, field: &Field) {
+fn attribute(reply: &mut Reply<'_>, field: &Field, members: &Members, is_lossy: bool) {
     let mut map = begin_field(reply, field);
     map.name("type", field.kind.name());
     match field.kind {
@@ -211,14 +216,14 @@ fn attribute(reply: &mut Reply<'_>, field: &Field) {
         FieldKind::Numeric | FieldKind::Geo => {}
         FieldKind::Shape { is_spherical } => map.name("coord_system", surface_name(is_spherical)),
         FieldKind::Vector(algorithm, settings) => {
-            map.name("algorithm", algorithm.to_ascii_uppercase());
-            map.name("data_type", name_of(COMPONENTS, &settings.component));
-            map.member("dim").count(settings.dimension);
-            map.name("distance_metric", name_of(METRICS, &settings.metric));
-            if algorithm != FLAT {
-                map.member("M").count(settings.links);
-                map.member("ef_construction")
-                    .count(settings.ef_construction);
+            vector_attributes(&mut map, algorithm, &settings);
+            let backend = members.backend_of(algorithm);
+            if is_lossy || backend != algorithm {
+                map.name("served_by", backend.to_ascii_uppercase());
+                map.name(
+                    "vectors_in_index",
+                    if is_lossy { "QUANTIZED" } else { "EXACT" },
+                );
             }
         }
     }
@@ -230,6 +235,38 @@ fn attribute(reply: &mut Reply<'_>, field: &Field) {
         flags.iter().for_each(|flag| map.reply.simple(flag));
         map.reply
             .array_since(map.start, 2 * map.pairs + flags.len());
+    }
+}
+
+fn vector_attributes(map: &mut Map<'_, '_>, algorithm: &str, settings: &VectorSettings) {
+    map.name("algorithm", algorithm.to_ascii_uppercase());
+    map.name("data_type", name_of(COMPONENTS, &settings.component));
+    map.member("dim").count(settings.dimension);
+    map.name("distance_metric", name_of(METRICS, &settings.metric));
+    let numbers = match algorithm {
+        FLAT => &[][..],
+        VAMANA => &[
+            ("graph_max_degree", settings.links),
+            ("construction_window_size", settings.ef_construction),
+            ("search_window_size", settings.ef_runtime),
+        ],
+        _ => &[
+            ("M", settings.links),
+            ("ef_construction", settings.ef_construction),
+        ],
+    };
+    for (key, number) in numbers {
+        map.member(key).count(*number);
+    }
+    let Some(compression) = settings.compression else {
+        return;
+    };
+    map.name("compression", compression.name);
+    if let Some(reduce) = compression.reduce {
+        map.member("reduce").count(reduce);
+    }
+    if let Some(threshold) = compression.training_threshold {
+        map.member("training_threshold").count(threshold);
     }
 }
 

@@ -1,5 +1,6 @@
 //! Checks whether one document matches a plan, and computes its score on the way.
 
+use super::distances::Distances;
 use super::plan::{Intersection, Kind, Part, Precision, Term, Union, inverted_index};
 use super::scores::Scoring;
 use super::slop;
@@ -61,6 +62,7 @@ impl Needs {
 pub(super) struct Check<'c> {
     pub(super) index: &'c Index,
     pub(super) scoring: &'c Scoring,
+    pub(super) distances: &'c Distances,
     pub(super) scratch: &'c mut Positions,
     pub(super) doc: DocId,
     /// See [`Scoring::damping`].
@@ -124,6 +126,10 @@ impl Check<'_> {
                 let is_in_fields = fields.is_none_or(|it| it & found.fields != 0);
                 is_in_fields.then(|| self.scoring.term(*idf, found.frequency, self.damping))
             }
+            Kind::Field {
+                lossy_range: Some(range),
+                ..
+            } => self.distances.is_within(*range, self.doc).then_some(0.0),
             Kind::Field {
                 field, condition, ..
             } => {

@@ -10,13 +10,15 @@
 //! | `plan` | expands patterns, and makes a tree of parts with their costs |
 //! | `sets` | finds the candidates of a plan |
 //! | `check` | checks and scores one document |
-//! | `scorer` | adds `INKEYS`, the document's own score, and distances to the check |
+//! | `scorer` | adds `INKEYS` and the document's own score to the check |
+//! | `distances` | the distances from the vectors of a query, and reranking |
 //! | `report` | describes a plan for FT.PROFILE, and a score for EXPLAINSCORE |
 //! | `search` | runs the stages |
 //! | `request` | the options that FT.SEARCH and FT.AGGREGATE share |
 //! | `results` | the form of their replies |
 
 mod check;
+mod distances;
 mod plan;
 mod report;
 mod request;

@@ -176,6 +176,7 @@ impl Expansion {
             text_fields: index.schema().text_bits(|_| true),
             terms: std::mem::take(&mut self.terms).into_iter().peekable(),
             patterns: 0,
+            ranges: 0,
         };
         builder.part(root)
     }
@@ -229,6 +230,8 @@ pub(super) enum Kind {
     Field {
         field: usize,
         condition: Condition,
+        /// For a `VECTOR_RANGE` in a lossy index: its position among all ranges of the query.
+        lossy_range: Option<usize>,
         from: Resume,
     },
     And(Intersection),
@@ -347,8 +350,9 @@ struct Builder<'b> {
     /// The bits of all text fields.
     text_fields: TextFields,
     terms: std::iter::Peekable<std::vec::IntoIter<(usize, Term)>>,
-    /// How many patterns the nodes so far had.
+    /// How many patterns the nodes so far had, and how many ranges of vectors.
     patterns: usize,
+    ranges: usize,
 }
 
 impl Builder<'_> {
@@ -373,8 +377,12 @@ impl Builder<'_> {
                 let kind = Kind::Field {
                     field: *field,
                     condition: condition.clone(),
+                    lossy_range: index
+                        .is_some_and(FieldIndex::is_lossy)
+                        .then_some(self.ranges),
                     from: None,
                 };
+                self.ranges += usize::from(matches!(condition, Condition::Near { .. }));
                 Part::new(kind, documents, documents.saturating_mul(cost), cost)
             }
             Test::Missing { field } => {

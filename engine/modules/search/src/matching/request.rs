@@ -1,6 +1,7 @@
 //! The options that FT.SEARCH and FT.AGGREGATE share: how the query is read and scored.
 
 use super::check::Positions;
+use super::distances::Distances;
 use super::plan::{Bounds, Part};
 use super::scorer::DocumentScorer;
 use super::scores::Scoring;
@@ -246,6 +247,7 @@ impl<'a> Request<'a> {
             scoring,
             keys: self.keys.as_deref().map(docs),
             scratch: Positions::new(ctx.limits().steps),
+            distances: Distances::default(),
         };
         let bounds = Bounds {
             min_prefix: config.min_prefix,

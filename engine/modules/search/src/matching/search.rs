@@ -1,8 +1,9 @@
 //! A running search, and its stages. It sees the index through a [`View`], so no write disturbs it in a pause.
 
+use super::distances::{Distances, Refine, Rerank};
 use super::plan::{Bounds, Expansion, Part, Precision, Rest};
 use super::report;
-use super::scorer::{Distances, DocumentScorer};
+use super::scorer::DocumentScorer;
 use super::sets::Finder;
 use crate::catalog::{Index, LOOKUP, SharedIndex, View};
 use crate::query::{Query, Test};
@@ -38,7 +39,6 @@ pub(crate) struct Search {
     scorer: DocumentScorer,
     /// Holds the memory of the query and of its sets.
     budget: Budget,
-    distances: Distances,
     run: Run,
     /// For BM25STD.NORM the search runs twice: first only for its highest score.
     highest: Option<f64>,
@@ -48,6 +48,8 @@ pub(crate) struct Search {
     is_view_shared: bool,
     /// Whether the query asks for terms of a text.
     has_terms: bool,
+    /// Whether the caller reads cold values ahead. The search then pauses before a stage that reads keys.
+    is_read_ahead: bool,
     hits: u64,
 }
 
@@ -67,8 +69,10 @@ enum Stage {
     Expand(Expansion),
     /// Finds the candidates.
     Find,
+    Refine(Refine),
     Check(Candidates),
     Nearest(Resume),
+    Rerank(Rerank),
     /// Visits the nearest documents, from this position on.
     Deliver(usize),
     Done,
@@ -120,23 +124,25 @@ impl Search {
         index: SharedIndex,
         query: Query,
         bounds: Bounds,
-        scorer: DocumentScorer,
+        mut scorer: DocumentScorer,
         budget: Budget,
     ) -> Self {
         let mut has_terms = false;
         query
             .root
             .each_test(&mut |test| has_terms |= matches!(test, Test::Term(..)));
+        let view = Rc::new(View::of(index));
+        scorer.distances = Distances::of(&query, &view);
         Self {
-            view: Rc::new(View::of(index)),
+            view,
             bounds,
-            distances: Distances::of(&query),
             run: Run::of(&query),
             highest: None,
             is_calibrating: scorer.needs_scores && scorer.scoring.scorer == Scorer::Normalized,
             is_only_counting: false,
             is_view_shared: false,
             has_terms,
+            is_read_ahead: false,
             hits: 0,
             query,
             scorer,
@@ -150,7 +156,7 @@ impl Search {
 
     /// The names of [`Hit::distances`]. That of KNN is the first.
     pub(crate) fn distance_names(&self) -> &[Vec<u8>] {
-        &self.distances.names
+        &self.scorer.distances.names
     }
 
     /// Says that the caller needs only [`Self::hits`]. Then hits may be counted without being visited.
@@ -170,6 +176,9 @@ impl Search {
     /// Lets it see what `other` sees. Neither may have begun.
     pub(crate) fn share_view(&mut self, other: &mut Self) {
         self.view = other.shared_view();
+        if self.reads_keys() {
+            self.view.keep_values();
+        }
         self.is_view_shared = true;
         other.is_view_shared = true;
     }
@@ -184,9 +193,20 @@ impl Search {
         matches!(self.run.stage, Stage::Done)
     }
 
-    /// Up to `count` documents that it will probably visit next.
-    pub(crate) fn upcoming(&mut self, count: usize) -> Vec<DocId> {
+    /// Whether it reads the keys of documents itself, for their vectors.
+    pub(crate) fn reads_keys(&self) -> bool {
+        self.scorer.distances.reranks() || self.scorer.distances.refines()
+    }
+
+    /// Up to `count` documents whose keys it will probably read next, or with `reads_hits`, that it will visit.
+    pub(crate) fn upcoming(&mut self, count: usize, reads_hits: bool) -> Vec<DocId> {
+        self.is_read_ahead = true;
         match &mut self.run.stage {
+            Stage::Refine(refine) => {
+                refine.upcoming(&self.scorer.distances, &self.view.index.borrow(), count)
+            }
+            Stage::Rerank(rerank) => rerank.upcoming(count),
+            _ if !reads_hits => Vec::new(),
             Stage::Check(candidates) if self.query.knn.is_none() && !self.is_calibrating => {
                 let lacking = count.saturating_sub(candidates.batch.len());
                 let later: Vec<_> = candidates.rest.by_ref().take(lacking).collect();
@@ -253,14 +273,19 @@ impl Search {
         view.check()?;
         let mut stage = std::mem::replace(&mut self.run.stage, Stage::Done);
         while !matches!(stage, Stage::Done) {
-            let next = self.work(&mut stage, (&index, keyspace), steps, visit);
-            let next = next.map_err(CmdError::text)?;
+            let next = self.work(&mut stage, (&index, keyspace), steps, visit)?;
             self.scorer.scratch.verdict()?;
             let Some(next) = next else {
                 self.run.stage = stage;
                 return Ok(Progress::More);
             };
             stage = next;
+            if matches!(stage, Stage::Refine(_) | Stage::Rerank(_)) && take(&mut self.is_read_ahead)
+            {
+                self.run.stage = stage;
+                *steps = Steps(0);
+                return Ok(Progress::More);
+            }
         }
         Ok(Progress::Done)
     }
@@ -272,17 +297,18 @@ impl Search {
         (index, keyspace): (&Index, &Keyspace),
         steps: &mut Steps,
         visit: &mut Visit<'_>,
-    ) -> Result<Option<Stage>, String> {
+    ) -> Result<Option<Stage>, CmdError> {
         let is_done = |progress| progress == Progress::Done;
+        let data = (&*self.view, index, keyspace);
         Ok(match stage {
             Stage::Expand(expansion) => {
                 let counter = self.view.counter(index);
-                is_done(expansion.advance(index, &counter, (self.bounds, &self.budget), steps)?)
-                    .then(|| {
-                        self.run.plan =
-                            expansion.plan(&self.query.root, index, &self.scorer.scoring);
-                        Stage::Find
-                    })
+                let progress =
+                    expansion.advance(index, &counter, (self.bounds, &self.budget), steps);
+                is_done(progress.map_err(CmdError::text)?).then(|| {
+                    self.run.plan = expansion.plan(&self.query.root, index, &self.scorer.scoring);
+                    Stage::Find
+                })
             }
             Stage::Find => {
                 let keys = self.scorer.keys.as_ref();
@@ -293,7 +319,16 @@ impl Search {
                     steps,
                     budget: &self.budget,
                 };
-                is_done(finder.gather(&mut self.run.plan, among)?).then(|| self.after_find(index))
+                let progress = finder.gather(&mut self.run.plan, among);
+                is_done(progress.map_err(CmdError::text)?).then(|| self.after_find(index))
+            }
+            Stage::Refine(refine) => {
+                let mut bytes = 0;
+                let progress =
+                    refine.advance(&mut self.scorer.distances, data, (steps, &mut bytes))?;
+                self.budget.hold(bytes)?;
+                is_done(progress)
+                    .then(|| Stage::Check(Candidates::of(take(&mut refine.candidates))))
             }
             Stage::Check(candidates) => {
                 is_done(self.check(candidates, index, steps, visit)).then(|| match self.query.knn {
@@ -303,6 +338,15 @@ impl Search {
             }
             Stage::Nearest(from) => is_done(self.nearest(from, index, steps))
                 .then(|| self.after_nearest(index, keyspace, steps)),
+            Stage::Rerank(rerank) => {
+                let progress = rerank.advance(
+                    &mut self.scorer.distances,
+                    data,
+                    steps,
+                    &mut self.run.nearest,
+                )?;
+                is_done(progress).then(|| self.deliver_or_repeat(rerank.expired))
+            }
             Stage::Deliver(next) => {
                 is_done(self.deliver(next, index, steps, visit)).then(|| self.after_run())
             }
@@ -324,6 +368,9 @@ impl Search {
         }
         if !self.is_calibrating && !self.is_view_shared {
             self.view.narrow(&candidates);
+        }
+        if self.scorer.distances.refines() {
+            return Stage::Refine(Refine::of(candidates));
         }
         if precision == Precision::Exact && self.query.knn.is_some() {
             self.run.among = candidates;
@@ -388,22 +435,34 @@ impl Search {
         vectors.nearest(search, from, steps, &mut self.run.nearest)
     }
 
-    /// Leaves out the documents whose keys have expired and are not removed yet. Searches again if too few are left.
+    /// K of KNN.
+    fn wanted(&self) -> usize {
+        self.query.knn.as_ref().map_or(0, |knn| knn.count)
+    }
+
+    /// Leaves out the documents whose keys have expired and are not removed yet.
     fn after_nearest(&mut self, index: &Index, keyspace: &Keyspace, steps: &mut Steps) -> Stage {
-        let run = &mut self.run;
-        let view = &self.view;
-        let wanted = self.query.knn.as_ref().map_or(0, |knn| knn.count);
-        let found = run.nearest.len();
+        if self.scorer.distances.reranks() {
+            return Stage::Rerank(Rerank::of(take(&mut self.run.nearest), self.wanted()));
+        }
+        let (nearest, view) = (&mut self.run.nearest, &self.view);
+        let found = nearest.len();
         if view.may_have_expired(keyspace) {
-            run.nearest
-                .retain(|(doc, _)| view.is_alive(index, keyspace, *doc));
+            nearest.retain(|(doc, _)| view.is_alive(index, keyspace, *doc));
             let _has_steps = steps.spend(found as u64 * LOOKUP);
         }
-        if run.nearest.len() >= wanted || found < wanted.saturating_add(run.spare) {
+        self.deliver_or_repeat(found - self.run.nearest.len())
+    }
+
+    /// Searches again if so many of the nearest had `expired` that others may be missing.
+    fn deliver_or_repeat(&mut self, expired: usize) -> Stage {
+        let wanted = self.wanted();
+        let run = &mut self.run;
+        if expired <= run.spare {
             run.nearest.truncate(wanted);
             return Stage::Deliver(0);
         }
-        run.spare = 2 * (found - run.nearest.len());
+        run.spare = 2 * expired;
         run.nearest.clear();
         Stage::Nearest(None)
     }
@@ -448,11 +507,11 @@ impl Search {
             score = (score / highest).min(1.0);
         }
         self.hits += 1;
-        let steps = self.distances.measure(index, doc, of_knn);
+        let steps = self.scorer.distances.measure(index, doc, of_knn);
         let hit = Hit {
             doc,
             score,
-            distances: &self.distances.values,
+            distances: &self.scorer.distances.values,
             neighbours: self.run.nearest.len(),
         };
         steps + visit(index, hit)

@@ -54,11 +54,12 @@ impl Finder<'_> {
             Kind::Field {
                 field,
                 condition,
+                lossy_range,
                 from,
             } => {
                 let values = index.field_index(*field);
                 let progress = values.map(|it| it.find(condition, from, self.steps, found));
-                (progress != Some(Progress::More)).then_some(true)
+                (progress != Some(Progress::More)).then_some(lossy_range.is_none())
             }
             Kind::And(intersection) => self.intersect(intersection, found)?,
             Kind::Or(union) => self.unite(union, found)?,

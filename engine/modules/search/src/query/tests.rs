@@ -32,8 +32,8 @@ fn schema() -> Schema {
 fn schema_of(text: &str) -> Schema {
     let terms = OwnedArgs::from_argv(&text.split(' ').map(str::as_bytes).collect::<Vec<_>>());
     let members = Members {
-        seed: 0,
         types: dovetail_indexes::INDEXES.to_vec(),
+        ..Members::default()
     };
     let mut schema = Schema::parse(b"i", &mut Options::from(&terms.args(), 0), &members).unwrap();
     schema.synonyms.add(b"g1", b"boy");

@@ -7,7 +7,7 @@ use super::ranges::{NUMBERS, invalid_number};
 use super::terms::TERMS;
 use super::{Knn, Node, Proximity, Query, Test};
 use crate::expression::number_text;
-use crate::schema::vector::FLAT;
+use crate::schema::vector::{FLAT, HNSW, VAMANA};
 use crate::schema::{Field, FieldKind, Schema};
 use crate::text::shown;
 use dovetail_base::number::parse_double;
@@ -17,7 +17,15 @@ use dovetail_seam::index::{Condition, Metric};
 /// The attribute that names the distance.
 const YIELD: &str = "yield_distance_as";
 /// The names of [`Options`], as attributes.
-const OPTIONS: [&str; 4] = ["ef_runtime", "epsilon", "batch_size", "hybrid_policy"];
+const OPTIONS: [&str; 7] = [
+    "ef_runtime",
+    "epsilon",
+    "batch_size",
+    "hybrid_policy",
+    "search_window_size",
+    "search_buffer_capacity",
+    "use_search_history",
+];
 /// With this effort, an index compares all allowed vectors.
 const EXACT_EFFORT: usize = u32::MAX as usize;
 
@@ -31,9 +39,13 @@ enum Search {
 }
 
 /// How a search for vectors runs. `BATCH_SIZE` and `HYBRID_POLICY` are only checked: indexes filter while they search.
+/// So is `USE_SEARCH_HISTORY`: a walk always remembers where it was.
 #[derive(Clone, Copy, Debug, Default)]
 struct Options {
+    /// Also `SEARCH_WINDOW_SIZE`.
     ef_runtime: Option<usize>,
+    buffer_capacity: Option<usize>,
+    has_history: Option<()>,
     epsilon: Option<f64>,
     batch_size: Option<usize>,
     is_ad_hoc: Option<bool>,
@@ -88,7 +100,7 @@ impl<'q> Parser<'q> {
             field,
             count,
             vector: self.vector(found, vector)?,
-            ef_runtime: Options::read(found, search, &options)?.ef_runtime,
+            ef_runtime: Options::read(found, search, &options)?.candidates(),
             distance_as,
         });
         Ok(Query { root: filter, knn })
@@ -229,7 +241,8 @@ impl Similarity<'_> {
             Reach::Within(_) => Search::Range,
         };
         // RedisVL sends the options of graphs for all fields. An exact search meets any of them.
-        let options = Options::check(true, search, &self.options)?;
+        let algorithm = Some(algorithm_of(found)).filter(|it| *it != FLAT);
+        let options = Options::check(algorithm.unwrap_or(HNSW), search, &self.options)?;
         let is_exact = options.is_ad_hoc == Some(true);
         Ok(match self.reach {
             Reach::Nearest(count) => Query {
@@ -238,7 +251,7 @@ impl Similarity<'_> {
                     field,
                     count,
                     vector,
-                    ef_runtime: is_exact.then_some(EXACT_EFFORT).or(options.ef_runtime),
+                    ef_runtime: is_exact.then_some(EXACT_EFFORT).or(options.candidates()),
                     distance_as: Vec::new(),
                 }),
             },
@@ -274,13 +287,12 @@ fn checked(field: &Field, vector: &[u8]) -> Result<Vec<u8>, String> {
 impl Options {
     /// Checks the options of a search in `field`.
     fn read(field: &Field, search: Search, all: &[Attribute<'_>]) -> Result<Self, String> {
-        let has_graph = !matches!(field.kind, FieldKind::Vector(FLAT, _));
-        Self::check(has_graph, search, all)
+        Self::check(algorithm_of(field), search, all)
     }
 
-    fn check(has_graph: bool, search: Search, all: &[Attribute<'_>]) -> Result<Self, String> {
+    fn check(algorithm: &str, search: Search, all: &[Attribute<'_>]) -> Result<Self, String> {
         let mut options = Self::default();
-        let set = |it: &Attribute<'_>| options.set(has_graph, search, *it);
+        let set = |it: &Attribute<'_>| options.set(algorithm, search, *it);
         let read = all.iter().try_for_each(set);
         let problem = match (read, options.is_ad_hoc == Some(true)) {
             (Err(problem), _) => problem,
@@ -297,17 +309,34 @@ impl Options {
         ))
     }
 
+    /// The number of candidates that a walk keeps, if the query gives it.
+    fn candidates(self) -> Option<usize> {
+        self.ef_runtime.max(self.buffer_capacity)
+    }
+
     fn set(
         &mut self,
-        has_graph: bool,
+        algorithm: &str,
         search: Search,
         (name, value): Attribute<'_>,
     ) -> Result<(), &'static str> {
         const INVALID: &str = "Invalid value was given";
+        let has_graph = algorithm != FLAT;
+        let is_vamana = algorithm == VAMANA;
         let positive = whole(value).filter(|it| *it > 0).ok_or(INVALID);
         let was_set = match &name.to_ascii_lowercase()[..] {
             b"ef_runtime" if has_graph && search != Search::Range => {
                 self.ef_runtime.replace(positive?).is_some()
+            }
+            b"search_window_size" if is_vamana => self.ef_runtime.replace(positive?).is_some(),
+            b"search_buffer_capacity" if is_vamana => {
+                self.buffer_capacity.replace(positive?).is_some()
+            }
+            b"use_search_history" if is_vamana => {
+                let is_valid = ["ON", "OFF", "AUTO"].iter().any(|it| is(value, it));
+                self.has_history
+                    .replace(is_valid.then_some(()).ok_or(INVALID)?)
+                    .is_some()
             }
             b"epsilon" if has_graph && search != Search::Range => {
                 return Err("range query attributes were sent for a non-range query");
@@ -333,6 +362,13 @@ impl Options {
             return Err("Parameter was specified twice");
         }
         Ok(())
+    }
+}
+
+fn algorithm_of(field: &Field) -> &'static str {
+    match field.kind {
+        FieldKind::Vector(algorithm, _) => algorithm,
+        _ => FLAT,
     }
 }
 

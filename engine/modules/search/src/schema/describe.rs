@@ -1,6 +1,6 @@
 //! The arguments that describe a schema: in FT.INFO, and in the commands that build it again.
 
-use super::vector::{COMPONENTS, FLAT, METRICS, name_of};
+use super::vector::attributes;
 use super::{Field, FieldKind, Options, Schema};
 
 /// The arguments of a command.
@@ -102,23 +102,10 @@ impl Field {
                 command.arg(surface_name(is_spherical));
             }
             FieldKind::Vector(algorithm, settings) => {
-                command
-                    .arg(algorithm)
-                    .number(if algorithm == FLAT { 6 } else { 14 });
-                command
-                    .arg("TYPE")
-                    .arg(name_of(COMPONENTS, &settings.component));
-                command.arg("DIM").number(settings.dimension);
-                command
-                    .arg("DISTANCE_METRIC")
-                    .arg(name_of(METRICS, &settings.metric));
-                if algorithm != FLAT {
-                    command.arg("M").number(settings.links);
-                    command
-                        .arg("EF_CONSTRUCTION")
-                        .number(settings.ef_construction);
-                    command.arg("EF_RUNTIME").number(settings.ef_runtime);
-                    command.arg("EPSILON").number(settings.epsilon);
+                let attributes = attributes(algorithm, &settings);
+                command.arg(algorithm).number(2 * attributes.len());
+                for (name, value) in attributes {
+                    command.arg(name).arg(value);
                 }
             }
         }

@@ -260,15 +260,27 @@ pub(crate) struct Members {
     pub(crate) seed: u64,
     /// At least one of each kind. The first that fits is used.
     pub(crate) types: Vec<&'static IndexType>,
+    /// Whether the values of keys may be on disk.
+    pub(crate) is_tiered: bool,
 }
 
 impl Members {
-    /// The name of the vector backend that is called `name`, in any case.
+    /// The name of the algorithm for vectors that is called `name`, in any case.
     fn algorithm(&self, name: &[u8]) -> Option<&'static str> {
+        let mut known = self.vector_backends().chain([vector::VAMANA]);
+        known.find(|it| name.eq_ignore_ascii_case(it.as_bytes()))
+    }
+
+    fn vector_backends(&self) -> impl Iterator<Item = &'static str> {
         let for_vectors = self.types.iter().filter(|it| it.kind == Kind::Vector);
-        for_vectors
-            .map(|it| it.name)
-            .find(|it| name.eq_ignore_ascii_case(it.as_bytes()))
+        for_vectors.map(|it| it.name)
+    }
+
+    /// The backend that serves `algorithm`: that of its name, or else HNSW.
+    pub(crate) fn backend_of(&self, algorithm: &str) -> &'static str {
+        self.vector_backends()
+            .find(|it| *it == algorithm)
+            .unwrap_or(vector::HNSW)
     }
 
     /// An empty index for all text fields.
@@ -277,7 +289,7 @@ impl Members {
     }
 
     /// An empty index for `field`. `None` for text, and after NOINDEX.
-    pub(crate) fn open(&self, field: &Field) -> Option<Box<dyn FieldIndex>> {
+    pub(crate) fn open(&self, field: &Field, key_type: KeyType) -> Option<Box<dyn FieldIndex>> {
         let mut name = None;
         let mut wanted = Settings::default();
         let kind = match field.kind {
@@ -290,8 +302,17 @@ impl Members {
                 Kind::Shape
             }
             FieldKind::Vector(algorithm, settings) => {
-                name = Some(algorithm);
-                wanted.vector = Some(settings);
+                let backend = self.backend_of(algorithm);
+                name = Some(backend);
+                // A node of HNSW has room for twice `M` links.
+                let links = if backend == algorithm {
+                    settings.links
+                } else {
+                    settings.links.div_ceil(2)
+                };
+                wanted.vector = Some(VectorSettings { links, ..settings });
+                wanted.may_be_lossy = settings.compression.is_some()
+                    || (key_type == KeyType::Hash && !self.is_tiered);
                 Kind::Vector
             }
         };

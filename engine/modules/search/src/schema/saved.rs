@@ -5,14 +5,17 @@
 //! NUL.
 
 use super::parse::IDLE_SECONDS_MAX;
-use super::vector::{COMPONENTS, DEFAULTS, DIMENSIONS, EFFORTS, FLAT, LINKS, METRICS, number_of};
+use super::vector::{
+    COMPONENTS, COMPRESSIONS, DIMENSIONS, EFFORTS, FLAT, HNSW, LINKS, METRICS, THRESHOLDS,
+    check_compression, number_of,
+};
 use super::{
     Field, FieldKind, KeyType, Members, NARROW_TEXT_FIELDS, Options, Schema, TagOptions,
     TextOptions, json_path,
 };
 use crate::expression::Expression;
 use crate::text::{Language, StopWords};
-use dovetail_seam::index::VectorSettings;
+use dovetail_seam::index::{Compression, VectorSettings};
 use dovetail_seam::value_type::{Damaged, ItemReader, ModuleItem};
 use std::ops::RangeInclusive;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -60,10 +63,11 @@ const INDEXES_MISSING: u64 = 0x200;
 /// The flags of a tag field, to which 1 is added for CASESENSITIVE.
 const TAG_FLAGS: u64 = 6;
 /// The codes of the algorithms for vectors. HNSW has three numbers. `NAMED_ALGORITHM` is unknown to Redis; the name of
-/// an `IndexType` follows it.
+/// an `IndexType` follows it. `COMPRESSED` is unknown too; a compression and an algorithm follow it.
 const FLAT_ALGORITHM: u64 = 0;
 const GRAPH_ALGORITHM: [u64; 3] = [2, 1, 0];
 const NAMED_ALGORITHM: u64 = 1000;
+const COMPRESSED: u64 = 1001;
 /// The default of INITIAL_CAP and BLOCK_SIZE.
 const CAPACITY: u64 = 1024;
 
@@ -371,9 +375,15 @@ impl Field {
 /// The format has no place for EPSILON.
 fn save_vector(items: &mut Items, algorithm: &str, settings: &VectorSettings, has_several: bool) {
     items.count(settings.bytes());
+    if let Some(compression) = settings.compression {
+        items.number(COMPRESSED).string(compression.name.as_bytes());
+        for number in [compression.reduce, compression.training_threshold] {
+            items.count(number.map_or(0, |it| it + 1));
+        }
+    }
     match algorithm {
         FLAT => items.number(FLAT_ALGORITHM),
-        "hnsw" => GRAPH_ALGORITHM.into_iter().fold(&mut *items, Items::number),
+        HNSW => GRAPH_ALGORITHM.into_iter().fold(&mut *items, Items::number),
         _ => items.number(NAMED_ALGORITHM).string(algorithm.as_bytes()),
     };
     items
@@ -390,24 +400,46 @@ fn save_vector(items: &mut Items, algorithm: &str, settings: &VectorSettings, ha
     };
 }
 
+fn load_compression(items: &mut ItemReader) -> Result<Compression, Damaged> {
+    let name = string(items)?;
+    let name = COMPRESSIONS.into_iter().find(|it| it.as_bytes() == name);
+    let mut optional = |bounds: RangeInclusive<usize>| {
+        let number = within(items, 0..=bounds.end() + 1)?.checked_sub(1);
+        number
+            .is_none_or(|it| bounds.contains(&it))
+            .then_some(number)
+            .ok_or(INVALID)
+    };
+    Ok(Compression {
+        name: name.ok_or(INVALID)?,
+        reduce: optional(DIMENSIONS)?,
+        training_threshold: optional(THRESHOLDS)?,
+    })
+}
+
 fn load_vector(items: &mut ItemReader, members: &Members) -> Result<FieldKind, Damaged> {
     let _bytes = items.unsigned()?;
-    let first = items.unsigned()?;
+    let mut first = items.unsigned()?;
+    let mut compression = None;
+    if first == COMPRESSED {
+        compression = Some(load_compression(items)?);
+        first = items.unsigned()?;
+    }
     let name = match first {
         FLAT_ALGORITHM => FLAT.into(),
         NAMED_ALGORITHM => string(items)?,
         _ if [first, items.unsigned()?, items.unsigned()?][..2] == GRAPH_ALGORITHM[..2] => {
-            "hnsw".into()
+            HNSW.into()
         }
         _ => return Err(INVALID),
     };
     let algorithm = members.algorithm(&name).ok_or(INVALID)?;
-    let mut settings = VectorSettings {
-        component: COMPONENTS[within(items, 0..=COMPONENTS.len() - 1)?].0,
-        dimension: within(items, DIMENSIONS)?,
-        metric: METRICS[within(items, 0..=METRICS.len() - 1)?].0,
-        ..DEFAULTS
-    };
+    let component = COMPONENTS[within(items, 0..=COMPONENTS.len() - 1)?].0;
+    let dimension = within(items, DIMENSIONS)?;
+    let metric = METRICS[within(items, 0..=METRICS.len() - 1)?].0;
+    let mut settings = VectorSettings::new(component, dimension, metric);
+    settings.compression = compression;
+    check_compression(&settings).map_err(|_| INVALID)?;
     let _has_several = items.unsigned()?;
     let _capacity = items.unsigned()?;
     if algorithm == FLAT {

@@ -6,11 +6,24 @@ use crate::text::shown;
 use dovetail_base::number::parse_double;
 use dovetail_command::Options as ArgReader;
 use dovetail_command::options::is;
-use dovetail_seam::index::{Component, Metric, VectorSettings};
+use dovetail_seam::index::{Component, Compression, Metric, VectorSettings};
 use std::ops::RangeInclusive;
 
 /// The algorithm that has no graph, and so no attributes for one.
 pub(crate) const FLAT: &str = "flat";
+pub(crate) const HNSW: &str = "hnsw";
+/// The second graph of Redis. [`HNSW`] serves it, unless a backend has this name.
+pub(crate) const VAMANA: &str = "svs-vamana";
+/// The values of COMPRESSION. The built-in backends use the first for each of them.
+pub(super) const COMPRESSIONS: [&str; 7] = [
+    "SQ8",
+    "LVQ8",
+    "LVQ4",
+    "LVQ4x4",
+    "LVQ4x8",
+    "LeanVec4x8",
+    "LeanVec8x8",
+];
 /// The types of components with their names, in the order of their numbers in snapshots.
 pub(crate) const COMPONENTS: &[(Component, &str)] = &[
     (Component::Float32, "FLOAT32"),
@@ -26,22 +39,91 @@ pub(crate) const METRICS: &[(Metric, &str)] = &[
     (Metric::InnerProduct, "IP"),
     (Metric::Cosine, "COSINE"),
 ];
-/// The bounds of DIM, of M, and of EF_CONSTRUCTION and EF_RUNTIME.
+/// The bounds of DIM, of M, of EF_CONSTRUCTION and EF_RUNTIME, and of TRAINING_THRESHOLD.
 pub(super) const DIMENSIONS: RangeInclusive<usize> = 1..=32_768;
 pub(super) const LINKS: RangeInclusive<usize> = 1..=4096;
 pub(super) const EFFORTS: RangeInclusive<usize> = 1..=1_000_000;
-/// The settings before any attribute is read.
-pub(super) const DEFAULTS: VectorSettings = VectorSettings {
-    component: Component::Float32,
-    dimension: 1,
-    metric: Metric::L2,
-    links: 16,
-    ef_construction: 200,
-    ef_runtime: 10,
-    epsilon: 0.01,
-};
+pub(super) const THRESHOLDS: RangeInclusive<usize> = 0..=1_000_000_000;
+/// The default of GRAPH_MAX_DEGREE.
+const VAMANA_LINKS: usize = 32;
 
 const UNKNOWN: &str = "Unknown argument";
+
+/// What `algorithm` calls the links of a node, and the candidates for building and for searching.
+fn graph_attributes(algorithm: &str) -> [&'static str; 3] {
+    match algorithm {
+        VAMANA => [
+            "GRAPH_MAX_DEGREE",
+            "CONSTRUCTION_WINDOW_SIZE",
+            "SEARCH_WINDOW_SIZE",
+        ],
+        _ => ["M", "EF_CONSTRUCTION", "EF_RUNTIME"],
+    }
+}
+
+/// The attributes of a field, with their values, as [`parse`] reads them.
+pub(super) fn attributes(
+    algorithm: &str,
+    settings: &VectorSettings,
+) -> Vec<(&'static str, String)> {
+    let mut all = vec![
+        ("TYPE", name_of(COMPONENTS, &settings.component).to_owned()),
+        ("DIM", settings.dimension.to_string()),
+        (
+            "DISTANCE_METRIC",
+            name_of(METRICS, &settings.metric).to_owned(),
+        ),
+    ];
+    if algorithm != FLAT {
+        let numbers = [
+            settings.links,
+            settings.ef_construction,
+            settings.ef_runtime,
+        ];
+        all.extend(
+            graph_attributes(algorithm)
+                .into_iter()
+                .zip(numbers.map(|it| it.to_string())),
+        );
+        all.push(("EPSILON", settings.epsilon.to_string()));
+    }
+    if let Some(compression) = settings.compression {
+        all.push(("COMPRESSION", compression.name.to_owned()));
+        all.extend(compression.reduce.map(|it| ("REDUCE", it.to_string())));
+        all.extend(
+            compression
+                .training_threshold
+                .map(|it| ("TRAINING_THRESHOLD", it.to_string())),
+        );
+    }
+    all
+}
+
+/// Fails if the compression does not fit the other settings.
+pub(super) fn check_compression(settings: &VectorSettings) -> Result<(), &'static str> {
+    match settings.compression {
+        Some(Compression {
+            name: "",
+            reduce: None,
+            ..
+        }) => Err("TRAINING_THRESHOLD is irrelevant when compression was not requested"),
+        Some(Compression {
+            name,
+            reduce: Some(_),
+            ..
+        }) if !name.starts_with("LeanVec") => {
+            Err("REDUCE is irrelevant when compression is not of type LeanVec")
+        }
+        Some(Compression {
+            reduce: Some(reduce),
+            ..
+        }) if reduce > settings.dimension => Err("REDUCE must not be more than DIM"),
+        Some(_) if matches!(settings.component, Component::Int8 | Component::Uint8) => {
+            Err("COMPRESSION needs a TYPE of floats")
+        }
+        _ => Ok(()),
+    }
+}
 
 /// The position of `value` in `table`, which has all values.
 pub(super) fn number_of<T: PartialEq>(table: &[(T, &str)], value: &T) -> usize {
@@ -75,7 +157,10 @@ pub(super) fn parse(options: &mut ArgReader<'_>, members: &Members) -> Result<Fi
              parameters (should be submitted as named arguments)"
         ));
     }
-    let mut settings = DEFAULTS;
+    let mut settings = VectorSettings::new(Component::Float32, 1, Metric::L2);
+    if algorithm == VAMANA {
+        settings.links = VAMANA_LINKS;
+    }
     let mut absent = vec!["TYPE", "DIM", "DISTANCE_METRIC"];
     for got in (0..count).step_by(2) {
         let short = || format!("Expected {count} parameters but got {got}");
@@ -88,8 +173,20 @@ pub(super) fn parse(options: &mut ArgReader<'_>, members: &Members) -> Result<Fi
             "Missing mandatory parameter: cannot create {} index without specifying {name} argument",
             algorithm.to_ascii_uppercase()
         )),
-        None => Ok(FieldKind::Vector(algorithm, settings)),
+        None => {
+            check_compression(&settings)?;
+            Ok(FieldKind::Vector(algorithm, settings))
+        }
     }
+}
+
+/// The compression of `settings`. It has no name until COMPRESSION is read.
+fn compression(settings: &mut VectorSettings) -> &mut Compression {
+    settings.compression.get_or_insert(Compression {
+        name: "",
+        reduce: None,
+        training_threshold: None,
+    })
 }
 
 fn read_attribute(
@@ -100,6 +197,7 @@ fn read_attribute(
 ) -> Result<(), String> {
     let title = algorithm.to_ascii_uppercase();
     let has_graph = algorithm != FLAT;
+    let [links, ef_construction, ef_runtime] = graph_attributes(algorithm);
     let at = |what: &str, problem| bad(&format!("{title} index {what}"), problem);
     let number = |what, bounds| whole_number(arg, bounds).map_err(|it| at(what, it));
     match attribute.to_ascii_uppercase().as_slice() {
@@ -111,11 +209,22 @@ fn read_attribute(
         // These two are hints for reserving memory, and are only checked: the indexes grow in small blocks.
         b"INITIAL_CAP" => _ = number("initial cap", 0..=usize::MAX)?,
         b"BLOCK_SIZE" if !has_graph => _ = number("blocksize", 1..=usize::MAX)?,
-        b"M" if has_graph => settings.links = number("m", LINKS)?,
-        b"EF_CONSTRUCTION" if has_graph => {
+        _ if has_graph && is(attribute, links) => settings.links = number("m", LINKS)?,
+        _ if has_graph && is(attribute, ef_construction) => {
             settings.ef_construction = number("efConstruction", EFFORTS)?
         }
-        b"EF_RUNTIME" if has_graph => settings.ef_runtime = number("efRuntime", EFFORTS)?,
+        _ if has_graph && is(attribute, ef_runtime) => {
+            settings.ef_runtime = number("efRuntime", EFFORTS)?
+        }
+        b"COMPRESSION" => {
+            let name = choice(arg, &COMPRESSIONS.map(|it| (it, it)));
+            compression(settings).name = name.map_err(|it| at("compression", it))?;
+        }
+        b"REDUCE" => compression(settings).reduce = Some(number("reduce", DIMENSIONS)?),
+        b"TRAINING_THRESHOLD" => {
+            compression(settings).training_threshold =
+                Some(number("training threshold", THRESHOLDS)?);
+        }
         b"EPSILON" if has_graph => {
             settings.epsilon = epsilon(arg).map_err(|it| at("epsilon", it))?
         }

@@ -1,7 +1,8 @@
 //! The vector indexes: [`FLAT`] compares all vectors, and [`HNSW`] walks along a graph.
 //!
 //! Both are the same type, with or without a graph. Linking a vector costs as much as several searches, so a new one
-//! first waits in a list, which searches compare as a whole.
+//! first waits in a list, which searches compare as a whole. Where the server allows it, they keep only 8 bits of each
+//! component, and the server reranks what they find.
 //!
 //! | module | task |
 //! | --- | --- |
@@ -10,9 +11,11 @@
 //! | `store` | the vectors of each document, in the list or in the graph |
 //! | [`hnsw`] | the graph, which vector sets use too |
 //! | `space` | the types of components, and the distances |
+//! | `quantized` | vectors with 8 bits for a component |
 //! | `rows` | an array that grows without a pause |
 
 pub mod hnsw;
+mod quantized;
 mod rows;
 mod saved;
 mod search;
@@ -22,17 +25,17 @@ mod store;
 mod tests;
 
 pub use rows::Rows;
-pub use space::encode;
+pub use space::{ExactDistance, encode};
 
 use crate::search::{pause, resume};
 use dovetail_seam::index::{
-    Condition, DocId, DocSet, FieldIndex, IndexType, Kind, Nearest, Progress, Resume, Settings,
-    Sizes, Steps, Value, VectorSettings,
+    Component, Condition, DocId, DocSet, FieldIndex, IndexType, Kind, Nearest, Progress, Resume,
+    Settings, Sizes, Steps, Value, VectorSettings,
 };
-use hnsw::Hnsw;
+use hnsw::{Hnsw, Measure as _};
 use saved::Restore;
 use search::{Question, Ranking, Search, WALK_STEPS};
-use space::Space;
+use space::{Bounds, Space};
 use std::cell::RefCell;
 use std::rc::Rc;
 use store::Store;
@@ -59,6 +62,11 @@ const BACKLOG_MAX: usize = 4096;
 const EF_CONSTRUCTION_MAX: usize = 1024;
 /// A walk to the vectors within a radius keeps at least this many candidates, so that it finds its way there.
 const RANGE_EF_MIN: usize = 32;
+/// A walk under a filter keeps this many times more candidates, unless the query gives their number. The allowed
+/// documents are farther from the query, where the graph leads to them less surely.
+const FILTER_EF_FACTOR: usize = 3;
+/// Shorter vectors are quantized only if the schema asks for it: reranking would cost more than it saves.
+const QUANTIZED_BYTES_MIN: usize = 256;
 
 /// The vector of a question: as it was given, and in its stored form.
 type Query = (Vec<u8>, Rc<[u8]>);
@@ -84,8 +92,14 @@ struct VectorIndex {
 }
 
 fn open(settings: &Settings, has_graph: bool) -> Box<dyn FieldIndex> {
+    let may_be_lossy = settings.may_be_lossy;
     let settings = settings.vector.expect("a field of vectors has settings");
-    let space = Space::new(settings.component, settings.metric, settings.bytes());
+    let pays = matches!(settings.component, Component::Float32 | Component::Float64)
+        && settings.bytes() >= QUANTIZED_BYTES_MIN;
+    let mut space = Space::of(&settings);
+    if may_be_lossy && (pays || settings.compression.is_some()) {
+        space = space.quantized();
+    }
     Box::new(VectorIndex {
         settings,
         store: Store::new(space, has_graph.then_some(settings.links)),
@@ -114,13 +128,25 @@ impl VectorIndex {
         }
     }
 
+    /// The number of candidates that the walk of `search` keeps.
+    fn ef_of(&self, search: Nearest<'_>) -> usize {
+        let is_filtered = search
+            .among
+            .is_some_and(|it| it.len() < self.store.docs().len());
+        let least = match (search.effort, is_filtered) {
+            (None, true) => search.count.saturating_mul(FILTER_EF_FACTOR),
+            _ => search.count,
+        };
+        search.effort.unwrap_or(self.settings.ef_runtime).max(least)
+    }
+
     /// Links a waiting vector, and returns about how many steps that has taken.
     fn link_one(&mut self) -> u64 {
         let ef = self.settings.ef_construction.min(EF_CONSTRUCTION_MAX);
         self.store.link_one(ef);
         let graph = self.store.graph();
         let compared = graph.map_or(0, |it| it.len().min(ef * it.capacity(1)));
-        compared as u64 * (WALK_STEPS + self.settings.bytes() as u64 / 32)
+        compared as u64 * (WALK_STEPS + self.store.space().bytes() as u64 / 32)
     }
 }
 
@@ -193,8 +219,8 @@ impl FieldIndex for VectorIndex {
         let ef = self.settings.ef_runtime.max(RANGE_EF_MIN);
         let mut search =
             resume::<Option<_>>(from).unwrap_or_else(|| self.search(question, ef, Some(reach)));
-        let visit = |doc, distance| {
-            if distance <= *radius {
+        let visit = |doc, distance: Bounds| {
+            if distance.lower <= *radius {
                 found.insert(doc);
             }
         };
@@ -207,6 +233,10 @@ impl FieldIndex for VectorIndex {
     fn matches(&self, doc: DocId, condition: &Condition) -> bool {
         matches!(condition, Condition::Near { vector, radius, .. }
             if self.distance(doc, vector).is_some_and(|it| it <= *radius))
+    }
+
+    fn is_lossy(&self) -> bool {
+        self.store.space().is_quantized()
     }
 
     fn nearest(
@@ -224,12 +254,8 @@ impl FieldIndex for VectorIndex {
             query: &query,
             among: search.among,
         };
-        let ef = search
-            .effort
-            .unwrap_or(self.settings.ef_runtime)
-            .max(search.count);
         let mut ranking = resume::<Option<_>>(from)
-            .unwrap_or_else(|| Ranking::new(self.search(question, ef, None)));
+            .unwrap_or_else(|| Ranking::new(self.search(question, self.ef_of(search), None)));
         match ranking.advance((question, search.count), steps, found) {
             Progress::Done => Progress::Done,
             Progress::More => pause(from, Some(ranking)),
@@ -237,7 +263,7 @@ impl FieldIndex for VectorIndex {
     }
 
     fn distance(&self, doc: DocId, vector: &[u8]) -> Option<f64> {
-        Some(self.store.distance(doc, &self.query(vector)?)?.0)
+        Some(self.store.distance(doc, &self.query(vector)?)?.0.lower)
     }
 
     fn has_work(&self) -> bool {

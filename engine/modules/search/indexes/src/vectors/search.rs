@@ -5,6 +5,7 @@
 //! phase only, a walk during which the graph has changed can miss a document, but cannot give a wrong one.
 
 use super::hnsw::{Node, Trail};
+use super::space::Bounds;
 use super::store::Store;
 use dovetail_seam::index::{DocId, DocSet, Progress, Steps};
 use std::collections::BinaryHeap;
@@ -75,9 +76,15 @@ impl Search {
         let each = store.sizes().records.div_ceil(docs);
         let walk = graph.walk_by(store.space(), question.query);
         let nodes = usize::try_from(ef as u64 * each).ok()?;
-        let mut trail = walk.begin((walk.descend(0)?, 0), nodes, &mut |it| question.accepts(it));
+        let start = walk.descend(0)?;
+        let mut trail = walk.begin((start, 0), nodes, &mut |it| question.accepts(it));
+        // Where quantization cannot tell the vectors apart, the walk so gets to all of them, or is given up.
+        let noise = store
+            .space()
+            .noise(question.query, graph.vector(start.node()));
+        trail.tolerate(noise);
         if let Some(distance) = reach {
-            trail.reach(distance);
+            trail.reach(distance + noise);
         }
         let waiting = store.waiting();
         Some(Self {
@@ -97,7 +104,7 @@ impl Search {
         &mut self,
         question: Question<'_>,
         steps: &mut Steps,
-        mut visit: impl FnMut(DocId, f64),
+        mut visit: impl FnMut(DocId, Bounds),
     ) -> Progress {
         if self.walk_on(question, steps) == Progress::More {
             return Progress::More;
@@ -165,22 +172,61 @@ const fn sortable(bits: i64) -> i64 {
     bits ^ ((bits >> 63) & i64::MAX)
 }
 
+/// The documents that may be among the nearest. With exact distances, these are the nearest.
+#[derive(Default)]
+struct Shortlist {
+    /// The lowest upper bounds, one for each wanted document.
+    uppers: BinaryHeap<Ranked>,
+    /// The lower bounds that are not above all of these.
+    lowers: BinaryHeap<Ranked>,
+}
+
+impl Shortlist {
+    #[inline]
+    fn offer(&mut self, doc: DocId, bounds: Bounds, count: usize) {
+        let rank = |distance: f64| (sortable(distance.to_bits().cast_signed()), doc);
+        let (lower, upper) = (rank(bounds.lower), rank(bounds.upper));
+        if self.uppers.len() < count {
+            self.uppers.push(upper);
+        } else if let Some(mut farthest) = self.uppers.peek_mut() {
+            if lower > *farthest {
+                return;
+            }
+            if upper < *farthest {
+                *farthest = upper;
+            }
+        }
+        self.lowers.push(lower);
+        // The rest is left to `pop`, so that no call takes long.
+        if self.lowers.peek() > self.uppers.peek() {
+            self.lowers.pop();
+        }
+    }
+
+    /// Takes the farthest document. The inner `None` stands for one that was outdone after it was offered.
+    fn pop(&mut self) -> Option<Option<(DocId, f64)>> {
+        let (bits, doc) = self.lowers.pop()?;
+        let is_listed = Some(&(bits, doc)) <= self.uppers.peek();
+        Some(is_listed.then(|| (doc, f64::from_bits(sortable(bits).cast_unsigned()))))
+    }
+}
+
 /// A search for the nearest documents.
 pub(super) struct Ranking {
     /// `None` when `best` is complete.
     search: Option<Search>,
-    best: BinaryHeap<Ranked>,
+    best: Shortlist,
 }
 
 impl Ranking {
     pub(super) fn new(search: Search) -> Self {
         Self {
             search: Some(search),
-            best: BinaryHeap::new(),
+            best: Shortlist::default(),
         }
     }
 
-    /// When it is done, `found` has the `count` nearest documents, the nearest first.
+    /// When it is done, `found` has the documents that may be among the `count` nearest, by their lower bounds.
     pub(super) fn advance(
         &mut self,
         (question, count): (Question<'_>, usize),
@@ -189,25 +235,18 @@ impl Ranking {
     ) -> Progress {
         let best = &mut self.best;
         while let Some(search) = &mut self.search {
-            let progress = search.advance(question, steps, |doc, distance| {
-                let ranked = (sortable(distance.to_bits().cast_signed()), doc);
-                if best.len() < count {
-                    best.push(ranked);
-                } else if let Some(mut farthest) = best.peek_mut().filter(|it| ranked < **it) {
-                    *farthest = ranked;
-                }
-            });
-            if progress == Progress::More {
-                return progress;
+            let offer = |doc, bounds| best.offer(doc, bounds, count);
+            if search.advance(question, steps, offer) == Progress::More {
+                return Progress::More;
             }
             // A walk finds too few if its nodes belong to few documents, or if these were removed meanwhile.
-            self.search = (best.len() < count && !search.is_exact()).then(|| {
-                best.clear();
+            self.search = (best.uppers.len() < count && !search.is_exact()).then(|| {
+                *best = Shortlist::default();
                 Search::default()
             });
         }
-        while let Some((bits, doc)) = best.pop() {
-            found.push((doc, f64::from_bits(sortable(bits).cast_unsigned())));
+        while let Some(listed) = best.pop() {
+            found.extend(listed);
             if !steps.spend(10) {
                 return Progress::More;
             }

@@ -1,11 +1,13 @@
 //! The types of components, and the distance metrics: L2, inner product and cosine.
 //!
 //! Shape: a vector is stored as the client has sent it. Only for the cosine, one of floats is first divided by its
-//! length and rounded to its type again. Redis does that too, so the distances have the same rounding errors.
+//! length and rounded to its type again. Redis does that too, so the distances have the same rounding errors. A
+//! quantized space then keeps only 8 bits of each component, and its distances are estimates with [`Bounds`].
 //! Invariant: sums are taken in a fixed order, so every machine finds the same distances and builds the same graph.
 
 use super::hnsw::Measure;
-use dovetail_seam::index::{Component, Metric};
+use super::quantized::{Quantized, TAIL_BYTES, quantize};
+use dovetail_seam::index::{Component, Metric, VectorSettings};
 use std::ops::{Add, Mul, Sub};
 
 /// The number of partial sums. They are independent, so the compiler computes them with vector instructions.
@@ -87,6 +89,38 @@ enum Term {
     Product,
 }
 
+/// Where a true distance lies. Both bounds are NaN if the distance is known to be NaN.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Bounds {
+    pub(super) lower: f64,
+    pub(super) upper: f64,
+}
+
+/// The exact distances from one vector, as an index without compression gives them.
+#[derive(Debug)]
+pub struct ExactDistance {
+    space: Space,
+    query: Vec<u8>,
+}
+
+impl ExactDistance {
+    /// `None` if `query` does not have [`VectorSettings::bytes`].
+    #[must_use]
+    pub fn new(settings: &VectorSettings, query: &[u8]) -> Option<Self> {
+        let space = Space::of(settings);
+        let query = space.stored(query)?;
+        Some(Self { space, query })
+    }
+
+    /// The distance to the nearest of `vectors`. A NaN has no sign, so that it sorts last. `None` if no vector has the
+    /// right length.
+    pub fn to_nearest<'v>(&self, vectors: impl Iterator<Item = &'v [u8]>) -> Option<f64> {
+        let stored = vectors.filter_map(|it| self.space.stored(it));
+        let distances = stored.map(|it| self.space.bounds(&self.query, &it).lower);
+        distances.reduce(f64::min)
+    }
+}
+
 /// What all vectors of a field have in common.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Space {
@@ -94,13 +128,17 @@ pub(super) struct Space {
     formula: Formula,
     /// Whether vectors are stored with the length 1.
     is_unit: bool,
+    is_quantized: bool,
+    dimension: usize,
+    /// The length of a vector as the client sends it.
     bytes: usize,
 }
 
 impl Space {
-    /// The space of vectors that have `bytes` bytes each.
-    pub(super) const fn new(component: Component, metric: Metric, bytes: usize) -> Self {
-        let (formula, is_unit) = match (metric, component) {
+    /// The space in which vectors keep all their bits.
+    pub(super) const fn of(settings: &VectorSettings) -> Self {
+        let component = settings.component;
+        let (formula, is_unit) = match (settings.metric, component) {
             (Metric::L2, _) => (Formula::Squares, false),
             (Metric::InnerProduct, _) => (Formula::Product, false),
             (Metric::Cosine, Component::Int8 | Component::Uint8) => (Formula::Angle, false),
@@ -110,8 +148,23 @@ impl Space {
             component,
             formula,
             is_unit,
-            bytes,
+            is_quantized: false,
+            dimension: settings.dimension,
+            bytes: settings.bytes(),
         }
+    }
+
+    /// The same space with 8 bits for a component. Integers have no more than that already.
+    pub(super) const fn quantized(self) -> Self {
+        let is_quantized = !matches!(self.component, Component::Int8 | Component::Uint8);
+        Self {
+            is_quantized,
+            ..self
+        }
+    }
+
+    pub(super) const fn is_quantized(self) -> bool {
+        self.is_quantized
     }
 
     /// The space in which a graph chooses its links. That needs a true distance: by the inner product, all vectors
@@ -131,13 +184,34 @@ impl Space {
         if vector.len() != self.bytes {
             return None;
         }
-        Some(match (self.is_unit, self.component) {
+        let exact = match (self.is_unit, self.component) {
             (true, Component::Float64) => self.unit(vector, f64::from_le_bytes),
-            (true, Component::Float32) => self.unit(vector, f32::from_le_bytes),
+            (true, Component::Float32) => unit_of_floats(vector),
             (true, Component::BFloat16) => self.unit(vector, from_brain_float),
             (true, Component::Float16) => self.unit(vector, from_half),
             _ => vector.to_vec(),
+        };
+        Some(if self.is_quantized {
+            quantize(&self.floats(&exact))
+        } else {
+            exact
         })
+    }
+
+    /// The components of a vector that is not quantized.
+    #[expect(clippy::cast_possible_truncation, reason = "they are to be rounded")]
+    fn floats(self, vector: &[u8]) -> Vec<f32> {
+        fn all<const N: usize>(vector: &[u8], read: impl Fn([u8; N]) -> f32) -> Vec<f32> {
+            vector.as_chunks().0.iter().map(|it| read(*it)).collect()
+        }
+        match self.component {
+            Component::Float64 => all(vector, |it| f64::from_le_bytes(it) as f32),
+            Component::Float32 => all(vector, f32::from_le_bytes),
+            Component::BFloat16 => all(vector, from_brain_float),
+            Component::Float16 => all(vector, from_half),
+            Component::Int8 => all(vector, |it| i8::from_le_bytes(it).into()),
+            Component::Uint8 => all(vector, |it| u8::from_le_bytes(it).into()),
+        }
     }
 
     /// `vector` divided by its length.
@@ -166,7 +240,15 @@ impl Space {
     /// The distance between two stored vectors. It is NaN for the cosine of a vector of length 0, and can be so for
     /// components that are not finite.
     #[inline]
-    pub(super) fn between(self, one: &[u8], other: &[u8]) -> f64 {
+    fn between(self, one: &[u8], other: &[u8]) -> f64 {
+        if self.is_quantized {
+            self.estimate(Quantized::of(one), Quantized::of(other))
+        } else {
+            self.exact(one, other)
+        }
+    }
+
+    fn exact(self, one: &[u8], other: &[u8]) -> f64 {
         let product = |pair| self.sum(Term::Product, pair);
         let lengths = || product((one, one)) * product((other, other));
         self.round(match self.formula {
@@ -175,6 +257,58 @@ impl Space {
             Formula::Angle => 1.0 - product((one, other)) / lengths().sqrt(),
             Formula::Inverted => self.sum(Term::SquaredDifference, (one, other)) / lengths(),
         })
+    }
+
+    #[inline]
+    fn estimate(self, one: Quantized<'_>, other: Quantized<'_>) -> f64 {
+        let product = one.product(other);
+        let (first, second) = (one.squared_length(), other.squared_length());
+        let squares = (first + second - 2.0 * product).abs();
+        match self.formula {
+            Formula::Squares => squares,
+            Formula::Product => 1.0 - product,
+            Formula::Angle => 1.0 - product / (first * second).sqrt(),
+            Formula::Inverted => squares / (first * second),
+        }
+    }
+
+    /// The distance between two quantized vectors, and how far that of their originals can be from it.
+    #[inline]
+    fn estimate_with_error(self, one: &[u8], other: &[u8]) -> (f64, f64) {
+        let (one, other) = (Quantized::of(one), Quantized::of(other));
+        let estimate = self.estimate(one, other);
+        let error = match self.formula {
+            Formula::Squares => one.difference_error(other, estimate),
+            _ => one.product_error(other),
+        };
+        (estimate, error)
+    }
+
+    /// The bounds of the distance between the originals of two stored vectors. A NaN has no sign, so that it sorts last.
+    #[inline]
+    pub(super) fn bounds(self, one: &[u8], other: &[u8]) -> Bounds {
+        let (distance, error) = if self.is_quantized {
+            self.estimate_with_error(one, other)
+        } else {
+            (self.exact(one, other), 0.0)
+        };
+        let (lower, upper) = if distance.is_nan() {
+            (distance.abs(), distance.abs())
+        } else {
+            (self.round(distance - error), self.round(distance + error))
+        };
+        Bounds { lower, upper }
+    }
+
+    /// How far estimates near that of these two vectors usually are from the truth, at most. The errors of the
+    /// components mostly cancel each other, so this is far less than the [`Bounds`].
+    #[expect(clippy::cast_possible_truncation, reason = "a walk needs few digits")]
+    pub(super) fn noise(self, one: &[u8], other: &[u8]) -> f32 {
+        if !self.is_quantized {
+            return 0.0;
+        }
+        let share = (4.0 / (self.dimension as f64).sqrt()).min(1.0);
+        (self.estimate_with_error(one, other).1 * share).max(0.0) as f32
     }
 
     fn sum(self, term: Term, pair: Pair<'_>) -> f64 {
@@ -187,6 +321,16 @@ impl Space {
             Component::Uint8 => term.of_integers(pair, i16::from),
         }
     }
+}
+
+/// What [`Space::unit`] gives for floats of 32 bits, several times faster: reranking does this for each document.
+#[expect(clippy::cast_possible_truncation, reason = "it is to be rounded")]
+fn unit_of_floats(vector: &[u8]) -> Vec<u8> {
+    let read = |bytes| f64::from(f32::from_le_bytes(bytes));
+    let length = sum_of_floats((vector, vector), |it, _| read(it) * read(it)).sqrt() as f32;
+    let divided = |it: &[u8; 4]| (f32::from_le_bytes(*it) / length).to_le_bytes();
+    let unit: Vec<_> = vector.as_chunks().0.iter().map(divided).collect();
+    unit.into_flattened()
 }
 
 /// Two vectors of the same length.
@@ -250,7 +394,11 @@ impl Measure for Space {
     const LINES_AHEAD: usize = 8;
 
     fn bytes(self) -> usize {
-        self.bytes
+        if self.is_quantized {
+            self.dimension + TAIL_BYTES
+        } else {
+            self.bytes
+        }
     }
 
     fn is_same(one: &[u8], other: &[u8]) -> bool {
@@ -271,62 +419,4 @@ impl Measure for Space {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn encoded(component: Component, numbers: &[f64]) -> Vec<u8> {
-        let mut vector = Vec::new();
-        encode(component, numbers.iter().copied(), &mut vector);
-        vector
-    }
-
-    #[test]
-    fn each_float_of_16_bits_is_written_as_it_was_read() {
-        for bytes in (0..=u16::MAX).map(u16::to_le_bytes) {
-            for (component, number) in [
-                (Component::Float16, from_half(bytes)),
-                (Component::BFloat16, from_brain_float(bytes)),
-            ] {
-                assert!(number.is_nan() || encoded(component, &[number.into()]) == bytes);
-            }
-        }
-    }
-
-    #[test]
-    fn numbers_are_rounded_to_the_nearest_component() {
-        let half = |number| {
-            let bytes = encoded(Component::Float16, &[number]);
-            from_half([bytes[0], bytes[1]])
-        };
-        let numbers = [-1.5, 2049.0, 2051.0, 65519.0, 1e9, 4e-8, 2e-8];
-        let expected = [-1.5, 2048.0, 2052.0, 65504.0, f32::INFINITY, HALF_UNIT, 0.0];
-        assert_eq!(numbers.map(half), expected);
-        assert!(half(f64::NAN).is_nan());
-        assert_eq!(encoded(Component::Int8, &[-2.0, 300.0]), [0xfe, 127]);
-        assert_eq!(encoded(Component::Uint8, &[-2.0, 300.0]), [0, 255]);
-    }
-
-    #[test]
-    fn each_type_has_the_distances_of_each_metric() {
-        use Component::{BFloat16, Float16, Float32, Float64, Int8, Uint8};
-        // 18 components, so that there are whole lanes and a rest. The lengths are 15 and 39.
-        let one = [3.0, 4.0].repeat(9);
-        let other = [12.0, 5.0].repeat(9);
-        for component in [Float64, Float32, BFloat16, Float16, Int8, Uint8] {
-            let one = encoded(component, &one);
-            let other = encoded(component, &other);
-            let distance = |metric| {
-                let space = Space::new(component, metric, one.len());
-                space.between(&space.stored(&one).unwrap(), &space.stored(&other).unwrap())
-            };
-            assert_eq!(distance(Metric::L2), 738.0);
-            assert_eq!(distance(Metric::InnerProduct), -503.0);
-            let error = match component {
-                Float64 => 1e-15,
-                BFloat16 | Float16 => 4e-3,
-                _ => 2e-7,
-            };
-            assert!((distance(Metric::Cosine) - 9.0 / 65.0).abs() < error);
-        }
-    }
-}
+mod tests;

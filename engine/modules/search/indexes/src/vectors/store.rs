@@ -5,7 +5,7 @@
 
 use super::Rows;
 use super::hnsw::{Hnsw, Measure, Node};
-use super::space::Space;
+use super::space::{Bounds, Space};
 use crate::Blocks;
 use dovetail_base::rng::Rng;
 use dovetail_seam::index::{DocId, DocSet, Progress, Sizes, Steps};
@@ -152,21 +152,18 @@ impl Store {
         }
     }
 
-    /// The distance from `query` to the nearest vector of a document, and the number of its vectors. A NaN has no sign,
-    /// so that it sorts last.
+    /// The distance from `query` to the nearest vector of a document, and the number of its vectors.
     #[inline]
-    pub(super) fn distance(&self, doc: DocId, query: &[u8]) -> Option<(f64, u64)> {
-        let to = |vector| self.space.between(query, vector);
+    pub(super) fn distance(&self, doc: DocId, query: &[u8]) -> Option<(Bounds, u64)> {
+        let to = |vector| self.space.bounds(query, vector);
         let mut nearest = to(self.vector(self.first_slot(doc)?));
         let mut count = 1;
         if !self.further.is_empty() {
-            for vector in self.vectors(doc).skip(1) {
-                nearest = nearest.min(to(vector));
+            for other in self.vectors(doc).skip(1).map(to) {
+                nearest.lower = nearest.lower.min(other.lower);
+                nearest.upper = nearest.upper.min(other.upper);
                 count += 1;
             }
-        }
-        if nearest.is_nan() {
-            nearest = nearest.abs();
         }
         Some((nearest, count))
     }

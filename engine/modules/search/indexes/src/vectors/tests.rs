@@ -4,12 +4,25 @@ use super::{BACKLOG_MAX, FLAT, HNSW, encode};
 use dovetail_base::crc64::checksum;
 use dovetail_base::rng::Rng;
 use dovetail_seam::index::{
-    Component, Condition, DocId, DocSet, FieldIndex, Metric, Nearest, Progress, Settings, Steps,
-    Value, VectorSettings,
+    Component, Compression, Condition, DocId, DocSet, FieldIndex, Metric, Nearest, Progress,
+    Settings, Steps, Value, VectorSettings,
 };
 use std::rc::Rc;
 
 const DOCS: DocId = 3000;
+
+fn settings(component: Component, metric: Metric) -> Settings {
+    let vector = Some(VectorSettings {
+        links: 8,
+        ef_construction: 40,
+        ef_runtime: 20,
+        ..VectorSettings::new(component, 16, metric)
+    });
+    Settings {
+        vector,
+        ..Settings::default()
+    }
+}
 
 /// The same documents in both backends.
 struct Pair {
@@ -21,21 +34,8 @@ struct Pair {
 
 impl Pair {
     fn new(component: Component, metric: Metric) -> Self {
-        let vector = Some(VectorSettings {
-            component,
-            dimension: 16,
-            metric,
-            links: 8,
-            ef_construction: 40,
-            ef_runtime: 20,
-            epsilon: 0.01,
-        });
-        let settings = Settings {
-            vector,
-            ..Settings::default()
-        };
-        let flat = (FLAT.open)(&settings);
-        let graph = (HNSW.open)(&settings);
+        let flat = (FLAT.open)(&settings(component, metric));
+        let graph = (HNSW.open)(&settings(component, metric));
         Self {
             flat,
             graph,
@@ -131,6 +131,60 @@ fn a_walk_finds_the_nearest_documents_by_each_metric() {
     }
 }
 
+/// A pair whose graph has quantized vectors.
+fn lossy_pair(metric: Metric) -> Pair {
+    let mut lossy = settings(Component::Float32, metric);
+    lossy.may_be_lossy = true;
+    lossy.vector.as_mut().unwrap().compression = Some(Compression {
+        name: "SQ8",
+        reduce: None,
+        training_threshold: None,
+    });
+    let graph = (HNSW.open)(&lossy);
+    assert!(graph.is_lossy());
+    Pair {
+        graph,
+        ..Pair::new(Component::Float32, metric)
+    }
+}
+
+/// Of the ten nearest documents of 50 searches: how many the graph names, and how many documents it names in all.
+fn named_by_graph(pair: &mut Pair, mut vector: impl FnMut(&mut Pair) -> Vec<u8>) -> (usize, usize) {
+    for doc in 0..DOCS / 2 {
+        let vector = vector(pair);
+        pair.put_these(doc, &[vector]);
+    }
+    pair.link();
+    let (mut hits, mut named) = (0, 0);
+    for _ in 0..50 {
+        let vector = vector(pair);
+        let [exact, found] =
+            [&pair.flat, &pair.graph].map(|it| nearest(&**it, ten(&vector, None)).0);
+        hits += exact
+            .iter()
+            .filter(|it| found.iter().any(|other| other.0 == it.0))
+            .count();
+        named += found.len();
+    }
+    (hits, named)
+}
+
+#[test]
+fn a_walk_over_quantized_vectors_names_the_nearest_documents_and_few_others() {
+    for metric in [Metric::L2, Metric::InnerProduct, Metric::Cosine] {
+        let (hits, named) = named_by_graph(&mut lossy_pair(metric), Pair::vector);
+        assert!(hits >= 480 && named < 1200, "{metric:?}: {hits}, {named}");
+    }
+}
+
+#[test]
+fn vectors_that_quantization_cannot_tell_apart_are_all_named() {
+    let with_a_huge_component =
+        |pair: &mut Pair| [&1e6_f32.to_le_bytes(), &pair.vector()[4..]].concat();
+    let (hits, _) = named_by_graph(&mut lossy_pair(Metric::L2), with_a_huge_component);
+    assert_eq!(hits, 500);
+}
+
 #[test]
 fn the_nearest_vector_of_a_document_counts() {
     let (hits, work) = Pair::filled(Component::Float16, Metric::L2, 3).recall(None);
@@ -150,6 +204,37 @@ fn the_graph_stays_good_while_documents_are_replaced_and_removed() {
     assert!(pair.graph.has_work());
     let (hits, _) = pair.recall(None);
     assert!(hits >= 950, "{hits}");
+}
+
+#[test]
+fn the_graph_of_a_fifth_of_the_documents_is_as_good_as_a_fresh_one() {
+    let mut old = Pair::filled(Component::Float32, Metric::L2, 1);
+    let mut fresh = Pair::new(Component::Float32, Metric::L2);
+    for doc in 0..DOCS {
+        let vector = fresh.vector();
+        match doc % 5 {
+            0 => fresh.put_these(doc, &[vector]),
+            _ => old.remove(doc),
+        }
+    }
+    fresh.link();
+    let [old, fresh] = [old, fresh].map(|mut pair| {
+        let vectors: Vec<_> = (0..300).map(|_| pair.vector()).collect();
+        let hits = vectors.iter().map(|vector| {
+            let search = Nearest {
+                effort: Some(10),
+                ..ten(vector, None)
+            };
+            let exact = nearest(&*pair.flat, search).0;
+            nearest(&*pair.graph, search)
+                .0
+                .iter()
+                .filter(|it| exact.contains(it))
+                .count()
+        });
+        hits.sum::<usize>()
+    });
+    assert!(old * 100 >= fresh * 99, "{old} and {fresh}");
 }
 
 #[test]

@@ -177,10 +177,11 @@ impl Job {
         let ranking = &mut self.ranking;
         let page = &mut self.page;
         let view = search.shared_view();
-        if page.columns.sorts_by_key()
+        let reads_hits = page.columns.sorts_by_key();
+        if (reads_hits || search.reads_keys())
             && self
                 .ahead
-                .must_wait(ctx, &view, |count| search.upcoming(count))
+                .must_wait(ctx, &view, |count| search.upcoming(count, reads_hits))
         {
             return Err(Stop::Waits);
         }

@@ -308,7 +308,7 @@ impl<F: Measure> Hnsw<F> {
     }
 
     /// Adds short links between `nodes`, until a path leads from each of them to each other one. That fails only if
-    /// nodes are full, and none of their links has a detour.
+    /// nodes are full, and none of their links has a detour. Those that have got no link then get one to each other.
     fn join(&mut self, nodes: &[Node], level: usize) {
         let mut pairs = Vec::new();
         for (one, &node) in nodes.iter().enumerate() {
@@ -321,6 +321,7 @@ impl<F: Measure> Hnsw<F> {
         // The links that exist come first, and then the others by their length.
         pairs.sort_unstable();
         let mut parts: Vec<usize> = (0..nodes.len()).collect();
+        let mut is_mended = vec![false; nodes.len()];
         for may_drop_links in [false, true] {
             for &(length, one, other) in &pairs {
                 let kept = parts[one];
@@ -337,10 +338,20 @@ impl<F: Measure> Hnsw<F> {
                         continue;
                     }
                     self.links.connect(nodes[one], nodes[other], level);
+                    (is_mended[one], is_mended[other]) = (true, true);
                 }
                 for part in parts.iter_mut().filter(|it| **it == merged) {
                     *part = kept;
                 }
+            }
+        }
+        // Without this each removal would leave fewer links, and walks would miss more.
+        for &(_, one, other) in pairs.iter().filter(|it| it.0.is_some()) {
+            if !is_mended[one]
+                && !is_mended[other]
+                && self.try_connect(nodes[one], nodes[other], level)
+            {
+                (is_mended[one], is_mended[other]) = (true, true);
             }
         }
     }

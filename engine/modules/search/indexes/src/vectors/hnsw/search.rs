@@ -186,12 +186,34 @@ pub(crate) struct Trail {
     best: Best,
     /// The links of nodes up to this distance are followed even if `best` has no room for them.
     reach: Near,
+    /// So are those of nodes that are only this much farther than the last of `best`.
+    slack: f32,
+    /// The farthest node whose links are followed, for any of these reasons.
+    limit: Near,
 }
 
 impl Trail {
     /// Makes the walk go to all nodes within `distance` that it can find.
     pub(crate) fn reach(&mut self, distance: f32) {
         self.reach = Near::new(Node::MAX, distance);
+        self.update_limit();
+    }
+
+    /// Makes the walk go on beyond its results by `slack`, because smaller differences of distances mean nothing.
+    pub(crate) fn tolerate(&mut self, slack: f32) {
+        self.slack = slack;
+        self.update_limit();
+    }
+
+    #[inline]
+    fn update_limit(&mut self) {
+        let bound = self.best.bound;
+        self.limit = bound.max(self.reach);
+        if self.slack > 0.0 && bound.distance().is_finite() {
+            self.limit = self
+                .limit
+                .max(Near::new(Node::MAX, bound.distance() + self.slack));
+        }
     }
 
     /// The number of vectors that the walk has compared.
@@ -293,12 +315,15 @@ impl<F: Measure> Walk<'_, F> {
             open: BinaryHeap::with_capacity(128),
             best: Best::new(count),
             reach: Near(0),
+            slack: 0.0,
+            limit: Near(0),
         };
         trail.see(&[start.node()], self.vectors.rows.len());
         trail.open.push(Reverse(start));
         if trail.best.has_room_for(start) && accepts(start.node()) {
             trail.best.add(start);
         }
+        trail.update_limit();
         trail
     }
 
@@ -314,18 +339,20 @@ impl<F: Measure> Walk<'_, F> {
         let old = trail.seen.len();
         let mut open = std::iter::from_fn(|| trail.open.pop());
         let Reverse(next) = open.find(|it| (it.0.node() as usize) < limit)?;
-        if next > trail.best.bound.max(trail.reach) {
+        if next > trail.limit {
             return None;
         }
         trail.see(self.links.of(next.node(), trail.level), limit);
         self.prefetch(&trail.seen[old..]);
-        for &node in &trail.seen[old..] {
+        for at in old..trail.seen.len() {
+            let node = trail.seen[at];
             let near = self.near(node);
-            if near < trail.best.bound.max(trail.reach) {
+            if near < trail.limit {
                 self.links.prefetch(node);
                 trail.open.push(Reverse(near));
                 if trail.best.has_room_for(near) && accepts(node) {
                     trail.best.add(near);
+                    trail.update_limit();
                 }
             }
         }

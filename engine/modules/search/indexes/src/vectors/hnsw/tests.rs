@@ -3,11 +3,11 @@
 use super::{Filter, Near, Node};
 use crate::vectors::{encode, space::Space};
 use dovetail_base::rng::Rng;
-use dovetail_seam::index::{Component, Metric};
+use dovetail_seam::index::{Component, Metric, VectorSettings};
 
 type Hnsw = super::Hnsw<Space>;
 
-const FORM: Space = Space::new(Component::Float32, Metric::L2, 4 * 24);
+const FORM: Space = Space::of(&VectorSettings::new(Component::Float32, 24, Metric::L2));
 
 /// A vector near one of 20 centres.
 fn clustered(rng: &mut Rng) -> Vec<u8> {
