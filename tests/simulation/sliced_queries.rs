@@ -76,6 +76,7 @@ const QUERIES: &[&str] = &[
     "FT.AGGREGATE j * SORTBY 1 @n MAX 50 LOAD 1 $ WITHCURSOR COUNT 7",
     "FT.AGGREGATE h * GROUPBY 1 @n REDUCE COUNT 0 WITHCURSOR COUNT 7",
     "FT.HYBRID h SEARCH word#|rare* VSIM @w ## KNN 2 K 15 FILTER -@g:{tag#} LOAD 3 __key __score x LIMIT 0 30",
+    "FT.HYBRID h SEARCH word#|rare* VSIM @lossy ## KNN 2 K 15 FILTER -@g:{tag#} LOAD 3 __key __score x LIMIT 0 30",
     "FT.HYBRID h SEARCH wor* SCORER BM25STD.NORM VSIM @v ## RANGE 2 RADIUS 1# COMBINE LINEAR GROUPBY 1 @g REDUCE SUM 1 __score",
     "FT.TAGVALS h g",
     "FT.SPELLCHECK h wordx^rarex#^@t:wor# DISTANCE 2",

@@ -1,13 +1,19 @@
 //! The original vectors of documents, which a lossy index does not keep. They are read from the keys.
 
 use super::source::{Source, Values};
-use super::{Index, View};
+use super::{DB, Index, View};
 use crate::budget::RowBudget;
 use crate::schema::FieldKind;
 use dovetail_command::CmdError;
 use dovetail_dataset::keyspace::Keyspace;
+use dovetail_dataset::value::Value;
 use dovetail_indexes::vectors::ExactDistance;
+use dovetail_memory::prefetch;
 use dovetail_seam::index::DocId;
+
+/// The bytes of a line of the CPU cache, and how many lines of a vector are prefetched. The CPU continues by itself.
+const LINE_BYTES: usize = 64;
+const LINES_AHEAD: usize = 24;
 
 /// Measures the exact distances between the vector of a query and those in one field.
 #[derive(Debug)]
@@ -32,6 +38,39 @@ impl Originals {
             exact: ExactDistance::new(settings, query)?,
             values: Values::default(),
         })
+    }
+
+    /// Loads the vectors of documents into the CPU cache. Ten pointers lead to each, so it takes one step for all
+    /// documents before the next, and their cache misses overlap.
+    pub(crate) fn prefetch(&self, index: &Index, keyspace: &Keyspace, docs: &[DocId]) {
+        let path = &index.schema().fields[self.field].path;
+        let db = keyspace.peek_db(DB);
+        index.prefetch(docs, false);
+        let documents = docs.iter().filter_map(|doc| index.document(*doc));
+        let keys: Vec<_> = documents.map(|it| keyspace.key(it.key)).collect();
+        db.prefetch(&keys);
+        let values = keys.iter().filter_map(|key| db.large(key));
+        let values: Vec<_> = values.inspect(|it| prefetch(*it)).collect();
+        let tables = values.iter().filter_map(|value| match value {
+            Value::Hash(table) if !value.has_cold_pages() => {
+                Some((table, value, value.element_hash(path)?))
+            }
+            _ => None,
+        });
+        let tables: Vec<_> = tables.collect();
+        for step in 0..Value::PREFETCH_STEPS {
+            tables
+                .iter()
+                .for_each(|it| it.1.prefetch_element(it.2, step));
+        }
+        let vectors: Vec<_> = tables.iter().filter_map(|it| it.0.get(path)).collect();
+        for vector in vectors {
+            vector
+                .iter()
+                .step_by(LINE_BYTES)
+                .take(LINES_AHEAD)
+                .for_each(prefetch);
+        }
     }
 
     /// The distance of a document; `None` if its key or its field had expired. Adds what it has cost to `steps`.

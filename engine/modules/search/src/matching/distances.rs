@@ -17,6 +17,8 @@ pub(super) type Data<'d> = (&'d View, &'d Index, &'d Keyspace);
 
 /// The memory of an entry of [`Range::within`].
 const ENTRY_BYTES: u64 = 24;
+/// How many keys are prefetched together. A search for the nearest ten seldom reads more.
+const PREFETCHED: usize = 14;
 
 /// A `VECTOR_RANGE` of a query.
 struct Range {
@@ -199,6 +201,8 @@ pub(super) struct Rerank {
     candidates: std::vec::IntoIter<(DocId, f64)>,
     count: usize,
     best: BinaryHeap<Neighbour>,
+    /// How many of the next candidates are prefetched.
+    prefetched: usize,
     /// The number of candidates whose keys or vectors had expired.
     pub(super) expired: usize,
 }
@@ -210,6 +214,7 @@ impl Rerank {
             candidates: candidates.into_iter(),
             count,
             best: BinaryHeap::new(),
+            prefetched: 0,
             expired: 0,
         }
     }
@@ -235,6 +240,13 @@ impl Rerank {
                 self.candidates = Vec::new().into_iter();
                 break;
             }
+            if self.prefetched == 0 {
+                let rest = self.candidates.as_slice().iter().map(|it| it.0);
+                let docs: Vec<_> = [doc].into_iter().chain(rest).take(PREFETCHED).collect();
+                originals.prefetch(data.1, data.2, &docs);
+                self.prefetched = docs.len();
+            }
+            self.prefetched -= 1;
             let mut cost = 0;
             match originals.distance(data, doc, &mut cost)? {
                 Some(distance) => self.best.push(Neighbour(doc, distance)),

@@ -262,13 +262,13 @@ impl Space {
     #[inline]
     fn estimate(self, one: Quantized<'_>, other: Quantized<'_>) -> f64 {
         let product = one.product(other);
-        let (first, second) = (one.squared_length(), other.squared_length());
-        let squares = (first + second - 2.0 * product).abs();
+        let squares = || (one.squared_length() + other.squared_length() - 2.0 * product).abs();
+        let lengths = || one.squared_length() * other.squared_length();
         match self.formula {
-            Formula::Squares => squares,
+            Formula::Squares => squares(),
             Formula::Product => 1.0 - product,
-            Formula::Angle => 1.0 - product / (first * second).sqrt(),
-            Formula::Inverted => squares / (first * second),
+            Formula::Angle => 1.0 - product / lengths().sqrt(),
+            Formula::Inverted => squares() / lengths(),
         }
     }
 
