@@ -165,7 +165,7 @@ pub fn release_entries(client: &mut Client) -> Result<()> {
     )
 }
 
-/// Checks that the entries of [`release_entries`] are still released. For Dovetail only.
+/// Checks that the entries of [`release_entries`] are still released. For Dovetail and Redis 8.8 only.
 ///
 /// # Errors
 /// When they are not.
@@ -216,7 +216,7 @@ pub fn send_entries(client: &mut Client) -> Result<Vec<Value>> {
         "XADD sent IDMP p first * a 1",
         "XADD sent IDMP p 2 * a 1",
         "XADD sent IDMP q 2 * a 1",
-        "XADD sent IDMP p 3 MAXLEN ~ 1000 * a 1",
+        "XADD sent IDMPAUTO p MAXLEN ~ 1000 * a 1 b 2",
     ];
     let mut ids = Vec::new();
     for entry in entries {

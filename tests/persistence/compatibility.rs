@@ -146,11 +146,56 @@ fn redis_and_dovetail_load_each_others_logs_with_a_snapshot(setup: &Setup) -> Re
 #[ignore = "needs the servers of `cargo x peers`"]
 fn with_peers_redis_8_10_and_dovetail_load_each_others_files() -> Result<(), ShortError> {
     setup::run("epoll", |setup| {
-        let ours = setup.launch();
-        let theirs = NewerServer::Redis810.launch()?;
-        for storage in STORAGES {
-            check_exchange(storage, &ours, &theirs).with_context(|| format!("{storage:?} to"))?;
-            check_exchange(storage, &theirs, &ours).with_context(|| format!("{storage:?} from"))?;
+        check_all_exchanges(&setup.launch(), &NewerServer::Redis810.launch()?)
+    })
+}
+
+#[test]
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_redis_8_8_and_dovetail_load_each_others_files() -> Result<(), ShortError> {
+    setup::run("epoll", |setup| {
+        let ours = setup.launch().option("rdb-format", "redis88");
+        check_all_exchanges(&ours, &NewerServer::Redis88.launch()?)
+    })
+}
+
+fn check_all_exchanges(ours: &Launch, theirs: &Launch) -> Result<()> {
+    for storage in STORAGES {
+        check_exchange(storage, ours, theirs).with_context(|| format!("{storage:?} to"))?;
+        check_exchange(storage, theirs, ours).with_context(|| format!("{storage:?} from"))?;
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_streams_cross_to_redis_8_8_and_back_with_all_they_have() -> Result<(), ShortError> {
+    setup::run("epoll", |setup| {
+        let ours = setup.launch().option("rdb-format", "redis88");
+        let ours = ours.option("redis-version", "8.8.0");
+        let theirs = NewerServer::Redis88.launch()?;
+        let mut server = ours.start()?;
+        let mut client = server.client()?;
+        release_entries(&mut client)?;
+        client.expect("XCFGSET s IDMP-DURATION 86400 IDMP-MAXSIZE 7", "+OK\r\n")?;
+        client.say("XADD s IDMPAUTO p * a 4")?;
+        // The two servers count the nodes of their trees in different ways.
+        let describe = |client: &mut Client, key: &str| {
+            let fields = client.say(&format!("XINFO STREAM {key} FULL"))?.items();
+            anyhow::Ok(fields.context("a map")?.split_off(6))
+        };
+        let expected = describe(&mut client, "s")?;
+        for next in [&theirs, &ours] {
+            let payload = client.say("DUMP s")?;
+            client.expect("SAVE", "+OK\r\n")?;
+            server = start_in_dir(next, stop(server)?)?;
+            client = server.client()?;
+            let payload = payload.bytes().context("a payload")?;
+            client.call(&[&b"RESTORE"[..], b"copy", b"0", payload, b"REPLACE"])?;
+            for key in ["s", "copy"] {
+                let found = describe(&mut client, key)?;
+                ensure!(found == expected, "{key}: {found:?}, not {expected:?}");
+            }
         }
         Ok(())
     })

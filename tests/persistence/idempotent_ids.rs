@@ -56,7 +56,8 @@ fn a_retry_after_a_restart_gets_the_id_of_the_first_entry(setup: &Setup) -> Resu
     for storage in STORAGES {
         retry(&ours, &ours, *storage, 0).with_context(|| format!("{storage:?}"))?;
     }
-    Ok(())
+    let newest = ours.option("rdb-format", "redis88");
+    retry(&newest, &newest, STORAGES[0], 0)
 }
 
 fn a_snapshot_with_idempotent_ids_is_a_file_for_redis_7(setup: &Setup) -> Result<()> {
@@ -68,6 +69,21 @@ fn a_snapshot_with_idempotent_ids_is_a_file_for_redis_7(setup: &Setup) -> Result
     ensure!(fs::read(dir.path().join("dump.rdb"))?.starts_with(b"REDIS0010"));
     let redis = start_in_dir(&dovetail_tests::oracle::launch_redis7()?, dir)?;
     redis.client()?.expect("XLEN sent", ":3\r\n")
+}
+
+#[test]
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_idempotent_ids_cross_between_dovetail_and_redis_8_8() -> Result<(), ShortError> {
+    setup::run("epoll", |setup| {
+        let ours = setup.launch().option("rdb-format", "redis88");
+        let theirs = NewerServer::Redis88.launch()?;
+        for storage in [STORAGES[0], STORAGES[1], STORAGES[3]] {
+            retry(&theirs, &ours, storage, 0)
+                .with_context(|| format!("from Redis, {storage:?}"))?;
+            retry(&ours, &theirs, storage, 0).with_context(|| format!("to Redis, {storage:?}"))?;
+        }
+        Ok(())
+    })
 }
 
 #[test]

@@ -46,6 +46,17 @@ fn a_retry_after_a_failover_gets_the_id_of_the_first_entry(setup: &Setup) -> Res
 
 #[test]
 #[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_failovers_to_and_from_redis_8_8_keep_idempotent_ids() -> Result<(), ShortError> {
+    setup::run("epoll", |setup| {
+        let redis = NewerServer::Redis88.launch()?;
+        let ours = setup.launch().option("rdb-format", "redis88");
+        fail_over(&redis, &ours).context("from Redis")?;
+        fail_over(&ours, &redis).context("to Redis")
+    })
+}
+
+#[test]
+#[ignore = "needs the servers of `cargo x peers`"]
 fn with_peers_a_failover_from_redis_8_10_keeps_idempotent_ids() -> Result<(), ShortError> {
     setup::run("epoll", |setup| {
         let redis = NewerServer::Redis810.launch()?;

@@ -3,10 +3,11 @@
 use anyhow::{Context, Result};
 use dovetail_tests::dataset::{change, ensure_released, fill, reference_servers, release_entries};
 use dovetail_tests::durable::Findings;
+use dovetail_tests::oracle::NewerServer;
 use dovetail_tests::replicas::{
     await_replication, ensure_same_data, quick_replication, replicate_from, start_chain,
 };
-use dovetail_tests::setup::Setup;
+use dovetail_tests::setup::{self, Setup, ShortError};
 use dovetail_tests::{Launch, Server, one_poller};
 
 one_poller! {
@@ -66,6 +67,25 @@ fn a_redis_replica_gets_a_snapshot_that_it_can_read_whatever_rdb_format_says(
         try_pair(&ours, &setup.launch()).with_context(|| format!("{format} to itself"))?;
     }
     Ok(())
+}
+
+#[test]
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_redis_8_8_and_dovetail_replicate_each_other() -> Result<(), ShortError> {
+    setup::run("epoll", |setup| {
+        let redis = NewerServer::Redis88.launch()?;
+        let ours = setup.launch().option("rdb-format", "redis88");
+        for (primary, replica) in [(&redis, &ours), (&ours, &redis)] {
+            try_pair(primary, replica)?;
+            let primary = quick_replication(primary.clone()).start()?;
+            release_entries(&mut primary.client()?)?;
+            let replica = quick_replication(replica.clone()).start()?;
+            replicate_from(&replica, primary.port())?;
+            await_replication(&replica)?;
+            ensure_released(&mut replica.client()?)?;
+        }
+        Ok(())
+    })
 }
 
 fn chains_of_three_mixed_servers_have_the_same_dataset(setup: &Setup) -> Result<()> {

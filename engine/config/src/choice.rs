@@ -162,6 +162,8 @@ choices! {
         Redis7 = "redis7",
         /// The format that Redis 7.4 and newer versions load.
         Redis8 = "redis8",
+        /// The format that Redis 8.8 and newer versions load.
+        Redis88 = "redis88",
         /// The format that Valkey 9.0 and newer versions load.
         Valkey9 = "valkey9",
     }

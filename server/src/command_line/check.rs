@@ -114,10 +114,11 @@ pub fn command() -> Command {
 const ARG_BYTES: u64 = dovetail_aof::record::ARG_BYTES_MAX;
 
 /// The formats of `--convert`. All but the first are also values of the directive `rdb-format`.
-const FORMATS: [(&str, Format); 4] = [
+const FORMATS: [(&str, Format); 5] = [
     ("redis6", Format::Redis6),
     ("redis7", Format::Redis7),
     ("redis8", Format::Redis8),
+    ("redis88", Format::Redis88),
     ("valkey9", Format::Valkey9),
 ];
 

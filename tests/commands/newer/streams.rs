@@ -2,6 +2,14 @@
 
 /// The cases, in the language of `case_language`.
 pub(crate) const CASES: &str = r##"
+# idempotent ids: IDMPAUTO recognizes the id that earlier versions of Dovetail derived
+> XADD s 99999999999999-1 f v g w
+"99999999999999-1"
+> XIDMPRECORD s p "\x27\x47\x31\x35\x5b\x41\xeb\xb3\xe5\xb1\x73\x36\x5d\x37\xa2\x0a" 99999999999999-1
++OK
+> XADD s IDMPAUTO p * g w f v
+"99999999999999-1"
+
 # xreadgroup: claim
 > XADD s 1-1 a 1
 "1-1"

@@ -2,6 +2,14 @@
 
 /// The cases, in the language of `case_language`. The ids are in the far future, where none expires.
 pub(crate) const CASES: &str = r##"
+# idempotent ids: IDMPAUTO derives the id that Redis 8.8 has in its payloads
+> XADD s 99999999999999-1 f v
+"99999999999999-1"
+> XIDMPRECORD s p "\x6e\x95\x72\x9e\xe7\x27\xf0\x81\x4a\xed\xff\xba\x55\x73\x00\x79" 99999999999999-1
++OK
+> XADD s IDMPAUTO p * f v
+"99999999999999-1"
+
 # idempotent ids: an entry that is sent again is not added, and the reply is the first id
 > XADD s 99999999999999-1 a 1
 "99999999999999-1"

@@ -290,6 +290,7 @@ fn rdb_format_never_costs_data() -> Result<(), ShortError> {
     for (command, format, magic) in [
         ("PING", "redis7", "REDIS0010"),
         ("PING", "redis8", "REDIS0012"),
+        ("PING", "redis88", "REDIS0014"),
         ("PING", "valkey9", "VALKEY080"),
         (&*field, "valkey9", "VALKEY080"),
         ("PING", "redis7", "REDIS0012"),

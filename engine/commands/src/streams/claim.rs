@@ -76,6 +76,8 @@ pub(super) struct Claimer<'a> {
     only_ids: bool,
     /// Whether a claim sets the `active-time` of the consumer: see [`record_delivery`].
     is_activity: bool,
+    /// Whether the command comes from the AOF or the primary.
+    is_replayed: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,6 +107,7 @@ impl<'a> Claimer<'a> {
             is_forced: false,
             only_ids: false,
             is_activity: true,
+            is_replayed: ctx.replays_records(),
         }
     }
 
@@ -176,8 +179,10 @@ impl<'a> Claimer<'a> {
         let Some(group) = stream.group_mut(self.group) else {
             return Claim::Skipped;
         };
+        // XNACK of Redis leaves a deleted entry pending. That of Dovetail is then propagated as XACK.
+        let stays_pending = exists || (self.is_replayed && self.is_release());
         let former = match group.pending().get(id) {
-            Some(_) if !exists => {
+            Some(_) if !stays_pending => {
                 group.acknowledge(id);
                 return Claim::Deleted;
             }

@@ -78,12 +78,17 @@ impl OriginArgs {
 
     /// The producer of the entry, and its idempotent id. `fields`: the argument where the fields of the entry begin.
     pub(super) fn read<'a>(self, ctx: &Ctx<'_>, args: &Args<'a>, fields: usize) -> Origin<'a> {
+        let (id, former_id) = match self.id {
+            Some(at) => (Cow::Borrowed(args.get(at)), None),
+            None => {
+                let (id, former_id) = derived_ids(args.iter_from(fields));
+                (Cow::Owned(id.to_vec()), Some(former_id))
+            }
+        };
         Origin {
             producer: args.get(self.producer),
-            id: match self.id {
-                Some(at) => Cow::Borrowed(args.get(at)),
-                None => Cow::Owned(derived_id(args.iter_from(fields)).to_vec()),
-            },
+            id,
+            former_id,
             retention: retention(ctx),
         }
     }
@@ -101,20 +106,32 @@ pub(super) fn is_addition(ctx: &Ctx<'_>, is_auto: bool) -> Result<bool, CmdError
     }
 }
 
-/// Computes the idempotent id for IDMPAUTO: a hash of the fields and their values that ignores the order of the
-/// fields.
-fn derived_id<'a>(argv: impl Iterator<Item = &'a [u8]>) -> [u8; 16] {
-    let mut sum = 0_u128;
-    let mut argv = argv;
+/// Computes the idempotent id for IDMPAUTO as Redis 8.8 does: a hash of the fields and their values that ignores the
+/// order of the fields. Also returns the id that earlier versions of Dovetail derived.
+fn derived_ids<'a>(mut argv: impl Iterator<Item = &'a [u8]>) -> ([u8; 16], [u8; 16]) {
+    // The low and the high half are added separately, without a carry.
+    let (mut sums, mut xors) = ([0_u64; 2], [0_u64; 2]);
+    let mut former = 0_u128;
     let mut pair = Vec::new();
     while let (Some(name), Some(value)) = (argv.next(), argv.next()) {
-        pair.clear();
-        pair.extend_from_slice(&(name.len() as u64).to_le_bytes());
-        pair.extend_from_slice(name);
-        pair.extend_from_slice(value);
-        sum = sum.wrapping_add(xxh3_128(&pair));
+        let len = (name.len() as u64).to_le_bytes();
+        let mut hash_of = |parts: [&[u8]; 3]| {
+            pair.clear();
+            parts.iter().for_each(|part| pair.extend_from_slice(part));
+            xxh3_128(&pair)
+        };
+        let hash = hash_of([name, &len, value]).to_le_bytes();
+        for (at, half) in hash.as_chunks().0.iter().enumerate() {
+            let half = u64::from_le_bytes(*half);
+            sums[at] = sums[at].wrapping_add(half);
+            xors[at] ^= half;
+        }
+        former = former.wrapping_add(hash_of([&len, name, value]));
     }
-    sum.to_be_bytes()
+    let low = sums[0] ^ xors[1].rotate_left(1);
+    let high = sums[1] ^ xors[0].rotate_left(1);
+    let id = u128::from(high) << 64 | u128::from(low);
+    (id.to_le_bytes(), former.to_be_bytes())
 }
 
 /// For how long a stream remembers idempotent ids, unless XCFGSET has set another time.
@@ -131,13 +148,17 @@ pub(super) fn retention(ctx: &Ctx<'_>) -> Retention {
 pub(super) struct Origin<'a> {
     pub(super) producer: &'a [u8],
     pub(super) id: Cow<'a, [u8]>,
+    /// For IDMPAUTO: the id under which a file or a primary of an earlier version has the entry.
+    former_id: Option<[u8; 16]>,
     retention: Retention,
 }
 
 impl Origin<'_> {
     /// Returns the entry's id if the producer has sent the entry before, and then counts a duplicate.
     pub(super) fn find_duplicate(&self, stream: &mut Stream, now_ms: u64) -> Option<StreamId> {
-        let found = stream.producers()?.find(self.producer, &self.id, now_ms)?;
+        let producers = stream.producers()?;
+        let find = |id: &[u8]| producers.find(self.producer, id, now_ms);
+        let found = find(&self.id).or_else(|| find(&self.former_id?))?;
         stream.producers_mut(self.retention).duplicates += 1;
         Some(found)
     }
@@ -276,7 +297,20 @@ mod tests {
     use super::*;
 
     fn id_of(argv: &[&str]) -> [u8; 16] {
-        derived_id(argv.iter().map(|arg| arg.as_bytes()))
+        derived_ids(argv.iter().map(|arg| arg.as_bytes())).0
+    }
+
+    /// The ids are from payloads of Redis 8.8.0.
+    #[test]
+    fn a_derived_id_is_that_of_redis() {
+        for (fields, id) in [
+            (&["f", "v"][..], 0x6e95729e_e727f081_4aedffba_55730079_u128),
+            (&["f", "v", "g", "w"], 0x845d0993_5adce8c4_9c7b2395_50de2bcd),
+            (&["ab", "c"], 0x16a40e6f_34744cb4_db57cd2b_7d195a72),
+            (&["f", "v", "f", "v"], 0x9a79073b_2d2a35cb_a229f103_f1b26a64),
+        ] {
+            assert_eq!(id_of(fields), id.to_be_bytes(), "{fields:?}");
+        }
     }
 
     #[test]

@@ -137,7 +137,7 @@ impl Snapshots {
         let configured = server.config.persistence.rdb_format.into();
         let file_format = server.keyspace.snapshot_format(configured);
         let format = if parts.keys {
-            format_for(&mut waiting, file_format)
+            format_for(&mut waiting, configured, file_format)
         } else {
             Format::Redis7
         };
@@ -600,12 +600,16 @@ pub(crate) fn forget_replica(server: &mut ServerState, id: ConnId) {
 ///
 /// A client that wants only the snapshot, such as `redis-cli --rdb`, makes a backup, which must be complete.
 /// Replicas that might not understand `file_format` get the format that all servers read, and then the expire times of
-/// elements.
-fn format_for(waiting: &mut Vec<Replica>, file_format: Format) -> Format {
+/// elements. Redis does not name its version, so only the `configured` format can say that all replicas read that of 8.8.
+fn format_for(waiting: &mut Vec<Replica>, configured: Format, file_format: Format) -> Format {
+    let common = match configured {
+        Format::Redis88 => configured,
+        _ => Format::Redis7,
+    };
     let reads_files = |row: &Replica| row.reads_element_expire_times || row.wants_snapshot_only;
-    if file_format == Format::Redis7 || waiting.iter().all(reads_files) {
+    if file_format == common || waiting.iter().all(reads_files) {
         return file_format;
     }
     waiting.retain(|row| !row.wants_snapshot_only);
-    Format::Redis7
+    common
 }

@@ -189,6 +189,23 @@ fn a_replica_applies_the_forms_that_redis_8_8_and_valkey_record_and_clients_may_
     }
 }
 
+#[test]
+fn a_replica_keeps_a_deleted_entry_pending_that_redis_has_released() {
+    let (mut rig, client) = rig_with(&[]);
+    let primary = follow_primary(&mut rig, client);
+    for line in [
+        "XADD s 1-1 a 1",
+        "XGROUP CREATE s g 0",
+        "XCLAIM s g c 0 1-1 FORCE JUSTID",
+        "XDEL s 1-1",
+        "XNACK s g FAIL IDS 1 1-1 RETRYCOUNT 7",
+    ] {
+        change(&mut rig, primary, line);
+    }
+    let released = "*1\r\n*4\r\n$3\r\n1-1\r\n$0\r\n\r\n:-1\r\n:7\r\n";
+    assert_eq!(rig.run(client, &["XPENDING s g - + 9"]), released);
+}
+
 /// Lets a primary accept the engine's connection and send a snapshot with one key. Returns the connection.
 fn resync(rig: &mut Rig) -> usize {
     let bytes = snapshot(&["SET key value"]);

@@ -18,6 +18,8 @@ pub enum Format {
     Redis8,
     /// Redis 8.6 and later: streams can store the ids of idempotent XADDs. Only DUMP payloads use this format.
     Redis86,
+    /// Redis 8.8 and later: pending entries of streams can be released (XNACK).
+    Redis88,
     /// Redis 8.12 and later: members of sets can have TTLs, too.
     Redis812,
     /// Valkey 9.0 and later: fields of hashes can have TTLs, in a form of its own.
@@ -29,6 +31,7 @@ impl From<RdbFormat> for Format {
         match configured {
             RdbFormat::Redis7 => Self::Redis7,
             RdbFormat::Redis8 => Self::Redis8,
+            RdbFormat::Redis88 => Self::Redis88,
             RdbFormat::Valkey9 => Self::Valkey9,
         }
     }
@@ -48,6 +51,11 @@ impl Format {
 
     /// The oldest Redis format that can store the whole value of `entry`, ignoring data that has expired.
     pub(super) fn for_value(entry: EntryRef<'_, Value>) -> Self {
+        if let Body::Object(Value::Stream(stream)) = entry.body()
+            && stream.groups().iter().any(|(_, it)| it.released() > 0)
+        {
+            return Self::Redis88;
+        }
         if producers_to_save(entry).is_some() {
             return Self::Redis86;
         }
@@ -65,6 +73,7 @@ impl Format {
             Self::Redis7 => VERSION,
             Self::Redis8 => 12,
             Self::Redis86 => 13,
+            Self::Redis88 => 14,
             Self::Redis812 => 17,
             Self::Valkey9 => VALKEY_VERSION,
         }
@@ -84,7 +93,9 @@ impl Format {
     pub(crate) const fn has_ttls(self, kind: Kind) -> bool {
         match self {
             Self::Redis6 | Self::Redis7 => false,
-            Self::Redis8 | Self::Redis86 | Self::Valkey9 => matches!(kind, Kind::Hash),
+            Self::Redis8 | Self::Redis86 | Self::Redis88 | Self::Valkey9 => {
+                matches!(kind, Kind::Hash)
+            }
             Self::Redis812 => true,
         }
     }
@@ -96,7 +107,12 @@ impl Format {
 
     /// Whether this format stores the ids with which a stream detects repeated XADDs (idempotent ids).
     pub(super) const fn has_idempotent_ids(self) -> bool {
-        matches!(self, Self::Redis86)
+        matches!(self, Self::Redis86 | Self::Redis88 | Self::Redis812)
+    }
+
+    /// Whether this format stores pending entries without a consumer, as XNACK leaves them.
+    pub(super) const fn has_released_entries(self) -> bool {
+        matches!(self, Self::Redis88 | Self::Redis812)
     }
 
     /// Whether this format stores how many stream entries were added, deleted and read.
@@ -155,7 +171,7 @@ pub enum Omission {
     MemberExpireTimes,
     /// Function libraries.
     Functions,
-    /// The ids with which a stream detects repeated XADDs. Only Dovetail reads them from a snapshot.
+    /// The ids with which a stream detects repeated XADDs. Only Dovetail reads them from a snapshot of an older format.
     IdempotentIds,
     /// The times when consumers of streams last got an entry.
     ConsumerActivity,

@@ -174,6 +174,7 @@ const fn servers(format: Format) -> &'static str {
         Format::Redis7 => "Redis 7.0 and later and Valkey 7.2 and later",
         Format::Redis8 => "Redis 7.4 and later",
         Format::Redis86 => "Redis 8.6 and later",
+        Format::Redis88 => "Redis 8.8 and later",
         Format::Redis812 => "Redis 8.12 and later",
         Format::Valkey9 => "Valkey 9.0 and later",
     }

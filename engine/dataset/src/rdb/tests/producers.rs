@@ -70,6 +70,26 @@ fn a_payload_of_redis_8_6_is_read_and_written_again_byte_by_byte() {
     assert_eq!((again[0], rest(&again)), (26, rest(&payload)));
 }
 
+/// A payload of Redis 8.8.0 after `XNACK s g FAIL IDS 2 1-2 1-1`.
+#[test]
+fn a_payload_with_released_entries_is_that_of_redis_8_8() {
+    let groups = "01 01 67 01 02 02 \
+        02 0000000000000001 0000000000000001 0000000000000000 01 0000000000000001 0000000000000002 0000000000000000 01 \
+        01 01 63 4ee78bbfa2010000 4ee78bbfa2010000 00 \
+        02 0000000000000001 0000000000000002 0000000000000001 0000000000000001 \
+        4064 4064 00 00 00 0e 00";
+    let payload = hex(&format!(
+        "1b 01 10 0000000000000001 0000000000000001 26 260000000f00 0201 0001 0101 816102 0001 \
+        0201 0001 0001 0101 0401 0201 0001 0101 0201 0401 ff 02 01 02 01 01 00 00 02 {groups} 847dd8bdf92abcc2"
+    ));
+    let again = dump(restored(&payload).sample(0).unwrap(), Compression::Off);
+    assert_eq!(again[0], 27);
+    assert!(
+        again[..again.len() - 8].ends_with(&hex(groups)),
+        "{again:02x?}"
+    );
+}
+
 #[test]
 fn a_snapshot_keeps_the_ids_in_a_field_that_other_servers_skip() {
     let store = restored(&hex(PAYLOAD));

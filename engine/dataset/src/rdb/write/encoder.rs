@@ -49,7 +49,7 @@ impl Encoder<'_> {
     /// Writes what precedes a key's value in a snapshot: its expire time, its usage, its type and its name.
     #[inline]
     pub(super) fn key_head(&mut self, entry: EntryRef<'_, Value>, usage: Option<Usage>) {
-        if entry.tag() == TAG_STREAM {
+        if entry.tag() == TAG_STREAM && !self.format.has_idempotent_ids() {
             self.producers_field(entry);
         }
         if let Some(expire_time) = entry.expire_time() {
@@ -86,6 +86,7 @@ impl Encoder<'_> {
             Kind::SortedSet if is_listpack => value_types::ZSET_LISTPACK,
             Kind::SortedSet => value_types::ZSET,
             Kind::Stream if is_old => value_types::STREAM,
+            Kind::Stream if self.format.has_released_entries() => value_types::STREAM_5,
             Kind::Stream if self.format.has_idempotent_ids() => value_types::STREAM_4,
             Kind::Stream if self.format.has_consumer_activity() => value_types::STREAM_3,
             Kind::Stream => value_types::STREAM_2,

@@ -5,7 +5,7 @@ use super::{Encoder, WriteOptions, Writer};
 use crate::rdb::PRODUCERS_FIELD;
 use crate::value::Value;
 use crate::value::parts::{GroupPart, StreamPart};
-use crate::value::stream::{Consumer, Group, Producers, Stream, StreamId};
+use crate::value::stream::{Consumer, Group, Producers, Retention, Stream, StreamId};
 use dovetail_memory::{Body, EntryRef};
 
 /// The idempotent ids of the stream in `entry`; `None` if it is no stream, or has no such ids that must be saved.
@@ -76,11 +76,9 @@ impl Encoder<'_> {
             }
             position = GROUP_BEGINNING;
         }
-        if let Some(producers) = stream
-            .producers()
-            .filter(|_| self.format.has_idempotent_ids())
-        {
-            self.producers(producers, now_ms);
+        if self.format.has_idempotent_ids() {
+            let none = Producers::new(Retention::DEFAULT);
+            self.producers(stream.producers().unwrap_or(&none), now_ms);
         }
         None
     }
@@ -190,12 +188,14 @@ impl Encoder<'_> {
     /// number of the next consumer.
     fn consumers(&mut self, group: &Group, first: usize, until: u64) -> Option<usize> {
         let released: Vec<StreamId> = group.pending().released().iter().map(|it| it.id).collect();
+        let is_listed = self.format.has_released_entries();
+        let unnamed = if is_listed { &[] } else { &released[..] };
         if first == 0 {
-            let lacks_owner = !released.is_empty() && group.find_consumer(b"").is_none();
+            let lacks_owner = !unnamed.is_empty() && group.find_consumer(b"").is_none();
             let consumers = group.consumers().len() + usize::from(lacks_owner);
             self.length(consumers as u64);
             if lacks_owner {
-                self.consumer(None, [&released, &[]]);
+                self.consumer(None, [unnamed, &[]]);
             }
         }
         for (position, (number, consumer)) in group.consumers().enumerate().skip(first) {
@@ -204,18 +204,21 @@ impl Encoder<'_> {
             }
             let ids = self.pending_ids.get_mut(number as usize);
             let ids = ids.map_or_else(Vec::new, std::mem::take);
-            let released = if consumer.name.is_empty() {
-                &released[..]
+            let more = if consumer.name.is_empty() {
+                unnamed
             } else {
                 &[]
             };
-            self.consumer(Some(consumer), [&ids, released]);
+            self.consumer(Some(consumer), [&ids, more]);
+        }
+        if is_listed {
+            self.raw_ids([&released, &[]]);
         }
         None
     }
 
-    /// Writes a consumer with the ids of its pending entries. Entries released by XNACK are written under the empty
-    /// name, in the order of their release: see [`is_release`](crate::value::stream::is_release). `consumer` is
+    /// Writes a consumer with the ids of its pending entries. Older formats have the entries released by XNACK under
+    /// the empty name, in the order of their release: see [`is_release`](crate::value::stream::is_release). `consumer` is
     /// `None` for the empty name, unless a real consumer has that name.
     fn consumer(&mut self, consumer: Option<&Consumer>, ids: [&[StreamId]; 2]) {
         self.text(consumer.map_or(&[], |consumer| &consumer.name));
@@ -223,6 +226,11 @@ impl Encoder<'_> {
         if self.format.has_consumer_activity() {
             self.time(consumer.and_then(|consumer| consumer.active_ms));
         }
+        self.raw_ids(ids);
+    }
+
+    /// Writes two lists of ids as one: their number, and the 16 bytes of each.
+    fn raw_ids(&mut self, ids: [&[StreamId]; 2]) {
         self.length((ids[0].len() + ids[1].len()) as u64);
         for id in ids.into_iter().flatten() {
             self.raw(&id.to_bytes());
