@@ -248,9 +248,6 @@ fn introduce(config: &Config, mode: &str, log: &Log) {
     let ignored = config.ignored_directives();
     let mut idle: Vec<_> = ignored.iter().map(|row| row.name).collect();
     idle.extend(config.skipped_modules());
-    if config.observe.notify_keyspace_events.has_subkey_events() {
-        idle.push("the letters S, T, I and V of notify-keyspace-events");
-    }
     if !idle.is_empty() {
         let names = idle.join(", ");
         let line =

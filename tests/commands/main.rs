@@ -122,7 +122,8 @@ fn newer_commands_reply_as_written(setup: &Setup) -> Result<()> {
     run_cases(setup, newer::strings::CASES)?;
     run_cases(setup, newer::collections::CASES)?;
     run_cases(setup, newer::streams::CASES)?;
-    run_cases(setup, newer::events::CASES)
+    run_cases(setup, newer::events::CASES)?;
+    run_cases(setup, newer::events::FIELD_CASES)
 }
 
 fn vector_sets_reply_as_written(setup: &Setup) -> Result<()> {
@@ -191,6 +192,15 @@ fn with_peers_redis_8_10_gives_the_same_replies_for_idempotent_ids() -> Result<(
         &NewerServer::Redis810.launch()?.start()?,
         streams::idempotent::CASES,
     )
+}
+
+#[test]
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_redis_8_8_gives_the_same_replies_for_field_events_and_idempotent_ids() -> Result<()> {
+    for cases in [newer::events::FIELD_CASES, streams::idempotent::CASES] {
+        run_cases_on(&NewerServer::Redis88.launch()?.start()?, cases)?;
+    }
+    Ok(())
 }
 
 each_poller!(

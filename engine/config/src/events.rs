@@ -32,30 +32,30 @@ bit_set! {
         STREAM = 10, "t";
         /// Events of modules.
         MODULE = 12, "d";
+        /// Commands for arrays.
+        ARRAY = 16, "a";
         /// A command created a key. Not part of `A`.
         NEW = 13, "n";
+        /// A command has replaced the whole value of a key. Not part of `A`.
+        OVERWRITTEN = 14, "o";
+        /// A command has changed the type of a key. Not part of `A`.
+        TYPE_CHANGED = 15, "c";
         /// Publish on `__keyspace@<db>__:<key>`.
         KEYSPACE = 0, "K";
         /// Publish on `__keyevent@<db>__:<event>`.
         KEYEVENT = 1, "E";
         /// A command tried to read a key that does not exist. Not part of `A`.
         KEY_MISS = 11, "m";
-        /// A command has replaced the whole value of a key. Not part of `A`.
-        OVERWRITTEN = 14, "o";
-        /// A command has changed the type of a key. Not part of `A`.
-        TYPE_CHANGED = 15, "c";
-        /// Commands for arrays, a type that only Redis has.
-        ARRAY = 16, "a";
         /// Commands for path hashes, a type that only Valkey has.
         PATH_HASH = 17, "p";
-        /// Events of hash fields, which only Redis 8.8 and newer send.
-        SUBKEY_S = 18, "S";
-        /// Events of hash fields, which only Redis 8.8 and newer send.
-        SUBKEY_T = 19, "T";
-        /// Events of hash fields, which only Redis 8.8 and newer send.
-        SUBKEY_I = 20, "I";
-        /// Events of hash fields, which only Redis 8.8 and newer send.
-        SUBKEY_V = 21, "V";
+        /// Publish the fields of hashes on `__subkeyspace@<db>__:<key>`.
+        SUBKEYSPACE = 18, "S";
+        /// Publish the fields of hashes on `__subkeyevent@<db>__:<event>`.
+        SUBKEYEVENT = 19, "T";
+        /// Publish the events of each field on `__subkeyspaceitem@<db>__:<key>`, a newline, and the field.
+        SUBKEYSPACE_ITEM = 20, "I";
+        /// Publish the fields of hashes on `__subkeyspaceevent@<db>__:<event>|<key>`.
+        SUBKEYSPACE_EVENT = 21, "V";
     }
 }
 
@@ -73,7 +73,7 @@ const _: () = {
 impl EventClasses {
     /// No class at all.
     pub const NONE: Self = Self(0);
-    /// `A`: an alias for the classes `g`, `$`, `l`, `s`, `h`, `z`, `x`, `e`, `t` and `d`.
+    /// `A`: an alias for the classes `g`, `$`, `l`, `s`, `h`, `z`, `x`, `e`, `t`, `d` and `a`.
     pub const ALL: Self = Self(
         Self::GENERIC.0
             | Self::STRING.0
@@ -84,7 +84,8 @@ impl EventClasses {
             | Self::EXPIRED.0
             | Self::EVICTED.0
             | Self::STREAM.0
-            | Self::MODULE.0,
+            | Self::MODULE.0
+            | Self::ARRAY.0,
     );
 
     /// The classes for `letters`; `None` if a letter is unknown.
@@ -104,10 +105,15 @@ impl EventClasses {
         self.0 & others.0 == others.0
     }
 
-    /// Whether notifications about hash fields (`S`, `T`, `I` or `V`) are requested. This server does not send them.
+    /// Whether the events of `class` name the hash fields that they concern (`S`, `T`, `I` or `V`).
     #[must_use]
-    pub const fn has_subkey_events(self) -> bool {
-        self.0 >= Self::SUBKEY_S.0
+    #[inline]
+    pub const fn names_fields(self, class: Self) -> bool {
+        let channels = Self::SUBKEYSPACE.0
+            | Self::SUBKEYEVENT.0
+            | Self::SUBKEYSPACE_ITEM.0
+            | Self::SUBKEYSPACE_EVENT.0;
+        self.0 & channels != 0 && self.0 & class.0 == Self::HASH.0
     }
 
     /// Whether no class is set.
@@ -144,12 +150,8 @@ impl EventClasses {
 }
 
 impl Setting for EventClasses {
-    fn parse(&self, _: &Kind, argv: &[&[u8]], source: Source) -> Result<Self, ConfigError> {
-        let classes = Self::from_letters(single(argv)?);
-        // This server sends no notifications about hash fields. CONFIG SET refuses their letters; in a file they
-        // only cause a warning, so that the server starts.
-        let is_known = |it: &Self| source != Source::Client || !it.has_subkey_events();
-        classes.filter(is_known).ok_or(UNKNOWN_CLASS)
+    fn parse(&self, _: &Kind, argv: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+        Self::from_letters(single(argv)?).ok_or(UNKNOWN_CLASS)
     }
 
     /// The letters as CONFIG GET shows them. Like Redis, omits `n` if `A` is set.
@@ -176,7 +178,9 @@ mod tests {
             ("KEA", "AKE"),
             ("KE", "KE"),
             ("AKEmn", "AKEm"),
-            ("g$lshzxetd", "A"),
+            ("g$lshzxetda", "A"),
+            ("Aa", "A"),
+            ("VITSaocmnEKhg", "ghanocKEmSTIV"),
             ("g$lshzxet", "g$lshzxet"),
             ("nmKE", "nKEm"),
             ("tdeKxE", "xetdKE"),
@@ -189,13 +193,6 @@ mod tests {
                 Some(classes)
             );
         }
-    }
-
-    #[test]
-    fn only_files_may_ask_for_subkey_events() {
-        let parse = |source| EventClasses::NONE.parse(&Kind::Letters, &[b"KEhSTIV"], source);
-        assert_eq!(parse(Source::FirstLine).unwrap().letters(), "hKESTIV");
-        assert_eq!(parse(Source::Client), Err(UNKNOWN_CLASS));
     }
 
     #[test]

@@ -80,3 +80,84 @@ pub(crate) const CASES: &str = r##"
 > CONFIG SET notify-keyspace-events ""
 +OK
 "##;
+
+/// The cases for notifications that name the fields of hashes. Redis 8.8 gives the same replies.
+pub(crate) const FIELD_CASES: &str = r##"
+# subkey notifications: the four kinds of channels
+> CONFIG SET notify-keyspace-events hSTIV
++OK
+2> PSUBSCRIBE __sub*
+>["psubscribe", "__sub*", :1]
+> HSET h f1 a f,2 b
+:2
+2<
+>["pmessage", "__sub*", "__subkeyspace@0__:h", "hset|2:f1,3:f,2"]
+2<
+>["pmessage", "__sub*", "__subkeyevent@0__:hset", "1:h|2:f1,3:f,2"]
+2<
+>["pmessage", "__sub*", "__subkeyspaceitem@0__:h\nf1", "hset"]
+2<
+>["pmessage", "__sub*", "__subkeyspaceitem@0__:h\nf,2", "hset"]
+2<
+>["pmessage", "__sub*", "__subkeyspaceevent@0__:hset|h", "2:f1,3:f,2"]
+> CONFIG SET notify-keyspace-events hIV
++OK
+> HSET "a\nb" "" 1
+:1
+2<
+>["pmessage", "__sub*", "__subkeyspaceevent@0__:hset|a\nb", "0:"]
+> CONFIG SET notify-keyspace-events ""
++OK
+
+# subkey notifications: only the fields that a command has changed, and none without the class h
+> CONFIG SET notify-keyspace-events gsS
++OK
+2> PSUBSCRIBE __sub*
+>["psubscribe", "__sub*", :1]
+> HSET h a 1 b 2 c 3
+:3
+> CONFIG SET notify-keyspace-events AS
++OK
+> SADD s a
+:1
+> HDEL h a a missing
+:1
+2<
+>["pmessage", "__sub*", "__subkeyspace@0__:h", "hdel|1:a"]
+> HSETEX h EX 1000 FIELDS 1 x 1
+:1
+2<
+>["pmessage", "__sub*", "__subkeyspace@0__:h", "hset|1:x"]
+2<
+>["pmessage", "__sub*", "__subkeyspace@0__:h", "hexpire|1:x"]
+> HINCRBY h x 1
+:2
+2<
+>["pmessage", "__sub*", "__subkeyspace@0__:h", "hincrby|1:x"]
+> HPERSIST h FIELDS 2 b x
+[:-1, :1]
+2<
+>["pmessage", "__sub*", "__subkeyspace@0__:h", "hpersist|1:x"]
+> HSETEX h EXAT 1 FIELDS 2 x 1 y 2
+:1
+2<
+>["pmessage", "__sub*", "__subkeyspace@0__:h", "hset|1:x,1:y"]
+2<
+>["pmessage", "__sub*", "__subkeyspace@0__:h", "hdel|1:x,1:y"]
+> HSETEX h PX 300 FIELDS 1 b 2
+:1
+2<
+>["pmessage", "__sub*", "__subkeyspace@0__:h", "hset|1:b"]
+2<
+>["pmessage", "__sub*", "__subkeyspace@0__:h", "hexpire|1:b"]
+2<
+>["pmessage", "__sub*", "__subkeyspace@0__:h", "hexpired|1:b"]
+> HDEL h c b
+:1
+2<
+>["pmessage", "__sub*", "__subkeyspace@0__:h", "hdel|1:c"]
+> EXISTS h
+:0
+> CONFIG SET notify-keyspace-events ""
++OK
+"##;

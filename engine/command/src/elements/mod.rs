@@ -175,6 +175,36 @@ fn remove_where<'a>(
         .collect()
 }
 
+/// Adds the keyspace notification `event`, which concerns `elements` of the collection at `key`.
+pub fn notify<'a>(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    family: &Family,
+    event: &'static str,
+    elements: impl Iterator<Item = &'a [u8]>,
+) {
+    ctx.keyspace
+        .notify_elements((family.class, event), (ctx.db, key.bytes), elements);
+}
+
+/// Removes `elements` from the collection at `key`, and notifies which of them existed. Returns their number.
+///
+/// # Errors
+/// When the key holds another type.
+pub fn remove<'a>(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    family: &Family,
+    elements: impl Iterator<Item = &'a [u8]>,
+) -> Result<usize, CmdError> {
+    let mut changed = ChangedElements::default();
+    if has_collection(ctx, key, family)? {
+        changed.removed = remove_where(ctx, key, elements, |_, _| true);
+    }
+    finish(ctx, key, family, &changed, 0);
+    Ok(changed.removed.len())
+}
+
 /// The elements that a command has changed.
 #[derive(Debug, Default)]
 pub struct ChangedElements<'a> {
@@ -207,17 +237,23 @@ pub fn finish(
     let [_, expired_event, persisted_event, removed_event] = family.events;
     if !expiring.is_empty() {
         record_expire_time(ctx, key, family, expiring, Some(expire_time));
-        ctx.notify(family.class, expired_event, key.bytes);
+        notify(ctx, key, family, expired_event, expiring.iter().copied());
     }
     if !persistent.is_empty() {
         record_expire_time(ctx, key, family, persistent, None);
-        ctx.notify(family.class, persisted_event, key.bytes);
+        notify(
+            ctx,
+            key,
+            family,
+            persisted_event,
+            persistent.iter().copied(),
+        );
     }
     if !removed.is_empty() {
         let [_, _, remove, _] = family.records;
         let head = [remove.as_bytes(), key.bytes];
         propagate_list(ctx, &head, removed.iter().copied());
-        ctx.notify(family.class, removed_event, key.bytes);
+        notify(ctx, key, family, removed_event, removed.iter().copied());
         let store = ctx.keyspace.peek_db(ctx.db).store();
         if store.find(key.hash, key.bytes).and_then(elements_of) == Some(0) {
             remove_emptied(ctx, key);

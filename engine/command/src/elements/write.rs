@@ -2,7 +2,7 @@
 
 use super::{
     ChangedElements, Family, edit_elements, element_expire_time, finish, has_collection, limits_of,
-    record_expire_time, record_kept_expire_times, remove_where,
+    notify, record_expire_time, record_kept_expire_times, remove_where,
 };
 use crate::collections::propagate_list;
 use crate::expire::Unit;
@@ -168,19 +168,23 @@ fn remove_written(
     elements: Vec<&[u8]>,
 ) -> bool {
     if family.kind == Kind::Hash {
-        ctx.notify(family.class, family.events[0], key.bytes);
+        notify(ctx, key, family, family.events[0], elements.iter().copied());
     }
     let mut changed = ChangedElements::default();
     if is_there {
-        changed.removed = remove_where(ctx, key, elements.into_iter(), |_, _| true);
+        changed.removed = remove_where(ctx, key, elements.iter().copied(), |_, _| true);
     }
     if !changed.removed.is_empty() {
+        // Subscribers were told that all fields are set, so they must learn that all are gone.
+        if ctx.keyspace.notifies().names_fields(family.class) {
+            changed.removed = elements;
+        }
         finish(ctx, key, family, &changed, 0);
         return true;
     }
     // Like Redis, send the notification even if the fields never existed.
     if family.kind == Kind::Hash {
-        ctx.notify(family.class, family.events[3], key.bytes);
+        notify(ctx, key, family, family.events[3], elements.into_iter());
         if !is_there {
             ctx.notify(EventClasses::GENERIC, "del", key.bytes);
         }
@@ -240,13 +244,14 @@ fn write<'a>(
         return false;
     }
     ctx.keyspace.db(ctx.db).changed(key.bytes);
-    record(ctx, key, family, expire_time, argv, &freed);
+    record(ctx, key, family, expire_time, argv.clone(), &freed);
     if !is_there {
         ctx.notify(EventClasses::NEW, "new", key.bytes);
     }
-    ctx.notify(family.class, family.events[0], key.bytes);
+    let elements = argv.step_by(family.width);
+    notify(ctx, key, family, family.events[0], elements.clone());
     if has_new_expire_time {
-        ctx.notify(family.class, family.events[1], key.bytes);
+        notify(ctx, key, family, family.events[1], elements);
     }
     true
 }

@@ -4,11 +4,11 @@ use super::{hash_of, limits, row, set_fields};
 use crate::common::pages;
 use dovetail_base::long_double::LongDouble;
 use dovetail_base::number::{Digits, parse_i64};
-use dovetail_command::elements::record_kept_expire_times;
+use dovetail_command::elements::{FIELDS, notify, record_kept_expire_times};
 use dovetail_command::options::integer;
 use dovetail_command::rows::{CHANGE, FAST_GROW};
 use dovetail_command::{CmdError, Ctx, Keys, Outcome, Spec, refuse};
-use dovetail_dataset::keyspace::{EventClasses, Key};
+use dovetail_dataset::keyspace::Key;
 use dovetail_dataset::value::expiring::{expire_time_of, is_expiring_tag};
 use dovetail_dataset::value::hash::{self, HashRef};
 use dovetail_dataset::value::{Item, with_text};
@@ -60,7 +60,7 @@ fn store_number(
         let is_new = hash::set_keeping_expire_time(&mut entry, field, text, &limits);
         debug_assert!(!is_new, "a field without a value has a deadline");
         db.changed(key.bytes);
-        ctx.notify(EventClasses::HASH, event, key.bytes);
+        notify(ctx, key, FIELDS, event, [field].into_iter());
     }
     debug_assert!(
         has_value(ctx, key, field, text),

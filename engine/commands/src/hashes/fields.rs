@@ -3,6 +3,7 @@
 use super::{hash_of, row, set_fields};
 use crate::common::pages;
 use dovetail_command::collections::{read, read_number, remove_elements, reply_item};
+use dovetail_command::elements::{self, FIELDS};
 use dovetail_command::rows::{
     DELETE, FAST_GROW, FAST_READ, FAST_WRITE, INSERT, READ, UNORDERED, UPDATE,
 };
@@ -168,6 +169,12 @@ fn reply_value(reply: &mut Reply<'_>, value: Option<Item<'_>>) {
 
 /// Replies: how many fields were removed.
 fn hdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if ctx.keyspace.notifies().names_fields(EventClasses::HASH) {
+        let key = ctx.key(args.get(1));
+        let removed = elements::remove(ctx, &key, FIELDS, args.iter_from(2))?;
+        ctx.reply.count(removed);
+        return Ok(());
+    }
     let event = (EventClasses::HASH, "hdel");
     let len_of = |entry: Entry<'_>| Ok(hash_of(entry)?.len());
     remove_elements(ctx, args, event, len_of, hash::remove)

@@ -8,7 +8,7 @@ pub(crate) mod expiry;
 pub(crate) mod fields;
 pub(crate) mod scan;
 
-use dovetail_command::collections::notify_write;
+use dovetail_command::elements::{FIELDS, notify};
 use dovetail_command::spec::Handler;
 use dovetail_command::{CmdError, Ctx, Flags, Group, Spec};
 use dovetail_dataset::keyspace::{Entry, EventClasses, Key, Stored};
@@ -65,17 +65,22 @@ fn set_fields<'w>(
     let (added, stored) = match db.entry(key) {
         Lookup::Occupied(mut entry) => {
             let len = hash_of(entry.as_ref())?.len();
-            let added = hash::set(&mut entry, argv, &limits);
+            let added = hash::set(&mut entry, argv.clone(), &limits);
             debug_assert!(
                 hash_of(entry.as_ref()).is_ok_and(|hash| hash.len() == len + added),
                 "a hash of {len} fields has got another number than {added}"
             );
             (added, Stored::Replaced)
         }
-        Lookup::Vacant(vacant) => (hash::create(vacant, argv, &limits), Stored::Created),
+        Lookup::Vacant(vacant) => (hash::create(vacant, argv.clone(), &limits), Stored::Created),
     };
     debug_assert!(added <= pairs, "{added} of {pairs} fields are new");
     db.changed(key.bytes);
-    notify_write(ctx, key, stored, EventClasses::HASH, event);
+    if !ctx.keyspace.notifies().is_empty() {
+        if stored == Stored::Created {
+            ctx.notify(EventClasses::NEW, "new", key.bytes);
+        }
+        notify(ctx, key, FIELDS, event, argv.step_by(2));
+    }
     Ok(added)
 }

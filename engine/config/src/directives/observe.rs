@@ -47,7 +47,8 @@ group! {
         /// needed. The other letters select events: `g` commands for any type such as DEL, `$` strings,
         /// `l` lists, `s` sets, `h` hashes, `z` sorted sets, `t` streams, `x` expired keys, `e` evicted
         /// keys, `d` modules, `m` reads of missing keys, `n` new keys, `o` replaced values, `c` replaced values of
-        /// another type, `A` all except `m`, `n`, `o` and `c`.
+        /// another type, `A` all except `m`, `n`, `o` and `c`. With `h`, four more kinds of channels name the fields of hashes, and need neither
+        /// `K` nor `E`: `S` `__subkeyspace@<db>__`, `T` `__subkeyevent@<db>__`, `I` `__subkeyspaceitem@<db>__`, `V` `__subkeyspaceevent@<db>__`.
         notify_keyspace_events: EventClasses = EventClasses::NONE,
         "notify-keyspace-events", Kind::Letters, Mutable, Live;
 

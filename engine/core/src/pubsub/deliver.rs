@@ -144,25 +144,71 @@ pub(super) fn publish_event(ctx: &mut ServerCtx<'_>, event: &KeyEvent) {
     if !wanted.contains(event.class) {
         return;
     }
-    let publish = |prefix: &str, name: &[u8], message: &[u8]| {
-        let mut channel = format!("__{prefix}@{}__:", event.db.0).into_bytes();
-        channel.extend_from_slice(name);
-        let message = Bytes::copy_from_slice(message);
-        Publication {
-            topic: Topic::Channel,
-            channel: channel.into(),
-            message,
-        }
-    };
-    let about = Some((event.db, &*event.key));
+    let (key, name) = (&*event.key, event.event.as_bytes());
     if wanted.contains(EventClasses::KEYSPACE) {
-        let message = publish("keyspace", &event.key, event.event.as_bytes());
-        deliver_about(ctx, &message, about);
+        publish_about(ctx, event, "keyspace", &[key], &[name]);
     }
     if wanted.contains(EventClasses::KEYEVENT) {
-        let message = publish("keyevent", event.event.as_bytes(), &event.key);
-        deliver_about(ctx, &message, about);
+        publish_about(ctx, event, "keyevent", &[name], &[key]);
     }
+    if !event.fields.is_empty() && ctx.server.pubsub.clients() > 0 {
+        publish_fields(ctx, event, wanted);
+    }
+}
+
+/// Publishes the subkey notifications for an event of hash fields. A list of fields has the form `2:f1,3:f,2`.
+fn publish_fields(ctx: &mut ServerCtx<'_>, event: &KeyEvent, wanted: EventClasses) {
+    let with_len = |text: &[u8]| [text.len().to_string().as_bytes(), b":", text].concat();
+    let fields: Vec<_> = event.fields.iter().map(|field| with_len(field)).collect();
+    let fields = &*fields.join(&b',');
+    let (key, name) = (&*event.key, event.event.as_bytes());
+    if wanted.contains(EventClasses::SUBKEYSPACE) {
+        publish_about(ctx, event, "subkeyspace", &[key], &[name, b"|", fields]);
+    }
+    if wanted.contains(EventClasses::SUBKEYEVENT) {
+        publish_about(
+            ctx,
+            event,
+            "subkeyevent",
+            &[name],
+            &[&with_len(key), b"|", fields],
+        );
+    }
+    // With a newline in the key, the channel would also be that of a field of another key.
+    if wanted.contains(EventClasses::SUBKEYSPACE_ITEM) && !key.contains(&b'\n') {
+        for field in &event.fields {
+            publish_about(ctx, event, "subkeyspaceitem", &[key, b"\n", field], &[name]);
+        }
+    }
+    if wanted.contains(EventClasses::SUBKEYSPACE_EVENT) {
+        publish_about(
+            ctx,
+            event,
+            "subkeyspaceevent",
+            &[name, b"|", key],
+            &[fields],
+        );
+    }
+}
+
+/// Publishes the parts of `message` on the channel `__<kind>@<db>__:<subject>`, for clients that may read the event's key.
+fn publish_about(
+    ctx: &mut ServerCtx<'_>,
+    event: &KeyEvent,
+    kind: &str,
+    subject: &[&[u8]],
+    message: &[&[u8]],
+) {
+    let mut channel = format!("__{kind}@{}__:", event.db.0).into_bytes();
+    subject
+        .iter()
+        .for_each(|part| channel.extend_from_slice(part));
+    let publication = Publication {
+        topic: Topic::Channel,
+        channel: channel.into(),
+        message: message.concat().into(),
+    };
+    deliver_about(ctx, &publication, Some((event.db, &event.key)));
 }
 
 /// Appends to the reply the messages that the current command has caused for its own connection.

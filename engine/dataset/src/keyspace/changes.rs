@@ -80,6 +80,8 @@ pub struct KeyEvent {
     pub db: DbIndex,
     /// The key.
     pub key: Box<[u8]>,
+    /// The fields of the hash that the event concerns. Empty unless the notifications name fields.
+    pub fields: Vec<Box<[u8]>>,
 }
 
 impl KeyEvent {

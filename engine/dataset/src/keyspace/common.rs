@@ -93,6 +93,7 @@ impl Common {
             event,
             db,
             key,
+            fields: Vec::new(),
         }));
     }
 

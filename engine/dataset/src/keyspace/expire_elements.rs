@@ -175,6 +175,7 @@ impl Keyspace {
     /// elements.
     fn remove_elements(&mut self, index: DbIndex, key: &[u8], wanted: Wanted<'_, '_>) -> usize {
         let is_recorded = self.records_removed;
+        let names_fields = self.notify.names_fields(EventClasses::HASH);
         let Some(mut entry) = self.dbs[index.index()].stored_mut(key) else {
             return 0;
         };
@@ -187,10 +188,11 @@ impl Keyspace {
         let mut removed = 0;
         let hidden = hidden_len(entry.as_ref());
         let latest = latest_due(entry.as_ref()).unwrap_or(0);
-        let is_whole = hidden > NAMED_MAX && is_hollow(entry.as_ref());
+        let is_announced = names_fields && kind == Kind::Hash;
+        let is_whole = hidden > NAMED_MAX && !is_announced && is_hollow(entry.as_ref());
         let mut seen = |element: &[u8]| {
             removed += 1;
-            elements.extend(is_recorded.then(|| Box::from(element)));
+            elements.extend((is_recorded || is_announced).then(|| Box::from(element)));
         };
         let is_emptied = match wanted {
             _ if is_whole => true,
@@ -208,6 +210,11 @@ impl Keyspace {
             return 0;
         }
         self.peek_db(index).observers.elements_expired(key, latest);
+        let announced = if is_announced {
+            elements.clone()
+        } else {
+            Vec::new()
+        };
         if is_recorded {
             let expired = ExpiredElements {
                 db: index,
@@ -217,10 +224,11 @@ impl Keyspace {
             };
             self.common.changes.add(Change::ElementsExpired(expired));
         }
-        match kind {
-            Kind::Hash => self.notify(EventClasses::HASH, "hexpired", index, key),
-            _ => self.notify(EventClasses::SET, "sexpired", index, key),
-        }
+        let event = match kind {
+            Kind::Hash => (EventClasses::HASH, "hexpired"),
+            _ => (EventClasses::SET, "sexpired"),
+        };
+        self.notify_elements(event, (index, key), announced.iter().map(|it| &**it));
         if is_emptied {
             self.notify(EventClasses::GENERIC, "del", index, key);
         }

@@ -333,6 +333,27 @@ impl Keyspace {
         }
     }
 
+    /// Like [`Self::notify`], for an event that concerns these elements of a hash or a set.
+    #[inline]
+    pub fn notify_elements<'e>(
+        &mut self,
+        (class, event): (EventClasses, &'static str),
+        (db, key): (DbIndex, &[u8]),
+        elements: impl Iterator<Item = &'e [u8]>,
+    ) {
+        if !self.notify.names_fields(class) {
+            return self.notify(class, event, db, key);
+        }
+        self.remove_expired_found();
+        self.common.changes.add(Change::Event(KeyEvent {
+            class,
+            event,
+            db,
+            key: key.into(),
+            fields: elements.map(Box::from).collect(),
+        }));
+    }
+
     /// Whether expired or evicted keys must be reported by name: to the AOF, to replicas, to clients that cache
     /// keys, or as keyspace notifications of `class`.
     fn needs_removals(&self, class: EventClasses) -> bool {
