@@ -450,13 +450,13 @@ nil
 > MSETEX 1 a 1 PX x
 -ERR value is not an integer or out of range
 > MSETEX 2 a 1 b
--ERR syntax error
+-ERR wrong number of key-value pairs
 > MSETEX 0 a 1
--ERR invalid numkeys value or out of range
+-ERR invalid numkeys value
 > MSETEX x a 1
--ERR invalid numkeys value or out of range
+-ERR invalid numkeys value
 > MSETEX -1 a 1
--ERR invalid numkeys value or out of range
+-ERR invalid numkeys value
 > MSETEX 1 a 1 NX XX
 -ERR syntax error
 > MSETEX 1 a 1 EX 10 KEEPTTL

@@ -91,6 +91,24 @@ fn with_peers_producers_are_answered_as_redis_8_10_does() -> Result<(), ShortErr
     })
 }
 
+#[test]
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_newer_commands_and_their_events_answer_as_redis_8_8_does() -> Result<(), ShortError> {
+    setup::run("epoll", |setup| {
+        let options = [("notify-keyspace-events", "KEAnSTIV")];
+        for family in [Family::Newer, Family::Producers] {
+            let mut servers =
+                ServerPair::start_with(setup, NewerServer::Redis88.launch()?, &options)?;
+            servers
+                .subject()
+                .client()?
+                .expect("CONFIG SET redis-version 8.8.0", "+OK\r\n")?;
+            run_plan_on(servers, setup, &[family], 2)?;
+        }
+        Ok(())
+    })
+}
+
 /// With the events: many of these commands send one only if a bit has changed.
 fn bitmaps_and_their_events_answer_as_the_oracle_does(setup: &Setup) -> Result<()> {
     let options = [("notify-keyspace-events", "KEAmn")];

@@ -149,6 +149,11 @@ pub const DIFFERENCES: &[Difference] = &[
     },
     Difference {
         command: "OBJECT ENCODING",
+        reason: "Redis 7.4 and later convert a hash for TTLs even if the command then sets none",
+        change: Change::Encoding("listpackex", "listpack"),
+    },
+    Difference {
+        command: "OBJECT ENCODING",
         reason: "since 7.2 a list that fits into one node is a listpack",
         change: Change::Encoding("quicklist", "listpack"),
     },

@@ -63,6 +63,13 @@ impl LongDouble {
         exponent: 0,
     };
 
+    /// The largest finite number.
+    pub const MAX: Self = Self {
+        is_negative: false,
+        mantissa: u64::MAX,
+        exponent: EXPONENT_MAX,
+    };
+
     /// Parses a decimal or hexadecimal number with optional fraction and exponent, or `inf` or `infinity` in
     /// any case.
     ///

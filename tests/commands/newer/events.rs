@@ -24,9 +24,15 @@ pub(crate) const CASES: &str = r##"
 > INCREX k EXAT 1
 [:3, :1]
 2<
->["pmessage", "__keyevent*", "__keyevent@0__:incrby", "k"]
-2<
 >["pmessage", "__keyevent*", "__keyevent@0__:del", "k"]
+> INCREX k EXAT 1
+[:1, :1]
+> MSETEX 1 k v EX 100
+:1
+2<
+>["pmessage", "__keyevent*", "__keyevent@0__:expire", "k"]
+2<
+>["pmessage", "__keyevent*", "__keyevent@0__:set", "k"]
 > SET k v IFNE w
 +OK
 2<

@@ -77,9 +77,11 @@ nil
 > SET n v IFDNE b6acb9d84a38ff74
 +OK
 > SET k a IFDEQ b6acb9d84a38ff7
--ERR digest must be exactly 16 hexadecimal characters
+-ERR must be exactly 16 hexadecimal characters
+> SET missing a IFDEQ b6acb9d84a38ff7
+nil
 > SET k a IFDNE +6acb9d84a38ff74
--ERR digest must be exactly 16 hexadecimal characters
++OK
 
 # delex: removes a key if a condition holds
 > SET k "Hello world"
@@ -101,7 +103,7 @@ nil
 > RPUSH l a
 :1
 > DELEX l IFEQ a
--WRONGTYPE Operation against a key holding the wrong kind of value
+-ERR Key should be of string type if conditions are specified
 > DELEX l
 :1
 > SET k v
@@ -109,11 +111,11 @@ nil
 > DELEX k IFNE w
 :1
 > DELEX k IFEQ
--ERR syntax error
+-ERR wrong number of arguments for 'delex' command
 > DELEX k IFXX a
--ERR syntax error
+-ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE
 > DELEX k IFEQ a b
--ERR syntax error
+-ERR wrong number of arguments for 'delex' command
 > DELEX
 -ERR wrong number of arguments for 'delex' command
 
@@ -155,9 +157,9 @@ nil
 > GET k
 "-4"
 > INCREX k BYINT x
--ERR value is not an integer or out of range
+-ERR Increment is not an integer or out of range
 > INCREX k BYINT 1.5
--ERR value is not an integer or out of range
+-ERR Increment is not an integer or out of range
 > SET s text
 +OK
 > INCREX s
@@ -197,7 +199,7 @@ nil
 > INCREX k LBOUND 2 UBOUND 1
 -ERR LBOUND can't be greater than UBOUND
 > INCREX k LBOUND x
--ERR value is not an integer or out of range
+-ERR LBOUND is not an integer or out of range
 > SET k 9223372036854775800
 +OK
 > INCREX k BYINT 10
@@ -205,7 +207,7 @@ nil
 > INCREX k BYINT 10 SATURATE
 [:9223372036854775807, :7]
 > INCREX k UBOUND -2 SATURATE
--ERR increment or decrement would overflow
+-ERR applied increment would overflow
 > GET k
 "9223372036854775807"
 
@@ -225,17 +227,28 @@ nil
 > INCREX k BYFLOAT -1e0
 [double"2", double"-1"]
 > INCREX k BYFLOAT inf
--ERR increment would produce NaN or Infinity
+-ERR BYFLOAT increment cannot be Infinity
 > INCREX k BYFLOAT nan
--ERR value is not a valid float
+-ERR Increment is not a valid float
 > INCREX k BYFLOAT 1 LBOUND x
--ERR value is not a valid float
+-ERR LBOUND is not a valid float
 > INCREX k BYFLOAT 1 LBOUND 2.5 UBOUND 2.4
 -ERR LBOUND can't be greater than UBOUND
-> SET k 1e308
+> INCREX k BYFLOAT 1.5 LBOUND -inf UBOUND inf
+[double"3.5", double"1.5"]
+> INCREX k BYFLOAT 1 LBOUND inf
+-ERR LBOUND can't be greater than UBOUND
+> INCREX k BYFLOAT 1 LBOUND inf UBOUND inf SATURATE
+-ERR increment would produce NaN or Infinity
+> SET k 1234567890123456788
 +OK
-> INCREX k BYFLOAT 1e308
-[double"1e+308", double"0"]
+> INCREX k BYFLOAT 5 UBOUND 1234567890123456789 SATURATE
+2| ["1234567890123456789", "1"]
+3| [double"1234567890123456768", double"1"]
+> SET k inf
++OK
+> INCREX k BYFLOAT 1
+-ERR value cannot be Infinity
 
 # increx: expire times
 > INCREX k EX 100 ENX
@@ -271,7 +284,7 @@ nil
 > INCREX k EX x
 -ERR value is not an integer or out of range
 > INCREX k ENX
--ERR syntax error
+-ERR ENX flag requires an expiration
 > INCREX k PERSIST ENX
 -ERR syntax error
 > INCREX k EX 10 PX 10

@@ -14,6 +14,7 @@ mod lists;
 mod members;
 mod mixed;
 mod modules;
+mod newer;
 mod places;
 mod producers;
 mod rows;
@@ -50,6 +51,7 @@ const TABLES: &[&[Row]] = &[
     sorted_sets::ROWS,
     sorting::ROWS,
     streams::ROWS,
+    newer::ROWS,
     places::ROWS,
     producers::ROWS,
     mixed::ROWS,

@@ -39,6 +39,8 @@ pub enum Family {
     Streams,
     /// Streams whose producers send entries again. Redis 7 does not have these commands.
     Producers,
+    /// The commands for strings, hashes, sorted sets and streams that came after Redis 7.2, up to 8.8.
+    Newer,
     /// Sorted sets of places.
     Places,
     /// SORT and SORT_RO.

@@ -168,6 +168,9 @@ fn remove_written(
     elements: Vec<&[u8]>,
 ) -> bool {
     if family.kind == Kind::Hash {
+        if !is_there {
+            ctx.notify(EventClasses::NEW, "new", key.bytes);
+        }
         notify(ctx, key, family, family.events[0], elements.iter().copied());
     }
     let mut changed = ChangedElements::default();

@@ -8,7 +8,7 @@ use dovetail_command::collections::read;
 use dovetail_command::options::is;
 use dovetail_command::rows::{FAST_READ, FAST_WRITE, READ};
 use dovetail_command::string_edits::text_of;
-use dovetail_command::{CmdError, Ctx, KeyFlags, Keys, Options, Outcome, Spec};
+use dovetail_command::{CmdError, Ctx, KeyFlags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_resp::{Args, Reply};
 use xxhash_rust::xxh3::xxh3_64;
@@ -43,27 +43,25 @@ pub(crate) const SPECS: &[Spec] = &[
 
 fn digest(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read(ctx, args, Reply::null, |entry, reply| {
-        let digest = xxh3_64(text_of(entry)?.as_bytes());
-        let text = format!("{digest:0DIGEST_DIGITS$x}");
-        debug_assert_eq!(
-            parse_digest(text.as_bytes()),
-            Ok(digest),
-            "clients could not use the digest in a condition"
-        );
-        reply.bulk(text.as_bytes());
+        reply.bulk(digest_of(text_of(entry)?.as_bytes()).as_bytes());
         Ok(())
     })
 }
 
 /// Replies: 1 when it was removed, 0 when the key does not exist or the condition does not hold.
 fn delex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let mut options = Options::from(args, 2);
-    let comparison = match options.next() {
-        Some(arg) => Some(Comparison::read(arg, &mut options)?.ok_or(CmdError::Syntax)?),
-        None => None,
+    let comparison = match args.len() {
+        2 => return delete_if(ctx, args, None),
+        4 => Comparison::read(args.get(2), &mut Options::from(args, 3))?,
+        _ => return Err(ctx.arity_error()),
     };
-    options.end()?;
-    delete_if(ctx, args, comparison)
+    let comparison = comparison.ok_or("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")?;
+    delete_if(ctx, args, Some(comparison)).map_err(|error| match error {
+        CmdError::WrongType => {
+            CmdError::fixed("ERR Key should be of string type if conditions are specified")
+        }
+        other => other,
+    })
 }
 
 /// Replies: 1 when it was removed, 0 when the key does not exist or holds another string.
@@ -118,56 +116,25 @@ impl<'a> Comparison<'a> {
         }))
     }
 
-    /// Checks that a digest has 16 hexadecimal digits.
-    pub(super) fn check(self) -> Result<Self, CmdError> {
-        if self.is_digest {
-            parse_digest(self.operand)?;
-        }
-        Ok(self)
-    }
-
     /// Whether the condition holds for `entry`. A missing key differs from every string.
     pub(super) fn holds(self, entry: Option<Entry<'_>>) -> Result<bool, CmdError> {
         let Some(entry) = entry else {
             return Ok(!self.wants_equal);
         };
         let text = text_of(entry)?;
-        let is_equal = if self.is_digest {
-            xxh3_64(text.as_bytes()) == parse_digest(self.operand)?
-        } else {
-            text.as_bytes() == self.operand
+        let is_equal = match self.operand {
+            operand if !self.is_digest => text.as_bytes() == operand,
+            // Like Redis, check only the length, and only here: a replica must accept all that Redis has accepted.
+            operand if operand.len() == DIGEST_DIGITS => {
+                operand.eq_ignore_ascii_case(digest_of(text.as_bytes()).as_bytes())
+            }
+            _ => return refuse("ERR must be exactly 16 hexadecimal characters"),
         };
         Ok(is_equal == self.wants_equal)
     }
 }
 
-/// Parses `arg` as a digest of 16 hexadecimal digits.
-fn parse_digest(arg: &[u8]) -> Result<u64, CmdError> {
-    let is_digest = arg.len() == DIGEST_DIGITS && arg.iter().all(u8::is_ascii_hexdigit);
-    let text = str::from_utf8(arg).ok().filter(|_| is_digest);
-    let digest = text.and_then(|text| u64::from_str_radix(text, 16).ok());
-    Ok(digest.ok_or("ERR digest must be exactly 16 hexadecimal characters")?)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The first value is the one in the documentation of Redis.
-    #[test]
-    fn digests_have_16_digits_and_can_be_parsed() {
-        assert_eq!(
-            parse_digest(b"b6acb9d84a38ff74"),
-            Ok(xxh3_64(b"Hello world"))
-        );
-        assert_eq!(parse_digest(b"000000000000000A"), Ok(10));
-        for arg in [
-            "",
-            "b6acb9d84a38ff7",
-            "+6acb9d84a38ff74",
-            "b6acb9d84a38ff744",
-        ] {
-            parse_digest(arg.as_bytes()).unwrap_err();
-        }
-    }
+/// The digest of `text`.
+fn digest_of(text: &[u8]) -> String {
+    format!("{:0DIGEST_DIGITS$x}", xxh3_64(text))
 }

@@ -3,7 +3,7 @@
 use super::options::Timing;
 use super::{delete, propagate_set, row};
 use dovetail_base::long_double::LongDouble;
-use dovetail_base::number::{Digits, parse_double};
+use dovetail_base::number::{Digits, parse_double, parse_i64};
 use dovetail_command::collections::notify_write;
 use dovetail_command::expire::{Unit, add_jitter, expire_time};
 use dovetail_command::options::{integer, is};
@@ -13,7 +13,7 @@ use dovetail_command::{CmdError, Ctx, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{Entry, EventClasses, ExpireTime, Key};
 use dovetail_dataset::value::string::{TAG_STRING, text_body_of};
 use dovetail_memory::{Body, NewBody};
-use dovetail_resp::{Args, Reply};
+use dovetail_resp::{Args, Protocol, Reply};
 use std::cmp::Ordering;
 
 pub(crate) const SPECS: &[Spec] = &[row("increx", -2, "8.8.0", FAST_GROW, increx)
@@ -26,11 +26,14 @@ pub(crate) const SPECS: &[Spec] = &[row("increx", -2, "8.8.0", FAST_GROW, increx
     )];
 
 /// Replies: an array of the counter's value and the amount added. If the sum is out of bounds, or the condition does
-/// not hold, nothing changes. Effects: notifies `incrby` or `incrbyfloat`, then `expire`, `persist`, or `del` if the
-/// expire time is in the past.
+/// not hold, nothing changes. Effects: notifies `incrby` or `incrbyfloat`, then `expire` or `persist`; only `del` if
+/// the expire time is in the past.
 fn increx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = IncrexOptions::read(args)?;
     let counter = request.counter()?;
+    if request.only_first_expire_time && request.timing == Timing::Plain {
+        return refuse("ERR ENX flag requires an expiration");
+    }
     let at = match request.timing {
         Timing::Set(unit, arg) => {
             let at = expire_time(ctx, arg, unit)?;
@@ -40,10 +43,11 @@ fn increx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     let key = ctx.key(args.get(1));
     let entry = ctx.keyspace.peek_db(ctx.db).find(&key);
+    let exists = entry.is_some();
     let had_ttl = entry.is_some_and(|entry| entry.expire_time().is_some());
     let old = counter.current(entry)?;
     let step = match request.must_exist {
-        Some(must_exist) if must_exist != entry.is_some() => None,
+        Some(must_exist) if must_exist != exists => None,
         _ => counter.step(old, request.saturates)?,
     };
     let (sum, added) = step.unwrap_or((old, counter.zero()));
@@ -59,7 +63,12 @@ fn increx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         (None, Timing::Persist) => ExpireTime::Clear,
         _ => ExpireTime::Keep,
     };
-    store(ctx, &key, sum, expire_time, had_ttl);
+    if !matches!(expire_time, ExpireTime::At(at) if ctx.keyspace.is_past(at)) {
+        store(ctx, &key, sum, expire_time, had_ttl);
+    } else if exists {
+        let is_lazy = ctx.config.memory.lazyfree_lazy_expire;
+        delete(ctx, &key, is_lazy);
+    }
     Ok(())
 }
 
@@ -76,15 +85,12 @@ fn store(ctx: &mut Ctx<'_>, key: &Key<'_>, sum: Number, expire_time: ExpireTime,
             (text_body_of(&text), "incrbyfloat")
         }
     };
-    let over = matches!(expire_time, ExpireTime::At(at) if ctx.keyspace.is_past(at));
-    let kept = if over { ExpireTime::Keep } else { expire_time };
-    let stored = ctx.keyspace.db(ctx.db).put(key, TAG_STRING, body, kept);
+    let stored = ctx
+        .keyspace
+        .db(ctx.db)
+        .put(key, TAG_STRING, body, expire_time);
     notify_write(ctx, key, stored, EventClasses::STRING, event);
     match expire_time {
-        _ if over => {
-            let is_lazy = ctx.config.memory.lazyfree_lazy_expire;
-            return delete(ctx, key, is_lazy);
-        }
         ExpireTime::At(_) => ctx.notify(EventClasses::GENERIC, "expire", key.bytes),
         ExpireTime::Clear if had_ttl => ctx.notify(EventClasses::GENERIC, "persist", key.bytes),
         _ => {}
@@ -96,8 +102,8 @@ fn store(ctx: &mut Ctx<'_>, key: &Key<'_>, sum: Number, expire_time: ExpireTime,
 struct IncrexOptions<'a> {
     /// BYINT.
     by_int: Option<i64>,
-    /// BYFLOAT; the argument has not been checked yet.
-    by_float: Option<&'a [u8]>,
+    /// BYFLOAT.
+    by_float: Option<LongDouble>,
     low: Option<&'a [u8]>,
     high: Option<&'a [u8]>,
     saturates: bool,
@@ -116,9 +122,11 @@ impl<'a> IncrexOptions<'a> {
         while let Some(arg) = options.next() {
             let lacks_increment = request.by_int.is_none() && request.by_float.is_none();
             if lacks_increment && is(arg, "byint") {
-                request.by_int = Some(options.integer()?);
+                request.by_int = Some(named_integer("Increment", options.value()?)?);
             } else if lacks_increment && is(arg, "byfloat") {
-                request.by_float = Some(options.value()?);
+                let by = named_float("Increment", options.value()?)?;
+                request.by_float =
+                    Some(finite(by).ok_or("ERR BYFLOAT increment cannot be Infinity")?);
             } else if request.low.is_none() && is(arg, "lbound") {
                 request.low = Some(options.value()?);
             } else if request.high.is_none() && is(arg, "ubound") {
@@ -139,7 +147,7 @@ impl<'a> IncrexOptions<'a> {
                 return Err(CmdError::Syntax);
             }
         }
-        if request.only_first_expire_time && !matches!(request.timing, Timing::Set(..)) {
+        if request.only_first_expire_time && request.timing == Timing::Persist {
             return Err(CmdError::Syntax);
         }
         Ok(request)
@@ -150,22 +158,22 @@ impl<'a> IncrexOptions<'a> {
         let counter = match self.by_float {
             None => Counter::Int {
                 by: self.by_int.unwrap_or(1),
-                low: self.low.map_or(Ok(i64::MIN), integer)?,
-                high: self.high.map_or(Ok(i64::MAX), integer)?,
+                low: self
+                    .low
+                    .map_or(Ok(i64::MIN), |it| named_integer("LBOUND", it))?,
+                high: self
+                    .high
+                    .map_or(Ok(i64::MAX), |it| named_integer("UBOUND", it))?,
             },
-            Some(by) => {
-                let most = finite(LARGEST)?;
-                let within = |bound: Option<&[u8]>, most: LongDouble, beyond| {
-                    let bound = bound.map_or(Ok(most), finite)?;
-                    let is_beyond = bound.compare(most) == beyond;
-                    Ok::<_, CmdError>(if is_beyond { most } else { bound })
-                };
-                Counter::Float {
-                    by: finite(by)?,
-                    low: within(self.low, most.negated(), Ordering::Less)?,
-                    high: within(self.high, most, Ordering::Greater)?,
-                }
-            }
+            Some(by) => Counter::Float {
+                by,
+                low: self.low.map_or(Ok(LongDouble::MAX.negated()), |it| {
+                    named_float("LBOUND", it)
+                })?,
+                high: self
+                    .high
+                    .map_or(Ok(LongDouble::MAX), |it| named_float("UBOUND", it))?,
+            },
         };
         if counter.has_reversed_bounds() {
             refuse("ERR LBOUND can't be greater than UBOUND")
@@ -175,13 +183,20 @@ impl<'a> IncrexOptions<'a> {
     }
 }
 
-/// The largest double. The counter stays below it, because replies are doubles.
-const LARGEST: &[u8] = b"1.7976931348623157e308";
+/// Parses `arg` as an integer. The error has the `name` of the argument.
+fn named_integer(name: &str, arg: &[u8]) -> Result<i64, CmdError> {
+    parse_i64(arg)
+        .ok_or_else(|| CmdError::text(format!("ERR {name} is not an integer or out of range")))
+}
 
-/// Parses `arg` as a floating-point number, and refuses NaN and infinity.
-fn finite(arg: &[u8]) -> Result<LongDouble, CmdError> {
-    let number = LongDouble::parse(arg).ok_or(CmdError::NotFloat)?;
-    number.plus(LongDouble::ZERO).ok_or(CmdError::NanOrInfinity)
+/// Parses `arg` as a floating-point number, which may be infinite. The error has the `name` of the argument.
+fn named_float(name: &str, arg: &[u8]) -> Result<LongDouble, CmdError> {
+    LongDouble::parse(arg).ok_or_else(|| CmdError::text(format!("ERR {name} is not a valid float")))
+}
+
+/// `number`, unless it is infinite.
+fn finite(number: LongDouble) -> Option<LongDouble> {
+    number.plus(LongDouble::ZERO)
 }
 
 /// The value of a counter: an integer or a floating-point number.
@@ -198,7 +213,18 @@ impl Number {
             Self::Float(number) => {
                 let mut text = Vec::new();
                 number.write(&mut text);
-                reply.double(parse_double(&text).unwrap_or(f64::INFINITY));
+                // RESP2 has all digits of the counter; RESP3 has the nearest double.
+                match reply.protocol {
+                    Protocol::Resp2 => reply.bulk(&text),
+                    Protocol::Resp3 => {
+                        let infinite = if text.starts_with(b"-") {
+                            f64::NEG_INFINITY
+                        } else {
+                            f64::INFINITY
+                        };
+                        reply.double(parse_double(&text).unwrap_or(infinite));
+                    }
+                }
             }
         }
     }
@@ -242,7 +268,11 @@ impl Counter {
         Ok(match (self, entry.body()) {
             (Self::Int { .. }, Body::Int(number)) => Number::Int(number),
             (Self::Int { .. }, _) => Number::Int(integer(text_of(entry)?.as_bytes())?),
-            (Self::Float { .. }, _) => Number::Float(finite(text_of(entry)?.as_bytes())?),
+            (Self::Float { .. }, _) => {
+                let number =
+                    LongDouble::parse(text_of(entry)?.as_bytes()).ok_or(CmdError::NotFloat)?;
+                Number::Float(finite(number).ok_or("ERR value cannot be Infinity")?)
+            }
         })
     }
 
@@ -256,19 +286,24 @@ impl Counter {
                 if sum != exact && !saturates {
                     return Ok(None);
                 }
-                let narrow = |number| i64::try_from(number).map_err(|_| CmdError::Overflow);
+                let narrow = |number| {
+                    i64::try_from(number).map_err(|_| "ERR applied increment would overflow")
+                };
                 let (sum, added) = (narrow(sum)?, narrow(sum - i128::from(old))?);
                 Ok(Some((Number::Int(sum), Number::Int(added))))
             }
             (Self::Float { by, low, high }, Number::Float(old)) => {
                 let exact = old.plus(by).ok_or(CmdError::NanOrInfinity)?;
-                let bound = match () {
+                let sum = match () {
                     () if exact.compare(low) == Ordering::Less => low,
                     () if exact.compare(high) == Ordering::Greater => high,
-                    () => return Ok(Some((Number::Float(exact), Number::Float(by)))),
+                    () => exact,
                 };
-                let added = bound.plus(old.negated()).ok_or(CmdError::NanOrInfinity)?;
-                Ok(saturates.then_some((Number::Float(bound), Number::Float(added))))
+                if sum != exact && !saturates {
+                    return Ok(None);
+                }
+                let added = sum.plus(old.negated()).ok_or(CmdError::NanOrInfinity)?;
+                Ok(Some((Number::Float(sum), Number::Float(added))))
             }
             _ => unreachable!("the old number has the kind of the increment"),
         }

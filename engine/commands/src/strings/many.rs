@@ -1,13 +1,13 @@
 //! MGET, MSET, MSETNX and MSETEX.
 
 use super::options::{Accepts, SetOptions, When};
-use super::{propagate_set, reply_missing, reply_text, row, store};
+use super::{body_of_arg, propagate_set, reply_missing, reply_text, row, store};
 use dovetail_command::batch::each_key;
 use dovetail_command::options::parse_positive;
 use dovetail_command::rows::{CREATE, FAST_READ, GROW, OVERWRITE, PER_KEY, READ};
-use dovetail_command::{CmdError, Ctx, Keys, Outcome, Spec};
-use dovetail_dataset::keyspace::ExpireTime;
-use dovetail_dataset::value::string::StringRef;
+use dovetail_command::{CmdError, Ctx, Keys, Outcome, Spec, refuse};
+use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Stored};
+use dovetail_dataset::value::string::{StringRef, TAG_STRING};
 use dovetail_resp::Args;
 use std::ops::Range;
 
@@ -72,7 +72,7 @@ fn mget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let argv = pairs(ctx, args)?;
-    store_all(ctx, args, argv, ExpireTime::Clear);
+    store_all(ctx, args, argv);
     ctx.reply.ok();
     Ok(())
 }
@@ -82,7 +82,7 @@ fn msetnx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let argv = pairs(ctx, args)?;
     let is_free = count_existing(ctx, args, argv.clone()) == 0;
     if is_free {
-        store_all(ctx, args, argv, ExpireTime::Clear);
+        store_all(ctx, args, argv);
     }
     ctx.reply.integer(i64::from(is_free));
     Ok(())
@@ -91,10 +91,10 @@ fn msetnx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies: 1 when all were stored, 0 when the condition did not hold for all.
 fn msetex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let count = parse_positive(args.get(1)).filter(|count| i32::try_from(*count).is_ok());
-    let count = count.ok_or("ERR invalid numkeys value or out of range")?;
+    let count = count.ok_or("ERR invalid numkeys value")?;
     let end = 2 + count * 2;
     if end > args.len() {
-        return Err(CmdError::Syntax);
+        return refuse("ERR wrong number of key-value pairs");
     }
     let options = SetOptions::read(ctx, args, end, Accepts::Presence)?;
     let expire_time = options.expire_time(ctx)?;
@@ -104,7 +104,7 @@ fn msetex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         When::Always | When::Compared(_) => true,
     };
     if may_write {
-        store_all(ctx, args, 2..end, expire_time);
+        store_all_until(ctx, args, 2..end, expire_time);
         // Older servers do not know MSETEX, so propagate one SET for each key.
         for key in (2..end).step_by(2) {
             propagate_set(ctx, args.get(key), args.get(key + 1), expire_time);
@@ -133,8 +133,32 @@ fn count_existing(ctx: &mut Ctx<'_>, args: &Args<'_>, indexes: Range<usize>) -> 
     found
 }
 
+/// Like [`store_all`], with an expire time. Unlike SET, MSETEX notifies `expire` before `set`.
+fn store_all_until(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    indexes: Range<usize>,
+    expire_time: ExpireTime,
+) {
+    each_key(ctx, args, indexes, 2, |ctx, key, index| {
+        let body = body_of_arg(args, index + 1);
+        if ctx
+            .keyspace
+            .db(ctx.db)
+            .put(key, TAG_STRING, body, expire_time)
+            == Stored::Created
+        {
+            ctx.notify(EventClasses::NEW, "new", key.bytes);
+        }
+        if matches!(expire_time, ExpireTime::At(_)) {
+            ctx.notify(EventClasses::GENERIC, "expire", key.bytes);
+        }
+        ctx.notify(EventClasses::STRING, "set", key.bytes);
+    });
+}
+
 /// Stores the key-value pairs at the indexes `indexes` of the request.
-fn store_all(ctx: &mut Ctx<'_>, args: &Args<'_>, indexes: Range<usize>, expire_time: ExpireTime) {
+fn store_all(ctx: &mut Ctx<'_>, args: &Args<'_>, indexes: Range<usize>) {
     debug_assert!(
         !indexes.is_empty() && indexes.len().is_multiple_of(2),
         "a key has no value"
@@ -142,7 +166,7 @@ fn store_all(ctx: &mut Ctx<'_>, args: &Args<'_>, indexes: Range<usize>, expire_t
     let pairs = indexes.len() / 2;
     let changes = ctx.keyspace.change_count();
     each_key(ctx, args, indexes, 2, |ctx, key, index| {
-        store(ctx, key, args, index + 1, expire_time);
+        store(ctx, key, args, index + 1, ExpireTime::Clear);
     });
     debug_assert_eq!(
         ctx.keyspace.change_count(),

@@ -103,7 +103,7 @@ impl<'a> SetOptions<'a> {
         options: &mut Options<'a>,
     ) -> Result<bool, CmdError> {
         let extended = accepts == Accepts::Everything;
-        // Redis 8.8 also propagates NX, XX or the same comparison behind a comparison, and any digest for a missing key.
+        // Redis 8.8 also propagates NX, XX or the same comparison behind a comparison.
         if extended && self.is_replayed {
             if let Some(comparison) = Comparison::read(arg, options)? {
                 self.when = When::Compared(comparison);
@@ -126,7 +126,7 @@ impl<'a> SetOptions<'a> {
             && self.when == When::Always
             && let Some(comparison) = Comparison::read(arg, options)?
         {
-            self.when = When::Compared(comparison.check()?);
+            self.when = When::Compared(comparison);
         } else {
             return Ok(false);
         }

@@ -167,7 +167,6 @@ fn a_replica_applies_the_forms_that_redis_8_8_and_valkey_record_and_clients_may_
         ("SET k new IFNE other XX GET", value, new),
         ("SET k new IFEQ other IFEQ old", value, new),
         ("SET missing new IFNE other NX", "GET missing", new),
-        ("SET missing new IFDNE 1", "GET missing", new),
         ("MSETEX 1 k new XX KEEPTTL XX KEEPTTL", value, new),
         ("MSETEX 1 k new PX 5 PXAT 9000000", value, new),
         (
