@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
+use dovetail_tests::durable::await_field;
 use dovetail_tests::value::Value;
 use dovetail_tests::{Client, Setup, each_poller, scope, until};
 
@@ -36,7 +37,7 @@ const SECTIONS: &[(&str, &str, &str)] = &[
         "persistence",
         "# Persistence",
         "loading async_loading current_cow_size rdb_changes_since_last_save \
-         rdb_bgsave_in_progress rdb_last_save_time rdb_last_bgsave_status aof_enabled \
+         rdb_bgsave_in_progress rdb_last_save_time rdb_last_bgsave_status rdb_saves_consecutive_failures aof_enabled \
          aof_rewrite_in_progress aof_rewrite_scheduled aof_last_bgrewrite_status \
          aof_last_write_status",
     ),
@@ -89,6 +90,71 @@ fn field(client: &mut Client, section: &str, name: &str) -> Result<String> {
         .get(name)
         .cloned()
         .with_context(|| format!("INFO {section} has no {name}"))
+}
+
+/// The scan of 30,000 keys takes several slices, except in a transaction.
+fn info_keysizes_has_a_histogram_for_each_type(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let mut client = server.client()?;
+    for line in [
+        "DEBUG POPULATE 30000 key 20",
+        "SETBIT bits 40000 1",
+        "SET number 12345",
+        "XADD stream 1 a b",
+        "SELECT 9",
+        "RPUSH list a b c",
+        "SADD set 1",
+        "ZADD zset 1 a 2 b",
+        "HSET hash a 1",
+    ] {
+        ensure!(!client.say(line)?.is_error(), "{line}");
+    }
+    let expected = "# Keysizes\r\ndb0_distrib_strings_sizes:4=1,16=30000,4K=1\r\ndb9_distrib_lists_items:2=1\r\n\
+                    db9_distrib_sets_items:1=1\r\ndb9_distrib_zsets_items:2=1\r\ndb9_distrib_hashes_items:1=1\r\n";
+    let text = client.say("INFO keysizes")?.text();
+    if text.contains("db0_cold_values") {
+        // This run moves each value to the cold store.
+        return Ok(());
+    }
+    ensure!(text == expected, "{text}");
+    client.expect("MULTI", "+OK\r\n")?;
+    client.expect("INFO keysizes", "+QUEUED\r\n")?;
+    client.expect(
+        "EXEC",
+        &format!("*1\r\n${}\r\n{expected}\r\n", expected.len()),
+    )?;
+    ensure!(!client.say("INFO everything")?.text().contains("Keysizes"));
+    Ok(())
+}
+
+fn info_counts_active_expiry_slow_commands_and_pipelines(setup: &Setup) -> Result<()> {
+    let server = setup
+        .launch()
+        .option("slowlog-log-slower-than", "0")
+        .start()?;
+    let mut client = server.client()?;
+    client.expect("CONFIG RESETSTAT", "+OK\r\n")?;
+    client.expect("SET k v PX 1", "+OK\r\n")?;
+    client.expect("HSETEX h PX 50 FIELDS 2 a 1 b 2", ":1\r\n")?;
+    client.expect("DEBUG SLEEP 0.01", "+OK\r\n")?;
+    let number = |client: &mut Client, name| anyhow::Ok(field(client, "", name)?.parse::<f64>()?);
+    ensure!(field(&mut client, "", "slowlog_commands_count")? == "4");
+    let slowest = number(&mut client, "slowlog_commands_time_ms_max")?;
+    ensure!(slowest >= 10.0 && slowest < number(&mut client, "slowlog_commands_time_ms_sum")?);
+    for (name, count) in [
+        ("expired_keys_active", "1"),
+        ("expired_subkeys_active", "2"),
+    ] {
+        await_field(&mut client, name, count)?;
+    }
+    await_field(&mut client, "active_clients", "1")?;
+    await_field(&mut client, "avg_pipeline_length", "1.00")?;
+    ensure!(number(&mut client, "used_memory_peak_time")? > 1e9);
+    client.expect("CONFIG RESETSTAT", "+OK\r\n")?;
+    ensure!(field(&mut client, "", "expired_subkeys")? == "0");
+    client.pipeline(&vec![vec![b"PING".to_vec()]; 100])?;
+    ensure!(number(&mut client, "avg_pipeline_length")? > 2.0);
+    Ok(())
 }
 
 fn info_has_all_sections_and_fields(setup: &Setup) -> Result<()> {
@@ -652,6 +718,8 @@ fn debug_object_shows_the_encoding(setup: &Setup) -> Result<()> {
 
 each_poller!(
     info_has_all_sections_and_fields,
+    info_keysizes_has_a_histogram_for_each_type,
+    info_counts_active_expiry_slow_commands_and_pipelines,
     info_values_are_correct,
     info_debug_describes_the_event_loop,
     forks_are_reported_to_the_latency_monitor,

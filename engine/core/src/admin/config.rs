@@ -11,6 +11,7 @@ use dovetail_command::{CmdError, Group, Outcome};
 use dovetail_config::{
     Apply, Changes, Config, Directive, Effect, Kind, Mutability, SetError, Visibility, matching,
 };
+use dovetail_dataset::keyspace::KeyspaceStats;
 use dovetail_resp::Args;
 use dovetail_seam::log_event;
 
@@ -167,12 +168,7 @@ fn resetstat(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
         tier.reset_stats();
     }
     ctx.server.replication.reset_stats();
-    let stats = &mut ctx.keyspace.stats;
-    stats.hits = 0;
-    stats.misses = 0;
-    stats.expired = 0;
-    stats.evicted = 0;
-    stats.lazily_freed = 0;
+    ctx.keyspace.stats = KeyspaceStats::default();
     ctx.reply.ok();
     Ok(())
 }

@@ -16,7 +16,7 @@ use crate::persistence::PersistenceRestriction;
 use crate::replication::{ReplicationRestriction, replica_address};
 use crate::replication::{chained_members, foreign_replicas, why_unconfirmed};
 use crate::server_state::ServerState;
-use crate::stats::{Counter, Gauge, Job};
+use crate::stats::{Counter, Job};
 use dovetail_base::Micros;
 use dovetail_seam::cold::Refusal;
 use dovetail_seam::log_event;
@@ -422,7 +422,7 @@ fn slow_commands(view: &Look<'_, '_>) -> Option<String> {
 /// Notes the peak of memory. About once a second, checks the alerts and lets the host do its own periodic work.
 pub(crate) fn on_cron(server: &mut ServerState) {
     let used = server.used_memory();
-    server.stats.raise(Gauge::PeakMemory, used);
+    server.stats.note_memory(used, server.now);
     if server.stats.alerts().is_due(server.now.monotonic) {
         look(&mut server.ctx(), used);
         server.host.cron();

@@ -154,6 +154,7 @@ impl CrossClientBatch {
         }
         let mut measured_ns = (server.clock_ns)();
         for chunk in &self.chunks {
+            server.stats.count_pipeline(chunk.frames.len());
             measured_ns = run_chunk(server, self, chunk, measured_ns);
         }
         self.forget_all();

@@ -3,7 +3,11 @@
 use super::pause::PauseScope;
 use crate::admin::{InfoFields, View};
 use crate::stats::Gauge;
+use dovetail_base::Micros;
 use dovetail_cluster::ClusterBus;
+
+/// A client counts as active for this time after it has sent something.
+const ACTIVE_FOR: Micros = Micros(512_000);
 
 pub(crate) fn clients(view: &View<'_, '_>, out: &mut InfoFields) {
     counts(view, out);
@@ -12,6 +16,10 @@ pub(crate) fn clients(view: &View<'_, '_>, out: &mut InfoFields) {
         .filter(|conn| !conn.session.transaction().watched().is_empty())
         .count();
     out.put("watching_clients", watching);
+    let now = view.ctx.now.monotonic;
+    let all = view.ctx.server.clients.all();
+    let active = all.filter(|conn| now.minus(conn.session.last_active) < ACTIVE_FOR);
+    out.put("active_clients", active.count());
 }
 
 /// Writes the client counters that are available without iterating over the connections.

@@ -374,9 +374,11 @@ impl Requests {
         } else {
             0
         };
+        let mut requests = 0;
         let end = loop {
             frames.clear();
             let stop = frame_batch(server, id, bytes, parser, &mut begun, &mut frames);
+            requests += frames.len();
             if !frames.is_empty() {
                 prefetch_keys(server, id, bytes, parser, &mut frames);
                 if let Some(end) = run_batch(
@@ -408,6 +410,7 @@ impl Requests {
                 }
             }
         };
+        server.stats.count_pipeline(requests);
         self.frames = frames;
         server.return_output(id, output);
         end

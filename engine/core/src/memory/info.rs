@@ -19,6 +19,8 @@ fn used(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
     out.put_size("used_memory", facts.used_memory);
     out.put_size("used_memory_rss", facts.rss);
     out.put_size("used_memory_peak", usage.peak);
+    let peak_time = view.ctx.server.stats.gauge(Gauge::PeakMemoryUnixSecs);
+    out.put("used_memory_peak_time", peak_time);
     let of_peak = percent(facts.used_memory, usage.peak);
     out.put("used_memory_peak_perc", of_peak);
     out.put("used_memory_overhead", usage.overhead());

@@ -55,6 +55,7 @@ fn snapshots(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("rdb_last_bgsave_time_sec", seconds(record.last_secs));
     out.put("rdb_current_bgsave_time_sec", running_secs(view, is_saving));
     out.put("rdb_saves", record.count);
+    out.put("rdb_saves_consecutive_failures", record.failures_in_a_row);
     out.put("rdb_last_cow_size", record.cow_bytes);
     let keys = persistence.last_load.loaded;
     let expired = persistence.last_load.expired;

@@ -116,11 +116,19 @@ pub(crate) enum Counter {
     AofNanos,
     /// Number of records that defragmentation has moved: `active_defrag_hits` in INFO.
     DefragHits,
+    /// How often requests of one client were parsed and run together: `avg_pipeline_length_cnt` in INFO.
+    Pipelines,
+    /// The number of requests in all [`Self::Pipelines`].
+    PipelinedRequests,
+    /// Number of commands that were slow enough for the slow log.
+    SlowCommands,
+    /// The time of all [`Self::SlowCommands`], in microseconds.
+    SlowMicros,
     /// Number of error replies. It stays the last one, which gives the size of the table.
     Errors,
 }
 
-/// A number that goes up and down. CONFIG RESETSTAT keeps it.
+/// A number that goes up and down. CONFIG RESETSTAT keeps those about the memory and the current state.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Gauge {
     /// Connections that are open for MIGRATE, in use or idle.
@@ -131,6 +139,10 @@ pub(crate) enum Gauge {
     RecentMaxOutput,
     /// Maximum memory use.
     PeakMemory,
+    /// When the memory use had its maximum, in unix seconds.
+    PeakMemoryUnixSecs,
+    /// The longest time of one of [`Counter::SlowCommands`], in microseconds.
+    SlowestMicros,
     /// Memory use after the start.
     StartupMemory,
     /// The share of the time that defragmentation takes now, in percent. 0: it is not running.
@@ -139,8 +151,14 @@ pub(crate) enum Gauge {
 }
 
 /// The values of all counters.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Counters([u64; Counter::Errors as usize + 1]);
+
+impl Default for Counters {
+    fn default() -> Self {
+        Self([0; _])
+    }
+}
 
 impl Counters {
     #[inline]

@@ -2,7 +2,7 @@
 
 use super::counters::{Counter, Gauge};
 use super::jobs::Job;
-use crate::admin::{InfoFields, View};
+use crate::admin::{InfoFields, View, ratio};
 use crate::pubsub::Topic;
 use dovetail_config::ExpiryCycle;
 use dovetail_dataset::keyspace::Db;
@@ -14,6 +14,7 @@ pub(crate) fn stats(view: &View<'_, '_>, out: &mut InfoFields) {
     keys(view, out);
     replies(view, out);
     event_loop(view, out);
+    requests(view, out);
     limits(view, out);
 }
 
@@ -62,7 +63,9 @@ fn keys(view: &View<'_, '_>, out: &mut InfoFields) {
     let ctx = view.ctx;
     let keyspace = &view.ctx.keyspace.stats;
     out.put("expired_subkeys", keyspace.expired_elements);
+    out.put("expired_subkeys_active", keyspace.elements_expired_actively);
     out.put("expired_keys", keyspace.expired);
+    out.put("expired_keys_active", keyspace.expired_actively);
     let backlog = ctx.keyspace.overdue();
     let stats = &ctx.server.stats;
     let stale = stale_percent(view, backlog);
@@ -157,6 +160,32 @@ fn event_loop(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("poller_syscalls", counters.calls.syscalls);
     out.put("poller_sqes", counters.calls.sqes);
     out.put("poller_cqes", counters.calls.cqes);
+}
+
+/// Writes the mean length of pipelines, and the totals of the slow log.
+fn requests(view: &View<'_, '_>, out: &mut InfoFields) {
+    let stats = &view.ctx.server.stats;
+    let sum = stats.counter(Counter::PipelinedRequests);
+    let count = stats.counter(Counter::Pipelines);
+    out.put("avg_pipeline_length_sum", sum);
+    out.put("avg_pipeline_length_cnt", count);
+    out.put(
+        "avg_pipeline_length",
+        format_args!("{:.2}", ratio(sum, count)),
+    );
+    let millis = |micros| format!("{:.2}", ratio(micros, 1000));
+    out.put(
+        "slowlog_commands_count",
+        stats.counter(Counter::SlowCommands),
+    );
+    out.put(
+        "slowlog_commands_time_ms_max",
+        millis(stats.gauge(Gauge::SlowestMicros)),
+    );
+    out.put(
+        "slowlog_commands_time_ms_sum",
+        millis(stats.counter(Counter::SlowMicros)),
+    );
 }
 
 /// Writes the `debug` section of INFO: event loop timings for developers.

@@ -137,6 +137,21 @@ impl Stats {
         self.set(gauge, self.gauge(gauge).max(value));
     }
 
+    /// Notes that `bytes` of memory are in use, which may be a new peak.
+    pub(crate) fn note_memory(&mut self, bytes: u64, now: Now) {
+        if bytes > self.gauge(Gauge::PeakMemory) {
+            self.set(Gauge::PeakMemory, bytes);
+            self.set(Gauge::PeakMemoryUnixSecs, now.unix_secs());
+        }
+    }
+
+    /// Counts the requests that one client has sent without waiting for a reply.
+    #[inline]
+    pub(crate) fn count_pipeline(&mut self, requests: usize) {
+        self.add(Counter::Pipelines, u64::from(requests > 0));
+        self.add(Counter::PipelinedRequests, requests as u64);
+    }
+
     /// Counts an error reply. `line` is its text without the leading `-`.
     #[cold]
     pub(crate) fn count_error(&mut self, line: &str) {
@@ -388,6 +403,9 @@ impl Stats {
                 self.slow_replies.watch(client, Some(entry.clone()), times);
             }
             self.slowlog.add(entry);
+            self.add(Counter::SlowCommands, 1);
+            self.add(Counter::SlowMicros, micros);
+            self.raise(Gauge::SlowestMicros, micros);
         }
         if cost.request_bytes >= self.thresholds.request_bytes {
             let entry = SlowEntry::new(request, cost.request_bytes as u64);
@@ -428,6 +446,7 @@ impl Stats {
         self.expire_stale_share = 0.0;
         self.set(Gauge::RecentMaxInput, 0);
         self.set(Gauge::RecentMaxOutput, 0);
+        self.set(Gauge::SlowestMicros, 0);
         self.tiered.reset(now);
         self.hot_keys.restart_count();
         self.slot_usages = self.slot_usages.take().map(|_| SlotUsages::default());

@@ -66,6 +66,7 @@ impl Keyspace {
             "whether the log, the replicas or clients learn that the key has expired"
         );
         self.common.discard_expired(object);
+        self.stats.expired_actively += 1;
         match key {
             Some(key) => {
                 self.dbs[index.index()].observers.key_removed(&key);

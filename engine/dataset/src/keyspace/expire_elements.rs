@@ -106,7 +106,7 @@ impl Keyspace {
     /// Removes expired elements of database `index`, roughly in the order of their expire times, until `steps` are used
     /// up.
     pub fn expire_elements(&mut self, index: DbIndex, steps: &mut u32) {
-        let mut has_removed = false;
+        let before = self.stats.expired_elements;
         while *steps > 0 {
             let db = &mut self.dbs[index.index()];
             let now_ms = db.now_ms();
@@ -117,7 +117,6 @@ impl Keyspace {
             let key: Box<[u8]> = entry.key().into();
             let most = (*steps / STEPS_PER_ELEMENT).max(1) as usize;
             let removed = self.remove_elements(index, &key, Wanted::Earliest(most));
-            has_removed |= removed > 0;
             let used = u32::try_from(removed).unwrap_or(u32::MAX);
             *steps = steps.saturating_sub(used.saturating_mul(STEPS_PER_ELEMENT));
             // `due_inside` has removed this key from the index of element expire times, so add it again.
@@ -125,8 +124,10 @@ impl Keyspace {
                 note_stored(&mut entry);
             }
         }
+        let removed = self.stats.expired_elements - before;
+        self.stats.elements_expired_actively += removed;
         // Recomputing the flag checks all databases, so do it only if an element was removed.
-        if has_removed {
+        if removed > 0 {
             self.update_expired_elements();
         }
     }

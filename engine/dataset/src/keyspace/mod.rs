@@ -62,8 +62,12 @@ pub struct KeyspaceStats {
     pub misses: u64,
     /// Keys removed because their expire time had passed.
     pub expired: u64,
+    /// The part of `expired` that active expiry has removed before a command found it.
+    pub expired_actively: u64,
     /// Fields and members removed because their expire time had passed.
     pub expired_elements: u64,
+    /// The part of `expired_elements` that active expiry has removed.
+    pub elements_expired_actively: u64,
     /// Keys evicted because of `maxmemory`.
     pub evicted: u64,
     /// Values that were destroyed later than their key was removed.

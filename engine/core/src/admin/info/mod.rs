@@ -4,16 +4,17 @@
 //! metrics of the process are read once per call.
 //! Source: redis.io/commands/info; field names as Redis 7.2 and Valkey 9 have them.
 
+mod keysizes;
 mod server;
 
 use super::row;
 use crate::ctx::{ServerCtx, ServerSpec};
 use crate::memory::facts;
-use crate::stats::{CommandStats, Gauge};
+use crate::stats::CommandStats;
 use crate::{client, memory, persistence, replication, stats, tiering};
 use dovetail_command::Outcome;
 use dovetail_command::ctx::{ProcessStats, TlsCertificates};
-use dovetail_command::options::db_indexes;
+use dovetail_command::options::{db_indexes, is};
 use dovetail_command::rows::{ANY_STATE, PER_SHARD};
 use dovetail_resp::Args;
 use dovetail_seam::value_type::ModuleValue as _;
@@ -40,7 +41,7 @@ impl<'a, 'c> View<'a, 'c> {
     pub(crate) fn of(ctx: &'a mut ServerCtx<'c>) -> Self {
         collect_lookup_counts(ctx);
         let facts = facts(ctx);
-        ctx.server.stats.raise(Gauge::PeakMemory, facts.used_memory);
+        ctx.server.stats.note_memory(facts.used_memory, ctx.now);
         let certificates = ctx.host.tls_certificates();
         Self {
             ctx,
@@ -69,6 +70,11 @@ impl<'a, 'c> View<'a, 'c> {
 pub(crate) struct InfoFields(String);
 
 impl InfoFields {
+    fn begin_section(&mut self, title: &str) {
+        let gap = if self.0.is_empty() { "" } else { "\r\n" };
+        self.0.extend([gap, "# ", title, "\r\n"]);
+    }
+
     /// Adds a line `name:value`.
     pub(crate) fn put(&mut self, name: impl Display, value: impl Display) {
         // Writing to a string cannot fail.
@@ -132,8 +138,19 @@ const SECTIONS: &[Section] = &[
 
 /// Replies: verbatim text; empty when none of the given sections exists.
 fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    let text = sections(ctx, args, |_| true);
-    ctx.reply.verbatim("txt", text.as_bytes());
+    let mut sizes = None;
+    if args.iter_from(1).any(|name| is(name, "keysizes")) {
+        sizes = keysizes::count(ctx);
+        if sizes.is_none() {
+            return Ok(());
+        }
+    }
+    let mut out = InfoFields(sections(ctx, args, |_| true));
+    if let Some(sizes) = sizes {
+        out.begin_section("Keysizes");
+        sizes.put(&mut out);
+    }
+    ctx.reply.verbatim("txt", out.0.as_bytes());
     Ok(())
 }
 
@@ -144,8 +161,7 @@ pub fn sections(ctx: &mut ServerCtx<'_>, args: &Args<'_>, is_offered: fn(&str) -
     let mut out = InfoFields::default();
     for &(title, shown, put) in SECTIONS {
         if is_offered(title) && is_wanted(title, shown, args, has_tier) {
-            let gap = if out.0.is_empty() { "" } else { "\r\n" };
-            out.0.extend([gap, "# ", title, "\r\n"]);
+            out.begin_section(title);
             put(&view, &mut out);
         }
     }
