@@ -2,6 +2,14 @@
 
 /// The cases, in the language of `case_language`.
 pub(crate) const CASES: &str = r##"
+# script show: the text of a cached script
+> SCRIPT LOAD "return 1"
+"e0e1f9fabfc9d4800c877a703b823ac0578ff8db"
+> SCRIPT SHOW E0E1F9FABFC9D4800C877A703B823AC0578FF8DB
+"return 1"
+> SCRIPT SHOW e0e1
+-NOSCRIPT No matching script.
+
 # keys and arguments
 > EVAL "return {KEYS[1],KEYS[2],ARGV[1],#KEYS,#ARGV}" 2 a b c
 ["a", "b", "c", :2, :1]

@@ -2,6 +2,18 @@
 
 /// The cases, in the language of `case_language`.
 pub(crate) const CASES: &str = r##"
+# bgsave cancel: forgets a scheduled save
+> MULTI
++OK
+> BGSAVE
++QUEUED
+> BGSAVE CANCEL
++QUEUED
+> EXEC
+[+"Background saving scheduled", +"Scheduled background saving cancelled"]
+> BGSAVE CANCEL
+-ERR Background saving is currently not in progress or scheduled
+
 # dbsize flushdb flushall
 > MSET a 1 b 2
 +OK

@@ -6,13 +6,7 @@
 const NAMES: &[&str] = &["backup", "sentinel", "trimslots"];
 
 /// Subcommands that this server lacks although it has their command, and ACL categories of which it has no command.
-const IN_RULES: &[&str] = &[
-    "@array",
-    "module|load",
-    "module|loadex",
-    "module|unload",
-    "script|show",
-];
+const IN_RULES: &[&str] = &["@array", "module|load", "module|loadex", "module|unload"];
 
 /// Commands of later versions of Redis and Valkey that are left out on purpose: each would need a new data
 /// type or mechanism.

@@ -172,6 +172,12 @@ impl Scripts {
         self.script(id).map_or([b'0'; 40], |script| script.sha)
     }
 
+    /// The text of the script with this SHA1.
+    #[must_use]
+    pub fn source(&self, name: &[u8]) -> Option<&Bytes> {
+        self.script(self.find(name)?).map(|script| &script.source)
+    }
+
     /// The flags that the script declares in its first line.
     #[must_use]
     pub fn declared(&self, id: ScriptId) -> Declared {

@@ -60,7 +60,7 @@ fn rules_may_name_all_commands_of_redis_and_valkey() {
         let argv = ["user", &allow, &deny].map(str::as_bytes);
         dovetail_acl::check_user(&argv, &catalog).is_ok()
     };
-    let names = names.chain(["trimslots", "module|load", "script|show", "@array"]);
+    let names = names.chain(["trimslots", "module|load", "@array"]);
     let refused: Vec<_> = names.filter(|name| !is_accepted(name)).collect();
     assert_eq!(refused, [""; 0]);
     for typo in ["@arrays", "@array|x", "module|lode", "trimslot"] {

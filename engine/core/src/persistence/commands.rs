@@ -1,6 +1,6 @@
 //! Saving: SAVE, BGSAVE, BGREWRITEAOF, LASTSAVE.
 
-use super::bgsave::{save_context, start_rewrite, start_save};
+use super::bgsave::{cancel_running_save, save_context, start_rewrite, start_save};
 use super::state::RunningSave;
 use crate::admin::row;
 use crate::ctx::{ServerCtx, ServerSpec};
@@ -19,8 +19,11 @@ pub(crate) const SPECS: &[ServerSpec] = &[
     row("bgrewriteaof", 1, "1.0.0", SAVES, bgrewriteaof)
         .doc("", "Rewrites the append-only file in the background."),
     row("bgsave", -1, "1.0.0", SAVES, bgsave)
-        .history(&[("3.2.2", "`SCHEDULE`.")])
-        .doc("[SCHEDULE]", "Saves the dataset in the background."),
+        .history(&[("3.2.2", "`SCHEDULE`."), ("8.1.0", "`CANCEL`.")])
+        .doc(
+            "[SCHEDULE | CANCEL]",
+            "Saves the dataset in the background.",
+        ),
     row("lastsave", 1, "1.0.0", FAST_ANY_STATE, lastsave)
         .categories(Categories::ADMIN.union(Categories::DANGEROUS))
         .tips(VARIES)
@@ -57,6 +60,10 @@ fn bgrewriteaof(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
 /// Replies: that the save was started, or will start after the current one.
 fn bgsave(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let mut options = Options::from(args, 1);
+    if options.take("cancel") {
+        options.end()?;
+        return cancel_bgsave(ctx);
+    }
     let may_schedule = options.take("schedule");
     options.end()?;
     let running = running_save(ctx);
@@ -78,6 +85,19 @@ fn bgsave(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     start_save(ctx, SaveKind::Snapshot)
         .map_err(|why| CmdError::text(format!("ERR Can't save in background: {why}")))?;
     ctx.reply.simple("Background saving started");
+    Ok(())
+}
+
+/// BGSAVE CANCEL of Valkey: ends the running snapshot, or else forgets the scheduled one.
+fn cancel_bgsave(ctx: &mut ServerCtx<'_>) -> Outcome {
+    if running_save(ctx) == Some(SaveKind::Snapshot) {
+        cancel_running_save(ctx);
+        ctx.reply.simple("Background saving cancelled");
+    } else if std::mem::take(&mut ctx.server.persistence.snapshot_scheduled) {
+        ctx.reply.simple("Scheduled background saving cancelled");
+    } else {
+        return refuse("ERR Background saving is currently not in progress or scheduled");
+    }
     Ok(())
 }
 

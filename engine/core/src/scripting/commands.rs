@@ -102,6 +102,9 @@ pub(crate) const CONTAINER_SPECS: &[ServerSpec] = &[container("script", Group::S
             .flags(Flags::NOSCRIPT.union(Flags::STALE))
             .tips(ALL_NODES)
             .doc("script", "Adds a script to the cache."),
+        sub("show", 3, "8.0.0", show)
+            .flags(Flags::NOSCRIPT.union(Flags::STALE))
+            .doc("sha1", "Returns the text of a script in the cache."),
     ])];
 
 /// Tells EVAL and FCALL, which may write, from their read-only `_RO` variants.
@@ -241,6 +244,13 @@ fn exists(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         let is_there = ctx.server.scripts.find(name).is_some();
         ctx.reply.integer(i64::from(is_there));
     }
+    Ok(())
+}
+
+fn show(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let source = ctx.server.scripts.source(args.get(2));
+    ctx.reply
+        .bulk_shared(source.ok_or("NOSCRIPT No matching script.")?);
     Ok(())
 }
 
