@@ -122,14 +122,14 @@ pub(crate) fn help(backends: &Backends) -> String {
         .to_string()
 }
 
-/// The output of `--version`, in the format of Redis, because tools parse it and compare `v=` with Redis versions.
+/// The output of `--version`, in the format of Redis, because tools take the third word and compare it with Redis versions.
 pub(crate) fn version_line() -> String {
     format!(
-        "Dovetail {} server v={} sha=00000000:0 malloc={} bits={}",
-        env!("CARGO_PKG_VERSION"),
+        "Dovetail server v={} sha=00000000:0 malloc={} bits={} dovetail={}",
         dovetail_config::Config::default().process.redis_version,
         dovetail_backends::sys::alloc::name(),
-        usize::BITS
+        usize::BITS,
+        env!("CARGO_PKG_VERSION")
     )
 }
 
@@ -223,16 +223,12 @@ mod tests {
     #[test]
     fn version_line_has_the_fields_that_tools_parse() {
         let line = version_line();
-        assert!(
-            line.starts_with(concat!(
-                "Dovetail ",
-                env!("CARGO_PKG_VERSION"),
-                " server v=7.4.2 sha="
-            )),
-            "{line}"
-        );
+        assert!(line.starts_with("Dovetail server v=8.8.0 sha="), "{line}");
         let allocator = dovetail_backends::sys::alloc::name();
         assert!(line.contains(&format!(" malloc={allocator} ")), "{line}");
-        assert!(line.ends_with("bits=64"), "{line}");
+        assert!(
+            line.ends_with(concat!("bits=64 dovetail=", env!("CARGO_PKG_VERSION"))),
+            "{line}"
+        );
     }
 }

@@ -285,7 +285,7 @@ fn info_names_the_version_and_the_poller(setup: &Setup) -> Result<()> {
     let mut client = server.client()?;
     if let Some(poller) = setup.poller {
         for (name, value) in [
-            ("redis_version", "7.4.2"),
+            ("redis_version", "8.8.0"),
             ("server_name", "dovetail"),
             ("multiplexing_api", poller),
         ] {

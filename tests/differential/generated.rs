@@ -97,12 +97,7 @@ fn with_peers_newer_commands_and_their_events_answer_as_redis_8_8_does() -> Resu
     setup::run("epoll", |setup| {
         let options = [("notify-keyspace-events", "KEAnSTIV")];
         for family in [Family::Newer, Family::Producers] {
-            let mut servers =
-                ServerPair::start_with(setup, NewerServer::Redis88.launch()?, &options)?;
-            servers
-                .subject()
-                .client()?
-                .expect("CONFIG SET redis-version 8.8.0", "+OK\r\n")?;
+            let servers = ServerPair::start_with(setup, NewerServer::Redis88.launch()?, &options)?;
             run_plan_on(servers, setup, &[family], 2)?;
         }
         Ok(())

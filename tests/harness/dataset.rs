@@ -312,11 +312,8 @@ pub fn change(server: &Server) -> Result<()> {
         .collect();
     run(&mut client, &words)?;
     // Redis 8 logs this as a command with field expiry, which older servers do not know.
-    if !client
-        .say("INFO server")?
-        .text()
-        .contains("redis_version:8.")
-    {
+    let info = client.say("INFO server")?.text();
+    if info.contains("server_name:dovetail") || !info.contains("redis_version:8.") {
         run(
             &mut client,
             &[command(&["HINCRBYFLOAT", "hash", "new", "3.25"])],

@@ -172,7 +172,6 @@ fn check_all_exchanges(ours: &Launch, theirs: &Launch) -> Result<()> {
 fn with_peers_streams_cross_to_redis_8_8_and_back_with_all_they_have() -> Result<(), ShortError> {
     setup::run("epoll", |setup| {
         let ours = setup.launch().option("rdb-format", "redis88");
-        let ours = ours.option("redis-version", "8.8.0");
         let theirs = NewerServer::Redis88.launch()?;
         let mut server = ours.start()?;
         let mut client = server.client()?;

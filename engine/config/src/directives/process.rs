@@ -68,7 +68,7 @@ group! {
 
         /// The version of Redis that `INFO` and `HELLO` name. Some clients use features only from a version on, and some refuse
         /// replies with fields that this version does not have, so newer fields are left out.
-        redis_version: ClaimedVersion = ClaimedVersion([7, 4, 2]),
+        redis_version: ClaimedVersion = ClaimedVersion([8, 8, 0]),
         "redis-version",
         Kind::Checked { shape: "a version such as 8.2.0", check: |_| Ok(()) }, Mutable, Live;
 

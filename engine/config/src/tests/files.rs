@@ -104,7 +104,7 @@ fn an_invalid_line_is_reported_in_the_format_of_redis() {
     let error = load("timeout 1\n\n  port abc \n").unwrap_err();
     assert_eq!(
         error.to_string(),
-        "\n*** FATAL CONFIG FILE ERROR (Redis 7.4.2) ***\nReading the configuration file, at \
+        "\n*** FATAL CONFIG FILE ERROR (Redis 8.8.0) ***\nReading the configuration file, at \
          line 3\n>>> 'port abc'\nargument couldn't be parsed into an integer\nThe directive 'port' \
          takes: integer 0 to 65535\n"
     );
@@ -319,7 +319,7 @@ fn a_cluster_node_cannot_have_replicaof_in_its_file() {
     let error = load("cluster-enabled yes\nreplicaof a 1").unwrap_err();
     assert_eq!(
         error.to_string(),
-        "\n*** FATAL CONFIG FILE ERROR (Redis 7.4.2) ***\nreplicaof directive not allowed in \
+        "\n*** FATAL CONFIG FILE ERROR (Redis 8.8.0) ***\nreplicaof directive not allowed in \
          cluster mode\n"
     );
 }
