@@ -284,7 +284,8 @@ impl Requests {
         let Some(conn) = server.clients.get_mut(id) else {
             return;
         };
-        if conn.closing {
+        // A request that has arrived since the client was served may wait by now. The end of that wait resumes the client.
+        if conn.closing || conn.session.flags.intersects(SessionFlags::WAITING) {
             return;
         }
         if let Some(partial) = conn.input.partial.take() {

@@ -38,6 +38,19 @@ fn groups_of_streams_from_redis_5_have_a_lag() {
 }
 
 #[test]
+fn a_reader_that_is_served_and_blocks_again_in_one_iteration_keeps_its_order() {
+    let mut rig = Rig::new();
+    let (reader, writer) = (rig.connect(), rig.connect());
+    rig.run(reader, &["XREAD BLOCK 0 STREAMS s $"]);
+    rig.send(writer, b"XADD s 1-1 a one\r\n");
+    rig.send(reader, b"XREAD BLOCK 0 STREAMS s 1-1\r\nPING\r\n");
+    rig.end_iteration();
+    assert_eq!(rig.received(reader), entry("1-1", "one"));
+    rig.run(writer, &["XADD s 2-1 a two"]);
+    assert_eq!(rig.received(reader), entry("2-1", "two") + "+PONG\r\n");
+}
+
+#[test]
 fn every_waiting_reader_gets_a_new_entry_but_one_of_each_group() {
     let mut rig = Rig::new();
     let clients: Vec<usize> = (0..5).map(|_| rig.connect()).collect();
