@@ -5,6 +5,7 @@
 
 mod changes;
 mod copies;
+mod json;
 mod real_modules;
 mod rights;
 mod series;

@@ -60,7 +60,13 @@ pub(super) fn depth_max(ctx: &Ctx<'_>) -> usize {
 
 /// Parses an argument as JSON. The reply for invalid JSON begins with `code`: some commands have none.
 pub(super) fn parse_json(ctx: &Ctx<'_>, arg: &[u8], code: &str) -> Result<Parsed, CmdError> {
-    let parsed = text::parse(utf8(arg)?, depth_max(ctx));
+    // Redis 8.2 accepts text after the value. Its replica must follow, and its AOF must load.
+    let parse = if ctx.replays_records() {
+        text::parse_first
+    } else {
+        text::parse
+    };
+    let parsed = parse(utf8(arg)?, depth_max(ctx));
     parsed.map_err(|error| CmdError::text(format!("{code}{error}")))
 }
 

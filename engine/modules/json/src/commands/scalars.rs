@@ -15,16 +15,19 @@ use dovetail_resp::Args;
 /// The calculation of `JSON.NUMINCRBY`, `JSON.NUMMULTBY` or `JSON.NUMPOWBY`.
 pub(super) struct Operation {
     event: &'static str,
-    /// Returns `None` if the result is no 64-bit integer.
-    on_integers: fn(i64, i64) -> Option<i64>,
+    /// Returns the lowest 64 bits of the result, and whether it has overflowed.
+    on_integers: fn(i64, i64) -> (i64, bool),
     on_floats: fn(f64, f64) -> f64,
 }
 
 impl Operation {
-    fn apply(&self, left: Number, right: Number) -> Result<Number, CmdError> {
+    /// With `wraps`, an overflow of integers is no error.
+    fn apply(&self, left: Number, right: Number, wraps: bool) -> Result<Number, CmdError> {
         if let (Number::Signed(left), Number::Signed(right)) = (left, right) {
-            let result = (self.on_integers)(left, right).ok_or(error("ERR numeric overflow"));
-            return result.map(Number::Signed);
+            return match (self.on_integers)(left, right) {
+                (_, true) if !wraps => Err(error("ERR numeric overflow")),
+                (result, _) => Ok(Number::Signed(result)),
+            };
         }
         match (self.on_floats)(left.float(), right.float()) {
             result if result.is_finite() => Ok(Number::Float(result)),
@@ -35,19 +38,23 @@ impl Operation {
 
 pub(super) const ADD: Operation = Operation {
     event: "json.numincrby",
-    on_integers: i64::checked_add,
+    on_integers: i64::overflowing_add,
     on_floats: |left, right| left + right,
 };
 
 pub(super) const MULTIPLY: Operation = Operation {
     event: "json.nummultby",
-    on_integers: i64::checked_mul,
+    on_integers: i64::overflowing_mul,
     on_floats: |left, right| left * right,
 };
 
 pub(super) const POWER: Operation = Operation {
     event: "json.numpowby",
-    on_integers: |base, exponent| base.checked_pow(exponent.try_into().ok()?),
+    on_integers: |base, exponent| {
+        let low = u32::try_from(exponent & 0xffff_ffff).unwrap_or_default();
+        let (result, has_overflowed) = base.overflowing_pow(low);
+        (result, has_overflowed || i64::from(low) != exponent)
+    },
     on_floats: f64::powf,
 };
 
@@ -62,11 +69,13 @@ pub(super) fn calculate(ctx: &mut Ctx<'_>, args: &Args<'_>, operation: &Operatio
         View::Number(number) => Ok(number),
         _ => Err(error("bad input number")),
     });
+    // Before 8.8, Redis lets integers wrap around. Its replica must follow, and its AOF must load.
+    let wraps = ctx.replays_records();
     let mut plan = targets.plan(|found, previous, edits| {
         let View::Number(old) = found.value.view() else {
             return Ok(None);
         };
-        let new = operation.apply(*previous.unwrap_or(&old), operand.clone()?)?;
+        let new = operation.apply(*previous.unwrap_or(&old), operand.clone()?, wraps)?;
         let mut bytes = Vec::with_capacity(9);
         packed::push_number(&mut bytes, new);
         edits.push(found.edit(Action::Set(bytes.into())));

@@ -8,7 +8,7 @@ mod print;
 mod tests;
 
 pub(crate) use narrow::Narrow;
-pub(crate) use parse::{Parsed, parse};
+pub(crate) use parse::{Parsed, parse, parse_first};
 pub use print::print;
 pub(crate) use print::{
     Printer, Style, brackets, print_name, print_number, print_run, print_string, print_string_part,

@@ -39,6 +39,15 @@ impl fmt::Display for ParseError {
 
 /// Parses `text`, which may have up to `depth_max` levels of arrays and objects.
 pub(crate) fn parse(text: &str, depth_max: usize) -> Result<Parsed, ParseError> {
+    parse_value(text, depth_max, false)
+}
+
+/// Like [`parse`], but ignores what follows the first value.
+pub(crate) fn parse_first(text: &str, depth_max: usize) -> Result<Parsed, ParseError> {
+    parse_value(text, depth_max, true)
+}
+
+fn parse_value(text: &str, depth_max: usize, ignores_rest: bool) -> Result<Parsed, ParseError> {
     let mut parser = Parser {
         text,
         at: 0,
@@ -49,8 +58,8 @@ pub(crate) fn parse(text: &str, depth_max: usize) -> Result<Parsed, ParseError> 
         deepest: 0,
     };
     let result = parser.value(0).and_then(|()| match parser.token() {
-        Some(_) => Err("trailing characters"),
-        None => Ok(()),
+        Some(_) if !ignores_rest => Err("trailing characters"),
+        _ => Ok(()),
     });
     let Err(problem) = result else {
         let bytes = parser.out;
