@@ -133,6 +133,7 @@ fn vector_sets_reply_as_written(setup: &Setup) -> Result<()> {
 
 fn time_series_reply_as_written(setup: &Setup) -> Result<()> {
     run_cases(setup, series::CASES)?;
+    run_cases(setup, series::NEWER_CASES)?;
     run_cases(setup, series::OWN_CASES)
 }
 

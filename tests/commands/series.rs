@@ -383,3 +383,167 @@ nil-array
 > ACL DELUSER reader
 :1
 "##;
+
+/// The cases for what Redis 8.8 and 8.10 have added. The forms of the replies are those that redis-py and node-redis parse.
+pub(crate) const NEWER_CASES: &str = r##"
+# several aggregators give a value each
+> TS.CREATE k LABELS a b
++OK
+> TS.MADD k 0 10 k 1 20 k 2 30 k 11 nan k 30 5
+[:0, :1, :2, :11, :30]
+> TS.RANGE k 0 2 AGGREGATION min,MAX,avg 10
+2| [[:0, +10, +30, +20]]
+3| [[:0, double"10", double"30", double"20"]]
+> TS.REVRANGE k - + COUNT 2 AGGREGATION count,max,countNaN 10 BUCKETTIMESTAMP mid
+2| [[:35, +1, +5, +0], [:15, +0, +NaN, +1]]
+3| [[:35, double"1", double"5", double"0"], [:15, double"0", double"nan", double"1"]]
+> TS.RANGE k 2 + AGGREGATION sum,last 10 EMPTY
+2| [[:0, +30, +30], [:10, +0, +30], [:20, +0, +30], [:30, +5, +5]]
+3| [[:0, double"30", double"30"], [:10, double"0", double"30"], [:20, double"0", double"30"], [:30, double"5", double"5"]]
+> TS.MRANGE 0 2 AGGREGATION min,max 10 FILTER a=b
+2| [["k", [], [[:0, +10, +30]]]]
+3| {"k" => [{}, {"aggregators" => ["min", "max"]}, [[:0, double"10", double"30"]]]}
+> TS.RANGE k - + AGGREGATION min, 10
+-ERR TSDB: Unknown aggregation type
+> TS.MRANGE - + AGGREGATION min,max 10 FILTER a=b GROUPBY a REDUCE max
+-ERR TSDB: GROUPBY is not allowed when multiple aggregators are specified
+> TS.CREATERULE k other AGGREGATION min,max 10
+-ERR TSDB: Unknown aggregation type
+
+# a group whose series all have NaN has no sum, and the count 0
+> TS.CREATE k LABELS a b
++OK
+> TS.MADD k 0 1 k 20 2
+[:0, :20]
+> TS.MRANGE - + COUNT 2 AGGREGATION min 10 EMPTY FILTER a=b GROUPBY a REDUCE sum
+2| [["a=b", [], [[:0, +1], [:10, +NaN]]]]
+3| {"a=b" => [{}, {"reducers" => ["sum"]}, {"sources" => ["k"]}, [[:0, double"1"], [:10, double"nan"]]]}
+> TS.MRANGE - + COUNT 2 AGGREGATION min 10 EMPTY FILTER a=b GROUPBY a REDUCE count
+2| [["a=b", [], [[:0, +1], [:10, +0]]]]
+3| {"a=b" => [{}, {"reducers" => ["count"]}, {"sources" => ["k"]}, [[:0, double"1"], [:10, double"0"]]]}
+
+# ts.info shows the duplicate policy that is in force
+> TS.CREATE k
++OK
+> EVAL "return redis.call('TS.INFO', KEYS[1])[18]" 1 k
++block
+
+# excludeempty leaves out the series without rows
+> TS.ADD s 1 1 LABELS a b
+:1
+> TS.ADD u 9 2 LABELS a b
+:9
+> TS.MRANGE - 5 SELECTED_LABELS a EXCLUDEEMPTY FILTER a=b
+2| [["s", [["a", "b"]], [[:1, +1]]]]
+3| {"s" => [{"a" => "b"}, {"aggregators" => []}, [[:1, double"1"]]]}
+> TS.MREVRANGE - + FILTER_BY_VALUE 2 2 AGGREGATION min 10 EMPTY EXCLUDEEMPTY FILTER a=b
+2| [["u", [], [[:0, +2]]]]
+3| {"u" => [{}, {"aggregators" => ["min"]}, [[:0, double"2"]]]}
+> TS.MRANGE 2 5 EXCLUDEEMPTY FILTER a=b
+{}
+> TS.MRANGE - + EXCLUDEEMPTY FILTER a=b GROUPBY a REDUCE max
+-ERR TSDB: EXCLUDEEMPTY is not allowed with GROUPBY
+
+# ts.nrange joins series by time
+> TS.CREATE a
++OK
+> TS.CREATE count
++OK
+> TS.MADD a 10 1 a 20 2 count 20 3 count 30 4
+[:10, :20, :20, :30]
+> TS.NRANGE 2 a count - +
+2| [[:10, [+1, +NaN]], [:20, [+2, +3]], [:30, [+NaN, +4]]]
+3| [[:10, [double"1", double"nan"]], [:20, [double"2", double"3"]], [:30, [double"nan", double"4"]]]
+> TS.NREVRANGE 3 a count a - + COUNT 2
+2| [[:30, [+NaN, +4, +NaN]], [:20, [+2, +3, +2]]]
+3| [[:30, [double"nan", double"4", double"nan"]], [:20, [double"2", double"3", double"2"]]]
+> TS.NRANGE 2 a count - + AGGREGATION avg,sum count 25 BUCKETTIMESTAMP end EMPTY
+2| [[:25, [+1.5, +3, +1]], [:50, [+NaN, +NaN, +1]]]
+3| [[:25, [double"1.5", double"3", double"1"]], [:50, [double"nan", double"nan", double"1"]]]
+> TS.NRANGE 1 a 0 5
+[]
+> TS.NRANGE 2 a count - + AGGREGATION max 10
+-ERR TSDB: Couldn't parse AGGREGATION
+> TS.NRANGE 2 a missing - +
+-ERR TSDB: the key does not exist
+> TS.NRANGE 0 a - +
+-ERR TSDB: numkeys must be a positive integer
+> TS.NRANGE 2 a - +
+-ERR wrong number of arguments for 'ts.nrange' command
+> COMMAND GETKEYS TS.NREVRANGE 2 a b - +
+["a", "b"]
+
+# ts.read goes on from a timestamp
+> TS.READ k 0
+[]
+> TS.CREATE k RETENTION 100
++OK
+> TS.MADD k 1 0 k 100 1 k 150 2 k 200 3
+[:1, :100, :150, :200]
+> TS.READ k - MAX_COUNT 1 BLOCK 0 3
+2| [[:100, +1]]
+3| [[:100, double"1"]]
+> TS.READ k +
+2| [[:200, +3]]
+3| [[:200, double"3"]]
+> TS.READ k $
+[]
+> TS.READ k 101 BLOCK 1 3
+2| [[:150, +2], [:200, +3]]
+3| [[:150, double"2"], [:200, double"3"]]
+> TS.READ missing $ BLOCK 1 1
+[]
+> MULTI
++OK
+> TS.READ k 200 BLOCK 0 2
++QUEUED
+> EXEC
+2| [[[:200, +3]]]
+3| [[[:200, double"3"]]]
+> TS.READ k x
+-ERR TSDB: invalid timestamp
+> TS.READ k 0 BLOCK 5
+-ERR syntax error
+> TS.READ k 0 BLOCK 5 0
+-ERR TSDB: min_count must be a positive integer
+> SET text 1
++OK
+> TS.READ text 0 BLOCK 0 1
+-ERR WRONGTYPE {*}
+
+# ts.querylabels lists the names and values of the series that the user may read
+> TS.CREATE one LABELS type sensor room hall
++OK
+> TS.CREATE two LABELS type sensor room attic floor 2
++OK
+> TS.CREATE gone LABELS type gauge old 1
++OK
+> TS.QUERYLABELS VALUES type
+~["gauge", "sensor"]
+> TS.QUERYLABELS LABELS FILTER type=gauge
+~["old", "type"]
+> DEL gone
+:1
+> TS.QUERYLABELS LABELS
+~["floor", "room", "type"]
+> TS.QUERYLABELS VALUES room FILTER type=sensor floor!=
+~["attic"]
+> TS.QUERYLABELS VALUES ROOM
+~[]
+> TS.QUERYLABELS LABELS FILTER bad
+-ERR TSDB: failed parsing labels
+> TS.QUERYLABELS VALUES
+-ERR syntax error
+> ACL SETUSER reader on nopass +@all ~one
++OK
+2> AUTH reader any
++OK
+2> TS.QUERYLABELS LABELS
+~["room", "type"]
+2> TS.NRANGE 2 one two - +
+-NOPERM {*}
+2> TS.READ two 0
+-NOPERM {*}
+> ACL DELUSER reader
+:1
+"##;

@@ -71,6 +71,11 @@ pub const MODULE_DIFFERENCES: &[ModuleDifference] = &[
         remove: |reply| masked(reply, &["memoryUsage", "chunkCount"]),
     },
     ModuleDifference {
+        commands: "TS.INFO",
+        reason: "since Redis 8, a series without a duplicate policy shows the default one instead of null",
+        remove: without_default_policy,
+    },
+    ModuleDifference {
         commands: "VINFO",
         reason: "Redis draws the levels of a graph at random, and numbers its sets and their additions",
         remove: |reply| masked(reply, &["max-level", "vset-uid", "hnsw-max-node-uid"]),
@@ -238,6 +243,17 @@ fn reprinted(reply: Value, print: fn(f64) -> String) -> Value {
         Value::Bulk(text) => Value::Bulk(reprint(text)),
         Value::Double(text) => Value::Double(reprint(text)),
         other => other,
+    }
+}
+
+fn without_default_policy(reply: Value) -> Value {
+    let items = reply.items().unwrap_or_default();
+    let mut pairs = items.chunks_exact(2);
+    let policy = pairs.find(|pair| pair[0].text() == "duplicatePolicy");
+    if policy.is_some_and(|pair| !matches!(&pair[1], Value::Simple(name) if name != b"block")) {
+        masked(reply, &["duplicatePolicy"])
+    } else {
+        reply
     }
 }
 

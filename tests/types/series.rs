@@ -1,11 +1,85 @@
-//! A replica computes the same time series as its primary, whatever its own directives say.
+//! Time series on replicas, and clients that wait for samples.
 
 use anyhow::{Result, ensure};
+use dovetail_tests::durable::field;
+use dovetail_tests::generate::words;
 use dovetail_tests::replicas::{await_same_offset, quick_replication, start_chain};
-use dovetail_tests::{Setup, one_poller, until};
+use dovetail_tests::{Client, Setup, one_poller, until};
 
 one_poller! {
     the_directives_of_a_replica_do_not_change_its_series,
+    a_reader_waits_until_it_has_enough_samples,
+    a_reader_that_is_unblocked_gets_the_samples_so_far,
+}
+
+/// Sends `line` for `reader`, and waits until it is blocked. `other` is a client of the same server.
+fn block(reader: &mut Client, line: &str, other: &mut Client) -> Result<()> {
+    reader.send(&words(line))?;
+    until("the reader is blocked", || {
+        Ok((field(other, "blocked_clients")? == "1").then_some(()))
+    })
+}
+
+fn ensure_reply(reader: &mut Client, expected: &str) -> Result<()> {
+    let reply = reader.read()?;
+    ensure!(reply.encode() == expected.as_bytes(), "{reply}");
+    Ok(())
+}
+
+fn a_reader_waits_until_it_has_enough_samples(setup: &Setup) -> Result<()> {
+    let launch = quick_replication(setup.launch());
+    let servers = start_chain(&[launch.clone(), launch])?;
+    let mut writer = servers[0].client()?;
+    for server in &servers {
+        let (mut reader, mut other) = (server.client()?, server.client()?);
+        writer.say("FLUSHALL")?;
+        await_same_offset(&[&servers[0], &servers[1]])?;
+        block(&mut reader, "TS.READ k + BLOCK 0 1", &mut other)?;
+        writer.say("TS.CREATE k")?;
+        writer.say("TS.ADD k 1 1")?;
+        ensure_reply(&mut reader, "*1\r\n*2\r\n:1\r\n+1\r\n")?;
+        // `$` stays where it was when the request arrived.
+        block(&mut reader, "TS.READ k $ BLOCK 0 3 MAX_COUNT 2", &mut other)?;
+        for line in [
+            "TS.ADD k 2 2",
+            "TS.ADD k 0 0",
+            "TS.ADD k 4 4",
+            "TS.ADD k 3 3",
+        ] {
+            writer.say(line)?;
+        }
+        ensure_reply(&mut reader, "*2\r\n*2\r\n:2\r\n+2\r\n*2\r\n:3\r\n+3\r\n")?;
+        // A bucket that closes wakes the readers of the destination.
+        block(&mut reader, "TS.READ sums - BLOCK 0 1", &mut other)?;
+        for line in [
+            "TS.CREATE sums",
+            "TS.CREATERULE k sums AGGREGATION sum 10",
+            "TS.MADD k 11 5 k 12 6 k 20 1",
+        ] {
+            writer.say(line)?;
+        }
+        ensure_reply(&mut reader, "*1\r\n*2\r\n:10\r\n+11\r\n")?;
+    }
+    Ok(())
+}
+
+fn a_reader_that_is_unblocked_gets_the_samples_so_far(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let (mut reader, mut writer) = (server.client()?, server.client()?);
+    let id = reader.say("CLIENT ID")?.integer().unwrap_or_default();
+    writer.say("TS.ADD k 1 1")?;
+    block(&mut reader, "TS.READ k $ BLOCK 0 5", &mut writer)?;
+    writer.say("TS.ADD k 2 2")?;
+    writer.expect(&format!("CLIENT UNBLOCK {id}"), ":1\r\n")?;
+    ensure_reply(&mut reader, "*1\r\n*2\r\n:2\r\n+2\r\n")?;
+    reader.expect("PING", "+PONG\r\n")?;
+    ensure!(
+        writer
+            .say("INFO commandstats")?
+            .text()
+            .contains("cmdstat_ts.read:calls=1,")
+    );
+    Ok(())
 }
 
 fn the_directives_of_a_replica_do_not_change_its_series(setup: &Setup) -> Result<()> {

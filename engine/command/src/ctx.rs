@@ -97,6 +97,12 @@ pub enum WakeOn {
     Value(Kind),
     /// When the key holds a value of this type with at least this many elements.
     Elements(Kind, usize),
+    /// TS.READ: when the key holds a value of a module. The command waits for a full batch. After its timeout it runs once
+    /// more, and replies with what there is.
+    Batch {
+        /// That last run has only so many arguments of the request. Without the others, the command must not block.
+        plain_args: usize,
+    },
     /// XREADGROUP: after any change of the key, even its removal, which makes the command reply with an error.
     Group {
         /// A hash of the consumer group and the minimum idle time. If one blocked client finds nothing to read, the
@@ -116,6 +122,7 @@ impl WakeOn {
         let has = |wanted| entry.is_some_and(|entry| kind_of(entry) == wanted);
         match self {
             Self::Value(kind) => has(kind),
+            Self::Batch { .. } => has(Kind::Module),
             Self::Elements(kind, least) => {
                 has(kind)
                     && entry.is_some_and(|entry| {

@@ -191,7 +191,10 @@ pub fn timeout_deadline(ctx: &Ctx<'_>, arg: &[u8]) -> Result<Option<Micros>, Cmd
 }
 
 /// The end of a timeout of `millis`; `None` for 0, which waits forever.
-pub(crate) fn deadline_in(ctx: &Ctx<'_>, millis: u64) -> Result<Option<Micros>, CmdError> {
+///
+/// # Errors
+/// When it is too large.
+pub fn deadline_in(ctx: &Ctx<'_>, millis: u64) -> Result<Option<Micros>, CmdError> {
     if ctx.now.unix_ms().saturating_add(millis) > i64::MAX.unsigned_abs() {
         return refuse("ERR timeout is out of range");
     }

@@ -106,6 +106,8 @@ const REFUSED: Table = &[
         &[
             "TS.MADD( odd 1000 2)*",
             "TS.RANGE many - + AGGREGATION sum 1 EMPTY",
+            "TS.RANGE many - + AGGREGATION (sum,)*sum 1000000",
+            "TS.NRANGE 1000( many)* - +",
             "TS.MGET FILTER( a=1)*",
             "TS.MRANGE - + SELECTED_LABELS (aaaaaaaaaaaaaaaaaaaa)* FILTER a=1",
         ],

@@ -88,6 +88,16 @@ pub(super) const ROWS: &[Row] = &[
     ),
     valid(ModuleExtras, 2, "TS.MRANGE - + [LATEST] FILTER {ts.filter} GROUPBY room REDUCE {ts.aggregation}"),
     valid(ModuleExtras, 1, "TS.INFO {key.series} DEBUG"),
+    valid(ModuleExtras, 1, "(TS.RANGE|TS.REVRANGE) {key.series} {ts.from} {ts.to} COUNT 50 AGGREGATION (min,twa|countNaN,last,avg) 30 [EMPTY]"),
+    valid(ModuleExtras, 1, "TS.MRANGE {ts.from} {ts.to} [AGGREGATION sum,max 100] EXCLUDEEMPTY FILTER {ts.filter}"),
+    valid(
+        ModuleExtras,
+        2,
+        "(TS.NRANGE|TS.NREVRANGE) 2 {key.series} {key.series} {ts.from} {ts.to} [LATEST] COUNT 50 \
+         [AGGREGATION {ts.aggregation} count,twa 30 [EMPTY]]",
+    ),
+    valid(ModuleExtras, 1, "TS.READ {key.series} ({ts.time}|-|+|$) [MAX_COUNT 5]"),
+    valid(ModuleExtras, 1, "TS.QUERYLABELS (LABELS|VALUES room) [FILTER {ts.filter}]"),
 ];
 
 #[rustfmt::skip]

@@ -80,7 +80,7 @@ impl BlockedClient {
     }
 
     /// The kinds of changes to its keys that wake the client.
-    fn wake(&self) -> Option<WakeOn> {
+    pub(super) fn wake(&self) -> Option<WakeOn> {
         match self.on {
             BlockedOn::Keys { wake, .. } => Some(wake),
             _ => None,
@@ -362,13 +362,17 @@ impl Blocked {
         );
     }
 
-    /// Asserts that no client is still blocked on a key that could serve it. Streams are an exception: the client
-    /// may have read their entries already.
+    /// Asserts that no client is still blocked on a key that could serve it. Streams and batches are exceptions: the
+    /// client may have read their entries already.
     pub(super) fn check_served(&self, clients: &Clients, keyspace: &Keyspace) {
         for waiter in self.waiters() {
             let wake = self.waiting.get(&waiter.conn).and_then(BlockedClient::wake);
-            let wake = wake
-                .filter(|wake| !matches!(wake, WakeOn::Value(Kind::Stream) | WakeOn::Group { .. }));
+            let wake = wake.filter(|wake| {
+                !matches!(
+                    wake,
+                    WakeOn::Value(Kind::Stream) | WakeOn::Batch { .. } | WakeOn::Group { .. }
+                )
+            });
             let key = keyspace.key(waiter.key);
             // A lookup through the database would note expired keys, and so change it.
             let entry = keyspace

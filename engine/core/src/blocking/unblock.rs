@@ -1,4 +1,4 @@
-//! Unblocks clients whose wait ends without running their command again, such as by a timeout.
+//! Unblocks clients whose wait ends without a change of their keys, such as by a timeout.
 
 use super::blocked::BlockedClient;
 use super::reply_kind::{end_late_reply, note_reply_start};
@@ -10,8 +10,9 @@ use crate::server_state::ServerState;
 use crate::shutdown::SHUTDOWN_FAILED;
 use crate::stats::{CommandStart, finish_command};
 use dovetail_base::ConnId;
-use dovetail_command::ctx::BlockedOn;
+use dovetail_command::ctx::{BlockedOn, WakeOn};
 use dovetail_command::{CmdError, Outcome};
+use dovetail_resp::OwnedArgs;
 
 const FLUSH_GOES_ON: CmdError =
     CmdError::fixed("ERR CLUSTER FLUSHSLOT goes on, but this client does not wait for it any more");
@@ -71,8 +72,15 @@ fn answer_blocked_command(
     how: WaitEnd,
 ) {
     if server.clients.conn_to_write_to(id).is_some() {
-        server.as_client(id, |dispatcher| {
-            end_blocked_command(&mut dispatcher.ctx, waiting, how)
+        server.as_client(id, |dispatcher| match (waiting.wake(), how) {
+            (Some(WakeOn::Batch { plain_args }), WaitEnd::Unblocked(UnblockReason::Timeout)) => {
+                let args = waiting.args.args();
+                let argv: Vec<_> = args.iter_from(0).take(plain_args).collect();
+                let has_replied =
+                    dispatcher.run_late(waiting.command, &OwnedArgs::from_argv(&argv).args());
+                debug_assert!(has_replied, "the client would wait beyond its timeout");
+            }
+            (_, how) => end_blocked_command(&mut dispatcher.ctx, waiting, how),
         });
     }
     server

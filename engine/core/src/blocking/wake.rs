@@ -102,6 +102,17 @@ impl Dispatcher<'_> {
 
     /// Runs the command of the blocked client that this runner belongs to.
     fn run_again(&mut self, command: CommandId, args: &Args<'_>) {
+        if self.run_late(command, args) {
+            let ctx = &mut self.ctx;
+            ctx.server.blocked.remove(ctx.conn, ctx.keyspace);
+            ctx.server
+                .blocked
+                .resume_later(ctx.conn, ctx.server.clients, ctx.now);
+        }
+    }
+
+    /// Runs a command after its client has waited. Returns whether it has replied.
+    pub(super) fn run_late(&mut self, command: CommandId, args: &Args<'_>) -> bool {
         let mark = self.ctx.reply.buf.mark();
         let reply_start = note_reply_start(&mut self.ctx);
         let flow = self.run(Source::Blocked, command, args);
@@ -111,12 +122,7 @@ impl Dispatcher<'_> {
             reply_with_error(ctx, error);
         }
         end_late_reply(ctx, command, mark, reply_start);
-        if flow != Ok(Flow::Blocked) {
-            ctx.server.blocked.remove(ctx.conn, ctx.keyspace);
-            ctx.server
-                .blocked
-                .resume_later(ctx.conn, ctx.server.clients, ctx.now);
-        }
+        flow != Ok(Flow::Blocked)
     }
 }
 

@@ -542,6 +542,11 @@ impl Db {
         self.labels.candidates((name, value), &self.hasher)
     }
 
+    /// Like [`Self::label_candidates`] for any label, in no order.
+    pub fn labelled_keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.labels.keys()
+    }
+
     /// Removes entries of keys that are gone from the index of labels, in about `steps` steps.
     pub(super) fn sweep_labels(&mut self, steps: u32) {
         self.labels.sweep(steps, &self.store, &self.hasher);

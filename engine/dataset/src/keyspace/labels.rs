@@ -86,6 +86,12 @@ impl LabelIndex {
         entries.map_while(move |entry| (entry.hash == hash).then_some(&*entry.key))
     }
 
+    /// The keys that may have any label. A key can appear more than once.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        let first_labels = self.entries.iter().filter(|entry| entry.position == 0);
+        first_labels.map(|entry| &*entry.key)
+    }
+
     /// Checks the next entries against `store` for about `steps` steps, and removes the stale ones.
     pub(super) fn sweep(&mut self, mut steps: u32, store: &Store<Value>, hasher: &KeyHasher) {
         let after = self.swept.take().map_or(Bound::Unbounded, Bound::Excluded);

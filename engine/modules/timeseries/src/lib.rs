@@ -2,8 +2,8 @@
 //!
 //! From the bottom up: `chunk` encodes samples as Redis does in its files, and `samples` keeps a list of chunks.
 //! `aggregate` computes one value from many samples. A `series` adds settings, `labels` and compaction rules
-//! (`rule`) to the samples, and `saved` writes and reads it. `range` evaluates a query on one series. Only
-//! `commands` knows keys, clients and replies.
+//! (`rule`) to the samples, and `saved` writes and reads it. `range` evaluates a query on one series, and `table`
+//! joins several results by time. Only `commands` knows keys, clients and replies.
 
 #![forbid(unsafe_code)]
 
@@ -17,6 +17,7 @@ mod rule;
 mod samples;
 mod saved;
 mod series;
+mod table;
 
 use dovetail_command::Module;
 

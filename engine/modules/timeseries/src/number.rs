@@ -143,6 +143,20 @@ impl Row {
     }
 }
 
+/// Writes the value of a sample. In RESP2 it is a simple string.
+pub(crate) fn reply_value(reply: &mut Reply<'_>, value: f64) {
+    let mut row = Row::new();
+    if reply.is_resp3() {
+        row.push(b",");
+        row.push_resp3(value);
+    } else {
+        row.push(b"+");
+        row.push_resp2(value);
+    }
+    row.push(b"\r\n");
+    reply.raw(&row.bytes[..row.len]);
+}
+
 /// Writes each sample as an array of its time and its value. In RESP2 the value is a simple string.
 pub(crate) fn reply_samples(reply: &mut Reply<'_>, samples: &[Sample]) {
     const HEAD: &[u8] = b"*2\r\n:";

@@ -1,7 +1,7 @@
 //! Queries for the samples of one series within a range of time: filters, aggregation, and empty buckets.
 
 use crate::aggregate::{Accumulator, Aggregation, Aggregator, Bucket, interpolate};
-use crate::chunk::Sample;
+use crate::chunk::{Chunk, Sample};
 use crate::samples::{Order, Samples, Visit};
 use dovetail_command::budget::{Budget, OverBudget};
 use std::ops::ControlFlow;
@@ -12,6 +12,8 @@ pub(crate) const TIME_MAX: u64 = i64::MAX.cast_unsigned();
 const ROW_BYTES: u64 = 48;
 /// The steps for one row: those of its 20 bytes in the reply.
 const ROW_STEPS: u64 = 2;
+/// The steps for finding the samples of a range, however few they are.
+const PASS_STEPS: u64 = 16;
 
 /// The options FILTER_BY_TS and FILTER_BY_VALUE.
 #[derive(Debug, Default)]
@@ -105,6 +107,22 @@ impl<'s> Visible<'s> {
         }
     }
 
+    /// The number of stored samples from the time `from` on. It decodes only one chunk.
+    pub(crate) fn len_from(self, from: u64) -> usize {
+        let from = from.max(self.oldest_time());
+        let mut chunks = self.samples.chunks().range(self.samples.chunk_from(from)..);
+        let Some(first) = chunks.next() else {
+            return 0;
+        };
+        let mut len = chunks.map(Chunk::len).sum();
+        self.samples
+            .scan(from, first.last().time, Order::OldestFirst, &mut |batch| {
+                len += batch.len();
+                ControlFlow::Continue(())
+            });
+        len
+    }
+
     /// The newest sample before `time` whose value is not NaN.
     pub(crate) fn before(self, time: u64) -> Option<Sample> {
         self.first_number(0, time.checked_sub(1)?, Order::NewestFirst)
@@ -151,6 +169,26 @@ pub(crate) struct Room<'b> {
     pub(crate) budget: &'b Budget,
 }
 
+impl Room<'_> {
+    pub(crate) fn spend(&self, steps: u64) -> Result<(), TooLarge> {
+        self.budget.spend(steps).map_err(TooLarge::OverBudget)
+    }
+
+    /// Pays for `count` rows that have no sample.
+    fn pay_for_empty(&self, count: u64) -> Result<(), TooLarge> {
+        self.spend(count.saturating_mul(ROW_STEPS))?;
+        let held = self.budget.hold(count.saturating_mul(ROW_BYTES));
+        held.map_err(TooLarge::OverBudget)
+    }
+
+    /// Takes `count` values that fill the gaps of a table.
+    pub(crate) fn take_fillers(&mut self, count: usize) -> Result<(), TooLarge> {
+        self.pay_for_empty(count as u64)?;
+        self.rows = self.rows.checked_sub(count).ok_or(TooLarge::Rows)?;
+        Ok(())
+    }
+}
+
 /// The arguments of TS.RANGE and similar commands.
 #[derive(Debug)]
 pub(crate) struct Query {
@@ -161,9 +199,21 @@ pub(crate) struct Query {
     /// COUNT: the most rows.
     pub(crate) count: usize,
     pub(crate) bucketing: Option<Bucketing>,
+    /// The aggregators of each key that the request names; one list for a query by label. Empty without `bucketing`.
+    pub(crate) aggregators: Vec<Vec<Aggregator>>,
 }
 
 impl Query {
+    /// The aggregators for the key at this position among the keys of the request.
+    pub(crate) fn aggregators_of(&self, key: usize) -> &[Aggregator] {
+        self.aggregators.get(key).map_or(&[], Vec::as_slice)
+    }
+
+    /// The most steps for one pass of the query over `series`.
+    pub(crate) fn pass_steps(&self, series: Visible<'_>) -> u64 {
+        series.samples.len_around(self.from, self.to) as u64 + PASS_STEPS
+    }
+
     /// Passes `visit` the samples that the query selects, in batches, without aggregating them.
     pub(crate) fn each_sample(
         &self,
@@ -183,9 +233,11 @@ impl Query {
             });
     }
 
+    /// The buckets of `aggregator`, or without one the samples.
     pub(crate) fn rows(
         &self,
         series: Visible<'_>,
+        aggregator: Option<Aggregator>,
         room: &mut Room<'_>,
     ) -> Result<Vec<Sample>, TooLarge> {
         let mut rows = Rows {
@@ -196,7 +248,11 @@ impl Query {
             error: None,
         };
         let series = self.filtered(series);
-        match self.bucketing {
+        let bucketing = self.bucketing.zip(aggregator).map(|(mut it, aggregator)| {
+            it.aggregation.aggregator = aggregator;
+            it
+        });
+        match bucketing {
             _ if self.from > self.to => {}
             None => self.each_sample(series, &mut |batch| {
                 batch.iter().try_for_each(|it| rows.push(*it))
@@ -265,10 +321,8 @@ impl Rows<'_, '_> {
         let last = aggregation.bucket_of(until - 1);
         let all = (last.start - first.start).div_ceil(aggregation.duration) + 1;
         let wanted = all.min((self.count - self.rows.len()) as u64);
-        let budget = self.room.budget;
-        let paid = budget.spend(wanted.saturating_mul(ROW_STEPS));
-        if let Err(over) = paid.and_then(|()| budget.hold(wanted.saturating_mul(ROW_BYTES))) {
-            return self.fail(TooLarge::OverBudget(over));
+        if let Err(error) = self.room.pay_for_empty(wanted) {
+            return self.fail(error);
         }
         let mut bucket = match order {
             Order::OldestFirst => first,

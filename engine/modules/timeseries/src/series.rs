@@ -288,6 +288,10 @@ impl ModuleValue for Series {
         self.labels.get(position)
     }
 
+    fn unblocks_clients(&self) -> bool {
+        true
+    }
+
     fn linked_keys(&self) -> Vec<Box<[u8]>> {
         let destinations = self.rules.iter().map(|rule| &rule.destination);
         destinations.chain(&self.source).cloned().collect()

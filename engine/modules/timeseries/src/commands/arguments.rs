@@ -60,10 +60,17 @@ pub(super) fn parse_span(from: &[u8], to: &[u8]) -> Result<(u64, u64), CmdError>
     Ok((from, to.ok_or_else(|| error("wrong toTimestamp"))?))
 }
 
+fn parse_aggregator(name: &[u8]) -> Result<Aggregator, CmdError> {
+    Aggregator::parse(name).ok_or_else(|| error("Unknown aggregation type"))
+}
+
 /// Parses the arguments after AGGREGATION: an aggregator and the duration of a bucket.
 pub(super) fn parse_aggregation(argv: Argv<'_>) -> Result<Aggregation, CmdError> {
     let duration = integer_at(argv, 1).ok_or_else(|| unparsable("AGGREGATION"))?;
-    let aggregator = Aggregator::parse(argv[0]).ok_or_else(|| error("Unknown aggregation type"))?;
+    aggregation(parse_aggregator(argv[0])?, duration)
+}
+
+fn aggregation(aggregator: Aggregator, duration: i64) -> Result<Aggregation, CmdError> {
     let duration = u64::try_from(duration).ok().filter(|it| *it > 0);
     Ok(Aggregation {
         aggregator,
@@ -72,12 +79,32 @@ pub(super) fn parse_aggregation(argv: Argv<'_>) -> Result<Aggregation, CmdError>
     })
 }
 
-/// Parses the arguments of TS.RANGE after its key. There are at least two. `command` is the name of the command.
-pub(super) fn parse_query(argv: Argv<'_>, order: Order, command: &str) -> Result<Query, CmdError> {
+/// Parses the arguments of TS.RANGE after its key. There are at least two. AGGREGATION takes `lists` lists of aggregators,
+/// at least one. `command` is the name of the command.
+pub(super) fn parse_query(
+    argv: Argv<'_>,
+    lists: usize,
+    order: Order,
+    command: &str,
+) -> Result<Query, CmdError> {
     let (from, to) = parse_span(argv[0], argv[1])?;
-    let count = parse_count(argv)?;
-    let bucketing = after(argv, "AGGREGATION").map(|rest| parse_bucketing(argv, rest, command));
-    let mut bucketing = bucketing.transpose()?;
+    let count = parse_count(argv, lists)?;
+    let mut aggregators: Vec<Vec<Aggregator>> = Vec::new();
+    let mut bucketing = None;
+    if let Some(rest) = after(argv, "AGGREGATION") {
+        let duration = integer_at(rest, lists).ok_or_else(|| unparsable("AGGREGATION"))?;
+        for list in &rest[..lists] {
+            let names = list.split(|byte| *byte == b',');
+            aggregators.push(names.map(parse_aggregator).collect::<Result<_, _>>()?);
+        }
+        let aggregation = aggregation(aggregators[0][0], duration)?;
+        bucketing = Some(parse_bucketing(
+            argv,
+            &rest[lists - 1..],
+            aggregation,
+            command,
+        )?);
+    }
     if let Some(rest) = after(argv, "ALIGN") {
         let (align, open_end) = match rest {
             [] => return Err(CmdError::Arity(command.into())),
@@ -107,26 +134,32 @@ pub(super) fn parse_query(argv: Argv<'_>, order: Order, command: &str) -> Result
         filter: parse_filter(argv)?,
         count,
         bucketing,
+        aggregators,
     })
 }
 
-fn parse_count(argv: Argv<'_>) -> Result<usize, CmdError> {
-    // The argument after AGGREGATION is the aggregator `count`, not the option.
-    let is_option = |pair: Argv<'_>| is(pair[1], "COUNT") && !is(pair[0], "AGGREGATION");
-    let Some(at) = argv.windows(2).position(is_option) else {
+fn parse_count(argv: Argv<'_>, lists: usize) -> Result<usize, CmdError> {
+    // An argument after AGGREGATION is the aggregator `count`, not the option.
+    let aggregators = position(argv, "AGGREGATION").map_or(0..0, |at| at + 1..at + 1 + lists);
+    let is_option = |at: &usize| is(argv[*at], "COUNT") && !aggregators.contains(at);
+    let Some(at) = (0..argv.len()).find(is_option) else {
         return Ok(usize::MAX);
     };
     let missing = || error("COUNT argument is missing");
-    let count = parse_i64(argv.get(at + 2).ok_or_else(missing)?);
+    let count = parse_i64(argv.get(at + 1).ok_or_else(missing)?);
     match usize::try_from(count.ok_or_else(|| unparsable("COUNT"))?) {
         Ok(count @ 1..) => Ok(count),
         _ => Err(error("Invalid COUNT value")),
     }
 }
 
-/// Parses AGGREGATION, whose arguments begin `rest`, and the options EMPTY and BUCKETTIMESTAMP among all `argv`.
-fn parse_bucketing(argv: Argv<'_>, rest: Argv<'_>, command: &str) -> Result<Bucketing, CmdError> {
-    let aggregation = parse_aggregation(rest)?;
+/// Parses the options EMPTY and BUCKETTIMESTAMP among all `argv`. `rest` begins with the last list of aggregators.
+fn parse_bucketing(
+    argv: Argv<'_>,
+    rest: Argv<'_>,
+    aggregation: Aggregation,
+    command: &str,
+) -> Result<Bucketing, CmdError> {
     let distance = |later: Argv<'_>| rest.len().saturating_sub(later.len());
     let empty = after(argv, "EMPTY");
     if empty.is_some_and(|later| ![3, 5].contains(&distance(later))) {

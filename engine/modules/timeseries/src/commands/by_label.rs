@@ -1,22 +1,25 @@
-//! Queries for all series whose labels match a filter: TS.QUERYINDEX, TS.MGET, TS.MRANGE and TS.MREVRANGE.
+//! Queries for all series whose labels match a filter: TS.QUERYINDEX, TS.QUERYLABELS, TS.MGET, TS.MRANGE and TS.MREVRANGE.
 
 use super::arguments::{Argv, after, error, parse_query, position};
 use super::filter::{Filter, Match, retain_readable};
 use super::links::Links;
-use super::read::{reply_newest, reply_rows, reply_selected, room_for};
+use super::read::{reply_newest, reply_rows, reply_selected, reply_table, room_for};
 use crate::aggregate::{Accumulator, Aggregator};
 use crate::chunk::Sample;
 use crate::labels::{Label, Labels};
-use crate::range::Query;
+use crate::range::{Query, Visible};
 use crate::samples::Order;
+use crate::table::Table;
 use dovetail_command::budget::Budget;
 use dovetail_command::options::is;
 use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_resp::{Args, Reply};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 
 /// The keywords that end the list of SELECTED_LABELS.
-const AFTER_SELECTED_LABELS: [&str; 6] = [
+const AFTER_SELECTED_LABELS: [&str; 7] = [
+    "EXCLUDEEMPTY",
     "WITHLABELS",
     "COUNT",
     "ALIGN",
@@ -152,6 +155,30 @@ pub(super) fn queryindex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// Replies: the names of the labels of the matching series, or the values of one label, in ascending order.
+pub(super) fn querylabels(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let argv: Vec<&[u8]> = args.iter_from(1).collect();
+    let (wanted, rest) = match &argv[..] {
+        [word, rest @ ..] if is(word, "LABELS") => (None, rest),
+        [word, name, rest @ ..] if is(word, "VALUES") => (Some(*name), rest),
+        _ => return Err(CmdError::Syntax),
+    };
+    let filter = match rest {
+        [] => Filter::default(),
+        [word, filters @ ..] if is(word, "FILTER") => Filter::parse(filters)?,
+        _ => return Err(CmdError::Syntax),
+    };
+    let mut matches = filter.find(ctx.keyspace, ctx.db, &ctx.budget(args))?;
+    retain_readable(ctx, &mut matches);
+    let mut found = BTreeSet::new();
+    for (name, value) in matches.iter().flat_map(|(_, series)| series.labels.iter()) {
+        found.extend(wanted.map_or(Some(name), |it| (it == name).then_some(value)));
+    }
+    ctx.reply.set(found.len());
+    found.iter().for_each(|text| ctx.reply.bulk(text));
+    Ok(())
+}
+
 /// Replies: for each matching series its key, the labels that were asked for, and its newest sample.
 pub(super) fn mget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let argv: Vec<&[u8]> = args.iter_from(1).collect();
@@ -179,7 +206,7 @@ pub(super) fn mrange(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcom
     let argv: Vec<&[u8]> = args.iter_from(1).collect();
     let at = position(&argv[2..], "FILTER").map(|at| at + 2);
     let options = &argv[..at.unwrap_or(argv.len())];
-    let mut query = parse_query(options, order, ctx.command_name())?;
+    let mut query = parse_query(options, 1, order, ctx.command_name())?;
     let rest = &argv[at.ok_or_else(|| error("missing FILTER argument"))? + 1..];
     let shown = Shown::parse(options)?;
     let has_latest = position(options, "LATEST").is_some();
@@ -192,6 +219,10 @@ pub(super) fn mrange(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcom
     }
     let filter = Filter::parse(filters)?;
     let grouping = Grouping::parse(ctx, grouping, &query)?;
+    let excludes_empty = position(options, "EXCLUDEEMPTY").is_some();
+    if grouping.is_some() && excludes_empty {
+        return Err(error("EXCLUDEEMPTY is not allowed with GROUPBY"));
+    }
     if grouping.is_some() && query.bucketing.is_some() && order == Order::NewestFirst {
         // As in Redis, the members of a group are aggregated from their oldest sample on.
         query.order = Order::OldestFirst;
@@ -201,17 +232,19 @@ pub(super) fn mrange(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcom
     read_matches(ctx, &filter, &budget, &|matches, links, reply| {
         shown.afford(matches, &budget)?;
         let mut room = room_for(reply, &budget);
-        let mut rows_of = |(name, series): &Match<'_>| {
-            query.rows(links.visible(name, series, has_latest), &mut room)
-        };
+        let aggregators = query.aggregators_of(0);
         if let Some(grouping) = grouping {
             let mut groups = BTreeMap::<_, Group<'_>>::new();
-            for it in matches {
-                if let Some((_, value)) = it.1.labels.iter().find(|label| label.0 == grouping.label)
-                {
+            for (name, series) in matches {
+                if let Some((_, value)) = series.labels.iter().find(|it| it.0 == grouping.label) {
+                    let visible = links.visible(name, series, has_latest);
                     let group = groups.entry(value).or_default();
-                    group.sources.push(it.0);
-                    group.rows.append(&mut rows_of(it)?);
+                    group.sources.push(name);
+                    group.rows.append(&mut query.rows(
+                        visible,
+                        aggregators.first().copied(),
+                        &mut room,
+                    )?);
                 }
             }
             begin_pairs(reply, groups.len());
@@ -221,22 +254,61 @@ pub(super) fn mrange(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcom
             return Ok(());
         }
         // Aggregate first, because that can fail. Plain samples are written while they are decoded.
-        let aggregator = query.bucketing.map(|it| it.aggregation.aggregator);
-        let aggregator = aggregator.map(|it| it.name().as_bytes());
-        let aggregated = matches.iter().filter(|_| aggregator.is_some()).map(rows_of);
-        let mut aggregated = aggregated.collect::<Result<Vec<_>, _>>()?.into_iter();
-        begin_pairs(reply, matches.len());
+        let mut results = Vec::with_capacity(matches.len());
         for (name, series) in matches {
-            begin_entry(reply, name, 1);
-            shown.reply(reply, &series.labels);
-            reply_note(reply, "aggregators", aggregator.as_slice());
-            match aggregated.next() {
-                Some(rows) => reply_rows(reply, &rows),
-                None => reply_selected(reply, &query, links.visible(name, series, has_latest)),
+            budget.add_input(if aggregators.len() > 1 {
+                series.input()
+            } else {
+                0
+            });
+            let visible = links.visible(name, series, has_latest);
+            let table = (!aggregators.is_empty())
+                .then(|| Table::of_series(&query, visible, aggregators, &mut room));
+            let table = table.transpose()?;
+            if !excludes_empty || has_rows(&query, visible, table.as_ref()) {
+                results.push((*name, &series.labels, visible, table));
             }
         }
+        reply_results(reply, &query, shown, &results);
         Ok(())
     })
+}
+
+/// The key, the labels and the samples of a series, and its buckets if the query has aggregators.
+type SeriesResult<'s> = (&'s [u8], &'s Labels, Visible<'s>, Option<Table>);
+
+fn has_rows(query: &Query, series: Visible<'_>, table: Option<&Table>) -> bool {
+    let mut len = table.map_or(0, Table::len);
+    if table.is_none() {
+        query.each_sample(series, &mut |batch| {
+            len = batch.len();
+            match len {
+                0 => ControlFlow::Continue(()),
+                _ => ControlFlow::Break(()),
+            }
+        });
+    }
+    len > 0
+}
+
+fn reply_results(
+    reply: &mut Reply<'_>,
+    query: &Query,
+    shown: Shown<'_>,
+    results: &[SeriesResult<'_>],
+) {
+    let aggregators = query.aggregators_of(0).iter();
+    let aggregators: Vec<_> = aggregators.map(|it| it.name().as_bytes()).collect();
+    begin_pairs(reply, results.len());
+    for (name, labels, series, table) in results {
+        begin_entry(reply, name, 1);
+        shown.reply(reply, labels);
+        reply_note(reply, "aggregators", &aggregators);
+        match table {
+            Some(table) => reply_table(reply, table),
+            None => reply_selected(reply, query, *series),
+        }
+    }
 }
 
 /// The option `GROUPBY label REDUCE reducer`.
@@ -269,6 +341,11 @@ impl<'w> Grouping<'w> {
             }
             _ => return Err(ctx.arity_error()),
         };
+        if query.aggregators_of(0).len() > 1 {
+            return Err(error(
+                "GROUPBY is not allowed when multiple aggregators are specified",
+            ));
+        }
         match reducer {
             None | Some(Aggregator::First | Aggregator::Last | Aggregator::Twa) => {
                 Err(error("Invalid reducer type"))
@@ -304,7 +381,11 @@ impl<'w> Grouping<'w> {
             let mut accumulator = Accumulator::new(self.reducer, 0, None);
             accumulator.add(rows);
             let result = accumulator.result(None);
-            let value = result.unwrap_or(self.reducer.of_nothing());
+            // If all series have NaN, as in a bucket of EMPTY, the group has no sum either.
+            let value = result.unwrap_or(match self.reducer {
+                Aggregator::Sum => f64::NAN,
+                reducer => reducer.of_nothing(),
+            });
             Sample { value, ..rows[0] }
         };
         let simultaneous = group.rows.chunk_by(|one, next| one.time == next.time);

@@ -66,8 +66,9 @@ impl<'w> Condition<'w> {
     }
 }
 
-/// The filters of a request. At least one of them requires certain values.
-#[derive(Debug)]
+/// The filters of a request. At least one of them requires certain values. The default has none, and matches each series
+/// with a label.
+#[derive(Debug, Default)]
 pub(super) struct Filter<'w>(Vec<Condition<'w>>);
 
 /// A series that matches a filter, and its key.
@@ -112,6 +113,9 @@ impl<'w> Filter<'w> {
     /// The keys that the index has for the condition with the fewest keys. The index does not count keys, so this
     /// reads the keys of all conditions in turn until those of one condition end.
     fn candidates<'k>(&self, db: &'k Db, budget: &Budget) -> Result<Vec<&'k [u8]>, OverBudget> {
+        if self.0.is_empty() {
+            return Ok(db.labelled_keys().collect());
+        }
         let keys_of = |condition: &'_ Condition<'w>| {
             let name = condition.name;
             let values = condition.required_values()?.to_vec();

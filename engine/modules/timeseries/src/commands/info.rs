@@ -5,12 +5,10 @@ use super::read_series;
 use crate::chunk::Chunk;
 use crate::rule::Rule;
 use crate::samples::{Order, Samples};
-use crate::series::Series;
 use dovetail_command::options::is;
 use dovetail_command::{Ctx, Outcome};
 use dovetail_resp::{Args, Reply};
 use dovetail_seam::value_type::ValueType;
-use std::ops::ControlFlow;
 
 /// Writes the name of a field, which is a simple string here. The caller then writes the value.
 fn field<'f, 'r>(reply: &'f mut Reply<'r>, name: &str) -> &'f mut Reply<'r> {
@@ -25,12 +23,13 @@ pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let name = args.get(1);
     let is_debug = args.try_get(2).is_some_and(|arg| is(arg, "DEBUG"));
+    let default_policy = ctx.config.timeseries.duplicate_policy;
     read_series(ctx, name, &|series, links, reply| {
         let samples = &series.samples;
         let oldest = series.visible().oldest_time();
         let first = samples.first_of(oldest, u64::MAX, Order::OldestFirst);
         reply.map(if is_debug { 16 } else { 14 });
-        field(reply, "totalSamples").count(visible_len(series));
+        field(reply, "totalSamples").count(series.visible().len_from(0));
         field(reply, "memoryUsage").count(series.memory());
         field(reply, "firstTimestamp").unsigned(first.map_or(0, |it| it.time));
         field(reply, "lastTimestamp").unsigned(series.visible().newest_time());
@@ -38,10 +37,8 @@ pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         field(reply, "chunkCount").count(samples.chunks().len().max(1));
         field(reply, "chunkSize").unsigned(samples.chunk_size.into());
         field(reply, "chunkType").simple(samples.encoding().keyword());
-        match series.policy {
-            Some(policy) => field(reply, "duplicatePolicy").simple(policy.keyword()),
-            None => field(reply, "duplicatePolicy").null(),
-        }
+        let policy = series.policy.unwrap_or(default_policy);
+        field(reply, "duplicatePolicy").simple(policy.keyword());
         reply_labels(field(reply, "labels"), &series.labels);
         field(reply, "sourceKey")
             .bulk_or_null(links.rule_into(name, series).and(series.source.as_ref()));
@@ -55,26 +52,6 @@ pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
         Ok(())
     })
-}
-
-/// The number of samples within the retention.
-fn visible_len(series: &Series) -> usize {
-    let samples = &series.samples;
-    let oldest = series.visible().oldest_time();
-    let expired = samples.chunks().range(..samples.chunk_from(oldest));
-    let mut hidden = 0;
-    let mut from = 0;
-    for chunk in expired {
-        hidden += chunk.len();
-        from = chunk.last().time + 1;
-    }
-    if from < oldest {
-        samples.scan(from, oldest - 1, Order::OldestFirst, &mut |batch| {
-            hidden += batch.len();
-            ControlFlow::Continue(())
-        });
-    }
-    samples.len() - hidden
 }
 
 fn reply_rules(reply: &mut Reply<'_>, rules: &[&Rule]) {

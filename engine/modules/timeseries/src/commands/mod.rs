@@ -5,6 +5,7 @@ mod arguments;
 mod by_label;
 mod create;
 mod filter;
+mod follow;
 mod info;
 mod links;
 mod read;
@@ -13,7 +14,7 @@ use crate::samples::Order::{NewestFirst, OldestFirst};
 use crate::series::Series;
 use dovetail_command::collections::notify_key_miss;
 use dovetail_command::module::rows::{DELETES, Family, INSERTS, READS, UPDATES};
-use dovetail_command::rows::{CHANGE, GROW, UPDATE};
+use dovetail_command::rows::{CHANGE, GROW, READ, UPDATE};
 use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Db, Key, Keyspace};
@@ -31,10 +32,15 @@ const TS: Family = Family(Group::TimeSeries, "1.0.0");
 
 const RANGE_COST: &str = "O(N) for the N samples of the chunks in the range";
 const RANGE_SYNTAX: &str = "key from to [LATEST] [FILTER_BY_TS timestamp [timestamp ...]] [FILTER_BY_VALUE min max] \
-    [COUNT count] [ALIGN align] [AGGREGATION aggregator duration [BUCKETTIMESTAMP time] [EMPTY]]";
+    [COUNT count] [ALIGN align] [AGGREGATION aggregators duration [BUCKETTIMESTAMP time] [EMPTY]]";
+const NRANGE_COST: &str =
+    "O(N+R*K) for the N samples of the chunks in the range, R rows and K keys";
+const NRANGE_SYNTAX: &str = "numkeys key [key ...] from to [LATEST] [FILTER_BY_TS timestamp [timestamp ...]] \
+    [FILTER_BY_VALUE min max] [COUNT count] [ALIGN align] \
+    [AGGREGATION aggregators [aggregators ...] duration [BUCKETTIMESTAMP time] [EMPTY]]";
 const MRANGE_SYNTAX: &str = "from to [LATEST] [FILTER_BY_TS timestamp [timestamp ...]] [FILTER_BY_VALUE min max] \
     [WITHLABELS | SELECTED_LABELS label [label ...]] \
-    [COUNT count] [ALIGN align] [AGGREGATION aggregator duration [BUCKETTIMESTAMP time] [EMPTY]] \
+    [COUNT count] [ALIGN align] [AGGREGATION aggregators duration [BUCKETTIMESTAMP time] [EMPTY]] [EXCLUDEEMPTY] \
     FILTER filter [filter ...] [GROUPBY label REDUCE reducer]";
 
 pub(crate) const SPECS: &[Spec] = &[
@@ -103,6 +109,27 @@ pub(crate) const SPECS: &[Spec] = &[
     TS.since("1.4.0").row("ts.revrange", -4, |ctx, args| read::range(ctx, args, NewestFirst), READS, RANGE_COST)
         .traits(Traits::BOUNDS_OWN_REPLY)
         .doc(RANGE_SYNTAX, "Returns or aggregates the samples in a range of time, the newest first."),
+    Spec::new("ts.nrange", -5, |ctx, args| read::nrange(ctx, args, OldestFirst))
+        .of(Group::TimeSeries, "8.10.0", NRANGE_COST)
+        .flags(Flags::READONLY)
+        .traits(Traits::BOUNDS_OWN_REPLY)
+        .keys(&[Keys::counted(1, READ)])
+        .doc(NRANGE_SYNTAX, "Like TS.RANGE for several time series, with one row for each timestamp."),
+    Spec::new("ts.nrevrange", -5, |ctx, args| read::nrange(ctx, args, NewestFirst))
+        .of(Group::TimeSeries, "8.10.0", NRANGE_COST)
+        .flags(Flags::READONLY)
+        .traits(Traits::BOUNDS_OWN_REPLY)
+        .keys(&[Keys::counted(1, READ)])
+        .doc(NRANGE_SYNTAX, "Like TS.REVRANGE for several time series, with one row for each timestamp."),
+    Spec::new("ts.read", -3, follow::read)
+        .of(Group::TimeSeries, "8.10.0", RANGE_COST)
+        .flags(Flags::READONLY.union(Flags::BLOCKING))
+        .traits(Traits::BOUNDS_OWN_REPLY)
+        .keys(&[Keys::first(READ)])
+        .doc(
+            "key timestamp [BLOCK milliseconds min-count] [MAX_COUNT max-count]",
+            "Returns the samples from a timestamp on; can block until there are enough of them.",
+        ),
     TS.row("ts.info", -2, info::info, READS, "O(N) for N labels, rules and samples of one chunk")
         .doc("key [DEBUG]", "Returns the settings, labels, rules and size of a time series."),
     Spec::new("ts.queryindex", -2, by_label::queryindex)
@@ -110,6 +137,14 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::READONLY)
         .tips(PER_NODE)
         .doc("filter [filter ...]", "Returns the keys of the time series whose labels match all filters."),
+    Spec::new("ts.querylabels", -2, by_label::querylabels)
+        .of(Group::TimeSeries, "8.10.0", "O(L) for the L labels of the series with the rarest label of the filter, or of all series")
+        .flags(Flags::READONLY)
+        .tips(PER_NODE)
+        .doc(
+            "<LABELS | VALUES label> [FILTER filter [filter ...]]",
+            "Returns the names of the labels of time series, or the values of one label.",
+        ),
     Spec::new("ts.mget", -3, by_label::mget)
         .of(Group::TimeSeries, "1.0.0", "O(K) for K series with the rarest label of the filter")
         .flags(Flags::READONLY)

@@ -1,15 +1,19 @@
-//! Reading the samples of one series: TS.GET, TS.RANGE and TS.REVRANGE.
+//! Reading the samples of series by their keys: TS.GET, TS.RANGE, TS.REVRANGE, TS.NRANGE and TS.NREVRANGE.
 
 use super::arguments::{error, parse_query, position};
-use super::read_series;
+use super::links::Links;
+use super::{peek_series, read_series};
 use crate::chunk::Sample;
-use crate::number::reply_samples;
-use crate::range::{Query, Room, TooLarge, Visible};
+use crate::number::{reply_samples, reply_value};
+use crate::range::{Query, Room, TIME_MAX, TooLarge, Visible};
 use crate::samples::Order;
+use crate::table::Table;
+use dovetail_base::number::parse_u64;
 use dovetail_command::budget::Budget;
 use dovetail_command::options::is;
 use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_resp::{Args, Reply};
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 /// The bytes of the shortest sample in a reply.
@@ -35,6 +39,23 @@ impl From<TooLarge> for CmdError {
 pub(super) fn reply_rows(reply: &mut Reply<'_>, rows: &[Sample]) {
     reply.array(rows.len());
     reply_samples(reply, rows);
+}
+
+/// Writes each row as an array of its timestamp and its values.
+pub(super) fn reply_table(reply: &mut Reply<'_>, table: &Table) {
+    if let Some(samples) = table.single_column() {
+        return reply_rows(reply, samples);
+    }
+    reply.array(table.len());
+    for (time, values) in table.rows() {
+        reply.array(1 + values.len());
+        reply_time(reply, time);
+        values.for_each(|value| reply_value(reply, value));
+    }
+}
+
+fn reply_time(reply: &mut Reply<'_>, time: u64) {
+    reply.unsigned(time.min(TIME_MAX));
 }
 
 /// Writes the array of the samples that a query without aggregation selects, while they are decoded.
@@ -84,12 +105,66 @@ pub(super) fn range(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcome
     let argv: Vec<&[u8]> = args.iter_from(2).collect();
     let budget = ctx.budget(args);
     read_series(ctx, args.get(1), &|series, links, reply| {
-        let query = parse_query(&argv, order, command)?;
-        let series = links.visible(args.get(1), series, position(&argv, "LATEST").is_some());
-        match query.bucketing {
-            None => reply_selected(reply, &query, series),
-            Some(_) => reply_rows(reply, &query.rows(series, &mut room_for(reply, &budget))?),
+        let query = parse_query(&argv, 1, order, command)?;
+        let visible = links.visible(args.get(1), series, position(&argv, "LATEST").is_some());
+        match query.aggregators_of(0) {
+            [] => reply_selected(reply, &query, visible),
+            aggregators => {
+                if aggregators.len() > 1 {
+                    budget.add_input(series.input());
+                }
+                let room = &mut room_for(reply, &budget);
+                reply_table(
+                    reply,
+                    &Table::of_series(&query, visible, aggregators, room)?,
+                );
+            }
         }
         Ok(())
     })
+}
+
+/// Runs TS.NRANGE or TS.NREVRANGE. Replies: for each timestamp of any series, the timestamp and an array with the values
+/// of all series.
+pub(super) fn nrange(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcome {
+    let keys = parse_u64(args.get(1)).and_then(|it| usize::try_from(it).ok());
+    let keys = keys.filter(|it| *it > 0);
+    let keys = keys.ok_or_else(|| error("numkeys must be a positive integer"))?;
+    if keys > args.len() - 4 {
+        return Err(ctx.arity_error());
+    }
+    let argv: Vec<&[u8]> = args.iter_from(2).collect();
+    let (names, options) = argv.split_at(keys);
+    let query = parse_query(options, keys, order, ctx.command_name())?;
+    let has_latest = position(options, "LATEST").is_some();
+    let budget = ctx.budget(args);
+    let mut room = room_for(&ctx.reply, &budget);
+    let mut seen = BTreeSet::new();
+    let mut tables = Vec::new();
+    for (at, name) in names.iter().enumerate() {
+        read_series(ctx, name, &|_, _, _| Ok(()))?;
+        let series = peek_series(ctx.keyspace.peek_db(ctx.db), &ctx.key(name))?;
+        let visible = Links::of(ctx).visible(name, series, has_latest);
+        if seen.insert(name) {
+            budget.add_input(series.input());
+        } else {
+            room.spend(query.pass_steps(visible))?;
+        }
+        tables.push(Table::of_series(
+            &query,
+            visible,
+            query.aggregators_of(at),
+            &mut room,
+        )?);
+    }
+    let table = Table::joined(tables, &query, &mut room)?;
+    let reply = &mut ctx.reply;
+    reply.array(table.len());
+    for (time, values) in table.rows() {
+        reply.array(2);
+        reply_time(reply, time);
+        reply.array(values.len());
+        values.for_each(|value| reply_value(reply, value));
+    }
+    Ok(())
 }

@@ -1,0 +1,117 @@
+//! TS.READ: reads a series from a timestamp on, and can wait for new samples.
+
+use super::WRONG_TYPE;
+use super::arguments::{error, unparsable};
+use super::read::reply_selected;
+use crate::range::{Query, SampleFilter, TIME_MAX};
+use crate::samples::Order;
+use crate::series::Series;
+use dovetail_base::Micros;
+use dovetail_base::number::{Digits, parse_u64};
+use dovetail_command::collections::notify_key_miss;
+use dovetail_command::ctx::{NullReply, WakeOn};
+use dovetail_command::options::{deadline_in, is};
+use dovetail_command::{CmdError, Ctx, Outcome};
+use dovetail_dataset::value::module::boxed;
+use dovetail_resp::{Args, OwnedArgs};
+
+/// The options of TS.READ.
+#[derive(Clone, Copy, Debug)]
+struct Options {
+    /// BLOCK: when the wait ends, if ever, and how many samples end it earlier.
+    block: Option<(Option<Micros>, usize)>,
+    max_count: usize,
+}
+
+impl Options {
+    fn parse(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<Self, CmdError> {
+        let positive = |arg: &[u8], name: &str| {
+            let count = parse_u64(arg).and_then(|it| usize::try_from(it).ok());
+            let count = count.filter(|it| *it > 0);
+            count.ok_or_else(|| error(&format!("{name} must be a positive integer")))
+        };
+        let argv: Vec<&[u8]> = args.iter_from(3).collect();
+        let mut rest = &argv[..];
+        let mut options = Self {
+            block: None,
+            max_count: usize::MAX,
+        };
+        loop {
+            rest = match rest {
+                [] => return Ok(options),
+                [word, millis, least, rest @ ..] if is(word, "BLOCK") => {
+                    let millis = parse_u64(millis).ok_or_else(|| unparsable("BLOCK"))?;
+                    options.block =
+                        Some((deadline_in(ctx, millis)?, positive(least, "min_count")?));
+                    rest
+                }
+                [word, most, rest @ ..] if is(word, "MAX_COUNT") => {
+                    options.max_count = positive(most, "MAX_COUNT")?;
+                    rest
+                }
+                _ => return Err(CmdError::Syntax),
+            };
+        }
+    }
+}
+
+/// Replies: the samples from the timestamp on, the oldest first. A missing key has none.
+pub(super) fn read(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let options = Options::parse(ctx, args)?;
+    let key = ctx.key(args.get(1));
+    let entry = ctx.keyspace.peek_db(ctx.db).read(&key);
+    let series = entry.map(|it| boxed::<Series>(it).ok_or(WRONG_TYPE));
+    let series = series.transpose()?.map(Series::visible);
+    let newest = series.and_then(|it| it.newest()).map(|it| it.time);
+    let from = match args.get(2) {
+        b"-" => 0,
+        b"+" => newest.unwrap_or(0),
+        b"$" => newest.map_or(0, |time| time.saturating_add(1)),
+        // A client goes on at the last timestamp plus 1, which may be beyond `TIME_MAX`.
+        arg => parse_u64(arg).ok_or_else(|| error("invalid timestamp"))?,
+    };
+    if let Some((deadline, least)) = options.block
+        && ctx.may_block()
+        && series.is_none_or(|it| it.len_from(from) < least)
+    {
+        wait(ctx, args, from, options.max_count, least, deadline);
+        return Ok(());
+    }
+    let Some(series) = series else {
+        notify_key_miss(ctx, &key);
+        ctx.reply.array(0);
+        return Ok(());
+    };
+    let query = Query {
+        from,
+        to: TIME_MAX,
+        order: Order::OldestFirst,
+        filter: SampleFilter::default(),
+        count: options.max_count,
+        bucketing: None,
+        aggregators: Vec::new(),
+    };
+    reply_selected(&mut ctx.reply, &query, series);
+    Ok(())
+}
+
+/// Blocks the client. Its request runs again with the number `from`, because `+` and `$` would move with each sample.
+fn wait(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    from: u64,
+    most: usize,
+    least: usize,
+    deadline: Option<Micros>,
+) {
+    let numbers = [from, most as u64, least as u64].map(Digits::of_u64);
+    let [from, most, least] = numbers.each_ref().map(Digits::as_bytes);
+    let plain = [args.get(0), args.get(1), from, b"MAX_COUNT", most];
+    // The client keeps its first deadline, so the timeout here does not matter.
+    let argv = [&plain[..], &[b"BLOCK", b"0", least]].concat();
+    ctx.server.retry_as(OwnedArgs::from_argv(&argv));
+    let wake = WakeOn::Batch {
+        plain_args: plain.len(),
+    };
+    ctx.block_on_keys(1..2, wake, NullReply::NullArray, deadline);
+}
