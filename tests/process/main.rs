@@ -13,6 +13,7 @@ mod files;
 mod half_closed;
 mod health;
 mod image;
+mod index_metrics;
 mod large_pages;
 mod listening;
 mod many_clients;

@@ -6,6 +6,7 @@
 //! Invariant: no state is borrowed between two commands.
 
 use super::Module;
+use super::report::{Audience, Condition, Report};
 use crate::Ctx;
 use dovetail_base::{DbIndex, Micros};
 use dovetail_dataset::keyspace::{KeyFilter, Keyspace};
@@ -121,6 +122,16 @@ pub trait ModuleState: Any + Debug {
         true
     }
 
+    /// The metrics for INFO, `/metrics` and the status page. It may be called once a second, so it must not iterate over keys.
+    fn report(&self, _keyspace: &Keyspace, _audience: Audience<'_>) -> Option<Report> {
+        None
+    }
+
+    /// All conditions of this state that can become alerts, whether they hold or not. The server asks once a second.
+    fn conditions(&mut self, _keyspace: &Keyspace) -> Vec<Condition> {
+        Vec::new()
+    }
+
     /// When [`Self::work`] has something to do, in monotonic time: `Micros(0)` for at once, or [`Micros::NEVER`].
     fn due(&self) -> Micros;
 
@@ -210,6 +221,15 @@ impl ModuleStates {
     /// Gives `out` the commands that build all states.
     pub fn commands(&self, out: &mut dyn FnMut(&[&[u8]])) {
         self.iter().for_each(|state| state.borrow().commands(out));
+    }
+
+    /// The reports of all states that have one.
+    #[must_use]
+    pub fn reports(&self, keyspace: &Keyspace, audience: Audience<'_>) -> Vec<Report> {
+        let reports = self
+            .iter()
+            .filter_map(|state| state.borrow().report(keyspace, audience));
+        reports.collect()
     }
 
     /// The caches of all states.

@@ -62,6 +62,12 @@ group! {
         metrics_bind: Addresses = Addresses::this_machine(),
         "metrics-bind", Kind::List { shape: "up to 16 addresses" }, Mutable(Listeners), Live;
 
+        /// How many search indexes `/metrics` and the status page list by name: first those that are being built or have
+        /// failures, then the largest. HTTP clients need no password, and the ACL rules for these names do not apply to
+        /// them. With 0 they see only the sums over all indexes.
+        metrics_max_names: u16 = 0,
+        "metrics-max-names", int(0, 1000), Mutable, Live;
+
         /// Path of a unix socket to listen on as well; empty for none.
         unixsocket: Text = Text::default(),
         "unixsocket", Kind::Text, StartOnly, Live;

@@ -23,6 +23,8 @@ pub(crate) struct Alert {
 #[derive(Debug, Default)]
 pub(crate) struct Alerts {
     present: Vec<Alert>,
+    /// The names of the conditions of modules.
+    of_modules: Vec<&'static str>,
     next_look: Micros,
     /// The counters at each check of the last minute.
     history: VecDeque<Counters>,
@@ -33,6 +35,7 @@ pub(crate) struct Alerts {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counters {
     pub(super) at: Micros,
+    pub(super) excess_memory: u64,
     pub(super) out_of_memory: u64,
     pub(super) rejected_connections: u64,
     pub(super) ack_timeouts: u64,
@@ -56,6 +59,17 @@ impl Alerts {
         &self.present
     }
 
+    /// The names of all conditions, whether they hold or not.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> {
+        let own = super::CHECKS.iter().map(|(name, _)| *name);
+        own.chain(self.of_modules.iter().copied())
+    }
+
+    /// The counters of the checks of the last minute, the newest first.
+    pub(super) fn newest_counters(&self) -> impl Iterator<Item = &Counters> {
+        self.history.iter().rev()
+    }
+
     /// Whether it is time to check the conditions again.
     #[must_use]
     pub(crate) fn is_due(&self, now: Micros) -> bool {
@@ -74,7 +88,12 @@ impl Alerts {
     }
 
     /// Stores the problems that a check has found. Returns those of the check before it.
-    pub(super) fn end_check(&mut self, present: Vec<Alert>) -> Vec<Alert> {
+    pub(super) fn end_check(
+        &mut self,
+        present: Vec<Alert>,
+        of_modules: Vec<&'static str>,
+    ) -> Vec<Alert> {
+        self.of_modules = of_modules;
         std::mem::replace(&mut self.present, present)
     }
 }

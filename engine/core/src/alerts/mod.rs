@@ -1,7 +1,8 @@
 //! Alerts: the problems that an operator should look at, shown by the status page, `/metrics`, INFO and the server's log.
 //!
 //! Shape: [`CHECKS`] has a row for each condition, and [`look`] checks them all once a second. A condition that
-//! counts the events of the last minute stays listed for a minute. Code that shows the list only reads it.
+//! counts the events of the last minute stays listed for a minute. The states of modules add conditions of their own.
+//! Code that shows the list only reads it.
 //! Invariant: the name of a condition never changes, because alerting rules use it. `docs/operations/messages.md` has a row
 //! for each.
 
@@ -18,6 +19,7 @@ use crate::replication::{chained_members, foreign_replicas, why_unconfirmed};
 use crate::server_state::ServerState;
 use crate::stats::{Counter, Job};
 use dovetail_base::Micros;
+use dovetail_command::module::report::Condition;
 use dovetail_seam::cold::Refusal;
 use dovetail_seam::log_event;
 use history::{Alert, Counters};
@@ -31,6 +33,10 @@ const BUSY_PERCENT: u64 = 90;
 /// The machine counts as overloaded if the event loop waited for a CPU core for this percentage of the last
 /// minute.
 const WITHOUT_CORE_PERCENT: u64 = 10;
+/// Memory beyond `maxmemory` is reported if it is more than this percentage of it for so many checks in a row. Eviction and
+/// spilling begin only beyond the limit, and need time.
+const EXCESS_PERCENT: u64 = 1;
+const EXCESS_CHECKS: usize = 3;
 
 /// The input of each check: the state of the server and its counters.
 struct Look<'a, 'c> {
@@ -60,6 +66,7 @@ const CHECKS: &[(&str, Check)] = &[
     ("tiered-read-errors", tiering::read_errors),
     ("tiered-full", tiering::full),
     ("memory-full", memory_full),
+    ("memory-exceeded", memory_exceeded),
     ("cluster-incomplete", cluster_incomplete),
     ("replication-log", replication_log),
     ("primary-lost", primary_lost),
@@ -79,11 +86,6 @@ const CHECKS: &[(&str, Check)] = &[
     ("certificate-expires", certificate_expires),
     ("slow-commands", slow_commands),
 ];
-
-/// The names of all conditions.
-pub(crate) fn names() -> impl Iterator<Item = &'static str> {
-    CHECKS.iter().map(|(name, _)| *name)
-}
 
 /// Checks which conditions hold, and logs those that have begun or ended. `used_memory` is in bytes.
 fn look(ctx: &mut ServerCtx<'_>, used_memory: u64) {
@@ -106,8 +108,19 @@ fn look(ctx: &mut ServerCtx<'_>, used_memory: u64) {
     };
     let holds =
         |(name, check): &(&'static str, Check)| check(&view).map(|text| Alert { name, text });
-    let present: Vec<Alert> = CHECKS.iter().filter_map(holds).collect();
-    let past = ctx.server.stats.alerts_mut().end_check(present.clone());
+    let mut present: Vec<Alert> = CHECKS.iter().filter_map(holds).collect();
+    let mut of_modules = Vec::new();
+    for state in ctx.modules.iter() {
+        for Condition { name, text } in state.borrow_mut().conditions(ctx.keyspace) {
+            of_modules.push(name);
+            present.extend(text.map(|text| Alert { name, text }));
+        }
+    }
+    let past = ctx
+        .server
+        .stats
+        .alerts_mut()
+        .end_check(present.clone(), of_modules);
     let lacks = |all: &[Alert], one: &Alert| all.iter().all(|it| it.name != one.name);
     for begun in present.iter().filter(|it| lacks(&past, it)) {
         let line = format!("Alert ({}): {}", begun.name, begun.text);
@@ -120,6 +133,7 @@ fn look(ctx: &mut ServerCtx<'_>, used_memory: u64) {
 }
 
 fn read_counters(ctx: &mut ServerCtx<'_>) -> Counters {
+    let excess_memory = ctx.excess_memory();
     let stats = &ctx.server.stats;
     let mut errors = stats.errors_by_prefix().iter();
     let out_of_memory = errors.find(|(prefix, _)| **prefix == *"OOM");
@@ -129,6 +143,7 @@ fn read_counters(ctx: &mut ServerCtx<'_>) -> Counters {
     let now = ctx.now.monotonic;
     Counters {
         at: now,
+        excess_memory,
         out_of_memory: out_of_memory.map_or(0, |(_, count)| *count),
         rejected_connections: stats.counter(Counter::RejectedConnections),
         ack_timeouts: stats.counter(Counter::AckTimeouts),
@@ -265,6 +280,27 @@ fn memory_full(view: &Look<'_, '_>) -> Option<String> {
         let percent = used * 100 / most;
         format!("Memory is at {percent}% of maxmemory; when it is full, writes get errors")
     })
+}
+
+/// Holds under any policy, also while no client writes: the policy may find no key to evict, or tiering no value to spill.
+fn memory_exceeded(view: &Look<'_, '_>) -> Option<String> {
+    let most = view.ctx.config.memory.maxmemory.bytes;
+    let recent = view
+        .ctx
+        .server
+        .stats
+        .alerts()
+        .newest_counters()
+        .take(EXCESS_CHECKS);
+    let beyond = recent.filter(|it| it.excess_memory > most / 100 * EXCESS_PERCENT);
+    if beyond.count() < EXCESS_CHECKS || memory_full(view).is_some() {
+        return None;
+    }
+    let percent = 100 + (view.now.excess_memory * 100 + most / 2).checked_div(most)?;
+    Some(format!(
+        "Memory stays at {percent}% of maxmemory, because too little can be evicted or spilled. Raise maxmemory, delete \
+         data, or choose another maxmemory-policy"
+    ))
 }
 
 fn cluster_incomplete(view: &Look<'_, '_>) -> Option<String> {

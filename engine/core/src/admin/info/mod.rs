@@ -5,6 +5,7 @@
 //! Source: redis.io/commands/info; field names as Redis 7.2 and Valkey 9 have them.
 
 mod keysizes;
+mod reports;
 mod server;
 
 use super::row;
@@ -164,6 +165,9 @@ pub fn sections(ctx: &mut ServerCtx<'_>, args: &Args<'_>, is_offered: fn(&str) -
             out.begin_section(title);
             put(&view, &mut out);
         }
+    }
+    if is_offered("Modules") {
+        reports::put_wanted(view.ctx, args, &mut out);
     }
     out.0
 }

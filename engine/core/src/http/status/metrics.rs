@@ -4,15 +4,15 @@
 //! this server. Metrics that redis_exporter lacks have the prefix `dovetail_`.
 //! Source: prometheus.io/docs/instrumenting/exposition_formats
 
-use super::{names, readiness, tiered};
+use super::{names, readiness, reports, tiered};
 use crate::admin::{View, counters};
-use crate::alerts;
 use crate::ctx::ServerCtx;
 use crate::memory::Usage;
 use crate::replication::{Replica, replica_address};
 use crate::stats::{CommandStats, Counter, Histogram};
 use crate::tiering::{STATES, state};
 use dovetail_base::Micros;
+use dovetail_command::module::report::{Report, Unit};
 use std::fmt::{Display, Write as _};
 
 /// The text of `/metrics` while it is being written.
@@ -104,6 +104,9 @@ pub(super) fn write(ctx: &mut ServerCtx<'_>) -> String {
     primary(&view, &info, &mut out);
     own(&view, &mut out);
     tiering(view.ctx, &mut out);
+    for report in reports(view.ctx) {
+        module(&report, &mut out);
+    }
     out.text
 }
 
@@ -431,7 +434,7 @@ fn own(view: &View<'_, '_>, out: &mut MetricText) {
     let help = "1 for each condition at which an operator should look.";
     out.metric("dovetail_condition", "gauge", help);
     let present = ctx.server.stats.alerts().present();
-    for name in alerts::names() {
+    for name in ctx.server.stats.alerts().names() {
         let holds = present.iter().any(|it| it.name == name);
         out.sample(&[("name", name)], u8::from(holds));
     }
@@ -487,6 +490,44 @@ fn tiering(ctx: &ServerCtx<'_>, out: &mut MetricText) {
     for (name, value, help) in tiered::counters(ctx, tier) {
         let (name, value) = in_base_unit(name, value);
         out.counter(&(name + "_total"), help, value);
+    }
+}
+
+/// Writes the report of a module: for each metric its total, and under another name its value for each listed item.
+fn module(report: &Report, out: &mut MetricText) {
+    let prefix = format!("dovetail_{}", report.name);
+    let [word, plural] = report.item_words;
+    out.gauge(
+        &format!("{prefix}_{plural}"),
+        &format!("Number of {plural}."),
+        report.count,
+    );
+    for (at, (metric, total)) in report.metrics.iter().zip(&report.totals).enumerate() {
+        let (suffix, kind) = match metric.unit {
+            Unit::Things => ("", "gauge"),
+            Unit::Bytes => ("_bytes", "gauge"),
+            Unit::Percent => ("_ratio", "gauge"),
+            Unit::Events => ("_total", "counter"),
+            Unit::Micros => ("_seconds_total", "counter"),
+        };
+        let in_base_unit = |value: u64| match metric.unit {
+            Unit::Percent => format!("{}.{:02}", value / 100, value % 100),
+            Unit::Micros => seconds(value),
+            _ => value.to_string(),
+        };
+        let name = metric.name;
+        out.metric(&format!("{prefix}_{name}{suffix}"), kind, metric.help);
+        out.sample(&[], in_base_unit(*total));
+        out.metric(
+            &format!("{prefix}_{word}_{name}{suffix}"),
+            kind,
+            metric.help,
+        );
+        for item in &report.items {
+            if let Some(value) = item.values.get(at) {
+                out.sample(&[(word, item.name())], in_base_unit(*value));
+            }
+        }
     }
 }
 

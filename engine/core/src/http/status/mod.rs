@@ -1,6 +1,7 @@
 //! The endpoints that the server offers over HTTP on `metrics-port`.
 //!
-//! That port needs no password, so an endpoint shows no keys, values, command arguments or client addresses.
+//! That port needs no password, so an endpoint shows no keys, values, command arguments or client addresses. It shows the
+//! names of indexes only with `metrics-max-names`.
 //! Cost: an endpoint only reads counters and never iterates over keys or clients, so it takes less than a millisecond
 //! for a dataset of any size.
 
@@ -12,9 +13,20 @@ mod readiness;
 mod tiered;
 
 use super::endpoint::{Content, HttpEndpoint};
+use crate::ctx::ServerCtx;
 use bytes::Bytes;
+use dovetail_command::module::report::{Audience, Report};
 
 const TEXT: &str = "text/plain; charset=utf-8";
+
+/// The reports of the modules. HTTP clients have no user, so only the operator can allow names.
+fn reports(ctx: &ServerCtx<'_>) -> Vec<Report> {
+    let audience = Audience {
+        items_max: ctx.config.network.metrics_max_names.into(),
+        may_read: &|_| true,
+    };
+    ctx.modules.reports(ctx.keyspace, audience)
+}
 
 /// All endpoints served on `metrics-port`. The first four make up the status page.
 pub const HTTP_ENDPOINTS: &[HttpEndpoint] = &[

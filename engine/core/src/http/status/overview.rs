@@ -2,14 +2,15 @@
 //! differences.
 
 use super::json::JsonText;
-use super::readiness;
 use super::tiered::{counters, gauges};
+use super::{readiness, reports};
 use crate::admin::View;
 use crate::ctx::ServerCtx;
 use crate::memory::Usage;
 use crate::replication::replica_address;
 use crate::stats::{Counter, SlowEntry};
 use crate::tiering::state;
+use dovetail_command::module::report::Unit;
 use dovetail_resp::OwnedArgs;
 
 /// The page shows this many of the newest entries of the slow log.
@@ -18,6 +19,7 @@ const SLOW_ENTRIES: usize = 20;
 const DATABASES: usize = 16;
 
 pub(super) fn write(ctx: &mut ServerCtx<'_>) -> String {
+    let excess = ctx.excess_memory();
     let view = View::of(ctx);
     let mut json = JsonText::default();
     json.open('{');
@@ -26,8 +28,9 @@ pub(super) fn write(ctx: &mut ServerCtx<'_>) -> String {
     event_loop(&view, &mut json);
     totals(&view, &mut json);
     clients(&view, &mut json);
-    memory(&view, &mut json);
+    memory(&view, excess, &mut json);
     tiering(view.ctx, &mut json);
+    modules(view.ctx, &mut json);
     databases(&view, &mut json);
     commands(&view, &mut json);
     slow_log(&view, &mut json);
@@ -121,13 +124,17 @@ fn clients(view: &View<'_, '_>, json: &mut JsonText) {
     json.close('}');
 }
 
-fn memory(view: &View<'_, '_>, json: &mut JsonText) {
+/// `excess` is the memory beyond `maxmemory`, without the buffers that do not count towards it.
+fn memory(view: &View<'_, '_>, excess: u64, json: &mut JsonText) {
     let memory = &view.ctx.config.memory;
     json.name("memory").open('{').numbers(&[
         ("used", view.facts.used_memory),
         ("resident", view.facts.rss),
         ("max", memory.maxmemory.bytes),
+        ("excess", excess),
     ]);
+    json.name("is_max_ignored")
+        .value(view.ctx.ignores_maxmemory());
     json.name("policy").text(memory.maxmemory_policy.as_str());
     let purposes = Usage::of(view.ctx, &view.facts).purposes();
     json.name("purposes").open('{').numbers(&purposes);
@@ -146,6 +153,50 @@ fn tiering(ctx: &ServerCtx<'_>, json: &mut JsonText) {
         json.name(name).value(value);
     }
     json.close('}');
+}
+
+/// Writes the report of each module that has items, as a table.
+fn modules(ctx: &ServerCtx<'_>, json: &mut JsonText) {
+    let values = |json: &mut JsonText, name: &str, values: &[u64]| {
+        json.name(name).open('[');
+        for value in values {
+            json.value(value);
+        }
+        json.close(']');
+    };
+    json.name("modules").open('[');
+    for report in reports(ctx).iter().filter(|it| it.count > 0) {
+        json.open('{').name("name").text(report.name);
+        json.name("item").text(report.item_words[0]);
+        json.name("plural").text(report.item_words[1]);
+        json.name("count").value(report.count);
+        json.name("metrics").open('[');
+        for metric in report.metrics {
+            json.open('{').name("name").text(metric.name);
+            json.name("help").text(metric.help);
+            json.name("unit").text(match metric.unit {
+                Unit::Things => "things",
+                Unit::Bytes => "bytes",
+                Unit::Percent => "percent",
+                Unit::Events => "events",
+                Unit::Micros => "us",
+            });
+            json.close('}');
+        }
+        json.close(']');
+        values(json, "totals", &report.totals);
+        json.name("items").open('[');
+        for item in &report.items {
+            json.open('{').name("name").text(item.name());
+            values(json, "values", &item.values);
+            if let Some(error) = &item.last_error {
+                json.name("last_error").text(error);
+            }
+            json.close('}');
+        }
+        json.close(']').close('}');
+    }
+    json.close(']');
 }
 
 fn databases(view: &View<'_, '_>, json: &mut JsonText) {

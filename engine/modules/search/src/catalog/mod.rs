@@ -19,6 +19,7 @@
 //! | `originals` | the exact vectors of documents, for reranking |
 //! | `cursors` | aggregations that wait for their next read |
 //! | `copies` | in a cluster: definitions that are copied between shards |
+//! | `report` | the metrics and alerts for operators |
 //! | `saved` | the blocks in snapshots, and the commands for a rewritten AOF |
 
 mod claims;
@@ -32,6 +33,7 @@ mod names;
 mod originals;
 mod prefixes;
 mod read_ahead;
+mod report;
 mod room;
 mod saved;
 mod slots;
@@ -57,6 +59,7 @@ pub(crate) use view::{Counter, DENSE, LOOKUP, View};
 use crate::schema::{Members, Schema};
 use copies::Copies;
 use dovetail_base::{DbIndex, Micros};
+use dovetail_command::module::report::{Audience, Condition, Report};
 use dovetail_command::module::{self, CachePart, CacheParts, ModuleState};
 use dovetail_command::{CmdError, Ctx};
 use dovetail_dataset::keyspace::{EventClasses, KeyFilter, Keyspace};
@@ -105,6 +108,7 @@ pub(crate) struct Catalog {
     pub(crate) slice: Option<Steps>,
     slots: Slots,
     pinned: Pinned,
+    tally: report::Tally,
     indexes: BTreeMap<Vec<u8>, SharedIndex>,
     /// The same indexes by their prefixes. The keyspace shares them, to leave out the keys that no index covers.
     prefixes: Rc<RefCell<Prefixes<SharedIndex>>>,
@@ -294,6 +298,7 @@ impl Catalog {
         self.prefixes
             .borrow_mut()
             .remove(&index.schema().prefixes, |it| Rc::ptr_eq(it, shared));
+        self.tally.retire(&index);
         index.mark_dropped();
         enqueue(&mut self.busy, shared, &mut index);
     }
@@ -464,6 +469,14 @@ impl ModuleState for Catalog {
     fn is_ready(&self) -> bool {
         let mut busy = self.busy.iter().map(|it| it.borrow());
         !busy.any(|it| !it.is_dropped() && it.is_rebuilding())
+    }
+
+    fn report(&self, keyspace: &Keyspace, audience: Audience<'_>) -> Option<Report> {
+        Some(self.make_report(keyspace, audience))
+    }
+
+    fn conditions(&mut self, keyspace: &Keyspace) -> Vec<Condition> {
+        self.check_conditions(keyspace)
     }
 
     fn due(&self) -> Micros {

@@ -5,6 +5,7 @@ use super::building;
 use super::cluster::{self, Lookup, Round};
 use super::common::{self, SINCE};
 use super::resumable::{self, Continuation, SliceResult, Stop};
+use super::stats::counted;
 use crate::aggregate::{Aggregation, Form, Page, Request, Side};
 use crate::catalog::{CURSORS_MAX, Catalog, Cursor, PART_IDS, SharedIndex};
 use dovetail_base::Micros;
@@ -19,7 +20,7 @@ use std::any::Any;
 use std::rc::Rc;
 
 pub(super) const SPECS: &[Spec] = &[
-    Spec::new("ft.aggregate", -2, aggregate)
+    Spec::new("ft.aggregate", -2, |ctx, args| counted(ctx, args, 1, aggregate))
         .of(Group::Search, SINCE, "O(N) for N matching documents; O(N log(N)) if all are sorted or returned")
         .flags(Flags::READONLY)
         .traits(Traits::BOUNDS_OWN_REPLY)
@@ -31,7 +32,7 @@ pub(super) const SPECS: &[Spec] = &[
              [PARAMS count name value [name value ...]] [DIALECT dialect]",
             "Groups, sorts and transforms the documents that match a query.",
         ),
-    Spec::new("ft.cursor", -4, cursor)
+    Spec::new("ft.cursor", -4, |ctx, args| counted(ctx, args, 2, cursor))
         .of(Group::Search, SINCE, "O(N) for N returned rows")
         .flags(Flags::READONLY)
         .traits(Traits::BOUNDS_OWN_REPLY)

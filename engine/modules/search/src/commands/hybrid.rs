@@ -4,6 +4,7 @@ use super::aggregate::{self, Running};
 use super::cluster::{self, Lookup};
 use super::common;
 use super::resumable::{Continuation, SliceResult, Stop};
+use super::stats::counted;
 use crate::aggregate::{Form, Page, Request};
 use dovetail_command::module;
 use dovetail_command::options::is;
@@ -12,7 +13,7 @@ use dovetail_command::spec::Traits;
 use dovetail_command::{Ctx, Flags, Group, Outcome, Spec};
 use dovetail_resp::Args;
 
-pub(super) const SPECS: &[Spec] = &[Spec::new("ft.hybrid", -7, hybrid)
+pub(super) const SPECS: &[Spec] = &[Spec::new("ft.hybrid", -7, counted_hybrid)
     .of(Group::Search, "8.4.0", "That of the two searches")
     .flags(Flags::READONLY)
     .traits(Traits::BOUNDS_OWN_REPLY)
@@ -27,6 +28,10 @@ pub(super) const SPECS: &[Spec] = &[Spec::new("ft.hybrid", -7, hybrid)
          [WITHCURSOR [COUNT rows] [MAXIDLE milliseconds]] [TIMEOUT milliseconds] [PARAMS count name value [name value ...]]",
         "Runs a text search and a vector search, and combines their rankings.",
     )];
+
+fn counted_hybrid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    counted(ctx, args, 1, hybrid)
+}
 
 fn hybrid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !has_cursors(ctx, args) {

@@ -5,6 +5,7 @@ use super::cluster;
 use super::common::SINCE;
 use super::resumable::{Continuation, SliceResult, Stop, pause, resumed};
 use super::search::Job;
+use super::stats::counted;
 use crate::aggregate::Form;
 use crate::matching::{Search, begin_profile, elapsed_millis, named};
 use dovetail_command::options::is;
@@ -14,7 +15,7 @@ use dovetail_command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_resp::{Args, Reply};
 use dovetail_seam::index::Progress;
 
-pub(super) const SPECS: &[Spec] = &[Spec::new("ft.profile", -5, profile)
+pub(super) const SPECS: &[Spec] = &[Spec::new("ft.profile", -5, counted_profile)
     .of(
         Group::Search,
         SINCE,
@@ -27,6 +28,10 @@ pub(super) const SPECS: &[Spec] = &[Spec::new("ft.profile", -5, profile)
         "index <SEARCH | AGGREGATE | HYBRID> [LIMITED] QUERY query [option ...]",
         "Runs a search or an aggregation, and also returns its time and the work of its parts.",
     )];
+
+fn counted_profile(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    counted(ctx, args, 1, profile)
+}
 
 fn profile(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !["search", "aggregate", "hybrid"]

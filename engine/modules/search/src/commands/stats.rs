@@ -1,10 +1,27 @@
-//! The counters of an index that FT.INFO shows. In a cluster they are added up over the shards.
+//! The counters of an index that FT.INFO shows, which a cluster adds up over its shards, and the counting of queries.
 
 use crate::catalog::{Catalog, Failures, Index};
 use crate::schema::FieldKind;
-use dovetail_command::{Ctx, module};
-use dovetail_resp::{Reply, Value};
+use dovetail_command::spec::Handler;
+use dovetail_command::{Ctx, Outcome, module};
+use dovetail_resp::{Args, Reply, Value};
 use dovetail_seam::index::Sizes;
+
+/// Runs `query`, and counts it when it has ended. The argument `at` names its index.
+pub(super) fn counted(ctx: &mut Ctx<'_>, args: &Args<'_>, at: usize, query: Handler) -> Outcome {
+    let before = ctx.reply.buf.len();
+    let outcome = query(ctx, args);
+    let has_failed = outcome.is_err() || ctx.reply.buf.is_cut();
+    // A request that will run again has written no reply.
+    if has_failed || ctx.reply.buf.len() > before {
+        let nanos = ctx.server.earlier_ns() + (ctx.clock_ns)().saturating_sub(ctx.measured_ns);
+        let catalog = module::state::<Catalog>(ctx);
+        catalog
+            .borrow_mut()
+            .count_query(args.get(at), nanos, has_failed);
+    }
+    outcome
+}
 
 /// The counters of one index.
 #[derive(Default)]

@@ -161,6 +161,14 @@ function fill(id, main, unit, detail) {
   $(`${id}-detail`).textContent = detail;
 }
 
+/** How the memory compares with its limit. Buffers do not count towards it, so they are no reason for an alert. */
+function memoryShare({ used, max, excess, is_max_ignored }) {
+  if (max === 0) return "no limit";
+  if (is_max_ignored) return `${percent(used / max)} of maxmemory (not enforced)`;
+  if (used > max && excess === 0) return "within maxmemory, plus buffers";
+  return `${percent(Math.min(used, max + excess) / max)} of maxmemory`;
+}
+
 function showTiles(now, last) {
   const { clients, memory, databases } = now;
   const totals = last.totals;
@@ -168,8 +176,7 @@ function showTiles(now, last) {
   fill("rate", rate(totals.requests), "/s", `${bytes(totals.bytes_out / last.secs)}/s sent`);
   fill("latency", duration(last.slowest), "", last.slowest === null ? "no requests" : "p99");
   fill("load", percent(last.busy), "", "of the event loop");
-  const limit = memory.max > 0 ? `${percent(memory.used / memory.max)} of maxmemory` : "no limit";
-  fill("memory", bytes(memory.used), "", limit);
+  fill("memory", bytes(memory.used), "", memoryShare(memory));
   const keys = databases.reduce((sum, db) => sum + db.keys, 0);
   const reads = totals.hits + totals.misses;
   fill("keys", count(keys), "", reads > 0 ? `${percent(totals.hits / reads)} hit ratio` : "no reads");
@@ -304,6 +311,62 @@ function showTiering({ tiered, memory }, recent) {
   ]);
 }
 
+const UNITS = {
+  things: count,
+  events: count,
+  bytes,
+  percent: (value) => `${value}%`,
+  us: (value) => duration(value > 0 ? value * 1000 : null),
+};
+
+const capitalized = (text) => text[0].toUpperCase() + text.slice(1).replaceAll("_", " ");
+
+/** A row of a report. `before` has the values of `secs` seconds ago, if the row was listed then. */
+function reportRow(metrics, name, values, before, secs) {
+  const row = element("tr");
+  const head = element("th", name);
+  head.scope = "row";
+  head.title = name;
+  row.append(head, ...metrics.map(({ unit }, at) => {
+    const cell = element("td", UNITS[unit](values[at]), unit === "percent" && values[at] < 100 ? "high" : "");
+    const growth = unit === "events" && before ? grown(before[at], values[at]) : 0;
+    if (growth > 0) cell.append(element("small", ` +${count(growth / secs)}/s`));
+    return cell;
+  }));
+  return row;
+}
+
+/** The card of a module, such as search with its indexes. `old` is its report of `secs` seconds ago. */
+function reportCard(report, old, secs) {
+  const { metrics, items } = report;
+  const heads = element("tr");
+  for (const { name, help } of [{ name: report.item, help: "" }, ...metrics]) {
+    heads.append(Object.assign(element("th", capitalized(name)), { scope: "col", title: help }));
+  }
+  const known = new Map(old?.items.map((item) => [item.name, item.values]));
+  const table = element("table");
+  table.createTHead().append(heads);
+  table.createTBody().append(
+    reportRow(metrics, `All ${report.count}`, report.totals, old?.totals, secs),
+    ...items.map((item) => reportRow(metrics, item.name, item.values, known.get(item.name), secs)),
+  );
+  const notes = items.filter((item) => item.last_error).map((item) => `Last error in ${item.name}: ${item.last_error}.`);
+  if (items.length < report.count) {
+    notes.push(`${items.length} of ${report.count} are listed by name, as metrics-max-names allows. See also INFO ${report.name}.`);
+  }
+  const card = element("section", undefined, "card report");
+  card.append(element("h2", `${capitalized(report.name)} ${report.plural}`), table, ...notes.map((note) => element("p", note, "detail")));
+  return card;
+}
+
+function showModules(now, before, recent) {
+  const scrolled = [...$("modules").children].map((card) => card.scrollLeft);
+  const cards = now.modules.map((report) => reportCard(report, before.modules.find((it) => it.name === report.name), recent.secs));
+  $("modules").hidden = cards.length === 0;
+  $("modules").replaceChildren(...cards);
+  cards.forEach((card, at) => { card.scrollLeft = scrolled[at] ?? 0; });
+}
+
 function showReplication(now) {
   const { primary, replicas } = now;
   const role = primary
@@ -415,7 +478,8 @@ function show(now) {
   $("about").textContent = `Version ${now.version}, running for ${age(now.uptime_us / 1e6).replace("now", "a moment")}`;
   const { last } = samples.at(-1);
   if (!last) return;
-  const recent = changes(samples.at(-Math.min(RECENT + 1, samples.length)).now, now);
+  const before = samples.at(-Math.min(RECENT + 1, samples.length)).now;
+  const recent = changes(before, now);
   const found = problems(now);
   showVerdict(found.length > 0 ? "ill" : "well", found.length > 0 ? "Alerts" : "Healthy", found);
   showTiles(now, last);
@@ -423,6 +487,7 @@ function show(now) {
   showMemory(now);
   showKeys(now, recent);
   showTiering(now, recent);
+  showModules(now, before, recent);
   showReplication(now);
   showWaiting(now, recent);
   drawCharts();

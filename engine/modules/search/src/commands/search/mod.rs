@@ -18,6 +18,7 @@ use super::building::await_index;
 use super::cluster;
 use super::common::{self, SINCE};
 use super::resumable::{self, Continuation, SliceResult, Stop, resumed};
+use super::stats::counted;
 use crate::catalog::QueryAhead;
 use crate::matching::Search;
 use crate::query;
@@ -35,7 +36,7 @@ use ranking::Ranking;
 const COLUMN_BYTES: usize = 256;
 
 pub(super) const SPECS: &[Spec] = &[
-    Spec::new("ft.search", -3, search)
+    Spec::new("ft.search", -3, |ctx, args| counted(ctx, args, 1, search))
         .of(Group::Search, SINCE, "O(N) for N documents that match")
         .flags(Flags::READONLY)
         .traits(Traits::BOUNDS_OWN_REPLY)
