@@ -3,7 +3,7 @@
 //! The server does not treat these names as typos, and accepts them in `rename-command`. A test of the command table
 //! compares this list with the public list of commands.
 
-const NAMES: &[&str] = &["backup", "sentinel", "trimslots"];
+const NAMES: &[&str] = &["backup", "sentinel"];
 
 /// Subcommands that this server lacks although it has their command, and ACL categories of which it has no command.
 const IN_RULES: &[&str] = &["@array", "module|load", "module|loadex", "module|unload"];

@@ -60,7 +60,7 @@ fn rules_may_name_all_commands_of_redis_and_valkey() {
         let argv = ["user", &allow, &deny].map(str::as_bytes);
         dovetail_acl::check_user(&argv, &catalog).is_ok()
     };
-    let names = names.chain(["trimslots", "module|load", "@array"]);
+    let names = names.chain(["module|load", "@array"]);
     let refused: Vec<_> = names.filter(|name| !is_accepted(name)).collect();
     assert_eq!(refused, [""; 0]);
     for typo in ["@arrays", "@array|x", "module|lode", "trimslot"] {
@@ -110,6 +110,7 @@ fn every_row_is_complete() {
             "restore-asking",
             "function",
             "cluster|flushslot",
+            "trimslots",
         ];
         let is_excused = on_all_keys.iter().any(|excused| name.starts_with(excused));
         assert!(

@@ -14,7 +14,7 @@ pub(crate) mod shards;
 mod slot_cleanup;
 pub(crate) mod slot_migration;
 
-pub(crate) use commands::{await_cluster, cluster_state};
+pub(crate) use commands::{SlotStates, await_cluster, cluster_state, follow_snapshot};
 pub(crate) use fanout::{FanoutQueue, Fanouts};
 pub(crate) use redirect::client_side;
 pub(crate) use slot_migration::import::on_slot_source_closed;

@@ -271,7 +271,8 @@ fn apply_commands(
     }
 }
 
-/// Executes a change outside a transaction, at offset `start`. Returns whether it must wait for a long computation.
+/// Executes a change outside a transaction, at offset `start`. Returns whether it must run again: it waits for a long
+/// computation, or works in slices.
 fn apply_lone_change(
     dispatcher: &mut Dispatcher<'_>,
     start: u64,
@@ -289,8 +290,12 @@ fn apply_lone_change(
     }
     let changes = dispatcher.ctx.keyspace.change_count();
     let done = apply_command(dispatcher, command, args);
+    let mut is_unfinished = false;
     if let Some(conn) = dispatcher.ctx.server.clients.get_mut(PRIMARY) {
         conn.session_mut().clear_flags(SessionFlags::LONE_CHANGE);
+        is_unfinished = conn
+            .session_mut()
+            .take_flags(SessionFlags::UNFINISHED_CHANGE);
     }
     done.map_err(|why| StreamError {
         start,
@@ -298,7 +303,7 @@ fn apply_lone_change(
         keeps_place: dispatcher.ctx.keyspace.change_count() == changes,
     })?;
     let computation = dispatcher.ctx.server.clients.computation();
-    Ok(computation.is_some_and(|it| it.client == PRIMARY))
+    Ok(is_unfinished || computation.is_some_and(|it| it.client == PRIMARY))
 }
 
 /// Executes a transaction whose MULTI is at offset `start`, unless this server lacks one of its commands.

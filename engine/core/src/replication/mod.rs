@@ -123,14 +123,14 @@ impl Replicator {
             }
             Loaded::Snapshot {
                 db,
-                open_slots,
+                slot_states,
                 marker,
             } => {
                 if let Some(quorum) = &mut server.replication.quorum {
                     quorum.replace_data(marker);
                 }
                 self.follower
-                    .end_loading_from_primary(server, db, &open_slots)
+                    .end_loading_from_primary(server, db, &slot_states)
             }
             Loaded::BadSnapshot { why, keeps_dataset } => {
                 fail_loading_from_primary(server, &why, keeps_dataset)

@@ -11,6 +11,7 @@ use super::primary_state::{Primary, PrimaryConn, ReceivedFile, Receiving};
 use super::replica::{Follower, begin_streaming};
 use super::snapshot_receiver::{ReceiveState, SnapshotEnd, SnapshotReceiver};
 use super::sync_refusal::refusal;
+use crate::cluster::{SlotStates, follow_snapshot};
 use crate::dispatch::update_recording;
 use crate::outbound::set_reading;
 use crate::persistence::{Loader, check_snapshot, receiving_options, restart_aof};
@@ -18,7 +19,6 @@ use crate::server_state::ServerState;
 use bytes::Bytes;
 use dovetail_base::DbIndex;
 use dovetail_base::ids::PRIMARY;
-use dovetail_cluster::OpenSlot;
 use dovetail_config::DisklessLoad;
 use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::rdb::PushReader;
@@ -148,13 +148,13 @@ impl Follower {
         self.logged = LoggedOffsets::default();
     }
 
-    /// Finishes loading the primary's snapshot. `open_slots` are the migrating slots that it lists. The changes that
+    /// Finishes loading the primary's snapshot. `slot_states` are the migrating slots that it lists. The changes that
     /// follow it begin in database `db`.
     pub(super) fn end_loading_from_primary(
         &mut self,
         server: &mut ServerState,
         db: DbIndex,
-        open_slots: &[OpenSlot],
+        slot_states: &SlotStates,
     ) {
         server.replication.db = db;
         if let Some(conn) = server.clients.get_mut(PRIMARY) {
@@ -173,12 +173,7 @@ impl Follower {
             primary.end_loading(offset, server.now.monotonic);
         }
         self.send_ack(server, offset);
-        if let Some(bus) = &mut server.cluster {
-            // Replace the known migrating and importing slots, which may be out of date. Valkey lists them in the
-            // snapshot, and Dovetail in the changes after it.
-            bus.follow_open_slots(open_slots);
-            server.migrations.forget_inherited(server.now.unix_ms());
-        }
+        follow_snapshot(server, slot_states);
         update_recording(&mut server.ctx());
         restart_aof(&mut server.ctx());
     }

@@ -260,3 +260,134 @@ fn a_primary_tells_new_replicas_what_is_left_of_moves() {
     let moves = String::from_utf8(wire(&argv)).unwrap();
     assert_eq!(stream, format!("+CONTINUE {history}\r\n{moves}"));
 }
+
+/// What a primary of Redis 8.8 says about its import of slot A.
+fn task(state: &str) -> String {
+    format!("{}:{}:{}:import:{state}:{A}-{A}", id(7), id(2), id(1))
+}
+
+fn hear_task(rig: &mut Rig, primary: usize, state: &str) {
+    let command = format!("CLUSTER SYNCSLOTS CONF ASM-TASK {}", task(state));
+    hear(rig, primary, &command);
+}
+
+/// How many keys of slot A are stored, and how many keys clients see.
+fn stored_and_seen(rig: &mut Rig, client: usize) -> String {
+    rig.run(client, &[&format!("cluster countkeysinslot {A}"), "dbsize"])
+}
+
+#[test]
+fn a_replica_of_redis_follows_an_import_that_fails_and_is_tried_again() {
+    let (mut rig, client, primary) = replica();
+    hear_task(&mut rig, primary, "connecting");
+    hear(
+        &mut rig,
+        primary,
+        &format!("CLUSTER SYNCSLOTS CONF SLOT-INFO {A}:2:0"),
+    );
+    hear(&mut rig, primary, "SET {a}old 1");
+    assert_eq!(stored_and_seen(&mut rig, client), ":1\r\n:0\r\n");
+    hear_task(&mut rig, primary, "failed");
+    hear(&mut rig, primary, &format!("TRIMSLOTS RANGES 1 {A} {A}"));
+    assert_eq!(stored_and_seen(&mut rig, client), ":0\r\n:0\r\n");
+    hear_task(&mut rig, primary, "connecting");
+    // A small hash, with the checksum 0.
+    let payload = b"\x10\r\r\0\0\0\x02\0\x81a\x02\x81b\x02\xff\x0e\0\0\0\0\0\0\0\0\0";
+    rig.send(
+        primary,
+        &wire(&[b"RESTORE", b"a", b"0", payload, b"ABSTTL"]),
+    );
+    rig.advance_ms(200);
+    assert_eq!(stored_and_seen(&mut rig, client), ":1\r\n:0\r\n");
+    hear_task(&mut rig, primary, "completed");
+    assert_eq!(stored_and_seen(&mut rig, client), ":1\r\n:1\r\n");
+    assert!(!rig.is_closed(primary));
+}
+
+#[test]
+fn a_replica_trims_slots_in_slices_and_before_the_next_change() {
+    let (mut rig, client, primary) = replica();
+    let keys: Vec<String> = (0..5_500).map(|it| format!("{{a}}{it} 1")).collect();
+    hear(&mut rig, primary, &format!("MSET {}", keys.join(" ")));
+    hear(&mut rig, primary, "SET b 1");
+    let slot = A.to_string();
+    let trim = wire(&[
+        b"TRIMSLOTS",
+        b"RANGES",
+        b"1",
+        slot.as_bytes(),
+        slot.as_bytes(),
+    ]);
+    rig.send(primary, &[trim, wire(&[b"SET", b"a", b"new"])].concat());
+    let mut sizes: Vec<String> = (0..10).map(|_| rig.run(client, &["dbsize"])).collect();
+    sizes.dedup();
+    assert!(sizes.len() > 2, "{sizes:?}");
+    assert_eq!(stored_and_seen(&mut rig, client), ":1\r\n:2\r\n");
+}
+
+#[test]
+fn a_replica_that_joins_redis_during_an_import_hides_the_keys_even_if_it_takes_over() {
+    let options = WriteOptions {
+        compression: Compression::Off,
+        checksum: WriteChecksum::On,
+    };
+    let mut writer = Writer::new(Vec::new(), options);
+    writer.begin_format(Format::Redis7).unwrap();
+    let task = task("wait-stream-eof");
+    writer.aux(b"cluster-asm-task", task.as_bytes()).unwrap();
+    let snapshot = writer.finish().unwrap().0;
+    let line = format!("+FULLRESYNC {HISTORY} 1000\r\n${}\r\n", snapshot.len());
+    let (mut rig, client, primary) = restarted_replica("", &[line.as_bytes(), &snapshot].concat());
+    hear(&mut rig, primary, "SET a 1");
+    assert_eq!(stored_and_seen(&mut rig, client), ":1\r\n:0\r\n");
+    assert_eq!(rig.run(client, &["cluster failover takeover"]), "+OK\r\n");
+    for _ in 0..10 {
+        rig.advance_ms(100);
+    }
+    assert!(rig.run(client, &["role"]).contains("master"));
+    // The former primary may have taken the slot, and no other node has claimed it since.
+    assert_eq!(stored_and_seen(&mut rig, client), ":1\r\n:0\r\n");
+    assert_eq!(
+        rig.run(client, &[&format!("trimslots ranges 1 {A} {A}")]),
+        "+OK\r\n"
+    );
+    for _ in 0..10 {
+        rig.advance_ms(100);
+    }
+    assert_eq!(stored_and_seen(&mut rig, client), ":0\r\n:0\r\n");
+}
+
+/// The errors are those of Redis 8.8.
+#[test]
+fn trimslots_refuses_wrong_ranges_and_slots_that_are_served() {
+    let others = ["", "10001-16383", "5001-10000"];
+    let mut rig = restarted(record("master -", "0-5000", others), 1);
+    let client = rig.connect();
+    rig.run(
+        client,
+        &[&format!("cluster setslot {A} importing {}", id(2))],
+    );
+    for (words, error) in [
+        ("x 1 9000 9000", "missing ranges argument"),
+        ("ranges 0 1 1", "invalid number of ranges"),
+        ("ranges 2 9000 9000", "invalid number of ranges"),
+        ("ranges x 1 1", "value is not an integer or out of range"),
+        ("ranges 1 9000 99999", "Invalid or out of range slot"),
+        (
+            "ranges 1 9001 9000",
+            "start slot number 9001 is greater than end slot number 9000",
+        ),
+        (
+            "ranges 2 9000 9001 9001 9002",
+            "Slot 9001 specified multiple times",
+        ),
+        ("ranges 1 4999 9000", "the slot 4999 is served by this node"),
+        (
+            "ranges 1 15000 16000",
+            "the slot 15495 is served by this node",
+        ),
+    ] {
+        let reply = rig.run(client, &[&format!("trimslots {words}")]);
+        assert_eq!(reply, format!("-ERR {error}\r\n"));
+    }
+}

@@ -589,6 +589,28 @@ impl Keyspace {
     pub fn remove_in_slot(&mut self, index: DbIndex, slot: u16, most: usize) -> usize {
         let names = self.peek_db(index).keys_in_slot(slot, most);
         let count = names.len();
+        self.drop_keys(index, names);
+        count
+    }
+
+    /// Removes all keys of some hash slots from a server outside a cluster, which must look at each key for that.
+    pub fn remove_by_slot(&mut self, index: DbIndex, is_removed: impl Fn(u16) -> bool) {
+        let mut cursor = 0;
+        loop {
+            let mut names = Vec::new();
+            cursor = self.peek_db(index).store().scan(cursor, &mut |entry| {
+                if is_removed(slot_of(entry.key())) {
+                    names.push(entry.key().to_vec());
+                }
+            });
+            self.drop_keys(index, names);
+            if cursor == 0 {
+                return;
+            }
+        }
+    }
+
+    fn drop_keys(&mut self, index: DbIndex, names: Vec<Vec<u8>>) {
         for name in names {
             let key = self.key(&name);
             // A key that had already expired is reported as expired, not as `Change::Dropped`.
@@ -600,6 +622,5 @@ impl Keyspace {
                 }
             }
         }
-        count
     }
 }

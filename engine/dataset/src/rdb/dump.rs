@@ -27,6 +27,8 @@ use std::fmt;
 const FOOTER_BYTES: usize = 10;
 /// Bytes of the checksum, which is the last part of a payload.
 const CHECKSUM_BYTES: usize = size_of::<u64>();
+/// The checksum of a payload that has none. Redis sends such payloads while slots migrate.
+const NO_CHECKSUM: [u8; CHECKSUM_BYTES] = [0; CHECKSUM_BYTES];
 /// Bytes of the type at the beginning of a payload.
 const TYPE_BYTES: usize = 1;
 /// Bytes that precede a very long string in a DUMP payload: its type byte and its encoded length.
@@ -61,7 +63,7 @@ pub fn for_older_servers(payload: &[u8]) -> Option<Cow<'_, [u8]>> {
     if !content.first().is_none_or(is_known) {
         return None;
     }
-    if u16::from_le_bytes([footer[0], footer[1]]) <= VERSION {
+    if u16::from_le_bytes([footer[0], footer[1]]) <= VERSION && !payload.ends_with(&NO_CHECKSUM) {
         return Some(Cow::Borrowed(payload));
     }
     let mut older = [content, &VERSION.to_le_bytes()].concat();
@@ -337,8 +339,8 @@ impl PartialRestore {
         Ok(Self {
             crc: Crc64::new(),
             summed: match check.checksum {
-                VerifyChecksum::Yes => 0,
-                VerifyChecksum::No => payload.len(),
+                VerifyChecksum::Yes if !payload.ends_with(&NO_CHECKSUM) => 0,
+                _ => payload.len(),
             },
             reader: ValueReader::new(content, len, limits, dialect),
             payload,
@@ -434,7 +436,8 @@ fn without_footer(payload: &[u8], check: FooterCheck) -> Option<(&[u8], Dialect)
     let (version, stored) = footer.split_first_chunk()?;
     let dialect = Dialect::of(u16::from_le_bytes(*version), check.versions)?;
     let summed = &payload[..content.len() + size_of::<u16>()];
-    if check.checksum == VerifyChecksum::Yes && checksum(summed).to_le_bytes() != stored {
+    let is_checked = check.checksum == VerifyChecksum::Yes && stored != NO_CHECKSUM;
+    if is_checked && checksum(summed).to_le_bytes() != stored {
         return None;
     }
     Some((content, dialect))

@@ -382,7 +382,7 @@ fn write_status(reply: &mut Reply<'_>, job: &Job) {
     text_field(reply, "operation", operation);
     text_field(reply, "state", state);
     text_field(reply, "last_error", &job.message);
-    text_field(reply, "retries", 0);
+    reply.field("retries").count(0);
     reply.field("create_time").unsigned(job.created_ms);
     reply.field("start_time").unsigned(job.created_ms);
     reply.field("end_time").unsigned(ended_ms.unwrap_or(0));

@@ -1,4 +1,5 @@
-//! CLUSTER, and the other commands that only nodes of a cluster need: CLUSTERSCAN, NODEAUTH, READONLY, READWRITE and ASKING.
+//! CLUSTER, and the other commands that only nodes of a cluster need: CLUSTERSCAN, NODEAUTH, TRIMSLOTS, READONLY, READWRITE
+//! and ASKING.
 //!
 //! Shape: the handlers parse the arguments and call the cluster bus, which makes the decisions and holds the state.
 //! The state that they change or show is on disk before the client gets the reply.
@@ -13,11 +14,14 @@ mod scan;
 mod slot_stats;
 mod slots;
 mod topology;
+mod trim;
+
+pub(crate) use replicas::{SlotStates, follow_snapshot};
 
 use crate::client::SessionFlags;
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, container, server_spec};
 use dovetail_base::number::parse_i64;
-use dovetail_cluster::{ClusterBus, NodeId, Refused, SLOTS};
+use dovetail_cluster::{ClusterBus, NodeId, Refused, SLOTS, SlotSet};
 use dovetail_command::rows::{ANY_STATE, FAST_ANY_STATE, SPECIAL, VARIES};
 use dovetail_command::spec::{Categories, Databases, Traits};
 use dovetail_command::{CmdError, Flags, Group, KeyFlags, Keys, Outcome};
@@ -114,6 +118,19 @@ pub(crate) const SPECS: &[ServerSpec] = &[
         .flags(FAST_ANY_STATE)
         .categories(Categories::CONNECTION)
         .doc("", "Ends the effect of READONLY."),
+    server_spec("trimslots", -5, trim::trim_slots)
+        .of(
+            Group::Server,
+            "8.4.0",
+            "O(N) where N is the number of keys in the slots",
+        )
+        .flags(Flags::WRITE)
+        .categories(Categories::KEYSPACE.union(Categories::DANGEROUS))
+        .databases(Databases::All)
+        .doc(
+            "RANGES numranges start-slot end-slot [start-slot end-slot ...]",
+            "Removes the keys of slots that this node does not serve.",
+        ),
 ];
 
 const SUBCOMMANDS: &[ServerSpec] = &[
@@ -334,6 +351,28 @@ fn slot(arg: &[u8]) -> Result<u16, CmdError> {
 /// `number` as a hash slot; `None` if there is no such slot.
 fn valid_slot(number: impl TryInto<u16>) -> Option<u16> {
     number.try_into().ok().filter(|slot| *slot < SLOTS)
+}
+
+/// Reads pairs of a first and a last slot, with the errors of Redis.
+pub(super) fn slot_pairs<'w>(
+    words: impl IntoIterator<Item = &'w [u8]>,
+) -> Result<SlotSet, CmdError> {
+    let mut slots = SlotSet::default();
+    let mut words = words.into_iter();
+    while let Some(first) = words.next() {
+        let (first, last) = (slot(first)?, slot(words.next().ok_or(CmdError::Syntax)?)?);
+        if first > last {
+            return Err(CmdError::text(format!(
+                "ERR start slot number {first} is greater than end slot number {last}"
+            )));
+        }
+        if let Some(twice) = (first..=last).find(|slot| slots.has(*slot)) {
+            let text = format!("ERR Slot {twice} specified multiple times");
+            return Err(CmdError::text(text));
+        }
+        slots.extend(first..=last);
+    }
+    Ok(slots)
 }
 
 fn has_keys(ctx: &ServerCtx<'_>) -> bool {

@@ -2,22 +2,50 @@
 //! migrations after a failover.
 
 use super::migration::{Establishment, add_job, establishment, is_option, view};
-use super::{bus, valid_slot};
+use super::{bus, slot_pairs, valid_slot};
 use crate::cluster::slot_migration::state::{Job, Operation, Stage};
 use crate::cluster::slot_migration::table::SlotEvent;
 use crate::ctx::ServerCtx;
+use crate::server_state::ServerState;
 use dovetail_base::number::parse_u64;
 use dovetail_cluster::{NodeId, OpenSlot, SlotSet};
 use dovetail_command::options::is;
 use dovetail_command::{CmdError, Outcome};
 use dovetail_resp::Args;
 
+/// What the snapshot of a primary says about migrating slots. Dovetail says it in the changes after the snapshot.
+#[derive(Debug, Default)]
+pub(crate) struct SlotStates {
+    /// From Valkey: the slots that migrate key by key.
+    pub(crate) open: Vec<OpenSlot>,
+    /// From Redis: its running migration, as in `ASM-TASK`.
+    pub(crate) task: Vec<u8>,
+}
+
+/// Replaces what this replica knows about migrations, after a full resync.
+pub(crate) fn follow_snapshot(server: &mut ServerState, states: &SlotStates) {
+    if let Some(bus) = &mut server.cluster {
+        bus.follow_open_slots(&states.open);
+        server.migrations.forget_inherited(server.now.unix_ms());
+        // Most snapshots name no task.
+        let _ignored = follow_task(&mut server.ctx(), &states.task);
+    }
+}
+
 /// Handles CLUSTER SYNCSLOTS from the primary. A primary of Redis or Valkey may send other steps; they are ignored.
 pub(super) fn hear(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if is_option(args, 2, "establish") {
-        begin_copy(ctx, args)?;
+        let Establishment {
+            source,
+            name,
+            slots,
+            ..
+        } = establishment(args)?;
+        begin_copy(ctx, name, source, slots)?;
+    } else if is_option(args, 2, "conf") && is_option(args, 3, "asm-task") {
+        follow_task(ctx, args.try_get(4).ok_or(CmdError::Syntax)?)?;
     } else if is_option(args, 2, "finish") {
-        end_copy(ctx, args)?;
+        follow_finish(ctx, args)?;
     } else if is_option(args, 2, "moves") {
         note_moves(ctx, args)?;
     }
@@ -25,14 +53,33 @@ pub(super) fn hear(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// Follows the migration of a primary that runs Redis. `task` is `name:source:target:operation:state:0-99 200-299`.
+fn follow_task(ctx: &mut ServerCtx<'_>, task: &[u8]) -> Outcome {
+    let fields: Vec<&[u8]> = task.split(|byte| *byte == b':').collect();
+    let [name, source, _target, operation, state, ranges, ..] = fields[..] else {
+        return Err(CmdError::Syntax);
+    };
+    let (name, source) = NodeId::parse(name)
+        .zip(NodeId::parse(source))
+        .ok_or(CmdError::Syntax)?;
+    let slots = slot_pairs(ranges.split(|byte| matches!(byte, b' ' | b'-')))?;
+    // Redis runs one migration at a time.
+    let former = ctx.server.migrations.running().find(|job| job.name != name);
+    if let Some(former) = former.map(|job| job.name) {
+        fail_copy(ctx, former);
+    }
+    match (operation, state) {
+        (b"import", b"completed") => end_copy(ctx, name, Stage::Succeeded, ""),
+        (b"import", b"failed" | b"canceled") => fail_copy(ctx, name),
+        (b"import", _) => begin_copy(ctx, name, source, slots)?,
+        // After an export, the bus shows the new owner, and TRIMSLOTS follows.
+        _ => {}
+    }
+    Ok(())
+}
+
 /// Records on this replica that its primary has begun to import slots.
-fn begin_copy(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    let Establishment {
-        source,
-        name,
-        slots,
-        ..
-    } = establishment(args)?;
+fn begin_copy(ctx: &mut ServerCtx<'_>, name: NodeId, source: NodeId, slots: SlotSet) -> Outcome {
     if ctx.server.migrations.find_running(name).is_some() {
         // This migration is already known: the primary has repeated the message for another replica.
         return Ok(());
@@ -51,8 +98,8 @@ fn begin_copy(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Records on this replica that its primary's import of slots has ended.
-fn end_copy(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+/// Follows `FINISH`, by which Dovetail and Valkey end an import.
+fn follow_finish(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let after = |wanted| {
         let at = (3..args.len()).find(|at| is_option(args, *at, wanted));
         at.and_then(|at| args.try_get(at + 1))
@@ -65,8 +112,19 @@ fn end_copy(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         _ => Stage::Failed,
     };
     let why = String::from_utf8_lossy(after("message").unwrap_or_default()).into_owned();
-    let view = view(ctx)?;
-    if let Some(job) = ctx.server.migrations.find_running(name)
+    end_copy(ctx, name, stage, &why);
+    Ok(())
+}
+
+/// Ends an import of a primary that gives no reason.
+pub(super) fn fail_copy(ctx: &mut ServerCtx<'_>, name: NodeId) {
+    end_copy(ctx, name, Stage::Failed, "the primary has given it up");
+}
+
+/// Records on this replica that its primary's import of slots has ended.
+fn end_copy(ctx: &mut ServerCtx<'_>, name: NodeId, stage: Stage, why: &str) {
+    if let Ok(view) = view(ctx)
+        && let Some(job) = ctx.server.migrations.find_running(name)
         && stage != Stage::Succeeded
     {
         // The primary now deletes the imported keys. If this node is promoted meanwhile, it finishes the deletion.
@@ -79,8 +137,7 @@ fn end_copy(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     }
     ctx.server
         .migrations
-        .end(name, stage, &why, ctx.now.unix_ms());
-    Ok(())
+        .end(name, stage, why, ctx.now.unix_ms());
 }
 
 /// Replaces this replica's record of earlier slot migrations by the state that the primary sends to each new replica.

@@ -61,7 +61,7 @@ pub(super) fn count_keys(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 /// CLUSTER FLUSHSLOT empties a slot with up to this many keys at once. A larger slot is emptied over several iterations.
-const REMOVED_AT_ONCE: usize = 1000;
+pub(super) const REMOVED_AT_ONCE: usize = 1000;
 
 /// Replies: OK when the keys are gone from all databases. Effects: notifies `del` for each.
 pub(super) fn flush_keys(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {

@@ -31,7 +31,7 @@ pub(super) fn finish_loading(server: &mut ServerState, mut loading: Loading) -> 
     }
     Some(Loaded::Snapshot {
         db: DbIndex(loading.place.db.unwrap_or(0)),
-        open_slots: loading.open_slots,
+        slot_states: loading.slot_states,
         marker: loading.marker,
     })
 }

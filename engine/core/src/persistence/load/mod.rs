@@ -17,6 +17,7 @@ mod spilling;
 use super::bgsave::save_context;
 use super::state::{LoadProgress, snapshot_file};
 use crate::client::Conn;
+use crate::cluster::SlotStates;
 use crate::replication::{
     Ancestors, Primary, PrimaryConn, Replication, ReplicationId, StreamPosition,
 };
@@ -27,7 +28,6 @@ use aof::{AofPart, load_commands};
 use dovetail_aof::names::BaseFormat;
 use dovetail_base::ids::LOADER;
 use dovetail_base::{DbIndex, Micros};
-use dovetail_cluster::OpenSlot;
 use dovetail_command::module;
 use dovetail_dataset::keyspace::cold::CheckpointLoad;
 use dovetail_dataset::keyspace::{EventClasses, KeyName};
@@ -86,8 +86,7 @@ struct Loading {
     place: SnapshotPosition,
     /// The last marker of a linearizable shard that was read.
     marker: Option<Marker>,
-    /// The open (migrating or importing) slots that the snapshot lists. Only Valkey's snapshots list them.
-    open_slots: Vec<OpenSlot>,
+    slot_states: SlotStates,
     reason: LoadReason,
     /// Loading waits for more bytes from the primary.
     needs_input: bool,
@@ -172,7 +171,7 @@ pub(crate) enum Loaded {
         /// The database that is selected in the replication stream after the snapshot.
         db: DbIndex,
         /// The hash slots that the snapshot lists as migrating or importing.
-        open_slots: Vec<OpenSlot>,
+        slot_states: SlotStates,
         /// The marker, if the snapshot is that of a linearizable shard.
         marker: Option<Marker>,
     },

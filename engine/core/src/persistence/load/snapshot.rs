@@ -126,7 +126,11 @@ pub(super) fn load_keys(
             Event::Aux {
                 name: b"cluster-slot-states",
                 value,
-            } => loading.open_slots = read_open_slots(value),
+            } => loading.slot_states.open = read_open_slots(value),
+            Event::Aux {
+                name: b"cluster-asm-task",
+                value,
+            } => loading.slot_states.task = value.to_vec(),
             Event::Aux { name, value } if let Some(field) = CheckpointField::of(name) => {
                 load_cold_keys(server, loading, field, value).map_err(located)?;
             }

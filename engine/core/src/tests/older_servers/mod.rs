@@ -17,7 +17,7 @@ use words::{Language, Record, records_of, shown};
 const WRITES: &str = include_str!("../../../../../tests/harness/writes.txt");
 
 /// Commands that need a cluster or another server. They propagate the removal of keys.
-const LEFT_OUT: [&str; 2] = ["cluster|flushslot", "migrate"];
+const LEFT_OUT: [&str; 3] = ["cluster|flushslot", "migrate", "trimslots"];
 
 /// The lines of the file, without its comments: what every database has, and the requests.
 fn lines() -> (Vec<&'static str>, Vec<&'static str>) {
