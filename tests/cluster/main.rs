@@ -11,6 +11,8 @@ mod node;
 mod partition;
 mod proofs;
 mod quorum;
+mod redis_dialect;
+mod redis_moves;
 mod replies;
 mod rig;
 mod search;

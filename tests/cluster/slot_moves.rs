@@ -55,7 +55,7 @@ fn begin(cluster: &Cluster) -> Result<()> {
 }
 
 /// A field of the first item of a reply, which is a list of maps.
-fn field(reply: &Value, name: &str) -> Option<String> {
+pub(crate) fn field(reply: &Value, name: &str) -> Option<String> {
     let fields = reply.items()?.first()?.items()?;
     let mut pairs = fields.chunks(2).filter(|pair| pair.len() == 2);
     pairs.find_map(|pair| (pair[0].text() == name).then(|| pair[1].text()))
@@ -249,7 +249,7 @@ fn the_target_can_ask_for_slots_and_cancel_with_tls_and_passwords() -> Result<()
         .client()?
         .say(&format!("CLUSTER MIGRATION CANCEL ID {id}"))?;
     ensure!(cancelled.integer() == Some(1), "{cancelled}");
-    ensure!(status(&id, "state")? == "cancelled");
+    ensure!(status(&id, "state")? == "canceled");
     await_keys(target, 0)?;
     ensure_complete(&cluster)?;
     cluster.members[REPLICA].server()?.signal("CONT")?;

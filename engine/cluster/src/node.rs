@@ -3,6 +3,7 @@
 use crate::flags::NodeFlags;
 use crate::links::LinkId;
 use crate::nodes_conf::NodeAddress;
+use crate::secret::InternalSecret;
 use dovetail_base::node_id::NodeId;
 use dovetail_base::slot_set::SlotSet;
 use dovetail_base::{ConnId, Micros};
@@ -57,6 +58,8 @@ pub(crate) struct Node {
     /// the former one, which is that of this replica.
     pub(crate) moved_to: Option<NodeId>,
     pub(crate) announced: Announced,
+    /// Only Redis 8 has one. It is not saved.
+    pub(crate) secret: Option<InternalSecret>,
     pub(crate) known_since: Micros,
     /// When the PING that is still unanswered was sent.
     pub(crate) ping_sent_at: Option<Micros>,
@@ -96,6 +99,7 @@ impl Node {
             shard_confirmed_in: 0,
             moved_to: None,
             announced: Announced::default(),
+            secret: None,
             known_since: now,
             ping_sent_at: None,
             pong_received_at: None,

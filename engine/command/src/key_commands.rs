@@ -51,6 +51,10 @@ pub trait CommandOutput {
     fn buffer(&mut self) -> &mut Vec<u8>;
     /// Called after each command, so that the implementation can write out and empty a full buffer.
     fn flush_if_full(&mut self) {}
+    /// Writes a command that only newer servers know. By default it is wrapped, so that the others skip it.
+    fn optional(&mut self, argv: &[&[u8]]) {
+        log::optional(self.buffer(), argv);
+    }
     /// See [`CommandSink::read_page`].
     fn read_page(&mut self, _page: &Page) -> Option<Vec<u8>> {
         unreachable!("this output gets no value with cold pages")
@@ -227,7 +231,7 @@ impl<O: CommandOutput> CommandSink for CommandBatch<'_, O> {
             arg.with_text(self.key, |text| texts.push(text.to_vec()));
         }
         let argv: Vec<&[u8]> = texts.iter().map(Vec::as_slice).collect();
-        log::optional(self.out.buffer(), &argv);
+        self.out.optional(&argv);
         self.out.flush_if_full();
     }
 
@@ -247,7 +251,7 @@ impl<O: CommandOutput> CommandSink for CommandBatch<'_, O> {
         let at = Digits::of_u64(at);
         with_text(element, |element| {
             let args = [name, self.key, at.as_bytes(), keyword, b"1", element];
-            log::optional(self.out.buffer(), &args);
+            self.out.optional(&args);
         });
         self.out.flush_if_full();
     }

@@ -4,7 +4,7 @@ use crate::Engine;
 use crate::client::{
     Origin, SessionFlags, on_accept_failed, on_drained, on_end_of_input, on_stalled, remove_client,
 };
-use crate::cluster::{is_for_bus, on_slot_source_closed};
+use crate::cluster::is_for_bus;
 use crate::outbound::{ConnectionEvent, Purpose, outbound_event};
 use crate::process::use_poller;
 use crate::replication::forget_replica;
@@ -50,7 +50,7 @@ impl Engine {
         if let Event::Received { conn, bytes } = event {
             return match self.requests.on_received(server, conn, bytes) {
                 Origin::Client => {}
-                Origin::SlotSource => self.node.on_slot_source_received(server, conn, bytes),
+                Origin::SlotPeer => self.node.on_slot_peer_received(server, conn, bytes),
                 Origin::Other => self.pass_on(&Event::Received { conn, bytes }),
             };
         }
@@ -113,8 +113,8 @@ impl Engine {
         if !server.replication.replicas().is_empty() {
             forget_replica(server, conn);
         }
-        if flags.intersects(SessionFlags::SLOT_SOURCE) {
-            on_slot_source_closed(server, conn);
+        if flags.intersects(SessionFlags::SLOT_PEER) {
+            self.node.on_slot_peer_closed(server, conn);
         }
     }
 

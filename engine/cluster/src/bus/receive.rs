@@ -10,6 +10,7 @@ use crate::message::{
     self, BadFrame, Body, Extension, Extensions, Gossip, Header, Heartbeat, Message, Published,
 };
 use crate::node::{Announced, ME, Node, NodeKey};
+use crate::secret::InternalSecret;
 use dovetail_base::Micros;
 use dovetail_base::node_id::NodeId;
 use dovetail_seam::log_event;
@@ -215,10 +216,19 @@ impl ClusterBus {
     }
 
     fn on_extensions(&mut self, sender: NodeKey, header: &Header<'_>, extensions: Extensions<'_>) {
+        let is_redis = !header.flags.intersects(NodeFlags::LIGHT_PUBLISH);
+        // Redis leaves all extensions out on a connection whose other end it does not know yet.
+        if let Some(node) = self.state.table.get_mut(sender)
+            && !(is_redis && extensions.is_empty())
+        {
+            node.secret = extensions.known().find_map(|extension| match extension {
+                Extension::Four(text) if is_redis => InternalSecret::parse(text),
+                _ => None,
+            });
+        }
         if extensions.is_empty() {
             return;
         }
-        let is_redis = !header.flags.intersects(NodeFlags::LIGHT_PUBLISH);
         let text = |bytes: &[u8]| {
             let text = std::str::from_utf8(bytes).unwrap_or_default();
             let is_usable = text.len() <= NAME_BYTES_MAX && !text.contains([' ', ',', '\n', '\r']);
@@ -233,7 +243,6 @@ impl ClusterBus {
                 Extension::HumanName(name) => announced.human_name = text(name),
                 Extension::Forgotten(id, secs) => removed = Some((id, secs)),
                 Extension::Shard(id) => shard = Some(id),
-                // From Redis 8, extension type 4 is its internal secret, which Dovetail does not need.
                 Extension::Four(_) if is_redis => {}
                 Extension::Four(ip) => announced.client_ipv4 = text(ip),
                 Extension::ClientIpv6(ip) => announced.client_ipv6 = text(ip),

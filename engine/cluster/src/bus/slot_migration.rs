@@ -4,6 +4,7 @@
 use super::{ClusterBus, Refused};
 use crate::message::Heartbeat;
 use crate::node::{ME, Node};
+use crate::secret::InternalSecret;
 use dovetail_base::Micros;
 use dovetail_base::node_id::NodeId;
 use dovetail_base::slot_set::SlotSet;
@@ -80,6 +81,23 @@ impl ClusterBus {
             claimed.extend(owner.slots.common(slots).iter());
         }
         claimed.without(self.ownership.unclaimed_slots())
+    }
+
+    /// The internal secret that the node `id` has announced last. `None` unless it runs Redis 8.
+    #[must_use]
+    pub fn secret_of(&self, id: NodeId) -> Option<InternalSecret> {
+        self.state.table.member(id)?.secret
+    }
+
+    /// Whether a member has announced `given` as its internal secret.
+    #[must_use]
+    pub fn is_secret(&self, given: &[u8]) -> bool {
+        let mut secrets = self
+            .state
+            .table
+            .members()
+            .filter_map(|(_, node)| node.secret);
+        secrets.any(|secret| secret.is(given))
     }
 
     /// Whether the node `id` is suspected (PFAIL) or has failed (FAIL).

@@ -193,6 +193,7 @@ group! {
         "cluster-preferred-endpoint-type", choice::<EndpointType>(), Mutable(ClusterBus), Live;
 
         /// Nodes at these addresses get `masterauth` without a proof that they know it, which Redis and Valkey cannot give.
+        /// Nodes of Redis there may also fetch slots with their internal secret.
         /// IP addresses or subnets in one string, such as `"10.0.1.7 10.0.2.0/24"`. Not needed with `tls-cluster yes`.
         cluster_trusted_networks: Text = Text::default(),
         "cluster-trusted-networks",

@@ -4,6 +4,7 @@
 
 use super::session::SessionFlags;
 use crate::acl::log_denial;
+use crate::cluster::{INTERNAL_USER, log_in_internal};
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, server_spec};
 use crate::pubsub::drop_subscriptions;
 use crate::tracking::stop_tracking;
@@ -82,7 +83,9 @@ fn auth(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
              you sure your configuration is correct?",
         );
     }
-    authenticate(ctx, user, password, args)?;
+    if user != INTERNAL_USER || !log_in_internal(ctx, password)? {
+        authenticate(ctx, user, password, args)?;
+    }
     ctx.reply.ok();
     Ok(())
 }

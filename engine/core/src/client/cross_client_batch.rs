@@ -91,7 +91,7 @@ impl CrossClientBatch {
         let unfit = SessionFlags::WAITING
             | SessionFlags::CLOSING
             | SessionFlags::UNAUTHENTICATED
-            | SessionFlags::SLOT_SOURCE;
+            | SessionFlags::SLOT_PEER;
         let conn = server.clients.get(id);
         bytes.len() <= CHUNK_BYTES_MAX
             && conn.is_some_and(|conn| {

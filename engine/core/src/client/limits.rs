@@ -96,7 +96,8 @@ pub(crate) fn check_output_limit(server: &mut ServerState, id: ConnId) {
     if conn.session.flags.intersects(SessionFlags::CLOSE_ASAP) {
         return;
     }
-    let unknown = conn.session.flags.intersects(SessionFlags::UNAUTHENTICATED);
+    let unknown = conn.session.has(SessionFlags::UNAUTHENTICATED)
+        && !conn.session.has(SessionFlags::INTERNAL);
     if unknown && used > UNAUTHENTICATED_OUTPUT_BYTES {
         let reason = "an unauthenticated client does not read its output";
         server.log_and_close(id, log_event::CLIENT_DROPPED, reason);
@@ -130,6 +131,7 @@ fn is_idle(server: &ServerState, id: ConnId) -> bool {
         | SessionFlags::PUBSUB
         | SessionFlags::MONITOR
         | SessionFlags::REPLICA
+        | SessionFlags::SLOT_PEER
         | SessionFlags::CLOSE_ASAP;
     timeout > 0
         && !conn.session.flags.intersects(exempt)

@@ -77,6 +77,13 @@ impl ServerState {
         }
     }
 
+    /// The same without a copy.
+    pub(crate) fn splice_output(&mut self, id: ConnId, bytes: Vec<u8>) {
+        if let Some(conn) = self.clients.conn_to_write_to(id) {
+            conn.output.splice(bytes.into());
+        }
+    }
+
     /// Whether a connection has less than `most` bytes of unsent output, so that it can be given more.
     pub(crate) fn has_output_room(&self, id: ConnId, most: usize) -> bool {
         let conn = self.clients.get(id);

@@ -59,8 +59,8 @@ impl Chunk<'_> {
 pub(crate) enum Origin {
     /// The sender is a client, and its requests were handled.
     Client,
-    /// The source node of a slot migration to this node.
-    SlotSource,
+    /// The other node of a slot migration.
+    SlotPeer,
     /// An HTTP client, or a server that the engine has connected to.
     Other,
 }
@@ -107,7 +107,7 @@ impl Requests {
             return if is_over || server.shutdown.is_requested() {
                 Origin::Client
             } else {
-                Origin::SlotSource
+                Origin::SlotPeer
             };
         }
         let waits = session.flags.intersects(SessionFlags::WAITING);

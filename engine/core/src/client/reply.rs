@@ -152,7 +152,7 @@ fn required_offsets(server: &ServerState, conn: &Conn, round: u64) -> Offsets {
     let replication = &server.replication;
     let has_data = conn.delayed.has_new_read_replies() || conn.delayed.has_new_write_replies();
     // These sessions are sent what other clients have changed.
-    let observers = SessionFlags::PUBSUB | SessionFlags::TRACKING | SessionFlags::SLOT_SOURCE;
+    let observers = SessionFlags::PUBSUB | SessionFlags::TRACKING | SessionFlags::SLOT_PEER;
     let may_show_data = !replication.is_linearizable() || conn.session.has(observers);
     let is_alone = replication.waits_for_acks()
         && replication.released() < end

@@ -104,8 +104,10 @@ impl SessionFlags {
     /// The connection is encrypted.
     pub(crate) const ENCRYPTED: Self = Self(1 << 35);
 
-    /// The peer is a cluster node that migrates hash slots here. `cluster::slot_migration` reads its input.
-    pub(crate) const SLOT_SOURCE: Self = Self(1 << 36);
+    /// The peer is a cluster node in a slot migration. `cluster::slot_migration` reads its input.
+    pub(crate) const SLOT_PEER: Self = Self(1 << 36);
+    /// Such a peer has logged in with the internal secret of Redis. It gets the keys, and is no user.
+    pub(crate) const INTERNAL: Self = Self(1 << 56);
     /// The running command is a change from the primary outside any transaction or script, so it may wait for a long
     /// computation.
     pub(crate) const LONE_CHANGE: Self = Self(1 << 37);
@@ -123,7 +125,7 @@ impl SessionFlags {
     /// The connection runs no further requests.
     pub(crate) const CLOSING: Self = Self(Self::CLOSE_AFTER_REPLY.0 | Self::CLOSE_ASAP.0);
     /// The input of the connection is not run as client requests.
-    pub(crate) const NO_REQUESTS: Self = Self(Self::CLOSING.0 | Self::SLOT_SOURCE.0);
+    pub(crate) const NO_REQUESTS: Self = Self(Self::CLOSING.0 | Self::SLOT_PEER.0);
     /// The flags that stay fixed from the start to the end of a transaction or script. Otherwise some of its
     /// commands could run and others be refused.
     pub(crate) const UNIT: Self =

@@ -17,7 +17,7 @@ pub(crate) mod slot_migration;
 pub(crate) use commands::{SlotStates, await_cluster, cluster_state, follow_snapshot};
 pub(crate) use fanout::{FanoutQueue, Fanouts};
 pub(crate) use redirect::client_side;
-pub(crate) use slot_migration::import::on_slot_source_closed;
+pub(crate) use slot_migration::redis::internal::{INTERNAL_USER, log_in_internal};
 pub(crate) use slot_migration::state::SlotMigrations;
 
 use crate::client::WritePause;
@@ -37,6 +37,7 @@ use slot_cleanup::{SlotCleanup, continue_slot_flush, next_slot_flush};
 use slot_migration::export::Exports;
 use slot_migration::handover::Handovers;
 use slot_migration::import::Imports;
+use slot_migration::redis::internal::InternalConnections;
 use slot_migration::requests::SlotRequests;
 use slot_migration::{fail_overtaken_imports, show_adopted_slots};
 use std::rc::Rc;
@@ -51,6 +52,7 @@ pub(crate) struct Node {
     exports: Exports,
     imports: Imports,
     requests: SlotRequests,
+    internal: InternalConnections,
     handovers: Handovers,
     /// When the timers of the migrations are checked next.
     next_tick: Micros,

@@ -2,9 +2,10 @@
 //! The jobs run in `cluster::slot_migration`.
 
 use super::topology::text_field;
-use super::{bus, handover, replicas, valid_slot};
+use super::{bus, handover, replicas, slot_pairs, valid_slot};
 use crate::client::SessionFlags;
-use crate::cluster::slot_migration::state::{Job, Operation, Stage};
+use crate::cluster::SlotMigrations;
+use crate::cluster::slot_migration::state::{Dialect, Job, Operation, Stage};
 use crate::ctx::{Caller as _, ServerCtx};
 use dovetail_base::ids::PRIMARY;
 use dovetail_base::number::parse_i64;
@@ -93,20 +94,15 @@ pub(super) fn migrate_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome
         if target == view.me().id {
             return refuse("ERR Target node can not be this node.");
         }
-        if !slots.iter().all(|slot| view.is_mine(slot)) {
-            return refuse("ERR Slots are not served by this node.");
+        if handover::dialect_with(ctx, target)? == Dialect::Redis {
+            return refuse(
+                "ERR The target runs Redis, which must ask for the slots. Send it CLUSTER MIGRATION IMPORT",
+            );
         }
+        check_export(&view, ctx.server.migrations, &slots)?;
         let is_twice = |(other, _): &(SlotSet, NodeId)| slots.iter().any(|slot| other.has(slot));
         if moves.iter().any(is_twice) {
             return Err(OVERLAP);
-        }
-        if slots.iter().any(|slot| view.migrating.contains_key(&slot)) {
-            return Err(HALF_MOVED);
-        }
-        if ctx.server.migrations.overlapping(&slots).is_some() {
-            return refuse(
-                "ERR Slots are already being migrated. CLUSTER GETSLOTMIGRATIONS shows by which job",
-            );
         }
         moves.push((slots, target));
         at = next + 2;
@@ -121,6 +117,38 @@ pub(super) fn migrate_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome
         add_job(ctx, job);
     }
     ctx.reply.ok();
+    Ok(())
+}
+
+/// Checks that this node owns `slots`, and that no other migration moves them.
+pub(in crate::cluster) fn check_export(
+    view: &ClusterView,
+    migrations: &SlotMigrations,
+    slots: &SlotSet,
+) -> Outcome {
+    if !slots.iter().all(|slot| view.is_mine(slot)) {
+        return refuse("ERR Slots are not served by this node.");
+    }
+    if slots.iter().any(|slot| view.migrating.contains_key(&slot)) {
+        return Err(HALF_MOVED);
+    }
+    if migrations.overlapping(slots).is_some() {
+        return refuse(
+            "ERR Slots are already being migrated. CLUSTER GETSLOTMIGRATIONS shows by which job",
+        );
+    }
+    Ok(())
+}
+
+/// Checks that this node has no keys in `slots` that may exist nowhere else.
+fn check_room(ctx: &ServerCtx<'_>, view: &ClusterView, slots: &SlotSet) -> Outcome {
+    let has_keys = |slot| ctx.keyspace.iter().any(|db| db.count_in_slot(slot) > 0);
+    let is_foreign = |slot| ctx.server.migrations.slots.is_foreign(slot);
+    let is_half_moved =
+        |slot| view.importing.contains_key(&slot) || (has_keys(slot) && !is_foreign(slot));
+    if slots.iter().any(is_half_moved) {
+        return Err(HALF_MOVED);
+    }
     Ok(())
 }
 
@@ -233,13 +261,7 @@ pub(super) fn sync_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         return refuse("ERR Target node does not agree about current slot ownership");
     }
     handover::check_import(ctx, &slots, shard)?;
-    let has_keys = |slot| ctx.keyspace.iter().any(|db| db.count_in_slot(slot) > 0);
-    let is_foreign = |slot| ctx.server.migrations.slots.is_foreign(slot);
-    let is_half_moved =
-        |slot| view.importing.contains_key(&slot) || (has_keys(slot) && !is_foreign(slot));
-    if slots.iter().any(is_half_moved) {
-        return Err(HALF_MOVED);
-    }
+    check_room(ctx, &view, &slots)?;
     let unix_ms = ctx.now.unix_ms();
     let conn = ctx.conn;
     let is_asked = |job: &&mut Job| {
@@ -263,7 +285,7 @@ pub(super) fn sync_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     }
     handover::expect_copies(ctx, &slots);
     ctx.server.migrations.has_news = true;
-    let flags = SessionFlags(SessionFlags::SLOT_SOURCE.0 | SessionFlags::NO_EVICT.0);
+    let flags = SessionFlags(SessionFlags::SLOT_PEER.0 | SessionFlags::NO_EVICT.0);
     ctx.session().set_flags(flags);
     ctx.server.clients.update_memory(conn);
     ctx.reply.ok();
@@ -371,6 +393,7 @@ fn write_status(reply: &mut Reply<'_>, job: &Job) {
     };
     let state = match job.stage {
         Stage::Succeeded => "completed",
+        Stage::Cancelled => "canceled",
         stage => stage.name(job.operation),
     };
     let ended_ms = job.stage.is_over().then_some(job.updated_ms);
@@ -382,7 +405,7 @@ fn write_status(reply: &mut Reply<'_>, job: &Job) {
     text_field(reply, "operation", operation);
     text_field(reply, "state", state);
     text_field(reply, "last_error", &job.message);
-    reply.field("retries").count(0);
+    reply.field("retries").count(job.retries);
     reply.field("create_time").unsigned(job.created_ms);
     reply.field("start_time").unsigned(job.created_ms);
     reply.field("end_time").unsigned(ended_ms.unwrap_or(0));
@@ -392,10 +415,10 @@ fn write_status(reply: &mut Reply<'_>, job: &Job) {
 }
 
 fn import(ctx: &mut ServerCtx<'_>, view: &ClusterView, args: &Args<'_>) -> Outcome {
-    let (slots, end) = slot_ranges(args, 3)?;
-    if end < args.len() {
-        return Err(OUT_OF_RANGE);
+    if args.len().is_multiple_of(2) {
+        return Err(CmdError::Arity("cluster|migration".into()));
     }
+    let slots = slot_pairs(args.iter_from(3))?;
     let me = view.me();
     if me.primary.is_some() {
         return refuse("ERR Only a master can import slots");
@@ -404,9 +427,9 @@ fn import(ctx: &mut ServerCtx<'_>, view: &ClusterView, args: &Args<'_>) -> Outco
     let owner = |slot| view.owner(slot).map(|owner| owner.id);
     let source = slots.iter().next().and_then(owner);
     let source = source.filter(|source| slots.iter().all(|slot| owner(slot) == Some(*source)));
-    let source = source.ok_or("ERR All slots must belong to the same node")?;
+    let source = source.ok_or("ERR slots belong to different source nodes")?;
     if source == me.id {
-        return refuse("ERR This node already owns the slots");
+        return refuse("ERR this node is already the owner of the slot range");
     }
     if ctx.server.migrations.overlapping(&slots).is_some() {
         return Err(OVERLAP);
@@ -414,7 +437,14 @@ fn import(ctx: &mut ServerCtx<'_>, view: &ClusterView, args: &Args<'_>) -> Outco
     let id = NodeId::random(ctx.rng);
     let nodes = [source, me.id];
     let unix_ms = ctx.now.unix_ms();
-    add_job(ctx, Job::new(id, Operation::Import, slots, nodes, unix_ms));
+    let mut job = Job::new(id, Operation::Import, slots, nodes, unix_ms);
+    job.dialect = handover::dialect_with(ctx, source)?;
+    if job.dialect == Dialect::Redis {
+        // Redis is not asked to connect. This node fetches the keys.
+        check_room(ctx, view, &job.slots)?;
+        job.enter(Stage::Connecting, unix_ms);
+    }
+    add_job(ctx, job);
     ctx.reply.bulk(&id.digits());
     Ok(())
 }

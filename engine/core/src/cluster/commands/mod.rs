@@ -16,6 +16,7 @@ mod slots;
 mod topology;
 mod trim;
 
+pub(super) use migration::check_export;
 pub(crate) use replicas::{SlotStates, follow_snapshot};
 
 use crate::client::SessionFlags;

@@ -9,12 +9,13 @@
 use super::changes::{ChangeFeed, end_slot_feed};
 use super::handover::{change_record, keeps_record};
 use super::jobs::{ACK_PERIOD, enter_stage, fail_move, hide_arriving_keys, write_sync};
-use super::paged_key::PagedKey;
+use super::paged_key::{Output, PagedKey};
 use super::record::Offer;
-use super::state::{GRANT_VALID_FOR, Stage};
+use super::redis::target::{RedisTarget, check_if_complete};
+use super::state::{Dialect, GRANT_VALID_FOR, Stage};
 use super::transfer::{ChangedKey, Place, Step, Transfer};
 use crate::client::WritePause;
-use crate::outbound::{Purpose, address_of_node, close_connection, connect_to_node};
+use crate::outbound::{Purpose, address_of_node, connect_to_node};
 use crate::server_state::{Pace, ServerState, TimeSlice};
 use crate::stats::Job;
 use crate::tiering::{HeldValue, fetch_soon};
@@ -23,7 +24,7 @@ use dovetail_aof::write;
 use dovetail_base::{DbIndex, Micros};
 use dovetail_cluster::{ClusterView, NodeId, SlotSet};
 use dovetail_command::CmdError;
-use dovetail_command::key_commands::{StringBatch, write_key_part};
+use dovetail_command::key_commands::{CommandOutput as _, StringBatch, write_key_part};
 use dovetail_dataset::keyspace::cold::paged_value;
 use dovetail_dataset::keyspace::{Entry, Keyspace};
 use dovetail_dataset::value::module::linked_keys;
@@ -31,7 +32,6 @@ use dovetail_dataset::value::parts::PartStart;
 use dovetail_resp::{Args, ValueReader};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::ConnectTicket;
-use dovetail_seam::poller::Close;
 use std::rc::Rc;
 
 /// The minimum and the maximum number of bytes of keys that are added to the queue at a time.
@@ -93,14 +93,17 @@ pub(super) enum Handover {
 pub(super) struct Export {
     pub(super) name: NodeId,
     pub(super) target: NodeId,
+    /// The connection to the target. With Redis, it carries only questions.
     pub(super) ticket: ConnectTicket,
+    /// The other connections, if the target runs Redis.
+    pub(super) redis: Option<RedisTarget>,
     pub(super) transfer: Transfer,
     /// The next bytes for the target.
     pub(super) queue: Vec<u8>,
     /// The database of the last SELECT that was queued for the target.
     pub(super) db: Option<DbIndex>,
     pub(super) reader: ValueReader,
-    /// The number of replies to AUTH and ESTABLISH that are still missing.
+    /// The number of replies that must arrive before the copy begins.
     pub(super) missing_replies: usize,
     pub(super) is_connected: bool,
     pub(super) heard_at: Micros,
@@ -157,8 +160,7 @@ impl Export {
         self.paused_at.is_some()
     }
 
-    /// Adds a change to the queue, if the target needs it. `is_newer` says that Redis 7.0 lacks the command. Such a
-    /// command is wrapped, so that a node that does not know it can skip it.
+    /// Adds a change to the queue, if the target needs it. `is_newer` says that Redis 7.0 lacks the command.
     pub(super) fn on_change(
         &mut self,
         db: DbIndex,
@@ -171,10 +173,15 @@ impl Export {
         }
         self.select(db);
         if is_newer {
-            write::optional(&mut self.queue, &args.iter_from(0).collect::<Vec<_>>())
+            self.output()
+                .optional(&args.iter_from(0).collect::<Vec<_>>())
         } else {
             write::request(&mut self.queue, args)
         }
+    }
+
+    const fn output(&mut self) -> Output<'_> {
+        Output::new(&mut self.queue, self.redis.is_some())
     }
 
     fn select(&mut self, db: DbIndex) {
@@ -190,7 +197,7 @@ impl Export {
         if !linked_keys(entry).is_empty() {
             self.transfer.note_linked(entry.key());
         }
-        while let Some(next) = write_key_part(&mut self.queue, entry, from) {
+        while let Some(next) = write_key_part(&mut self.output(), entry, from) {
             if self.queue.len() >= most {
                 let key = (db, entry.key().to_vec());
                 return self.transfer.continue_later(key, next);
@@ -211,10 +218,8 @@ impl Export {
             Some(PagedKey::START)
         } else {
             self.select(db);
-            let part = self
-                .paged
-                .as_mut()
-                .map(|it| it.add_part(&mut self.queue, from));
+            let output = Output::new(&mut self.queue, self.redis.is_some());
+            let part = self.paged.as_mut().map(|it| it.add_part(output, from));
             part.transpose()?.flatten()
         };
         if let Some(next) = next.filter(|_| self.paged.is_some()) {
@@ -257,8 +262,11 @@ impl Exports {
         };
         let target = job.target;
         let slots = job.slots.clone();
+        let main = job.conn.filter(|_| job.dialect == Dialect::Redis);
         job.enter(Stage::Connecting, now.unix_ms());
         let Some(to) = address_of_node(server, target) else {
+            main.into_iter()
+                .for_each(|conn| server.clients.close_now(conn));
             return fail_move(server, name, "the address of the target is unknown");
         };
         let ticket = connect_to_node(server, Purpose::SlotMigration, target, to);
@@ -267,15 +275,17 @@ impl Exports {
             name,
             target,
             ticket,
+            redis: main.map(RedisTarget::new),
             transfer: Transfer::new(slots),
             queue: Vec::new(),
             db: None,
             reader: ValueReader::new(MESSAGE_BYTES_MAX),
-            missing_replies: 0,
+            missing_replies: usize::from(main.is_some()),
             is_connected: false,
             heard_at: now.monotonic,
             acked_at: now.monotonic,
-            settling: Settling::Copying,
+            // Redis asks for the pause only when it has processed all keys.
+            settling: main.map_or(Settling::Copying, |_| Settling::Done),
             view: None,
             pause_asked_at: None,
             is_throttled: false,
@@ -295,7 +305,7 @@ impl Exports {
         self.all.retain(|export| {
             let is_running = server.migrations.find_running(export.name).is_some();
             if !is_running {
-                close_connection(server, export.ticket, Close::Now);
+                export.close(server);
             }
             is_running
         });
@@ -348,7 +358,7 @@ impl Exports {
 
 /// Whether the poller has sent enough to be given more data for the target.
 fn has_room(server: &ServerState, export: &Export) -> bool {
-    server.outbound.unsent(export.ticket) < UNSENT_BYTES_MAX
+    export.unsent(server) < UNSENT_BYTES_MAX
 }
 
 fn has_new_view(server: &ServerState, export: &Export) -> bool {
@@ -445,7 +455,9 @@ fn continue_export(server: &mut ServerState, export: &mut Export) -> Result<(), 
     }
     if let Some(granted_at) = export.granted_at {
         give_queue(server, export);
-        let over_at = granted_at.plus(GRANT_OVER_AFTER);
+        let redis = export.redis.as_ref();
+        let since = redis.map_or(granted_at, |it| it.listens_until(server, granted_at));
+        let over_at = since.plus(GRANT_OVER_AFTER);
         return match export.handover {
             Some(_) => check_offer(server, export, over_at),
             None => check_grant(server, export, over_at),
@@ -464,9 +476,10 @@ fn continue_export(server: &mut ServerState, export: &mut Export) -> Result<(), 
     }
     if stage != Stage::Connecting && now.monotonic.minus(export.acked_at) >= ACK_PERIOD {
         export.acked_at = now.monotonic;
-        export.send(b"ACK");
+        export.keep_alive();
     }
     give_queue(server, export);
+    check_if_complete(server, export);
     if let Some(job) = server.migrations.find_running(export.name) {
         job.unsent_bytes = export.queue.len() as u64;
     }
@@ -594,7 +607,7 @@ fn end_copy(server: &mut ServerState, export: &mut Export) {
         }
         Settling::Asked(at) if now.monotonic.minus(at) < SETTLING_MAX => {}
         Settling::Asked(_) | Settling::Done => {
-            export.send(b"SNAPSHOT-EOF");
+            export.end_snapshot(server);
             enter_stage(
                 &mut server.migrations,
                 server.now,
@@ -638,7 +651,9 @@ fn pause_if_asked(server: &mut ServerState, export: &mut Export) {
         && !server.clients.has_write_pause(WritePause::Migration)
         && server.migrations.flushes.is_empty();
     if is_ready && !export.is_final() {
-        export.send(b"PAUSED");
+        if export.redis.is_none() {
+            export.send(b"PAUSED");
+        }
         export.paused_at = Some(server.now.monotonic);
         enter_stage(
             &mut server.migrations,
@@ -652,7 +667,7 @@ fn pause_if_asked(server: &mut ServerState, export: &mut Export) {
 /// Whether the write pause may begin: the target has asked for it, and few bytes are unsent or `CATCH_UP_MAX` has
 /// passed.
 fn is_pause_short(server: &ServerState, export: &Export) -> bool {
-    let waiting = server.outbound.unsent(export.ticket);
+    let waiting = export.unsent(server);
     let limit = server.config.cluster.slot_migration_max_failover_repl_bytes;
     let is_short = usize::try_from(limit).is_ok_and(|limit| waiting <= limit) || limit < 0;
     let asked_at = export.pause_asked_at;
@@ -661,11 +676,8 @@ fn is_pause_short(server: &ServerState, export: &Export) -> bool {
 
 /// Hands the queue to the poller if most of the previous data was sent, and decides whether to throttle writes.
 fn give_queue(server: &mut ServerState, export: &mut Export) {
-    if has_room(server, export)
-        && !export.queue.is_empty()
-        && let Some(output) = server.outbound.output(export.ticket)
-    {
-        output.splice(std::mem::take(&mut export.queue).into());
+    if has_room(server, export) && !export.queue.is_empty() {
+        export.flush(server);
     }
     let limit = if export.is_throttled {
         QUEUE_BYTES_LOW

@@ -1,6 +1,6 @@
 //! The target side of a slot migration: imports hash slots from another node.
 //!
-//! Shape: after `ESTABLISH`, the bytes of the connection are a stream of changes like that of a primary, and the commands in
+//! Shape: after the handshake, the bytes from the source are a stream of changes like that of a primary, and the commands in
 //! it run like those of a primary: without the checks for clients, and without replies. Clients cannot see their keys until
 //! this node owns the slots.
 //! Invariant: this node takes over only if it has executed every change, and if the replicas have got them as well. After
@@ -8,14 +8,16 @@
 
 use super::handover::{change_record, keeps_record};
 use super::jobs::{enter_stage, fail_move, hide_arriving_keys, note_ack, write_sync};
+use super::redis::source::{LEASE, RedisSource};
 use super::replicas::{announce_end, announce_import};
-use super::state::{GRANT_VALID_FOR, Stage};
+use super::state::{Dialect, GRANT_VALID_FOR, Stage};
 use super::table::SlotEvent;
 use crate::client::{Conn, SessionFlags};
 use crate::cluster::slot_cleanup::empty_slot_now;
 use crate::dispatch::{
     Dispatcher, ReplayError, Source, check_maxmemory, find_command, replay_change,
 };
+use crate::outbound::ConnectionEvent;
 use crate::replication::has_arg;
 use crate::server_state::{Pace, ServerState, TimeSlice};
 use crate::stats::{Job, error_text};
@@ -30,7 +32,7 @@ use dovetail_command::keys::keys_of;
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_resp::{Args, ReplyBuf};
 use dovetail_seam::log_event;
-use dovetail_seam::machine::Action;
+use dovetail_seam::machine::{Action, ConnectTicket};
 use dovetail_seam::poller::Reading;
 
 /// Reading from the source stops when this many received bytes are waiting to be executed.
@@ -45,10 +47,10 @@ const STEPS_MAX: u32 = 64;
 /// How long this node's replicas have to acknowledge the last changes, while the source pauses writes.
 const COPY_TIME_MAX: Micros = Micros::from_millis(1_500);
 
-/// The next message to the source. It is sent once this node's replicas have all changes imported before it.
-#[derive(Clone, Copy, Debug)]
+/// The answer to the end of the keys, or of the changes. It waits until this node's replicas have all that was imported
+/// before it.
+#[derive(Clone, Copy, Debug, Default)]
 struct Answer {
-    word: &'static [u8],
     /// The offset that the replicas must reach first. `None` until the changes of this iteration are in the replication
     /// stream.
     offset: Option<u64>,
@@ -80,11 +82,20 @@ impl Answer {
     }
 }
 
+/// How this node is connected with the source.
+#[derive(Debug)]
+enum Peer {
+    /// The source has connected to this node.
+    Valkey(ConnId),
+    /// This node connects to the source.
+    Redis(Box<RedisSource>),
+}
+
 /// One slot migration from another node to this node.
 #[derive(Debug)]
 pub(super) struct Import {
     pub(super) name: NodeId,
-    conn: ConnId,
+    peer: Peer,
     slots: SlotSet,
     reader: Reader,
     /// Fetches the cold values for the received commands.
@@ -109,6 +120,44 @@ pub(super) struct Import {
     pace: Pace,
 }
 
+impl Import {
+    fn add_input(&mut self, now: Now, bytes: &[u8]) {
+        self.heard_at = now.monotonic;
+        self.reader.push(bytes);
+        self.received += bytes.len() as u64;
+        self.has_more |= !bytes.is_empty();
+    }
+
+    /// Handles `CLUSTER SYNCSLOTS word` from the source. `word` is in upper case.
+    fn on_message(&mut self, now: Now, word: &[u8]) -> Result<(), String> {
+        let has_asked = self.requested_at.is_some();
+        match (&mut self.peer, word) {
+            (Peer::Valkey(_), b"ACK") => self.acks += 1,
+            (Peer::Valkey(_), b"SNAPSHOT-EOF") => self.answer = Some(Answer::default()),
+            (Peer::Valkey(_), b"PAUSED") => self.on_last_change(now),
+            (Peer::Valkey(_), b"FAILOVER-GRANTED") if has_asked => self.is_granted = true,
+            // It says how many keys a slot has.
+            (Peer::Redis(_), b"CONF") => {}
+            (Peer::Redis(source), b"SNAPSHOT-EOF") => {
+                (self.reader, self.received) = source.end_snapshot()?;
+                self.ahead = ReadAhead::default();
+                self.answer = Some(Answer::default());
+            }
+            (Peer::Redis(_), b"STREAM-EOF") if has_asked => self.on_last_change(now),
+            _ => {
+                let word = word.escape_ascii();
+                return Err(format!("the source has sent an unexpected message: {word}"));
+            }
+        }
+        Ok(())
+    }
+
+    fn on_last_change(&mut self, now: Now) {
+        self.paused_at = Some(now.monotonic);
+        self.answer = Some(Answer::default());
+    }
+}
+
 /// All running slot migrations to this node.
 #[derive(Debug, Default)]
 pub(crate) struct Imports {
@@ -116,14 +165,18 @@ pub(crate) struct Imports {
 }
 
 impl Imports {
-    /// Begins the import `name`, whose keys arrive on `conn`.
-    pub(super) fn begin_import(&mut self, server: &mut ServerState, name: NodeId, conn: ConnId) {
+    /// Begins the import `name`.
+    pub(super) fn begin_import(&mut self, server: &mut ServerState, name: NodeId) {
         let now = server.now;
         let Some(job) = server.migrations.find_running(name) else {
             return;
         };
         job.enter(Stage::Copying, now.unix_ms());
         let slots = job.slots.clone();
+        let peer = match job.conn.filter(|_| job.dialect == Dialect::Valkey) {
+            Some(conn) => Peer::Valkey(conn),
+            None => Peer::Redis(Box::new(RedisSource::new(job, now))),
+        };
         announce_import(&server.migrations, &mut server.replication, name);
         // Delete old keys in these slots. They may be left from an earlier export or from an interrupted migration.
         for slot in slots.iter() {
@@ -137,7 +190,7 @@ impl Imports {
         }
         self.all.push(Import {
             name,
-            conn,
+            peer,
             slots,
             reader: Reader::for_stream(0),
             ahead: ReadAhead::default(),
@@ -168,10 +221,12 @@ impl Imports {
             let stage = job.map_or(Stage::Failed, |job| job.stage);
             let why = job.map_or_else(String::new, |job| job.message.clone());
             announce_end(&mut server.replication, import.name, stage, &why);
-            if stage == Stage::Succeeded {
-                server.clients.close_after_reply(import.conn);
-            } else {
-                server.clients.close_now(import.conn);
+            match import.peer {
+                Peer::Valkey(conn) if stage == Stage::Succeeded => {
+                    server.clients.close_after_reply(conn)
+                }
+                Peer::Valkey(conn) => server.clients.close_now(conn),
+                Peer::Redis(source) => source.close(server),
             }
         }
         if self.all.is_empty() && server.clients.get(IMPORTER).is_some() {
@@ -181,11 +236,28 @@ impl Imports {
 
     /// Buffers bytes received from a source; they are executed at the end of the iteration.
     pub(super) fn add_input(&mut self, now: Now, conn: ConnId, bytes: &[u8]) {
-        if let Some(import) = self.all.iter_mut().find(|import| import.conn == conn) {
-            import.heard_at = now.monotonic;
-            import.reader.push(bytes);
-            import.received += bytes.len() as u64;
-            import.has_more = true;
+        let is_its = |import: &&mut Import| matches!(import.peer, Peer::Valkey(it) if it == conn);
+        if let Some(import) = self.all.iter_mut().find(is_its) {
+            import.add_input(now, bytes);
+        }
+    }
+
+    /// Handles an event of a connection to a source that runs Redis.
+    pub(super) fn on_event(
+        &mut self,
+        server: &mut ServerState,
+        ticket: ConnectTicket,
+        event: &ConnectionEvent<'_>,
+    ) {
+        for import in &mut self.all {
+            if let Peer::Redis(source) = &mut import.peer
+                && source.has(ticket)
+            {
+                match source.on_event(server, ticket, event) {
+                    Ok(bytes) => import.add_input(server.now, bytes),
+                    Err(why) => fail_move(server, import.name, &why),
+                }
+            }
         }
     }
 
@@ -225,17 +297,6 @@ impl Imports {
     }
 }
 
-/// Handles the end of the connection to a source.
-pub(crate) fn on_slot_source_closed(server: &mut ServerState, conn: ConnId) {
-    let job = server
-        .migrations
-        .running()
-        .find(|job| job.conn == Some(conn));
-    if let Some(name) = job.map(|job| job.name) {
-        fail_move(server, name, "the connection was lost");
-    }
-}
-
 /// Executes a slice of the received commands, unless they must wait for other work.
 fn execute_stream(server: &mut ServerState, import: &mut Import) {
     if server.migrations.find_running(import.name).is_none() {
@@ -248,10 +309,11 @@ fn execute_stream(server: &mut ServerState, import: &mut Import) {
     }
     let waiting = import.received - import.reader.offset();
     let is_paused = import.has_more && (import.is_paused || waiting > WAITING_BYTES_MAX);
-    if is_paused != import.is_paused {
-        import.is_paused = is_paused;
+    if std::mem::replace(&mut import.is_paused, is_paused) != is_paused
+        && let Peer::Valkey(conn) = import.peer
+    {
         let reading = if is_paused { Reading::Off } else { Reading::On };
-        server.out.actions.push(Action::Pause(import.conn, reading));
+        server.out.actions.push(Action::Pause(conn, reading));
     }
 }
 
@@ -308,26 +370,8 @@ fn execute_imported(dispatcher: &mut Dispatcher<'_>, import: &mut Import) -> Res
             execute_one(dispatcher, &import.slots, &args)?;
             continue;
         }
-        let answer = |word| {
-            Some(Answer {
-                word,
-                offset: None,
-                round: None,
-            })
-        };
-        if is(2, b"ack") {
-            import.acks += 1;
-        } else if is(2, b"snapshot-eof") {
-            import.answer = answer(b"REQUEST-PAUSE".as_slice());
-        } else if is(2, b"paused") {
-            import.paused_at = Some(dispatcher.ctx.now.monotonic);
-            import.answer = answer(b"REQUEST-FAILOVER".as_slice());
-        } else if is(2, b"failover-granted") && import.requested_at.is_some() {
-            import.is_granted = true;
-        } else {
-            let word = args.try_get(2).unwrap_or_default().escape_ascii();
-            return Err(format!("the source has sent an unexpected message: {word}"));
-        }
+        let word = args.try_get(2).unwrap_or_default().to_ascii_uppercase();
+        import.on_message(dispatcher.ctx.now, &word)?;
     }
     Ok(())
 }
@@ -377,45 +421,93 @@ fn continue_import(server: &mut ServerState, import: &mut Import) -> Result<(), 
     if now.monotonic.minus(import.heard_at) > server.repl_timeout() {
         return Err("the source does not answer".to_owned());
     }
-    for _ in 0..std::mem::take(&mut import.acks) {
-        answer_source(server, import.conn, &[b"ACK"]);
-        note_ack(&mut server.migrations, server.now, import.name);
+    match import.peer {
+        Peer::Valkey(conn) => continue_with_valkey(server, import, conn),
+        Peer::Redis(_) => continue_with_redis(server, import),
     }
-    if import.is_granted {
-        return take_slots_over(server, import);
-    }
+}
+
+/// Whether an answer to the source is due, and the replicas have all that came before it.
+///
+/// # Errors
+/// When they take too long while the source pauses writes.
+fn is_answer_due(server: &mut ServerState, import: &mut Import) -> Result<bool, String> {
     let Some(answer) = &mut import.answer else {
-        return Ok(());
+        return Ok(false);
     };
-    if let Some(awaited) = answer.awaited(server) {
-        if import
-            .paused_at
-            .is_none_or(|since| now.monotonic.minus(since) <= COPY_TIME_MAX)
-        {
-            return Ok(());
-        }
+    let Some(awaited) = answer.awaited(server) else {
+        return Ok(true);
+    };
+    let paused = import
+        .paused_at
+        .map(|since| server.now.monotonic.minus(since));
+    if paused.is_some_and(|paused| paused > COPY_TIME_MAX) {
         return Err(format!(
             "{awaited} of this node has not got all keys in time"
         ));
     }
-    let word = answer.word;
-    import.answer = None;
-    let stage = match import.paused_at {
-        Some(_) => {
-            import.requested_at = Some(now.monotonic);
-            Stage::Paused
+    Ok(false)
+}
+
+fn continue_with_redis(server: &mut ServerState, import: &mut Import) -> Result<(), String> {
+    let is_due = is_answer_due(server, import)?;
+    let Peer::Redis(source) = &mut import.peer else {
+        return Ok(());
+    };
+    let waiting = import.received - import.reader.offset();
+    source.advance(server, import.has_more.then_some(waiting), import.is_paused)?;
+    if import.paused_at.is_some() {
+        if is_due && source.is_logged(server) {
+            return take_slots_over(server, import, LEASE);
         }
-        None => Stage::Following,
+    } else if is_due && !import.has_more {
+        // Each ACK lets the source pause writes, so the first one waits until this node has caught up.
+        import.answer = None;
+        import.requested_at = Some(server.now.monotonic);
+        enter_stage(
+            &mut server.migrations,
+            server.now,
+            import.name,
+            Stage::Following,
+        );
+    }
+    if import.requested_at.is_some() && import.paused_at.is_none() {
+        source.acknowledge(server, import.reader.offset());
+    }
+    Ok(())
+}
+
+fn continue_with_valkey(
+    server: &mut ServerState,
+    import: &mut Import,
+    conn: ConnId,
+) -> Result<(), String> {
+    for _ in 0..std::mem::take(&mut import.acks) {
+        answer_source(server, conn, &[b"ACK"]);
+        note_ack(&mut server.migrations, server.now, import.name);
+    }
+    if import.is_granted {
+        return take_slots_over(server, import, GRANT_VALID_FOR);
+    }
+    if !is_answer_due(server, import)? {
+        return Ok(());
+    }
+    import.answer = None;
+    let (word, stage) = if import.paused_at.is_some() {
+        import.requested_at = Some(server.now.monotonic);
+        (b"REQUEST-FAILOVER".as_slice(), Stage::Paused)
+    } else {
+        (b"REQUEST-PAUSE".as_slice(), Stage::Following)
     };
     // If replies to writes wait for the AOF, the answer to the source must wait for it too.
     let end = server.propagation.last_record_end();
-    if let Some(conn) = server.clients.get_mut(import.conn) {
+    if let Some(conn) = server.clients.get_mut(conn) {
         conn.session_mut().note_write(end);
     }
     let shard = server.migrations.known.record.id;
     match shard.filter(|_| stage == Stage::Paused) {
-        Some(shard) => answer_source(server, import.conn, &[word, &shard.digits()]),
-        None => answer_source(server, import.conn, &[word]),
+        Some(shard) => answer_source(server, conn, &[word, &shard.digits()]),
+        None => answer_source(server, conn, &[word]),
     }
     enter_stage(&mut server.migrations, server.now, import.name, stage);
     Ok(())
@@ -428,10 +520,10 @@ fn answer_source(server: &mut ServerState, conn: ConnId, argv: &[&[u8]]) {
 }
 
 /// Makes this node the owner of the imported slots. The bus first saves `nodes.conf` and then tells all nodes. After
-/// that, clients can use the keys.
-fn take_slots_over(server: &mut ServerState, import: &Import) -> Result<(), String> {
+/// that, clients can use the keys. The source pauses writes for longer than `lease` after it was asked.
+fn take_slots_over(server: &mut ServerState, import: &Import, lease: Micros) -> Result<(), String> {
     let requested_at = import.requested_at.unwrap_or_default();
-    if server.now.monotonic.minus(requested_at) > GRANT_VALID_FOR {
+    if server.now.monotonic.minus(requested_at) > lease {
         return Err("the permission of the source has come too late".to_owned());
     }
     let job = server.migrations.find(import.name);

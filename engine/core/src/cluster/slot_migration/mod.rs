@@ -13,6 +13,7 @@ pub(crate) mod inquiry;
 pub(crate) mod jobs;
 mod paged_key;
 pub(crate) mod record;
+pub(crate) mod redis;
 mod replicas;
 pub(crate) mod requests;
 pub(crate) mod state;
@@ -24,7 +25,7 @@ use jobs::{TICK, hide_arriving_keys};
 
 use super::Node;
 use crate::blocking::finish_blocked_command;
-use crate::client::HeldSlots;
+use crate::client::{HeldSlots, SessionFlags};
 use crate::outbound::ConnectionEvent;
 use crate::server_state::ServerState;
 use crate::{AT_ONCE, NEVER};
@@ -45,7 +46,7 @@ impl Node {
         self.exports.all.is_empty() && self.imports.all.is_empty() && self.requests.all.is_empty()
     }
 
-    /// Handles an event of the connection to a target, or to an owner that is asked for its slots.
+    /// Handles an event of a connection that this node has opened: to a target, or to an owner of slots.
     pub(crate) fn on_event(
         &mut self,
         server: &mut ServerState,
@@ -56,13 +57,15 @@ impl Node {
             Some(export) => on_target_event(server, export, event),
             None => {
                 self.handovers.inquiries.on_event(server, ticket, &event);
+                self.imports.on_event(server, ticket, &event);
                 self.requests.on_slot_owner_event(server, ticket, event);
             }
         }
     }
 
-    /// Keeps the bytes that a source has sent. They are executed at the end of the iteration.
-    pub(crate) fn on_slot_source_received(
+    /// Handles the bytes of another node that has connected to this one. Those of a source are executed at the end of the
+    /// iteration.
+    pub(crate) fn on_slot_peer_received(
         &mut self,
         server: &mut ServerState,
         conn: ConnId,
@@ -71,7 +74,28 @@ impl Node {
         if server.migrations.has_news {
             self.begin_and_end_migrations(server);
         }
-        self.imports.add_input(server.now, conn, bytes);
+        if server.clients.has_flag(conn, SessionFlags::INTERNAL) {
+            self.internal
+                .on_received(server, &mut self.exports, conn, bytes);
+        } else {
+            self.imports.add_input(server.now, conn, bytes);
+        }
+    }
+
+    /// Handles the end of a connection that another node has opened for a migration.
+    pub(crate) fn on_slot_peer_closed(&mut self, server: &mut ServerState, conn: ConnId) {
+        self.internal.forget(conn);
+        for export in &mut self.exports.all {
+            redis::target::on_closed(server, export, conn);
+        }
+        let job = server
+            .migrations
+            .running()
+            .find(|job| job.conn == Some(conn));
+        // After the permission, only the bus can tell whether the target has taken over.
+        if let Some(name) = job.filter(|job| !job.has_handed_over()).map(|job| job.name) {
+            fail_move(server, name, "the connection was lost");
+        }
     }
 
     /// Tells the replicas about all migrations again, because a replica begins to follow this node.
@@ -155,17 +179,17 @@ impl Node {
             self.imports.end_imports(server);
             self.requests.end_requests(server);
             let new = server.migrations.running().filter(|job| !job.is_inherited);
-            let new = new.map(|job| (job.name, job.operation, job.stage, job.conn));
-            for (name, operation, stage, conn) in new.collect::<Vec<_>>() {
-                match (operation, stage, conn) {
-                    (Operation::Export, Stage::Requested, _) => {
+            let new = new.map(|job| (job.name, job.operation, job.stage));
+            for (name, operation, stage) in new.collect::<Vec<_>>() {
+                match (operation, stage) {
+                    (Operation::Export, Stage::Requested) => {
                         self.exports.begin_export(server, name)
                     }
-                    (Operation::Import, Stage::Requested, None) => {
+                    (Operation::Import, Stage::Requested) => {
                         self.requests.begin_request(server, name);
                     }
-                    (Operation::Import, Stage::Connecting, Some(conn)) => {
-                        self.imports.begin_import(server, name, conn);
+                    (Operation::Import, Stage::Connecting) => {
+                        self.imports.begin_import(server, name);
                     }
                     _ => {}
                 }
@@ -300,7 +324,7 @@ pub(super) fn fail_overtaken_imports(server: &mut ServerState, view: &ClusterVie
             .iter()
             .any(|it| it.id == id && it.primary.is_some())
     };
-    let arriving = server.migrations.running().filter(|job| job.conn.is_some());
+    let arriving = server.migrations.running().filter(|job| job.is_receiving());
     let overtaken = arriving.filter_map(|job| {
         if job.slots.iter().any(|slot| view.is_mine(slot)) {
             Some((job.name, "this node owns some of them already"))

@@ -1,6 +1,7 @@
 //! Sends a key whose value has cold pages. Each page is read, queued as commands and dropped, so the value may be larger than memory.
 
 use crate::tiering::PageSource;
+use dovetail_aof::write;
 use dovetail_command::CmdError;
 use dovetail_command::key_commands::{CommandOutput, write_key_part};
 use dovetail_dataset::keyspace::cold::FrozenValue;
@@ -15,9 +16,22 @@ pub(super) struct PagedKey {
     pages: PageSource,
 }
 
-struct Output<'o> {
+/// The queue for a target.
+pub(super) struct Output<'o> {
     queue: &'o mut Vec<u8>,
-    pages: &'o mut PageSource,
+    /// The target counts the commands that fail, and then does not get the slots. So none is wrapped to hide its failure.
+    counts_failures: bool,
+    pages: Option<&'o mut PageSource>,
+}
+
+impl<'o> Output<'o> {
+    pub(super) const fn new(queue: &'o mut Vec<u8>, counts_failures: bool) -> Self {
+        Self {
+            queue,
+            counts_failures,
+            pages: None,
+        }
+    }
 }
 
 impl CommandOutput for Output<'_> {
@@ -26,7 +40,15 @@ impl CommandOutput for Output<'_> {
     }
 
     fn read_page(&mut self, page: &Page) -> Option<Vec<u8>> {
-        self.pages.read(page)
+        self.pages.as_mut()?.read(page)
+    }
+
+    fn optional(&mut self, argv: &[&[u8]]) {
+        if self.counts_failures {
+            write::command(self.queue, argv);
+        } else {
+            write::optional(self.queue, argv);
+        }
     }
 }
 
@@ -56,11 +78,16 @@ impl PagedKey {
     /// Queues the part that begins at `from`. Returns where the next one begins.
     pub(super) fn add_part(
         &mut self,
-        queue: &mut Vec<u8>,
+        output: Output<'_>,
         from: PartStart,
     ) -> Result<Option<PartStart>, CmdError> {
-        let (entry, pages) = (self.value.entry(), &mut self.pages);
-        let next = write_key_part(&mut Output { queue, pages }, entry, from);
+        let (entry, pages) = (self.value.entry(), Some(&mut self.pages));
+        let mut output = Output {
+            queue: &mut *output.queue,
+            counts_failures: output.counts_failures,
+            pages,
+        };
+        let next = write_key_part(&mut output, entry, from);
         self.pages.outcome(entry.key()).map(|()| next)
     }
 }

@@ -16,7 +16,7 @@
 //! | target | `REQUEST-FAILOVER`, when they are as safe as other writes | |
 //! | source | `FAILOVER-GRANTED` | the target owns the slots, and tells all nodes |
 //!
-//! Both send `ACK` at least every second.
+//! Both send `ACK` at least every second. With a node of Redis, the same stages have other messages (`redis`).
 //!
 //! Invariant: at any time only one of the two nodes accepts writes to the slots. The target ignores a permission that
 //! comes later than [`GRANT_VALID_FOR`] after it has asked, and the source waits longer than that before it accepts writes
@@ -53,6 +53,15 @@ impl Operation {
             Self::Import => "IMPORT",
         }
     }
+}
+
+/// The protocol of a slot migration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Dialect {
+    /// The other node runs Dovetail or Valkey.
+    Valkey,
+    /// The other node runs Redis.
+    Redis,
 }
 
 /// The progress of a slot migration.
@@ -136,8 +145,14 @@ pub(crate) struct Job {
     pub(in crate::cluster) unsent_bytes: u64,
     /// How long the source has held back writes.
     pub(in crate::cluster) pause: Micros,
-    /// The connection of the source, if this node is the target.
+    /// The protocol.
+    pub(in crate::cluster) dialect: Dialect,
+    /// The connection on which the other node has begun the migration.
     pub(in crate::cluster) conn: Option<ConnId>,
+    /// How often it was tried before under this name. Only a target that runs Redis tries again.
+    pub(in crate::cluster) retries: usize,
+    /// Another attempt is refused: a client has cancelled the migration, or the target cannot store the values.
+    pub(in crate::cluster) is_given_up: bool,
     /// This node is a replica of the target, and only copies the keys that its primary receives.
     pub(in crate::cluster) is_inherited: bool,
     /// The ID of the source's slot record, if the shards are linearizable.
@@ -168,16 +183,24 @@ impl Job {
             acked_ms: 0,
             unsent_bytes: 0,
             pause: Micros(0),
+            dialect: Dialect::Valkey,
             conn: None,
+            retries: 0,
+            is_given_up: false,
             is_inherited: false,
             source_shard: None,
         }
     }
 
-    /// Whether this node may hold keys of this migration: it is the target and the source has connected, or it is the
+    /// Whether this node may hold keys of this running migration: it is the target and the copy has begun, or it is the
     /// target's replica.
-    const fn has_keys(&self) -> bool {
-        matches!(self.operation, Operation::Import) && (self.conn.is_some() || self.is_inherited)
+    fn has_keys(&self) -> bool {
+        self.operation == Operation::Import && self.stage != Stage::Requested
+    }
+
+    /// Whether this node gets the keys of this running migration from the source itself.
+    pub(super) fn is_receiving(&self) -> bool {
+        self.has_keys() && !self.is_inherited
     }
 
     /// Whether this node is the source, and has given the target all changes of the slots.
@@ -277,8 +300,7 @@ impl SlotMigrations {
     /// Whether this node holds keys of a running import. The source node decides when those keys expire.
     #[must_use]
     pub(crate) fn has_arriving_keys(&self) -> bool {
-        let mut running = self.running();
-        running.any(|job| job.operation == Operation::Import && job.stage != Stage::Requested)
+        self.running().any(Job::has_keys)
     }
 
     /// A running job that moves one of these slots.
@@ -288,9 +310,13 @@ impl SlotMigrations {
         running.find(|job| job.slots.iter().any(|slot| slots.has(slot)))
     }
 
-    /// Adds a job. Of the jobs that have ended, keeps only the latest `most`.
-    pub(crate) fn add(&mut self, job: Job, most: u64) {
+    /// Adds a job. Of the jobs that have ended, keeps only the latest `most`, and no earlier attempt of this one.
+    pub(crate) fn add(&mut self, mut job: Job, most: u64) {
         debug_assert!(!job.stage.is_over(), "a new job has not ended");
+        let is_earlier = |other: &Job| other.name == job.name && other.stage.is_over();
+        if let Some(earlier) = self.jobs.iter().position(is_earlier) {
+            job.retries = self.jobs.remove(earlier).map_or(0, |it| it.retries + 1);
+        }
         self.running += 1;
         self.jobs.push_front(job);
         self.has_news = true;
@@ -344,11 +370,11 @@ impl SlotMigrations {
         let Some(job) = self.find_running(name) else {
             return;
         };
+        let has_keys = job.is_receiving();
+        job.is_given_up |= stage == Stage::Cancelled;
         message.clone_into(&mut job.message);
         job.enter(stage, unix_ms);
         job.unsent_bytes = 0;
-        // Keys have arrived only if the source has connected.
-        let has_keys = job.operation == Operation::Import && job.conn.is_some();
         let slots = job.slots.clone();
         if has_keys && stage != Stage::Succeeded {
             self.slots.apply(SlotEvent::Lost, slots.iter());

@@ -3,13 +3,77 @@
 use super::export::{Export, Handover, Settling};
 use super::handover::OTHER_MODE;
 use super::jobs::{enter_stage, fail_move, note_ack, write_establish};
+use super::redis;
 use super::state::Stage;
 use crate::cluster::SlotMigrations;
-use crate::outbound::{ConnectionEvent, cause_text, server_login, write_login};
+use crate::outbound::{ConnectionEvent, cause_text, close_connection, server_login, write_login};
 use crate::server_state::ServerState;
+use dovetail_aof::write::command;
 use dovetail_cluster::NodeId;
 use dovetail_config::Config;
 use dovetail_resp::Value;
+use dovetail_seam::poller::Close;
+
+/// How the stream reaches the target, in either dialect.
+impl Export {
+    /// The bytes that the poller has got for the target, and has not sent yet.
+    pub(super) fn unsent(&self, server: &ServerState) -> usize {
+        match &self.redis {
+            Some(redis) => redis.unsent(server),
+            None => server.outbound.unsent(self.ticket),
+        }
+    }
+
+    /// Hands the queue to the poller.
+    pub(super) fn flush(&mut self, server: &mut ServerState) {
+        if let Some(redis) = &mut self.redis {
+            if !redis.is_following() {
+                // Redis says nothing during the snapshot, but it reads.
+                self.heard_at = server.now.monotonic;
+            }
+            redis.send(server, std::mem::take(&mut self.queue));
+        } else if let Some(output) = server.outbound.output(self.ticket) {
+            output.splice(std::mem::take(&mut self.queue).into());
+        }
+    }
+
+    /// Shows the target that this node is alive.
+    pub(super) fn keep_alive(&mut self) {
+        match &self.redis {
+            None => self.send(b"ACK"),
+            Some(redis) if redis.is_following() => {}
+            Some(_) => command(&mut self.queue, ["PING"]),
+        }
+    }
+
+    /// Tells the target that it has all keys.
+    pub(super) fn end_snapshot(&mut self, server: &mut ServerState) {
+        self.send(b"SNAPSHOT-EOF");
+        if let Some(redis) = &mut self.redis {
+            redis.end_snapshot(server, std::mem::take(&mut self.queue));
+            self.db = None;
+        }
+    }
+
+    /// Permits the target to take over, with the message `word`.
+    pub(super) fn grant(&mut self, server: &mut ServerState, word: &[u8]) {
+        self.granted_at = Some(server.now.monotonic);
+        self.send(word);
+        enter_stage(
+            &mut server.migrations,
+            server.now,
+            self.name,
+            Stage::Granted,
+        );
+    }
+
+    pub(super) fn close(&self, server: &mut ServerState) {
+        close_connection(server, self.ticket, Close::Now);
+        if let Some(redis) = &self.redis {
+            redis.close(server);
+        }
+    }
+}
 
 /// Handles an event of the connection to a target.
 pub(super) fn on_target_event(
@@ -21,6 +85,7 @@ pub(super) fn on_target_event(
     export.is_connected = !matches!(event, ConnectionEvent::Ended(_));
     let name = export.name;
     match event {
+        ConnectionEvent::Open if export.redis.is_some() => redis::target::greet(server, export),
         ConnectionEvent::Open => greet_target(&server.migrations, &server.config, export),
         ConnectionEvent::Drained => {}
         // The target has permission to take over, so it probably owns the slots. Ask it now instead of waiting for
@@ -61,6 +126,12 @@ fn greet_target(migrations: &SlotMigrations, config: &Config, export: &mut Expor
 
 fn on_target_value(server: &mut ServerState, export: &mut Export, value: Value) {
     let name = export.name;
+    if export.redis.is_some() {
+        if let Err(why) = redis::target::on_reply(server, export, &value) {
+            fail_move(server, name, &why);
+        }
+        return;
+    }
     if export.missing_replies > 0 {
         if let Value::Error(line) = value {
             let line = String::from_utf8_lossy(&line);
@@ -89,11 +160,7 @@ fn on_target_value(server: &mut ServerState, export: &mut Export, value: Value) 
         Some(b"REQUEST-FAILOVER") if export.is_final() && export.granted_at.is_none() => {
             match (server.replication.is_linearizable(), shard.flatten()) {
                 (true, Some(shard)) => export.handover = Some(Handover::Asked(shard)),
-                (false, None) => {
-                    export.granted_at = Some(server.now.monotonic);
-                    export.send(b"FAILOVER-GRANTED");
-                    enter_stage(&mut server.migrations, server.now, name, Stage::Granted);
-                }
+                (false, None) => export.grant(server, b"FAILOVER-GRANTED"),
                 _ => fail_move(server, name, OTHER_MODE),
             }
         }

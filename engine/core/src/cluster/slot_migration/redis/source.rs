@@ -1,0 +1,286 @@
+//! The two connections to a source that runs Redis, for an import.
+//!
+//! Shape: `import` reads one stream: first the snapshot, then the changes. Those that arrive earlier wait here.
+
+use super::write_internal_login;
+use crate::cluster::slot_migration::jobs::{TICK, note_ack, range_words, write_sync};
+use crate::cluster::slot_migration::state::Job;
+use crate::outbound::{
+    ConnectionEvent, Purpose, address_of_node, cause_text, close_connection, connect_to_node,
+    send_bytes, set_reading,
+};
+use crate::server_state::ServerState;
+use dovetail_aof::Reader;
+use dovetail_base::{Micros, Now};
+use dovetail_cluster::NodeId;
+use dovetail_seam::machine::ConnectTicket;
+use dovetail_seam::poller::{Close, Reading};
+use std::collections::VecDeque;
+
+/// How long this node may take the slots over, counted from its first `ACK`. The source begins its pause later, and by default
+/// accepts writes again after twice this time, without telling the target.
+pub(in crate::cluster) const LEASE: Micros = Micros::from_secs(5);
+/// This node reads so many bytes of changes ahead; the source must keep the others. With much less, it would seem to have caught
+/// up whenever it reads again, and the source would pause writes too early.
+const CHANGES_BYTES_MAX: u64 = 32 << 20;
+/// The maximum length of a reply in a handshake, in bytes.
+const LINE_BYTES_MAX: usize = 4 << 10;
+
+/// A connection, which begins with a handshake.
+#[derive(Debug)]
+struct Channel {
+    ticket: ConnectTicket,
+    /// The requests without a reply. Only the first one is sent, because the last one must find no unsent replies.
+    requests: VecDeque<Vec<u8>>,
+    /// The beginning of its reply.
+    line: Vec<u8>,
+    is_paused: bool,
+    has_ended: bool,
+}
+
+impl Channel {
+    /// Connects to `node`. The handshake is the login, and these messages.
+    fn open(server: &mut ServerState, node: NodeId, messages: &[&[&[u8]]]) -> Result<Self, String> {
+        let to = address_of_node(server, node).ok_or("the address of the source is unknown")?;
+        let mut login = Vec::new();
+        write_internal_login(&mut login, server, node)?;
+        let mut requests = VecDeque::from([login]);
+        requests.extend(messages.iter().map(|words| {
+            let mut request = Vec::new();
+            write_sync(&mut request, words);
+            request
+        }));
+        Ok(Self {
+            ticket: connect_to_node(server, Purpose::SlotMigration, node, to),
+            requests,
+            line: Vec::new(),
+            is_paused: false,
+            has_ended: false,
+        })
+    }
+
+    fn send_request(&self, server: &mut ServerState) {
+        if let Some(request) = self.requests.front() {
+            send_bytes(server, self.ticket, request);
+        }
+    }
+
+    /// Continues the handshake. Returns the bytes that follow it.
+    fn receive<'b>(
+        &mut self,
+        server: &mut ServerState,
+        mut bytes: &'b [u8],
+    ) -> Result<&'b [u8], String> {
+        while !self.requests.is_empty()
+            && let Some((&byte, rest)) = bytes.split_first()
+        {
+            bytes = rest;
+            if byte != b'\n' && self.line.len() < LINE_BYTES_MAX {
+                self.line.push(byte);
+                continue;
+            }
+            match std::mem::take(&mut self.line).trim_ascii_end() {
+                // The source sends empty lines while it waits for another child process.
+                [] => {}
+                [b'+', ..] => {
+                    self.requests.pop_front();
+                    self.send_request(server);
+                }
+                [b'-', line @ ..] | line => {
+                    return Err(format!("the source has refused: {}", line.escape_ascii()));
+                }
+            }
+        }
+        Ok(bytes)
+    }
+
+    fn pause(&mut self, server: &mut ServerState, is_paused: bool) {
+        if std::mem::replace(&mut self.is_paused, is_paused) != is_paused {
+            let reading = if is_paused { Reading::Off } else { Reading::On };
+            set_reading(server, self.ticket, reading);
+        }
+    }
+}
+
+/// A source that runs Redis.
+#[derive(Debug)]
+pub(in crate::cluster) struct RedisSource {
+    name: NodeId,
+    node: NodeId,
+    ranges: Vec<String>,
+    began_at: Micros,
+    /// When the next PING on the bus, or the next `ACK`, is due.
+    next_message: Micros,
+    main: Option<Channel>,
+    snapshot: Option<Channel>,
+    /// The changes that wait for the end of the snapshot, and their length. `None` after that end.
+    early: Option<(Reader, u64)>,
+    /// The offset that the AOF must reach before this node takes over.
+    log_end: Option<u64>,
+}
+
+impl RedisSource {
+    pub(in crate::cluster) fn new(job: &Job, now: Now) -> Self {
+        Self {
+            name: job.name,
+            node: job.source,
+            ranges: range_words(&job.slots),
+            began_at: now.monotonic,
+            next_message: now.monotonic,
+            main: None,
+            snapshot: None,
+            early: Some((Reader::for_stream(0), 0)),
+            log_end: None,
+        }
+    }
+
+    /// Whether this is one of the two connections.
+    pub(in crate::cluster) fn has(&self, ticket: ConnectTicket) -> bool {
+        self.main
+            .iter()
+            .chain(&self.snapshot)
+            .any(|it| it.ticket == ticket)
+    }
+
+    /// Handles an event of one of the connections. Returns the next bytes of the stream.
+    pub(in crate::cluster) fn on_event<'b>(
+        &mut self,
+        server: &mut ServerState,
+        ticket: ConnectTicket,
+        event: &ConnectionEvent<'b>,
+    ) -> Result<&'b [u8], String> {
+        let is_main = self.main.as_ref().is_some_and(|it| it.ticket == ticket);
+        let channel = if is_main {
+            &mut self.main
+        } else {
+            &mut self.snapshot
+        };
+        let Some(channel) = channel else {
+            return Ok(&[]);
+        };
+        match event {
+            ConnectionEvent::Open => channel.send_request(server),
+            ConnectionEvent::Drained => {}
+            // The end of the snapshot may still wait to be executed.
+            ConnectionEvent::Ended(_) if !is_main && channel.requests.is_empty() => {
+                channel.has_ended = true
+            }
+            ConnectionEvent::Ended(error) => {
+                return Err(format!(
+                    "the connection was lost{}",
+                    cause_text(error.clone())
+                ));
+            }
+            ConnectionEvent::Received(bytes) => {
+                let bytes = channel.receive(server, bytes)?;
+                match (&mut self.early, is_main) {
+                    (Some((reader, len)), true) => {
+                        reader.push(bytes);
+                        *len += bytes.len() as u64;
+                    }
+                    (Some(_), false) | (None, true) => return Ok(bytes),
+                    (None, false) => {}
+                }
+            }
+        }
+        Ok(&[])
+    }
+
+    /// Returns the rest of the stream, and how many bytes of it have arrived.
+    pub(in crate::cluster) fn end_snapshot(&mut self) -> Result<(Reader, u64), String> {
+        Ok(self
+            .early
+            .take()
+            .ok_or("the source has ended its snapshot twice")?)
+    }
+
+    /// Opens, pauses and closes the connections. `waiting`: the bytes of the stream that wait, if they have a whole command.
+    /// `is_behind`: they are too many for the snapshot.
+    pub(in crate::cluster) fn advance(
+        &mut self,
+        server: &mut ServerState,
+        waiting: Option<u64>,
+        is_behind: bool,
+    ) -> Result<(), String> {
+        let Some(main) = &mut self.main else {
+            return self.connect(server);
+        };
+        let early = self.early.as_ref().map(|(_, len)| *len);
+        main.pause(server, early.or(waiting) > Some(CHANGES_BYTES_MAX));
+        match (&mut self.snapshot, early) {
+            (None, Some(_)) if main.requests.is_empty() => {
+                let request: [&[u8]; 2] = [b"RDBCHANNEL", &self.name.digits()];
+                self.snapshot = Some(Channel::open(server, self.node, &[&request])?);
+            }
+            (Some(snapshot), Some(_)) if snapshot.has_ended && waiting.is_none() => {
+                return Err("the connection was lost".to_owned());
+            }
+            (Some(snapshot), Some(_)) => snapshot.pause(server, is_behind),
+            (Some(snapshot), None) => {
+                close_connection(server, snapshot.ticket, Close::Now);
+                self.snapshot = None;
+            }
+            (None, _) => {}
+        }
+        Ok(())
+    }
+
+    /// Opens the main connection after a new heartbeat of the source. Its secret can change whenever a node joins.
+    fn connect(&mut self, server: &mut ServerState) -> Result<(), String> {
+        let is_due = self.is_message_due(server.now);
+        let bus = server
+            .cluster
+            .as_deref_mut()
+            .ok_or("this node is in no cluster")?;
+        if !bus.has_answered_since(self.node, self.began_at) {
+            if is_due {
+                bus.ask(self.node);
+            }
+            return Ok(());
+        }
+        let (me, name) = (bus.present_view().me().id.digits(), self.name.digits());
+        let mut sync: Vec<&[u8]> = vec![b"SYNC", &name];
+        sync.extend(self.ranges.iter().map(String::as_bytes));
+        let conf: [&[u8]; 3] = [b"CONF", b"NODE-ID", &me];
+        self.main = Some(Channel::open(server, self.node, &[&conf, &sync])?);
+        self.next_message = server.now.monotonic;
+        Ok(())
+    }
+
+    fn is_message_due(&mut self, now: Now) -> bool {
+        let is_due = self.next_message <= now.monotonic;
+        if is_due {
+            self.next_message = now.monotonic.plus(TICK);
+        }
+        is_due
+    }
+
+    /// Tells the source from time to time how many bytes of changes this node has executed.
+    pub(in crate::cluster) fn acknowledge(&mut self, server: &mut ServerState, executed: u64) {
+        if self.is_message_due(server.now)
+            && let Some(main) = &self.main
+        {
+            let mut ack = Vec::new();
+            write_sync(
+                &mut ack,
+                &[b"ACK", b"wait-stream-eof", executed.to_string().as_bytes()],
+            );
+            send_bytes(server, main.ticket, &ack);
+            note_ack(&mut server.migrations, server.now, self.name);
+        }
+    }
+
+    /// Whether the changes before the first call are as durable as a reply to a write would need.
+    pub(in crate::cluster) fn is_logged(&mut self, server: &ServerState) -> bool {
+        let end = *self
+            .log_end
+            .get_or_insert_with(|| server.propagation.last_record_end());
+        server.persistence.delays_until(end, end).is_none()
+    }
+
+    pub(in crate::cluster) fn close(&self, server: &mut ServerState) {
+        for channel in self.main.iter().chain(&self.snapshot) {
+            close_connection(server, channel.ticket, Close::Now);
+        }
+    }
+}
