@@ -14,6 +14,7 @@ one_poller! {
     load_gives_all_of_a_sortable_json_array,
     writes_that_change_no_indexed_value_move_no_document,
     cursors_are_limited_and_expire,
+    the_limits_of_results_hold_without_limit_too,
     long_pipelines_give_the_same_in_slices_as_in_one_piece,
     the_rows_of_queries_are_limited_and_evict_no_keys,
 }
@@ -350,4 +351,35 @@ fn the_rows_of_queries_are_limited_and_evict_no_keys(setup: &Setup) -> Result<()
         reader.read_many(8)?;
     }
     check(client, "DBSIZE", "10001")
+}
+
+fn the_limits_of_results_hold_without_limit_too(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let client = &mut server.client()?;
+    fill(client)?;
+    client.say("FT.CONFIG SET MAXAGGREGATERESULTS 2")?;
+    check(client, "FT.AGGREGATE i * LOAD 1 n", "[1 [n 10] [n 20.5]]")?;
+    check(
+        client,
+        "FT.AGGREGATE i * SORTBY 2 @n DESC",
+        "[4 [n 30] [n 20.5]]",
+    )?;
+    check(
+        client,
+        "FT.AGGREGATE i * LIMIT 0 3 GROUPBY 0",
+        "LIMIT exceeds maximum of 2",
+    )?;
+    check(
+        client,
+        "FT.AGGREGATE i * GROUPBY 1 @g",
+        "[3 [g nil] [g Red,blue]]",
+    )?;
+    page(
+        client,
+        "FT.AGGREGATE i * LOAD 1 n WITHCURSOR",
+        "[1 [n 10] [n 20.5]]",
+    )?;
+    client.say("FT.CONFIG SET MAXSEARCHRESULTS 2")?;
+    check(client, "FT.SEARCH i * NOCONTENT LIMIT 1 2", "[4 d2]")?;
+    Ok(())
 }

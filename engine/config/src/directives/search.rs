@@ -25,11 +25,11 @@ group! {
         max_prefix_expansions: u64 = 200,
         "search-max-prefix-expansions", int(1, i64::MAX), Mutable, Live;
 
-        /// The most results that LIMIT of FT.SEARCH may ask for; -1 is no limit.
+        /// The most results that LIMIT of FT.SEARCH may ask for or reach with its offset; -1 is no limit.
         max_search_results: i64 = 1_000_000,
         "search-max-search-results", int(-1, i64::MAX), Mutable, Live;
 
-        /// The most rows that LIMIT of FT.AGGREGATE may ask for; -1 is no limit.
+        /// The most rows in a reply of FT.AGGREGATE or FT.HYBRID, or in one read of a cursor; -1 is no limit.
         max_aggregate_results: i64 = -1,
         "search-max-aggregate-results", int(-1, i64::MAX), Mutable, Live;
 

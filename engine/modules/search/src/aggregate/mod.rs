@@ -340,7 +340,7 @@ impl Aggregation {
         // Like Redis, it counts only the documents that were needed up to the first row, unless WITHCOUNT is given.
         let counted = usize::from(orders_hits && !request.counts_all);
         let local = usize::from(orders_hits && nearest.is_none());
-        let (stages, counted, feed) = match side {
+        let (mut stages, counted, feed) = match side {
             Side::Whole => (plan.stages, counted, None),
             Side::Shard => (split(plan.stages, local, plan.width).0, 0, None),
             Side::Coordinator => {
@@ -351,6 +351,11 @@ impl Aggregation {
         };
         if let [Stage::Count] = stages[..] {
             search.only_count();
+        } else if side != Side::Shard
+            && request.paging.is_none()
+            && let Ok(left) = usize::try_from(ctx.config.search.max_aggregate_results)
+        {
+            stages.push(Stage::Limit { skip: 0, left });
         }
         let names = plan.names;
         let loads = plan.loads;

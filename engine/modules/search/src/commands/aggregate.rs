@@ -124,7 +124,10 @@ impl Running {
 
     /// Begins the next page of `aggregation`.
     pub(super) fn of(ctx: &Ctx<'_>, aggregation: Box<Aggregation>, id: Option<u64>) -> Self {
-        let rows = aggregation.paging.map_or(usize::MAX, |paging| paging.count);
+        let most = usize::try_from(ctx.config.search.max_aggregate_results).unwrap_or(usize::MAX);
+        let rows = aggregation
+            .paging
+            .map_or(usize::MAX, |it| it.count.min(most.max(1)));
         Self {
             page: match aggregation.form {
                 Form::Hybrid => Page::for_hybrid(&ctx.reply),
