@@ -14,6 +14,7 @@ one_poller! {
     load_gives_all_of_a_sortable_json_array,
     writes_that_change_no_indexed_value_move_no_document,
     cursors_are_limited_and_expire,
+    several_numbers_sort_by_the_first_and_an_alias_hides_no_field,
     the_limits_of_results_hold_without_limit_too,
     long_pipelines_give_the_same_in_slices_as_in_one_piece,
     the_rows_of_queries_are_limited_and_evict_no_keys,
@@ -58,6 +59,8 @@ i * LIMIT 0 2 GROUPBY 1 @m GROUPBY 0 REDUCE SUM 1 m AS s
 [1 [s 3.5]]
 i hello|bye ADDSCORES SCORER DOCSCORE VERBATIM APPLY matched_terms() AS w LIMIT 1 5
 [2 [__score 1 w [hello]] [__score 1 w [bye]]]
+i @t:alpha|@u:hello VERBATIM DIALECT 2 APPLY matched_terms(1) AS a APPLY matched_terms(0) AS b LIMIT 0 1
+[1 [a [alpha] b [alpha hello]]]
 j * LOAD 2 g n APPLY format('%s%s',@g,@n*2) AS s
 [1 [g a n 1.5 s a3]]
 j * LOAD 2 g n APPLY format('%s%s',@g,@n*2) AS s DIALECT 3
@@ -381,5 +384,27 @@ fn the_limits_of_results_hold_without_limit_too(setup: &Setup) -> Result<()> {
     )?;
     client.say("FT.CONFIG SET MAXSEARCHRESULTS 2")?;
     check(client, "FT.SEARCH i * NOCONTENT LIMIT 1 2", "[4 d2]")?;
+    Ok(())
+}
+
+fn several_numbers_sort_by_the_first_and_an_alias_hides_no_field(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let client = &mut server.client()?;
+    fill(client)?;
+    client.say(r#"JSON.SET j2 $ {"n":[10,1]}"#)?;
+    client.say(r#"JSON.SET j3 $ {"n":[null,9,20]}"#)?;
+    check(
+        client,
+        "FT.AGGREGATE j * SORTBY 1 @n",
+        "[3 [n 1.5] [n [null,9,20]] [n [10,1]]]",
+    )?;
+    check(
+        client,
+        "FT.AGGREGATE j * SORTBY 2 @n DESC MAX 1 DIALECT 3",
+        "[3 [n [[10,1]]]]",
+    )?;
+    client.say("FT.CREATE k PREFIX 1 k SCHEMA t AS a TEXT")?;
+    client.say("HSET k1 a own")?;
+    check(client, "FT.SEARCH k * SORTBY a", "[1 k1 [a own]]")?;
     Ok(())
 }

@@ -23,6 +23,8 @@ pub(super) enum Origin {
     Sorted(usize),
     /// The same for a JSONPath. If that gives a list, the index lacks most of it, so it is read from the key.
     SortedOrList(usize, Vec<u8>),
+    /// The JSONPath of this numeric field of the schema. If it gives several numbers, the first one counts.
+    Numbers(usize, Vec<u8>),
     /// A field of the hash, or a JSONPath.
     Path(Vec<u8>),
     /// A field of the hash that counts as a number, but is shown as it is stored.
@@ -49,9 +51,10 @@ impl Load {
     /// The fields that it reads; `None` for all.
     fn paths(&self) -> Option<Vec<Vec<u8>>> {
         let paths = self.columns.iter().filter_map(|(_, origin)| match origin {
-            Origin::SortedOrList(_, path) | Origin::Path(path) | Origin::Digits(path) => {
-                Some(path.clone())
-            }
+            Origin::SortedOrList(_, path)
+            | Origin::Numbers(_, path)
+            | Origin::Path(path)
+            | Origin::Digits(path) => Some(path.clone()),
             Origin::Key | Origin::Terms | Origin::Sorted(_) => None,
         });
         (!self.loads_all).then(|| paths.collect())
@@ -71,7 +74,7 @@ impl Load {
                 Origin::Sorted(field) | Origin::SortedOrList(field, _) => {
                     row.set(*column, index.sort_value(*field, doc))
                 }
-                Origin::Path(_) | Origin::Digits(_) => reads_key = true,
+                Origin::Numbers(..) | Origin::Path(_) | Origin::Digits(_) => reads_key = true,
             }
             let bytes = row.get(*column).map_or(0, Value::bytes);
             around.costs.row.reserve(bytes).map_err(CmdError::text)?;
@@ -109,9 +112,12 @@ impl Load {
             None => shown,
         };
         for (column, origin) in &self.columns {
-            let path = match origin {
-                Origin::Path(path) | Origin::Digits(path) => path,
-                Origin::SortedOrList(field, path) if index.has_list(*field, row.doc) => path,
+            let (path, number) = match origin {
+                Origin::Path(path) | Origin::Digits(path) => (path, None),
+                Origin::SortedOrList(field, _) if !index.has_list(*field, row.doc) => continue,
+                Origin::SortedOrList(field, path) | Origin::Numbers(field, path) => {
+                    (path, index.sort_number(*field, row.doc))
+                }
                 _ => continue,
             };
             let Some(value) = source.load(path, self.dialect, budget)? else {
@@ -120,6 +126,9 @@ impl Load {
             };
             let value = match origin {
                 Origin::Digits(_) => shown_as(value.number().map(Value::Number), value),
+                _ if number.is_some() && !matches!(value, Value::Number(_)) => {
+                    shown_as(number.map(Value::Number), value)
+                }
                 // From dialect 3 on, replies show all values of a path, but only the first one counts.
                 _ if key_type == KeyType::Json && self.dialect >= 3 => {
                     shown_as(source.load(path, 2, budget)?, value)

@@ -198,6 +198,7 @@ impl<'s> Plan<'s> {
                 (KeyType::Json, _) if field.is_sortable && !field.path.contains(&b'*') => {
                     Origin::SortedOrList(at, field.path.clone())
                 }
+                (KeyType::Json, FieldKind::Numeric) => Origin::Numbers(at, field.path.clone()),
                 _ => Origin::Path(field.path.clone()),
             },
         };

@@ -49,6 +49,18 @@ const fn any(
     Function { name, body }
 }
 
+/// `matched_terms`, after the parser has put the terms before its argument. As in Redis, a count below 1 is no limit.
+pub(super) static FIRST_TERMS: Function = any("matched_terms", 1..=2, |call| {
+    let most = call.values.get(1).and_then(Value::number).map(truncated);
+    let most = most.and_then(|it| usize::try_from(it).ok());
+    Ok(match (&call.values[0], most) {
+        (Value::List(terms), Some(most @ 1..)) => {
+            Value::List(terms.iter().take(most).cloned().collect())
+        }
+        (terms, _) => terms.clone(),
+    })
+});
+
 /// All functions but `exists`, `case` and `matched_terms`, which the parser knows.
 static FUNCTIONS: &[Function] = &[
     math("log", f64::ln),

@@ -294,8 +294,9 @@ impl<'t> Parser<'t> {
                 Ok(Node::Exists(Box::new(inner)))
             }
             "case" => Ok(Node::Case(Box::new(arguments.try_into().map_err(invalid)?))),
-            "matched_terms" if arguments.is_empty() => {
-                Ok(Node::Optional(self.property(MATCHED_TERMS)))
+            "matched_terms" if arguments.len() <= 1 => {
+                arguments.insert(0, Node::Optional(self.property(MATCHED_TERMS)));
+                Ok(Node::Call(&functions::FIRST_TERMS, arguments))
             }
             "matched_terms" => Err(invalid(arguments)),
             _ => {

@@ -210,6 +210,8 @@ impl Columns {
         };
         let start = reply.position();
         let mut pairs = 0;
+        // A name without a value hides no field of the document.
+        let mut lacking = Vec::new();
         for (name, origin) in &self.named {
             budget.reserve(name.len() + 32)?;
             let value = match (origin, source) {
@@ -227,7 +229,10 @@ impl Columns {
                 }
                 _ => None,
             };
-            let Some(value) = value else { continue };
+            let Some(value) = value else {
+                lacking.extend((self.content == Content::Whole).then_some(&name[..]));
+                continue;
+            };
             reply.bulk(name);
             match &value {
                 Value::Text(value) => text(name, value, reply)?,
@@ -243,7 +248,7 @@ impl Columns {
                 }
                 if outcome.is_ok()
                     && !is_hidden(schema, name)
-                    && self.named.iter().all(|it| it.0 != name)
+                    && (self.named.iter().all(|it| it.0 != name) || lacking.contains(&name))
                 {
                     reply.bulk(name);
                     outcome = text(name, value, reply);
