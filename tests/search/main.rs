@@ -6,6 +6,7 @@
 
 mod aggregate;
 mod budget;
+mod clients;
 mod define;
 mod hidden;
 mod hybrid;

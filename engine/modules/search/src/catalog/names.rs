@@ -32,7 +32,7 @@ impl<V: Ord + Clone> Names<V> {
     }
 
     /// All names in their order, with their values.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Vec<u8>, &V)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Vec<u8>, &V)> {
         self.by_name.iter()
     }
 

@@ -63,6 +63,17 @@ pub(super) const SPECS: &[Spec] = &[
     ),
     row("ft.aliasdel", 2, "O(1)", Flags::WRITE).doc("alias", "Deletes an alias."),
     row("ft._aliasdelifx", 2, "O(1)", Flags::WRITE).doc("alias", "Deletes an alias if it exists."),
+    Spec::new("ft.aliaslist", 2, list_aliases)
+        .of(Group::Search, "8.10.0", "O(N) for N aliases of all indexes")
+        .flags(Flags::READONLY)
+        .doc("index", "Returns the aliases of an index."),
+    Spec::new("ft._aliaslist", 1, list_all_aliases)
+        .of(Group::Search, SINCE, "O(N) for N aliases")
+        .flags(Flags::READONLY)
+        .doc(
+            "",
+            "Returns each alias with its index, if the user may query that.",
+        ),
     row("ft.synupdate", -4, "O(N) for N words", GROW).doc(
         "index group [SKIPINITIALSCAN] word [word ...]",
         "Adds words to a group of synonyms.",
@@ -293,6 +304,36 @@ fn delete_alias(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         .copies
         .note_removal(alias, ctx.now.monotonic);
     changed(ctx, args, "FT._ALIASDELIFX")
+}
+
+fn list_aliases(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
+    let catalog = state::<Catalog>(ctx);
+    let catalog = catalog.borrow();
+    if !catalog.has_index(args.get(1)) {
+        return Err(UNKNOWN_INDEX);
+    }
+    let aliases = catalog.aliases.iter().filter(|it| it.1 == args.get(1));
+    let aliases: Vec<_> = aliases.collect();
+    ctx.reply.set(aliases.len());
+    aliases.iter().for_each(|(alias, _)| ctx.reply.bulk(alias));
+    Ok(())
+}
+
+fn list_all_aliases(ctx: &mut Ctx<'_>, _: &Args<'_>) -> Outcome {
+    let catalog = state::<Catalog>(ctx);
+    let catalog = catalog.borrow();
+    let may_use = |(_, name): &(&Vec<u8>, &Vec<u8>)| {
+        let index = catalog.resolve(name);
+        index.is_some_and(|it| common::check_acl(ctx, it.borrow().schema(), false).is_ok())
+    };
+    let aliases: Vec<_> = catalog.aliases.iter().filter(may_use).collect();
+    ctx.reply.map(aliases.len());
+    for (alias, name) in aliases {
+        ctx.reply.bulk(alias);
+        ctx.reply.bulk(name);
+    }
+    Ok(())
 }
 
 fn update_synonyms(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

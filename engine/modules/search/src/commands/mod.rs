@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `define` | CREATE, ALTER, DROPINDEX, ALIAS*, SYN*, and the forms in which primaries send them |
 //! | `inspect` | INFO, _LIST, CONFIG, and the row of TAGVALS |
+//! | `documents` | GET, MGET, DEL |
 //! | `tags` | TAGVALS |
 //! | `search` | SEARCH, EXPLAIN, EXPLAINCLI |
 //! | `aggregate` | AGGREGATE, CURSOR |
@@ -24,6 +25,7 @@ mod building;
 mod cluster;
 mod common;
 mod define;
+mod documents;
 mod hybrid;
 mod inspect;
 mod profile;
@@ -40,6 +42,7 @@ use dovetail_command::Spec;
 pub(crate) const FAMILIES: &[&[Spec]] = &[
     define::SPECS,
     inspect::SPECS,
+    documents::SPECS,
     search::SPECS,
     aggregate::SPECS,
     hybrid::SPECS,

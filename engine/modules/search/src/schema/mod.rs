@@ -159,6 +159,12 @@ impl Field {
 }
 
 impl Schema {
+    /// Whether a field of a hash holds the document's payload, score or language. Replies leave such fields out.
+    pub(crate) fn hides(&self, name: &[u8]) -> bool {
+        let special = [&self.payload_field, &self.score_field, &self.language_field];
+        self.key_type == KeyType::Hash && special.iter().any(|it| it.as_deref() == Some(name))
+    }
+
     /// A schema of all hashes, without options and fields.
     fn new(name: &[u8]) -> Self {
         Self {

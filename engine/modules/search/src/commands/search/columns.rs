@@ -221,7 +221,7 @@ impl Columns {
                     budget.reserve(key.len())?;
                     Some(Value::text(key))
                 }
-                (Origin::Path(path), Some(source)) if !is_hidden(schema, path) => {
+                (Origin::Path(path), Some(source)) if !schema.hides(path) => {
                     source.load(path, self.dialect, budget)?
                 }
                 (Origin::Field(at), Some(source)) => {
@@ -247,7 +247,7 @@ impl Columns {
                     outcome = budget.spend(self.named.len());
                 }
                 if outcome.is_ok()
-                    && !is_hidden(schema, name)
+                    && !schema.hides(name)
                     && (self.named.iter().all(|it| it.0 != name) || lacking.contains(&name))
                 {
                     reply.bulk(name);
@@ -281,14 +281,4 @@ impl Columns {
             None => source.load(&field.path, self.dialect, budget),
         }
     }
-}
-
-/// Whether a field of a hash holds the document's payload, score or language. Replies leave such fields out.
-fn is_hidden(schema: &Schema, name: &[u8]) -> bool {
-    let special = [
-        &schema.payload_field,
-        &schema.score_field,
-        &schema.language_field,
-    ];
-    schema.key_type == KeyType::Hash && special.iter().any(|it| it.as_deref() == Some(name))
 }
