@@ -103,6 +103,21 @@ const SHAPES: &str = r#"
 -Cursor does not exist
 > FT.CURSOR READ i x
 -Bad cursor ID
+
+# FORMAT EXPAND
+> FT.CREATE j ON JSON SCHEMA $.n AS n NUMERIC $.g[*] AS g TAG
++OK
+> JSON.SET 7 $ {"n":1,"g":["a","2"],"o":{"f":1.5}}
++OK
+> FT.SEARCH j * FORMAT EXPAND RETURN 3 g $.o __key
+2| -EXPAND format is only supported with RESP3
+3| {+attributes => [], +total_results => :1, +format => +EXPAND, +results => [{+id => "7", +extra_attributes => {"g" => ["a", "2"], "$.o" => [{"f" => double"1.5"}], "__key" => "7"}, +values => []}], +warning => []}
+> FT.AGGREGATE j * FORMAT EXPAND LOAD 1 n APPLY @n/2 AS x APPLY to_str(@n) AS s LOAD *
+2| -EXPAND format is only supported with RESP3
+3| {+attributes => [], +total_results => :1, +format => +EXPAND, +results => [{+extra_attributes => {"n" => [:1], "x" => double"0.5", "s" => "1", "$" => [{"n" => :1, "g" => ["a", "2"], "o" => {"f" => double"1.5"}}]}, +values => []}], +warning => []}
+> FT.SEARCH j * FORMAT EXPAND DIALECT 2
+2| -EXPAND format is only supported with RESP3
+3| -EXPAND format requires dialect 3 or greater
 "#;
 
 /// Sends `request`, and compares the reply as [`brief`] shows it.
@@ -383,7 +398,11 @@ fn the_limits_of_results_hold_without_limit_too(setup: &Setup) -> Result<()> {
         "[1 [n 10] [n 20.5]]",
     )?;
     client.say("FT.CONFIG SET MAXSEARCHRESULTS 2")?;
-    check(client, "FT.SEARCH i * NOCONTENT LIMIT 1 2", "[4 d2]")?;
+    check(
+        client,
+        "FT.SEARCH i * NOCONTENT SORTBY n LIMIT 1 2",
+        "[4 d2]",
+    )?;
     Ok(())
 }
 

@@ -18,6 +18,7 @@ pub mod path;
 mod persist;
 mod text;
 
+pub use commands::replies::reply_text_expanded;
 pub use document::ValueRef;
 pub use text::print;
 

@@ -60,11 +60,3 @@ pub(crate) fn renamed<'a>(
     }
     Ok(paths)
 }
-
-/// Reads the value of `FORMAT`, which must be `STRING`.
-pub(crate) fn read_format(options: &mut Options<'_>) -> Result<(), String> {
-    match options.next().ok_or("Need an argument for FORMAT")? {
-        format if is(format, "STRING") => Ok(()),
-        format => Err(format!("FORMAT {} is not supported", shown(format))),
-    }
-}

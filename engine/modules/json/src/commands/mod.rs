@@ -11,7 +11,7 @@ mod get;
 mod inspect;
 mod patch;
 mod remove;
-mod replies;
+pub(crate) mod replies;
 mod scalars;
 mod set;
 

@@ -1,7 +1,7 @@
 //! The forms in which replies show a JSON value: as text, as nested arrays, or with the types of RESP3.
 
 use super::errors::{REPLY_TOO_LONG, WRONG_REPLY_FORMAT};
-use crate::document::ValueRef;
+use crate::document::{DEPTH_MAX, ValueRef};
 use crate::path::{Node, Number, View};
 use crate::text::{self, Printer};
 use dovetail_command::options::is;
@@ -64,6 +64,14 @@ pub(super) fn expanded_format(name: &[u8]) -> Result<WriteValue, CmdError> {
         _ if is(name, "expand") => Ok(reply_expanded),
         _ if is(name, "expand1") => Ok(reply_expanded_scalar),
         _ => Err(WRONG_REPLY_FORMAT),
+    }
+}
+
+/// Writes the text of a JSON value, or of an array of such values, with the types of RESP3. Other text stays a string.
+pub fn reply_text_expanded(reply: &mut Reply<'_>, json: &[u8]) {
+    match str::from_utf8(json).map(|it| text::parse(it, DEPTH_MAX + 1)) {
+        Ok(Ok(parsed)) => reply_expanded(reply, ValueRef::packed(&parsed.bytes)),
+        _ => reply.bulk(json),
     }
 }
 

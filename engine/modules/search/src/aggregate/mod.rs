@@ -77,6 +77,8 @@ pub(crate) struct Aggregation {
     /// The vector search of FT.HYBRID. It runs after `search`, on the same view.
     pub(crate) similar: Option<Search>,
     pub(crate) form: Form,
+    pub(crate) dialect: u8,
+    is_expanded: bool,
     pub(crate) side: Side,
     feed: Option<Feed>,
     /// On a coordinator: the number from which the shards compute the ids of their cursors, and when they were last
@@ -283,6 +285,9 @@ fn searches(
     budget: Budget,
 ) -> Result<(Search, Option<Search>), String> {
     let options = &request.matching;
+    if side != Side::Shard {
+        options.check_format(index.borrow().schema(), ctx.reply.protocol)?;
+    }
     let Some(hybrid) = &request.hybrid else {
         let search = options.start(ctx, index, request.query, request.adds_scores, budget)?;
         return Ok((search, None));
@@ -365,6 +370,8 @@ impl Aggregation {
             search,
             similar,
             form: request.form,
+            dialect: request.matching.dialect(&ctx.config.search),
+            is_expanded: request.matching.is_expanded,
             side,
             feed,
             token: 0,
@@ -404,6 +411,7 @@ impl Aggregation {
         page: &mut Page,
         steps: &mut Steps,
     ) -> Result<Progress, CmdError> {
+        page.rows.is_expanded = self.is_expanded && ctx.reply.is_resp3();
         if self.costs.claim.is_large() {
             let catalog = state::<Catalog>(ctx);
             if catalog.borrow_mut().cursors.free_discarded(steps) == Progress::More {

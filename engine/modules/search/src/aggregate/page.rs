@@ -8,7 +8,7 @@ use dovetail_resp::{Protocol, Reply};
 
 #[derive(Debug)]
 pub(crate) struct Page {
-    rows: Rows,
+    pub(super) rows: Rows,
     protocol: Protocol,
     rows_max: usize,
     /// Whether it has the shape of FT.HYBRID.
@@ -73,10 +73,14 @@ impl Page {
         };
         if reply.is_resp3() && !self.is_hybrid {
             reply.map(2);
-            row.reply(names, named("extra_attributes", &mut reply));
+            row.reply(
+                names,
+                self.rows.is_expanded,
+                named("extra_attributes", &mut reply),
+            );
             named("values", &mut reply).array(0);
         } else {
-            row.reply(names, &mut reply);
+            row.reply(names, self.rows.is_expanded, &mut reply);
         }
         self.total.get_or_insert(self.count);
         costs.steps += 15 * row.values.len() as u64;

@@ -2,9 +2,7 @@
 
 use super::hybrid::Hybrid;
 use super::reducers::Function;
-use crate::arguments::{
-    self, ABSENT, MALFORMED, Renamed, bad, read_format, renamed, unknown, whole_number,
-};
+use crate::arguments::{self, ABSENT, MALFORMED, Renamed, bad, renamed, unknown, whole_number};
 use crate::budget::refusal;
 use crate::expression::Expression;
 use crate::matching;
@@ -118,7 +116,7 @@ impl<'a> Request<'a> {
             ..Self::default()
         };
         if is_hybrid {
-            request.matching = matching::Request::in_dialect(2);
+            request.matching.least_dialect = 2;
             request.hybrid = Some(Hybrid::read(&mut options, from, &mut request.matching)?);
         }
         while let Some(arg) = options.peek() {
@@ -192,7 +190,6 @@ impl<'a> Request<'a> {
                     .is_some());
             }
             "WITHCOUNT" | "WITHOUTCOUNT" => self.counts_all = keyword == "WITHCOUNT",
-            "FORMAT" => read_format(options)?,
             "RETURN" | "HIGHLIGHT" | "SUMMARIZE" => {
                 let command = self.hybrid.as_ref().map_or("AGGREGATE", |_| "HYBRID");
                 return Err(format!("{keyword} is not supported on FT.{command}"));

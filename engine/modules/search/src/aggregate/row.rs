@@ -55,17 +55,23 @@ impl Row {
     }
 
     /// Writes the map of its values. A column hides a field of the same name.
-    pub(super) fn reply(&self, names: &[Vec<u8>], reply: &mut Reply<'_>) {
+    pub(super) fn reply(&self, names: &[Vec<u8>], is_expanded: bool, reply: &mut Reply<'_>) {
         let columns = names.iter().zip(&self.values);
         let columns = columns.filter(|it| !it.0.starts_with(HIDDEN));
         let columns = columns.filter_map(|(name, value)| Some((&name[..], value.as_ref()?)));
         let fields = self.fields.iter().map(|(name, value)| (&name[..], value));
         let fields = fields.filter(|field| columns.clone().all(|column| column.0 != field.0));
-        let all = columns.clone().chain(fields);
-        reply.map(all.clone().count());
-        for (name, value) in all {
+        let first_field = columns.clone().count();
+        reply.map(first_field + fields.clone().count());
+        for (at, (name, value)) in columns.clone().chain(fields).enumerate() {
             reply.bulk(name);
-            value.reply(reply);
+            if !is_expanded {
+                value.reply(reply);
+            } else if at < first_field {
+                value.reply_expanded(reply);
+            } else {
+                value.reply_json(reply);
+            }
         }
     }
 }

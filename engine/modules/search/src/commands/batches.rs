@@ -86,16 +86,15 @@ pub(super) fn first_round(ctx: &mut Ctx<'_>, args: &Args<'_>, of: &mut Aggregati
     of.token = ctx.rng.bits();
     of.asked_at = ctx.now.monotonic;
     let config = &ctx.config.search;
-    let numbers = [of.token, of.loads, config.default_dialect.into()].map(|it| it.to_string());
+    let numbers = [of.token, of.loads, of.dialect.into()].map(|it| it.to_string());
     let [token, loads, dialect] = numbers.each_ref().map(String::as_bytes);
     let name = of.index.borrow().schema().name.clone();
     let head = [FORMS[of.form as usize].0.as_bytes(), &name, token, loads];
     let scorer = config.default_scorer.keyword().as_bytes();
-    let (defaults, options_at): (&[&[u8]], _) = match of.form {
-        Form::Aggregate => (&[args.get(2), b"DIALECT", dialect, b"SCORER", scorer], 3),
-        _ => (&[args.get(2), args.get(3), b"SCORER", scorer], 4),
-    };
-    let argv = head.into_iter().chain(defaults.iter().copied());
+    let options_at = if of.form == Form::Aggregate { 3 } else { 4 };
+    let query = (2..options_at).map(|at| args.get(at));
+    let defaults = [b"DIALECT", dialect, b"SCORER", scorer];
+    let argv = head.into_iter().chain(query).chain(defaults);
     let argv = argv.chain(args.iter_from(options_at));
     Round::new(argv.map(Vec::from).collect(), None)
 }

@@ -3,6 +3,7 @@
 use dovetail_base::double::{after_space, parse_score};
 use dovetail_base::general::format_general;
 use dovetail_base::number::Digits;
+use dovetail_json::reply_text_expanded;
 use dovetail_resp::Reply;
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -102,6 +103,30 @@ impl Value {
                 items.iter().for_each(|item| item.reply(reply));
             }
             Self::Shown(both) => both.1.reply(reply),
+        }
+    }
+
+    /// Writes it for `FORMAT EXPAND`, with the types of RESP3. There, what [`Self::Shown`] shows is JSON.
+    pub(crate) fn reply_expanded(&self, reply: &mut Reply<'_>) {
+        match self {
+            Self::Number(number) => match whole(*number) {
+                Some(whole) => reply.integer(whole),
+                None => reply.double(*number),
+            },
+            Self::List(items) => {
+                reply.array(items.len());
+                items.iter().for_each(|item| item.reply_expanded(reply));
+            }
+            Self::Shown(both) => both.1.reply_json(reply),
+            Self::Null | Self::Text(_) => self.reply(reply),
+        }
+    }
+
+    /// Like [`Self::reply_expanded`], for a text that is JSON.
+    pub(crate) fn reply_json(&self, reply: &mut Reply<'_>) {
+        match self {
+            Self::Text(json) => reply_text_expanded(reply, json),
+            _ => self.reply_expanded(reply),
         }
     }
 }

@@ -10,15 +10,16 @@ use crate::arguments::{ABSENT, MALFORMED, bad};
 use crate::budget::refusal;
 use crate::catalog::SharedIndex;
 use crate::query::{self, Expander, Node, Proximity, Query, Reading, Test, metres_in};
-use crate::schema::{FieldKind, Schema};
+use crate::schema::{FieldKind, KeyType, Schema};
 use crate::text::{Language, shown};
 use dovetail_base::double::parse_score;
 use dovetail_base::number::{parse_i64, parse_u64};
 use dovetail_command::Ctx;
 use dovetail_command::budget::Budget;
-use dovetail_command::options::Options;
+use dovetail_command::options::{Options, is};
 use dovetail_config::{Scorer, Search as Directives};
 use dovetail_indexes::geo;
+use dovetail_resp::Protocol;
 use dovetail_seam::index::{Condition, Point, TextFields};
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -32,6 +33,8 @@ const TANH_FACTOR_DEFAULT: u64 = 4;
 pub(crate) struct Request<'a> {
     /// TIMEOUT: how long the request waits for its index.
     pub(crate) timeout_ms: Option<u64>,
+    /// `FORMAT EXPAND`: the reply has JSON values and numbers with the types of RESP3.
+    pub(crate) is_expanded: bool,
     is_verbatim: bool,
     expander: Expander,
     keeps_stop_words: bool,
@@ -45,6 +48,8 @@ pub(crate) struct Request<'a> {
     payload: &'a [u8],
     parameters: Vec<(&'a [u8], &'a [u8])>,
     dialect: Option<u8>,
+    /// A request without DIALECT has at least this one.
+    pub(crate) least_dialect: u8,
     /// FILTER and GEOFILTER, with the names of their fields.
     filters: Vec<(&'a [u8], Condition)>,
 }
@@ -69,14 +74,6 @@ pub(crate) fn read_list<'a>(
 }
 
 impl<'a> Request<'a> {
-    /// A request whose default dialect does not depend on the configuration.
-    pub(crate) fn in_dialect(dialect: u8) -> Self {
-        Self {
-            dialect: Some(dialect),
-            ..Self::default()
-        }
-    }
-
     /// PARAMS: names and values.
     pub(crate) fn parameters(&self) -> &[(&'a [u8], &'a [u8])] {
         &self.parameters
@@ -96,6 +93,8 @@ impl<'a> Request<'a> {
             let timeout = options.next().ok_or("Need argument for TIMEOUT")?;
             let timeout = parse_u64(timeout).ok_or("TIMEOUT requires a non negative integer")?;
             self.timeout_ms = Some(timeout);
+        } else if options.take("format") {
+            self.is_expanded = read_format(options)?;
         } else if options.take("verbatim") {
             self.is_verbatim = true;
         } else if options.take("nostopwords") {
@@ -168,7 +167,25 @@ impl<'a> Request<'a> {
 
     /// The dialect of the query and of the reply.
     pub(crate) fn dialect(&self, config: &Directives) -> u8 {
-        self.dialect.unwrap_or_else(|| default_dialect(config))
+        let least = if self.is_expanded {
+            3
+        } else {
+            self.least_dialect
+        };
+        self.dialect
+            .unwrap_or_else(|| default_dialect(config).max(least))
+    }
+
+    /// Checks that a client with this `protocol` can get the format that it asks for.
+    pub(crate) fn check_format(&self, schema: &Schema, protocol: Protocol) -> Result<(), String> {
+        let problem = match self.dialect {
+            _ if !self.is_expanded => return Ok(()),
+            _ if protocol != Protocol::Resp3 => "is only supported with RESP3",
+            _ if schema.key_type != KeyType::Json => "is only supported with JSON",
+            Some(..3) => "requires dialect 3 or greater",
+            _ => return Ok(()),
+        };
+        Err(format!("EXPAND format {problem}"))
     }
 
     /// The language of the query.
@@ -254,6 +271,14 @@ impl<'a> Request<'a> {
             max_expansions: config.max_prefix_expansions,
         };
         Search::new(Rc::clone(shared), query, bounds, scorer, budget)
+    }
+}
+
+/// Reads the value of `FORMAT`, and returns whether it is `EXPAND`.
+fn read_format(options: &mut Options<'_>) -> Result<bool, String> {
+    match options.next().ok_or("Need an argument for FORMAT")? {
+        format if is(format, "STRING") || is(format, "EXPAND") => Ok(is(format, "EXPAND")),
+        format => Err(format!("FORMAT {} is not supported", shown(format))),
     }
 }
 

@@ -13,6 +13,8 @@ pub(crate) struct Rows {
     pub(crate) buf: ReplyBuf,
     /// The number of rows in `buf`.
     pub(crate) len: usize,
+    /// Whether they have `FORMAT EXPAND`.
+    pub(crate) is_expanded: bool,
 }
 
 impl Rows {
@@ -20,7 +22,11 @@ impl Rows {
     pub(crate) fn new(reply: &Reply<'_>) -> Self {
         let mut buf = ReplyBuf::new();
         buf.limit(reply.buf.most().max(1));
-        Self { buf, len: 0 }
+        Self {
+            buf,
+            len: 0,
+            is_expanded: false,
+        }
     }
 
     /// Must be called after each row. Cuts the buffer into pieces, so that neither its growth nor the final reply
@@ -51,7 +57,7 @@ impl Rows {
             reply.map(5 + usize::from(is_profiled));
             named("attributes", reply).array(0);
             named("total_results", reply).unsigned(total);
-            named("format", reply).simple("STRING");
+            named("format", reply).simple(if self.is_expanded { "EXPAND" } else { "STRING" });
             named("results", reply).array(self.len);
         } else {
             if is_profiled {

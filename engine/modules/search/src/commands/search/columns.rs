@@ -10,6 +10,7 @@ use crate::text::{Language, shown};
 use dovetail_command::CmdError;
 use dovetail_command::budget::Limits;
 use dovetail_dataset::keyspace::Keyspace;
+use dovetail_json::reply_text_expanded;
 use dovetail_resp::Reply;
 use dovetail_seam::index::DocId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +44,8 @@ pub(super) struct Columns {
     highlighter: Highlighter,
     language: Language,
     dialect: u8,
+    /// `FORMAT EXPAND`.
+    pub(super) is_expanded: bool,
     /// The limits of each row.
     limits: Limits,
 }
@@ -103,6 +106,7 @@ impl Columns {
             highlighter: options.highlighter,
             language: options.request.language(schema),
             dialect,
+            is_expanded: options.request.is_expanded,
             limits,
         })
     }
@@ -205,7 +209,10 @@ impl Columns {
                     self.highlighter
                         .apply((query, schema), self.language, name, text, budget)?;
             }
-            reply.bulk(marked.as_deref().unwrap_or(text));
+            match marked.as_deref().unwrap_or(text) {
+                json if self.is_expanded => reply_text_expanded(reply, json),
+                text => reply.bulk(text),
+            }
             Ok::<(), String>(())
         };
         let start = reply.position();
@@ -235,7 +242,8 @@ impl Columns {
             };
             reply.bulk(name);
             match &value {
-                Value::Text(value) => text(name, value, reply)?,
+                Value::Text(value) if !matches!(origin, Origin::Key) => text(name, value, reply)?,
+                other if self.is_expanded => other.reply_expanded(reply),
                 other => other.reply(reply),
             }
             pairs += 1;

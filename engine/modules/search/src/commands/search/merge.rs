@@ -67,6 +67,8 @@ impl Merge {
         let protocol: &[u8] = if ctx.reply.is_resp3() { b"3" } else { b"2" };
         let argv = [b"SEARCH", args.get(1), protocol].into_iter();
         let argv = argv.chain(args.iter_from(2)).map(Vec::from);
+        let mut rows = Rows::new(&ctx.reply);
+        rows.is_expanded = options.request.is_expanded;
         Ok(Self {
             round: Some(Round::new(argv.collect(), None)),
             offset: options.offset,
@@ -80,7 +82,7 @@ impl Merge {
             nearest: BTreeMap::new(),
             best: BTreeMap::new(),
             passed: 0,
-            rows: Rows::new(&ctx.reply),
+            rows,
             claim: Claim::new(ctx),
         })
     }

@@ -137,6 +137,10 @@ impl Job {
         let mut options = Options::read(args, query_at, config)?;
         let index = common::open(ctx, args.get(1), common::no_such_index)?;
         let request = &options.request;
+        request.check_format(
+            index.borrow().schema(),
+            of_client.unwrap_or(ctx.reply.protocol),
+        )?;
         let extras = options.extras;
         let needs_scores = options.count > 0 && (extras.has_scores || options.sort.is_none());
         let budget = common::query_budget(ctx, args);

@@ -1,6 +1,6 @@
 //! Reads the options of FT.SEARCH.
 
-use crate::arguments::{Renamed, read_format, renamed, unknown};
+use crate::arguments::{Renamed, renamed, unknown};
 use crate::matching::{Request, read_list};
 use crate::query::Highlighter;
 use dovetail_base::number::parse_u64;
@@ -88,8 +88,6 @@ impl<'a> Options<'a> {
             self.extras.has_payloads = true;
         } else if options.take("withsortkeys") {
             self.extras.has_sort_keys = true;
-        } else if options.take("format") {
-            read_format(options)?;
         } else {
             // These two options change nothing, because the total is always exact.
             return Ok(options.take("withcount") || options.take("withoutcount"));

@@ -35,12 +35,14 @@ impl Page {
         of_client: Option<Protocol>,
         ctx: &Ctx<'_>,
     ) -> Self {
+        let mut rows = Rows::new(&ctx.reply);
+        rows.is_expanded = columns.is_expanded;
         Self {
             columns,
             extras,
             protocol: of_client.unwrap_or(ctx.reply.protocol),
             wrapped: of_client.map(|_| Rows::new(&ctx.reply)),
-            rows: Rows::new(&ctx.reply),
+            rows,
             claim: Claim::new(ctx),
             left_out: 0,
         }
