@@ -14,6 +14,7 @@ const DOCUMENTS: usize = 1500;
 /// What follows `FT.AGGREGATE i`. A tab is a space inside a word. The rows have only one correct order.
 const ORDERED: &[&str] = &[
     "* LIMIT 0 0",
+    "* GROUPBY 1 @g REDUCE COLLECT 11 FIELDS 2 @n @t SORTBY 2 @n DESC LIMIT 1 3",
     "odd FILTER @n>9 LIMIT 0 0",
     "nothing GROUPBY 0 REDUCE COUNT 0",
     "* GROUPBY 1 @g REDUCE COUNT 0 REDUCE SUM 1 n REDUCE MIN 1 m REDUCE MAX 1 m REDUCE AVG 1 n REDUCE STDDEV 1 n",

@@ -55,6 +55,14 @@ i * GROUPBY 0 REDUCE FIRST_VALUE 1 n AS a REDUCE FIRST_VALUE 4 n BY m DESC AS b 
 [1 [a 10 b 20.5 c [10 20.5 30]]]
 i * LOAD 1 g APPLY split(lower(@g)) AS s GROUPBY 1 @s REDUCE COUNT 0 AS c SORTBY 2 @c DESC
 [2 [s red c 3] [s blue c 1]]
+i * GROUPBY 0 REDUCE COLLECT 11 FIELDS 2 @n @u SORTBY 2 @n DESC LIMIT 0 2 AS a REDUCE COLLECT 6 FIELDS 1 u LIMIT 2 9 AS b
+[1 [a [[n 30] [n 20.5 u hello]] b [[] [u bye]]]]
+i hello LOAD 1 __key GROUPBY 1 @u REDUCE COLLECT 2 FIELDS * AS a
+[1 [u hello a [[__key d1 u hello] [__key d2 u hello]]]]
+i * GROUPBY 0 REDUCE COLLECT 4 FIELDS 1 @n DISTINCT
+Unknown argument `DISTINCT` at position 4 for COLLECT
+i * GROUPBY 0 REDUCE COLLECT 3 FIELDS 1 @n AS a GROUPBY 0 REDUCE COLLECT 2 FIELDS *
+Lists are nested too deeply
 i * LIMIT 0 2 GROUPBY 1 @m GROUPBY 0 REDUCE SUM 1 m AS s
 [1 [s 3.5]]
 i hello|bye ADDSCORES SCORER DOCSCORE VERBATIM APPLY matched_terms() AS w LIMIT 1 5
@@ -94,6 +102,9 @@ const SHAPES: &str = r#"
 > FT.AGGREGATE i * GROUPBY 1 @n REDUCE TOLIST 1 @n AS all
 2| [:1, ["n", "1", "all", ["1"]]]
 3| {+attributes => [], +total_results => :1, +format => +STRING, +results => [{+extra_attributes => {"n" => "1", "all" => ["1"]}, +values => []}], +warning => []}
+> FT.AGGREGATE i * GROUPBY 0 REDUCE COLLECT 3 FIELDS 1 @n AS all
+2| [:1, ["all", [["n", "1"]]]]
+3| {+attributes => [], +total_results => :1, +format => +STRING, +results => [{+extra_attributes => {"all" => [{"n" => "1"}]}, +values => []}], +warning => []}
 > FT.AGGREGATE i * LIMIT 0 0 WITHCURSOR
 2| [[:1], :0]
 3| [{+attributes => [], +total_results => :1, +format => +STRING, +results => [], +warning => []}, :0]

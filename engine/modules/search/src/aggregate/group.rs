@@ -142,7 +142,7 @@ impl Group {
         };
         let pairs = self.reducers.iter().zip(first.get_mut());
         for (reducer, state) in pairs.skip(self.scratch.len()) {
-            let Some(result) = reducer.finish(state) else {
+            let Some(result) = reducer.finish(state, costs) else {
                 return Next::Later;
             };
             costs.copy(result.bytes());

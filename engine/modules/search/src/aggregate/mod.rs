@@ -10,7 +10,7 @@
 //! | `row` | a row, and what the stages share |
 //! | `load` | the values of documents |
 //! | `sort` | `SORTBY`, and document order |
-//! | `reducers`, `group` | `GROUPBY` |
+//! | `collect`, `reducers`, `group` | `GROUPBY` |
 //! | `fusion` | the first stage of FT.HYBRID, which combines two rankings |
 //! | `stage` | all kinds of stages |
 //! | `request` | reads the arguments of a request |
@@ -20,6 +20,7 @@
 //! | `split` | in a cluster: divides the stages between the shards and the coordinator |
 //! | `wire`, `feed` | the rows on their way between them |
 
+mod collect;
 mod feed;
 mod fusion;
 mod group;

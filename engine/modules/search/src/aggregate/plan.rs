@@ -1,5 +1,6 @@
 //! Turns the steps of a request into stages, and the names of properties into columns.
 
+use super::collect::Collect;
 use super::group::Group;
 use super::load::{Load, Origin};
 use super::reducers::{Reducer, Role};
@@ -7,10 +8,11 @@ use super::request::{Arrange, Reduce, Step};
 use super::sort::{Order, Sort};
 use super::stage::{Formula, Stage};
 use crate::budget::refusal;
-use crate::expression::{Expression, MATCHED_TERMS};
+use crate::expression::{Expression, HIDDEN, MATCHED_TERMS, Value};
 use crate::schema::{FieldKind, KeyType, Schema};
 use crate::text::shown;
 use dovetail_command::budget::Budget;
+use std::rc::Rc;
 
 /// The rows that `SORTBY` and FT.HYBRID give without `MAX` or `LIMIT`.
 const SORTED_ROWS: usize = 10;
@@ -73,7 +75,11 @@ impl<'s> Plan<'s> {
         let names = match &step {
             Step::Load(paths) => paths.len(),
             Step::Apply(expression, _) | Step::Filter(expression) => expression.properties().len(),
-            Step::Group(names, reducers) => names.len() + reducers.len(),
+            Step::Group(names, reducers) => {
+                let collected = reducers.iter().filter_map(|it| it.collect.as_ref());
+                let fields = collected.map(|it| it.0.len().max(self.names.len()));
+                names.len() + reducers.len() + fields.sum::<usize>()
+            }
             Step::LoadAll | Step::Arrange(_) => 0,
         };
         // Each name is compared with all columns.
@@ -263,6 +269,39 @@ impl<'s> Plan<'s> {
         Ok(())
     }
 
+    /// The column from which a reducer reads `name`.
+    fn reduced(&mut self, name: &[u8]) -> Result<usize, String> {
+        let column = self.read(name, true);
+        column.ok_or_else(|| about("Property", name, " not present in document or pipeline"))
+    }
+
+    /// Finds the columns of `COLLECT`. Without `names`, it takes those that the steps so far have named.
+    fn collect(
+        &mut self,
+        (names, order): (Vec<&[u8]>, Arrange<'_>),
+    ) -> Result<Rc<Collect>, String> {
+        let mut fields = Vec::new();
+        for name in &names {
+            fields.push((Value::text(name), self.reduced(name)?));
+        }
+        if names.is_empty() {
+            let shown = self
+                .names
+                .iter()
+                .zip(0..)
+                .filter(|it| !it.0.starts_with(HIDDEN));
+            fields.extend(shown.map(|(name, column)| (Value::text(name), column)));
+        }
+        let keys = order.keys.into_iter().flatten();
+        let keys = keys.map(|(name, is_descending)| Ok((self.reduced(name)?, is_descending)));
+        Ok(Rc::new(Collect {
+            fields,
+            keys: keys.collect::<Result<_, String>>()?,
+            offset: order.offset,
+            count: order.count.unwrap_or(usize::MAX),
+        }))
+    }
+
     /// Adds `GROUPBY`.
     fn group(&mut self, properties: &[&[u8]], steps: Vec<Reduce<'_>>) -> Result<(), String> {
         let mut columns = Vec::new();
@@ -274,16 +313,12 @@ impl<'s> Plan<'s> {
             names.push(name.to_vec());
         }
         for step in steps {
-            let mut column = |name: &[u8]| {
-                let column = self.read(name, true);
-                column
-                    .ok_or_else(|| about("Property", name, " not present in document or pipeline"))
-            };
             reducers.push(Reducer {
                 function: step.function,
-                of: step.of.map(&mut column).transpose()?,
-                by: step.by.map(&mut column).transpose()?,
+                of: step.of.map(|it| self.reduced(it)).transpose()?,
+                by: step.by.map(|it| self.reduced(it)).transpose()?,
                 role: Role::Whole,
+                collect: step.collect.map(|it| self.collect(it)).transpose()?,
             });
             names.push(step.name);
         }

@@ -1,9 +1,14 @@
 //! The functions of `REDUCE`. They skip missing values; those for numbers also skip what is no number.
 
-use super::row::{Around, Row};
+use super::collect::{Collect, Collected};
+use super::row::{Around, Costs, Row};
 use crate::expression::Value;
 use dovetail_command::{CmdError, Outcome};
 use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// Lists share their items, so each further level could multiply the size of a reply.
+pub(super) const NESTED: &str = "Lists are nested too deeply";
 
 /// What a reducer computes.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -19,6 +24,7 @@ pub(super) enum Function {
     List,
     First { is_descending: bool },
     Sample(usize),
+    Collect,
 }
 
 /// The memory of a [`Kept`] with the first node of its tree.
@@ -45,6 +51,8 @@ pub(super) struct Reducer {
     /// `BY` of `FIRST_VALUE`.
     pub(super) by: Option<usize>,
     pub(super) role: Role,
+    /// The arguments of `COLLECT`.
+    pub(super) collect: Option<Rc<Collect>>,
 }
 
 /// What a reducer knows of one group.
@@ -69,13 +77,17 @@ struct Kept {
     /// For the result: the values that were taken out of `counts`, and the sum of their counts.
     list: Vec<Value>,
     passed: u64,
+    collected: Option<Collected>,
 }
 
 impl State {
     /// Frees one of the kept values. Returns false if dropping the rest is quick.
     pub(super) fn free(&mut self) -> bool {
         let kept = self.kept.as_mut();
-        kept.is_some_and(|kept| kept.counts.pop_first().is_some())
+        kept.is_some_and(|kept| {
+            kept.counts.pop_first().is_some()
+                || kept.collected.as_mut().is_some_and(|it| it.rows.free())
+        })
     }
 
     fn add_number(&mut self, function: Function, number: f64) {
@@ -158,11 +170,6 @@ impl State {
     }
 }
 
-/// Whether `value` is a list with a list in it.
-fn is_nested(value: &Value) -> bool {
-    matches!(value, Value::List(items) if items.iter().any(|item| matches!(item, Value::List(_))))
-}
-
 impl Reducer {
     /// Whether the result can be computed from summaries.
     pub(super) const fn is_summable(&self) -> bool {
@@ -172,6 +179,17 @@ impl Reducer {
 
     /// Adds a row of the group.
     pub(super) fn add(&self, state: &mut State, row: &Row, around: &mut Around<'_>) -> Outcome {
+        if let Some(collect) = &self.collect {
+            if state.kept.is_none() {
+                around.costs.hold(2 * KEPT_BYTES)?;
+            }
+            let collected = &mut state.kept.get_or_insert_default().collected;
+            return collect.add(
+                collected.get_or_insert_with(|| collect.begin()),
+                row,
+                around.costs,
+            );
+        }
         let Some(column) = self.of else {
             state.count += 1;
             return Ok(());
@@ -185,9 +203,8 @@ impl Reducer {
         }
         match self.function {
             _ if self.role == Role::Merge => _ = state.add_summary(self.function, value),
-            // Lists share their items, so each further level could multiply the size of a reply.
-            Function::List | Function::Sample(_) if is_nested(value) => {
-                return Err(CmdError::text("Lists are nested too deeply"));
+            Function::List | Function::Sample(_) if value.is_nested() => {
+                return Err(CmdError::text(NESTED));
             }
             Function::List | Function::Distinct => state.add_value(self.function, value, around)?,
             Function::Sample(size) => {
@@ -225,7 +242,11 @@ impl Reducer {
     }
 
     /// Returns the result. With many values it returns `None` after each small step, and must be called again.
-    pub(super) fn finish(&self, state: &mut State) -> Option<Value> {
+    pub(super) fn finish(&self, state: &mut State, costs: &mut Costs) -> Option<Value> {
+        let collected = state.kept.as_mut().and_then(|it| it.collected.as_mut());
+        if let Some((collect, collected)) = self.collect.as_ref().zip(collected) {
+            return collect.finish(collected, costs);
+        }
         if self.role == Role::Part {
             let summary = [f64::from_bits(state.count), state.number, state.squares];
             return Some(Value::List(summary.map(Value::Number).into()));

@@ -45,6 +45,8 @@ pub(super) struct Reduce<'a> {
     pub(super) of: Option<&'a [u8]>,
     pub(super) by: Option<&'a [u8]>,
     pub(super) name: Vec<u8>,
+    /// `COLLECT`: its `FIELDS`, or none for `*`, and its `SORTBY` and `LIMIT`.
+    pub(super) collect: Option<(Vec<&'a [u8]>, Arrange<'a>)>,
 }
 
 /// `WITHCURSOR`.
@@ -303,6 +305,7 @@ fn read_group<'a>(options: &mut Options<'a>) -> Result<Step<'a>, String> {
     while reducers.len() < ITEMS_MAX && options.take("REDUCE") {
         let function = options.next().ok_or_else(|| bad("REDUCE", ABSENT))?;
         let function = shown(function);
+        let mut inside = *options;
         let arguments = counted(options, &function)?;
         let name = if options.take("AS") {
             options.next().ok_or_else(|| bad("AS", ABSENT))?.to_vec()
@@ -311,9 +314,51 @@ fn read_group<'a>(options: &mut Options<'a>) -> Result<Step<'a>, String> {
             let parts = [b"__generated_alias", function.as_bytes(), &list.join(&b',')];
             parts.concat().to_ascii_lowercase()
         };
-        reducers.push(reducer(&function, &arguments, name)?);
+        inside.skip(1);
+        reducers.push(if is(function.as_bytes(), "COLLECT") {
+            read_collect(inside, arguments.len(), name)?
+        } else {
+            reducer(&function, &arguments, name)?
+        });
     }
     Ok(Step::Group(names, reducers))
+}
+
+/// Reads the `count` arguments of `COLLECT`.
+fn read_collect(
+    mut options: Options<'_>,
+    count: usize,
+    name: Vec<u8>,
+) -> Result<Reduce<'_>, String> {
+    let end = options.position() + count;
+    if !options.take("FIELDS") {
+        return Err(bad("COLLECT", "FIELDS is required"));
+    }
+    let mut fields = Vec::new();
+    if !options.take("*") {
+        fields.extend(counted(&mut options, "FIELDS")?.into_iter().map(bare));
+        if fields.is_empty() {
+            return Err(bad("FIELDS", ABSENT));
+        }
+    }
+    let mut order = Arrange::default();
+    while options.position() < end {
+        match options.next().unwrap_or_default() {
+            arg if is(arg, "SORTBY") => order.read_sorting(&mut options)?,
+            arg if is(arg, "LIMIT") => order.read_limit(&mut options)?,
+            arg => return Err(unknown(arg, options.position() + count - end, "COLLECT")),
+        }
+    }
+    if options.position() > end {
+        return Err(bad("COLLECT", "The count does not match its arguments"));
+    }
+    Ok(Reduce {
+        function: Function::Collect,
+        of: None,
+        by: None,
+        name,
+        collect: Some((fields, order)),
+    })
 }
 
 /// The reducer that is written as `title` with these `arguments`.
@@ -368,6 +413,7 @@ fn reducer<'a>(title: &str, arguments: &[&'a [u8]], name: Vec<u8>) -> Result<Red
             of,
             by,
             name,
+            collect: None,
         }),
     }
 }

@@ -12,6 +12,7 @@ const NUMBER: u8 = 2;
 const TEXT: u8 = 3;
 const LIST: u8 = 4;
 const SHOWN: u8 = 5;
+const MAP: u8 = 6;
 /// No value of a document is nested so deeply.
 const DEPTH_MAX: usize = 8;
 
@@ -43,8 +44,12 @@ fn pack_value(value: &Value, out: &mut Vec<u8>) {
             out.push(TEXT);
             varint::push_text(out, text);
         }
-        Value::List(items) => {
-            out.push(LIST);
+        Value::List(items) | Value::Map(items) => {
+            out.push(if matches!(value, Value::Map(_)) {
+                MAP
+            } else {
+                LIST
+            });
             varint::push(out, items.len() as u64);
             items.iter().for_each(|item| pack_value(item, out));
         }
@@ -96,9 +101,10 @@ fn unpack_value(rest: &mut &[u8], depth: usize) -> Option<Value> {
         NULL => Value::Null,
         NUMBER => Value::Number(f64::from_le_bytes(rest.split_off(..8)?.try_into().ok()?)),
         TEXT => Value::text(unpack_text(rest)?),
-        LIST => {
+        kind @ (LIST | MAP) => {
             let items = (0..unpack_count(rest)?).map(|_| unpack_value(rest, depth));
-            Value::List(items.collect::<Option<Vec<_>>>()?.into())
+            let make = if kind == MAP { Value::Map } else { Value::List };
+            make(items.collect::<Option<Vec<_>>>()?.into())
         }
         SHOWN => {
             let plain = unpack_value(rest, depth)?;

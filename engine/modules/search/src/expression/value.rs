@@ -17,6 +17,8 @@ pub(crate) enum Value {
     Number(f64),
     Text(Rc<[u8]>),
     List(Rc<[Self]>),
+    /// Names and values in turn. Only `COLLECT` makes maps.
+    Map(Rc<[Self]>),
     /// Computations use the first value, and replies show the second. Example: 1.5, which dialect 3 shows as `[1.5]`.
     /// Only aggregations make such values.
     Shown(Rc<(Self, Self)>),
@@ -73,8 +75,18 @@ impl Value {
         match self.plain() {
             Self::Number(number) => *number != 0.0,
             Self::Text(text) => !text.is_empty(),
-            Self::List(items) => !items.is_empty(),
+            Self::List(items) | Self::Map(items) => !items.is_empty(),
             _ => false,
+        }
+    }
+
+    /// Whether it is a map, or a list with a list or a map in it.
+    pub(crate) fn is_nested(&self) -> bool {
+        match self {
+            Self::List(items) => items
+                .iter()
+                .any(|it| matches!(it, Self::List(_) | Self::Map(_))),
+            _ => matches!(self, Self::Map(_)),
         }
     }
 
@@ -84,7 +96,7 @@ impl Value {
             + match self {
                 Self::Null | Self::Number(_) => 0,
                 Self::Text(text) => text.len(),
-                Self::List(items) => items.iter().map(Self::bytes).sum(),
+                Self::List(items) | Self::Map(items) => items.iter().map(Self::bytes).sum(),
                 Self::Shown(both) => both.0.bytes() + both.1.bytes(),
             }
     }
@@ -102,6 +114,10 @@ impl Value {
                 reply.array(items.len());
                 items.iter().for_each(|item| item.reply(reply));
             }
+            Self::Map(items) => {
+                reply.map(items.len() / 2);
+                items.iter().for_each(|item| item.reply(reply));
+            }
             Self::Shown(both) => both.1.reply(reply),
         }
     }
@@ -115,6 +131,10 @@ impl Value {
             },
             Self::List(items) => {
                 reply.array(items.len());
+                items.iter().for_each(|item| item.reply_expanded(reply));
+            }
+            Self::Map(items) => {
+                reply.map(items.len() / 2);
                 items.iter().for_each(|item| item.reply_expanded(reply));
             }
             Self::Shown(both) => both.1.reply_json(reply),
@@ -131,13 +151,14 @@ impl Value {
     }
 }
 
-/// A total order, for sorting: null, the numbers, NaN, texts by their bytes, lists.
+/// A total order, for sorting: null, the numbers, NaN, texts by their bytes, lists, maps.
 impl Ord for Value {
     fn cmp(&self, other: &Self) -> Ordering {
         let rank = |value: &Self| match value {
             Self::Number(_) => 1,
             Self::Text(_) => 2,
             Self::List(_) => 3,
+            Self::Map(_) => 4,
             _ => 0,
         };
         match (self.plain(), other.plain()) {
@@ -145,7 +166,7 @@ impl Ord for Value {
                 a.partial_cmp(b).unwrap_or(a.is_nan().cmp(&b.is_nan()))
             }
             (Self::Text(a), Self::Text(b)) => a.cmp(b),
-            (Self::List(a), Self::List(b)) => a.cmp(b),
+            (Self::List(a), Self::List(b)) | (Self::Map(a), Self::Map(b)) => a.cmp(b),
             (a, b) => rank(a).cmp(&rank(b)),
         }
     }
@@ -171,7 +192,7 @@ impl Hash for Value {
             // Adding 0 turns -0 into 0, which is equal to it.
             Self::Number(number) if !number.is_nan() => state.write_u64((number + 0.0).to_bits()),
             Self::Text(text) => state.write(text),
-            Self::List(items) => items.hash(state),
+            Self::List(items) | Self::Map(items) => items.hash(state),
             _ => state.write_u8(0),
         }
     }

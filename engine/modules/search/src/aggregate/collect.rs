@@ -1,0 +1,66 @@
+//! The reducer `COLLECT`: some properties of the rows of a group, as a list of maps.
+
+use super::row::{Costs, Next, Row};
+use super::sort::{Sort, SortKeys};
+use crate::expression::Value;
+use dovetail_command::{CmdError, Outcome};
+
+/// What `COLLECT` takes of each row, and which rows it keeps.
+#[derive(Debug)]
+pub(super) struct Collect {
+    /// The names and columns of the properties.
+    pub(super) fields: Vec<(Value, usize)>,
+    /// The columns by which the rows are sorted, each with whether it is `DESC`.
+    pub(super) keys: SortKeys,
+    pub(super) offset: usize,
+    pub(super) count: usize,
+}
+
+/// The rows of one group. Each has its map in column 0, and then the values by which it is sorted.
+#[derive(Debug)]
+pub(super) struct Collected {
+    pub(super) rows: Sort,
+    maps: Vec<Value>,
+}
+
+impl Collect {
+    pub(super) fn begin(&self) -> Collected {
+        let keys = (1..).zip(self.keys.iter().map(|key| key.1));
+        Collected {
+            rows: Sort::new(keys.collect(), self.offset.saturating_add(self.count)),
+            maps: Vec::new(),
+        }
+    }
+
+    pub(super) fn add(&self, to: &mut Collected, row: &Row, costs: &mut Costs) -> Outcome {
+        let mut pairs = Vec::new();
+        for (name, column) in &self.fields {
+            match row.get(*column) {
+                Some(value) if value.is_nested() => {
+                    return Err(CmdError::text(super::reducers::NESTED));
+                }
+                Some(value) => pairs.extend([name.clone(), value.clone()]),
+                None => {}
+            }
+        }
+        let mut kept = Row::default();
+        kept.reset(0, row.position);
+        kept.values.push(Some(Value::Map(pairs.into())));
+        kept.values
+            .extend(self.keys.iter().map(|key| row.get(key.0).cloned()));
+        costs.spend(self.fields.len() + kept.bytes() / 16)?;
+        to.rows.push(&kept, costs)
+    }
+
+    /// Returns the list, or `None` after a step towards it.
+    pub(super) fn finish(&self, from: &mut Collected, costs: &mut Costs) -> Option<Value> {
+        let mut row = Row::default();
+        if from.rows.pop(&mut row, costs) == Next::End {
+            return Some(Value::List(std::mem::take(&mut from.maps).into()));
+        }
+        if row.position > self.offset as u64 {
+            from.maps.extend(row.get(0).cloned());
+        }
+        None
+    }
+}
