@@ -65,8 +65,8 @@ SEARCH red VSIM @n a
 Expected a VECTOR field `n`
 SEARCH red VSIM @v $q
 No such parameter `q`
-SEARCH red VSIM @v a KNN 0
-Bad arguments for KNN: K is required
+SEARCH red VSIM @v a RANGE 0
+Bad arguments for RANGE: RADIUS is required
 SEARCH red VSIM @v a KNN 4 K 1 SHARD_K_RATIO 2
 Bad arguments for SHARD_K_RATIO: Value is outside acceptable bounds
 SEARCH red VSIM @v a KNN 4 K 1 RADIUS 2

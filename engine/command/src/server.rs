@@ -33,6 +33,8 @@ pub trait Server {
     fn may_block(&self, conn: ConnId) -> bool;
     /// Whether a replayed change is outside a transaction, so that it may wait for a long computation.
     fn is_lone_change(&self, conn: ConnId) -> bool;
+    /// What a connection has sent as `CLIENT SETINFO LIB-NAME`; empty if nothing.
+    fn library(&self, conn: ConnId) -> &[u8];
     /// Whether a script has called the running command.
     fn is_in_script(&self) -> bool;
     /// Whether a connection has turned on client-side caching.

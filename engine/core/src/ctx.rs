@@ -216,6 +216,10 @@ impl Server for Subsystems<'_> {
         self.scripts.is_running
     }
 
+    fn library(&self, conn: ConnId) -> &[u8] {
+        self.clients.library(conn)
+    }
+
     fn is_tracking(&self, conn: ConnId) -> bool {
         self.clients.has_flag(conn, SessionFlags::TRACKING)
     }

@@ -556,6 +556,11 @@ impl Clients {
             .is_some_and(|conn| conn.session.flags.intersects(flags))
     }
 
+    /// The name of the client library of a connection; empty if it is unknown.
+    pub(crate) fn library(&self, id: ConnId) -> &[u8] {
+        self.get(id).map_or(&[], |conn| &conn.session.lib_name)
+    }
+
     /// Whether a connection is gone or being closed, and so runs no further request.
     #[must_use]
     #[inline]

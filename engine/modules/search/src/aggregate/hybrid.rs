@@ -158,7 +158,7 @@ impl<'a> Hybrid<'a> {
         self.similarity.reach = if title == "KNN" {
             let ratio = clause.number("SHARD_K_RATIO", |it| it > 0.0 && it <= 1.0)?;
             self.shard_ratio = ratio.unwrap_or(1.0);
-            Reach::Nearest(clause.positive("K")?.ok_or_else(|| clause.missing("K"))?)
+            Reach::Nearest(clause.positive("K")?.unwrap_or(K_DEFAULT))
         } else {
             let radius = clause.number("RADIUS", |it| it >= 0.0)?;
             Reach::Within(radius.ok_or_else(|| clause.missing("RADIUS"))?)

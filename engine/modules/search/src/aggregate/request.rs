@@ -134,6 +134,7 @@ impl<'a> Request<'a> {
                 return Err(format!("Cannot run more than {ITEMS_MAX} steps"));
             }
         }
+        request.matching.allow_vectors_in(request.query);
         let is_sorted = |it: &Step<'_>| matches!(it, Step::Arrange(step) if step.keys.is_some());
         let is_unsorted = request.hybrid.as_ref().is_some_and(|it| it.is_unsorted);
         if is_unsorted && request.steps.iter().any(is_sorted) {

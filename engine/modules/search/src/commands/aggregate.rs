@@ -6,6 +6,7 @@ use super::cluster::{self, Lookup, Round};
 use super::common::{self, SINCE};
 use super::resumable::{self, Continuation, SliceResult, Stop};
 use super::stats::counted;
+use super::valkey;
 use crate::aggregate::{Aggregation, Form, Page, Request, Side};
 use crate::catalog::{CURSORS_MAX, Catalog, Cursor, PART_IDS, SharedIndex};
 use dovetail_base::Micros;
@@ -130,7 +131,9 @@ impl Running {
             .map_or(usize::MAX, |it| it.count.min(most.max(1)));
         Self {
             page: match aggregation.form {
-                Form::Hybrid => Page::for_hybrid(&ctx.reply),
+                Form::Hybrid if aggregation.paging.is_none() && !valkey::is_glide(ctx) => {
+                    Page::for_hybrid(&ctx.reply)
+                }
                 _ => Page::new(&ctx.reply, rows),
             },
             aggregation,

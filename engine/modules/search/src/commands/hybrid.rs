@@ -5,6 +5,7 @@ use super::cluster::{self, Lookup};
 use super::common;
 use super::resumable::{Continuation, SliceResult, Stop};
 use super::stats::counted;
+use super::valkey;
 use crate::aggregate::{Form, Page, Request};
 use dovetail_command::module;
 use dovetail_command::options::is;
@@ -34,7 +35,8 @@ fn counted_hybrid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn hybrid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    if !has_cursors(ctx, args) {
+    // GLIDE expects the reply of FT.AGGREGATE, with one cursor for the combined rows.
+    if valkey::is_glide(ctx) || !has_cursors(ctx, args) {
         return aggregate::run(ctx, args, Form::Hybrid);
     }
     if !cluster::is_spread(ctx) && cluster::is_behind(ctx) {

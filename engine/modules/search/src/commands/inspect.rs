@@ -4,6 +4,7 @@ use super::cluster::{self, BAD_ANSWER};
 use super::common::{self, SINCE, UNKNOWN_INDEX};
 use super::resumable::{self, Continuation, SliceResult};
 use super::stats::IndexStats;
+use super::valkey;
 use crate::arguments::whole_number;
 use crate::catalog::{CURSORS_MAX, Catalog, Failures, Index};
 use crate::schema::vector::{COMPONENTS, FLAT, METRICS, VAMANA, name_of};
@@ -20,7 +21,7 @@ use dovetail_resp::{Args, Reply};
 use dovetail_seam::index::{FieldIndex, VectorSettings};
 
 pub(super) const SPECS: &[Spec] = &[
-    Spec::new("ft.info", -2, info)
+    Spec::new("ft.info", -2, |ctx, args| valkey::adapt(ctx, args, info))
         .of(Group::Search, SINCE, "O(K) for K fields")
         .flags(Flags::READONLY)
         .tips(VARIES)
@@ -98,8 +99,9 @@ impl<'m, 'r> Map<'m, 'r> {
 }
 
 fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let missing = valkey::unknown_index(ctx);
     if cluster::is_spread(ctx) {
-        let gathered = cluster::gather(ctx, "INFO", args, Some(UNKNOWN_INDEX))?;
+        let gathered = cluster::gather(ctx, "INFO", args, Some(missing(args.get(1))))?;
         if let Some((answers, Some(index))) = gathered {
             let mut stats = IndexStats::default();
             for (_, answer) in answers {
@@ -108,7 +110,7 @@ fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             describe(ctx, &index.borrow(), stats);
         }
     } else if !cluster::is_behind(ctx) {
-        let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
+        let index = common::open(ctx, args.get(1), missing)?;
         let stats = IndexStats::of(ctx, &index.borrow());
         describe(ctx, &index.borrow(), stats);
     }

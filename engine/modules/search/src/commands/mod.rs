@@ -17,6 +17,7 @@
 //! | `stats` | the counters of INFO |
 //! | `building` | how a request waits until its index is built |
 //! | `resumable` | how a request spreads its work over several time slices |
+//! | `valkey` | replies for the client libraries of Valkey |
 //! | `common` | what the handlers share |
 
 mod aggregate;
@@ -35,6 +36,7 @@ mod spelling;
 mod stats;
 mod suggest;
 mod tags;
+mod valkey;
 
 use dovetail_command::Spec;
 

@@ -6,6 +6,7 @@ use super::common::SINCE;
 use super::resumable::{Continuation, SliceResult, Stop, pause, resumed};
 use super::search::Job;
 use super::stats::counted;
+use super::valkey;
 use crate::aggregate::Form;
 use crate::matching::{Search, begin_profile, elapsed_millis, named};
 use dovetail_command::options::is;
@@ -101,6 +102,12 @@ fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, continuation: &mut Continuation) -> 
 /// Writes the profile of `searches`, whose hits have gone through `stages`. The time is that of all its time slices.
 fn write(ctx: &mut Ctx<'_>, searches: &[&Search], stages: &[(&str, u64)], is_limited: bool) {
     let millis = elapsed_millis(ctx);
+    if valkey::is_glide(ctx) {
+        // It can read only names with numbers.
+        ctx.reply.array(1);
+        section("Total profile time", 1, &mut ctx.reply);
+        return ctx.reply.double(millis);
+    }
     let reply = named("profile", &mut ctx.reply);
     let is_resp3 = reply.is_resp3();
     if is_resp3 {

@@ -7,10 +7,10 @@ use dovetail_command::{Ctx, Outcome, module};
 use dovetail_resp::{Args, Reply, Value};
 use dovetail_seam::index::Sizes;
 
-/// Runs `query`, and counts it when it has ended. The argument `at` names its index.
+/// Runs `query` as the library of the client needs it, and counts it when it has ended. The argument `at` names its index.
 pub(super) fn counted(ctx: &mut Ctx<'_>, args: &Args<'_>, at: usize, query: Handler) -> Outcome {
     let before = ctx.reply.buf.len();
-    let outcome = query(ctx, args);
+    let outcome = super::valkey::adapt(ctx, args, query);
     let has_failed = outcome.is_err() || ctx.reply.buf.is_cut();
     // A request that will run again has written no reply.
     if has_failed || ctx.reply.buf.len() > before {

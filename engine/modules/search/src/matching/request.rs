@@ -165,6 +165,13 @@ impl<'a> Request<'a> {
         Ok(true)
     }
 
+    /// Call it after the last option. Clients of Valkey send a `query` for vectors without DIALECT.
+    pub(crate) fn allow_vectors_in(&mut self, query: &[u8]) {
+        if self.dialect.is_none() && !self.parameters.is_empty() && query::has_vectors(query) {
+            self.least_dialect = 2;
+        }
+    }
+
     /// The dialect of the query and of the reply.
     pub(crate) fn dialect(&self, config: &Directives) -> u8 {
         let least = if self.is_expanded {

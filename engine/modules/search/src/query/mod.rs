@@ -16,7 +16,7 @@ mod vectors;
 
 pub(crate) use explain::explain;
 pub(crate) use highlight::Highlighter;
-pub(crate) use parser::parse;
+pub(crate) use parser::{has_vectors, parse};
 pub(crate) use ranges::metres_in;
 pub(crate) use vectors::{Reach, Similarity};
 

@@ -45,10 +45,22 @@ pub(crate) fn parse(text: &[u8], reading: &Reading<'_>, budget: &Budget) -> Resu
         depth: 0,
         deepest: 0,
         closed: None,
-        outer_operands: 0,
         budget,
     };
     parser.query()
+}
+
+/// Whether `text` has `=>[` or `[VECTOR_RANGE`. Both are syntax errors in dialect 1.
+pub(crate) fn has_vectors(text: &[u8]) -> bool {
+    let mut lexer = Lexer::new(text, false);
+    while text.len() <= MAX_LENGTH && lexer.token.kind != Kind::End {
+        match (lexer.advance().kind, lexer.token) {
+            (Kind::Arrow, next) if next.kind == Kind::Mark(b'[') => return true,
+            (Kind::Mark(b'['), next) if next.is_word("VECTOR_RANGE") => return true,
+            _ => {}
+        }
+    }
+    false
 }
 
 #[derive(Debug)]
@@ -67,8 +79,6 @@ pub(super) struct Parser<'q> {
     deepest: usize,
     /// What stood in the parentheses that have just ended, if it is the first operand of the next outer ones.
     closed: Option<Option<Node>>,
-    /// Operands and operators outside of parentheses. The filter of KNN must be a single one.
-    outer_operands: usize,
     pub(super) budget: &'q Budget,
 }
 
@@ -183,7 +193,7 @@ impl<'q> Parser<'q> {
                 return Err(self.unexpected());
             }
             self.lexer.advance();
-            if self.is_dialect_1() || self.outer_operands > 1 {
+            if self.is_dialect_1() {
                 return Err(self.unexpected());
             }
             self.knn(root.unwrap_or_else(|| Test::All.into()))?
@@ -319,10 +329,6 @@ impl<'q> Parser<'q> {
     /// An operand with the operators before it. All recursion passes through here.
     fn bare_operand(&mut self) -> Part {
         self.use_room(0)?;
-        let is_unary = matches!(self.kind(), Kind::Mark(b'-' | b'~'));
-        if self.depth == 0 {
-            self.outer_operands += 1 + usize::from(is_unary);
-        }
         self.depth += 1;
         self.reach(self.depth)?;
         let part = match self.kind() {

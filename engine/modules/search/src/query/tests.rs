@@ -333,8 +333,6 @@ ismissing(@t)  ->  -'ismissing' requires field 't' to be defined with 'INDEXMISS
 aa=>{$weight:-1}  ->  -Invalid value (-1) for `weight`
 aa=>{$foo:2}  ->  -Invalid attribute foo
 aa=>{$weight:2 $slop:1}  ->  -Syntax error at offset 15 near slop
-aa bb=>[KNN 3 @w $b]  ->  -Syntax error at offset 7 near >[
--aa=>[KNN 3 @w $b]  ->  -Syntax error at offset 5 near >[
 (*=>[KNN 3 @w $b])  ->  -Syntax error at offset 2 near >[
 *=>[KNN 3 @w $b] aa  ->  -Syntax error at offset 17 near aa
 *=>[FOO 3 @v $b]  ->  -Syntax error: Expecting Vector Similarity command at offset 4 near FOO

@@ -61,6 +61,7 @@ impl<'a> Options<'a> {
         if options.extras.explains_scores && !options.extras.has_scores {
             return Err("EXPLAINSCORE must be accompanied with WITHSCORES".to_owned());
         }
+        options.request.allow_vectors_in(args.get(query_at));
         Ok(options)
     }
 
