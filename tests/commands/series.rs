@@ -361,6 +361,26 @@ nil-array
 > CONFIG SET notify-keyspace-events ""
 +OK
 
+# a variance keeps its digits beside large values, also in a rule whose series is loaded again
+> TS.CREATE k
++OK
+> TS.CREATE v
++OK
+> TS.CREATERULE k v AGGREGATION var.p 10
++OK
+> TS.MADD k 1 1000000000 k 2 1000000004
+[:1, :2]
+> TS.RANGE k - + AGGREGATION std.p 10
+2| [[:0, +2]]
+3| [[:0, double"2"]]
+> DEBUG RELOAD
++OK
+> TS.ADD k 10 0
+:10
+> TS.GET v
+2| [:0, +4]
+3| [:0, double"4"]
+
 # a query by label tells nothing of the series that the user may not read
 > TS.CREATE mine LABELS a b
 +OK

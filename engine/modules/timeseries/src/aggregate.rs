@@ -134,8 +134,15 @@ pub(crate) enum State {
     Value(f64),
     /// For avg. `sum` becomes a running mean once it would overflow.
     Mean { sum: f64, is_mean: bool },
-    /// For variances and standard deviations.
-    Squares { sum: f64, squares: f64 },
+    /// For variances and standard deviations. Files have the sum of the values and that of their squares. These lose
+    /// the digits of a variance that is small beside the values, so it also has the two numbers of Welford's method: the
+    /// mean, and the sum of the squared distances from it.
+    Squares {
+        sum: f64,
+        squares: f64,
+        mean: f64,
+        spread: f64,
+    },
     /// For twa: the area below the line from time `since` to the sample `last`. Before the first sample of the
     /// bucket, `last` is the newest sample before the bucket.
     Line {
@@ -171,6 +178,8 @@ impl Accumulator {
                 State::Squares {
                     sum: 0.0,
                     squares: 0.0,
+                    mean: 0.0,
+                    spread: 0.0,
                 }
             }
             Aggregator::Twa => State::Line {
@@ -235,7 +244,15 @@ impl Accumulator {
                 *sum = *sum / count * weight + value / count;
                 *is_mean = true;
             }
-            State::Squares { sum, squares } => {
+            State::Squares {
+                sum,
+                squares,
+                mean,
+                spread,
+            } => {
+                let distance = value - *mean;
+                *mean += distance / self.count as f64;
+                *spread += distance * (value - *mean);
                 *sum += value;
                 *squares += value * value;
             }
@@ -266,9 +283,24 @@ impl Accumulator {
             (State::Mean { sum, is_mean }, _) if is_mean => sum,
             (State::Mean { sum, .. }, _) => sum / count,
             (State::Squares { .. }, _) if self.count == 1 => 0.0,
-            (State::Squares { sum, squares }, aggregator) => {
+            (
+                State::Squares {
+                    sum,
+                    squares,
+                    spread,
+                    ..
+                },
+                aggregator,
+            ) => {
                 let mean = sum / count;
-                let variance = (squares - 2.0 * sum * sum / count + mean * mean * count) / count;
+                // The formula of Redis gives the same last digits, so it is used where it keeps about ten digits.
+                let plain = squares - 2.0 * sum * sum / count + mean * mean * count;
+                let is_precise = plain.is_finite() && plain >= squares * 1e-6;
+                let variance = if is_precise || !spread.is_finite() {
+                    plain
+                } else {
+                    spread
+                } / count;
                 match aggregator {
                     Aggregator::VarP => variance,
                     Aggregator::StdP => variance.sqrt(),

@@ -7,12 +7,16 @@ use crate::aggregate::{Accumulator, Aggregation, Aggregator, State};
 use crate::chunk::{Chunk, Sample, Tail};
 use crate::labels::Labels;
 use crate::rule::Rule;
-use crate::samples::Samples;
+use crate::samples::{Order, Samples};
 use crate::series::{Ignore, Series};
 use dovetail_config::{ChunkEncoding, DuplicatePolicy};
 use dovetail_seam::value_type::{
     Damaged, ItemReader, ItemWriter, ModuleId, ModuleType, ModuleValue, Position, TypeName,
 };
+use std::ops::ControlFlow;
+
+/// The most rules of a series for which loading it reads samples again. More could hold up the server.
+const RECOMPUTED_MAX: usize = 16;
 
 pub(crate) static TYPE: ModuleType = ModuleType {
     name: TypeName::new("TSDB-TYPE"),
@@ -152,7 +156,7 @@ fn save_rule(rule: &Rule, is_version_9: bool, out: &mut dyn ItemWriter) {
             out.double(count as f64);
             out.unsigned(is_mean.into());
         }
-        State::Squares { sum, squares } => {
+        State::Squares { sum, squares, .. } => {
             out.double(sum);
             out.double(squares);
             out.unsigned(count);
@@ -240,7 +244,33 @@ fn load(version: u16, items: &mut ItemReader) -> Result<Box<dyn ModuleValue>, Da
             rule.accumulator = Accumulator::new(aggregator, start, earlier);
         }
     }
+    let is_variance = |it: &&mut Rule| matches!(it.accumulator.state, State::Squares { .. });
+    let variances = series.rules.iter_mut().filter(is_variance);
+    variances
+        .take(RECOMPUTED_MAX)
+        .for_each(|rule| recompute(rule, &series.samples));
     Ok(Box::new(series))
+}
+
+/// Files lack the precise state of a variance. Computes it from the samples of the open bucket, if they are all there.
+fn recompute(rule: &mut Rule, samples: &Samples) {
+    let Some(open) = rule.open else { return };
+    let mut again = Accumulator::new(rule.aggregation.aggregator, open.start, None);
+    samples.scan(open.start, open.last, Order::OldestFirst, &mut |batch| {
+        again.add(batch);
+        ControlFlow::Continue(())
+    });
+    if let State::Squares { mean, spread, .. } = again.state
+        && let State::Squares { sum, squares, .. } = rule.accumulator.state
+        && again.count == rule.accumulator.count
+    {
+        rule.accumulator.state = State::Squares {
+            sum,
+            squares,
+            mean,
+            spread,
+        };
+    }
 }
 
 fn load_settings(version: u16, items: &mut ItemReader) -> Result<Series, Damaged> {
@@ -343,10 +373,17 @@ fn load_state(into: &mut Accumulator, version: u16, items: &mut ItemReader) -> R
             into.count = items.double()? as u64;
             *is_mean = version >= 4 && items.unsigned()? != 0;
         }
-        State::Squares { sum, squares } => {
+        State::Squares {
+            sum,
+            squares,
+            mean,
+            spread,
+        } => {
             *sum = items.double()?;
             *squares = items.double()?;
             into.count = items.unsigned()?;
+            *mean = *sum / into.count.max(1) as f64;
+            *spread = (*squares - *sum * *mean).max(0.0);
         }
         State::Line {
             area,
