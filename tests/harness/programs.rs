@@ -137,6 +137,14 @@ pub fn python_program(name: &str, own: &[PathBuf]) -> Result<Command> {
     python_with(library("programs/python", name)?, own)
 }
 
+/// Like [`python_program`], with LlamaIndex, which has packages of its own.
+///
+/// # Errors
+/// When it is not installed.
+pub fn llama_index(own: &[PathBuf]) -> Result<Command> {
+    python_with(library("programs/llama-index", "llama_index")?, own)
+}
+
 /// A command that runs Node with the package `name` and the others of the suite `programs`.
 ///
 /// # Errors

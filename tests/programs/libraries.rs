@@ -5,8 +5,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::process::{TempDir, tail};
-use dovetail_tests::programs::{Background, node_program, python_program, run};
-use dovetail_tests::{Server, Setup, each_poller};
+use dovetail_tests::programs::{Background, llama_index, node_program, python_program, run};
+use dovetail_tests::{Server, Setup, each_poller, one_poller};
 
 /// A folder of these tests.
 fn folder(name: &str) -> PathBuf {
@@ -127,6 +127,24 @@ fn redisvl_retrieves_and_caches_by_meaning(setup: &Setup) -> Result<()> {
     check(python("redisvl")?, "retrieval.py", &[setup.start()?], &[])
 }
 
+fn redisvl_and_langchain_retrieve_with_a_real_model(setup: &Setup) -> Result<()> {
+    check(
+        python("langchain_redis")?,
+        "hybrid_retrieval.py",
+        &[setup.start()?],
+        &[],
+    )
+}
+
+fn llama_index_retrieves_with_a_real_model(setup: &Setup) -> Result<()> {
+    let python = llama_index(&[folder("programs"), folder("clients/apps")])?;
+    check(python, "llama_retrieval.py", &[setup.start()?], &[])
+}
+
+fn valkey_glide_searches(setup: &Setup) -> Result<()> {
+    check(python("glide")?, "glide_search.py", &[setup.start()?], &[])
+}
+
 fn redis_py_searches(setup: &Setup) -> Result<()> {
     check(python("redis")?, "search.py", &[setup.start()?], &[])
 }
@@ -163,6 +181,11 @@ fn socket_io_servers_share_messages(setup: &Setup) -> Result<()> {
     check(node, "messages.js", &[setup.start()?], &[])
 }
 
+one_poller!(
+    redisvl_and_langchain_retrieve_with_a_real_model,
+    llama_index_retrieves_with_a_real_model,
+);
+
 each_poller!(
     celery_runs_jobs,
     rq_runs_jobs_at_their_time,
@@ -173,6 +196,7 @@ each_poller!(
     redis_om_stores_and_finds_models,
     redisvl_retrieves_and_caches_by_meaning,
     redis_py_searches,
+    valkey_glide_searches,
     node_redis_searches,
     langgraph_resumes_an_agent,
     bull_runs_jobs,
