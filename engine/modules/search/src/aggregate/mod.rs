@@ -460,7 +460,9 @@ impl Aggregation {
     /// Reads the cold values for the next time slice ahead. Returns whether the request must wait for them.
     pub(crate) fn awaits_values(&mut self, ctx: &mut Ctx<'_>) -> bool {
         let view = self.search.shared_view();
-        let upcoming = |count| self.pipeline.upcoming(&mut self.search, count);
+        let similar = self.similar.as_mut().filter(|_| self.search.is_done());
+        let search = similar.unwrap_or(&mut self.search);
+        let upcoming = |count| self.pipeline.upcoming(search, count);
         self.feed.is_none() && self.ahead.must_wait(ctx, &view, upcoming)
     }
 
