@@ -310,9 +310,9 @@ const RESP2: &str = r##"
 > HSET fr:1 t fig g x
 :2
 > FT.PROFILE fr SEARCH QUERY "fig @g:{x}" NOCONTENT
-[[:1, "fr:1"], [[+"Total profile time", "{*}"], [+Warning], [+"Iterators profile", [+Type, +INTERSECT, +Counter, :1,
-  +"Child iterators", [+Type, +TEXT, +Counter, :1, +Term, "fig", +Size, :1], [+Type, +TAG, +Counter, :1, +Term, "x", +Size, :1]]],
-  [+"Result processors profile", [+Type, +Index, +Counter, :1]]]]
+[[:1, "fr:1"], [+Shards, [[+"Total profile time", "{*}", +Warning, +None, +"Iterators profile", [+Type, +INTERSECT, +Counter, :1,
+  +"Child iterators", [[+Type, +TEXT, +Counter, :1, +Term, "fig", +Size, :1], [+Type, +TAG, +Counter, :1, +Term, "x", +Size, :1]]],
+  +"Result processors profile", [[+Type, +Index, +Counter, :1]]]], +Coordinator, []]]
 > FT.PROFILE fr AGGREGATE QUERY * WITHCURSOR
 -FT.PROFILE does not support cursor
 "##;
@@ -334,10 +334,10 @@ const BOTH_PROTOCOLS: &str = r##"
 2| [:1]
 3| {+attributes => [], +total_results => :1, +format => +STRING, +results => [], +warning => []}
 > FT.PROFILE fr AGGREGATE LIMITED QUERY * GROUPBY 0 REDUCE COUNT 0 AS n
-2| [[:1, ["n", "1"]], [[+"Total profile time", "{*}"], [+Warning], [+"Iterators profile", [+Type, +WILDCARD, +Counter, :1]],
-  [+"Result processors profile", [+Type, +Index, +Counter, :1], [+Type, +Grouper, +Counter, :1]]]]
-3| {+attributes => [], +total_results => :1, +format => +STRING, +results => [{+extra_attributes => {"n" => "1"}, +values => []}],
-  +warning => [], +profile => {+"Total profile time" => double"{*}", +Warning => +None,
-  +"Iterators profile" => [{+Type => +WILDCARD, +Counter => :1}],
-  +"Result processors profile" => [{+Type => +Index, +Counter => :1}, {+Type => +Grouper, +Counter => :1}]}}
+2| [[:1, ["n", "1"]], [+Shards, [[+"Total profile time", "{*}", +Warning, +None, +"Iterators profile", [+Type, +WILDCARD, +Counter, :1],
+  +"Result processors profile", [[+Type, +Index, +Counter, :1], [+Type, +Grouper, +Counter, :1]]]], +Coordinator, []]]
+3| {+Results => {+attributes => [], +total_results => :1, +format => +STRING, +results => [{+extra_attributes => {"n" => "1"}, +values => []}],
+  +warning => []}, +Profile => {+Shards => [{+"Total profile time" => double"{*}", +Warning => +None,
+  +"Iterators profile" => {+Type => +WILDCARD, +Counter => :1},
+  +"Result processors profile" => [{+Type => +Index, +Counter => :1}, {+Type => +Grouper, +Counter => :1}]}], +Coordinator => {}}}
 "##;

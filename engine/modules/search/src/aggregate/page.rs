@@ -96,17 +96,14 @@ impl Page {
     }
 
     /// Writes the total and the rows: see [`Rows::reply`].
-    pub(crate) fn reply(&mut self, is_profiled: bool, ctx: &mut Ctx<'_>) {
+    pub(crate) fn reply(&mut self, ctx: &mut Ctx<'_>) {
         let total = self.total.unwrap_or(self.count);
         if !self.is_hybrid {
-            return self.rows.reply(total, 1, is_profiled, &mut ctx.reply);
+            return self.rows.reply(total, 1, &mut ctx.reply);
         }
         let millis = elapsed_millis(ctx);
         let reply = &mut ctx.reply;
-        if is_profiled && !reply.is_resp3() {
-            reply.array(2);
-        }
-        reply.map(4 + usize::from(is_profiled && reply.is_resp3()));
+        reply.map(4);
         reply.simple("total_results");
         reply.unsigned(total);
         reply.simple("results");

@@ -248,11 +248,11 @@ impl Running {
             return self.discard(ctx);
         }
         if self.aggregation.paging.is_none() {
-            self.page.reply(false, ctx);
+            self.page.reply(ctx);
             return self.discard(ctx);
         }
         ctx.reply.array(2);
-        self.page.reply(false, ctx);
+        self.page.reply(ctx);
         if !self.page.is_full() {
             ctx.reply.integer(0);
             return self.discard(ctx);

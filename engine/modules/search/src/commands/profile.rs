@@ -64,7 +64,8 @@ fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, continuation: &mut Continuation) -> 
     let query_at = 4 + usize::from(is_limited(args));
     if is(args.get(2), "search") {
         let mut job = Job::run(ctx, args, query_at, None, continuation)?;
-        job.page.finish(job.search.hits(), true, &mut ctx.reply);
+        begin(&mut ctx.reply);
+        job.page.finish(job.search.hits(), &mut ctx.reply);
         write(ctx, &[&job.search], &[], is_limited(args));
         return Ok(());
     }
@@ -83,7 +84,8 @@ fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, continuation: &mut Continuation) -> 
     match progress {
         Ok(Progress::More) => return pause(continuation, running),
         Ok(Progress::Done) => {
-            running.page.reply(true, ctx);
+            begin(&mut ctx.reply);
+            running.page.reply(ctx);
             let stages: Vec<_> = running.aggregation.stages().collect();
             let mut searches = vec![&running.aggregation.search];
             searches.extend(&running.aggregation.similar);
@@ -99,49 +101,52 @@ fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, continuation: &mut Continuation) -> 
     progress.map(drop)
 }
 
+/// Begins the reply, whose first part are the results.
+fn begin(reply: &mut Reply<'_>) {
+    if reply.is_resp3() {
+        reply.map(2);
+        reply.simple("Results");
+    } else {
+        reply.array(2);
+    }
+}
+
 /// Writes the profile of `searches`, whose hits have gone through `stages`. The time is that of all its time slices.
 fn write(ctx: &mut Ctx<'_>, searches: &[&Search], stages: &[(&str, u64)], is_limited: bool) {
     let millis = elapsed_millis(ctx);
-    if valkey::is_glide(ctx) {
-        // It can read only names with numbers.
-        ctx.reply.array(1);
-        section("Total profile time", 1, &mut ctx.reply);
-        return ctx.reply.double(millis);
+    let is_glide = valkey::is_glide(ctx);
+    let reply = named("Profile", &mut ctx.reply);
+    if is_glide {
+        // It can read only pairs of a name and a number.
+        reply.array(1);
+        reply.array(2);
+        reply.simple("Total profile time");
+        return reply.double(millis);
     }
-    let reply = named("profile", &mut ctx.reply);
-    let is_resp3 = reply.is_resp3();
-    if is_resp3 {
-        reply.map(4)
-    } else {
-        reply.array(4)
-    }
-    section("Total profile time", 1, reply);
+    reply.map(2);
+    reply.simple("Shards");
+    reply.array(1);
+    reply.map(4);
+    reply.simple("Total profile time");
     reply.double(millis);
-    section("Warning", 0, reply);
-    if is_resp3 {
-        reply.simple("None");
+    for text in ["Warning", "None", "Iterators profile"] {
+        reply.simple(text);
     }
-    list("Iterators profile", searches.len(), reply);
-    searches.iter().for_each(|it| it.profile(is_limited, reply));
+    if let [search] = searches {
+        search.profile(is_limited, reply);
+    } else {
+        reply.map(searches.len());
+        for (name, search) in ["SEARCH", "VSIM"].into_iter().zip(searches) {
+            reply.simple(name);
+            search.profile(is_limited, reply);
+        }
+    }
+    reply.simple("Result processors profile");
+    reply.array(1 + stages.len());
     let hits = searches.iter().map(|it| it.hits()).sum();
-    list("Result processors profile", 1 + stages.len(), reply);
     for (name, counter) in [("Index", hits)].iter().chain(stages) {
-        begin_profile(name, *counter, 0, 0, reply);
+        begin_profile(name, *counter, 0, reply);
     }
-}
-
-/// Begins a pair of the profile. In RESP2 the pair is an array of the name and `values` more elements.
-fn section(name: &str, values: usize, reply: &mut Reply<'_>) {
-    if !reply.is_resp3() {
-        reply.array(1 + values);
-    }
-    reply.simple(name);
-}
-
-/// Like [`section`], for values that are an array in RESP3.
-fn list(name: &str, values: usize, reply: &mut Reply<'_>) {
-    section(name, values, reply);
-    if reply.is_resp3() {
-        reply.array(values);
-    }
+    reply.simple("Coordinator");
+    reply.map(0);
 }

@@ -24,7 +24,7 @@ pub(super) fn plan(part: &Part, is_limited: bool, reply: &mut Reply<'_>) {
         Kind::Or(any) => ("UNION", &any.parts),
         Kind::And(all) => ("INTERSECT", &all.parts),
         Kind::Word { term, .. } => {
-            begin_profile(term.field.map_or("TEXT", |_| "TAG"), counter, 2, 0, reply);
+            begin_profile(term.field.map_or("TEXT", |_| "TAG"), counter, 2, reply);
             reply.simple("Term");
             reply.bulk(&term.text);
             reply.simple("Size");
@@ -35,18 +35,16 @@ pub(super) fn plan(part: &Part, is_limited: bool, reply: &mut Reply<'_>) {
     };
     let count = parts.len();
     if count == 0 {
-        return begin_profile(name, counter, 0, 0, reply);
+        return begin_profile(name, counter, 0, reply);
     }
     if is_limited && name == "UNION" {
-        begin_profile(name, counter, 1, 0, reply);
+        begin_profile(name, counter, 1, reply);
         reply.simple("Child iterators");
         return reply.simple(&format!("The number of iterators in the union is {count}"));
     }
-    begin_profile(name, counter, 1, count - 1, reply);
+    begin_profile(name, counter, 1, reply);
     reply.simple("Child iterators");
-    if reply.is_resp3() {
-        reply.array(count);
-    }
+    reply.array(count);
     parts.iter().for_each(|it| plan(it, is_limited, reply));
 }
 
@@ -58,25 +56,14 @@ pub(super) fn parent(
     is_limited: bool,
     reply: &mut Reply<'_>,
 ) {
-    begin_profile(name, counter, 1, 0, reply);
+    begin_profile(name, counter, 1, reply);
     reply.simple("Child iterator");
     plan(inner, is_limited, reply);
 }
 
-/// Begins a map of FT.PROFILE with `Type` and `Counter`. The caller adds `pairs` more pairs, and in RESP2, where the
-/// map is an array, `extra` more elements.
-pub(crate) fn begin_profile(
-    name: &str,
-    counter: u64,
-    pairs: usize,
-    extra: usize,
-    reply: &mut Reply<'_>,
-) {
-    if reply.is_resp3() {
-        reply.map(2 + pairs)
-    } else {
-        reply.array(2 * (2 + pairs) + extra)
-    }
+/// Begins a map of FT.PROFILE with `Type` and `Counter`. The caller adds `pairs` more pairs.
+pub(crate) fn begin_profile(name: &str, counter: u64, pairs: usize, reply: &mut Reply<'_>) {
+    reply.map(2 + pairs);
     for text in ["Type", name, "Counter"] {
         reply.simple(text);
     }

@@ -44,25 +44,15 @@ impl Rows {
         Ok(())
     }
 
-    /// Writes `total` and the rows, each of which has `width` elements in RESP2. If `is_profiled` is set, the caller
-    /// must add the profile: one more element, or in RESP3 one more pair.
-    pub(crate) fn reply(
-        &mut self,
-        total: u64,
-        width: usize,
-        is_profiled: bool,
-        reply: &mut Reply<'_>,
-    ) {
+    /// Writes `total` and the rows, each of which has `width` elements in RESP2.
+    pub(crate) fn reply(&mut self, total: u64, width: usize, reply: &mut Reply<'_>) {
         if reply.is_resp3() {
-            reply.map(5 + usize::from(is_profiled));
+            reply.map(5);
             named("attributes", reply).array(0);
             named("total_results", reply).unsigned(total);
             named("format", reply).simple(if self.is_expanded { "EXPAND" } else { "STRING" });
             named("results", reply).array(self.len);
         } else {
-            if is_profiled {
-                reply.array(2);
-            }
             reply.array(1 + self.len * width);
             reply.unsigned(total);
         }

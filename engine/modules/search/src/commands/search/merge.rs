@@ -137,7 +137,7 @@ impl Merge {
                 }
             } else if self.keys.pop_first().is_none() {
                 let total = self.hits();
-                self.rows.reply(total, self.width, false, &mut ctx.reply);
+                self.rows.reply(total, self.width, &mut ctx.reply);
                 return Ok(());
             }
         }

@@ -177,10 +177,10 @@ impl Page {
     }
 
     /// Writes the whole reply of a search that has found `hits` documents. See [`Rows::reply`].
-    pub(in super::super) fn finish(&mut self, hits: u64, is_profiled: bool, reply: &mut Reply<'_>) {
+    pub(in super::super) fn finish(&mut self, hits: u64, reply: &mut Reply<'_>) {
         let total = hits - self.left_out;
         let width = self.parts_per_document();
-        self.rows.reply(total, width, is_profiled, reply);
+        self.rows.reply(total, width, reply);
     }
 }
 
