@@ -229,8 +229,18 @@ fn answer_one(
 }
 
 /// Commands that are answered with one number.
-const NUMBERS: [&[u8]; 9] = [
-    b"LPUSH", b"RPUSH", b"SADD", b"HSET", b"HSETEX", b"ZADD", b"ZRANK", b"PFCOUNT", b"EVAL",
+const NUMBERS: [&[u8]; 11] = [
+    b"LPUSH",
+    b"RPUSH",
+    b"SADD",
+    b"HSET",
+    b"HSETEX",
+    b"ZADD",
+    b"ZRANK",
+    b"PFCOUNT",
+    b"EVAL",
+    b"ARSET",
+    b"ARINSERT",
 ];
 
 /// Answers the less frequent commands. `ends` are the last two arguments.
@@ -243,7 +253,7 @@ fn answer_other(name: &[u8], ends: [&[u8]; 2], bulk_reply: &[u8], out: &mut Vec<
     let [first, last] = ends.map(number);
     if NUMBERS.iter().any(|other| is(other)) {
         out.extend_from_slice(b":1\r\n");
-    } else if is(b"HGET") || is(b"LPOP") {
+    } else if is(b"HGET") || is(b"LPOP") || is(b"ARGET") {
         out.extend_from_slice(bulk_reply);
     } else if is(b"LRANGE") || is(b"ZRANGE") || is(b"ZRANGEBYSCORE") {
         // The last two arguments are a first and a last index, or an offset and a count after
@@ -262,7 +272,7 @@ fn answer_other(name: &[u8], ends: [&[u8]; 2], bulk_reply: &[u8], out: &mut Vec<
 /// Whether the null responder can imitate this command, with a reply of the same shape and size as a real server's.
 /// Its elements are as long as the last value of a SET.
 pub(crate) fn can_answer(name: &[u8]) -> bool {
-    let others = "GET SET PING INCR MSET MGET PUBLISH HGET LPOP LRANGE ZRANGE ZRANGEBYSCORE";
+    let others = "GET SET PING INCR MSET MGET PUBLISH HGET LPOP ARGET LRANGE ZRANGE ZRANGEBYSCORE";
     let mut known = others.split(' ').map(str::as_bytes).chain(NUMBERS);
     known.any(|other| name.eq_ignore_ascii_case(other))
 }

@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 mod acl;
+mod arrays;
 mod bitmaps;
 mod clients;
 mod cold_values;
@@ -126,6 +127,11 @@ fn newer_commands_reply_as_written(setup: &Setup) -> Result<()> {
     run_cases(setup, newer::events::FIELD_CASES)
 }
 
+fn arrays_reply_as_written(setup: &Setup) -> Result<()> {
+    run_cases(setup, arrays::CASES)?;
+    run_cases(setup, arrays::OWN_CASES)
+}
+
 fn vector_sets_reply_as_written(setup: &Setup) -> Result<()> {
     run_cases(setup, vectors::CASES)?;
     run_cases(setup, vectors::OWN_CASES)
@@ -204,6 +210,12 @@ fn with_peers_redis_8_8_gives_the_same_replies_for_field_events_and_idempotent_i
     Ok(())
 }
 
+#[test]
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_redis_8_8_gives_the_same_replies_for_arrays() -> Result<()> {
+    run_cases_on(&NewerServer::Redis88.launch()?.start()?, arrays::CASES)
+}
+
 each_poller!(
     strings_reply_as_written,
     bitmaps_reply_as_written,
@@ -218,6 +230,7 @@ each_poller!(
     sets_reply_as_written,
     sorted_sets_reply_as_written,
     streams_reply_as_written,
+    arrays_reply_as_written,
     newer_commands_reply_as_written,
     time_series_reply_as_written,
     vector_sets_reply_as_written,

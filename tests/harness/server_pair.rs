@@ -501,6 +501,7 @@ fn reading(kind: &str) -> &'static [&'static str] {
         "set" => &["SMEMBERS KEY"],
         "zset" => &["ZRANGE KEY 0 -1 WITHSCORES"],
         "stream" => &["XRANGE KEY - +"],
+        "array" => &["ARSCAN KEY 0 18446744073709551614", "ARNEXT KEY"],
         "ReJSON-RL" => &["JSON.GET KEY"],
         "MBbloom--" => &[
             "BF.SCANDUMP KEY 0",

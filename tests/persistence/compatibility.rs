@@ -231,12 +231,12 @@ fn check_released(storage: Storage, ours: &Launch, theirs: &Launch) -> Result<()
 
 fn a_log_with_an_unknown_command_is_refused_and_the_error_names_it(setup: &Setup) -> Result<()> {
     let dir = TempDir::new()?;
-    let log = dovetail_tests::durable::records(&["SELECT 0", "SET a 1", "ARSET array 0 a"]);
+    let log = dovetail_tests::durable::records(&["SELECT 0", "SET a 1", "PHSET paths p a"]);
     let manifest = "file appendonly.aof.1.incr.aof seq 1 type i\n";
     write_aof(dir.path(), manifest, &[("appendonly.aof.1.incr.aof", &log)])?;
     let refusal = refused(&setup.launch().option("appendonly", "yes"), dir)?;
     let log = &refusal.log;
-    ensure!(log.to_lowercase().contains("arset"), "{log}");
+    ensure!(log.to_lowercase().contains("phset"), "{log}");
     let begin = records_len(&["SELECT 0", "SET a 1"]);
     refusal.ensure_log_names("appendonly.aof.1.incr.aof", begin..begin + 1)
 }

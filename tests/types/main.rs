@@ -1,8 +1,9 @@
-//! Tests of the types that modules add: JSON, sketches, time series and vector sets. Generated commands of all these types
-//! meet the other features of the server, and the modules of Redis.
+//! Tests of the types that Redis 7.0 lacks: JSON, sketches, time series, vector sets and arrays. Generated commands of all these types
+//! meet the other features of the server, and the Redis that has them.
 
 #![forbid(unsafe_code)]
 
+mod arrays;
 mod changes;
 mod copies;
 mod json;

@@ -1,11 +1,11 @@
-//! Compares Dovetail with the modules of Redis, and passes data between the two in both directions.
+//! Compares Dovetail with the modules and the arrays of Redis, and passes data between the two in both directions.
 //!
 //! `dovetail_tests::module_differences` lists the replies that differ on purpose.
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::{Findings, await_no_child, copy_with, field, seed, start_in_dir};
 use dovetail_tests::generate::{Command, Family, Plan, words};
-use dovetail_tests::oracle::NewerServer::{self, RedisStack, RedisWithModules};
+use dovetail_tests::oracle::NewerServer::{self, Redis88, RedisStack, RedisWithModules};
 use dovetail_tests::replicas::{
     await_replication, await_same_offset, quick_replication, replicate_from,
 };
@@ -34,17 +34,22 @@ with_real_modules! {
     with_peers_vector_sets_answer_as_in_redis: compare(RedisWithModules, &[Family::Vectors], 0);
     with_peers_suggestions_answer_as_in_redis: compare(RedisWithModules, &[Family::Suggestions], 0);
     with_peers_all_types_answer_as_in_redis_stack: compare(RedisStack, &families_of(RedisStack), 0);
+    with_peers_arrays_and_their_events_are_as_in_redis: compare(Redis88, &[Family::Arrays], 2);
+    with_peers_redis_loads_arrays_that_were_rewritten_as_commands: setup::run("epoll", |setup| load_commands(setup, Redis88));
     with_peers_events_of_documents_and_series_equal_those_of_redis: compare(RedisWithModules, &[Family::Json, Family::Series], 2);
     with_peers_payloads_cross_in_both_directions: cross(by_payloads);
     with_peers_snapshots_cross_in_both_directions: cross(by_snapshot);
     with_peers_logs_cross_in_both_directions_after_a_kill: cross(by_log);
     with_peers_redis_searches_a_large_set_of_dovetail_and_the_other_way: setup::run("epoll", crate::vectors::cross_large_sets);
-    with_peers_redis_loads_a_log_that_was_rewritten_as_commands: setup::run("epoll", load_commands);
+    with_peers_redis_loads_a_log_that_was_rewritten_as_commands: setup::run("epoll", |setup| load_commands(setup, RedisWithModules));
     with_peers_replicas_follow_in_both_directions: cross(by_replication);
 }
 
-/// The families of modules that `real` knows.
+/// The families that are compared with `real`.
 fn families_of(real: NewerServer) -> Vec<Family> {
+    if real == Redis88 {
+        return vec![Family::Arrays];
+    }
     let is_known = |family: &Family| real != RedisStack || *family != Family::Vectors;
     Family::MODULES.into_iter().filter(is_known).collect()
 }
@@ -81,7 +86,7 @@ type Transfer = fn(real: NewerServer, writer: &Launch, reader: &Launch) -> Resul
 fn cross(transfer: Transfer) -> Result<(), ShortError> {
     setup::run("epoll", |setup| {
         let mut findings = Findings::default();
-        for real in [RedisWithModules, RedisStack] {
+        for real in [RedisWithModules, RedisStack, Redis88] {
             let ours = quick_replication(setup.launch());
             let theirs = quick_replication(real.launch()?);
             let to = transfer(real, &ours, &theirs)
@@ -195,9 +200,8 @@ fn by_log(real: NewerServer, writer: &Launch, reader: &Launch) -> Result<[Server
 }
 
 /// There is no other direction: Redis with these modules refuses to start unless its log has a preamble.
-fn load_commands(setup: &Setup) -> Result<()> {
+fn load_commands(setup: &Setup, real: NewerServer) -> Result<()> {
     let ours = setup.launch().option("aof-use-rdb-preamble", "no");
-    let real = RedisWithModules;
     let [ours, theirs] = by_log(real, &ours, &real.launch()?)?;
     ensure_alike(real, &ours, &theirs)
 }

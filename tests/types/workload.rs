@@ -23,11 +23,11 @@ pub(crate) fn rounds() -> u64 {
     if is_long() { 5 } else { 1 }
 }
 
-/// A plan with the families of all modules, and with the families `more`.
+/// A plan with the families of all modules, with arrays, and with the families `more`.
 pub(crate) fn plan(seed: u64, commands: usize, more: &[Family]) -> Plan {
     Plan {
         seed,
-        families: [&Family::MODULES, more].concat(),
+        families: [&Family::MODULES[..], &[Family::Arrays], more].concat(),
         commands,
         senders: 2,
         listeners: 0,

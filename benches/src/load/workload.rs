@@ -88,6 +88,7 @@ const MILLION: Preloads = &[(
     "ZADD million __rand:1000000__ member:__key__",
     Times::Fixed(1_000_000),
 )];
+const ARRAY: Preloads = &[("ARSET array __key__ __data__", Times::Fixed(1_000_000))];
 /// Writes a stream with 100,000 entries, and creates a consumer group for it.
 const ENTRIES: Preloads = &[
     ("DEL entries", Times::Fixed(1)),
@@ -168,6 +169,9 @@ const COMMANDS: &[(&str, &str, Preloads)] = &[
     ("zadd-1Mset", "ZADD million __rand:1000000__ member:__rand:1000000__", MILLION),
     ("zrank-1Mset", "ZRANK million member:__rand:1000000__", MILLION),
     ("zrangebyscore10-1Mset", "ZRANGEBYSCORE million __rand:999000__ +inf LIMIT 0 10", MILLION),
+    ("arset", "ARSET array __rand:1000000__ __data__", ARRAY),
+    ("arget", "ARGET array __rand:1000000__", ARRAY),
+    ("arinsert", "ARINSERT inserted __data__", &[("DEL inserted", Times::Always(1))]),
     ("hsetex", "HSETEX session:__rand:100000__ EX 3600 FIELDS 1 f7 __data__", SESSIONS),
     ("hgetex", "HGETEX session:__rand:100000__ EX 3600 FIELDS 1 f7", SESSIONS),
     // One stream that starts empty and grows.

@@ -21,6 +21,8 @@ bit_set! {
         HASH = 6, "hash";
         /// Strings.
         STRING = 7, "string";
+        /// Arrays.
+        ARRAY = 29, "array";
         /// Bitmaps.
         BITMAP = 8, "bitmap";
         /// HyperLogLogs.

@@ -71,6 +71,19 @@ impl DoubleText {
         text
     }
 
+    /// Like [`Self::of`], with exactly the digits of Redis. For one double in some hundred, the last ones differ. It is much slower.
+    #[must_use]
+    pub fn by_grisu2(value: f64) -> Self {
+        if !value.is_finite() || integral(value).is_some() {
+            return Self::of(value);
+        }
+        let (digits, power) = crate::grisu::digits(value);
+        let exponent = power + digits.ilog10().cast_signed();
+        let mut text = Self::EMPTY;
+        text.push_digits(value, Digits::of_u64(digits).as_bytes(), exponent);
+        text
+    }
+
     /// The text of `value` with 17 digits, without zeros at the end, and with at least two digits in the
     /// exponent (`%.17g` in C). Redis uses this format in ZSCAN for large sorted sets.
     #[must_use]
@@ -151,8 +164,12 @@ impl DoubleText {
         // The buffer has room for all digits and an exponent of three digits, so this cannot fail.
         let _written = write!(plain, "{:e}", value.abs());
         let (digits, len, exponent) = plain.digits_and_exponent();
-        let digits = &digits[..len];
-        let count = i32::try_from(len).unwrap_or(0);
+        self.push_digits(value, &digits[..len], exponent);
+    }
+
+    /// Writes the sign of `value`, and its `digits`. `exponent` is the power of ten of the first one.
+    fn push_digits(&mut self, value: f64, digits: &[u8], exponent: i32) {
+        let count = i32::try_from(digits.len()).unwrap_or(0);
         // The value is the digits, as an integer, times ten to this power.
         let power = exponent - count + 1;
         if value < 0.0 {

@@ -10,6 +10,7 @@ pub mod endpoint;
 pub mod general;
 pub mod geo;
 pub mod glob;
+mod grisu;
 pub mod hash_slot;
 pub mod ids;
 pub mod json;

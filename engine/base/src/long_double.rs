@@ -147,6 +147,96 @@ impl LongDouble {
         Self::rounded(is_negative, Exact::new(bits, exponent, has_rest))
     }
 
+    /// The number that equals `value`; `None` if that is not finite.
+    #[must_use]
+    pub fn of_double(value: f64) -> Option<Self> {
+        let (mantissa, exponent) = crate::grisu::parts(value);
+        let exact = Exact::new(mantissa.into(), exponent, false);
+        Self::rounded(value.is_sign_negative(), exact).filter(|_| value.is_finite())
+    }
+
+    /// The mantissa and the binary exponent.
+    pub(crate) const fn parts(self) -> (u64, i32) {
+        (self.mantissa, self.exponent)
+    }
+
+    /// The sum by the rules of IEEE 754: it may be infinite. `None` stands for NaN.
+    #[must_use]
+    pub fn sum(self, other: Self) -> Option<Self> {
+        let has_one_sign = self.is_negative == other.is_negative;
+        match [self, other].map(|it| it.exponent == Self::INFINITE) {
+            [true, true] => has_one_sign.then_some(self),
+            [true, false] => Some(self),
+            [false, true] => Some(other),
+            _ if self.mantissa == 0 && other.mantissa == 0 && !has_one_sign => Some(Self::ZERO),
+            _ => self.plus(other).or(Some(Self {
+                mantissa: 0,
+                exponent: Self::INFINITE,
+                ..self
+            })),
+        }
+    }
+
+    /// The number without its fraction; `None` if it lies outside the range of `i64`.
+    #[must_use]
+    pub fn truncated(self) -> Option<i64> {
+        if self.compare(i64::MIN.into()).is_lt() || self.compare(i64::MAX.into()).is_gt() {
+            return None;
+        }
+        // In this range, only zero has an exponent above 0.
+        let size = self.mantissa.checked_shr(self.exponent.unsigned_abs());
+        let size = i128::from(size.unwrap_or(0));
+        i64::try_from(if self.is_negative { -size } else { size }).ok()
+    }
+
+    /// The number with at most 17 significant digits, as `%.17Lg` formats it in C.
+    #[must_use]
+    pub fn general(self) -> String {
+        let sign = if self.is_negative { "-" } else { "" };
+        if self.mantissa == 0 {
+            let is_infinite = self.exponent == Self::INFINITE;
+            return format!("{sign}{}", if is_infinite { "inf" } else { "0" });
+        }
+        let (digits, power) = self.significant_digits();
+        let digits = digits.trim_end_matches('0');
+        let pointed = |at: usize| match digits.split_at_checked(at) {
+            Some((whole, fraction)) if !fraction.is_empty() => format!("{whole}.{fraction}"),
+            _ => format!("{digits:0<at$}"),
+        };
+        let places = power.unsigned_abs();
+        match power {
+            -4..0 => format!("{sign}0.{}{digits}", "0".repeat(places - 1)),
+            0..17 => format!("{sign}{}", pointed(places + 1)),
+            _ => format!("{sign}{}e{power:+03}", pointed(1)),
+        }
+    }
+
+    /// The first 17 digits of a finite number that is not zero, rounded half to even, and the power of ten of the first one.
+    fn significant_digits(self) -> (String, isize) {
+        /// The highest power of 5 that has 64 bits.
+        const FIVES: u32 = 27;
+        // Dividing by 2 is multiplying by 5, and moving the point.
+        let places = self.exponent.min(0).unsigned_abs();
+        let shift = self.exponent.max(0).unsigned_abs();
+        let mut exact = BigInteger::from(self.mantissa).shifted_left(shift);
+        (0..places / FIVES).for_each(|_| exact.multiply_add(5_u64.pow(FIVES), 0));
+        exact.multiply_add(5_u64.pow(places % FIVES), 0);
+        let all = exact.to_decimal();
+        let padded = format!("{all:0<18}");
+        let (kept, rest) = padded.split_at(17);
+        let number: u64 = kept.parse().expect("17 digits");
+        let is_up = match rest.trim_end_matches('0') {
+            "5" => number % 2 == 1,
+            rest => rest > "5",
+        };
+        let digits = (number + u64::from(is_up)).to_string();
+        let len = all.len() + digits.len() - 17;
+        (
+            digits,
+            (len - 1).cast_signed() - (places as usize).cast_signed(),
+        )
+    }
+
     /// The number with the other sign.
     #[must_use]
     pub const fn negated(self) -> Self {

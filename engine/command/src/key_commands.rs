@@ -89,7 +89,7 @@ pub fn write_key_part<O: CommandOutput>(
     let last = (text.len() - 1) / STRING_PART_BYTES;
     let written = match from {
         PartStart::Element(parts) => parts,
-        PartStart::Page(_) | PartStart::Stream(_) | PartStart::Module(_) => 0,
+        _ => 0,
     };
     // Write the last part first, so that the other server allocates the whole string once instead of copying it as
     // it grows.

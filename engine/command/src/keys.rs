@@ -41,7 +41,7 @@ pub const fn only_key(spec: &CommandInfo) -> Option<u16> {
     }
 }
 
-/// The index of the `member`, `field` or `item` argument in a request without options, such as 2 for HGET; 0 if the
+/// The index of the `member`, `field`, `item` or array `index` argument in a request without options, such as 2 for HGET; 0 if the
 /// command has none. Used for prefetching.
 #[must_use]
 pub fn element_arg(spec: &CommandInfo) -> u16 {
@@ -51,7 +51,8 @@ pub fn element_arg(spec: &CommandInfo) -> u16 {
         let opened = part.matches('[').count();
         if depth + opened == 0 {
             index += 1;
-            if matches!(part, "member" | "field" | "item") {
+            let is_in_array = part == "index" && spec.group == super::Group::Array;
+            if is_in_array || matches!(part, "member" | "field" | "item") {
                 return if fixed_first_key(spec) > 0 { index } else { 0 };
             }
         }

@@ -5,30 +5,12 @@
 
 const NAMES: &[&str] = &["backup", "sentinel"];
 
-/// Subcommands that this server lacks although it has their command, and ACL categories of which it has no command.
-const IN_RULES: &[&str] = &["@array", "module|load", "module|loadex", "module|unload"];
+/// Subcommands that this server lacks although it has their command.
+const IN_RULES: &[&str] = &["module|load", "module|loadex", "module|unload"];
 
 /// Commands of later versions of Redis and Valkey that are left out on purpose: each would need a new data
 /// type or mechanism.
 const LEFT_OUT: &[&str] = &[
-    "arcount",
-    "ardel",
-    "ardelrange",
-    "arget",
-    "argetrange",
-    "argrep",
-    "arinfo",
-    "arinsert",
-    "arlastitems",
-    "arlen",
-    "armget",
-    "armset",
-    "arnext",
-    "arop",
-    "arring",
-    "arscan",
-    "arseek",
-    "arset",
     "bitconvert",
     "bitrangeintarray",
     "bitroarop",

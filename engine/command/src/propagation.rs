@@ -5,7 +5,7 @@
 //! Invariants: 1. the same records always produce the same dataset, independent of clock and random numbers; 2. a
 //! command that changed nothing is not propagated, except for FLUSHALL and FLUSHDB; 3. a unit is only flushed when it
 //! is complete; 4. records use only commands and options of Redis 7.0, because any kind of server may replay them.
-//! Newer commands go into optional records, which older servers skip.
+//! Newer commands go into optional records, which older servers skip. Only a type that they lack needs its own commands.
 //!
 //! Offsets count the bytes that replicas get. Where a script sends different records to the append-only file
 //! ([`ChangeTargets`]), a `LogEdit` holds the difference.

@@ -146,6 +146,7 @@ bit_set! {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names are clear")]
 pub enum Group {
+    Array,
     Bitmap,
     Cluster,
     Connection,
@@ -185,6 +186,7 @@ impl Group {
     /// The name, and the ACL category of the group's commands.
     const fn facts(self) -> (&'static str, Categories) {
         match self {
+            Self::Array => ("array", Categories::ARRAY),
             Self::Bitmap => ("bitmap", Categories::BITMAP),
             Self::Cluster => ("cluster", Categories::none()),
             Self::Connection => ("connection", Categories::CONNECTION),

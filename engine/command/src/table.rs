@@ -31,7 +31,8 @@ pub struct Row {
     pub current_name: Box<str>,
     /// Whether `rename-command` has changed the name.
     pub is_renamed: bool,
-    /// Whether Redis got the command after version 7.0. Always false for the commands of modules.
+    /// Whether Redis got the command after version 7.0. Always false for the commands of modules and arrays: no
+    /// older command can take their place.
     pub is_newer: bool,
     /// The module that adds the command.
     pub module: Option<&'static Module>,
@@ -189,7 +190,7 @@ impl CommandTable {
             full_name: full_name.into(),
             current_name: spec.name.into(),
             is_renamed: false,
-            is_newer: module.is_none() && is_newer(spec.since),
+            is_newer: module.is_none() && spec.group != super::Group::Array && is_newer(spec.since),
             module,
             container,
             subcommands: Vec::new(),

@@ -7,6 +7,7 @@
 
 #![forbid(unsafe_code)]
 
+mod arrays;
 mod bitmaps;
 mod common;
 mod geo;
@@ -63,6 +64,10 @@ pub static FAMILIES: &[&[Spec]] = &[
     streams::pending::SPECS,
     streams::claim::SPECS,
     streams::info::SPECS,
+    arrays::write::SPECS,
+    arrays::read::SPECS,
+    arrays::aggregate::SPECS,
+    arrays::grep::SPECS,
     hyperloglog::SPECS,
     geo::SPECS,
     geo::search::SPECS,

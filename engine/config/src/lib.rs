@@ -40,7 +40,7 @@ pub use choice::{
 };
 pub use directive::{Apply, Directive, Effect, Mutability, Visibility};
 pub use directives::cluster::Cluster;
-pub use directives::encodings::Encodings;
+pub use directives::encodings::{Encodings, SliceSize};
 pub use directives::limits::Limits;
 pub use directives::logging::Logging;
 pub use directives::memory::Memory;

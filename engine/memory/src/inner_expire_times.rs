@@ -19,6 +19,9 @@ use crate::table::{Position, Table};
 /// lowest bit of these tags, so ignore that bit when comparing them.
 pub const INNER_TAGS: u8 = 12;
 
+/// The entries with this tag are counted. It is next to [`INNER_TAGS`], so that other entries pay one comparison for both counts.
+pub const COUNTED_TAG: u8 = INNER_TAGS - 1;
+
 /// The bit of a tag that says whether the entry is in the current queue or, during a rebuild, in the old one.
 const MARK: u8 = 1;
 
@@ -36,14 +39,18 @@ pub(crate) struct InnerExpireTimes {
     rebuilt_len: usize,
     /// The number of entries whose elements may have TTLs: those with a tag of [`INNER_TAGS`] or higher.
     entries: usize,
+    /// The number of entries with [`COUNTED_TAG`].
+    pub(crate) counted: usize,
 }
 
 impl InnerExpireTimes {
-    /// Updates the count of entries with inner expire times when a tag changes. Pass 0 as the tag of an entry that does
+    /// Updates the counts of entries when a tag changes. Pass 0 as the tag of an entry that does
     /// not exist.
     #[inline]
     pub(crate) fn count(&mut self, old_tag: u8, new_tag: u8) {
-        if old_tag.max(new_tag) >= INNER_TAGS {
+        if old_tag.max(new_tag) >= COUNTED_TAG {
+            self.counted += usize::from(new_tag == COUNTED_TAG);
+            self.counted -= usize::from(old_tag == COUNTED_TAG);
             self.entries += usize::from(new_tag >= INNER_TAGS);
             self.entries -= usize::from(old_tag >= INNER_TAGS);
         }

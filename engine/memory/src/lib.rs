@@ -66,7 +66,7 @@ pub use crc16::crc16_without;
 pub use entry_ref::EntryRef;
 pub use groups::position_in_group;
 pub use hash::{GROUPS, group_in, hash_with_group};
-pub use inner_expire_times::{Earliest, INNER_TAGS};
+pub use inner_expire_times::{COUNTED_TAG, Earliest, INNER_TAGS};
 pub use packed_table::{Inserted, PackedTable, Rehash, Shape};
 pub use pages::{ChunkKind, HeapPages, PageSource};
 pub use prefetch::prefetch;

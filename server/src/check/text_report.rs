@@ -374,7 +374,9 @@ fn listed(names: impl ExactSizeIterator<Item = String>) -> String {
 
 /// A number with a noun, in the plural if needed.
 pub(crate) fn plural(number: u64, what: &str) -> String {
-    let stem = what.strip_suffix('y').filter(|stem| !stem.ends_with('e'));
+    let stem = what
+        .strip_suffix('y')
+        .filter(|stem| !stem.ends_with(['a', 'e']));
     match (number, stem) {
         (1, _) => format!("1 {what}"),
         (_, Some(stem)) => format!("{} {stem}ies", grouped(number)),

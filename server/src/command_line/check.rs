@@ -34,16 +34,19 @@ of the folder makes a copy that has all values.
   redis6     Redis 5.0 and later
   redis7     Redis 7.0 and later, Valkey 7.2 and later
   redis8     Redis 7.4 and later
+  redis88    Redis 8.8 and later, which have arrays
   valkey9    Valkey 9.0 and later
 The first file stays as it is. The second must not exist; it appears when it is complete. If the
-server cannot store a part of the data, such as expiry times of hash fields, nothing is written and
-the parts are named: --allow-loss writes the rest. It also leaves out the torn tail of a log. A log
+server cannot store a part of the data, such as arrays or expiry times of hash fields, nothing is
+written and the parts are named: --allow-loss writes the rest. It also leaves out the torn tail of a log. A log
 becomes a snapshot in the layout of a log; this needs as much memory as a server with these data. A
 snapshot needs memory for its largest value only.
 
 The data of modules are copied, and the report names them: Redis and Valkey load the copy only if
 they have these modules. --drop-type leaves them out:
   dovetail-check --convert redis7 --drop-type all dump.rdb plain.rdb
+It takes any name that TYPE replies, also that of a module which this program does not know:
+  dovetail-check --convert valkey9 --drop-type array dump.rdb valkey.rdb
 
 Exit status, the highest of all files:
   0  intact (with --fix or --truncate-to-timestamp: after the change), or converted
@@ -83,7 +86,7 @@ pub struct Arguments {
     /// Convert even if some of the data must be left out
     #[arg(long, requires = "convert")]
     pub allow_loss: bool,
-    /// Leave out the keys and other data of this module type, such as ReJSON-RL, or of `all`; may be repeated
+    /// Leave out the keys and other data of this type, such as array or ReJSON-RL, or of `all` modules; may be repeated
     #[arg(long, value_name = "TYPE", requires = "convert")]
     pub drop_type: Vec<String>,
     /// Print JSON; questions go to standard error

@@ -131,6 +131,22 @@ fn long_stream() -> Sample {
     stream().long(&repeated(&format!("XADD k # a {}; ", wide()), 1_000))
 }
 
+fn array() -> Sample {
+    Sample::new(
+        "array",
+        "ARINSERT k a 17 2.5 a-longer-text; ARSET k 5000000000 z",
+        "ARSCAN k 0 9999999999 LIMIT 9; ARLASTITEMS k 3; ARNEXT k; ARLEN k; AROP k 0 9 SUM; ARGREP k 0 9 RE a",
+        "ARSET k 1 x; ARSEEK k 2; ARINSERT k y; ARDEL k 0; ARRING k 3 r",
+    )
+}
+
+fn long_array() -> Sample {
+    array().long(&format!(
+        "ARINSERT k{}",
+        repeated(&format!(" # {}", wide()), 1_000)
+    ))
+}
+
 /// A value of a module that the server does not have. It can only be replaced.
 fn opaque() -> Sample {
     let items = |last| {
@@ -389,6 +405,7 @@ macro_rules! samples {
 
 samples! {
     string, long_string, list, long_list, hash, long_hash, set, long_set, sorted_set, long_sorted_set, stream, long_stream,
+    array, long_array,
     opaque, long_opaque, json, long_json, bloom, long_bloom, valkey_bloom, cuckoo, long_cuckoo, count_min, long_count_min,
     top_k, long_top_k, t_digest, long_t_digest, series, uncompressed_series, long_series, vector_set, reduced_vector_set,
     long_vector_set, suggestions, long_suggestions,

@@ -70,6 +70,11 @@ impl Writes {
                 }
                 self.one("XREADGROUP GROUP 1 1 STREAMS odd long > >");
             }
+            Group::Array => {
+                self.many("ARINSERT many", "#");
+                self.one("ARINSERT long LONG");
+                self.many("ARMSET odd", "#00000 1e4900");
+            }
             Group::Hyperloglog => {
                 self.many("PFADD many", "# a# b# c# d#");
                 self.one("PFADD long LONG");

@@ -168,6 +168,7 @@ impl Generator<'_> {
             }
             (Kind::String, "start", Group::Stream | Group::Module) => &["-"],
             (Kind::String, "end", Group::Stream | Group::Module) => &["+"],
+            (_, "end", Group::Array) => &["#", "999999", "BIG"],
             (_, "start" | "cursor" | "min-idle-time", _) => &["0"],
             (_, "stop" | "end", _) => &["-1", "BIG"],
             (_, "longitude" | "latitude", _) => &["1.#", "0.#", "2.#"],

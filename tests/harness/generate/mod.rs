@@ -4,6 +4,7 @@
 //! small vocabulary; one command in ten is made invalid on purpose. All commands are generated before the
 //! first one is sent, so that a failing run can be reduced.
 
+mod arrays;
 mod bitmaps;
 mod conditions;
 mod documents;
@@ -54,6 +55,7 @@ const TABLES: &[&[Row]] = &[
     newer::ROWS,
     places::ROWS,
     producers::ROWS,
+    arrays::ROWS,
     mixed::ROWS,
     documents::ROWS,
     sketches::ROWS,

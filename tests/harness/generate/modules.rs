@@ -8,7 +8,7 @@ use rand::rngs::SmallRng;
 use super::rows::Family::{ModuleExtras, ModuleKeys, Suggestions};
 use super::rows::{Row, valid};
 use super::vocabulary::Bound;
-use super::{documents, series, vectors};
+use super::{arrays, documents, series, vectors};
 
 /// The hash tag with which the names of all keys of modules begin.
 pub const MODULE_TAG: &str = "{a}";
@@ -70,6 +70,7 @@ kind
         ("KEY", kind) => format!("{MODULE_TAG}{kind}{}", char::from(bound.digit)),
         ("own", name) => format!("{MODULE_TAG}{name}"),
         ("json", name) => documents::word(name, rng)?,
+        ("ar", name) => arrays::word(name, rng)?,
         ("ts", name) => return series::word(name, rng, bound),
         ("vec", name) => return vectors::word(name, rng),
         ("item", _) if rng.random_bool(0.7) => format!("i{}", rng.random_range(0..20)),

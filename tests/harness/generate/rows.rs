@@ -41,6 +41,8 @@ pub enum Family {
     Producers,
     /// The commands for strings, hashes, sorted sets and streams that came after Redis 7.2, up to 8.8.
     Newer,
+    /// Arrays. Redis 7 does not have them.
+    Arrays,
     /// Sorted sets of places.
     Places,
     /// SORT and SORT_RO.

@@ -65,6 +65,54 @@ fn add_expired_fields(client: &mut Client) -> Result<()> {
 }
 
 #[test]
+fn arrays_are_left_out_only_if_the_user_agrees_or_names_their_type() -> Result<(), ShortError> {
+    let launch = setup(0)?.launch();
+    let server = launch.start()?;
+    send(
+        &mut server.client()?,
+        &[
+            "ARSET a 5 x",
+            "ARINSERT b y",
+            "RPUSH l z",
+            "SET s v",
+            "SAVE",
+        ],
+    )?;
+    let from = server.dir().join("dump.rdb");
+    let dir = TempDir::new()?;
+    let to = dir.path().join("dump.rdb");
+    ensure_refused(
+        &convert("valkey9", &from, &to, &[])?,
+        3,
+        "left out: 2 arrays",
+        &to,
+    )?;
+    for (format, options, said, kept) in [
+        ("redis88", "--drop-type all", "REDIS0014", 4),
+        ("redis7", "--allow-loss", "left out: 2 arrays", 2),
+        (
+            "redis7",
+            "--drop-type array",
+            "left out: 2 keys of the type array",
+            2,
+        ),
+        (
+            "redis88",
+            "--drop-type list",
+            "left out: 1 key of the type list",
+            3,
+        ),
+    ] {
+        let dir = TempDir::new()?;
+        let options: Vec<_> = options.split(' ').collect();
+        convert(format, &from, &dir.path().join("dump.rdb"), &options)?.expect(0, &[said])?;
+        let loaded = start_in_dir(&launch, dir)?;
+        loaded.client()?.expect("DBSIZE", &format!(":{kept}\r\n"))?;
+    }
+    Ok(())
+}
+
+#[test]
 #[ignore = "needs Redis 7.0"]
 fn a_snapshot_with_fading_fields_is_converted_for_redis_7_when_the_user_agrees()
 -> Result<(), ShortError> {

@@ -72,6 +72,8 @@ const INTEGERS: &[&str] = &[
 pub(super) fn of(name: &str, spec: &CommandInfo) -> Kind {
     let is_ordered = matches!(spec.group, Group::SortedSet | Group::Stream);
     match name {
+        "start" | "end" | "pattern" if spec.name == "argrep" => Kind::String,
+        "size" if spec.group == Group::Array => Kind::Integer,
         "pattern" => Kind::Pattern,
         "cursor" if spec.name.ends_with("scan") => Kind::Integer,
         // The bounds of score, name and stream ranges are strings.

@@ -2,8 +2,32 @@
 
 use super::{COUNT, LONG, MEMORY, int};
 use crate::directive::group;
+use crate::error::ConfigError;
+use crate::setting::{Kind, Setting, Source};
 
-const NO_ARRAYS: &str = "this server has no arrays";
+/// The value of `array-slice-size`: a power of two.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SliceSize(u32);
+
+impl SliceSize {
+    /// The logarithm to the base 2.
+    #[must_use]
+    pub const fn exponent(self) -> u32 {
+        self.0.trailing_zeros()
+    }
+}
+
+impl Setting for SliceSize {
+    fn parse(&self, kind: &Kind, argv: &[&[u8]], source: Source) -> Result<Self, ConfigError> {
+        let size = self.0.parse(kind, argv, source)?;
+        let error = ConfigError::Syntax("array-slice-size must be a power of two");
+        size.is_power_of_two().then_some(Self(size)).ok_or(error)
+    }
+
+    fn render(&self, kind: &Kind) -> Vec<u8> {
+        self.0.render(kind)
+    }
+}
 
 group! {
     /// The sizes up to which values keep their compact encoding.
@@ -69,16 +93,19 @@ group! {
         stream_idmp_maxsize: u32 = 100,
         "stream-idmp-maxsize", int(1, 10_000), Mutable, Live;
 
-        /// Number of elements in one slice of an array of Redis.
-        array_slice_size: u32 = 4096,
-        "array-slice-size", int(256, 65_536), Mutable, Later(NO_ARRAYS);
+        /// Number of indexes in one slice of an array: a power of two. An array keeps the size with which it was
+        /// created or loaded.
+        array_slice_size: SliceSize = SliceSize(4096),
+        "array-slice-size", int(256, 65_536), Mutable, Live;
 
-        /// Number of elements above which a sparse slice of an array of Redis becomes dense.
+        /// Number of elements above which a sparse slice of an array becomes dense. A sparse slice needs no memory for
+        /// its holes; a dense one finds an element without a search.
         array_sparse_kmax: u32 = 10,
-        "array-sparse-kmax", int(0, 256), Mutable, Later(NO_ARRAYS);
+        "array-sparse-kmax", int(0, 256), Mutable, Live;
 
-        /// Number of elements below which a dense slice of an array of Redis becomes sparse.
+        /// A dense slice of an array becomes sparse when it shrinks to this number of elements, or to `array-sparse-kmax`
+        /// if that is lower.
         array_sparse_kmin: u32 = 5,
-        "array-sparse-kmin", int(0, 256), Mutable, Later(NO_ARRAYS);
+        "array-sparse-kmin", int(0, 256), Mutable, Live;
     }
 }

@@ -62,7 +62,7 @@ group! {
 
         /// The oldest server that can load the snapshots of this one: Redis 7.0 and Valkey 7.2
         /// (redis7), Redis 7.4 (redis8), Redis 8.8 (redis88), or Valkey 9.0 (valkey9). Only redis88 gives Redis the
-        /// idempotent ids and released entries of streams, and it applies to all replicas too. If this format cannot store some
+        /// idempotent ids and released entries of streams, and it applies to all replicas too. If this format cannot store arrays, or some
         /// TTLs of hash fields or set members, a snapshot gets the oldest format of Redis that
         /// keeps them, and the log says so. `dovetail-check --convert` makes files for other servers.
         rdb_format: RdbFormat = RdbFormat::Redis7,

@@ -408,9 +408,14 @@ impl PersistenceState {
         }
         let magic = format.magic();
         let word = configured.keyword();
+        let what = if context.keyspace.format_for_types(configured.into()) == configured.into() {
+            "the expiry times of all hash fields and set members"
+        } else {
+            "arrays"
+        };
         let line = format!(
-            "The snapshot is written as {magic}, because the format {word} (rdb-format) cannot store the \
-             expiry times of all hash fields and set members. To make a file without them for an older server, \
+            "The snapshot is written as {magic}, because the format {word} (rdb-format) cannot store \
+             {what}. To make a file without them for an older server, \
              use dovetail-check --convert"
         );
         context.log(log_event::SNAPSHOT_FORMAT, &line);

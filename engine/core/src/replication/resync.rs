@@ -20,6 +20,7 @@ use crate::replication::Replication;
 use crate::server_state::ServerState;
 use bytes::Bytes;
 use dovetail_base::{ConnId, Micros};
+use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::rdb::Format;
 use dovetail_seam::disk::{DiskResult, Open};
 use dovetail_seam::log_event::{self, LogValue};
@@ -137,7 +138,7 @@ impl Snapshots {
         let configured = server.config.persistence.rdb_format.into();
         let file_format = server.keyspace.snapshot_format(configured);
         let format = if parts.keys {
-            format_for(&mut waiting, configured, file_format)
+            format_for(&mut waiting, configured, file_format, &server.keyspace)
         } else {
             Format::Redis7
         };
@@ -599,12 +600,17 @@ pub(crate) fn forget_replica(server: &mut ServerState, id: ConnId) {
 /// need another format are removed from `waiting`, and get the next snapshot.
 ///
 /// A client that wants only the snapshot, such as `redis-cli --rdb`, makes a backup, which must be complete.
-/// Replicas that might not understand `file_format` get the format that all servers read, and then the expire times of
+/// Replicas that might not understand `file_format` get the oldest format that has all keys, and then the expire times of
 /// elements. Redis does not name its version, so only the `configured` format can say that all replicas read that of 8.8.
-fn format_for(waiting: &mut Vec<Replica>, configured: Format, file_format: Format) -> Format {
+fn format_for(
+    waiting: &mut Vec<Replica>,
+    configured: Format,
+    file_format: Format,
+    keyspace: &Keyspace,
+) -> Format {
     let common = match configured {
         Format::Redis88 => configured,
-        _ => Format::Redis7,
+        _ => keyspace.format_for_types(Format::Redis7),
     };
     let reads_files = |row: &Replica| row.reads_element_expire_times || row.wants_snapshot_only;
     if file_format == common || waiting.iter().all(reads_files) {

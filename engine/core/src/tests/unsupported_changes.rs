@@ -19,7 +19,7 @@ fn change(rig: &mut Rig, primary: usize, line: &str) {
 #[test]
 fn a_replica_stops_before_a_change_that_it_cannot_execute() {
     for unsupported in [
-        "ARSET array 0 a",
+        "PHSET paths p a",
         "SET key",
         "SET key other NEWOPTION",
         "INCR key",
@@ -93,7 +93,7 @@ fn a_replica_whose_data_may_differ_skips_the_changes_that_fail_because_of_its_da
 #[test]
 fn a_replica_whose_data_may_differ_stops_before_a_change_that_it_does_not_understand() {
     for unsupported in [
-        "ARSET array 0 a",
+        "PHSET paths p a",
         "SET key",
         "SET key other NEWOPTION",
         "PEXPIREAT key 1 NEWOPTION",
@@ -131,7 +131,7 @@ fn a_transaction_with_an_unsupported_command_is_not_executed_by_half() {
     let (mut rig, client) = rig_with(&[]);
     let primary = follow_primary(&mut rig, client);
     let place = stream_position(&rig);
-    for line in ["MULTI", "SET a 1", "ARSET a 0 b", "SET b 1", "EXEC"] {
+    for line in ["MULTI", "SET a 1", "PHSET a 0 b", "SET b 1", "EXEC"] {
         change(&mut rig, primary, line);
     }
     assert!(rig.is_closed(primary));
@@ -229,7 +229,7 @@ fn attempts_to_follow_a_primary_with_unsupported_changes_become_rare() {
         }
         let primary = resync(&mut rig);
         assert_eq!(info(&mut rig, client, "master_link_status"), "up");
-        change(&mut rig, primary, "ARSET a 0 b");
+        change(&mut rig, primary, "PHSET a 0 b");
         assert!(rig.is_closed(primary));
         assert_eq!(rig.run(client, &["GET key"]), "$5\r\nvalue\r\n");
         peers = rig.peers.len();
@@ -251,7 +251,7 @@ fn only_a_replica_that_has_followed_for_long_asks_again_soon() {
             rig.advance_ms(20_000);
             change(&mut rig, primary, "PING");
         }
-        change(&mut rig, primary, "ARSET a 0 b");
+        change(&mut rig, primary, "PHSET a 0 b");
         let peers = rig.peers.len();
         rig.advance_ms(pause_secs * 1000 - 1);
         assert_eq!(rig.peers.len(), peers);

@@ -63,10 +63,22 @@ fn earliest_of_hash(entry: Entry<'_>) -> Option<u64> {
 }
 
 impl Keyspace {
-    /// The format for a snapshot of all databases: `preferred` if it can store the expire times of all elements, else
-    /// the oldest Redis format that can.
+    /// `preferred` if it can store the types of all keys, else the oldest Redis format that can.
+    #[must_use]
+    pub fn format_for_types(&self, preferred: Format) -> Format {
+        let has_arrays = self.dbs.iter().any(|db| db.store().with_counted_tag() > 0);
+        if has_arrays && !preferred.has_arrays() {
+            Format::Redis88
+        } else {
+            preferred
+        }
+    }
+
+    /// The format for a snapshot of all databases: `preferred` if it can store all keys and the expire times of all
+    /// elements, else the oldest Redis format that can.
     #[must_use]
     pub fn snapshot_format(&self, preferred: Format) -> Format {
+        let preferred = self.format_for_types(preferred);
         let has = |expire_times: fn(Entry<'_>) -> Option<u64>| {
             let mut stores = self.dbs.iter().map(Db::store);
             stores.any(|store| store.has_ttls_inside(expire_times))

@@ -154,6 +154,7 @@ const fn invalid_value_text(invalid: InvalidValue) -> &'static str {
         InvalidValue::Template => "the names of the fields of a hash are missing",
         InvalidValue::StreamProducer => "the idempotent ids of a stream are damaged",
         InvalidValue::ExpireTime => "the expiry time of a field or member is out of range",
+        InvalidValue::Array => "an element or the cursor of an array is damaged",
         InvalidValue::Page => "a page of a large value cannot be read back from the cold store",
     }
 }

@@ -14,7 +14,6 @@ pub(super) const fn unreadable(byte: u8, dialect: Dialect) -> RdbErrorKind {
             "hashes as the release candidates of Redis 7.4 wrote them",
             "load the file with Redis 7.4, and save again",
         ),
-        (Dialect::Redis, 28) => ("arrays", REMOVE),
         (Dialect::Redis, 33) => ("roaring bitmaps", REMOVE),
         (Dialect::Redis, 36) => ("rate limiters", REMOVE),
         (Dialect::Redis, opcodes::KEPT_KEY) => (

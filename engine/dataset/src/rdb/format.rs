@@ -18,7 +18,7 @@ pub enum Format {
     Redis8,
     /// Redis 8.6 and later: streams can store the ids of idempotent XADDs. Only DUMP payloads use this format.
     Redis86,
-    /// Redis 8.8 and later: pending entries of streams can be released (XNACK).
+    /// Redis 8.8 and later: pending entries of streams can be released (XNACK), and there are arrays.
     Redis88,
     /// Redis 8.12 and later: members of sets can have TTLs, too.
     Redis812,
@@ -59,6 +59,9 @@ impl Format {
         if producers_to_save(entry).is_some() {
             return Self::Redis86;
         }
+        if kind_of(entry) == Kind::Array {
+            return Self::Redis88;
+        }
         let has_ttls =
             is_expiring_tag(entry.tag()) && len_and_earliest(entry, entry.now_ms()).1.is_some();
         let is_hash = kind_of(entry) == Kind::Hash;
@@ -98,6 +101,12 @@ impl Format {
             }
             Self::Redis812 => true,
         }
+    }
+
+    /// Whether this format can store arrays.
+    #[must_use]
+    pub const fn has_arrays(self) -> bool {
+        matches!(self, Self::Redis88 | Self::Redis812)
     }
 
     /// Whether this format stores when a stream consumer last got an entry (its active time).
@@ -147,6 +156,9 @@ impl Format {
             return is_left_out.then_some((Omission::ConsumerActivity, changed));
         }
         let kind = kind_of(entry);
+        if kind == Kind::Array && !self.has_arrays() {
+            return Some((Omission::Arrays, 1));
+        }
         if !is_expiring_tag(entry.tag()) || self.has_ttls(kind) {
             return None;
         }
@@ -169,6 +181,8 @@ pub enum Omission {
     FieldExpireTimes,
     /// The expire times of set members. Without them, the members never expire.
     MemberExpireTimes,
+    /// Keys that hold an array.
+    Arrays,
     /// Function libraries.
     Functions,
     /// The ids with which a stream detects repeated XADDs. Only Dovetail reads them from a snapshot of an older format.

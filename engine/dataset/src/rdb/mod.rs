@@ -117,6 +117,8 @@ pub mod value_types {
     pub const STREAM_4: u8 = 26;
     /// A stream that may also have pending entries released with XNACK.
     pub const STREAM_5: u8 = 27;
+    /// An array.
+    pub const ARRAY: u8 = 28;
     /// A hash in a DUMP payload: the names of its fields, then a listpack with the values.
     pub const HASH_WITH_NAMES_LISTPACK: u8 = 29;
     /// A hash in a file, as a listpack: the id of a template (a shared list of field names), then the values.
@@ -163,7 +165,7 @@ pub mod value_types {
             }
             SET_EXPIRE_TIMES_LISTPACK | SET_EXPIRE_TIMES => "set whose members have deadlines",
             23 => "path hash",
-            28 => "array",
+            ARRAY => "array",
             HASH_WITH_NAMES_LISTPACK..=HASH_BY_TEMPLATE => "hash with a field template",
             33 => "roaring bitmap",
             36 => "rate limiter",
@@ -190,6 +192,7 @@ pub mod value_types {
             | HASH_EXPIRE_TIMES_LISTPACK
             | HASH_WITH_NAMES_LISTPACK..=HASH_BY_TEMPLATE => Some(Kind::Hash),
             STREAM | STREAM_2 | STREAM_3 | STREAM_4 | STREAM_5 => Some(Kind::Stream),
+            ARRAY => Some(Kind::Array),
             MODULE => Some(Kind::Module),
             _ => None,
         }

@@ -3,6 +3,7 @@
 //! An encoding that is a single string is decoded at once. A collection that is written element by element
 //! is read in steps, so that the server can handle clients while it loads a large collection.
 
+pub(super) mod array;
 mod pages;
 pub(super) mod stream;
 
@@ -14,9 +15,10 @@ use super::module::read_items;
 use super::templates::{self, Templates};
 use super::{VALKEY_VERSION, VALKEY_VERSIONS, VERSION_MAX, legacy, value_types};
 use crate::keyspace::cold::Tier;
+use crate::value::array::Array;
 use crate::value::restore::{
     BuiltValue, DuplicateFinder, HashLoader, Limits, ListLoader, SetLoader, ZsetLoader,
-    hash_from_listpack, set_from_listpack, string_from_bytes, string_from_slice,
+    array_value, hash_from_listpack, set_from_listpack, string_from_bytes, string_from_slice,
     zset_from_listpack,
 };
 use crate::value::set::set_from_intset;
@@ -106,6 +108,7 @@ enum Parts {
     Set(SetLoader),
     Hash(HashLoader),
     Zset(ZsetLoader),
+    Array(Array),
     Stream(Stream),
     /// A stream whose nodes are all read; its consumer groups come next.
     Groups(Box<GroupsReader>),
@@ -133,6 +136,7 @@ impl Parts {
             }
             Some(Kind::Hash) => Self::Hash(HashLoader::new(left, &limits.hash)),
             Some(Kind::SortedSet) => Self::Zset(ZsetLoader::new(left, &limits.zset)),
+            Some(Kind::Array) => Self::Array(Array::new(limits.array)),
             Some(Kind::Stream) => Self::Stream(Stream::default()),
         })
     }
@@ -167,8 +171,11 @@ pub(super) fn begin_value(
             ModuleId(input.length()?).name(),
         ));
     }
-    let is_foreign =
-        kind == value_types::HASH_EXPIRE_TIMES_VALKEY && context.dialect == Dialect::Redis;
+    let is_foreign = matches!(
+        (kind, context.dialect),
+        (value_types::HASH_EXPIRE_TIMES_VALKEY, Dialect::Redis)
+            | (value_types::ARRAY, Dialect::Valkey)
+    );
     if is_foreign || value_types::kind(kind).is_none() {
         return Err(unreadable(kind, context.dialect));
     }
@@ -177,7 +184,10 @@ pub(super) fn begin_value(
     }
     let earliest = ElementReader::earliest(kind, input)?;
     let left = input.length()?;
-    let parts = Parts::new(kind, left, earliest, &context.limits)?;
+    let mut parts = Parts::new(kind, left, earliest, &context.limits)?;
+    if let Parts::Array(array) = &mut parts {
+        array.cursor = array::read_cursor(input)?;
+    }
     Ok(Progress::Parts(PartialValue::new(parts, kind, left)))
 }
 
@@ -294,6 +304,7 @@ impl PartialValue {
                     }
                     Ok(zset.add(member, score, &context.limits.zset)?)
                 })?,
+                Parts::Array(array) => array::add_element(array, input, context.limits.array)?,
                 Parts::Stream(stream) => stream::add_node(stream, input)?,
                 Parts::Groups(_) | Parts::Module(..) => unreachable!("`read_more` reads them"),
                 Parts::Expiring(elements) => elements.add(self.kind, input, out)?,
@@ -325,6 +336,7 @@ impl PartialValue {
             Parts::Set(set) => set.finish(out),
             Parts::Hash(hash) => hash.finish(&limits.hash, seen, out),
             Parts::Zset(zset) => zset.finish(&limits.zset, seen, out),
+            Parts::Array(array) => array_value(array),
             Parts::Stream(stream) => {
                 let groups = GroupsReader::begin(stream, self.kind, input)?;
                 self.parts = Parts::Groups(Box::new(groups));

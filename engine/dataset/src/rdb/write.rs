@@ -4,6 +4,7 @@
 //! work. It calls the sink through `dyn` once for each chunk, so it is compiled only once.
 //! Cost: strings are copied once; values in a compact encoding are copied without decoding them.
 
+mod array;
 mod encoder;
 mod expire_times;
 mod module;

@@ -1,4 +1,4 @@
-//! The data types: string, list, hash, set, sorted set, stream, and those of modules.
+//! The data types: string, list, hash, set, sorted set, stream, array, and those of modules.
 //!
 //! Each type has a module with its operations. This file dispatches to these modules for operations on a value of
 //! any type. CONTRIBUTING.md has the recipe for a new type.
@@ -6,6 +6,7 @@
 //! Small values are stored in the record of their key: integers, short strings, and compact collections. The tag of
 //! the record says which one it is. A large value is a boxed [`Value`], to which the record points.
 
+pub mod array;
 pub(crate) mod directory;
 pub mod draw;
 pub mod expiring;
@@ -26,12 +27,13 @@ pub mod string;
 pub mod table;
 pub mod zset;
 
+use array::Array;
 use bytes::Bytes;
-use dovetail_base::number::{Digits, parse_i64};
+use dovetail_base::number::{Digits, parse_i64, parse_u64};
 use dovetail_memory::intset::{self, Intset};
 pub use dovetail_memory::listpack::Item;
 use dovetail_memory::listpack::{Listpack, foreign};
-use dovetail_memory::{Body, EntryRef, INNER_TAGS, NewBody, RankTree, heap_bytes};
+use dovetail_memory::{Body, COUNTED_TAG, EntryRef, INNER_TAGS, NewBody, RankTree, heap_bytes};
 use dovetail_seam::value_type::{ModuleValue, PageReader, Pageable, TypeName, ValueType};
 use expiring::{is_expiring_tag, packed, tag_for};
 pub use hasher::ElementHasher;
@@ -60,6 +62,8 @@ pub(crate) const TAG_ZSET: u8 = 6;
 pub const TAG_STREAM: u8 = 7;
 /// The tag of a record with a value of any module type.
 pub const TAG_MODULE: u8 = 8;
+/// The tag of a record with an array. The store counts them, because they decide the format of a snapshot.
+pub const TAG_ARRAY: u8 = COUNTED_TAG;
 
 /// The tag of a record with a hash whose fields have TTLs. The store may also set its lowest bit; see
 /// [`expiring`].
@@ -71,7 +75,7 @@ pub const TAG_SET_EXPIRING: u8 = INNER_TAGS + 2;
 const TAGS_END: u8 = 1 << 4;
 
 const _: () = assert!(
-    TAG_MODULE < INNER_TAGS && INNER_TAGS < TAGS_END,
+    TAG_MODULE < TAG_ARRAY && INNER_TAGS < TAGS_END,
     "a tag would be taken for that of a hash or set with deadlines, or not fit into a record"
 );
 
@@ -118,6 +122,8 @@ pub enum Kind {
     SortedSet,
     /// Entries with growing ids.
     Stream,
+    /// Elements at indexes, with holes between them.
+    Array,
     /// A value of any type that a module adds.
     Module,
 }
@@ -133,6 +139,7 @@ impl Kind {
             Self::Set => "set",
             Self::SortedSet => "zset",
             Self::Stream => "stream",
+            Self::Array => "array",
             Self::Module => "module",
         }
     }
@@ -153,6 +160,8 @@ pub enum Value {
     Zset(Box<Zset>),
     /// A stream.
     Stream(Box<Stream>),
+    /// An array.
+    Array(Box<Array>),
     /// A value of a module's type.
     Module(Box<dyn ModuleValue>),
 }
@@ -167,6 +176,7 @@ macro_rules! ask {
             Value::Hash($member) | Value::Set($member) => $call,
             Value::Zset($member) => $call,
             Value::Stream($member) => $call,
+            Value::Array($member) => $call,
             Value::Module($member) => $call,
         }
     };
@@ -199,6 +209,7 @@ impl Value {
             Self::Set(_) => Kind::Set,
             Self::Zset(_) => Kind::SortedSet,
             Self::Stream(_) => Kind::Stream,
+            Self::Array(_) => Kind::Array,
             Self::Module(_) => Kind::Module,
         }
     }
@@ -268,7 +279,7 @@ impl Value {
         }
     }
 
-    /// The hash of a field or member, for [`Self::prefetch_element`]; `None` for types without a hash table.
+    /// The hash of a field or member, or an index of an array, for [`Self::prefetch_element`]; `None` for other types.
     /// A module value needs no steps: it prefetches at once.
     #[must_use]
     #[inline]
@@ -280,6 +291,7 @@ impl Value {
                 None
             }
             Self::Hash(table) | Self::Set(table) => Some(table.hash(element)),
+            Self::Array(_) => parse_u64(element),
             Self::Zset(zset) => Some(zset.hash(element)),
         }
     }
@@ -291,6 +303,7 @@ impl Value {
         match self {
             Self::String(_) | Self::List(_) | Self::Stream(_) | Self::Module(_) => {}
             Self::Hash(table) | Self::Set(table) => table.prefetch(hash, step),
+            Self::Array(array) => array.prefetch(hash, step),
             Self::Zset(zset) => zset.ranked.prefetch(hash, step),
         }
     }
@@ -305,6 +318,7 @@ impl Value {
             Self::Set(table) => Self::Set(table.clone()),
             Self::Zset(zset) => Self::Zset(zset.clone()),
             Self::Stream(stream) => Self::Stream(stream.clone()),
+            Self::Array(array) => Self::Array(array.clone()),
             Self::Module(value) => Self::Module(value.duplicate()),
         }
     }
@@ -328,7 +342,7 @@ pub fn type_name_of(entry: EntryRef<'_, Value>) -> TypeName {
 pub fn unblocks_clients(entry: EntryRef<'_, Value>) -> bool {
     match kind_of(entry) {
         Kind::List | Kind::SortedSet | Kind::Stream => true,
-        Kind::String | Kind::Hash | Kind::Set => false,
+        Kind::String | Kind::Hash | Kind::Set | Kind::Array => false,
         Kind::Module => {
             entry.is_cold() || module::with_value(entry, |value| value.unblocks_clients())
         }
@@ -345,6 +359,7 @@ pub(crate) const fn kind_of_tag(tag: u8) -> Kind {
         TAG_ZSET => Kind::SortedSet,
         TAG_STREAM => Kind::Stream,
         TAG_MODULE => Kind::Module,
+        TAG_ARRAY => Kind::Array,
         TAG_HASH_EXPIRING..TAG_SET_EXPIRING => Kind::Hash,
         TAG_SET_EXPIRING.. => Kind::Set,
         _ => Kind::String,
@@ -371,7 +386,7 @@ pub(crate) fn elements_in_record(tag: u8, bytes: &[u8]) -> Option<usize> {
         return elements_in_record(tag_for(kind_of_tag(tag), false), packed(bytes));
     }
     match kind_of_tag(tag) {
-        Kind::String | Kind::Stream | Kind::Module => None,
+        Kind::String | Kind::Stream | Kind::Array | Kind::Module => None,
         Kind::Set if tag == TAG_SET_INTSET => Some(Intset::new(bytes).len()),
         Kind::List | Kind::Set => Some(Listpack::new(bytes).len()),
         Kind::Hash | Kind::SortedSet => Some(pairs_in(Listpack::new(bytes))),
@@ -492,6 +507,7 @@ pub fn encoding_of(entry: EntryRef<'_, Value>) -> &'static str {
         }
         (Kind::String | Kind::Module, _) => "raw",
         (Kind::Stream, _) => "stream",
+        (Kind::Array, _) => "sliced-array",
         (Kind::List, Body::Object(_)) => "quicklist",
         (Kind::SortedSet, Body::Object(_)) => "skiplist",
         (Kind::Hash | Kind::Set, Body::Object(_)) => "hashtable",

@@ -14,6 +14,8 @@ pub enum PartStart {
     /// In a value with cold pages: at this position of a hash or a set. In commands also at this node of a list, or after so many
     /// members of a sorted set.
     Page(u64),
+    /// At the first element of an array that has this index or a higher one.
+    Index(u64),
     /// Inside a stream.
     Stream(StreamPart),
     /// Inside a module value.
@@ -48,7 +50,7 @@ impl PartStart {
     pub(crate) fn element(self) -> usize {
         match self {
             Self::Element(number) => number,
-            Self::Page(_) | Self::Stream(_) | Self::Module(_) => {
+            Self::Page(_) | Self::Index(_) | Self::Stream(_) | Self::Module(_) => {
                 debug_assert!(false, "{self:?} is no index");
                 0
             }
@@ -58,17 +60,25 @@ impl PartStart {
     /// Converts this position to a position in a stream. `Element` becomes the beginning of the stream.
     pub(crate) const fn in_stream(self) -> StreamPart {
         match self {
-            Self::Element(_) | Self::Page(_) | Self::Module(_) => {
+            Self::Element(_) | Self::Page(_) | Self::Index(_) | Self::Module(_) => {
                 StreamPart::Entries(StreamId::MIN)
             }
             Self::Stream(position) => position,
         }
     }
 
+    /// This position as an index of an array. `Element` means the beginning of the array.
+    pub(crate) const fn in_array(self) -> u64 {
+        match self {
+            Self::Index(index) => index,
+            _ => 0,
+        }
+    }
+
     /// This position as a position in a module value. `Element` means the beginning of the value.
     pub(crate) const fn in_module(self) -> Position {
         match self {
-            Self::Element(_) | Self::Page(_) | Self::Stream(_) => Position::START,
+            Self::Element(_) | Self::Page(_) | Self::Index(_) | Self::Stream(_) => Position::START,
             Self::Module(position) => position,
         }
     }

@@ -159,7 +159,9 @@ fn begin(entry: EntryRef<'_, Value>, elements: usize, out: &mut dyn CommandSink)
         Kind::Hash => ("HMSET", Order::Any),
         Kind::Set => ("SADD", Order::Any),
         Kind::SortedSet => ("ZADD", Order::Any),
-        Kind::Stream | Kind::Module => unreachable!("these types write whole commands"),
+        Kind::Stream | Kind::Array | Kind::Module => {
+            unreachable!("these types name their commands")
+        }
     };
     out.begin(AddCommand {
         name,
@@ -171,7 +173,7 @@ fn begin(entry: EntryRef<'_, Value>, elements: usize, out: &mut dyn CommandSink)
 /// Writes the commands that recreate the value of `entry`.
 pub fn commands_of(entry: EntryRef<'_, Value>, out: &mut dyn CommandSink) {
     let is_paged = object_in_memory(entry).is_some_and(Value::has_cold_pages);
-    if is_paged || matches!(kind_of(entry), Kind::Stream | Kind::Module) {
+    if is_paged || matches!(kind_of(entry), Kind::Stream | Kind::Array | Kind::Module) {
         let mut from = PartStart::BEGINNING;
         while let Some(next) = commands_from(entry, from, out) {
             from = next;
@@ -214,12 +216,17 @@ pub fn commands_from(
     }
     let from = match start {
         PartStart::Element(number) => number,
-        PartStart::Page(_) | PartStart::Stream(_) | PartStart::Module(_) => 0,
+        _ => 0,
     };
     let (next, end) = match entry.body() {
         Body::Object(Value::Stream(stream)) => {
             let next = stream::commands_from(stream, entry.now_ms(), start.in_stream(), out);
             return next.map(PartStart::Stream);
+        }
+        Body::Object(Value::Array(array)) => {
+            return array
+                .commands_from(start.in_array(), out)
+                .map(PartStart::Index);
         }
         Body::Object(value) if value.has_cold_pages() => {
             let from = match start {

@@ -9,8 +9,9 @@ use super::stream::Stream;
 use super::table::Table;
 use super::zset::Zset;
 use super::{
-    ElementHasher, INT_TEXT_MAX, Item, Kind, PACK_BYTES_MAX, TAG_HASH, TAG_SET, TAG_STREAM,
-    TAG_ZSET, Value, canonical, hash, item_of, kind_of_tag, list, set, string, with_text, zset,
+    ElementHasher, INT_TEXT_MAX, Item, Kind, PACK_BYTES_MAX, TAG_ARRAY, TAG_HASH, TAG_SET,
+    TAG_STREAM, TAG_ZSET, Value, array, canonical, hash, item_of, kind_of_tag, list, set, string,
+    with_text, zset,
 };
 use bytes::Bytes;
 use dovetail_base::double::{DoubleText, integral, parse_score};
@@ -40,6 +41,8 @@ pub struct Limits {
     pub set: set::Limits,
     /// The limits for sorted sets.
     pub zset: zset::Limits,
+    /// Arrays.
+    pub array: array::Limits,
     /// The module types that can be read. Values of other types are kept opaque.
     pub modules: ModuleTypes,
 }
@@ -80,6 +83,7 @@ impl Limits {
                 value_bytes: size(encodings.zset_max_listpack_value),
                 hasher: hasher.clone(),
             },
+            array: array::Limits::of(encodings),
             modules,
         }
     }
@@ -110,6 +114,8 @@ pub enum InvalidValue {
     StreamProducer,
     /// The expire time of a field or member exceeds the maximum.
     ExpireTime,
+    /// An element of an array has an unknown form or an impossible or repeated index, or the cursor is impossible.
+    Array,
     /// A part of the value that was moved to the cold store cannot be read back.
     Page,
 }
@@ -201,6 +207,13 @@ pub(crate) fn string_from_bytes(text: Bytes) -> BuiltValue {
 #[must_use]
 pub(crate) fn stream_value(stream: Stream) -> BuiltValue {
     BuiltValue::object(TAG_STREAM, Value::Stream(Box::new(stream)))
+}
+
+pub(crate) fn array_value(array: array::Array) -> Result<BuiltValue, InvalidValue> {
+    if array.count() == 0 {
+        return Err(InvalidValue::Empty);
+    }
+    Ok(BuiltValue::object(TAG_ARRAY, Value::Array(Box::new(array))))
 }
 
 pub(super) fn once(is_new: bool) -> Result<(), InvalidValue> {

@@ -117,6 +117,12 @@ impl<T> Store<T> {
         self.inner_expire_times.entries()
     }
 
+    /// The number of entries with [`COUNTED_TAG`](crate::COUNTED_TAG), also cold ones.
+    #[must_use]
+    pub const fn with_counted_tag(&self) -> usize {
+        self.inner_expire_times.counted
+    }
+
     /// The next entry with an element that has expired at `now_ms`, roughly in the order of the expire times.
     ///
     /// `steps` is the work budget: checking an entry costs 16, and moving an item in the queue costs one.

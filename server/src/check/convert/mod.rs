@@ -29,7 +29,7 @@ pub(crate) struct Request<'r> {
     pub(crate) format: Format,
     /// Whether data that the format cannot store may be left out.
     pub(crate) allows_loss: bool,
-    /// The module types whose values and blocks are left out. The word `all` stands for every one.
+    /// The types whose keys and blocks are left out. The word `all` stands for those of all modules.
     pub(crate) dropped_types: &'r [String],
     /// Longest allowed argument of a command in an AOF.
     pub(crate) arg_bytes: u64,

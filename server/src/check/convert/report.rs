@@ -38,6 +38,8 @@ pub(crate) struct Contents {
     pub(super) modules: ModuleCounts,
     /// The values and blocks of modules that `--drop-type` has left out.
     pub(super) dropped_modules: ModuleCounts,
+    /// The numbers of keys of other types that it has left out.
+    pub(super) dropped_keys: BTreeMap<&'static str, u64>,
     left_out: BTreeMap<Omission, LeftOut>,
 }
 
@@ -85,9 +87,18 @@ impl Contents {
         }
         out.push_str(&module_lines("needs a module", &self.modules));
         out.push_str(&module_lines("left out", &self.dropped_modules));
+        for (name, keys) in &self.dropped_keys {
+            put!(
+                out,
+                "  left out: {} of the type {name}",
+                plural(*keys, "key")
+            );
+        }
         for name in request.dropped_types.iter().filter(|name| *name != "all") {
             let mut dropped = self.dropped_modules.0.keys();
-            if !dropped.any(|data| data.of.name.as_str() == name) {
+            if !dropped.any(|data| data.of.name.as_str() == name)
+                && !self.dropped_keys.contains_key(&**name)
+            {
                 let why = "the input has no type with exactly this name";
                 put!(out, "  --drop-type {name} had no effect: {why}");
             }
@@ -126,7 +137,10 @@ fn module_lines(title: &str, counts: &ModuleCounts) -> String {
 /// Whether leaving out this kind of data is a loss that clients can notice. Such a loss needs the user's consent.
 const fn is_loss(what: Omission) -> bool {
     match what {
-        Omission::FieldExpireTimes | Omission::MemberExpireTimes | Omission::Functions => true,
+        Omission::FieldExpireTimes
+        | Omission::MemberExpireTimes
+        | Omission::Arrays
+        | Omission::Functions => true,
         // A stream keeps its idempotency ids only for a short time anyway.
         Omission::IdempotentIds => false,
         // The server that loads the file computes new values for these.
@@ -144,6 +158,7 @@ fn line_for(what: Omission, row: &LeftOut) -> String {
             let members = plural(row.elements, "set member");
             format!("the expiry times of {members}, which will never expire")
         }
+        Omission::Arrays => plural(row.elements, "array"),
         Omission::Functions => plural(row.elements, "function library"),
         Omission::IdempotentIds => "which entries were sent by XADD with IDMP".to_owned(),
         Omission::ConsumerActivity => {
@@ -155,7 +170,7 @@ fn line_for(what: Omission, row: &LeftOut) -> String {
         }
     };
     let position = match what {
-        Omission::Functions => String::new(),
+        Omission::Arrays | Omission::Functions => String::new(),
         _ => format!("; in {}", plural(row.keys, "key")),
     };
     let names: Vec<String> = row.names.iter().map(shown).collect();

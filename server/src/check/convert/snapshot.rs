@@ -14,9 +14,9 @@ use dovetail_dataset::rdb::{
     Batch, Compression, Event, LoadedKey, Omission, ReadError, Reader, WriteChecksum, WriteOptions,
     Writer,
 };
-use dovetail_dataset::value::Value;
 use dovetail_dataset::value::expiring::is_hollow;
 use dovetail_dataset::value::module::ModuleTypes;
+use dovetail_dataset::value::{Kind, Value, kind_of};
 use dovetail_memory::{HeapPages, Lookup, Store};
 use std::cell::Cell;
 use std::io;
@@ -228,12 +228,23 @@ impl<'r> Converter<'r> {
         let stored = position.insert(loaded.tag, loaded.body, loaded.expire_time);
         let entry = stored.as_ref();
         let mut omission = None;
-        if is_hollow(entry) {
+        let kind = kind_of(entry);
+        if kind != Kind::Module
+            && self
+                .request
+                .dropped_types
+                .iter()
+                .any(|it| it == kind.name())
+        {
+            *self.contents.dropped_keys.entry(kind.name()).or_default() += 1;
+        } else if is_hollow(entry) {
             self.contents.expired += 1;
         } else {
             omission = self.request.format.omission(entry);
-            self.contents.keys += 1;
-            self.writer.key(entry, loaded.usage)?;
+            if !matches!(omission, Some((Omission::Arrays, _))) {
+                self.contents.keys += 1;
+                self.writer.key(entry, loaded.usage)?;
+            }
         }
         drop(stored.remove());
         if let Some(omission) = omission {

@@ -9,7 +9,7 @@ use crate::EngineOptions;
 use crate::commands::SERVER_FAMILIES;
 use dovetail_command::docs::arguments_of;
 use dovetail_command::docs::syntax::Argument;
-use dovetail_command::spec::{Flags, Spec};
+use dovetail_command::spec::{Flags, Group, Spec};
 use dovetail_command::{CommandInfo, CommandTable};
 use words::{Language, Record, records_of, shown};
 
@@ -121,7 +121,8 @@ fn every_command_that_writes_is_tried_with_all_options() {
         .rows()
         .filter(|(_, row)| row.flags.intersects(Flags::WRITE))
     {
-        if LEFT_OUT.contains(&&*row.full_name) || !row.subcommands.is_empty() {
+        let needs_newer_type = row.spec.group == Group::Array;
+        if needs_newer_type || LEFT_OUT.contains(&&*row.full_name) || !row.subcommands.is_empty() {
             continue;
         }
         let name = row.full_name.to_uppercase();

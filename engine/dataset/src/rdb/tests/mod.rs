@@ -104,7 +104,9 @@ fn content_of(entry: EntryRef<'_, Value>) -> Content {
             });
             Content::Zset(pairs)
         }
-        Kind::Module => unreachable!("the conformance suite of value types has these"),
+        Kind::Array | Kind::Module => {
+            unreachable!("the conformance suite of value types has these")
+        }
         Kind::Stream => {
             let Body::Object(Value::Stream(stream)) = entry.body() else {
                 panic!("a stream is an object");

@@ -95,8 +95,8 @@ fn types_that_only_other_servers_have_are_named_with_a_remedy() {
         error.to_string()
     };
     assert_eq!(
-        error(b"REDIS0015", "1c 01 61 03"),
-        "at byte 10, in key \"a\" (array, type 28): this server cannot load arrays; to load the other data, remove these keys on the \
+        error(b"REDIS0017", "24 01 61 03"),
+        "at byte 10, in key \"a\" (rate limiter, type 36): this server cannot load rate limiters; to load the other data, remove these keys on the \
          server that wrote the file, and save again"
     );
     assert!(error(b"VALKEY081", "17 01 61 00").contains("cannot load path hashes; to load"));
@@ -106,6 +106,28 @@ fn types_that_only_other_servers_have_are_named_with_a_remedy() {
     assert!(
         error(b"VALKEY081", "f3 00").contains("cannot load slots that are being migrated; to load")
     );
+}
+
+#[test]
+fn a_damaged_array_is_refused() {
+    let load = |value: &str| {
+        load_bytes(&file_by_hand(
+            b"REDIS0014",
+            &hex(&format!("1c 01 61 {value}")),
+        ))
+    };
+    let no_index = "81 ffffffffffffffff";
+    for damaged in [
+        "01 02 00 03 00",
+        "01 00 00 04 00",
+        "02 00 05 03 00 05 03 00",
+        "01 00 00 02 000000000000f07f",
+        &format!("01 00 {no_index} 03 00"),
+        &format!("01 01 {no_index} 00 03 00"),
+    ] {
+        let error = load(damaged).unwrap_err().to_string();
+        assert!(error.ends_with("of an array is damaged"), "{error}");
+    }
 }
 
 #[test]

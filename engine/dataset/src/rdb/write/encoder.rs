@@ -90,6 +90,7 @@ impl Encoder<'_> {
             Kind::Stream if self.format.has_idempotent_ids() => value_types::STREAM_4,
             Kind::Stream if self.format.has_consumer_activity() => value_types::STREAM_3,
             Kind::Stream => value_types::STREAM_2,
+            Kind::Array => value_types::ARRAY,
             Kind::Module => value_types::MODULE,
         };
         self.buffer.push(byte);
@@ -267,7 +268,7 @@ impl Encoder<'_> {
             Kind::Set if entry.tag() == TAG_SET_INTSET => self.long_text(bytes),
             Kind::Set => self.members(Listpack::new(bytes)),
             Kind::Module => self.all_parts(entry),
-            Kind::Stream => unreachable!("a stream is never in the record of its key"),
+            Kind::Stream | Kind::Array => unreachable!("they are never in the record of a key"),
         }
     }
 

@@ -134,6 +134,11 @@ impl Encoder<'_> {
             let next = self.stream_part(stream, from.in_stream(), entry.now_ms());
             return next.map(PartStart::Stream);
         }
+        if let Value::Array(array) = value {
+            return self
+                .array_part(array, from.in_array())
+                .map(PartStart::Index);
+        }
         self.object_part(value, from.element())
             .map(PartStart::Element)
     }
@@ -145,7 +150,9 @@ impl Encoder<'_> {
         let mut next = from;
         let end = match value {
             Value::String(bytes) => return self.string_part(bytes, from),
-            Value::Stream(_) | Value::Module(_) => unreachable!("their parts have no index"),
+            Value::Stream(_) | Value::Array(_) | Value::Module(_) => {
+                unreachable!("they write their parts")
+            }
             Value::List(list) => {
                 self.length_if_first(from, list.nodes());
                 for node in list.stored_nodes(from) {
