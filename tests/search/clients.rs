@@ -28,12 +28,14 @@ const BY_NAME: &str = r#"
 -Unknown Index name
 > FT.DEL i d1 KEEP
 -ERR syntax error
+> FT.DEL i other
+:0
 > FT.DEL i d1 DD
 :1
 > FT.DEL i d1
 :0
-> EXISTS d1
-:0
+> EXISTS d1 other
+:1
 
 # aliases
 > FT.CREATE j SCHEMA n NUMERIC

@@ -330,10 +330,13 @@ fn a_replica_has_the_indexes_and_keeps_them_when_it_is_promoted(setup: &Setup) -
     ensure_defined(&replica, 9)?;
     ensure_defined(&primary, 9)?;
     ensure!(field(&mut client, "sync_full")? == "1");
+    client.expect("FT.DEL i doc:2", ":1\r\n")?;
+    await_same_offset(&[&primary, &replica])?;
     let mut client = replica.client()?;
+    client.expect("EXISTS doc:2", ":0\r\n")?;
     ensure!(client.say("FT.DROPINDEX i")?.text().starts_with("READONLY"));
-    must(&mut client, &["REPLICAOF NO ONE", "DEL doc:2"])?;
-    ensure_defined(&replica, 8)
+    must(&mut client, &["REPLICAOF NO ONE", "DEL doc:4"])?;
+    ensure_defined(&replica, 7)
 }
 
 fn a_full_resync_replaces_the_indexes(setup: &Setup) -> Result<()> {

@@ -77,14 +77,24 @@ fn reply_documents(
     Ok(())
 }
 
-/// As in Redis, it deletes the key also without DD, and also if the index lacks it.
 fn delete(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    super::cluster::run_alone(ctx, args, delete_document)
+}
+
+/// As in Redis, it deletes the key also without DD. Unlike Redis, it spares a key that is no document of the index.
+fn delete_document(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    continuation: &mut Continuation,
+) -> SliceResult {
     let mut options = Options::from(args, 3);
     options.take("DD");
     options.end()?;
-    common::open(ctx, args.get(1), |_| UNKNOWN_INDEX_CAPITAL)?;
+    await_index(ctx, args.get(1), continuation, |_| None)?;
+    let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX_CAPITAL)?;
+    let is_document = index.borrow().doc_of(args.get(2)).is_some();
     let key = ctx.keyspace.key(args.get(2));
-    let is_removed = ctx.keyspace.db(ctx.db).remove(&key);
+    let is_removed = is_document && ctx.keyspace.db(ctx.db).remove(&key);
     if is_removed {
         ctx.keyspace
             .notify(EventClasses::GENERIC, "del", ctx.db, args.get(2));
