@@ -112,7 +112,7 @@ fn info_keysizes_has_a_histogram_for_each_type(setup: &Setup) -> Result<()> {
     let expected = "# Keysizes\r\ndb0_distrib_strings_sizes:4=1,16=30000,4K=1\r\ndb9_distrib_lists_items:2=1\r\n\
                     db9_distrib_sets_items:1=1\r\ndb9_distrib_zsets_items:2=1\r\ndb9_distrib_hashes_items:1=1\r\n";
     let text = client.say("INFO keysizes")?.text();
-    if text.contains("db0_cold_values") {
+    if text.contains("_cold_values") {
         // This run moves each value to the cold store.
         return Ok(());
     }

@@ -30,19 +30,30 @@ fn copy_by_payloads(from: &mut Client, to: &Launch) -> Result<()> {
 #[ignore = "needs the servers of `cargo x peers`"]
 fn with_peers_payloads_of_all_types_cross_between_dovetail_and_newer_servers()
 -> Result<(), ShortError> {
+    exchange_payloads(&[
+        NewerServer::Redis8,
+        NewerServer::Redis810,
+        NewerServer::Valkey9,
+    ])
+}
+
+#[test]
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_payloads_of_all_types_cross_between_dovetail_and_redis_8_8() -> Result<(), ShortError>
+{
+    exchange_payloads(&[NewerServer::Redis88])
+}
+
+fn exchange_payloads(peers: &[NewerServer]) -> Result<(), ShortError> {
     setup::run("epoll", |setup| {
         let ours = setup.launch();
-        for peer in [
-            NewerServer::Redis8,
-            NewerServer::Redis810,
-            NewerServer::Valkey9,
-        ] {
+        for peer in peers {
             let theirs = peer.launch()?;
             for (from, to) in [(&ours, &theirs), (&theirs, &ours)] {
                 let server = from.start()?;
                 let mut client = server.client()?;
                 fill(&mut client)?;
-                if peer == NewerServer::Redis810 {
+                if matches!(peer, NewerServer::Redis88 | NewerServer::Redis810) {
                     send_entries(&mut client)?;
                 }
                 copy_by_payloads(&mut client, to).with_context(|| format!("{peer:?}"))?;
