@@ -8,6 +8,8 @@ use crate::run_cases;
 one_poller! {
     words_are_found_as_written,
     hits_are_marked_as_written,
+    #[cfg(feature = "chinese")]
+    chinese_is_split_into_words,
     #[cfg(feature = "phonetic")]
     words_that_sound_alike_are_found,
 }
@@ -23,6 +25,11 @@ fn hits_are_marked_as_written(setup: &Setup) -> Result<()> {
 #[cfg(feature = "phonetic")]
 fn words_that_sound_alike_are_found(setup: &Setup) -> Result<()> {
     run_cases(setup, &with_replies(SOUNDS))
+}
+
+#[cfg(feature = "chinese")]
+fn chinese_is_split_into_words(setup: &Setup) -> Result<()> {
+    run_cases(setup, &with_replies(include_str!("chinese.txt")))
 }
 
 /// Writes out replies of FT.SEARCH for both protocols: `= KEY...` has only these keys, and `= KEY: NAME => VALUE, ...` has

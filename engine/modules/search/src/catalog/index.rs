@@ -457,14 +457,11 @@ impl Index {
             }
         }
         let schema = &self.schema;
-        let texts = &buffers.texts;
-        if let Err(error) =
-            source.within(budget, || texts.afford_synonyms(&schema.synonyms, budget))
-        {
-            self.failures.note(&error, key);
+        let language = buffers.texts.admit(source, schema, budget);
+        let Ok(language) = language.inspect_err(|error| self.failures.note(error, key)) else {
             return false;
-        }
-        self.put_texts(doc, source, &mut buffers.texts);
+        };
+        self.put_texts(doc, language, &mut buffers.texts);
         let schema = &self.schema;
         let score = schema
             .score_field
@@ -483,12 +480,10 @@ impl Index {
     }
 
     /// Indexes the texts of a document, unless they would give the terms that it has.
-    fn put_texts(&mut self, doc: DocId, source: &Source<'_>, texts: &mut Texts) {
+    fn put_texts(&mut self, doc: DocId, language: Language, texts: &mut Texts) {
         let schema = &self.schema;
-        let language = text_at(source, schema.language_field.as_deref());
-        let language = language.and_then(|name| Language::from_name(&name));
         let analysis = Analysis {
-            language: language.unwrap_or(schema.language),
+            language,
             stop_words: &schema.stop_words,
             synonyms: &schema.synonyms,
         };

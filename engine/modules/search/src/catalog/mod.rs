@@ -160,6 +160,7 @@ impl Catalog {
     /// keys are indexed too.
     pub(crate) fn define(&mut self, keyspace: &Keyspace, schema: Schema, scans: bool) {
         self.members.is_tiered = keyspace.tier().is_some();
+        schema.language.prepare();
         if let Some(shared) = self.indexes.get(&schema.name).cloned() {
             return self.revise(keyspace, &shared, scans, |it| *it = schema);
         }

@@ -2,7 +2,8 @@
 
 use crate::budget::{RowBudget, is_refusal, refusal};
 use crate::expression::Value;
-use crate::schema::{Field, FieldKind, KeyType, json_path};
+use crate::schema::{Field, FieldKind, KeyType, Schema, json_path};
+use crate::text::Language;
 use dovetail_base::double::parse_score;
 use dovetail_command::budget::ELEMENT_BYTES;
 use dovetail_dataset::keyspace::{Entry, Keyspace};
@@ -198,6 +199,15 @@ impl<'e> Source<'e> {
             View::String(text) if dialect < DIALECT_OF_ARRAYS => copy(text)?,
             _ => Value::Text(json_text(&matches, dialect, budget)?.into()),
         }))
+    }
+
+    /// The language of the document. As in Redis, an unknown one in its LANGUAGE_FIELD does not count.
+    pub(crate) fn language(&self, schema: &Schema) -> Result<Language, String> {
+        let name = text_at(self, schema.language_field.as_deref());
+        match name.and_then(|it| Language::from_name(&it)) {
+            Some(own) => own.check_feature().map(|()| own),
+            None => Ok(schema.language),
+        }
     }
 
     /// The bytes of input that it counts as. They do not depend on its encoding, so all servers get the same.

@@ -1,10 +1,10 @@
 //! The texts of one document. Most writes leave them as they are, and a fingerprint then saves the work of splitting
 //! them.
 
-use super::source::Values;
+use super::source::{Source, Values};
 use crate::budget::RowBudget;
-use crate::schema::{Field, FieldKind};
-use crate::text::{Analysis, Synonyms, Terms, TextField, normalize, spans};
+use crate::schema::{Field, FieldKind, Schema};
+use crate::text::{Analysis, Language, Synonyms, Terms, TextField, normalize, spans};
 use std::hash::{Hash, Hasher};
 
 /// The positions that are left out between two values of a text field, so that no phrase spans both.
@@ -42,20 +42,36 @@ impl Texts {
         }
     }
 
+    /// The language of these texts of `source`, or the reason why they cannot be indexed.
+    pub(super) fn admit(
+        &self,
+        source: &Source<'_>,
+        schema: &Schema,
+        budget: &RowBudget,
+    ) -> Result<Language, String> {
+        let language = source.language(schema)?;
+        source.within(budget, || {
+            self.afford_synonyms(&schema.synonyms, language, budget)
+        })?;
+        Ok(language)
+    }
+
     /// Takes the steps for the synonyms of the terms: a term occurs once more for each of its groups.
-    pub(super) fn afford_synonyms(
+    fn afford_synonyms(
         &self,
         synonyms: &Synonyms,
+        language: Language,
         budget: &RowBudget,
     ) -> Result<(), String> {
         let mut term = Vec::new();
         for text in self.values.strings().filter(|_| !synonyms.is_empty()) {
-            for span in spans(text) {
+            for span in spans(text, language) {
                 term.clear();
-                normalize(&text[span], &mut term);
-                synonyms
-                    .groups_of(&term)
-                    .iter()
+                normalize(&text[span], language, &mut term);
+                let parts = language.parts(&term).into_iter().map(|it| &term[it]);
+                parts
+                    .chain([&term[..]])
+                    .flat_map(|it| synonyms.groups_of(it))
                     .try_for_each(|it| budget.spend(16 + it.len()))?;
             }
         }

@@ -111,7 +111,9 @@ impl<'a> Request<'a> {
             self.keys = Some(read_list(options, "INKEYS")?);
         } else if options.take("language") {
             let language = Language::from_name(value(options, "LANGUAGE")?);
-            self.language = Some(language.ok_or("No such language")?);
+            let language = language.ok_or("No such language")?;
+            language.check_feature()?;
+            self.language = Some(language);
         } else if options.take("expander") {
             let name = value(options, "EXPANDER")?;
             let unknown = || format!("No such expander {}", shown(name));
@@ -195,11 +197,6 @@ impl<'a> Request<'a> {
         Err(format!("EXPAND format {problem}"))
     }
 
-    /// The language of the query.
-    pub(crate) fn language(&self, schema: &Schema) -> Language {
-        self.language.unwrap_or(schema.language)
-    }
-
     /// Parses the query, and joins it with the filters.
     pub(crate) fn query(
         &self,
@@ -212,7 +209,7 @@ impl<'a> Request<'a> {
             schema,
             dialect: self.dialect(config),
             parameters: &self.parameters,
-            language: self.language(schema),
+            language: self.language.unwrap_or(schema.language),
             is_verbatim: self.is_verbatim,
             expander: self.expander,
             keeps_stop_words: self.keeps_stop_words,

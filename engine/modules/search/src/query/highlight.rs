@@ -46,7 +46,7 @@ struct Summary {
     separator: Vec<u8>,
 }
 
-/// A word of a text that the query asks for.
+/// A word of a text that the query asks for, or the parts of it.
 #[derive(Debug)]
 struct Hit {
     span: Range<usize>,
@@ -83,7 +83,7 @@ impl Highlighter {
         }
     }
 
-    /// The text of a field as the reply has it; `None` if that is `text` itself.
+    /// The text of a field as the reply has it; `None` if that is `text` itself. `language` is that of the document.
     pub(crate) fn apply(
         &self,
         (query, schema): (&Query, &Schema),
@@ -112,7 +112,7 @@ impl Highlighter {
         budget.reserve(text.len() + hits.len() * tags + separators)?;
         let mut out = Vec::new();
         match summary {
-            Some(summary) => summary.write(text, &hits, highlight, &mut out),
+            Some(summary) => summary.write((text, language), &hits, highlight, &mut out),
             None => write_marked(text, 0..text.len(), &hits, highlight, &mut out),
         }
         Ok(Some(out))
@@ -185,11 +185,17 @@ impl Summary {
     }
 
     /// Writes the fragments with the most hits in the order of the text, or its beginning if it has no hit.
-    fn write(&self, text: &[u8], hits: &[Hit], highlight: Option<&Highlight>, out: &mut Vec<u8>) {
+    fn write(
+        &self,
+        (text, language): (&[u8], Language),
+        hits: &[Hit],
+        highlight: Option<&Highlight>,
+        out: &mut Vec<u8>,
+    ) {
         if hits.is_empty() {
             let terms = self.fragments.saturating_mul(self.length);
             let limit = terms.saturating_mul(WORD_BYTES);
-            let last = text::spans(text).find(|it| it.end > limit);
+            let last = text::spans(text, language).find(|it| it.end > limit);
             out.extend(squeezed(&text[..last.map_or(text.len(), |it| it.end)]));
             return;
         }
@@ -198,7 +204,7 @@ impl Summary {
         fragments.sort_by_key(|it| Reverse(it.len()));
         fragments.truncate(self.fragments);
         fragments.sort_by_key(|it| it[0].position);
-        let terms: Vec<_> = text::spans(text).collect();
+        let terms: Vec<_> = text::spans(text, language).collect();
         // `free` is the position of the first word that no fragment has written yet.
         let mut free = 0;
         for (index, hits) in fragments.iter().enumerate() {
@@ -269,27 +275,39 @@ fn hits(
     let patterns = patterns.into_iter().take(MAX_PATTERNS);
     let selectors: Vec<_> = patterns.map(dovetail_indexes::selector).collect();
     let has_marked = |mark: u8, rest: &[u8]| terms.contains(&[&[mark], rest].concat()[..]);
+    let is_wanted = |term: &[u8]| {
+        let groups = schema.synonyms.groups_of(term);
+        let group_steps = groups.iter().map(|it| 8 + it.len() / 8).sum::<usize>();
+        budget.spend(selectors.len() * (2 + term.len()) + group_steps)?;
+        let stem = || options.has_stems.then(|| language.indexed_stem(term))?;
+        let code = || options.is_phonetic.then(|| phonetic::indexed_code(term))?;
+        Ok::<_, String>(
+            terms.contains(term)
+                || selectors.iter().any(|selects| selects(term))
+                || groups.iter().any(|it| has_marked(SYNONYM_MARK, it))
+                || stem().is_some_and(|it| has_marked(STEM_MARK, it.as_bytes()))
+                || code().is_some_and(|it| has_marked(PHONETIC_MARK, it.as_bytes())),
+        )
+    };
     let mut term = Vec::new();
     let mut hits = Vec::new();
-    for (position, span) in text::spans(text).enumerate() {
+    for (position, span) in text::spans(text, language).enumerate() {
         term.clear();
-        text::normalize(&text[span.clone()], &mut term);
+        text::normalize(&text[span.clone()], language, &mut term);
         if term.is_empty() || schema.stop_words.contains(&term) {
             continue;
         }
-        let groups = schema.synonyms.groups_of(&term);
-        let group_steps = groups.iter().map(|it| 8 + it.len() / 8).sum::<usize>();
-        budget.spend(selectors.len() * (2 + term.len()) + group_steps)?;
-        let stem = || options.has_stems.then(|| language.indexed_stem(&term))?;
-        let code = || options.is_phonetic.then(|| phonetic::indexed_code(&term))?;
-        if terms.contains(&term[..])
-            || selectors.iter().any(|selects| selects(&term))
-            || groups.iter().any(|it| has_marked(SYNONYM_MARK, it))
-            || stem().is_some_and(|it| has_marked(STEM_MARK, it.as_bytes()))
-            || code().is_some_and(|it| has_marked(PHONETIC_MARK, it.as_bytes()))
-        {
-            hits.push(Hit { span, position });
+        let mut found = is_wanted(&term)?.then(|| span.clone());
+        if found.is_none() {
+            for part in language.parts(&text[span.clone()]) {
+                let part = span.start + part.start..span.start + part.end;
+                if is_wanted(&text[part.clone()])? {
+                    let all = found.get_or_insert(part.clone());
+                    *all = all.start.min(part.start)..all.end.max(part.end);
+                }
+            }
         }
+        hits.extend(found.map(|span| Hit { span, position }));
     }
     Ok(hits)
 }

@@ -3,7 +3,7 @@
 use super::lexer::{Kind, Token};
 use super::parser::{Parser, Part};
 use super::{Expander, Node, Proximity, Test};
-use crate::text::{self, PHONETIC_MARK, STEM_MARK, SYNONYM_MARK, phonetic, unescape};
+use crate::text::{self, PHONETIC_MARK, STEM_MARK, SYNONYM_MARK, chinese, phonetic, unescape};
 use dovetail_seam::index::{Pattern, TextFields};
 
 /// The tokens that stand for one term.
@@ -13,6 +13,9 @@ pub(super) const PATTERNS: &[Kind] = &[Kind::Prefix, Kind::Suffix, Kind::Infix, 
 
 /// The most bytes between a star of a wildcard and the next one. They are compared at each position of a term.
 const WILDCARD_PART_MAX: usize = 128;
+
+/// The steps for splitting a byte of Chinese text.
+const SPLIT_STEPS: u64 = 4;
 
 const NEEDS_INDEXEMPTY: &str =
     "Use `INDEXEMPTY` in field creation in order to index and query for empty strings";
@@ -38,7 +41,7 @@ impl<'q> Parser<'q> {
             Kind::Quoted => self.phrase().map(Some),
             kind if PATTERNS.contains(&kind) => {
                 let pattern = self.pattern(false)?;
-                Ok(Some(self.leaf(pattern)))
+                self.split_pattern(pattern).map(Some)
             }
             _ if self.is_at_stop_word() => {
                 self.lexer.advance();
@@ -50,7 +53,8 @@ impl<'q> Parser<'q> {
             }
             _ => {
                 let token = self.take(TERMS)?;
-                self.expanded(token).map(Some)
+                let words = self.words(token, false)?;
+                Ok(self.all_of(words))
             }
         }
     }
@@ -140,12 +144,17 @@ impl<'q> Parser<'q> {
     fn phrase(&mut self) -> Result<Node, String> {
         let token = self.lexer.advance();
         if token.text.is_empty() {
-            return self.verbatim(token);
+            let empty = self.term(token)?;
+            return Ok(self.leaf(Pattern::Exact(empty)));
+        }
+        let language = self.reading.language;
+        if self.needs_split(token.text) {
+            self.spend(SPLIT_STEPS * token.text.len() as u64)?;
         }
         let mut all = Vec::new();
-        for span in text::spans(token.text) {
+        for span in text::spans(token.text, language) {
             let mut term = Vec::new();
-            text::normalize(&token.text[span], &mut term);
+            text::normalize(&token.text[span], language, &mut term);
             self.use_room(term.len())?;
             if !term.is_empty() {
                 all.push(self.leaf(Pattern::Exact(term)));
@@ -170,18 +179,14 @@ impl<'q> Parser<'q> {
 
     /// Terms side by side in dialect 1. Only in quotes may stop words and numbers follow the second term.
     fn row(&mut self, is_quoted: bool) -> Result<Vec<Node>, String> {
-        let term = if is_quoted {
-            Self::verbatim
-        } else {
-            Self::expanded
-        };
         let first = self.take(TERMS)?;
-        let mut row = vec![term(self, first)?];
+        let mut row = self.words(first, is_quoted)?;
+        let mut is_second = true;
         loop {
             let is_stop_word = self.is_at_stop_word();
             let belongs = match self.kind() {
-                Kind::Word => !is_stop_word || (is_quoted && row.len() > 1),
-                Kind::Number => is_quoted || row.len() == 1,
+                Kind::Word => !is_stop_word || (is_quoted && !is_second),
+                Kind::Number => is_quoted || is_second,
                 _ => false,
             };
             if !belongs {
@@ -189,30 +194,88 @@ impl<'q> Parser<'q> {
             }
             let token = self.lexer.advance();
             if !is_stop_word {
-                row.push(term(self, token)?);
+                row.extend(self.words(token, is_quoted)?);
+                is_second = false;
             }
         }
     }
 
     fn is_at_stop_word(&self) -> bool {
-        let stop_words = &self.reading.schema.stop_words;
-        self.kind() == Kind::Word
-            && !self.reading.keeps_stop_words
-            && stop_words.contains(&text::lower(self.lexer.token.text))
+        self.kind() == Kind::Word && self.is_stop_word(&text::lower(self.lexer.token.text))
     }
 
-    /// Only the term of a token.
-    fn verbatim(&mut self, token: Token<'q>) -> Result<Node, String> {
-        let term = self.term(token)?;
-        Ok(self.leaf(Pattern::Exact(term)))
+    fn is_stop_word(&self, word: &[u8]) -> bool {
+        !self.reading.keeps_stop_words && self.reading.schema.stop_words.contains(word)
     }
 
-    /// The term of a token, or one of its synonyms, or a term that sounds alike or has the same stem, or that stem itself.
-    fn expanded(&mut self, token: Token<'q>) -> Result<Node, String> {
-        if self.is_verbatim || (token.kind == Kind::Number && !self.is_dialect_1()) {
-            return self.verbatim(token);
+    /// Whether `term` may be several words. Unlike stems, they are needed in each part of a query.
+    fn needs_split(&self, term: &[u8]) -> bool {
+        self.reading.language.is_chinese() && !term.is_ascii()
+    }
+
+    /// The words of a Chinese term, without the stop words.
+    fn split(&self, term: &[u8]) -> Result<Vec<Vec<u8>>, String> {
+        self.spend(SPLIT_STEPS * term.len() as u64)?;
+        let mut words = Vec::new();
+        for span in chinese::Words::new(term, 0..term.len()) {
+            self.use_room(span.len())?;
+            let mut word = term[span].to_vec();
+            chinese::narrow(&mut word, 0);
+            words.extend((!self.is_stop_word(&word)).then_some(word));
         }
+        Ok(words)
+    }
+
+    /// Asks for `pattern`. In Chinese, the text beside its stars can be a piece of one word, or else several words.
+    fn split_pattern(&self, pattern: Pattern) -> Result<Node, String> {
+        let (text, has_left_star, has_right_star) = match &pattern {
+            Pattern::Prefix(text) if self.needs_split(text) => (text, false, true),
+            Pattern::Suffix(text) if self.needs_split(text) => (text, true, false),
+            Pattern::Infix(text) if self.needs_split(text) => (text, true, true),
+            _ => return Ok(self.leaf(pattern)),
+        };
+        let words = self.split(text)?;
+        let count = words.len();
+        let parts = words.into_iter().zip(1..).map(|(word, number)| {
+            self.leaf(
+                match (
+                    has_left_star && number == 1,
+                    has_right_star && number == count,
+                ) {
+                    (true, true) => Pattern::Infix(word),
+                    (true, false) => Pattern::Suffix(word),
+                    (false, true) => Pattern::Prefix(word),
+                    (false, false) => Pattern::Exact(word),
+                },
+            )
+        });
+        let whole = self.leaf(pattern);
+        Ok(match self.all_of(parts.collect()) {
+            Some(words) if words != whole => Test::Or(vec![whole, words]).into(),
+            _ => whole,
+        })
+    }
+
+    /// The words of a token: one, except in Chinese.
+    fn words(&mut self, token: Token<'q>, is_quoted: bool) -> Result<Vec<Node>, String> {
         let term = self.term(token)?;
+        let is_number = token.kind == Kind::Number && !self.is_dialect_1();
+        let node = |word| {
+            if is_quoted || is_number || self.is_verbatim {
+                Ok(self.leaf(Pattern::Exact(word)))
+            } else {
+                self.expanded(word)
+            }
+        };
+        if self.needs_split(&term) {
+            self.split(&term)?.into_iter().map(node).collect()
+        } else {
+            Ok(vec![node(term)?])
+        }
+    }
+
+    /// The term, or one of its synonyms, or a term that sounds alike or has the same stem, or that stem itself.
+    fn expanded(&self, term: Vec<u8>) -> Result<Node, String> {
         let expander = self.reading.expander;
         let mut others = Vec::new();
         if expander.includes(Expander::Synonyms) {

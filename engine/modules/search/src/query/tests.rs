@@ -239,6 +239,16 @@ fn an_index_that_needs_another_build_answers_no_query_for_a_term() {
 }
 
 #[test]
+#[cfg(not(feature = "chinese"))]
+fn a_chinese_index_answers_no_query_for_a_term_without_the_feature() {
+    let schema = schema_of("LANGUAGE chinese SCHEMA t TEXT");
+    assert_eq!(
+        outcome(b"-aa", &reading(&schema, 2, false)),
+        "-The language chinese needs a server that is built with the cargo feature 'chinese'"
+    );
+}
+
+#[test]
 fn no_query_with_a_piece_cut_out_panics() {
     let schema = schema();
     for (query, _) in [FORMS, ERRORS, DIALECT_1].into_iter().flat_map(cases) {

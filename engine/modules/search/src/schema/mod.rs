@@ -181,7 +181,7 @@ impl Schema {
         if self.phonetic_fields != 0 && !cfg!(feature = "phonetic") {
             return Err(lacks_feature("PHONETIC", "phonetic"));
         }
-        Ok(())
+        self.language.check_feature()
     }
 
     /// All fields of a hash that indexing it may look at.

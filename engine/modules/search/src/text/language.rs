@@ -1,7 +1,9 @@
 //! The languages of documents and queries, and their stemmers.
 
+use super::{chinese, lacks_feature};
 use frostem::{Algorithm, Stemmer};
 use std::borrow::Cow;
+use std::ops::Range;
 
 /// The names with their stemmers, in the order of their numbers in snapshots.
 const LANGUAGES: [(&str, Option<Algorithm>); 29] = [
@@ -47,6 +49,8 @@ const LONGEST_WORD: usize = 128;
 pub(crate) struct Language(u8);
 
 impl Language {
+    const CHINESE: Self = Self(4);
+
     /// The language with this name, in any case.
     pub(crate) fn from_name(name: &[u8]) -> Option<Self> {
         let mut all = (0..).zip(LANGUAGES);
@@ -68,6 +72,36 @@ impl Language {
     /// The number in snapshots.
     pub(crate) fn number(self) -> u64 {
         self.0.into()
+    }
+
+    /// Whether its words are found by a dictionary, because no spaces separate them.
+    pub(crate) const fn is_chinese(self) -> bool {
+        self.0 == Self::CHINESE.0
+    }
+
+    /// Refuses a language that this build cannot serve.
+    pub(crate) fn check_feature(self) -> Result<(), String> {
+        if self.is_chinese() && !cfg!(feature = "chinese") {
+            return Err(lacks_feature("The language chinese", "chinese"));
+        }
+        Ok(())
+    }
+
+    /// Does now what would otherwise delay the first text in this language.
+    pub(crate) fn prepare(self) {
+        if self.is_chinese() {
+            chinese::load();
+        }
+    }
+
+    /// Where the shorter words are that are indexed beside a word of a document.
+    #[inline]
+    pub(crate) fn parts(self, word: &[u8]) -> Vec<Range<usize>> {
+        if self.is_chinese() {
+            chinese::parts(word)
+        } else {
+            Vec::new()
+        }
     }
 
     /// The stem of a word in lower case, which may be the word itself. `None` if there is no stemmer for it.

@@ -2,6 +2,7 @@
 //!
 //! The text index has four kinds of terms: plain ones, stems behind `+`, phonetic codes behind `<`, and groups of synonyms behind `~`.
 
+pub(crate) mod chinese;
 mod language;
 mod lists;
 pub(crate) mod phonetic;

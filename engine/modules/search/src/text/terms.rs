@@ -115,11 +115,11 @@ impl Terms {
             self.stems = vec![StemSet::default(); STEM_SETS];
         }
         let mut batch = std::mem::take(&mut self.batch);
-        for span in spans(text) {
+        for span in spans(text, analysis.language) {
             let mut term = offset + span.start..offset + span.end;
             if !is_all_plain && !is_plain(&text[span.clone()]) {
                 term.start = self.bytes.len();
-                normalize(&text[span], &mut self.bytes);
+                normalize(&text[span], analysis.language, &mut self.bytes);
                 term.end = self.bytes.len();
             }
             let bytes = &self.bytes[term.clone()];
@@ -143,7 +143,7 @@ impl Terms {
         self.batch = batch;
     }
 
-    /// Adds the words of `batch`, each with its stem, its phonetic code and its synonyms, and empties it.
+    /// Adds the words of `batch`, each with its stem, its phonetic code, its parts and its synonyms, and empties it.
     fn add_batch(
         &mut self,
         analysis: &Analysis<'_>,
@@ -166,15 +166,32 @@ impl Terms {
                 self.bytes.extend_from_slice(code.as_bytes());
                 self.push(start, field.number, weight);
             }
-            if analysis.synonyms.is_empty() {
-                continue;
+            if analysis.language.is_chinese() {
+                self.add_parts(analysis, term.clone(), field.number, weight);
             }
-            for group in analysis.synonyms.groups_of(&self.bytes[term]) {
-                let start = self.bytes.len();
-                self.bytes.push(SYNONYM_MARK);
-                self.bytes.extend_from_slice(group);
-                self.push(start, field.number, weight);
+            if !analysis.synonyms.is_empty() {
+                self.add_synonyms(analysis.synonyms, term, field.number, weight);
             }
+        }
+    }
+
+    /// Adds the shorter words inside `word` at the current position, with their synonyms.
+    fn add_parts(&mut self, analysis: &Analysis<'_>, word: Range<usize>, field: u8, weight: u32) {
+        for part in analysis.language.parts(&self.bytes[word.clone()]) {
+            let part = word.start + part.start..word.start + part.end;
+            let hash = hash_of(&self.bytes[part.clone()]);
+            self.push_word(part.clone(), hash, field, weight);
+            self.add_synonyms(analysis.synonyms, part, field, weight);
+        }
+    }
+
+    /// Adds the groups of `word` at the current position.
+    fn add_synonyms(&mut self, synonyms: &Synonyms, word: Range<usize>, field: u8, weight: u32) {
+        for group in synonyms.groups_of(&self.bytes[word]) {
+            let start = self.bytes.len();
+            self.bytes.push(SYNONYM_MARK);
+            self.bytes.extend_from_slice(group);
+            self.push(start, field, weight);
         }
     }
 

@@ -66,6 +66,21 @@ fn a_remembered_stem_is_not_used_for_another_language() {
 }
 
 #[test]
+fn chinese_has_more_separators_and_narrow_letters() {
+    let chinese = Language::from_name(b"chinese").unwrap();
+    let text = "\u{201c}\u{ff32}\u{ff45}\u{ff18}\u{6211}caf\u{e9}\u{ff0c}\u{4ed6}\\?\u{3000}x\\-y"
+        .as_bytes();
+    let text = [text, b"\xe6\x88\x91\xe6\x88"].concat();
+    let words = spans(&text, chinese).map(|span| {
+        let mut word = Vec::new();
+        normalize(&text[span], chinese, &mut word);
+        shown(&word).into_owned()
+    });
+    let expected = "re8 \u{6211} caf\u{e9} \u{4ed6} x-y \u{6211} \u{fffd}";
+    assert_eq!(words.collect::<Vec<_>>().join(" "), expected);
+}
+
+#[test]
 fn each_language_has_the_stems_of_the_real_engine() {
     for line in STEMS.trim().lines() {
         let [language, word, stem] = line.split(' ').collect::<Vec<_>>()[..] else {

@@ -1,9 +1,10 @@
 //! The tokenizer: splits a text into words, or into tags.
 
+use super::{Language, chinese};
 use std::borrow::Cow;
 use std::ops::Range;
 
-/// For each byte, whether it ends a word. Nothing outside ASCII does.
+/// For each byte, whether it ends a word. Nothing outside ASCII does, except in Chinese.
 const SEPARATES: [bool; 256] = {
     let mut table = [false; 256];
     let mut byte = 0u8;
@@ -26,7 +27,25 @@ fn before_nul(text: &[u8]) -> &[u8] {
 }
 
 /// Where the words of a text are. [`normalize`] makes words of them.
-pub(crate) fn spans(text: &[u8]) -> impl Iterator<Item = Range<usize>> {
+pub(crate) fn spans(text: &[u8], language: Language) -> impl Iterator<Item = Range<usize>> {
+    let mut separated = separated(text);
+    let mut words = None::<chinese::Words<'_>>;
+    std::iter::from_fn(move || {
+        loop {
+            if let Some(word) = words.as_mut().and_then(Iterator::next) {
+                return Some(word);
+            }
+            let span = separated.next()?;
+            if !language.is_chinese() || text[span.clone()].is_ascii() {
+                return Some(span);
+            }
+            words = Some(chinese::Words::new(text, span));
+        }
+    })
+}
+
+/// The parts of a text between its separators.
+fn separated(text: &[u8]) -> impl Iterator<Item = Range<usize>> {
     let text = before_nul(text);
     let mut end = 0;
     std::iter::from_fn(move || {
@@ -50,7 +69,7 @@ pub(crate) fn is_plain(text: &[u8]) -> bool {
 }
 
 /// Appends a word in lower case, without its escapes and control characters. The result may be empty.
-pub(crate) fn normalize(raw: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn normalize(raw: &[u8], language: Language, out: &mut Vec<u8>) {
     let start = out.len();
     if raw.iter().all(u8::is_ascii_alphanumeric) {
         out.extend(raw.iter().map(u8::to_ascii_lowercase));
@@ -66,6 +85,9 @@ pub(crate) fn normalize(raw: &[u8], out: &mut Vec<u8>) {
     if let Cow::Owned(word) = lower(&out[start..]) {
         out.truncate(start);
         out.extend(word);
+    }
+    if language.is_chinese() {
+        chinese::narrow(out, start);
     }
 }
 

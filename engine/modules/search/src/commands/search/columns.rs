@@ -6,7 +6,7 @@ use crate::catalog::{Index, Source, View};
 use crate::expression::Value;
 use crate::query::{Highlighter, Query};
 use crate::schema::{Field, FieldKind, KeyType, Schema};
-use crate::text::{Language, shown};
+use crate::text::shown;
 use dovetail_command::CmdError;
 use dovetail_command::budget::Limits;
 use dovetail_dataset::keyspace::Keyspace;
@@ -42,7 +42,6 @@ pub(super) struct Columns {
     /// Whether the index lacks the values by which hits are sorted.
     sorts_by_key: bool,
     highlighter: Highlighter,
-    language: Language,
     dialect: u8,
     /// `FORMAT EXPAND`.
     pub(super) is_expanded: bool,
@@ -104,7 +103,6 @@ impl Columns {
             content,
             sort,
             highlighter: options.highlighter,
-            language: options.request.language(schema),
             dialect,
             is_expanded: options.request.is_expanded,
             limits,
@@ -134,7 +132,11 @@ impl Columns {
             Origin::Path(path) => Some(path.clone()),
             Origin::Distance(_) | Origin::Key => None,
         });
-        (self.content != Content::Whole).then(|| paths.collect())
+        let language = schema
+            .language_field
+            .iter()
+            .filter(|_| self.highlighter.is_used());
+        (self.content != Content::Whole).then(|| paths.chain(language.cloned()).collect())
     }
 
     /// Whether the order needs the values of the keys.
@@ -205,9 +207,10 @@ impl Columns {
         let text = |name: &[u8], text: &[u8], reply: &mut Reply<'_>| {
             let mut marked = None;
             if self.highlighter.is_used() {
-                marked =
-                    self.highlighter
-                        .apply((query, schema), self.language, name, text, budget)?;
+                let language = source.map_or(Ok(schema.language), |it| it.language(schema))?;
+                marked = self
+                    .highlighter
+                    .apply((query, schema), language, name, text, budget)?;
             }
             match marked.as_deref().unwrap_or(text) {
                 json if self.is_expanded => reply_text_expanded(reply, json),
