@@ -182,6 +182,12 @@ impl Dictionary {
         terms.for_each(prefetch);
     }
 
+    /// Loads a term into the CPU cache.
+    #[inline]
+    pub(super) fn prefetch_term(&self, id: u32) {
+        prefetch(self.term(id));
+    }
+
     /// Puts a term at the start of the chain of its bucket.
     fn link(&mut self, id: u32) {
         let bucket = self.buckets.slot(self.bucket_of(self.term(id).hash));

@@ -151,6 +151,15 @@ impl Record {
         (0..self.len()).map(|at| self.cell(at).0)
     }
 
+    /// The terms that `other` does not have.
+    pub(super) fn terms_without(&self, other: &Self) -> impl Iterator<Item = u32> {
+        let mut others = other.terms().peekable();
+        self.terms().filter(move |term| {
+            while others.next_if(|it| it < term).is_some() {}
+            others.peek() != Some(term)
+        })
+    }
+
     /// The cell of a term.
     #[inline]
     pub(super) fn find(&self, term: u32) -> Option<usize> {

@@ -16,7 +16,7 @@ use dovetail_seam::index::{
     Sizes, Steps, TermInfo, TextFields, Value,
 };
 use forward::{Occurrence, Record};
-use pattern::{Matcher, Verdict};
+use pattern::{Matcher, Verdict, write_next};
 use std::ops::ControlFlow;
 
 /// The backend for text.
@@ -41,6 +41,8 @@ const SEEK_STEPS: u64 = 20;
 const POSTING_BYTES: usize = 4;
 /// So many terms of a document are looked up together, so that their cache misses overlap.
 const BATCH: usize = 32;
+/// So many of the terms that a document had are loaded into the CPU cache before it changes.
+const PREFETCHED: usize = 256;
 
 /// The bytes of a value of this kind, and its occurrence without the number of the term.
 #[inline]
@@ -140,12 +142,8 @@ impl InvertedIndex {
                 match matcher.classify(text) {
                     Verdict::Yes => visit(self.dictionary.info(id)).continue_value()?,
                     Verdict::No => {}
-                    Verdict::NoneBeginsWith(hopeless) => {
-                        // The first bytes that follow all terms with this beginning.
-                        let last = hopeless.iter().rposition(|&byte| byte < u8::MAX)?;
-                        next.clear();
-                        next.extend_from_slice(&hopeless[..=last]);
-                        next[last] += 1;
+                    Verdict::NoneUntil { shared, letter } => {
+                        write_next(shared, letter, &mut next)?;
                         if steps.spend(SEEK_STEPS) {
                             continue 'seek;
                         }
@@ -174,16 +172,23 @@ impl FieldIndex for InvertedIndex {
 
     /// Only the terms that come or go have their documents changed.
     fn replace(&mut self, doc: DocId, values: &[Value<'_>]) {
+        let old_terms = |it: &Record| it.terms().take(PREFETCHED).collect::<Vec<_>>();
+        let old_terms = self.records.get(doc).map(old_terms).unwrap_or_default();
+        old_terms
+            .iter()
+            .for_each(|&it| self.dictionary.prefetch_term(it));
         let new = self.record(values);
         let old = self.records.slot(doc);
         if *old == new {
             return;
         }
-        let is_added = |term: &u32| old.len() == 0 || old.find(*term).is_none();
-        for term in new.terms().filter(is_added) {
+        old_terms
+            .iter()
+            .for_each(|&it| self.dictionary.postings(it).prefetch());
+        for term in new.terms_without(old) {
             self.dictionary.add(term, doc);
         }
-        for term in old.terms().filter(|&term| new.find(term).is_none()) {
+        for term in old.terms_without(&new) {
             self.dictionary.remove(term, doc);
         }
         self.pairs = self.pairs + new.len() - old.len();

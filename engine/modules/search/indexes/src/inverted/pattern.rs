@@ -10,8 +10,36 @@ const MAX_DISTANCE: usize = 4;
 pub(super) enum Verdict<'w> {
     Yes,
     No,
-    /// Not this term, and no other that begins with this part of it.
-    NoneBeginsWith(&'w [u8]),
+    /// Not this term, and no later one that begins with its `shared` part, until this `letter` follows that part.
+    NoneUntil {
+        shared: &'w [u8],
+        letter: Option<u32>,
+    },
+}
+
+/// Sets `next` to the first bytes that a [`Verdict::NoneUntil`] does not rule out. `None` if there are none.
+pub(super) fn write_next(shared: &[u8], letter: Option<u32>, next: &mut Vec<u8>) -> Option<()> {
+    next.clear();
+    if let Some(letter) = letter {
+        next.extend_from_slice(shared);
+        next.extend(bytes_of(letter));
+    } else {
+        let last = shared.iter().rposition(|&byte| byte < u8::MAX)?;
+        next.extend_from_slice(&shared[..=last]);
+        next[last] += 1;
+    }
+    Some(())
+}
+
+/// The bytes of one of [`letters`].
+fn bytes_of(letter: u32) -> impl Iterator<Item = u8> {
+    let unused = (letter.leading_zeros() / 8).min(3);
+    letter.to_be_bytes().into_iter().skip(unused as usize)
+}
+
+/// A number with the order of [`bytes_of`].
+fn order_of(letter: u32) -> (u32, u32) {
+    (letter << (letter.leading_zeros() / 8 * 8).min(24), letter)
 }
 
 /// A pattern that is prepared for many terms.
@@ -128,7 +156,8 @@ fn classify_fuzzy<'w>(pattern: &[u32], distance: u8, term: &'w [u8]) -> Verdict<
     };
     let mut row: [usize; 2 * MAX_DISTANCE + 2] =
         std::array::from_fn(|at| length(0, at).unwrap_or(FAR));
-    let mut read = 0;
+    let mut read: usize = 0;
+    let mut shared: &[u8] = &[];
     for (letter, left) in letters(term) {
         read += 1;
         let mut before = FAR;
@@ -147,8 +176,18 @@ fn classify_fuzzy<'w>(pattern: &[u32], distance: u8, term: &'w [u8]) -> Verdict<
         }
         // The last character may be cut off, and is then the beginning of other characters.
         if least > distance && left > 0 {
-            return Verdict::NoneBeginsWith(&term[..term.len() - left]);
+            // Only a letter that the row compares with could do better than this one, as in a Levenshtein automaton.
+            let compared = pattern
+                .iter()
+                .take(read + distance)
+                .skip(read.saturating_sub(distance + 1));
+            let later = compared
+                .copied()
+                .filter(|it| order_of(*it) > order_of(letter));
+            let letter = later.min_by_key(|it| order_of(*it));
+            return Verdict::NoneUntil { shared, letter };
         }
+        shared = &term[..term.len() - left];
     }
     let whole = (pattern.len() + distance).checked_sub(read);
     match whole.and_then(|at| row.get(at)) {
