@@ -16,6 +16,7 @@ mod quantized;
 mod queries;
 mod real_engine;
 mod text;
+mod top;
 mod vectors;
 mod words;
 

@@ -56,6 +56,7 @@ const RESCANS: &[&str] = &[
 ];
 const QUERIES: &[&str] = &[
     "FT.SEARCH h word#|word#|rare* WITHSCORES LIMIT 0 20",
+    "FT.SEARCH h wor*^~word#^-@g:{tag#} WITHSCORES LIMIT 1 2",
     "FT.SEARCH h wor*^-@g:{tag#} WITHSCORES SCORER BM25STD.NORM NOCONTENT LIMIT 3 9",
     "FT.SEARCH h ~word#^@n:[10^60] WITHSCORES EXPLAINSCORE SCORER TFIDF RETURN 2 x n",
     "FT.SEARCH h * SORTBY t DESC WITHSORTKEYS NOCONTENT",

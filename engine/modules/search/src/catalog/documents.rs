@@ -1,6 +1,7 @@
 //! The documents of an index: their numbers, their keys, and what scores need to know of them.
 
 use super::slots::Served;
+use crate::text::Peaks;
 use dovetail_base::map::hasher;
 use dovetail_indexes::Blocks;
 use dovetail_memory::{PackedTable, Shape, heap_bytes, prefetch};
@@ -18,19 +19,24 @@ pub(crate) struct Document<'d> {
     pub(crate) score: f32,
     /// See `Terms::length`.
     pub(crate) length: u32,
-    /// See `Terms::max_frequency`.
+    /// See [`Peaks::highest`].
     pub(crate) max_frequency: u32,
     pub(crate) payload: Option<&'d [u8]>,
+}
+
+/// The numbers of a [`Document`]. They have an array of their own, because a query may read those of all its hits.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Norms {
+    pub(crate) score: f32,
+    pub(crate) length: u32,
+    pub(crate) peaks: Peaks,
+    /// A hash of all values that the index has taken from the key. In a record it would need padding.
+    checksum: u32,
 }
 
 #[derive(Debug, Default)]
 struct Record {
     key: Box<[u8]>,
-    score: f32,
-    length: u32,
-    max_frequency: u32,
-    /// A hash of all values that the index has taken from the key.
-    checksum: u32,
     /// A hash of the texts and settings from which the terms were made. `None` until the document is complete.
     fingerprint: Option<NonZeroU64>,
 }
@@ -52,6 +58,7 @@ pub(super) struct Documents {
     /// The numbers of removed documents.
     free: DocSet,
     records: Blocks<Record>,
+    norms: Blocks<Norms>,
     sequences: Blocks<u64>,
     payloads: Blocks<Option<Box<[u8]>>>,
     /// The memory of the keys in `records`.
@@ -71,6 +78,7 @@ impl Documents {
             numbers: PackedTable::new(Shape::Pairs),
             free: DocSet::new(),
             records: Blocks::default(),
+            norms: Blocks::default(),
             sequences: Blocks::default(),
             payloads: Blocks::default(),
             key_bytes: 0,
@@ -89,13 +97,19 @@ impl Documents {
     pub(super) fn get(&self, doc: DocId) -> Option<Document<'_>> {
         let is_complete = |record: &&Record| record.fingerprint.is_some();
         let record = self.records.get(doc).filter(is_complete)?;
+        let norms = self.norms(doc);
         Some(Document {
             key: &record.key,
-            score: record.score,
-            length: record.length,
-            max_frequency: record.max_frequency,
+            score: norms.score,
+            length: norms.length,
+            max_frequency: norms.peaks.highest,
             payload: self.payloads.get(doc).and_then(Option::as_deref),
         })
+    }
+
+    #[inline]
+    pub(super) fn norms(&self, doc: DocId) -> Norms {
+        self.norms.get(doc).copied().unwrap_or_default()
     }
 
     #[inline]
@@ -106,6 +120,7 @@ impl Documents {
     /// Loads what [`Self::get`] reads into the CPU cache.
     pub(super) fn prefetch(&self, doc: DocId) {
         self.records.get(doc).into_iter().for_each(prefetch);
+        self.norms.get(doc).into_iter().for_each(prefetch);
         self.sequences.get(doc).into_iter().for_each(prefetch);
     }
 
@@ -143,15 +158,15 @@ impl Documents {
         self.records.slot(doc).fingerprint.replace(new) != Some(new)
     }
 
-    pub(super) fn set_counts(&mut self, doc: DocId, length: u32, max_frequency: u32) {
-        let record = self.records.slot(doc);
-        self.total_length = self.total_length - u64::from(record.length) + u64::from(length);
-        record.length = length;
-        record.max_frequency = max_frequency;
+    pub(super) fn set_counts(&mut self, doc: DocId, length: u32, peaks: Peaks) {
+        let norms = self.norms.slot(doc);
+        self.total_length = self.total_length - u64::from(norms.length) + u64::from(length);
+        norms.length = length;
+        norms.peaks = peaks;
     }
 
     pub(super) fn describe(&mut self, doc: DocId, score: f32, payload: Option<&[u8]>) {
-        self.records.slot(doc).score = score;
+        self.norms.slot(doc).score = score;
         match payload {
             Some(payload) => *self.payloads.slot(doc) = Some(payload.into()),
             None => drop(self.payloads.take(doc)),
@@ -165,22 +180,21 @@ impl Documents {
 
     /// The sequence of a document, and the checksum of the values that it had when it got it.
     pub(super) fn position_of(&self, doc: DocId) -> (u64, u32) {
-        let checksum = self.records.get(doc).map_or(0, |it| it.checksum);
-        (self.sequence_of(doc), checksum)
+        (self.sequence_of(doc), self.norms(doc).checksum)
     }
 
     /// Gives `doc` this sequence, or else the next one.
     pub(super) fn set_position(&mut self, doc: DocId, sequence: Option<u64>, checksum: u32) {
         self.last_sequence += u64::from(sequence.is_none());
         *self.sequences.slot(doc) = sequence.unwrap_or(self.last_sequence);
-        self.records.slot(doc).checksum = checksum;
+        self.norms.slot(doc).checksum = checksum;
     }
 
     /// Takes a document away from its key. It keeps its number and its record until [`Self::free`].
     pub(super) fn retire(&mut self, doc: DocId) {
-        let Record { key, length, .. } = self.records.slot(doc);
+        let key = &self.records.slot(doc).key;
         self.numbers.remove(hash(self.seed, key), key);
-        self.total_length -= u64::from(*length);
+        self.total_length -= u64::from(self.norms(doc).length);
         self.shown.remove(doc);
         self.hidden.remove(doc);
         self.retired.insert(doc);
@@ -190,6 +204,7 @@ impl Documents {
     pub(super) fn free(&mut self, doc: DocId) {
         self.key_bytes -= heap_bytes(self.records.take(doc).key.len());
         drop(self.payloads.take(doc));
+        self.norms.take(doc);
         *self.sequences.slot(doc) = 0;
         self.retired.remove(doc);
         self.free.insert(doc);
@@ -197,7 +212,10 @@ impl Documents {
 
     /// The memory of the table from numbers to documents, and of the table from keys to numbers.
     pub(super) fn bytes(&self) -> (usize, usize) {
-        let columns = self.records.bytes() + self.sequences.bytes() + self.payloads.bytes();
+        let columns = self.records.bytes()
+            + self.norms.bytes()
+            + self.sequences.bytes()
+            + self.payloads.bytes();
         (columns + self.key_bytes, self.numbers.memory())
     }
 
@@ -208,6 +226,7 @@ impl Documents {
         self.numbers.is_empty()
             && self.records.drain(steps, |_| FREE_STEPS) == Progress::Done
             && self.payloads.drain(steps, |_| FREE_STEPS) == Progress::Done
+            && self.norms.drain(steps, |_| 1) == Progress::Done
             && self.sequences.drain(steps, |_| 1) == Progress::Done
     }
 }

@@ -1,7 +1,9 @@
 //! One index: what queries ask of it, how it takes a key, and its work in the background.
 
+mod old_versions;
+
 use super::DB;
-use super::documents::{Document, Documents};
+use super::documents::{Document, Documents, Norms};
 use super::fields::{Buffers, Failures, FieldState, replace};
 use super::read_ahead::ScanAhead;
 use super::slots::Served;
@@ -15,7 +17,7 @@ use crate::text::{Analysis, Language};
 use dovetail_base::Micros;
 use dovetail_command::CmdError;
 use dovetail_command::cold::{with_fields, with_value};
-use dovetail_dataset::keyspace::cold::{ReadBatch, Tier, paged_value};
+use dovetail_dataset::keyspace::cold::{ReadBatch, paged_value};
 use dovetail_dataset::keyspace::{Entry, Keyspace};
 use dovetail_dataset::value::{Kind, kind_of};
 use dovetail_seam::index::{DocId, DocSet, FieldIndex, Progress, Steps};
@@ -155,6 +157,11 @@ impl Index {
     /// `None` if no document has this number.
     pub(crate) fn document(&self, doc: DocId) -> Option<Document<'_>> {
         self.documents.get(doc)
+    }
+
+    #[inline]
+    pub(crate) fn norms(&self, doc: DocId) -> Norms {
+        self.documents.norms(doc)
     }
 
     /// Loads the documents, and perhaps their terms, into the CPU cache. The loads overlap.
@@ -492,7 +499,7 @@ impl Index {
             let terms = texts.terms(&analysis);
             replace(self.text.as_mut(), doc, &terms.values().collect::<Vec<_>>());
             self.documents
-                .set_counts(doc, terms.length(), terms.max_frequency());
+                .set_counts(doc, terms.length(), terms.peaks());
         }
     }
 
@@ -683,87 +690,6 @@ impl Index {
         let listed = self.all_docs().len() + self.hidden().len();
         assert_eq!(documents, listed, "each document is a key");
         assert_eq!(length, self.documents.total_length, "the sum of lengths");
-    }
-}
-
-/// How the index keeps old versions of documents; see [`super::versions`].
-impl Index {
-    /// About how much memory it has for one document.
-    pub(super) fn document_bytes(&self) -> usize {
-        let members: u64 = self.members().map(|it| it.sizes().bytes).sum();
-        let tables: usize = self.table_bytes().iter().sum();
-        let bytes = usize::try_from(members).unwrap_or(0) + tables;
-        // The tables of a small index are mostly empty.
-        bytes / self.documents.len().max(1024)
-    }
-
-    /// Keeps `entry` as it is for the queries that need its document.
-    pub(super) fn keep_old_key(&self, entry: Entry<'_>, tier: Option<&Tier>) {
-        if !self.pins.is_empty()
-            && !self.is_dropped
-            && let Some(doc) = self.doc_of(entry.key())
-        {
-            self.pins.keep(doc, entry, tier);
-        }
-    }
-
-    /// Whether a query needs `doc` as it is, and indexing `source` could change it.
-    fn disturbs_query(&self, doc: DocId, source: &Source<'_>, buffers: &mut Buffers) -> bool {
-        if !self.pins.need(doc) {
-            return false;
-        }
-        let mut hasher = self.documents.hasher();
-        let budget = RowBudget::default();
-        for (at, field) in self.schema.fields.iter().enumerate() {
-            let read = source.read(field, &mut buffers.values, &budget);
-            hash_field(at, &read, &buffers.values, &mut hasher);
-        }
-        let (sequence, checksum) = self.documents.position_of(doc);
-        sequence <= self.revised_at || checksum != self.finish_checksum(source, hasher)
-    }
-
-    /// Completes the checksum of a document, whose fields `hasher` has got.
-    #[expect(clippy::cast_possible_truncation, reason = "a checksum has 32 bits")]
-    fn finish_checksum(&self, source: &Source<'_>, mut hasher: impl Hasher) -> u32 {
-        let schema = &self.schema;
-        let score = schema
-            .score_field
-            .as_deref()
-            .and_then(|path| number_at(source, path, &RowBudget::default()));
-        score.map(f64::to_bits).hash(&mut hasher);
-        for path in [&schema.payload_field, &schema.language_field] {
-            text_at(source, path.as_deref()).hash(&mut hasher);
-        }
-        hasher.finish() as u32
-    }
-
-    /// Takes a document away from its key, and frees it unless a query needs it.
-    fn retire(&mut self, doc: DocId) {
-        self.documents.retire(doc);
-        self.free_unless_needed(doc);
-        if !self.pins.is_empty() {
-            // Writes free more than they leave, so the work in the background cannot fall behind them.
-            let _progress = self.free_old(&mut Steps(2 * DOCUMENT_STEPS));
-        }
-    }
-
-    fn free_unless_needed(&mut self, doc: DocId) {
-        if !self.is_dropped && self.retired().contains(doc) && !self.pins.need(doc) {
-            self.text.remove(doc);
-            self.fields.iter_mut().for_each(|state| state.remove(doc));
-            self.documents.free(doc);
-        }
-    }
-
-    /// Frees the old versions that no query needs any more.
-    pub(super) fn free_old(&mut self, steps: &mut Steps) -> Progress {
-        while let Some(doc) = self.pins.free_one() {
-            self.free_unless_needed(doc);
-            if !steps.spend(DOCUMENT_STEPS) {
-                return Progress::More;
-            }
-        }
-        Progress::Done
     }
 }
 

@@ -48,7 +48,7 @@ pub(crate) use claims::Claim;
 pub(crate) use copies::{CatalogCopy, Definition};
 pub(crate) use cursors::{CURSORS_MAX, Cursor, Cursors, PART_IDS, Remainder};
 pub(crate) use dictionary::Dictionary;
-pub(crate) use documents::Document;
+pub(crate) use documents::{Document, Norms};
 pub(crate) use fields::Failures;
 pub(crate) use index::Index;
 pub(crate) use originals::Originals;

@@ -18,7 +18,7 @@ pub(super) struct Positions {
     /// One range of `positions` for each part that has matched in the intersections and unions that are being checked.
     lists: Vec<Range<usize>>,
     /// The most steps of the check of one document. A query can repeat a term that the document repeats.
-    steps_max: u64,
+    pub(super) steps_max: u64,
     /// A check has needed more. Its result means nothing, and the search must fail.
     is_exhausted: bool,
 }

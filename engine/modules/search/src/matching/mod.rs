@@ -12,6 +12,7 @@
 //! | `check` | checks and scores one document |
 //! | `scorer` | adds `INKEYS` and the document's own score to the check |
 //! | `distances` | the distances from the vectors of a query, and reranking |
+//! | `top` | scores blocks of documents, if only the best hits are wanted |
 //! | `report` | describes a plan for FT.PROFILE, and a score for EXPLAINSCORE |
 //! | `search` | runs the stages |
 //! | `request` | the options that FT.SEARCH and FT.AGGREGATE share |
@@ -28,6 +29,7 @@ mod scores;
 mod search;
 mod sets;
 mod slop;
+mod top;
 
 pub(crate) use report::begin_profile;
 pub(crate) use request::{BAD_DIALECT, Request, default_dialect, read_list};

@@ -268,6 +268,10 @@ pub(super) struct Union {
     pub(super) rests: Vec<Rest>,
     /// The next candidate of each part, taken out of `rests`, with the position of the part.
     pub(super) heads: BinaryHeap<Reverse<(DocId, usize)>>,
+    /// For [`super::top`]: the positions of the parts that have candidates in the block, with a bit for each of these.
+    pub(super) in_block: Vec<(usize, u64)>,
+    /// The last document of that block.
+    pub(super) block_end: Option<DocId>,
 }
 
 impl Part {

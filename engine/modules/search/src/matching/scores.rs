@@ -80,12 +80,19 @@ impl Scoring {
             .then(|| pairs.map(|(a, b)| u64::from((a ^ b).count_ones())).sum())
     }
 
+    /// [`Self::total`] for BM25STD, and a document with the score `own`.
+    #[inline]
+    pub(super) fn standard_total(terms: f64, own: f32) -> f64 {
+        let score = terms * f64::from(own);
+        if score.is_nan() { 0.0 } else { score }
+    }
+
     /// The score of a document whose terms have the score `terms` together. It is never NaN.
     #[inline]
     pub(super) fn total(&self, terms: f64, slop: u32, document: &Document<'_>) -> f64 {
         let own = f64::from(document.score);
         let score = match self.scorer {
-            Scorer::Standard | Scorer::Normalized => terms * own,
+            Scorer::Standard | Scorer::Normalized => Self::standard_total(terms, document.score),
             Scorer::Tanh => (terms * own / self.tanh_factor).tanh(),
             Scorer::Bm25 => terms * own / f64::from(slop),
             Scorer::TfIdf | Scorer::TfIdfByLength => {

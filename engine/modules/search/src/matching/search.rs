@@ -5,6 +5,7 @@ use super::plan::{Bounds, Expansion, Part, Precision, Rest};
 use super::report;
 use super::scorer::DocumentScorer;
 use super::sets::Finder;
+use super::top::Top;
 use crate::catalog::{Index, LOOKUP, SharedIndex, View};
 use crate::query::{Query, Test};
 use dovetail_command::budget::Budget;
@@ -46,6 +47,8 @@ pub(crate) struct Search {
     is_only_counting: bool,
     /// Whether another search needs documents of the view, too.
     is_view_shared: bool,
+    /// See [`Self::only_best`].
+    wanted: usize,
     /// Whether the query asks for terms of a text.
     has_terms: bool,
     /// Whether the caller reads cold values ahead. The search then pauses before a stage that reads keys.
@@ -71,6 +74,8 @@ enum Stage {
     Find,
     Refine(Refine),
     Check(Candidates),
+    /// Instead of `Check`, if only the best hits are wanted.
+    Top(Top),
     Nearest(Resume),
     Rerank(Rerank),
     /// Visits the nearest documents, from this position on.
@@ -141,6 +146,7 @@ impl Search {
             is_calibrating: scorer.needs_scores && scorer.scoring.scorer == Scorer::Normalized,
             is_only_counting: false,
             is_view_shared: false,
+            wanted: usize::MAX,
             has_terms,
             is_read_ahead: false,
             hits: 0,
@@ -162,6 +168,12 @@ impl Search {
     /// Says that the caller needs only [`Self::hits`]. Then hits may be counted without being visited.
     pub(crate) const fn only_count(&mut self) {
         self.is_only_counting = true;
+    }
+
+    /// Says that the caller needs only the `wanted` hits with the highest scores, and of equal ones those with the lowest
+    /// sequences. Then other hits may be counted without being visited.
+    pub(crate) const fn only_best(&mut self, wanted: usize) {
+        self.wanted = wanted;
     }
 
     pub(crate) const fn hits(&self) -> u64 {
@@ -336,6 +348,7 @@ impl Search {
                     None => self.after_run(),
                 })
             }
+            Stage::Top(top) => is_done(self.top(top, index, steps, visit)).then_some(Stage::Done),
             Stage::Nearest(from) => is_done(self.nearest(from, index, steps))
                 .then(|| self.after_nearest(index, keyspace, steps)),
             Stage::Rerank(rerank) => {
@@ -380,6 +393,13 @@ impl Search {
             self.hits += candidates.len();
             return self.after_run();
         }
+        let (plan, scorer) = (&self.run.plan, &self.scorer);
+        if scorer.needs_scores
+            && self.query.knn.is_none()
+            && Top::serves(plan, &scorer.scoring, self.wanted, scorer.scratch.steps_max)
+        {
+            return Stage::Top(Top::new(plan, candidates, self.wanted));
+        }
         Stage::Check(Candidates::of(candidates))
     }
 
@@ -411,6 +431,28 @@ impl Search {
                 Some(_) => _ = self.run.among.insert(doc),
             }
             if !steps.spend(cost) {
+                return Progress::More;
+            }
+        }
+        Progress::Done
+    }
+
+    /// Visits the hits that may be among the best, and counts the others.
+    fn top(
+        &mut self,
+        top: &mut Top,
+        index: &Index,
+        steps: &mut Steps,
+        visit: &mut Visit<'_>,
+    ) -> Progress {
+        while let Some(others) =
+            top.next_block(index, &self.scorer.scoring, &mut self.run.plan, steps)
+        {
+            self.hits += others;
+            for &hit in &top.entered {
+                steps.spend(self.emit(index, hit, None, visit));
+            }
+            if steps.0 == 0 {
                 return Progress::More;
             }
         }

@@ -5,6 +5,7 @@
 pub(crate) mod chinese;
 mod language;
 mod lists;
+mod peaks;
 pub(crate) mod phonetic;
 mod terms;
 #[cfg(test)]
@@ -13,6 +14,7 @@ mod tokenizer;
 
 pub(crate) use language::Language;
 pub(crate) use lists::{StopWords, Synonyms};
+pub(crate) use peaks::{Bucket, Peaks};
 pub(crate) use terms::{Analysis, Terms, TextField};
 pub(crate) use tokenizer::{is_escapable, is_plain, lower, normalize, spans, tags, unescape};
 

@@ -1,5 +1,6 @@
 //! The terms of one document, with their stems and synonyms, as the inverted index gets them.
 
+use super::peaks::Peaks;
 use super::{
     Language, PHONETIC_MARK, STEM_MARK, SYNONYM_MARK, StopWords, Synonyms, is_plain, normalize,
     phonetic, spans,
@@ -215,8 +216,8 @@ impl Terms {
         self.length
     }
 
-    /// The highest frequency of a word, a stem or a group of synonyms; 0 if there is none.
-    pub(crate) fn max_frequency(&self) -> u32 {
+    /// The highest frequencies of words, stems and all other terms. Searches rely on no term having a higher one.
+    pub(crate) fn peaks(&self) -> Peaks {
         // Two words with the same hash would only change a score a little.
         let weights = self.occurrences.iter().map(|it| (it.hash, it.weight));
         if weights.len() <= HASHED_MAX {
@@ -228,15 +229,15 @@ impl Terms {
                     at = (at + 1) & mask;
                 }
                 sums[at] = (hash, weight.saturating_add(sums[at].1));
-                sums[at].1
+                sums[at]
             };
-            return weights.map(add).max().unwrap_or(0);
+            return Peaks::of(weights.map(add));
         }
         let mut weights: Vec<_> = weights.collect();
         weights.sort_unstable_by_key(|it| it.0);
         let terms = weights.chunk_by(|a, b| a.0 == b.0);
-        let sums = terms.map(|same| same.iter().fold(0, |sum, it| it.1.saturating_add(sum)));
-        sums.max().unwrap_or(0)
+        let sum = |same: &[(u64, u32)]| same.iter().fold(0, |sum, it| it.1.saturating_add(sum));
+        Peaks::of(terms.map(|same| (same[0].0, sum(same))))
     }
 
     /// Gives the next plain word its position, and its share of the length.
@@ -323,7 +324,7 @@ impl KnownStem {
 
 /// FNV-1a, and a product that lets the last byte change the high bits too.
 #[inline]
-fn hash_of(term: &[u8]) -> u64 {
+pub(super) fn hash_of(term: &[u8]) -> u64 {
     let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
     term.iter()
         .fold(0xcbf2_9ce4_8422_2325, mix)

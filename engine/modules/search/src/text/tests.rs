@@ -105,7 +105,7 @@ fn the_length_counts_plain_words_and_the_highest_frequency_counts_all() {
     ] {
         let mut terms = Terms::default();
         add(&mut terms, "english", TextField { weight, ..FIELD }, text);
-        assert_eq!((terms.length(), terms.max_frequency()), expected, "{text}");
+        assert_eq!((terms.length(), terms.peaks().highest), expected, "{text}");
     }
 }
 

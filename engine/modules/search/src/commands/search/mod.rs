@@ -154,6 +154,9 @@ impl Job {
             options.offset = 0;
             options.count = neighbours.unwrap_or(best);
         }
+        if options.sort.is_none() {
+            search.only_best(options.offset.saturating_add(options.count));
+        }
         let ranking = Ranking::new(&options);
         let distances = search.distance_names();
         let names = options.returned.iter().flatten();
