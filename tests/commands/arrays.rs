@@ -388,12 +388,12 @@ pub(crate) const OWN_CASES: &str = r##"
   "avg-dense-size" => double"64", "avg-dense-fill" => double"0.0625", "avg-sparse-size" => double"1"}
 > ARDEL k 0 1
 :2
-> CONFIG SET array-slice-size 4096 array-sparse-kmax 10 array-sparse-kmin 5
-+OK
 > ARINFO k FULL
 {"count" => :3, "len" => :257, "next-insert-index" => :4, "slices" => :2, "directory-size" => :2, "super-dir-entries" => :0,
   "slice-size" => :256, "dense-slices" => :0, "sparse-slices" => :2,
   "avg-dense-size" => double"0", "avg-dense-fill" => double"0", "avg-sparse-size" => double"1.5"}
+> CONFIG SET array-slice-size 4096 array-sparse-kmax 10 array-sparse-kmin 5
++OK
 > ARINFO missing
 -ERR no such key
 > ARINFO k ALL
