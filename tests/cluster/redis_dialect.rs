@@ -145,6 +145,16 @@ impl Pair {
         Ok(client)
     }
 
+    /// The same for a source, which has run MSETEX so often.
+    fn accept_target(&self, calls: u64, handshake: &[(&str, &str)]) -> Result<Client> {
+        let stats = format!(
+            "# Commandstats\r\ncmdstat_get:calls=1\r\ncmdstat_msetex:calls={calls},usec=9\r\n"
+        );
+        let stats = String::from_utf8(Value::bulk(&stats).encode())?;
+        let count = [("INFO commandstats", stats.as_str()), ("PING", "+PONG\r\n")];
+        self.accept(&[&count, handshake].concat())
+    }
+
     /// Lets Dovetail ask for slot A. Returns the main connection, and that for the snapshot.
     fn begin_import(&self) -> Result<(Client, Client)> {
         let task = self.say(&format!("CLUSTER MIGRATION IMPORT {A} {A}"))?;
@@ -153,9 +163,15 @@ impl Pair {
             self.say("CLUSTER MYID")?
         );
         let sync = format!("CLUSTER SYNCSLOTS SYNC {task} {A} {A}");
-        let main = self.accept(&[(&conf, "+OK\r\n"), (&sync, "+RDBCHANNELSYNCSLOTS\r\n")])?;
+        let main = self.accept_target(
+            3,
+            &[(&conf, "+OK\r\n"), (&sync, "+RDBCHANNELSYNCSLOTS\r\n")],
+        )?;
         let channel = format!("CLUSTER SYNCSLOTS RDBCHANNEL {task}");
-        Ok((main, self.accept(&[(&channel, "\n\n+SLOTSSNAPSHOT\r\n")])?))
+        Ok((
+            main,
+            self.accept_target(3, &[(&channel, "\n\n+SLOTSSNAPSHOT\r\n")])?,
+        ))
     }
 
     fn log_in(&self, secret: &str) -> Result<(Client, String)> {
@@ -230,7 +246,9 @@ fn hear(client: &mut Client, expected: &str) -> Result<()> {
 
 /// Answers the question for the number of commands that have failed.
 fn count_errors(questions: &mut Client, count: u64) -> Result<()> {
-    hear(questions, "INFO stats")?;
+    until("the question", || {
+        Ok((text_of(&questions.read()?) == "INFO stats").then_some(()))
+    })?;
     let info = format!("# Stats\r\nunexpected_error_replies:{count}\r\n");
     questions.send_raw(&Value::bulk(&info).encode())
 }
@@ -256,13 +274,67 @@ fn an_import_executes_the_changes_after_the_snapshot_and_takes_over_at_their_end
     ensure!(pair.say("DBSIZE")? == "0");
     snapshot.send_raw(&wire(&["CLUSTER SYNCSLOTS SNAPSHOT-EOF"]))?;
     drop(snapshot);
+    pair.accept_target(3, &[])?;
     let ack = format!("CLUSTER SYNCSLOTS ACK wait-stream-eof {}", changes.len());
     while text_of(&main.read()?) != ack {}
     ensure!(pair.say("GET a")?.starts_with("MOVED"));
     main.send_raw(&wire(&["INCR a", "CLUSTER SYNCSLOTS STREAM-EOF"]))?;
+    pair.accept_target(3, &[])?;
     main.read_to_close()?;
     ensure!(pair.say("GET a")? == "7" && pair.status("state")? == "completed");
     Ok(())
+}
+
+#[test]
+fn an_import_fails_if_the_source_may_have_left_an_msetex_out() -> Result<()> {
+    let pair = Pair::serving()?;
+    for is_late in [false, true] {
+        let (mut main, mut snapshot) = pair.begin_import()?;
+        snapshot.send_raw(&wire(&["SET a 5", "CLUSTER SYNCSLOTS SNAPSHOT-EOF"]))?;
+        if is_late {
+            pair.accept_target(3, &[])?;
+            hear(&mut main, "CLUSTER SYNCSLOTS ACK wait-stream-eof 0")?;
+            main.send_raw(&wire(&["CLUSTER SYNCSLOTS STREAM-EOF"]))?;
+        }
+        pair.accept_target(4, &[])?;
+        let acks = main.read_to_close()?;
+        ensure!(is_late || acks.is_empty());
+        ensure!(pair.status("last_error")?.contains("has run MSETEX"));
+        ensure!(pair.say("GET a")?.starts_with("MOVED"));
+    }
+    Ok(())
+}
+
+#[test]
+fn a_node_with_a_password_imports_only_from_trusted_addresses() -> Result<()> {
+    let pair = Pair::serving()?;
+    let mut operator = pair.dovetail.client()?;
+    operator.expect("CONFIG SET requirepass password", "+OK\r\n")?;
+    operator.say(&format!("CLUSTER MIGRATION IMPORT {A} {A}"))?;
+    until("the import fails", || {
+        let status = text_of(&operator.say("CLUSTER MIGRATION STATUS ALL")?);
+        Ok(status
+            .contains("not in cluster-trusted-networks")
+            .then_some(()))
+    })?;
+    operator.expect("CONFIG SET cluster-trusted-networks 127.0.0.1", "+OK\r\n")?;
+    operator.say(&format!("CLUSTER MIGRATION IMPORT {A} {A}"))?;
+    pair.accept(&[]).map(drop)
+}
+
+#[test]
+fn an_export_sends_the_functions_and_keeps_its_connection_for_questions_busy() -> Result<()> {
+    let pair = Pair::serving()?;
+    let library = "#!lua name=lib\nredis.register_function('f', function() return 1 end)";
+    pair.dovetail
+        .client()?
+        .call(&["FUNCTION", "LOAD", library])?;
+    let (_main, mut questions, snapshot) = pair.begin_export()?;
+    ensure!(
+        snapshot[0] == format!("FUNCTION LOAD REPLACE {library}"),
+        "{snapshot:?}"
+    );
+    hear(&mut questions, "PING")
 }
 
 #[test]
@@ -362,6 +434,7 @@ fn the_secret_admits_only_trusted_addresses_and_allows_no_command() -> Result<()
         );
         operator.expect(end, "+OK\r\n")?;
     }
+    ensure!(text_of(&operator.say("ACL LOG")?).contains("internal connection"));
     ensure!(pair.log_in(TASK)?.1.starts_with("WRONGPASS invalid"));
     for command in [
         "GET b",
@@ -389,6 +462,42 @@ fn a_linearizable_shard_refuses_the_protocol_of_redis() -> Result<()> {
             "{reply}"
         );
     }
+    Ok(())
+}
+
+#[test]
+fn a_replica_outside_a_cluster_trims_slots_in_slices() -> Result<()> {
+    let (replica, listener) = (dovetail()?.start()?, TcpListener::bind("127.0.0.1:0")?);
+    listener.set_nonblocking(true)?;
+    let mut client = replica.client()?;
+    client.say(&format!(
+        "REPLICAOF 127.0.0.1 {}",
+        listener.local_addr()?.port()
+    ))?;
+    let (socket, _) = until("the replica connects", || Ok(listener.accept().ok()))?;
+    let mut primary = Client::over(socket, None, TIMEOUT)?;
+    while !text_of(&primary.read()?).starts_with("PSYNC") {
+        primary.send_raw(b"+OK\r\n")?;
+    }
+    primary.send_raw(format!("+FULLRESYNC {TASK} 0\r\n$18\r\n").as_bytes())?;
+    primary.send_raw(b"REDIS0010\xff\0\0\0\0\0\0\0\0")?;
+    let keys: Vec<String> = (0..2_500)
+        .map(|it| format!("{{a}}{it} 1 {{b}}{it} 1"))
+        .collect();
+    let fill = format!("MSET {}", keys.join(" "));
+    let [trim_a, trim_b] = [A, B].map(|slot| format!("TRIMSLOTS RANGES 1 {slot} {slot}"));
+    primary.send_raw(&wire(&[
+        &fill, "SELECT 1", &fill, &trim_a, &trim_b, "SELECT 0", "SET a 1",
+    ]))?;
+    until("the last change", || {
+        Ok((client.say("GET a")?.text() == "1").then_some(()))
+    })?;
+    let info = client.say("INFO keyspace commandstats")?.text();
+    ensure!(
+        info.contains("db0:keys=1,") && !info.contains("db1:"),
+        "{info}"
+    );
+    ensure!(!info.contains("trimslots:calls=2,"), "{info}");
     Ok(())
 }
 

@@ -49,6 +49,7 @@ fn cluster() -> Result<Cluster> {
         ));
     }
     lines.push("VADD {b}vectors VALUES 2 1 0 east".to_owned());
+    lines.extend(["ARSET {b}array 1000000 far", "ARINSERT {b}array a b"].map(str::to_owned));
     let mut client = cluster.members[REDIS].client()?;
     for lines in lines.chunks(1_000) {
         let commands: Vec<_> = lines.iter().map(|line| words(line)).collect();
@@ -76,6 +77,7 @@ fn contents(member: &Member) -> Result<Vec<Value>> {
         ]);
     }
     lines.push("VCARD {b}vectors".to_owned());
+    lines.extend(["ARSCAN {b}array 0 2000000", "ARNEXT {b}array"].map(str::to_owned));
     let mut client = member.client()?;
     client.say("READONLY")?;
     client.pipeline(&lines.iter().map(|line| words(line)).collect::<Vec<_>>())
@@ -235,6 +237,34 @@ fn with_peers_no_key_is_lost_if_either_node_cancels_or_is_killed() -> Result<()>
         await_empty(&cluster.members[source])?;
     }
     Ok(())
+}
+
+#[test]
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_no_msetex_is_lost_and_functions_follow_the_keys() -> Result<()> {
+    let cluster = Cluster::create(&[redis()?, dovetail()?, redis()?], 0)?;
+    let (ours, theirs) = (&cluster.members[DOVETAIL], &cluster.members[REDIS]);
+    // The paused target cannot finish before the MSETEX.
+    ours.say("CLIENT PAUSE 600000 WRITE")?;
+    import(&cluster, DOVETAIL)?;
+    until("the source has begun", || {
+        Ok((!status(theirs, "id")?.is_empty()).then_some(()))
+    })?;
+    theirs.client()?.expect("MSETEX 1 b 5", ":1\r\n")?;
+    ours.say("CLIENT UNPAUSE")?;
+    until("the import fails", || {
+        Ok(status(ours, "last_error")?.contains("MSETEX").then_some(()))
+    })?;
+    until("the source has noticed", || {
+        Ok((status(theirs, "state")? == "failed").then_some(()))
+    })?;
+    move_to(&cluster, DOVETAIL)?;
+    let library = "#!lua name=lib\nredis.register_function('f', function(keys) return redis.call('GET', keys[1]) end)";
+    ours.client()?.call(&["FUNCTION", "LOAD", library])?;
+    move_to(&cluster, OTHER_REDIS)?;
+    cluster.members[OTHER_REDIS]
+        .client()?
+        .expect("FCALL f 1 b", "$1\r\n5\r\n")
 }
 
 #[test]

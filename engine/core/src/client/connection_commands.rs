@@ -83,7 +83,9 @@ fn auth(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
              you sure your configuration is correct?",
         );
     }
-    if user != INTERNAL_USER || !log_in_internal(ctx, password)? {
+    let is_internal = user == INTERNAL_USER
+        && log_in_internal(ctx, password).inspect_err(|_| log_failed_login(ctx, user, args))?;
+    if !is_internal {
         authenticate(ctx, user, password, args)?;
     }
     ctx.reply.ok();
@@ -102,6 +104,11 @@ fn authenticate(ctx: &mut ServerCtx<'_>, user: &[u8], password: &[u8], args: &Ar
         }
         return Ok(());
     }
+    log_failed_login(ctx, user, args);
+    refuse("WRONGPASS invalid username-password pair or user is disabled.")
+}
+
+fn log_failed_login(ctx: &mut ServerCtx<'_>, user: &[u8], args: &Args<'_>) {
     let is_queued = ctx.session().flags.intersects(SessionFlags::EXECUTING);
     log_denial(
         ctx,
@@ -116,7 +123,6 @@ fn authenticate(ctx: &mut ServerCtx<'_>, user: &[u8], password: &[u8], args: &Ar
             user: user.into(),
         },
     );
-    refuse("WRONGPASS invalid username-password pair or user is disabled.")
 }
 
 fn echo(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {

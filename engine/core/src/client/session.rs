@@ -113,6 +113,8 @@ impl SessionFlags {
     pub(crate) const LONE_CHANGE: Self = Self(1 << 37);
     /// Such a change has done only a part of its work, and must run again.
     pub(crate) const UNFINISHED_CHANGE: Self = Self(1 << 55);
+    /// Such a change runs again.
+    pub(crate) const REPEATED_CHANGE: Self = Self(1 << 57);
     /// The poller does not read from the client, because many of its requests wait for the store for cold values.
     pub(crate) const INPUT_STOPPED: Self = Self(1 << 38);
     /// The connection has ended, but requests that it has delivered still wait. Their replies are dropped.

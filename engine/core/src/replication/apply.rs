@@ -223,11 +223,15 @@ fn apply_commands(
     mut follower: Option<&mut Follower>,
 ) -> Result<(), StreamError> {
     let may_wait = follower.is_some();
-    if let Some((start, args)) = stream.postponed.take()
-        && apply_lone_change(dispatcher, start, &args.args(), may_wait)?
-    {
-        stream.postponed = Some((start, args));
-        return Ok(());
+    if let Some((start, args)) = stream.postponed.take() {
+        dispatcher
+            .ctx
+            .session()
+            .set_flags(SessionFlags::REPEATED_CHANGE);
+        if apply_lone_change(dispatcher, start, &args.args(), may_wait)? {
+            stream.postponed = Some((start, args));
+            return Ok(());
+        }
     }
     loop {
         stream.waits_for_store = follower
@@ -292,7 +296,8 @@ fn apply_lone_change(
     let done = apply_command(dispatcher, command, args);
     let mut is_unfinished = false;
     if let Some(conn) = dispatcher.ctx.server.clients.get_mut(PRIMARY) {
-        conn.session_mut().clear_flags(SessionFlags::LONE_CHANGE);
+        conn.session_mut()
+            .clear_flags(SessionFlags::LONE_CHANGE | SessionFlags::REPEATED_CHANGE);
         is_unfinished = conn
             .session_mut()
             .take_flags(SessionFlags::UNFINISHED_CHANGE);

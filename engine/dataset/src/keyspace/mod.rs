@@ -593,21 +593,23 @@ impl Keyspace {
         count
     }
 
-    /// Removes all keys of some hash slots from a server outside a cluster, which must look at each key for that.
-    pub fn remove_by_slot(&mut self, index: DbIndex, is_removed: impl Fn(u16) -> bool) {
-        let mut cursor = 0;
-        loop {
-            let mut names = Vec::new();
-            cursor = self.peek_db(index).store().scan(cursor, &mut |entry| {
-                if is_removed(slot_of(entry.key())) {
-                    names.push(entry.key().to_vec());
-                }
-            });
-            self.drop_keys(index, names);
-            if cursor == 0 {
-                return;
+    /// Removes keys of some hash slots from a server outside a cluster, which must look at each key for that. Does one step of
+    /// a scan. Returns the next cursor, 0 at the end, and the number of keys that it has seen.
+    pub fn remove_by_slot(
+        &mut self,
+        index: DbIndex,
+        cursor: u64,
+        is_removed: impl Fn(u16) -> bool,
+    ) -> (u64, usize) {
+        let (mut names, mut seen) = (Vec::new(), 0);
+        let cursor = self.peek_db(index).store().scan(cursor, &mut |entry| {
+            seen += 1;
+            if is_removed(slot_of(entry.key())) {
+                names.push(entry.key().to_vec());
             }
-        }
+        });
+        self.drop_keys(index, names);
+        (cursor, seen)
     }
 
     fn drop_keys(&mut self, index: DbIndex, names: Vec<Vec<u8>>) {

@@ -77,12 +77,11 @@ fn replay(ctx: &mut ServerCtx<'_>, slots: &SlotSet) {
     } else {
         usize::MAX
     };
+    if !ctx.config.cluster.cluster_enabled {
+        return scan_and_remove(ctx, slots, budget);
+    }
     for db in (0..).map(DbIndex).take(ctx.keyspace.count()) {
         if ctx.keyspace.peek_db(db).is_empty() {
-            continue;
-        }
-        if !ctx.config.cluster.cluster_enabled {
-            ctx.keyspace.remove_by_slot(db, |slot| slots.has(slot));
             continue;
         }
         for slot in slots.iter() {
@@ -95,5 +94,38 @@ fn replay(ctx: &mut ServerCtx<'_>, slots: &SlotSet) {
     // A primary that has restarted during an import does not say that the import has failed.
     if let Some(name) = ctx.server.migrations.overlapping(slots).map(|job| job.name) {
         replicas::fail_copy(ctx, name);
+    }
+}
+
+/// Outside a cluster, keys are not listed by slot. Looks at about `budget` more of them.
+fn scan_and_remove(ctx: &mut ServerCtx<'_>, slots: &SlotSet, mut budget: usize) {
+    let is_repeated = ctx
+        .server
+        .clients
+        .has_flag(ctx.conn, SessionFlags::REPEATED_CHANGE);
+    let (first, mut cursor) = if is_repeated {
+        ctx.server.migrations.trimmed_to
+    } else {
+        (0, 0)
+    };
+    for (index, db) in (0..)
+        .map(DbIndex)
+        .enumerate()
+        .take(ctx.keyspace.count())
+        .skip(first)
+    {
+        loop {
+            if budget == 0 {
+                ctx.server.migrations.trimmed_to = (index, cursor);
+                return ctx.session().set_flags(SessionFlags::UNFINISHED_CHANGE);
+            }
+            let (next, seen) = ctx
+                .keyspace
+                .remove_by_slot(db, cursor, |slot| slots.has(slot));
+            (cursor, budget) = (next, budget.saturating_sub(seen.max(1)));
+            if cursor == 0 {
+                break;
+            }
+        }
     }
 }

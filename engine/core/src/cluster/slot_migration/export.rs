@@ -476,7 +476,7 @@ fn continue_export(server: &mut ServerState, export: &mut Export) -> Result<(), 
     }
     if stage != Stage::Connecting && now.monotonic.minus(export.acked_at) >= ACK_PERIOD {
         export.acked_at = now.monotonic;
-        export.keep_alive();
+        export.keep_alive(server);
     }
     give_queue(server, export);
     check_if_complete(server, export);

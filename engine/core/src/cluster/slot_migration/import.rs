@@ -457,11 +457,12 @@ fn continue_with_redis(server: &mut ServerState, import: &mut Import) -> Result<
     let waiting = import.received - import.reader.offset();
     source.advance(server, import.has_more.then_some(waiting), import.is_paused)?;
     if import.paused_at.is_some() {
-        if is_due && source.is_logged(server) {
+        if is_due && source.is_logged(server) && source.has_sent_all(server)? {
             return take_slots_over(server, import, LEASE);
         }
-    } else if is_due && !import.has_more {
-        // Each ACK lets the source pause writes, so the first one waits until this node has caught up.
+    } else if is_due && !import.has_more && source.has_sent_all(server)? {
+        // Each ACK lets the source pause writes, so the first one waits until this node has caught up. A failure after
+        // STREAM-EOF would leave them paused until the timeout of the source.
         import.answer = None;
         import.requested_at = Some(server.now.monotonic);
         enter_stage(

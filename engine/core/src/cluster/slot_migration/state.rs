@@ -232,6 +232,8 @@ pub(crate) struct SlotMigrations {
     pub(in crate::cluster) slots: SlotTable,
     /// Slots that clients empty with CLUSTER FLUSHSLOT. The first one is in progress.
     pub(in crate::cluster) flushes: VecDeque<u16>,
+    /// Outside a cluster: the database and the cursor at which an unfinished TRIMSLOTS continues its scan.
+    pub(in crate::cluster) trimmed_to: (usize, u64),
     /// The slot record of a linearizable shard.
     pub(in crate::cluster) known: KnownRecord,
 }

@@ -6,7 +6,9 @@ use super::jobs::{enter_stage, fail_move, note_ack, write_establish};
 use super::redis;
 use super::state::Stage;
 use crate::cluster::SlotMigrations;
-use crate::outbound::{ConnectionEvent, cause_text, close_connection, server_login, write_login};
+use crate::outbound::{
+    ConnectionEvent, cause_text, close_connection, send_bytes, server_login, write_login,
+};
 use crate::server_state::ServerState;
 use dovetail_aof::write::command;
 use dovetail_cluster::NodeId;
@@ -38,11 +40,16 @@ impl Export {
     }
 
     /// Shows the target that this node is alive.
-    pub(super) fn keep_alive(&mut self) {
-        match &self.redis {
-            None => self.send(b"ACK"),
-            Some(redis) if redis.is_following() => {}
-            Some(_) => command(&mut self.queue, ["PING"]),
+    pub(super) fn keep_alive(&mut self, server: &mut ServerState) {
+        let Some(redis) = &self.redis else {
+            return self.send(b"ACK");
+        };
+        let mut ping = Vec::new();
+        command(&mut ping, ["PING"]);
+        // Redis would close the connection for questions after its `timeout`.
+        send_bytes(server, self.ticket, &ping);
+        if !redis.is_following() {
+            self.queue.extend(ping);
         }
     }
 
@@ -81,7 +88,10 @@ pub(super) fn on_target_event(
     export: &mut Export,
     event: ConnectionEvent<'_>,
 ) {
-    export.heard_at = server.now.monotonic;
+    // An answer of Redis does not show that it reads the stream.
+    if export.redis.is_none() {
+        export.heard_at = server.now.monotonic;
+    }
     export.is_connected = !matches!(event, ConnectionEvent::Ended(_));
     let name = export.name;
     match event {

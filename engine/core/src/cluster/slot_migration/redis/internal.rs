@@ -35,7 +35,8 @@ pub(crate) fn log_in_internal(ctx: &mut ServerCtx<'_>, secret: &[u8]) -> Result<
     if ctx.server.cluster.is_none() || ctx.session().has(SessionFlags::EXECUTING) {
         return Ok(false);
     }
-    if !is_trusted(ctx) {
+    let peer = ctx.session().socket_info().peer.clone();
+    if !is_trusted(ctx, &peer, b"cluster|migrateslots") {
         return refuse(
             "WRONGPASS the internal secret is accepted only from cluster-trusted-networks",
         );
@@ -53,17 +54,17 @@ pub(crate) fn log_in_internal(ctx: &mut ServerCtx<'_>, secret: &[u8]) -> Result<
     Ok(is_right)
 }
 
-/// Whether the bus admits only nodes with certificates, the operator trusts the client's address, or any client could make this
-/// node send its slots to any member.
-fn is_trusted(ctx: &mut ServerCtx<'_>) -> bool {
-    let ip = match &ctx.session().socket_info().peer {
+/// Whether the bus admits only nodes with certificates, the operator trusts the address of `peer`, or any client could do the same
+/// with the command `equivalent`.
+pub(super) fn is_trusted(ctx: &ServerCtx<'_>, peer: &Endpoint, equivalent: &[u8]) -> bool {
+    let ip = match peer {
         Endpoint::Ip(address) => Some(address.ip().to_canonical()),
         Endpoint::Unix(_) => None,
     };
     let anybody = ctx.acl.default_user();
-    let export = ctx.commands.find_full(b"cluster|migrateslots");
+    let equivalent = ctx.commands.find_full(equivalent);
     let is_open = !anybody.needs_login()
-        && export.is_some_and(|command| anybody.may_run(command))
+        && equivalent.is_some_and(|command| anybody.may_run(command))
         && ctx.config.replication.masterauth.expose().is_empty();
     is_open || ctx.config.tls.tls_cluster || ip.is_some_and(|ip| ctx.config.cluster.trusts(ip))
 }

@@ -1,7 +1,10 @@
-//! The two connections to a source that runs Redis, for an import.
+//! The connections to a source that runs Redis, for an import.
 //!
 //! Shape: `import` reads one stream: first the snapshot, then the changes. Those that arrive earlier wait here.
+//! Invariant: this node takes the slots only if the source has run no MSETEX meanwhile. Redis 8.8 leaves that command out of
+//! the changes, so this node reads its count of calls before the snapshot, and again before and after the last changes.
 
+use super::internal::is_trusted;
 use super::write_internal_login;
 use crate::cluster::slot_migration::jobs::{TICK, note_ack, range_words, write_sync};
 use crate::cluster::slot_migration::state::Job;
@@ -11,6 +14,7 @@ use crate::outbound::{
 };
 use crate::server_state::ServerState;
 use dovetail_aof::Reader;
+use dovetail_aof::write::command;
 use dovetail_base::{Micros, Now};
 use dovetail_cluster::NodeId;
 use dovetail_seam::machine::ConnectTicket;
@@ -34,17 +38,26 @@ struct Channel {
     requests: VecDeque<Vec<u8>>,
     /// The beginning of its reply.
     line: Vec<u8>,
+    /// The source's count of MSETEX, as INFO has shown it in the handshake.
+    msetex_calls: Vec<u8>,
     is_paused: bool,
     has_ended: bool,
 }
 
 impl Channel {
-    /// Connects to `node`. The handshake is the login, and these messages.
+    /// Connects to `node`. The handshake is the login, the question for the count of MSETEX, and these messages.
     fn open(server: &mut ServerState, node: NodeId, messages: &[&[&[u8]]]) -> Result<Self, String> {
         let to = address_of_node(server, node).ok_or("the address of the source is unknown")?;
-        let mut login = Vec::new();
+        // The source gives no password, and its commands run here without ACL rules.
+        if !is_trusted(&server.ctx(), &to.peer, b"cluster|syncslots") {
+            return Err("the source is not in cluster-trusted-networks".to_owned());
+        }
+        let (mut login, mut question) = (Vec::new(), Vec::new());
         write_internal_login(&mut login, server, node)?;
-        let mut requests = VecDeque::from([login]);
+        command(&mut question, ["INFO", "commandstats"]);
+        // PONG marks the end of the many lines.
+        command(&mut question, ["PING"]);
+        let mut requests = VecDeque::from([login, question]);
         requests.extend(messages.iter().map(|words| {
             let mut request = Vec::new();
             write_sync(&mut request, words);
@@ -54,6 +67,7 @@ impl Channel {
             ticket: connect_to_node(server, Purpose::SlotMigration, node, to),
             requests,
             line: Vec::new(),
+            msetex_calls: Vec::new(),
             is_paused: false,
             has_ended: false,
         })
@@ -86,6 +100,10 @@ impl Channel {
                     self.requests.pop_front();
                     self.send_request(server);
                 }
+                line if line.starts_with(b"cmdstat_msetex:") => {
+                    self.msetex_calls = line.iter().copied().take_while(|it| *it != b',').collect();
+                }
+                line if matches!(line, [b'$' | b'#', ..]) || line.starts_with(b"cmdstat_") => {}
                 [b'-', line @ ..] | line => {
                     return Err(format!("the source has refused: {}", line.escape_ascii()));
                 }
@@ -113,6 +131,8 @@ pub(in crate::cluster) struct RedisSource {
     next_message: Micros,
     main: Option<Channel>,
     snapshot: Option<Channel>,
+    /// It only reads the count of MSETEX again.
+    recount: Option<Channel>,
     /// The changes that wait for the end of the snapshot, and their length. `None` after that end.
     early: Option<(Reader, u64)>,
     /// The offset that the AOF must reach before this node takes over.
@@ -129,17 +149,21 @@ impl RedisSource {
             next_message: now.monotonic,
             main: None,
             snapshot: None,
+            recount: None,
             early: Some((Reader::for_stream(0), 0)),
             log_end: None,
         }
     }
 
-    /// Whether this is one of the two connections.
+    fn channels(&self) -> impl Iterator<Item = &Channel> {
+        [&self.main, &self.snapshot, &self.recount]
+            .into_iter()
+            .flatten()
+    }
+
+    /// Whether this is one of the connections.
     pub(in crate::cluster) fn has(&self, ticket: ConnectTicket) -> bool {
-        self.main
-            .iter()
-            .chain(&self.snapshot)
-            .any(|it| it.ticket == ticket)
+        self.channels().any(|it| it.ticket == ticket)
     }
 
     /// Handles an event of one of the connections. Returns the next bytes of the stream.
@@ -150,12 +174,12 @@ impl RedisSource {
         event: &ConnectionEvent<'b>,
     ) -> Result<&'b [u8], String> {
         let is_main = self.main.as_ref().is_some_and(|it| it.ticket == ticket);
-        let channel = if is_main {
-            &mut self.main
-        } else {
-            &mut self.snapshot
-        };
-        let Some(channel) = channel else {
+        let channels = [&mut self.main, &mut self.snapshot, &mut self.recount];
+        let Some(channel) = channels
+            .into_iter()
+            .flatten()
+            .find(|it| it.ticket == ticket)
+        else {
             return Ok(&[]);
         };
         match event {
@@ -270,6 +294,27 @@ impl RedisSource {
         }
     }
 
+    /// Whether the source is known to have left no change out. The call after a `true` asks it again.
+    ///
+    /// # Errors
+    /// When it may have left one out.
+    pub(in crate::cluster) fn has_sent_all(
+        &mut self,
+        server: &mut ServerState,
+    ) -> Result<bool, String> {
+        if self.recount.is_none() {
+            self.recount = Some(Channel::open(server, self.node, &[])?);
+        }
+        let Some(recount) = self.recount.take_if(|it| it.requests.is_empty()) else {
+            return Ok(false);
+        };
+        close_connection(server, recount.ticket, Close::Now);
+        if self.main.as_ref().map(|it| &it.msetex_calls) != Some(&recount.msetex_calls) {
+            return Err("the source has run MSETEX, which Redis does not pass on".to_owned());
+        }
+        Ok(true)
+    }
+
     /// Whether the changes before the first call are as durable as a reply to a write would need.
     pub(in crate::cluster) fn is_logged(&mut self, server: &ServerState) -> bool {
         let end = *self
@@ -279,7 +324,7 @@ impl RedisSource {
     }
 
     pub(in crate::cluster) fn close(&self, server: &mut ServerState) {
-        for channel in self.main.iter().chain(&self.snapshot) {
+        for channel in self.channels() {
             close_connection(server, channel.ticket, Close::Now);
         }
     }

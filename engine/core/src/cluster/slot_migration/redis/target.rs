@@ -131,6 +131,11 @@ pub(in crate::cluster::slot_migration) fn on_reply(
         None => {
             redis.errors = Some(errors);
             export.missing_replies = 0;
+            // As from a source that runs Redis, the libraries come before the keys.
+            for library in server.scripts.functions.libraries() {
+                let load = [b"FUNCTION".as_slice(), b"LOAD", b"REPLACE", &library.source];
+                command(&mut export.queue, load);
+            }
             enter_stage(&mut server.migrations, server.now, name, Stage::Copying);
         }
         Some(before) if before != errors => {
