@@ -14,6 +14,7 @@ const DOCUMENTS: usize = 1500;
 /// What follows `FT.AGGREGATE i`. A tab is a space inside a word. The rows have only one correct order.
 const ORDERED: &[&str] = &[
     "* LIMIT 0 0",
+    "* SORTBY 1 @n MAX 3 LOAD * GROUPBY 0 REDUCE COLLECT 2 FIELDS *",
     "* GROUPBY 1 @g REDUCE COLLECT 11 FIELDS 2 @n @t SORTBY 2 @n DESC LIMIT 1 3",
     "odd FILTER @n>9 LIMIT 0 0",
     "nothing GROUPBY 0 REDUCE COUNT 0",

@@ -59,6 +59,10 @@ i * GROUPBY 0 REDUCE COLLECT 11 FIELDS 2 @n @u SORTBY 2 @n DESC LIMIT 0 2 AS a R
 [1 [a [[n 30] [n 20.5 u hello]] b [[] [u bye]]]]
 i hello LOAD 1 __key GROUPBY 1 @u REDUCE COLLECT 2 FIELDS * AS a
 [1 [u hello a [[__key d1 u hello] [__key d2 u hello]]]]
+i @n:[20,21] LOAD * APPLY upper(@u) AS u GROUPBY 0 REDUCE COLLECT 2 FIELDS * AS a REDUCE COLLECT 3 FIELDS 1 n AS b
+[1 [a [[u HELLO t beta g red n 20.5 m 2 v a]] b [[n 20.5]]]]
+i * GROUPBY 0 REDUCE COLLECT 4 FIELDS 2 @n n
+Property `n` specified more than once
 i * GROUPBY 0 REDUCE COLLECT 4 FIELDS 1 @n DISTINCT
 Unknown argument `DISTINCT` at position 4 for COLLECT
 i * GROUPBY 0 REDUCE COLLECT 3 FIELDS 1 @n AS a GROUPBY 0 REDUCE COLLECT 2 FIELDS *
@@ -126,6 +130,9 @@ const SHAPES: &str = r#"
 > FT.AGGREGATE j * FORMAT EXPAND LOAD 1 n APPLY @n/2 AS x APPLY to_str(@n) AS s LOAD *
 2| -EXPAND format is only supported with RESP3
 3| {+attributes => [], +total_results => :1, +format => +EXPAND, +results => [{+extra_attributes => {"n" => [:1], "x" => double"0.5", "s" => "1", "$" => [{"n" => :1, "g" => ["a", "2"], "o" => {"f" => double"1.5"}}]}, +values => []}], +warning => []}
+> FT.AGGREGATE j * FORMAT EXPAND LOAD * GROUPBY 0 REDUCE COLLECT 2 FIELDS * AS a
+2| -EXPAND format is only supported with RESP3
+3| {+attributes => [], +total_results => :1, +format => +EXPAND, +results => [{+extra_attributes => {"a" => [{"$" => [{"n" => :1, "g" => ["a", "2"], "o" => {"f" => double"1.5"}}]}]}, +values => []}], +warning => []}
 > FT.SEARCH j * FORMAT EXPAND DIALECT 2
 2| -EXPAND format is only supported with RESP3
 3| -EXPAND format requires dialect 3 or greater

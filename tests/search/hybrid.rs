@@ -51,6 +51,8 @@ SEARCH red VSIM @v a NOSORT LOAD 1 n
 4 [[n 1] [n 2] [n 3] [n 4]]
 SEARCH red VSIM @v a LOAD 1 n APPLY matched_terms() AS w LIMIT 0 1
 4 [[n 2 w [red]]]
+SEARCH red VSIM @v a LOAD 1 n APPLY @n*2 AS __score LIMIT 0 1
+4 [[__score 4 n 2]]
 SEARCH red VSIM @v a LIMIT 0 0
 4 []
 red VSIM @v a LIMIT 0 0

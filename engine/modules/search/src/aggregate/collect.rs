@@ -4,12 +4,15 @@ use super::row::{Costs, Next, Row};
 use super::sort::{Sort, SortKeys};
 use crate::expression::Value;
 use dovetail_command::{CmdError, Outcome};
+use std::rc::Rc;
 
 /// What `COLLECT` takes of each row, and which rows it keeps.
 #[derive(Debug)]
 pub(super) struct Collect {
     /// The names and columns of the properties.
     pub(super) fields: Vec<(Value, usize)>,
+    /// `FIELDS *`: it also takes what `LOAD *` has found.
+    pub(super) takes_all: bool,
     /// The columns by which the rows are sorted, each with whether it is `DESC`.
     pub(super) keys: SortKeys,
     pub(super) offset: usize,
@@ -43,6 +46,9 @@ impl Collect {
                 None => {}
             }
         }
+        if self.takes_all {
+            add_loaded(&mut pairs, row, costs)?;
+        }
         let mut kept = Row::default();
         kept.reset(0, row.position);
         kept.values.push(Some(Value::Map(pairs.into())));
@@ -63,4 +69,25 @@ impl Collect {
         }
         None
     }
+}
+
+/// Adds the fields that `LOAD *` has found to the `pairs` of the columns. A column hides a field of the same name.
+fn add_loaded(pairs: &mut Vec<Value>, row: &Row, costs: &Costs) -> Outcome {
+    let named = pairs.len();
+    costs.spend(row.fields.len() * (1 + named / 8))?;
+    for (name, value) in &row.fields {
+        let is_document = **name == *b"$";
+        let name = Value::text(name);
+        if pairs[..named].iter().step_by(2).any(|it| *it == name) {
+            continue;
+        }
+        // FORMAT EXPAND reads only a shown value as JSON.
+        let value = if is_document {
+            Value::Shown(Rc::new((value.clone(), value.clone())))
+        } else {
+            value.clone()
+        };
+        pairs.extend([name, value]);
+    }
+    Ok(())
 }

@@ -289,7 +289,7 @@ impl<'a> Hybrid<'a> {
     }
 
     /// Adds the fusion and the `steps` to a plan that has the [columns](Self::columns). Steps can always read the key
-    /// and the score. A reply shows them if there is no LOAD, or if one names them.
+    /// and the score. A reply shows them if there is no LOAD, or if a LOAD or APPLY names them.
     pub(super) fn plan(
         &self,
         plan: &mut Plan<'_>,
@@ -303,7 +303,10 @@ impl<'a> Hybrid<'a> {
         let mut shows_key = !steps.iter().any(is_load);
         let mut shows_score = shows_key && self.names[COMBINED].is_none();
         for mut step in steps {
-            if let Step::Load(paths) = &mut step {
+            if let Step::Apply(_, name) = step {
+                shows_key |= name == KEY_NAME;
+                shows_score |= name == SCORE_NAME;
+            } else if let Step::Load(paths) = &mut step {
                 shows_key |= paths.iter().any(|it| it.1 == KEY_NAME);
                 shows_score |= paths.iter().any(|it| it.1 == SCORE_NAME);
                 for (_, name) in paths.extract_if(.., |it| it.0 == SCORE_NAME) {

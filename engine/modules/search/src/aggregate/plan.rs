@@ -275,13 +275,16 @@ impl<'s> Plan<'s> {
         column.ok_or_else(|| about("Property", name, " not present in document or pipeline"))
     }
 
-    /// Finds the columns of `COLLECT`. Without `names`, it takes those that the steps so far have named.
+    /// Finds the columns of `COLLECT`. Without `names`, it takes all that the steps so far have given.
     fn collect(
         &mut self,
         (names, order): (Vec<&[u8]>, Arrange<'_>),
     ) -> Result<Rc<Collect>, String> {
         let mut fields = Vec::new();
-        for name in &names {
+        for (at, name) in names.iter().enumerate() {
+            if names[..at].contains(name) {
+                return Err(about("Property", name, " specified more than once"));
+            }
             fields.push((Value::text(name), self.reduced(name)?));
         }
         if names.is_empty() {
@@ -296,6 +299,7 @@ impl<'s> Plan<'s> {
         let keys = keys.map(|(name, is_descending)| Ok((self.reduced(name)?, is_descending)));
         Ok(Rc::new(Collect {
             fields,
+            takes_all: names.is_empty(),
             keys: keys.collect::<Result<_, String>>()?,
             offset: order.offset,
             count: order.count.unwrap_or(usize::MAX),
