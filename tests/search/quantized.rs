@@ -48,7 +48,7 @@ fn quantized_indexes_give_the_results_and_distances_of_exact_ones(setup: &Setup)
     for (metric, offset) in [("COSINE", 0.0), ("IP", 0.0), ("L2", 0.0), ("L2", 1000.0)] {
         let mut vector = || [(); DIMENSION].map(|()| offset + (rng.random::<f32>() - 0.5) / 4.0);
         client.say("FLUSHALL")?;
-        for n in 0..200 {
+        for n in 0..300 {
             let vector = vector();
             // Only a JSON document has its exact vector in the index.
             let json = format!(r#"{{"n":{n},"v":{:?}}}"#, vector.map(f64::from)).replace(' ', "");
@@ -120,7 +120,9 @@ fn a_vector_is_not_held_twice(setup: &Setup) -> Result<()> {
         "SCHEMA v VECTOR FLAT",
         "TYPE FLOAT32 DIM 384 DISTANCE_METRIC L2",
     )?;
-    let writes = (0..1024).map(|n| with_vector(&format!("HSET {n} v"), &[1.0; 384]));
+    let mut rng = SmallRng::seed_from_u64(1);
+    let mut vector = || [(); 384].map(|()| rng.random::<f32>() - 0.5);
+    let writes = (0..1024).map(|n| with_vector(&format!("HSET {n} v"), &vector()));
     client.pipeline(&writes.collect::<Vec<_>>())?;
     let size = named(&client.call(&["FT.INFO", "i"])?, "vector_index_sz_mb")?;
     let bytes = size.text().parse::<f64>()? * 1024.0;
@@ -137,7 +139,7 @@ fn a_schema_with_vamana_works_and_outlasts_a_restart(setup: &Setup) -> Result<()
     const ATTRIBUTES: &str = "TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2 GRAPH_MAX_DEGREE 41 CONSTRUCTION_WINDOW_SIZE 250 \
         SEARCH_WINDOW_SIZE 20 COMPRESSION leanvec4x8 REDUCE 1 TRAINING_THRESHOLD 1024";
     const SHOWN: &str = "identifier v attribute v type VECTOR algorithm SVS-VAMANA data_type FLOAT32 dim 2 \
-        distance_metric L2 graph_max_degree 41 construction_window_size 250 search_window_size 20 \
+        distance_metric L2 graph_max_degree 41 construction_window_size 250 search_window_size 20 epsilon 0.01 \
         compression LeanVec4x8 reduce 1 training_threshold 1024 served_by HNSW vectors_in_index QUANTIZED";
     const QUERY: &str = "*=>[KNN 2 @v $q SEARCH_WINDOW_SIZE 30 USE_SEARCH_HISTORY on SEARCH_BUFFER_CAPACITY 40 AS d]";
     for preamble in ["yes", "no"] {

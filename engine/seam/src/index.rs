@@ -275,7 +275,8 @@ pub trait FieldIndex: Debug {
     /// Vectors: whether it keeps them only in a compressed form. That needs [`Settings::may_be_lossy`].
     ///
     /// Each distance of such an index is a lower bound of the true one, also in [`Condition::Near`]. So it finds a few
-    /// documents too many, and the server *reranks* them: it reads their vectors from their keys.
+    /// documents too many, and the server *reranks* them: it reads their vectors from their keys. The answer may change
+    /// to false, and never to true.
     fn is_lossy(&self) -> bool {
         false
     }
@@ -295,6 +296,11 @@ pub trait FieldIndex: Debug {
 
     /// Vectors: the distance between `vector` and the nearest vector of a document.
     fn distance(&self, _doc: DocId, _vector: &[u8]) -> Option<f64> {
+        None
+    }
+
+    /// Vectors: an upper bound of the true distance, if a lossy index knows one. It spares the server reading the key.
+    fn max_distance(&self, _doc: DocId, _vector: &[u8]) -> Option<f64> {
         None
     }
 

@@ -375,6 +375,13 @@ pub fn a_lossy_index_gives_lower_bounds_and_leaves_out_nothing_that_may_be_near(
         assert!(
             found.is_sorted_by_key(|it| it.1) && found.iter().all(|it| it.1 <= distance(&it.0))
         );
+        let is_below = |doc| {
+            fixture
+                .index
+                .max_distance(doc, vector)
+                .is_some_and(|it| it < distance(&doc))
+        };
+        assert!(!found.iter().any(|it| is_below(it.0)));
         let mut all: Vec<f64> = fixture.docs.keys().map(distance).collect();
         all.sort_by(f64::total_cmp);
         let good = found.iter().filter(|it| distance(&it.0) <= all[9]);

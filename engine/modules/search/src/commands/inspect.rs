@@ -260,6 +260,9 @@ fn vector_attributes(map: &mut Map<'_, '_>, algorithm: &str, settings: &VectorSe
     for (key, number) in numbers {
         map.member(key).count(*number);
     }
+    if algorithm == VAMANA {
+        map.name("epsilon", settings.epsilon.to_string());
+    }
     let Some(compression) = settings.compression else {
         return;
     };

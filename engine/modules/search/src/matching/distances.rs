@@ -4,19 +4,19 @@
 //! query gives the same distances with and without compression.
 
 use super::plan::comparison;
+use super::sets;
 use crate::catalog::{Index, Originals, View};
 use crate::query::{Query, Test};
 use dovetail_command::CmdError;
+use dovetail_command::budget::Budget;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_seam::index::{Condition, DocId, DocSet, Progress, Steps};
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::BinaryHeap;
 
 /// What a search reads.
 pub(super) type Data<'d> = (&'d View, &'d Index, &'d Keyspace);
 
-/// The memory of an entry of [`Range::within`].
-const ENTRY_BYTES: u64 = 24;
 /// How many keys are prefetched together. A search for the nearest ten seldom reads more.
 const PREFETCHED: usize = 14;
 
@@ -28,7 +28,18 @@ struct Range {
     is_named: bool,
     /// For a lossy index: the source of the exact distances, and the candidates that are within the radius by them.
     originals: Option<Originals>,
-    within: BTreeMap<DocId, f64>,
+    within: DocSet,
+    /// If it is named: the distances of these candidates, in their order.
+    distances: Vec<f64>,
+}
+
+/// What the index knows about a document and a [`Range`].
+#[derive(PartialEq, Eq)]
+enum Verdict {
+    Outside,
+    Within,
+    /// Its key must be read.
+    Open,
 }
 
 impl Range {
@@ -37,6 +48,48 @@ impl Range {
         *steps += comparison(index.schema(), self.field);
         let distance = index.field_index(self.field)?.distance(doc, &self.vector);
         distance.filter(|it| *it <= self.radius)
+    }
+
+    fn verdict(&self, index: &Index, doc: DocId, steps: &mut u64) -> Verdict {
+        if self.by_index(index, doc, steps).is_none() {
+            return Verdict::Outside;
+        }
+        let vectors = index.field_index(self.field).filter(|_| !self.is_named);
+        match vectors.and_then(|it| it.max_distance(doc, &self.vector)) {
+            Some(most) if most <= self.radius => Verdict::Within,
+            _ => Verdict::Open,
+        }
+    }
+
+    /// Adds those of `docs` that are within the radius. They come after all earlier ones. Returns the steps that this has cost.
+    fn refine(&mut self, data: Data<'_>, docs: &[DocId]) -> Result<u64, CmdError> {
+        let mut steps = 0;
+        let mut open = Vec::new();
+        for &doc in docs {
+            match self.verdict(data.1, doc, &mut steps) {
+                Verdict::Outside => {}
+                Verdict::Within => _ = self.within.insert(doc),
+                Verdict::Open => open.push(doc),
+            }
+        }
+        let Some(originals) = self.originals.as_mut().filter(|_| !open.is_empty()) else {
+            return Ok(steps);
+        };
+        originals.prefetch(data.1, data.2, &open);
+        for doc in open {
+            let distance = originals.distance(data, doc, &mut steps)?;
+            if let Some(distance) = distance.filter(|it| *it <= self.radius) {
+                self.within.insert(doc);
+                self.distances.extend(self.is_named.then_some(distance));
+            }
+        }
+        Ok(steps)
+    }
+
+    /// After [`Self::refine`]: the distance of a document that is within a named range.
+    fn refined(&self, doc: DocId) -> Option<f64> {
+        let rank = self.within.contains(doc).then(|| self.within.rank(doc))?;
+        self.distances.get(usize::try_from(rank - 1).ok()?).copied()
     }
 }
 
@@ -74,7 +127,8 @@ impl Distances {
                     radius: *radius,
                     is_named: distance_as.is_some(),
                     originals: Originals::of(view, *field, vector),
-                    within: BTreeMap::new(),
+                    within: DocSet::new(),
+                    distances: Vec::new(),
                 });
             }
         });
@@ -93,7 +147,7 @@ impl Distances {
 
     /// After a [`Refine`]: whether a candidate is within the range that has this position in the query.
     pub(super) fn is_within(&self, range: usize, doc: DocId) -> bool {
-        self.ranges[range].within.contains_key(&doc)
+        self.ranges[range].within.contains(doc)
     }
 
     /// Sets the values for a hit, and returns the steps that this has cost.
@@ -103,7 +157,7 @@ impl Distances {
         let mut steps = 0;
         for range in self.ranges.iter().filter(|it| it.is_named) {
             self.values.push(match range.originals {
-                Some(_) => range.within.get(&doc).copied(),
+                Some(_) => range.refined(doc),
                 None => range.by_index(index, doc, &mut steps),
             });
         }
@@ -111,17 +165,24 @@ impl Distances {
     }
 }
 
-/// Finds out which candidates of a query are within its ranges.
+/// Finds out which candidates of a query are within its ranges, for one range after the other.
 pub(super) struct Refine {
     pub(super) candidates: DocSet,
-    /// The candidates below this one are done.
+    /// The position of the range, and the first candidate that it has yet to look at.
+    range: usize,
     next: DocId,
 }
 
 impl Refine {
-    pub(super) const fn of(candidates: DocSet) -> Self {
+    /// Forgets what an earlier run has put into `distances`.
+    pub(super) fn of(candidates: DocSet, distances: &mut Distances) -> Self {
+        for range in &mut distances.ranges {
+            range.within.clear();
+            range.distances.clear();
+        }
         Self {
             candidates,
+            range: 0,
             next: 0,
         }
     }
@@ -133,8 +194,12 @@ impl Refine {
         index: &Index,
         count: usize,
     ) -> Vec<DocId> {
-        let lossy = || distances.ranges.iter().filter(|it| it.originals.is_some());
-        let is_read = |doc: &DocId| lossy().any(|it| it.by_index(index, *doc, &mut 0).is_some());
+        let range = distances
+            .ranges
+            .get(self.range)
+            .filter(|it| it.originals.is_some());
+        let is_read =
+            |doc: &DocId| range.is_some_and(|it| it.verdict(index, *doc, &mut 0) == Verdict::Open);
         self.candidates
             .range(self.next..)
             .take(count)
@@ -142,28 +207,31 @@ impl Refine {
             .collect()
     }
 
-    /// Continues. Adds the memory that `distances` takes for it to `bytes`.
+    /// Continues. `budget` gives the memory that `distances` takes for it.
     pub(super) fn advance(
         &mut self,
         distances: &mut Distances,
         data: Data<'_>,
-        (steps, bytes): (&mut Steps, &mut u64),
+        (steps, budget): (&mut Steps, &Budget),
     ) -> Result<Progress, CmdError> {
-        for doc in self.candidates.range(self.next..) {
-            let mut cost = 0;
-            for range in &mut distances.ranges {
-                if range.originals.is_some()
-                    && range.by_index(data.1, doc, &mut cost).is_some()
-                    && let Some(originals) = &mut range.originals
-                    && let Some(distance) = originals.distance(data, doc, &mut cost)?
-                    && distance <= range.radius
-                    && range.within.insert(doc, distance).is_none()
-                {
-                    *bytes += ENTRY_BYTES;
-                }
+        // A cold key may take a read of the disk.
+        let at_once = data.2.tier().map_or(PREFETCHED, |_| 1);
+        while let Some(range) = distances.ranges.get_mut(self.range) {
+            let rest = self.candidates.range(self.next..);
+            let docs: Vec<_> = rest
+                .take(at_once)
+                .filter(|_| range.originals.is_some())
+                .collect();
+            let before = range.distances.len();
+            let cost = range.refine(data, &docs)?;
+            budget.hold(size_of_val(&range.distances[before..]) as u64)?;
+            let next = docs.last().and_then(|it| it.checked_add(1));
+            self.next = next.unwrap_or(0);
+            if next.is_none() {
+                budget.hold(sets::bytes(&range.within))?;
+                self.range += 1;
             }
-            if let (false, Some(next)) = (steps.spend(cost), doc.checked_add(1)) {
-                self.next = next;
+            if !steps.spend(1 + cost) {
                 return Ok(Progress::More);
             }
         }

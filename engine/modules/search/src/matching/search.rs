@@ -335,10 +335,8 @@ impl Search {
                 is_done(progress.map_err(CmdError::text)?).then(|| self.after_find(index))
             }
             Stage::Refine(refine) => {
-                let mut bytes = 0;
                 let progress =
-                    refine.advance(&mut self.scorer.distances, data, (steps, &mut bytes))?;
-                self.budget.hold(bytes)?;
+                    refine.advance(&mut self.scorer.distances, data, (steps, &self.budget))?;
                 is_done(progress)
                     .then(|| Stage::Check(Candidates::of(take(&mut refine.candidates))))
             }
@@ -383,7 +381,7 @@ impl Search {
             self.view.narrow(&candidates);
         }
         if self.scorer.distances.refines() {
-            return Stage::Refine(Refine::of(candidates));
+            return Stage::Refine(Refine::of(candidates, &mut self.scorer.distances));
         }
         if precision == Precision::Exact && self.query.knn.is_some() {
             self.run.among = candidates;

@@ -135,6 +135,6 @@ fn are_exact(parts: &[Part]) -> bool {
 }
 
 /// About how much memory a set takes: two bytes for each member, or a bit for each number.
-fn bytes(set: &DocSet) -> u64 {
+pub(super) fn bytes(set: &DocSet) -> u64 {
     (2 * set.len()).min(u64::from(set.max().unwrap_or(0)) / 8)
 }

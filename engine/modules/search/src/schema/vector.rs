@@ -198,6 +198,13 @@ fn read_attribute(
     let title = algorithm.to_ascii_uppercase();
     let has_graph = algorithm != FLAT;
     let [links, ef_construction, ef_runtime] = graph_attributes(algorithm);
+    let shown_as = |of_hnsw, attribute| {
+        if algorithm == VAMANA {
+            attribute
+        } else {
+            of_hnsw
+        }
+    };
     let at = |what: &str, problem| bad(&format!("{title} index {what}"), problem);
     let number = |what, bounds| whole_number(arg, bounds).map_err(|it| at(what, it));
     match attribute.to_ascii_uppercase().as_slice() {
@@ -209,12 +216,14 @@ fn read_attribute(
         // These two are hints for reserving memory, and are only checked: the indexes grow in small blocks.
         b"INITIAL_CAP" => _ = number("initial cap", 0..=usize::MAX)?,
         b"BLOCK_SIZE" if !has_graph => _ = number("blocksize", 1..=usize::MAX)?,
-        _ if has_graph && is(attribute, links) => settings.links = number("m", LINKS)?,
+        _ if has_graph && is(attribute, links) => {
+            settings.links = number(shown_as("m", links), LINKS)?
+        }
         _ if has_graph && is(attribute, ef_construction) => {
-            settings.ef_construction = number("efConstruction", EFFORTS)?
+            settings.ef_construction = number(shown_as("efConstruction", ef_construction), EFFORTS)?
         }
         _ if has_graph && is(attribute, ef_runtime) => {
-            settings.ef_runtime = number("efRuntime", EFFORTS)?
+            settings.ef_runtime = number(shown_as("efRuntime", ef_runtime), EFFORTS)?
         }
         b"COMPRESSION" => {
             let name = choice(arg, &COMPRESSIONS.map(|it| (it, it)));

@@ -1,7 +1,7 @@
 //! The vector indexes: [`FLAT`] compares all vectors, and [`HNSW`] walks along a graph.
 //!
 //! Both are the same type, with or without a graph. Linking a vector costs as much as several searches, so a new one
-//! first waits in a list, which searches compare as a whole. Where the server allows it, they keep only 8 bits of each
+//! first waits in a list, which searches compare as a whole. Where the server allows it and it pays, they keep only 8 bits of each
 //! component, and the server reranks what they find.
 //!
 //! | module | task |
@@ -12,6 +12,7 @@
 //! | [`hnsw`] | the graph, which vector sets use too |
 //! | `space` | the types of components, and the distances |
 //! | `quantized` | vectors with 8 bits for a component |
+//! | `trial` | whether quantization pays for the vectors of a field |
 //! | `rows` | an array that grows without a pause |
 
 pub mod hnsw;
@@ -23,6 +24,7 @@ mod space;
 mod store;
 #[cfg(test)]
 mod tests;
+mod trial;
 
 pub use rows::Rows;
 pub use space::{ExactDistance, encode};
@@ -83,6 +85,8 @@ enum Saving {
 struct VectorIndex {
     settings: VectorSettings,
     store: Store,
+    /// Whether the vectors may yet be quantized. None is linked until the [`trial`] has decided that.
+    is_on_trial: bool,
     /// See [`FieldIndex::defer_work`].
     defers: bool,
     /// A saved graph that is not in place and checked yet. Searches compare all vectors until then.
@@ -94,15 +98,16 @@ struct VectorIndex {
 fn open(settings: &Settings, has_graph: bool) -> Box<dyn FieldIndex> {
     let may_be_lossy = settings.may_be_lossy;
     let settings = settings.vector.expect("a field of vectors has settings");
-    let pays = matches!(settings.component, Component::Float32 | Component::Float64)
+    let may_pay = matches!(settings.component, Component::Float32 | Component::Float64)
         && settings.bytes() >= QUANTIZED_BYTES_MIN;
     let mut space = Space::of(&settings);
-    if may_be_lossy && (pays || settings.compression.is_some()) {
+    if may_be_lossy && settings.compression.is_some() {
         space = space.quantized();
     }
     Box::new(VectorIndex {
         settings,
         store: Store::new(space, has_graph.then_some(settings.links)),
+        is_on_trial: may_be_lossy && may_pay && !space.is_quantized(),
         defers: false,
         restore: None,
         last_query: RefCell::default(),
@@ -140,6 +145,15 @@ impl VectorIndex {
         search.effort.unwrap_or(self.settings.ef_runtime).max(least)
     }
 
+    fn end_trial(&mut self) {
+        self.is_on_trial = false;
+        let links = self.store.graph().map(|_| self.settings.links);
+        if let Some(quantized) = trial::quantized(&self.store, links) {
+            self.store = quantized;
+            self.last_query.take();
+        }
+    }
+
     /// Links a waiting vector, and returns about how many steps that has taken.
     fn link_one(&mut self) -> u64 {
         let ef = self.settings.ef_construction.min(EF_CONSTRUCTION_MAX);
@@ -174,6 +188,9 @@ impl FieldIndex for VectorIndex {
         }
         self.store.remove(doc);
         self.store.add(doc, &vectors);
+        if self.is_on_trial && self.store.sizes().records >= trial::SAMPLE {
+            self.end_trial();
+        }
         if !self.defers && self.restore.is_none() {
             let excess = self.store.backlog().saturating_sub(BACKLOG_MAX);
             for _ in 0..excess.min(vectors.len()) {
@@ -236,7 +253,7 @@ impl FieldIndex for VectorIndex {
     }
 
     fn is_lossy(&self) -> bool {
-        self.store.space().is_quantized()
+        self.is_on_trial || self.store.space().is_quantized()
     }
 
     fn nearest(
@@ -266,13 +283,17 @@ impl FieldIndex for VectorIndex {
         Some(self.store.distance(doc, &self.query(vector)?)?.0.lower)
     }
 
+    fn max_distance(&self, doc: DocId, vector: &[u8]) -> Option<f64> {
+        Some(self.store.distance(doc, &self.query(vector)?)?.0.upper)
+    }
+
     fn has_work(&self) -> bool {
-        !self.defers && (self.restore.is_some() || self.store.backlog() > 0)
+        !self.defers && !self.is_on_trial && (self.restore.is_some() || self.store.backlog() > 0)
     }
 
     fn work(&mut self, steps: &mut Steps) {
         match &mut self.restore {
-            Some(restore) if !self.defers => {
+            Some(restore) if !self.defers && !self.is_on_trial => {
                 if restore.advance(&mut self.store, steps) == Progress::Done {
                     self.restore = None;
                 }

@@ -89,7 +89,7 @@ enum Term {
     Product,
 }
 
-/// Where a true distance lies. Both bounds are NaN if the distance is known to be NaN.
+/// Where a true distance lies. NaN is above all numbers.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bounds {
     pub(super) lower: f64,
@@ -192,10 +192,15 @@ impl Space {
             _ => vector.to_vec(),
         };
         Some(if self.is_quantized {
-            quantize(&self.floats(&exact))
+            self.quantize(&exact)
         } else {
             exact
         })
+    }
+
+    /// The quantized form of a vector that is stored with all its bits.
+    pub(super) fn quantize(self, exact: &[u8]) -> Vec<u8> {
+        quantize(&self.floats(exact))
     }
 
     /// The components of a vector that is not quantized.
@@ -281,7 +286,7 @@ impl Space {
             Formula::Squares => one.difference_error(other, estimate),
             _ => one.product_error(other),
         };
-        (estimate, error)
+        (estimate, error + estimate.abs() * 4.0 * f64::EPSILON)
     }
 
     /// The bounds of the distance between the originals of two stored vectors. A NaN has no sign, so that it sorts last.
@@ -294,6 +299,8 @@ impl Space {
         };
         let (lower, upper) = if distance.is_nan() {
             (distance.abs(), distance.abs())
+        } else if error == f64::INFINITY {
+            (f64::NEG_INFINITY, f64::NAN)
         } else {
             (self.round(distance - error), self.round(distance + error))
         };

@@ -186,6 +186,43 @@ fn vectors_that_quantization_cannot_tell_apart_are_all_named() {
 }
 
 #[test]
+fn vectors_are_quantized_by_default_only_if_that_tells_them_apart() {
+    type Shape = fn(DocId, usize, f64) -> f64;
+    let shapes: [(&str, Shape); 4] = [
+        ("plain", |_, _, number| number),
+        ("offset", |_, _, number| number + 50.0),
+        (
+            "one large component",
+            |_, at, number| if at == 0 { 100.0 } else { number },
+        ),
+        (
+            "most are equal",
+            |doc, _, number| if doc % 3 == 0 { number } else { 0.5 },
+        ),
+    ];
+    for (name, shape) in shapes {
+        let mut index = (HNSW.open)(&Settings {
+            vector: Some(VectorSettings::new(Component::Float32, 128, Metric::L2)),
+            may_be_lossy: true,
+            ..Settings::default()
+        });
+        let rng = &mut Rng::new(1);
+        let mut vector = Vec::new();
+        for doc in 0..300 {
+            assert_eq!(index.has_work(), doc >= 256);
+            vector.clear();
+            let numbers = (0..128).map(|at| shape(doc, at, rng.below(2001) as f64 / 1000.0 - 1.0));
+            encode(Component::Float32, numbers, &mut vector);
+            index.insert(doc, &[Value::Vector(&vector)]);
+            assert_eq!(index.distance(doc, &vector).map(|it| it <= 0.0), Some(true));
+        }
+        index.check();
+        assert_eq!((name, index.is_lossy()), (name, name == "plain"));
+        assert_eq!(index.sizes().records, 300);
+    }
+}
+
+#[test]
 fn the_nearest_vector_of_a_document_counts() {
     let (hits, work) = Pair::filled(Component::Float16, Metric::L2, 3).recall(None);
     assert!(hits >= 950 && work < 0.3, "{hits}, {work}");

@@ -87,7 +87,9 @@ fn the_true_distance_lies_between_the_bounds_of_quantized_vectors() {
         let component = [Float32, Float64, BFloat16, Float16][round % 4];
         let metric = [Metric::L2, Metric::InnerProduct, Metric::Cosine][round % 3];
         let dimension = [1, 2, 17, 64, 384][round % 5];
-        let magnitude = [1.0, 1e-3, 300.0, 1e-22, 1e-41, 1e17, 1e37][round % 7];
+        let magnitude = [
+            1.0, 1e-3, 300.0, 1e-22, 1e-41, 1e17, 1e37, 1e-8, 1e-9, 3e-9, 1e5, 1e10, 0.1,
+        ][round % 13];
         let [one, other] =
             [(); 2].map(|()| encoded(component, &strange_numbers(rng, dimension, magnitude)));
         let other = if round % 11 == 0 { &one } else { &other };
@@ -96,8 +98,8 @@ fn the_true_distance_lies_between_the_bounds_of_quantized_vectors() {
             .map(|it| it.bounds(&it.stored(&one).unwrap(), &it.stored(other).unwrap()));
         let (truth, Bounds { lower, upper }) = (truth.lower, bounds);
         let is_inside = match truth.is_nan() {
-            true => upper.is_nan() || upper == f64::INFINITY,
-            false => lower <= truth && truth <= upper,
+            true => upper.is_nan(),
+            false => lower <= truth && (truth <= upper || upper.is_nan()),
         };
         assert!(is_inside, "{round}: {truth} and {bounds:?}");
     }
