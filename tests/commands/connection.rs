@@ -330,18 +330,18 @@ nil
 # hello
 > HELLO 2
 ["server", "redis", "version", "8.8.0", "proto", :2, "id", :{n}, "mode", "standalone", "role", "master",
-  "modules", [["name", "ReJSON", "ver", :80200, "path", "", "args", []],
-  ["name", "bf", "ver", :80200, "path", "", "args", []],
-  ["name", "timeseries", "ver", :80200, "path", "", "args", []],
+  "modules", [["name", "ReJSON", "ver", :80800, "path", "", "args", []],
+  ["name", "bf", "ver", :80800, "path", "", "args", []],
+  ["name", "timeseries", "ver", :80800, "path", "", "args", []],
   ["name", "vectorset", "ver", :1, "path", "", "args", []],
-  ["name", "search", "ver", :80200, "path", "", "args", []]]]
+  ["name", "search", "ver", :80800, "path", "", "args", []]]]
 > HELLO 3
 resp3 {"server" => "redis", "version" => "8.8.0", "proto" => :3, "id" => :{n}, "mode" => "standalone",
-  "role" => "master", "modules" => [{"name" => "ReJSON", "ver" => :80200, "path" => "", "args" => []},
-  {"name" => "bf", "ver" => :80200, "path" => "", "args" => []},
-  {"name" => "timeseries", "ver" => :80200, "path" => "", "args" => []},
+  "role" => "master", "modules" => [{"name" => "ReJSON", "ver" => :80800, "path" => "", "args" => []},
+  {"name" => "bf", "ver" => :80800, "path" => "", "args" => []},
+  {"name" => "timeseries", "ver" => :80800, "path" => "", "args" => []},
   {"name" => "vectorset", "ver" => :1, "path" => "", "args" => []},
-  {"name" => "search", "ver" => :80200, "path" => "", "args" => []}]}
+  {"name" => "search", "ver" => :80800, "path" => "", "args" => []}]}
 > GET missing
 resp3 nil
 

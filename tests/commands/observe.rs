@@ -572,7 +572,7 @@ fn info_and_command_name_the_modules(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
     let mut client = server.client()?;
     let info = client.say("INFO modules")?.text();
-    let line = "module:name=ReJSON,ver=80200,api=1,filters=0,usedby=[],using=[],options=[]\r\n";
+    let line = "module:name=ReJSON,ver=80800,api=1,filters=0,usedby=[],using=[],options=[]\r\n";
     ensure!(info.contains(line), "{info}");
     for (request, part, is_there) in [
         ("COMMAND INFO json.get", "+module\r\n", true),

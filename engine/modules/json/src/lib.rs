@@ -31,7 +31,7 @@ use persist::JSON;
 /// The module, under the name that clients look for.
 pub static MODULE: Module = Module {
     name: "ReJSON",
-    version: 80200,
+    version: 80800,
     types: &[&JSON],
     families: &[commands::SPECS],
     state: None,

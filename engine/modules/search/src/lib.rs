@@ -47,7 +47,7 @@ pub const fn module(open: fn(u64) -> SharedState) -> Module {
     static TYPES: [&dovetail_seam::value_type::ModuleType; 1] = [&suggestions::TYPE];
     Module {
         name: "search",
-        version: 80200,
+        version: 80800,
         types: &TYPES,
         families: commands::FAMILIES,
         state: Some(open),

@@ -17,7 +17,7 @@ use filters::{bloom, cuckoo};
 /// The module, under the name that clients look for.
 pub static MODULE: Module = Module {
     name: "bf",
-    version: 80200,
+    version: 80800,
     types: &[
         &bloom::REDIS_TYPE,
         &bloom::VALKEY_TYPE,

@@ -24,7 +24,7 @@ use dovetail_command::Module;
 /// The module, under the name that clients look for.
 pub static MODULE: Module = Module {
     name: "timeseries",
-    version: 80200,
+    version: 80800,
     types: &[&saved::TYPE],
     families: &[commands::SPECS],
     state: None,
