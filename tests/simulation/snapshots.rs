@@ -43,6 +43,7 @@ const FAMILIES: &[Family] = &[
     Family::Counters,
     Family::Series,
     Family::Vectors,
+    Family::Arrays,
     Family::ModuleKeys,
 ];
 
