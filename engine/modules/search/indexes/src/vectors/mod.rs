@@ -280,11 +280,11 @@ impl FieldIndex for VectorIndex {
     }
 
     fn distance(&self, doc: DocId, vector: &[u8]) -> Option<f64> {
-        Some(self.store.distance(doc, &self.query(vector)?)?.0.lower)
+        Some(self.store.distance(doc, &self.query(vector)?)?.lower)
     }
 
     fn max_distance(&self, doc: DocId, vector: &[u8]) -> Option<f64> {
-        Some(self.store.distance(doc, &self.query(vector)?)?.0.upper)
+        Some(self.store.distance(doc, &self.query(vector)?)?.upper)
     }
 
     fn has_work(&self) -> bool {

@@ -4,14 +4,16 @@
 //! compared in the order of their numbers, which no change of the index moves. As the distances come from that second
 //! phase only, a walk during which the graph has changed can miss a document, but cannot give a wrong one.
 
-use super::hnsw::{Node, Trail};
-use super::space::Bounds;
+use super::hnsw::{Measure as _, Node, Trail};
+use super::space::{Bounds, Space};
 use super::store::Store;
 use dovetail_seam::index::{DocId, DocSet, Progress, Steps};
 use std::collections::BinaryHeap;
 
 /// How many documents before its comparison the vector of a document is loaded into the CPU cache.
 const AHEAD: usize = 4;
+/// A scan finds the vectors of so many documents, and then compares them in a tight loop.
+const BATCH: usize = 64;
 /// The steps of a comparison, besides those for the bytes: in a scan, and in a walk, which jumps about in memory.
 const SCAN_STEPS: u64 = 2;
 pub(super) const WALK_STEPS: u64 = 6;
@@ -115,23 +117,41 @@ impl Search {
             .as_ref()
             .or(question.among)
             .unwrap_or(store.docs());
-        let docs = docs.range(self.next..);
-        let mut ahead = docs.clone().skip(AHEAD);
-        for doc in docs {
-            if let Some(later) = ahead.next() {
-                store.prefetch(later);
+        let mut docs = docs.range(self.next..);
+        let space = store.space();
+        let each = SCAN_STEPS + question.steps();
+        let mut batch = Vec::with_capacity(BATCH);
+        loop {
+            let affordable = usize::try_from(steps.0 / each).unwrap_or(BATCH);
+            let (mut last, mut looked_up) = (None, 0);
+            batch.clear();
+            for doc in docs.by_ref().take(affordable.clamp(1, BATCH)) {
+                batch.extend(store.first_vector(doc).map(|vector| (doc, vector)));
+                last = Some(doc);
+                looked_up += 1;
             }
-            let mut cost = 1;
-            if let Some((distance, vectors)) = store.distance(doc, question.query) {
+            let mut vectors = 0;
+            batch
+                .iter()
+                .take(AHEAD)
+                .for_each(|it| Space::prefetch(it.1));
+            for (at, &(doc, vector)) in batch.iter().enumerate() {
+                if let Some(later) = batch.get(at + AHEAD) {
+                    Space::prefetch(later.1);
+                }
+                let first = space.bounds(question.query, vector);
+                let (distance, count) = store.with_further(doc, question.query, first);
                 visit(doc, distance);
-                cost = vectors * (SCAN_STEPS + question.steps());
+                vectors += count;
             }
-            if let (false, Some(next)) = (steps.spend(cost), doc.checked_add(1)) {
+            let Some(next) = last.and_then(|it| it.checked_add(1)) else {
+                return Progress::Done;
+            };
+            if !steps.spend((vectors * each).max(looked_up)) {
                 self.next = next;
                 return Progress::More;
             }
         }
-        Progress::Done
     }
 
     /// Continues the walk, if there is one.
@@ -143,22 +163,29 @@ impl Search {
         };
         let walk = graph.walk_by(question.store.space(), question.query);
         let mut compared = trail.compared() as u64;
+        let mut passed = Vec::new();
+        let mut progress = Progress::Done;
         while let Some(node) = walk.step(trail, &mut |it| question.accepts(it)) {
-            if let Some(doc) = question.allowed_doc(node) {
-                candidates.insert(doc);
-            }
+            question.store.prefetch_owner(node);
+            passed.push(node);
             let before = std::mem::replace(&mut compared, trail.compared() as u64);
             if compared > *limit {
-                self.candidates = None;
                 break;
             }
             if !steps.spend((1 + compared - before) * (WALK_STEPS + question.steps())) {
-                return Progress::More;
+                progress = Progress::More;
+                break;
             }
         }
-        walk.end(trail);
-        self.walk = None;
-        Progress::Done
+        candidates.extend(passed.iter().filter_map(|it| question.allowed_doc(*it)));
+        if compared > *limit {
+            self.candidates = None;
+        }
+        if progress == Progress::Done {
+            walk.end(trail);
+            self.walk = None;
+        }
+        progress
     }
 }
 

@@ -244,7 +244,7 @@ impl Space {
 
     /// The distance between two stored vectors. It is NaN for the cosine of a vector of length 0, and can be so for
     /// components that are not finite.
-    #[inline]
+    #[inline(always)]
     fn between(self, one: &[u8], other: &[u8]) -> f64 {
         if self.is_quantized {
             self.estimate(Quantized::of(one), Quantized::of(other))
@@ -264,21 +264,27 @@ impl Space {
         })
     }
 
-    #[inline]
+    #[inline(always)]
     fn estimate(self, one: Quantized<'_>, other: Quantized<'_>) -> f64 {
         let product = one.product(other);
-        let squares = || (one.squared_length() + other.squared_length() - 2.0 * product).abs();
-        let lengths = || one.squared_length() * other.squared_length();
         match self.formula {
-            Formula::Squares => squares(),
             Formula::Product => 1.0 - product,
-            Formula::Angle => 1.0 - product / lengths().sqrt(),
-            Formula::Inverted => squares() / lengths(),
+            _ => self.by_lengths(product, one.squared_length(), other.squared_length()),
+        }
+    }
+
+    /// The distance between two vectors with this product and these squared lengths.
+    #[inline]
+    fn by_lengths(self, product: f64, one: f64, other: f64) -> f64 {
+        let squares = (one + other - 2.0 * product).abs();
+        match self.formula {
+            Formula::Inverted => squares / (one * other),
+            _ => squares,
         }
     }
 
     /// The distance between two quantized vectors, and how far that of their originals can be from it.
-    #[inline]
+    #[inline(always)]
     fn estimate_with_error(self, one: &[u8], other: &[u8]) -> (f64, f64) {
         let (one, other) = (Quantized::of(one), Quantized::of(other));
         let estimate = self.estimate(one, other);
@@ -290,7 +296,7 @@ impl Space {
     }
 
     /// The bounds of the distance between the originals of two stored vectors. A NaN has no sign, so that it sorts last.
-    #[inline]
+    #[inline(always)]
     pub(super) fn bounds(self, one: &[u8], other: &[u8]) -> Bounds {
         let (distance, error) = if self.is_quantized {
             self.estimate_with_error(one, other)
@@ -414,7 +420,7 @@ impl Measure for Space {
 
     /// A vector whose distances are NaN counts as far from all vectors but its copies. So the copies link only to each
     /// other.
-    #[inline]
+    #[inline(always)]
     #[expect(clippy::cast_possible_truncation, reason = "a walk needs few digits")]
     fn distance(self, one: &[u8], other: &[u8]) -> f32 {
         match self.between(one, other) {

@@ -4,7 +4,7 @@
 //! each owner the slot of its vector.
 
 use super::Rows;
-use super::hnsw::{Hnsw, Measure, Node};
+use super::hnsw::{Hnsw, Measure as _, Node};
 use super::space::{Bounds, Space};
 use crate::Blocks;
 use dovetail_base::rng::Rng;
@@ -92,6 +92,12 @@ impl Store {
         self.linked_owners.get(node as usize)[0].0
     }
 
+    /// Loads what [`Self::doc_of`] reads into the CPU cache.
+    #[inline]
+    pub(super) fn prefetch_owner(&self, node: Node) {
+        dovetail_memory::prefetch(&self.linked_owners.get(node as usize)[0]);
+    }
+
     pub(super) fn owner_of(&self, node: Node) -> Owner {
         self.linked_owners.get(node as usize)[0]
     }
@@ -144,28 +150,34 @@ impl Store {
         self.slots(doc).map(|slot| self.vector(slot))
     }
 
-    /// Loads the first vector of a document into the CPU cache.
+    /// The first vector of a document.
     #[inline]
-    pub(super) fn prefetch(&self, doc: DocId) {
-        if let Some(slot) = self.first_slot(doc) {
-            Space::prefetch(self.vector(slot));
-        }
+    pub(super) fn first_vector(&self, doc: DocId) -> Option<&[u8]> {
+        Some(self.vector(self.first_slot(doc)?))
     }
 
-    /// The distance from `query` to the nearest vector of a document, and the number of its vectors.
+    /// The distance from `query` to the nearest vector of a document.
+    pub(super) fn distance(&self, doc: DocId, query: &[u8]) -> Option<Bounds> {
+        let first = self.space.bounds(query, self.first_vector(doc)?);
+        Some(self.with_further(doc, query, first).0)
+    }
+
+    /// Like [`Self::distance`], if that of the `first` vector is known. Also returns the number of the vectors.
     #[inline]
-    pub(super) fn distance(&self, doc: DocId, query: &[u8]) -> Option<(Bounds, u64)> {
-        let to = |vector| self.space.bounds(query, vector);
-        let mut nearest = to(self.vector(self.first_slot(doc)?));
-        let mut count = 1;
-        if !self.further.is_empty() {
-            for other in self.vectors(doc).skip(1).map(to) {
-                nearest.lower = nearest.lower.min(other.lower);
-                nearest.upper = nearest.upper.min(other.upper);
-                count += 1;
-            }
+    pub(super) fn with_further(&self, doc: DocId, query: &[u8], first: Bounds) -> (Bounds, u64) {
+        if self.further.is_empty() {
+            return (first, 1);
         }
-        Some((nearest, count))
+        self.vectors(doc)
+            .skip(1)
+            .fold((first, 1), |(nearest, count), vector| {
+                let other = self.space.bounds(query, vector);
+                let (lower, upper) = (
+                    nearest.lower.min(other.lower),
+                    nearest.upper.min(other.upper),
+                );
+                (Bounds { lower, upper }, count + 1)
+            })
     }
 
     /// Replaces the slot of `owner`, and returns the old one.

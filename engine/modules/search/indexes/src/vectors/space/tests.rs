@@ -97,10 +97,7 @@ fn the_true_distance_lies_between_the_bounds_of_quantized_vectors() {
         let [truth, bounds] = [exact, exact.quantized()]
             .map(|it| it.bounds(&it.stored(&one).unwrap(), &it.stored(other).unwrap()));
         let (truth, Bounds { lower, upper }) = (truth.lower, bounds);
-        let is_inside = match truth.is_nan() {
-            true => upper.is_nan(),
-            false => lower <= truth && (truth <= upper || upper.is_nan()),
-        };
+        let is_inside = (lower <= truth || truth.is_nan()) && (truth <= upper || upper.is_nan());
         assert!(is_inside, "{round}: {truth} and {bounds:?}");
     }
 }
@@ -122,7 +119,7 @@ fn the_bounds_of_ordinary_vectors_are_close() {
     });
     let Bounds { lower, upper } = space.bounds(&one, &other);
     assert!(
-        upper - lower < 0.02 && one.len() == 396,
+        upper - lower < 0.02 && one.len() == 400,
         "{lower} to {upper}"
     );
 }
