@@ -133,7 +133,10 @@ fn replies_equal_those_of_redis_sentinel() -> Result<()> {
     }
     ensure!(different.is_empty(), "{}", different.join("\n"));
     // The categories of modules follow, so that a sentinel accepts the same ACL file as its servers.
-    let got = ours.say("ACL CAT")?.items();
+    let mut got = ours.say("ACL CAT")?.items();
+    // Redis 8.8 has this one among those of Redis 7.0, too.
+    got.iter_mut()
+        .for_each(|all| all.retain(|it| it.text() != "array"));
     let wanted = theirs.say("ACL CAT")?.items();
     let begins_alike = got.as_ref().zip(wanted);
     let begins_alike = begins_alike.is_some_and(|(got, wanted)| got.starts_with(&wanted));
