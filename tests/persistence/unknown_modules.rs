@@ -24,6 +24,8 @@ one_poller! {
     #[ignore = "needs Redis 7.0"]
     the_operator_is_told_that_a_replica_of_redis_needs_a_module,
     #[ignore = "needs Redis 7.0"]
+    the_operator_is_told_that_a_replica_of_redis_needs_arrays,
+    #[ignore = "needs Redis 7.0"]
     the_checker_shows_converts_and_drops_the_data_of_modules,
 }
 
@@ -212,6 +214,14 @@ fn the_operator_is_told_that_a_replica_of_redis_needs_a_module(setup: &Setup) ->
     primary.wait_log(
         "needs the modules for these types: graphdata (module 'graph'), GearsType (module 'redisgears_2')",
     )
+}
+
+fn the_operator_is_told_that_a_replica_of_redis_needs_arrays(setup: &Setup) -> Result<()> {
+    let mut primary = quick_replication(setup.launch()).start()?;
+    primary.client()?.say("ARSET k 0 x")?;
+    let follows = launch_redis7()?.config(&format!("replicaof 127.0.0.1 {}\n", primary.port()));
+    let _replica = follows.spawn(dovetail_tests::process::free_port()?)?;
+    primary.wait_log("needs Redis 8.8, because keys hold arrays")
 }
 
 fn the_checker_shows_converts_and_drops_the_data_of_modules(_: &Setup) -> Result<()> {

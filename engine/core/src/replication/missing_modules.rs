@@ -1,4 +1,4 @@
-//! Warns the operator of a primary when a replica may lack a module that the dataset needs.
+//! Warns the operator of a primary when a replica may lack a module or a type that the dataset needs.
 //!
 //! Shape: a Dovetail replica announces its modules, and keeps the values of all others as opaque. Redis and Valkey announce
 //! nothing, so the primary can only say what such a replica needs. Each type is reported once for each connection.
@@ -8,8 +8,11 @@ use super::resync::replica_name;
 use crate::server_state::ServerState;
 use dovetail_command::Module;
 use dovetail_command::opaque::{module_name, module_with_type};
+use dovetail_dataset::rdb::Format;
 use dovetail_dataset::value::module::StoredType;
 use dovetail_seam::log_event;
+
+const NEEDS_ARRAYS: &str = "needs Redis 8.8, because keys hold arrays. Older servers and Valkey refuse the snapshot and skip the commands of arrays";
 
 /// Logs a line for each replica that may be unable to hold a type that was not checked for it yet.
 pub(super) fn warn_of_missing_modules(server: &mut ServerState) {
@@ -25,11 +28,18 @@ pub(super) fn warn_of_missing_modules(server: &mut ServerState) {
         }));
     }
     let modules = server.commands.modules();
+    // An `rdb-format` that has arrays says that the operator has chosen such replicas.
+    let configured: Format = server.config.persistence.rdb_format.into();
+    let has_arrays = server.keyspace.format_for_types(configured) != configured;
     let replicas = server.replication.replicas.iter_mut();
-    let warnings: Vec<_> = replicas
-        .filter(|row| !row.conn.is_link() && !row.wants_snapshot_only)
-        .filter_map(|row| Some((row.conn, warning(row, modules, &types)?)))
-        .collect();
+    let mut warnings = Vec::new();
+    for row in replicas.filter(|row| !row.conn.is_link() && !row.wants_snapshot_only) {
+        warnings.extend(warning(row, modules, &types).map(|it| (row.conn, it)));
+        let is_dovetail = !row.modules.is_empty();
+        if has_arrays && !is_dovetail && !std::mem::replace(&mut row.is_warned_of_arrays, true) {
+            warnings.push((row.conn, NEEDS_ARRAYS.to_owned()));
+        }
+    }
     for (conn, warning) in warnings {
         let line = format!("Replica {} {warning}", replica_name(server, conn));
         server.host.log(log_event::REPLICA_NEEDS_MODULE, &line);

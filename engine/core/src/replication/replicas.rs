@@ -142,6 +142,8 @@ pub(crate) struct Replica {
     pub(super) modules: Vec<Box<[u8]>>,
     /// The module types for which the primary has checked whether the replica can hold them.
     pub(super) checked_types: Vec<TypeName>,
+    /// Whether the log has said that the replica must know arrays.
+    pub(super) is_warned_of_arrays: bool,
     /// The replica executes CLUSTER SETSLOT in the replication stream, as Valkey does since version 8.
     pub(super) follows_slot_changes: bool,
     /// The replica wants a snapshot but no changes after it.
@@ -177,6 +179,7 @@ impl Replica {
             reads_element_expire_times: false,
             modules: Vec::new(),
             checked_types: Vec::new(),
+            is_warned_of_arrays: false,
             follows_slot_changes: false,
             wants_snapshot_only: false,
             parts: SnapshotParts::ALL,
