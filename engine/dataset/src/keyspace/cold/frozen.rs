@@ -3,7 +3,7 @@
 use super::{Tier, new_scratch, paged_value};
 use crate::keyspace::Entry;
 use crate::value::Value;
-use dovetail_memory::{Lookup, Store};
+use dovetail_memory::{Lookup, Store, heap_bytes};
 use dovetail_seam::cold::Handle;
 use dovetail_seam::value_type::{Page, PageReader};
 use std::rc::Rc;
@@ -49,19 +49,19 @@ impl FrozenValue {
         let mut value = paged_value(entry)?.duplicate();
         let mut listing = Listing(Vec::new());
         value.page_in(&mut listing);
-        let memory = value.memory() + size_of_val(listing.0.as_slice());
+        let memory = value.memory() + heap_bytes(listing.0.capacity() * size_of::<Page>());
         let mut store = new_scratch(&tier.limits.borrow());
         if let Lookup::Vacant(vacant) = store.entry(0, entry.key()) {
             vacant.insert(entry.tag(), value.into_body(), entry.expire_time());
         }
         Some(Self {
             tier: Rc::clone(tier),
+            memory: memory + store.total_memory(),
             store,
             key: entry.key().into(),
             pages: listing.0,
             started: 0,
             repeated: None,
-            memory,
         })
     }
 

@@ -12,7 +12,7 @@ use crate::value::Value;
 use dovetail_base::map::{Map, map};
 use dovetail_base::{ConnId, DbIndex, Micros};
 use dovetail_config::Tiered;
-use dovetail_memory::{Locator, Store};
+use dovetail_memory::{Locator, Store, heap_bytes};
 use dovetail_seam::cold::{ColdError, ColdResult, Handle, Refusal, VALUE_BYTES_MAX};
 use dovetail_seam::value_type::{Page, PageInfo, PageReader, PageWriter};
 use std::sync::mpsc::{self, Receiver, Sender};
@@ -92,13 +92,16 @@ impl Paging {
             self.begin_period();
         }
         self.take_cached(handle);
-        self.cache_bytes += bytes.len();
-        self.cache[0].insert(handle, bytes.to_vec());
+        // It asks for the whole size class, so that any allocator takes what is counted here.
+        let mut cached = Vec::with_capacity(heap_bytes(bytes.len()));
+        cached.extend_from_slice(bytes);
+        self.cache_bytes += cached.capacity();
+        self.cache[0].insert(handle, cached);
     }
 
     fn begin_period(&mut self) {
         let old = std::mem::replace(&mut self.cache[1], map(0));
-        self.cache_bytes -= old.values().map(Vec::len).sum::<usize>();
+        self.cache_bytes -= old.values().map(Vec::capacity).sum::<usize>();
         self.cache.swap(0, 1);
     }
 
@@ -108,7 +111,7 @@ impl Paging {
 
     fn take_cached(&mut self, handle: Handle) -> Option<Vec<u8>> {
         let bytes = self.cache.iter_mut().find_map(|it| it.remove(&handle))?;
-        self.cache_bytes -= bytes.len();
+        self.cache_bytes -= bytes.capacity();
         Some(bytes)
     }
 
