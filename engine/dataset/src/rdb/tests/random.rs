@@ -65,6 +65,15 @@ fn stream() -> impl Strategy<Value = Content> {
     })
 }
 
+/// A list that is a few bytes short of the 8 KiB of a listpack is left out. Pushing its elements can make it a quicklist
+/// that comes back as a listpack, with the same elements.
+fn list_of_long_elements() -> impl Strategy<Value = Content> {
+    let is_clear = |all: &Vec<Vec<u8>>| !(8100..8200).contains(&all.concat().len());
+    vec(vec(any::<u8>(), 1000..20_000), 1..8)
+        .prop_filter("its encoding is certain", is_clear)
+        .prop_map(Content::List)
+}
+
 pub(super) fn content() -> impl Strategy<Value = Content> {
     let long = (any::<u8>(), 0_usize..200_000).prop_map(|(byte, len)| vec![byte; len]);
     prop_oneof![
@@ -72,7 +81,7 @@ pub(super) fn content() -> impl Strategy<Value = Content> {
         long.prop_map(Content::String),
         vec(any::<u8>(), 2000..5000).prop_map(Content::String),
         vec(word(), 1..60).prop_map(Content::List),
-        vec(vec(any::<u8>(), 1000..20_000), 1..8).prop_map(Content::List),
+        list_of_long_elements(),
         btree_map(word(), word(), 1..30).prop_map(Content::Hash),
         btree_set(word(), 1..30).prop_map(Content::Set),
         btree_set(
