@@ -56,7 +56,7 @@ pub struct Item {
     name: String,
     /// A value for each metric.
     pub values: Vec<u64>,
-    /// What has gone wrong last, if anything. It has no comma and no `=`.
+    /// The last error that the module has met. It has no comma and no `=`, because INFO separates its fields with them.
     pub last_error: Option<String>,
 }
 

@@ -101,7 +101,7 @@ fn cancel_bgsave(ctx: &mut ServerCtx<'_>) -> Outcome {
     Ok(())
 }
 
-/// What is being saved. A write-back is a part of its rewrite.
+/// The kind of save that the server runs. A write-back counts as a rewrite, because it is the first step of one.
 fn running_save(ctx: &ServerCtx<'_>) -> Option<SaveKind> {
     let persistence = &*ctx.server.persistence;
     let running = persistence.running_save().map(RunningSave::purpose);
