@@ -90,6 +90,26 @@ const WORDS: &str = r#"
 > FT.SEARCH i "h\xc3\xa4usern" NOCONTENT
 =
 
+# a document can name its language by a tag, and is refused for an unknown one
+> FT.CREATE i LANGUAGE_FIELD language SCHEMA t TEXT
++OK
+> HSET a t hauses language de-AT
+:2
+> HSET b t houses language ""
+:2
+> HSET c t houses language klingon
+:2
+> FT.SEARCH i haus NOCONTENT LANGUAGE german
+= a
+> FT.SEARCH i house NOCONTENT
+= b
+> HSET c language EN
+:0
+> HSET b language dex
+:0
+> FT.SEARCH i house NOCONTENT
+= c
+
 # punctuation and line breaks separate words, unless they are escaped
 > FT.CREATE i SCHEMA t TEXT
 +OK

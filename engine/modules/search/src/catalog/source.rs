@@ -3,7 +3,7 @@
 use crate::budget::{RowBudget, is_refusal, refusal};
 use crate::expression::Value;
 use crate::schema::{Field, FieldKind, KeyType, Schema, json_path};
-use crate::text::Language;
+use crate::text::{Language, shown};
 use dovetail_base::double::parse_score;
 use dovetail_command::budget::ELEMENT_BYTES;
 use dovetail_dataset::keyspace::{Entry, Keyspace};
@@ -201,13 +201,15 @@ impl<'e> Source<'e> {
         }))
     }
 
-    /// The language of the document. As in Redis, an unknown one in its LANGUAGE_FIELD does not count.
+    /// The language of the document. Fails if its LANGUAGE_FIELD names one that cannot be served.
     pub(crate) fn language(&self, schema: &Schema) -> Result<Language, String> {
         let name = text_at(self, schema.language_field.as_deref());
-        match name.and_then(|it| Language::from_name(&it)) {
-            Some(own) => own.check_feature().map(|()| own),
-            None => Ok(schema.language),
-        }
+        let Some(name) = name.filter(|it| !it.is_empty()) else {
+            return Ok(schema.language);
+        };
+        let own = Language::from_name(&name).or_else(|| Language::from_tag(&name));
+        let own = own.ok_or_else(|| format!("Unsupported language `{}`", shown(&name)))?;
+        own.check_feature().map(|()| own)
     }
 
     /// The bytes of input that it counts as. They do not depend on its encoding, so all servers get the same.

@@ -5,38 +5,38 @@ use frostem::{Algorithm, Stemmer};
 use std::borrow::Cow;
 use std::ops::Range;
 
-/// The names with their stemmers, in the order of their numbers in snapshots.
-const LANGUAGES: [(&str, Option<Algorithm>); 29] = [
-    ("english", Some(Algorithm::English)),
-    ("arabic", Some(Algorithm::Arabic)),
-    ("basque", Some(Algorithm::Basque)),
-    ("catalan", Some(Algorithm::Catalan)),
-    ("chinese", None),
-    ("danish", Some(Algorithm::Danish)),
+/// The names with their codes in ISO 639-1 and their stemmers, in the order of their numbers in snapshots.
+const LANGUAGES: [(&str, &str, Option<Algorithm>); 29] = [
+    ("english", "en", Some(Algorithm::English)),
+    ("arabic", "ar", Some(Algorithm::Arabic)),
+    ("basque", "eu", Some(Algorithm::Basque)),
+    ("catalan", "ca", Some(Algorithm::Catalan)),
+    ("chinese", "zh", None),
+    ("danish", "da", Some(Algorithm::Danish)),
     // The algorithm of Redis. Snowball 3 has given the name `dutch` to another one.
-    ("dutch", Some(Algorithm::DutchPorter)),
-    ("finnish", Some(Algorithm::Finnish)),
-    ("french", Some(Algorithm::French)),
-    ("german", Some(Algorithm::German)),
-    ("greek", Some(Algorithm::Greek)),
-    ("hindi", Some(Algorithm::Hindi)),
-    ("hungarian", Some(Algorithm::Hungarian)),
-    ("italian", Some(Algorithm::Italian)),
-    ("indonesian", Some(Algorithm::Indonesian)),
-    ("irish", Some(Algorithm::Irish)),
-    ("lithuanian", Some(Algorithm::Lithuanian)),
-    ("nepali", Some(Algorithm::Nepali)),
-    ("norwegian", Some(Algorithm::Norwegian)),
-    ("portuguese", Some(Algorithm::Portuguese)),
-    ("romanian", Some(Algorithm::Romanian)),
-    ("russian", Some(Algorithm::Russian)),
-    ("spanish", Some(Algorithm::Spanish)),
-    ("swedish", Some(Algorithm::Swedish)),
-    ("tamil", Some(Algorithm::Tamil)),
-    ("turkish", Some(Algorithm::Turkish)),
-    ("armenian", Some(Algorithm::Armenian)),
-    ("serbian", Some(Algorithm::Serbian)),
-    ("yiddish", Some(Algorithm::Yiddish)),
+    ("dutch", "nl", Some(Algorithm::DutchPorter)),
+    ("finnish", "fi", Some(Algorithm::Finnish)),
+    ("french", "fr", Some(Algorithm::French)),
+    ("german", "de", Some(Algorithm::German)),
+    ("greek", "el", Some(Algorithm::Greek)),
+    ("hindi", "hi", Some(Algorithm::Hindi)),
+    ("hungarian", "hu", Some(Algorithm::Hungarian)),
+    ("italian", "it", Some(Algorithm::Italian)),
+    ("indonesian", "id", Some(Algorithm::Indonesian)),
+    ("irish", "ga", Some(Algorithm::Irish)),
+    ("lithuanian", "lt", Some(Algorithm::Lithuanian)),
+    ("nepali", "ne", Some(Algorithm::Nepali)),
+    ("norwegian", "no", Some(Algorithm::Norwegian)),
+    ("portuguese", "pt", Some(Algorithm::Portuguese)),
+    ("romanian", "ro", Some(Algorithm::Romanian)),
+    ("russian", "ru", Some(Algorithm::Russian)),
+    ("spanish", "es", Some(Algorithm::Spanish)),
+    ("swedish", "sv", Some(Algorithm::Swedish)),
+    ("tamil", "ta", Some(Algorithm::Tamil)),
+    ("turkish", "tr", Some(Algorithm::Turkish)),
+    ("armenian", "hy", Some(Algorithm::Armenian)),
+    ("serbian", "sr", Some(Algorithm::Serbian)),
+    ("yiddish", "yi", Some(Algorithm::Yiddish)),
 ];
 
 /// Words with fewer bytes are indexed without their stems.
@@ -55,6 +55,14 @@ impl Language {
     pub(crate) fn from_name(name: &[u8]) -> Option<Self> {
         let mut all = (0..).zip(LANGUAGES);
         let found = all.find(|(_, it)| it.0.as_bytes().eq_ignore_ascii_case(name));
+        found.map(|(number, _)| Self(number))
+    }
+
+    /// The language with this tag of BCP 47, such as `de` or `pt-BR`, or with this locale, such as `pt_BR`.
+    pub(crate) fn from_tag(tag: &[u8]) -> Option<Self> {
+        let code = tag.split(|byte| b"-_".contains(byte)).next()?;
+        let mut all = (0..).zip(LANGUAGES);
+        let found = all.find(|(_, it)| it.1.as_bytes().eq_ignore_ascii_case(code));
         found.map(|(number, _)| Self(number))
     }
 
@@ -106,7 +114,7 @@ impl Language {
 
     /// The stem of a word in lower case, which may be the word itself. `None` if there is no stemmer for it.
     pub(crate) fn stem(self, word: &[u8]) -> Option<Cow<'_, str>> {
-        let algorithm = LANGUAGES[usize::from(self.0)].1?;
+        let algorithm = LANGUAGES[usize::from(self.0)].2?;
         if word.len() > LONGEST_WORD {
             return None;
         }
