@@ -53,8 +53,16 @@ SEARCH red VSIM @v a LOAD 1 n APPLY matched_terms() AS w LIMIT 0 1
 4 [[n 2 w [red]]]
 SEARCH red VSIM @v a LOAD 1 n APPLY @n*2 AS __score LIMIT 0 1
 4 [[__score 4 n 2]]
+SEARCH none VSIM @v a YIELD_SCORE_AS by-vector LOAD 3 @by-vector AS w LIMIT 0 1
+4 [[by-vector 1 w 1]]
 SEARCH red VSIM @v a LIMIT 0 0
 4 []
+SEARCH red VSIM @v a LOAD 3 @n AS __score
+Property `__score` is reserved
+SEARCH red VSIM @v a LOAD 3 @__score AS __key
+Property `__key` is reserved
+SEARCH red YIELD_SCORE_AS s VSIM @v a LOAD 3 @n AS s
+Property `s` is reserved
 red VSIM @v a LIMIT 0 0
 SEARCH is required
 SEARCH red SCORER BM25 TIMEOUT 1

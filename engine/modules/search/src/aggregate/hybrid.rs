@@ -288,6 +288,20 @@ impl<'a> Hybrid<'a> {
         Ok(Fusion::new(method, metric, sizes, !self.is_unsorted))
     }
 
+    /// Whether the fusion fills the column `name`.
+    fn is_score(&self, name: &[u8]) -> bool {
+        name == SCORE_NAME || self.names.contains(&Some(name))
+    }
+
+    /// Refuses to load anything else under the name of the key or of a score: LOAD skips a column that has a value.
+    fn refuse_reserved_names(&self, paths: &[(&[u8], &[u8])]) -> Result<(), String> {
+        let mut renamed = paths.iter().filter(|(path, name)| path != name);
+        match renamed.find(|(_, name)| *name == KEY_NAME || self.is_score(name)) {
+            Some((_, name)) => Err(format!("Property `{}` is reserved", shown(name))),
+            None => Ok(()),
+        }
+    }
+
     /// Adds the fusion and the `steps` to a plan that has the [columns](Self::columns). Steps can always read the key
     /// and the score. A reply shows them if there is no LOAD, or if a LOAD or APPLY names them.
     pub(super) fn plan(
@@ -309,8 +323,9 @@ impl<'a> Hybrid<'a> {
             } else if let Step::Load(paths) = &mut step {
                 shows_key |= paths.iter().any(|it| it.1 == KEY_NAME);
                 shows_score |= paths.iter().any(|it| it.1 == SCORE_NAME);
-                for (_, name) in paths.extract_if(.., |it| it.0 == SCORE_NAME) {
-                    plan.add(Step::Apply(Expression::parse(b"@__score")?, name), budget)?;
+                self.refuse_reserved_names(paths)?;
+                for (score, name) in paths.extract_if(.., |it| self.is_score(it.0)) {
+                    plan.add(Step::Apply(Expression::of_property(score), name), budget)?;
                 }
             }
             plan.add(step, budget)?;

@@ -41,6 +41,15 @@ impl Expression {
         })
     }
 
+    /// The formula that only reads the property `name`, which may have any characters.
+    pub(crate) fn of_property(name: &[u8]) -> Self {
+        Self {
+            text: [b"@", name].concat(),
+            properties: vec![name.to_vec()],
+            root: tree::Node::Property(0),
+        }
+    }
+
     /// At most how much memory [`Self::parse`] takes for `text`.
     pub(crate) fn parsed_bytes(text: &[u8]) -> u64 {
         (2 * text.len() + text.len().min(parser::TOKENS_MAX) * size_of::<tree::Node>()) as u64
