@@ -83,6 +83,13 @@ fn with_peers_redis_8_8_and_dovetail_replicate_each_other() -> Result<(), ShortE
             replicate_from(&replica, primary.port())?;
             await_replication(&replica)?;
             ensure_released(&mut replica.client()?)?;
+            // Now they come by the replication stream.
+            primary.client()?.expect("DEL s", ":1\r\n")?;
+            release_entries(&mut primary.client()?)?;
+            ensure_same_data(&[&primary, &replica])?;
+            ensure_released(&mut replica.client()?)?;
+            let consumers = replica.client()?.say("XINFO CONSUMERS s g")?.items();
+            anyhow::ensure!(consumers.map(|it| it.len()) == Some(1), "only `c` exists");
         }
         Ok(())
     })

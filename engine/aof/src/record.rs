@@ -11,7 +11,7 @@ use super::checksum::{
     CHECKSUM_BYTES_MIN, CHECKSUM_PREFIX, ChecksumError, ChecksumVerifier, ChecksumWriter,
 };
 use super::names::BaseFormat;
-use super::write::OPTIONAL;
+use super::write::script_for;
 use bytes::Bytes;
 use dovetail_base::number::{parse_i64, parse_u64};
 use dovetail_resp::{Args, LARGE_ARG_BYTES, Span};
@@ -448,7 +448,8 @@ impl Reader {
     /// arguments with that command. `from` is the position of the record in the buffer.
     fn unwrap_optional(&mut self, from: usize) {
         let args = Args::new(&self.buf[from..], &self.spans, &self.large);
-        if self.spans.len() > 5 && args.get(0) == b"EVAL" && args.get(1) == OPTIONAL {
+        if self.spans.len() > 5 && args.get(0) == b"EVAL" && args.get(1) == script_for(args.get(4))
+        {
             self.spans.drain(..3);
             self.spans.swap(0, 1);
         }

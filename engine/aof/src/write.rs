@@ -18,9 +18,22 @@ where
 }
 
 /// The script that runs an [`optional`] command. `pcall` ignores the error of a server that does not know it.
-pub(super) const OPTIONAL: &[u8] = b"redis.pcall(ARGV[1],KEYS[1],unpack(ARGV,2))";
+const OPTIONAL: &[u8] = b"redis.pcall(ARGV[1],KEYS[1],unpack(ARGV,2))";
+/// The script for `XNACK key group FAIL IDS 1 id RETRYCOUNT count FORCE`. A server that lacks the command gives the entry
+/// to the consumer with the empty name at time 0, from which any other consumer can claim it at once.
+const OPTIONAL_XNACK: &[u8] = b"if type(redis.pcall(ARGV[1],KEYS[1],unpack(ARGV,2)))=='table'then \
+    redis.pcall('XCLAIM',KEYS[1],ARGV[2],'',0,ARGV[6],'TIME',0,'RETRYCOUNT',ARGV[8],'FORCE','JUSTID')end";
 /// The maximum number of elements in one [`optional`] command, because a script can pass on fewer than 8000 arguments.
 pub const OPTIONAL_ELEMENTS_MAX: usize = 1000;
+
+/// The script that wraps the [`optional`] command `name`.
+pub(super) fn script_for(name: &[u8]) -> &'static [u8] {
+    if name == b"XNACK" {
+        OPTIONAL_XNACK
+    } else {
+        OPTIONAL
+    }
+}
 
 /// Writes a command that only newer servers know, such as the expiry of a hash field, inside a script so that older
 /// servers skip it. As a plain command it would stop them from loading the AOF, or make them ignore its whole
@@ -33,7 +46,7 @@ pub fn optional(out: &mut Vec<u8>, argv: &[&[u8]]) {
         "the script could not pass on so many words"
     );
     header(out, argv.len() + 3);
-    for arg in [b"EVAL", OPTIONAL, b"1", argv[1], argv[0]] {
+    for arg in [b"EVAL", script_for(argv[0]), b"1", argv[1], argv[0]] {
         bulk(out, arg);
     }
     argv[2..].iter().for_each(|arg| bulk(out, arg));

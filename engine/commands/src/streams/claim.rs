@@ -6,7 +6,7 @@ use super::{
     edit, edit_group, find_group, id, no_group, note_seen, peek, range_start, record_progress,
     reply_entry, reply_id, row,
 };
-use dovetail_base::number::parse_i64;
+use dovetail_base::number::{Digits, parse_i64};
 use dovetail_command::budget::ELEMENT_BYTES;
 use dovetail_command::options::{is, parse_positive};
 use dovetail_command::rows::{DELETE, FAST_WRITE, UPDATE, VARIES};
@@ -159,6 +159,7 @@ impl<'a> Claimer<'a> {
                 let text = id.text();
                 ctx.propagate_as(&[b"XACK", self.key.bytes, self.group, text.as_bytes()]);
             }
+            Claim::Taken { count, .. } if self.is_release() => self.record_release(ctx, id, count),
             Claim::Taken { count, last } => {
                 let names = [self.key.bytes, self.group, self.consumer];
                 record_delivery(
@@ -172,6 +173,23 @@ impl<'a> Claimer<'a> {
         }
         ctx.keyspace.db(ctx.db).count_change(self.key.bytes);
         claim
+    }
+
+    /// Propagates the release of the entry `id`, in the form that `aof::write::optional` expects of XNACK.
+    fn record_release(&self, ctx: &mut Ctx<'_>, id: StreamId, count: u64) {
+        let (id, count) = (id.text(), Digits::of_u64(count));
+        ctx.propagate_optional(&[
+            b"XNACK",
+            self.key.bytes,
+            self.group,
+            b"FAIL",
+            b"IDS",
+            b"1",
+            id.as_bytes(),
+            b"RETRYCOUNT",
+            count.as_bytes(),
+            b"FORCE",
+        ]);
     }
 
     fn take(&self, stream: &mut Stream, id: StreamId) -> Claim {
@@ -239,8 +257,8 @@ impl<'a> Claimer<'a> {
     }
 }
 
-/// Replies: the entries that were taken over, or their ids. XNACK is propagated as XCLAIM, so on replay this command
-/// may also release entries.
+/// Replies: the entries that were taken over, or their ids. It releases entries if a server without XNACK has recorded them
+/// so: see [`is_release`].
 fn xclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut claimer = Claimer::new(ctx, args);
     claimer.check(ctx)?;

@@ -173,12 +173,17 @@ fn claims_and_releases_are_recorded_as_commands_of_redis_7() {
             "XCLAIM s g {consumer} 0 {id} TIME {time} RETRYCOUNT {count} FORCE JUSTID LASTID 1-3"
         )
     };
+    let release = |count: u64| {
+        let script = "if type(redis.pcall(ARGV[1],KEYS[1],unpack(ARGV,2)))=='table'then \
+            redis.pcall('XCLAIM',KEYS[1],ARGV[2],'',0,ARGV[6],'TIME',0,'RETRYCOUNT',ARGV[8],'FORCE','JUSTID')end";
+        format!("EVAL {script} 1 s XNACK g FAIL IDS 1 1-2 RETRYCOUNT {count} FORCE")
+    };
     let cases: &[(&str, Vec<String>)] = &[
-        ("XNACK s g SILENT IDS 1 1-2", vec![claim("", "1-2", 0, 0)]),
+        ("XNACK s g SILENT IDS 1 1-2", vec![release(0)]),
         ("XNACK s g SILENT IDS 1 9-9", vec![]),
         (
             "XNACK s g FATAL IDS 1 1-2",
-            vec![claim("", "1-2", 0, i64::MAX.unsigned_abs())],
+            vec![release(i64::MAX.unsigned_abs())],
         ),
         (
             "XREADGROUP GROUP g dead COUNT 2 CLAIM 0 STREAMS s >",

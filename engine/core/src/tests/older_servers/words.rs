@@ -63,7 +63,8 @@ impl Language {
     /// Whether all arguments of a record are known. An optional record must have a newer command.
     pub(super) fn has(&self, record: &Record) -> bool {
         let mut optional = Vec::new();
-        write::optional(&mut optional, &[b"", b"", b""]);
+        let name = record.get(4).map_or(&[][..], Vec::as_slice);
+        write::optional(&mut optional, &[name, b"", b""]);
         let head = &records_of(&optional)[0][..3];
         if record.starts_with(head) {
             let table = CommandTable::new(SERVER_FAMILIES, FAMILIES, &[]);

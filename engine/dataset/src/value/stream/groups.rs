@@ -139,8 +139,8 @@ pub struct Consumer {
 
 /// Whether `name` and `time_ms` are the special values that mark a pending entry as released by XNACK.
 ///
-/// Snapshots, the AOF and the replication stream store a released entry as delivered to the empty name at time 0. A
-/// server without XNACK sees an ordinary consumer, whose entries any other consumer may claim.
+/// A server without XNACK gets a released entry as delivered to the empty name at time 0, and passes it on so. It sees an
+/// ordinary consumer, whose entries any other consumer may claim.
 #[must_use]
 pub const fn is_release(name: &[u8], time_ms: u64) -> bool {
     name.is_empty() && time_ms == 0

@@ -209,9 +209,8 @@ fn add_to_group(
         *left -= 1;
         claim(name, group, pending, out);
     }
-    // An entry released by XNACK is written as an XCLAIM for the empty consumer name at time 0.
     for pending in group.pending().released() {
-        claim(name, group, pending, out);
+        release(name, pending, out);
     }
     None
 }
@@ -221,6 +220,15 @@ fn create_group(name: &[u8], group: &Group, out: &mut dyn CommandSink) {
     let read = group.entries_read.map_or(Digits::of(-1), digits);
     let arguments = [name, last.as_bytes(), b"ENTRIESREAD", read.as_bytes()];
     out.command(&argv("XGROUP CREATE", &arguments));
+}
+
+/// Writes the XNACK that releases a pending entry, in the form that `aof::write::optional` expects.
+fn release(name: &[u8], pending: Pending, out: &mut dyn CommandSink) {
+    let id = pending.id.text();
+    let count = digits(pending.delivery.count);
+    let entry = [name, b"FAIL", b"IDS", b"1", id.as_bytes()];
+    let options = [b"RETRYCOUNT", count.as_bytes(), b"FORCE"];
+    out.optional(&argv("XNACK", &[&entry[..], &options].concat()));
 }
 
 /// Writes the XCLAIM that gives a pending entry to its consumer.
