@@ -24,6 +24,24 @@ const TASK: &str = "ec44225a751ae52efe8dfed3c511075d56640e25";
 const A: u16 = 15_495;
 const B: u16 = 3_300;
 
+/// What Redis says about itself as the source of a migration.
+#[derive(Clone, Copy)]
+struct Source {
+    msetex_calls: u64,
+    pause_ms: u64,
+    state: &'static str,
+}
+
+const STREAMING: Source = Source {
+    msetex_calls: 3,
+    pause_ms: 10_000,
+    state: "send-stream",
+};
+const PAUSED: Source = Source {
+    state: "stream-eof",
+    ..STREAMING
+};
+
 /// A node of Dovetail, in a cluster with the node that the test plays.
 struct Pair {
     dovetail: Server,
@@ -145,33 +163,49 @@ impl Pair {
         Ok(client)
     }
 
-    /// The same for a source, which has run MSETEX so often.
-    fn accept_target(&self, calls: u64, handshake: &[(&str, &str)]) -> Result<Client> {
+    /// Answers the questions of a target, as this `source`.
+    fn be_inspected(&self, source: Source) -> Result<()> {
+        let Source {
+            msetex_calls,
+            pause_ms,
+            state,
+        } = source;
         let stats = format!(
-            "# Commandstats\r\ncmdstat_get:calls=1\r\ncmdstat_msetex:calls={calls},usec=9\r\n"
+            "# Commandstats\r\ncmdstat_get:calls=1\r\ncmdstat_msetex:calls={msetex_calls},usec=9\r\n"
         );
-        let stats = String::from_utf8(Value::bulk(&stats).encode())?;
-        let count = [("INFO commandstats", stats.as_str()), ("PING", "+PONG\r\n")];
-        self.accept(&[&count, handshake].concat())
+        let directive = "cluster-slot-migration-write-pause-timeout";
+        let task = self.status("id")?;
+        let mut client = self.accept(&[])?;
+        hear(&mut client, "INFO commandstats")?;
+        hear(&mut client, &format!("CONFIG GET {directive}"))?;
+        hear(&mut client, &format!("CLUSTER MIGRATION STATUS ID {task}"))?;
+        let status = format!("id {task} state {state}");
+        let config = format!("{directive} {pause_ms}");
+        let [status, config] = [status, config].map(|it| wire(&[&it]));
+        client.send_raw(
+            &[
+                Value::bulk(&stats).encode(),
+                config,
+                b"*1\r\n".to_vec(),
+                status,
+            ]
+            .concat(),
+        )
     }
 
     /// Lets Dovetail ask for slot A. Returns the main connection, and that for the snapshot.
     fn begin_import(&self) -> Result<(Client, Client)> {
         let task = self.say(&format!("CLUSTER MIGRATION IMPORT {A} {A}"))?;
+        self.be_inspected(STREAMING)?;
         let conf = format!(
             "CLUSTER SYNCSLOTS CONF NODE-ID {}",
             self.say("CLUSTER MYID")?
         );
         let sync = format!("CLUSTER SYNCSLOTS SYNC {task} {A} {A}");
-        let main = self.accept_target(
-            3,
-            &[(&conf, "+OK\r\n"), (&sync, "+RDBCHANNELSYNCSLOTS\r\n")],
-        )?;
+        let main = self.accept(&[(&conf, "+OK\r\n"), (&sync, "+RDBCHANNELSYNCSLOTS\r\n")])?;
         let channel = format!("CLUSTER SYNCSLOTS RDBCHANNEL {task}");
-        Ok((
-            main,
-            self.accept_target(3, &[(&channel, "\n\n+SLOTSSNAPSHOT\r\n")])?,
-        ))
+        let snapshot = self.accept(&[(&channel, "\n\n+SLOTSSNAPSHOT\r\n")])?;
+        Ok((main, snapshot))
     }
 
     fn log_in(&self, secret: &str) -> Result<(Client, String)> {
@@ -274,32 +308,44 @@ fn an_import_executes_the_changes_after_the_snapshot_and_takes_over_at_their_end
     ensure!(pair.say("DBSIZE")? == "0");
     snapshot.send_raw(&wire(&["CLUSTER SYNCSLOTS SNAPSHOT-EOF"]))?;
     drop(snapshot);
-    pair.accept_target(3, &[])?;
+    pair.be_inspected(STREAMING)?;
     let ack = format!("CLUSTER SYNCSLOTS ACK wait-stream-eof {}", changes.len());
     while text_of(&main.read()?) != ack {}
     ensure!(pair.say("GET a")?.starts_with("MOVED"));
     main.send_raw(&wire(&["INCR a", "CLUSTER SYNCSLOTS STREAM-EOF"]))?;
-    pair.accept_target(3, &[])?;
+    pair.be_inspected(PAUSED)?;
     main.read_to_close()?;
     ensure!(pair.say("GET a")? == "7" && pair.status("state")? == "completed");
     Ok(())
 }
 
 #[test]
-fn an_import_fails_if_the_source_may_have_left_an_msetex_out() -> Result<()> {
+fn an_import_fails_if_the_source_may_have_writes_that_it_has_not_sent() -> Result<()> {
     let pair = Pair::serving()?;
-    for is_late in [false, true] {
+    let with = |change: fn(&mut Source)| {
+        let mut source = PAUSED;
+        change(&mut source);
+        source
+    };
+    for (is_late, source, why) in [
+        (false, with(|it| it.msetex_calls = 4), "has run MSETEX"),
+        (true, with(|it| it.msetex_calls = 4), "has run MSETEX"),
+        (false, with(|it| it.pause_ms = 9_999), "is below 10000"),
+        (true, with(|it| it.state = "canceled"), "has given up"),
+        (true, with(|it| it.state = "failed"), "has given up"),
+    ] {
         let (mut main, mut snapshot) = pair.begin_import()?;
         snapshot.send_raw(&wire(&["SET a 5", "CLUSTER SYNCSLOTS SNAPSHOT-EOF"]))?;
         if is_late {
-            pair.accept_target(3, &[])?;
+            pair.be_inspected(STREAMING)?;
             hear(&mut main, "CLUSTER SYNCSLOTS ACK wait-stream-eof 0")?;
             main.send_raw(&wire(&["CLUSTER SYNCSLOTS STREAM-EOF"]))?;
         }
-        pair.accept_target(4, &[])?;
+        pair.be_inspected(source)?;
         let acks = main.read_to_close()?;
         ensure!(is_late || acks.is_empty());
-        ensure!(pair.status("last_error")?.contains("has run MSETEX"));
+        let error = pair.status("last_error")?;
+        ensure!(error.contains(why), "`{error}` lacks `{why}`");
         ensure!(pair.say("GET a")?.starts_with("MOVED"));
     }
     Ok(())
@@ -386,6 +432,32 @@ fn an_export_ends_its_stream_when_the_target_has_executed_everything() -> Result
     ensure!(writer.read()?.text().starts_with("MOVED"));
     ensure!(pair.status("state")? == "completed");
     pair.await_reply(&format!("CLUSTER COUNTKEYSINSLOT {B}"), "0")
+}
+
+#[test]
+fn writes_wait_until_a_silent_target_has_taken_over_or_cannot_any_more() -> Result<()> {
+    for (end, expected) in [("takeover", "MOVED"), ("close", "1"), ("forget", "1")] {
+        let mut pair = Pair::serving()?;
+        let (mut main, mut questions, _) = pair.begin_export()?;
+        acknowledge(&mut main, 0)?;
+        count_errors(&mut questions, 7)?;
+        hear(&mut main, "CLUSTER SYNCSLOTS STREAM-EOF")?;
+        pair.say("CONFIG SET repl-timeout 1")?;
+        let mut writer = pair.dovetail.client()?;
+        writer.send(&["INCR", "b"])?;
+        pair.dovetail.wait_log("Alert (slots-undecided)")?;
+        ensure!(pair.say("EXISTS b")? == "0");
+        pair.has_taken.store(end == "takeover", Ordering::SeqCst);
+        if end == "forget" {
+            pair.say("CONFIG SET cluster-require-full-coverage no")?;
+            pair.say(&format!("CLUSTER FORGET {REDIS}"))?;
+        } else {
+            drop(main);
+        }
+        let reply = text_of(&writer.read()?);
+        ensure!(reply.starts_with(expected), "{end}: {reply}");
+    }
+    Ok(())
 }
 
 #[test]

@@ -241,6 +241,12 @@ pub(super) fn sync_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if is_option(args, 2, "outcome") {
         return handover::outcome(ctx, args);
     }
+    if is_option(args, 2, "capa") {
+        // The source asks whether this node takes over only within `GRANT_VALID_FOR`.
+        let is_lease = is_option(args, 3, "lease");
+        ctx.reply.simple(if is_lease { "lease" } else { "OK" });
+        return Ok(());
+    }
     if !is_option(args, 2, "establish") {
         return Err(outside_of_job(args.get(2)));
     }

@@ -106,6 +106,10 @@ pub(super) struct Export {
     /// The number of replies that must arrive before the copy begins.
     pub(super) missing_replies: usize,
     pub(super) is_connected: bool,
+    /// When the connection for the changes ended.
+    pub(super) closed_at: Option<Micros>,
+    /// The target uses its permission to take over only for [`GRANT_VALID_FOR`]. Redis and Valkey use it whenever it arrives.
+    pub(super) has_lease: bool,
     pub(super) heard_at: Micros,
     pub(super) acked_at: Micros,
     pub(super) settling: Settling,
@@ -282,6 +286,8 @@ impl Exports {
             reader: ValueReader::new(MESSAGE_BYTES_MAX),
             missing_replies: usize::from(main.is_some()),
             is_connected: false,
+            closed_at: None,
+            has_lease: false,
             heard_at: now.monotonic,
             acked_at: now.monotonic,
             // Redis asks for the pause only when it has processed all keys.
@@ -455,12 +461,9 @@ fn continue_export(server: &mut ServerState, export: &mut Export) -> Result<(), 
     }
     if let Some(granted_at) = export.granted_at {
         give_queue(server, export);
-        let redis = export.redis.as_ref();
-        let since = redis.map_or(granted_at, |it| it.listens_until(server, granted_at));
-        let over_at = since.plus(GRANT_OVER_AFTER);
         return match export.handover {
-            Some(_) => check_offer(server, export, over_at),
-            None => check_grant(server, export, over_at),
+            Some(_) => check_offer(server, export, granted_at.plus(GRANT_OVER_AFTER)),
+            None => check_grant(server, export, granted_at),
         };
     }
     if now.monotonic.minus(export.heard_at) > server.repl_timeout() {
@@ -710,11 +713,11 @@ fn complete_export(server: &mut ServerState, export: &mut Export) {
 }
 
 /// Fails the export once it is certain that the target has not used its permission to take over the slots, and no
-/// longer can. The permission expires at `over_at`.
+/// longer can.
 fn check_grant(
     server: &mut ServerState,
     export: &mut Export,
-    over_at: Micros,
+    granted_at: Micros,
 ) -> Result<(), String> {
     if let Some(version) = export.kept_in {
         return if server.saved_cluster_version() >= version {
@@ -723,21 +726,27 @@ fn check_grant(
             Ok(())
         };
     }
-    let Some(bus) = server
-        .cluster
-        .as_deref_mut()
-        .filter(|_| server.now.monotonic > over_at)
-    else {
+    let Some(bus) = server.cluster.as_deref_mut() else {
         return Ok(());
     };
     if export.slots().iter().any(|slot| !bus.owns(slot)) {
         // The target has taken over. The next view shows it.
         return Ok(());
     }
+    // Without a lease, the permission is valid for as long as it can arrive.
+    let since = export.has_lease.then_some(granted_at).or(export.closed_at);
+    let over_at = since.map_or(NEVER, |it| it.plus(GRANT_OVER_AFTER));
     if bus.has_answered_since(export.target, over_at) {
         return Err("the target has not taken over".to_owned());
     }
-    if bus.is_unreachable(export.target) && bus.present_view().is_ok {
+    let is_gone = if export.has_lease {
+        server.now.monotonic > over_at && bus.is_unreachable(export.target)
+    } else {
+        // A target that does not answer may only be frozen, with the permission in its socket. So an operator must decide.
+        let mut nodes = bus.present_view().nodes.iter();
+        nodes.all(|node| node.id != export.target)
+    };
+    if is_gone && bus.present_view().is_ok {
         // Clients may write again once `nodes.conf` records that this node keeps the slots.
         bus.confirm_slots();
         export.kept_in = Some(bus.next_version());

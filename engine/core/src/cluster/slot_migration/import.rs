@@ -457,10 +457,10 @@ fn continue_with_redis(server: &mut ServerState, import: &mut Import) -> Result<
     let waiting = import.received - import.reader.offset();
     source.advance(server, import.has_more.then_some(waiting), import.is_paused)?;
     if import.paused_at.is_some() {
-        if is_due && source.is_logged(server) && source.has_sent_all(server)? {
+        if is_due && source.is_logged(server) && source.may_take_over(server)? {
             return take_slots_over(server, import, LEASE);
         }
-    } else if is_due && !import.has_more && source.has_sent_all(server)? {
+    } else if is_due && !import.has_more && source.may_ask(server)? {
         // Each ACK lets the source pause writes, so the first one waits until this node has caught up. A failure after
         // STREAM-EOF would leave them paused until the timeout of the source.
         import.answer = None;

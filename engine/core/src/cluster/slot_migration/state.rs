@@ -8,6 +8,7 @@
 //!
 //! | from | what | afterwards |
 //! | --- | --- | --- |
+//! | source | `CAPA lease` | a target that runs Dovetail replies `lease` |
 //! | source | `ESTABLISH`: its own name, that of the job, and the slots | the target hides the keys that arrive |
 //! | source | the keys as commands, and changes of keys that were sent | |
 //! | source | `SNAPSHOT-EOF`, when the target has all keys | |
@@ -18,9 +19,9 @@
 //!
 //! Both send `ACK` at least every second. With a node of Redis, the same stages have other messages (`redis`).
 //!
-//! Invariant: at any time only one of the two nodes accepts writes to the slots. The target ignores a permission that
-//! comes later than [`GRANT_VALID_FOR`] after it has asked, and the source waits longer than that before it accepts writes
-//! again.
+//! Invariant: at any time only one of the two nodes accepts writes to the slots. A target with a lease ignores a
+//! permission that comes later than [`GRANT_VALID_FOR`] after it has asked, and the source waits longer than that before it
+//! accepts writes again. For any other target, the source waits until it knows the outcome.
 //!
 //! Linearizable shards do not rely on these times (`handover`). They add the IDs of their slot records: `SHARD id` to
 //! `ESTABLISH`, and the ID alone to `REQUEST-FAILOVER`.
@@ -244,6 +245,14 @@ impl SlotMigrations {
     #[inline]
     pub(crate) fn is_closed(&self, slot: u16) -> bool {
         !self.known.closed.is_empty() && self.known.closed.has(slot)
+    }
+
+    /// The target of an export, if it has had the permission to take over for longer than any lease, and the slots.
+    pub(crate) fn silent_target(&self, unix_ms: u64) -> Option<(NodeId, &SlotSet)> {
+        let is_late = |job: &Job| job.updated_ms + 2 * GRANT_VALID_FOR.as_millis() < unix_ms;
+        let mut waiting = self.running().filter(|job| job.source_shard.is_none());
+        let job = waiting.find(|job| job.has_handed_over() && is_late(job))?;
+        Some((job.target, &job.slots))
     }
 
     /// The node to which slots were offered in a migration that has ended, if it has not said whether it has taken them.

@@ -2,7 +2,7 @@
 
 use super::export::{Export, Handover, Settling};
 use super::handover::OTHER_MODE;
-use super::jobs::{enter_stage, fail_move, note_ack, write_establish};
+use super::jobs::{enter_stage, fail_move, note_ack, write_establish, write_sync};
 use super::redis;
 use super::state::Stage;
 use crate::cluster::SlotMigrations;
@@ -93,6 +93,9 @@ pub(super) fn on_target_event(
         export.heard_at = server.now.monotonic;
     }
     export.is_connected = !matches!(event, ConnectionEvent::Ended(_));
+    if !export.is_connected && export.redis.is_none() {
+        export.closed_at = Some(server.now.monotonic);
+    }
     let name = export.name;
     match event {
         ConnectionEvent::Open if export.redis.is_some() => redis::target::greet(server, export),
@@ -125,11 +128,12 @@ pub(super) fn on_target_event(
     }
 }
 
-/// Sends the target AUTH, if needed, and the `ESTABLISH` message that begins the migration.
+/// Sends the target AUTH, if needed, the question for a lease, and the `ESTABLISH` message that begins the migration.
 fn greet_target(migrations: &SlotMigrations, config: &Config, export: &mut Export) {
     if let Some(job) = migrations.find(export.name) {
         let has_login = write_login(&mut export.queue, &server_login(config));
-        export.missing_replies += 1 + usize::from(has_login);
+        export.missing_replies += 2 + usize::from(has_login);
+        write_sync(&mut export.queue, &[b"CAPA", b"lease"]);
         write_establish(&mut export.queue, job);
     }
 }
@@ -143,7 +147,10 @@ fn on_target_value(server: &mut ServerState, export: &mut Export, value: Value) 
         return;
     }
     if export.missing_replies > 0 {
-        if let Value::Error(line) = value {
+        if export.missing_replies == 2 {
+            // Valkey says OK to any capability. A refusal of the user is repeated for `ESTABLISH`.
+            export.has_lease = matches!(&value, Value::Status(it) if it == b"lease");
+        } else if let Value::Error(line) = value {
             let line = String::from_utf8_lossy(&line);
             return fail_move(
                 server,

@@ -14,6 +14,7 @@
 //!
 //! A node gives up by closing the connections. A target that runs Redis then tries again each second, under the same name.
 
+mod inspection;
 pub(crate) mod internal;
 pub(super) mod source;
 pub(super) mod target;

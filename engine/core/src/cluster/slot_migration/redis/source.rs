@@ -1,9 +1,10 @@
 //! The connections to a source that runs Redis, for an import.
 //!
 //! Shape: `import` reads one stream: first the snapshot, then the changes. Those that arrive earlier wait here.
-//! Invariant: this node takes the slots only if the source has run no MSETEX meanwhile. Redis 8.8 leaves that command out of
-//! the changes, so this node reads its count of calls before the snapshot, and again before and after the last changes.
+//! Invariant: this node takes the slots only if the source has run no MSETEX meanwhile, and still pauses writes. An
+//! [`Inspection`] checks the source before the snapshot, and again before and after the last changes.
 
+use super::inspection::{Inspection, PAUSE_TIMEOUT, Report};
 use super::internal::is_trusted;
 use super::write_internal_login;
 use crate::cluster::slot_migration::jobs::{TICK, note_ack, range_words, write_sync};
@@ -14,16 +15,16 @@ use crate::outbound::{
 };
 use crate::server_state::ServerState;
 use dovetail_aof::Reader;
-use dovetail_aof::write::command;
 use dovetail_base::{Micros, Now};
 use dovetail_cluster::NodeId;
 use dovetail_seam::machine::ConnectTicket;
 use dovetail_seam::poller::{Close, Reading};
 use std::collections::VecDeque;
 
-/// How long this node may take the slots over, counted from its first `ACK`. The source begins its pause later, and by default
-/// accepts writes again after twice this time, without telling the target.
+/// How long this node may take the slots over, counted from its first `ACK`. The source begins its pause later.
 pub(in crate::cluster) const LEASE: Micros = Micros::from_secs(5);
+/// The source must pause writes for at least this time, its default. That leaves time to tell it of a late takeover.
+const PAUSE_TIMEOUT_MIN: Micros = LEASE.plus(LEASE);
 /// This node reads so many bytes of changes ahead; the source must keep the others. With much less, it would seem to have caught
 /// up whenever it reads again, and the source would pause writes too early.
 const CHANGES_BYTES_MAX: u64 = 32 << 20;
@@ -38,36 +39,40 @@ struct Channel {
     requests: VecDeque<Vec<u8>>,
     /// The beginning of its reply.
     line: Vec<u8>,
-    /// The source's count of MSETEX, as INFO has shown it in the handshake.
-    msetex_calls: Vec<u8>,
     is_paused: bool,
     has_ended: bool,
 }
 
+/// Connects to the source `node`. Returns the connection, and the login to send on it.
+fn connect_to_source(
+    server: &mut ServerState,
+    node: NodeId,
+) -> Result<(ConnectTicket, Vec<u8>), String> {
+    let to = address_of_node(server, node).ok_or("the address of the source is unknown")?;
+    // The source gives no password, and its commands run here without ACL rules.
+    if !is_trusted(&server.ctx(), &to.peer, b"cluster|syncslots") {
+        return Err("the source is not in cluster-trusted-networks".to_owned());
+    }
+    let mut login = Vec::new();
+    write_internal_login(&mut login, server, node)?;
+    let ticket = connect_to_node(server, Purpose::SlotMigration, node, to);
+    Ok((ticket, login))
+}
+
 impl Channel {
-    /// Connects to `node`. The handshake is the login, the question for the count of MSETEX, and these messages.
+    /// Connects to `node`. The handshake is the login, and these messages.
     fn open(server: &mut ServerState, node: NodeId, messages: &[&[&[u8]]]) -> Result<Self, String> {
-        let to = address_of_node(server, node).ok_or("the address of the source is unknown")?;
-        // The source gives no password, and its commands run here without ACL rules.
-        if !is_trusted(&server.ctx(), &to.peer, b"cluster|syncslots") {
-            return Err("the source is not in cluster-trusted-networks".to_owned());
-        }
-        let (mut login, mut question) = (Vec::new(), Vec::new());
-        write_internal_login(&mut login, server, node)?;
-        command(&mut question, ["INFO", "commandstats"]);
-        // PONG marks the end of the many lines.
-        command(&mut question, ["PING"]);
-        let mut requests = VecDeque::from([login, question]);
+        let (ticket, login) = connect_to_source(server, node)?;
+        let mut requests = VecDeque::from([login]);
         requests.extend(messages.iter().map(|words| {
             let mut request = Vec::new();
             write_sync(&mut request, words);
             request
         }));
         Ok(Self {
-            ticket: connect_to_node(server, Purpose::SlotMigration, node, to),
+            ticket,
             requests,
             line: Vec::new(),
-            msetex_calls: Vec::new(),
             is_paused: false,
             has_ended: false,
         })
@@ -100,10 +105,6 @@ impl Channel {
                     self.requests.pop_front();
                     self.send_request(server);
                 }
-                line if line.starts_with(b"cmdstat_msetex:") => {
-                    self.msetex_calls = line.iter().copied().take_while(|it| *it != b',').collect();
-                }
-                line if matches!(line, [b'$' | b'#', ..]) || line.starts_with(b"cmdstat_") => {}
                 [b'-', line @ ..] | line => {
                     return Err(format!("the source has refused: {}", line.escape_ascii()));
                 }
@@ -131,8 +132,9 @@ pub(in crate::cluster) struct RedisSource {
     next_message: Micros,
     main: Option<Channel>,
     snapshot: Option<Channel>,
-    /// It only reads the count of MSETEX again.
-    recount: Option<Channel>,
+    inspection: Option<Inspection>,
+    /// The source's count of MSETEX before the snapshot.
+    msetex_calls: Option<Vec<u8>>,
     /// The changes that wait for the end of the snapshot, and their length. `None` after that end.
     early: Option<(Reader, u64)>,
     /// The offset that the AOF must reach before this node takes over.
@@ -149,21 +151,21 @@ impl RedisSource {
             next_message: now.monotonic,
             main: None,
             snapshot: None,
-            recount: None,
+            inspection: None,
+            msetex_calls: None,
             early: Some((Reader::for_stream(0), 0)),
             log_end: None,
         }
     }
 
-    fn channels(&self) -> impl Iterator<Item = &Channel> {
-        [&self.main, &self.snapshot, &self.recount]
-            .into_iter()
-            .flatten()
+    fn tickets(&self) -> impl Iterator<Item = ConnectTicket> {
+        let channels = self.main.iter().chain(&self.snapshot).map(|it| it.ticket);
+        channels.chain(self.inspection.iter().map(|it| it.ticket))
     }
 
     /// Whether this is one of the connections.
     pub(in crate::cluster) fn has(&self, ticket: ConnectTicket) -> bool {
-        self.channels().any(|it| it.ticket == ticket)
+        self.tickets().any(|it| it == ticket)
     }
 
     /// Handles an event of one of the connections. Returns the next bytes of the stream.
@@ -173,8 +175,12 @@ impl RedisSource {
         ticket: ConnectTicket,
         event: &ConnectionEvent<'b>,
     ) -> Result<&'b [u8], String> {
+        if let Some(inspection) = self.inspection.as_mut().filter(|it| it.ticket == ticket) {
+            inspection.on_event(server, event)?;
+            return Ok(&[]);
+        }
         let is_main = self.main.as_ref().is_some_and(|it| it.ticket == ticket);
-        let channels = [&mut self.main, &mut self.snapshot, &mut self.recount];
+        let channels = [&mut self.main, &mut self.snapshot];
         let Some(channel) = channels
             .into_iter()
             .flatten()
@@ -249,7 +255,8 @@ impl RedisSource {
         Ok(())
     }
 
-    /// Opens the main connection after a new heartbeat of the source. Its secret can change whenever a node joins.
+    /// Opens the main connection after the first inspection. That needs a new heartbeat of the source, whose secret can
+    /// change whenever a node joins.
     fn connect(&mut self, server: &mut ServerState) -> Result<(), String> {
         let is_due = self.is_message_due(server.now);
         let bus = server
@@ -263,6 +270,9 @@ impl RedisSource {
             return Ok(());
         }
         let (me, name) = (bus.present_view().me().id.digits(), self.name.digits());
+        if self.inspect(server)?.is_none() {
+            return Ok(());
+        }
         let mut sync: Vec<&[u8]> = vec![b"SYNC", &name];
         sync.extend(self.ranges.iter().map(String::as_bytes));
         let conf: [&[u8]; 3] = [b"CONF", b"NODE-ID", &me];
@@ -294,25 +304,48 @@ impl RedisSource {
         }
     }
 
-    /// Whether the source is known to have left no change out. The call after a `true` asks it again.
+    /// What the source has answered to an inspection. The call after a result asks it again.
     ///
     /// # Errors
-    /// When it may have left one out.
-    pub(in crate::cluster) fn has_sent_all(
+    /// When it may have left a change out, or would not pause writes for long enough.
+    fn inspect(&mut self, server: &mut ServerState) -> Result<Option<Report>, String> {
+        let Some(inspection) = &mut self.inspection else {
+            let (ticket, login) = connect_to_source(server, self.node)?;
+            self.inspection = Some(Inspection::new(ticket, login, self.name));
+            return Ok(None);
+        };
+        let Some(report) = inspection.report()? else {
+            return Ok(None);
+        };
+        close_connection(server, inspection.ticket, Close::Now);
+        self.inspection = None;
+        let calls = &report.msetex_calls;
+        if self.msetex_calls.get_or_insert_with(|| calls.clone()) != calls {
+            return Err("the source has run MSETEX, which Redis does not pass on".to_owned());
+        }
+        if report.pause_timeout < PAUSE_TIMEOUT_MIN {
+            let least = PAUSE_TIMEOUT_MIN.as_millis();
+            return Err(format!("{PAUSE_TIMEOUT} of the source is below {least}"));
+        }
+        Ok(Some(report))
+    }
+
+    /// Whether this node may ask for the last changes. See [`Self::inspect`].
+    pub(in crate::cluster) fn may_ask(&mut self, server: &mut ServerState) -> Result<bool, String> {
+        Ok(self.inspect(server)?.is_some())
+    }
+
+    /// Whether this node may take over, after the last changes. See [`Self::inspect`].
+    pub(in crate::cluster) fn may_take_over(
         &mut self,
         server: &mut ServerState,
     ) -> Result<bool, String> {
-        if self.recount.is_none() {
-            self.recount = Some(Channel::open(server, self.node, &[])?);
+        match self.inspect(server)? {
+            Some(report) if !report.awaits_takeover => {
+                Err("the source has given up, and accepts writes again".to_owned())
+            }
+            report => Ok(report.is_some()),
         }
-        let Some(recount) = self.recount.take_if(|it| it.requests.is_empty()) else {
-            return Ok(false);
-        };
-        close_connection(server, recount.ticket, Close::Now);
-        if self.main.as_ref().map(|it| &it.msetex_calls) != Some(&recount.msetex_calls) {
-            return Err("the source has run MSETEX, which Redis does not pass on".to_owned());
-        }
-        Ok(true)
     }
 
     /// Whether the changes before the first call are as durable as a reply to a write would need.
@@ -324,8 +357,8 @@ impl RedisSource {
     }
 
     pub(in crate::cluster) fn close(&self, server: &mut ServerState) {
-        for channel in self.channels() {
-            close_connection(server, channel.ticket, Close::Now);
+        for ticket in self.tickets() {
+            close_connection(server, ticket, Close::Now);
         }
     }
 }

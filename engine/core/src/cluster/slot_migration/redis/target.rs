@@ -12,7 +12,7 @@ use crate::cluster::slot_migration::state::Stage;
 use crate::outbound::send_bytes;
 use crate::server_state::ServerState;
 use dovetail_aof::write::command;
-use dovetail_base::{ConnId, Micros};
+use dovetail_base::ConnId;
 use dovetail_resp::Value;
 
 const ASK_FOR_ERRORS: [&str; 2] = ["INFO", "stats"];
@@ -31,8 +31,6 @@ pub(in crate::cluster) struct RedisTarget {
     errors: Option<u64>,
     /// The target was asked for that count again.
     is_checking: bool,
-    /// When the main connection ended.
-    closed_at: Option<Micros>,
 }
 
 impl RedisTarget {
@@ -44,7 +42,6 @@ impl RedisTarget {
             executed: None,
             errors: None,
             is_checking: false,
-            closed_at: None,
         }
     }
 
@@ -75,17 +72,6 @@ impl RedisTarget {
         if let Some(snapshot) = self.channel.replace(self.main) {
             server.clients.close_after_reply(snapshot);
         }
-    }
-
-    /// The time after which the target is not expected to read `STREAM-EOF` any more. Redis has no lease: it takes over whenever
-    /// it reads that.
-    pub(in crate::cluster) fn listens_until(
-        &self,
-        server: &ServerState,
-        granted_at: Micros,
-    ) -> Micros {
-        self.closed_at
-            .unwrap_or_else(|| granted_at.plus(server.repl_timeout()))
     }
 
     pub(in crate::cluster) fn close(&self, server: &mut ServerState) {
@@ -202,11 +188,11 @@ pub(in crate::cluster::slot_migration) fn on_closed(
     export: &mut Export,
     conn: ConnId,
 ) {
-    let Some(redis) = &mut export.redis else {
+    let Some(redis) = &export.redis else {
         return;
     };
     if conn == redis.main {
-        redis.closed_at = Some(server.now.monotonic);
+        export.closed_at = Some(server.now.monotonic);
     } else if redis.channel == Some(conn) {
         fail_move(server, export.name, "the connection was lost");
     }
