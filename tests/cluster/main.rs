@@ -17,6 +17,7 @@ mod replies;
 mod rig;
 mod search;
 mod search_definitions;
+mod series;
 mod slot_moves;
 mod start;
 mod writers;

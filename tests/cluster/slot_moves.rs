@@ -150,7 +150,7 @@ fn values_of_modules_move_with_their_slot() -> Result<()> {
     client.expect("TS.ADD {a}from 11 1", ":11\r\n")?;
     client.expect("TS.GET {a}to", "*2\r\n:0\r\n+5\r\n")?;
     client.expect("TS.QUERYINDEX moved=yes", "*1\r\n$5\r\n{a}to\r\n")?;
-    source.expect("TS.QUERYINDEX moved=yes", "*0\r\n")
+    source.expect("TS.QUERYINDEX moved=yes", "*1\r\n$5\r\n{a}to\r\n")
 }
 
 #[test]

@@ -119,6 +119,13 @@ impl<'a> Args<'a> {
         (from..self.spans.len().max(from)).map(move |i| self.get(i))
     }
 
+    /// The arguments from `from` on, as a request that is nested in this one. `None` if there are none.
+    #[must_use]
+    pub fn nested(self, from: usize) -> Option<Self> {
+        let spans = self.spans.get(from..).filter(|it| !it.is_empty())?;
+        Some(Self { spans, ..self })
+    }
+
     /// The request exactly as it was received, so that it can be copied in one piece to replicas and the append-only
     /// file. `None` unless it is a plain RESP array of at most nine arguments, with a command name of at most nine
     /// bytes.

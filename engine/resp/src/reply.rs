@@ -359,6 +359,13 @@ impl Reply<'_> {
         }
     }
 
+    /// Turns what was written since `at` into one bulk string. It must have no [shared](Self::bulk_shared) strings.
+    pub fn bulk_since(&mut self, at: usize) {
+        let len = self.position().saturating_sub(at);
+        self.insert_header(at, b'$', len);
+        self.raw(b"\r\n");
+    }
+
     fn insert_header(&mut self, at: usize, kind: u8, len: usize) {
         let mut head = vec![kind];
         write_i64(&mut head, i64::try_from(len).unwrap_or(i64::MAX));

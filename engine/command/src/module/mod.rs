@@ -3,6 +3,7 @@
 //! Modules are compiled into the server. Clients see them in MODULE LIST, as they see the modules that Redis loads.
 
 pub mod report;
+pub mod resumable;
 pub mod rows;
 pub mod shards;
 mod state;

@@ -4,13 +4,14 @@ use super::batches::{self, ShardRequest};
 use super::building;
 use super::cluster::{self, Lookup, Round};
 use super::common::{self, SINCE};
-use super::resumable::{self, Continuation, SliceResult, Stop};
 use super::stats::counted;
 use super::valkey;
 use crate::aggregate::{Aggregation, Form, Page, Request, Side};
 use crate::catalog::{CURSORS_MAX, Catalog, Cursor, PART_IDS, SharedIndex};
 use dovetail_base::Micros;
 use dovetail_base::number::parse_u64;
+use dovetail_command::module::resumable::{Continuation, SliceResult, Stop};
+use dovetail_command::module::shards;
 use dovetail_command::module::{self, state};
 use dovetail_command::options::is;
 use dovetail_command::spec::Traits;
@@ -152,7 +153,7 @@ impl Running {
             self.aggregation.before_pause(ctx);
             return Err(Stop::Waits);
         }
-        let mut steps = resumable::steps(ctx, &self.aggregation.index);
+        let mut steps = common::slice_steps(ctx, &self.aggregation.index);
         let progress = self.aggregation.advance(ctx, &mut self.page, &mut steps)?;
         if progress == Progress::More {
             self.aggregation.before_pause(ctx);
@@ -211,7 +212,7 @@ impl Running {
 
     /// Does the work of a time slice. After `Ok`, the page is complete.
     pub(super) fn run_slice(&mut self, ctx: &mut Ctx<'_>) -> SliceResult {
-        if self.aggregation.side == Side::Whole && !self.is_deleted && cluster::is_spread(ctx) {
+        if self.aggregation.side == Side::Whole && !self.is_deleted && shards::is_spread(ctx) {
             // A cursor from the time when this node was the only shard would miss the documents that have left.
             return Err(batches::GONE.into());
         }
@@ -268,7 +269,7 @@ fn aggregate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Runs or continues the aggregation of a client.
 pub(super) fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
-    let is_spread = cluster::is_spread(ctx);
+    let is_spread = shards::is_spread(ctx);
     if !is_spread && cluster::is_behind(ctx) {
         return Ok(());
     }
@@ -330,9 +331,9 @@ fn read(ctx: &mut Ctx<'_>, args: &Args<'_>, id: u64) -> Outcome {
         }
         _ => return Err(CmdError::Syntax),
     };
-    if cluster::is_spread(ctx) {
+    if shards::is_spread(ctx) {
         // Check this before the cursor is taken, so that an error does not delete the cursor.
-        cluster::reachable(ctx)?;
+        shards::reachable(ctx)?;
     }
     let mut aggregation = take(ctx, id, CmdError::fixed("Cursor not found"))?;
     if let Some(paging) = aggregation.paging.as_mut().filter(|_| count > 0) {

@@ -5,14 +5,15 @@
 //! slots.
 
 use super::aggregate::{Running, take};
-use super::cluster::{Answers, BAD_ANSWER, Round};
+use super::cluster::Round;
 use super::common;
-use super::resumable::{Continuation, SliceResult, Stop, pause, resumed};
 use crate::aggregate::{Aggregation, Batch, Form, Page, Side};
 use crate::catalog::{Catalog, PART_IDS};
 use dovetail_base::Micros;
 use dovetail_base::number::parse_u64;
+use dovetail_command::module::resumable::{Continuation, SliceResult, Stop, pause, resumed};
 use dovetail_command::module::shards::NodeId;
+use dovetail_command::module::shards::{Answers, BAD_ANSWER};
 use dovetail_command::module::{shards, state};
 use dovetail_command::options::{choice, is};
 use dovetail_command::{CmdError, Ctx, Outcome};

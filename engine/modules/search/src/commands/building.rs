@@ -3,10 +3,10 @@
 //! A request that waits does slices of the build itself. So it needs no wakeup, and it takes no time from the build.
 
 use super::common;
-use super::resumable::{Continuation, SliceResult, Stop, pause, resumed};
 use crate::catalog::Catalog;
 use dovetail_base::Micros;
 use dovetail_command::cold::await_batch;
+use dovetail_command::module::resumable::{Continuation, SliceResult, Stop, pause, resumed};
 use dovetail_command::module::{may_suspend, state};
 use dovetail_command::{CmdError, Ctx};
 use dovetail_seam::index::Progress;

@@ -1,13 +1,15 @@
 //! What the handlers share: finding an index, and the checks before it is used.
 
 use crate::catalog::{Catalog, SharedIndex};
+use crate::matching::SLICE;
 use crate::schema::Schema;
 use dovetail_base::DbIndex;
 use dovetail_command::acl::KeyAccess;
-use dovetail_command::budget::{Budget, request_input};
-use dovetail_command::module::{state, state_changed};
+use dovetail_command::budget::{Budget, Limits, request_input};
+use dovetail_command::module::{may_suspend, state, state_changed};
 use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_resp::Args;
+use dovetail_seam::index::Steps;
 
 /// The version of Redis that made search a part of the server.
 pub(super) const SINCE: &str = "8.0.0";
@@ -82,4 +84,16 @@ pub(super) const UNKNOWN_INDEX_CAPITAL: CmdError = CmdError::fixed("Unknown Inde
 pub(super) fn definitions_changed(ctx: &mut Ctx<'_>) {
     state::<Catalog>(ctx).borrow_mut().note_change(ctx.keyspace);
     state_changed(ctx);
+}
+
+/// The steps of this time slice for a query of `index`. A request that cannot be suspended, as in a script, fails when
+/// they are used up. It gets those of a command, and a few passes over the data.
+pub(super) fn slice_steps(ctx: &mut Ctx<'_>, index: &SharedIndex) -> Steps {
+    if may_suspend(ctx) {
+        return state::<Catalog>(ctx).borrow().slice.unwrap_or(SLICE);
+    }
+    let index = index.borrow();
+    let memory = ctx.host.used_memory();
+    let allowance = index.passes_steps(ctx.keyspace) + Limits::of_input(memory).steps;
+    Steps(ctx.limits().steps.saturating_add(allowance))
 }

@@ -2,8 +2,8 @@
 
 use super::building::await_index;
 use super::common::{self, SINCE, UNKNOWN_INDEX_CAPITAL};
-use super::resumable::{Continuation, SliceResult};
 use crate::catalog::Source;
+use dovetail_command::module::resumable::{Continuation, SliceResult};
 use dovetail_command::rows::{DELETE, READ};
 use dovetail_command::{Ctx, Flags, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::EventClasses;

@@ -3,11 +3,12 @@
 use super::aggregate::{self, Running};
 use super::cluster::{self, Lookup};
 use super::common;
-use super::resumable::{Continuation, SliceResult, Stop};
 use super::stats::counted;
 use super::valkey;
 use crate::aggregate::{Form, Page, Request};
 use dovetail_command::module;
+use dovetail_command::module::resumable::{Continuation, SliceResult, Stop};
+use dovetail_command::module::shards;
 use dovetail_command::options::is;
 use dovetail_command::rows::VARIES;
 use dovetail_command::spec::Traits;
@@ -39,7 +40,7 @@ fn hybrid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if valkey::is_glide(ctx) || !has_cursors(ctx, args) {
         return aggregate::run(ctx, args, Form::Hybrid);
     }
-    if !cluster::is_spread(ctx) && cluster::is_behind(ctx) {
+    if !shards::is_spread(ctx) && cluster::is_behind(ctx) {
         return Ok(());
     }
     let mut opening: Opening = module::resume(ctx).unwrap_or_default();
@@ -87,7 +88,7 @@ impl Opening {
 
     fn start(&mut self, ctx: &mut Ctx<'_>, args: &Args<'_>) -> SliceResult {
         let mut spread = None;
-        if cluster::is_spread(ctx) {
+        if shards::is_spread(ctx) {
             let lookup = self.lookup.get_or_insert_with(|| Lookup::new(args.get(1)));
             let index = lookup.advance(ctx)?;
             spread = Some(index.ok_or_else(|| common::no_such_index(args.get(1)))?);

@@ -1,8 +1,7 @@
 //! The commands that show indexes and settings: FT.INFO, FT._LIST, FT.TAGVALS and FT.CONFIG.
 
-use super::cluster::{self, BAD_ANSWER};
+use super::cluster;
 use super::common::{self, SINCE, UNKNOWN_INDEX};
-use super::resumable::{self, Continuation, SliceResult};
 use super::stats::IndexStats;
 use super::valkey;
 use crate::arguments::whole_number;
@@ -11,6 +10,8 @@ use crate::schema::vector::{COMPONENTS, FLAT, METRICS, VAMANA, name_of};
 use crate::schema::{Field, FieldKind, Members, Schema, surface_name};
 use crate::text::Language;
 use dovetail_base::number::parse_i64;
+use dovetail_command::module::resumable::{self, Continuation, SliceResult};
+use dovetail_command::module::shards::{self, BAD_ANSWER};
 use dovetail_command::module::state;
 use dovetail_command::options::is;
 use dovetail_command::rows::{UNORDERED, VARIES};
@@ -100,7 +101,7 @@ impl<'m, 'r> Map<'m, 'r> {
 
 fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let missing = valkey::unknown_index(ctx);
-    if cluster::is_spread(ctx) {
+    if shards::is_spread(ctx) {
         let gathered = cluster::gather(ctx, "INFO", args, Some(missing(args.get(1))))?;
         if let Some((answers, Some(index))) = gathered {
             let mut stats = IndexStats::default();
@@ -344,7 +345,7 @@ fn failures(outer: &mut Map<'_, '_>, failures: &Failures, waits_for_memory: bool
 }
 
 fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    if cluster::is_spread(ctx) {
+    if shards::is_spread(ctx) {
         cluster::reply_union(ctx, "LIST", args, None, |to, index| name(to, index))
     } else {
         resumable::run(ctx, args, list_part)

@@ -16,7 +16,6 @@
 //! | `cluster` | _SHARD*, and how the other commands use all shards of a cluster |
 //! | `stats` | the counters of INFO |
 //! | `building` | how a request waits until its index is built |
-//! | `resumable` | how a request spreads its work over several time slices |
 //! | `valkey` | replies for the client libraries of Valkey |
 //! | `common` | what the handlers share |
 
@@ -30,7 +29,6 @@ mod documents;
 mod hybrid;
 mod inspect;
 mod profile;
-mod resumable;
 mod search;
 mod spelling;
 mod stats;

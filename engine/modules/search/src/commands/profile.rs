@@ -3,12 +3,13 @@
 use super::aggregate::Running;
 use super::cluster;
 use super::common::SINCE;
-use super::resumable::{Continuation, SliceResult, Stop, pause, resumed};
 use super::search::Job;
 use super::stats::counted;
 use super::valkey;
 use crate::aggregate::Form;
 use crate::matching::{Search, begin_profile, elapsed_millis, named};
+use dovetail_command::module::resumable::{Continuation, SliceResult, Stop, pause, resumed};
+use dovetail_command::module::shards;
 use dovetail_command::options::is;
 use dovetail_command::rows::VARIES;
 use dovetail_command::spec::Traits;
@@ -48,7 +49,7 @@ fn profile(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if query_at == args.len() {
         return Err(CmdError::fixed("No query string provided"));
     }
-    if cluster::is_spread(ctx) {
+    if shards::is_spread(ctx) {
         return Err(CmdError::fixed(
             "ERR FT.PROFILE is not supported in a cluster with several shards",
         ));

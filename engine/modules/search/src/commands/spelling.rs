@@ -1,9 +1,8 @@
 //! The commands for spell checking: FT.SPELLCHECK, and those for its dictionaries.
 
 use super::building::{await_index, has_begun};
-use super::cluster::{self, Answers, BAD_ANSWER};
+use super::cluster;
 use super::common::{self, SINCE, UNKNOWN_INDEX_CAPITAL};
-use super::resumable::{self, Continuation, SliceResult, Stop, pause, resumed};
 use crate::arguments::whole_number;
 use crate::budget::refusal;
 use crate::catalog::{Catalog, Counter, DENSE, Dictionary, Index, LOOKUP, View};
@@ -12,6 +11,8 @@ use crate::query::{self, Node, Proximity, Reading, Test};
 use crate::text::{is_plain_word, lower};
 use dovetail_command::acl::KeyAccess;
 use dovetail_command::budget::{Budget, ELEMENT_BYTES};
+use dovetail_command::module::resumable::{self, Continuation, SliceResult, Stop, pause, resumed};
+use dovetail_command::module::shards::{self, Answers, BAD_ANSWER};
 use dovetail_command::rows::GROW;
 use dovetail_command::{CmdError, Ctx, Flags, Group, Outcome, Spec, module};
 use dovetail_indexes::selector;
@@ -82,7 +83,7 @@ pub(super) fn remove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn dump(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    if cluster::is_spread(ctx) {
+    if shards::is_spread(ctx) {
         cluster::reply_union(ctx, "DICTDUMP", args, None, |to, term| to.bulk(term))
     } else {
         resumable::run(ctx, args, dump_part)
@@ -516,7 +517,7 @@ fn begin(
 }
 
 fn check(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    if !cluster::is_spread(ctx) {
+    if !shards::is_spread(ctx) {
         return cluster::run_alone(ctx, args, |ctx, args, continuation| {
             Ok(check_here(ctx, args, continuation)?.reply(args, &mut ctx.reply)?)
         });
@@ -567,7 +568,7 @@ fn check_here(
     let (view, check) = earlier.unzip();
     let view = view.unwrap_or_else(|| View::of(Rc::clone(&shared)));
     view.check()?;
-    let steps = resumable::steps(ctx, &shared);
+    let steps = common::slice_steps(ctx, &shared);
     let index = shared.borrow();
     let counter = view.counter(&index);
     let (mut check, budget) = match check {

@@ -3,10 +3,11 @@
 use super::building::await_index;
 use super::cluster;
 use super::common::{self, UNKNOWN_INDEX_CAPITAL as NO_INDEX};
-use super::resumable::{self, Continuation, SliceResult, pause, resumed};
 use crate::catalog::{Claim, View};
 use crate::matching::Rows;
 use crate::schema::FieldKind;
+use dovetail_command::module::resumable::{Continuation, SliceResult, pause, resumed};
+use dovetail_command::module::shards;
 use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_resp::{Args, Protocol, Reply};
 use dovetail_seam::index::{Pattern, Progress, Resume, Steps};
@@ -69,7 +70,7 @@ impl Walk {
 
 /// FT.TAGVALS.
 pub(super) fn tag_values(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    if cluster::is_spread(ctx) {
+    if shards::is_spread(ctx) {
         cluster::reply_union(ctx, "TAGVALS", args, Some(NO_INDEX), |to, tag| to.bulk(tag))
     } else {
         cluster::run_alone(ctx, args, part)
@@ -86,7 +87,7 @@ pub(super) fn part(
     let mut walk = resumed(continuation).map_or_else(|| Walk::begin(ctx, args), Ok)?;
     // The rules of the user may have changed since the last slice.
     common::check_use(ctx, walk.view.index.borrow().schema())?;
-    let steps = resumable::steps(ctx, &walk.view.index);
+    let steps = common::slice_steps(ctx, &walk.view.index);
     if walk.collect_some(steps)? == Progress::More {
         walk.view.pin(ctx, false);
         return pause(continuation, walk);

@@ -139,6 +139,6 @@ impl<'w> Filter<'w> {
 
 /// Leaves out the `matches` that the client's user may not read. An error would tell the user that they exist, and which
 /// labels they have.
-pub(super) fn retain_readable(ctx: &Ctx<'_>, matches: &mut Vec<Match<'_>>) {
-    matches.retain(|(name, _)| ctx.may_use_keys(ctx.db, |it| it.allows_key(name, KeyAccess::READ)));
+pub(super) fn retain_readable(ctx: &Ctx<'_>, db: DbIndex, matches: &mut Vec<Match<'_>>) {
+    matches.retain(|(name, _)| ctx.may_use_keys(db, |it| it.allows_key(name, KeyAccess::READ)));
 }

@@ -14,6 +14,7 @@ use crate::samples::Order::{NewestFirst, OldestFirst};
 use crate::series::Series;
 use dovetail_command::collections::notify_key_miss;
 use dovetail_command::module::rows::{DELETES, Family, INSERTS, READS, UPDATES};
+use dovetail_command::module::shards::INTERNAL;
 use dovetail_command::rows::{CHANGE, GROW, READ, UPDATE};
 use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
@@ -25,8 +26,6 @@ const NO_KEY: CmdError = CmdError::fixed("ERR TSDB: the key does not exist");
 /// The time series module of Redis puts `ERR` before the usual text.
 const WRONG_TYPE: CmdError =
     CmdError::fixed("ERR WRONGTYPE Operation against a key holding the wrong kind of value");
-/// Tips: a node of a cluster answers for its own keys, so a client asks all shards.
-const PER_NODE: &[&str] = &["request_policy:all_shards", "response_policy:special"];
 
 const TS: Family = Family(Group::TimeSeries, "1.0.0");
 
@@ -132,39 +131,43 @@ pub(crate) const SPECS: &[Spec] = &[
         ),
     TS.row("ts.info", -2, info::info, READS, "O(N) for N labels, rules and samples of one chunk")
         .doc("key [DEBUG]", "Returns the settings, labels, rules and size of a time series."),
-    Spec::new("ts.queryindex", -2, by_label::queryindex)
+    Spec::new("ts.queryindex", -2, by_label::query)
         .of(Group::TimeSeries, "1.0.0", "O(K) for K series with the rarest label of the filter")
         .flags(Flags::READONLY)
-        .tips(PER_NODE)
         .doc("filter [filter ...]", "Returns the keys of the time series whose labels match all filters."),
-    Spec::new("ts.querylabels", -2, by_label::querylabels)
+    Spec::new("ts.querylabels", -2, by_label::query)
         .of(Group::TimeSeries, "8.10.0", "O(L) for the L labels of the series with the rarest label of the filter, or of all series")
         .flags(Flags::READONLY)
-        .tips(PER_NODE)
         .doc(
             "<LABELS | VALUES label> [FILTER filter [filter ...]]",
             "Returns the names of the labels of time series, or the values of one label.",
         ),
-    Spec::new("ts.mget", -3, by_label::mget)
+    Spec::new("ts.mget", -3, by_label::query)
         .of(Group::TimeSeries, "1.0.0", "O(K) for K series with the rarest label of the filter")
         .flags(Flags::READONLY)
-        .tips(PER_NODE)
         .doc(
             "[LATEST] [WITHLABELS | SELECTED_LABELS label [label ...]] FILTER filter [filter ...]",
             "Returns the newest sample of each time series whose labels match all filters.",
         ),
-    Spec::new("ts.mrange", -4, |ctx, args| by_label::mrange(ctx, args, OldestFirst))
+    Spec::new("ts.mrange", -4, by_label::query)
         .of(Group::TimeSeries, "1.0.0", "O(K+N) for K series with the rarest label of the filter, and N samples")
         .flags(Flags::READONLY)
         .traits(Traits::BOUNDS_OWN_REPLY)
-        .tips(PER_NODE)
         .doc(MRANGE_SYNTAX, "Like TS.RANGE, for each time series whose labels match all filters."),
-    Spec::new("ts.mrevrange", -4, |ctx, args| by_label::mrange(ctx, args, NewestFirst))
+    Spec::new("ts.mrevrange", -4, by_label::query)
         .of(Group::TimeSeries, "1.4.0", "O(K+N) for K series with the rarest label of the filter, and N samples")
         .flags(Flags::READONLY)
         .traits(Traits::BOUNDS_OWN_REPLY)
-        .tips(PER_NODE)
         .doc(MRANGE_SYNTAX, "Like TS.REVRANGE, for each time series whose labels match all filters."),
+    Spec::new("ts._shard", -5, by_label::serve_coordinator)
+        .of(Group::TimeSeries, "8.0.0", "That of the query")
+        .flags(Flags::READONLY)
+        .traits(Traits::BOUNDS_OWN_REPLY)
+        .categories(INTERNAL)
+        .doc(
+            "[FOR rules] slots database protocol command [argument ...]",
+            "Internal: does the part of one node of a cluster in a query by label.",
+        ),
 ];
 
 /// The series at `key`, without counting a hit or a use of the key.

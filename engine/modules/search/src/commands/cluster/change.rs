@@ -6,18 +6,18 @@
 
 use super::super::common::SINCE;
 use super::super::define;
-use super::super::resumable::{SliceResult, Stop};
-use super::caller::{on_behalf, run_for_node};
-use super::exchange::{BAD_ANSWER, aside, is_error, reachable};
 use super::lookup::Lookup;
-use super::part::INTERNAL;
 use crate::catalog::{Catalog, SharedIndex};
 use crate::schema::Schema;
-use dovetail_base::Micros;
-use dovetail_command::module::{self, shards, state};
+use dovetail_base::{DbIndex, Micros};
+use dovetail_command::module::resumable::{SliceResult, Stop};
+use dovetail_command::module::shards::{
+    self, BAD_ANSWER, INTERNAL, aside, is_error, on_behalf, reachable, run_for_node,
+};
+use dovetail_command::module::{self, state};
 use dovetail_command::rows::GROW;
 use dovetail_command::{CmdError, CommandId, Ctx, Flags, Group, Options, Outcome, Spec};
-use dovetail_resp::{Args, OwnedArgs, ReplyBuf, Value, ValueReader};
+use dovetail_resp::{Args, ReplyBuf, Value, ValueReader};
 
 /// The rows of the commands. There are two, because only a change that adds something is refused when memory is full.
 pub(in super::super) const SPECS: &[Spec] =
@@ -36,15 +36,15 @@ const fn row(name: &'static str, flags: Flags) -> Spec {
 
 /// Runs the command that the arguments from `first` on name, on this shard alone.
 fn change_here(ctx: &mut Ctx<'_>, args: &Args<'_>, first: usize) -> Outcome {
-    let argv = OwnedArgs::from_argv(&args.iter_from(first).collect::<Vec<_>>());
+    let args = &args.nested(first).ok_or(CmdError::Syntax)?;
     let commands = ctx.commands;
     let outer = ctx.command;
-    let inner = commands.find_full(args.get(first)).filter(|&it| {
-        commands.row(it).spec.accepts(&argv.args()) && carrier(ctx, it) == ctx.command_name()
+    let inner = commands.find_full(args.get(0)).filter(|&it| {
+        commands.row(it).spec.accepts(args) && carrier(ctx, it) == ctx.command_name()
     });
     ctx.command = inner.ok_or(CmdError::Syntax)?;
     let outcome = if ctx.user().is_none_or(|it| it.may_run(ctx.command)) {
-        refuse_rival(ctx, &argv.args()).and_then(|()| define::apply(ctx, &argv.args()))
+        refuse_rival(ctx, args).and_then(|()| define::apply(ctx, args))
     } else {
         Err(CmdError::fixed("NOPERM User may not run this command"))
     };
@@ -86,7 +86,7 @@ pub(in super::super) fn change(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         .flatten()
     {
         Some(change) => change,
-        None if super::is_spread(ctx) => Change::begin(ctx, args)?,
+        None if shards::is_spread(ctx) => Change::begin(ctx, args)?,
         None => return define::apply(ctx, args),
     };
     let result = change.advance(ctx, args);
@@ -152,7 +152,7 @@ impl Change {
             return Ok(write(ctx, own)?);
         }
         self.own = Some(own);
-        let mut argv = on_behalf(ctx, carrier(ctx, ctx.command));
+        let mut argv = on_behalf(ctx, carrier(ctx, ctx.command), DbIndex(0));
         argv.extend([ctx.command_name().into(), subject]);
         argv.extend(args.iter_from(2).map(Vec::from));
         let requests = others.map(|it| (it.id, argv.clone())).collect();

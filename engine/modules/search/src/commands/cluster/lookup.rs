@@ -1,13 +1,14 @@
 //! Finds the definition of an index, and copies it to shards that lack it, such as a new node.
 
 use super::super::common;
-use super::super::resumable::{Continuation, SliceResult};
-use super::caller::refuse_all_but_nodes;
-use super::exchange::{Answers, BAD_ANSWER, Exchange, reachable, without_errors};
-use super::part::INTERNAL;
+use super::part::{self, subject};
 use crate::catalog::{Catalog, CatalogCopy, Definition, SharedIndex};
 use dovetail_command::acl::KeyAccess;
-use dovetail_command::module::{shards, state};
+use dovetail_command::module::resumable::{Continuation, SliceResult};
+use dovetail_command::module::shards::{
+    self, Answers, BAD_ANSWER, Exchange, INTERNAL, reachable, refuse_all_but_nodes, without_errors,
+};
+use dovetail_command::module::state;
 use dovetail_command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_resp::{Args, Value};
 
@@ -32,7 +33,7 @@ impl Lookup {
     /// A lookup that asks all shards. With `copies`, it also sends the definition to the shards that lack it.
     pub(super) fn on_shards(name: &[u8], copies: bool) -> Self {
         Self {
-            exchange: Exchange::new(vec![b"DEFINITION".to_vec(), name.to_vec()], None),
+            exchange: part::exchange(vec![b"DEFINITION".to_vec(), name.to_vec()]),
             trusts_own: false,
             copies,
             found: None,
@@ -50,7 +51,7 @@ impl Lookup {
             reachable(ctx)?;
             let own = state::<Catalog>(ctx)
                 .borrow()
-                .resolve(self.exchange.subject());
+                .resolve(subject(&self.exchange));
             if let Some(index) = own {
                 common::check_use(ctx, index.borrow().schema())?;
                 return Ok(Some(index));
@@ -73,7 +74,7 @@ impl Lookup {
             Some(_) => return Err(BAD_ANSWER),
             None => return Ok(false),
         };
-        let mut request = vec![b"COPY".to_vec(), self.exchange.subject().to_vec()];
+        let mut request = vec![b"COPY".to_vec(), subject(&self.exchange).to_vec()];
         for arg in argv {
             let Value::Bulk(arg) = arg else {
                 return Err(BAD_ANSWER);
@@ -88,7 +89,8 @@ impl Lookup {
         self.found = Some(definition.into_empty_index(members));
         let lacking: Vec<_> = lacking.into_iter().map(|it| it.0).collect();
         let sends = self.copies && !lacking.is_empty();
-        self.exchange = Exchange::new(request, Some(lacking));
+        // The client needs only permission to query the index.
+        self.exchange = part::exchange(request).only(Some(lacking)).in_own_name();
         Ok(sends)
     }
 }

@@ -1,37 +1,42 @@
 //! `FT._SHARD`, by which a shard does its part of a query.
 
 use super::super::common::{self, SINCE};
-use super::super::resumable::{self, Continuation, SliceFn, SliceResult, Stop};
 use super::super::{batches, building, inspect, search, spelling, tags};
-use super::caller::run_for_node;
 use super::lookup;
 use crate::catalog::Catalog;
+use dovetail_base::DbIndex;
 use dovetail_base::number::parse_u64;
-use dovetail_command::module::{self, shards, state};
+use dovetail_command::module::resumable::{self, Continuation, SliceFn, SliceResult, Stop};
+use dovetail_command::module::shards::{self, Exchange, INTERNAL, Part};
+use dovetail_command::module::{self, state};
 use dovetail_command::options::is;
 use dovetail_command::spec::Traits;
-use dovetail_command::{Categories, CmdError, Ctx, Flags, Group, Outcome, Spec, Wait};
-use dovetail_resp::{Args, OwnedArgs};
+use dovetail_command::{CmdError, Ctx, Flags, Group, Outcome, Spec, Wait};
+use dovetail_resp::Args;
 use dovetail_seam::index::Progress;
 
-/// The categories of the commands that only nodes send.
-pub(super) const INTERNAL: Categories = Categories::ADMIN.union(Categories::DANGEROUS);
-/// The answer of a shard whose slots are not those that the coordinator expects.
-pub(super) const OTHER_SLOTS: &str = "TRYAGAIN the nodes do not agree yet on who has which slots";
 /// The answer of a shard that lacks the index.
 pub(super) const NO_INDEX: &str = "NOINDEX this shard lacks the index";
 /// The answer of a shard that has another definition under the name of the index.
 pub(super) const OTHER_INDEX: &str = "OTHERINDEX this shard has another definition of the index";
 
-pub(in super::super) const SPECS: &[Spec] = &[Spec::new("ft._shard", -5, shard)
-    .of(Group::Search, SINCE, "That of the query")
-    .flags(Flags::READONLY)
-    .traits(Traits::BOUNDS_OWN_REPLY)
-    .categories(INTERNAL)
-    .doc(
-        "[FOR rules] slots definition subcommand name [argument ...]",
-        "Internal: does the part of one node of a cluster in a query.",
-    )];
+const PART: Part = Part {
+    command: "FT._SHARD",
+    slice,
+};
+
+pub(in super::super) const SPECS: &[Spec] =
+    &[
+        Spec::new("ft._shard", -5, |ctx, args| PART.serve(ctx, args))
+            .of(Group::Search, SINCE, "That of the query")
+            .flags(Flags::READONLY)
+            .traits(Traits::BOUNDS_OWN_REPLY)
+            .categories(INTERNAL)
+            .doc(
+                "[FOR rules] slots definition subcommand name [argument ...]",
+                "Internal: does the part of one node of a cluster in a query.",
+            ),
+    ];
 
 /// The subcommands. Each has its least number of arguments, and whether argument 1 names an index that must exist on
 /// the shard.
@@ -56,51 +61,30 @@ pub(super) fn needs_index(subcommand: &[u8]) -> bool {
     PARTS.iter().any(|it| it.2 && is(subcommand, it.0))
 }
 
-/// What the coordinator expects of a shard, as checksums.
-#[derive(Clone, Copy)]
-pub(super) struct Expected {
-    /// The slots of the shard.
-    pub(super) slots: u64,
-    /// The definition of the index, if the subcommand needs one.
-    pub(super) definition: u64,
+/// An exchange whose `argv` are a subcommand, a name, and arguments.
+pub(super) fn exchange(mut argv: Vec<Vec<u8>>) -> Exchange {
+    argv.insert(0, b"0".to_vec());
+    Exchange::new(PART, DbIndex(0), argv)
 }
 
-fn shard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    run_for_node(ctx, args, run_part)
+/// The name that `exchange` is about.
+pub(super) fn subject(exchange: &Exchange) -> &[u8] {
+    &exchange.argv[2]
 }
 
-/// `first` is the position of the argument `slots`.
-fn run_part(ctx: &mut Ctx<'_>, args: &Args<'_>, first: usize) -> Outcome {
-    if args.len() < first + 4 {
-        return Err(ctx.arity_error());
-    }
-    let checksum = |at| parse_u64(args.get(at)).ok_or(CmdError::NotInteger);
-    let expected = Expected {
-        slots: checksum(first)?,
-        definition: checksum(first + 1)?,
-    };
-    let (argv, mut continuation) =
-        module::resume::<(OwnedArgs, Continuation)>(ctx).unwrap_or_else(|| {
-            let argv: Vec<_> = args.iter_from(first + 2).collect();
-            (OwnedArgs::from_argv(&argv), None)
-        });
-    let result = slice(ctx, expected, &argv.args(), &mut continuation);
-    result.or_else(|stop| stop.outcome(ctx, (argv, continuation)))
+/// Sets the index that `exchange` is about: its name, and the checksum of the definition that the shards must have.
+pub(super) fn set_subject(exchange: &mut Exchange, name: &[u8], definition: u64) {
+    exchange.argv[0] = definition.to_string().into_bytes();
+    exchange.argv[2] = name.to_vec();
 }
 
-/// Does one time slice of the subcommand in `args`. Fails with TRYAGAIN unless this node has the `expected` slots.
-pub(super) fn slice(
-    ctx: &mut Ctx<'_>,
-    expected: Expected,
-    args: &Args<'_>,
-    continuation: &mut Continuation,
-) -> SliceResult {
+/// Does one time slice of `definition subcommand name [argument ...]`.
+fn slice(ctx: &mut Ctx<'_>, args: &Args<'_>, continuation: &mut Continuation) -> SliceResult {
+    let definition = parse_u64(args.get(0)).ok_or(CmdError::NotInteger)?;
+    let args = &args.nested(1).ok_or_else(|| ctx.arity_error())?;
     let mut parts = PARTS.iter();
     let found = parts.find(|it| is(args.get(0), it.0) && args.len() >= it.1);
     let &(_, _, needs_index, part) = found.ok_or(CmdError::Syntax)?;
-    if expected.slots != shards::own_slots(ctx) || ctx.server.is_replica() {
-        return Err(CmdError::fixed(OTHER_SLOTS).into());
-    }
     if needs_index && !building::has_begun(continuation) {
         let catalog = state::<Catalog>(ctx);
         let index = catalog.borrow().resolve(args.get(1));
@@ -108,7 +92,7 @@ pub(super) fn slice(
         let index = index.filter(|it| it.borrow().schema().name == args.get(1));
         let index = index.ok_or(CmdError::fixed(NO_INDEX))?;
         common::check_use(ctx, index.borrow().schema())?;
-        if catalog.borrow().checksum_of(&index.borrow()) != expected.definition {
+        if catalog.borrow().checksum_of(&index.borrow()) != definition {
             return Err(CmdError::fixed(OTHER_INDEX).into());
         }
     }

@@ -1,14 +1,15 @@
 //! An exchange about an index, for a client that may use it.
 
 use super::super::common::{check_use, no_such_index};
-use super::super::resumable::{SliceResult, Stop};
-use super::exchange::{Answers, BAD_ANSWER, Exchange, RETRY, is_error, without_errors};
 use super::lookup::Lookup;
-use super::part::{NO_INDEX, OTHER_INDEX, needs_index};
+use super::part::{self, NO_INDEX, OTHER_INDEX, needs_index, set_subject};
 use crate::catalog::{Catalog, SharedIndex};
 use dovetail_base::Micros;
-use dovetail_command::module::shards::NodeId;
-use dovetail_command::module::{self, shards, state};
+use dovetail_command::module::resumable::{SliceResult, Stop};
+use dovetail_command::module::shards::{
+    self, Answers, BAD_ANSWER, Exchange, NodeId, RETRY, is_error, without_errors,
+};
+use dovetail_command::module::{self, state};
 use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_resp::{Args, Reply, Value};
 use std::collections::BTreeSet;
@@ -41,7 +42,7 @@ impl Round {
             deadline: None,
             index: None,
             missing: no_such_index(&argv[1]),
-            exchange: Exchange::new(argv, only),
+            exchange: part::exchange(argv).only(only),
         }
     }
 
@@ -52,8 +53,7 @@ impl Round {
                 let index = lookup.advance(ctx)?.ok_or_else(|| self.missing.clone())?;
                 let checksum = state::<Catalog>(ctx).borrow().checksum_of(&index.borrow());
                 // The shards get the real name: on a shard, an alias may lead to another index.
-                self.exchange
-                    .set_subject(&index.borrow().schema().name, checksum);
+                set_subject(&mut self.exchange, &index.borrow().schema().name, checksum);
                 self.lookup = None;
                 self.index = Some(index);
             }

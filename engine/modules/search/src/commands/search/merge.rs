@@ -4,12 +4,13 @@
 //! its [`OrderKey`], and its bytes in the protocol of the client. With KNN it sends all its nearest documents, because
 //! any of them may be among the nearest of the cluster.
 
-use super::super::cluster::{Answers, BAD_ANSWER, Round};
-use super::super::resumable::{SliceResult, Stop};
+use super::super::cluster::Round;
 use super::options::Options;
 use super::ranking::{OrderKey, is_by_distance};
 use crate::catalog::Claim;
 use crate::matching::{Rows, SLICE};
+use dovetail_command::module::resumable::{SliceResult, Stop};
+use dovetail_command::module::shards::{Answers, BAD_ANSWER};
 use dovetail_command::{CmdError, Ctx, Outcome, module};
 use dovetail_resp::{Args, Value};
 use std::collections::{BTreeMap, BTreeSet};

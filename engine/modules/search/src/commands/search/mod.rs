@@ -17,13 +17,14 @@ mod ranking;
 use super::building::await_index;
 use super::cluster;
 use super::common::{self, SINCE};
-use super::resumable::{self, Continuation, SliceResult, Stop, resumed};
 use super::stats::counted;
 use crate::catalog::QueryAhead;
 use crate::matching::Search;
 use crate::query;
 use columns::Columns;
 use dovetail_command::cold::await_values;
+use dovetail_command::module::resumable::{Continuation, SliceResult, Stop, resumed};
+use dovetail_command::module::shards;
 use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_resp::{Args, Protocol};
@@ -61,7 +62,7 @@ pub(super) const SPECS: &[Spec] = &[
 ];
 
 fn search(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    if cluster::is_spread(ctx) {
+    if shards::is_spread(ctx) {
         return merge::search(ctx, args);
     }
     cluster::run_alone(ctx, args, |ctx, args, continuation| {
@@ -193,7 +194,7 @@ impl Job {
         {
             return Err(Stop::Waits);
         }
-        let steps = &mut resumable::steps(ctx, &view.index);
+        let steps = &mut common::slice_steps(ctx, &view.index);
         let mut failure = None;
         let progress = search.advance(ctx.keyspace, steps, &mut |index, hit| {
             let cost = ranking.offer(

@@ -1,47 +1,41 @@
-//! Fan-out: gets one answer from each shard, so that the answers cover each slot once.
+//! Gets one answer from each shard, so that the answers cover each slot once.
 
-use super::super::resumable::{Continuation, SliceResult, Stop};
-use super::caller::on_behalf;
-use super::part::{self, Expected};
-use dovetail_base::Micros;
-use dovetail_command::module::shards::{self, NodeId, Shard};
-use dovetail_command::{CmdError, Ctx, module};
+use super::part::{OTHER_SLOTS, Part};
+use super::{NodeId, ask, on_behalf, reachable, take_answers};
+use crate::module::resumable::{Continuation, SliceResult, Stop};
+use crate::{CmdError, Ctx};
+use dovetail_base::{DbIndex, Micros};
 use dovetail_resp::{OwnedArgs, Protocol, ReplyBuf, Value, ValueReader};
 use std::io::IoSlice;
 use std::mem::{replace, swap};
 
-/// While slots change their owner, the shards are asked again every `RETRY`, for at most `PATIENCE`.
+/// How long an exchange asks again while slots change their owner.
 const PATIENCE: Micros = Micros::from_secs(10);
-pub(super) const RETRY: Micros = Micros::from_millis(50);
+/// The time between two attempts.
+pub const RETRY: Micros = Micros::from_millis(50);
 /// How many bytes of this node's own answer are parsed in one time slice.
 const PARSED_BYTES: usize = 32 << 10;
 
 /// The error for an answer that has another form than expected.
-pub(in super::super) const BAD_ANSWER: CmdError =
+pub const BAD_ANSWER: CmdError =
     CmdError::fixed("ERR a shard has sent an answer that this node does not understand");
 
 /// What each shard has answered, in the order of their ids.
-pub(in super::super) type Answers = Vec<(NodeId, Value)>;
-
-/// The shards. Fails in a transaction or a script, which cannot wait for other nodes.
-pub(in super::super) fn reachable(ctx: &mut Ctx<'_>) -> Result<Vec<Shard>, CmdError> {
-    if !module::may_suspend(ctx) {
-        return Err(CmdError::fixed(
-            "ERR this command needs other nodes of the cluster, so it cannot run in a transaction or a script",
-        ));
-    }
-    shards::list(ctx)
-}
+pub type Answers = Vec<(NodeId, Value)>;
 
 /// The answers to the last call of `ask`.
-pub(super) fn received(ctx: &mut Ctx<'_>) -> Result<Answers, CmdError> {
-    let answers = shards::take_answers(ctx).into_iter();
+fn received(ctx: &mut Ctx<'_>) -> Result<Answers, CmdError> {
+    let answers = take_answers(ctx).into_iter();
     let silent = |id, why| CmdError::text(format!("ERR the shard {id} has not answered: {why}"));
     let checked = answers.map(|(id, it)| match it {
         // The client would take this error for one about its own login.
         Ok(answer) if is_error(&answer, "NOAUTH") => {
             Err(silent(id, "it wants a login; set masterauth".to_owned()))
         }
+        Ok(answer) if is_error(&answer, "ERR unknown command") => Err(silent(
+            id,
+            "it runs another server, or lacks the module".to_owned(),
+        )),
         Ok(answer) => Ok((id, answer)),
         Err(why) => Err(silent(id, why)),
     });
@@ -49,12 +43,16 @@ pub(super) fn received(ctx: &mut Ctx<'_>) -> Result<Answers, CmdError> {
 }
 
 /// Whether `answer` is an error that begins with `code`.
-pub(super) fn is_error(answer: &Value, code: &str) -> bool {
+#[must_use]
+pub fn is_error(answer: &Value, code: &str) -> bool {
     matches!(answer, Value::Error(line) if line.starts_with(code.as_bytes()))
 }
 
-/// `answers`, or the first error among them.
-pub(super) fn without_errors(answers: Answers) -> Result<Answers, CmdError> {
+/// Passes `answers` on.
+///
+/// # Errors
+/// The first error among them.
+pub fn without_errors(answers: Answers) -> Result<Answers, CmdError> {
     let checked = answers.into_iter().map(|it| match it {
         (_, Value::Error(line)) => Err(CmdError::Bytes(line.into())),
         answer => Ok(answer),
@@ -62,12 +60,8 @@ pub(super) fn without_errors(answers: Answers) -> Result<Answers, CmdError> {
     checked.collect()
 }
 
-/// Runs `write` with `buf` in the place of the client's reply.
-pub(super) fn aside<T>(
-    ctx: &mut Ctx<'_>,
-    buf: &mut ReplyBuf,
-    write: impl FnOnce(&mut Ctx<'_>) -> T,
-) -> T {
+/// Runs `write` with `buf` in the place of the client's reply, and in RESP2.
+pub fn aside<T>(ctx: &mut Ctx<'_>, buf: &mut ReplyBuf, write: impl FnOnce(&mut Ctx<'_>) -> T) -> T {
     buf.limit(ctx.reply.buf.most().max(1));
     swap(ctx.reply.buf, buf);
     let protocol = replace(&mut ctx.reply.protocol, Protocol::Resp2);
@@ -78,10 +72,13 @@ pub(super) fn aside<T>(
 }
 
 /// One request to the shards, which is repeated while they answer TRYAGAIN.
-pub(super) struct Exchange {
-    argv: Vec<Vec<u8>>,
-    /// The checksum of the definition that the shards must have, if the request needs an index.
-    definition: u64,
+#[derive(Debug)]
+pub struct Exchange {
+    part: Part,
+    /// The arguments of the part. They may be changed before [`Self::advance`] asks again.
+    pub argv: Vec<Vec<u8>>,
+    /// The database for which the shards get the ACL rules of the client. `None` if this node asks in its own name.
+    client_db: Option<DbIndex>,
     /// The shards to ask; `None` for all.
     only: Option<Vec<NodeId>>,
     /// When the repetitions end, once they have begun.
@@ -92,6 +89,7 @@ pub(super) struct Exchange {
     own: Option<Own>,
 }
 
+#[derive(Debug)]
 enum Stage {
     Ask,
     Receive,
@@ -99,9 +97,10 @@ enum Stage {
 }
 
 /// The coordinator's own part of the request, which it runs without the network.
+#[derive(Debug)]
 struct Own {
     id: NodeId,
-    expected: Expected,
+    slots: u64,
     argv: OwnedArgs,
     continuation: Continuation,
     reply: ReplyBuf,
@@ -111,11 +110,11 @@ struct Own {
 }
 
 impl Own {
-    fn advance(&mut self, ctx: &mut Ctx<'_>) -> SliceResult<Value> {
+    fn advance(&mut self, ctx: &mut Ctx<'_>, part: Part) -> SliceResult<Value> {
         if self.reply.is_empty() {
             let args = self.argv.args();
             let continuation = &mut self.continuation;
-            let slice = |ctx: &mut Ctx<'_>| part::slice(ctx, self.expected, &args, continuation);
+            let slice = |ctx: &mut Ctx<'_>| part.run_slice(ctx, self.slots, &args, continuation);
             match aside(ctx, &mut self.reply, slice) {
                 Ok(()) if self.reply.is_cut() => return Err(CmdError::RESULT_TOO_LARGE.into()),
                 Err(Stop::Failed(error)) => return Ok(Value::Error(error.line().into_owned())),
@@ -136,12 +135,14 @@ impl Own {
 }
 
 impl Exchange {
-    /// An exchange with `only` these shards, or with all. The `argv` are those of a [`part`].
-    pub(super) const fn new(argv: Vec<Vec<u8>>, only: Option<Vec<NodeId>>) -> Self {
+    /// An exchange with all shards, for a client that uses the database `db`. The `argv` are those of the `part`.
+    #[must_use]
+    pub const fn new(part: Part, db: DbIndex, argv: Vec<Vec<u8>>) -> Self {
         Self {
+            part,
             argv,
-            definition: 0,
-            only,
+            client_db: Some(db),
+            only: None,
             deadline: None,
             stage: Stage::Ask,
             answers: Vec::new(),
@@ -149,19 +150,24 @@ impl Exchange {
         }
     }
 
-    /// The name that the request is about.
-    pub(super) fn subject(&self) -> &[u8] {
-        &self.argv[1]
+    /// Asks only these shards, or all after `None`.
+    #[must_use]
+    pub fn only(self, only: Option<Vec<NodeId>>) -> Self {
+        Self { only, ..self }
     }
 
-    /// Sets the index that the request is about: its name, and the checksum of its definition.
-    pub(super) fn set_subject(&mut self, name: &[u8], definition: u64) {
-        self.definition = definition;
-        self.argv[1] = name.to_vec();
+    /// Asks with the ACL rules of this node, instead of those of its client.
+    #[must_use]
+    pub const fn in_own_name(mut self) -> Self {
+        self.client_db = None;
+        self
     }
 
     /// Continues until all shards have answered. An answer may be an error. A further call after that asks again.
-    pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>) -> SliceResult<Answers> {
+    ///
+    /// # Errors
+    /// When it pauses, or when a shard cannot be asked or does not answer.
+    pub fn advance(&mut self, ctx: &mut Ctx<'_>) -> SliceResult<Answers> {
         match self.stage {
             Stage::Ask => {
                 if self.send(ctx)? {
@@ -174,7 +180,7 @@ impl Exchange {
         }
         self.stage = Stage::Own;
         if let Some(own) = &mut self.own {
-            self.answers.push((own.id, own.advance(ctx)?));
+            self.answers.push((own.id, own.advance(ctx, self.part)?));
         }
         let mut answers = std::mem::take(&mut self.answers);
         self.stage = Stage::Ask;
@@ -183,7 +189,7 @@ impl Exchange {
         if answers.iter().any(|it| is_error(&it.1, "TRYAGAIN"))
             && now < *self.deadline.get_or_insert(now.plus(PATIENCE))
         {
-            shards::ask(ctx, Vec::new(), RETRY);
+            ask(ctx, Vec::new(), RETRY);
             return Err(Stop::Waits);
         }
         answers.sort_by_key(|it| it.0);
@@ -196,14 +202,12 @@ impl Exchange {
         if let Some(only) = &self.only {
             asked.retain(|it| only.contains(&it.id));
             if asked.len() < only.len() {
-                return Err(CmdError::fixed(part::OTHER_SLOTS));
+                return Err(OTHER_SLOTS);
             }
         }
-        let head = if self.argv[0] == b"COPY" {
-            // This node copies a definition in its own name. Its client needs only permission to query the index.
-            vec![b"FT._SHARD".to_vec()]
-        } else {
-            on_behalf(ctx, "FT._SHARD")
+        let head = match self.client_db {
+            Some(db) => on_behalf(ctx, self.part.command, db),
+            None => vec![self.part.command.into()],
         };
         let mut requests = Vec::new();
         for shard in asked {
@@ -211,10 +215,7 @@ impl Exchange {
                 let argv: Vec<_> = self.argv.iter().map(Vec::as_slice).collect();
                 self.own = Some(Own {
                     id: shard.id,
-                    expected: Expected {
-                        slots: shard.slots,
-                        definition: self.definition,
-                    },
+                    slots: shard.slots,
                     argv: OwnedArgs::from_argv(&argv),
                     continuation: None,
                     reply: ReplyBuf::new(),
@@ -222,14 +223,13 @@ impl Exchange {
                     reader: ValueReader::new(usize::MAX),
                 });
             } else {
-                let checksums =
-                    [shard.slots, self.definition].map(|it| it.to_string().into_bytes());
-                requests.push((shard.id, [&head[..], &checksums, &self.argv].concat()));
+                let slots = [shard.slots.to_string().into_bytes()];
+                requests.push((shard.id, [&head[..], &slots, &self.argv].concat()));
             }
         }
         let asks = !requests.is_empty();
         if asks {
-            shards::ask(ctx, requests, Micros(0));
+            ask(ctx, requests, Micros(0));
         }
         Ok(asks)
     }

@@ -1,7 +1,16 @@
 //! Fanout: how a handler asks the other shards of a cluster, for a command that needs the keys of all slots.
 //!
 //! Shape: the handler calls [`ask`] and keeps its progress. The executor sends the requests to the ports for clients, and
-//! runs the client's request again when it has all answers.
+//! runs the client's request again when it has all answers. An [`Exchange`] does that for a query, so that the answers cover each
+//! slot once. The client's node is the *coordinator*.
+
+mod caller;
+mod exchange;
+mod part;
+
+pub use caller::{on_behalf, refuse_all_but_nodes, run_for_node};
+pub use exchange::{Answers, BAD_ANSWER, Exchange, RETRY, aside, is_error, without_errors};
+pub use part::{INTERNAL, Part};
 
 use super::may_suspend;
 use crate::{CmdError, Ctx, Wait};
@@ -37,6 +46,27 @@ pub struct Fanout {
 /// When the cluster is down, or a slot has no owner or one that has failed.
 pub fn list(ctx: &Ctx<'_>) -> Result<Vec<Shard>, CmdError> {
     ctx.server.shards()
+}
+
+/// Like [`list`], for a request that is about to ask them.
+///
+/// # Errors
+/// Also in a transaction or a script, which cannot wait for other nodes.
+pub fn reachable(ctx: &mut Ctx<'_>) -> Result<Vec<Shard>, CmdError> {
+    if !may_suspend(ctx) {
+        return Err(CmdError::fixed(
+            "ERR this command needs other nodes of the cluster, so it cannot run in a transaction or a script",
+        ));
+    }
+    list(ctx)
+}
+
+/// Whether a request that needs the keys of all slots must ask other nodes.
+#[must_use]
+pub fn is_spread(ctx: &Ctx<'_>) -> bool {
+    ctx.server.is_cluster_node()
+        && !ctx.replays_records()
+        && !matches!(list(ctx).as_deref(), Ok([only]) if only.slots == own_slots(ctx))
 }
 
 /// The checksum of this node's slots; see [`Server::own_slots`](crate::Server::own_slots).

@@ -1,30 +1,29 @@
 //! How a long request yields, and continues in a later iteration of the event loop.
 
-use crate::catalog::{Catalog, SharedIndex};
-use crate::matching::SLICE;
-use dovetail_command::budget::{Limits, OverBudget};
-use dovetail_command::{CmdError, Ctx, Outcome, module};
+use crate::budget::OverBudget;
+use crate::{CmdError, Ctx, Outcome, module};
 use dovetail_resp::Args;
-use dovetail_seam::index::Steps;
 use std::any::Any;
 
 /// Why a request has no result at the end of this time slice.
-pub(super) enum Stop {
+#[derive(Debug)]
+pub enum Stop {
     /// The steps of this time slice are used up.
     Yield,
     /// The handler has already called `Ctx::wait`, for example for cold values or for other nodes.
     Waits,
+    /// The client gets this error.
     Failed(CmdError),
 }
 
 /// The result of one time slice of work. `?` passes a pause up to the handler, as it does an error.
-pub(super) type SliceResult<T = ()> = Result<T, Stop>;
+pub type SliceResult<T = ()> = Result<T, Stop>;
 
 /// The progress that a [`SliceFn`] keeps from one time slice to the next.
-pub(super) type Continuation = Option<Box<dyn Any>>;
+pub type Continuation = Option<Box<dyn Any>>;
 
 /// Does one time slice of a query on this node. It writes to the reply only when it returns `Ok`.
-pub(super) type SliceFn = fn(&mut Ctx<'_>, &Args<'_>, &mut Continuation) -> SliceResult;
+pub type SliceFn = fn(&mut Ctx<'_>, &Args<'_>, &mut Continuation) -> SliceResult;
 
 impl From<CmdError> for Stop {
     fn from(error: CmdError) -> Self {
@@ -40,7 +39,10 @@ impl From<String> for Stop {
 
 impl Stop {
     /// The outcome that the handler must return. After a pause, the request runs again and can resume `progress`.
-    pub(super) fn outcome<T: Any>(self, ctx: &mut Ctx<'_>, progress: T) -> Outcome {
+    ///
+    /// # Errors
+    /// When the request has failed, or must yield in a transaction or a script.
+    pub fn outcome<T: Any>(self, ctx: &mut Ctx<'_>, progress: T) -> Outcome {
         match self {
             Self::Yield if !module::may_suspend(ctx) => return Err(OverBudget::Steps.into()),
             Self::Yield => module::suspend(ctx, progress),
@@ -52,33 +54,24 @@ impl Stop {
 }
 
 /// Runs or continues `part` as the handler of a request.
-pub(super) fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, part: SliceFn) -> Outcome {
+///
+/// # Errors
+/// See [`Stop::outcome`].
+pub fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, part: SliceFn) -> Outcome {
     let mut continuation: Continuation = module::resume(ctx).flatten();
     part(ctx, args, &mut continuation).or_else(|stop| stop.outcome(ctx, continuation))
 }
 
 /// Ends a time slice whose steps are used up. In the next time slice, [`resumed`] returns `progress`.
-pub(super) fn pause<T>(continuation: &mut Continuation, progress: impl Any) -> SliceResult<T> {
+///
+/// # Errors
+/// Always [`Stop::Yield`].
+pub fn pause<T>(continuation: &mut Continuation, progress: impl Any) -> SliceResult<T> {
     *continuation = Some(Box::new(progress));
     Err(Stop::Yield)
 }
 
 /// Takes the progress of the previous time slice. `None` in the first time slice.
-pub(super) fn resumed<T: Any>(continuation: &mut Continuation) -> Option<T> {
+pub fn resumed<T: Any>(continuation: &mut Continuation) -> Option<T> {
     continuation.take()?.downcast().ok().map(|it| *it)
-}
-
-/// The steps of this time slice for a query of `index`. A request that cannot be suspended, as in a script, fails when
-/// they are used up. It gets those of a command, and a few passes over the data.
-pub(super) fn steps(ctx: &mut Ctx<'_>, index: &SharedIndex) -> Steps {
-    if module::may_suspend(ctx) {
-        return module::state::<Catalog>(ctx)
-            .borrow()
-            .slice
-            .unwrap_or(SLICE);
-    }
-    let index = index.borrow();
-    let memory = ctx.host.used_memory();
-    let allowance = index.passes_steps(ctx.keyspace) + Limits::of_input(memory).steps;
-    Steps(ctx.limits().steps.saturating_add(allowance))
 }

@@ -1,0 +1,146 @@
+//! Any node answers a query by label for the time series of all shards.
+
+use crate::life::dovetail;
+use crate::rig::{Cluster, Member};
+use anyhow::{Result, ensure};
+use dovetail_tests::deadline::until;
+use dovetail_tests::generate::words;
+use dovetail_tests::value::Value;
+
+const SERIES: usize = 40;
+const ALL: &str = "TS.QUERYINDEX kind=heat";
+
+/// Those after the empty line fail.
+const QUERIES: &str = "TS.QUERYINDEX kind=heat room!=r1
+TS.QUERYINDEX kind=none
+TS.QUERYLABELS LABELS
+TS.QUERYLABELS VALUES room FILTER kind=heat
+TS.MGET FILTER room=(r0,r2)
+TS.MGET LATEST WITHLABELS FILTER kind=(heat,sum)
+TS.MGET SELECTED_LABELS room other FILTER kind=heat
+TS.MRANGE - + FILTER kind=heat
+TS.MREVRANGE 2 + WITHLABELS COUNT 2 FILTER room=r1
+TS.MRANGE - + AGGREGATION min,max 3 FILTER kind=heat
+TS.MRANGE 5 + EXCLUDEEMPTY FILTER kind=heat
+TS.MRANGE - + WITHLABELS FILTER kind=heat GROUPBY room REDUCE sum
+TS.MREVRANGE - + COUNT 2 AGGREGATION avg 2 EMPTY FILTER kind=heat GROUPBY kind REDUCE std.s
+TS.MRANGE - + FILTER kind=heat GROUPBY other REDUCE max
+
+TS.QUERYINDEX kind!=heat
+TS.MGET LATEST kind=heat
+TS.MRANGE - + ALIGN start FILTER kind=heat
+TS.MRANGE - + FILTER kind=heat GROUPBY room REDUCE";
+
+/// Gives `write` the commands for all series. The sum of their values depends on the order of the terms.
+fn fill(mut write: impl FnMut(&[&str]) -> Result<Value>) -> Result<()> {
+    let mut lines = Vec::new();
+    for it in 0..SERIES {
+        let room = it % 3;
+        lines.push(format!("TS.CREATE s{it} LABELS kind heat room r{room}"));
+        let values = (0..it % 8).map(|time| (time, 1.0 / (it + time + 1) as f64));
+        lines.extend(values.map(|(time, value)| format!("TS.ADD s{it} {time} {value}")));
+    }
+    lines.push("TS.CREATE {s7}sum LABELS kind sum".to_owned());
+    lines.push("TS.CREATERULE s7 {s7}sum AGGREGATION sum 100".to_owned());
+    lines.push("TS.ADD s7 50 2".to_owned());
+    for line in lines {
+        let reply = write(&line.split(' ').collect::<Vec<_>>())?;
+        ensure!(!reply.is_error(), "{line}: {reply}");
+    }
+    Ok(())
+}
+
+fn three_shards() -> Result<Cluster> {
+    let launch = dovetail()?.option("cluster-databases", "2");
+    let cluster = Cluster::create(&vec![launch; 3], 0)?;
+    let mut client = cluster.client();
+    fill(|words| client.call(words))?;
+    await_all(&cluster)?;
+    Ok(cluster)
+}
+
+/// Whether the node finds all series; false for an error. Any other result fails.
+fn finds_all(member: &Member) -> Result<bool> {
+    let reply = member.client()?.say(ALL)?;
+    let is_whole = reply.elements().len() == SERIES;
+    ensure!(is_whole || reply.is_error(), "{reply}");
+    Ok(is_whole)
+}
+
+fn await_all(cluster: &Cluster) -> Result<()> {
+    cluster
+        .running()
+        .try_for_each(|member| until("all series", || Ok(finds_all(member)?.then_some(()))))
+}
+
+#[test]
+fn each_node_answers_as_a_single_server_does() -> Result<()> {
+    let mut cluster = three_shards()?;
+    cluster.add(&dovetail()?.option("cluster-databases", "2"), Some(1))?;
+    await_all(&cluster)?;
+    let single = dovetail()?.start()?;
+    let mut client = single.client()?;
+    fill(|words| client.call(words))?;
+    for member in &cluster.members {
+        let resp3 = (single.client_resp3()?, member.server()?.client_resp3()?);
+        for (mut one, mut node) in [(single.client()?, member.client()?), resp3] {
+            for (lines, fail) in QUERIES.split("\n\n").zip([false, true]) {
+                for line in lines.lines() {
+                    let (expected, found) = (one.say(line)?, node.say(line)?);
+                    ensure!(expected.is_error() == fail, "{line}: {expected}");
+                    ensure!(found == expected, "{line}:\n{found}\nand not\n{expected}");
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn shards_use_the_database_and_the_acl_rules_of_the_client() -> Result<()> {
+    let cluster = three_shards()?;
+    let (first, last) = (&cluster.members[0], &cluster.members[2]);
+    let lines = ["SELECT 1", "TS.CREATE a LABELS kind heat"];
+    last.client()?.pipeline(&lines.map(words))?;
+    let mut client = first.client()?;
+    client.expect("SELECT 1", "+OK\r\n")?;
+    client.expect(ALL, "*1\r\n$1\r\na\r\n")?;
+    client.expect("SELECT 0", "+OK\r\n")?;
+
+    first.say("ACL SETUSER ann on nopass +@all -psync ~s1*")?;
+    client.expect("AUTH ann x", "+OK\r\n")?;
+    let found = client.say(ALL)?;
+    ensure!(found.elements().len() == 11, "{found}");
+    let direct = client.say("TS._SHARD 0 0 2 TS.QUERYINDEX kind=heat")?;
+    ensure!(direct.text().starts_with("NOPERM"), "{direct}");
+
+    last.say("ACL SETUSER default resetkeys ~s1*")?;
+    let reply = first.client()?.say(ALL)?;
+    ensure!(reply.text().contains("permission for all keys"), "{reply}");
+    Ok(())
+}
+
+#[test]
+fn a_result_is_complete_or_an_error_while_slots_move_and_shards_fail() -> Result<()> {
+    let mut cluster = three_shards()?;
+    let script = "return redis.call('TS.QUERYINDEX', 'kind=heat')";
+    let reply = cluster.members[0].client()?.call(&["EVAL", script, "0"])?;
+    ensure!(reply.text().contains("needs other nodes"), "{reply}");
+
+    let target = cluster.members[0].id()?;
+    cluster.members[2].say(&format!(
+        "CLUSTER MIGRATESLOTS SLOTSRANGE 11000 15999 NODE {target}"
+    ))?;
+    until("the slots have moved", || {
+        for member in &cluster.members {
+            finds_all(member)?;
+        }
+        Ok((cluster.owner_of(11_000)? == 0).then_some(()))
+    })?;
+    await_all(&cluster)?;
+
+    cluster.members[1].kill()?;
+    ensure!(!finds_all(&cluster.members[0])?);
+    cluster.members[1].restart()?;
+    await_all(&cluster)
+}
