@@ -5,7 +5,7 @@ use dovetail_base::number::parse_i64;
 use dovetail_command::options::is;
 use dovetail_command::rows::{FAST_READ, READ};
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Outcome, Spec, refuse};
-use dovetail_dataset::value::array::{Array, SliceCounts, index_before};
+use dovetail_dataset::value::array::{Array, SliceCounts, SliceForms, index_before};
 use dovetail_resp::{Args, Reply};
 
 const KEY: &[Keys] = &[Keys::first(READ)];
@@ -187,7 +187,7 @@ fn arinfo(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     read(ctx, args, |array, reply| {
         let array = array.ok_or(CmdError::NoSuchKey)?;
-        let [slices, room, chunks] = array.directory_sizes();
+        let directory = array.directory_size();
         reply.map(if is_full { 12 } else { 7 });
         reply.field("count").count(array.count());
         reply_index(reply.field("len"), array.end());
@@ -195,14 +195,18 @@ fn arinfo(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             reply.field("next-insert-index"),
             next_index(array).unwrap_or(0),
         );
-        reply.field("slices").count(slices);
-        reply.field("directory-size").count(room);
+        reply.field("slices").count(directory.slices);
+        reply.field("directory-size").count(directory.capacity);
         // One chunk is a flat directory.
-        let chunks = if chunks > 1 { chunks } else { 0 };
+        let chunks = if directory.chunks > 1 {
+            directory.chunks
+        } else {
+            0
+        };
         reply.field("super-dir-entries").count(chunks);
         reply.field("slice-size").unsigned(array.slice_size());
         if is_full {
-            let [dense, sparse] = array.slice_counts();
+            let SliceForms { dense, sparse } = array.slice_forms();
             let mean = |sum: f64, of: SliceCounts| sum / of.slices.max(1) as f64;
             reply.field("dense-slices").count(dense.slices);
             reply.field("sparse-slices").count(sparse.slices);

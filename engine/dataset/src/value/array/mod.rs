@@ -95,7 +95,27 @@ impl SubAssign for Usage {
     }
 }
 
-/// The slices of one form, for ARINFO FULL.
+/// The size of the directory of an array, for ARINFO.
+#[derive(Clone, Copy, Debug)]
+pub struct DirectorySize {
+    /// The number of slices.
+    pub slices: usize,
+    /// The number of slices for which it has room.
+    pub capacity: usize,
+    /// The number of chunks.
+    pub chunks: usize,
+}
+
+/// The slices of an array by their form, for ARINFO FULL.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SliceForms {
+    /// The dense slices.
+    pub dense: SliceCounts,
+    /// The sparse slices.
+    pub sparse: SliceCounts,
+}
+
+/// The slices of one form.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct SliceCounts {
     /// The number of slices.
@@ -249,12 +269,17 @@ impl Array {
     /// The elements from `low` to `high`, both included, with their indexes.
     pub fn range(&self, low: u64, high: u64) -> impl DoubleEndedIterator<Item = (u64, Text<'_>)> {
         debug_assert!(low <= high, "the range is reversed");
-        let (low, high) = (self.split(low), self.split(high));
+        let (low_id, low_offset) = self.split(low);
+        let (high_id, high_offset) = self.split(high);
         self.directory
-            .range(low.0..high.0 + 1)
+            .range(low_id..high_id + 1)
             .flat_map(move |slice| {
-                let first = if slice.id == low.0 { low.1 } else { 0 };
-                let last = if slice.id == high.0 { high.1 } else { u16::MAX };
+                let first = if slice.id == low_id { low_offset } else { 0 };
+                let last = if slice.id == high_id {
+                    high_offset
+                } else {
+                    u16::MAX
+                };
                 let elements = slice.range(first, last);
                 elements.map(move |(offset, text)| (self.index(slice, offset), text))
             })
@@ -303,26 +328,31 @@ impl Array {
         *self = ring;
     }
 
-    /// The number of slices, the number for which the directory has room, and the number of its chunks.
+    /// The size of the directory. Cost: a pass over its chunks.
     #[must_use]
-    pub fn directory_sizes(&self) -> [usize; 3] {
+    pub fn directory_size(&self) -> DirectorySize {
         let chunks = self.directory.chunks();
-        let sum = |size: fn(&Vec<Slice>) -> usize| chunks.iter().map(size).sum();
-        [sum(Vec::len), sum(Vec::capacity), chunks.len()]
+        DirectorySize {
+            slices: chunks.iter().map(Vec::len).sum(),
+            capacity: chunks.iter().map(Vec::capacity).sum(),
+            chunks: chunks.len(),
+        }
     }
 
-    /// The dense slices, and the sparse ones. Cost: a pass over the slices.
+    /// Counts the dense slices and the sparse ones. Cost: a pass over the slices.
     #[must_use]
-    pub fn slice_counts(&self) -> [SliceCounts; 2] {
-        let mut both = [SliceCounts::default(); 2];
+    pub fn slice_forms(&self) -> SliceForms {
+        let mut forms = SliceForms::default();
         for slice in self.directory.chunks().iter().flatten() {
-            let counts = &mut both[usize::from(slice.dense_size().is_none())];
-            let size = slice.dense_size().unwrap_or(slice.count());
+            let (counts, size) = match slice.dense_size() {
+                Some(size) => (&mut forms.dense, size),
+                None => (&mut forms.sparse, slice.count()),
+            };
             counts.slices += 1;
             counts.size += size;
             counts.fill += slice.count() as f64 / size as f64;
         }
-        both
+        forms
     }
 
     /// Writes the commands that build the part of the array from the index `from` on. Returns where the next part begins.
