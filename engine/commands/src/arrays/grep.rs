@@ -187,12 +187,12 @@ fn argrep(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
         reply.array(found.len());
         for index in found {
-            match array
-                .filter(|_| request.with_values)
-                .and_then(|it| it.get(index))
+            if request.with_values
+                && let Some(text) = array.and_then(|it| it.get(index))
             {
-                Some(text) => reply_pair(reply, index, text.as_bytes()),
-                None => reply_index(reply, index),
+                reply_pair(reply, index, text.as_bytes());
+            } else {
+                reply_index(reply, index);
             }
         }
         Ok(())

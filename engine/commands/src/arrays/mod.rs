@@ -30,6 +30,7 @@ const fn row(name: &'static str, arity: i16, flags: Flags, run: Handler) -> Spec
 }
 
 const IN_RANGE: &str = "O(N) where N is the number of elements in the range";
+const PER_INDEX: &str = "O(N) where N is the number of indexes";
 const INVALID_INDEX: &str = "ERR invalid array index";
 
 /// Returns the array in `entry`, or WRONGTYPE for another type.
@@ -74,14 +75,13 @@ fn unsigned(arg: &[u8]) -> Option<u64> {
 #[cold]
 fn unsigned_as_in_c(arg: &[u8]) -> Option<u64> {
     let text = after_space(arg.split(|byte| *byte == 0).next()?);
-    let digits = text.strip_prefix(b"-").unwrap_or(text);
-    let is_negative = digits.len() < text.len();
-    let number: u64 = std::str::from_utf8(digits).ok()?.parse().ok()?;
-    match (is_negative, digits.first(), arg.first()) {
-        (false, ..) => Some(number),
-        (true, Some(b'+'), _) => None,
-        (true, _, Some(b'-')) => (number == 0).then_some(0),
-        (true, ..) => Some(number.wrapping_neg()),
+    let parse = |digits| str::from_utf8(digits).ok()?.parse::<u64>().ok();
+    match text {
+        [b'-', b'+', ..] => None,
+        // Redis looks for a minus sign only in the first byte. Behind a space, `strtoull` wraps the number around.
+        [b'-', digits @ ..] if arg.starts_with(b"-") => parse(digits).filter(|it| *it == 0),
+        [b'-', digits @ ..] => parse(digits).map(u64::wrapping_neg),
+        digits => parse(digits),
     }
 }
 

@@ -1,6 +1,8 @@
 //! The commands that read the elements, the sizes or the cursor of an array.
 
-use super::{IN_RANGE, bounds, index, indexes, limit, read, reply_index, reply_pair, row};
+use super::{
+    IN_RANGE, PER_INDEX, bounds, index, indexes, limit, read, reply_index, reply_pair, row,
+};
 use dovetail_base::number::parse_i64;
 use dovetail_command::options::is;
 use dovetail_command::rows::{FAST_READ, READ};
@@ -10,14 +12,14 @@ use dovetail_resp::{Args, Reply};
 
 const KEY: &[Keys] = &[Keys::first(READ)];
 /// The largest number of indexes in the range of ARGETRANGE.
-const RANGE_MAX: u64 = 1_000_000;
+const RANGE_MAX: usize = 1_000_000;
 
 pub(crate) const SPECS: &[Spec] = &[
     row("arget", 3, FAST_READ, arget)
         .keys(KEY)
         .doc("key index", "Returns an element of an array."),
     row("armget", -3, FAST_READ, armget)
-        .cost("O(N) where N is the number of indexes")
+        .cost(PER_INDEX)
         .keys(KEY)
         .doc(
             "key index [index ...]",
@@ -93,10 +95,10 @@ fn argetrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (from, to) = bounds(args)?;
     read(ctx, args, |array, reply| {
         let len = from.abs_diff(to) + 1;
-        let (..=RANGE_MAX, Ok(count)) = (len, usize::try_from(len)) else {
-            return refuse("ERR range exceeds maximum of 1000000 items");
-        };
-        reply.array(count);
+        match usize::try_from(len) {
+            Ok(len @ ..=RANGE_MAX) => reply.array(len),
+            _ => return refuse("ERR range exceeds maximum of 1000000 items"),
+        }
         for step in 0..len {
             let index = if from <= to { from + step } else { from - step };
             reply_element(reply, array, index);

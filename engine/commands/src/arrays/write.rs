@@ -1,6 +1,6 @@
 //! The commands that change the elements or the cursor of an array.
 
-use super::{INVALID_INDEX, index, indexes, reply_index, row, unsigned};
+use super::{INVALID_INDEX, PER_INDEX, index, indexes, reply_index, row, unsigned};
 use dovetail_base::number::parse_i64;
 use dovetail_command::collections::{finish_removal, notify_write};
 use dovetail_command::rows::{DELETE, FAST_GROW, FAST_WRITE, GROW, UPDATE};
@@ -48,7 +48,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .keys(UPDATED)
         .doc("key index", "Moves the cursor of an array."),
     row("ardel", -3, FAST_WRITE, ardel)
-        .cost("O(N) where N is the number of indexes")
+        .cost(PER_INDEX)
         .keys(DELETED)
         .doc(
             "key index [index ...]",

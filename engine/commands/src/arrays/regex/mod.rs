@@ -78,7 +78,7 @@ impl Regex {
             .start_state(cache, &start::Config::new())
             .expect(NEVER_FAILS);
         for &byte in text {
-            // The state is a match, or can lead to none.
+            // A tagged state is a match state or the dead state. More bytes cannot change the result.
             if state.is_tagged() {
                 break;
             }
