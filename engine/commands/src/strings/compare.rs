@@ -122,19 +122,21 @@ impl<'a> Comparison<'a> {
             return Ok(!self.wants_equal);
         };
         let text = text_of(entry)?;
-        let is_equal = match self.operand {
-            operand if !self.is_digest => text.as_bytes() == operand,
+        let is_equal = if self.is_digest {
             // Like Redis, check only the length, and only here: a replica must accept all that Redis has accepted.
-            operand if operand.len() == DIGEST_DIGITS => {
-                operand.eq_ignore_ascii_case(digest_of(text.as_bytes()).as_bytes())
+            if self.operand.len() != DIGEST_DIGITS {
+                return refuse("ERR must be exactly 16 hexadecimal characters");
             }
-            _ => return refuse("ERR must be exactly 16 hexadecimal characters"),
+            let digest = digest_of(text.as_bytes());
+            self.operand.eq_ignore_ascii_case(digest.as_bytes())
+        } else {
+            text.as_bytes() == self.operand
         };
         Ok(is_equal == self.wants_equal)
     }
 }
 
-/// The digest of `text`.
+/// The XXH3 hash of `text`, in hexadecimal digits.
 fn digest_of(text: &[u8]) -> String {
     format!("{:0DIGEST_DIGITS$x}", xxh3_64(text))
 }

@@ -156,24 +156,22 @@ impl<'a> IncrexOptions<'a> {
     /// Parses the increment and the bounds of INCREX: as floats with BYFLOAT, otherwise as integers.
     fn counter(&self) -> Result<Counter, CmdError> {
         let counter = match self.by_float {
-            None => Counter::Int {
-                by: self.by_int.unwrap_or(1),
-                low: self
-                    .low
-                    .map_or(Ok(i64::MIN), |it| named_integer("LBOUND", it))?,
-                high: self
-                    .high
-                    .map_or(Ok(i64::MAX), |it| named_integer("UBOUND", it))?,
-            },
-            Some(by) => Counter::Float {
-                by,
-                low: self.low.map_or(Ok(LongDouble::MAX.negated()), |it| {
-                    named_float("LBOUND", it)
-                })?,
-                high: self
-                    .high
-                    .map_or(Ok(LongDouble::MAX), |it| named_float("UBOUND", it))?,
-            },
+            None => {
+                let bound = |name, arg: Option<&[u8]>| arg.map(|it| named_integer(name, it));
+                Counter::Int {
+                    by: self.by_int.unwrap_or(1),
+                    low: bound("LBOUND", self.low).unwrap_or(Ok(i64::MIN))?,
+                    high: bound("UBOUND", self.high).unwrap_or(Ok(i64::MAX))?,
+                }
+            }
+            Some(by) => {
+                let bound = |name, arg: Option<&[u8]>| arg.map(|it| named_float(name, it));
+                Counter::Float {
+                    by,
+                    low: bound("LBOUND", self.low).unwrap_or(Ok(LongDouble::MAX.negated()))?,
+                    high: bound("UBOUND", self.high).unwrap_or(Ok(LongDouble::MAX))?,
+                }
+            }
         };
         if counter.has_reversed_bounds() {
             refuse("ERR LBOUND can't be greater than UBOUND")
@@ -294,10 +292,12 @@ impl Counter {
             }
             (Self::Float { by, low, high }, Number::Float(old)) => {
                 let exact = old.plus(by).ok_or(CmdError::NanOrInfinity)?;
-                let sum = match () {
-                    () if exact.compare(low) == Ordering::Less => low,
-                    () if exact.compare(high) == Ordering::Greater => high,
-                    () => exact,
+                let sum = if exact.compare(low).is_lt() {
+                    low
+                } else if exact.compare(high).is_gt() {
+                    high
+                } else {
+                    exact
                 };
                 if sum != exact && !saturates {
                     return Ok(None);

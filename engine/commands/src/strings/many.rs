@@ -142,12 +142,8 @@ fn store_all_until(
 ) {
     each_key(ctx, args, indexes, 2, |ctx, key, index| {
         let body = body_of_arg(args, index + 1);
-        if ctx
-            .keyspace
-            .db(ctx.db)
-            .put(key, TAG_STRING, body, expire_time)
-            == Stored::Created
-        {
+        let db = ctx.keyspace.db(ctx.db);
+        if db.put(key, TAG_STRING, body, expire_time) == Stored::Created {
             ctx.notify(EventClasses::NEW, "new", key.bytes);
         }
         if matches!(expire_time, ExpireTime::At(_)) {
