@@ -15,6 +15,15 @@ const PLAIN: Range<f64> = 1e-3..1e15;
 /// 2^25. A number with more than 25 binary places has more than 18 decimal digits.
 const TIE_FACTOR: f64 = 33_554_432.0;
 
+/// The mantissa and the binary exponent of the absolute value of a finite double.
+pub(crate) fn parts(value: f64) -> (u64, i32) {
+    let fraction = value.to_bits() & ((1 << 52) - 1);
+    match i32::try_from(value.abs().to_bits() >> 52).unwrap_or(0) {
+        0 => (fraction, -1074),
+        biased => (fraction | 1 << 52, biased - 1075),
+    }
+}
+
 /// Whether a finite `value` has no fraction.
 fn is_whole(value: f64) -> bool {
     value.abs() > INTEGER_MAX || integral(value).is_some()

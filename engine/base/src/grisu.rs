@@ -3,23 +3,22 @@
 //! Redis keeps some elements of arrays as doubles, and only these digits restore the text that its client has sent.
 //! Source: Florian Loitsch, "Printing floating-point numbers quickly and accurately with integers", 2010.
 
+use crate::double::parts;
 use crate::long_double::LongDouble;
 
 /// The highest binary exponent of a scaled number. The lowest one is 28 less.
 const EXPONENT_MAX: i32 = -32;
 
-/// The mantissa and the binary exponent of the absolute value of a finite double.
-pub(crate) fn parts(value: f64) -> (u64, i32) {
-    let fraction = value.to_bits() & ((1 << 52) - 1);
-    match i32::try_from(value.abs().to_bits() >> 52).unwrap_or(0) {
-        0 => (fraction, -1074),
-        biased => (fraction | 1 << 52, biased - 1075),
-    }
+/// A power of ten, and the nearest number of the form `mantissa * 2^exponent`. The paper calls it a cached power.
+struct Scale {
+    power: i32,
+    mantissa: u64,
+    exponent: i32,
 }
 
-/// The power of ten that scales a mantissa of 64 bits with this binary `exponent`: its decimal exponent, and its own mantissa and
-/// binary exponent. As in Redis, it is the first one that fits among every eighth.
-fn scale_for(exponent: i32) -> (i32, u64, i32) {
+/// The power of ten that scales a mantissa of 64 bits with this binary `exponent`. As in Redis, it is the first
+/// one that fits among every eighth.
+fn scale_for(exponent: i32) -> Scale {
     let guess = -(exponent + 87) * 30_103 / 100_000;
     let mut power = (guess + 348) / 8 * 8 - 348;
     loop {
@@ -28,7 +27,13 @@ fn scale_for(exponent: i32) -> (i32, u64, i32) {
         match exponent + binary + 64 {
             scaled if scaled < EXPONENT_MAX - 28 => power += 8,
             scaled if scaled > EXPONENT_MAX => power -= 8,
-            _ => return (power, mantissa, binary),
+            _ => {
+                return Scale {
+                    power,
+                    mantissa,
+                    exponent: binary,
+                };
+            }
         }
     }
 }
@@ -40,16 +45,17 @@ pub(crate) fn digits(value: f64) -> (u64, i32) {
     let below = if mantissa == 1 << 52 { 1 } else { 2 };
     let shift = (4 * mantissa + 2).leading_zeros();
     let exponent = exponent - 2 - shift.cast_signed();
-    let (power, scale, scale_exponent) = scale_for(exponent);
-    let scaled =
-        |quarters: u64| (u128::from(quarters << shift) * u128::from(scale) + (1 << 63)) >> 64;
+    let scale = scale_for(exponent);
+    let scaled = |quarters: u64| {
+        (u128::from(quarters << shift) * u128::from(scale.mantissa) + (1 << 63)) >> 64
+    };
     // Any number from `low` to `high` is read as `value`, whatever the scaling has lost.
     let (low, high) = (
         scaled(4 * mantissa - below) + 1,
         scaled(4 * mantissa + 2) - 1,
     );
     let (mut high, mut width, mut to_value) = (high, high - low, high - scaled(4 * mantissa));
-    let one = 1_u128 << (exponent + scale_exponent + 64).unsigned_abs();
+    let one = 1_u128 << (exponent + scale.exponent + 64).unsigned_abs();
     // Cuts `high` behind more and more digits, until what is cut off lies within the interval.
     let (mut place, mut unit) = (9, one * 1_000_000_000);
     while high % unit > width || (place < 0 && high % unit == width) {
@@ -67,7 +73,7 @@ pub(crate) fn digits(value: f64) -> (u64, i32) {
         rest += unit;
     }
     let digits = u64::try_from(digits).expect("there are at most 18 digits");
-    (digits, place - power)
+    (digits, place - scale.power)
 }
 
 #[cfg(test)]

@@ -150,7 +150,7 @@ impl LongDouble {
     /// The number that equals `value`; `None` if that is not finite.
     #[must_use]
     pub fn of_double(value: f64) -> Option<Self> {
-        let (mantissa, exponent) = crate::grisu::parts(value);
+        let (mantissa, exponent) = crate::double::parts(value);
         let exact = Exact::new(mantissa.into(), exponent, false);
         Self::rounded(value.is_sign_negative(), exact).filter(|_| value.is_finite())
     }
