@@ -1,7 +1,7 @@
 //! Time buckets, and the aggregators that compute one value from the samples in a bucket.
 //!
 //! The formulas and the order of their operations give the same bits as Redis, so a replica of either kind computes
-//! the same destination of a compaction rule.
+//! the same destination of a compaction rule. The exception is a variance for which the formula of Redis loses most digits.
 
 use crate::chunk::Sample;
 use dovetail_config::AGGREGATORS;
@@ -134,15 +134,8 @@ pub(crate) enum State {
     Value(f64),
     /// For avg. `sum` becomes a running mean once it would overflow.
     Mean { sum: f64, is_mean: bool },
-    /// For variances and standard deviations. Files have the sum of the values and that of their squares. These lose
-    /// the digits of a variance that is small beside the values, so it also has the two numbers of Welford's method: the
-    /// mean, and the sum of the squared distances from it.
-    Squares {
-        sum: f64,
-        squares: f64,
-        mean: f64,
-        spread: f64,
-    },
+    /// For variances and standard deviations.
+    Variance(Moments),
     /// For twa: the area below the line from time `since` to the sample `last`. Before the first sample of the
     /// bucket, `last` is the newest sample before the bucket.
     Line {
@@ -151,6 +144,62 @@ pub(crate) enum State {
         last: Option<Sample>,
         has_earlier: bool,
     },
+}
+
+/// The sums from which a variance follows. Files have only `sum` and `squares`. These lose the digits of a variance that
+/// is small beside the values, so it also has the two numbers of Welford's algorithm.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Moments {
+    pub(crate) sum: f64,
+    pub(crate) squares: f64,
+    pub(crate) mean: f64,
+    /// The sum of the squared distances from `mean`, which is usually called M2.
+    pub(crate) spread: f64,
+}
+
+impl Moments {
+    const ZERO: Self = Self {
+        sum: 0.0,
+        squares: 0.0,
+        mean: 0.0,
+        spread: 0.0,
+    };
+
+    /// Estimates the numbers of Welford's algorithm from the sums of `count` values.
+    pub(crate) fn of_sums(sum: f64, squares: f64, count: u64) -> Self {
+        let mean = sum / count.max(1) as f64;
+        let spread = (squares - sum * mean).max(0.0);
+        Self {
+            sum,
+            squares,
+            mean,
+            spread,
+        }
+    }
+
+    /// Adds a value. `count` includes it.
+    #[inline]
+    fn add(&mut self, value: f64, count: f64) {
+        let distance = value - self.mean;
+        self.mean += distance / count;
+        self.spread += distance * (value - self.mean);
+        self.sum += value;
+        self.squares += value * value;
+    }
+
+    /// The population variance of the `count` values.
+    fn variance(self, count: f64) -> f64 {
+        let Self { sum, squares, .. } = self;
+        let mean = sum / count;
+        // The formula of Redis gives the same last digits, so it is used where it keeps about ten digits.
+        let plain = squares - 2.0 * sum * sum / count + mean * mean * count;
+        let is_precise = plain.is_finite() && plain >= squares * 1e-6;
+        if is_precise || !self.spread.is_finite() {
+            plain / count
+        } else {
+            self.spread / count
+        }
+    }
 }
 
 /// Computes the value of one bucket, sample by sample.
@@ -175,12 +224,7 @@ impl Accumulator {
                 is_mean: false,
             },
             Aggregator::StdP | Aggregator::StdS | Aggregator::VarP | Aggregator::VarS => {
-                State::Squares {
-                    sum: 0.0,
-                    squares: 0.0,
-                    mean: 0.0,
-                    spread: 0.0,
-                }
+                State::Variance(Moments::ZERO)
             }
             Aggregator::Twa => State::Line {
                 area: 0.0,
@@ -244,18 +288,7 @@ impl Accumulator {
                 *sum = *sum / count * weight + value / count;
                 *is_mean = true;
             }
-            State::Squares {
-                sum,
-                squares,
-                mean,
-                spread,
-            } => {
-                let distance = value - *mean;
-                *mean += distance / self.count as f64;
-                *spread += distance * (value - *mean);
-                *sum += value;
-                *squares += value * value;
-            }
+            State::Variance(moments) => moments.add(value, self.count as f64),
             State::Line {
                 area, since, last, ..
             } => match last.replace(sample) {
@@ -282,25 +315,9 @@ impl Accumulator {
             (State::Value(_), _) => count,
             (State::Mean { sum, is_mean }, _) if is_mean => sum,
             (State::Mean { sum, .. }, _) => sum / count,
-            (State::Squares { .. }, _) if self.count == 1 => 0.0,
-            (
-                State::Squares {
-                    sum,
-                    squares,
-                    spread,
-                    ..
-                },
-                aggregator,
-            ) => {
-                let mean = sum / count;
-                // The formula of Redis gives the same last digits, so it is used where it keeps about ten digits.
-                let plain = squares - 2.0 * sum * sum / count + mean * mean * count;
-                let is_precise = plain.is_finite() && plain >= squares * 1e-6;
-                let variance = if is_precise || !spread.is_finite() {
-                    plain
-                } else {
-                    spread
-                } / count;
+            (State::Variance(_), _) if self.count == 1 => 0.0,
+            (State::Variance(moments), aggregator) => {
+                let variance = moments.variance(count);
                 match aggregator {
                     Aggregator::VarP => variance,
                     Aggregator::StdP => variance.sqrt(),

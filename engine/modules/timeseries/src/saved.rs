@@ -3,7 +3,7 @@
 //! The items are the settings, the labels, the rules and the chunks. Versions 0 to 9 are read. Version 8 is written,
 //! because Redis before 8.6 refuses version 9; only a series whose rules cannot be expressed otherwise gets that.
 
-use crate::aggregate::{Accumulator, Aggregation, Aggregator, State};
+use crate::aggregate::{Accumulator, Aggregation, Aggregator, Moments, State};
 use crate::chunk::{Chunk, Sample, Tail};
 use crate::labels::Labels;
 use crate::rule::Rule;
@@ -156,7 +156,7 @@ fn save_rule(rule: &Rule, is_version_9: bool, out: &mut dyn ItemWriter) {
             out.double(count as f64);
             out.unsigned(is_mean.into());
         }
-        State::Squares { sum, squares, .. } => {
+        State::Variance(Moments { sum, squares, .. }) => {
             out.double(sum);
             out.double(squares);
             out.unsigned(count);
@@ -244,7 +244,7 @@ fn load(version: u16, items: &mut ItemReader) -> Result<Box<dyn ModuleValue>, Da
             rule.accumulator = Accumulator::new(aggregator, start, earlier);
         }
     }
-    let is_variance = |it: &&mut Rule| matches!(it.accumulator.state, State::Squares { .. });
+    let is_variance = |it: &&mut Rule| matches!(it.accumulator.state, State::Variance(_));
     let variances = series.rules.iter_mut().filter(is_variance);
     variances
         .take(RECOMPUTED_MAX)
@@ -260,16 +260,12 @@ fn recompute(rule: &mut Rule, samples: &Samples) {
         again.add(batch);
         ControlFlow::Continue(())
     });
-    if let State::Squares { mean, spread, .. } = again.state
-        && let State::Squares { sum, squares, .. } = rule.accumulator.state
+    if let State::Variance(precise) = again.state
+        && let State::Variance(loaded) = &mut rule.accumulator.state
         && again.count == rule.accumulator.count
     {
-        rule.accumulator.state = State::Squares {
-            sum,
-            squares,
-            mean,
-            spread,
-        };
+        loaded.mean = precise.mean;
+        loaded.spread = precise.spread;
     }
 }
 
@@ -373,17 +369,10 @@ fn load_state(into: &mut Accumulator, version: u16, items: &mut ItemReader) -> R
             into.count = items.double()? as u64;
             *is_mean = version >= 4 && items.unsigned()? != 0;
         }
-        State::Squares {
-            sum,
-            squares,
-            mean,
-            spread,
-        } => {
-            *sum = items.double()?;
-            *squares = items.double()?;
+        State::Variance(moments) => {
+            let (sum, squares) = (items.double()?, items.double()?);
             into.count = items.unsigned()?;
-            *mean = *sum / into.count.max(1) as f64;
-            *spread = (*squares - *sum * *mean).max(0.0);
+            *moments = Moments::of_sums(sum, squares, into.count);
         }
         State::Line {
             area,
