@@ -18,9 +18,17 @@ use dovetail_resp::{Args, OwnedArgs};
 /// The options of TS.READ.
 #[derive(Clone, Copy, Debug)]
 struct Options {
-    /// BLOCK: when the wait ends, if ever, and how many samples end it earlier.
-    block: Option<(Option<Micros>, usize)>,
+    block: Option<Block>,
     max_count: usize,
+}
+
+/// The option BLOCK.
+#[derive(Clone, Copy, Debug)]
+struct Block {
+    /// `None` waits forever.
+    deadline: Option<Micros>,
+    /// The number of samples that ends the wait before the deadline.
+    min_count: usize,
 }
 
 impl Options {
@@ -41,8 +49,10 @@ impl Options {
                 [] => return Ok(options),
                 [word, millis, least, rest @ ..] if is(word, "BLOCK") => {
                     let millis = parse_u64(millis).ok_or_else(|| unparsable("BLOCK"))?;
-                    options.block =
-                        Some((deadline_in(ctx, millis)?, positive(least, "min_count")?));
+                    options.block = Some(Block {
+                        deadline: deadline_in(ctx, millis)?,
+                        min_count: positive(least, "min_count")?,
+                    });
                     rest
                 }
                 [word, most, rest @ ..] if is(word, "MAX_COUNT") => {
@@ -70,11 +80,11 @@ pub(super) fn read(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         // A client goes on at the last timestamp plus 1, which may be beyond `TIME_MAX`.
         arg => parse_u64(arg).ok_or_else(|| error("invalid timestamp"))?,
     };
-    if let Some((deadline, least)) = options.block
+    if let Some(block) = options.block
         && ctx.may_block()
-        && series.is_none_or(|it| it.len_from(from) < least)
+        && series.is_none_or(|it| it.len_from(from) < block.min_count)
     {
-        wait(ctx, args, from, options.max_count, least, deadline);
+        wait(ctx, args, from, options.max_count, block);
         return Ok(());
     }
     let Some(series) = series else {
@@ -96,15 +106,8 @@ pub(super) fn read(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 /// Blocks the client. Its request runs again with the number `from`, because `+` and `$` would move with each sample.
-fn wait(
-    ctx: &mut Ctx<'_>,
-    args: &Args<'_>,
-    from: u64,
-    most: usize,
-    least: usize,
-    deadline: Option<Micros>,
-) {
-    let numbers = [from, most as u64, least as u64].map(Digits::of_u64);
+fn wait(ctx: &mut Ctx<'_>, args: &Args<'_>, from: u64, max_count: usize, block: Block) {
+    let numbers = [from, max_count as u64, block.min_count as u64].map(Digits::of_u64);
     let [from, most, least] = numbers.each_ref().map(Digits::as_bytes);
     let plain = [args.get(0), args.get(1), from, b"MAX_COUNT", most];
     // The client keeps its first deadline, so the timeout here does not matter.
@@ -113,5 +116,5 @@ fn wait(
     let wake = WakeOn::Batch {
         plain_args: plain.len(),
     };
-    ctx.block_on_keys(1..2, wake, NullReply::NullArray, deadline);
+    ctx.block_on_keys(1..2, wake, NullReply::NullArray, block.deadline);
 }

@@ -142,6 +142,7 @@ pub(super) fn nrange(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcom
     let mut seen = BTreeSet::new();
     let mut tables = Vec::new();
     for (at, name) in names.iter().enumerate() {
+        // This counts the access, and refuses a missing key.
         read_series(ctx, name, &|_, _, _| Ok(()))?;
         let series = peek_series(ctx.keyspace.peek_db(ctx.db), &ctx.key(name))?;
         let visible = Links::of(ctx).visible(name, series, has_latest);
