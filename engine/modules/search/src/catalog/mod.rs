@@ -54,7 +54,7 @@ pub(crate) use index::Index;
 pub(crate) use originals::Originals;
 pub(crate) use read_ahead::QueryAhead;
 pub(crate) use source::{KEY_STEPS, Source};
-pub(crate) use view::{Counter, DENSE, LOOKUP, View};
+pub(crate) use view::{Counter, DENSE, Data, LOOKUP, View};
 
 use crate::schema::{Members, Schema};
 use copies::Copies;

@@ -1,11 +1,10 @@
 //! The original vectors of documents, which a lossy index does not keep. They are read from the keys.
 
 use super::source::{Source, Values};
-use super::{DB, Index, View};
+use super::{DB, Data, View};
 use crate::budget::RowBudget;
 use crate::schema::FieldKind;
 use dovetail_command::CmdError;
-use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::value::Value;
 use dovetail_indexes::vectors::ExactDistance;
 use dovetail_memory::prefetch;
@@ -27,9 +26,10 @@ impl Originals {
     /// `None` if the index of `field` gives exact distances itself. Otherwise `view` keeps old values from now on.
     pub(crate) fn of(view: &View, field: usize, query: &[u8]) -> Option<Self> {
         let index = view.index.borrow();
-        let is_lossy = index.field_index(field)?.is_lossy();
-        let (true, FieldKind::Vector(_, settings)) = (is_lossy, &index.schema().fields[field].kind)
-        else {
+        if !index.field_index(field)?.is_lossy() {
+            return None;
+        }
+        let FieldKind::Vector(_, settings) = &index.schema().fields[field].kind else {
             return None;
         };
         view.keep_values();
@@ -42,7 +42,10 @@ impl Originals {
 
     /// Loads the vectors of documents into the CPU cache. Ten pointers lead to each, so it takes one step for all
     /// documents before the next, and their cache misses overlap.
-    pub(crate) fn prefetch(&self, index: &Index, keyspace: &Keyspace, docs: &[DocId]) {
+    pub(crate) fn prefetch(&self, data: Data<'_>, docs: &[DocId]) {
+        let Data {
+            index, keyspace, ..
+        } = data;
         let path = &index.schema().fields[self.field].path;
         let db = keyspace.peek_db(DB);
         index.prefetch(docs, false);
@@ -76,10 +79,15 @@ impl Originals {
     /// The distance of a document; `None` if its key or its field had expired. Adds what it has cost to `steps`.
     pub(crate) fn distance(
         &mut self,
-        (view, index, keyspace): (&View, &Index, &Keyspace),
+        data: Data<'_>,
         doc: DocId,
         steps: &mut u64,
     ) -> Result<Option<f64>, CmdError> {
+        let Data {
+            view,
+            index,
+            keyspace,
+        } = data;
         let field = &index.schema().fields[self.field];
         // This is the budget with which the field was indexed.
         let budget = RowBudget::default();

@@ -23,6 +23,15 @@ pub(crate) const LOOKUP: u64 = 12;
 /// About how many documents of a set are copied or combined in one step.
 pub(crate) const DENSE: u64 = 16;
 
+/// Where a query reads its documents, during one time slice.
+#[derive(Clone, Copy)]
+pub(crate) struct Data<'d> {
+    pub(crate) view: &'d View,
+    /// The index of `view`, which is borrowed.
+    pub(crate) index: &'d Index,
+    pub(crate) keyspace: &'d Keyspace,
+}
+
 /// What a query sees.
 #[derive(Debug)]
 pub(crate) struct View {

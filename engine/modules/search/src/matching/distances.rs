@@ -5,17 +5,13 @@
 
 use super::plan::comparison;
 use super::sets;
-use crate::catalog::{Index, Originals, View};
+use crate::catalog::{Data, Index, Originals, View};
 use crate::query::{Query, Test};
 use dovetail_command::CmdError;
 use dovetail_command::budget::Budget;
-use dovetail_dataset::keyspace::Keyspace;
 use dovetail_seam::index::{Condition, DocId, DocSet, Progress, Steps};
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
-
-/// What a search reads.
-pub(super) type Data<'d> = (&'d View, &'d Index, &'d Keyspace);
 
 /// How many keys are prefetched together. A search for the nearest ten seldom reads more.
 const PREFETCHED: usize = 14;
@@ -66,7 +62,7 @@ impl Range {
         let mut steps = 0;
         let mut open = Vec::new();
         for &doc in docs {
-            match self.verdict(data.1, doc, &mut steps) {
+            match self.verdict(data.index, doc, &mut steps) {
                 Verdict::Outside => {}
                 Verdict::Within => _ = self.within.insert(doc),
                 Verdict::Open => open.push(doc),
@@ -75,7 +71,7 @@ impl Range {
         let Some(originals) = self.originals.as_mut().filter(|_| !open.is_empty()) else {
             return Ok(steps);
         };
-        originals.prefetch(data.1, data.2, &open);
+        originals.prefetch(data, &open);
         for doc in open {
             let distance = originals.distance(data, doc, &mut steps)?;
             if let Some(distance) = distance.filter(|it| *it <= self.radius) {
@@ -215,7 +211,7 @@ impl Refine {
         (steps, budget): (&mut Steps, &Budget),
     ) -> Result<Progress, CmdError> {
         // A cold key may take a read of the disk.
-        let at_once = data.2.tier().map_or(PREFETCHED, |_| 1);
+        let at_once = data.keyspace.tier().map_or(PREFETCHED, |_| 1);
         while let Some(range) = distances.ranges.get_mut(self.range) {
             let rest = self.candidates.range(self.next..);
             let docs: Vec<_> = rest
@@ -311,7 +307,7 @@ impl Rerank {
             if self.prefetched == 0 {
                 let rest = self.candidates.as_slice().iter().map(|it| it.0);
                 let docs: Vec<_> = [doc].into_iter().chain(rest).take(PREFETCHED).collect();
-                originals.prefetch(data.1, data.2, &docs);
+                originals.prefetch(data, &docs);
                 self.prefetched = docs.len();
             }
             self.prefetched -= 1;

@@ -6,7 +6,7 @@ use super::report;
 use super::scorer::DocumentScorer;
 use super::sets::Finder;
 use super::top::Top;
-use crate::catalog::{Index, LOOKUP, SharedIndex, View};
+use crate::catalog::{Data, Index, LOOKUP, SharedIndex, View};
 use crate::query::{Query, Test};
 use dovetail_command::budget::Budget;
 use dovetail_command::{CmdError, Outcome};
@@ -311,7 +311,11 @@ impl Search {
         visit: &mut Visit<'_>,
     ) -> Result<Option<Stage>, CmdError> {
         let is_done = |progress| progress == Progress::Done;
-        let data = (&*self.view, index, keyspace);
+        let data = Data {
+            view: &self.view,
+            index,
+            keyspace,
+        };
         Ok(match stage {
             Stage::Expand(expansion) => {
                 let counter = self.view.counter(index);

@@ -2,14 +2,13 @@
 
 use super::options::Options;
 use crate::budget::RowBudget;
-use crate::catalog::{Index, Source, View};
+use crate::catalog::{Data, Index, Source};
 use crate::expression::Value;
 use crate::query::{Highlighter, Query};
 use crate::schema::{Field, FieldKind, KeyType, Schema};
 use crate::text::shown;
 use dovetail_command::CmdError;
 use dovetail_command::budget::Limits;
-use dovetail_dataset::keyspace::Keyspace;
 use dovetail_json::reply_text_expanded;
 use dovetail_resp::Reply;
 use dovetail_seam::index::DocId;
@@ -29,9 +28,6 @@ enum Origin {
 
 /// A hit, as far as its values depend on it: its document and its distances.
 type Found<'f> = (DocId, &'f [Option<f64>]);
-
-/// Where the values of documents are read.
-pub(super) type Data<'d> = (&'d View, &'d Index, &'d Keyspace);
 
 /// What a reply shows of each document.
 pub(super) struct Columns {
@@ -162,10 +158,15 @@ impl Columns {
     #[inline]
     pub(super) fn sort_value(
         &self,
-        (view, index, keyspace): Data<'_>,
+        data: Data<'_>,
         (doc, distances): Found<'_>,
         steps: &mut u64,
     ) -> Result<Option<Value>, CmdError> {
+        let Data {
+            view,
+            index,
+            keyspace,
+        } = data;
         let at = match self.sort {
             Some(Origin::Distance(at)) => return Ok(distances[at].map(Value::Number)),
             Some(Origin::Field(at)) => at,

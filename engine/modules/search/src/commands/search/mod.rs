@@ -18,7 +18,7 @@ use super::building::await_index;
 use super::cluster;
 use super::common::{self, SINCE};
 use super::stats::counted;
-use crate::catalog::QueryAhead;
+use crate::catalog::{Data, QueryAhead};
 use crate::matching::Search;
 use crate::query;
 use columns::Columns;
@@ -197,12 +197,12 @@ impl Job {
         let steps = &mut common::slice_steps(ctx, &view.index);
         let mut failure = None;
         let progress = search.advance(ctx.keyspace, steps, &mut |index, hit| {
-            let cost = ranking.offer(
-                (&view, index, ctx.keyspace),
-                &page.columns,
-                hit,
-                &mut page.claim,
-            );
+            let data = Data {
+                view: &view,
+                index,
+                keyspace: ctx.keyspace,
+            };
+            let cost = ranking.offer(data, &page.columns, hit, &mut page.claim);
             cost.unwrap_or_else(|error| {
                 failure = Some(error);
                 u64::MAX / 2

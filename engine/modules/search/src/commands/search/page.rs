@@ -5,7 +5,7 @@ use super::columns::Columns;
 use super::options::Extras;
 use super::ranking::Row;
 use crate::budget::RowBudget;
-use crate::catalog::{Claim, Index, KEY_STEPS, Source};
+use crate::catalog::{Claim, Data, Index, KEY_STEPS, Source};
 use crate::expression::Value;
 use crate::matching::{Rows, Search, named};
 use dovetail_base::double::DoubleText;
@@ -61,7 +61,11 @@ impl Page {
         let mut steps = 0;
         let mut sort_value = None;
         if self.extras.has_sort_keys {
-            let data = (&*view, index, keyspace);
+            let data = Data {
+                view: &view,
+                index,
+                keyspace,
+            };
             let found = (row.doc, &row.distances[..]);
             sort_value = self.columns.sort_value(data, found, &mut steps)?;
         }

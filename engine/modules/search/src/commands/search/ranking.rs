@@ -1,8 +1,8 @@
 //! Keeps the best hits of a search, and sorts them.
 
-use super::columns::{Columns, Data};
+use super::columns::Columns;
 use super::options::Options;
-use crate::catalog::{Claim, Index};
+use crate::catalog::{Claim, Data, Index};
 use crate::expression::Value;
 use crate::matching::Hit;
 use dovetail_command::CmdError;
@@ -166,7 +166,7 @@ impl Ranking {
     #[inline]
     pub(super) fn offer(
         &mut self,
-        data @ (view, index, _): Data<'_>,
+        data: Data<'_>,
         columns: &Columns,
         hit: Hit<'_>,
         claim: &mut Claim,
@@ -174,6 +174,7 @@ impl Ranking {
         if self.count == 0 {
             return Ok(0);
         }
+        let Data { view, index, .. } = data;
         let mut steps = 1;
         let rank = if columns.is_sorted() {
             let value = columns.sort_value(data, (hit.doc, hit.distances), &mut steps)?;
