@@ -17,7 +17,7 @@ use std::collections::BinaryHeap;
 const PREFETCHED: usize = 14;
 
 /// A `VECTOR_RANGE` of a query.
-struct Range {
+struct VectorRange {
     field: usize,
     vector: Vec<u8>,
     radius: f64,
@@ -29,16 +29,16 @@ struct Range {
     distances: Vec<f64>,
 }
 
-/// What the index knows about a document and a [`Range`].
+/// What the index knows about a document and a [`VectorRange`].
 #[derive(PartialEq, Eq)]
 enum Verdict {
     Outside,
     Within,
     /// Its key must be read.
-    Open,
+    Undecided,
 }
 
-impl Range {
+impl VectorRange {
     /// The distance that the index gives, if it is within the radius. Adds what it has cost to `steps`.
     fn by_index(&self, index: &Index, doc: DocId, steps: &mut u64) -> Option<f64> {
         *steps += comparison(index.schema(), self.field);
@@ -53,26 +53,26 @@ impl Range {
         let vectors = index.field_index(self.field).filter(|_| !self.is_named);
         match vectors.and_then(|it| it.max_distance(doc, &self.vector)) {
             Some(most) if most <= self.radius => Verdict::Within,
-            _ => Verdict::Open,
+            _ => Verdict::Undecided,
         }
     }
 
     /// Adds those of `docs` that are within the radius. They come after all earlier ones. Returns the steps that this has cost.
     fn refine(&mut self, data: Data<'_>, docs: &[DocId]) -> Result<u64, CmdError> {
         let mut steps = 0;
-        let mut open = Vec::new();
+        let mut undecided = Vec::new();
         for &doc in docs {
             match self.verdict(data.index, doc, &mut steps) {
                 Verdict::Outside => {}
                 Verdict::Within => _ = self.within.insert(doc),
-                Verdict::Open => open.push(doc),
+                Verdict::Undecided => undecided.push(doc),
             }
         }
-        let Some(originals) = self.originals.as_mut().filter(|_| !open.is_empty()) else {
+        let Some(originals) = self.originals.as_mut().filter(|_| !undecided.is_empty()) else {
             return Ok(steps);
         };
-        originals.prefetch(data, &open);
-        for doc in open {
+        originals.prefetch(data, &undecided);
+        for doc in undecided {
             let distance = originals.distance(data, doc, &mut steps)?;
             if let Some(distance) = distance.filter(|it| *it <= self.radius) {
                 self.within.insert(doc);
@@ -97,7 +97,7 @@ pub(super) struct Distances {
     /// The distances of the present hit, one for each name.
     pub(super) values: Vec<Option<f64>>,
     /// In the order of the query.
-    ranges: Vec<Range>,
+    ranges: Vec<VectorRange>,
     /// For KNN in a lossy index.
     nearest: Option<Originals>,
 }
@@ -117,7 +117,7 @@ impl Distances {
             } = test
             {
                 all.names.extend(distance_as.clone());
-                all.ranges.push(Range {
+                all.ranges.push(VectorRange {
                     field: *field,
                     vector: vector.clone(),
                     radius: *radius,
@@ -194,8 +194,9 @@ impl Refine {
             .ranges
             .get(self.range)
             .filter(|it| it.originals.is_some());
-        let is_read =
-            |doc: &DocId| range.is_some_and(|it| it.verdict(index, *doc, &mut 0) == Verdict::Open);
+        let is_read = |doc: &DocId| {
+            range.is_some_and(|it| it.verdict(index, *doc, &mut 0) == Verdict::Undecided)
+        };
         self.candidates
             .range(self.next..)
             .take(count)
@@ -237,11 +238,15 @@ impl Refine {
 
 /// A document with its distance. Nearer ones sort first; of equally near ones, the lower number.
 #[derive(Clone, Copy)]
-struct Neighbour(DocId, f64);
+struct Neighbour {
+    doc: DocId,
+    distance: f64,
+}
 
 impl Ord for Neighbour {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.1.total_cmp(&other.1).then(self.0.cmp(&other.0))
+        let by_distance = self.distance.total_cmp(&other.distance);
+        by_distance.then(self.doc.cmp(&other.doc))
     }
 }
 
@@ -300,7 +305,11 @@ impl Rerank {
         while let (Some((doc, lower)), Some(originals)) =
             (self.candidates.next(), &mut distances.nearest)
         {
-            if self.best.len() == self.count && self.best.peek() < Some(&Neighbour(doc, lower)) {
+            let at_best = Neighbour {
+                doc,
+                distance: lower,
+            };
+            if self.best.len() == self.count && self.best.peek() < Some(&at_best) {
                 self.candidates = Vec::new().into_iter();
                 break;
             }
@@ -313,7 +322,7 @@ impl Rerank {
             self.prefetched -= 1;
             let mut cost = 0;
             match originals.distance(data, doc, &mut cost)? {
-                Some(distance) => self.best.push(Neighbour(doc, distance)),
+                Some(distance) => self.best.push(Neighbour { doc, distance }),
                 None => self.expired += 1,
             }
             if self.best.len() > self.count {
@@ -323,7 +332,7 @@ impl Rerank {
                 return Ok(Progress::More);
             }
         }
-        while let Some(Neighbour(doc, distance)) = self.best.pop() {
+        while let Some(Neighbour { doc, distance }) = self.best.pop() {
             found.push((doc, distance));
             if !steps.spend(10) {
                 return Ok(Progress::More);

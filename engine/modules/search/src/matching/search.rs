@@ -48,7 +48,7 @@ pub(crate) struct Search {
     /// Whether another search needs documents of the view, too.
     is_view_shared: bool,
     /// See [`Self::only_best`].
-    wanted: usize,
+    top_k: usize,
     /// Whether the query asks for terms of a text.
     has_terms: bool,
     /// Whether the caller reads cold values ahead. The search then pauses before a stage that reads keys.
@@ -146,7 +146,7 @@ impl Search {
             is_calibrating: scorer.needs_scores && scorer.scoring.scorer == Scorer::Normalized,
             is_only_counting: false,
             is_view_shared: false,
-            wanted: usize::MAX,
+            top_k: usize::MAX,
             has_terms,
             is_read_ahead: false,
             hits: 0,
@@ -170,10 +170,10 @@ impl Search {
         self.is_only_counting = true;
     }
 
-    /// Says that the caller needs only the `wanted` hits with the highest scores, and of equal ones those with the lowest
+    /// Says that the caller needs only the `top_k` hits with the highest scores, and of equal ones those with the lowest
     /// sequences. Then other hits may be counted without being visited.
-    pub(crate) const fn only_best(&mut self, wanted: usize) {
-        self.wanted = wanted;
+    pub(crate) const fn only_best(&mut self, top_k: usize) {
+        self.top_k = top_k;
     }
 
     pub(crate) const fn hits(&self) -> u64 {
@@ -398,9 +398,9 @@ impl Search {
         let (plan, scorer) = (&self.run.plan, &self.scorer);
         if scorer.needs_scores
             && self.query.knn.is_none()
-            && Top::serves(plan, &scorer.scoring, self.wanted, scorer.scratch.steps_max)
+            && Top::serves(plan, &scorer.scoring, self.top_k, scorer.scratch.steps_max)
         {
-            return Stage::Top(Top::new(plan, candidates, self.wanted));
+            return Stage::Top(Top::new(plan, candidates, self.top_k));
         }
         Stage::Check(Candidates::of(candidates))
     }
@@ -480,14 +480,14 @@ impl Search {
     }
 
     /// K of KNN.
-    fn wanted(&self) -> usize {
+    fn knn_count(&self) -> usize {
         self.query.knn.as_ref().map_or(0, |knn| knn.count)
     }
 
     /// Leaves out the documents whose keys have expired and are not removed yet.
     fn after_nearest(&mut self, index: &Index, keyspace: &Keyspace, steps: &mut Steps) -> Stage {
         if self.scorer.distances.reranks() {
-            return Stage::Rerank(Rerank::of(take(&mut self.run.nearest), self.wanted()));
+            return Stage::Rerank(Rerank::of(take(&mut self.run.nearest), self.knn_count()));
         }
         let (nearest, view) = (&mut self.run.nearest, &self.view);
         let found = nearest.len();
@@ -500,7 +500,7 @@ impl Search {
 
     /// Searches again if so many of the nearest had `expired` that others may be missing.
     fn deliver_or_repeat(&mut self, expired: usize) -> Stage {
-        let wanted = self.wanted();
+        let wanted = self.knn_count();
         let run = &mut self.run;
         if expired <= run.spare {
             run.nearest.truncate(wanted);

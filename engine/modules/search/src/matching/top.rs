@@ -68,13 +68,20 @@ fn has_bounds(part: &Part) -> bool {
         && (0.0..=f64::from(f32::MAX)).contains(&part.weight)
 }
 
+/// What decides the rank of a hit.
+#[derive(Clone, Copy)]
+struct Ranked {
+    score: f64,
+    sequence: u64,
+}
+
 /// A search for the hits with the highest scores. Of two with the same, the one with the lower sequence is better.
 pub(super) struct Top {
     rest: Rest,
     wanted: usize,
     has_bounds: bool,
-    /// The scores and sequences of the best hits so far, the best first.
-    best: Vec<(f64, u64)>,
+    /// The best hits so far, the best first.
+    best: Vec<Ranked>,
     /// The hits of the last block that were among the best when they were scored.
     pub(super) entered: Vec<(DocId, f64)>,
 }
@@ -137,17 +144,18 @@ impl Top {
     /// Whether a document with this score is among the best so far.
     #[inline]
     fn admits(&self, index: &Index, doc: DocId, score: f64) -> bool {
-        self.best.get(self.wanted - 1).is_none_or(|&(least, last)| {
-            score > least || (score == least && index.sequence_of(doc) < last)
+        self.best.get(self.wanted - 1).is_none_or(|last| {
+            score > last.score || (score == last.score && index.sequence_of(doc) < last.sequence)
         })
     }
 
     fn enter(&mut self, index: &Index, doc: DocId, score: f64) {
         let sequence = index.sequence_of(doc);
-        let is_better = |it: &(f64, u64)| it.0 > score || (it.0 == score && it.1 < sequence);
+        let is_better =
+            |it: &Ranked| it.score > score || (it.score == score && it.sequence < sequence);
         self.best.truncate(self.wanted - 1);
         let at = self.best.partition_point(is_better);
-        self.best.insert(at, (score, sequence));
+        self.best.insert(at, Ranked { score, sequence });
         self.entered.push((doc, score));
     }
 }
@@ -183,9 +191,9 @@ impl<'b> Block<'b> {
         }
     }
 
-    /// The documents whose upper bounds are worse than the hit with the score `least` and the sequence `last`. It has few
-    /// branches, because the CPU could not predict them.
-    fn below(&mut self, plan: &mut Part, all: Mask, (least, last): (f64, u64)) -> Mask {
+    /// The documents whose upper bounds are worse than the hit `last`. It has few branches, because
+    /// the CPU could not predict them.
+    fn below(&mut self, plan: &mut Part, all: Mask, last: Ranked) -> Mask {
         let mut bounds = [0.0; BLOCK];
         self.is_optimistic = true;
         self.part(plan, all, &mut bounds);
@@ -194,11 +202,11 @@ impl<'b> Block<'b> {
         for (slot, norms) in self.norms[..self.docs.len()].iter().enumerate() {
             let bound = Scoring::standard_total(bounds[slot], norms.score);
             let is_bound = (norms.score >= 0.0) & (norms.peaks.highest <= FREQUENCY_MAX);
-            lower |= Mask::from(is_bound & (bound < least)) << slot;
-            equal |= Mask::from(is_bound & (bound == least)) << slot;
+            lower |= Mask::from(is_bound & (bound < last.score)) << slot;
+            equal |= Mask::from(is_bound & (bound == last.score)) << slot;
         }
         for slot in slots(equal) {
-            lower |= Mask::from(self.index.sequence_of(self.docs[slot]) > last) << slot;
+            lower |= Mask::from(self.index.sequence_of(self.docs[slot]) > last.sequence) << slot;
         }
         lower
     }
