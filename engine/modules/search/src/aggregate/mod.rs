@@ -76,7 +76,7 @@ pub(crate) struct Aggregation {
     /// A coordinator does not run this search: its rows come from `feed`.
     pub(crate) search: Search,
     /// The vector search of FT.HYBRID. It runs after `search`, on the same view.
-    pub(crate) similar: Option<Search>,
+    pub(crate) vector_search: Option<Search>,
     pub(crate) form: Form,
     pub(crate) dialect: u8,
     is_expanded: bool,
@@ -297,11 +297,11 @@ fn searches(
         Side::Shard => shards::list(ctx).map_or(1, |it| it.len().max(1)),
         _ => 1,
     };
-    let [text, similar] = hybrid.searches(ctx, index, (request.query, options), shards, budget)?;
+    let [text, vectors] = hybrid.searches(ctx, index, (request.query, options), shards, budget)?;
     Ok(match request.form {
         Form::Text => (text, None),
-        Form::Vectors => (similar, None),
-        _ => (text, Some(similar)),
+        Form::Vectors => (vectors, None),
+        _ => (text, Some(vectors)),
     })
 }
 
@@ -337,7 +337,7 @@ impl Aggregation {
         room: usize,
         budget: Budget,
     ) -> Result<Self, String> {
-        let (mut search, similar) = searches(ctx, &index, &request, side, budget)?;
+        let (mut search, vector_search) = searches(ctx, &index, &request, side, budget)?;
         let hits_have_values = request.adds_scores || !search.distance_names().is_empty();
         let borrowed = index.borrow();
         let mut plan = plan(ctx, borrowed.schema(), &mut request, &search)?;
@@ -369,7 +369,7 @@ impl Aggregation {
         let aggregation = Self {
             index,
             search,
-            similar,
+            vector_search,
             form: request.form,
             dialect: request.matching.dialect(&ctx.config.search),
             is_expanded: request.matching.is_expanded,
@@ -432,7 +432,10 @@ impl Aggregation {
         if let Some(feed) = &mut self.feed {
             return self.pipeline.read_feed(feed, &mut around, page, steps);
         }
-        for search in [&mut self.search].into_iter().chain(&mut self.similar) {
+        for search in [&mut self.search]
+            .into_iter()
+            .chain(&mut self.vector_search)
+        {
             let progress = self
                 .pipeline
                 .read_search(search, &mut around, page, steps)?;
@@ -443,7 +446,7 @@ impl Aggregation {
         if let [Stage::Count] = self.pipeline.stages[..] {
             page.count = self.search.hits();
         }
-        let has_all_hits = self.search.is_done() && self.similar.iter().all(Search::is_done);
+        let has_all_hits = self.search.is_done() && self.vector_search.iter().all(Search::is_done);
         around.search = Some(&mut self.search);
         let progress = self.pipeline.pull(&mut around, page, steps)?;
         if has_all_hits
@@ -460,8 +463,11 @@ impl Aggregation {
     /// Reads the cold values for the next time slice ahead. Returns whether the request must wait for them.
     pub(crate) fn awaits_values(&mut self, ctx: &mut Ctx<'_>) -> bool {
         let view = self.search.shared_view();
-        let similar = self.similar.as_mut().filter(|_| self.search.is_done());
-        let search = similar.unwrap_or(&mut self.search);
+        let second = self
+            .vector_search
+            .as_mut()
+            .filter(|_| self.search.is_done());
+        let search = second.unwrap_or(&mut self.search);
         let upcoming = |count| self.pipeline.upcoming(search, count);
         self.feed.is_none() && self.ahead.must_wait(ctx, &view, upcoming)
     }
@@ -517,7 +523,7 @@ impl Remainder for Aggregation {
     }
 
     fn bytes(&self) -> usize {
-        let searches = self.similar.iter().chain([&self.search]);
+        let searches = self.vector_search.iter().chain([&self.search]);
         let bytes: u64 = searches.map(|it| it.budget().memory()).sum();
         self.costs.claim.bytes() + usize::try_from(bytes).unwrap_or(0)
     }

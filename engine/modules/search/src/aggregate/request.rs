@@ -103,7 +103,8 @@ impl<'a> Request<'a> {
     /// Reads `args` from the query on, or from the `SEARCH` before it, which is the argument at `from`. `LIMIT` may ask for `rows_max`.
     pub(crate) fn read(
         args: &Args<'a>,
-        (from, form): (usize, Form),
+        from: usize,
+        form: Form,
         rows_max: usize,
         budget: &Budget,
     ) -> Result<Self, String> {
@@ -185,13 +186,10 @@ impl<'a> Request<'a> {
             "LIMIT" => self.arrange(rows_max, |step| step.read_limit(options))?,
             "WITHCURSOR" => self.paging = Some(read_paging(options)?),
             "ADDSCORES" if self.hybrid.is_none() => self.adds_scores = true,
-            "NOSORT" => {
-                return Ok(self
-                    .hybrid
-                    .as_mut()
-                    .map(|it| it.is_unsorted = true)
-                    .is_some());
-            }
+            "NOSORT" => match &mut self.hybrid {
+                Some(hybrid) => hybrid.is_unsorted = true,
+                None => return Ok(false),
+            },
             "WITHCOUNT" | "WITHOUTCOUNT" => self.counts_all = keyword == "WITHCOUNT",
             "RETURN" | "HIGHLIGHT" | "SUMMARIZE" => {
                 let command = self.hybrid.as_ref().map_or("AGGREGATE", |_| "HYBRID");

@@ -63,11 +63,12 @@ impl Running {
     pub(super) fn await_index(
         ctx: &mut Ctx<'_>,
         args: &Args<'_>,
-        from: (usize, Form),
+        from: usize,
+        form: Form,
         continuation: &mut Continuation,
     ) -> SliceResult {
         building::await_index(ctx, args.get(1), continuation, |ctx| {
-            Request::read(args, from, usize::MAX, &ctx.budget(args))
+            Request::read(args, from, form, usize::MAX, &ctx.budget(args))
                 .ok()?
                 .timeout_ms()
         })
@@ -77,10 +78,11 @@ impl Running {
     pub(super) fn start(
         ctx: &mut Ctx<'_>,
         args: &Args<'_>,
-        from: (usize, Form),
+        from: usize,
+        form: Form,
     ) -> Result<Self, CmdError> {
         let index = common::open(ctx, args.get(1), common::no_such_index)?;
-        Self::on(ctx, index, args, from, Side::Whole)
+        Self::on(ctx, index, args, from, form, Side::Whole)
     }
 
     /// Begins an aggregation of `index` on all shards.
@@ -90,7 +92,7 @@ impl Running {
         args: &Args<'_>,
         form: Form,
     ) -> Result<Self, CmdError> {
-        let mut running = Self::on(ctx, index, args, (2, form), Side::Coordinator)?;
+        let mut running = Self::on(ctx, index, args, 2, form, Side::Coordinator)?;
         let round = batches::first_round(ctx, args, &mut running.aggregation);
         running.round = Some((ShardRequest::Rows, round));
         Ok(running)
@@ -101,12 +103,13 @@ impl Running {
         ctx: &mut Ctx<'_>,
         index: SharedIndex,
         args: &Args<'_>,
-        from: (usize, Form),
+        from: usize,
+        form: Form,
         side: Side,
     ) -> Result<Self, CmdError> {
         let rows_max = usize::try_from(ctx.config.search.max_aggregate_results);
         let budget = common::query_budget(ctx, args);
-        let request = Request::read(args, from, rows_max.unwrap_or(usize::MAX), &budget);
+        let request = Request::read(args, from, form, rows_max.unwrap_or(usize::MAX), &budget);
         let request = request.map_err(CmdError::text)?;
         let mut room = ctx.reply.buf.most();
         if request.paging.is_some() {
@@ -284,8 +287,8 @@ pub(super) fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
     }
     if !is_spread {
         let mut continuation: Continuation = module::resume(ctx).flatten();
-        return match Running::await_index(ctx, args, (2, form), &mut continuation) {
-            Ok(()) => Running::start(ctx, args, (2, form))?.run(ctx),
+        return match Running::await_index(ctx, args, 2, form, &mut continuation) {
+            Ok(()) => Running::start(ctx, args, 2, form)?.run(ctx),
             Err(stop) => stop.outcome(ctx, continuation),
         };
     }

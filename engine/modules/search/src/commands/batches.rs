@@ -29,7 +29,7 @@ const SILENCE_MAX: Micros = Micros::from_secs(30);
 /// A shard with this many cursors begins no further aggregation.
 const PARTS_MAX: usize = 16_384;
 
-/// The subcommand of `FT._SHARD` that begins each form of aggregation.
+/// The subcommand of `FT._SHARD` that begins each form of aggregation, in the order of [`Form`].
 const FORMS: [(&str, Form); 4] = [
     ("AGGREGATE", Form::Aggregate),
     ("HYBRID", Form::Hybrid),
@@ -138,8 +138,8 @@ pub(super) fn first_part(
     continuation: &mut Continuation,
 ) -> SliceResult {
     let id = cursor_id(ctx, args, 0)?;
-    let from = (4, choice(args.get(0), &FORMS).ok_or(CmdError::Syntax)?);
-    Running::await_index(ctx, args, from, continuation)?;
+    let form = choice(args.get(0), &FORMS).ok_or(CmdError::Syntax)?;
+    Running::await_index(ctx, args, 4, form, continuation)?;
     if let Some(running) = resumed(continuation) {
         return work(ctx, running, id, continuation);
     }
@@ -152,7 +152,7 @@ pub(super) fn first_part(
         catalog.borrow_mut().cursors.discard(earlier);
     }
     let index = common::open(ctx, args.get(1), common::no_such_index)?;
-    let mut running = Running::on(ctx, index, args, from, Side::Shard)?;
+    let mut running = Running::on(ctx, index, args, 4, form, Side::Shard)?;
     if parse_u64(args.get(3)) != Some(running.aggregation.loads) {
         let text =
             "ERR the shards have different fields in this index; repeat FT.ALTER if it has failed";

@@ -60,7 +60,7 @@ fn hybrid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Whether the request is valid and has the option WITHCURSOR. That word can also be a value.
 fn has_cursors(ctx: &Ctx<'_>, args: &Args<'_>) -> bool {
     args.iter_from(2).any(|arg| is(arg, "WITHCURSOR"))
-        && Request::read(args, (2, Form::Hybrid), usize::MAX, &ctx.budget(args))
+        && Request::read(args, 2, Form::Hybrid, usize::MAX, &ctx.budget(args))
             .is_ok_and(|request| request.paging.is_some())
 }
 
@@ -93,12 +93,12 @@ impl Opening {
             let index = lookup.advance(ctx)?;
             spread = Some(index.ok_or_else(|| common::no_such_index(args.get(1)))?);
         } else {
-            Running::await_index(ctx, args, (2, Form::Hybrid), &mut self.building)?;
+            Running::await_index(ctx, args, 2, Form::Hybrid, &mut self.building)?;
         }
         for form in [Form::Text, Form::Vectors] {
             let mut running = match spread.clone() {
                 Some(index) => Running::coordinate(ctx, index, args, form)?,
-                None => Running::start(ctx, args, (2, form))?,
+                None => Running::start(ctx, args, 2, form)?,
             };
             running.page = Page::new(&ctx.reply, 0);
             self.searches.push(running);

@@ -75,9 +75,9 @@ fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, continuation: &mut Continuation) -> 
     } else {
         Form::Aggregate
     };
-    let from = (query_at, form);
-    Running::await_index(ctx, args, from, continuation)?;
-    let mut running = resumed(continuation).map_or_else(|| Running::start(ctx, args, from), Ok)?;
+    Running::await_index(ctx, args, query_at, form, continuation)?;
+    let mut running =
+        resumed(continuation).map_or_else(|| Running::start(ctx, args, query_at, form), Ok)?;
     let progress = match running.aggregation.paging {
         Some(_) => Err(CmdError::fixed("FT.PROFILE does not support cursor").into()),
         None => running.advance(ctx),
@@ -89,7 +89,7 @@ fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, continuation: &mut Continuation) -> 
             running.page.reply(ctx);
             let stages: Vec<_> = running.aggregation.stages().collect();
             let mut searches = vec![&running.aggregation.search];
-            searches.extend(&running.aggregation.similar);
+            searches.extend(&running.aggregation.vector_search);
             write(ctx, &searches, &stages, is_limited(args));
         }
         Err(stop @ (Stop::Yield | Stop::Waits)) => {
