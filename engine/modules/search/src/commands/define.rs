@@ -64,7 +64,7 @@ pub(super) const SPECS: &[Spec] = &[
     row("ft.aliasdel", 2, "O(1)", Flags::WRITE).doc("alias", "Deletes an alias."),
     row("ft._aliasdelifx", 2, "O(1)", Flags::WRITE).doc("alias", "Deletes an alias if it exists."),
     Spec::new("ft.aliaslist", 2, list_aliases)
-        .of(Group::Search, "8.10.0", "O(N) for N aliases of all indexes")
+        .of(Group::Search, "8.10.0", "O(N) for N aliases of the index")
         .flags(Flags::READONLY)
         .doc("index", "Returns the aliases of an index."),
     Spec::new("ft._aliaslist", 1, list_all_aliases)
@@ -313,10 +313,9 @@ fn list_aliases(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !catalog.has_index(args.get(1)) {
         return Err(UNKNOWN_INDEX);
     }
-    let aliases = catalog.aliases.iter().filter(|it| it.1 == args.get(1));
-    let aliases: Vec<_> = aliases.collect();
+    let aliases = catalog.aliases.with_value(&args.get(1).to_vec());
     ctx.reply.set(aliases.len());
-    aliases.iter().for_each(|(alias, _)| ctx.reply.bulk(alias));
+    aliases.iter().for_each(|alias| ctx.reply.bulk(alias));
     Ok(())
 }
 

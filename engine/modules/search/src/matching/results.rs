@@ -72,7 +72,11 @@ pub(crate) fn named<'r, 'b>(name: &str, reply: &'r mut Reply<'b>) -> &'r mut Rep
 }
 
 /// The time of all slices of the running request so far.
+pub(crate) fn elapsed_nanos(ctx: &Ctx<'_>) -> u64 {
+    ctx.server.earlier_ns() + (ctx.clock_ns)().saturating_sub(ctx.measured_ns)
+}
+
+/// [`elapsed_nanos`] as replies show it.
 pub(crate) fn elapsed_millis(ctx: &Ctx<'_>) -> f64 {
-    let nanos = ctx.server.earlier_ns() + (ctx.clock_ns)().saturating_sub(ctx.measured_ns);
-    nanos as f64 / 1e6
+    elapsed_nanos(ctx) as f64 / 1e6
 }
