@@ -45,7 +45,7 @@ struct Options {
     /// Also `SEARCH_WINDOW_SIZE`.
     ef_runtime: Option<usize>,
     buffer_capacity: Option<usize>,
-    has_history: Option<()>,
+    has_history_option: bool,
     epsilon: Option<f64>,
     batch_size: Option<usize>,
     is_ad_hoc: Option<bool>,
@@ -100,7 +100,7 @@ impl<'q> Parser<'q> {
             field,
             count,
             vector: self.vector(found, vector)?,
-            ef_runtime: Options::read(found, search, &options)?.candidates(),
+            ef_runtime: Options::read(algorithm_of(found), search, &options)?.candidates(),
             distance_as,
         });
         Ok(Query { root: filter, knn })
@@ -150,7 +150,12 @@ impl<'q> Parser<'q> {
             self.claim(name)?;
         }
         let field = &self.reading.schema.fields[field];
-        Ok(Options::read(field, Search::Range, &take_named(attributes, &OPTIONS))?.epsilon)
+        Ok(Options::read(
+            algorithm_of(field),
+            Search::Range,
+            &take_named(attributes, &OPTIONS),
+        )?
+        .epsilon)
     }
 
     /// The `k` of KNN.
@@ -242,7 +247,7 @@ impl Similarity<'_> {
         };
         // RedisVL sends the options of graphs for all fields. An exact search meets any of them.
         let algorithm = Some(algorithm_of(found)).filter(|it| *it != FLAT);
-        let options = Options::check(algorithm.unwrap_or(HNSW), search, &self.options)?;
+        let options = Options::read(algorithm.unwrap_or(HNSW), search, &self.options)?;
         let is_exact = options.is_ad_hoc == Some(true);
         Ok(match self.reach {
             Reach::Nearest(count) => Query {
@@ -285,12 +290,8 @@ fn checked(field: &Field, vector: &[u8]) -> Result<Vec<u8>, String> {
 }
 
 impl Options {
-    /// Checks the options of a search in `field`.
-    fn read(field: &Field, search: Search, all: &[Attribute<'_>]) -> Result<Self, String> {
-        Self::check(algorithm_of(field), search, all)
-    }
-
-    fn check(algorithm: &str, search: Search, all: &[Attribute<'_>]) -> Result<Self, String> {
+    /// Checks the options of a search in a field with this `algorithm`.
+    fn read(algorithm: &str, search: Search, all: &[Attribute<'_>]) -> Result<Self, String> {
         let mut options = Self::default();
         let set = |it: &Attribute<'_>| options.set(algorithm, search, *it);
         let read = all.iter().try_for_each(set);
@@ -333,10 +334,10 @@ impl Options {
                 self.buffer_capacity.replace(positive?).is_some()
             }
             b"use_search_history" if is_vamana => {
-                let is_valid = ["ON", "OFF", "AUTO"].iter().any(|it| is(value, it));
-                self.has_history
-                    .replace(is_valid.then_some(()).ok_or(INVALID)?)
-                    .is_some()
+                if !["ON", "OFF", "AUTO"].iter().any(|it| is(value, it)) {
+                    return Err(INVALID);
+                }
+                std::mem::replace(&mut self.has_history_option, true)
             }
             b"epsilon" if has_graph && search != Search::Range => {
                 return Err("range query attributes were sent for a non-range query");

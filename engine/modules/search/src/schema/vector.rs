@@ -101,27 +101,19 @@ pub(super) fn attributes(
 
 /// Fails if the compression does not fit the other settings.
 pub(super) fn check_compression(settings: &VectorSettings) -> Result<(), &'static str> {
-    match settings.compression {
-        Some(Compression {
-            name: "",
-            reduce: None,
-            ..
-        }) => Err("TRAINING_THRESHOLD is irrelevant when compression was not requested"),
-        Some(Compression {
-            name,
-            reduce: Some(_),
-            ..
-        }) if !name.starts_with("LeanVec") => {
-            Err("REDUCE is irrelevant when compression is not of type LeanVec")
-        }
-        Some(Compression {
-            reduce: Some(reduce),
-            ..
-        }) if reduce > settings.dimension => Err("REDUCE must not be more than DIM"),
-        Some(_) if matches!(settings.component, Component::Int8 | Component::Uint8) => {
-            Err("COMPRESSION needs a TYPE of floats")
-        }
-        _ => Ok(()),
+    let Some(Compression { name, reduce, .. }) = settings.compression else {
+        return Ok(());
+    };
+    if reduce.is_some() && !name.starts_with("LeanVec") {
+        Err("REDUCE is irrelevant when compression is not of type LeanVec")
+    } else if name.is_empty() {
+        Err("TRAINING_THRESHOLD is irrelevant when compression was not requested")
+    } else if reduce.is_some_and(|it| it > settings.dimension) {
+        Err("REDUCE must not be more than DIM")
+    } else if matches!(settings.component, Component::Int8 | Component::Uint8) {
+        Err("COMPRESSION needs a TYPE of floats")
+    } else {
+        Ok(())
     }
 }
 

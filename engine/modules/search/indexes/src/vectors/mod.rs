@@ -138,9 +138,10 @@ impl VectorIndex {
         let is_filtered = search
             .among
             .is_some_and(|it| it.len() < self.store.docs().len());
-        let least = match (search.effort, is_filtered) {
-            (None, true) => search.count.saturating_mul(FILTER_EF_FACTOR),
-            _ => search.count,
+        let least = if is_filtered && search.effort.is_none() {
+            search.count.saturating_mul(FILTER_EF_FACTOR)
+        } else {
+            search.count
         };
         search.effort.unwrap_or(self.settings.ef_runtime).max(least)
     }
