@@ -237,17 +237,14 @@ impl<'q> Parser<'q> {
         let words = self.split(text)?;
         let count = words.len();
         let parts = words.into_iter().zip(1..).map(|(word, number)| {
-            self.leaf(
-                match (
-                    has_left_star && number == 1,
-                    has_right_star && number == count,
-                ) {
-                    (true, true) => Pattern::Infix(word),
-                    (true, false) => Pattern::Suffix(word),
-                    (false, true) => Pattern::Prefix(word),
-                    (false, false) => Pattern::Exact(word),
-                },
-            )
+            let is_open_left = has_left_star && number == 1;
+            let is_open_right = has_right_star && number == count;
+            self.leaf(match (is_open_left, is_open_right) {
+                (true, true) => Pattern::Infix(word),
+                (true, false) => Pattern::Suffix(word),
+                (false, true) => Pattern::Prefix(word),
+                (false, false) => Pattern::Exact(word),
+            })
         });
         let whole = self.leaf(pattern);
         Ok(match self.all_of(parts.collect()) {

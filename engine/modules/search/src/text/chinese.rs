@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-/// A longer row of Chinese characters is split in pieces. The library needs memory for each character of a piece.
+/// A longer run of Chinese characters is split in pieces. The library needs memory for each character of a piece.
 const PIECE_BYTES: usize = 1 << 16;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -13,7 +13,16 @@ enum Class {
     Other,
 }
 
-/// Where the words of a part of a text are. A row of other characters, such as Latin letters, is one word.
+/// Which words a run of Chinese characters is cut into. The names are those of Jieba.
+#[derive(Clone, Copy)]
+enum Mode {
+    /// The most likely words, which do not overlap.
+    Accurate,
+    /// All words of the dictionary that the run contains.
+    Full,
+}
+
+/// Where the words of a part of a text are. A run of other characters, such as Latin letters, is one word.
 #[derive(Debug)]
 pub(crate) struct Words<'t> {
     text: &'t [u8],
@@ -31,8 +40,8 @@ impl<'t> Words<'t> {
         }
     }
 
-    /// Takes the next row of characters that have one class.
-    fn row(&mut self) -> Option<(Class, Range<usize>)> {
+    /// Takes the next run of characters that have one class.
+    fn run(&mut self) -> Option<(Class, Range<usize>)> {
         let start = self.rest.start;
         let (class, _) = first_character(&self.text[start..])?;
         while let Some((next, bytes)) = first_character(&self.text[self.rest.start..])
@@ -53,11 +62,11 @@ impl Iterator for Words<'_> {
             if let Some(word) = self.found.next() {
                 return Some(word);
             }
-            let (class, row) = self.row()?;
+            let (class, run) = self.run()?;
             match class {
-                Class::Han => self.found = cut(self.text, row, false).into_iter(),
-                Class::Other if !self.text[row.clone()].iter().all(u8::is_ascii_punctuation) => {
-                    return Some(row);
+                Class::Han => self.found = cut(self.text, run, Mode::Accurate).into_iter(),
+                Class::Other if !self.text[run.clone()].iter().all(u8::is_ascii_punctuation) => {
+                    return Some(run);
                 }
                 Class::Other | Class::Separator => {}
             }
@@ -96,7 +105,7 @@ pub(super) fn parts(word: &[u8]) -> Vec<Range<usize>> {
     if word.len() <= SHORTEST || !matches!(first_character(word), Some((Class::Han, _))) {
         return Vec::new();
     }
-    let mut all = cut(word, 0..word.len(), true);
+    let mut all = cut(word, 0..word.len(), Mode::Full);
     all.retain(|it| (SHORTEST..word.len()).contains(&it.len()));
     all
 }
@@ -120,22 +129,21 @@ pub(crate) fn narrow(text: &mut Vec<u8>, start: usize) {
 
 /// Unpacks the dictionary, unless this process has done so.
 pub(super) fn load() {
-    cut(b"", 0..0, false);
+    cut(b"", 0..0, Mode::Accurate);
 }
 
-/// The most likely words of a row of Chinese characters, or `all` words of the dictionary that it contains.
+/// The words of a run of Chinese characters.
 ///
 /// No unknown words are guessed (HMM). The guess depends on the neighbours, so a query would not get the same one.
 #[cfg(feature = "chinese")]
-fn cut(text: &[u8], row: Range<usize>, all: bool) -> Vec<Range<usize>> {
-    let start = row.start;
-    let row = str::from_utf8(&text[row]).unwrap_or_default();
+fn cut(text: &[u8], run: Range<usize>, mode: Mode) -> Vec<Range<usize>> {
+    let start = run.start;
+    let run = str::from_utf8(&text[run]).unwrap_or_default();
     // All values of this type share one dictionary.
     let jieba = jieba_rs::Jieba::new();
-    let words = if all {
-        jieba.cut_all(row)
-    } else {
-        jieba.cut(row, false)
+    let words = match mode {
+        Mode::Accurate => jieba.cut(run, false),
+        Mode::Full => jieba.cut_all(run),
     };
     let spans = words
         .iter()
@@ -143,8 +151,8 @@ fn cut(text: &[u8], row: Range<usize>, all: bool) -> Vec<Range<usize>> {
     spans.collect()
 }
 
-/// Without the feature a row stays whole, and `Language::check_feature` refuses the queries for its words.
+/// Without the feature a run stays whole, and `Language::check_feature` refuses the queries for its words.
 #[cfg(not(feature = "chinese"))]
-fn cut(_: &[u8], row: Range<usize>, _: bool) -> Vec<Range<usize>> {
-    vec![row]
+fn cut(_: &[u8], run: Range<usize>, _: Mode) -> Vec<Range<usize>> {
+    vec![run]
 }
