@@ -55,8 +55,15 @@ pub(super) struct Tally {
     past_failures: u64,
     /// The failures of all indexes at the last check of the alerts.
     checked_failures: u64,
-    /// While the alert about failures holds: their number before it began, and when it ends.
-    failing: Option<(u64, Micros)>,
+    alert: Option<FailureAlert>,
+}
+
+/// The alert about indexing failures, while it holds.
+#[derive(Clone, Copy, Debug)]
+struct FailureAlert {
+    /// The failures of all indexes before it began.
+    earlier_failures: u64,
+    ends_at: Micros,
 }
 
 impl Tally {
@@ -229,13 +236,15 @@ impl Catalog {
             .map(|it| it.borrow().failures(None).count);
         let failures = present.sum::<u64>() + self.tally.past_failures;
         let tally = &mut self.tally;
-        tally.failing.take_if(|(_, end)| *end <= now);
+        tally.alert.take_if(|it| it.ends_at <= now);
         let checked = std::mem::replace(&mut tally.checked_failures, failures);
         if failures > checked {
-            let before = tally.failing.map_or(checked, |(before, _)| before);
-            tally.failing = Some((before, now.plus(ALERT_TIME)));
+            tally.alert = Some(FailureAlert {
+                earlier_failures: tally.alert.map_or(checked, |it| it.earlier_failures),
+                ends_at: now.plus(ALERT_TIME),
+            });
         }
-        let failing = tally.failing.map(|(before, _)| failures - before);
+        let failing = tally.alert.map(|it| failures - it.earlier_failures);
         let waiting = Some(self.held_up(keyspace)).filter(|count| *count > 0);
         vec![
             Condition {
