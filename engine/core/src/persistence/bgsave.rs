@@ -77,7 +77,7 @@ pub(super) fn start_rewrite(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Begins a save if one is due.
+/// Begins a save if one is due, or the write-back that precedes it.
 pub(crate) fn begin_due_save(ctx: &mut ServerCtx<'_>) {
     let Some(due) = due_save(ctx) else { return };
     if let Some(why) = &due.why {

@@ -170,7 +170,7 @@ pub(crate) enum Loaded {
     Snapshot {
         /// The database that is selected in the replication stream after the snapshot.
         db: DbIndex,
-        /// The hash slots that the snapshot lists as migrating or importing.
+        /// What the snapshot says about slot migrations: the open slots, and the running task.
         slot_states: SlotStates,
         /// The marker, if the snapshot is that of a linearizable shard.
         marker: Option<Marker>,

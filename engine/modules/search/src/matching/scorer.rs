@@ -1,4 +1,4 @@
-//! The scorer of single documents: whether they match, their scores, and their distances.
+//! The scorer of single documents: whether they match, and their scores.
 
 use super::check::{Check, Needs, Positions};
 use super::distances::Distances;

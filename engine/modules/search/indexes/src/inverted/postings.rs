@@ -7,8 +7,9 @@ use crate::search::add_all;
 use dovetail_memory::prefetch;
 use dovetail_seam::index::{DocId, DocSet, Steps};
 
-/// The most documents in a list without a buffer, and in one with a buffer. At a quarter, the encoding changes back.
+/// The most documents in a list without a buffer. At a quarter, the encoding changes back.
 const SHORT: usize = 128;
+/// The same for a list with a buffer. More documents go into a compressed set.
 const LISTED: usize = 1024;
 /// The most changes in a buffer. With these, [`Long`] fills two cache lines.
 const BUFFERED: usize = 22;
@@ -28,7 +29,7 @@ pub(super) enum Postings {
     Long(Box<Long>),
 }
 
-/// The documents that are either `merged` or in the buffer. So the buffer has both those that came and those that went.
+/// Its documents are the symmetric difference of `merged` and the buffer: a document in both was removed.
 #[derive(Debug)]
 #[repr(C, align(64))]
 pub(super) struct Long {

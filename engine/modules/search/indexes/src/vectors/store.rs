@@ -156,7 +156,7 @@ impl Store {
         Some(self.vector(self.first_slot(doc)?))
     }
 
-    /// The distance from `query` to the nearest vector of a document.
+    /// The bounds of the distance from `query` to the nearest vector of a document.
     pub(super) fn distance(&self, doc: DocId, query: &[u8]) -> Option<Bounds> {
         let first = self.space.bounds(query, self.first_vector(doc)?);
         Some(self.with_further(doc, query, first).0)

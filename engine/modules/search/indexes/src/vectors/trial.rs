@@ -12,8 +12,8 @@ pub(super) const SAMPLE: u64 = 256;
 /// So many of them stand for queries, and each looks for so many neighbours.
 const PROBES: usize = 16;
 const NEIGHBOURS: usize = 4;
-/// A probe may name one in so many vectors. With more, reading their keys costs what the bytes save.
-const NAMED_ONE_IN: usize = 8;
+/// At most one in so many vectors may be a candidate of a probe. With more, reading their keys costs what the bytes save.
+const CANDIDATE_ONE_IN: usize = 8;
 
 /// A store with the same documents and quantized vectors, if that pays. `links` is that of [`Store::new`].
 pub(super) fn quantized(exact: &Store, links: Option<usize>) -> Option<Store> {
@@ -29,13 +29,13 @@ pub(super) fn quantized(exact: &Store, links: Option<usize>) -> Option<Store> {
         .flat_map(|doc| store.vectors(doc))
         .collect();
     let probes = sample.iter().step_by(sample.len().div_ceil(PROBES));
-    let named: usize = probes.map(|probe| named(space, probe, &sample)).sum();
-    let pays = named * NAMED_ONE_IN <= PROBES * sample.len();
+    let total: usize = probes.map(|probe| candidates(space, probe, &sample)).sum();
+    let pays = total * CANDIDATE_ONE_IN <= PROBES * sample.len();
     pays.then_some(store)
 }
 
 /// How many vectors of `sample` may be among the nearest to `probe`, which is one of them.
-fn named(space: Space, probe: &[u8], sample: &[&[u8]]) -> usize {
+fn candidates(space: Space, probe: &[u8], sample: &[&[u8]]) -> usize {
     let mut all: Vec<Bounds> = sample.iter().map(|it| space.bounds(probe, it)).collect();
     let by_upper = |one: &Bounds, other: &Bounds| one.upper.total_cmp(&other.upper);
     let limit = all.select_nth_unstable_by(NEIGHBOURS, by_upper).1.upper;
