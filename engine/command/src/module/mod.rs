@@ -13,7 +13,7 @@ pub use state::{
     CachePart, CacheParts, ModuleState, ModuleStates, SharedState, StateRef, dataset_replaced,
     drop_blocks, propagate, state, state_changed,
 };
-pub use suspend::{keep, may_suspend, resume, suspend};
+pub use suspend::{elapsed_nanos, keep, may_suspend, resume, suspend};
 
 use super::collections::notify_write;
 use super::{Ctx, Spec};

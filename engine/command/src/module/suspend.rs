@@ -23,10 +23,16 @@ pub fn keep<T: Any>(ctx: &mut Ctx<'_>, progress: T) {
     debug_assert!(may_suspend(ctx), "the request would not run again");
     let progress = Progress {
         request: ctx.server.request_number(ctx.conn),
-        nanos: ctx.server.earlier_ns() + (ctx.clock_ns)().saturating_sub(ctx.measured_ns),
+        nanos: elapsed_nanos(ctx),
         value: Box::new(progress),
     };
     ctx.server.continuations_mut().keep(ctx.conn, progress);
+}
+
+/// The time of all slices of the running request so far.
+#[must_use]
+pub fn elapsed_nanos(ctx: &Ctx<'_>) -> u64 {
+    ctx.server.earlier_ns() + (ctx.clock_ns)().saturating_sub(ctx.measured_ns)
 }
 
 /// Takes what the running request has given to [`suspend`] or [`keep`]. `None` in its first run, and if that is no `T`.

@@ -1,7 +1,6 @@
 //! The counters of an index that FT.INFO shows, which a cluster adds up over its shards, and the counting of queries.
 
 use crate::catalog::{Catalog, Failures, Index};
-use crate::matching::elapsed_nanos;
 use crate::schema::FieldKind;
 use dovetail_command::spec::Handler;
 use dovetail_command::{Ctx, Outcome, module};
@@ -15,7 +14,7 @@ pub(super) fn counted(ctx: &mut Ctx<'_>, args: &Args<'_>, at: usize, query: Hand
     let has_failed = outcome.is_err() || ctx.reply.buf.is_cut();
     // A request that will run again has written no reply.
     if has_failed || ctx.reply.buf.len() > before {
-        let nanos = elapsed_nanos(ctx);
+        let nanos = module::elapsed_nanos(ctx);
         let catalog = module::state::<Catalog>(ctx);
         catalog
             .borrow_mut()

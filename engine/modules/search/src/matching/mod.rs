@@ -33,7 +33,7 @@ mod top;
 
 pub(crate) use report::begin_profile;
 pub(crate) use request::{BAD_DIALECT, Request, default_dialect, read_list};
-pub(crate) use results::{Rows, elapsed_millis, elapsed_nanos, named};
+pub(crate) use results::{Rows, elapsed_millis, named};
 pub(crate) use search::{Hit, Search};
 
 use dovetail_seam::index::Steps;

@@ -1,6 +1,7 @@
 //! The form that the replies of FT.SEARCH and FT.AGGREGATE share: a total, and rows.
 
 use crate::catalog::Claim;
+use dovetail_command::module::elapsed_nanos;
 use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_resp::{Reply, ReplyBuf};
 
@@ -69,11 +70,6 @@ pub(crate) fn named<'r, 'b>(name: &str, reply: &'r mut Reply<'b>) -> &'r mut Rep
         reply.simple(name);
     }
     reply
-}
-
-/// The time of all slices of the running request so far.
-pub(crate) fn elapsed_nanos(ctx: &Ctx<'_>) -> u64 {
-    ctx.server.earlier_ns() + (ctx.clock_ns)().saturating_sub(ctx.measured_ns)
 }
 
 /// [`elapsed_nanos`] as replies show it.
