@@ -169,6 +169,8 @@ fn compare_all_commands(pair: &mut ClientPair) -> Result<()> {
     let mut commands = Vec::new();
     let info = pair.oracle.call(&["COMMAND"])?;
     all_commands(&info, &mut commands)?;
+    // Redis 8.0 declares no arity for the commands of vector sets.
+    commands.retain(|(name, arity)| *arity > 1 || !name.starts_with('V'));
     let mut faults = Vec::new();
     for rules in USERS {
         define_user(pair, rules)?;

@@ -441,6 +441,9 @@ impl ClientPair {
         // Wait until keys with a TTL of a millisecond have expired on both servers, not only on the slower
         // one.
         self.both(&words("DEBUG SLEEP 0.003"))?;
+        // In Redis 8, the limit of `embstr` depends on the length of the key.
+        let (_, info) = self.both(&words("INFO server"))?;
+        let embeds_keys = info.text().contains("redis_version:8.");
         for db in 0..DATABASES {
             let mut found = Vec::new();
             let select = words(&format!("SELECT {db}"));
@@ -452,6 +455,11 @@ impl ClientPair {
                 let key = key.bytes().unwrap_or_default().to_vec();
                 let (kind, _) = self.both(&[b"TYPE".to_vec(), key.clone()])?;
                 let reads = ["TYPE KEY", "PTTL KEY", "OBJECT ENCODING KEY"].iter();
+                let reads = reads.take(if embeds_keys && kind.text() == "string" {
+                    2
+                } else {
+                    3
+                });
                 let with_key = |read: &&str| {
                     let fill = |word: Vec<u8>| if word == b"KEY" { key.clone() } else { word };
                     words(read).into_iter().map(fill).collect()

@@ -85,10 +85,15 @@ fn with_peers_phonetic_fields_cross_in_both_directions() -> Result<(), ShortErro
             for query in ["jan", "@t:john", "@name:smith", "all", "shmit"] {
                 let search =
                     format!("FT.SEARCH i {query} WITHSCORES SCORER TFIDF.DOCNORM NOCONTENT");
-                let [one, other] = [
-                    writer.client()?.say(&search)?,
-                    reader.client()?.say(&search)?,
-                ];
+                // After loading, equal hits can be in any order.
+                let by_key = |server: &Server| {
+                    let reply = server.client()?.say(&search)?;
+                    let hits = reply.elements().get(1..).context("a count and hits")?;
+                    let mut hits: Vec<_> = hits.chunks(2).collect();
+                    hits.sort_unstable();
+                    anyhow::Ok(Value::Array(hits.concat()))
+                };
+                let [one, other] = [by_key(&writer)?, by_key(&reader)?];
                 ensure!(is_alike(&one, &other), "{query}: {one} and {other}");
             }
         }
