@@ -110,6 +110,14 @@ const WORDS: &str = r#"
 > FT.SEARCH i house NOCONTENT
 = c
 
+# the language of a document does not matter without text
+> FT.CREATE i LANGUAGE_FIELD language SCHEMA g TAG
++OK
+> HSET a g x language klingon
+:2
+> FT.SEARCH i @g:{x} NOCONTENT
+= a
+
 # punctuation and line breaks separate words, unless they are escaped
 > FT.CREATE i SCHEMA t TEXT
 +OK

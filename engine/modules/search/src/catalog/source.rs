@@ -201,10 +201,11 @@ impl<'e> Source<'e> {
         }))
     }
 
-    /// The language of the document. Fails if its LANGUAGE_FIELD names one that cannot be served.
+    /// The language of the document. Fails if its LANGUAGE_FIELD names one that cannot be served, and the schema has text.
     pub(crate) fn language(&self, schema: &Schema) -> Result<Language, String> {
         let name = text_at(self, schema.language_field.as_deref());
-        let Some(name) = name.filter(|it| !it.is_empty()) else {
+        let has_text = || schema.fields.iter().any(|it| it.text_bit() != 0);
+        let Some(name) = name.filter(|it| !it.is_empty() && has_text()) else {
             return Ok(schema.language);
         };
         let own = Language::from_name(&name).or_else(|| Language::from_tag(&name));

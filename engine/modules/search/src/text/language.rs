@@ -61,6 +61,11 @@ impl Language {
     /// The language with this tag of BCP 47, such as `de` or `pt-BR`, or with this locale, such as `pt_BR`.
     pub(crate) fn from_tag(tag: &[u8]) -> Option<Self> {
         let code = tag.split(|byte| b"-_".contains(byte)).next()?;
+        // Norwegian has a code for each of its two written forms, too.
+        let is_norwegian = [b"nb", b"nn"]
+            .iter()
+            .any(|it| code.eq_ignore_ascii_case(*it));
+        let code = if is_norwegian { b"no" } else { code };
         let mut all = (0..).zip(LANGUAGES);
         let found = all.find(|(_, it)| it.1.as_bytes().eq_ignore_ascii_case(code));
         found.map(|(number, _)| Self(number))
