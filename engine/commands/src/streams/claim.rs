@@ -55,7 +55,12 @@ impl Deliveries {
             Self::OneLess => former.saturating_sub(1),
             Self::Exactly(count) => count,
         };
-        count.min(DELIVERIES_MAX)
+        // A stream stores 32 bits. Replicas must get the count that it has.
+        if count < u32::MAX.into() {
+            count
+        } else {
+            DELIVERIES_MAX
+        }
     }
 }
 
