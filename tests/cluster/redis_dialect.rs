@@ -45,10 +45,13 @@ const PAUSED: Source = Source {
 /// A node of Dovetail, in a cluster with the node that the test plays.
 struct Pair {
     dovetail: Server,
+    launch: Launch,
     /// The port on which Redis would accept clients.
     redis: TcpListener,
     /// Makes Redis claim slot B.
     has_taken: Arc<AtomicBool>,
+    /// Makes Redis ignore heartbeats.
+    is_frozen: Arc<AtomicBool>,
 }
 
 /// Answers the heartbeats on a connection of the bus.
@@ -56,6 +59,7 @@ fn answer_heartbeats(
     mut socket: TcpStream,
     address: NodeAddress,
     has_taken: &AtomicBool,
+    is_frozen: &AtomicBool,
 ) -> Result<()> {
     let mut frames = FrameReader::default();
     let mut bytes = vec![0; 1 << 16];
@@ -69,6 +73,7 @@ fn answer_heartbeats(
     loop {
         let count = socket.read(&mut bytes)?;
         ensure!(count > 0, "the connection has ended");
+        ensure!(!is_frozen.load(Ordering::SeqCst), "it does not answer");
         let mut input = &bytes[..count];
         while let Ok(Some(frame)) = frames.next_frame(&mut input, 1 << 20) {
             let Ok(Message::Full(_, Body::Heartbeat(Heartbeat::Ping | Heartbeat::Meet, ..))) =
@@ -100,9 +105,8 @@ fn answer_heartbeats(
 
 impl Pair {
     fn start(launch: &Launch) -> Result<Self> {
-        let dovetail = as_node(launch, free_port()?)
-            .option("cluster-node-timeout", "5000")
-            .start()?;
+        let launch = as_node(launch, free_port()?).option("cluster-node-timeout", "5000");
+        let dovetail = launch.start()?;
         let (redis, bus) = (
             TcpListener::bind("127.0.0.1:0")?,
             TcpListener::bind("127.0.0.1:0")?,
@@ -115,16 +119,19 @@ impl Pair {
             bus_port: bus.local_addr()?.port(),
         };
         let has_taken = Arc::new(AtomicBool::new(false));
-        let claims = Arc::clone(&has_taken);
+        let is_frozen = Arc::new(AtomicBool::new(false));
+        let (claims, freezes) = (Arc::clone(&has_taken), Arc::clone(&is_frozen));
         std::thread::spawn(move || {
             for socket in bus.incoming().flatten() {
-                let _ended = answer_heartbeats(socket, address, &claims);
+                let _ended = answer_heartbeats(socket, address, &claims, &freezes);
             }
         });
         let pair = Self {
             dovetail,
+            launch,
             redis,
             has_taken,
+            is_frozen,
         };
         pair.say("CLUSTER ADDSLOTSRANGE 0 8000")?;
         pair.say(&format!(
@@ -245,6 +252,24 @@ impl Pair {
             .context("commands")?;
         let commands = commands.iter().map(text_of).filter(|it| it != "PING");
         Ok((main, questions, commands.collect()))
+    }
+
+    /// Lets Dovetail permit the takeover of slot B. Returns the main connection.
+    fn grant(&self) -> Result<Client> {
+        let (mut main, mut questions, _) = self.begin_export()?;
+        acknowledge(&mut main, 0)?;
+        count_errors(&mut questions, 7)?;
+        hear(&mut main, "CLUSTER SYNCSLOTS STREAM-EOF")?;
+        Ok(main)
+    }
+
+    /// The reply to `INCR b`, once slot B has an owner that serves it.
+    fn first_increment(&self) -> Result<String> {
+        until("the slot is served", || {
+            let reply = self.say("INCR b")?;
+            let waits = reply.starts_with("TRYAGAIN") || reply.starts_with("CLUSTERDOWN");
+            Ok((!waits).then_some(reply))
+        })
     }
 
     fn status(&self, name: &str) -> Result<String> {
@@ -435,18 +460,17 @@ fn an_export_ends_its_stream_when_the_target_has_executed_everything() -> Result
 }
 
 #[test]
-fn writes_wait_until_a_silent_target_has_taken_over_or_cannot_any_more() -> Result<()> {
+fn slots_stay_closed_until_a_silent_target_has_taken_over_or_cannot_any_more() -> Result<()> {
     for (end, expected) in [("takeover", "MOVED"), ("close", "1"), ("forget", "1")] {
         let mut pair = Pair::serving()?;
-        let (mut main, mut questions, _) = pair.begin_export()?;
-        acknowledge(&mut main, 0)?;
-        count_errors(&mut questions, 7)?;
-        hear(&mut main, "CLUSTER SYNCSLOTS STREAM-EOF")?;
+        let main = pair.grant()?;
         pair.say("CONFIG SET repl-timeout 1")?;
-        let mut writer = pair.dovetail.client()?;
-        writer.send(&["INCR", "b"])?;
+        ensure!(pair.say("INCR b")?.starts_with("TRYAGAIN"));
         pair.dovetail.wait_log("Alert (slots-undecided)")?;
-        ensure!(pair.say("EXISTS b")? == "0");
+        let mut client = pair.dovetail.client()?;
+        let mut increment =
+            |key| client.call(&["EVAL", "return redis.call('INCR', ARGV[1])", "0", key]);
+        ensure!(increment("b")?.is_error() && increment("f")?.integer() == Some(1));
         pair.has_taken.store(end == "takeover", Ordering::SeqCst);
         if end == "forget" {
             pair.say("CONFIG SET cluster-require-full-coverage no")?;
@@ -454,9 +478,24 @@ fn writes_wait_until_a_silent_target_has_taken_over_or_cannot_any_more() -> Resu
         } else {
             drop(main);
         }
-        let reply = text_of(&writer.read()?);
+        let reply = pair.first_increment()?;
         ensure!(reply.starts_with(expected), "{end}: {reply}");
     }
+    Ok(())
+}
+
+#[test]
+fn a_source_that_restarts_still_waits_for_its_target() -> Result<()> {
+    let mut pair = Pair::serving()?;
+    let _main = pair.grant()?;
+    pair.is_frozen.store(true, Ordering::SeqCst);
+    let port = pair.dovetail.port();
+    pair.dovetail = pair.launch.spawn_in(pair.dovetail.into_dir(), port)?;
+    pair.dovetail.wait_log("Alert (slots-undecided)")?;
+    ensure!(pair.dovetail.client()?.say("INCR b")?.is_error());
+    pair.is_frozen.store(false, Ordering::SeqCst);
+    ensure!(pair.first_increment()? == "1");
+    ensure!(pair.status("last_error")?.contains("has not taken over"));
     Ok(())
 }
 

@@ -2,10 +2,12 @@
 
 use crate::life::dovetail;
 use crate::rig::{Cluster, Member};
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use dovetail_tests::deadline::until;
 use dovetail_tests::generate::words;
+use dovetail_tests::process::Launch;
 use dovetail_tests::value::Value;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 const SERIES: usize = 40;
 const ALL: &str = "TS.QUERYINDEX kind=heat";
@@ -51,7 +53,10 @@ fn fill(mut write: impl FnMut(&[&str]) -> Result<Value>) -> Result<()> {
 }
 
 fn three_shards() -> Result<Cluster> {
-    let launch = dovetail()?.option("cluster-databases", "2");
+    three_shards_of(dovetail()?.option("cluster-databases", "2"))
+}
+
+fn three_shards_of(launch: Launch) -> Result<Cluster> {
     let cluster = Cluster::create(&vec![launch; 3], 0)?;
     let mut client = cluster.client();
     fill(|words| client.call(words))?;
@@ -71,6 +76,22 @@ fn await_all(cluster: &Cluster) -> Result<()> {
     cluster
         .running()
         .try_for_each(|member| until("all series", || Ok(finds_all(member)?.then_some(()))))
+}
+
+/// Moves some slots with series, and queries all nodes meanwhile.
+fn move_while_querying(cluster: &Cluster, from: usize, to: usize) -> Result<()> {
+    let target = cluster.members[to].id()?;
+    let request = format!("CLUSTER MIGRATESLOTS SLOTSRANGE 11000 15999 NODE {target}");
+    until("the migration begins", || {
+        Ok(cluster.members[from].say(&request).ok())
+    })?;
+    until("the slots have moved", || {
+        for member in &cluster.members {
+            finds_all(member)?;
+        }
+        Ok((cluster.owner_of(11_000)? == to).then_some(()))
+    })?;
+    await_all(cluster)
 }
 
 #[test]
@@ -127,20 +148,28 @@ fn a_result_is_complete_or_an_error_while_slots_move_and_shards_fail() -> Result
     let reply = cluster.members[0].client()?.call(&["EVAL", script, "0"])?;
     ensure!(reply.text().contains("needs other nodes"), "{reply}");
 
-    let target = cluster.members[0].id()?;
-    cluster.members[2].say(&format!(
-        "CLUSTER MIGRATESLOTS SLOTSRANGE 11000 15999 NODE {target}"
-    ))?;
-    until("the slots have moved", || {
-        for member in &cluster.members {
-            finds_all(member)?;
-        }
-        Ok((cluster.owner_of(11_000)? == 0).then_some(()))
-    })?;
-    await_all(&cluster)?;
-
+    move_while_querying(&cluster, 2, 0)?;
     cluster.members[1].kill()?;
     ensure!(!finds_all(&cluster.members[0])?);
     cluster.members[1].restart()?;
     await_all(&cluster)
+}
+
+#[test]
+fn a_result_is_complete_while_linearizable_shards_hand_slots_over() -> Result<()> {
+    let launch = dovetail()?.option("replication-mode", "quorum");
+    let cluster = three_shards_of(launch.option("replication-copies", "1"))?;
+    let is_over = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let reader = scope.spawn(|| {
+            while !is_over.load(Ordering::SeqCst) {
+                finds_all(&cluster.members[1])?;
+            }
+            anyhow::Ok(())
+        });
+        let mut moves = [(2, 0), (0, 2)].repeat(3).into_iter();
+        let moved = moves.try_for_each(|(from, to)| move_while_querying(&cluster, from, to));
+        is_over.store(true, Ordering::SeqCst);
+        moved.and(reader.join().ok().context("the reader has panicked")?)
+    })
 }

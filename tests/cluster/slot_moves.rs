@@ -8,6 +8,7 @@ use dovetail_tests::Client;
 use dovetail_tests::certificates::Certificates;
 use dovetail_tests::deadline::until;
 use dovetail_tests::generate::{Family, MODULE_TAG, Plan, words};
+use dovetail_tests::oracle::NewerServer;
 use dovetail_tests::process::free_port;
 use dovetail_tests::replicas::await_same_offset;
 use dovetail_tests::value::Value;
@@ -329,4 +330,20 @@ fn a_slot_that_another_client_closes_is_not_taken() -> Result<()> {
     ensure!(reply.contains("does not arrive any more"), "{reply}");
     ensure!(other.read()?.text() == "OK");
     cluster.await_owner(SLOT, SOURCE)
+}
+
+#[test]
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_slots_move_from_valkey_and_back() -> Result<()> {
+    let valkey = NewerServer::Valkey9.launch()?;
+    let cluster = Cluster::create(&[dovetail()?, dovetail()?, valkey], 0)?;
+    fill(&cluster)?;
+    move_again(&cluster)?;
+    let valkey = cluster.members[SOURCE].id()?;
+    cluster.members[TARGET].say(&format!(
+        "CLUSTER MIGRATESLOTS SLOTSRANGE {RANGE} NODE {valkey}"
+    ))?;
+    ensure!(end_of(&cluster.members[TARGET])? == "success");
+    cluster.await_owner(SLOT, SOURCE)?;
+    ensure_complete(&cluster)
 }

@@ -39,6 +39,7 @@ pub(crate) fn make_record(state: &NodeState, ownership: &Ownership) -> ClusterRe
         current_epoch: state.current_epoch,
         last_vote_epoch: state.last_vote_epoch,
         copied_slots: ownership.slots_with_copies().clone(),
+        granted_slots: ownership.granted_slots.clone(),
         nodes: nodes.collect(),
     }
 }

@@ -80,6 +80,8 @@ pub struct ClusterRecord {
     /// Slots of other nodes for which this server holds only copies of the keys; see
     /// [`crate::ClusterBus::set_copied_slots`].
     pub copied_slots: SlotSet,
+    /// Nodes that may take over slots of this one, with these slots; see [`crate::ClusterBus::set_granted_slots`].
+    pub granted_slots: Vec<(NodeId, SlotSet)>,
     /// All nodes. One has the flag `MYSELF`.
     pub nodes: Vec<NodeRecord>,
 }
@@ -235,6 +237,23 @@ fn read_ranges(text: &str) -> Result<SlotSet, String> {
     Ok(slots)
 }
 
+/// What [`read_ranges`] reads.
+fn ranges_text(slots: &SlotSet) -> String {
+    let ranges = slots.ranges().into_iter();
+    let ranges: Vec<_> = ranges
+        .map(|(first, last)| format!("{first}-{last}"))
+        .collect();
+    ranges.join(",")
+}
+
+/// Reads `target:ranges`.
+fn read_grant(text: &str) -> Result<(NodeId, SlotSet), String> {
+    let (target, ranges) = text.split_once(':').unwrap_or_default();
+    let target = NodeId::parse(target.as_bytes());
+    let target = target.ok_or_else(|| format!("'{text}' names no node"))?;
+    Ok((target, read_ranges(ranges)?))
+}
+
 fn read_flags(text: &str) -> Result<NodeFlags, String> {
     let mut flags = NodeFlags::default();
     for name in text.split(',').filter(|name| *name != "noflags") {
@@ -289,11 +308,12 @@ impl ClusterRecord {
         let current = self.current_epoch;
         let voted = self.last_vote_epoch;
         text += &format!("vars currentEpoch {current} lastVoteEpoch {voted}");
-        // This variable is Dovetail's own. That is safe, because Redis and Valkey skip unknown variables.
-        let mut separator = " copiedSlots ";
-        for (first, last) in self.copied_slots.ranges() {
-            text += &format!("{separator}{first}-{last}");
-            separator = ",";
+        // These variables are Dovetail's own. That is safe, because Redis and Valkey skip unknown variables.
+        if !self.copied_slots.is_empty() {
+            text += &format!(" copiedSlots {}", ranges_text(&self.copied_slots));
+        }
+        for (target, slots) in &self.granted_slots {
+            text += &format!(" grantedSlots {target}:{}", ranges_text(slots));
         }
         text.push('\n');
         text
@@ -368,6 +388,7 @@ impl ClusterRecord {
                 ["currentEpoch", epoch] => self.current_epoch = read_number(epoch)?,
                 ["lastVoteEpoch", epoch] => self.last_vote_epoch = read_number(epoch)?,
                 ["copiedSlots", ranges] => self.copied_slots = read_ranges(ranges)?,
+                ["grantedSlots", grant] => self.granted_slots.push(read_grant(grant)?),
                 // Skip unknown variables: a newer server may have written them.
                 [_, _] => {}
                 _ => return Err(format!("'{}' has no value", pair[0])),
@@ -414,6 +435,18 @@ mod tests {
             let error = ClusterRecord::read(text.as_bytes()).expect_err("it is damaged");
             assert!(error.why.ends_with("names no slots"), "{damaged}: {error}");
         }
+    }
+
+    #[test]
+    fn granted_slots_are_kept() {
+        let [one, other] = ["1", "2"].map(|digit| digit.repeat(40));
+        let grants = format!("Epoch 6 grantedSlots {one}:0-9,20-20 grantedSlots {other}:30-31");
+        let text = file().replace("Epoch 6", &grants);
+        let record = ClusterRecord::read(text.as_bytes()).expect("a whole file");
+        let counts = record.granted_slots.iter().map(|(_, slots)| slots.len());
+        assert_eq!(counts.collect::<Vec<_>>(), [11, 2]);
+        assert_eq!(record.write(), text);
+        assert!(ClusterRecord::read(text.replace(&other, "2").as_bytes()).is_err());
     }
 
     #[test]

@@ -327,7 +327,8 @@ impl Server for Subsystems<'_> {
     }
 
     fn own_slots(&self) -> u64 {
-        self.cluster_view().map_or(0, shards::own_slots)
+        self.cluster_view()
+            .map_or(0, |view| shards::own_slots(view, self.migrations))
     }
 
     fn served_slots(&self) -> SlotSet {

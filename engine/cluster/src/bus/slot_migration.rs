@@ -35,6 +35,19 @@ impl ClusterBus {
         self.ownership.slots_with_copies()
     }
 
+    /// Records the nodes that may take over slots of this one at any time, with these slots. They are saved, so that the
+    /// server still waits for the outcome after a restart.
+    pub fn set_granted_slots(&mut self, grants: Vec<(NodeId, SlotSet)>) {
+        self.state.is_unsaved |= self.ownership.granted_slots != grants;
+        self.ownership.granted_slots = grants;
+    }
+
+    /// What [`Self::set_granted_slots`] has recorded.
+    #[must_use]
+    pub fn granted_slots(&self) -> &[(NodeId, SlotSet)] {
+        &self.ownership.granted_slots
+    }
+
     /// Takes a new config epoch, so that this node keeps its slots. The target of a migration may have claimed some of
     /// them before it became unreachable, and that claim must not win later.
     pub fn confirm_slots(&mut self) {

@@ -30,6 +30,8 @@ pub(crate) struct Ownership {
     unclaimed: SlotSet,
     /// Slots of other nodes for which this server holds only copies of the keys, because of a migration.
     copied_slots: SlotSet,
+    /// The targets of migrations that may take over, with their slots.
+    pub(crate) granted_slots: Vec<(NodeId, SlotSet)>,
 }
 
 impl Ownership {
@@ -37,6 +39,7 @@ impl Ownership {
     pub(crate) fn from_record(record: &ClusterRecord) -> Self {
         let mut ownership = Self {
             copied_slots: record.copied_slots.clone(),
+            granted_slots: record.granted_slots.clone(),
             ..Self::default()
         };
         let own = record

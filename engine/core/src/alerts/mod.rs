@@ -217,9 +217,9 @@ fn not_linearizable(view: &Look<'_, '_>) -> Option<String> {
 
 fn slots_undecided(view: &Look<'_, '_>) -> Option<String> {
     let server = &view.ctx.server;
-    if let Some((node, slots)) = server.migrations.silent_target(view.ctx.now.unix_ms()) {
+    if let Some((node, slots)) = server.migrations.silent_target() {
         return Some(format!(
-            "Writes to {} slots wait: node {node} has not said whether it has taken them. Start that node, or make sure that it \
+            "No node serves {} slots: node {node} has not said whether it has taken them. Start that node, or make sure that it \
              stays down and send CLUSTER FORGET",
             slots.len()
         ));

@@ -290,7 +290,8 @@ fn replication_status(server: &mut ServerState) -> ReplicationStatus {
         copies: server.config.replication.replication_copies as usize,
         is_spare: replication.is_linearizable() && replication.is_spare(),
         has_paused_writes: server.clients.has_write_pause(WritePause::Takeover)
-            && replication.sealed_offset().is_some(),
+            && replication.sealed_offset().is_some()
+            && !server.migrations.has_open_grant(),
     }
 }
 

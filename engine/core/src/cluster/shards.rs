@@ -1,5 +1,6 @@
 //! The shards of the cluster, for commands that need the keys of all hash slots.
 
+use super::SlotMigrations;
 use dovetail_cluster::{ClusterView, NodeId, SlotSet};
 use dovetail_command::CmdError;
 use dovetail_command::module::shards::Shard;
@@ -23,10 +24,11 @@ pub(crate) fn list(view: Option<&ClusterView>) -> Result<Vec<Shard>, CmdError> {
     Ok(shards)
 }
 
-/// The checksum of this node's slots, or 0 while the shards may not have all their keys.
-pub(crate) fn own_slots(view: &ClusterView) -> u64 {
+/// The checksum of this node's slots, or 0 while the shards may not have all their keys, or this one serves only some.
+pub(crate) fn own_slots(view: &ClusterView, migrations: &SlotMigrations) -> u64 {
     let is_shard = |id: &NodeId| view.owners().any(|(node, _)| node.id == *id);
-    if view.is_ok && view.migrating.values().all(is_shard) {
+    let serves_all = view.is_ok && !migrations.closes_any(view.slots_of_shard());
+    if serves_all && view.migrating.values().all(is_shard) {
         view.my_checksum()
     } else {
         0

@@ -5,7 +5,7 @@ use super::topology::text_field;
 use super::{bus, handover, replicas, slot_pairs, valid_slot};
 use crate::client::SessionFlags;
 use crate::cluster::SlotMigrations;
-use crate::cluster::slot_migration::state::{Dialect, Job, Operation, Stage};
+use crate::cluster::slot_migration::state::{Dialect, ESTABLISHED, Job, Operation, Stage};
 use crate::ctx::{Caller as _, ServerCtx};
 use dovetail_base::ids::PRIMARY;
 use dovetail_base::number::parse_i64;
@@ -241,12 +241,6 @@ pub(super) fn sync_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if is_option(args, 2, "outcome") {
         return handover::outcome(ctx, args);
     }
-    if is_option(args, 2, "capa") {
-        // The source asks whether this node takes over only within `GRANT_VALID_FOR`.
-        let is_lease = is_option(args, 3, "lease");
-        ctx.reply.simple(if is_lease { "lease" } else { "OK" });
-        return Ok(());
-    }
     if !is_option(args, 2, "establish") {
         return Err(outside_of_job(args.get(2)));
     }
@@ -294,7 +288,7 @@ pub(super) fn sync_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let flags = SessionFlags(SessionFlags::SLOT_PEER.0 | SessionFlags::NO_EVICT.0);
     ctx.session().set_flags(flags);
     ctx.server.clients.update_memory(conn);
-    ctx.reply.ok();
+    ctx.reply.simple(ESTABLISHED);
     Ok(())
 }
 

@@ -7,12 +7,13 @@
 //! certain that the target has not taken over.
 
 use super::changes::{ChangeFeed, end_slot_feed};
+use super::grant::{GRANT_OVER_AFTER, check_grant, close_if_overdue};
 use super::handover::{change_record, keeps_record};
 use super::jobs::{ACK_PERIOD, enter_stage, fail_move, hide_arriving_keys, write_sync};
 use super::paged_key::{Output, PagedKey};
 use super::record::Offer;
 use super::redis::target::{RedisTarget, check_if_complete};
-use super::state::{Dialect, GRANT_VALID_FOR, Stage};
+use super::state::{Dialect, Stage};
 use super::transfer::{ChangedKey, Place, Step, Transfer};
 use crate::client::WritePause;
 use crate::outbound::{Purpose, address_of_node, connect_to_node};
@@ -60,9 +61,6 @@ const SETTLING_MAX: Micros = Micros::from_millis(1_500);
 const CATCH_UP_MAX: Micros = Micros::from_secs(1);
 /// The longest time that writes stay paused while waiting for the target to ask for permission to take over.
 const PAUSE_MAX: Micros = Micros::from_secs(3);
-/// After this time the target can no longer use its permission to take over. The extra second allows for clocks that
-/// differ in speed.
-const GRANT_OVER_AFTER: Micros = GRANT_VALID_FOR.plus(Micros::from_secs(1));
 
 /// The stages of waiting for the target to process all keys, before it is told that the copy is complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,10 +104,6 @@ pub(super) struct Export {
     /// The number of replies that must arrive before the copy begins.
     pub(super) missing_replies: usize,
     pub(super) is_connected: bool,
-    /// When the connection for the changes ended.
-    pub(super) closed_at: Option<Micros>,
-    /// The target uses its permission to take over only for [`GRANT_VALID_FOR`]. Redis and Valkey use it whenever it arrives.
-    pub(super) has_lease: bool,
     pub(super) heard_at: Micros,
     pub(super) acked_at: Micros,
     pub(super) settling: Settling,
@@ -122,8 +116,8 @@ pub(super) struct Export {
     pub(super) paused_at: Option<Micros>,
     pub(super) granted_at: Option<Micros>,
     pub(super) handover: Option<Handover>,
-    /// The version of `nodes.conf` which records that this node keeps the slots, after the target has failed.
-    kept_in: Option<u64>,
+    /// Clients no longer wait for the outcome. They get TRYAGAIN until it is known.
+    is_undecided: bool,
     /// The migration has succeeded: the target owns the slots.
     is_over: bool,
     pace: Pace,
@@ -142,6 +136,7 @@ impl Export {
     /// Whether writes to the slots must wait.
     pub(super) const fn holds_writes(&self) -> bool {
         !self.is_over
+            && !self.is_undecided
             && !matches!(self.handover, Some(Handover::Released))
             && (self.is_throttled || self.is_final())
     }
@@ -286,8 +281,6 @@ impl Exports {
             reader: ValueReader::new(MESSAGE_BYTES_MAX),
             missing_replies: usize::from(main.is_some()),
             is_connected: false,
-            closed_at: None,
-            has_lease: false,
             heard_at: now.monotonic,
             acked_at: now.monotonic,
             // Redis asks for the pause only when it has processed all keys.
@@ -298,7 +291,7 @@ impl Exports {
             paused_at: None,
             granted_at: None,
             handover: None,
-            kept_in: None,
+            is_undecided: false,
             is_over: false,
             pace: Pace::default(),
             value: HeldValue::default(),
@@ -461,10 +454,11 @@ fn continue_export(server: &mut ServerState, export: &mut Export) -> Result<(), 
     }
     if let Some(granted_at) = export.granted_at {
         give_queue(server, export);
-        return match export.handover {
-            Some(_) => check_offer(server, export, granted_at.plus(GRANT_OVER_AFTER)),
-            None => check_grant(server, export, granted_at),
-        };
+        if export.handover.is_some() {
+            return check_offer(server, export, granted_at.plus(GRANT_OVER_AFTER));
+        }
+        export.is_undecided = close_if_overdue(server, export.name, granted_at);
+        return Ok(check_grant(server, export.name, granted_at)?);
     }
     if now.monotonic.minus(export.heard_at) > server.repl_timeout() {
         return Err("the target does not answer".to_owned());
@@ -710,46 +704,4 @@ fn complete_export(server: &mut ServerState, export: &mut Export) {
     server
         .migrations
         .end(export.name, Stage::Succeeded, "", server.now.unix_ms());
-}
-
-/// Fails the export once it is certain that the target has not used its permission to take over the slots, and no
-/// longer can.
-fn check_grant(
-    server: &mut ServerState,
-    export: &mut Export,
-    granted_at: Micros,
-) -> Result<(), String> {
-    if let Some(version) = export.kept_in {
-        return if server.saved_cluster_version() >= version {
-            Err("the target has failed before any node heard that it has taken over".to_owned())
-        } else {
-            Ok(())
-        };
-    }
-    let Some(bus) = server.cluster.as_deref_mut() else {
-        return Ok(());
-    };
-    if export.slots().iter().any(|slot| !bus.owns(slot)) {
-        // The target has taken over. The next view shows it.
-        return Ok(());
-    }
-    // Without a lease, the permission is valid for as long as it can arrive.
-    let since = export.has_lease.then_some(granted_at).or(export.closed_at);
-    let over_at = since.map_or(NEVER, |it| it.plus(GRANT_OVER_AFTER));
-    if bus.has_answered_since(export.target, over_at) {
-        return Err("the target has not taken over".to_owned());
-    }
-    let is_gone = if export.has_lease {
-        server.now.monotonic > over_at && bus.is_unreachable(export.target)
-    } else {
-        // A target that does not answer may only be frozen, with the permission in its socket. So an operator must decide.
-        let mut nodes = bus.present_view().nodes.iter();
-        nodes.all(|node| node.id != export.target)
-    };
-    if is_gone && bus.present_view().is_ok {
-        // Clients may write again once `nodes.conf` records that this node keeps the slots.
-        bus.confirm_slots();
-        export.kept_in = Some(bus.next_version());
-    }
-    Ok(())
 }

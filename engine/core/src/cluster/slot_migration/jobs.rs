@@ -72,13 +72,11 @@ pub(crate) fn hide_arriving_keys(server: &mut ServerState) {
 /// `copied`, and those that it is about to give away. The latter are recorded before writes are paused, because
 /// saving the file takes time. Orphaned slots are left out: their keys may exist on no other node.
 fn note_copied_slots(server: &mut ServerState, mut copied: SlotSet) {
-    let leaving = server.migrations.running().filter(|job| {
-        let has_all = matches!(job.stage, Stage::Following | Stage::Paused | Stage::Granted);
-        job.operation == Operation::Export && has_all
-    });
+    let leaving = server.migrations.running().filter(|job| job.is_leaving());
     leaving.for_each(|job| copied.extend(job.slots.iter()));
     if let Some(bus) = server.cluster.as_deref_mut() {
         bus.set_copied_slots(copied);
+        bus.set_granted_slots(server.migrations.granted_slots());
     }
 }
 

@@ -7,6 +7,7 @@
 
 mod changes;
 pub(crate) mod export;
+pub(super) mod grant;
 pub(crate) mod handover;
 pub(crate) mod import;
 pub(crate) mod inquiry;
@@ -42,8 +43,11 @@ use table::SlotEvent;
 use target::on_target_event;
 
 impl Node {
-    fn has_no_move(&self) -> bool {
-        self.exports.all.is_empty() && self.imports.all.is_empty() && self.requests.all.is_empty()
+    fn has_no_move(&self, server: &ServerState) -> bool {
+        self.exports.all.is_empty()
+            && self.imports.all.is_empty()
+            && self.requests.all.is_empty()
+            && server.migrations.undecided.is_empty()
     }
 
     /// Handles an event of a connection that this node has opened: to a target, or to an owner of slots.
@@ -85,7 +89,7 @@ impl Node {
     /// Handles the end of a connection that another node has opened for a migration.
     pub(crate) fn on_slot_peer_closed(&mut self, server: &mut ServerState, conn: ConnId) {
         self.internal.forget(conn);
-        for export in &mut self.exports.all {
+        for export in &self.exports.all {
             redis::target::on_closed(server, export, conn);
         }
         let job = server
@@ -133,12 +137,13 @@ impl Node {
             let is_fresh = |name| self.exports.is_fresh(name);
             self.handovers.inquiries.ask(server, is_fresh);
         }
-        if self.has_no_move() || server.is_loading() {
+        if self.has_no_move(server) || server.is_loading() {
             return;
         }
         self.next_tick = server.now.monotonic.plus(TICK);
         self.exports.pass_on_slot_changes(server);
         self.exports.continue_exports(server);
+        grant::check_restored_grants(server);
         self.imports.continue_imports(server);
         self.requests.check_requests(server);
         self.hold_slots(server);
@@ -164,7 +169,7 @@ impl Node {
             return AT_ONCE;
         }
         let handovers = self.handovers.due(server, &self.exports);
-        if self.has_no_move() {
+        if self.has_no_move(server) {
             return handovers;
         }
         let exports = self.exports.next_export_slice(server);
@@ -176,6 +181,7 @@ impl Node {
     fn begin_and_end_migrations(&mut self, server: &mut ServerState) {
         while std::mem::take(&mut server.migrations.has_news) {
             self.exports.end_exports(server);
+            server.migrations.update_undecided();
             self.imports.end_imports(server);
             self.requests.end_requests(server);
             let new = server.migrations.running().filter(|job| !job.is_inherited);

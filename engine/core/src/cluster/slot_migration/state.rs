@@ -8,7 +8,6 @@
 //!
 //! | from | what | afterwards |
 //! | --- | --- | --- |
-//! | source | `CAPA lease` | a target that runs Dovetail replies `lease` |
 //! | source | `ESTABLISH`: its own name, that of the job, and the slots | the target hides the keys that arrive |
 //! | source | the keys as commands, and changes of keys that were sent | |
 //! | source | `SNAPSHOT-EOF`, when the target has all keys | |
@@ -21,11 +20,12 @@
 //!
 //! Invariant: at any time only one of the two nodes accepts writes to the slots. A target with a lease ignores a
 //! permission that comes later than [`GRANT_VALID_FOR`] after it has asked, and the source waits longer than that before it
-//! accepts writes again. For any other target, the source waits until it knows the outcome.
+//! accepts writes again. For any other target, the source waits until it knows the outcome (`grant`).
 //!
 //! Linearizable shards do not rely on these times (`handover`). They add the IDs of their slot records: `SHARD id` to
 //! `ESTABLISH`, and the ID alone to `REQUEST-FAILOVER`.
 
+use super::grant::Grant;
 use super::handover::KnownRecord;
 use super::table::{SlotEvent, SlotTable};
 
@@ -35,6 +35,8 @@ use std::collections::VecDeque;
 
 /// How long FAILOVER-GRANTED permits the target to take over the slots, counted from its REQUEST-FAILOVER.
 pub(crate) const GRANT_VALID_FOR: Micros = Micros::from_millis(2_000);
+/// The reply to ESTABLISH, by which the target says that it keeps to [`GRANT_VALID_FOR`]. Valkey replies `OK`, and takes any status.
+pub(crate) const ESTABLISHED: &str = "OK lease";
 
 /// Whether this node is the source or the target of a slot migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -158,6 +160,8 @@ pub(crate) struct Job {
     pub(in crate::cluster) is_inherited: bool,
     /// The ID of the source's slot record, if the shards are linearizable.
     pub(in crate::cluster) source_shard: Option<NodeId>,
+    /// The last step of an export.
+    pub(super) grant: Grant,
 }
 
 impl Job {
@@ -190,6 +194,7 @@ impl Job {
             is_given_up: false,
             is_inherited: false,
             source_shard: None,
+            grant: Grant::default(),
         }
     }
 
@@ -202,6 +207,15 @@ impl Job {
     /// Whether this node gets the keys of this running migration from the source itself.
     pub(super) fn is_receiving(&self) -> bool {
         self.has_keys() && !self.is_inherited
+    }
+
+    /// Whether this node is the source, and the target has all keys, so that the last step may begin at any moment.
+    pub(super) fn is_leaving(&self) -> bool {
+        self.operation == Operation::Export
+            && matches!(
+                self.stage,
+                Stage::Following | Stage::Paused | Stage::Granted
+            )
     }
 
     /// Whether this node is the source, and has given the target all changes of the slots.
@@ -237,22 +251,29 @@ pub(crate) struct SlotMigrations {
     pub(in crate::cluster) trimmed_to: (usize, u64),
     /// The slot record of a linearizable shard.
     pub(in crate::cluster) known: KnownRecord,
+    /// The slots that a silent target may still take; see `grant`.
+    pub(super) undecided: SlotSet,
 }
 
 impl SlotMigrations {
-    /// Whether the slot record forbids this shard to serve `slot`, whatever the bus says.
+    /// Whether this shard must not serve `slot`, whatever the bus says: the slot record forbids it, or it is undecided.
     #[must_use]
     #[inline]
     pub(crate) fn is_closed(&self, slot: u16) -> bool {
-        !self.known.closed.is_empty() && self.known.closed.has(slot)
+        self.has_closed_slots() && (self.known.closed.has(slot) || self.undecided.has(slot))
     }
 
-    /// The target of an export, if it has had the permission to take over for longer than any lease, and the slots.
-    pub(crate) fn silent_target(&self, unix_ms: u64) -> Option<(NodeId, &SlotSet)> {
-        let is_late = |job: &Job| job.updated_ms + 2 * GRANT_VALID_FOR.as_millis() < unix_ms;
-        let mut waiting = self.running().filter(|job| job.source_shard.is_none());
-        let job = waiting.find(|job| job.has_handed_over() && is_late(job))?;
-        Some((job.target, &job.slots))
+    /// Whether any slot [is closed](Self::is_closed).
+    #[must_use]
+    #[inline]
+    pub(crate) fn has_closed_slots(&self) -> bool {
+        !self.known.closed.is_empty() || !self.undecided.is_empty()
+    }
+
+    /// Whether one of `slots` [is closed](Self::is_closed).
+    pub(in crate::cluster) fn closes_any(&self, slots: &SlotSet) -> bool {
+        let meets = |closed: &SlotSet| !closed.is_empty() && !closed.common(slots).is_empty();
+        meets(&self.known.closed) || meets(&self.undecided)
     }
 
     /// The node to which slots were offered in a migration that has ended, if it has not said whether it has taken them.

@@ -2,9 +2,9 @@
 
 use super::export::{Export, Handover, Settling};
 use super::handover::OTHER_MODE;
-use super::jobs::{enter_stage, fail_move, note_ack, write_establish, write_sync};
+use super::jobs::{enter_stage, fail_move, note_ack, write_establish};
 use super::redis;
-use super::state::Stage;
+use super::state::{ESTABLISHED, Stage};
 use crate::cluster::SlotMigrations;
 use crate::outbound::{
     ConnectionEvent, cause_text, close_connection, send_bytes, server_login, write_login,
@@ -94,7 +94,9 @@ pub(super) fn on_target_event(
     }
     export.is_connected = !matches!(event, ConnectionEvent::Ended(_));
     if !export.is_connected && export.redis.is_none() {
-        export.closed_at = Some(server.now.monotonic);
+        server
+            .migrations
+            .note_closed(export.name, server.now.monotonic);
     }
     let name = export.name;
     match event {
@@ -128,12 +130,11 @@ pub(super) fn on_target_event(
     }
 }
 
-/// Sends the target AUTH, if needed, the question for a lease, and the `ESTABLISH` message that begins the migration.
+/// Sends the target AUTH, if needed, and the `ESTABLISH` message that begins the migration.
 fn greet_target(migrations: &SlotMigrations, config: &Config, export: &mut Export) {
     if let Some(job) = migrations.find(export.name) {
         let has_login = write_login(&mut export.queue, &server_login(config));
-        export.missing_replies += 2 + usize::from(has_login);
-        write_sync(&mut export.queue, &[b"CAPA", b"lease"]);
+        export.missing_replies += 1 + usize::from(has_login);
         write_establish(&mut export.queue, job);
     }
 }
@@ -147,10 +148,7 @@ fn on_target_value(server: &mut ServerState, export: &mut Export, value: Value) 
         return;
     }
     if export.missing_replies > 0 {
-        if export.missing_replies == 2 {
-            // Valkey says OK to any capability. A refusal of the user is repeated for `ESTABLISH`.
-            export.has_lease = matches!(&value, Value::Status(it) if it == b"lease");
-        } else if let Value::Error(line) = value {
+        if let Value::Error(line) = value {
             let line = String::from_utf8_lossy(&line);
             return fail_move(
                 server,
@@ -160,6 +158,9 @@ fn on_target_value(server: &mut ServerState, export: &mut Export, value: Value) 
         }
         export.missing_replies -= 1;
         if export.missing_replies == 0 {
+            if let Some(job) = server.migrations.find_running(name) {
+                job.grant.has_lease = value == Value::Status(ESTABLISHED.into());
+            }
             export.send(b"ACK");
             enter_stage(&mut server.migrations, server.now, name, Stage::Copying);
         }

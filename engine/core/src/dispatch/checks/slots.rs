@@ -183,7 +183,7 @@ pub(crate) fn judge_slots(
     }
     let moves_keys = row.spec.traits.intersects(Traits::MOVES_KEYS);
     if view.is_mine(slot) || follows_owner && may_read {
-        check_slot_record(ctx, slot)?;
+        check_open(ctx, slot)?;
         let target = view.migrating.get(&slot);
         let target = target.and_then(|id| view.nodes.iter().find(|node| node.id == *id));
         let Some(target) = target.filter(|_| !moves_keys) else {
@@ -209,9 +209,9 @@ pub(crate) fn judge_slots(
     Err(redirection(ctx, "MOVED", slot, owner))
 }
 
-/// Refuses a slot that the bus still gives to this shard, although its slot record does not. During the short pause of a
+/// Refuses a slot that the bus still gives to this shard, although it is closed. During the short pause of a
 /// handover, the request is postponed instead.
-fn check_slot_record(ctx: &ServerCtx<'_>, slot: u16) -> Result<(), CmdError> {
+fn check_open(ctx: &ServerCtx<'_>, slot: u16) -> Result<(), CmdError> {
     let held = ctx.server.clients.held_slots();
     if ctx.server.migrations.is_closed(slot) && !held.is_some_and(|it| it.with_reads.has(slot)) {
         Err(HANDED_OVER)
@@ -220,13 +220,13 @@ fn check_slot_record(ctx: &ServerCtx<'_>, slot: u16) -> Result<(), CmdError> {
     }
 }
 
-/// Refuses the command of a blocked client if the slot record has closed its slot. The bus may tell of that much later.
+/// Refuses the command of a blocked client if its slot is closed. The bus may tell of that much later.
 pub(super) fn check_slot_of_blocked(
     ctx: &ServerCtx<'_>,
     command: CommandId,
     args: &Args<'_>,
 ) -> Result<(), CmdError> {
-    if ctx.server.cluster.is_none() || !ctx.server.replication.is_linearizable() {
+    if ctx.server.cluster.is_none() || !ctx.server.migrations.has_closed_slots() {
         return Ok(());
     }
     match first_slot(ctx, command, args) {

@@ -185,14 +185,16 @@ pub(in crate::cluster::slot_migration) fn check_if_complete(
 /// Handles the end of `conn`, if that is a connection of `export`.
 pub(in crate::cluster::slot_migration) fn on_closed(
     server: &mut ServerState,
-    export: &mut Export,
+    export: &Export,
     conn: ConnId,
 ) {
     let Some(redis) = &export.redis else {
         return;
     };
     if conn == redis.main {
-        export.closed_at = Some(server.now.monotonic);
+        server
+            .migrations
+            .note_closed(export.name, server.now.monotonic);
     } else if redis.channel == Some(conn) {
         fail_move(server, export.name, "the connection was lost");
     }
