@@ -471,6 +471,18 @@ fn slots_stay_closed_until_a_silent_target_has_taken_over_or_cannot_any_more() -
         let mut increment =
             |key| client.call(&["EVAL", "return redis.call('INCR', ARGV[1])", "0", key]);
         ensure!(increment("b")?.is_error() && increment("f")?.integer() == Some(1));
+        for line in [
+            "FLUSHALL",
+            "FLUSHDB",
+            "CLUSTER FLUSHSLOTS",
+            &format!("CLUSTER FLUSHSLOT {B}"),
+            &format!("CLUSTER DELSLOTS {B}"),
+            &format!("CLUSTER SETSLOT {B} MIGRATING {REDIS}"),
+            &format!("CLUSTER SETSLOT {B} NODE {REDIS}"),
+        ] {
+            let reply = pair.say(line)?;
+            ensure!(reply.contains("may still take over"), "{line}: {reply}");
+        }
         pair.has_taken.store(end == "takeover", Ordering::SeqCst);
         if end == "forget" {
             pair.say("CONFIG SET cluster-require-full-coverage no")?;

@@ -48,8 +48,17 @@ fn dbsize(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// The target of a slot migration may still take over with its copies of the keys.
+fn refuse_if_keys_may_return(ctx: &ServerCtx<'_>) -> Outcome {
+    if ctx.replays_records() {
+        return Ok(());
+    }
+    ctx.server.migrations.refuse_if_granted(|_| true)
+}
+
 fn flushall(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let is_lazy = is_lazy(ctx, args)?;
+    refuse_if_keys_may_return(ctx)?;
     module::drop_blocks(ctx);
     ctx.keyspace.flush_all();
     module::dataset_replaced(ctx);
@@ -64,6 +73,7 @@ fn flushall(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 
 fn flushdb(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let is_lazy = is_lazy(ctx, args)?;
+    refuse_if_keys_may_return(ctx)?;
     ctx.keyspace.flush(ctx.db);
     if ctx.db == DbIndex(0) {
         module::drop_blocks(ctx);

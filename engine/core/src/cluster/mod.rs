@@ -291,7 +291,7 @@ fn replication_status(server: &mut ServerState) -> ReplicationStatus {
         is_spare: replication.is_linearizable() && replication.is_spare(),
         has_paused_writes: server.clients.has_write_pause(WritePause::Takeover)
             && replication.sealed_offset().is_some()
-            && !server.migrations.has_open_grant(),
+            && (replication.gives_way() || !server.migrations.has_open_grant()),
     }
 }
 

@@ -27,7 +27,7 @@ pub(crate) fn list(view: Option<&ClusterView>) -> Result<Vec<Shard>, CmdError> {
 /// The checksum of this node's slots, or 0 while the shards may not have all their keys, or this one serves only some.
 pub(crate) fn own_slots(view: &ClusterView, migrations: &SlotMigrations) -> u64 {
     let is_shard = |id: &NodeId| view.owners().any(|(node, _)| node.id == *id);
-    let serves_all = view.is_ok && !migrations.closes_any(view.slots_of_shard());
+    let serves_all = view.is_ok && !migrations.withholds_any(view.slots_of_shard());
     if serves_all && view.migrating.values().all(is_shard) {
         view.my_checksum()
     } else {

@@ -20,6 +20,9 @@ pub(super) fn add(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 
 pub(super) fn remove(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let slots = listed(ctx, args)?;
+    ctx.server
+        .migrations
+        .refuse_if_granted(|it| slots.has(it))?;
     let result = bus(ctx)?.remove_slots(&slots);
     if result.is_ok() {
         handover::disown(ctx, &slots);
@@ -73,6 +76,7 @@ pub(super) fn flush_keys(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         _ => {}
     }
     let slot = slot(args.get(2))?;
+    ctx.server.migrations.refuse_if_granted(|it| it == slot)?;
     let counts = ctx.keyspace.iter().map(|db| db.count_in_slot(slot));
     let is_large = counts.sum::<usize>() > REMOVED_AT_ONCE;
     if is_large && ctx.may_block() && !ctx.server.replication.is_replica() {
@@ -91,6 +95,7 @@ pub(super) fn flush_keys(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 pub(super) fn flush(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    ctx.server.migrations.refuse_if_granted(|_| true)?;
     let has_keys = has_keys(ctx);
     let bus = bus(ctx)?;
     if has_keys {
@@ -163,6 +168,7 @@ pub(super) fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.ok();
         return Ok(());
     }
+    ctx.server.migrations.refuse_if_granted(|it| it == slot)?;
     if handover::replaces_setslot(ctx, slot) {
         return handover::set_slot(ctx, slot, change);
     }

@@ -7,7 +7,7 @@
 //! certain that the target has not taken over.
 
 use super::changes::{ChangeFeed, end_slot_feed};
-use super::grant::{GRANT_OVER_AFTER, check_grant, close_if_overdue};
+use super::grant::{GRANT_OVER_AFTER, check_grant, close_if_overdue, has_taken_over};
 use super::handover::{change_record, keeps_record};
 use super::jobs::{ACK_PERIOD, enter_stage, fail_move, hide_arriving_keys, write_sync};
 use super::paged_key::{Output, PagedKey};
@@ -371,7 +371,8 @@ fn has_new_view(server: &ServerState, export: &Export) -> bool {
 ///
 /// # Errors
 ///
-/// When this node has lost some of the slots before it gave the target the permission to take over.
+/// When this node has lost some of the slots before it gave the target the permission to take over, or undecided ones to
+/// another node.
 fn is_over(server: &mut ServerState, export: &mut Export) -> Result<bool, String> {
     if !has_new_view(server, export) {
         return Ok(export.is_over);
@@ -388,6 +389,9 @@ fn is_over(server: &mut ServerState, export: &mut Export) -> Result<bool, String
         // The view is only a hint: the answer of the target ends the export.
         export.handover = Some(Handover::Released);
         return Ok(false);
+    }
+    if export.is_undecided {
+        has_taken_over(server, export.name)?;
     }
     complete_export(server, export);
     Ok(true)

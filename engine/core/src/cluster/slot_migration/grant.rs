@@ -12,6 +12,7 @@ use crate::cluster::SlotMigrations;
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
 use dovetail_cluster::{ClusterView, NodeId, SlotSet};
+use dovetail_command::{CmdError, Outcome};
 
 /// After this time the target can no longer use its permission to take over. The extra second allows for clocks that
 /// differ in speed.
@@ -47,6 +48,19 @@ impl SlotMigrations {
     /// Whether a replica must not replace this node now, because it would accept writes to slots that a target may take.
     pub(in crate::cluster) fn has_open_grant(&self) -> bool {
         self.open_grants().next().is_some()
+    }
+
+    /// Refuses to change the owner of a slot for which `is_affected` holds, or to empty it, while a target without a lease has
+    /// the permission to take it. The target would undo that later.
+    pub(crate) fn refuse_if_granted(&self, is_affected: impl Fn(u16) -> bool) -> Outcome {
+        let mut granted = self.open_grants().filter(|job| job.has_handed_over());
+        match granted.find(|job| job.slots.iter().any(&is_affected)) {
+            Some(job) => Err(CmdError::text(format!(
+                "TRYAGAIN Node {} may still take over slots of this node. Start it, or send CLUSTER FORGET if it stays down",
+                job.target
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// A target that has made slots undecided, and these slots.
@@ -153,19 +167,40 @@ pub(in crate::cluster) fn restore_grants(server: &mut ServerState, view: &Cluste
     }
 }
 
+/// Whether the target of the export `name` owns its slots in the present view.
+///
+/// # Errors
+/// When this node has lost them in another way, such as a failover.
+pub(super) fn has_taken_over(server: &ServerState, name: NodeId) -> Result<bool, &'static str> {
+    let (Some(job), Some(bus)) = (server.migrations.find(name), server.cluster.as_deref()) else {
+        return Ok(false);
+    };
+    let view = bus.present_view();
+    let Some(lost) = job.slots.iter().find(|slot| !view.is_mine(*slot)) else {
+        return Ok(false);
+    };
+    match view.owner(lost) {
+        Some(owner) if owner.id == job.target => Ok(true),
+        _ => Err("neither this node nor the target owns them now"),
+    }
+}
+
 /// Ends the jobs of [`restore_grants`] whose outcome is known.
 pub(super) fn check_restored_grants(server: &mut ServerState) {
     let restored = server
         .migrations
         .running()
         .filter(|it| it.grant.is_restored);
-    let restored: Vec<_> = restored.map(|it| (it.name, it.slots.clone())).collect();
-    for (name, slots) in restored {
-        let view = server.cluster.as_deref().map(|bus| bus.present_view());
-        if view.is_some_and(|view| slots.iter().any(|slot| !view.is_mine(slot))) {
-            let unix_ms = server.now.unix_ms();
-            server.migrations.end(name, Stage::Succeeded, "", unix_ms);
-        } else if let Err(why) = check_grant(server, name, Micros(0)) {
+    let restored: Vec<_> = restored.map(|it| it.name).collect();
+    for name in restored {
+        let outcome = has_taken_over(server, name).and_then(|has_taken| {
+            if has_taken {
+                let unix_ms = server.now.unix_ms();
+                server.migrations.end(name, Stage::Succeeded, "", unix_ms);
+            }
+            check_grant(server, name, Micros(0))
+        });
+        if let Err(why) = outcome {
             fail_move(server, name, why);
         }
     }

@@ -256,22 +256,22 @@ pub(crate) struct SlotMigrations {
 }
 
 impl SlotMigrations {
-    /// Whether this shard must not serve `slot`, whatever the bus says: the slot record forbids it, or it is undecided.
+    /// Whether the slot record forbids this shard to serve `slot`, whatever the bus says.
     #[must_use]
     #[inline]
     pub(crate) fn is_closed(&self, slot: u16) -> bool {
-        self.has_closed_slots() && (self.known.closed.has(slot) || self.undecided.has(slot))
+        !self.known.closed.is_empty() && self.known.closed.has(slot)
     }
 
-    /// Whether any slot [is closed](Self::is_closed).
+    /// Whether clients cannot use `slot`, because it [is closed](Self::is_closed) or undecided.
     #[must_use]
     #[inline]
-    pub(crate) fn has_closed_slots(&self) -> bool {
-        !self.known.closed.is_empty() || !self.undecided.is_empty()
+    pub(crate) fn withholds(&self, slot: u16) -> bool {
+        self.is_closed(slot) || !self.undecided.is_empty() && self.undecided.has(slot)
     }
 
-    /// Whether one of `slots` [is closed](Self::is_closed).
-    pub(in crate::cluster) fn closes_any(&self, slots: &SlotSet) -> bool {
+    /// Whether this node [withholds](Self::withholds) one of `slots`.
+    pub(crate) fn withholds_any(&self, slots: &SlotSet) -> bool {
         let meets = |closed: &SlotSet| !closed.is_empty() && !closed.common(slots).is_empty();
         meets(&self.known.closed) || meets(&self.undecided)
     }

@@ -75,7 +75,7 @@ pub(crate) fn serves_only_key(
     ctx.commands.row(command).only_key > 0
         && !flags.intersects(SessionFlags::ASKING_STATE)
         && bus.present_view().serves(Key::slot_in(hash))
-        && !ctx.server.migrations.is_closed(Key::slot_in(hash))
+        && !ctx.server.migrations.withholds(Key::slot_in(hash))
 }
 
 /// Checks that this node serves the keys of a client's request.
@@ -112,7 +112,7 @@ pub(super) fn check_slots_in_script(
     each_key(ctx, command, args, &mut |key| {
         let slot = slot_of(key);
         are_here &= *first.get_or_insert(slot) == slot
-            && !ctx.server.migrations.is_closed(slot)
+            && !ctx.server.migrations.withholds(slot)
             && (view.is_in_my_shard(slot) || view.importing.contains_key(&slot));
     });
     if first.is_some_and(|slot| view.migrating.contains_key(&slot)) {
@@ -209,28 +209,28 @@ pub(crate) fn judge_slots(
     Err(redirection(ctx, "MOVED", slot, owner))
 }
 
-/// Refuses a slot that the bus still gives to this shard, although it is closed. During the short pause of a
+/// Refuses a slot that the bus still gives to this shard, although it is closed or undecided. During the short pause of a
 /// handover, the request is postponed instead.
 fn check_open(ctx: &ServerCtx<'_>, slot: u16) -> Result<(), CmdError> {
     let held = ctx.server.clients.held_slots();
-    if ctx.server.migrations.is_closed(slot) && !held.is_some_and(|it| it.with_reads.has(slot)) {
+    if ctx.server.migrations.withholds(slot) && !held.is_some_and(|it| it.with_reads.has(slot)) {
         Err(HANDED_OVER)
     } else {
         Ok(())
     }
 }
 
-/// Refuses the command of a blocked client if its slot is closed. The bus may tell of that much later.
+/// Refuses the command of a blocked client if its slot is closed or undecided. The bus may tell of that much later.
 pub(super) fn check_slot_of_blocked(
     ctx: &ServerCtx<'_>,
     command: CommandId,
     args: &Args<'_>,
 ) -> Result<(), CmdError> {
-    if ctx.server.cluster.is_none() || !ctx.server.migrations.has_closed_slots() {
+    if ctx.server.cluster.is_none() {
         return Ok(());
     }
     match first_slot(ctx, command, args) {
-        (Some(slot), _) if ctx.server.migrations.is_closed(slot) => Err(HANDED_OVER),
+        (Some(slot), _) if ctx.server.migrations.withholds(slot) => Err(HANDED_OVER),
         _ => Ok(()),
     }
 }
