@@ -198,6 +198,7 @@ pub(super) fn check_restored_grants(server: &mut ServerState) {
                 let unix_ms = server.now.unix_ms();
                 server.migrations.end(name, Stage::Succeeded, "", unix_ms);
             }
+            // The time of the grant matters only for a target with a lease.
             check_grant(server, name, Micros(0))
         });
         if let Err(why) = outcome {

@@ -29,7 +29,7 @@ const PART: Part = Part {
     slice: run_part,
 };
 
-/// Who gets the result of a query on this node.
+/// The client or the coordinator that gets the result of this node. A coordinator needs records that it can merge.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Recipient {
     Client,
