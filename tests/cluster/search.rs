@@ -248,7 +248,7 @@ fn each_document_is_found_once_while_slots_move_key_by_key_to_a_new_node() -> Re
     let to = target.id()?;
     let mut others = (0..DOCUMENTS).map(|number| slot_of(name_of(number).as_bytes()));
     let first = others.find(|slot| *slot > 11_000 && *slot != SLOT);
-    for (slot, is_shard) in [(first.unwrap_or_default(), false), (SLOT, true)] {
+    for slot in [first.unwrap_or_default(), SLOT] {
         target.say(&format!("CLUSTER SETSLOT {slot} IMPORTING {from}"))?;
         until("the source knows the new node", || {
             let request = format!("CLUSTER SETSLOT {slot} MIGRATING {to}");
@@ -260,9 +260,9 @@ fn each_document_is_found_once_while_slots_move_key_by_key_to_a_new_node() -> Re
             let port = target.port;
             let key = key.text();
             source.say(&format!("MIGRATE 127.0.0.1 {port} {key} 0 20000"))?;
-            // The coordinator asks only nodes with slots, so the source refuses the search until the target has one.
-            ensure!(finds_all(&cluster.members[0])? == is_shard);
         }
+        // The source refuses while the slot is open, also if the target is a shard already.
+        ensure!(!finds_all(&cluster.members[0])?);
         for member in [target, source] {
             member.say(&format!("CLUSTER SETSLOT {slot} NODE {to}"))?;
         }

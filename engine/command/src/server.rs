@@ -86,7 +86,7 @@ pub trait Server {
     /// When the cluster is down, or a slot has no owner or one that has failed.
     fn shards(&self) -> Result<Vec<Shard>, CmdError>;
     /// The checksum of this node's slots. It is 0, as that of a node without slots, while the shards may not have all their
-    /// keys: when the cluster is down for this node, and when it sends a slot key by key to a node that is no shard yet.
+    /// keys: when the cluster is down for this node, when it sends a slot key by key, and while it hands slots over.
     fn own_slots(&self) -> u64;
     /// The slots whose keys this node shows: its own or those of its primary, and those that it imports key by key.
     fn served_slots(&self) -> SlotSet;

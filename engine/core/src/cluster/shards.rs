@@ -1,7 +1,7 @@
 //! The shards of the cluster, for commands that need the keys of all hash slots.
 
 use super::SlotMigrations;
-use dovetail_cluster::{ClusterView, NodeId, SlotSet};
+use dovetail_cluster::{ClusterView, SlotSet};
 use dovetail_command::CmdError;
 use dovetail_command::module::shards::Shard;
 
@@ -24,11 +24,11 @@ pub(crate) fn list(view: Option<&ClusterView>) -> Result<Vec<Shard>, CmdError> {
     Ok(shards)
 }
 
-/// The checksum of this node's slots, or 0 while the shards may not have all their keys, or this one serves only some.
+/// The checksum of this node's slots, or 0 while it cannot answer for all their keys. That includes a slot that migrates key by
+/// key: a key could leave this node before its answer, and arrive after that of the target.
 pub(crate) fn own_slots(view: &ClusterView, migrations: &SlotMigrations) -> u64 {
-    let is_shard = |id: &NodeId| view.owners().any(|(node, _)| node.id == *id);
-    let serves_all = view.is_ok && !migrations.withholds_any(view.slots_of_shard());
-    if serves_all && view.migrating.values().all(is_shard) {
+    let has_all = view.migrating.is_empty() && !migrations.withholds_any(view.slots_of_shard());
+    if view.is_ok && has_all {
         view.my_checksum()
     } else {
         0
