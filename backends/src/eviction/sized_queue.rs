@@ -2,12 +2,46 @@
 //!
 //! The low `HIT_BITS` bits of a key's mark count its hits. The bits above hold a serial number that the
 //! key got when it entered. The queue entry has the same number, and is valid while both agree.
+//!
+//! An entry also keeps the size that its key had when it was queued. Values grow, shrink and disappear without notice,
+//! so subtracting their present size would let the total drift, until a full queue seems empty.
 
-use super::queue::{Queue, QueueEntry};
+use super::queue::{self, Queue, QueueEntry};
 use dovetail_seam::eviction::{Candidate, Candidates, Pick, Victim};
 
 /// The positions in a queue of the two keys for [`Candidates::prefetch_next`].
 const PREFETCHED: [usize; 2] = [2, 5];
+
+/// The bits of an entry's tag that are left to the policy. Those above hold the [`Weight`].
+pub(super) const TAG_BITS: u32 = queue::TAG_BITS - Weight::BITS;
+
+/// A size in bytes, rounded to three significant bits: the error is at most an eighth.
+#[derive(Clone, Copy, Debug)]
+struct Weight(u32);
+
+impl Weight {
+    const BITS: u32 = 7;
+    /// The significant bits behind the leading one. The other bits of a weight are the exponent.
+    const FRACTION_BITS: u32 = 2;
+
+    fn of(bytes: u32) -> Self {
+        let shift = bytes.max(1).ilog2().saturating_sub(Self::FRACTION_BITS);
+        let half_step = (1 << shift) / 2;
+        let significand = bytes.saturating_add(half_step) >> shift;
+        // The leading one of the significand is added to the exponent, as is a carry from rounding up.
+        Self((shift << Self::FRACTION_BITS) + significand)
+    }
+
+    fn of_entry(entry: QueueEntry) -> Self {
+        Self(entry.tag() >> TAG_BITS)
+    }
+
+    fn bytes(self) -> u64 {
+        let shift = (self.0 >> Self::FRACTION_BITS).saturating_sub(1);
+        let significand = self.0 - (shift << Self::FRACTION_BITS);
+        u64::from(significand) << shift
+    }
+}
 
 /// A queue and an estimate of the bytes of its keys.
 #[derive(Debug, Default)]
@@ -77,22 +111,23 @@ impl<const HIT_BITS: u32> SizedQueue<HIT_BITS> {
     }
 
     pub(super) fn push(&mut self, entry: QueueEntry, bytes: u32) {
-        self.queue.push(entry);
-        self.bytes += u64::from(bytes);
+        let weight = Weight::of(bytes);
+        let own_bits = entry.tag() & ((1 << TAG_BITS) - 1);
+        let tag = weight.0 << TAG_BITS | own_bits;
+
+        self.queue.push(QueueEntry::new(entry.key(), tag));
+        self.bytes += weight.bytes();
     }
 
     /// Removes the first entry, and returns it if it is valid.
     pub(super) fn pop(&mut self, keys: &dyn Candidates) -> Option<(QueueEntry, Candidate)> {
-        let mean = self.bytes / (self.len() as u64).max(1);
         let entry = self.queue.pop()?;
+        self.bytes -= Weight::of_entry(entry).bytes();
+
         if let [Some(soon), Some(later)] = PREFETCHED.map(|index| self.queue.get(index)) {
             keys.prefetch_next(soon.key(), later.key());
         }
-        let found = Self::find(keys, entry);
-        // The size of a deleted key is unknown: assume the average.
-        let bytes = found.map_or(mean, |candidate| u64::from(candidate.bytes));
-        self.bytes = self.bytes.saturating_sub(bytes);
-        found.map(|candidate| (entry, candidate))
+        Some((entry, Self::find(keys, entry)?))
     }
 
     /// Returns the first entry with its key, without removing it. `None` if the queue is empty or the entry is
@@ -104,16 +139,13 @@ impl<const HIT_BITS: u32> SizedQueue<HIT_BITS> {
 
     /// Continues removing invalid entries. Returns whether all entries were checked.
     fn compact(&mut self, keys: &dyn Candidates, steps: &mut u32) -> bool {
-        let before = self.len() as u64;
-        let is_valid = |entry| Self::find(keys, entry).is_some();
-        let is_through = self.queue.compact(steps, is_valid);
-        let after = self.len() as u64;
-        self.bytes = u128::from(self.bytes)
-            .saturating_mul(u128::from(after))
-            .checked_div(u128::from(before))
-            .and_then(|bytes| u64::try_from(bytes).ok())
-            .unwrap_or(0);
-        is_through
+        self.queue.compact(steps, |entry| {
+            let is_valid = Self::find(keys, entry).is_some();
+            if !is_valid {
+                self.bytes -= Weight::of_entry(entry).bytes();
+            }
+            is_valid
+        })
     }
 }
 
@@ -130,5 +162,69 @@ pub(super) fn compact_in_turn<const HIT_BITS: u32, const PARTS: usize>(
             return;
         }
         *turn = (*turn + 1) % PARTS;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dovetail_seam::eviction::Locator;
+
+    /// A database in which every key exists, and has this many bytes.
+    struct KeysOfSize(u32);
+
+    impl Candidates for KeysOfSize {
+        fn now(&self) -> u64 {
+            0
+        }
+
+        fn count(&self) -> usize {
+            usize::MAX
+        }
+
+        fn find(&self, key: Locator) -> Option<Candidate> {
+            Some(Candidate {
+                key,
+                mark: 0,
+                clock: 0,
+                bytes: self.0,
+            })
+        }
+
+        fn set_mark(&mut self, _key: Locator, _mark: u16) {}
+
+        fn sample(&mut self) -> Option<Candidate> {
+            None
+        }
+
+        fn nearest_expire_time(&mut self, _steps: &mut u32) -> Option<Candidate> {
+            None
+        }
+    }
+
+    #[test]
+    fn value_that_has_changed_its_size_leaves_with_the_size_that_it_had() {
+        for present_size in [1, 1 << 20] {
+            let mut queue = SizedQueue::<2>::default();
+            for bits in 0..10 {
+                queue.push(QueueEntry::new(Locator::from_bits(bits), 0), 64);
+            }
+
+            assert!(queue.pop(&KeysOfSize(present_size)).is_some());
+            assert_eq!(queue.bytes, 9 * 64);
+        }
+    }
+
+    #[test]
+    fn weight_fits_its_bits_and_is_within_an_eighth_of_the_size() {
+        let large = (12..32).flat_map(|bits| [(1 << bits) - 1, 1 << bits, 3 << (bits - 1)]);
+        for bytes in (0..5000).chain(large).chain([u32::MAX]) {
+            let weight = Weight::of(bytes);
+            let error = weight.bytes().abs_diff(bytes.into());
+
+            assert!(weight.0 < 1 << Weight::BITS, "{bytes}");
+            assert!(error <= u64::from(bytes).div_ceil(8), "{bytes}: {weight:?}");
+        }
+        assert_eq!(Weight::of(1).bytes(), 1);
     }
 }

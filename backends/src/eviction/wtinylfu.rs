@@ -24,7 +24,7 @@ pub(super) const HITS: u16 = (1 << HIT_BITS) - 1;
 /// A queue entry's tag has three fields: the key's serial number, its use count, and the sketch's halving round.
 const SERIAL_BITS: u32 = u16::BITS - HIT_BITS;
 const COUNT_BITS: u32 = 6;
-const ROUND_BITS: u32 = queue::TAG_BITS - SERIAL_BITS - COUNT_BITS;
+const ROUND_BITS: u32 = sized_queue::TAG_BITS - SERIAL_BITS - COUNT_BITS;
 
 /// The value of `share` that means 100 % of the bytes.
 const SHARE_WHOLE: u64 = 1 << 32;

@@ -101,6 +101,29 @@ impl Trace {
         builder.finish(name)
     }
 
+    /// A trace with only the first `limit` reads of this one. Each object has the size of [`Self::largest_sizes`].
+    pub(crate) fn reads_with_sizes(&self, limit: usize) -> Result<Self> {
+        let sizes = self.largest_sizes()?;
+        let mut builder = Builder::new(None)?;
+        for key in self.read_keys()?.into_iter().take(limit) {
+            builder.add_access(key.into(), sizes[key as usize])?;
+        }
+        builder.finish(self.name())
+    }
+
+    /// For each key, the largest size that a request gives its object, in bytes.
+    pub(crate) fn largest_sizes(&self) -> Result<Vec<u32>> {
+        let mut sizes = vec![0; self.distinct()];
+        self.each_chunk(|requests| {
+            for request in requests {
+                let size = &mut sizes[request.key as usize];
+                *size = request.size.max(*size);
+            }
+            Ok(())
+        })?;
+        Ok(sizes)
+    }
+
     pub(crate) fn name(&self) -> &str {
         &self.stats.trace
     }

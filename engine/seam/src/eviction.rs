@@ -53,8 +53,9 @@ pub struct Candidate {
     pub mark: u16,
     /// The time of the last access in units of 1/65,536 s. Its precision depends on the policy's [`Touch`].
     pub clock: u64,
-    /// The size of the key's record in bytes, without the separate allocations of a large value. 0 unless
-    /// [`PolicyEntry::weighs`] is set.
+    /// The memory of the key and its value in bytes: about what `MEMORY USAGE` reports, and at most `u32::MAX`. Long
+    /// lists and streams are estimated from a sample. The size may differ at the next call, because values grow and
+    /// shrink without notice to the policy. 0 unless [`PolicyEntry::weighs`] is set.
     pub bytes: u32,
 }
 

@@ -11,7 +11,7 @@ use anyhow::Result;
 use dovetail_testkit::Value;
 use dovetail_testkit::value::write_request;
 
-use crate::load::{Client, ReplyCounts, key_name};
+use crate::load::{Client, ReplyCounts, key_name, value};
 
 /// The client sleeps only if its next request is due later than this: a sleep is too imprecise for shorter waits.
 const SHORT: Duration = Duration::from_micros(100);
@@ -19,12 +19,31 @@ const SHORT: Duration = Duration::from_micros(100);
 /// The TTL of the keys that have one, in seconds. It is so long that no key expires.
 const TTL: &str = "86400";
 
+/// The value that SET writes for each key.
+#[derive(Clone, Debug)]
+pub(super) struct Values {
+    /// The longest value. The others are its prefixes.
+    longest: String,
+    /// The length of each key's value.
+    sizes: Vec<u32>,
+}
+
+impl Values {
+    pub(super) fn new(sizes: Vec<u32>) -> Self {
+        let longest = value(sizes.iter().copied().max().unwrap_or(0) as usize);
+        Self { longest, sizes }
+    }
+
+    pub(super) fn of(&self, key: u32) -> &str {
+        &self.longest[..self.sizes[key as usize] as usize]
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct CacheLoad<'a> {
     /// The key of each request.
     pub(super) keys: &'a [u32],
-    /// The value that SET writes for every missing key.
-    pub(super) value: String,
+    pub(super) values: Values,
     /// The percentage of the keys that are written with a TTL.
     pub(super) ttl_percent: u32,
     /// The most requests that are sent together.
@@ -72,7 +91,7 @@ impl CacheLoad<'_> {
             let sets = std::mem::take(&mut missed);
             let from = at;
             for &key in &sets {
-                let set = ["SET", &key_name(key), &self.value, "EX", TTL];
+                let set = ["SET", &key_name(key), self.values.of(key), "EX", TTL];
                 write_request(&set[..if self.has_ttl(key) { 5 } else { 3 }], &mut requests);
             }
             while at < self.keys.len()
@@ -158,7 +177,7 @@ mod tests {
     fn run(keys: &[u32], depth: usize, refused: Option<u32>) -> Answered {
         let load = CacheLoad {
             keys,
-            value: "v".to_owned(),
+            values: Values::new(vec![1; 4]),
             ttl_percent: 50,
             depth,
             rate: f64::INFINITY,

@@ -9,14 +9,16 @@ use std::net::ToSocketAddrs as _;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use dovetail_backends::eviction::POLICIES;
+use dovetail_seam::eviction::Scope;
+use dovetail_testkit::value::write_request;
 
-use self::load::{Answered, CacheLoad};
-use super::common::{BYTES, CORES, PIPELINE, megabytes, put_errors, values_beside};
+use self::load::{Answered, CacheLoad, Values};
+use super::common::{CORES, PIPELINE, megabytes, put_errors, values_beside};
 use super::eviction::replay::{Policy, Settings};
 use super::eviction::{
     self, COLUMNS, HIT_RATIO, TRACE, TRACE_KEYS, TRACE_REQUESTS, TRACES, trace_of,
 };
-use crate::load::{Client, SET, value};
+use crate::load::{Client, key_name};
 use crate::measure::Process;
 use crate::parameters::{Parameter, Role, number, values_of};
 use crate::record::Row;
@@ -52,7 +54,13 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
             "the keys that are written with a TTL, in percent",
         )
         .within(0.0, 100.0),
-        BYTES.with_default("200"),
+        Parameter::integer(
+            "bytes",
+            "",
+            "one size for all values; default: the sizes of the trace, or 200 if it has none",
+        )
+        .within(0.0, 5e8)
+        .with_role(Role::Data),
         PIPELINE.with_default("16"),
         Parameter::integer(
             "rate",
@@ -84,6 +92,10 @@ pub(crate) const WITH_TTL: &str = "with-ttl";
 pub(crate) const REFUSED: &str = "refused writes, %";
 pub(crate) const EVICTED_WITH_TTL: &str = "evicted with TTL";
 pub(crate) const EVICTED_WITHOUT_TTL: &str = "evicted without TTL";
+const KEYS_AT_END: &str = "keys";
+
+/// The size of the values if neither the trace nor the parameter `bytes` gives one.
+const DEFAULT_BYTES: u32 = 200;
 
 /// The most requests of the preparatory run that measures how many GETs per second a server can answer.
 const TRIAL_REQUESTS: usize = 100_000;
@@ -127,7 +139,7 @@ fn round(round: &mut Round) -> Result<()> {
             if limited.any(|result| result.is_ok()) {
                 let mut keys = trace.read_keys()?;
                 keys.truncate(TRIAL_REQUESTS);
-                let answered = cache_load(trial, &keys, f64::INFINITY).send_all(client)?;
+                let answered = cache_load(trial, trace, &keys, f64::INFINITY)?.send_all(client)?;
                 row.detail(SPEED, answered.rate);
             }
             Ok(())
@@ -150,6 +162,11 @@ fn round(round: &mut Round) -> Result<()> {
         let name = |it: &Row| format!("{} {}", it.system, trial.system.variant);
         let is_same = |other: &Row| name(other) == trial.system.name;
         let growth = values_beside(row, &sizes, GROWTH, is_same).next();
+        let empty = values_beside(row, &sizes, EMPTY, is_same).next();
+        let share = growth
+            .zip(empty)
+            .map(|(growth, empty)| (maxmemory - empty) / growth);
+        simulate(trial, trace, share, row)?;
         row.detail("B/key", growth.map(|bytes| bytes / trace.distinct() as f64));
         Ok(())
     })?;
@@ -166,9 +183,10 @@ fn round(round: &mut Round) -> Result<()> {
     Ok(())
 }
 
-/// Loads the reads of the traces, without their sizes: in this benchmark all values have the same length.
+/// Loads the reads of the traces. They keep their sizes unless the parameter `bytes` replaces them.
 fn load_reads(round: &mut Round) -> Result<Vec<Trace>> {
     let gets = round.scenarios()[0].u32_of("gets");
+    let has_one_size = !values_of(&round.params, "bytes").is_empty();
     let mut traces = eviction::load_traces(round, Some(gets))?;
     for trace in &mut traces {
         if trace.stats.operations.is_some() {
@@ -178,9 +196,13 @@ fn load_reads(round: &mut Round) -> Result<Vec<Trace>> {
             );
             round.results.remarks.push(remark);
         }
-        let mut keys = trace.read_keys()?;
-        keys.truncate(gets as usize);
-        *trace = Trace::of_keys(trace.name(), &keys)?;
+        *trace = if trace.has_sizes() && !has_one_size {
+            trace.reads_with_sizes(gets as usize)?
+        } else {
+            let mut keys = trace.read_keys()?;
+            keys.truncate(gets as usize);
+            Trace::of_keys(trace.name(), &keys)?
+        };
     }
     round.results.traces = traces.iter().map(|it| it.stats.clone()).collect();
     Ok(traces)
@@ -262,7 +284,10 @@ fn fill(trial: Trial<'_>, client: &mut Client, trace: &Trace, row: &mut Row) -> 
     client.configure("maxmemory", "0")?;
     let empty = client.info("memory")?.integer("used_memory")?;
     let keys = u32::try_from(trace.distinct())?;
-    client.repeat_command(keys, SET, trial.scenario.usize_of("bytes"))?;
+    let values = values_of_keys(trial, trace)?;
+    client.send_each(keys, |key, out| {
+        write_request(&["SET", &key_name(key), values.of(key)], out);
+    })?;
     let full = client.info("memory")?.integer("used_memory")?;
     row.detail(EMPTY, empty as f64);
     row.detail(GROWTH, full.saturating_sub(empty) as f64);
@@ -294,14 +319,62 @@ fn limit(client: &mut Client, maxmemory: f64, policy: &str) -> Result<()> {
     client.configure("maxmemory", &maxmemory.to_string())
 }
 
-fn cache_load<'a>(trial: Trial<'_>, keys: &'a [u32], rate: f64) -> CacheLoad<'a> {
-    CacheLoad {
+fn values_of_keys(trial: Trial<'_>, trace: &Trace) -> Result<Values> {
+    if trace.has_sizes() {
+        return Ok(Values::new(trace.largest_sizes()?));
+    }
+    let bytes = match trial.scenario.given("bytes") {
+        Some(_) => trial.scenario.u32_of("bytes"),
+        None => DEFAULT_BYTES,
+    };
+    Ok(Values::new(vec![bytes; trace.distinct()]))
+}
+
+fn cache_load<'a>(
+    trial: Trial<'_>,
+    trace: &Trace,
+    keys: &'a [u32],
+    rate: f64,
+) -> Result<CacheLoad<'a>> {
+    Ok(CacheLoad {
         keys,
-        value: value(trial.scenario.usize_of("bytes")),
+        values: values_of_keys(trial, trace)?,
         ttl_percent: trial.scenario.u32_of(WITH_TTL),
         depth: trial.scenario.usize_of("pipeline"),
         rate,
+    })
+}
+
+/// Adds the hit ratios that the simulator gets with a cache as large as the server's. `share` is the part of all objects
+/// that fits into the server's `maxmemory`.
+fn simulate(trial: Trial<'_>, trace: &Trace, share: Option<f64>, row: &mut Row) -> Result<()> {
+    let capacity = if trace.has_sizes() {
+        share.map(|share| share * trace.footprint() as f64)
+    } else {
+        row.value_of(KEYS_AT_END)
+    };
+    let Some(capacity) = capacity else {
+        return Ok(());
+    };
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "a positive size"
+    )]
+    let capacity = capacity.max(1.0) as u64;
+
+    let mut columns = vec![("LRU hit %", "exact-lru"), ("Belady hit %", "belady")];
+    // A peer's policy of the same name is other code, and the simulated keys have no TTLs.
+    let own = trial.system.variant.as_str();
+    if trial.system.kind != Kind::Peer && own.starts_with(Scope::AllKeys.prefix()) {
+        columns.insert(0, ("simulated hit %", own));
     }
+    for (label, policy) in columns {
+        let policy = Policy::named(policy)?;
+        let outcome = policy.replay(trace, capacity, &Settings::DEFAULT, trial.seed)?;
+        row.detail(label, 100.0 * outcome.hits as f64 / outcome.reads as f64);
+    }
+    Ok(())
 }
 
 fn measure(
@@ -317,7 +390,7 @@ fn measure(
     let evicted_before = evicted(client)?;
     let gets = trace.read_keys()?;
     let before = usage()?;
-    let answered = cache_load(trial, &gets, rate).send_all(client)?;
+    let answered = cache_load(trial, trace, &gets, rate)?.send_all(client)?;
     let requests = gets.len() as f64;
     let both = usage()?.zip(before);
     row.higher_is_better(HIT_RATIO, 100.0 * answered.hits as f64 / requests);
@@ -325,22 +398,17 @@ fn measure(
         "server CPU time per GET, including SETs on a miss, us",
         both.map(|(after, before)| 1e6 * (after.cpu - before.cpu) / requests),
     );
-    let keys = put_writes(client, &answered, row)?;
+    put_writes(client, &answered, row)?;
     let evicted = evicted(client)?.saturating_sub(evicted_before);
     row.detail("evicted", evicted as f64);
     row.detail("used MB", client.used_memory()?.map(megabytes));
     row.detail("k ops/s", answered.rate / 1e3);
-    for (label, policy) in [("LRU hit %", "exact-lru"), ("Belady hit %", "belady")] {
-        let outcome =
-            Policy::named(policy)?.replay(trace, keys.max(1), &Settings::DEFAULT, trial.seed)?;
-        row.detail(label, 100.0 * outcome.hits as f64 / requests);
-    }
     put_errors(row, &answered.failed);
     Ok(())
 }
 
-/// Adds what has become of the writes: refused, evicted, or still there. Returns the number of keys.
-fn put_writes(client: &mut Client, answered: &Answered, row: &mut Row) -> Result<u64> {
+/// Adds what has become of the writes: refused, evicted, or still there.
+fn put_writes(client: &mut Client, answered: &Answered, row: &mut Row) -> Result<()> {
     let info = client.info("keyspace")?;
     let count = |name: &str| {
         let mut counts = info.field("db0").unwrap_or_default().split(',');
@@ -358,8 +426,8 @@ fn put_writes(client: &mut Client, answered: &Answered, row: &mut Row) -> Result
         EVICTED_WITHOUT_TTL,
         (without_ttl + expiring).saturating_sub(keys) as f64,
     );
-    row.detail("keys", keys as f64);
-    Ok(keys)
+    row.detail(KEYS_AT_END, keys as f64);
+    Ok(())
 }
 
 #[cfg(test)]

@@ -2,6 +2,8 @@
 //!
 //! The cache starts empty, and all reads count. After a miss, the object is stored, as a look-aside client would.
 
+#[cfg(test)]
+mod agreement;
 mod cache;
 mod expiry;
 #[cfg(test)]

@@ -4,7 +4,7 @@ use super::Db;
 use super::access::AccessTracker;
 use super::cold::may_spill;
 use super::evict::Policy;
-use crate::value::Value;
+use crate::value::{Value, object_in_memory};
 use ahash::RandomState;
 use dovetail_memory::{Among, EntryRef, NewKeys, Store};
 use dovetail_seam::eviction::{
@@ -149,17 +149,19 @@ fn candidate(
     key: Locator,
     weighs: bool,
 ) -> Candidate {
-    let bytes = if weighs {
-        u32::try_from(entry.record_bytes()).unwrap_or(u32::MAX)
-    } else {
-        0
-    };
+    let bytes = if weighs { size_of_key(entry) } else { 0 };
     Candidate {
         key,
         mark: entry.mark(),
         clock: access.last_access(&entry),
         bytes,
     }
+}
+
+/// The memory that evicting a key frees: its record, and the value if that is too large for the record.
+fn size_of_key(entry: EntryRef<'_, Value>) -> u32 {
+    let outside = object_in_memory(entry).map_or(0, Value::estimated_memory);
+    u32::try_from(entry.record_bytes().saturating_add(outside)).unwrap_or(u32::MAX)
 }
 
 impl Candidates for EvictableKeys<'_> {

@@ -9,6 +9,7 @@
 pub mod array;
 pub(crate) mod directory;
 pub mod draw;
+mod estimate;
 pub mod expiring;
 pub mod hash;
 mod hasher;
@@ -228,6 +229,12 @@ impl Value {
     #[must_use]
     pub fn memory(&self) -> usize {
         heap_bytes(size_of::<Self>()) + ask!(self, value => value.memory())
+    }
+
+    /// An estimate of [`Self::memory`] that costs O(1) for every type.
+    #[must_use]
+    pub fn estimated_memory(&self) -> usize {
+        heap_bytes(size_of::<Self>()) + ask!(self, value => value.estimated_memory())
     }
 
     /// The approximate number of allocations, which is the effort of freeing the value. 0 after

@@ -67,8 +67,15 @@ pub const PACKED_BYTES_MAX: usize = 16 << 10;
 /// assert_eq!(value.free_effort(), 3);
 /// ```
 pub trait ValueType: Debug + Send {
-    /// Bytes of memory that the value has allocated, its own box included. Should cost O(1).
+    /// Bytes of memory that the value has allocated, its own box included. If this costs more than O(1), implement
+    /// [`Self::estimated_memory`], too.
     fn memory(&self) -> usize;
+
+    /// An estimate of [`Self::memory`] that costs O(1) and stays the same until the value changes. Eviction policies
+    /// that weigh keys ask for it each time they look at a key.
+    fn estimated_memory(&self) -> usize {
+        self.memory()
+    }
 
     /// The approximate number of allocations that the value owns. A value with many is freed in slices.
     fn free_effort(&self) -> usize {

@@ -12,7 +12,7 @@ pub use restore::ListLoader;
 
 use super::node::Node;
 use super::{End, Limits, positions_equal, push_element};
-use crate::value::item_of;
+use crate::value::{estimate, item_of};
 use dovetail_memory::listpack::{self, EMPTY, Encoded, Item, Listpack};
 use dovetail_memory::{Splice, heap_bytes};
 use dovetail_seam::value_type::{Pageable, ValueType};
@@ -384,6 +384,17 @@ pub(super) fn remove_at(buffer: &mut impl Splice, matching: &[usize]) {
 impl ValueType for List {
     fn memory(&self) -> usize {
         let nodes: usize = self.nodes.iter().map(Node::memory).sum();
+        let slot_bytes = heap_bytes(self.nodes.capacity() * size_of::<Node>());
+        heap_bytes(size_of::<Self>()) + slot_bytes + nodes
+    }
+
+    fn estimated_memory(&self) -> usize {
+        // The nodes at both ends are not typical: they are partly filled, and neither compressed nor paged out.
+        let count = self.nodes.len();
+        let stride = (count / estimate::SAMPLES).max(1);
+        let samples = self.nodes.iter().skip(stride / 2).step_by(stride);
+        let nodes = estimate::total(count, samples.map(Node::memory));
+
         let slot_bytes = heap_bytes(self.nodes.capacity() * size_of::<Node>());
         heap_bytes(size_of::<Self>()) + slot_bytes + nodes
     }

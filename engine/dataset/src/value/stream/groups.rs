@@ -2,6 +2,7 @@
 
 use super::StreamId;
 use super::pending::{Delivery, Pending, PendingList};
+use crate::value::estimate;
 use dovetail_memory::heap_bytes;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -93,6 +94,15 @@ impl Groups {
         groups
             .map(|(name, group)| heap_bytes(name.len()) + group.memory() + in_tree)
             .sum()
+    }
+
+    /// Like [`Self::memory`] in O(1). It leaves out the names.
+    pub(super) fn estimated_memory(&self) -> usize {
+        let sizes = self.by_name.values().map(|group| {
+            let consumers = group.consumers.capacity() * size_of::<Option<Consumer>>();
+            size_of::<Group>() + consumers + group.pending.estimated_memory()
+        });
+        estimate::total(self.by_name.len(), sizes)
     }
 
     pub(super) fn free_effort(&self) -> usize {

@@ -29,6 +29,7 @@ pub use producers::{Producers, Remembered, Retention};
 pub(super) use rebuild::commands_from;
 pub use snapshot::{Counters, LoadedDelivery};
 
+use super::estimate;
 use dovetail_memory::heap_bytes;
 use dovetail_seam::value_type::{Pageable, ValueType};
 use node::Node;
@@ -371,6 +372,24 @@ impl ValueType for Stream {
                 + self.pages().map_or(0, Pages::memory)
         });
         heap_bytes(size_of::<Self>()) + nodes.sum::<usize>() + self.tail.memory() + extra
+    }
+
+    fn estimated_memory(&self) -> usize {
+        let sizes = self
+            .full
+            .values()
+            .map(|node| node.memory() + TREE_ENTRY_BYTES);
+        let nodes = estimate::total(self.full.len(), sizes);
+        let entries = heap_bytes(size_of::<Self>()) + nodes + self.tail.memory();
+        let Some(extra) = &self.extra else {
+            return entries;
+        };
+
+        entries
+            + heap_bytes(size_of::<Extra>())
+            + extra.groups.estimated_memory()
+            + self.producers().map_or(0, Producers::estimated_memory)
+            + self.pages().map_or(0, Pages::memory)
     }
 
     fn free_effort(&self) -> usize {

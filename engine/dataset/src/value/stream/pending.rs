@@ -375,6 +375,11 @@ impl PendingList {
         entries.sum::<usize>() + in_tree
     }
 
+    /// Like [`Self::memory`] in O(1). It leaves out the free space in the pages.
+    pub(super) fn estimated_memory(&self) -> usize {
+        self.len * size_of::<Stored>() + self.pages.len() * size_of::<Page>()
+    }
+
     /// The number of pages, each of which is one allocation.
     pub(super) fn pages(&self) -> usize {
         self.pages.len()

@@ -286,6 +286,14 @@ impl Producers {
         heap_bytes(size_of::<Self>()) + producers.sum::<usize>() + self.by_age.len() * in_trees / 2
     }
 
+    /// Like [`Self::memory`] in O(1). It assumes names and ids as long as a UUID.
+    pub(super) fn estimated_memory(&self) -> usize {
+        const TEXT_BYTES: usize = 36 + 2 * size_of::<usize>();
+        let per_id = TEXT_BYTES + 3 * size_of::<(Added, Arc<[u8]>)>();
+        let per_producer = TEXT_BYTES + size_of::<Producer>() * 3 / 2;
+        heap_bytes(size_of::<Self>()) + self.ids * per_id + self.by_name.len() * per_producer
+    }
+
     /// Frees up to `budget` ids and subtracts their number from `budget`.
     pub(super) fn drain(&mut self, budget: &mut u32) {
         self.by_age.clear();
