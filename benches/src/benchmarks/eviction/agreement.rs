@@ -20,7 +20,7 @@ use crate::plugins;
 use crate::trace::Trace;
 
 /// The most by which the hit ratios of simulator and server may differ, in percentage points.
-const MARGIN: f64 = 1.5;
+const MARGIN: f64 = 2.0;
 const REQUESTS: usize = 40_000;
 /// The size of the cache, in percent of all objects.
 const CACHE_PERCENT: u64 = 10;

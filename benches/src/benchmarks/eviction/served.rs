@@ -1,8 +1,12 @@
 //! Drives a policy of the server as the engine does, and measures its memory and its steps.
 
+use std::collections::VecDeque;
+
 use anyhow::{Context as _, Result, bail};
 use dovetail_backends::sys::alloc::Account;
-use dovetail_seam::eviction::{Candidates as _, EvictionPolicy, Pick, PolicyEntry, PolicySettings};
+use dovetail_seam::eviction::{
+    Candidate, Candidates as _, EvictionPolicy, Pick, PolicyEntry, PolicySettings,
+};
 use hdrhistogram::Histogram;
 
 use super::cache::Cache;
@@ -15,6 +19,8 @@ const STEPS_PER_CALL: u32 = 64;
 const TIDY_STEPS: u32 = 8;
 /// The replay fails if a policy has found no key to evict after this many steps of work per key.
 const MAX_STEPS_PER_KEY: u64 = 100;
+/// If more refused keys than this wait for their eviction, the cache is no longer full, as in the engine.
+const REFUSED_MAX: usize = 1024;
 
 thread_local! {
     /// Allocation accounts cannot be closed, so each thread uses one for all replays.
@@ -36,6 +42,10 @@ pub(crate) struct Cost {
 pub(super) struct Served {
     entry: &'static PolicyEntry,
     policy: Box<dyn EvictionPolicy>,
+    /// Set by an eviction. From then on the policy is asked to admit each new key, also one that happens to fit.
+    is_full: bool,
+    /// The keys that the policy has not admitted, as they were then. They stay until room is needed, and go first.
+    refused: VecDeque<Candidate>,
     steps: Histogram<u64>,
     /// The most keys that the policy had. It may still have an entry for each.
     most_keys: u64,
@@ -63,6 +73,8 @@ impl Served {
         Ok(Self {
             entry,
             policy,
+            is_full: false,
+            refused: VecDeque::new(),
             steps,
             most_keys: 0,
             account,
@@ -86,23 +98,52 @@ impl Served {
         };
         // Drop the policy while its account is active, so that the freed memory is subtracted from that account.
         drop(self.policy);
+        drop(self.refused);
         cost
+    }
+
+    fn refuse(&mut self, cache: &mut Cache, new: Candidate) {
+        self.refused.push_back(new);
+        if self.refused.len() <= REFUSED_MAX {
+            return;
+        }
+
+        self.is_full = false;
+        for refused in std::mem::take(&mut self.refused) {
+            if let Some(found) = cache.find(refused.key) {
+                cache.set_mark(found.key, self.policy.enter(found));
+            }
+        }
+    }
+
+    /// The oldest refused key that is still unused. Those that were used meanwhile enter the policy.
+    fn next_refused(&mut self, cache: &mut Cache) -> Option<u32> {
+        while let Some(refused) = self.refused.pop_front() {
+            match cache.find(refused.key) {
+                Some(found) if found == refused => return cache.evictable(found.key),
+                Some(used) => cache.set_mark(used.key, self.policy.enter(used)),
+                None => {}
+            }
+        }
+        None
     }
 }
 
 impl Chooser for Served {
     fn picks_ahead(&self) -> bool {
-        self.entry.picks_ahead()
-    }
-
-    fn admit(&mut self, cache: &mut Cache, key: u32) -> bool {
-        !self.entry.admits || self.policy.admit(cache.shown(key), cache)
+        // The server makes room for a key at the next write. So even a refused key is there for a read that follows at
+        // once, which is worth several points of hit ratio to a policy without a window.
+        self.entry.picks_ahead() || self.entry.admits
     }
 
     fn enter(&mut self, cache: &mut Cache, request: &Request, _: u64) {
         if self.entry.enters {
             let shown = cache.shown(request.key);
-            cache.set_mark(shown.key, self.policy.enter(shown));
+            if self.entry.admits && self.is_full && !self.policy.admit(shown, cache) {
+                self.refuse(cache, shown);
+            } else {
+                cache.set_mark(shown.key, self.policy.enter(shown));
+            }
         }
         self.most_keys = self.most_keys.max(cache.count() as u64);
         self.policy.tidy(cache, &mut { TIDY_STEPS });
@@ -115,6 +156,11 @@ impl Chooser for Served {
     }
 
     fn pick(&mut self, cache: &mut Cache) -> Result<u32> {
+        self.is_full = true;
+        if let Some(key) = self.next_refused(cache) {
+            return Ok(key);
+        }
+
         let name = self.entry.name;
         let mut taken = 0;
         let most = MAX_STEPS_PER_KEY * (self.most_keys + u64::from(STEPS_PER_CALL));
