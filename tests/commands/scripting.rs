@@ -213,6 +213,20 @@ double"0.5"
 > EXEC
 [:1, -"ERR Unknown Redis command called from script script: {*}", "1"]
 
+# cjson keeps empty arrays if a script asks for that, and only for this script
+> EVAL "cjson.decode_array_with_array_mt(true) return cjson.encode(cjson.decode('[[],{},[1,[]]]'))" 0
+"[[],\x7b},[1,[]]]"
+> EVAL "return cjson.encode(cjson.decode('[[]]'))" 0
+"[\x7b}]"
+> EVAL "cjson.decode_array_with_array_mt('on') getmetatable(cjson.decode('[]')).__is_cjson_array=nil" 0
+nil
+> EVAL "cjson.decode_array_with_array_mt(true) local t=cjson.decode('[1]') t.a=2 return cjson.encode(t)" 0
+"[1]"
+> EVAL "return cjson.encode(setmetatable({},{__is_cjson_array=1}))" 0
+"[]"
+> EVAL "return cjson.encode(setmetatable({},{__is_cjson_array=false}))" 0
+"\x7b}"
+
 # lua libraries
 > EVAL "return cjson.encode({a='x',b={1,2,{c=true}}})" 0
 "\x7b\"a\":\"x\",\"b\":[1,2,\x7b\"c\":true}]}"

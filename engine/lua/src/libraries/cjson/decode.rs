@@ -1,9 +1,9 @@
 //! Decodes JSON to Lua values.
 
-use super::{DEPTH_MAX, Settings, null};
+use super::{ARRAY_MARK, DEPTH_MAX, Settings, null};
 use crate::pace::Steps;
 use crate::raise;
-use mlua::{Lua, Value};
+use mlua::{Lua, Table, Value};
 
 /// One token.
 enum Token {
@@ -49,6 +49,8 @@ struct Reader<'a> {
     /// Position of the last token, or of the error in it.
     token_at: usize,
     steps: Steps<'a>,
+    /// The metatable for arrays, if they get one. Each call makes its own, so no script can change it for another one.
+    array_metatable: Option<Table>,
 }
 
 pub(super) fn decode(lua: &Lua, settings: &Settings, text: &[u8]) -> mlua::Result<Value> {
@@ -56,6 +58,12 @@ pub(super) fn decode(lua: &Lua, settings: &Settings, text: &[u8]) -> mlua::Resul
         let complaint = "JSON parser does not support UTF-16 or UTF-32";
         return Err(raise::text(lua, complaint));
     }
+
+    let array_metatable = if settings.marks_arrays {
+        Some(lua.create_table_from([(ARRAY_MARK, true)])?)
+    } else {
+        None
+    };
     let mut reader = Reader {
         lua,
         settings,
@@ -63,6 +71,7 @@ pub(super) fn decode(lua: &Lua, settings: &Settings, text: &[u8]) -> mlua::Resul
         at: 0,
         token_at: 0,
         steps: Steps::new(lua),
+        array_metatable,
     };
     let first = reader.token();
     let value = reader.value(first, 0)?;
@@ -243,6 +252,10 @@ impl Reader<'_> {
     fn array(&mut self, depth: i64) -> mlua::Result<Value> {
         self.check_depth(depth)?;
         let table = self.lua.create_table()?;
+        if self.array_metatable.is_some() {
+            table.set_metatable(self.array_metatable.clone())?;
+        }
+
         let mut token = self.token();
         if matches!(token, Token::ArrayEnd) {
             return Ok(Value::Table(table));

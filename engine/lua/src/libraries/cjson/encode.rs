@@ -1,6 +1,6 @@
 //! Encodes Lua values as JSON.
 
-use super::{DEPTH_MAX, Invalid, Settings};
+use super::{ARRAY_MARK, DEPTH_MAX, Invalid, Settings};
 use crate::call::{as_bytes, check_output, double};
 use crate::pace::{self, Steps};
 use crate::raise;
@@ -114,8 +114,14 @@ impl Writer<'_> {
         }
     }
 
-    /// The length of `table` if it is encoded as a JSON array; `None` if as an object, as an empty table is.
+    /// The length of `table` if it is encoded as a JSON array; `None` if as an object, as an empty table without a mark is.
     fn array_len(&self, table: &Table) -> mlua::Result<Option<usize>> {
+        if let Some(metatable) = table.metatable()
+            && metatable.raw_get::<bool>(ARRAY_MARK)?
+        {
+            return Ok(Some(table.raw_len()));
+        }
+
         let mut max = 0_i64;
         let mut items = 0_i64;
         for pair in table.pairs::<Value, Value>() {

@@ -30,6 +30,8 @@ pub(crate) struct Settings {
     keep_buffer: bool,
     encode_invalid: Invalid,
     decode_invalid: bool,
+    /// Decoded arrays get a metatable with [`ARRAY_MARK`], so that an empty one is not encoded as an object.
+    marks_arrays: bool,
 }
 
 impl Default for Settings {
@@ -44,12 +46,15 @@ impl Default for Settings {
             keep_buffer: true,
             encode_invalid: Invalid::Refused,
             decode_invalid: true,
+            marks_arrays: false,
         }
     }
 }
 
 /// How deep values may nest, whatever the settings say: the limit of Lua's stack in Redis.
 const DEPTH_MAX: i64 = 2600;
+/// A table whose metatable has this field is encoded as an array.
+const ARRAY_MARK: &str = "__is_cjson_array";
 /// The largest value of a setting.
 const SETTING_MAX: i64 = i32::MAX as i64;
 
@@ -82,6 +87,9 @@ pub(crate) fn cjson(lua: &Lua, shared: &Rc<Cell<Settings>>) -> mlua::Result<Tabl
     })?;
     add("decode_invalid_numbers", |call, it| {
         switch(call, &mut it.decode_invalid)
+    })?;
+    add("decode_array_with_array_mt", |call, settings| {
+        switch(call, &mut settings.marks_arrays)
     })?;
     add("encode_invalid_numbers", invalid_numbers)?;
     define(lua, &table, "new", |call| {
