@@ -215,6 +215,11 @@ fn client_list_filters_by_client_properties(setup: &Setup) -> Result<()> {
         (format!("NOT-ADDR {address}"), vec![me, b]),
         ("SKIPME yes TYPE normal".to_owned(), vec![a]),
         (format!("TYPE normal ID {a} {b}"), vec![a]),
+        // Of a repeated filter the last one counts, but ids add up.
+        ("TYPE normal TYPE pubsub".to_owned(), vec![b]),
+        ("NOT-DB 0 NOT-DB 7".to_owned(), vec![me, b]),
+        (format!("ID {b} ID {a}"), vec![a, b]),
+        (format!("NOT-ID {b} NOT-ID {a}"), vec![me]),
     ] {
         let mut got = listed(&mut observer, &filters)?;
         got.sort_unstable();
@@ -241,7 +246,7 @@ fn client_kill_closes_only_matching_clients(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
     let mut observer = server.client()?;
     let mut bystander = server.client()?;
-    for kind in ["ID", "ADDR", "old", "MAXAGE", "NOT-ID"] {
+    for kind in ["ID", "ID twice", "ADDR", "old", "MAXAGE", "NOT-ID"] {
         let mut victim = server.client()?;
         let id = id_of(&mut victim)?;
         let address = victim.local_address()?;
@@ -249,6 +254,7 @@ fn client_kill_closes_only_matching_clients(setup: &Setup) -> Result<()> {
         let other = id_of(&mut bystander)?;
         let (command, reply) = match kind {
             "ID" => (format!("CLIENT KILL ID {id}"), ":1\r\n"),
+            "ID twice" => (format!("CLIENT KILL ID {other} ID {id}"), ":1\r\n"),
             "ADDR" => (format!("CLIENT KILL ADDR {address} SKIPME yes"), ":1\r\n"),
             "old" => (format!("CLIENT KILL {address}"), "+OK\r\n"),
             "MAXAGE" => {

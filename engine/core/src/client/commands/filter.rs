@@ -8,6 +8,7 @@ use dovetail_base::{ConnId, DbIndex, Endpoint, Micros};
 use dovetail_command::options::{choice, existing_db, is, parse_as};
 use dovetail_command::{CmdError, Options, Outcome};
 use dovetail_resp::Args;
+use std::mem::discriminant;
 
 /// The client types of the option TYPE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +47,7 @@ enum Test<'a> {
     Ip(&'a [u8]),
 }
 
-/// Conditions that must all hold.
+/// Conditions that must all hold. Of a condition that is given twice, the last one counts.
 #[derive(Clone, Debug)]
 pub(super) struct Filter<'a> {
     /// Each condition, and whether the prefix `NOT-` negates it.
@@ -63,6 +64,8 @@ impl<'a> Filter<'a> {
         kills: bool,
     ) -> Result<Self, CmdError> {
         let mut tests = Vec::new();
+        let mut wanted_ids = Vec::new();
+        let mut excluded_ids = Vec::new();
         let mut skip_me = kills;
         let mut options = Options::from(args, 2);
         let bad_id = if kills {
@@ -80,21 +83,35 @@ impl<'a> Filter<'a> {
                 let answer = choice(options.value()?, &[("yes", true), ("no", false)]);
                 skip_me = answer.ok_or(CmdError::Syntax)?;
             } else if is(name, "id") {
-                let mut ids = vec![client_id(options.value()?)?];
+                // Several lists of ids add up as in Valkey, unless Redis accepts the request too.
+                if kills && !negated {
+                    wanted_ids.clear();
+                }
+                let ids = if negated {
+                    &mut excluded_ids
+                } else {
+                    &mut wanted_ids
+                };
+                ids.push(client_id(options.value()?)?);
                 while let Some(next) = options.peek()
                     && next.iter().all(u8::is_ascii_digit)
                 {
                     ids.push(client_id(next)?);
                     options.next();
                 }
-                ids.sort_unstable();
-                tests.push((Test::Ids(ids), negated));
             } else {
                 let value = options.value()?;
                 let is_odd = !options.left().is_multiple_of(2);
                 let test = parse_condition(ctx, (name, negated), value)
                     .map_err(|error| if is_odd { CmdError::Syntax } else { error })?;
-                tests.push((test, negated));
+                replace_test(&mut tests, test, negated);
+            }
+        }
+
+        for (mut ids, negated) in [(wanted_ids, false), (excluded_ids, true)] {
+            if !ids.is_empty() {
+                ids.sort_unstable();
+                tests.push((Test::Ids(ids), negated));
             }
         }
         Ok(Self { tests, skip_me })
@@ -110,6 +127,13 @@ impl<'a> Filter<'a> {
         let mut tests = self.tests.iter();
         tests.all(|(test, negated)| test.holds(conn, now) != *negated)
     }
+}
+
+/// Adds a condition in place of an earlier one with the same name.
+fn replace_test<'a>(tests: &mut Vec<(Test<'a>, bool)>, test: Test<'a>, negated: bool) {
+    let name = (discriminant(&test), negated);
+    tests.retain(|(earlier, negated)| (discriminant(earlier), *negated) != name);
+    tests.push((test, negated));
 }
 
 /// The letters that the filter FLAGS accepts: all client flags of Redis and Valkey.
