@@ -262,6 +262,24 @@ fn the_target_can_ask_for_slots_and_cancel_with_tls_and_passwords() -> Result<()
         Ok((status(&id, "state")? == "completed").then_some(()))
     })?;
     cluster.await_owner(SLOT, TARGET)?;
+
+    let mut source = cluster.members[SOURCE].client()?;
+    until(
+        "the source knows by the same id that they have left",
+        || {
+            let jobs = source.say(&format!("CLUSTER MIGRATION STATUS ID {id}"))?;
+            Ok((field(&jobs, "state").as_deref() == Some("completed")).then_some(()))
+        },
+    )?;
+    let figures = [
+        "cluster_slot_migration_active_tasks:0\r".to_owned(),
+        "cluster_slot_migration_active_trim_running:0\r".to_owned(),
+        format!("cluster_slot_migration_active_trim_current_job_trimmed:{KEYS}\r"),
+    ];
+    until("the source has deleted their keys", || {
+        let info = source.say("CLUSTER INFO")?.text();
+        Ok(figures.iter().all(|line| info.contains(line)).then_some(()))
+    })?;
     ensure_complete(&cluster)
 }
 

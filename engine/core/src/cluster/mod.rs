@@ -13,6 +13,7 @@ mod redirect;
 pub(crate) mod shards;
 mod slot_cleanup;
 pub(crate) mod slot_migration;
+mod trim_stats;
 
 pub(crate) use commands::{SlotStates, await_cluster, cluster_state, follow_snapshot};
 pub(crate) use fanout::{FanoutQueue, Fanouts};

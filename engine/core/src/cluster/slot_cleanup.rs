@@ -127,6 +127,9 @@ impl SlotCleanup {
     pub(super) fn delete_lost_keys(&mut self, server: &mut ServerState, is_view_current: bool) {
         let slots = &server.migrations.slots;
         let has_foreign_keys = !slots.emptying().is_empty() || !slots.orphaned().is_empty();
+        if slots.emptying().is_empty() {
+            server.migrations.trims.cancel();
+        }
         if has_foreign_keys && is_replica_node(server) {
             return forget_emptied_slots(server);
         }
@@ -273,6 +276,7 @@ fn forget_emptied_slots(server: &mut ServerState) {
 /// Deletes some keys of slots that belong to other nodes: this node has given them away, or a migration to it has failed.
 fn delete_some_lost_keys(server: &mut ServerState, slice: &mut TimeSlice) {
     let mut budget = slice.share_of(KEYS_PER_ITERATION) as usize;
+    server.migrations.trims.begin();
     for slot in server
         .migrations
         .slots
@@ -281,13 +285,16 @@ fn delete_some_lost_keys(server: &mut ServerState, slice: &mut TimeSlice) {
         .collect::<Vec<_>>()
     {
         if server.has_keys_in(slot) && may_delete(server, slot) {
-            budget -= delete_slot(server, slot, budget);
+            let deleted = delete_slot(server, slot, budget);
+            server.migrations.trims.count_deleted(deleted);
+            budget -= deleted;
         }
         if budget == 0 {
             return slice.use_up();
         }
         server.migrations.slots.apply(SlotEvent::Emptied, [slot]);
     }
+    server.migrations.trims.complete();
     hide_arriving_keys(server);
 }
 

@@ -80,7 +80,7 @@ pub(super) fn is_option(args: &Args<'_>, at: usize, wanted: &str) -> bool {
 
 pub(super) fn migrate_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let view = view(ctx)?;
-    let mut moves: Vec<(SlotSet, NodeId)> = Vec::new();
+    let mut moves: Vec<(SlotSet, NodeId, Option<NodeId>)> = Vec::new();
     let mut at = 2;
     while at < args.len() {
         if !is_option(args, at, "slotsrange") {
@@ -100,19 +100,28 @@ pub(super) fn migrate_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome
             );
         }
         check_export(&view, ctx.server.migrations, &slots)?;
-        let is_twice = |(other, _): &(SlotSet, NodeId)| slots.iter().any(|slot| other.has(slot));
+        let is_twice = |(other, ..): &(SlotSet, _, _)| slots.iter().any(|slot| other.has(slot));
         if moves.iter().any(is_twice) {
             return Err(OVERLAP);
         }
-        moves.push((slots, target));
         at = next + 2;
+
+        // A target that asks for the slots passes on the id that it has given to its client.
+        let mut id = None;
+        if is_option(args, at, "id") {
+            let given = args.try_get(at + 1).and_then(NodeId::parse);
+            id = Some(given.ok_or(CmdError::Syntax)?);
+            at += 2;
+        }
+        moves.push((slots, target, id));
     }
-    let all = moves.iter().flat_map(|(slots, _)| slots.iter()).collect();
+    let all = moves.iter().flat_map(|(slots, ..)| slots.iter()).collect();
     let source_shard = handover::prepare_export(ctx, &all)?;
-    for (slots, target) in moves {
+    for (slots, target, id) in moves {
         let name = NodeId::random(ctx.rng);
         let nodes = [view.me().id, target];
         let mut job = Job::new(name, Operation::Export, slots, nodes, ctx.now.unix_ms());
+        job.id = id.unwrap_or(name);
         job.source_shard = source_shard;
         add_job(ctx, job);
     }

@@ -31,7 +31,7 @@ use dovetail_resp::Args;
 const OPERATORS: Flags = Flags::ADMIN
     .union(Flags::STALE)
     .union(Flags::NO_ASYNC_LOADING);
-const READERS: Flags = Flags::ADMIN.union(Flags::STALE);
+const READERS: Flags = Flags::ADMIN.union(ANY_STATE);
 
 const N_SLOTS: &str = "O(N) where N is the number of slots";
 const N_NODES: &str = "O(N) where N is the number of nodes";
@@ -48,7 +48,7 @@ const fn admin(
         .flags(OPERATORS)
 }
 
-/// The row of a CLUSTER subcommand that any client may use.
+/// The row of a CLUSTER subcommand that any client may use, also while the dataset is loaded.
 const fn ask(
     name: &'static str,
     arity: i16,
@@ -57,7 +57,7 @@ const fn ask(
 ) -> ServerSpec {
     server_spec(name, arity, run)
         .of(Group::Cluster, since, "O(1)")
-        .flags(Flags::STALE)
+        .flags(ANY_STATE)
 }
 
 pub(crate) const SPECS: &[ServerSpec] = &[
@@ -155,6 +155,7 @@ const SUBCOMMANDS: &[ServerSpec] = &[
         .tips(VARIES)
         .doc("node-id", "Counts the primaries that cannot reach a node."),
     ask("countkeysinslot", 3, "3.0.0", slots::count_keys)
+        .flags(Flags::STALE)
         .databases(Databases::SelectedAlways)
         .doc("slot", "Counts the keys of a slot in the selected database."),
     admin("delslots", -3, "3.0.0", slots::remove)
@@ -182,13 +183,13 @@ const SUBCOMMANDS: &[ServerSpec] = &[
         .doc("node-id", "Removes a node from the cluster."),
     ask("getkeysinslot", 4, "3.0.0", slots::get_keys)
         .cost("O(N) where N is the number of returned keys")
+        .flags(Flags::STALE)
         .databases(Databases::SelectedAlways)
         .tips(VARIES)
         .doc("slot count", "Returns keys of a slot in the selected database."),
     admin("getslotmigrations", 2, "9.0.0", migration::list_jobs)
         .doc("", "Lists the moves of slots that this node takes part in."),
     ask("help", 2, "5.0.0", help)
-        .flags(ANY_STATE)
         .doc("", "Explains the subcommands."),
     ask("info", 2, "3.0.0", topology::info)
         .tips(VARIES)
@@ -209,7 +210,7 @@ const SUBCOMMANDS: &[ServerSpec] = &[
     admin("migrateslots", -4, "9.0.0", migration::migrate_slots)
         .cost(N_SLOTS)
         .doc(
-            "SLOTSRANGE start-slot end-slot [start-slot end-slot ...] NODE node-id",
+            "SLOTSRANGE start-slot end-slot [start-slot end-slot ...] NODE node-id [ID task-id]",
             "Gives slots of this node to another one, with all keys and while clients write.",
         ),
     admin("migration", -4, "8.4.0", migration::migration)
@@ -239,7 +240,7 @@ const SUBCOMMANDS: &[ServerSpec] = &[
         ),
     ask("reset", -2, "3.0.0", members::reset)
         .cost(N_NODES)
-        .flags(READERS.union(Flags::NOSCRIPT))
+        .flags(Flags::ADMIN.union(Flags::STALE).union(Flags::NOSCRIPT))
         .doc("[HARD | SOFT]", "Makes this node leave the cluster."),
     admin("saveconfig", 2, "3.0.0", members::save_config)
         .doc("", "Writes the state of the cluster to the disk."),
@@ -254,7 +255,6 @@ const SUBCOMMANDS: &[ServerSpec] = &[
         ),
     ask("shards", 2, "7.0.0", topology::shards)
         .cost(N_NODES)
-        .flags(ANY_STATE)
         .tips(VARIES)
         .doc("", "Lists the shards with their slots and nodes."),
     ask("slaves", 3, "3.0.0", topology::replicas)
@@ -265,7 +265,6 @@ const SUBCOMMANDS: &[ServerSpec] = &[
         .doc("node-id", "Describes the replicas of a primary."),
     ask("slot-stats", -4, "8.0.0", slot_stats::slot_stats)
         .cost("O(N*log(N)) where N is the number of slots")
-        .flags(ANY_STATE)
         .tips(&["nondeterministic_output", "request_policy:all_shards"])
         .doc(
             "<SLOTSRANGE start-slot end-slot | ORDERBY metric [LIMIT limit] [ASC | DESC]>",
@@ -273,7 +272,6 @@ const SUBCOMMANDS: &[ServerSpec] = &[
         ),
     ask("slots", 2, "3.0.0", topology::slots)
         .cost(N_SLOTS)
-        .flags(ANY_STATE)
         .tips(VARIES)
         .history(&[
             ("4.0.0", "The names of the nodes."),

@@ -2,6 +2,7 @@
 
 use super::{bus, node_id, refusal};
 use crate::cluster::redirect::client_side;
+use crate::cluster::trim_stats::migration_fields;
 use crate::ctx::ServerCtx;
 use dovetail_cluster::{ClientSide, NodeId, NodeView, ShardNode};
 use dovetail_command::Outcome;
@@ -15,6 +16,9 @@ pub(super) fn info(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     for (name, value) in bus(ctx)?.info_fields() {
         // Writing to a string cannot fail.
         let _ = write!(text, "{name}:{value}\r\n");
+    }
+    for (name, value) in migration_fields(ctx) {
+        let _ = write!(text, "cluster_slot_migration_{name}:{value}\r\n");
     }
     ctx.reply.verbatim("txt", text.as_bytes());
     Ok(())

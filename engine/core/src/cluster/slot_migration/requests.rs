@@ -1,7 +1,7 @@
 //! Asks the owner of hash slots to give them to this node: `CLUSTER MIGRATION IMPORT`.
 //!
 //! Shape: this node sends the owner the command that a client would send, `CLUSTER MIGRATESLOTS`. The owner then connects
-//! to this node, and the job goes on as if a client had asked there.
+//! to this node, and the job goes on as if a client had asked there. The option ID tells the owner the id that the client has got.
 
 use super::jobs::{fail_move, range_words};
 use crate::outbound::{
@@ -28,6 +28,8 @@ pub(super) struct SlotRequest {
     ticket: ConnectTicket,
     reader: ValueReader,
     began_at: Micros,
+    /// Whether the request has the option ID. An owner that does not know it, such as Valkey, is asked again without.
+    has_id: bool,
 }
 
 /// The requests for hash slots that this node has made to their owners, and that are still open.
@@ -52,6 +54,7 @@ impl SlotRequests {
             ticket: connect_to_node(server, Purpose::SlotMigration, source, to),
             reader: ValueReader::new(REPLY_BYTES_MAX),
             began_at: server.now.monotonic,
+            has_id: true,
         });
     }
 
@@ -92,7 +95,12 @@ impl SlotRequests {
         };
         let name = request.name;
         match event {
-            ConnectionEvent::Open => send_slot_request(server, name, ticket),
+            ConnectionEvent::Open => {
+                if let Some(output) = server.outbound.output(ticket) {
+                    write_login(output.tail(), &server_login(&server.config));
+                }
+                send_slot_request(server, request);
+            }
             ConnectionEvent::Drained => {}
             ConnectionEvent::Ended(error) => {
                 let why = cause_text(error);
@@ -101,28 +109,38 @@ impl SlotRequests {
             ConnectionEvent::Received(bytes) => {
                 request.reader.push(bytes);
                 while let Ok(Some(value)) = request.reader.pull() {
-                    if let Value::Error(line) = value {
-                        let line = String::from_utf8_lossy(&line).into_owned();
-                        return fail_move(server, name, &format!("the source has refused: {line}"));
+                    let Value::Error(line) = value else {
+                        continue;
+                    };
+                    if request.has_id && line.starts_with(b"ERR syntax error") {
+                        request.has_id = false;
+                        send_slot_request(server, request);
+                        continue;
                     }
+                    let line = String::from_utf8_lossy(&line).into_owned();
+                    return fail_move(server, name, &format!("the source has refused: {line}"));
                 }
             }
         }
     }
 }
 
-fn send_slot_request(server: &mut ServerState, name: NodeId, ticket: ConnectTicket) {
-    let Some(job) = server.migrations.find(name) else {
+fn send_slot_request(server: &mut ServerState, request: &SlotRequest) {
+    let Some(job) = server.migrations.find(request.name) else {
         return;
     };
     let target = job.target.digits();
     let ranges = range_words(&job.slots);
-    let Some(output) = server.outbound.output(ticket) else {
+    let id = job.id.digits();
+    let Some(output) = server.outbound.output(request.ticket) else {
         return;
     };
-    write_login(output.tail(), &server_login(&server.config));
+
     let mut argv: Vec<&[u8]> = vec![b"CLUSTER", b"MIGRATESLOTS", b"SLOTSRANGE"];
     argv.extend(ranges.iter().map(String::as_bytes));
     argv.extend([b"NODE".as_slice(), &target]);
+    if request.has_id {
+        argv.extend([b"ID".as_slice(), &id]);
+    }
     command(output.tail(), argv);
 }

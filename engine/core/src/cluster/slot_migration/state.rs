@@ -28,6 +28,7 @@
 use super::grant::Grant;
 use super::handover::KnownRecord;
 use super::table::{SlotEvent, SlotTable};
+use crate::cluster::trim_stats::Trims;
 
 use dovetail_base::{ConnId, Micros};
 use dovetail_cluster::{NodeId, SlotSet};
@@ -122,7 +123,7 @@ impl Stage {
 /// A slot migration from one node to another.
 #[derive(Clone, Debug)]
 pub(crate) struct Job {
-    /// The id by which clients of this node refer to the job.
+    /// The id by which clients refer to the job. If the target has asked for the slots, the source has its id too.
     pub(in crate::cluster) id: NodeId,
     /// The name by which the source and the target identify the migration to each other.
     pub(in crate::cluster) name: NodeId,
@@ -235,6 +236,8 @@ impl Job {
 /// All jobs of this node, those that have ended included.
 #[derive(Debug, Default)]
 pub(crate) struct SlotMigrations {
+    /// The deletions of keys whose slots belong to other nodes.
+    pub(in crate::cluster) trims: Trims,
     jobs: VecDeque<Job>,
     /// The number of jobs that have not ended.
     running: usize,
