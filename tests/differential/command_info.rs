@@ -122,6 +122,15 @@ const NEWER_FLAGS: &[(&str, &str)] = &[
     ("select", "+allow_busy"),
     ("memory|malloc-stats", "+loading"),
     ("memory|purge", "+loading"),
+    ("cluster|count-failure-reports", "+loading"),
+    ("cluster|info", "+loading"),
+    ("cluster|keyslot", "+loading"),
+    ("cluster|links", "+loading"),
+    ("cluster|myid", "+loading"),
+    ("cluster|myshardid", "+loading"),
+    ("cluster|nodes", "+loading"),
+    ("cluster|replicas", "+loading"),
+    ("cluster|slaves", "+loading"),
 ];
 
 const ALL_NODES: &[&str] = &["request_policy:all_nodes", "response_policy:all_succeeded"];
