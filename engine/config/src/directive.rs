@@ -93,7 +93,7 @@ pub enum Apply {
     Certificates,
     /// Settings of the process that the system may refuse, such as the limit of file descriptors.
     Process,
-    /// The place where the dataset is stored. It cannot change while the dataset is loaded.
+    /// Where the dataset is stored, and how it is loaded. That cannot change while the dataset is loaded.
     Storage,
     /// The persistence backend.
     PersistenceBackend,

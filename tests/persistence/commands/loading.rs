@@ -200,8 +200,8 @@ fn a_loading_server_refuses_to_store_its_dataset_elsewhere(setup: &Setup) -> Res
     };
     let questions = [
         set("dir", "/tmp"),
-        set("appendonly", "yes"),
-        set("appendonly", "no"),
+        set("persistence-backend", "aof"),
+        set("repl-diskless-load", "swapdb"),
         set("key-load-delay", "0"),
     ];
     let replies = client.pipeline(&questions)?;
@@ -210,6 +210,30 @@ fn a_loading_server_refuses_to_store_its_dataset_elsewhere(setup: &Setup) -> Res
     }
     server.wait_ready()?;
     client.expect("CONFIG SET appendonly yes", "+OK\r\n")
+}
+
+fn a_loading_server_turns_the_aof_on_when_it_has_all_keys(setup: &Setup) -> Result<()> {
+    let (dir, launch) = folder_with_dataset(setup, "a snapshot")?;
+    let (mut server, mut client) = start_and_connect_while_loading(&launch, dir)?;
+    let replies = client.pipeline(&[
+        vec!["CONFIG", "SET", "appendonly", "yes"],
+        vec!["MEMORY", "HELP"],
+        vec!["MEMORY", "MALLOC-STATS"],
+        vec!["MEMORY", "PURGE"],
+        vec!["INFO", "persistence"],
+        vec!["CONFIG", "SET", "key-load-delay", "0"],
+    ])?;
+    ensure!(!replies.iter().any(Value::is_error), "{replies:?}");
+    let info = replies[4].text();
+    let is_deferred = info.contains("\nloading:1") && info.contains("aof_enabled:0");
+    ensure!(is_deferred, "{info}");
+
+    server.wait_ready()?;
+    await_field(&mut client, "aof_rewrites", "1")?;
+    await_no_child(&mut client)?;
+    client.expect("SET later 1", "+OK\r\n")?;
+    client.expect("DEBUG LOADAOF", "+OK\r\n")?;
+    client.expect("DBSIZE", &format!(":{}\r\n", KEYS + 1))
 }
 
 /// Keys that have expired are not loaded, and INFO says so. A replica that continues gets a DEL for each.
@@ -251,6 +275,7 @@ fn expired_keys_of_a_snapshot_are_counted_and_not_loaded(setup: &Setup) -> Resul
 }
 
 one_poller!(
+    a_loading_server_turns_the_aof_on_when_it_has_all_keys,
     a_loading_server_refuses_to_store_its_dataset_elsewhere,
     expired_keys_of_a_snapshot_are_counted_and_not_loaded,
     a_loading_server_answers_status_commands_and_refuses_others,

@@ -107,7 +107,7 @@ group! {
 
         /// Whether the server writes every change to the append-only file (AOF).
         appendonly: bool = false,
-        "appendonly", Kind::Bool, Mutable(Storage, PersistenceBackend), Live;
+        "appendonly", Kind::Bool, Mutable(PersistenceBackend), Live;
 
         /// The backend that stores the dataset. `auto` is `rdb` with `appendonly no`, else `hybrid` or `aof` as
         /// `aof-use-rdb-preamble` says. Any other name sets these two directives to what its backend does.

@@ -61,7 +61,7 @@ group! {
         /// serves the old data until it is complete; the other values write it to a file first. A replica
         /// without data always loads the snapshot directly.
         repl_diskless_load: DisklessLoad = DisklessLoad::Disabled,
-        "repl-diskless-load", choice::<DisklessLoad>(), Mutable, Live;
+        "repl-diskless-load", choice::<DisklessLoad>(), Mutable(Storage), Live;
 
         /// A replica keeps its data if its primary has restarted and lost some of them: it has older data, or less than this
         /// percentage of the keys of the replica. 0 takes over every dataset.

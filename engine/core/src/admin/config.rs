@@ -167,8 +167,10 @@ fn resetstat(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     if let Some(tier) = ctx.keyspace.tier() {
         tier.reset_stats();
     }
+    ctx.server.persistence.reset_stats();
     ctx.server.replication.reset_stats();
     ctx.keyspace.stats = KeyspaceStats::default();
+    ctx.server.scripts.evicted = 0;
     ctx.reply.ok();
     Ok(())
 }

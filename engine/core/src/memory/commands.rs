@@ -27,8 +27,10 @@ pub(crate) const SPECS: &[ServerSpec] = &[container("memory", Group::Server, "4.
         sub("doctor", "O(1)", doctor).doc("", "Explains whether the use of memory looks healthy."),
         help(Group::Server, "4.0.0"),
         sub("malloc-stats", "Depends on the allocator", malloc_stats)
+            .flags(Flags::LOADING)
             .doc("", "Returns the report of the allocator."),
         sub("purge", "Depends on the allocator", purge)
+            .flags(Flags::LOADING)
             .tips(ALL_SHARDS)
             .doc("", "Returns unused memory to the system."),
         sub("stats", "O(1)", stats).doc("", "Returns detailed figures about memory use."),

@@ -82,6 +82,12 @@ pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result
     if !changes.affect(Apply::PersistenceBackend) {
         return Ok(());
     }
+    let persistence = &mut *ctx.server.persistence;
+    if persistence.is_loading() || persistence.is_async_loading() {
+        // The load needs the files of the present backend, and a new AOF must begin with the whole dataset.
+        persistence.switch_scheduled = true;
+        return Ok(());
+    }
     if !ctx.may_block() {
         // The AOF must not begin inside a transaction: turn it on or off at the end of the iteration.
         ctx.server.persistence.switch_scheduled = true;
@@ -191,11 +197,12 @@ fn begin_backend(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
     start_save(ctx, SaveKind::Base)
 }
 
-/// Switches the backend at the end of an iteration: CONFIG SET ran inside a transaction, or the dataset was loaded from
-/// another backend than the configured one.
+/// Switches the backend at the end of an iteration: CONFIG SET ran inside a transaction or during a load, or the dataset was
+/// loaded from another backend than the configured one.
 #[inline]
 pub(crate) fn run_scheduled_aof_switch(server: &mut ServerState) {
-    if std::mem::take(&mut server.persistence.switch_scheduled) {
+    if server.persistence.is_switch_scheduled() {
+        server.persistence.switch_scheduled = false;
         // No client waits for the result, and a failure of the disk is logged.
         drop(try_switch(&mut server.ctx()));
     }

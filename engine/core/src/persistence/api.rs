@@ -36,7 +36,15 @@ impl PersistenceState {
         self.saves_begun
     }
 
-    /// The number of forks since the start.
+    /// Resets what CONFIG RESETSTAT resets. The failures in a row stay, because they decide about retries.
+    pub(crate) const fn reset_stats(&mut self) {
+        self.snapshots.count = 0;
+        self.rewrites.count = 0;
+        self.forks = 0;
+        self.last_fork_us = 0;
+    }
+
+    /// The number of forks since the start or CONFIG RESETSTAT.
     pub(crate) const fn forks(&self) -> u64 {
         self.forks
     }
@@ -46,10 +54,11 @@ impl PersistenceState {
         self.last_fork_us
     }
 
-    /// Whether the AOF is switched at the end of this iteration, because a transaction has asked for that.
+    /// Whether the AOF is switched at the end of this iteration, because CONFIG SET could not do that at once. A load
+    /// ends first.
     #[inline]
     pub(crate) const fn is_switch_scheduled(&self) -> bool {
-        self.switch_scheduled
+        self.switch_scheduled && !self.is_loading() && !self.is_async_loading
     }
 
     /// Whether the checksums of snapshots and of RESTORE payloads are verified.

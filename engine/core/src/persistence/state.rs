@@ -217,7 +217,7 @@ pub(crate) struct PersistenceState {
     pub(super) last_load: LoadCounts,
     /// How long the last fork blocked the process, in microseconds.
     pub(super) last_fork_us: u64,
-    /// Number of forks since the start.
+    /// Number of forks since the start or CONFIG RESETSTAT.
     pub(super) forks: u64,
     /// Number of background saves that have begun. It also serves as the id of the latest one.
     pub(super) saves_begun: u64,

@@ -85,12 +85,13 @@ fn swapdb_serves_the_old_data_until_the_new_data_is_complete() {
     assert_eq!(rig.run(client, &["GET old"]), "$1\r\n1\r\n");
     for words in [
         "REPLICAOF NO ONE",
-        "CONFIG SET appendonly yes",
-        "CONFIG SET appendonly no",
+        "CONFIG SET persistence-backend auto",
+        "CONFIG SET repl-diskless-load disabled",
     ] {
         let refusal = rig.run(client, &[words]);
         assert!(refusal.starts_with("-LOADING "), "{words}: {refusal}");
     }
+    assert_eq!(rig.run(client, &["CONFIG SET appendonly no"]), "+OK\r\n");
     rig.send(primary, &bytes[20..]);
     rig.end_iteration();
     rig.end_iteration();
