@@ -478,7 +478,7 @@ nil
 > MIGRATE 127.0.0.1 1 k 0 100
 +QUEUED
 > EXEC
-[-"ERR MIGRATE is not allowed in a transaction or a script, because it blocks the client"]
+[-"IOERR error or timeout {*}"]
 > COMMAND GETKEYS MIGRATE 127.0.0.1 1 k 0 100 COPY
 ["k"]
 > COMMAND GETKEYS MIGRATE 127.0.0.1 1 "" 0 100 AUTH KEYS KEYS a b

@@ -292,7 +292,33 @@ fn migrated_keys_are_deleted_in_the_log(setup: &Setup) -> Result<()> {
     client.expect("KEYS *", "*1\r\n$1\r\nc\r\n")
 }
 
+fn migrate_works_in_transactions_and_scripts(setup: &Setup) -> Result<()> {
+    let from = setup.launch().option("appendonly", "yes").start()?;
+    let to = setup.start()?;
+    let port = to.port().to_string();
+    let mut here = from.client()?;
+    fill(&mut here)?;
+    let expected = contents(&mut here)?;
+
+    here.expect("MULTI", "+OK\r\n")?;
+    let request = format!("MIGRATE 127.0.0.1 {port} hash-1000 0 60000");
+    here.expect(&request, "+QUEUED\r\n")?;
+    here.expect("DBSIZE", "+QUEUED\r\n")?;
+    here.expect("EXEC", "*2\r\n+OK\r\n:9\r\n")?;
+
+    let script = "for _, key in ipairs(redis.call('KEYS', '*')) do \
+                  redis.call('MIGRATE', '127.0.0.1', ARGV[1], key, 0, 60000) end \
+                  return redis.call('DBSIZE')";
+    let left = here.call(&["EVAL", script, "0", &port])?;
+    ensure!(left.integer() == Some(0), "{left}");
+    ensure_same(&expected, &contents(&mut to.client()?)?)?;
+
+    here.expect("DEBUG LOADAOF", "+OK\r\n")?;
+    here.expect("DBSIZE", ":0\r\n")
+}
+
 each_poller!(
+    migrate_works_in_transactions_and_scripts,
     migrate_moves_keys_between_dovetail_servers,
     #[ignore = "needs Redis 7.0"]
     migrate_moves_keys_to_redis,

@@ -163,6 +163,20 @@ fn migrate_sends_no_key_without_a_majority(setup: &Setup) -> Result<()> {
     let mut client = shard.servers[0].client()?;
     client.expect(&migrate(60_000), OK)?;
     target.client()?.expect("DEL owner", ":1\r\n")?;
+
+    // No majority can confirm the first half of a transaction or a script.
+    let refusal = "MIGRATE is not allowed in a transaction or a script";
+    client.expect("MULTI", OK)?;
+    ensure!(client.say(&migrate(60_000))?.text().contains(refusal));
+    client.expect("DISCARD", OK)?;
+    let script = "return redis.call('MIGRATE', '127.0.0.1', 1, 'owner', 0, 1)";
+    ensure!(
+        client
+            .call(&["EVAL", script, "0"])?
+            .text()
+            .contains(refusal)
+    );
+
     client.expect("CONFIG SET repl-ack-timeout-ms 1000", OK)?;
     shard.reach(&[false, false]);
     ensure_error(&shard.servers[0], &migrate(300), "READONLY No majority")?;

@@ -37,6 +37,8 @@ const ALWAYS: u8 = 0;
 const BETWEEN_SCRIPTS: u8 = 1;
 /// Only a node of a cluster has the hook.
 const IN_CLUSTER: u8 = 2;
+/// Like [`BETWEEN_SCRIPTS`], but the hook runs for a transaction or a script that is suspended for its own MIGRATE.
+const BETWEEN_SCRIPTS_OR_FOR_MIGRATE: u8 = 4;
 
 /// Work at the end of an iteration.
 struct Hook {
@@ -68,12 +70,12 @@ const HOOKS: &[Hook] = &[
         due: |engine| engine.links.due(),
     },
     Hook {
-        when: BETWEEN_SCRIPTS,
+        when: BETWEEN_SCRIPTS_OR_FOR_MIGRATE,
         run: Engine::report_failed_connects,
         due: |engine| at_once_if(engine.server.outbound.has_work()),
     },
     Hook {
-        when: BETWEEN_SCRIPTS,
+        when: BETWEEN_SCRIPTS_OR_FOR_MIGRATE,
         run: |engine| engine.migrator.tick(&mut engine.server),
         due: |engine| engine.migrator.due(&engine.server),
     },
@@ -287,7 +289,10 @@ impl Engine {
 
     fn unmet_conditions(&self) -> u8 {
         let server = &self.server;
-        (u8::from(server.scripts.busy.is_some()) * BETWEEN_SCRIPTS)
+        let is_suspended = server.scripts.busy.is_some();
+        let holds_migrations = is_suspended && !server.migrate.holds_unit();
+        (u8::from(is_suspended) * BETWEEN_SCRIPTS)
+            | (u8::from(holds_migrations) * BETWEEN_SCRIPTS_OR_FOR_MIGRATE)
             | (u8::from(server.cluster.is_none()) * IN_CLUSTER)
     }
 

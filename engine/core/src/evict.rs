@@ -186,7 +186,10 @@ impl Eviction {
             return Room::Pending;
         }
         let tenacity = ctx.config.memory.maxmemory_eviction_tenacity;
-        self.evict_and_measure(ctx, steps_per_command(tenacity), excess)
+        let room = self.evict_and_measure(ctx, steps_per_command(tenacity), excess);
+        // The command that waits is not the slow one: the latency monitor has an event for eviction.
+        crate::stats::restart_timing(ctx);
+        room
     }
 
     /// Notes that memory is below the limit.

@@ -40,7 +40,7 @@ use dovetail_base::Now;
 use dovetail_resp::Protocol;
 use std::rc::Rc;
 
-/// A script that has run longer than `busy-reply-threshold`.
+/// A suspended script: it has run longer than `busy-reply-threshold`, is debugged, or waits for MIGRATE.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BusyScript {
     /// The script has changed the dataset, so SCRIPT KILL is refused.
@@ -49,6 +49,8 @@ pub struct BusyScript {
     pub is_killed: bool,
     /// The script runs in the debugger: other clients wait until the debugging session ends.
     pub is_debugged: bool,
+    /// The script is within its time limit, and only waits for MIGRATE: other clients wait instead of getting BUSY.
+    pub is_within_limit: bool,
     /// The real current time, which only TIME returns, so that a script can wait for the clock to advance. The
     /// script's other commands see a frozen time.
     pub now: Now,

@@ -8,13 +8,14 @@ mod wake;
 
 pub(crate) use blocked::{Blocked, UnblockReason, block_client};
 pub(crate) use computation::{cancel_computation, continue_computation, drop_unused_result};
-pub(crate) use reply_kind::{classify_reply, end_late_reply, note_reply_start};
+pub(crate) use reply_kind::{ReplyStart, classify_reply, end_late_reply, note_reply_start};
 pub(crate) use unblock::{
     answer_unblocked_clients, finish_blocked_command, unblock_satisfied_waits,
 };
 pub(crate) use wake::{announce_own_changes, next_end_of_wait, retry_due_clients};
 
 use crate::client::SessionFlags;
+use crate::scripting::SuspendedScript;
 use crate::server_state::ServerState;
 use computation::check_computation;
 
@@ -49,9 +50,13 @@ pub(crate) fn check(server: &ServerState) {
             .blocked
             .check_served(&server.clients, &server.keyspace);
     }
+    let suspended = server.suspended_script.as_deref();
     assert_eq!(
         (server.scripts.is_running, server.scripts.busy.is_some()),
-        (by_script, by_script),
+        (
+            suspended.is_some_and(SuspendedScript::has_script),
+            by_script
+        ),
         "whether a script is running, and whether it blocks the server"
     );
 }

@@ -6,6 +6,7 @@ use super::{Dispatcher, Flow};
 use crate::blocking::block_client;
 use crate::client::{Awaited, SessionFlags};
 use crate::ctx::Caller as _;
+use dovetail_command::ctx::BlockedOn;
 use dovetail_command::{CommandId, Wait};
 use dovetail_resp::{Args, OwnedArgs};
 
@@ -21,7 +22,7 @@ impl Dispatcher<'_> {
         let effects = std::mem::take(self.ctx.server.effects);
         debug_assert!(!effects.run_script, "the script of this command never runs");
         if effects.run_transaction {
-            self.run_transaction();
+            self.run_transaction(command, args);
         }
         let ctx = &mut self.ctx;
         let flow = match effects.wait {
@@ -38,6 +39,8 @@ impl Dispatcher<'_> {
                 block_client(ctx, on, deadline, command, &retry);
                 Flow::Blocked
             }
+            // The caller suspends its transaction or script.
+            Some(Wait::Event(BlockedOn::Migration, _)) => Flow::Blocked,
             Some(Wait::Event(..)) | None => {
                 let halting = SessionFlags::CLOSING | SessionFlags::BLOCKED;
                 let session = ctx.server.clients.session(ctx.conn);

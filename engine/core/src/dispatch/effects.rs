@@ -29,6 +29,12 @@ impl Effects {
         self.any
     }
 
+    /// Whether the running command goes on after its handler: it waits, or runs a transaction.
+    #[inline]
+    pub(super) const fn continues_command(&self) -> bool {
+        self.wait.is_some() || self.run_transaction
+    }
+
     /// Makes the dispatcher check whether the client may run its next request. Call it after closing or blocking a
     /// client, or ending the process.
     pub(crate) const fn recheck_client(&mut self) {

@@ -46,7 +46,9 @@ use crate::client::SessionFlags;
 use crate::evict::Eviction;
 use crate::pubsub::pass_on_changes;
 use crate::scripting::ScriptEnd;
-use crate::stats::{CommandStart, feed_monitors, finish_command, show_script_to_monitors};
+use crate::stats::{
+    CommandStart, feed_monitors, finish_command, restart_timing, show_script_to_monitors,
+};
 use crate::tiering::{Fetching, fetch_now};
 use crate::tracking::{note_read_keys, prefetch_read_key};
 use checks::admit;
@@ -122,6 +124,13 @@ impl Dispatcher<'_> {
         Ok(self.run_admitted(source, command, args))
     }
 
+    /// Runs the MIGRATE of a transaction or a script for the second time, after its transfer. It was admitted and shown
+    /// to MONITOR the first time.
+    pub(crate) fn complete_migration(&mut self, command: CommandId, args: &Args<'_>) {
+        self.ctx.first_key_hash = None;
+        self.run_admitted(Source::Blocked, command, args);
+    }
+
     /// Runs a command that has passed `checks`.
     fn run_admitted(&mut self, source: Source<'_>, command: CommandId, args: &Args<'_>) -> Flow {
         let is_shown = !self.ctx.server.clients.monitors().is_empty()
@@ -149,6 +158,7 @@ impl Dispatcher<'_> {
         if is_shown && flow != Flow::Postponed {
             let origin = matches!(source, Source::Script(_)).then_some("lua");
             feed_monitors(&mut self.ctx, command, args, origin);
+            restart_timing(&mut self.ctx);
         }
         flow
     }
@@ -189,9 +199,9 @@ impl Dispatcher<'_> {
             }
         }
         let ctx = &mut self.ctx;
-        if ctx.server.effects.any && ctx.server.effects.wait.is_some() {
-            // A command that blocks is counted in the statistics only when it ends.
-            ctx.measured_ns = (ctx.clock_ns)();
+        if ctx.server.effects.any && ctx.server.effects.continues_command() {
+            // A command that blocks, and EXEC, are counted in the statistics only when they end.
+            restart_timing(ctx);
         } else {
             if ctx.server.effects.any {
                 start.began_ns = start
@@ -205,6 +215,7 @@ impl Dispatcher<'_> {
         }
         if ctx.keyspace.has_changes() {
             pass_on_changes(ctx);
+            restart_timing(ctx);
             // Blocked clients must wait until the whole transaction or script has ended.
             ctx.server.effects.any |= ctx.keyspace.has_ready();
         }

@@ -1,6 +1,7 @@
 //! MIGRATE: moves keys to another server.
 
 use super::request::{Migration, OnConflict, SourceKeys};
+use super::unit::{self, UnitMigration};
 use crate::admin::generic_row;
 use crate::client::{WritePause, pause_writes};
 use crate::ctx::{ServerCtx, ServerSpec};
@@ -95,21 +96,29 @@ impl MigrateOptions {
 ///
 /// The event loop continues meanwhile. This client is blocked, and all writes are paused, so that the
 /// keys do not change between sending and removing them. Differences to Redis: 1. Redis blocks the
-/// whole server, so it allows MIGRATE in transactions and scripts; here it is refused there. 2. Host
+/// whole server; here that happens only inside a transaction or a script (`unit`). 2. Host
 /// names are not resolved, because that could take long. 3. This server waits for the replies to AUTH
 /// and SELECT before it sends the first key. Redis sends everything at once, so the keys end up in
 /// database 0 if SELECT fails.
 fn migrate(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    if let UnitMigration::Ended(transfer) = std::mem::take(&mut ctx.server.migrate.in_unit) {
+        return unit::complete(ctx, *transfer);
+    }
+
     let options = MigrateOptions::read(args)?;
     let timeout = integer(args.get(5))?;
     let target_db = integer(args.get(4))?;
     let timeout_ms = u64::try_from(timeout).ok().filter(|millis| *millis > 0);
+
     // No server writes MIGRATE into an AOF, and a load must not send keys away.
-    if !ctx.may_block() || ctx.replays_records() {
-        return refuse(
-            "ERR MIGRATE is not allowed in a transaction or a script, because it blocks the client",
-        );
+    if ctx.replays_records() {
+        return refuse("ERR MIGRATE is not allowed in an AOF or a replication stream");
     }
+    let is_in_unit = !ctx.may_block();
+    if is_in_unit {
+        unit::check_unit(ctx)?;
+    }
+
     let mut keys = Vec::new();
     for index in options.keys {
         let key = ctx.keyspace.key(args.get(index));
@@ -122,6 +131,7 @@ fn migrate(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.simple("NOKEY");
         return Ok(());
     }
+
     let [host, port] = [1, 2].map(|word| str::from_utf8(args.get(word)));
     let (Ok(host), Ok(Ok(port))) = (host, port.map(str::parse::<u16>)) else {
         return refuse("IOERR error or timeout connecting to the client");
@@ -139,8 +149,12 @@ fn migrate(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         on_conflict: options.on_conflict,
         timeout: Micros::from_millis(timeout_ms.unwrap_or(TIMEOUT_MS)),
     };
+
     pause_writes(ctx, WritePause::Migration);
-    ctx.server.migrate.0 = Some((Box::new(migration), ctx.conn));
+    ctx.server.migrate.next = Some((Box::new(migration), ctx.conn));
+    if is_in_unit {
+        ctx.server.migrate.in_unit = UnitMigration::Sending;
+    }
     ctx.server
         .effects
         .wait(Wait::Event(BlockedOn::Migration, None));

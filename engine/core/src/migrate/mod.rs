@@ -11,10 +11,13 @@
 pub(crate) mod command;
 mod paged;
 mod request;
+mod unit;
 
 use paged::{PagedRestore, Step};
 use request::Migration;
 pub(crate) use request::RequestedMigration;
+pub(crate) use unit::check_shard_for_unit;
+use unit::{Transfer, UnitMigration};
 
 use crate::AT_ONCE;
 use crate::blocking::finish_blocked_command;
@@ -30,13 +33,13 @@ use crate::tiering::{HeldValue, fetch_soon};
 use bytes::Bytes;
 use dovetail_aof::write;
 use dovetail_base::number::Digits;
-use dovetail_base::{ConnId, Micros, Now};
+use dovetail_base::{ConnId, DbIndex, Micros, Now};
 use dovetail_command::cold::unreadable;
 use dovetail_command::ctx::BlockedOn;
 use dovetail_command::propagation::RemovalCommand;
 use dovetail_command::{CmdError, Outcome};
-use dovetail_dataset::keyspace::EventClasses;
 use dovetail_dataset::keyspace::cold::FrozenValue;
+use dovetail_dataset::keyspace::{EventClasses, Keyspace};
 use dovetail_dataset::rdb::Compression;
 use dovetail_dataset::rdb::dump::{PagedDump, PartialDump};
 use dovetail_resp::{Value, ValueReader};
@@ -275,7 +278,7 @@ pub(crate) struct Migrator {
 impl Migrator {
     /// Begins the migration that a client has asked for in this iteration.
     fn begin_requested(&mut self, server: &mut ServerState) {
-        let Some((asked, conn)) = server.migrate.0.take() else {
+        let Some((asked, conn)) = server.migrate.next.take() else {
             return;
         };
         debug_assert!(!asked.keys.is_empty(), "there is nothing to migrate");
@@ -296,7 +299,8 @@ impl Migrator {
 
     /// Asserts that writes and the client wait exactly while a migration runs.
     pub(crate) fn check(&self, server: &ServerState) {
-        let is_running = self.running.is_some() || server.migrate.is_requested();
+        let is_running =
+            self.running.is_some() || server.migrate.is_requested() || server.migrate.has_result();
         assert_eq!(
             server.clients.has_write_pause(WritePause::Migration),
             is_running,
@@ -307,6 +311,7 @@ impl Migrator {
             let client = migrating.conn;
             assert!(
                 server.clients.get(client).is_none()
+                    || server.migrate.holds_unit()
                     || server.blocked.awaited_by(client) == Some(&BlockedOn::Migration),
                 "{client:?} does not wait for its MIGRATE"
             );
@@ -417,6 +422,12 @@ impl Migrator {
             migrating.lost = Some(DEPOSED);
         }
         let outcome = migrating.outcome();
+        if server.migrate.holds_unit() {
+            self.release_connection(server, &migrating);
+            let moved = moved_keys(server, &migrating);
+            server.migrate.in_unit = UnitMigration::Ended(Box::new(Transfer { moved, outcome }));
+            return;
+        }
         let written_to = self.end_migration(server, &migrating);
         finish_blocked_command(server, conn, outcome, written_to);
     }
@@ -433,6 +444,21 @@ impl Migrator {
 
     /// Removes the keys that the target has accepted. Returns the offset at which the propagated removals end.
     fn end_migration(&mut self, server: &mut ServerState, migrating: &Migrating) -> Option<u64> {
+        self.release_connection(server, migrating);
+
+        let moved = moved_keys(server, migrating);
+        let written_to = if moved.is_empty() {
+            None
+        } else {
+            remove_migrated(server, migrating.asked.db, &moved)
+        };
+
+        resume_writes(&mut server.ctx(), WritePause::Migration);
+        written_to
+    }
+
+    /// Keeps the connection for the next migration if it is clean, and closes it otherwise.
+    fn release_connection(&mut self, server: &mut ServerState, migrating: &Migrating) {
         let ticket = migrating.ticket;
         let asked = &migrating.asked;
         if migrating.leaves_clean_connection() && server.outbound.is_open(ticket) {
@@ -445,38 +471,44 @@ impl Migrator {
             };
             close_connection(server, ticket, how);
         }
-        let removes = asked.source_keys == SourceKeys::Remove && may_remove(server);
-        let written_to =
-            (removes && !migrating.arrived.is_empty()).then(|| remove_migrated(server, migrating));
-        resume_writes(&mut server.ctx(), WritePause::Migration);
-        written_to.flatten()
     }
+}
+
+/// The keys that this server must remove, because the target has accepted them.
+fn moved_keys(server: &ServerState, migrating: &Migrating) -> Vec<Bytes> {
+    let asked = &migrating.asked;
+    if asked.source_keys == SourceKeys::Keep || !may_remove(server) {
+        return Vec::new();
+    }
+    let arrived = migrating.arrived.iter();
+    arrived.map(|index| asked.keys[*index].clone()).collect()
+}
+
+/// Removes a key with the event of DEL. Returns whether it was there.
+fn remove_key(keyspace: &mut Keyspace, db: DbIndex, name: &[u8]) -> bool {
+    let key = keyspace.key(name);
+    let was_there = keyspace.db(db).remove(&key);
+    if was_there {
+        keyspace.notify(EventClasses::GENERIC, "del", db, name);
+    }
+    was_there
 }
 
 /// Removes the keys that the target has accepted, like one DEL, and propagates that as one transaction. Returns
 /// the offset where that ends, or `None` if nothing is propagated.
-fn remove_migrated(server: &mut ServerState, migrating: &Migrating) -> Option<u64> {
+fn remove_migrated(server: &mut ServerState, db: DbIndex, moved: &[Bytes]) -> Option<u64> {
     debug_assert!(
         server.clients.are_writes_paused(),
         "a client may have changed the keys after they were sent"
     );
-    let asked = &migrating.asked;
-    let db = asked.db;
     let is_recorded = server.propagation.is_recording();
     if is_recorded {
         server.propagation.begin_unit();
     }
-    for index in &migrating.arrived {
-        let key = server.keyspace.key(&asked.keys[*index]);
-        if !server.keyspace.db(db).remove(&key) {
-            continue;
-        }
-        let class = EventClasses::GENERIC;
-        let event = "del";
-        server.keyspace.notify(class, event, db, key.bytes);
-        if is_recorded {
+    for name in moved {
+        if remove_key(&mut server.keyspace, db, name) && is_recorded {
             let by = RemovalCommand::Del;
-            server.propagation.record_removal(db, key.bytes, by);
+            server.propagation.record_removal(db, name, by);
         }
     }
     if is_recorded {

@@ -1,5 +1,6 @@
 //! The parsed arguments of MIGRATE.
 
+use super::unit::UnitMigration;
 use bytes::Bytes;
 use dovetail_base::{ConnId, DbIndex, Endpoint, Micros};
 
@@ -44,13 +45,27 @@ pub(crate) struct Migration {
     pub(super) timeout: Micros,
 }
 
-/// The MIGRATE that a client has sent in this iteration. It begins at the end of the iteration.
+/// What the handler of MIGRATE and the `Migrator` pass to each other.
 #[derive(Debug, Default)]
-pub(crate) struct RequestedMigration(pub(super) Option<(Box<Migration>, ConnId)>);
+pub(crate) struct RequestedMigration {
+    /// The MIGRATE that a client has sent in this iteration. It begins at the end of the iteration.
+    pub(super) next: Option<(Box<Migration>, ConnId)>,
+    pub(super) in_unit: UnitMigration,
+}
 
 impl RequestedMigration {
-    /// Whether there is one.
+    /// Whether a migration is about to begin.
     pub(crate) const fn is_requested(&self) -> bool {
-        self.0.is_some()
+        self.next.is_some()
+    }
+
+    /// Whether a transaction or a script is suspended until the target has replied.
+    pub(crate) const fn holds_unit(&self) -> bool {
+        matches!(self.in_unit, UnitMigration::Sending)
+    }
+
+    /// Whether the transfer of a suspended transaction or script has ended, so that its MIGRATE must run again.
+    pub(crate) const fn has_result(&self) -> bool {
+        matches!(self.in_unit, UnitMigration::Ended(_))
     }
 }

@@ -65,7 +65,10 @@ fn deliver_about(
         Topic::Channel | Topic::Pattern => Bytes::from_static(b"message"),
     };
     let direct = ctx.server.pubsub.subscribers(*topic, channel).to_vec();
-    send_to_all(ctx, &direct, &[&kind, channel, message], about);
+    let sent_bytes = send_to_all(ctx, &direct, &[&kind, channel, message], about);
+    if *topic == Topic::Shard {
+        ctx.server.stats.count_shard_message(channel, sent_bytes);
+    }
     if *topic != Topic::Channel {
         return;
     }
@@ -86,12 +89,13 @@ fn deliver_about(
     }
 }
 
+/// Returns how many bytes the subscribers have got together.
 fn send_to_all(
     ctx: &mut ServerCtx<'_>,
     subscribers: &[ConnId],
     elements: &[&Bytes],
     about: Option<(DbIndex, &[u8])>,
-) {
+) -> usize {
     let write = |reply: &mut Reply<'_>| {
         reply.push(elements.len());
         for element in elements {
@@ -99,6 +103,7 @@ fn send_to_all(
         }
     };
     let mut encoded = EncodedMessage::default();
+    let mut sent_bytes = 0;
     for subscriber in subscribers {
         let Some(conn) = ctx.server.clients.get(*subscriber) else {
             continue;
@@ -112,8 +117,11 @@ fn send_to_all(
         }
         // Use the session's protocol, not that of the running reply: a script may have chosen another one.
         let protocol = conn.session().protocol();
-        send_message(ctx, *subscriber, encoded.in_protocol(protocol, &write));
+        let message = encoded.in_protocol(protocol, &write);
+        sent_bytes += message.len();
+        send_message(ctx, *subscriber, message);
     }
+    sent_bytes
 }
 
 /// Sends a message to a connection. If that connection is running the current command, the message follows its

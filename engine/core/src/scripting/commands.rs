@@ -180,8 +180,11 @@ pub(super) fn prepare_run(
     if access == Access::ReadOnly && declared.any && !declared.no_writes {
         return refuse("ERR Can not execute a script with write flag using *_ro command.");
     }
-    if declared.no_cluster && ctx.server.cluster.is_some() && !ctx.replays_records() {
-        return refuse("ERR Can not run script on cluster, 'no-cluster' flag is set.");
+    if declared.no_cluster && !ctx.replays_records() {
+        if ctx.server.cluster.is_some() {
+            return refuse("ERR Can not run script on cluster, 'no-cluster' flag is set.");
+        }
+        ctx.server.stats.count_incompatible();
     }
     let read_only = access == Access::ReadOnly || declared.no_writes;
     let vm = ctx.server.scripts.vm_of(&callee);

@@ -41,13 +41,16 @@ pub(super) struct Debugging {
 impl SuspendedScript {
     /// Whether the script can only go on when its client sends something.
     pub(super) fn waits_for_client(&self) -> bool {
-        let debugging = self.running.debugging.as_ref();
+        let running = self.running.as_ref();
+        let debugging = running.and_then(|running| running.debugging.as_ref());
         debugging.is_some_and(|debugging| debugging.waits)
     }
 
     /// Lets a debugged script run to its end.
     pub(crate) fn detach_debugger(&mut self) {
-        if let Some(debugging) = &mut self.running.debugging {
+        if let Some(running) = &mut self.running
+            && let Some(debugging) = &mut running.debugging
+        {
             debugging.is_detached = true;
         }
     }
@@ -69,9 +72,8 @@ pub(super) fn add_input(ctx: &mut ServerCtx<'_>, bytes: &[u8]) {
 /// The next step of a debugged script; `None` if its client has not sent the next command yet.
 pub(super) fn next_debugger_step(
     ctx: &mut ServerCtx<'_>,
-    script: &mut SuspendedScript,
+    running: &mut RunningScript,
 ) -> Option<Resume> {
-    let running = &mut script.running;
     let is_gone = ctx.session().has(SessionFlags::GONE);
     let debugging = running.debugging.as_mut()?;
     debugging.waits = false;

@@ -4,6 +4,7 @@
 //! Shape: EVAL runs the script until it ends or `busy-reply-threshold` has passed. Then the script is
 //! suspended, its client is blocked, and every iteration runs another slice of it. Meanwhile other clients get
 //! BUSY errors, and nothing else changes the dataset.
+//! A script or a transaction that calls MIGRATE is suspended too, until the target has replied (`suspension`).
 //! Invariant: the time that commands of a script see does not change, however long the script runs.
 //!
 //! The monotonic clock decides when a script is slow. In a simulation it never moves: there each tick of the Lua
@@ -13,14 +14,14 @@ use super::debugger::{
     Debugging, add_input, end_debugging, is_debugged, next_debugger_step, note_pause, show_stop,
 };
 use super::reply::{pass_on_result, sort_elements};
-use crate::blocking::{end_late_reply, note_reply_start};
 use crate::client::SessionFlags;
 use crate::ctx::{Caller as _, ServerCtx, Subsystems};
 use crate::dispatch::{
-    Dispatcher, ScriptLimits, ScriptSlots, Source, end_record, find_command, is_allowed_by_rules,
+    Dispatcher, Flow, ScriptLimits, ScriptSlots, Source, end_record, find_command,
+    is_allowed_by_rules,
 };
 use crate::server_state::ServerState;
-use crate::stats::{CommandStart, finish_command, reply_with_error};
+use crate::stats::{CommandStart, Counter, finish_command, reply_with_error, restart_timing};
 use crate::transaction::{InterruptedTransaction, begin_unit, end_unit};
 use bytes::Bytes;
 use dovetail_base::{ConnId, DbIndex, Now};
@@ -90,19 +91,20 @@ impl RunningScript {
     }
 }
 
-/// A slow script that was interrupted and continues in the next iteration.
+/// A script that was interrupted and continues in a later iteration, or a transaction that waits for its MIGRATE.
 #[derive(Debug)]
 pub(crate) struct SuspendedScript {
-    pub(super) running: RunningScript,
+    /// `None` if a transaction has called MIGRATE itself.
+    pub(super) running: Option<RunningScript>,
     /// The client that called the script and is blocked until it ends.
     pub(super) conn: ConnId,
-    /// The EVAL command, for the statistics and the slow log.
-    command: CommandId,
-    args: OwnedArgs,
+    /// The command that has not ended: EVAL or one of its variants, or the transaction's MIGRATE.
+    pub(super) command: CommandId,
+    pub(super) args: OwnedArgs,
     /// The transaction that continues after the script.
     pub(super) transaction: Option<InterruptedTransaction>,
     /// Messages for the client itself, which are sent after its reply.
-    own_messages: ReplyBuf,
+    pub(super) own_messages: ReplyBuf,
 }
 
 impl SuspendedScript {
@@ -115,6 +117,11 @@ impl SuspendedScript {
     pub(crate) const fn conn(&self) -> ConnId {
         self.conn
     }
+
+    /// Whether a script is suspended, and not only a transaction.
+    pub(crate) const fn has_script(&self) -> bool {
+        self.running.is_some()
+    }
 }
 
 /// Why the Lua VM has stopped running.
@@ -124,6 +131,8 @@ enum VmEnd {
     TimeUp,
     /// The debugger has stopped the script at a line.
     Stopped,
+    /// The script has called MIGRATE, and continues when the target has replied.
+    Migrating,
     /// The VM has failed and cannot be used again.
     Failed,
 }
@@ -287,7 +296,7 @@ impl Dispatcher<'_> {
         let slots = if declared.any && !declared.allow_cross_slot_keys {
             ScriptSlots::one_of(args, run.keys)
         } else {
-            ScriptSlots::Any
+            ScriptSlots::default()
         };
         let session = self.ctx.session();
         let last_write = session.last_write_offset();
@@ -315,19 +324,13 @@ impl Dispatcher<'_> {
             after_tick: Resume::Continue,
             begun,
         };
-        let limit = match self.ctx.config.limits.busy_reply_threshold_ms {
-            // No time limit for a script from the AOF or the primary: no client can kill it, and later changes must
-            // wait anyway.
-            _ if self.ctx.replays_records() => u64::MAX,
-            0 => u64::MAX,
-            millis => millis.saturating_mul(1_000_000),
-        };
+        let limit = time_limit(&self.ctx);
         match self.run_vm(&mut running, with, limit) {
-            end @ (VmEnd::TimeUp | VmEnd::Stopped) => {
+            end @ (VmEnd::TimeUp | VmEnd::Stopped | VmEnd::Migrating) => {
                 if matches!(end, VmEnd::Stopped) {
                     show_stop(&mut self.ctx, &mut running);
                 }
-                self.suspend(running, command, args);
+                self.suspend_script(running, &end, command, args);
                 ScriptEnd::Suspended
             }
             driven => ScriptEnd::Over(self.finish_script(command, running, &driven)),
@@ -344,6 +347,9 @@ impl Dispatcher<'_> {
             with = match step {
                 Yield::Call => {
                     self.run_script_command(running);
+                    if self.ctx.server.migrate.holds_unit() {
+                        return VmEnd::Migrating;
+                    }
                     Resume::Reply
                 }
                 Yield::Tick => {
@@ -398,6 +404,9 @@ impl Dispatcher<'_> {
         nested.ctx.propagation.targets = buffers.change_targets.get();
         // Do not count hot keys here: the request that has called the script counts its keys.
         let counting = nested.ctx.server.stats.hot_keys_mut().pause();
+        // The Lua code before the call belongs to the script's time, and the script's time includes the command.
+        restart_timing(&mut nested.ctx);
+        let command_nanos = nested.ctx.server.stats.counter(Counter::CommandNanos);
         let called = nested.call_from_script(running.script_limits(), &words.args());
         if let Err(error) = &called {
             reply_with_error(&mut nested.ctx, error);
@@ -425,6 +434,9 @@ impl Dispatcher<'_> {
             ctx.server.own_messages.append(&mut own_messages);
         }
         ctx.server.stats.hot_keys_mut().resume(counting);
+        ctx.server
+            .stats
+            .restore(Counter::CommandNanos, command_nanos);
         ctx.propagation.targets = ChangeTargets::ALL;
         buffers.reply.replace(buf);
         buffers.argv.replace(words);
@@ -449,7 +461,12 @@ impl Dispatcher<'_> {
                 "ERR Unknown Redis command called from script",
             ));
         };
-        let ran = self.run(Source::Script(limits), command, args);
+        let ran = if self.ctx.server.migrate.has_result() {
+            self.complete_migration(command, args);
+            Ok(Flow::Continue)
+        } else {
+            self.run(Source::Script(limits), command, args)
+        };
         let ctx = &mut self.ctx;
         ran.inspect_err(|_| ctx.server.stats.count_rejected(command))?;
         if ctx.reply.buf.is_cut() {
@@ -465,59 +482,35 @@ impl Dispatcher<'_> {
         Ok(row.flags)
     }
 
-    /// Suspends a slow script and blocks its client.
-    fn suspend(&mut self, running: RunningScript, command: CommandId, args: &Args<'_>) {
-        debug_assert!(
-            !self.ctx.replays_records(),
-            "the changes after this script would overtake it"
-        );
-        let millis = (self.ctx.clock_ns)().saturating_sub(running.begun) / 1_000_000;
-        let name = self.ctx.server.scripts.name_of(&running.run.callee);
-        let (function, kill) = match &running.run.callee {
-            Callee::Script(_) => (None, "SCRIPT KILL"),
-            Callee::Function(function) => {
-                let busy = BusyFunction {
-                    name: function.name.clone(),
-                    argv: args.iter_from(0).map(Bytes::copy_from_slice).collect(),
-                    since: self.ctx.now,
-                };
-                (Some(busy), "FUNCTION KILL")
-            }
+    /// Suspends a script that has stopped with `end`, and blocks its client.
+    fn suspend_script(
+        &mut self,
+        running: RunningScript,
+        end: &VmEnd,
+        command: CommandId,
+        args: &Args<'_>,
+    ) {
+        let function = match &running.run.callee {
+            Callee::Script(_) => None,
+            Callee::Function(function) => Some(BusyFunction {
+                name: function.name.clone(),
+                argv: args.iter_from(0).map(Bytes::copy_from_slice).collect(),
+                since: self.ctx.now,
+            }),
         };
-        let is_debugged = running.debugging.is_some();
-        if !is_debugged {
-            let line = format!(
-                "Slow script detected: still in execution after {millis} milliseconds. You can try \
-                 killing the script using the {kill} command. Script name is: {name}."
-            );
-            let fields = [
-                ("script", LogValue::Text(&name)),
-                ("millis", LogValue::Number(millis)),
-            ];
-            self.ctx
-                .host
-                .log_with(log_event::SCRIPT_BLOCKS, &line, &fields);
-        }
-        self.ctx.server.scripts.busy = Some(BusyScript {
+        let busy = BusyScript {
             has_written: running.has_written,
             is_killed: false,
-            is_debugged,
+            is_debugged: running.debugging.is_some(),
+            is_within_limit: matches!(end, VmEnd::Migrating),
             now: self.ctx.now,
             function,
-        });
-        self.ctx.server.clients.block(self.ctx.conn, false);
-        debug_assert!(
-            self.suspended_script.is_none(),
-            "another suspended script would never end"
-        );
-        *self.suspended_script = Some(Box::new(SuspendedScript {
-            running,
-            conn: self.ctx.conn,
-            command,
-            args: OwnedArgs::copy_of(args),
-            transaction: None,
-            own_messages: std::mem::take(&mut self.ctx.server.own_messages),
-        }));
+        };
+
+        if !busy.is_debugged && !busy.is_within_limit {
+            log_slow_script(&mut self.ctx, &running);
+        }
+        self.suspend(Some(running), busy, command, args);
     }
 
     /// Ends a script: restores the client's state and passes the script's reply on.
@@ -572,99 +565,145 @@ impl Dispatcher<'_> {
     /// Runs a slice of a suspended script. If it ends, continues its transaction. The client stays blocked
     /// while `suspended_script` is set afterwards.
     fn continue_script(&mut self, mut suspended: Box<SuspendedScript>) {
-        debug_assert!(
-            self.ctx.server.scripts.busy.is_some(),
-            "other clients would not know that the server is busy"
-        );
-        let is_killed = self
-            .ctx
-            .server
-            .scripts
-            .busy
-            .as_ref()
-            .is_some_and(|busy| busy.is_killed);
-        let with = match (is_killed, suspended.running.debugging.is_some()) {
-            (true, _) => Resume::Kill(KillReason::ByUser),
-            (false, false) => suspended.running.after_tick.clone(),
-            (false, true) => match next_debugger_step(&mut self.ctx, &mut suspended) {
-                Some(step) => step,
-                None => {
-                    *self.suspended_script = Some(suspended);
-                    return;
-                }
-            },
+        let Some(with) = self.next_step(&mut suspended) else {
+            *self.suspended_script = Some(suspended);
+            return;
         };
         self.ctx.server.own_messages = std::mem::take(&mut suspended.own_messages);
+
         // All commands of the script see the time at which it began. Otherwise they could find a key that still
         // exists although its time to live is over.
         let now = std::mem::replace(&mut self.ctx.now, self.ctx.keyspace.now());
         if let Some(busy) = &mut self.ctx.server.scripts.busy {
             busy.now = now;
         }
-        let running = &mut suspended.running;
+        let Some(mut running) = suspended.running.take() else {
+            return self.finish_migration_of_transaction(*suspended, now);
+        };
+
+        let driven = self.run_slice(&mut running, with);
+        match driven {
+            VmEnd::Finished(_) | VmEnd::Failed => {
+                return self.finish_suspended_script(*suspended, running, &driven, now);
+            }
+            VmEnd::Stopped => show_stop(&mut self.ctx, &mut running),
+            VmEnd::TimeUp => note_pause(&self.ctx, &mut running),
+            VmEnd::Migrating => {}
+        }
+
+        if let Some(busy) = &mut self.ctx.server.scripts.busy {
+            busy.has_written = running.has_written;
+            if busy.is_within_limit && matches!(driven, VmEnd::TimeUp) {
+                busy.is_within_limit = false;
+                log_slow_script(&mut self.ctx, &running);
+            }
+        }
+        suspended.running = Some(running);
+        suspended.own_messages = std::mem::take(&mut self.ctx.server.own_messages);
+        *self.suspended_script = Some(suspended);
+    }
+
+    /// How a suspended script continues. `None` if it waits for the target of its MIGRATE, or for a debugger command.
+    fn next_step(&mut self, suspended: &mut SuspendedScript) -> Option<Resume> {
+        let server = &self.ctx.server;
+        debug_assert!(
+            server.scripts.busy.is_some(),
+            "other clients would not know that the server is busy"
+        );
+        if server.migrate.holds_unit() {
+            return None;
+        }
+        if server.migrate.has_result() {
+            return Some(Resume::Reply);
+        }
+        if server.scripts.busy.as_ref()?.is_killed {
+            return Some(Resume::Kill(KillReason::ByUser));
+        }
+
+        let running = suspended.running.as_mut()?;
+        if running.debugging.is_some() {
+            next_debugger_step(&mut self.ctx, running)
+        } else {
+            Some(running.after_tick.clone())
+        }
+    }
+
+    /// Continues a suspended script: for one slice if it is slow, and otherwise for the rest of its time limit.
+    fn run_slice(&mut self, running: &mut RunningScript, with: Resume) -> VmEnd {
+        if self.ctx.server.migrate.has_result() {
+            // The VM still holds the arguments of its call of MIGRATE.
+            self.run_script_command(running);
+        }
+
+        let busy = self.ctx.server.scripts.busy.as_ref();
+        if busy.is_some_and(|busy| busy.is_within_limit) {
+            let limit = time_limit(&self.ctx);
+            return self.run_vm(running, with, limit);
+        }
+
         running.since = self.ctx.measured_ns;
         running.ticks = 0;
-        let driven = self.run_vm(running, with, SLICE_NANOS);
-        if matches!(driven, VmEnd::TimeUp | VmEnd::Stopped) {
-            match driven {
-                VmEnd::Stopped => show_stop(&mut self.ctx, running),
-                _ => note_pause(&self.ctx, running),
-            }
-            if let Some(busy) = &mut self.ctx.server.scripts.busy {
-                busy.has_written = running.has_written;
-            }
-            suspended.own_messages = std::mem::take(&mut self.ctx.server.own_messages);
-            *self.suspended_script = Some(suspended);
-            return;
-        }
-        self.finish_suspended_script(*suspended, &driven, now);
+        self.run_vm(running, with, SLICE_NANOS)
     }
 
     /// Ends a script that was suspended, and continues its transaction. `now` is the time that other commands see
     /// afterwards.
-    fn finish_suspended_script(&mut self, suspended: SuspendedScript, driven: &VmEnd, now: Now) {
-        // Unblock the client before its transaction continues: another slow script there may block it again.
-        self.ctx.session().clear_flags(SessionFlags::UNBLOCKED);
-        let was_waiting = self.ctx.server.clients.end_wait(self.ctx.conn);
-        debug_assert!(was_waiting, "the client of a suspended script is blocked");
-        let SuspendedScript {
-            running,
-            command,
-            args,
-            mut transaction,
-            ..
-        } = suspended;
-        let mark = self.ctx.reply.buf.mark();
-        let reply_start = note_reply_start(&mut self.ctx);
-        let mut last_write = running.last_write;
-        if let Some(transaction) = &mut transaction {
-            last_write = transaction.resume_reply(self.ctx.reply.buf);
-        }
+    fn finish_suspended_script(
+        &mut self,
+        mut suspended: SuspendedScript,
+        running: RunningScript,
+        driven: &VmEnd,
+        now: Now,
+    ) {
+        let reply = self.begin_late_reply(&mut suspended, running.last_write);
+        let (command, args) = (suspended.command, suspended.args.args());
         let start = CommandStart {
             began_ns: running.begun,
             reply_bytes: self.ctx.reply.buf.len(),
             db: self.ctx.db,
         };
+
         let outcome = self.finish_script(command, running, driven);
-        finish_command(&mut self.ctx, command, &args.args(), outcome, start);
+        finish_command(&mut self.ctx, command, &args, outcome, start);
         if self.ctx.propagation.is_recording() {
             // The script's commands were propagated when they ran, so only its unit (the MULTI/EXEC around them) must
             // be closed.
             let changes = self.ctx.keyspace.change_count();
-            end_record(&mut self.ctx, command, &args.args(), changes, start.db);
+            end_record(&mut self.ctx, command, &args, changes, start.db);
         }
-        if let Some(transaction) = transaction {
-            self.resume_transaction(transaction, mark);
-        }
-        if self.ctx.server.scripts.busy.is_none() {
-            self.ctx.now = now;
-            self.ctx.keyspace.set_now(now);
-            let reply_start = reply_start.map(|start| start.with_last_write(last_write));
-            end_late_reply(&mut self.ctx, command, mark, reply_start);
-            self.ctx.session().clear_flags(SessionFlags::REPLY_SKIP);
-            self.serve_ready_keys();
-        }
+
+        self.end_suspension(suspended, reply, now);
     }
+}
+
+/// The nanoseconds after which a script counts as slow.
+fn time_limit(ctx: &ServerCtx<'_>) -> u64 {
+    match ctx.config.limits.busy_reply_threshold_ms {
+        // No time limit for a script from the AOF or the primary: no client can kill it, and later changes must
+        // wait anyway.
+        _ if ctx.replays_records() => u64::MAX,
+        0 => u64::MAX,
+        millis => millis.saturating_mul(1_000_000),
+    }
+}
+
+fn log_slow_script(ctx: &mut ServerCtx<'_>, running: &RunningScript) {
+    let millis = (ctx.clock_ns)().saturating_sub(running.begun) / 1_000_000;
+    let name = ctx.server.scripts.name_of(&running.run.callee);
+    let kill = match &running.run.callee {
+        Callee::Script(_) => "SCRIPT KILL",
+        Callee::Function(_) => "FUNCTION KILL",
+    };
+
+    let line = format!(
+        "Slow script detected: still in execution after {millis} milliseconds. You can try \
+         killing the script using the {kill} command. Script name is: {name}."
+    );
+    let fields = [
+        ("script", LogValue::Text(&name)),
+        ("millis", LogValue::Number(millis)),
+    ];
+    ctx.host.log_with(log_event::SCRIPT_BLOCKS, &line, &fields);
 }
 
 /// How long the script or its current slice has run, in nanoseconds.
@@ -675,10 +714,10 @@ pub(super) fn time_of_slice(ctx: &ServerCtx<'_>, running: &RunningScript) -> u64
     }
 }
 
-/// Whether there is a suspended script that can continue now: it does not wait for a debugger command.
+/// Whether there is a suspended script that can continue now: it waits neither for a debugger command nor for MIGRATE.
 pub(crate) fn is_script_ready(server: &ServerState) -> bool {
     let script = server.suspended_script.as_ref();
-    script.is_some_and(|script| !script.waits_for_client())
+    script.is_some_and(|script| !script.waits_for_client() && !server.migrate.holds_unit())
 }
 
 /// Runs this iteration's slice of the suspended script. Returns its client if the script has ended.

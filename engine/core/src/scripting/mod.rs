@@ -5,6 +5,7 @@ mod debugger;
 mod eval;
 pub(crate) mod function_commands;
 mod reply;
+mod suspension;
 
 pub(crate) use debugger::{end_debug_child, next_relay, relay_to_children};
 pub(crate) use eval::{ScriptEnd, SuspendedScript, is_script_ready, run_script_slice};

@@ -78,6 +78,28 @@ pub(crate) fn finish_command(
     }
 }
 
+/// Counts an EXEC with the time of all its commands. The slow log shows only those, but the latency monitor learns for how
+/// long the other clients have waited.
+pub(crate) fn finish_transaction(ctx: &mut ServerCtx<'_>, exec: CommandId, began_ns: u64) {
+    restart_timing(ctx);
+    let nanos = ctx.measured_ns.saturating_sub(began_ns);
+    let stats = &mut *ctx.server.stats;
+
+    // The queued commands have added their time to the total already.
+    let total = stats.counter(Counter::CommandNanos);
+    stats.record(exec, nanos);
+    stats.restore(Counter::CommandNanos, total);
+
+    stats.note_latency("command", nanos / 1000, ctx.now);
+}
+
+/// Makes the time of the next command begin now. To save reads of the clock, it otherwise begins at the end of the last
+/// command: call this after other work between the two that can take long.
+#[inline]
+pub(crate) fn restart_timing(ctx: &mut ServerCtx<'_>) {
+    ctx.measured_ns = (ctx.clock_ns)();
+}
+
 /// Replies with the error of a handler. If a key holds a value of a missing module, the reply says so too.
 #[cold]
 fn reply_with_failure(
@@ -127,7 +149,7 @@ fn report_run(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>, cost
         stalled_ns: cost.nanos.saturating_sub(ctx.server.effects.computed_ns()),
     };
     let client = (!ctx.replays_records()).then_some(ctx.conn);
-    ctx.server.stats.note(&request, client);
+    ctx.server.stats.note(command, &request, client);
     let period = u64::from(ctx.config.test_aids.watchdog_period_ms);
     let millis = request.stalled_ns / 1_000_000;
     if period > 0 && millis >= period {

@@ -16,6 +16,24 @@ pub(crate) struct CommandStats {
     pub(crate) failed: u64,
     /// Histogram of the durations, if enabled.
     pub(crate) times: Option<Box<Histogram>>,
+    /// The calls that were slow enough for the slow log.
+    pub(crate) slow: SlowCalls,
+}
+
+/// The totals of a command's calls in the slow log.
+#[derive(Debug, Default)]
+pub(crate) struct SlowCalls {
+    pub(super) count: u64,
+    pub(super) micros: u64,
+    pub(super) micros_max: u64,
+}
+
+impl SlowCalls {
+    pub(super) fn add(&mut self, micros: u64) {
+        self.count += 1;
+        self.micros += micros;
+        self.micros_max = self.micros_max.max(micros);
+    }
 }
 
 /// The rate of a counter, averaged over the last 16 samples.
@@ -169,6 +187,10 @@ impl Counters {
     #[inline]
     pub(super) const fn add(&mut self, counter: Counter, amount: u64) {
         self.0[counter as usize] += amount;
+    }
+
+    pub(super) const fn set(&mut self, counter: Counter, value: u64) {
+        self.0[counter as usize] = value;
     }
 }
 

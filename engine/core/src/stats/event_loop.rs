@@ -18,6 +18,8 @@ const SAMPLES_OF_RECENT: u32 = 64;
 pub(super) struct LoopStats {
     poller: &'static str,
     iterations: u64,
+    /// The number of iterations at the last CONFIG RESETSTAT.
+    pub(super) iterations_at_reset: u64,
     counters: LoopCounters,
     thread_loads: Vec<ThreadLoad>,
     samples: u32,

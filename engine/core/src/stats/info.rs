@@ -1,6 +1,6 @@
 //! The `stats`, `commandstats`, `errorstats`, `latencystats`, `keyspace` and `debug` sections of INFO.
 
-use super::counters::{Counter, Gauge};
+use super::counters::{Counter, Gauge, SlowCalls};
 use super::jobs::Job;
 use crate::admin::{InfoFields, View, ratio};
 use crate::pubsub::Topic;
@@ -141,7 +141,8 @@ fn event_loop(view: &View<'_, '_>, out: &mut InfoFields) {
     let stats = &view.ctx.server.stats;
     let counters = stats.loop_counters();
     let per_wait = counters.events as f64 / counters.waits.max(1) as f64;
-    out.put("eventloop_cycles", stats.iterations());
+    let iterations = stats.iterations() - stats.event_loop.iterations_at_reset;
+    out.put("eventloop_cycles", iterations);
     out.put(
         "eventloop_duration_sum",
         stats.counter(Counter::IterationMicros),
@@ -249,14 +250,28 @@ pub(crate) fn commandstats(view: &View<'_, '_>, out: &mut InfoFields) {
         );
         let micros = stats.nanos / 1000;
         let each = stats.nanos as f64 / 1000.0 / stats.calls.max(1) as f64;
+        let slow = slow_call_fields(&stats.slow);
         out.put(
             format_args!("cmdstat_{name}"),
             format_args!(
-                "calls={},usec={micros},usec_per_call={each:.2},rejected_calls={},failed_calls={}",
+                "calls={},usec={micros},usec_per_call={each:.2},rejected_calls={},failed_calls={}{slow}",
                 stats.calls, stats.rejected, stats.failed
             ),
         );
     }
+}
+
+/// The end of a command's line in `commandstats`. As in Redis, it is empty until the command was in the slow log.
+fn slow_call_fields(slow: &SlowCalls) -> String {
+    if slow.count == 0 {
+        return String::new();
+    }
+    format!(
+        ",slowlog_count={},slowlog_time_ms_sum={:.2},slowlog_time_ms_max={:.2}",
+        slow.count,
+        ratio(slow.micros, 1000),
+        ratio(slow.micros_max, 1000)
+    )
 }
 
 /// Writes the state of HOTKEYS tracking, if there is a session, and the milliseconds that the tracking itself has

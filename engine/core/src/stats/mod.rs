@@ -16,7 +16,9 @@ mod slow_reply_log;
 pub(crate) mod slowlog;
 mod state;
 
-pub(crate) use commandstats::{CommandStart, error_text, finish_command, reply_with_error};
+pub(crate) use commandstats::{
+    CommandStart, error_text, finish_command, finish_transaction, reply_with_error, restart_timing,
+};
 pub(crate) use counters::{CommandStats, Counter, Gauge};
 pub(crate) use event_loop::on_cron;
 pub(crate) use histogram::Histogram;

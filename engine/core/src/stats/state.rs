@@ -5,12 +5,13 @@ use super::event_loop::{IterationStats, LoopStats};
 use super::hotkeys::tracker::HotKeys;
 use super::jobs::{Job, JobTimes};
 use super::latency::monitor::LatencyMonitor;
-use super::slot_usage::SlotUsages;
+use super::slot_usage::{SlotUsage, SlotUsages};
 use super::slow_replies::SlowReplies;
 use super::slowlog::log::{LoggedRun, RequestTimes, RunCost, SlowEntry, SlowLog};
 use crate::alerts::Alerts;
 use crate::ctx::ServerCtx;
 use crate::tiering::TieredRequests;
+use dovetail_base::hash_slot::slot_of;
 use dovetail_base::{ConnId, Micros, Now};
 use dovetail_command::CommandId;
 use dovetail_config::{Changes, Config, SetError};
@@ -119,6 +120,11 @@ impl Stats {
     #[inline]
     pub(crate) const fn add(&mut self, counter: Counter, amount: u64) {
         self.counters.add(counter, amount);
+    }
+
+    /// Sets a counter back to an earlier `value`.
+    pub(crate) const fn restore(&mut self, counter: Counter, value: u64) {
+        self.counters.set(counter, value);
     }
 
     /// The value of a gauge.
@@ -240,6 +246,17 @@ impl Stats {
         self.slot_usages.as_ref()
     }
 
+    /// Counts the bytes that the subscribers of the shard channel `channel` have got.
+    pub(crate) fn count_shard_message(&mut self, channel: &[u8], bytes: usize) {
+        if let Some(usages) = &mut self.slot_usages {
+            let usage = SlotUsage {
+                bytes_out: bytes as u64,
+                ..SlotUsage::default()
+            };
+            usages.add(slot_of(channel), usage);
+        }
+    }
+
     /// The counters of the requests that need cold values.
     pub(crate) const fn tiered(&self) -> &TieredRequests {
         &self.tiered
@@ -311,7 +328,7 @@ impl Stats {
 
     /// Whether the current command is among those that `cluster-compatibility-sample-ratio` selects for a check.
     #[must_use]
-    pub(super) const fn samples_compatibility(&self) -> bool {
+    pub(crate) const fn samples_compatibility(&self) -> bool {
         // 61 and 100 have no common divisor, so the samples are spread evenly.
         self.counter(Counter::Commands).wrapping_mul(61) % 100 < self.compatibility_samples
     }
@@ -387,7 +404,12 @@ impl Stats {
 
     /// Adds a call to every log whose threshold it reaches. If `client` is given, the call is also timed until its
     /// reply is sent.
-    pub(crate) fn note(&mut self, request: &LoggedRun<'_>, client: Option<ConnId>) {
+    pub(crate) fn note(
+        &mut self,
+        command: CommandId,
+        request: &LoggedRun<'_>,
+        client: Option<ConnId>,
+    ) {
         let cost = request.cost;
         let micros = cost.nanos / 1000;
         if micros >= self.slowlog_micros {
@@ -406,6 +428,7 @@ impl Stats {
             self.add(Counter::SlowCommands, 1);
             self.add(Counter::SlowMicros, micros);
             self.raise(Gauge::SlowestMicros, micros);
+            self.commands[usize::from(command)].slow.add(micros);
         }
         if cost.request_bytes >= self.thresholds.request_bytes {
             let entry = SlowEntry::new(request, cost.request_bytes as u64);
@@ -441,6 +464,7 @@ impl Stats {
         self.rates = Rates::default();
         self.errors = ErrorCounts::default();
         self.iteration = IterationStats::default();
+        self.event_loop.iterations_at_reset = self.iterations();
         self.jobs = JobTimes::default();
         self.over_limit_since = None;
         self.expire_stale_share = 0.0;

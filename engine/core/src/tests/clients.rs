@@ -421,7 +421,10 @@ fn a_blocked_command_is_counted_when_it_is_unblocked() {
         (line("blpop"), line("wait"))
     };
     let calls = |calls, failed| {
-        let line: String = format!("calls={calls},rejected_calls=0,failed_calls={failed}");
+        let line: String = format!(
+            "calls={calls},rejected_calls=0,failed_calls={failed},\
+             slowlog_count={calls},slowlog_time_ms_sum=0.00,slowlog_time_ms_max=0.00"
+        );
         Some(line)
     };
     rig.run(one, &["BLPOP q 0.1"]);

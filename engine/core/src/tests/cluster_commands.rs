@@ -589,3 +589,63 @@ fn only_replies_about_the_cluster_wait_for_its_file() {
     rig.advance_ms(1);
     assert_eq!(rig.run(operator, &["ping"]), "+OK\r\n+PONG\r\n");
 }
+
+#[test]
+fn messages_of_a_shard_channel_count_for_its_slot() {
+    let mut rig = node();
+    let [subscriber, publisher] = [(); 2].map(|()| rig.connect());
+    rig.run(publisher, &["cluster addslotsrange 0 16383"]);
+    rig.run(subscriber, &["ssubscribe b"]);
+    rig.run(publisher, &["config set cluster-slot-stats-enabled yes"]);
+    rig.run(publisher, &["spublish b hello"]);
+
+    let figures = rig.run(publisher, &["cluster slot-stats slotsrange 3300 3300"]);
+    for figure in [
+        "network-bytes-in\r\n:36\r\n",
+        "network-bytes-out\r\n:40\r\n",
+    ] {
+        assert!(figures.contains(figure), "{figures}");
+    }
+}
+
+#[test]
+fn a_session_of_hotkeys_can_select_slots_of_this_node() {
+    let mut rig = node();
+    let start = "hotkeys start metrics 1 net slots";
+    check(
+        &mut rig,
+        &format!(
+            "cluster addslotsrange 0 16383 -> +OK
+            cluster delslots 11000 -> +OK
+            {start} 0 -> -ERR SLOTS count must be between 1 and 16384
+            {start} 2 1 -> -ERR not enough slot numbers provided
+            {start} 1 16384 -> -ERR Invalid or out of range slot
+            {start} 2 1 1 -> -ERR duplicate slot number
+            {start} 1 11000 -> -ERR slot 11000 not handled by this node
+            {start} 1 1 slots 1 2 -> -ERR SLOTS parameter already specified
+            hotkeys start metrics 1 net -> +OK"
+        ),
+    );
+    let client = rig.connect();
+    let session = |rig: &mut Rig| rig.run(client, &["hotkeys get"]).replace("\r\n", " ");
+    let all = session(&mut rig);
+    assert!(
+        all.contains("slots *2 *2 :0 :10999 *2 :11001 :16383 "),
+        "{all}"
+    );
+
+    rig.run(client, &["hotkeys stop", "cluster addslots 11000"]);
+    rig.run(
+        client,
+        &[&format!("{start} 3 3300 2 1"), "set a 1", "set b 1"],
+    );
+    let selected = session(&mut rig);
+    for part in [
+        "selected-slots *2 *2 :1 :2 *1 :3300 ",
+        "net-bytes-all-commands-selected-slots :32 ",
+        "net-bytes-all-commands-all-slots :64 ",
+        "by-net-bytes *2 $1 b :32 ",
+    ] {
+        assert!(selected.contains(part), "{selected}");
+    }
+}

@@ -391,3 +391,15 @@ fn trimslots_refuses_wrong_ranges_and_slots_that_are_served() {
         assert_eq!(reply, format!("-ERR {error}\r\n"));
     }
 }
+
+#[test]
+fn a_replica_serves_the_shard_channels_of_its_primary_in_a_transaction() {
+    let (mut rig, ..) = replica();
+    let client = rig.connect();
+    rig.run(client, &["multi", "spublish b hello", "ping"]);
+    assert_eq!(rig.run(client, &["exec"]), "*2\r\n:0\r\n+PONG\r\n");
+
+    rig.run(client, &["multi"]);
+    let moved = format!("-MOVED {B} 10.0.0.1:7000\r\n");
+    assert_eq!(rig.run(client, &["get b"]), moved);
+}

@@ -240,6 +240,26 @@ fn slow_eviction_is_reported_to_the_latency_monitor() {
 }
 
 #[test]
+fn eviction_is_not_charged_to_the_command_that_waits_for_it() {
+    let (mut rig, conn, scale) = rig("allkeys-random");
+    rig.engine.server.clock_ns = expiry::ticking;
+    rig.put(conn, 3, "");
+    rig.limit(conn, LIMIT);
+    rig.run(conn, &["CONFIG SET latency-monitor-threshold 1"]);
+    rig.run(conn, &["CONFIG RESETSTAT"]);
+    rig.set_excess(&scale, FAR);
+    // PUBLISH makes room like a write, but runs even if there is none.
+    rig.run(conn, &["PUBLISH channel message"]);
+
+    // Each read of this clock adds a millisecond.
+    let stats = rig.run(conn, &["INFO commandstats"]);
+    assert!(
+        stats.contains("cmdstat_publish:calls=1,usec=1000,"),
+        "{stats}"
+    );
+}
+
+#[test]
 fn a_long_result_is_stored_even_if_it_took_the_last_memory() {
     let (mut rig, conn, scale) = rig("noeviction");
     rig.limit(conn, LIMIT);

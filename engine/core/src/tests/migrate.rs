@@ -39,7 +39,7 @@ const LOST_WRITING: &str = "-IOERR error or timeout writing to target instance\r
 const LOST_CONNECTING: &str = "-IOERR error or timeout connecting to the client\r\n";
 
 /// An engine with two clients and the keys a, b and c.
-fn rig_with(pairs: &[(&[u8], &[u8])]) -> (Rig, usize, usize) {
+pub(super) fn rig_with(pairs: &[(&[u8], &[u8])]) -> (Rig, usize, usize) {
     let mut options = parts_with(pairs);
     options.host = Box::new(ResolvingHost);
     let mut rig = Rig::with(options);
@@ -85,7 +85,7 @@ impl Rig {
     }
 
     /// The target sends `answers`. Returns what the client receives.
-    fn answer(&mut self, other: usize, answers: &str, peer: usize) -> String {
+    pub(super) fn answer(&mut self, other: usize, answers: &str, peer: usize) -> String {
         self.send(other, answers.as_bytes());
         self.end_iteration();
         self.received(peer)
@@ -525,14 +525,8 @@ fn migrated_keys_stay_while_a_script_is_suspended() {
 }
 
 #[test]
-fn migrate_is_refused_where_it_cannot_block() {
-    let (mut rig, one, _) = rig();
-    let refusal =
-        "MIGRATE is not allowed in a transaction or a script, because it blocks the client";
-    rig.run(one, &["MULTI", "MIGRATE h 1 a 0 100"]);
-    assert_eq!(rig.run(one, &["EXEC"]), format!("*1\r\n-ERR {refusal}\r\n"));
-    let script = "EVAL \"return redis.call('MIGRATE','h','1','a','0','100')\" 0";
-    assert!(rig.run(one, &[script]).contains(refusal));
+fn migrate_fails_in_an_engine_that_cannot_connect() {
+    let (rig, ..) = rig();
     // An engine without a process cannot resolve the target.
     let mut engine = Embedded::new(EngineOptions::bare(FAMILIES, 1), rig.now()).unwrap();
     engine.call(rig.now(), &[b"SET", b"k", b"v"]);
@@ -552,6 +546,12 @@ fn migrate_is_refused_where_it_cannot_block() {
         &[b"MIGRATE", b"127.0.0.1", b"1", b"k", b"0", b"10"],
     );
     assert_eq!(String::from_utf8_lossy(&answer), LOST_WRITING);
+    let mut transaction = *b"MULTI\r\nMIGRATE h 1 k 0 10\r\nEXEC\r\n";
+    let answer = engine.raw(rig.now(), &mut transaction);
+    assert_eq!(
+        String::from_utf8_lossy(&answer),
+        format!("+OK\r\n+QUEUED\r\n*1\r\n{LOST_WRITING}")
+    );
 }
 
 #[test]

@@ -4,26 +4,37 @@ use super::state::{Multi, QueuedCommand};
 use crate::client::SessionFlags;
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::{Dispatcher, Flow, Source, flags_of_all, refuse};
+use crate::migrate::check_shard_for_unit;
 use crate::replication::roles;
-use crate::stats::reply_with_error;
+use crate::stats::{count_if_incompatible, finish_transaction, reply_with_error};
 use dovetail_command::options::db_index;
 use dovetail_command::spec::{Flags, Traits};
 use dovetail_command::{CmdError, CommandId};
 use dovetail_config::Text;
 use dovetail_resp::{Args, Mark, OwnedArgs, ReplyBuf};
 
+/// The call of EXEC, for its statistics.
+#[derive(Clone, Copy, Debug)]
+struct ExecCall {
+    command: CommandId,
+    /// The monotonic time when the transaction began, in nanoseconds.
+    began_ns: u64,
+}
+
 /// The client's state before EXEC.
 #[derive(Clone, Copy, Debug)]
 struct TransactionStart {
+    exec: ExecCall,
     /// The offset of the client's last write.
     last_write: u64,
     /// The position in the client's output at which the reply to EXEC begins.
     output: Mark,
 }
 
-/// A transaction that continues when its slow script has ended.
+/// A transaction that continues when its slow script or its MIGRATE has ended.
 #[derive(Debug)]
 pub(crate) struct InterruptedTransaction {
+    exec: ExecCall,
     multi: Box<Multi>,
     /// The index of the next command.
     next: usize,
@@ -43,7 +54,13 @@ impl InterruptedTransaction {
 
 impl Dispatcher<'_> {
     /// Runs the queued commands after EXEC has allowed it. Their replies form one array.
-    pub(crate) fn run_transaction(&mut self) {
+    pub(crate) fn run_transaction(&mut self, command: CommandId, args: &Args<'_>) {
+        count_if_incompatible(&mut self.ctx, command, args);
+        let exec = ExecCall {
+            command,
+            began_ns: self.ctx.measured_ns,
+        };
+
         let session = self.ctx.session();
         let Some(multi) = session.transaction_mut().multi.take() else {
             return;
@@ -55,6 +72,7 @@ impl Dispatcher<'_> {
             "changes by this transaction would count for the next one"
         );
         let start = TransactionStart {
+            exec,
             last_write: session.last_write_offset(),
             output: self.ctx.reply.buf.mark(),
         };
@@ -65,9 +83,10 @@ impl Dispatcher<'_> {
         self.run_queue(multi, 0, start);
     }
 
-    /// Runs the commands that follow a slow script. The reply to EXEC begins at `output`.
+    /// Runs the commands that follow a slow script or a MIGRATE. The reply to EXEC begins at `output`.
     pub(crate) fn resume_transaction(&mut self, transaction: InterruptedTransaction, output: Mark) {
         let start = TransactionStart {
+            exec: transaction.exec,
             last_write: transaction.last_write,
             output,
         };
@@ -81,14 +100,17 @@ impl Dispatcher<'_> {
             let args = queued.args.args();
             self.ctx.session().note_command(queued.command);
             let followed = followed_primary(&self.ctx, queued.command);
-            if let Err(error) = self.run(Source::Transaction, queued.command, &args) {
-                reply_with_error(&mut self.ctx, &error);
+            match self.run(Source::Transaction, queued.command, &args) {
+                Ok(Flow::Blocked) => self.suspend_for_migration(queued.command, &args),
+                Ok(_) => {}
+                Err(error) => reply_with_error(&mut self.ctx, &error),
             }
             if followed_primary(&self.ctx, queued.command) != followed {
                 forget_history_before(&mut self.ctx, &multi.queue[index + 1..]);
             }
             if let Some(suspended) = self.suspended_script {
                 suspended.interrupt(InterruptedTransaction {
+                    exec: start.exec,
                     multi,
                     next: index + 1,
                     last_write: start.last_write,
@@ -100,6 +122,7 @@ impl Dispatcher<'_> {
         end_unit(&mut self.ctx);
         self.ctx.server.clients.update_memory(self.ctx.conn);
         self.ctx.propagation.end_unit();
+        finish_transaction(&mut self.ctx, start.exec.command, start.exec.began_ns);
     }
 }
 
@@ -133,6 +156,11 @@ pub(crate) fn queue_command(ctx: &mut ServerCtx<'_>, command: CommandId, args: &
     let row = ctx.commands.row(command);
     if row.flags.intersects(Flags::NO_MULTI) {
         let error = CmdError::fixed("ERR Command not allowed inside a transaction");
+        return refuse(ctx, command, &error);
+    }
+    if row.spec.traits.intersects(Traits::MOVES_KEYS)
+        && let Err(error) = check_shard_for_unit(ctx)
+    {
         return refuse(ctx, command, &error);
     }
     let selected = if row.spec.traits.intersects(Traits::SELECTS_DATABASE) {

@@ -265,6 +265,14 @@ fn check_modes(
         return Err(CmdError::text(text).into());
     }
     match &ctx.server.scripts.busy {
+        // SCRIPT KILL and FUNCTION STATS wait too: for them, no script is busy yet.
+        Some(unit) if unit.is_within_limit => {
+            if row.spec.group != Group::Scripting && may_run_during_script(ctx, command, args) {
+                Ok(())
+            } else {
+                Err(Refusal::Postponed(Awaited::EndOfPause))
+            }
+        }
         Some(script) if !may_run_during_script(ctx, command, args) => Err(if script.is_debugged {
             Refusal::Postponed(Awaited::EndOfPause)
         } else {

@@ -5,10 +5,12 @@
 use crate::client::SessionFlags;
 use crate::cluster::client_side;
 use crate::ctx::{Caller as _, ServerCtx};
-use crate::dispatch::request_info::{each_key, each_word_with_slot, first_slot, request_flags};
-use crate::stats::count_if_incompatible;
+use crate::dispatch::request_info::{
+    commands_of_exec, each_key, each_word_with_slot, first_slot, request_flags,
+};
 use dovetail_base::hash_slot::slot_of;
 use dovetail_cluster::NodeView;
+use dovetail_command::keys::keys_of;
 use dovetail_command::spec::{Flags, Traits};
 use dovetail_command::{CmdError, CommandId, KeyFlags};
 use dovetail_dataset::keyspace::Key;
@@ -28,12 +30,14 @@ const HANDED_OVER: CmdError =
     CmdError::fixed("TRYAGAIN The hash slot is being handed over to another shard");
 
 /// The hash slots that a script may use.
-#[derive(Debug)]
-pub(crate) enum ScriptSlots {
-    /// Any slot that this node serves.
-    Any,
-    /// Only the slot of the script's first key. `None` until the script uses a key.
-    One(Cell<Option<u16>>),
+#[derive(Debug, Default)]
+pub(crate) struct ScriptSlots {
+    /// The script may use only one slot. Otherwise it may use any slot that this node serves.
+    is_single: bool,
+    /// That slot. `None` until the script uses a key.
+    used: Cell<Option<u16>>,
+    /// Outside a cluster: the script is counted in `cluster_incompatible_ops` already.
+    is_counted: Cell<bool>,
 }
 
 impl ScriptSlots {
@@ -41,16 +45,20 @@ impl ScriptSlots {
     /// number of declared keys.
     pub(crate) fn one_of(args: &Args<'_>, keys: usize) -> Self {
         let first = args.try_get(3).filter(|_| keys > 0);
-        Self::One(Cell::new(first.map(slot_of)))
+        Self {
+            is_single: true,
+            used: Cell::new(first.map(slot_of)),
+            ..Self::default()
+        }
     }
 
     fn accept(&self, slot: u16) -> bool {
-        let Self::One(used) = self else {
+        if !self.is_single {
             return true;
-        };
-        let slot = Some(slot);
-        used.set(used.get().or(slot));
-        used.get() == slot
+        }
+        let used = self.used.get().unwrap_or(slot);
+        self.used.set(Some(used));
+        used == slot
     }
 }
 
@@ -103,7 +111,7 @@ pub(super) fn check_slots_in_script(
     args: &Args<'_>,
 ) -> Result<(), CmdError> {
     let Some(bus) = ctx.server.cluster.as_deref() else {
-        count_if_incompatible(ctx, command, args);
+        count_incompatible_script(ctx, slots, command, args);
         return Ok(());
     };
     let view = bus.present_view();
@@ -115,7 +123,10 @@ pub(super) fn check_slots_in_script(
             && !ctx.server.migrations.withholds(slot)
             && (view.is_in_my_shard(slot) || view.importing.contains_key(&slot));
     });
-    if first.is_some_and(|slot| view.migrating.contains_key(&slot)) {
+    let traits = ctx.commands.row(command).spec.traits;
+    if !traits.intersects(Traits::MOVES_KEYS)
+        && first.is_some_and(|slot| view.migrating.contains_key(&slot))
+    {
         // If the slot is migrating, a key that is missing here may be on the target node already.
         are_here &= presence(ctx, command, args).missing == 0;
     }
@@ -128,6 +139,38 @@ pub(super) fn check_slots_in_script(
         )),
         _ => Ok(()),
     }
+}
+
+/// Outside a cluster: counts a script once if a cluster would refuse one of its sampled commands because of their slots.
+fn count_incompatible_script(
+    ctx: &mut ServerCtx<'_>,
+    slots: &ScriptSlots,
+    command: CommandId,
+    args: &Args<'_>,
+) {
+    if !ctx.server.stats.samples_compatibility() || slots.is_counted.get() {
+        return;
+    }
+
+    let (first, crosses) = first_slot(ctx, command, args);
+    if crosses || first.is_some_and(|slot| !slots.accept(slot)) {
+        slots.is_counted.set(true);
+        ctx.server.stats.count_incompatible();
+    }
+}
+
+/// Whether a request that has a slot names only shard channels, and no keys.
+fn has_only_channels(ctx: &ServerCtx<'_>, command: CommandId) -> bool {
+    let queue = commands_of_exec(ctx, command);
+    if queue.is_empty() {
+        return ctx.commands.row(command).flags.intersects(Flags::PUBSUB);
+    }
+
+    queue.iter().all(|queued| {
+        let row = ctx.commands.row(queued.command);
+        row.flags.intersects(Flags::PUBSUB)
+            || keys_of(row.spec, &queued.args.args()).is_ok_and(|keys| keys.is_empty())
+    })
 }
 
 /// Consumes the client's ASKING flag. Returns whether the client sent ASKING just before this request, or before its
@@ -167,13 +210,14 @@ pub(crate) fn judge_slots(
     let writes = request_flags(ctx, command, args)
         .any
         .intersects(Flags::WRITE);
+    let is_for_channels = !writes && has_only_channels(ctx, command);
     if !view.is_ok {
-        check_when_down(ctx, row.flags, writes)?;
+        check_when_down(ctx, is_for_channels, writes)?;
     }
     let presence = || presence(ctx, command, args);
     let follows_owner = view.me().primary == Some(owner.id);
     let may_read = flags.intersects(SessionFlags::READS_REPLICA) && !writes;
-    if row.flags.intersects(Flags::PUBSUB) {
+    if is_for_channels {
         // A slot's owner serves its shard channels until the whole slot has moved to another node.
         return if view.is_in_my_shard(slot) {
             Ok(())
@@ -235,9 +279,13 @@ pub(super) fn check_slot_of_blocked(
     }
 }
 
-fn check_when_down(ctx: &ServerCtx<'_>, flags: Flags, writes: bool) -> Result<(), CmdError> {
+fn check_when_down(
+    ctx: &ServerCtx<'_>,
+    is_for_channels: bool,
+    writes: bool,
+) -> Result<(), CmdError> {
     let config = &ctx.config.cluster;
-    if flags.intersects(Flags::PUBSUB) {
+    if is_for_channels {
         return if config.cluster_allow_pubsubshard_when_down {
             Ok(())
         } else {

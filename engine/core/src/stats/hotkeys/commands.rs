@@ -4,9 +4,10 @@
 //! in Valkey 9.2.
 
 use super::top_keys::TopKey;
-use super::tracker::{Session, SessionOptions, SessionUsage};
+use super::tracker::{Session, SessionOptions, SessionUsage, Totals};
 use crate::ctx::{ServerCtx, ServerHandler, ServerSpec, container, help, server_spec};
 use dovetail_base::Micros;
+use dovetail_cluster::{ClusterView, SLOTS, SlotSet};
 use dovetail_command::options::{Options, is, parse_as, parse_positive};
 use dovetail_command::rows::SPECIAL;
 use dovetail_command::{CmdError, Flags, Group, Outcome, refuse};
@@ -76,7 +77,13 @@ fn start(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         } else if is(arg, "sample") {
             options.sample_ratio = number(SAMPLE_MAX, "ERR SAMPLE ratio must be positive")?;
         } else if is(arg, "slots") && words.left() > 0 {
-            return refuse("ERR SLOTS parameter cannot be used in non-cluster mode");
+            let Some(bus) = ctx.server.cluster.as_deref() else {
+                return refuse("ERR SLOTS parameter cannot be used in non-cluster mode");
+            };
+            if options.slots.is_some() {
+                return refuse("ERR SLOTS parameter already specified");
+            }
+            options.slots = Some(slots(&mut words, bus.present_view())?);
         } else {
             return Err(CmdError::Syntax);
         }
@@ -120,7 +127,32 @@ fn metrics(options: &mut Options<'_>) -> Result<SessionOptions, CmdError> {
         count: COUNT,
         duration: None,
         sample_ratio: 1,
+        slots: None,
     })
+}
+
+/// Parses the option SLOTS of HOTKEYS START: a count, followed by as many slots of this node's shard.
+fn slots(options: &mut Options<'_>, view: &ClusterView) -> Result<SlotSet, CmdError> {
+    let count = parse_positive(options.value()?).filter(|count| *count <= usize::from(SLOTS));
+    let count = count.ok_or("ERR SLOTS count must be between 1 and 16384")?;
+    if options.left() < count {
+        return refuse("ERR not enough slot numbers provided");
+    }
+
+    let mut slots = SlotSet::default();
+    for _ in 0..count {
+        let slot = parse_as::<u16>(options.value()?).filter(|slot| *slot < SLOTS);
+        let slot = slot.ok_or("ERR Invalid or out of range slot")?;
+        if !view.is_in_my_shard(slot) {
+            let text = format!("ERR slot {slot} not handled by this node");
+            return Err(CmdError::text(text));
+        }
+        if slots.has(slot) {
+            return refuse("ERR duplicate slot number");
+        }
+        slots.insert(slot);
+    }
+    Ok(slots)
 }
 
 /// Replies: OK, or null if no session is running.
@@ -170,34 +202,84 @@ fn get(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
         return Ok(());
     };
     let usage = session.usage(ctx.now.monotonic, cpu);
-    write_session(&mut ctx.reply, session, usage);
+    let ranges = match (&session.options.slots, ctx.server.cluster.as_deref()) {
+        (Some(slots), _) => slots.ranges(),
+        (None, Some(bus)) => bus.present_view().slots_of_shard().ranges(),
+        (None, None) => vec![(0, SLOTS - 1)],
+    };
+    write_session(&mut ctx.reply, session, &ranges, usage);
     Ok(())
 }
 
-fn write_session(reply: &mut Reply<'_>, session: &Session, usage: SessionUsage) {
+/// The totals that a session reports, each with the names of its fields for time and for bytes.
+fn totals_of(session: &Session) -> Vec<(Totals, &'static str, &'static str)> {
+    let mut totals = Vec::new();
+    if session.options.slots.is_some() {
+        if session.options.sample_ratio > 1 {
+            totals.push((
+                session.sampled,
+                "sampled-commands-selected-slots-us",
+                "net-bytes-sampled-commands-selected-slots",
+            ));
+        }
+        totals.push((
+            session.selected,
+            "all-commands-selected-slots-us",
+            "net-bytes-all-commands-selected-slots",
+        ));
+    }
+    totals.push((
+        session.all,
+        "all-commands-all-slots-us",
+        "net-bytes-all-commands-all-slots",
+    ));
+    totals
+}
+
+/// `ranges` has the first and the last slot of each range that the session watches.
+fn write_session(
+    reply: &mut Reply<'_>,
+    session: &Session,
+    ranges: &[(u16, u16)],
+    usage: SessionUsage,
+) {
     let by_cpu = session.by_cpu();
     let by_net = session.by_net();
-    let fields = 7 + 3 * usize::from(by_cpu.is_some()) + 2 * usize::from(by_net.is_some());
+    let totals = totals_of(session);
+    let metric_fields = 3 * usize::from(by_cpu.is_some()) + 2 * usize::from(by_net.is_some());
     reply.array(1);
-    reply.map(fields);
+    reply.map(5 + 2 * totals.len() + metric_fields);
+
     let is_active = session.is_active();
     let ratio = session.options.sample_ratio;
     reply.field("tracking-active").unsigned(is_active.into());
     reply.field("sample-ratio").unsigned(ratio);
-    // Outside of a cluster, all slots are selected.
-    reply.field("selected-slots").array(1);
-    reply.array(2);
-    reply.integer(0);
-    reply.integer(16383);
-    let all_micros = session.all_nanos.div_ceil(1000);
+    reply.field("selected-slots").array(ranges.len());
+    for &(first, last) in ranges {
+        let ends = if first == last {
+            &[first][..]
+        } else {
+            &[first, last]
+        };
+        reply.array(ends.len());
+        for slot in ends {
+            reply.integer((*slot).into());
+        }
+    }
+
+    for (total, name, _) in &totals {
+        reply.field(name).unsigned(total.nanos.div_ceil(1000));
+    }
+    for (total, _, name) in &totals {
+        reply.field(name).unsigned(total.bytes);
+    }
     for (name, number) in [
-        ("all-commands-all-slots-us", all_micros),
-        ("net-bytes-all-commands-all-slots", session.all_bytes),
         ("collection-start-time-unix-ms", session.started.unix_ms()),
         ("collection-duration-ms", usage.duration.as_millis()),
     ] {
         reply.field(name).unsigned(number);
     }
+
     if by_cpu.is_some() {
         let [system, user] = usage.cpu.map(millis);
         reply.field("total-cpu-time-user-ms").unsigned(user);

@@ -23,47 +23,54 @@ pub(in crate::stats) fn count_keys(
     count_if_incompatible(ctx, command, args);
 
     let spec = ctx.commands.row(command).spec;
-    let mut keys = 0;
-    let visit = |found: &mut dyn FnMut(usize)| {
+    let visit = |found: &mut dyn FnMut(usize, bool)| {
         // Ignore the error: a request with invalid key arguments was refused, so it has used no keys.
         let _ignored = find_key(spec, args, |word| {
-            if !word.flags.intersects(KeyFlags::NOT_KEY) {
-                found(word.index);
-            }
+            found(word.index, !word.flags.intersects(KeyFlags::NOT_KEY));
             false
         });
     };
+
+    // A shard channel is no key, but it has a slot.
+    let mut keys = 0;
     let mut first = None;
-    visit(&mut |word| {
-        keys += 1;
-        first.get_or_insert(word);
+    visit(&mut |index, is_key| {
+        keys += usize::from(is_key);
+        first.get_or_insert(index);
     });
-    if let (Some(usages), Some(word)) = (&mut ctx.server.stats.slot_usages, first) {
+    let slot = || first.map(|index| slot_of(args.get(index)));
+
+    if let Some(usages) = &mut ctx.server.stats.slot_usages
+        && let Some(slot) = slot()
+    {
         let usage = SlotUsage {
             nanos: cost.nanos,
             bytes_in: args.wire_bytes() as u64,
             bytes_out: cost.reply_bytes as u64,
         };
-        usages.add(slot_of(args.get(word)), usage);
+        usages.add(slot, usage);
     }
+
     let session = ctx.server.stats.hot_keys.session.as_ref();
-    let cost = if session.is_some_and(|session| session.is_active()) {
-        RunCost {
+    let (cost, slot) = if session.is_some_and(|session| session.is_active()) {
+        let cost = RunCost {
             request_bytes: args.wire_bytes(),
             ..cost
-        }
+        };
+        (cost, slot())
     } else {
-        cost
+        (cost, None)
     };
     let number = ctx.server.stats.counter(Counter::Commands);
-    let share = ctx.server.stats.hot_keys.count(number, keys, cost, ctx.rng);
-    visit(&mut |word| {
-        let key = ctx.keyspace.key(args.get(word));
-        ctx.server
-            .stats
-            .hot_keys
-            .add(ctx.db, key.bytes, key.hash, share);
+    let hot_keys = &mut ctx.server.stats.hot_keys;
+    let share = hot_keys.count(number, keys, slot, cost, ctx.rng);
+    visit(&mut |index, is_key| {
+        if is_key {
+            let key = ctx.keyspace.key(args.get(index));
+            hot_keys.add(ctx.db, key.bytes, key.hash, share);
+        }
     });
+
     if let Some(session) = &mut ctx.server.stats.hot_keys.session
         && session.is_active()
     {

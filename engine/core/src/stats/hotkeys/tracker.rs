@@ -9,6 +9,7 @@ use super::top_keys::{TopKey, TopKeys};
 use crate::stats::slowlog::log::RunCost;
 use dovetail_base::rng::Rng;
 use dovetail_base::{DbIndex, Micros, Now};
+use dovetail_cluster::SlotSet;
 
 /// The average gap between sampled commands doubles after this many samples.
 const SAME_GAP_COMMANDS: u32 = 16;
@@ -115,11 +116,12 @@ impl HotKeys {
         self.next = next;
     }
 
-    /// Counts a command that has `keys` keys. Returns the cost per key: pass it to [`Self::add`] for each key.
+    /// Counts a command that has `keys` keys, the first one in `slot`. Returns the cost per key: pass it to [`Self::add`] for each key.
     pub(crate) fn count(
         &mut self,
         command: u64,
         keys: usize,
+        slot: Option<u16>,
         cost: RunCost,
         rng: &mut Rng,
     ) -> KeyCost {
@@ -134,7 +136,7 @@ impl HotKeys {
             self.next_sampled = command + 1 + rng.below(2 * self.gap - 1);
         }
         let session = self.session.as_mut().filter(|session| session.is_active());
-        let in_session = session.and_then(|session| session.count(keys, cost, rng));
+        let in_session = session.and_then(|session| session.count(keys, slot, cost, rng));
         self.schedule();
         KeyCost {
             requests,
@@ -257,7 +259,7 @@ impl HotKeys {
 }
 
 /// The options of HOTKEYS START.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SessionOptions {
     /// Whether the time of commands is counted.
     pub(in crate::stats) cpu: bool,
@@ -269,6 +271,24 @@ pub(crate) struct SessionOptions {
     pub(in crate::stats) duration: Option<Micros>,
     /// One in this many commands is counted.
     pub(in crate::stats) sample_ratio: u64,
+    /// Only the keys of these hash slots are counted. `None` selects all.
+    pub(in crate::stats) slots: Option<SlotSet>,
+}
+
+/// What some commands have cost together.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Totals {
+    /// Their duration in nanoseconds.
+    pub(in crate::stats) nanos: u64,
+    /// The bytes of their requests and replies.
+    pub(in crate::stats) bytes: u64,
+}
+
+impl Totals {
+    const fn add(&mut self, nanos: u64, bytes: u64) {
+        self.nanos += nanos;
+        self.bytes += bytes;
+    }
 }
 
 /// The resources that the process has used since a session began.
@@ -290,10 +310,12 @@ pub(crate) struct Session {
     /// The CPU seconds that the process had used when the session began.
     cpu_at_start: [f64; 2],
     end: Option<SessionUsage>,
-    /// The duration of all commands with keys, in nanoseconds.
-    pub(in crate::stats) all_nanos: u64,
-    /// The bytes of the requests and replies of all commands with keys.
-    pub(in crate::stats) all_bytes: u64,
+    /// All commands with keys.
+    pub(in crate::stats) all: Totals,
+    /// Those in the selected slots.
+    pub(in crate::stats) selected: Totals,
+    /// Those of them that were sampled.
+    pub(in crate::stats) sampled: Totals,
     /// How long the counting itself has taken, in nanoseconds.
     pub(in crate::stats) counting_nanos: u64,
     by_cpu: Option<TopKeys>,
@@ -303,15 +325,16 @@ pub(crate) struct Session {
 impl Session {
     fn new(options: SessionOptions, started: Now, cpu_at_start: [f64; 2]) -> Self {
         Self {
-            options,
             started,
             cpu_at_start,
             end: None,
-            all_nanos: 0,
-            all_bytes: 0,
+            all: Totals::default(),
+            selected: Totals::default(),
+            sampled: Totals::default(),
             counting_nanos: 0,
             by_cpu: options.cpu.then(|| TopKeys::new(SESSION_KEYS)),
             by_net: options.net.then(|| TopKeys::new(SESSION_KEYS)),
+            options,
         }
     }
 
@@ -322,13 +345,29 @@ impl Session {
     }
 
     /// Counts a command. If it is sampled, returns the nanoseconds and bytes to charge to each of its keys.
-    fn count(&mut self, keys: usize, cost: RunCost, rng: &mut Rng) -> Option<(u64, u64)> {
+    fn count(
+        &mut self,
+        keys: usize,
+        slot: Option<u16>,
+        cost: RunCost,
+        rng: &mut Rng,
+    ) -> Option<(u64, u64)> {
         let keys = u64::try_from(keys).ok().filter(|keys| *keys > 0)?;
         let bytes = (cost.request_bytes + cost.reply_bytes) as u64;
-        self.all_nanos += cost.nanos;
-        self.all_bytes += bytes;
-        let is_picked = rng.below(self.options.sample_ratio) == 0;
-        is_picked.then_some((cost.nanos / keys, bytes / keys))
+        self.all.add(cost.nanos, bytes);
+
+        if let (Some(slots), Some(slot)) = (&self.options.slots, slot)
+            && !slots.has(slot)
+        {
+            return None;
+        }
+        self.selected.add(cost.nanos, bytes);
+
+        if rng.below(self.options.sample_ratio) != 0 {
+            return None;
+        }
+        self.sampled.add(cost.nanos, bytes);
+        Some((cost.nanos / keys, bytes / keys))
     }
 
     fn add(&mut self, name: &[u8], hash: u64, nanos: u64, bytes: u64) {
@@ -388,7 +427,7 @@ mod tests {
             }
             if hot_keys.is_counted(command) {
                 counted += 1;
-                let cost = hot_keys.count(command, 1, COST, &mut rng);
+                let cost = hot_keys.count(command, 1, None, COST, &mut rng);
                 let (name, hash) = match command % 5 {
                     0 => ("hot", 1),
                     _ => ("other", command * 1000),
@@ -427,11 +466,12 @@ mod tests {
             count: 10,
             duration: Some(Micros(50)),
             sample_ratio: 1,
+            slots: None,
         };
         hot_keys.start_session(options, Now::default(), [1.0, 2.0]);
         for command in 0..10_000 {
             assert!(hot_keys.is_counted(command));
-            let cost = hot_keys.count(command, 2, COST, &mut rng);
+            let cost = hot_keys.count(command, 2, None, COST, &mut rng);
             hot_keys.add(DbIndex(0), b"a", 1, cost);
             hot_keys.add(DbIndex(1), b"b", 2, cost);
         }
@@ -446,7 +486,7 @@ mod tests {
         let (by_net, total) = session.by_net().unwrap();
         assert_eq!((weights(by_net), total), (vec![120_000; 2], 240_000));
         assert_eq!(weights(session.by_cpu().unwrap()), [5_000_000; 2]);
-        assert_eq!(session.all_bytes, 250_000);
+        assert_eq!(session.all.bytes, 250_000);
         let command = (10_000..20_000).find(|command| !hot_keys.is_counted(*command));
         assert!(command.is_some(), "only some commands are counted again");
     }
