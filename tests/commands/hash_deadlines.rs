@@ -1,4 +1,4 @@
-//! Cases for fields with deadlines. Redis 8.0.6 gives the same replies.
+//! Cases for fields with deadlines. Redis 8.8.0 gives the same replies.
 
 /// The cases, in the language of `case_language`.
 pub(crate) const CASES: &str = r##"
@@ -70,23 +70,31 @@ pub(crate) const CASES: &str = r##"
 > SET s 1
 +OK
 > HEXPIRE h 100 FIELDS 2 a
--ERR The `numfields` parameter must match the number of arguments
+-ERR wrong number of arguments
 > HEXPIRE h 100 FIELDS 1 a b
--ERR The `numfields` parameter must match the number of arguments
+-ERR unknown argument: b
 > HEXPIRE h 100 FIELDS 0 a
 -ERR Parameter `numFields` should be greater than 0
 > HEXPIRE h 100 FIELDS x a
 -ERR Parameter `numFields` should be greater than 0
 > HEXPIRE h 100 NX FIELDS 2 a
--ERR The `numfields` parameter must match the number of arguments
+-ERR wrong number of arguments
 > HEXPIRE h 100 a b c
--ERR Mandatory argument FIELDS is missing or not at the right position
+-ERR unknown argument: a
 > HEXPIRE h 100 FOO FIELDS 1 a
--ERR Mandatory argument FIELDS is missing or not at the right position
+-ERR unknown argument: FOO
 > HEXPIRE h 100 NX XX FIELDS 1 a
--ERR Mandatory argument FIELDS is missing or not at the right position
-> HEXPIRE h 100 FIELDS 1 a NX
--ERR The `numfields` parameter must match the number of arguments
+-ERR Multiple condition flags specified
+> HEXPIRE h 100 NX FIELDS 1 a XX
+-ERR Multiple condition flags specified
+> HEXPIRE h 100 FIELDS 1 a FIELDS 1 b
+-ERR FIELDS keyword specified multiple times
+> HEXPIRE h 100 NX FIELDS 1
+-ERR FIELDS requires at least numfields and one field argument
+> HEXPIRE missing 100 NX NX NX
+-ERR missing FIELDS argument
+> HEXPIRE h 100 FIELDS 2147483648 a
+-ERR Parameter `numFields` should be greater than 0
 > HEXPIRE h x FIELDS 1 a
 -ERR value is not an integer or out of range
 > HEXPIRE h -1 FIELDS 1 a
@@ -166,17 +174,17 @@ pub(crate) const CASES: &str = r##"
 > SET s 1
 +OK
 > HGETEX h FIELDS 2 a
--ERR The `numfields` parameter must match the number of arguments
-> HGETEX h FIELDS 1 a EX 5
--ERR The `numfields` parameter must match the number of arguments
+-ERR wrong number of arguments
+> HGETEX h FIELDS 1 a EX
+-ERR missing expire time
 > HGETEX h EX 5 PX 3 FIELDS 1 a
--ERR Mandatory argument FIELDS is missing or not at the right position
+-ERR Only one of EX, PX, EXAT, PXAT or PERSIST arguments can be specified
 > HGETEX h EX 5 PERSIST FIELDS 1 a
--ERR Mandatory argument FIELDS is missing or not at the right position
+-ERR Only one of EX, PX, EXAT, PXAT or PERSIST arguments can be specified
 > HGETEX h KEEPTTL FIELDS 1 a
--ERR Mandatory argument FIELDS is missing or not at the right position
+-ERR unknown argument: KEEPTTL
 > HGETEX h FOO FIELDS 1 a
--ERR Mandatory argument FIELDS is missing or not at the right position
+-ERR unknown argument: FOO
 > HGETEX h EX FIELDS 1 a
 -ERR value is not an integer or out of range
 > HGETEX h EX -1 FIELDS 1 a
@@ -186,17 +194,32 @@ pub(crate) const CASES: &str = r##"
 > HGETEX h PXAT 70368744177664 FIELDS 1 a
 -ERR invalid expire time in 'hgetex' command
 > HGETEX h EX 5 FIELDS 0 a
--ERR Number of fields must be a positive integer
+-ERR invalid number of fields
 > HGETEX h EX 5 FIELDS
 -ERR wrong number of arguments for 'hgetex' command
 > HGETEX h FIELDS x a
--ERR Number of fields must be a positive integer
+-ERR invalid number of fields
 > HGETEX s FIELDS 1 a
 -WRONGTYPE Operation against a key holding the wrong kind of value
 > HGETEX s EX x FIELDS 1 a
 -WRONGTYPE Operation against a key holding the wrong kind of value
 > HGETEX h FIELDS 1
 -ERR wrong number of arguments for 'hgetex' command
+# options may stand after the fields
+> HSETEX cart FIELDS 2 tea 1 milk 2 EX 500
+:1
+> HSETEX cart KEEPTTL FIELDS 1 tea 3 FNX
+:0
+> HGETEX cart FIELDS 1 tea PERSIST
+["1"]
+> HEXPIRE cart 900 FIELDS 2 tea milk NX
+[:1, :0]
+> HEXPIRE cart 100 LT FIELDS 2 milk NX LT
+[:1, :-2]
+> HTTL cart FIELDS 2 tea milk
+[:{~900}, :{~100}]
+> HGETEX missing FIELDS 1 tea EX 5
+[nil]
 # hgetdel
 > HSET h a 1 b 2 c 3
 :3
@@ -267,9 +290,9 @@ pub(crate) const CASES: &str = r##"
 > HSETEX h FIELDS 1 a
 -ERR wrong number of arguments for 'hsetex' command
 > HSETEX h FIELDS 2 a 1
--ERR wrong number of arguments for 'hsetex' command
+-ERR wrong number of arguments
 > HSETEX h FIELDS 1 a 1 b
--ERR wrong number of arguments for 'hsetex' command
+-ERR unknown argument: b
 > HSETEX h FIELDS 0 a 1
 -ERR invalid number of fields
 > HSETEX h FIELDS x a 1
@@ -292,10 +315,10 @@ pub(crate) const CASES: &str = r##"
 -ERR value is not an integer or out of range
 > HSETEX h EX 99999999999999 FIELDS 1 a 1
 -ERR invalid expire time in 'hsetex' command
-> HSETEX h FIELDS 1 a 1 EX 10
--ERR wrong number of arguments for 'hsetex' command
+> HSETEX h FIELDS 1 a 1 EX
+-ERR missing expire time
 > HSETEX h EX 10 FXX FIELDS 1
--ERR wrong number of arguments for 'hsetex' command
+-ERR wrong number of arguments
 > HSETEX s EX x FIELDS 1 a 1
 -ERR value is not an integer or out of range
 > HSETEX s FIELDS 1 a 1

@@ -185,9 +185,9 @@ fn the_server_replies_as_written(setup: &Setup) -> Result<()> {
 
 #[test]
 #[ignore = "needs the servers of `cargo x peers`"]
-fn with_peers_redis_8_gives_the_same_replies_for_fields_with_deadlines() -> Result<()> {
+fn with_peers_redis_8_8_gives_the_same_replies_for_fields_with_deadlines() -> Result<()> {
     run_cases_on(
-        &NewerServer::Redis8.launch()?.start()?,
+        &NewerServer::Redis88.launch()?.start()?,
         hash_deadlines::CASES,
     )
 }

@@ -74,11 +74,11 @@ pub(crate) const CASES: &str = r##"
 > SET text 1
 +OK
 > SEXPIRE s 100 MEMBERS 2 a
--ERR The `nummembers` parameter must match the number of arguments
+-ERR wrong number of arguments
 > SEXPIRE s 100 MEMBERS 0 a
 -ERR Parameter `numFields` should be greater than 0
 > SEXPIRE s 100 FIELDS 1 a
--ERR Mandatory argument MEMBERS is missing or not at the right position
+-ERR unknown argument: FIELDS
 > SEXPIRE s x MEMBERS 1 a
 -ERR value is not an integer or out of range
 > SEXPIRE s -1 MEMBERS 1 a
@@ -142,7 +142,7 @@ pub(crate) const CASES: &str = r##"
 > SET text 1
 +OK
 > SADDEX s MEMBERS 2 a
--ERR wrong number of arguments for 'saddex' command
+-ERR wrong number of arguments
 > SADDEX s MEMBERS 0 a
 -ERR invalid number of members
 > SADDEX s MEMBERS x a

@@ -1,12 +1,11 @@
 //! Setting, removing and reading the expire times (TTLs) of hash fields and set members.
 
 use super::{
-    ChangedElements, Family, edit_elements, element_expire_time, elements_at, finish,
-    has_collection, named_elements, remove_where,
+    ChangedElements, ElementList, Family, ListSyntax, edit_elements, element_expire_time,
+    elements_at, finish, has_collection, remove_where, unknown_argument,
 };
 use crate::expire::{ExpireCondition, Unit};
-use crate::options::parse_positive;
-use crate::{Ctx, Outcome};
+use crate::{CmdError, Ctx, Options, Outcome, refuse};
 use dovetail_dataset::value::expiring::{expire_time_of, expire_times_of, is_expiring_tag};
 use dovetail_resp::Args;
 use std::ops::Range;
@@ -22,9 +21,8 @@ pub fn expire(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family, unit: Unit) -
     let key = ctx.key(args.get(1));
     let is_there = has_collection(ctx, &key, family)?;
     let at = element_expire_time(ctx, args.get(2), unit)?;
-    let (conditions, range) = read_conditions(ctx, args);
-    let not_positive = "ERR Parameter `numFields` should be greater than 0";
-    let elements = named_elements(family, args, range, not_positive)?;
+    let (conditions, range) = read_conditions(ctx, args, family)?;
+    let elements = args.iter_from(range.start).take(range.len());
     // `old` is `None` for a missing element, and `Some(None)` for an element without an expire time.
     let is_meant = |old: Option<Option<u64>>| {
         old.is_some_and(|old| conditions.iter().all(|it| it.allows(old, at.into())))
@@ -66,23 +64,32 @@ pub fn expire(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family, unit: Unit) -
     Ok(())
 }
 
-/// The conditions of HEXPIRE, and the position of the other arguments after the time. A client may give one condition.
-/// Redis
-/// 8.8 and Valkey also propagate several, and Redis propagates them behind the elements too.
-fn read_conditions(ctx: &Ctx<'_>, args: &Args<'_>) -> (Vec<ExpireCondition>, Range<usize>) {
-    let most = if ctx.replays_records() { usize::MAX } else { 1 };
-    let conditions_from = |at| args.iter_from(at).map_while(ExpireCondition::named);
-    let mut conditions: Vec<_> = conditions_from(3).take(most).collect();
-    let mut range = 3 + conditions.len()..args.len();
-    if ctx.replays_records()
-        && let Some(count) = args.try_get(range.start + 1).and_then(parse_positive)
-        && count < range.len() - 2
-    {
-        let before = conditions.len();
-        conditions.extend(conditions_from(range.start + 2 + count));
-        range.end -= conditions.len() - before;
+/// Reads the arguments of HEXPIRE after the time. Returns the conditions, and the indexes of the elements.
+fn read_conditions(
+    ctx: &Ctx<'_>,
+    args: &Args<'_>,
+    family: &Family,
+) -> Result<(Vec<ExpireCondition>, Range<usize>), CmdError> {
+    let mut options = Options::from(args, 3);
+    let mut list = ElementList::new(family, ListSyntax::Expire);
+    let mut conditions = Vec::new();
+    while let Some(arg) = options.peek() {
+        if list.take(ctx, &mut options)? {
+            continue;
+        }
+        options.skip(1);
+        let condition = ExpireCondition::named(arg).ok_or_else(|| unknown_argument(arg))?;
+        if !conditions.contains(&condition) {
+            conditions.push(condition);
+        }
     }
-    (conditions, range)
+    let range = list.finish()?;
+
+    // Valkey accepts several conditions, and propagates them.
+    if conditions.len() > 1 && !ctx.replays_records() {
+        return refuse("ERR Multiple condition flags specified");
+    }
+    Ok((conditions, range))
 }
 
 /// HPERSIST key FIELDS numfields field [field ...]

@@ -2,12 +2,14 @@
 //!
 //! `HEXPIRE` and related commands exist for both types, with different names and keywords, which [`Family`] holds.
 //! The shared handlers are here; the hash and set commands only refer to them.
-//! Source: the behaviour of Redis 8.0 for hashes. Sets do the same.
+//! Source: the behaviour of Redis 8.8 for hashes. Sets do the same.
 
 mod expire;
+mod list;
 mod write;
 
 pub use expire::{expire, persist, reply_expire_times};
+pub use list::{ElementList, ListSyntax, unknown_argument};
 pub use write::add_with_ttl;
 
 use super::collections::{propagate_list, remove_emptied};
@@ -23,7 +25,6 @@ use dovetail_dataset::value::expiring::{
 };
 use dovetail_dataset::value::{Kind, elements_of, hash, kind_of, set};
 use dovetail_resp::Args;
-use std::ops::Range;
 
 /// The differences between the commands for hash fields and those for set members.
 #[derive(Debug, PartialEq, Eq)]
@@ -70,27 +71,6 @@ pub const MEMBERS: &Family = &Family {
     mismatch: "ERR The `nummembers` parameter must match the number of arguments",
 };
 
-/// Like [`elements_at`], for the arguments in `range`. `not_positive` is the error for a number that is not above 0.
-fn named_elements<'a>(
-    family: &Family,
-    args: &Args<'a>,
-    range: Range<usize>,
-    not_positive: &'static str,
-) -> Result<impl ExactSizeIterator<Item = &'a [u8]> + Clone + use<'a>, CmdError> {
-    let at = range.start;
-    if !Options::from(args, at).take(family.keyword) {
-        return refuse(family.no_keyword);
-    }
-    let count = args.try_get(at + 1).and_then(parse_positive);
-    let count = count.ok_or(not_positive)?;
-    let elements = args.iter_from(at + 2).take(range.len().saturating_sub(2));
-    if elements.len() == count {
-        Ok(elements)
-    } else {
-        refuse(family.mismatch)
-    }
-}
-
 /// Parses `FIELDS numfields field ...` or its MEMBERS form, from index `at` on, and returns the elements.
 ///
 /// # Errors
@@ -100,15 +80,37 @@ pub fn elements_at<'a>(
     args: &Args<'a>,
     at: usize,
 ) -> Result<impl ExactSizeIterator<Item = &'a [u8]> + Clone + use<'a>, CmdError> {
-    let not_positive = "ERR Number of fields must be a positive integer";
-    named_elements(family, args, at..args.len(), not_positive)
+    if !Options::from(args, at).take(family.keyword) {
+        return refuse(family.no_keyword);
+    }
+    let count = args.try_get(at + 1).and_then(parse_positive);
+    let count = count.ok_or("ERR Number of fields must be a positive integer")?;
+
+    let elements = args.iter_from(at + 2);
+    if elements.len() != count {
+        return refuse(family.mismatch);
+    }
+    Ok(elements)
+}
+
+/// Reads the time after an option such as EX. Returns unix milliseconds, which may have passed.
+///
+/// # Errors
+/// When it is missing, not an integer, negative, or too late.
+pub fn expire_time_option(
+    ctx: &Ctx<'_>,
+    options: &mut Options<'_>,
+    unit: Unit,
+) -> Result<u64, CmdError> {
+    let time = options.next().ok_or("ERR missing expire time")?;
+    element_expire_time(ctx, time, unit)
 }
 
 /// Parses the expire time of an element. Returns unix milliseconds, which may have passed.
 ///
 /// # Errors
 /// When it is not an integer, negative, or too late.
-pub fn element_expire_time(ctx: &Ctx<'_>, arg: &[u8], unit: Unit) -> Result<u64, CmdError> {
+fn element_expire_time(ctx: &Ctx<'_>, arg: &[u8], unit: Unit) -> Result<u64, CmdError> {
     let number =
         u64::try_from(integer(arg)?).map_err(|_| "ERR invalid expire time, must be >= 0")?;
     let millis = number.checked_mul(unit.millis);

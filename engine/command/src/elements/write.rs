@@ -1,12 +1,13 @@
 //! HSETEX and SADDEX: writing elements together with their expire time.
 
 use super::{
-    ChangedElements, Family, edit_elements, element_expire_time, finish, has_collection, limits_of,
-    notify, record_expire_time, record_kept_expire_times, remove_where,
+    ChangedElements, ElementList, Family, ListSyntax, edit_elements, expire_time_option, finish,
+    has_collection, limits_of, notify, record_expire_time, record_kept_expire_times, remove_where,
+    unknown_argument,
 };
 use crate::collections::propagate_list;
 use crate::expire::Unit;
-use crate::options::{is, parse_positive};
+use crate::options::is;
 use crate::{CmdError, Ctx, Options, Outcome, refuse};
 use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::expiring::{KeptExpireTime, expire_times_of, is_expiring_tag};
@@ -26,7 +27,7 @@ enum NewExpireTime {
     At(u64),
 }
 
-/// The options of HSETEX or SADDEX, which precede the elements in the request.
+/// The options of HSETEX or SADDEX. They may stand before and after the elements.
 #[derive(Clone, Copy, Debug, Default)]
 struct WriteOptions {
     /// `Some(true)` for XX: the key must exist. `Some(false)` for NX: it must not.
@@ -48,26 +49,13 @@ impl WriteOptions {
     ) -> Result<(Self, Range<usize>), CmdError> {
         let mut found = Self::default();
         let mut options = Options::from(args, 2);
-        let too_few = || ctx.arity_error();
-        while !options.take(family.keyword) {
-            found.read_option(ctx, &mut options, family)?;
-        }
-        let count = parse_positive(options.next().ok_or_else(too_few)?);
-        let count = count.ok_or(match family.kind {
-            Kind::Hash => "ERR invalid number of fields",
-            _ => "ERR invalid number of members",
-        })?;
-        let first = options.position();
-        let len = count.saturating_mul(family.width);
-        // Redis 8.8 also propagates options behind the elements.
-        if len > options.left() || (len < options.left() && !ctx.replays_records()) {
-            return Err(too_few());
-        }
-        options.skip(len);
+        let mut list = ElementList::new(family, ListSyntax::Write);
         while options.left() > 0 {
-            found.read_option(ctx, &mut options, family)?;
+            if !list.take(ctx, &mut options)? {
+                found.read_option(ctx, &mut options, family)?;
+            }
         }
-        Ok((found, first..first + len))
+        Ok((found, list.finish()?))
     }
 
     fn read_option(
@@ -76,8 +64,7 @@ impl WriteOptions {
         options: &mut Options<'_>,
         family: &Family,
     ) -> Result<(), CmdError> {
-        let mut next = || options.next().ok_or_else(|| ctx.arity_error());
-        let arg = next()?;
+        let arg = options.value()?;
         let unit = Unit::named(arg);
         if unit.is_none() && !is(arg, "keepttl") {
             return self.read_condition(arg, family, ctx.replays_records());
@@ -87,7 +74,7 @@ impl WriteOptions {
             return Err(TWO_EXPIRE_TIMES);
         }
         self.expire_time = Some(match unit {
-            Some(unit) => NewExpireTime::At(element_expire_time(ctx, next()?, unit)?),
+            Some(unit) => NewExpireTime::At(expire_time_option(ctx, options, unit)?),
             None => NewExpireTime::Kept,
         });
         Ok(())
@@ -116,7 +103,7 @@ impl WriteOptions {
                 return Err(CmdError::Syntax);
             }
         } else {
-            return Err(CmdError::quoting("ERR unknown argument: ", arg, ""));
+            return Err(unknown_argument(arg));
         }
         Ok(())
     }

@@ -5,8 +5,8 @@ use super::row;
 use crate::common::pages;
 use dovetail_command::collections::reply_item;
 use dovetail_command::elements::{
-    self, ChangedElements, FIELDS, add_with_ttl, element_expire_time, elements_at, finish,
-    has_collection, reply_expire_times,
+    self, ChangedElements, ElementList, FIELDS, ListSyntax, add_with_ttl, elements_at,
+    expire_time_option, finish, has_collection, reply_expire_times, unknown_argument,
 };
 use dovetail_command::expire::Unit;
 use dovetail_command::options::is;
@@ -14,7 +14,7 @@ use dovetail_command::rows::{
     CHANGE, FAST_GROW, FAST_READ, FAST_WRITE, READ, TAKE, UPDATE, VARIES,
 };
 use dovetail_command::spec::{Handler, Traits};
-use dovetail_command::{Ctx, Keys, Outcome, Spec};
+use dovetail_command::{Ctx, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::value::expiring::edit;
 use dovetail_dataset::value::with_text;
 use dovetail_resp::Args;
@@ -144,29 +144,48 @@ enum AfterRead {
 fn hgetex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     has_collection(ctx, &key, FIELDS)?;
-    let (after, at) = if let Some(unit) = Unit::named(args.get(2)) {
-        let expire_time = element_expire_time(ctx, args.get(3), unit)?;
-        (AfterRead::Expire(expire_time), 4)
-    } else if is(args.get(2), "persist") {
-        (AfterRead::Persist, 3)
-    } else {
-        (AfterRead::Keep, 2)
-    };
-    if args.len() < at + 2 {
-        return Err(ctx.arity_error());
+
+    let mut options = Options::from(args, 2);
+    let mut list = ElementList::new(FIELDS, ListSyntax::Get);
+    let mut after = AfterRead::Keep;
+    while let Some(arg) = options.peek() {
+        if list.take(ctx, &mut options)? {
+            continue;
+        }
+        options.skip(1);
+        let unit = Unit::named(arg);
+        if unit.is_none() && !is(arg, "persist") {
+            return Err(unknown_argument(arg));
+        }
+        if after != AfterRead::Keep {
+            return refuse(
+                "ERR Only one of EX, PX, EXAT, PXAT or PERSIST arguments can be specified",
+            );
+        }
+        after = match unit {
+            Some(unit) => AfterRead::Expire(expire_time_option(ctx, &mut options, unit)?),
+            None => AfterRead::Persist,
+        };
     }
-    reply_values(ctx, args, at, after)
+
+    let range = list.finish()?;
+    let fields = args.iter_from(range.start).take(range.len());
+    reply_values(ctx, args, fields, after)
 }
 
 /// Replies: the values, null for a missing field.
 fn hgetdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     has_collection(ctx, &ctx.key(args.get(1)), FIELDS)?;
-    reply_values(ctx, args, 2, AfterRead::Remove)
+    reply_values(ctx, args, elements_at(FIELDS, args, 2)?, AfterRead::Remove)
 }
 
-/// Replies with the values of the fields whose list begins at argument `at`, and applies `after` to these fields.
-fn reply_values(ctx: &mut Ctx<'_>, args: &Args<'_>, at: usize, after: AfterRead) -> Outcome {
-    let fields = elements_at(FIELDS, args, at)?;
+/// Replies with the values of `fields`, and applies `after` to these fields.
+fn reply_values<'a>(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    fields: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
+    after: AfterRead,
+) -> Outcome {
     let key = ctx.key(args.get(1));
     let entry = ctx.keyspace.peek_db(ctx.db).peek(&key);
     if let Some(entry) = entry

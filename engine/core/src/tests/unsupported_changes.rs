@@ -175,8 +175,12 @@ fn a_replica_applies_the_forms_that_redis_8_8_and_valkey_record_and_clients_may_
             later,
         ),
         ("HPEXPIREAT h 9000000 NX LT FIELDS 1 f", deadline, later),
-        ("HPEXPIREAT h 9000000 FIELDS 1 f NX", deadline, later),
-        ("HSETEX h FIELDS 1 f new FXX PXAT 9000000", deadline, later),
+        ("HPEXPIREAT h 9000000 NX FIELDS 1 f LT", deadline, later),
+        (
+            "HSETEX h FXX FIELDS 1 f new FXX PXAT 9000000",
+            deadline,
+            later,
+        ),
     ] {
         let (mut rig, client) = rig_with(&[]);
         assert!(rig.run(client, &[line]).starts_with("-ERR"), "{line}");
