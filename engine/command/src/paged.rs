@@ -19,7 +19,6 @@ use dovetail_dataset::keyspace::cold::{
 };
 use dovetail_dataset::keyspace::{Entry, Key};
 use dovetail_dataset::value::draw::Draw;
-use dovetail_dataset::value::expiring::is_expiring_tag;
 use dovetail_dataset::value::pieces::Element;
 use dovetail_dataset::value::{Kind, Value, kind_of, object_in_memory};
 use dovetail_resp::{Args, Reply, ReplyBuf};
@@ -186,8 +185,12 @@ pub fn reply_elements(
     let protocol = ctx.reply.protocol;
     let mut partial = resume::<PartialReply>(ctx).or_else(|| {
         let (key, tier) = (ctx.key(args.get(1)), ctx.keyspace.tier()?);
-        let elements = select(value_of(ctx, &key)?)?;
-        ctx.keyspace.peek_db(ctx.db).read(&key);
+        let (db, value) = (ctx.keyspace.peek_db(ctx.db), value_of(ctx, &key)?);
+        let mut elements = select(value)?;
+        if let Value::Hash(table) | Value::Set(table) = value {
+            elements.hide(table.due_elements(db.now_ms()));
+        }
+        db.read(&key);
         let mut buf = ReplyBuf::new();
         let slices = Slices::new(tier);
         buf.limit(slices.reply_bytes_max().min(ctx.reply.buf.most()).max(1));
@@ -240,7 +243,7 @@ pub fn reply_elements(
 /// The result of [`draw`].
 #[derive(Debug)]
 pub enum Drawing {
-    /// The key has no cold pages, or another type. The handler goes on as usual.
+    /// The key has no cold pages (any longer), or another type. The handler goes on as usual.
     NotPaged,
     /// The handler must return `Ok` without a reply.
     Waits,
@@ -260,30 +263,41 @@ pub fn draw(
     count: usize,
     is_distinct: bool,
 ) -> Result<Drawing, CmdError> {
-    let fits = |entry: &Entry<'_>| kind_of(*entry) == kind && !is_expiring_tag(entry.tag());
+    let fits = |entry: &Entry<'_>| kind_of(*entry) == kind;
     // Drawing again after a wait would favour the elements that are in memory.
     let mut kept = resume::<Draw>(ctx);
+    let mut drawn = kept.as_ref().map_or(count, Draw::count);
     loop {
-        let entry = ctx.keyspace.peek_db(ctx.db).peek(key).filter(fits);
-        let new = || {
-            Draw::new(paged_value(entry?)?, count, is_distinct, &mut || {
-                ctx.rng.bits()
-            })
-        };
-        let Some(draw) = kept.take().filter(|_| entry.is_some()).or_else(new) else {
+        let Some(entry) = ctx.keyspace.peek_db(ctx.db).peek(key).filter(fits) else {
             return Ok(Drawing::NotPaged);
+        };
+        let new = || {
+            let random = &mut || ctx.rng.bits();
+            Draw::new(paged_value(entry)?, count, drawn, is_distinct, random)
+        };
+        let Some(mut draw) = kept.take().or_else(new) else {
+            // The row of the command cannot know that so many elements have expired.
+            let waits = drawn > count && await_pages(ctx, key, &|value, from| value.page_in(from))?;
+            return Ok(if waits {
+                Drawing::Waits
+            } else {
+                Drawing::NotPaged
+            });
         };
         if await_pages(ctx, key, &|value, from| draw.page_in(value, from))? {
             keep(ctx, draw);
             return Ok(Drawing::Waits);
         }
-        let value = ctx
-            .keyspace
-            .peek_db(ctx.db)
-            .peek(key)
-            .and_then(object_in_memory);
-        if value.is_some_and(|value| draw.is_valid(value)) {
-            return Ok(Drawing::Done(draw));
+
+        let db = ctx.keyspace.peek_db(ctx.db);
+        let Some(value) = db.peek(key).and_then(object_in_memory) else {
+            return Ok(Drawing::NotPaged);
+        };
+        if draw.is_valid(value) {
+            if draw.skip_expired(value, db.now_ms()) {
+                return Ok(Drawing::Done(draw));
+            }
+            drawn *= 2;
         }
     }
 }

@@ -72,7 +72,7 @@ pub use pages::{ChunkKind, HeapPages, PageSource};
 pub use prefetch::prefetch;
 pub use radix_queue::{Locator, RadixQueue};
 pub use rank_tree::{ColdTreeBuilder, LeafRef, RankTree};
-pub use record::{Body, NewBody, Stub};
+pub use record::{Body, InnerSummary, NewBody, Stub};
 pub use slab::EntryId;
 pub use splice::Splice;
 pub use store::{Draw, Due, DueInside, EntryMut, Lookup, Store, VacantEntry};

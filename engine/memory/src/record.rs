@@ -3,7 +3,7 @@
 //! Format: `[tag, 1 B] [kind and forms, 1 B] [key length] [body length, bytes only] [expire time, 8 B, if any]
 //! [key] [body]`. A length has 1, 2, 4 or 8 bytes, as its form says. An integer has the smallest sufficient
 //! size of 1, 2, 4 and 8 bytes. An object is the pointer of its box. Nothing is aligned, and numbers are in
-//! the byte order of the host. A cold record has a [`Stub`] of 4 or 5 bytes as its body, and a record with a copy has
+//! the byte order of the host. A cold record has a [`Stub`] of 4, 5 or 24 bytes as its body, and a record with a copy has
 //! the 4 bytes of a handle after its body.
 
 use std::marker::PhantomData;
@@ -48,6 +48,30 @@ pub struct Stub {
     pub handle: u32,
     /// Eight bits whose meaning the owner defines. They take no space if they are 0.
     pub note: u8,
+    /// Set for a value whose elements have TTLs. Such a stub has no `note`.
+    pub inner: Option<InnerSummary>,
+}
+
+/// What a cold record remembers of the TTLs of its elements, so that they expire on time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InnerSummary {
+    /// When the first element expires, in unix milliseconds.
+    pub earliest: u64,
+    /// When the last element expires; `u64::MAX` if one has no TTL.
+    pub latest: u64,
+    /// The number of elements.
+    pub elements: u32,
+}
+
+impl Stub {
+    /// The index in [`STUB_BYTES`], which a record has in place of the width of its body length.
+    const fn form(self) -> u8 {
+        match (self.inner, self.note) {
+            (Some(_), _) => STUB_WITH_SUMMARY,
+            (None, 0) => 0,
+            (None, _) => STUB_WITH_NOTE,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +92,10 @@ const HAS_COPY: u8 = 1 << 7;
 const HEAD_BYTES: usize = 2;
 const HANDLE_BYTES: usize = 4;
 const EXPIRE_TIME_BYTES: usize = 8;
+const STUB_WITH_NOTE: u8 = 1;
+const STUB_WITH_SUMMARY: u8 = 2;
+/// The length of a stub in each form: a handle, a handle with a note, a handle with an [`InnerSummary`], and none.
+const STUB_BYTES: [u8; 4] = [4, 5, 24, 0];
 /// The bit in a record's expire time word that says which of the two expiry queues has the record; see `expire_times`.
 pub(crate) const EXPIRE_TIME_MARK: u64 = 1 << 63;
 
@@ -191,11 +219,11 @@ impl Plan {
 
     /// This layout, with `stub` instead of the body and without a copy.
     pub(crate) fn as_cold(self, stub: Stub) -> Self {
-        let has_note = u8::from(stub.note != 0);
+        let form = stub.form();
         let kept = self.forms & (HAS_TTL | FORM_MASK << KEY_SHIFT);
         Self {
-            forms: kept | has_note << BODY_SHIFT | (Kind::Cold as u8) << KIND_SHIFT,
-            body_len: HANDLE_BYTES + usize::from(has_note),
+            forms: kept | form << BODY_SHIFT | (Kind::Cold as u8) << KIND_SHIFT,
+            body_len: STUB_BYTES[usize::from(form)].into(),
             ..self
         }
     }
@@ -337,7 +365,7 @@ impl<'a> Record<'a> {
             Kind::Bytes => self.length(HEAD_BYTES + width(plan.key_form()), plan.body_form()),
             Kind::Int => width(plan.body_form()),
             Kind::Object => size_of::<NonNull<u8>>(),
-            Kind::Cold => HANDLE_BYTES + usize::from(plan.body_form()),
+            Kind::Cold => STUB_BYTES[usize::from(plan.body_form())].into(),
         };
         Plan {
             key_len,
@@ -421,14 +449,25 @@ impl<'a> Record<'a> {
     pub(crate) fn stub(self) -> Option<Stub> {
         let plan = self.is_cold().then(|| self.plan())?;
         let at = plan.body_at();
-        Some(Stub {
+        let rest = at + HANDLE_BYTES;
+
+        let mut stub = Stub {
             handle: u32::from_ne_bytes(self.array(at)),
-            note: if plan.body_len > HANDLE_BYTES {
-                self.byte(at + HANDLE_BYTES)
-            } else {
-                0
-            },
-        })
+            note: 0,
+            inner: None,
+        };
+        match plan.body_form() {
+            STUB_WITH_NOTE => stub.note = self.byte(rest),
+            STUB_WITH_SUMMARY => {
+                stub.inner = Some(InnerSummary {
+                    earliest: u64::from_ne_bytes(self.array(rest)),
+                    latest: u64::from_ne_bytes(self.array(rest + EXPIRE_TIME_BYTES)),
+                    elements: u32::from_ne_bytes(self.array(rest + 2 * EXPIRE_TIME_BYTES)),
+                });
+            }
+            _ => {}
+        }
+        Some(stub)
     }
 
     /// The handle of the copy, if the record has one.
@@ -602,8 +641,15 @@ impl<'a> RecordMut<'a> {
     pub(crate) fn write_stub(&mut self, plan: &Plan, stub: Stub) {
         debug_assert_eq!(*plan, plan.as_cold(stub), "the layout matches");
         self.put(plan.body_at(), stub.handle.to_ne_bytes());
-        if stub.note != 0 {
-            self.put(plan.body_at() + HANDLE_BYTES, [stub.note]);
+
+        let rest = plan.body_at() + HANDLE_BYTES;
+        if let Some(inner) = stub.inner {
+            debug_assert_eq!(stub.note, 0, "the note would be lost");
+            self.put(rest, inner.earliest.to_ne_bytes());
+            self.put(rest + EXPIRE_TIME_BYTES, inner.latest.to_ne_bytes());
+            self.put(rest + 2 * EXPIRE_TIME_BYTES, inner.elements.to_ne_bytes());
+        } else if stub.note != 0 {
+            self.put(rest, [stub.note]);
         }
     }
 

@@ -22,6 +22,7 @@ mod checkpoints;
 mod clients;
 mod contents;
 mod damage;
+mod element_ttls;
 mod endings;
 mod evicting;
 mod fetching;

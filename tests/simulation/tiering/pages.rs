@@ -4,6 +4,7 @@ use super::behaviour::Rig;
 use super::contents::{compare, contents, in_fixed_order, is_unordered, shortened};
 use super::node::{Disks, Node};
 use super::workload::pick;
+use crate::recovery::server::at;
 use crate::seeds;
 use dovetail_base::rng::Rng;
 use dovetail_base::{ConnId, Micros};
@@ -48,6 +49,9 @@ const COMMANDS: &[&str] = &[
     "HLEN|HLEN|HGETALL @h",
     "HGETDEL @h FIELDS 1 @m",
     "HPEXPIREAT @h 99999999999999 FIELDS 1 @m",
+    "HSETEX @h FIELDS 2 @m @m @m @long KEEPTTL|FXX|FNX",
+    "HGETEX @h FIELDS 2 @m @m PXAT 9999999999999",
+    "SPEXPIREAT @e 9999999999999 MEMBERS 2 @m @m",
     "HPERSIST @h FIELDS 2 @m @m",
     "HPEXPIRETIME|HEXPIRETIME @h FIELDS 2 @m @m",
     "HKEYS|HVALS @h",
@@ -143,6 +147,38 @@ const KEY_COMMANDS: &[&str] = &[
     "BGSAVE",
 ];
 
+/// Commands for a run in which fields and members expire. `@soon` is the time of one of the next jumps of the clock. The hashes `@s`
+/// and the sets `@t` are so small that they move as a whole.
+const EXPIRING_COMMANDS: &[&str] = &[
+    "HPEXPIREAT @h|@s @soon FIELDS 8 @m @m @m @m @m @m @few @few",
+    "HPEXPIREAT @h|@s @soon FIELDS 2 @m @few NX|XX|GT|LT",
+    "HSETEX @h PXAT @soon FIELDS 5 @m @m @m @m @m @m @m @m @m @long",
+    "HSETEX @s PXAT @soon FIELDS 2 @few @m @few @m|@long",
+    "HSETEX @h|@s FNX|FXX|KEEPTTL FIELDS 1 @m|@few @m",
+    "HGETEX @h|@s PXAT @soon FIELDS 3 @m @m @few",
+    "HGETEX @h|@s PERSIST FIELDS 2 @m @few",
+    "HPERSIST|HPEXPIRETIME|HGETDEL @h|@s FIELDS 3 @m @m @few",
+    "HSET|HSETNX @h|@s @m|@few @m",
+    "HMGET|HDEL @h|@s @m @m @few",
+    "HINCRBY @h|@s @few 1",
+    "HLEN|HGETALL|HKEYS|EXISTS|TYPE @h|@s",
+    "SORT digits BY nosort GET h:*->element-0003 GET s:*->element-0003",
+    "SPEXPIREAT @e|@t @soon MEMBERS 8 @m @m @m @m @m @m @few @few",
+    "SADDEX @e PXAT @soon MEMBERS 6 @m @m @m @m @m @m",
+    "SADDEX @t PXAT @soon MEMBERS 2 @few @few",
+    "SPERSIST|SPEXPIRETIME @e|@t MEMBERS 3 @m @m @few",
+    "SADD|SREM|SMISMEMBER @e|@t @m|@few @few",
+    "SMOVE @e|@t @e|@t @m|@few",
+    "SCARD|SMEMBERS|EXISTS @e|@t",
+    "SINTER|SDIFF few|@t|@e @e",
+    "SINTERSTORE|SUNIONSTORE e:2 @t|@e @e",
+    "COPY @s @s REPLACE",
+    "DEBUG DIGEST-VALUE @h @e @s @t",
+];
+
+/// The clock jumps so far. The commands between two jumps take much less time.
+const JUMP: Micros = Micros::from_secs(600);
+
 /// Commands that draw random elements, each with one that finds or removes an element.
 const DRAWS: [(&str, &str); 4] = [
     ("SPOP @e @n", "SREM"),
@@ -156,6 +192,8 @@ struct Pair {
     rng: Rng,
     nodes: [(Node, ConnId); 2],
     last_id: u64,
+    /// The time to which both clocks have last jumped.
+    jumped_to: Micros,
 }
 
 impl Pair {
@@ -179,6 +217,7 @@ impl Pair {
                 start(Disks::untiered(SimDisk::new(seed)), &shared),
             ],
             last_id: 0,
+            jumped_to: Micros(0),
         }
     }
 
@@ -190,6 +229,11 @@ impl Pair {
         };
         match name {
             "m" => format!("element-{:04}", rng.below(2 * ELEMENTS)),
+            "few" => format!("element-{:04}", rng.below(12)),
+            "soon" => {
+                let later = Micros(JUMP.0 * (1 + rng.below(2)));
+                at(self.jumped_to.plus(later).0).unix_ms().to_string()
+            }
             "long" => self.word("@m").repeat(30),
             "i" => (rng.below(2 * ELEMENTS).cast_signed() - ELEMENTS.cast_signed()).to_string(),
             "score" => rng.below(2 * ELEMENTS).to_string(),
@@ -273,10 +317,10 @@ impl Pair {
     }
 
     /// One command, a pipeline or a transaction.
-    fn step(&mut self) -> Result<(), String> {
+    fn step(&mut self, usual: &[&str]) -> Result<(), String> {
         let kind = self.rng.below(60);
         let count = if kind < 10 { 4 } else { 1 };
-        let templates = if kind == 59 { KEY_COMMANDS } else { COMMANDS };
+        let templates = if kind == 59 { KEY_COMMANDS } else { usual };
         let mut commands = Vec::new();
         for _ in 0..count {
             let template = pick(&mut self.rng, templates);
@@ -311,6 +355,53 @@ impl Pair {
             .ok_or(format!("{scan} differs"))
     }
 
+    fn reload(&mut self) {
+        for (node, conn) in &mut self.nodes {
+            node.until("the snapshot ends", |node| {
+                node.metric(*conn, "rdb_bgsave_in_progress") == 0
+            });
+            assert_eq!(node.ask(*conn, "DEBUG RELOAD"), Value::ok());
+        }
+    }
+
+    /// Lets some fields and members expire. Sometimes they stay stored, and must be hidden.
+    fn jump(&mut self) {
+        let is_active = self.rng.below(2);
+        let spills = pick(&mut self.rng, &["yes", "yes", "no"]);
+        let (node, conn) = &mut self.nodes[0];
+        node.ask(*conn, &format!("CONFIG SET tiered-spill-all {spills}"));
+        node.ask(*conn, &format!("DEBUG SET-ACTIVE-EXPIRE {is_active}"));
+
+        self.jumped_to = self.jumped_to.plus(JUMP);
+        for (node, _) in &mut self.nodes {
+            assert!(
+                node.now < self.jumped_to,
+                "the commands have taken too long"
+            );
+            node.advance(self.jumped_to);
+        }
+    }
+
+    fn run_with_expiry(&mut self) -> Result<(), String> {
+        self.fill()?;
+        for step in 0..COMMANDS_PER_RUN / 2 {
+            if step % 50 == 0 {
+                self.jump();
+            }
+            self.step(EXPIRING_COMMANDS)?;
+            if step % 10 == 0 {
+                self.draw()?;
+            }
+            if step % 150 == 100 {
+                self.scan()?;
+                self.reload();
+            }
+        }
+
+        let [found, expected] = self.nodes.each_mut().map(|(node, _)| contents(node));
+        compare("at the end", (&found, &expected), |_| true)
+    }
+
     fn run(&mut self) -> Result<(), String> {
         let mut most_pages = 0;
         for step in 0..COMMANDS_PER_RUN {
@@ -323,7 +414,7 @@ impl Pair {
                 let (node, conn) = &mut self.nodes[0];
                 node.ask(*conn, &format!("CONFIG SET tiered-spill-all {spills}"));
             }
-            self.step()?;
+            self.step(COMMANDS)?;
             if step % 20 == 0 {
                 self.draw()?;
             }
@@ -331,12 +422,7 @@ impl Pair {
                 self.scan()?;
                 let (node, conn) = &mut self.nodes[0];
                 most_pages = node.metric(*conn, "tiered_pages").max(most_pages);
-                for (node, conn) in &mut self.nodes {
-                    node.until("the snapshot ends", |node| {
-                        node.metric(*conn, "rdb_bgsave_in_progress") == 0
-                    });
-                    assert_eq!(node.ask(*conn, "DEBUG RELOAD"), Value::ok());
-                }
+                self.reload();
             }
         }
         assert!(most_pages > 0, "nothing was paged");
@@ -348,6 +434,13 @@ impl Pair {
 #[test]
 fn each_command_replies_as_without_tiering_whichever_pages_are_cold() {
     seeds::hold(RUNS, LONG, &|seed| seeds::catch(|| Pair::new(seed).run()));
+}
+
+#[test]
+fn fields_and_members_expire_as_without_tiering_wherever_they_are() {
+    seeds::hold(RUNS / 2, LONG, &|seed| {
+        seeds::catch(|| Pair::new(seed).run_with_expiry())
+    });
 }
 
 /// The bytes of a dropped page were cached, and the next page with its handle got them.

@@ -4,11 +4,12 @@ use super::behaviour::Rig;
 use super::run::TIERED_POLICIES;
 use dovetail_tests::Value;
 
-/// Sets the hash with this number. It has a field with a deadline, so it cannot be spilled.
+/// Creates the time series with this number. It has a label, so it cannot be spilled.
 fn set_unspillable(rig: &mut Rig, number: usize) -> Value {
-    let reply = rig.ask(&format!("HSET h{number} field {:0200}", 0));
-    rig.ask(&format!("HEXPIRE h{number} 100000 FIELDS 1 field"));
-    reply
+    rig.ask(&format!(
+        "TS.CREATE t{number} CHUNK_SIZE 48 LABELS name {:0800}",
+        0
+    ))
 }
 
 /// A server whose memory has been full of values that cannot be spilled, and has room for a few more now.
@@ -39,11 +40,18 @@ fn no_write_is_refused_and_no_key_is_evicted_while_a_value_can_be_spilled() {
 fn a_value_is_found_at_once_when_it_no_longer_has_to_stay() {
     for policy in TIERED_POLICIES {
         let mut rig = crowded(policy);
+        // A compaction rule keeps both of its series in memory.
+        for number in 0..20 {
+            rig.ask(&format!("TS.CREATE raw{number} CHUNK_SIZE 48"));
+            rig.ask(&format!(
+                "TS.CREATERULE raw{number} t{number} AGGREGATION sum 1000"
+            ));
+        }
         rig.ask("CONFIG SET maxmemory 100kb");
         for number in 0..20 {
             assert!(rig.set(0).is_error(), "{policy}");
             let cold = rig.metric("tiered_entries");
-            rig.ask(&format!("HPERSIST h{number} FIELDS 1 field"));
+            rig.ask(&format!("TS.DELETERULE raw{number} t{number}"));
             assert_eq!(rig.metric("tiered_entries"), cold + 1, "{policy}");
         }
     }
@@ -65,7 +73,7 @@ fn values_that_must_stay_are_not_searched_again_for_each_command() {
             rig.ask(&format!("SET k{number} {:0200}", 0));
         }
         // One pass over the values takes more than 500 steps.
-        let mean = (steps(&rig) - before) / 600;
+        let mean = (steps(&rig) - before) / 400;
         assert!(mean < 150, "{policy}: {mean} steps for each command");
     }
 }

@@ -1,7 +1,7 @@
 //! Which pages of a hash, a set or a sorted set the commands need.
 
 use dovetail_base::number::{parse_i64, parse_u64};
-use dovetail_command::options::is;
+use dovetail_command::options::{is, parse_positive};
 use dovetail_command::scan::parse_cursor;
 use dovetail_dataset::keyspace::cold::{FrozenElements, page_in_if_few};
 use dovetail_dataset::value::Value;
@@ -55,6 +55,35 @@ pub(crate) fn all_elements(
     from: &mut dyn PageReader,
 ) {
     page_in(value, args.iter_from(2), from);
+}
+
+/// The elements after `FIELDS numfields` or `MEMBERS nummembers`, as in HEXPIRE.
+pub(crate) fn counted_elements(
+    args: &Args<'_>,
+    _: usize,
+    value: &mut Value,
+    from: &mut dyn PageReader,
+) {
+    page_in(value, counted(args, 1), from);
+}
+
+/// The fields of the pairs after `FIELDS numfields`, as in HSETEX.
+pub(crate) fn counted_pairs(
+    args: &Args<'_>,
+    _: usize,
+    value: &mut Value,
+    from: &mut dyn PageReader,
+) {
+    page_in(value, counted(args, 2), from);
+}
+
+/// The names in a counted list whose elements have `width` arguments. In a valid request, no option has the keyword as
+/// its value.
+fn counted<'a>(args: &Args<'a>, width: usize) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    let is_keyword = |arg: &[u8]| is(arg, "fields") || is(arg, "members");
+    let mut list = args.iter_from(2).skip_while(move |arg| !is_keyword(arg));
+    let count = list.nth(1).and_then(parse_positive).unwrap_or(0);
+    list.step_by(width).take(count)
 }
 
 /// The fields of pairs, as in HSET.

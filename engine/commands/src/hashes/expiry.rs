@@ -23,13 +23,14 @@ const COST: &str = "O(N) where N is the number of fields named";
 
 const fn setter(name: &'static str, run: Handler) -> Spec {
     row(name, -6, "7.4.0", FAST_WRITE, run)
+        .pages(pages::counted_elements)
         .cost(COST)
         .keys(const { &[Keys::first(UPDATE)] })
 }
 
 const fn getter(name: &'static str, run: Handler) -> Spec {
     row(name, -5, "7.4.0", FAST_READ, run)
-        .pages(pages::all_elements)
+        .pages(pages::counted_elements)
         .cost(COST)
         .keys(const { &[Keys::first(READ)] })
 }
@@ -96,6 +97,7 @@ pub(crate) const SPECS: &[Spec] = &[
     row("hpersist", -5, "7.4.0", FAST_WRITE, |ctx, args| {
         elements::persist(ctx, args, FIELDS)
     })
+    .pages(pages::counted_elements)
     .cost(COST)
     .keys(&[Keys::first(UPDATE)])
     .doc(
@@ -103,6 +105,7 @@ pub(crate) const SPECS: &[Spec] = &[
         "Removes the expire time of fields.",
     ),
     row("hgetex", -5, "8.0.0", FAST_WRITE, hgetex)
+        .pages(pages::counted_elements)
         .traits(Traits::MAY_ONLY_READ)
         .cost(COST)
         .keys(&[Keys::first(CHANGE)])
@@ -114,6 +117,7 @@ pub(crate) const SPECS: &[Spec] = &[
     row("hsetex", -6, "8.0.0", FAST_GROW, |ctx, args| {
         add_with_ttl(ctx, args, FIELDS)
     })
+    .pages(pages::counted_pairs)
     .cost(COST)
     .keys(&[Keys::first(UPDATE)])
     .doc(
@@ -122,7 +126,7 @@ pub(crate) const SPECS: &[Spec] = &[
         "Sets fields of a hash together with their expire time.",
     ),
     row("hgetdel", -5, "8.0.0", FAST_WRITE, hgetdel)
-        .pages(pages::all_elements)
+        .pages(pages::counted_elements)
         .cost(COST)
         .keys(&[Keys::first(TAKE)])
         .doc(

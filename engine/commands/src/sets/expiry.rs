@@ -12,13 +12,14 @@ const COST: &str = "O(N) where N is the number of members named";
 
 const fn setter(name: &'static str, run: Handler) -> Spec {
     row(name, -6, "8.12.0", FAST_WRITE, run)
+        .pages(pages::counted_elements)
         .cost(COST)
         .keys(const { &[Keys::first(UPDATE)] })
 }
 
 const fn getter(name: &'static str, run: Handler) -> Spec {
     row(name, -5, "8.12.0", FAST_READ, run)
-        .pages(pages::all_elements)
+        .pages(pages::counted_elements)
         .cost(COST)
         .keys(const { &[Keys::first(READ)] })
 }
@@ -85,6 +86,7 @@ pub(crate) const SPECS: &[Spec] = &[
     row("spersist", -5, "8.12.0", FAST_WRITE, |ctx, args| {
         elements::persist(ctx, args, MEMBERS)
     })
+    .pages(pages::counted_elements)
     .cost(COST)
     .keys(&[Keys::first(UPDATE)])
     .doc(
@@ -94,6 +96,7 @@ pub(crate) const SPECS: &[Spec] = &[
     row("saddex", -5, "8.12.0", FAST_GROW, |ctx, args| {
         add_with_ttl(ctx, args, MEMBERS)
     })
+    .pages(pages::counted_elements)
     .cost(COST)
     .keys(&[Keys::first(INSERT)])
     .doc(

@@ -10,6 +10,7 @@ use crate::replication::Replication;
 use crate::server_state::ServerState;
 use dovetail_base::DbIndex;
 use dovetail_base::number::Digits;
+use dovetail_command::cold::with_value;
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::expiring::{is_expiring_tag, scan_expire_times};
 use dovetail_dataset::value::rebuild::ExpireTimeCommand;
@@ -72,9 +73,13 @@ impl Deadlines {
                 break;
             }
             if let Some(mut found) = walk.found.pop() {
+                let reads = blocking_reads(server);
                 found.cursor = record_deadlines(server, &found);
                 if found.cursor != 0 {
                     walk.found.push(found);
+                }
+                if blocking_reads(server) > reads {
+                    break;
                 }
                 continue;
             }
@@ -98,6 +103,12 @@ impl Deadlines {
         }
         self.walk = Some(walk);
     }
+}
+
+/// How often all clients have waited for the cold store.
+fn blocking_reads(server: &ServerState) -> u64 {
+    let tier = server.keyspace.tier();
+    tier.map_or(0, |tier| tier.stats().blocking_reads)
 }
 
 /// Whether this server is a primary with a replication stream, through which the expire times of elements can be sent.
@@ -127,10 +138,22 @@ fn record_deadlines(server: &mut ServerState, found: &FoundKey) -> u64 {
         _ => ExpireTimeCommand::MEMBERS,
     };
     let propagation = &mut server.propagation;
-    scan_expire_times(entry, cursor, &mut |element, at| {
+    let mut record = |element: &[u8], at| {
         let at = Digits::of_u64(at);
         let name = command.name.as_bytes();
         let keyword = command.keyword.as_bytes();
         propagation.record_optional(db, &[name, key, at.as_bytes(), keyword, b"1", element]);
-    })
+    };
+    if !entry.is_cold() {
+        return scan_expire_times(entry, cursor, &mut record);
+    }
+
+    // Read a cold value only once. If that fails, the replica still gets the removal of each element that expires.
+    let _unreadable = with_value(&server.keyspace, entry, |entry| {
+        let mut cursor = scan_expire_times(entry, 0, &mut record);
+        while cursor != 0 {
+            cursor = scan_expire_times(entry, cursor, &mut record);
+        }
+    });
+    0
 }

@@ -99,11 +99,11 @@ impl Probes {
         self.members.is_none()
     }
 
-    /// Pages in what the command needs of another of its sets.
-    pub(super) fn page_in(&self, value: &mut Value, from: &mut dyn PageReader) {
+    /// Pages in what the command needs of another of its sets, which still stores this many `expired` members.
+    pub(super) fn page_in(&self, value: &mut Value, expired: usize, from: &mut dyn PageReader) {
         let Some(members) = &self.members else { return };
         // This includes each set that is not the larger one: a handler may go through that instead.
-        if !has_more_pages(self.len, |count| value.page_in(count)) {
+        if !has_more_pages(self.len + expired, |count| value.page_in(count)) {
             return value.page_in(from);
         }
         for member in members {

@@ -16,6 +16,7 @@ use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, CommandId, Group};
 use dovetail_dataset::keyspace::cold::{PageFetch, ReadMode, Tier, Tiering};
 use dovetail_dataset::value::Value;
+use dovetail_dataset::value::expiring::hidden_len;
 use dovetail_resp::Args;
 use dovetail_seam::value_type::PageReader as _;
 
@@ -67,6 +68,7 @@ fn ask_values(
         // No command reads a key that has expired.
         if ctx.keyspace.peek_db(db).has_cold_pages(&key)
             && needs_value(row, word.flags, args)
+            && let expired = ctx.keyspace.peek_db(db).peek(&key).map_or(0, hidden_len)
             && let Some(mut tiering) = Tiering::of(ctx.keyspace)
             && let Some(value) = tiering.paged_value(db, &key)
         {
@@ -74,7 +76,7 @@ fn ask_values(
                 Some(plan) => plan(args, word.index, value, fetch),
                 None if is_wrong_type(row.spec.group, value) => {}
                 None => match &probes {
-                    Some(probes) => probes.page_in(value, fetch),
+                    Some(probes) => probes.page_in(value, expired, fetch),
                     None => value.page_in(fetch),
                 },
             }

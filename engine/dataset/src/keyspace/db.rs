@@ -564,7 +564,7 @@ impl Db {
     /// Registers `key` for the active expiry of fields and members. Call it after storing a whole hash or set whose
     /// elements have TTLs.
     #[cold]
-    fn note_elements(&mut self, key: &Key<'_>) {
+    pub(super) fn note_elements(&mut self, key: &Key<'_>) {
         if let Some(mut entry) = self.store.find_mut(key.hash, key.bytes) {
             note_stored(&mut entry);
             if hidden_len(entry.as_ref()) > 0 {

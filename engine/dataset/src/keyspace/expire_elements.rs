@@ -5,12 +5,13 @@
 //! anything. So if an expired element would change the result of a command, the server removes it and records the
 //! removal before the command runs.
 
+use super::cold::{Tiering, paged_value};
 use super::{Change, Db, DbIndex, Entry, EventClasses, Key, Keyspace};
 use crate::rdb::Format;
 use crate::value::expiring::{
     self, earliest, hidden_len, is_expiring_tag, is_hollow, latest_due, note_stored,
 };
-use crate::value::{Kind, kind_of};
+use crate::value::{Kind, Value, kind_of};
 use dovetail_memory::DueInside;
 
 /// How many steps of the work budget the removal of one expired field or member uses.
@@ -21,6 +22,8 @@ const NAMED_MAX: usize = 64;
 /// more, only those named in the request are removed, and a command that reads the whole value, such as SINTERSTORE,
 /// is propagated as its result.
 const REMOVED_BEFORE_MAX: usize = 256;
+/// If expired elements cannot be read from the cold store, active expiry tries again after this many milliseconds.
+const RETRY_MS: u64 = 1_000;
 
 /// Expired elements that the server itself has removed from a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,6 +53,11 @@ enum Wanted<'w, 'a> {
     Earliest(usize),
     /// The expired elements that these arguments of a request name.
     Named(&'w mut dyn Iterator<Item = &'a [u8]>),
+}
+
+/// Whether the value of `entry`, or a part of it, is only in the cold store.
+fn is_on_disk(entry: Entry<'_>) -> bool {
+    entry.is_cold() || paged_value(entry).is_some()
 }
 
 /// The earliest expire time of a member, if the value is a set.
@@ -111,7 +119,8 @@ impl Keyspace {
             let from = db.store().inner_expire_times_from();
             from.is_some_and(|from| from <= now_ms)
         };
-        let has_expired = self.dbs.iter().any(is_due);
+        let is_postponed = (1..self.expiry_postponed_until).contains(&now_ms);
+        let has_expired = is_postponed || self.dbs.iter().any(is_due);
         self.common.has_expired_elements.set(has_expired);
     }
 
@@ -128,7 +137,16 @@ impl Keyspace {
             };
             let key: Box<[u8]> = entry.key().into();
             let most = (*steps / STEPS_PER_ELEMENT).max(1) as usize;
-            let removed = self.remove_elements(index, &key, Wanted::Earliest(most));
+            let needs_read = is_on_disk(entry.as_ref()) && !is_hollow(entry.as_ref());
+
+            let mut removed = 0;
+            if !needs_read || self.fetch_expired(index, &key) {
+                removed = self.remove_elements(index, &key, Wanted::Earliest(most));
+            }
+            if needs_read {
+                // A read may take as long as a whole slice, so let the caller look at the clock.
+                *steps = 0;
+            }
             let used = u32::try_from(removed).unwrap_or(u32::MAX);
             *steps = steps.saturating_sub(used.saturating_mul(STEPS_PER_ELEMENT));
             // `due_inside` has removed this key from the index of element expire times, so add it again.
@@ -144,6 +162,25 @@ impl Keyspace {
         }
     }
 
+    /// Brings the first expired element of `key` into memory. If that fails, it postpones the next attempt, so that
+    /// other keys get their turn, and returns false.
+    fn fetch_expired(&mut self, index: DbIndex, name: &[u8]) -> bool {
+        let key = self.key(name);
+        let Some(mut tiering) = Tiering::of(self) else {
+            return true;
+        };
+        if tiering.fetch_first_expired(index, &key).is_ok() {
+            return true;
+        }
+
+        let until_ms = self.peek_db(index).now_ms() + RETRY_MS;
+        self.expiry_postponed_until = until_ms;
+        if let Some(mut entry) = self.db(index).stored_mut(name) {
+            expiring::postpone_expiry(&mut entry, until_ms);
+        }
+        false
+    }
+
     /// Whether `key` still stores expired fields or members. If so, a command that stores what it reads from `key`
     /// must be propagated as its result: a replica that ran the command itself would also read the expired elements.
     #[must_use]
@@ -156,8 +193,8 @@ impl Keyspace {
 
     /// Before a command runs, removes the expired elements of `key` that could affect it. `argv` is the request.
     ///
-    /// If very many have expired, or the server keeps expired keys (as a replica does), it removes less. With
-    /// `ElementUse::Any` it removes nothing; see [`Self::hides_elements`]. With `ElementUse::Named` it removes only
+    /// If very many have expired, pages are cold, or the server keeps expired keys (as a replica does), it removes less.
+    /// With `ElementUse::Any` it removes nothing; see [`Self::hides_elements`]. With `ElementUse::Named` it removes only
     /// the elements in `argv`, or all elements if all have expired, so that the command finds no key.
     pub fn expire_elements_before(
         &mut self,
@@ -171,11 +208,12 @@ impl Keyspace {
             return;
         };
         let hidden = hidden_len(found);
-        if hidden == 0 {
+        // A value that is still cold is one that the command does not look at.
+        if hidden == 0 || (found.is_cold() && !is_hollow(found)) {
             return;
         }
         let keeps_expired = self.keeps_expired && !self.expires_by_removal;
-        let is_partial = hidden > REMOVED_BEFORE_MAX || keeps_expired;
+        let is_partial = hidden > REMOVED_BEFORE_MAX || keeps_expired || is_on_disk(found);
         let wanted = match used {
             ElementUse::Any if is_partial => return,
             ElementUse::Named if is_partial && !is_hollow(found) => Wanted::Named(argv),
@@ -189,6 +227,9 @@ impl Keyspace {
     fn remove_elements(&mut self, index: DbIndex, key: &[u8], wanted: Wanted<'_, '_>) -> usize {
         let is_recorded = self.records_removed;
         let names_fields = self.notify.names_fields(EventClasses::HASH);
+        if names_fields {
+            self.fetch_field_names(index, key);
+        }
         let Some(mut entry) = self.dbs[index.index()].stored_mut(key) else {
             return 0;
         };
@@ -202,7 +243,15 @@ impl Keyspace {
         let hidden = hidden_len(entry.as_ref());
         let latest = latest_due(entry.as_ref()).unwrap_or(0);
         let is_announced = names_fields && kind == Kind::Hash;
-        let is_whole = hidden > NAMED_MAX && !is_announced && is_hollow(entry.as_ref());
+        // If nothing is left of a value on disk, it need not be read.
+        let is_whole = is_hollow(entry.as_ref())
+            && (is_on_disk(entry.as_ref()) || (hidden > NAMED_MAX && !is_announced));
+        if is_whole
+            && is_announced
+            && let Some(Value::Hash(table)) = paged_value(entry.as_ref())
+        {
+            elements.extend(table.due_elements(u64::MAX).map(Box::from));
+        }
         let mut seen = |element: &[u8]| {
             removed += 1;
             elements.extend((is_recorded || is_announced).then(|| Box::from(element)));
@@ -223,28 +272,47 @@ impl Keyspace {
             return 0;
         }
         self.peek_db(index).observers.elements_expired(key, latest);
-        let announced = if is_announced {
-            elements.clone()
-        } else {
-            Vec::new()
+        let expired = ExpiredElements {
+            db: index,
+            key: key.into(),
+            kind,
+            elements,
         };
-        if is_recorded {
-            let expired = ExpiredElements {
-                db: index,
-                key: key.into(),
-                kind,
-                elements,
-            };
-            self.common.changes.add(Change::ElementsExpired(expired));
-        }
-        let event = match kind {
-            Kind::Hash => (EventClasses::HASH, "hexpired"),
-            _ => (EventClasses::SET, "sexpired"),
-        };
-        self.notify_elements(event, (index, key), announced.iter().map(|it| &**it));
+        self.report_expired_elements(expired, is_announced);
         if is_emptied {
             self.notify(EventClasses::GENERIC, "del", index, key);
         }
         removed
+    }
+
+    /// Makes the hash at `name` hot if it is cold as a whole, because subscribers get the names of its expired fields.
+    fn fetch_field_names(&mut self, index: DbIndex, name: &[u8]) {
+        let is_cold_hash = |entry: Entry<'_>| entry.is_cold() && kind_of(entry) == Kind::Hash;
+        let key = self.key(name);
+        if self.peek_db(index).stored(name).is_some_and(is_cold_hash)
+            && let Some(mut tiering) = Tiering::of(self)
+        {
+            // If that fails, the key goes all the same, and the notification has no names.
+            let _unreadable = tiering.fetch_now(index, &key);
+        }
+    }
+
+    /// Records a removal for the AOF and the replicas, and notifies subscribers: with the names if it `is_announced`.
+    fn report_expired_elements(&mut self, expired: ExpiredElements, is_announced: bool) {
+        let event = match expired.kind {
+            Kind::Hash => (EventClasses::HASH, "hexpired"),
+            _ => (EventClasses::SET, "sexpired"),
+        };
+        let (index, key) = (expired.db, expired.key.clone());
+        let announced = if is_announced {
+            expired.elements.clone()
+        } else {
+            Vec::new()
+        };
+
+        if self.records_removed {
+            self.common.changes.add(Change::ElementsExpired(expired));
+        }
+        self.notify_elements(event, (index, &key), announced.iter().map(AsRef::as_ref));
     }
 }

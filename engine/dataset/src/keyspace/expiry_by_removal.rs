@@ -53,8 +53,8 @@ impl Keyspace {
         let times = stores.flat_map(|it| [it.expire_times_from(), it.inner_expire_times_from()]);
         let last_ms = times.flatten().min().unwrap_or(u64::MAX).saturating_sub(1);
         self.common.set_now_ms(self.wall_ms.min(last_ms));
-        let is_behind = self.is_expiry_behind();
-        self.common.has_expired_elements.set(is_behind);
+        let has_expired = self.is_expiry_behind() || self.wall_ms < self.expiry_postponed_until;
+        self.common.has_expired_elements.set(has_expired);
     }
 
     /// Removes `key` if it has expired, or else its expired elements as for a write. `argv` is the request.

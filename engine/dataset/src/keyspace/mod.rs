@@ -108,6 +108,9 @@ pub struct Keyspace {
     notify: EventClasses,
     /// Expired keys are invisible but are not removed: on a replica, during a pause, and with `import-mode`.
     pub keeps_expired: bool,
+    /// Until this unix time in milliseconds, a value may have expired elements that the index of expire times does not
+    /// show, because they could not be read from the cold store.
+    expiry_postponed_until: u64,
     /// Set while no key may expire, as when the AOF is loaded; see [`Self::suspend_expiry`].
     is_expiry_suspended: bool,
     /// Nothing is hidden before it is removed; see `expiry_by_removal`.
@@ -171,6 +174,7 @@ impl Keyspace {
             stats: KeyspaceStats::default(),
             notify: EventClasses::default(),
             keeps_expired: false,
+            expiry_postponed_until: 0,
             is_expiry_suspended: false,
             expires_by_removal: false,
             wall_ms: 0,

@@ -8,6 +8,7 @@ use super::value_types;
 use super::values::with_copied_string;
 use crate::value::expiring::ElementLoader;
 use crate::value::restore::{BuiltValue, InvalidValue, Limits};
+use crate::value::table::Table;
 use crate::value::{Item, Kind, hash, with_text};
 use dovetail_memory::listpack::{Listpack, foreign};
 
@@ -91,6 +92,11 @@ impl ElementReader {
             };
             Ok(loader.add(field, &value, expire_time, limits)?)
         })
+    }
+
+    /// The hash table, if the collection is one.
+    pub(super) fn table_mut(&mut self) -> Option<&mut Table> {
+        self.loader.table_mut()
     }
 
     /// Returns the finished hash or set. If it is small enough for a compact encoding, its bytes are appended to

@@ -2,12 +2,14 @@
 //!
 //! The places of the elements are drawn first, from the directory alone, and their pages are read afterwards. So all elements have
 //! the same chance, whichever are in memory.
+//! Expired elements cannot be told from their places. They are skipped once they are read, and if too few others are left, the caller
+//! draws again, and more.
 //! Cost: for a hash or a set, one pass over the directory.
 
-use super::Value;
 use super::pieces::Element;
 use super::sampling::{Random, random_index};
 use super::table::{DRAWS_PER_PASS, Place};
+use super::{Value, with_text};
 use dovetail_seam::value_type::PageReader;
 use std::collections::BTreeSet;
 
@@ -16,7 +18,11 @@ const DRAWS_MAX: usize = 16_384;
 
 /// The places of some random elements.
 #[derive(Debug)]
-pub struct Draw(Places);
+pub struct Draw {
+    places: Places,
+    /// How many of the drawn elements the command gets.
+    wanted: usize,
+}
 
 #[derive(Debug)]
 enum Places {
@@ -36,9 +42,16 @@ impl Draw {
         count <= DRAWS_MAX && count * DRAWS_PER_PASS < len
     }
 
-    /// Draws `count` elements. `None` unless that [suits](Self::suits) the value.
-    pub fn new(value: &Value, count: usize, is_distinct: bool, random: Random<'_>) -> Option<Self> {
-        Some(Self(match value {
+    /// Draws `count` elements, of which the command gets the first `wanted` that have not expired. `None` unless `count`
+    /// [suits](Self::suits) the value.
+    pub fn new(
+        value: &Value,
+        wanted: usize,
+        count: usize,
+        is_distinct: bool,
+        random: Random<'_>,
+    ) -> Option<Self> {
+        let places = match value {
             _ if !Self::suits(value, count) => return None,
             Value::Hash(table) | Value::Set(table) => {
                 Places::Table(table.places(several(count, is_distinct, || table.draw(random))))
@@ -47,12 +60,45 @@ impl Draw {
                 random_index(zset.len(), random)
             })),
             _ => return None,
-        }))
+        };
+        Some(Self { places, wanted })
+    }
+
+    /// How many elements were drawn.
+    #[must_use]
+    pub const fn count(&self) -> usize {
+        match &self.places {
+            Places::Table(places) => places.len(),
+            Places::Ranks(ranks) => ranks.len(),
+        }
+    }
+
+    /// Keeps the wanted number of elements that have not expired at `now_ms`. Returns false if there are too few. The draw must be
+    /// [valid](Self::is_valid).
+    pub fn skip_expired(&mut self, value: &Value, now_ms: u64) -> bool {
+        if let (Places::Table(places), Value::Hash(table) | Value::Set(table)) =
+            (&mut self.places, value)
+            && table.has_ttls()
+        {
+            places.retain(|place| {
+                let mut is_due = false;
+                table.visit_place(place, &mut |element| {
+                    is_due = with_text(element.name, |name| table.is_due(name, now_ms));
+                });
+                !is_due
+            });
+        }
+
+        match &mut self.places {
+            Places::Table(places) => places.truncate(self.wanted),
+            Places::Ranks(ranks) => ranks.truncate(self.wanted),
+        }
+        self.count() == self.wanted
     }
 
     /// Pages in the drawn elements, in the order of their pages.
     pub fn page_in(&self, value: &mut Value, from: &mut dyn PageReader) {
-        match (&self.0, value) {
+        match (&self.places, value) {
             (Places::Table(places), Value::Hash(table) | Value::Set(table)) => {
                 for place in BTreeSet::from_iter(places) {
                     table.page_in_place(place, from);
@@ -75,7 +121,7 @@ impl Draw {
     /// Whether each place still has an element, after [`Self::page_in`]. Other clients may have changed the value meanwhile.
     #[must_use]
     pub fn is_valid(&self, value: &Value) -> bool {
-        match (&self.0, value) {
+        match (&self.places, value) {
             (Places::Table(places), Value::Hash(table) | Value::Set(table)) => places
                 .iter()
                 .all(|place| table.visit_place(place, &mut |_| {})),
@@ -86,7 +132,7 @@ impl Draw {
 
     /// Visits the drawn elements. The draw must be [valid](Self::is_valid).
     pub fn visit(&self, value: &Value, visit: &mut dyn FnMut(Element<'_>)) {
-        match (&self.0, value) {
+        match (&self.places, value) {
             (Places::Table(places), Value::Hash(table) | Value::Set(table)) => {
                 for place in places {
                     table.visit_place(place, visit);

@@ -8,7 +8,7 @@ use super::parts::PartStart;
 use super::pieces::{Content, Piece};
 use super::set::SetRef;
 use super::string::StringRef;
-use super::table::Table;
+use super::table::{Table, elements_of_page};
 use super::zset::{Direction, ZsetRef};
 use super::{Item, Kind, TAG_MODULE, Value, kind_of, module, object_in_memory, stream, with_text};
 use dovetail_base::double::DoubleText;
@@ -178,7 +178,10 @@ pub fn commands_of(entry: EntryRef<'_, Value>, out: &mut dyn CommandSink) {
         while let Some(next) = commands_from(entry, from, out) {
             from = next;
         }
-    } else if let Some(text) = StringRef::of(entry) {
+        return;
+    }
+
+    if let Some(text) = StringRef::of(entry) {
         begin(entry, 1, out);
         out.element(&[Arg::Item(Item::Bytes(text.as_bytes()))]);
     } else if let Some(list) = ListRef::of(entry) {
@@ -251,7 +254,7 @@ pub fn commands_from(
         }
         Body::Object(Value::Hash(table) | Value::Set(table)) => {
             let buckets = from..table.buckets().min(from + PART_BUCKETS);
-            add_buckets(entry, table, buckets.clone(), out);
+            add_elements(entry, table, table.part(buckets.clone()), out);
             (buckets.end, table.buckets())
         }
         _ => {
@@ -291,9 +294,13 @@ fn add_piece(
             &page
         }
     };
+    if let Value::Hash(table) | Value::Set(table) = value {
+        add_elements(entry, table, elements_of_page(bytes), out);
+        return next;
+    }
+
     begin(entry, piece.len(), out);
     piece.visit(bytes, &mut |it| match value {
-        Value::Hash(_) => out.element(&[Arg::Item(it.name), Arg::Item(Item::Bytes(it.value))]),
         Value::Zset(_) => out.element(&[Arg::Score(it.score), Arg::Item(it.name)]),
         _ => out.element(&[Arg::Item(it.name)]),
     });
@@ -313,14 +320,13 @@ fn add_ranks(
     });
 }
 
-/// Adds the elements in some buckets of a hash or a set, except for those that have expired.
-fn add_buckets(
+/// Adds some elements of a hash or a set with their TTLs, except for those that have expired.
+fn add_elements<'a>(
     entry: EntryRef<'_, Value>,
     table: &Table,
-    buckets: Range<usize>,
+    elements: impl Iterator<Item = (&'a [u8], &'a [u8])>,
     out: &mut dyn CommandSink,
 ) {
-    let elements = table.part(buckets);
     let elements = elements.map(|(element, value)| (element, value, table.expire_time(element)));
     let is_live = |expire_time: Option<u64>| expire_time.is_none_or(|at| at > entry.now_ms());
     let elements: Vec<_> = elements.filter(|(.., at)| is_live(*at)).collect();

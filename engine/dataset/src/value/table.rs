@@ -107,10 +107,16 @@ impl Table {
         }
     }
 
+    /// Makes sure that all elements are in memory.
+    #[inline]
+    pub(super) fn expect_whole(&self) {
+        assert!(!self.has_cold_pages(), "the command needs all pages");
+    }
+
     /// The table, for work on all its elements.
     #[inline]
     fn whole(&self) -> &PackedTable {
-        assert!(!self.has_cold_pages(), "the command needs all pages");
+        self.expect_whole();
         &self.fields
     }
 

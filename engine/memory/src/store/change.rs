@@ -127,6 +127,16 @@ impl<'a, T> EntryMut<'a, T> {
         self.record_mut().set_tag(tag);
     }
 
+    /// Replaces the stub of a cold record by one of the same form.
+    ///
+    /// # Panics
+    /// If the record is not cold, or its stub has another form.
+    pub fn set_stub(&mut self, stub: Stub) {
+        let plan = self.record().plan();
+        assert_eq!(plan, plan.as_cold(stub), "the stub fits the record");
+        self.record_mut().write_stub(&plan, stub);
+    }
+
     /// Replaces tag and body and drops the old body. The expire time stays.
     #[inline]
     pub fn set(&mut self, tag: u8, body: NewBody<'_, T>) {

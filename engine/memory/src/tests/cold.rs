@@ -192,7 +192,11 @@ impl Rig {
         let copy = item.as_ref().and_then(|item| item.copy);
         let handle = copy.unwrap_or(self.next_handle);
         let locator = Store::<Counted>::locator(hash(name));
-        let stub = Stub { handle, note };
+        let stub = Stub {
+            handle,
+            note,
+            inner: None,
+        };
         let object = self.store.make_cold(locator, stub);
         let object = object.map(|object| Value::Object(object.number));
         let old = item.map(|item| {
@@ -362,7 +366,11 @@ fn a_record_is_a_newcomer_each_time_that_it_becomes_movable() {
     let mut store = Rig::new(0).store;
     store.set_marks(true, NewKeys::Movable);
     let name = key(1);
-    let stub = Stub { handle: 7, note: 0 };
+    let stub = Stub {
+        handle: 7,
+        note: 0,
+        inner: None,
+    };
     let hash = hash(&name);
     let long = [1; MIN_BYTES];
     let locator = Store::<Counted>::locator(hash);

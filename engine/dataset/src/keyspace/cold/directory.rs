@@ -16,7 +16,7 @@ use crate::keyspace::{Entry, Expired, LoadCounts};
 use crate::rdb::Usage;
 use crate::rdb::dump::{dump_exactly, restore_within};
 use crate::value::directory::Rehashing;
-use crate::value::expiring::is_expiring_tag;
+use crate::value::expiring::{is_expiring_tag, tag_for};
 use crate::value::list::List;
 use crate::value::table::Table;
 use crate::value::zset::Zset;
@@ -76,9 +76,9 @@ impl DirectoryWriter for Packer<'_> {
 /// Appends the key of `entry` and the directory of its value to `out`, for [`Tiering::load_paged_key`]. It reads no page.
 ///
 /// Returns false, and appends nothing, if the value has no cold pages or cannot be saved in this way: its type has no directories,
-/// its elements have TTLs, or one of them is too long for a page.
+/// or an element is too long for a page.
 pub(super) fn pack_paged_key(entry: Entry<'_>, out: &mut Vec<u8>) -> bool {
-    let Some(value) = paged_value(entry).filter(|_| !is_expiring_tag(entry.tag())) else {
+    let Some(value) = paged_value(entry) else {
         return false;
     };
     let mut own = Vec::new();
@@ -89,7 +89,13 @@ pub(super) fn pack_paged_key(entry: Entry<'_>, out: &mut Vec<u8>) -> bool {
         _ => {}
     }
     let (start, expire_time) = (out.len(), entry.expire_time());
-    out.extend([VERSION, entry.tag() | expire_time.map_or(0, |_| HAS_TTL)]);
+    // The directory itself tells whether elements have TTLs.
+    let tag = match value {
+        Value::Hash(_) => TAG_HASH,
+        Value::Set(_) => TAG_SET,
+        _ => entry.tag(),
+    };
+    out.extend([VERSION, tag | expire_time.map_or(0, |_| HAS_TTL)]);
     out.extend(expire_time.into_iter().flat_map(u64::to_le_bytes));
     push_text(out, entry.key());
     out.extend(0_u64.to_le_bytes());
@@ -308,6 +314,10 @@ impl Tiering<'_> {
                 Err(ColdKeyError::Damaged)
             };
         }
+        let tag = match &value {
+            Value::Hash(table) | Value::Set(table) => tag_for(value.kind(), table.has_ttls()),
+            _ => saved.tag,
+        };
         let (key, body) = (keyspace.key(saved.name), value.into_body());
         keyspace
             .common
@@ -321,9 +331,11 @@ impl Tiering<'_> {
         };
         vacant
             .with_access(access_bits)
-            .insert(saved.tag, body, saved.expire_time);
-        if saved.tag == TAG_MODULE {
+            .insert(tag, body, saved.expire_time);
+        if tag == TAG_MODULE {
             db.index_labels(&key);
+        } else if is_expiring_tag(tag) {
+            db.note_elements(&key);
         }
         counts.loaded += 1;
         Ok(counts)

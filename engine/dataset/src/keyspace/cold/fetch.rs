@@ -8,6 +8,7 @@ use super::bytes::Decoded;
 use super::{Tier, Tiering};
 use crate::keyspace::{Key, Keyspace};
 use crate::value::Value;
+use crate::value::expiring::{earliest, is_expiring_tag};
 use dovetail_base::{ConnId, DbIndex};
 use dovetail_memory::Store;
 use dovetail_seam::cold::{ColdError, ColdResult, Handle};
@@ -258,7 +259,26 @@ fn install(
 ) -> bool {
     let key = keyspace.key(value.key);
     let store = keyspace.db(db).store_mut();
-    let is_hot = value.put(|tag, body| store.make_hot((key.hash, key.bytes), handle.0, tag, body));
+    let mut indexed_at = None;
+    let is_hot = value.put(|mut tag, body| {
+        if is_expiring_tag(tag)
+            && let Some(cold) = store.find(key.hash, key.bytes)
+        {
+            // The lowest bit of the tag belongs to the index of expire times, and may have changed meanwhile.
+            tag = cold.tag();
+            indexed_at = earliest(cold);
+        }
+        store.make_hot((key.hash, key.bytes), handle.0, tag, body)
+    });
+
+    // Active expiry has postponed this value if an earlier read has failed.
+    if is_hot
+        && indexed_at.is_some()
+        && store.find(key.hash, key.bytes).and_then(earliest) < indexed_at
+    {
+        keyspace.db(db).note_elements(&key);
+    }
+
     tier.stats.borrow_mut().fetched += u64::from(is_hot);
     if is_hot && tier.is_stuck.get() {
         let locator = Store::<Value>::locator(key.hash);

@@ -6,6 +6,7 @@ use crate::value::Value;
 use dovetail_memory::{Lookup, Store, heap_bytes};
 use dovetail_seam::cold::Handle;
 use dovetail_seam::value_type::{Page, PageReader};
+use std::cell::Cell;
 use std::rc::Rc;
 
 /// So many pages are read ahead.
@@ -50,7 +51,9 @@ impl FrozenValue {
         let mut listing = Listing(Vec::new());
         value.page_in(&mut listing);
         let memory = value.memory() + heap_bytes(listing.0.capacity() * size_of::<Page>());
-        let mut store = new_scratch(&tier.limits.borrow());
+        // The clock of the copy stands still, so that all its parts hide the same expired elements.
+        let clock = Rc::new(Cell::new(entry.now_ms()));
+        let mut store = new_scratch(&tier.limits.borrow(), clock);
         if let Lookup::Vacant(vacant) = store.entry(0, entry.key()) {
             vacant.insert(entry.tag(), value.into_body(), entry.expire_time());
         }

@@ -5,14 +5,14 @@
 //! Invariant: whatever the bytes are, no two records get the same handle, and none gets a handle that the store lacks.
 
 use super::claims::Claims;
-use super::spill::{may_spill, spill_wholly};
+use super::spill::{may_spill, spill_wholly, stub_of};
 use super::{Spilled, Tier, Tiering};
-use crate::keyspace::{Entry, Expired, LoadCounts};
+use crate::keyspace::{Entry, Expired, Key, LoadCounts};
 use crate::rdb::Usage;
 use crate::value::expiring::is_expiring_tag;
-use crate::value::{TAG_MODULE, Value, module};
+use crate::value::{TAG_MODULE, Value};
 use dovetail_base::DbIndex;
-use dovetail_memory::{Lookup, NewBody, Store, Stub};
+use dovetail_memory::{InnerSummary, Lookup, NewBody, Store, Stub};
 use dovetail_seam::cold::Handle;
 use std::fmt;
 
@@ -96,8 +96,8 @@ impl HandleSet {
 /// Appends the record of a key to `out`, for [`Tiering::load_cold_keys`]. Returns false and does nothing if the store lacks its value.
 pub(super) fn pack_cold_key(entry: Entry<'_>, out: &mut Vec<u8>) -> bool {
     let copy = || {
-        let (handle, note) = (entry.copy()?, module::number_of(entry).unwrap_or(0));
-        may_spill(entry).then_some(Stub { handle, note })
+        let handle = entry.copy()?;
+        may_spill(entry).then(|| stub_of(entry, handle))
     };
     // Only values whose keys are shorter than 4 GiB are spilled.
     let (Some(stub), Ok(len)) = (entry.stub().or_else(copy), u32::try_from(entry.key().len()))
@@ -110,6 +110,11 @@ pub(super) fn pack_cold_key(entry: Entry<'_>, out: &mut Vec<u8>) -> bool {
     out.extend(len.to_le_bytes());
     if let Some(expire_time) = expire_time {
         out.extend(expire_time.to_le_bytes());
+    }
+    if let Some(summary) = stub.inner {
+        out.extend(summary.earliest.to_le_bytes());
+        out.extend(summary.latest.to_le_bytes());
+        out.extend(summary.elements.to_le_bytes());
     }
     out.extend_from_slice(entry.key());
     true
@@ -137,14 +142,32 @@ impl<'b> ColdKey<'b> {
             _ => Some(u64::try_from(i64::from_le_bytes(take(bytes)?)).ok()?),
         };
         let tag = first & TAG_BITS;
+
+        let mut inner = None;
+        if is_expiring_tag(tag) {
+            let summary = InnerSummary {
+                earliest: u64::try_from(i64::from_le_bytes(take(bytes)?)).ok()?,
+                latest: u64::from_le_bytes(take(bytes)?),
+                elements: u32::from_le_bytes(take(bytes)?),
+            };
+            if summary.elements == 0 {
+                return None;
+            }
+            inner = Some(summary);
+        }
+
         let is_possible = match tag {
             TAG_MODULE => usize::from(note) < module_types,
-            _ => note == 0 && !is_expiring_tag(tag),
+            _ => note == 0,
         };
         is_possible.then_some(Self {
             name: bytes.split_off(..len as usize)?,
             tag,
-            stub: Stub { handle, note },
+            stub: Stub {
+                handle,
+                note,
+                inner,
+            },
             expire_time,
         })
     }
@@ -230,6 +253,12 @@ impl Tiering<'_> {
                 }
                 let vacant = vacant.with_access(access_bits);
                 vacant.insert_cold(key.tag, key.stub, key.expire_time);
+                if key.stub.inner.is_some() {
+                    db.note_elements(&Key {
+                        bytes: key.name,
+                        hash,
+                    });
+                }
                 counts.loaded += 1;
             }
         }
@@ -262,6 +291,6 @@ mod tests {
         assert!((0..whole.len()).all(|len| !is_valid(&whole[..len])));
         assert!(!is_valid(&packed(TAG_MODULE, 2, 5)), "an unknown type");
         assert!(!is_valid(&packed(0, 0, -5)), "a negative deadline");
-        assert!(!is_valid(&packed(TAG_BITS, 0, 5)), "expiring members");
+        assert!(!is_valid(&packed(TAG_BITS, 0, 5)), "no summary of the TTLs");
     }
 }

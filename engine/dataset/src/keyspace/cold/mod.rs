@@ -17,6 +17,7 @@ mod bytes;
 mod checkpoint;
 mod claims;
 mod directory;
+mod expired_elements;
 mod fetch;
 mod frozen;
 mod list_search;
@@ -129,6 +130,8 @@ pub struct Tier {
     limits: RefCell<Limits>,
     /// Holds the one record that [`Self::with_value`] shows.
     scratch: RefCell<Store<Value>>,
+    /// The time by which the record in `scratch` hides expired elements.
+    scratch_clock: Rc<Cell<u64>>,
     buffer: Cell<Vec<u8>>,
     stats: RefCell<TierStats>,
     /// The counters of the store at the last [`Self::reset_stats`].
@@ -151,7 +154,8 @@ impl Tier {
         min_bytes: usize,
         limits: Limits,
     ) {
-        let scratch = new_scratch(&limits);
+        let scratch_clock = Rc::default();
+        let scratch = new_scratch(&limits, Rc::clone(&scratch_clock));
         let tier = Rc::new(Self {
             store: RefCell::new(store),
             min_bytes,
@@ -174,6 +178,7 @@ impl Tier {
             pins: RefCell::default(),
             limits: RefCell::new(bytes::keeping_large(limits)),
             scratch: RefCell::new(scratch),
+            scratch_clock,
             buffer: Cell::default(),
             stats: RefCell::default(),
             sizes_at_reset: Cell::default(),
@@ -344,13 +349,13 @@ impl Tier {
                 entry.tag(),
                 self.whole_copy(value)?.into_body(),
             );
-            return Ok(self.show(whole, entry.expire_time(), with));
+            return Ok(self.show(whole, entry.expire_time(), entry.now_ms(), with));
         }
         let Some(stub) = entry.stub() else {
             return Ok(with(entry));
         };
         self.read_now(Handle(stub.handle), |value| {
-            self.show(value, entry.expire_time(), with)
+            self.show(value, entry.expire_time(), entry.now_ms(), with)
         })
     }
 
@@ -377,7 +382,7 @@ impl Tier {
                 .unwrap_or_else(|| unreachable!("a blocking read fails with a reason")));
         };
         let excerpt = Decoded::plain(entry.key(), entry.tag(), Value::Hash(excerpt).into_body());
-        Ok(self.show(excerpt, entry.expire_time(), with))
+        Ok(self.show(excerpt, entry.expire_time(), entry.now_ms(), with))
     }
 
     /// Reads and decodes a value while all clients wait, unless a batch has read it, and calls `with` with it.
@@ -412,13 +417,16 @@ impl Tier {
         bytes::decode(stored, &self.limits.borrow())
     }
 
-    /// Puts `value` into a record that belongs to no database, and calls `with` with that record.
+    /// Puts `value` into a record that belongs to no database, and calls `with` with that record. It hides the elements that
+    /// have expired at `now_ms`.
     fn show<R>(
         &self,
         value: Decoded<'_>,
         expire_time: Option<u64>,
+        now_ms: u64,
         with: impl FnOnce(Entry<'_>) -> R,
     ) -> R {
+        self.scratch_clock.set(now_ms);
         let mut scratch = self.scratch.borrow_mut();
         let key = value.key;
         let Lookup::Vacant(vacant) = scratch.entry(0, key) else {
@@ -432,8 +440,9 @@ impl Tier {
 }
 
 /// A table for records that belong to no database.
-fn new_scratch(limits: &Limits) -> Store<Value> {
+fn new_scratch(limits: &Limits, clock: Rc<Cell<u64>>) -> Store<Value> {
     let mut scratch = Store::new(Rc::new(HeapPages));
+    scratch.set_clock(clock);
     scratch.set_context(limits.modules.as_context());
     scratch
 }

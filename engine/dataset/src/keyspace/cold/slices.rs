@@ -2,9 +2,10 @@
 
 use super::Tier;
 use crate::value::pieces::{Content, Element, Piece};
+use crate::value::with_text;
 use dovetail_seam::cold::{ColdResult, Handle};
 use dovetail_seam::value_type::Page;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
 /// One slice uses about so many bytes. That takes less than a millisecond.
@@ -113,6 +114,8 @@ impl Drop for Slices {
 #[derive(Debug)]
 pub struct FrozenElements {
     pieces: VecDeque<Piece>,
+    /// The elements in the pieces that had expired at that moment.
+    expired: BTreeSet<Box<[u8]>>,
     len: usize,
     memory: usize,
 }
@@ -126,6 +129,16 @@ impl FrozenElements {
             len: pieces.iter().map(Piece::len).sum(),
             memory: copied + pieces.capacity() * size_of::<Piece>(),
             pieces,
+            expired: BTreeSet::new(),
+        }
+    }
+
+    /// Leaves out the `expired` elements, all of which are in the pieces.
+    pub fn hide<'a>(&mut self, expired: impl Iterator<Item = &'a [u8]>) {
+        for element in expired {
+            self.expired.insert(element.into());
+            self.len -= 1;
+            self.memory += element.len() + size_of::<Box<[u8]>>();
         }
     }
 
@@ -153,6 +166,15 @@ impl FrozenElements {
         let Some(piece) = self.pieces.front() else {
             return Ok(None);
         };
+
+        let mut shown = 0;
+        let visit = &mut |element: Element<'_>| {
+            let is_expired = |name: &[u8]| self.expired.contains(name);
+            if self.expired.is_empty() || !with_text(element.name, is_expired) {
+                shown += 1;
+                visit(element);
+            }
+        };
         let visited = match &piece.content {
             Content::Hot(bytes) => slices.spend(bytes.len()).then(|| piece.visit(bytes, visit)),
             Content::Cold(page) => slices.read(page)?.map(|bytes| piece.visit(&bytes, visit)),
@@ -162,7 +184,7 @@ impl FrozenElements {
             let near = self.pieces.iter().take(2 * SLICE_BYTES / PAGE_BYTES_MIN);
             return Ok(Some(slices.pause(near.filter_map(Piece::page))));
         }
-        self.len -= piece.len();
+        self.len -= shown;
         self.memory -= piece.memory();
         self.pieces.pop_front();
         Ok(None)

@@ -190,7 +190,10 @@ impl ColdSnapshot {
         let scanned = self.tier.store().scan(by, &mut |handle, stored| {
             if let Some((db, expire_time)) = noted.take(handle) {
                 match self.tier.decode(stored) {
-                    Ok(value) => self.tier.show(value, expire_time, |entry| write(db, entry)),
+                    // At time 0 no element has expired. Their removals follow the snapshot.
+                    Ok(value) => self
+                        .tier
+                        .show(value, expire_time, 0, |entry| write(db, entry)),
                     Err(error) => failure = Some(error),
                 }
             }

@@ -8,7 +8,7 @@ use super::pages::{PageSpill, page_out};
 use super::{Tier, Tiering, bytes};
 use crate::keyspace::evict::Evicted;
 use crate::keyspace::{Db, Entry, Key};
-use crate::value::expiring::is_expiring_tag;
+use crate::value::expiring;
 use crate::value::{TAG_MODULE, Value, module, object_in_memory};
 use dovetail_base::DbIndex;
 use dovetail_memory::{Among, Body, Locator, Store, Stub, Unchecked};
@@ -39,12 +39,8 @@ pub enum Spilled {
 }
 
 /// Whether the value of `entry` may leave memory. Values stay if the engine must reach them without a command that
-/// names their key: for the expire times of their elements, or for their labels and links. Values of module types that
-/// this server cannot read stay too.
+/// names their key: for their labels and links. Values of module types that this server cannot read stay too.
 pub(in crate::keyspace) fn may_spill(entry: Entry<'_>) -> bool {
-    if is_expiring_tag(entry.tag()) {
-        return false;
-    }
     match entry.body() {
         Body::Object(Value::Module(value))
             if value.label(0).is_some() || !value.linked_keys().is_empty() =>
@@ -54,6 +50,15 @@ pub(in crate::keyspace) fn may_spill(entry: Entry<'_>) -> bool {
         _ if entry.tag() == TAG_MODULE && module::number_of(entry).is_none() => false,
         Body::Object(value) => value.pageable().is_some() || value.memory() < VALUE_BYTES_MAX,
         Body::Int(_) | Body::Bytes(_) => true,
+    }
+}
+
+/// What the record of the hot `entry` keeps when its value is only in the store, at `handle`.
+pub(super) fn stub_of(entry: Entry<'_>, handle: u32) -> Stub {
+    Stub {
+        handle,
+        note: module::number_of(entry).unwrap_or(0),
+        inner: expiring::summarize(entry),
     }
 }
 
@@ -300,9 +305,12 @@ fn spill_pages_at(
             Err(failure) => return failure,
         },
     };
-    let note = module::number_of(entry).unwrap_or(0);
-    db.common
-        .discard(db.store.make_cold(locator, Stub { handle, note }));
+    let mut stub = stub_of(entry, handle);
+    if let Some(summary) = &mut stub.inner {
+        // The index of expire times may already know a later attempt.
+        summary.earliest = expiring::earliest(entry).unwrap_or(summary.earliest);
+    }
+    db.common.discard(db.store.make_cold(locator, stub));
     Spilled::Value
 }
 

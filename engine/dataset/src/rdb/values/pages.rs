@@ -27,6 +27,7 @@ impl Parts {
         match self {
             Self::Hash(HashLoader::Large(table)) => Some(table),
             Self::Set(set) => set.table_mut(),
+            Self::Expiring(elements) => elements.table_mut(),
             _ => None,
         }
     }

@@ -1,9 +1,12 @@
 //! Writes hashes and sets whose elements have TTLs, in the forms of Redis and of Valkey.
 
 use super::Encoder;
-use super::parts::PART_BYTES;
+use super::parts::{PART_BUCKETS, PART_BYTES};
+use crate::keyspace::cold::paged_value;
 use crate::rdb::{Format, value_types};
 use crate::value::expiring::{buckets_of, each_in_bucket, len_and_earliest};
+use crate::value::parts::PartStart;
+use crate::value::table::{Table, elements_of_page};
 use crate::value::{Item, Kind, Value, kind_of};
 use dovetail_memory::listpack::{EMPTY, Encoded, push};
 use dovetail_memory::{Body, EntryRef};
@@ -36,13 +39,59 @@ impl Encoder<'_> {
         (len, earliest.filter(|_| has_ttls))
     }
 
-    /// Writes about [`PART_BYTES`] of a collection with TTLs, starting at bucket `from`. Returns the next
-    /// bucket; `None` at the end.
-    pub(super) fn elements_part(
+    /// Writes a part of a collection with TTLs: first the elements in memory, then those of cold pages. Returns where the
+    /// next part begins; `None` at the end.
+    pub(super) fn expiring_part(
         &mut self,
         entry: EntryRef<'_, Value>,
-        from: usize,
-    ) -> Option<usize> {
+        from: PartStart,
+    ) -> Option<PartStart> {
+        let Some(Value::Hash(table) | Value::Set(table)) = paged_value(entry) else {
+            let next = self.elements_part(entry, from.element());
+            return next.map(PartStart::Element);
+        };
+        if let PartStart::Page(position) = from {
+            let next = self.expiring_pages(entry, table, position);
+            return next.map(PartStart::Page);
+        }
+
+        let next = self.elements_part(entry, from.element());
+        Some(next.map_or(PartStart::Page(0), PartStart::Element))
+    }
+
+    /// Writes about [`PART_BYTES`] of the cold pages of `table`, which is the value of `entry`. Returns the position of
+    /// the next part.
+    fn expiring_pages(
+        &mut self,
+        entry: EntryRef<'_, Value>,
+        table: &Table,
+        mut position: u64,
+    ) -> Option<u64> {
+        let (_, earliest) = self.summary(entry);
+        let is_hash = kind_of(entry) == Kind::Hash;
+
+        // Count what is read, because the output does not grow for expired elements.
+        let mut read = 0;
+        while read < PART_BYTES {
+            let (page, next) = table.cold_page_from(position)?;
+            let bytes = self.read_page(page)?;
+            read += bytes.len() as u64;
+            for (element, value) in elements_of_page(&bytes) {
+                let expire_time = table.expire_time(element);
+                if expire_time.is_none_or(|at| at > self.hidden_until) {
+                    let value = is_hash.then_some(Item::Bytes(value));
+                    let at = expire_time.unwrap_or(0);
+                    self.element(earliest, Item::Bytes(element), value, at);
+                }
+            }
+            position = next?;
+        }
+        Some(position)
+    }
+
+    /// Writes about [`PART_BYTES`] of the elements in memory, starting at bucket `from`. Returns the next bucket; `None`
+    /// at the end.
+    fn elements_part(&mut self, entry: EntryRef<'_, Value>, from: usize) -> Option<usize> {
         let (len, earliest) = self.summary(entry);
         debug_assert!(len > 0, "a reader skips an empty collection");
         if from == 0 {
@@ -60,8 +109,10 @@ impl Encoder<'_> {
         let is_hash = kind_of(entry) == Kind::Hash;
         let until = self.written() + PART_BYTES;
         let buckets = buckets_of(entry);
+        // The buckets of cold pages are empty, and there may be millions.
+        let end = buckets.min(from + PART_BUCKETS);
         let mut next = from;
-        while next < buckets && self.written() < until {
+        while next < end && self.written() < until {
             each_in_bucket(entry, next, self.hidden_until, |element, value, at| {
                 self.element(earliest, element, is_hash.then_some(value), at);
             });

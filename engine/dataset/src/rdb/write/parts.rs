@@ -21,7 +21,7 @@ use dovetail_seam::value_type::{LONG_STRING_BYTES, Position};
 /// The approximate number of bytes of a large collection that are written in one step.
 pub(super) const PART_BYTES: u64 = 16 << 10;
 /// A part of a hash or a set has at most so many buckets.
-const PART_BUCKETS: usize = 1 << 16;
+pub(super) const PART_BUCKETS: usize = 1 << 16;
 /// The number of bytes of a long string that are written in one step.
 const STRING_PART_BYTES: usize = 256 << 10;
 
@@ -53,10 +53,15 @@ impl Encoder<'_> {
     }
 
     /// Like [`Self::payload`], in the format that keeps all that this server knows about the groups of a stream. The
-    /// entries and idempotent ids of a stream are left out. The value must have no elements with TTLs.
+    /// entries and idempotent ids of a stream are left out. Expired elements are included.
     pub(in crate::rdb) fn exact_payload(&mut self, entry: EntryRef<'_, Value>) {
-        debug_assert!(!is_expiring_tag(entry.tag()), "the deadlines would be lost");
-        self.format = Format::Redis8;
+        let has_ttls = is_expiring_tag(entry.tag());
+        self.format = if has_ttls {
+            Format::Redis812
+        } else {
+            Format::Redis8
+        };
+        self.expired = Expired::Included;
         self.value_type(entry);
         match entry.body() {
             Body::Object(Value::Stream(stream)) => {
@@ -86,9 +91,7 @@ impl Encoder<'_> {
     /// Writes the part of a value that begins at `from`. Returns where the next part begins; `None` at the end.
     fn body_part(&mut self, entry: EntryRef<'_, Value>, from: PartStart) -> Option<PartStart> {
         if is_expiring_tag(entry.tag()) {
-            return self
-                .elements_part(entry, from.element())
-                .map(PartStart::Element);
+            return self.expiring_part(entry, from);
         }
         if entry.tag() == TAG_MODULE {
             let from = from.in_module();

@@ -339,8 +339,13 @@ impl<'e, 's> Editor<'e, 's> {
         was_there
     }
 
-    /// Removes `element` if it has expired. Returns whether it did.
+    /// Removes `element` if it has expired and is in memory. Returns whether it did.
     pub(super) fn take_if_due(&mut self, element: &[u8]) -> bool {
+        // The caller passes all arguments of a request. The pages of those that the command uses are in memory.
+        if self.small.is_none() && self.table().is_cold(element) {
+            return false;
+        }
+
         let stored = self.stored(element);
         let is_due = stored.is_some() && !self.is_live(stored);
         if is_due {

@@ -78,12 +78,15 @@ impl<'a> LiveView<'a> {
 
     /// Visits all elements with their values, until `visit` returns false.
     pub fn visit(self, mut visit: impl FnMut(Item<'a>, Item<'a>) -> bool) {
+        if let Source::Table(table) = self.source {
+            table.expect_whole();
+        }
         let buckets = 0..self.source.buckets();
         self.each_with_ttl(buckets, &mut |element, value, _| visit(element, value));
     }
 
     /// Visits the unexpired elements in `buckets` with their values and expire times (0: none), until `visit` returns
-    /// false. A listpack counts as one bucket.
+    /// false. A listpack counts as one bucket. The elements of cold pages are left out.
     pub(super) fn each_with_ttl(
         self,
         buckets: Range<usize>,
@@ -112,7 +115,7 @@ impl<'a> LiveView<'a> {
                 }
             }
             Source::Table(table) => {
-                for (element, value) in table.part(buckets) {
+                for (element, value) in table.hot_part(buckets) {
                     let expire_time = table.expire_time(element).unwrap_or(0);
                     if is_live(expire_time)
                         && !visit(Item::Bytes(element), Item::Bytes(value), expire_time)

@@ -73,6 +73,14 @@ impl ElementLoader {
         Ok(())
     }
 
+    /// The hash table, if the collection is one.
+    pub(crate) fn table_mut(&mut self) -> Option<&mut Table> {
+        match &mut self.form {
+            Form::Small(_) => None,
+            Form::Large(table) => Some(table),
+        }
+    }
+
     /// Returns the collection. A compact encoding is appended to `out`.
     ///
     /// # Errors

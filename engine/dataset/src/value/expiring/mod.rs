@@ -8,6 +8,9 @@
 //! Meanwhile [`LiveView`] hides it; `HashRef` and `SetRef` use that view for all reads. If all elements have
 //! expired, the key itself counts as missing ([`is_hollow`]). All changes go through [`Editor`].
 //!
+//! With tiering, a table keeps its tree while its pages are cold. A value that is cold as a whole leaves an
+//! [`InnerSummary`] in its record.
+//!
 //! Invariants: 1. the record has the tag [`TAG_HASH_EXPIRING`] or [`TAG_SET_EXPIRING`] if and only if an element has a
 //! TTL. 2. The index of the store knows the earliest expire time of each value. Cost: while no element has expired,
 //! expire times add one comparison to a read. Changing a small collection copies it.
@@ -32,7 +35,7 @@ use super::{
     Item, Kind, TAG_HASH_EXPIRING, TAG_SET_EXPIRING, Value, kind_of, kind_of_tag, with_text,
 };
 use dovetail_memory::listpack::Finder;
-use dovetail_memory::{Body, EntryMut, EntryRef, INNER_TAGS};
+use dovetail_memory::{Body, EntryMut, EntryRef, INNER_TAGS, InnerSummary};
 
 /// The highest expire time that a field or member may have, in unix milliseconds. Redis has the same limit.
 pub const EXPIRE_TIME_MAX: u64 = (1 << 46) - 1;
@@ -131,7 +134,7 @@ fn width_of(tag: u8) -> u8 {
 }
 
 /// The tag for a collection of this kind, depending on whether an element has a TTL.
-pub(super) fn tag_for(kind: Kind, has_ttls: bool) -> u8 {
+pub(crate) fn tag_for(kind: Kind, has_ttls: bool) -> u8 {
     match (kind, has_ttls) {
         (Kind::Hash, true) => TAG_HASH_EXPIRING,
         (Kind::Hash, false) => super::TAG_HASH,
@@ -155,10 +158,52 @@ pub(super) fn shown(entry: EntryRef<'_, Value>, kind: Kind) -> Option<HashRef<'_
     })
 }
 
-/// The earliest expire time of an element in `entry`, in unix milliseconds; `None` if none has one.
+/// The earliest expire time of an element in `entry`, in unix milliseconds; `None` if none has one. After
+/// `postpone_expiry`, it is the time of the next attempt instead.
 #[must_use]
 pub fn earliest(entry: EntryRef<'_, Value>) -> Option<u64> {
-    Source::of(entry)?.earliest()
+    if entry.is_cold() {
+        return Some(cold_summary(entry)?.earliest);
+    }
+    match Source::of(entry)? {
+        source @ Source::Table(table) => Some(source.earliest()?.max(table.next_expiry())),
+        source @ Source::Packed(..) => source.earliest(),
+    }
+}
+
+/// What the record knows of its elements if its value is cold as a whole.
+fn cold_summary(entry: EntryRef<'_, Value>) -> Option<InnerSummary> {
+    entry.stub()?.inner
+}
+
+/// What the record of the hot `entry` must remember when its value becomes cold; `None` if no element has a TTL.
+pub(crate) fn summarize(entry: EntryRef<'_, Value>) -> Option<InnerSummary> {
+    let source = Source::of(entry)?;
+    let elements = source.stored_len();
+    let latest = match source {
+        Source::Table(table) => table.last_expire_time(),
+        Source::Packed(..) if source.due_len(EXPIRE_TIME_MAX) < elements => None,
+        Source::Packed(..) => source.latest_due(EXPIRE_TIME_MAX),
+    };
+    Some(InnerSummary {
+        earliest: source.earliest()?,
+        latest: latest.unwrap_or(u64::MAX),
+        elements: u32::try_from(elements).unwrap_or(u32::MAX),
+    })
+}
+
+/// Keeps active expiry away from `entry` until `until_ms`, because its expired elements cannot be read from the cold
+/// store. They stay hidden. A value whose elements have all expired needs no read, so the delay ends then.
+pub(crate) fn postpone_expiry(entry: &mut EntryMut<'_, Value>, until_ms: u64) {
+    if let Some(mut stub) = entry.as_ref().stub() {
+        if let Some(summary) = &mut stub.inner {
+            summary.earliest = until_ms.min(summary.latest);
+        }
+        entry.set_stub(stub);
+    } else if let Some(Value::Hash(table) | Value::Set(table)) = entry.object_mut() {
+        let latest = table.last_expire_time().unwrap_or(u64::MAX);
+        table.postpone_expiry(until_ms.min(latest));
+    }
 }
 
 /// The expire time of `element` in the hash or set in `entry`, in unix milliseconds. `None` if there is no such
@@ -215,15 +260,25 @@ pub(super) fn check(entry: EntryRef<'_, Value>) {
     }
 }
 
-/// How many elements of `entry` have expired, but are still stored.
+/// How many elements of `entry` have expired, but are still stored. For a cold value of which only some have
+/// expired, the number is not known, and the result is 1.
 #[must_use]
 pub fn hidden_len(entry: EntryRef<'_, Value>) -> usize {
+    if let Some(summary) = cold_summary(entry) {
+        if summary.latest <= entry.now_ms() {
+            return summary.elements as usize;
+        }
+        return usize::from(summary.earliest <= entry.now_ms());
+    }
     Source::of(entry).map_or(0, |source| source.due_len(entry.now_ms()))
 }
 
 /// The latest expire time among the expired elements of `entry`, in unix milliseconds; `None` if none has expired.
 #[must_use]
 pub(crate) fn latest_due(entry: EntryRef<'_, Value>) -> Option<u64> {
+    if let Some(summary) = cold_summary(entry) {
+        return (summary.latest <= entry.now_ms()).then_some(summary.latest);
+    }
     Source::of(entry)?.latest_due(entry.now_ms())
 }
 
@@ -236,6 +291,9 @@ pub fn is_hollow(entry: EntryRef<'_, Value>) -> bool {
 
 #[cold]
 fn has_only_expired(entry: EntryRef<'_, Value>) -> bool {
+    if let Some(summary) = cold_summary(entry) {
+        return summary.latest <= entry.now_ms();
+    }
     Source::of(entry).is_some_and(|source| {
         let now_ms = entry.now_ms();
         source.earliest().is_some_and(|at| at <= now_ms)
@@ -255,23 +313,27 @@ pub(crate) fn note_stored(entry: &mut EntryMut<'_, Value>) {
 }
 
 /// Does one scan step, and visits the unexpired elements that have a TTL. Returns the next cursor, 0 at the
-/// end.
+/// end. It needs no cold page.
 pub fn scan_expire_times(
     entry: EntryRef<'_, Value>,
     cursor: u64,
     visit: &mut dyn FnMut(&[u8], u64),
 ) -> u64 {
-    let Some(source) = Source::of(entry) else {
-        return 0;
-    };
-    let view = LiveView::new(source, entry.now_ms());
-    view.scan(cursor, &mut 0, &mut |element, _| {
-        with_text(element, |element| {
-            if let Some((_, Some(at))) = view.look_up(element) {
+    let now_ms = entry.now_ms();
+    if let Some(Source::Table(table)) = Source::of(entry) {
+        return table.scan_expire_times(cursor, &mut |element, at| {
+            if at > now_ms {
                 visit(element, at);
             }
         });
-    })
+    }
+
+    each(entry, Expired::Skipped, |element, _, at| {
+        if at > 0 {
+            with_text(element, |element| visit(element, at));
+        }
+    });
+    0
 }
 
 /// Removes up to `most` expired elements, the earliest first, after calling `seen` with each. Returns whether
@@ -307,6 +369,9 @@ pub fn each<'a>(
     expired: Expired,
     mut visit: impl FnMut(Item<'a>, Item<'a>, u64),
 ) {
+    if let Some(Source::Table(table)) = Source::of(entry) {
+        table.expect_whole();
+    }
     let hidden_until = expired.hidden_until(entry);
     for bucket in 0..buckets_of(entry) {
         each_in_bucket(entry, bucket, hidden_until, &mut visit);
@@ -318,7 +383,8 @@ pub(crate) fn buckets_of(entry: EntryRef<'_, Value>) -> usize {
     Source::of(entry).map_or(0, Source::buckets)
 }
 
-/// Like [`each`], for one bucket. Elements with an expire time up to `hidden_until` are left out.
+/// Like [`each`], for one bucket. Elements in cold pages, and those with an expire time up to `hidden_until`, are
+/// left out.
 pub(crate) fn each_in_bucket<'a>(
     entry: EntryRef<'a, Value>,
     bucket: usize,

@@ -43,6 +43,8 @@ pub(super) struct Pages {
     pub(super) cold_elements: usize,
     /// The search for elements to free goes on here.
     hand: u64,
+    /// Active expiry leaves the table alone until this unix time in milliseconds, because a page could not be read.
+    next_expiry: u64,
 }
 
 impl Pages {
@@ -105,6 +107,27 @@ pub(crate) fn elements_of_page(mut page: &[u8]) -> impl Iterator<Item = (&[u8], 
 }
 
 impl Table {
+    /// Whether the place of `element` is in a cold page.
+    pub(in crate::value) fn is_cold(&self, element: &[u8]) -> bool {
+        let Some(pages) = &self.pages else {
+            return false;
+        };
+        let range = pages.containing(self.hash(element).reverse_bits());
+        range.is_some_and(|(_, range)| range.is_cold)
+    }
+
+    /// The time before which active expiry leaves this table alone; usually 0.
+    pub(in crate::value) fn next_expiry(&self) -> u64 {
+        self.pages.as_ref().map_or(0, |pages| pages.next_expiry)
+    }
+
+    /// Sets [`Self::next_expiry`].
+    pub(in crate::value) fn postpone_expiry(&mut self, until_ms: u64) {
+        if let Some(pages) = &mut self.pages {
+            pages.next_expiry = until_ms;
+        }
+    }
+
     /// [`Self::insert`] for a table with a directory.
     #[cold]
     pub(super) fn insert_paged(&mut self, field: &[u8], value: &[u8]) -> bool {
@@ -377,8 +400,14 @@ impl Pageable for Table {
     }
 
     fn save_directory(&self, out: &mut dyn DirectoryWriter) -> bool {
-        let pages = self.pages.as_deref().filter(|_| !self.has_ttls());
-        pages.map(|pages| self.save_ranges(pages, out)).is_some()
+        let Some(pages) = &self.pages else {
+            return false;
+        };
+        self.save_ranges(pages, out);
+        if self.has_ttls() {
+            self.save_expire_times(out.bytes());
+        }
+        true
     }
 }
 

@@ -2,11 +2,13 @@
 
 use super::{HashRange, Pages, SortedRuns, Table, elements_of_page, kept_bytes};
 use crate::value::directory::{IMPOSSIBLE, Rehashing, ensure};
+use crate::value::expiring::EXPIRE_TIME_MAX;
 use crate::value::{ElementHasher, Kind};
 use dovetail_base::varint;
 use dovetail_seam::value_type::{
     Damaged, DirectoryReader, DirectoryWriter, Pageable as _, ValueType as _,
 };
+use std::collections::BTreeMap;
 
 /// Elements that have no page are saved in pages of about this size.
 const NEW_PAGE_BYTES: usize = 4 << 10;
@@ -19,7 +21,29 @@ fn push_range(out: &mut Vec<u8>, first: u64, last: u64, elements: usize) {
     varint::push(out, elements as u64);
 }
 
+/// The expire time of each element that has one.
+type ExpireTimes<'b> = BTreeMap<&'b [u8], u64>;
+
+/// Reads the expire times at the end of a directory. There are none if it ends after its ranges.
+fn load_expire_times<'b>(from: &mut DirectoryReader<'b>) -> Result<ExpireTimes<'b>, Damaged> {
+    let mut expire_times = ExpireTimes::new();
+    while !from.is_finished() {
+        let element = from.text()?;
+        let at: u64 = from.number()?;
+        ensure((1..=EXPIRE_TIME_MAX).contains(&at))?;
+        ensure(expire_times.insert(element, at).is_none())?;
+    }
+    Ok(expire_times)
+}
+
 impl Table {
+    pub(super) fn save_expire_times(&self, out: &mut Vec<u8>) {
+        for (element, at) in self.expire_times() {
+            varint::push_text(out, element);
+            varint::push(out, at);
+        }
+    }
+
     pub(super) fn save_ranges(&self, pages: &Pages, out: &mut dyn DirectoryWriter) {
         out.bytes().extend(self.hasher.to_bytes());
         let mut gap = Some(0);
@@ -81,17 +105,32 @@ impl Table {
                 },
             );
         }
+        let expire_times = load_expire_times(from)?;
+
         let Some(hasher) = hasher else {
-            return Self::rehashed(kind, *pages, rehashing);
+            return Self::rehashed(kind, *pages, &expire_times, rehashing);
         };
         let mut table = Self::new(kind, &hasher);
         while table.fit_buckets_to(pages.cold_elements.min(pages.len() * TRUSTED_ELEMENTS)) {}
         table.pages = Some(pages);
+
+        // All elements are cold now, except for those of lost pages. Their TTLs go with them.
+        for (element, at) in expire_times {
+            if table.is_cold(element) {
+                table.set_expire_time(element, Some(at));
+            }
+        }
+        ensure(table.due_len(EXPIRE_TIME_MAX) <= table.len())?;
         Ok(table)
     }
 
     /// A table with the elements of `old`, in new pages.
-    fn rehashed(kind: Kind, old: Pages, with: &mut Rehashing<'_>) -> Result<Box<Self>, Damaged> {
+    fn rehashed(
+        kind: Kind,
+        old: Pages,
+        expire_times: &ExpireTimes<'_>,
+        with: &mut Rehashing<'_>,
+    ) -> Result<Box<Self>, Damaged> {
         let mut table = Self::new(kind, with.hasher);
         let mut runs = SortedRuns::default();
         let mut kept = 0;
@@ -99,6 +138,9 @@ impl Table {
             let page = with.read(&range.page, |rest| varint::try_take_text(rest).is_some())?;
             for (field, value) in elements_of_page(&page) {
                 ensure((kind == Kind::Hash || value.is_empty()) && table.insert(field, value))?;
+                if let Some(at) = expire_times.get(field) {
+                    table.set_expire_time(field, Some(*at));
+                }
             }
             if table.memory().saturating_sub(kept) > with.run_bytes {
                 table.page_out(with.out);

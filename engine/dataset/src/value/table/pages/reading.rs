@@ -68,7 +68,7 @@ impl Table {
         (Content::Hot(bytes.as_slice().into()), len, last)
     }
 
-    /// A hash with those of `fields` that this one has. `None` if `from` lacks a page.
+    /// A hash with those of `fields` that this one has, and their TTLs. `None` if `from` lacks a page.
     pub(crate) fn excerpt(
         &self,
         fields: &[impl AsRef<[u8]>],
@@ -89,6 +89,7 @@ impl Table {
             };
             if let Some(value) = value {
                 excerpt.insert(field, value);
+                excerpt.set_expire_time(field, self.expire_time(field));
             }
         }
         Some(excerpt)
