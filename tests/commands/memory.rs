@@ -218,6 +218,27 @@ fn memory_usage_of_every_type() -> Result<(), setup::ShortError> {
     )
 }
 
+/// Redis 8.8 and Valkey 9.1 need 300 bytes or more for such a hash.
+fn a_hash_with_one_long_value_and_a_ttl_is_small(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let mut client = server.client()?;
+    let value = "x".repeat(100);
+    client.say(&format!("HSETEX at-once EX 3600 FIELDS 1 token {value}"))?;
+    client.say(&format!("HSET later token {value}"))?;
+    client.say("HEXPIRE later 3600 FIELDS 1 token")?;
+
+    for _ in 0..2 {
+        for key in ["at-once", "later"] {
+            let usage = client.say(&format!("MEMORY USAGE {key}"))?;
+            let bytes = usage.integer().context("a number")?;
+            ensure!(bytes < 200, "{key} takes {bytes} bytes");
+            client.expect(&format!("OBJECT ENCODING {key}"), "$9\r\nhashtable\r\n")?;
+        }
+        client.expect("DEBUG RELOAD", "+OK\r\n")?;
+    }
+    Ok(())
+}
+
 fn memory_usage_includes_the_spare_room_of_an_edited_string(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
     let mut client = server.client()?;
@@ -430,6 +451,7 @@ fn flushall_releases_all_memory_of_the_data(setup: &Setup) -> Result<()> {
 
 each_poller!(
     flushall_releases_all_memory_of_the_data,
+    a_hash_with_one_long_value_and_a_ttl_is_small,
     memory_usage_includes_the_spare_room_of_an_edited_string,
     maxmemory_clients_closes_the_largest_clients_first_except_no_evict,
     maxmemory_clients_closes_a_client_that_does_not_read,

@@ -511,7 +511,8 @@ pub fn encoding_of(entry: EntryRef<'_, Value>) -> &'static str {
         (Kind::List, Body::Object(_)) => "quicklist",
         (Kind::SortedSet, Body::Object(_)) => "skiplist",
         (Kind::Hash | Kind::Set, Body::Object(_)) => "hashtable",
-        _ if is_expiring_tag(entry.tag()) => "listpackex",
+        _ if expiring::is_listpack(entry) => "listpackex",
+        _ if is_expiring_tag(entry.tag()) => "hashtable",
         _ if entry.tag() == TAG_SET_INTSET => "intset",
         _ => "listpack",
     }

@@ -75,10 +75,20 @@ impl Table {
         self.fields.len() + self.pages.as_ref().map_or(0, |it| it.cold_elements)
     }
 
+    /// The seed of the hasher.
+    pub(super) const fn seed(&self) -> u64 {
+        self.hasher.seed()
+    }
+
     /// Whether the table is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// The bytes of memory for the elements, if all of them are in memory.
+    pub(super) fn bytes_if_whole(&self) -> Option<usize> {
+        (!self.has_cold_pages()).then(|| self.fields.memory())
     }
 
     /// A histogram of the hash table: item `n` is the number of buckets with `n` fields.

@@ -4,12 +4,12 @@ use super::Encoder;
 use super::parts::{PART_BUCKETS, PART_BYTES};
 use crate::keyspace::cold::paged_value;
 use crate::rdb::{Format, value_types};
-use crate::value::expiring::{buckets_of, each_in_bucket, len_and_earliest};
+use crate::value::expiring::{buckets_of, each_in_bucket, is_listpack, len_and_earliest};
 use crate::value::parts::PartStart;
 use crate::value::table::{Table, elements_of_page};
 use crate::value::{Item, Kind, Value, kind_of};
+use dovetail_memory::EntryRef;
 use dovetail_memory::listpack::{EMPTY, Encoded, push};
-use dovetail_memory::{Body, EntryRef};
 
 impl Encoder<'_> {
     /// The RDB type byte for a hash or set with TTLs. Call it before writing any part of the value.
@@ -17,7 +17,7 @@ impl Encoder<'_> {
         // Fix the cutoff time now, so that all parts of the value omit the same elements even if more expire
         // meanwhile.
         self.hidden_until = self.expired.hidden_until(entry);
-        let is_small = matches!(entry.body(), Body::Bytes(_));
+        let is_small = is_listpack(entry);
         let has_ttls = self.summary(entry).1.is_some();
         match (kind_of(entry), has_ttls, is_small) {
             (Kind::Hash, false, _) => value_types::HASH,
@@ -99,7 +99,7 @@ impl Encoder<'_> {
                 && self.format != Format::Valkey9
             {
                 self.raw(&earliest.to_le_bytes());
-                if matches!(entry.body(), Body::Bytes(_)) {
+                if is_listpack(entry) {
                     self.small(entry);
                     return None;
                 }

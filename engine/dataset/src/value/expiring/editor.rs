@@ -2,11 +2,11 @@
 //!
 //! A listpack is copied out of its record, changed, and written back once. A hash table is changed in place.
 
-use super::packed::{ELEMENTS_MAX, push_expire_times};
+use super::packed::{ELEMENTS_MAX, TABLE_BYTES_MAX, push_expire_times};
 use super::{Packed, earliest, is_expiring_tag, tag_for, width_of};
 use crate::value::hash::Limits;
 use crate::value::table::Table;
-use crate::value::{Item, Kind, PACK_BYTES_MAX, Value, item_of, kind_of, with_text};
+use crate::value::{ElementHasher, Item, Kind, PACK_BYTES_MAX, Value, item_of, kind_of, with_text};
 use dovetail_memory::listpack::{self, EMPTY, Encoded, Finder, Listpack};
 use dovetail_memory::{Body, EntryMut, NewBody};
 use std::cell::Cell;
@@ -28,6 +28,8 @@ pub(super) struct Small {
     pub(super) expire_times: Vec<(usize, u64)>,
     /// The number of listpack items for each element: 2 for a field with its value, 1 for a member.
     width: usize,
+    /// Set for a packed table; see the module `packed`.
+    table_seed: Option<u64>,
     finder: Cell<Finder>,
 }
 
@@ -38,18 +40,38 @@ impl Small {
     }
 
     fn read(tag: u8, bytes: &[u8]) -> Self {
-        let (pack, expire_times) = if is_expiring_tag(tag) {
-            let packed = Packed::new(bytes);
-            (packed.pack.as_bytes(), packed.expire_times().collect())
-        } else {
-            (bytes, Vec::new())
-        };
+        let packed = is_expiring_tag(tag).then(|| Packed::new(bytes));
+        let pack = packed.map_or(bytes, |packed| packed.pack.as_bytes());
         Self {
             pack: pack.to_vec(),
-            expire_times,
+            expire_times: packed.map_or_else(Vec::new, |packed| packed.expire_times().collect()),
             width: width_of(tag).into(),
+            table_seed: packed.and_then(|packed| packed.table_seed),
             finder: Cell::default(),
         }
+    }
+
+    /// The elements of `table`, which has no TTLs, as a packed table. `None` if it is too large for that.
+    fn of_table(kind: Kind, table: &Table, limits: &Limits) -> Option<Self> {
+        if table.len() > limits.entries.min(ELEMENTS_MAX)
+            || table.bytes_if_whole()? > TABLE_BYTES_MAX
+        {
+            return None;
+        }
+
+        let mut small = Self::new(kind);
+        small.table_seed = Some(table.seed());
+        for (element, value) in table.iter() {
+            small.push(element, value);
+        }
+        Some(small)
+    }
+
+    /// Appends an element that the collection lacks.
+    fn push(&mut self, element: &[u8], value: &[u8]) {
+        let end = self.pack.len();
+        let items = [element, value].map(|text| Encoded::new(item_of(text)));
+        listpack::insert_all(&mut self.pack, end, &items[..self.width]);
     }
 
     fn pack(&self) -> Listpack<'_> {
@@ -99,25 +121,31 @@ impl Small {
     /// Sets the value of an element, or adds it. Returns false if the limits do not allow that.
     pub(super) fn set(&mut self, element: &[u8], value: &[u8], limits: &Limits) -> bool {
         let found = self.find(element);
-        let longest = element.len().max(value.len());
-        let fits = longest <= limits.value_bytes
-            && (found.is_some() || self.len() < limits.entries.min(ELEMENTS_MAX))
-            && self.pack.len() + element.len() + value.len() <= PACK_BYTES_MAX;
-        if !fits {
+        if found.is_none() && self.len() >= limits.entries.min(ELEMENTS_MAX) {
             return false;
         }
-        let value = Encoded::new(item_of(value));
+
+        let is_long = element.len().max(value.len()) > limits.value_bytes;
+        let is_table = is_long || self.table_seed.is_some();
+        let bytes_max = if is_table {
+            TABLE_BYTES_MAX
+        } else {
+            PACK_BYTES_MAX
+        };
+        if self.pack.len() + element.len() + value.len() > bytes_max {
+            return false;
+        }
+        if is_table {
+            self.table_seed.get_or_insert(limits.hasher.seed());
+        }
+
         match found {
             Some((_, at)) if self.width == 2 => {
                 let at = self.pack().next(at);
-                listpack::replace(&mut self.pack, at, &value);
+                listpack::replace(&mut self.pack, at, &Encoded::new(item_of(value)));
             }
             Some(_) => {}
-            None => {
-                let end = self.pack.len();
-                let element = Encoded::new(item_of(element));
-                listpack::insert_all(&mut self.pack, end, &[element, value][..self.width]);
-            }
+            None => self.push(element, value),
         }
         true
     }
@@ -145,8 +173,8 @@ impl Small {
     }
 
     /// Copies the elements and their expire times to a hash table.
-    pub(super) fn to_table(&self, kind: Kind, limits: &Limits) -> Box<Table> {
-        let mut table = Table::from_listpack(kind, self.pack(), &limits.hasher);
+    pub(super) fn to_table(&self, kind: Kind, hasher: &ElementHasher) -> Box<Table> {
+        let mut table = Table::from_listpack(kind, self.pack(), hasher);
         debug_assert_eq!(table.len(), self.len(), "the listpack has an element twice");
         for (index, element) in self.pack().iter().step_by(self.width).enumerate() {
             if let Some(at) = self.expire_time(index) {
@@ -156,10 +184,16 @@ impl Small {
         table
     }
 
+    /// The hash table for a packed table without TTLs, which a record cannot hold. `None` for other collections.
+    pub(super) fn unpacked(&self, kind: Kind) -> Option<Box<Table>> {
+        let seed = self.table_seed.filter(|_| self.expire_times.is_empty())?;
+        Some(self.to_table(kind, &ElementHasher::new(seed)))
+    }
+
     /// The body of a record: the listpack, followed by the expire times if there are any.
     pub(super) fn into_bytes(mut self) -> Vec<u8> {
         if !self.expire_times.is_empty() {
-            push_expire_times(&mut self.pack, &self.expire_times);
+            push_expire_times(&mut self.pack, &self.expire_times, self.table_seed);
         }
         self.pack
     }
@@ -307,6 +341,9 @@ impl<'e, 's> Editor<'e, 's> {
         if matches!(&self.small, Some(small) if small.len() > ELEMENTS_MAX) {
             self.make_large(limits);
         }
+        if expire_time.is_some() && self.small.is_none() && !self.table().has_ttls() {
+            self.small = Small::of_table(self.kind, self.table(), limits);
+        }
         self.write_expire_time(element, expire_time);
     }
 
@@ -368,7 +405,7 @@ impl<'e, 's> Editor<'e, 's> {
     /// Stores the collection in its record as a hash table, if it is a listpack.
     fn make_large(&mut self, limits: &Limits) {
         if let Some(small) = self.small.take() {
-            let value = Value::of_table(self.kind, small.to_table(self.kind, limits));
+            let value = Value::of_table(self.kind, small.to_table(self.kind, &limits.hasher));
             self.entry.set(self.entry.tag(), value.into_body());
             self.is_changed = true;
         }
@@ -386,7 +423,12 @@ impl<'e, 's> Editor<'e, 's> {
             _ => tag_for(self.kind, has_ttls),
         };
         match self.small {
-            Some(small) => self.entry.set(tag, NewBody::Bytes(&small.into_bytes())),
+            Some(small) => match small.unpacked(self.kind) {
+                Some(table) => self
+                    .entry
+                    .set(tag, Value::of_table(self.kind, table).into_body()),
+                None => self.entry.set(tag, NewBody::Bytes(&small.into_bytes())),
+            },
             None => self.entry.set_tag(tag),
         }
         // Update the index only if the earliest expire time has moved earlier. An outdated earlier time is harmless:

@@ -60,7 +60,7 @@ impl ElementLoader {
                 small.set_expire_time(small.len() - 1, expire_time);
                 return Ok(());
             }
-            self.form = Form::Large(small.to_table(self.kind, limits));
+            self.form = Form::Large(small.to_table(self.kind, &limits.hasher));
         }
         if let Form::Large(table) = &mut self.form {
             if !table.insert(element, value) {
@@ -90,6 +90,10 @@ impl ElementLoader {
             Form::Small(small) if small.len() == 0 => Err(InvalidValue::Empty),
             Form::Large(table) if table.is_empty() => Err(InvalidValue::Empty),
             Form::Small(small) => {
+                if let Some(table) = small.unpacked(self.kind) {
+                    let tag = tag_for(self.kind, false);
+                    return Ok(BuiltValue::object(tag, Value::of_table(self.kind, table)));
+                }
                 let tag = tag_for(self.kind, !small.expire_times.is_empty());
                 Ok(BuiltValue::in_buffer(tag, &small.into_bytes(), out))
             }

@@ -1,8 +1,8 @@
 //! Hash field expiration, or TTLs inside a value: the fields of a hash and the members of a set expire one by one.
 //!
 //! Both are called elements here. A small collection stays in the record of its key, with the expire times appended to
-//! its listpack (`packed`). A large one keeps its hash table, and gets a tree of the elements with a TTL,
-//! ordered by time ([`super::table`]). A collection without TTLs has neither.
+//! its listpack (`packed`), and so does a hash table of a few kilobytes. A larger one gets a tree of the elements with a
+//! TTL, ordered by time ([`super::table`]). A collection without TTLs has neither.
 //!
 //! An expired element stays stored until the keyspace removes it ([`take_due`]), or until the primary deletes it.
 //! Meanwhile [`LiveView`] hides it; `HashRef` and `SetRef` use that view for all reads. If all elements have
@@ -156,6 +156,14 @@ pub(super) fn shown(entry: EntryRef<'_, Value>, kind: Kind) -> Option<HashRef<'_
         Source::Packed(bytes, _) => HashRef::Small(Packed::new(bytes).pack),
         Source::Table(table) => HashRef::Large(table),
     })
+}
+
+/// Whether clients and snapshots see the collection with TTLs in `entry` as a listpack, and not as a hash table.
+pub(crate) fn is_listpack(entry: EntryRef<'_, Value>) -> bool {
+    match Source::of(entry) {
+        Some(Source::Packed(bytes, _)) => Packed::new(bytes).table_seed.is_none(),
+        _ => false,
+    }
 }
 
 /// The earliest expire time of an element in `entry`, in unix milliseconds; `None` if none has one. After

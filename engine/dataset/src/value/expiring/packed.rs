@@ -1,8 +1,12 @@
 //! The expire times of a small hash or set, stored after the listpack in its record.
 //!
-//! Format: `[listpack] [a word for each expire_time, 8 B] [the number of words minus 1, 2 B]`. The upper 48 bits of a
-//! word are the expire time in unix milliseconds, the lower 16 bits the index of the element. All numbers are
-//! little-endian, and the words are in the order of the elements.
+//! Format: `[listpack] [a word for each expire_time, 8 B] [seed, 0 or 8 B] [the number of words minus 1, 2 B]`. The upper
+//! 48 bits of a word are the expire time in unix milliseconds, the lower 16 bits the index of the element. All numbers
+//! are little-endian, and the words are in the order of the elements.
+//!
+//! The highest bit of the number says that there is a seed. The collection is then a *packed table*: one that has
+//! outgrown the limits of a listpack, but is so small that a hash table and a tree would multiply its memory. Clients see
+//! the encoding `hashtable`. When it loses its last TTL or grows further, it becomes a hash table with this seed.
 //! Invariant: there is at least one word, and no two words refer to the same element.
 
 use super::EXPIRE_TIME_MAX;
@@ -13,9 +17,14 @@ const WORD_BYTES: usize = 8;
 /// The size of the count of expire times at the end of the record.
 const COUNT_BYTES: usize = 2;
 const INDEX_BITS: u32 = 16;
+/// The bit of the count that marks a packed table.
+const HAS_SEED: u16 = 1 << 15;
 
 /// A listpack with more elements than this is converted to a hash table when an element gets a TTL.
-pub(super) const ELEMENTS_MAX: usize = 1 << INDEX_BITS;
+pub(super) const ELEMENTS_MAX: usize = HAS_SEED as usize;
+/// A packed table has at most about this many bytes. Each change copies them, and a real table with a tree needs about
+/// 1 KB more.
+pub(super) const TABLE_BYTES_MAX: usize = 4 << 10;
 
 const _: () = assert!(
     EXPIRE_TIME_MAX < 1 << (u64::BITS - INDEX_BITS),
@@ -27,6 +36,8 @@ const _: () = assert!(
 pub(super) struct Packed<'a> {
     pub(super) pack: Listpack<'a>,
     words: &'a [[u8; WORD_BYTES]],
+    /// The seed of the hasher, if this is a packed table.
+    pub(super) table_seed: Option<u64>,
 }
 
 impl<'a> Packed<'a> {
@@ -35,13 +46,24 @@ impl<'a> Packed<'a> {
     /// # Panics
     /// When `bytes` is too short for the number of expire times that it declares.
     pub(super) fn new(bytes: &'a [u8]) -> Self {
-        let (rest, count) = bytes.split_at(bytes.len() - COUNT_BYTES);
-        let count = usize::from(u16::from_le_bytes([count[0], count[1]])) + 1;
+        let (mut rest, count) = bytes.split_at(bytes.len() - COUNT_BYTES);
+        let count = u16::from_le_bytes([count[0], count[1]]);
+
+        let mut table_seed = None;
+        if count & HAS_SEED != 0
+            && let Some((front, seed)) = rest.split_last_chunk()
+        {
+            table_seed = Some(u64::from_le_bytes(*seed));
+            rest = front;
+        }
+
+        let count = usize::from(count & !HAS_SEED) + 1;
         let (pack, words) = rest.split_at(rest.len() - count * WORD_BYTES);
         let (words, _) = words.as_chunks();
         Self {
             pack: Listpack::new(pack),
             words,
+            table_seed,
         }
     }
 
@@ -74,8 +96,12 @@ pub(in crate::value) fn packed(bytes: &[u8]) -> &[u8] {
     Packed::new(bytes).pack.as_bytes()
 }
 
-/// Appends `expire_times`, which are in the order of the elements, to a listpack.
-pub(super) fn push_expire_times(out: &mut Vec<u8>, expire_times: &[(usize, u64)]) {
+/// Appends `expire_times`, which are in the order of the elements, to a listpack, and the seed of a packed table.
+pub(super) fn push_expire_times(
+    out: &mut Vec<u8>,
+    expire_times: &[(usize, u64)],
+    table_seed: Option<u64>,
+) {
     debug_assert!(
         !expire_times.is_empty(),
         "a record without deadlines has another tag"
@@ -92,8 +118,13 @@ pub(super) fn push_expire_times(out: &mut Vec<u8>, expire_times: &[(usize, u64)]
         let word = at << INDEX_BITS | index as u64;
         out.extend_from_slice(&word.to_le_bytes());
     }
+
     let count = u16::try_from(expire_times.len() - 1);
-    let count = count.expect("a small collection has at most 65,536 elements");
+    let mut count = count.expect("a small collection has at most 32,768 elements");
+    if let Some(seed) = table_seed {
+        out.extend_from_slice(&seed.to_le_bytes());
+        count |= HAS_SEED;
+    }
     out.extend_from_slice(&count.to_le_bytes());
 }
 

@@ -3,7 +3,7 @@
 use super::{Expired, KeptExpireTime, each, earliest, edit, expire_time_of, hidden_len, is_hollow};
 use crate::value::hash::{self, HashRef, Limits};
 use crate::value::set::{self, SetRef};
-use crate::value::{ElementHasher, Value, check, encoding_of, with_text};
+use crate::value::{ElementHasher, Value, check, encoding_of, object_in_memory, with_text};
 use dovetail_memory::{DueInside, HeapPages, Lookup, Store};
 use proptest::prelude::*;
 use std::cell::Cell;
@@ -28,9 +28,14 @@ fn name() -> impl Strategy<Value = Name> {
     })
 }
 
+/// Mostly short. A few long ones make a packed table, and several of those a real one.
+fn value() -> impl Strategy<Value = Name> {
+    prop_oneof![8 => name(), 1 => Just(vec![b'v'; 100]), 1 => Just(vec![b'v'; 1500])]
+}
+
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        4 => (name(), name(), any::<bool>()).prop_map(|(name, value, keeps)| Step::Set(name, value, keeps)),
+        4 => (name(), value(), any::<bool>()).prop_map(|(name, value, keeps)| Step::Set(name, value, keeps)),
         1 => name().prop_map(Step::Remove),
         5 => (name(), prop::option::of(1_u64..60)).prop_map(|(name, after)| Step::ExpireTime(name, after)),
         2 => (1_u64..30).prop_map(Step::Wait),
@@ -222,6 +227,28 @@ fn a_small_collection_stays_small_and_its_first_expire_time_takes_ten_bytes() {
     rig.run(Step::ExpireTime(b"a".to_vec(), None));
     assert_eq!(bytes(&rig), before);
     assert_eq!(encoding_of(rig.store.find(1, b"k").unwrap()), "listpack");
+}
+
+#[test]
+fn a_small_table_is_in_its_record_while_it_has_a_ttl() {
+    let form = |rig: &Rig| {
+        let entry = rig.store.find(1, b"k").unwrap();
+        (encoding_of(entry), object_in_memory(entry).is_none())
+    };
+    let mut rig = Rig::new(10);
+    rig.run(Step::Set(b"a".to_vec(), vec![b'v'; 100], false));
+    assert_eq!(form(&rig), ("hashtable", false));
+
+    for last in [
+        Step::ExpireTime(b"a".to_vec(), None),
+        Step::Set(b"b".to_vec(), vec![b'v'; 5000], false),
+    ] {
+        rig.run(Step::ExpireTime(b"a".to_vec(), Some(50)));
+        assert_eq!(form(&rig), ("hashtable", true));
+        rig.run(last);
+        assert_eq!(form(&rig), ("hashtable", false));
+        rig.check();
+    }
 }
 
 #[test]
