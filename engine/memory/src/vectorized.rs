@@ -2,9 +2,9 @@
 
 /// Declares a function that chooses its fastest version for this CPU.
 macro_rules! vectorized {
-    ($(#[$attribute:meta])* pub fn $name:ident($($arg:ident: $type:ty),*) $(-> $result:ty)? $body:block) => {
+    ($(#[$attribute:meta])* $visibility:vis fn $name:ident($($arg:ident: $type:ty),*) $(-> $result:ty)? $body:block) => {
         $(#[$attribute])*
-        pub fn $name($($arg: $type),*) $(-> $result)? {
+        $visibility fn $name($($arg: $type),*) $(-> $result)? {
             #[inline(always)]
             fn any($($arg: $type),*) $(-> $result)? $body
             #[cfg(target_arch = "x86_64")]
