@@ -1,6 +1,8 @@
-//! Lazy free: a thread that frees large values, so that the event loop does not spend time on them.
+//! Lazy free: a thread that frees large values and flushed databases, so that the event loop does not spend time on them.
 
 use crate::sys::cpus::spawn_background;
+use crate::sys::eventfd::Waker;
+use dovetail_seam::poller::Wake as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Sender, channel};
@@ -8,14 +10,25 @@ use std::sync::mpsc::{Sender, channel};
 type Garbage = Box<dyn Send>;
 
 /// The queue of the thread that frees large values. The thread starts with the first value and never ends.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Lazyfree {
     queue: Option<Sender<Garbage>>,
     /// The number of values that are queued or being freed.
     pending: Arc<AtomicUsize>,
+    waker: Arc<Waker>,
 }
 
 impl Lazyfree {
+    /// The thread calls `waker` after each value, because a client may wait for it.
+    #[must_use]
+    pub fn new(waker: Arc<Waker>) -> Self {
+        Self {
+            queue: None,
+            pending: Arc::default(),
+            waker,
+        }
+    }
+
     /// Queues a value for the lazyfree thread, or frees it here if that thread cannot start. The freed bytes are
     /// credited to the memory `Account` of the thread that made the first call.
     pub fn take(&mut self, garbage: Garbage) {
@@ -35,16 +48,19 @@ impl Lazyfree {
     /// How many values are not yet freed.
     #[must_use]
     pub fn pending(&self) -> usize {
-        self.pending.load(Ordering::Relaxed)
+        self.pending.load(Ordering::Acquire)
     }
 
     fn start(&self) -> Option<Sender<Garbage>> {
         let (sender, queue) = channel::<Garbage>();
         let pending = Arc::clone(&self.pending);
+        let waker = Arc::clone(&self.waker);
         let work = move || {
             for garbage in queue {
                 drop(garbage);
-                pending.fetch_sub(1, Ordering::Relaxed);
+                // Whoever sees the lower count must also see the lower counters of the allocator.
+                pending.fetch_sub(1, Ordering::Release);
+                waker.wake();
             }
         };
         spawn_background("lazyfree", Box::new(work)).ok()?;
@@ -60,12 +76,13 @@ mod tests {
     #[test]
     fn queued_values_are_counted_until_they_are_freed() {
         let witness = Arc::new(());
-        let mut lazyfree = Lazyfree::default();
+        let waker = Arc::new(Waker::new().unwrap());
+        let mut lazyfree = Lazyfree::new(Arc::clone(&waker));
         for _ in 0..100 {
             lazyfree.take(Box::new(Arc::clone(&witness)));
         }
         let deadline = Instant::now() + Duration::from_secs(20);
-        while lazyfree.pending() > 0 {
+        while lazyfree.pending() > 0 || !waker.is_woken() {
             assert!(Instant::now() < deadline, "the values are freed in time");
             std::thread::yield_now();
         }

@@ -102,7 +102,7 @@ impl Assembly {
             is_replica: false,
             child: Child::with_waker(sockets.waker()),
             debug_children: DebugChildren::new(sockets.waker()),
-            lazyfree: Lazyfree::default(),
+            lazyfree: Lazyfree::new(sockets.waker()),
             resolver: Resolver::new(sockets.waker()),
             supervisor: settings.supervisor,
             loading_reports: LoadingReports::default(),

@@ -18,7 +18,7 @@
 
 use super::cpus::spawn_background;
 use super::process::page_bytes;
-use dovetail_memory::{ChunkKind, PageSource};
+use dovetail_memory::{ChunkKind, FreeChunk, PageSource};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::ptr::NonNull;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -60,6 +60,14 @@ impl MappedPages {
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes.get()
+    }
+
+    /// Stops counting a chunk as in use.
+    fn uncount(&self, bytes: usize, kind: ChunkKind) {
+        self.bytes.set(self.bytes.get() - bytes);
+        if is_huge(bytes, kind) {
+            self.huge_chunks.set(self.huge_chunks.get() - 1);
+        }
     }
 
     /// Returns a chunk whose size and alignment are [`HUGE`]. It is a huge page if one has been prepared.
@@ -236,13 +244,15 @@ unsafe impl PageSource for MappedPages {
     }
 
     unsafe fn release(&self, ptr: NonNull<u8>, bytes: usize, kind: ChunkKind) {
-        self.bytes.set(self.bytes.get() - bytes);
-        if is_huge(bytes, kind) {
-            self.huge_chunks.set(self.huge_chunks.get() - 1);
-        }
+        self.uncount(bytes, kind);
         let at = ptr;
         let mapping = Mapping { at, bytes, kind };
         self.released.borrow_mut().push(mapping);
+    }
+
+    fn disown(&self, bytes: usize, kind: ChunkKind) -> FreeChunk {
+        self.uncount(bytes, kind);
+        unmap
     }
 
     unsafe fn discard(&self, ptr: NonNull<u8>, bytes: usize) {

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ptr::NonNull;
 use std::rc::Rc;
 
-use crate::pages::{ChunkKind, HeapPages, PAGE_BYTES, PageSource};
+use crate::pages::{ChunkKind, FreeChunk, HeapPages, PAGE_BYTES, PageSource};
 
 const CHUNK_BYTES_MIN: usize = 64 << 10;
 const CHUNK_BYTES_MAX: usize = 2 << 20;
@@ -31,6 +31,23 @@ struct Chunk {
     /// Set while a compaction empties this chunk. Its cells are then allocated only if no other chunk has a free
     /// one.
     is_leaving: bool,
+}
+
+/// A chunk that belongs to no pool and no source any longer. Dropping it frees the memory.
+pub(crate) struct DetachedChunk {
+    chunk: Chunk,
+    free: FreeChunk,
+}
+
+// SAFETY: this is the only owner of the memory, and a `FreeChunk` may be called on any thread.
+unsafe impl Send for DetachedChunk {}
+
+impl Drop for DetachedChunk {
+    fn drop(&mut self) {
+        // SAFETY: the source has returned this function for the chunk, and `CellPool::detach` has its caller's promise
+        // that no cell is used now.
+        unsafe { (self.free)(self.chunk.base, self.chunk.bytes) }
+    }
 }
 
 /// A pool of cells of one size.
@@ -252,6 +269,24 @@ impl CellPool {
             "only existing chunks are listed"
         );
         self.spare = None;
+        self.used = 0;
+    }
+
+    /// Moves all chunks to `detached`, and leaves the pool empty.
+    ///
+    /// # Safety
+    ///
+    /// No cell is given back to the pool, or used after its chunk is dropped.
+    pub(crate) unsafe fn detach(&mut self, detached: &mut Vec<DetachedChunk>) {
+        for chunk in std::mem::take(&mut self.chunks).into_values() {
+            let free = self.source.disown(chunk.bytes, self.kind);
+            detached.push(DetachedChunk { chunk, free });
+        }
+
+        self.open.clear();
+        self.leaving.clear();
+        self.spare = None;
+        self.chunk_bytes = 0;
         self.used = 0;
     }
 

@@ -68,7 +68,7 @@ pub use groups::position_in_group;
 pub use hash::{GROUPS, group_in, hash_with_group};
 pub use inner_expire_times::{COUNTED_TAG, Earliest, INNER_TAGS};
 pub use packed_table::{Inserted, PackedTable, Rehash, Shape};
-pub use pages::{ChunkKind, HeapPages, PageSource};
+pub use pages::{ChunkKind, FreeChunk, HeapPages, PageSource};
 pub use prefetch::prefetch;
 pub use radix_queue::{Locator, RadixQueue};
 pub use rank_tree::{ColdTreeBuilder, LeafRef, RankTree};

@@ -16,12 +16,16 @@ pub enum ChunkKind {
     Table,
 }
 
+/// Frees a chunk, given its address and its size in bytes. Any thread may call it.
+pub type FreeChunk = unsafe fn(NonNull<u8>, usize);
+
 /// Supplies chunks of memory.
 ///
 /// # Safety
 ///
 /// Memory returned by `acquire` is valid for reads and writes of `bytes` bytes, aligned to 4096,
 /// and overlaps nothing else until it is given to `release`. Its contents may be anything.
+/// The function that `disown` returns frees such memory on any thread, even after the source is dropped.
 ///
 /// # Examples
 ///
@@ -45,6 +49,10 @@ pub unsafe trait PageSource {
     /// `ptr`, `bytes` and `kind` are those of one earlier `acquire` of this source. The memory was not
     /// released since, and is no longer used.
     unsafe fn release(&self, ptr: NonNull<u8>, bytes: usize, kind: ChunkKind);
+
+    /// Stops counting a chunk of this size and kind, because another thread will free it. Returns the function that the
+    /// thread must call instead of [`Self::release`].
+    fn disown(&self, bytes: usize, kind: ChunkKind) -> FreeChunk;
 
     /// Discards the content of a range, which can begin and end anywhere. The range stays allocated, but its content
     /// is undefined. A source can return the whole pages inside it to the system meanwhile, and must not change a byte
@@ -71,6 +79,14 @@ impl HeapPages {
     pub(crate) fn layout(bytes: usize) -> Layout {
         Layout::from_size_align(bytes, PAGE_BYTES).expect("chunks are a few MiB at most")
     }
+
+    /// # Safety
+    ///
+    /// `ptr` and `bytes` are those of one earlier `acquire`, and the memory is no longer used.
+    unsafe fn free(ptr: NonNull<u8>, bytes: usize) {
+        // SAFETY: the caller gives back what `acquire` returned for the same number of bytes.
+        unsafe { std::alloc::dealloc(ptr.as_ptr(), Self::layout(bytes)) }
+    }
 }
 
 // SAFETY: the global allocator returns exclusive memory of the layout asked for.
@@ -86,7 +102,11 @@ unsafe impl PageSource for HeapPages {
     }
 
     unsafe fn release(&self, ptr: NonNull<u8>, bytes: usize, _kind: ChunkKind) {
-        // SAFETY: the caller gives back what `acquire` returned for the same number of bytes.
-        unsafe { std::alloc::dealloc(ptr.as_ptr(), Self::layout(bytes)) }
+        // SAFETY: the caller's promise.
+        unsafe { Self::free(ptr, bytes) }
+    }
+
+    fn disown(&self, _bytes: usize, _kind: ChunkKind) -> FreeChunk {
+        Self::free
     }
 }

@@ -6,6 +6,13 @@
 use crate::value::Value;
 use dovetail_memory::{Body, Store};
 
+/// The event loop frees this many flushed records itself: that is quicker than waking another thread.
+const FEW_RECORDS: usize = 256;
+/// The same holds for the values of these records only if they have at most this many allocations,
+const FEW_ALLOCATIONS: usize = 1024;
+/// and at most this many bytes.
+const FEW_BYTES: usize = 4 << 20;
+
 /// The records that a database had when it was flushed.
 struct Flushed {
     store: Store<Value>,
@@ -19,6 +26,35 @@ impl Flushed {
     /// Whether a running snapshot still has to read some of these records, so that they cannot be freed yet.
     fn is_needed(&self) -> bool {
         self.store.is_capturing()
+    }
+
+    /// Whether freeing all records at once is too short to delay other clients.
+    fn is_small(&self) -> bool {
+        let mut bytes = self.store.total_memory();
+        if self.store.len() > FEW_RECORDS || bytes > FEW_BYTES {
+            return false;
+        }
+
+        let mut allocations = 0;
+        let walk = self.store.each_in_memory_order(&mut |entry| {
+            if !entry.is_cold()
+                && let Body::Object(value) = entry.body()
+            {
+                // The allocations come first, because measuring the memory of a long list takes long.
+                allocations += value.free_effort();
+                if allocations > FEW_ALLOCATIONS {
+                    return Err(());
+                }
+                bytes += value.memory();
+            }
+            Ok(())
+        });
+        walk.is_ok() && bytes <= FEW_BYTES
+    }
+
+    /// Whether another thread should free the records. Only the event loop can release the handles of cold values.
+    fn suits_thread(&self) -> bool {
+        !self.is_needed() && self.store.handles() == 0 && !self.is_small()
     }
 
     /// Adds the memory of more large values to `weighed_bytes`. Does up to `steps` scan steps, and subtracts them.
@@ -78,6 +114,22 @@ impl FlushedStores {
     pub(super) fn unneeded_records(&self) -> usize {
         let unneeded = self.0.iter().filter(|flushed| !flushed.is_needed());
         unneeded.map(|flushed| flushed.store.len()).sum()
+    }
+
+    /// Whether the stores that no snapshot needs are all small enough to be freed at once.
+    pub(super) fn are_small(&self) -> bool {
+        let mut unneeded = self.0.iter().filter(|flushed| !flushed.is_needed());
+        unneeded.all(Flushed::is_small)
+    }
+
+    /// Passes the large stores that any thread can free to `take`. Returns the number of their records.
+    pub(super) fn offload(&mut self, take: &mut dyn FnMut(Box<dyn Send>)) -> u64 {
+        let mut records = 0;
+        for flushed in self.0.extract_if(.., |flushed| flushed.suits_thread()) {
+            records += flushed.store.len() as u64;
+            take(flushed.store.into_garbage());
+        }
+        records
     }
 
     /// Frees up to `budget` records that no snapshot needs, and gives their boxed values to `discard`. Returns the

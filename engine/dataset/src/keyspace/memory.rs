@@ -239,14 +239,33 @@ impl Keyspace {
         self.pending_free() > 0
     }
 
+    /// Whether [`Self::free_some`] can free everything at once without delaying other clients.
+    #[must_use]
+    pub fn has_little_to_free(&self) -> bool {
+        self.common.discarded_len() == 0 && self.flushed.are_small()
+    }
+
     /// Passes garbage to `take`, so that another thread frees it: removed values with more than `allocations`
-    /// allocations, and the state of replaced eviction policies.
+    /// allocations, large flushed databases without cold values, and the state of replaced eviction policies.
     pub fn offload_discarded(&mut self, allocations: usize, take: &mut dyn FnMut(Box<dyn Send>)) {
+        let mut offload = |garbage: Box<dyn Send>| {
+            self.offloaded += 1;
+            take(garbage);
+        };
+
         while let Some(policy) = self.eviction.retired.pop() {
-            take(Box::new(policy));
+            offload(Box::new(policy));
         }
-        let take = &mut |value: Box<Value>| take(value);
-        self.stats.lazily_freed += self.common.offload_objects(allocations, take);
+        self.stats.lazily_freed += self.flushed.offload(&mut offload);
+        self.stats.lazily_freed += self
+            .common
+            .offload_objects(allocations, &mut |value| offload(value));
+    }
+
+    /// How many times [`Self::offload_discarded`] has passed on garbage since the start.
+    #[must_use]
+    pub const fn offloaded(&self) -> u64 {
+        self.offloaded
     }
 
     /// Sets the clock (in nanoseconds) that times the freeing of expired and evicted values; `None` turns timing

@@ -118,6 +118,8 @@ pub struct Keyspace {
     pub active_expire: bool,
     /// The contents of flushed databases, which are freed over several event loop iterations.
     flushed: FlushedStores,
+    /// See [`Self::offloaded`].
+    offloaded: u64,
     /// Set if keys and elements that expire or are evicted must be reported to the AOF, to replicas, or to clients
     /// that cache keys.
     pub records_removed: bool,
@@ -176,6 +178,7 @@ impl Keyspace {
             wall_ms: 0,
             active_expire: true,
             flushed: FlushedStores::default(),
+            offloaded: 0,
             records_removed: false,
             tier: None,
             hidden_slots: None,

@@ -11,9 +11,11 @@
 //! steps of 4 bytes up to 128, then sixteen steps for each doubling up to 16 KiB.
 
 mod compact;
+mod detach;
 mod walk;
 
 pub(crate) use compact::Census;
+pub(crate) use detach::DetachedRecords;
 
 use std::alloc::Layout;
 use std::any::Any;

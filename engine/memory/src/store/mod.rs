@@ -353,6 +353,26 @@ impl<T> Store<T> {
         }
     }
 
+    /// Turns the store into garbage that any thread can free by dropping it. Cost: a few steps for each chunk of memory;
+    /// no record is read.
+    ///
+    /// # Panics
+    /// If a record has a handle or a capture is running: the owner would not learn of these records. Use [`Self::drain`] then.
+    pub fn into_garbage(mut self) -> Box<dyn Send>
+    where
+        T: Send + 'static,
+    {
+        assert_eq!(self.handles(), 0, "handles would never be dropped");
+        assert!(!self.is_capturing(), "a capture would miss these records");
+
+        let indexes = (
+            std::mem::take(&mut self.expire_times),
+            std::mem::take(&mut self.inner_expire_times),
+            self.groups.take(),
+        );
+        Box::new((self.table.detach(), indexes))
+    }
+
     /// Asserts all invariants except that keys are unique. Cost: a pass over all entries.
     ///
     /// # Panics

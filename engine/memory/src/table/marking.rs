@@ -9,7 +9,7 @@ use std::ptr::NonNull;
 use std::rc::Rc;
 
 use super::Table;
-use crate::cell_pool::CellPool;
+use crate::cell_pool::{CellPool, DetachedChunk};
 use crate::entry_ref::EntryRef;
 use crate::hash::PREFIX_END;
 use crate::pages::{ChunkKind, PageSource};
@@ -83,6 +83,16 @@ impl Marking {
         // SAFETY: by the caller's promise.
         unsafe { self.cells.clear() }
         self.new_keys = VecDeque::new();
+    }
+
+    /// Moves the memory of all marks to `detached`.
+    ///
+    /// # Safety
+    ///
+    /// No segment refers to any marks any longer.
+    pub(super) unsafe fn detach(&mut self, detached: &mut Vec<DetachedChunk>) {
+        // SAFETY: by the caller's promise.
+        unsafe { self.cells.detach(detached) }
     }
 
     /// Asserts that the segment at `prefix` has marks exactly if they are enabled, unless it still awaits its

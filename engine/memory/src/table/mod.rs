@@ -18,7 +18,7 @@ use std::marker::PhantomData;
 use std::ptr::NonNull;
 use std::rc::Rc;
 
-use crate::cell_pool::CellPool;
+use crate::cell_pool::{CellPool, DetachedChunk};
 use crate::cold::{Cold, ColdCounts};
 use crate::directory::Directory;
 use crate::entry_ref::EntryRef;
@@ -27,7 +27,7 @@ use crate::pages::{ChunkKind, PageSource};
 use crate::radix_queue::Locator;
 use crate::record::{Kind, NewBody, Plan, Record, RecordMut};
 use crate::segment::{BUCKET_SLOTS, SEGMENT_BYTES, SLOTS, Segment, SlotPos};
-use crate::slab::{EntryId, Room, Slab};
+use crate::slab::{DetachedRecords, EntryId, Room, Slab};
 use compact::Stage;
 pub use locate::Among;
 use marking::Marking;
@@ -511,6 +511,23 @@ impl<T> Table<T> {
         }
         self.reset();
         true
+    }
+
+    /// Takes all records and the memory of the segments, and leaves the table empty.
+    pub(crate) fn detach(&mut self) -> (DetachedRecords<T>, Vec<DetachedChunk>) {
+        self.directory.clear();
+        let mut chunks = Vec::new();
+        // SAFETY: only the directory referred to segments, and it is empty.
+        unsafe { self.cells.detach(&mut chunks) }
+        // SAFETY: only the segments referred to marks.
+        unsafe { self.marking.detach(&mut chunks) }
+        // SAFETY: only the segments had the ids of records, and all objects are `T`s.
+        let records = unsafe { self.slab.detach(self.objects > 0) };
+
+        self.len = 0;
+        self.objects = 0;
+        self.reset();
+        (records, chunks)
     }
 
     /// The number of records with the handle of a stub or of a copy.

@@ -4,6 +4,7 @@ mod capture;
 mod cold;
 mod compact;
 mod expire_times;
+mod garbage;
 mod groups;
 mod inner_expire_times;
 mod memory_order;
@@ -49,6 +50,11 @@ unsafe impl PageSource for CountedPages {
         self.out.set(self.out.get() - bytes);
         // SAFETY: the caller's promise.
         unsafe { HeapPages.release(ptr, bytes, kind) }
+    }
+
+    fn disown(&self, bytes: usize, kind: ChunkKind) -> crate::FreeChunk {
+        self.out.set(self.out.get() - bytes);
+        HeapPages.disown(bytes, kind)
     }
 
     unsafe fn discard(&self, ptr: NonNull<u8>, bytes: usize) {

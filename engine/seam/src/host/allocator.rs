@@ -79,7 +79,8 @@ pub trait AllocatorHost {
     fn has_lazy_free(&self) -> bool {
         false
     }
-    /// Frees a value on the background thread, or at once if there is no such thread.
+    /// Frees a value on the background thread, or at once if there is no such thread. The thread frees values in the order
+    /// of the calls, and wakes the event loop after each one: FLUSHALL waits for that.
     fn lazy_free(&mut self, garbage: Box<dyn Send>) {
         drop(garbage);
     }
