@@ -428,7 +428,25 @@ fn flushall_releases_all_memory_of_the_data(setup: &Setup) -> Result<()> {
     Ok(())
 }
 
+/// The requests are one pipeline, so INFO would overtake the lazyfree thread if FLUSHALL did not hold its client.
+fn flushall_frees_in_the_background_before_it_replies(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let mut client = server.client()?;
+    let fill = "for n = 1, 3000 do redis.call('HSET', n, 'text', string.rep('x', 200)) end";
+    ensure!(!client.call(&["EVAL", fill, "0"])?.is_error());
+
+    let requests = ["FLUSHALL", "INFO"].map(|name| vec![name.to_owned()]);
+    let replies = client.pipeline(&requests)?;
+    ensure!(replies[0].text() == "OK");
+
+    let info = replies[1].text();
+    ensure!(number(&info, "lazyfree_pending_objects")? == 0, "{info}");
+    ensure!(number(&info, "lazyfreed_objects")? >= 3000, "{info}");
+    Ok(())
+}
+
 each_poller!(
+    flushall_frees_in_the_background_before_it_replies,
     flushall_releases_all_memory_of_the_data,
     memory_usage_includes_the_spare_room_of_an_edited_string,
     maxmemory_clients_closes_the_largest_clients_first_except_no_evict,

@@ -6,8 +6,8 @@
 //! time the result is ready. So the command itself stays atomic, and an event in between, such as a role change,
 //! affects it like a request that arrives after the event.
 //!
-//! Invariant: a result is used only for the request that it was computed for, and only if the strings are still the
-//! same. Other clients' writes to these strings wait, because they would have to copy the whole string first.
+//! Invariant: a result is used only for a request equal to the one it was computed for, and only if the strings are
+//! still the same. Other clients' writes to these strings wait, because they would have to copy the whole string first.
 
 use super::{Ctx, Wait};
 use crate::Server;
@@ -125,6 +125,11 @@ pub trait Steps: Any + Debug {
     /// Computes the next part of the result from about [`STEP_BYTES`] of the strings. Returns whether the result is
     /// complete.
     fn advance(&mut self, strings: &[Bytes]) -> bool;
+
+    /// A copy of the complete result, for other clients that wait with the same request. `None` if a copy is not cheap.
+    fn share(&self) -> Option<Box<dyn Steps>> {
+        None
+    }
 }
 
 /// A computation that takes long, and the request that needs its result.
@@ -157,6 +162,27 @@ impl Computation {
         debug_assert!(!self.is_complete, "the result would change");
         self.is_complete = self.steps.advance(&self.strings);
         self.is_complete
+    }
+
+    /// A copy of a complete computation for another client, if its result can be shared.
+    #[must_use]
+    pub fn share_with(&self, client: ConnId) -> Option<Self> {
+        if !self.is_complete {
+            return None;
+        }
+
+        // The other client has spent neither time nor an attempt.
+        Some(Self {
+            steps: self.steps.share()?,
+            client,
+            request: self.request.clone(),
+            db: self.db,
+            strings: self.strings.clone(),
+            keys: Vec::new(),
+            attempt: 0,
+            nanos: 0,
+            is_complete: true,
+        })
     }
 
     /// Whether the computation reads the key with this hash. A hash collision can give a false positive.

@@ -69,6 +69,8 @@ pub enum BlockedOn {
         /// Which changes of a key wake the client.
         wake: WakeOn,
     },
+    /// FLUSHALL and FLUSHDB: until the memory of the removed keys is free.
+    Flush,
     /// SHUTDOWN: until replicas have received all changes; then the process ends.
     Shutdown,
     /// MIGRATE: until the other server has accepted or refused the keys.

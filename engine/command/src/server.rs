@@ -54,7 +54,8 @@ pub trait Server {
     fn continuations(&self) -> &Continuations;
     /// Like [`Self::continuations`], for a change.
     fn continuations_mut(&mut self) -> &mut Continuations;
-    /// Takes the long computation that a connection waits for, if it is complete.
+    /// Takes the long computation that a connection waits for, if it is complete, or a shared copy of another one.
+    /// The caller must check that it fits its request.
     fn take_computation(&mut self, conn: ConnId) -> Option<Box<Computation>>;
     /// How often the running request of a connection has waited for cold values.
     fn cold_waits(&self, conn: ConnId) -> u8;

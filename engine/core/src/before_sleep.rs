@@ -6,8 +6,8 @@
 //! (`server_state::slice`).
 
 use crate::blocking::{
-    announce_own_changes, answer_unblocked_clients, continue_computation, next_end_of_wait,
-    retry_due_clients, unblock_satisfied_waits,
+    announce_own_changes, answer_unblocked_clients, next_end_of_wait, retry_due_clients,
+    unblock_finished_flushes, unblock_satisfied_waits,
 };
 use crate::client::{
     Clients, WritePause, close_marked_connections, has_clients_to_close, limit_clients,
@@ -304,6 +304,7 @@ impl Engine {
     fn end_waits(&mut self) {
         let server = &mut self.server;
         retry_due_clients(server);
+        unblock_finished_flushes(server);
         if server.blocked.has_work(server.now) && server.scripts.busy.is_none() {
             if answer_unblocked_clients(server) {
                 self.migrator.cancel(server);
@@ -311,8 +312,7 @@ impl Engine {
             self.requests.resume_unblocked(server);
         }
         if server.scripts.busy.is_none() {
-            // When the computation finishes, its client is resumed in the same iteration.
-            continue_computation(server);
+            self.requests.run_computations(server);
             self.requests.resume_postponed(server);
         }
     }

@@ -259,10 +259,7 @@ impl Server for Subsystems<'_> {
     }
 
     fn take_computation(&mut self, conn: ConnId) -> Option<Box<Computation>> {
-        if !self.clients.has_result_for(conn) {
-            return None;
-        }
-        self.clients.end_computation()
+        self.clients.take_result(conn)
     }
 
     fn cold_waits(&self, conn: ConnId) -> u8 {

@@ -238,12 +238,13 @@ impl Engine {
     }
 
     /// Whether the engine needs another iteration without new events: a script is suspended, a long result is being
-    /// computed, a module has work to do, cold values are being read, MIGRATE must connect, or an attempt to connect has failed and must be reported.
+    /// computed, a flush is being freed, a module has work to do, cold values are being read, MIGRATE must connect, or an attempt to connect has failed and must be reported.
     #[must_use]
     pub fn is_busy(&self) -> bool {
         let server = &self.server;
         is_script_ready(server)
-            || server.clients.computation().is_some()
+            || server.clients.has_computation_work()
+            || server.blocked.has_flush_waits()
             || server.clients.postponed().is_woken()
             || server.clients.postponed().wants_slice()
             || modules::next_module_work(server) == AT_ONCE

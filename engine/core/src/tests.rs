@@ -14,6 +14,7 @@ mod directives;
 mod element_expire_times;
 mod evict;
 mod expiry;
+mod flush;
 mod framing;
 mod http_clients;
 mod links;
@@ -35,6 +36,7 @@ mod tracking;
 mod transactions;
 mod units;
 mod unsupported_changes;
+mod wakeups;
 
 use crate::{Engine, EngineOptions};
 use dovetail_base::{ConnId, ListenerId, Micros, Now};

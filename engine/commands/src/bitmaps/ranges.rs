@@ -69,7 +69,7 @@ fn bitcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 /// The state of a BITCOUNT on a long string, which is counted in several steps.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Count {
     /// The bits that are not counted yet.
     bits: Range<usize>,
@@ -82,6 +82,10 @@ impl Steps for Count {
         let part = take_part(&mut self.bits, STEP_BYTES);
         self.ones += bits::count(&strings[0], part);
         self.bits.is_empty()
+    }
+
+    fn share(&self) -> Option<Box<dyn Steps>> {
+        Some(Box::new(self.clone()))
     }
 }
 
@@ -144,7 +148,7 @@ fn reply_position(reply: &mut Reply<'_>, position: Option<usize>) {
 }
 
 /// The state of a BITPOS on a long string, which is searched in several steps.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Search {
     is_set: bool,
     /// The bits that were not searched yet.
@@ -157,6 +161,10 @@ impl Steps for Search {
         let part = take_part(&mut self.bits, STEP_BYTES);
         self.found = bits::find(&strings[0], self.is_set, part);
         self.found.is_some() || self.bits.is_empty()
+    }
+
+    fn share(&self) -> Option<Box<dyn Steps>> {
+        Some(Box::new(self.clone()))
     }
 }
 

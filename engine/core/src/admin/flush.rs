@@ -2,12 +2,15 @@
 
 use super::row;
 use crate::ctx::{ServerCtx, ServerSpec};
+use crate::memory::{free_all_now, is_worth_waiting_for};
 use crate::persistence::save_empty_snapshot;
 use dovetail_base::DbIndex;
+use dovetail_base::ids::PRIMARY;
+use dovetail_command::ctx::BlockedOn;
 use dovetail_command::options::{existing_db, is, is_flush_mode, parse_as};
 use dovetail_command::rows::{ALL_SHARDS, FAST_READ, FAST_WRITE, PER_KEY};
 use dovetail_command::spec::{Categories, Databases, Traits};
-use dovetail_command::{CmdError, Flags, Outcome, module, refuse};
+use dovetail_command::{CmdError, Flags, Outcome, Server as _, Wait, module, refuse};
 use dovetail_dataset::keyspace::{Db, Keyspace};
 use dovetail_resp::Args;
 
@@ -114,8 +117,7 @@ fn swapdb(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Parses the option SYNC or ASYNC. Returns true if the memory of the removed values is freed in the background, and
-/// false if it is freed before the reply.
+/// Parses the option SYNC or ASYNC. Returns false if the reply must wait until the memory of the removed values is free.
 fn is_lazy(ctx: &ServerCtx<'_>, args: &Args<'_>) -> Result<bool, CmdError> {
     match args.len() {
         1 => Ok(ctx.config.memory.lazyfree_lazy_user_flush),
@@ -124,7 +126,7 @@ fn is_lazy(ctx: &ServerCtx<'_>, args: &Args<'_>) -> Result<bool, CmdError> {
     }
 }
 
-/// Frees the removed values now unless `is_lazy`, and replies. The flush is propagated even if it removed
+/// Replies, after the removed values are freed unless `is_lazy`. The flush is propagated even if it removed
 /// nothing here, because operators use it to empty the replicas too.
 fn finish(ctx: &mut ServerCtx<'_>, is_lazy: bool) {
     ctx.propagation.force();
@@ -133,16 +135,20 @@ fn finish(ctx: &mut ServerCtx<'_>, is_lazy: bool) {
     ctx.server
         .migrations
         .fail_imports("a client has removed all keys", ctx.now.unix_ms());
-    if !is_lazy {
-        // `free_some` adds to `lazily_freed`. A SYNC flush must not count as lazy, so the counter is restored.
-        let counted = ctx.keyspace.stats.lazily_freed;
-        while ctx.keyspace.free_some(u32::MAX) {}
-        debug_assert_eq!(
-            ctx.keyspace.pending_free(),
-            0,
-            "the memory is free before the reply"
-        );
-        ctx.keyspace.stats.lazily_freed = counted;
+
+    // No client waits for a change of the primary, so a replica need not stop its own clients for it.
+    if is_lazy || (ctx.conn == PRIMARY && ctx.host.has_lazy_free()) {
+        ctx.reply.ok();
+        return;
     }
+
+    // A transaction, a script and the replay of the AOF cannot wait.
+    let may_wait = ctx.may_block() && !ctx.replays_records();
+    if may_wait && is_worth_waiting_for(ctx.keyspace, ctx.host) {
+        ctx.server.wait(Wait::Event(BlockedOn::Flush, None));
+        return;
+    }
+
+    free_all_now(ctx.keyspace);
     ctx.reply.ok();
 }

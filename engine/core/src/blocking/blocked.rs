@@ -1,5 +1,5 @@
 //! Blocked clients: their command has run, and waits for keys (BLPOP), for replicas or the disk (WAIT, WAITAOF), for
-//! MIGRATE, or for the shutdown.
+//! MIGRATE, for the memory of a flush, or for the shutdown.
 //!
 //! A client that waits for keys is in a queue of each key (`Db`), in the order of arrival. When a key changes, the
 //! command of the first client in its queue runs again (`wake`). If it would block again, the client keeps its
@@ -7,6 +7,8 @@
 //! a set time.
 //! Cost: blocking, serving or removing a client is logarithmic in the number of blocked clients.
 
+use super::acks::AckWaits;
+use super::flush::FlushWaits;
 use crate::NEVER;
 use crate::client::{Clients, SessionFlags};
 use crate::ctx::{Caller as _, ServerCtx};
@@ -26,7 +28,7 @@ pub(crate) enum UnblockReason {
     Timeout,
     /// CLIENT UNBLOCK ERROR: the error `UNBLOCKED`.
     Error,
-    /// Enough replicas or disks have the client's writes.
+    /// Enough replicas or disks have the client's writes, or the memory of its flush is free.
     Satisfied,
     /// The server has become a primary or a replica.
     RoleChange,
@@ -55,20 +57,17 @@ impl BlockedClient {
         range.map(move |index| args.get(index))
     }
 
-    /// Whether the client waits until replicas or the disk have its writes.
-    fn waits_for_acks(&self) -> bool {
-        matches!(
-            self.on,
-            BlockedOn::Durability { .. }
-                | BlockedOn::Replicas { .. }
-                | BlockedOn::SlotChange { .. }
-                | BlockedOn::Shutdown
-        )
-    }
-
     /// Whether the client waits for entries of a consumer group.
     fn waits_for_group(&self) -> bool {
-        matches!(self.wake(), Some(WakeOn::Group { .. }))
+        self.group().is_some()
+    }
+
+    /// Identifies the clients that wait for the same entries of a consumer group.
+    fn group(&self) -> Option<u64> {
+        match self.wake() {
+            Some(WakeOn::Group { readers, .. }) => Some(readers),
+            _ => None,
+        }
     }
 
     /// When the command runs again even if no key has changed.
@@ -97,8 +96,8 @@ pub(crate) struct Blocked {
     retry_at: BTreeSet<(Micros, u64, ConnId)>,
     tickets: u64,
     to_unblock: Vec<(ConnId, UnblockReason)>,
-    /// How many blocked clients wait until replicas or the disk have their writes.
-    ack_waits: usize,
+    pub(super) ack_waits: AckWaits,
+    pub(super) flush_waits: FlushWaits,
     /// How many blocked clients wait for entries of a consumer group.
     group_waits: usize,
     /// Clients that got their reply, and whose next requests may run.
@@ -114,7 +113,8 @@ impl Blocked {
             retry_at: BTreeSet::new(),
             tickets: 0,
             to_unblock: Vec::new(),
-            ack_waits: 0,
+            ack_waits: AckWaits::default(),
+            flush_waits: FlushWaits::default(),
             group_waits: 0,
             to_resume: Vec::new(),
         }
@@ -164,13 +164,16 @@ impl Blocked {
         for key in waiting.keys() {
             keyspace
                 .db(waiting.db)
-                .wait_for(key, waiting.ticket, conn, waiting.waits_for_group());
+                .wait_for(key, waiting.ticket, conn, waiting.group());
         }
         self.deadlines
             .insert((waiting.deadline, waiting.ticket, conn));
         self.retry_at
             .extend(waiting.retry_at().map(|at| (at, waiting.ticket, conn)));
-        self.ack_waits += usize::from(waiting.waits_for_acks());
+        self.ack_waits.add(&waiting.on, waiting.ticket, conn);
+        if waiting.on == BlockedOn::Flush {
+            self.flush_waits.add(conn);
+        }
         self.group_waits += usize::from(waiting.waits_for_group());
         let former = self.waiting.insert(conn, waiting);
         debug_assert!(
@@ -186,7 +189,10 @@ impl Blocked {
         keyspace: &mut Keyspace,
     ) -> Option<BlockedClient> {
         let waiting = self.waiting.remove(&conn)?;
-        self.ack_waits -= usize::from(waiting.waits_for_acks());
+        self.ack_waits.remove(&waiting.on, waiting.ticket);
+        if waiting.on == BlockedOn::Flush {
+            self.flush_waits.remove(conn);
+        }
         self.group_waits -= usize::from(waiting.waits_for_group());
         let had_ttl = self
             .deadlines
@@ -251,9 +257,10 @@ impl Blocked {
         found.into_iter().map(|(_, conn)| conn).collect()
     }
 
-    /// Whether a client waits until replicas or the disk have its writes.
-    pub(super) const fn has_ack_waits(&self) -> bool {
-        self.ack_waits > 0
+    /// Whether a client waits until the memory of its FLUSHALL or FLUSHDB is free.
+    #[inline]
+    pub(crate) fn has_flush_waits(&self) -> bool {
+        !self.flush_waits.is_empty()
     }
 
     /// What the blocked command of `conn` waits for.
@@ -342,14 +349,13 @@ impl Blocked {
             retry_at.collect::<BTreeSet<_>>(),
             "the times when commands run again"
         );
-        let ack_waits = self
-            .waiting
-            .values()
-            .filter(|client| client.waits_for_acks());
+        let mut ack_waits = AckWaits::default();
+        for (_, ticket, conn) in &self.deadlines {
+            ack_waits.add(&self.waiting[conn].on, *ticket, *conn);
+        }
         assert_eq!(
-            self.ack_waits,
-            ack_waits.count(),
-            "the number of clients that wait until replicas or the disk have their writes"
+            self.ack_waits, ack_waits,
+            "the clients that wait until replicas or the disk have their writes"
         );
         let group_waits = self
             .waiting

@@ -1,6 +1,6 @@
 //! Long computations on strings, in time slices between the requests of other clients; see `dovetail_command::computation`.
 
-use crate::client::{Clients, SessionFlags};
+use crate::client::{Awaited, Clients};
 use crate::replication::Replication;
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::Job;
@@ -12,9 +12,9 @@ const SLICE_NANOS: u64 = 200_000;
 /// The maximum number of steps that a long computation takes in one iteration.
 const STEPS_MAX: u32 = 32;
 
-/// Runs a slice of the running computation. If it is complete, its client continues in this iteration.
-#[inline]
-pub(crate) fn continue_computation(server: &mut ServerState) {
+/// Runs a slice of the running computation. Returns its client if the result is complete, so that the request can run again.
+/// The primary is never returned: its stream finds the result by itself.
+pub(crate) fn continue_computation(server: &mut ServerState) -> Option<ConnId> {
     if is_computing_for(&server.clients, PRIMARY)
         && (server.clients.has_result_for(PRIMARY) || !has_postponed_change(&server.replication))
     {
@@ -22,22 +22,21 @@ pub(crate) fn continue_computation(server: &mut ServerState) {
         // the connection was lost.
         cancel_computation(&mut server.clients, PRIMARY);
     }
-    if server
-        .clients
-        .continue_computation()
-        .is_none_or(|it| it.is_complete)
-    {
-        return;
+
+    if !server.clients.computation()?.is_complete {
+        run_slice(server);
     }
+
+    let computation = server.clients.computation()?;
+    (computation.is_complete && computation.client != PRIMARY).then_some(computation.client)
+}
+
+fn run_slice(server: &mut ServerState) {
     let mut slice = TimeSlice::begin(server, Job::Computation).limited(SLICE_NANOS, STEPS_MAX);
     let begun = slice.reading();
-    if let Some(computation) = server.clients.continue_computation() {
+    if let Some(computation) = server.clients.computation_mut() {
         while !computation.advance() && slice.goes_on() {}
         computation.nanos += (server.clock_ns)().saturating_sub(begun);
-        let client = computation.client;
-        if computation.is_complete && client != PRIMARY {
-            server.clients.wake_paused_after(client);
-        }
     }
     slice.finish(server);
 }
@@ -58,7 +57,6 @@ fn is_computing_for(clients: &Clients, client: ConnId) -> bool {
 pub(crate) fn cancel_computation(clients: &mut Clients, client: ConnId) {
     if is_computing_for(clients, client) {
         drop(clients.end_computation());
-        clients.wake_paused();
     }
 }
 
@@ -78,9 +76,8 @@ pub(crate) fn check_computation(server: &ServerState) {
     if computation.client == PRIMARY {
         return;
     }
-    let client = server.clients.get(computation.client);
     assert!(
-        client.is_some_and(|conn| conn.session().has(SessionFlags::PAUSED)),
+        server.clients.awaits(computation.client, Awaited::Result),
         "no client waits for the result that is being computed"
     );
     assert!(

@@ -1,13 +1,16 @@
 //! Blocked clients: BLPOP, XREAD BLOCK, WAIT and long computations, with their timeouts and wakeups.
 
+mod acks;
 mod blocked;
 mod computation;
+mod flush;
 mod reply_kind;
 mod unblock;
 mod wake;
 
 pub(crate) use blocked::{Blocked, UnblockReason, block_client};
 pub(crate) use computation::{cancel_computation, continue_computation, drop_unused_result};
+pub(crate) use flush::unblock_finished_flushes;
 pub(crate) use reply_kind::{classify_reply, end_late_reply, note_reply_start};
 pub(crate) use unblock::{
     answer_unblocked_clients, finish_blocked_command, unblock_satisfied_waits,

@@ -89,8 +89,11 @@ fn classify_noted_reply(ctx: &mut ServerCtx<'_>, command: CommandId, start: Repl
         return conn.delayed_mut().note_unrelated(end - start.reply_bytes);
     }
     if conn.session().last_write_offset() != start.last_write {
-        let place = start.reply_bytes..end;
-        ctx.server.clients.note_write_reply(ctx.conn, place);
+        // A command that has written and then blocks, such as FLUSHALL, has no reply yet.
+        if start.reply_bytes < end {
+            let place = start.reply_bytes..end;
+            ctx.server.clients.note_write_reply(ctx.conn, place);
+        }
         return;
     }
     let replication = &ctx.server.replication;

@@ -1,5 +1,6 @@
 //! Unblocks clients whose wait ends without a change of their keys, such as by a timeout.
 
+use super::acks::Demand;
 use super::blocked::BlockedClient;
 use super::reply_kind::{end_late_reply, note_reply_start};
 use crate::blocking::UnblockReason;
@@ -90,21 +91,20 @@ fn answer_blocked_command(
 
 /// Unblocks the clients whose WAIT or WAITAOF is satisfied.
 pub(crate) fn unblock_satisfied_waits(server: &mut ServerState) {
-    if !server.blocked.has_ack_waits() {
+    if server.blocked.ack_waits.is_empty() {
         return;
     }
+
     let persistence = &server.persistence;
     let replication = &server.replication;
     let replicas = replication.replicas();
-    let has = |count: usize, wanted: u64| count as u64 >= wanted;
-    let done = server.blocked.waiting_for(&|on| match *on {
-        BlockedOn::Replicas { offset, wanted } => has(replicas.count_acked(offset), wanted),
-        BlockedOn::SlotChange { offset, .. } => {
+    let is_met = |demand, offset| match demand {
+        Demand::Replicas(wanted) => replicas.count_acked(offset) as u64 >= wanted,
+        Demand::AllReplicas => {
             let there = replication.stream_offset(offset);
             replication.lagging(there).next().is_none()
         }
-        BlockedOn::Durability {
-            offset,
+        Demand::Disks {
             local,
             replicas: wanted,
         } => {
@@ -112,14 +112,12 @@ pub(crate) fn unblock_satisfied_waits(server: &mut ServerState) {
             let is_here = local == 0
                 || !persistence.keeps_aof()
                 || persistence.progress().durable_offset >= offset;
-            is_here
-                && has(
-                    replicas.count_durable(replication.stream_offset(offset)),
-                    wanted,
-                )
+            let there = replication.stream_offset(offset);
+            is_here && replicas.count_durable(there) as u64 >= wanted
         }
-        _ => false,
-    });
+    };
+
+    let done = server.blocked.ack_waits.satisfied(is_met);
     for conn in done {
         server.blocked.unblock(conn, UnblockReason::Satisfied);
     }
@@ -130,7 +128,11 @@ fn end_blocked_command(ctx: &mut ServerCtx<'_>, waiting: &BlockedClient, how: Wa
     let mark = ctx.reply.buf.mark();
     let start = CommandStart::now(ctx);
     ctx.command = waiting.command;
-    let reply_start = note_reply_start(ctx);
+    let mut reply_start = note_reply_start(ctx);
+    if waiting.on == BlockedOn::Flush {
+        // The write was made before the wait. Its reply must still become an error if the AOF or the replicas fail.
+        reply_start = reply_start.map(|start| start.with_last_write(0));
+    }
     if let WaitEnd::Finished {
         written_to: Some(end),
         ..
@@ -179,11 +181,15 @@ fn reply_to_waiting(ctx: &mut ServerCtx<'_>, on: &BlockedOn, how: WaitEnd) -> Ou
             WaitEnd::Unblocked(UnblockReason::Satisfied | UnblockReason::RoleChange),
             BlockedOn::SlotChange { arrived: None, .. },
         ) => reply.ok(),
+        // The keys are gone even after a role change, unless replicas had to confirm that.
+        (_, BlockedOn::Flush) if is_satisfied || !ctx.server.replication.would_wait_for_acks() => {
+            reply.ok();
+        }
         (WaitEnd::Unblocked(UnblockReason::Error), _) => {
             let text = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
             outcome = Err(CmdError::fixed(text));
         }
-        (WaitEnd::Unblocked(UnblockReason::RoleChange), _) => {
+        (WaitEnd::Unblocked(UnblockReason::RoleChange), _) | (_, BlockedOn::Flush) => {
             let text = "UNBLOCKED force unblock from blocking operation, instance state changed \
                             (master -> replica?)";
             outcome = Err(CmdError::fixed(text));

@@ -15,6 +15,7 @@ use dovetail_command::CommandId;
 use dovetail_command::ctx::WakeOn;
 use dovetail_dataset::value::unblocks_clients;
 use dovetail_resp::{Args, Reply};
+use std::collections::BTreeSet;
 
 impl Dispatcher<'_> {
     /// Serves the clients that are blocked on keys that have changed, in the order of arrival.
@@ -30,7 +31,7 @@ impl Dispatcher<'_> {
     fn serve_clients_blocked_on(&mut self, db: DbIndex, key: &[u8]) {
         let mut from = 0;
         // The consumer groups that have turned out to have no entries left for their consumers.
-        let mut idle_groups: Vec<u64> = Vec::new();
+        let mut idle_groups = BTreeSet::new();
         loop {
             let key = self.ctx.keyspace.key(key);
             let keyspace = &*self.ctx.keyspace;
@@ -55,6 +56,12 @@ impl Dispatcher<'_> {
             };
             if self.retry(conn) && self.ctx.server.blocked.wake_of(conn).is_some() {
                 idle_groups.extend(group);
+
+                // Do not walk past all the other consumers of these groups for each new entry.
+                let groups = self.ctx.keyspace.peek_db(db).only_waiting_groups(key.bytes);
+                if groups == Some(idle_groups.len()) {
+                    return;
+                }
             }
         }
     }
@@ -71,6 +78,9 @@ impl Dispatcher<'_> {
         if clients.is_closing(conn) || clients.has_flag(conn, SessionFlags::UNBLOCKED) {
             return false;
         }
+        #[cfg(test)]
+        clients.postponed().reruns.update(|count| count + 1);
+
         let (Some((command, args)), Some(other)) = (
             self.ctx.server.blocked.request_of(conn),
             clients.conn_to_write_to(conn),
@@ -152,7 +162,8 @@ pub(crate) fn retry_due_clients(server: &mut ServerState) {
 pub(crate) fn next_end_of_wait(server: &ServerState) -> Micros {
     let clients = &server.clients;
     if server.blocked.has_work(server.now)
-        || clients.computation().is_some()
+        || server.blocked.flush_waits.needs_iteration()
+        || clients.has_computation_work()
         || clients.postponed().is_woken()
     {
         return AT_ONCE;

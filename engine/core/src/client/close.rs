@@ -78,7 +78,7 @@ fn has_requests_left(server: &ServerState, id: ConnId) -> bool {
     let has_input = !conn.input.is_empty();
     match server.blocked.awaited_by(id) {
         Some(BlockedOn::Keys { .. }) => false,
-        Some(BlockedOn::Migration) => true,
+        Some(BlockedOn::Migration | BlockedOn::Flush) => true,
         Some(_) => has_input,
         // The client waits for its script, or for DEBUG RELOAD.
         None if is_blocked => !server.debug_children.contains(&id),

@@ -10,10 +10,11 @@ use std::fmt::Debug;
 #[derive(Debug, Default)]
 pub(super) struct Computations {
     running: Option<Box<Computation>>,
-    /// Whether clients are waiting to begin a computation. If so, a new computation must queue behind theirs.
-    has_queue: bool,
-    /// Whether a computation has ended in this iteration. The next one then waits, so that the primary's changes can run
-    /// first.
+    /// The client that has left the queue, while its request runs again. Only it may begin a computation ahead of the queue,
+    /// or share the result of another client.
+    turn: Option<ConnId>,
+    /// Whether a computation has ended in this iteration. The next one then waits, so that the primary's changes and the
+    /// writes to its strings can run first.
     has_just_ended: bool,
 }
 
@@ -24,10 +25,24 @@ impl Clients {
         self.computations.running.as_deref()
     }
 
-    /// The running computation, to continue it. Call this once in each iteration.
-    pub(crate) fn continue_computation(&mut self) -> Option<&mut Computation> {
-        self.computations.has_just_ended = false;
+    /// The running computation, to continue it.
+    pub(crate) fn computation_mut(&mut self) -> Option<&mut Computation> {
         self.computations.running.as_deref_mut()
+    }
+
+    /// Whether a computation is running, or clients wait because of one that has ended.
+    #[must_use]
+    #[inline]
+    pub(crate) fn has_computation_work(&self) -> bool {
+        self.computations.running.is_some()
+            || !self.postponed.turns.is_empty()
+            || !self.postponed.string_writers.is_empty()
+    }
+
+    /// Lets a new computation begin although one has ended. Call this once in each iteration.
+    #[inline]
+    pub(super) const fn allow_next_computation(&mut self) {
+        self.computations.has_just_ended = false;
     }
 
     /// Whether the long computation that `client` waits for is complete.
@@ -37,10 +52,22 @@ impl Clients {
         running.is_some_and(|it| it.client == client && it.is_complete)
     }
 
+    /// Ends the complete computation of `client` and returns it. During the turn of another client, returns a copy if possible.
+    pub(crate) fn take_result(&mut self, client: ConnId) -> Option<Box<Computation>> {
+        if self.has_result_for(client) {
+            return self.end_computation();
+        }
+        if self.computations.turn != Some(client) {
+            return None;
+        }
+        self.computation()?.share_with(client).map(Box::new)
+    }
+
     /// Begins a computation. Returns false if another one is running or waiting: the client must then retry later.
     pub(crate) fn begin_computation(&mut self, computation: Box<Computation>) -> bool {
         let state = &mut self.computations;
-        let is_first = !state.has_queue && !state.has_just_ended;
+        let has_turn = state.turn.take() == Some(computation.client);
+        let is_first = (has_turn || self.postponed.turns.is_empty()) && !state.has_just_ended;
         // Two kinds of computation skip the queue: a restarted one, which has waited already, and one for a command
         // from the primary, which holds up the replication stream.
         let comes_first = computation.attempt > 1 || computation.client == PRIMARY;
@@ -49,14 +76,54 @@ impl Clients {
             self.delaying += 1;
             return true;
         }
-        state.has_queue = true;
         false
     }
 
-    /// Marks the queue for computations as empty. Called before the waiting clients retry in the order of their
-    /// arrival.
-    pub(super) const fn clear_computation_queue(&mut self) {
-        self.computations.has_queue = false;
+    /// Takes the first client from the queue, if a computation may begin now. The caller must run its request again, and
+    /// then call [`Self::end_turn`].
+    pub(super) fn begin_turn(&mut self) -> Option<ConnId> {
+        let state = &mut self.computations;
+        if state.running.is_some() || state.has_just_ended {
+            return None;
+        }
+        state.turn = self.postponed.turns.pop_front();
+        state.turn
+    }
+
+    /// Like [`Self::begin_turn`], while a complete result exists that the client may share.
+    pub(super) fn begin_shared_turn(&mut self) -> Option<ConnId> {
+        let computation = self.computation()?;
+        computation.steps.share()?;
+
+        // A command that writes would have to wait for the strings, and lose its place in the queue each time.
+        let owner = self.session(computation.client)?;
+        let next = self.session(*self.postponed.turns.front()?)?;
+        if next.last_command != owner.last_command {
+            return None;
+        }
+
+        self.computations.turn = self.postponed.turns.pop_front();
+        self.computations.turn
+    }
+
+    /// Gives a client its place at the front back, if it has just joined the queue again.
+    pub(super) fn restore_turn(&mut self, client: ConnId) {
+        if self.postponed.turns.back() == Some(&client) {
+            self.postponed.turns.rotate_right(1);
+        }
+    }
+
+    /// Ends the turn of a client, whose request may not have needed a computation any more.
+    pub(super) const fn end_turn(&mut self) {
+        self.computations.turn = None;
+    }
+
+    /// Takes the clients that wait to change the strings of a computation, if that has ended.
+    pub(super) fn take_string_writers(&mut self) -> Vec<ConnId> {
+        if self.computations.running.is_some() {
+            return Vec::new();
+        }
+        std::mem::take(&mut self.postponed.string_writers)
     }
 
     /// Ends the running computation.

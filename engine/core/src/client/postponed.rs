@@ -12,8 +12,14 @@ use std::collections::VecDeque;
 /// What a postponed request waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Awaited {
-    /// The end of a pause: CLIENT PAUSE, a pause of writes or of hash slots, a long computation, or the script debugger.
+    /// The end of a pause: CLIENT PAUSE, a pause of writes or of hash slots, or the script debugger.
     EndOfPause,
+    /// Its turn to begin a long computation.
+    Turn,
+    /// The result of its own long computation, which is running.
+    Result,
+    /// The end of another client's long computation, because the request would change one of its strings.
+    Strings,
     /// The store for cold values: it must read values for the request, or write others to make room.
     Store,
     /// The answers of other nodes of the cluster.
@@ -31,30 +37,23 @@ pub(crate) struct Postponed {
     /// requests run again, and those that another pause still holds back are postponed again.
     paused: Vec<ConnId>,
     is_woken: bool,
+    /// The clients that wait for [`Awaited::Turn`], the next one first. The end of a computation wakes only that one.
+    pub(super) turns: VecDeque<ConnId>,
+    /// The clients that wait for [`Awaited::Strings`], in the order of arrival.
+    pub(super) string_writers: Vec<ConnId>,
     /// The clients that wait for [`Awaited::Slice`], the next one first.
     slices: VecDeque<ConnId>,
     /// The clients that wait for [`Awaited::Changes`].
     after_changes: Vec<ConnId>,
+    /// How many times a postponed or blocked request has run again.
+    #[cfg(test)]
+    pub(crate) reruns: std::cell::Cell<usize>,
 }
 
 impl Postponed {
     /// Makes the paused requests run again at the end of this iteration. Call it when a pause has ended.
     pub(crate) const fn wake(&mut self) {
         self.is_woken = true;
-    }
-
-    /// Like [`Self::wake`], but moves `conn` to the front, so that its request runs first.
-    pub(super) fn wake_first(&mut self, conn: ConnId) {
-        self.paused.retain(|other| *other != conn);
-        self.paused.insert(0, conn);
-        self.wake();
-    }
-
-    /// Moves `conn` behind the other paused clients, if it is one of them.
-    pub(super) fn move_to_end(&mut self, conn: ConnId) {
-        if let Some(at) = self.paused.iter().position(|other| *other == conn) {
-            self.paused[at..].rotate_left(1);
-        }
     }
 
     /// Whether [`Self::wake`] was called, so that the paused requests must run again.
@@ -100,7 +99,9 @@ impl Clients {
             Awaited::EndOfPause => self.postponed.paused.push(id),
             Awaited::Slice => self.postponed.slices.push_back(id),
             Awaited::Changes => self.postponed.after_changes.push(id),
-            Awaited::Store | Awaited::Nodes => {}
+            Awaited::Turn => self.postponed.turns.push_back(id),
+            Awaited::Strings => self.postponed.string_writers.push(id),
+            Awaited::Store | Awaited::Nodes | Awaited::Result => {}
         }
     }
 
@@ -178,9 +179,18 @@ impl Clients {
 
     /// Ends the wait of a client that disconnects, and drops the progress of its request.
     pub(super) fn cancel_wait(&mut self, id: ConnId) {
-        self.postponed.paused.retain(|other| *other != id);
-        self.postponed.slices.retain(|other| *other != id);
-        self.postponed.after_changes.retain(|other| *other != id);
+        // Search only the client's own queue: most clients that disconnect are in none.
+        let awaited = self.get(id).and_then(|conn| conn.session.awaited);
+        let is_other = |other: &ConnId| *other != id;
+        match awaited {
+            Some(Awaited::EndOfPause) => self.postponed.paused.retain(is_other),
+            Some(Awaited::Slice) => self.postponed.slices.retain(is_other),
+            Some(Awaited::Changes) => self.postponed.after_changes.retain(is_other),
+            Some(Awaited::Turn) => self.postponed.turns.retain(is_other),
+            Some(Awaited::Strings) => self.postponed.string_writers.retain(is_other),
+            Some(Awaited::Store | Awaited::Nodes | Awaited::Result) | None => {}
+        }
+
         self.continuations.drop_ended(id, u64::MAX);
         self.end_wait(id);
     }
@@ -207,7 +217,10 @@ impl Clients {
         }
         let Postponed { paused, slices, .. } = &self.postponed;
         let slices = Vec::from(slices.clone());
+        let turns = Vec::from(self.postponed.turns.clone());
         for (awaited, queue) in [
+            (Awaited::Turn, &turns),
+            (Awaited::Strings, &self.postponed.string_writers),
             (Awaited::EndOfPause, paused),
             (Awaited::Slice, &slices),
             (Awaited::Changes, &self.postponed.after_changes),

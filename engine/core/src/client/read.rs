@@ -10,7 +10,7 @@ use super::input::Partial;
 use super::limits::{check_input_limit, keep_input, pace_input, store_partial};
 use super::postponed::Awaited;
 use super::session::SessionFlags;
-use crate::blocking::drop_unused_result;
+use crate::blocking::{continue_computation, drop_unused_result};
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::{Counter, Job, begin_fetched_requests, begin_late_requests, end_late_requests};
 use crate::tiering::Fetching;
@@ -191,17 +191,74 @@ impl Requests {
             return;
         }
         server.keyspace.keeps_expired = server.ctx().keeps_expired();
-        server.clients.clear_computation_queue();
-        let computation = server.clients.computation();
-        let served = computation.filter(|it| it.is_complete).map(|it| it.client);
         for conn in server.clients.postponed.take_paused() {
-            begin_late_requests(server, conn);
-            self.retry(server, conn);
-            drop_unused_result(&mut server.clients, conn);
+            self.retry_late(server, conn);
         }
-        if let Some(served) = served {
-            // Be fair: otherwise one client could start every long computation while the others wait.
-            server.clients.postponed.move_to_end(served);
+    }
+
+    /// Runs a slice of a long computation, and the requests whose wait for one is over.
+    #[inline]
+    pub(crate) fn run_computations(&mut self, server: &mut ServerState) {
+        server.clients.allow_next_computation();
+        if server.clients.has_computation_work() {
+            self.advance_computations(server);
+        }
+    }
+
+    /// Each request that runs here may be followed by a script, which can be left suspended.
+    #[cold]
+    fn advance_computations(&mut self, server: &mut ServerState) {
+        // Writers come before the next computation, also if the last one was cancelled or was for the primary.
+        self.resume_string_writers(server);
+        while server.scripts.busy.is_none()
+            && let Some(conn) = server.clients.begin_turn()
+        {
+            self.retry_late(server, conn);
+            server.clients.end_turn();
+        }
+        if server.scripts.busy.is_some() {
+            return;
+        }
+
+        let Some(owner) = continue_computation(server) else {
+            return;
+        };
+
+        // The owner comes last, because writes to the strings wait only as long as it has not taken the result.
+        self.share_result(server);
+        if server.scripts.busy.is_none() {
+            self.retry_late(server, owner);
+            drop_unused_result(&mut server.clients, owner);
+            self.resume_string_writers(server);
+        }
+    }
+
+    /// Offers a complete result to the clients in the queue, up to the first one that has another request.
+    fn share_result(&mut self, server: &mut ServerState) {
+        let requests_of = |server: &ServerState, conn| {
+            let session = server.clients.session(conn);
+            session.map(|session| session.commands)
+        };
+
+        while server.scripts.busy.is_none()
+            && let Some(conn) = server.clients.begin_shared_turn()
+        {
+            let before = requests_of(server, conn);
+            self.retry_late(server, conn);
+            server.clients.end_turn();
+
+            if requests_of(server, conn) == before {
+                server.clients.restore_turn(conn);
+                return;
+            }
+        }
+    }
+
+    fn resume_string_writers(&mut self, server: &mut ServerState) {
+        if server.scripts.busy.is_none() {
+            for conn in server.clients.take_string_writers() {
+                self.retry_late(server, conn);
+            }
         }
     }
 
@@ -209,11 +266,23 @@ impl Requests {
     #[inline]
     pub(crate) fn resume_fetched(&mut self, server: &mut ServerState) {
         for conn in Fetching::take_ready(server) {
-            if server.clients.awaits(conn, Awaited::Store) {
-                begin_fetched_requests(server, conn);
-                self.retry(server, conn);
-                pace_input(&mut server.clients, &mut server.out, conn);
-            }
+            self.retry_after_store(server, conn);
+        }
+
+        // A few writers may fill the store again. The others then stay in the queue, instead of running in vain.
+        for _ in 0..server.fetching.writers() {
+            let Some(conn) = Fetching::take_writer(server) else {
+                break;
+            };
+            self.retry_after_store(server, conn);
+        }
+    }
+
+    fn retry_after_store(&mut self, server: &mut ServerState, conn: ConnId) {
+        if server.clients.awaits(conn, Awaited::Store) {
+            begin_fetched_requests(server, conn);
+            self.retry(server, conn);
+            pace_input(&mut server.clients, &mut server.out, conn);
         }
     }
 
@@ -243,8 +312,17 @@ impl Requests {
         slice.finish(server);
     }
 
+    /// Like [`Self::retry`], and the wait counts towards a slow reply.
+    fn retry_late(&mut self, server: &mut ServerState, conn: ConnId) {
+        begin_late_requests(server, conn);
+        self.retry(server, conn);
+    }
+
     /// Ends the wait of a client whose request was postponed, and runs its requests.
     fn retry(&mut self, server: &mut ServerState, conn: ConnId) {
+        #[cfg(test)]
+        server.clients.postponed.reruns.update(|count| count + 1);
+
         server.clients.unblock(conn, server.now.monotonic);
         self.resume_client(server, conn);
         end_late_requests(&mut server.stats, &mut server.clients, conn);

@@ -427,11 +427,6 @@ impl Clients {
         self.postponed.wake();
     }
 
-    /// Like [`Self::wake_paused`], and the request of `first` runs before the others.
-    pub(crate) fn wake_paused_after(&mut self, first: ConnId) {
-        self.postponed.wake_first(first);
-    }
-
     /// Adds a message to the output of a connection, and counts its memory. Does nothing if the connection is closed.
     #[inline]
     pub(crate) fn write_message(&mut self, id: ConnId, write: impl FnOnce(&mut ReplyBuf)) {

@@ -25,9 +25,9 @@ pub(super) fn wait_for_computation(ctx: &mut ServerCtx<'_>, computation: Box<Com
         debug_assert!(has_begun, "the change would never be executed");
         return Flow::Postponed;
     }
-    if !has_begun && ctx.server.clients.computation().is_none() {
-        // Wake the client here: no other computation is running whose end would resume it.
-        ctx.server.clients.wake_paused();
+    if has_begun {
+        postpone(ctx, Awaited::Result)
+    } else {
+        postpone(ctx, Awaited::Turn)
     }
-    postpone(ctx, Awaited::EndOfPause)
 }

@@ -33,3 +33,19 @@ pub(crate) fn free_discarded(keyspace: &mut Keyspace, host: &mut dyn Host, piece
     }
     keyspace.free_some(pieces);
 }
+
+/// Whether a client that needs all garbage freed should wait for the host's thread, instead of [`free_all_now`].
+pub(crate) fn is_worth_waiting_for(keyspace: &Keyspace, host: &dyn Host) -> bool {
+    host.has_lazy_free() && (!keyspace.has_little_to_free() || host.lazy_free_pending() > 0)
+}
+
+/// Frees all deleted values and flushed databases, while all clients wait. They do not count as freed lazily.
+pub(crate) fn free_all_now(keyspace: &mut Keyspace) {
+    let lazily_freed = keyspace.stats.lazily_freed;
+
+    // Dropping a whole database is several times as fast as removing its records one by one.
+    keyspace.offload_discarded(0, &mut drop);
+    while keyspace.free_some(u32::MAX) {}
+
+    keyspace.stats.lazily_freed = lazily_freed;
+}

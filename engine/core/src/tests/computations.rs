@@ -91,21 +91,23 @@ fn others_read_and_write_while_a_long_result_is_computed() {
 #[test]
 fn bits_of_long_strings_are_counted_and_found() {
     let (mut rig, [one, ..]) = rig();
+    // BITPOS searches the beginning at once, so it needs a longer string for several steps.
+    rig.run(one, &["SETBIT far 4000000 1"]);
     for (request, reply) in [
         ("BITCOUNT a", ":1\r\n"),
         ("BITCOUNT a 1 -1 BIT", ":1\r\n"),
         ("BITCOUNT a 0 2399999 BIT", ":0\r\n"),
-        ("BITPOS a 1", ":2400000\r\n"),
-        ("BITPOS a 1 0 299999", ":-1\r\n"),
+        ("BITPOS far 1", ":4000000\r\n"),
+        ("BITPOS far 1 0 499999", ":-1\r\n"),
     ] {
         assert_eq!(rig.run(one, &[request]), WAITS, "{request}");
         assert_eq!(rig.wait_for(one).0, reply, "{request}");
     }
-    rig.run(one, &["SETRANGE ones 299999 x", "BITOP NOT ones ones"]);
+    rig.run(one, &["SETRANGE ones 499999 x", "BITOP NOT ones ones"]);
     rig.wait_for(one);
     for (request, reply) in [
-        ("BITPOS ones 0", ":2399993\r\n"),
-        ("BITPOS ones 0 0 299998", ":-1\r\n"),
+        ("BITPOS ones 0", ":3999993\r\n"),
+        ("BITPOS ones 0 0 499998", ":-1\r\n"),
     ] {
         assert_eq!(rig.run(one, &[request]), WAITS, "{request}");
         assert_eq!(rig.wait_for(one).0, reply, "{request}");
@@ -301,7 +303,7 @@ fn changes_of_the_primary_are_applied_between_two_computations() {
     rig.send(primary, &wire(&[b"SET", b"a", &value]));
     rig.end_iteration();
     rig.run(one, &["BITCOUNT a"]);
-    rig.run(two, &["BITCOUNT a"]);
+    rig.run(two, &["BITCOUNT a 0 -1"]);
     rig.send(primary, &wire(&[b"SETBIT", b"a", b"0", b"1"]));
     rig.end_iteration();
     assert_eq!(rig.run(three, &["GETBIT a 0"]), ":0\r\n");

@@ -51,7 +51,7 @@ pub(super) fn rig_without_acknowledgements() -> (Rig, usize) {
     (rig, client)
 }
 
-const REFUSED: &str = "-UNCERTAIN Too few replicas have acknowledged this write in time. It may or may not take effect.\r\n";
+pub(super) const REFUSED: &str = "-UNCERTAIN Too few replicas have acknowledged this write in time. It may or may not take effect.\r\n";
 
 #[test]
 fn after_the_timeout_only_replies_to_writes_become_errors() {

@@ -26,6 +26,7 @@ use dovetail_dataset::keyspace::cold::{Share, Tier, Tiering, paged_value};
 use dovetail_resp::Args;
 use dovetail_seam::cold::{ColdError, Handle, Refusal};
 use dovetail_seam::log_event;
+use std::collections::VecDeque;
 use std::rc::Rc;
 
 /// A request starts reads and waits for them at most this many times.
@@ -63,7 +64,7 @@ pub(super) struct Reads {
 #[derive(Debug, Default)]
 pub(crate) struct Fetching {
     /// The clients whose request needs memory, and that wait until the store takes values again.
-    writers: Vec<ConnId>,
+    writers: VecDeque<ConnId>,
     /// The reads that have failed in this iteration.
     failures: Vec<(Handle, ColdError)>,
     /// The earliest time for the next line in the server's log about a failed read.
@@ -109,7 +110,7 @@ impl Fetching {
             return Values::Hot;
         };
         if eviction.end_wait_for_store() {
-            self.writers.push(ctx.conn);
+            self.writers.push_back(ctx.conn);
             ctx.server
                 .stats
                 .tiered_mut()
@@ -196,8 +197,6 @@ impl Fetching {
     /// disconnected.
     #[inline]
     pub(crate) fn take_ready(server: &mut ServerState) -> Vec<ConnId> {
-        // Writers do not need the store any more after keys were deleted, or `maxmemory` was raised.
-        let has_room = server.fetching.has_writers() && server.ctx().excess_memory() == 0;
         let this = &mut server.fetching;
         let mut ready = Vec::new();
         this.failures.clear();
@@ -208,10 +207,6 @@ impl Fetching {
         let counts = server.stats.tiered_mut();
         let now = server.now.monotonic;
         counts.readers.end(ready.len(), now);
-        if has_room || this.can_resume_writers(server.keyspace.tier()) {
-            counts.writers.end(this.writers.len(), now);
-            ready.append(&mut this.writers);
-        }
         if let Some((_, error)) = this.failures.first()
             && server.now.monotonic >= this.next_log
         {
@@ -222,8 +217,28 @@ impl Fetching {
         ready
     }
 
+    /// Takes the first client that waits for memory, if its request can run again. It may have disconnected.
+    pub(crate) fn take_writer(server: &mut ServerState) -> Option<ConnId> {
+        // Writers do not need the store any more after keys were deleted, or `maxmemory` was raised.
+        let may_resume = server.fetching.can_resume_writers(server.keyspace.tier())
+            || server.ctx().excess_memory() == 0;
+        if !may_resume {
+            return None;
+        }
+
+        let conn = server.fetching.writers.pop_front()?;
+        let now = server.now.monotonic;
+        server.stats.tiered_mut().writers.end(1, now);
+        Some(conn)
+    }
+
+    /// The number of clients that wait for memory.
+    pub(crate) fn writers(&self) -> usize {
+        self.writers.len()
+    }
+
     /// Whether clients wait for memory.
-    pub(crate) const fn has_writers(&self) -> bool {
+    pub(crate) fn has_writers(&self) -> bool {
         !self.writers.is_empty()
     }
 

@@ -417,7 +417,7 @@ mod tests {
     fn keys_of_blocked_clients_stay_until_they_are_taken() {
         let mut keyspace = keyspace();
         for (ticket, arg) in [(1, b"a"), (2, b"b")] {
-            keyspace.db(DB).wait_for(arg, ticket, CLIENT, false);
+            keyspace.db(DB).wait_for(arg, ticket, CLIENT, None);
         }
         for arg in [b"b", b"a", b"b"] {
             set(&mut keyspace, DB, arg, ExpireTime::Clear);

@@ -670,11 +670,11 @@ impl Db {
         self.observers.watch.len()
     }
 
-    /// Adds the blocked client `conn` to the queue of `key`. The client with the lowest ticket is served first. With
-    /// `watches_removal`, deleting the key also unblocks the client.
-    pub fn wait_for(&mut self, key: &[u8], ticket: u64, conn: ConnId, watches_removal: bool) {
+    /// Adds the blocked client `conn` to the queue of `key`. The client with the lowest ticket is served first.
+    /// `group` identifies its consumer group, if it has one. Deleting the key also unblocks such a client.
+    pub fn wait_for(&mut self, key: &[u8], ticket: u64, conn: ConnId, group: Option<u64>) {
         let waiters = &mut self.observers.waiters;
-        waiters.add(key, ticket, conn, watches_removal);
+        waiters.add(key, ticket, conn, group);
         self.observers.note_clients();
     }
 
@@ -689,6 +689,12 @@ impl Db {
     #[must_use]
     pub fn next_waiter(&self, key: &[u8], from: u64) -> Option<(u64, ConnId)> {
         self.observers.waiters.next(key, from)
+    }
+
+    /// The number of consumer groups that wait for `key`; `None` if a client without a group waits too.
+    #[must_use]
+    pub fn only_waiting_groups(&self, key: &[u8]) -> Option<usize> {
+        self.observers.waiters.only_groups(key)
     }
 
     /// The number of keys that blocked clients wait for.

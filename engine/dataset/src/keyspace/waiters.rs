@@ -15,10 +15,13 @@ pub(super) struct Waiters {
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// The clients blocked on this key, by ticket (queue position). The flag is set if deleting the key unblocks
-    /// one.
-    clients: BTreeMap<u64, (ConnId, bool)>,
-    watching_removal: usize,
+    /// The clients blocked on this key, by ticket (queue position), each with its consumer group if it has one. Deleting
+    /// the key unblocks those with a group.
+    clients: BTreeMap<u64, (ConnId, Option<u64>)>,
+    /// The number of clients in each consumer group.
+    groups: BTreeMap<u64, usize>,
+    /// The number of clients without a group.
+    others: usize,
 }
 
 impl Waiters {
@@ -56,17 +59,24 @@ impl Waiters {
         self.watching_removal
     }
 
-    pub(super) fn add(&mut self, key: &[u8], ticket: u64, conn: ConnId, watches_removal: bool) {
+    pub(super) fn add(&mut self, key: &[u8], ticket: u64, conn: ConnId, group: Option<u64>) {
         let queue = self.queues.entry(key.into()).or_default();
-        let before = queue.clients.insert(ticket, (conn, watches_removal));
+        let before = queue.clients.insert(ticket, (conn, group));
         // The client may be in this queue already, because a command may name the same key twice.
         debug_assert!(
             before.is_none_or(|before| before.0 == conn),
             "two clients have the ticket {ticket}"
         );
-        if watches_removal && before.is_none() {
-            self.watching_removal += usize::from(queue.watching_removal == 0);
-            queue.watching_removal += 1;
+        if before.is_some() {
+            return;
+        }
+
+        match group {
+            Some(group) => {
+                self.watching_removal += usize::from(queue.groups.is_empty());
+                *queue.groups.entry(group).or_default() += 1;
+            }
+            None => queue.others += 1,
         }
     }
 
@@ -74,13 +84,31 @@ impl Waiters {
         let Some(queue) = self.queues.get_mut(key) else {
             return;
         };
-        if let Some((_, true)) = queue.clients.remove(&ticket) {
-            queue.watching_removal -= 1;
-            self.watching_removal -= usize::from(queue.watching_removal == 0);
+        let Some((_, group)) = queue.clients.remove(&ticket) else {
+            return;
+        };
+
+        match group {
+            Some(group) => {
+                let consumers = queue.groups.entry(group).or_default();
+                *consumers -= 1;
+                if *consumers == 0 {
+                    queue.groups.remove(&group);
+                }
+                self.watching_removal -= usize::from(queue.groups.is_empty());
+            }
+            None => queue.others -= 1,
         }
+
         if queue.clients.is_empty() {
             self.queues.remove(key);
         }
+    }
+
+    /// The number of consumer groups that wait for `key`; `None` if a client without a group waits too.
+    pub(super) fn only_groups(&self, key: &[u8]) -> Option<usize> {
+        let queue = self.queues.get(key)?;
+        (queue.others == 0).then_some(queue.groups.len())
     }
 
     /// Asserts that only keys with blocked clients have a queue. Empty queues would make every change slower.

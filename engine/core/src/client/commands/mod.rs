@@ -11,6 +11,7 @@ use crate::blocking::UnblockReason;
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, container, help, server_spec};
 use crate::tracking::commands as tracking;
 use dovetail_base::{ConnId, Micros};
+use dovetail_command::ctx::BlockedOn;
 use dovetail_command::options::{choice, integer, is, timeout_millis};
 use dovetail_command::rows::{ADMIN, ALL_NODES, CLIENTS_ONLY, VARIES};
 use dovetail_command::spec::Traits;
@@ -234,6 +235,9 @@ fn unblock(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     };
     let id = u64::try_from(integer(args.get(2))?).ok();
     let found = id.and_then(|id| ctx.server.clients.find(id));
+    // A flush has happened already, so neither a timeout nor an error would be true.
+    let found =
+        found.filter(|conn| ctx.server.blocked.awaited_by(*conn) != Some(&BlockedOn::Flush));
     let over = SessionFlags(SessionFlags::UNBLOCKED.0 | SessionFlags::CLOSE_ASAP.0);
     if let Some(conn) = found.and_then(|conn| ctx.server.clients.get_mut(conn))
         && conn.session.flags.intersects(SessionFlags::BLOCKED)

@@ -199,12 +199,13 @@ pub(crate) fn admit_client(
     }
     // A replica's commands are postponed only if they write: it must still acknowledge earlier changes during a
     // pause.
-    if (!flags.intersects(SessionFlags::REPLICA) || request.any.intersects(Flags::WRITE))
-        && (must_wait_for_pause(ctx, request)
-            || uses_held_slot(ctx, request, command, args)
-            || changes_computed_string(ctx, command, args))
-    {
-        return Err(Refusal::Postponed(Awaited::EndOfPause));
+    if !flags.intersects(SessionFlags::REPLICA) || request.any.intersects(Flags::WRITE) {
+        if must_wait_for_pause(ctx, request) || uses_held_slot(ctx, request, command, args) {
+            return Err(Refusal::Postponed(Awaited::EndOfPause));
+        }
+        if changes_computed_string(ctx, command, args) {
+            return Err(Refusal::Postponed(Awaited::Strings));
+        }
     }
     if overtakes_changes(ctx, command, args) {
         return Err(Refusal::Postponed(Awaited::Changes));

@@ -6,6 +6,7 @@ use super::{LoadReason, Loader, flush_all, load_slice, new_loading, open_part};
 use crate::blocking::announce_own_changes;
 use crate::client::Clients;
 use crate::ctx::ServerCtx;
+use crate::memory::free_all_now;
 use crate::persistence::PersistenceState;
 use crate::persistence::aof::flush_aof;
 use crate::persistence::bgsave::save_context;
@@ -93,6 +94,8 @@ impl Loader {
             server.persistence.snapshot_part(&server.config)?
         };
         flush_all(server);
+        // All clients wait anyway, and the old dataset should not be in memory beside the new one.
+        free_all_now(&mut server.keyspace);
         let is_recording = server.propagation.is_recording();
         server.set_recording(false);
         let mut loading = new_loading(server, parts, LoadReason::Reload);

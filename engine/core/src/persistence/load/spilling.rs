@@ -7,6 +7,7 @@
 use super::LoadResult;
 use crate::ctx::ServerCtx;
 use crate::evict::Eviction;
+use crate::memory::free_discarded;
 use crate::memory::reason_to_stop_replica;
 use crate::server_state::ServerState;
 use crate::tiering::is_store_behind;
@@ -49,7 +50,7 @@ impl Spilling {
     /// Chooses the values of `batch` for spilling if memory is full. They have just been loaded into `db`.
     pub(super) fn on_loaded(&mut self, server: &mut ServerState, db: DbIndex, batch: &Batch) {
         if server.keyspace.pending_free() > 0 {
-            server.keyspace.free_some(FREED_PER_BATCH);
+            free_discarded(&mut server.keyspace, &mut *server.host, FREED_PER_BATCH);
         }
         self.keys_to_come = self.keys_to_come.saturating_sub(batch.len() as u64);
         let names = (0..batch.len()).map(|index| batch.key(index));

@@ -1,0 +1,204 @@
+//! FLUSHALL and FLUSHDB hold only their own client while a thread frees the memory. The test plays that thread.
+
+use super::delayed_replies::{REFUSED, rig_without_acknowledgements};
+use super::propagation::recorded;
+use super::replication::{follow_primary, rig_with as replicating};
+use super::{Rig, wire};
+use dovetail_seam::host::{AllocatorHost, ConfigHost, ForkHost, LogHost, NetworkHost, ProcessHost};
+use dovetail_seam::log_event::LogEvent;
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+const OK: &str = "+OK\r\n";
+const WAITS: &str = "";
+
+/// A host whose lazyfree thread works only when the test says so.
+#[derive(Clone, Default)]
+struct Thread(Rc<RefCell<VecDeque<Box<dyn Send>>>>);
+
+impl Thread {
+    fn install(rig: &mut Rig) -> Self {
+        let thread = Self::default();
+        rig.engine.server.host = Box::new(thread.clone());
+        thread
+    }
+
+    fn free_next(&self, rig: &mut Rig) {
+        drop(self.0.borrow_mut().pop_front().expect("there is garbage"));
+        rig.end_iteration();
+    }
+}
+
+impl AllocatorHost for Thread {
+    fn has_lazy_free(&self) -> bool {
+        true
+    }
+
+    fn lazy_free(&mut self, garbage: Box<dyn Send>) {
+        self.0.borrow_mut().push_back(garbage);
+    }
+
+    fn lazy_free_pending(&self) -> usize {
+        self.0.borrow().len()
+    }
+}
+
+impl LogHost for Thread {
+    fn log(&mut self, _event: LogEvent, _line: &str) {}
+}
+
+impl ProcessHost for Thread {}
+
+impl ForkHost for Thread {}
+
+impl NetworkHost for Thread {}
+
+impl ConfigHost for Thread {}
+
+/// Adds more keys than the event loop frees itself.
+fn fill(rig: &mut Rig, client: usize) {
+    let pairs: String = (0..1000).map(|nth| format!(" key:{nth} value")).collect();
+    rig.run(client, &[&format!("MSET{pairs}")]);
+}
+
+fn rig() -> (Rig, [usize; 2], Thread) {
+    let mut rig = Rig::new();
+    let thread = Thread::install(&mut rig);
+    let clients = [rig.connect(), rig.connect()];
+    fill(&mut rig, clients[0]);
+    (rig, clients, thread)
+}
+
+#[test]
+fn a_flush_holds_only_its_own_client_until_the_thread_has_freed_the_keys() {
+    for flush in ["FLUSHALL", "FLUSHALL SYNC", "FLUSHDB", "FLUSHDB SYNC"] {
+        let (mut rig, [one, two], thread) = rig();
+        rig.engine.set_recording(true);
+
+        assert_eq!(rig.run(one, &[flush, "GET k"]), WAITS);
+        assert_eq!(rig.engine.server.keyspace.pending_free(), 0);
+        assert!(rig.engine.next_hook_due() > rig.now().monotonic, "it polls");
+        assert_eq!(rig.run(two, &["DBSIZE", "SET k v"]), ":0\r\n+OK\r\n");
+        assert_eq!(rig.received(one), WAITS);
+
+        thread.free_next(&mut rig);
+        assert_eq!(rig.received(one), "+OK\r\n$1\r\nv\r\n");
+        assert_eq!(recorded(&mut rig), ["SELECT 0", flush, "SET k v"]);
+    }
+}
+
+#[test]
+fn a_flush_does_not_wait_for_later_garbage() {
+    let (mut rig, [one, two], thread) = rig();
+    assert_eq!(rig.run(one, &["FLUSHALL"]), WAITS);
+    fill(&mut rig, two);
+    assert_eq!(rig.run(two, &["FLUSHALL ASYNC"]), OK);
+    assert_eq!(thread.lazy_free_pending(), 2);
+
+    thread.free_next(&mut rig);
+    assert_eq!(rig.received(one), OK);
+
+    // It does wait for earlier garbage, although it removes nothing itself.
+    assert_eq!(rig.run(one, &["FLUSHALL"]), WAITS);
+    thread.free_next(&mut rig);
+    assert_eq!(rig.received(one), OK);
+}
+
+#[test]
+fn few_keys_are_freed_at_once_unless_their_values_are_large() {
+    let (mut rig, [one, _], thread) = rig();
+    assert_eq!(
+        rig.run(one, &["SELECT 1", "SET k v", "FLUSHDB"]),
+        OK.repeat(3)
+    );
+
+    rig.run(one, &["SETRANGE long 8000000 x"]);
+    assert_eq!(rig.run(one, &["FLUSHDB"]), WAITS);
+    thread.free_next(&mut rig);
+    assert_eq!(rig.received(one), OK);
+}
+
+#[test]
+fn transactions_and_scripts_free_the_memory_before_they_go_on() {
+    for (requests, replies) in [
+        (
+            &["MULTI", "FLUSHALL", "EXEC"][..],
+            "+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n",
+        ),
+        (&["EVAL \"return redis.call('FLUSHALL')\" 0"], OK),
+    ] {
+        let (mut rig, [one, _], thread) = rig();
+        assert_eq!(rig.run(one, requests), replies);
+        assert_eq!(thread.lazy_free_pending(), 0);
+        assert_eq!(rig.engine.server.keyspace.pending_free(), 0);
+        assert_eq!(rig.engine.server.keyspace.stats.lazily_freed, 0);
+    }
+}
+
+#[test]
+fn a_replica_leaves_the_flush_of_its_primary_to_the_thread() {
+    let (mut rig, one) = replicating(&[(b"replica-read-only", b"no")]);
+    let primary = follow_primary(&mut rig, one);
+    let thread = Thread::install(&mut rig);
+    fill(&mut rig, one);
+
+    rig.send(primary, &wire(&[b"FLUSHALL"]));
+    rig.send(primary, &wire(&[b"SET", b"k", b"v"]));
+    rig.end_iteration();
+    rig.end_iteration();
+
+    assert_eq!(rig.run(one, &["DBSIZE"]), ":1\r\n");
+    assert_eq!(thread.lazy_free_pending(), 1);
+}
+
+#[test]
+fn a_flush_is_answered_in_spite_of_client_unblock_and_a_half_close() {
+    let (mut rig, [one, two], thread) = rig();
+    let id = rig.run(one, &["CLIENT ID"]);
+    rig.run(one, &["FLUSHALL"]);
+
+    let unblock = format!("CLIENT UNBLOCK {}", id.trim().trim_start_matches(':'));
+    assert_eq!(rig.run(two, &[&unblock]), ":0\r\n");
+    rig.finish(one);
+
+    thread.free_next(&mut rig);
+    assert_eq!(rig.received(one), OK);
+    assert!(rig.is_closed(one));
+}
+
+#[test]
+fn requests_behind_a_flush_run_although_their_client_is_gone() {
+    let (mut rig, [one, two], thread) = rig();
+    rig.run(one, &["FLUSHALL", "SET k v"]);
+    rig.closed(one);
+
+    thread.free_next(&mut rig);
+    assert_eq!(rig.run(two, &["DBSIZE"]), ":1\r\n");
+    assert_eq!(rig.engine.server.clients.blocked(), 0);
+}
+
+#[test]
+fn a_role_change_ends_the_wait_of_a_flush() {
+    let (mut rig, [one, two], _thread) = rig();
+    rig.run(one, &["FLUSHALL"]);
+    assert_eq!(rig.run(two, &["REPLICAOF 127.0.0.1 7000"]), OK);
+    assert_eq!(rig.received(one), OK);
+}
+
+#[test]
+fn a_flush_that_no_replica_acknowledges_gets_one_error() {
+    let (mut rig, client) = rig_without_acknowledgements();
+    let thread = Thread::install(&mut rig);
+    fill(&mut rig, client);
+    rig.advance_ms(100_000);
+    assert_eq!(rig.received(client), REFUSED);
+
+    rig.run(client, &["FLUSHALL"]);
+    rig.advance_ms(100_000);
+    assert_eq!(rig.received(client), WAITS);
+
+    thread.free_next(&mut rig);
+    rig.advance_ms(100_000);
+    assert_eq!(rig.received(client), REFUSED);
+}
