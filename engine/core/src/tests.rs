@@ -15,6 +15,7 @@ mod directives;
 mod element_expire_times;
 mod evict;
 mod expiry;
+mod flush;
 mod framing;
 mod http_clients;
 mod links;
@@ -37,6 +38,7 @@ mod tracking;
 mod transactions;
 mod units;
 mod unsupported_changes;
+mod wakeups;
 
 use crate::{Engine, EngineOptions};
 use dovetail_base::{ConnId, ListenerId, Micros, Now};
