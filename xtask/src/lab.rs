@@ -33,10 +33,13 @@ fn make(root: &Path, folder: &Path) -> Result<()> {
     let quoted = |path: &str| serde_json::to_string(&root.join(path));
     let lab = quoted("benches")?;
     let conformance = quoted("tests/conformance")?;
+    // A patch counts only in the root of a workspace, so the new crate must repeat that of Dovetail.
+    let no_criterion = quoted("tests/history/no_criterion")?;
     let manifest = format!(
         "[package]\nname = \"dovetail-plugins\"\nversion = \"0.1.0\"\nedition = \"2024\"\n\n[workspace]\n\n\
          [dependencies]\ndovetail-bench = {{ path = {lab} }}\n\n\
-         [dev-dependencies]\ndovetail-conformance = {{ path = {conformance} }}\n\n{}",
+         [dev-dependencies]\ndovetail-conformance = {{ path = {conformance} }}\n\n\
+         [patch.crates-io]\ncriterion = {{ path = {no_criterion} }}\n\n{}",
         paragraphs(&manifest, "[profile.")
     );
     fs::write(folder.join("Cargo.toml"), manifest)?;
@@ -80,6 +83,10 @@ mod tests {
         assert!(manifest.contains("dovetail-conformance"), "{manifest}");
         assert!(manifest.contains("dovetail-bench"), "{manifest}");
         assert!(manifest.contains("[profile.release]\npanic = \"abort\""));
+        assert!(
+            manifest.contains("[patch.crates-io]\ncriterion = "),
+            "{manifest}"
+        );
         assert!(!manifest.contains("dovetail-tests"), "{manifest}");
         assert!(settings.contains("MAKEFLAGS") && !settings.contains("[alias]"));
         assert!(policy.contains("TwoChoices"));

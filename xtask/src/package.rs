@@ -193,3 +193,24 @@ fn lint_chart(workspace: &Workspace) -> Result<()> {
     println!("the Helm chart is valid");
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::path::Path;
+
+    #[test]
+    fn documented_build_creates_the_image_that_the_chart_asks_for() {
+        let packaging = Path::new(env!("CARGO_MANIFEST_DIR")).join("../server/packaging");
+        let read = |name| fs::read_to_string(packaging.join(name)).unwrap();
+        let version = env!("CARGO_PKG_VERSION");
+
+        assert!(read("helm/dovetail/Chart.yaml").contains(&format!("appVersion: \"{version}\"")));
+        for name in ["README.md", "image/Containerfile"] {
+            assert!(
+                read(name).contains(&format!(" -t dovetail:{version} ")),
+                "{name}"
+            );
+        }
+    }
+}
