@@ -52,6 +52,9 @@ impl Members {
         if let Some(id) = state.table.get(key).and_then(|node| node.expected) {
             self.unreached.insert(id, state.time());
         }
+
+        let what = "has not answered the handshake, and has not joined. Check that its bus port can be reached from here";
+        state.log_node(log_event::CLUSTER_MEMBERS, key, what);
         state.remove_node(key);
     }
 
