@@ -13,6 +13,7 @@ use dovetail_tests::{Server, one_poller, until};
 one_poller! {
     a_primary_that_restarts_without_data_gets_them_back_from_its_replica,
     a_replica_keeps_its_data_when_its_primary_restarts_without_any,
+    a_blank_aof_does_not_replace_the_data_of_a_replica,
     a_replica_takes_over_an_empty_dataset_if_its_primary_was_emptied_by_a_client,
 }
 
@@ -62,6 +63,30 @@ fn a_primary_that_restarts_without_data_gets_them_back_from_its_replica(
     replica.client()?.expect("DBSIZE", ":3\r\n")
 }
 
+fn a_blank_aof_does_not_replace_the_data_of_a_replica(setup: &Setup) -> Result<()> {
+    let launch = replica(setup, "disabled").option("appendfsync", "always");
+    let primary = launch.start()?;
+    let mut copy = launch.start()?;
+    replicate_from(&copy, primary.port())?;
+    primary.client()?.expect("MSET k v a 1 b 2", "+OK\r\n")?;
+    await_same_offset(&[&primary, &copy])?;
+
+    // The primary loses its disk, creates a new AOF, and is killed before the replica has reached it.
+    copy.signal("STOP")?;
+    let primary = restart_empty(&launch, primary)?;
+    for name in ["aof_rewrite_scheduled", "aof_rewrite_in_progress"] {
+        await_field(&mut primary.client()?, name, "0")?;
+    }
+    let port = primary.port();
+    let mut primary = launch.spawn_in(primary.into_dir(), port)?;
+    primary.wait_ready()?;
+    copy.signal("CONT")?;
+
+    // On a slow machine the offer comes too late for the primary, but the replica keeps its data all the same.
+    copy.wait_log(KEPT)?;
+    copy.client()?.expect("GET k", "$1\r\nv\r\n")
+}
+
 fn a_replica_keeps_its_data_when_its_primary_restarts_without_any(setup: &Setup) -> Result<()> {
     for load in ["disabled", "swapdb"] {
         let launch = without_disk(setup);
@@ -74,9 +99,11 @@ fn a_replica_keeps_its_data_when_its_primary_restarts_without_any(setup: &Setup)
             .expect("MSET k v a 1 b 2 c 3", "+OK\r\n")?;
         await_same_offset(&[&primary, &replica])?;
 
+        // Its clients write before the replica has offered its data.
+        replica.signal("STOP")?;
         let primary = restart_empty(&launch, primary)?;
-        // Its clients write at once.
         primary.client()?.expect("SET k new", "+OK\r\n")?;
+        replica.signal("CONT")?;
         replica.wait_log(KEPT)?;
         replica.client()?.expect("GET k", "$1\r\nv\r\n")?;
 

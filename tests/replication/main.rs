@@ -6,6 +6,7 @@ mod acknowledged_writes;
 mod bad_primaries;
 mod broken_links;
 mod changes;
+mod damaged_files;
 mod empty_primaries;
 mod encrypted;
 mod every_poller;

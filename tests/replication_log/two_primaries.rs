@@ -1,12 +1,13 @@
 //! Two primaries that use the same log.
 
 use anyhow::{Result, ensure};
-use dovetail_tests::Server;
 use dovetail_tests::deadline::patiently;
 use dovetail_tests::durable::field;
+use dovetail_tests::process::TempDir;
 use dovetail_tests::replicas::{await_same_offset, ensure_same_digests};
+use dovetail_tests::{Server, until};
 
-use crate::group::{await_problem, await_state, follower, launch, restart};
+use crate::group::{await_problem, await_state, await_stored, follower, launch, restart};
 use crate::log::{Log, each_log};
 
 each_log! {
@@ -14,10 +15,31 @@ each_log! {
         the_second_primary_is_refused_until_an_operator_chooses_its_data,
         a_primary_that_comes_back_without_data_reads_the_log_first,
         a_primary_that_comes_back_with_old_data_reads_the_log_first,
+        a_primary_that_restarts_twice_after_losing_its_aof_reads_the_log_first,
         a_primary_that_was_replaced_during_a_pause_is_fenced,
         a_replaced_primary_that_restarts_does_not_take_the_log_away,
         a_replaced_primary_that_restarts_after_its_successor_has_ended_is_refused,
         a_primary_with_an_aof_goes_on_after_a_crash;
+}
+
+fn ensure_serves_no_data(server: &Server) -> Result<()> {
+    for request in ["GET from", "SET from stale"] {
+        let reply = server.client()?.say(request)?.text();
+        ensure!(reply.starts_with("LOADING "), "{request}: {reply}");
+    }
+    Ok(())
+}
+
+/// Repeats a request from the first moment on, as a busy application does. Returns the first reply that is no error.
+fn insist(server: &Server, request: &str) -> Result<String> {
+    let mut client = server.client()?;
+    patiently(|| {
+        until(request, || {
+            let reply = client.say(request)?.text();
+            let is_refused = reply.starts_with("LOADING ") || reply.starts_with("NOREPLICAS ");
+            Ok((!is_refused).then_some(reply))
+        })
+    })
 }
 
 fn the_second_primary_is_refused_until_an_operator_chooses_its_data(log: Log) -> Result<()> {
@@ -25,9 +47,12 @@ fn the_second_primary_is_refused_until_an_operator_chooses_its_data(log: Log) ->
     first.client()?.expect("SET from first", "+OK\r\n")?;
     let copy = follower(&log)?.start()?;
     await_same_offset(&[&first, &copy])?;
-    let second = launch(&log)?.start()?;
-    second.client()?.expect("SET from second", "+OK\r\n")?;
+    let alone = launch(&log)?.without("replication-log").start()?;
+    alone.client()?.expect("SET from second", "+OK\r\n")?;
+    alone.client()?.expect("SAVE", "+OK\r\n")?;
+    let second = restart(&launch(&log)?, alone)?;
     await_state(&second, "refused")?;
+    ensure_serves_no_data(&second)?;
     let problem = field(&mut second.client()?, "replication_log_problem")?;
     ensure!(
         problem.starts_with("Another primary writes to this log"),
@@ -40,7 +65,9 @@ fn the_second_primary_is_refused_until_an_operator_chooses_its_data(log: Log) ->
     // The log and its follower still have the data of the first one.
     await_problem(&second, "The log has")?;
     copy.client()?.expect("GET more", "$1\r\n1\r\n")?;
+    ensure_serves_no_data(&second)?;
     second.client()?.expect("REPLICAOF NO ONE", "+OK\r\n")?;
+    second.client()?.expect("GET from", "$6\r\nsecond\r\n")?;
     ensure_same_digests(&[&second, &copy])
 }
 
@@ -66,12 +93,37 @@ fn come_back(log: &Log, has_snapshot: bool) -> Result<()> {
     }
     await_same_offset(&[&primary, &copy])?;
     let primary = restart(&launch(log)?, primary)?;
+    let mut writer = primary.client()?;
+    writer.send(&["SET", "before", "2"])?;
+    ensure!(insist(&primary, "GET acknowledged:9")? == "1");
+
     patiently(|| await_state(&primary, "publishing"))?;
     for server in [&primary, &copy] {
         server.client()?.expect("DBSIZE", ":11\r\n")?;
     }
     primary.client()?.expect("SET after 1", "+OK\r\n")?;
     ensure_same_digests(&[&primary, &copy])
+}
+
+fn a_primary_that_restarts_twice_after_losing_its_aof_reads_the_log_first(log: Log) -> Result<()> {
+    let with_aof = launch(&log)?.option("appendonly", "yes");
+    let primary = with_aof.start()?;
+    ensure!(insist(&primary, "SET before one")? == "OK");
+    await_stored(&primary)?;
+    let port = primary.port();
+    drop(primary);
+
+    // This process creates a new AOF, and never reaches the log.
+    let mut blank = with_aof
+        .clone()
+        .without("replication-log")
+        .spawn_in(TempDir::new()?, port)?;
+    blank.wait_ready()?;
+    let primary = restart(&with_aof, blank)?;
+
+    ensure!(insist(&primary, "SET early 1")? == "OK");
+    primary.client()?.expect("GET before", "$3\r\none\r\n")?;
+    patiently(|| await_state(&primary, "publishing"))
 }
 
 /// Stops a primary with an AOF by `signal`, and promotes a follower. Returns the former primary, the new one, and
@@ -91,7 +143,6 @@ fn replace_primary(log: &Log, signal: &str) -> Result<[Server; 3]> {
 
 /// Checks that the former primary cannot write to the log, not even after the new one has ended.
 fn ensure_stays_out([former, new, copy]: [Server; 3]) -> Result<()> {
-    former.client()?.expect("SET from stale", "+OK\r\n")?;
     await_problem(&former, "Another primary writes to this log")?;
     new.client()?.expect("SET more 1", "+OK\r\n")?;
     ensure_same_digests(&[&new, &copy])?;
@@ -112,12 +163,14 @@ fn ensure_stays_out([former, new, copy]: [Server; 3]) -> Result<()> {
 fn a_primary_that_was_replaced_during_a_pause_is_fenced(log: Log) -> Result<()> {
     let servers = replace_primary(&log, "STOP")?;
     servers[0].signal("CONT")?;
+    servers[0].client()?.expect("SET from stale", "+OK\r\n")?;
     ensure_stays_out(servers)
 }
 
 fn a_replaced_primary_that_restarts_does_not_take_the_log_away(log: Log) -> Result<()> {
     let [former, new, copy] = replace_primary(&log, "KILL")?;
     let former = restart(&launch(&log)?.option("appendonly", "yes"), former)?;
+    ensure_serves_no_data(&former)?;
     ensure_stays_out([former, new, copy])
 }
 
@@ -128,6 +181,7 @@ fn a_replaced_primary_that_restarts_after_its_successor_has_ended_is_refused(
     drop(new);
     let former = restart(&launch(&log)?.option("appendonly", "yes"), former)?;
     await_problem(&former, "Another primary has written changes")?;
+    ensure_serves_no_data(&former)?;
     copy.client()?.expect("GET from", "$3\r\nnew\r\n")
 }
 

@@ -134,6 +134,10 @@ impl ReplicationLink for LogLink {
         self.control.set_role(Some(role));
     }
 
+    fn confirms_primary(&self) -> bool {
+        true
+    }
+
     fn accept(&mut self) -> Option<Box<dyn LinkConnection>> {
         Some(Box::new(self.control.accept()?))
     }

@@ -210,11 +210,11 @@ log_events! {
     FAILOVER_ABORTED Notice "failover-aborted" "The failover was cancelled, and this server stays the primary.";
     QUORUM_CHANGED Notice "quorum-changed" "A majority has confirmed this primary, or the members of its shard have changed.";
     QUORUM_PROBLEM Warning "quorum-problem" "This server has lost its majority or its vote, or its shard is not linearizable.";
-    RESTART_FENCED Warning "restart-fenced" "After a crash, commands are refused, because a replica may have newer writes.";
+    RESTART_FENCED Warning "restart-fenced" "After a crash, commands are refused, because a replica or the replication log may have newer writes.";
     WRITES_MAY_BE_LOST Warning "writes-may-be-lost" "This server is the primary, and may lack the newest writes after a crash.";
 
     // The cluster.
-    CLUSTER_MEMBERS Notice "cluster-members" "A node has joined the cluster, or has left it.";
+    CLUSTER_MEMBERS Notice "cluster-members" "A node has joined the cluster, has failed to join it, or has left it.";
     CLUSTER_ADDRESS Notice "cluster-address" "A node has another address than before.";
     CLUSTER_REACHABLE Verbose "cluster-reachable" "A node does not answer this one, or answers again.";
     CLUSTER_NODE_FAILED Warning "cluster-node-failed" "A majority of the primaries cannot reach a node, or it is back.";

@@ -86,6 +86,11 @@ pub trait ReplicationLink: fmt::Debug {
     /// Tells the link this server's role, which decides what the link may ask for. Called when the dataset is
     /// loaded, and after each change of the role.
     fn set_role(&mut self, _role: LinkRole) {}
+    /// Whether the link stores changes that a restarted primary may lack. Such a server serves no data until the link
+    /// has asked for its changes, which says that they are current, or has offered the data that it has lost.
+    fn confirms_primary(&self) -> bool {
+        false
+    }
     /// The next connection on which the link acts as a replica and asks for this server's changes. The link wakes
     /// the event loop when there is one.
     fn accept(&mut self) -> Option<Box<dyn LinkConnection>> {

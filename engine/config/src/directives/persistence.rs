@@ -79,6 +79,7 @@ group! {
         "rdbcompression", Kind::Bool, Mutable, Live;
 
         /// Whether the server writes a checksum at the end of a snapshot and verifies it when loading.
+        /// `replication-mode quorum` and `all` turn it on.
         rdbchecksum: bool = true,
         "rdbchecksum", Kind::Bool, StartOnly, Live;
 
@@ -164,7 +165,7 @@ group! {
         "aof-timestamp-enabled", Kind::Bool, Mutable, Live;
 
         /// Whether the server writes a checksum after each batch of records in the append-only file. It
-        /// verifies the checksums when loading; Redis and Valkey ignore them.
+        /// verifies the checksums when loading; Redis and Valkey ignore them. `replication-mode quorum` and `all` turn it on.
         aof_checksum: bool = false,
         "aof-checksum", Kind::Bool, Mutable, Live;
 

@@ -189,6 +189,9 @@ fn clients_refused(view: &Look<'_, '_>) -> Option<String> {
         ReplicationRestriction::BehindReplica => {
             "Clients get errors: this primary has restarted, and another server has data that it has lost"
         }
+        ReplicationRestriction::AwaitsLog => {
+            "Clients get errors: this primary has restarted, and its replication log has not confirmed its data"
+        }
         ReplicationRestriction::Stale { .. } => {
             "Clients get errors: this replica has lost its primary, and may not show old data"
         }

@@ -509,6 +509,11 @@ impl Clients {
         self.postponed.wake();
     }
 
+    /// Checks the postponed requests again, because they may get an error now.
+    pub(crate) const fn wake_postponed(&mut self) {
+        self.postponed.wake();
+    }
+
     /// The hash slots whose writes are held back.
     #[must_use]
     pub(crate) const fn held_slots(&self) -> Option<&HeldSlots> {

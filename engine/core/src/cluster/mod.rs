@@ -160,8 +160,10 @@ impl Node {
         let contact = present.filter(|_| is_successor || self.primary == id);
         let contact = contact.and_then(|present| present.last_contact(server.now.monotonic));
         let is_known = self.primary.is_none_or(|known| id == Some(known));
-        let is_nominee = server.replication.is_copying_as_nominee();
-        let line = match (&primary, present.filter(|_| !is_nominee)) {
+        // For the cluster, a node that only copies data is a primary.
+        let is_copying =
+            server.replication.is_copying_as_nominee() || server.replication.is_copying_lost_data();
+        let line = match (&primary, present.filter(|_| !is_copying)) {
             (Some((host, port)), Some(present)) if is_known && present.is_at(host, *port) => {
                 self.primary = id;
                 return;

@@ -114,6 +114,7 @@ impl SaveContext<'_> {
                 .used_memory()
                 .saturating_sub(self.keyspace.idle_memory()),
             timestamps: this.aof_timestamp_enabled,
+            checksum_lines: this.aof_checksum,
             key_delay_us: self.config.test_aids.rdb_key_save_delay_us,
             position: self.position,
             marker: self.marker.map(ToString::to_string),

@@ -552,6 +552,11 @@ impl PersistenceState {
         self.update_restriction(config);
     }
 
+    /// Rewrites the AOF as soon as possible.
+    pub(crate) const fn schedule_rewrite(&mut self) {
+        self.rewrite_scheduled = true;
+    }
+
     /// Sets the progress of loading. `None` when it has ended.
     pub(super) fn set_loading(&mut self, load: Option<LoadProgress>, config: &Config) {
         self.load = load;

@@ -5,7 +5,7 @@
 
 use super::caches::Caches;
 use crate::replication::{SnapshotParts, StreamPosition};
-use dovetail_aof::write as log;
+use dovetail_aof::{ChecksumWriter, write as log};
 use dovetail_base::DbIndex;
 use dovetail_command::key_commands::{CommandOutput, write_key};
 use dovetail_command::module::ModuleStates;
@@ -40,6 +40,8 @@ pub(super) struct SnapshotOptions {
     pub(super) used_memory: u64,
     /// `aof-timestamp-enabled`: whether an AOF base file made of commands begins with a timestamp.
     pub(super) timestamps: bool,
+    /// `aof-checksum`: whether such a file has checksum lines.
+    pub(super) checksum_lines: bool,
     /// `rdb-key-save-delay`: slows the save down by a pause between keys, for tests.
     pub(super) key_delay_us: i32,
     /// The position of this dataset in the replication stream, if there is one.
@@ -436,10 +438,11 @@ fn write_commands(sink: FileSink<'_>, dataset: &mut Dataset<'_, '_>) -> DiskResu
     let mut out = CommandStream {
         sink,
         bytes: Vec::new(),
+        checksums: options.checksum_lines.then(ChecksumWriter::new),
         failure: None,
     };
     if !options.module_blocks.is_empty() {
-        out.bytes = module_preamble(options);
+        out.sink.chunk(&module_preamble(options))?;
     }
     if options.timestamps {
         let time = i64::try_from(options.unix_secs).unwrap_or(i64::MAX);
@@ -484,7 +487,8 @@ fn write_commands(sink: FileSink<'_>, dataset: &mut Dataset<'_, '_>) -> DiskResu
         dataset.counter.keys, keys,
         "the number of keys in the commands"
     );
-    out.sink.chunk(&out.bytes)
+    out.flush();
+    out.failure.map_or(Ok(()), Err)
 }
 
 /// Buffers commands for the file. After a write error it discards them, so that memory use stays small
@@ -492,6 +496,8 @@ fn write_commands(sink: FileSink<'_>, dataset: &mut Dataset<'_, '_>) -> DiskResu
 struct CommandStream<'d> {
     sink: FileSink<'d>,
     bytes: Vec<u8>,
+    /// Set if each chunk ends with a checksum line.
+    checksums: Option<ChecksumWriter>,
     failure: Option<DiskError>,
 }
 
@@ -512,6 +518,12 @@ impl CommandOutput for CommandStream<'_> {
 impl CommandStream<'_> {
     #[cold]
     fn flush(&mut self) {
+        if let Some(checksums) = &mut self.checksums
+            && !self.bytes.is_empty()
+        {
+            checksums.append_line(&mut self.bytes, 0);
+        }
+
         if self.failure.is_none() {
             self.failure = self.sink.chunk(&self.bytes).err();
         }

@@ -3,8 +3,9 @@
 use super::backlog::Backlog;
 use super::history::{History, ReplicationId};
 use super::primary_state::Primary;
-use super::quorum::{INEXACT_REPLICAS, are_replicas_exact};
+use super::quorum::check_changes;
 use super::replicas::Replicas;
+use super::restart_check::RestartCheck;
 use super::roles::start_streaming;
 use super::state::{Replication, ResyncCounts};
 use crate::ctx::ServerCtx;
@@ -83,6 +84,22 @@ impl Replication {
     /// Whether this server has restarted, and does not know yet if others have data that it has lost.
     pub(crate) const fn may_lack_data(&self) -> bool {
         self.restart_check.is_some()
+    }
+
+    /// Whether this primary has restarted, and serves no data until its replication log has confirmed them.
+    pub(crate) fn awaits_log(&self) -> bool {
+        let check = self.restart_check.as_ref();
+        check.is_some_and(RestartCheck::holds_reads)
+    }
+
+    /// Whether this primary is a replica only until it has copied the data that it has lost in a restart.
+    pub(crate) fn is_copying_lost_data(&self) -> bool {
+        self.primary().is_some_and(|primary| primary.loan.is_some())
+    }
+
+    /// Whether a link stores changes that this server may lack after a restart.
+    pub(super) fn has_confirming_link(&self) -> bool {
+        self.added_links.iter().any(|link| link.confirms_primary())
     }
 
     /// Asks the replicas for an acknowledgement (GETACK) at the end of this iteration.
@@ -184,8 +201,8 @@ impl Replication {
 pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result<(), SetError> {
     let replication = &mut *ctx.server.replication;
     replication.apply(ctx.config);
-    if replication.is_linearizable() && !are_replicas_exact(ctx.config) {
-        return Err(changes.failure(Apply::ReplicaBuffers, INEXACT_REPLICAS.to_owned()));
+    if replication.is_linearizable() {
+        check_changes(ctx.config, changes)?;
     }
     replication.update_restriction(ctx.now.monotonic, ctx.config);
     if changes.affect(Apply::ReplicaBuffers) {

@@ -98,6 +98,11 @@ const RETRY: Micros = Micros::from_secs(1);
 const TRANSIENT_DOUBLINGS_MAX: u32 = 3;
 const UNSUPPORTED_DOUBLINGS_MAX: u32 = 10;
 
+/// After so many connections in a row that have lasted less than `RETRY`, the next attempt no longer follows at once.
+const SHORT_CONNECTIONS_MAX: u32 = 4;
+/// The first such pause. It doubles up to `RETRY`.
+const SHORT_CONNECTION_PAUSE: Micros = Micros::from_millis(10);
+
 /// The time between two acknowledgements, and between the first ones after a full resync.
 const ACK_PERIOD: Micros = Micros::from_secs(1);
 const FIRST_ACK_PERIOD: Micros = Micros::from_millis(5);
@@ -121,9 +126,28 @@ struct SyncFailures {
     last_error: String,
     /// How long the replica must stay online until these failures are forgotten.
     probation: Micros,
+    /// Connections in a row that the primary has accepted, and that have ended at once.
+    short_connections: u32,
 }
 
 impl SyncFailures {
+    /// Counts a connection that has ended after being online for `lifetime`. Returns the time until the next attempt.
+    fn end_connection(&mut self, lifetime: Micros) -> Micros {
+        if lifetime >= RETRY {
+            self.short_connections = 0;
+            return Micros(0);
+        }
+
+        self.short_connections = self.short_connections.saturating_add(1);
+        let Some(doublings) = self
+            .short_connections
+            .checked_sub(SHORT_CONNECTIONS_MAX + 1)
+        else {
+            return Micros(0);
+        };
+        Micros(SHORT_CONNECTION_PAUSE.0 << doublings.min(RETRY.0.ilog2())).min(RETRY)
+    }
+
     /// Counts a failure. Returns the time until the next attempt.
     fn back_off(&mut self, doublings_max: u32) -> Micros {
         let wait = Micros(RETRY.0 << self.count.min(doublings_max));
@@ -461,11 +485,15 @@ impl Primary {
             !error.is_empty(),
             "the log would not say why the connection has ended"
         );
-        if self.is_online() && now.minus(self.online_since) >= self.failures.probation {
-            self.failures = SyncFailures::default();
+        let lifetime = now.minus(self.online_since);
+        if self.is_online() && lifetime >= self.failures.probation {
+            self.failures = SyncFailures {
+                short_connections: self.failures.short_connections,
+                ..SyncFailures::default()
+            };
         }
         let wait = match kind {
-            FailureKind::Transient if self.is_online() => Micros(0),
+            FailureKind::Transient if self.is_online() => self.failures.end_connection(lifetime),
             FailureKind::Transient if !self.is_syncing() => RETRY,
             FailureKind::Transient => self.failures.back_off(TRANSIENT_DOUBLINGS_MAX),
             FailureKind::Unsupported => {

@@ -3,14 +3,16 @@
 //! Shape: for some seconds, the server waits for its former replicas. A replica that has the lost data offers it
 //! ([`super::sync_refusal`]). In a cluster, that replica then takes over. Otherwise this server copies the data from
 //! the replica, and becomes the primary again ([`Loan`]). Meanwhile it refuses commands; if that takes long,
-//! Sentinel promotes the replica.
+//! Sentinel promotes the replica. A replication log is such a replica, and one that is known to exist: the server serves
+//! no data before the log has answered.
 //! Not here: the errors that clients get, which are in `state`.
 
 use super::apply::execute_received;
 use super::data_loss::DataLossPolicy;
 use super::history::ReplicationId;
-use super::primary_state::Loan;
-use super::restart_check::{Offer, REPLICA_WAIT, RestartCheck};
+use super::primary_state::{Loan, PrimaryConn};
+use super::restart_check::{LogWait, Offer, REPLICA_WAIT, RestartCheck};
+use super::restriction::ReplicationRestriction;
 use super::roles;
 use super::stall::sentinel_clients;
 use super::state::StreamPosition;
@@ -22,7 +24,7 @@ use crate::server_state::ServerState;
 use dovetail_base::Micros;
 use dovetail_config::{AppendFsync, Config, Text};
 use dovetail_dataset::keyspace::Db;
-use dovetail_seam::log_event;
+use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::replication::{LINK_HOST, LinkStatus};
 
 /// How long a restarted primary waits for Sentinel to promote the server that has its lost data, if it cannot copy
@@ -37,21 +39,38 @@ pub(crate) fn primary_in_cluster(server: &ServerState) -> Option<(Text, u16)> {
     Some((Text::from(node.address.ip?.to_string().as_str()), port))
 }
 
-/// Begins to wait for replicas after a restart, unless this server has all its data, or has never had replicas.
+/// Begins to wait for replicas and the log after a restart, unless none of them can have data that this server lacks.
 fn begin_restart_check(server: &mut ServerState) {
+    let replication = &server.replication;
+    let log = if !replication.has_confirming_link() {
+        LogWait::Over
+    } else if replication.must_compare {
+        LogWait::Unlimited
+    } else {
+        LogWait::Limited
+    };
+
     let is_empty = server.keyspace.iter().all(Db::is_empty);
     // If none of these is true, nothing can be missing: the data was loaded from the AOF, or was never sent to a replica.
     let may_lack_data =
-        is_empty || server.replication.last_change.is_some() || server.replication.waits_for_acks();
-    let bus = server.cluster.as_deref();
-    if server.replication.is_complete
-        || !may_lack_data
-        || bus.is_some_and(|bus| !bus.has_replicas())
-    {
+        is_empty || replication.last_change.is_some() || replication.waits_for_acks();
+    let may_have_replicas = server
+        .cluster
+        .as_deref()
+        .is_none_or(|bus| bus.has_replicas());
+    let asks_replicas = may_lack_data && may_have_replicas && !replication.is_complete;
+    if !asks_replicas && log == LogWait::Over {
         return;
     }
+
+    if log != LogWait::Over {
+        let line = "Serving no data until the replication log has confirmed that they are current";
+        server
+            .host
+            .log(log_event::REPLICATION_LOG.at(LogLevel::Notice), line);
+    }
     let changes = server.keyspace.change_count();
-    let check = RestartCheck::new(server.now.monotonic, changes, !is_empty);
+    let check = RestartCheck::new(server.now.monotonic, changes, !is_empty, log);
     server.replication.restart_check = Some(check);
     hold_writes(server);
 }
@@ -60,6 +79,9 @@ fn begin_restart_check(server: &mut ServerState) {
 /// lost.
 pub(super) fn continue_restart_check(server: &mut ServerState) {
     continue_loan(server);
+    if server.replication.restart_check.is_some() {
+        listen_to_log(server);
+    }
     if let Some(check) = &server.replication.restart_check {
         match check.gives_way_since {
             Some(since) => continue_giving_way(server, since),
@@ -77,26 +99,45 @@ pub(super) fn continue_restart_check(server: &mut ServerState) {
 fn has_heard_replicas(server: &ServerState, check: &RestartCheck) -> bool {
     let missing = witnesses(&server.replication, &server.config)
         .saturating_sub(server.replication.replicas.iter().count());
-    check.has_heard_enough(server.now.monotonic, missing, awaits_log(server, check))
+    check.has_heard_enough(server.now.monotonic, missing)
 }
 
-/// Whether a restarted primary still waits for the log between the servers (a link) to report which changes it has.
-fn awaits_log(server: &ServerState, check: &RestartCheck) -> bool {
-    let links = server.replication.added_links.iter();
-    let mut states = links.filter_map(|link| Some(link.status()?.state));
-    let has_asked = server
-        .replication
-        .replicas
+/// Tells the check what the replication log has said, and begins or ends to refuse requests because of it.
+fn listen_to_log(server: &mut ServerState) {
+    let replication = &mut server.replication;
+    let has_asked = replication.replicas.iter().any(|row| row.conn.is_link());
+    let mut reports = replication
+        .added_links
         .iter()
-        .any(|row| row.conn.is_link());
-    server.replication.must_compare
-        && !has_asked
-        && !check.has_offer_of(LINK_HOST)
-        && states.any(|state| state != LinkStatus::REFUSED)
+        .filter_map(|link| link.status());
+    let is_refused = reports.any(|status| status.state == LinkStatus::REFUSED);
+    let Some(check) = &mut replication.restart_check else {
+        return;
+    };
+    check.note_log(has_asked, is_refused);
+
+    let refuses = check.refuses_requests(server.now.monotonic);
+    let has_refused = replication.restriction == ReplicationRestriction::AwaitsLog;
+    if refuses == has_refused {
+        return;
+    }
+    server.update_restriction();
+
+    if server.replication.restriction == ReplicationRestriction::AwaitsLog {
+        let line = "The replication log has not confirmed that the data of this server are current: clients get errors. \
+                    INFO shows the reason as replication_log_problem. To serve these data anyway, send REPLICAOF NO ONE";
+        server.host.log(log_event::RESTART_FENCED, line);
+        server.clients.wake_postponed();
+    }
 }
 
 fn end_restart_check(server: &mut ServerState) {
-    server.replication.restart_check = None;
+    let check = server.replication.restart_check.take();
+    if check.is_some_and(|check| check.holds_reads()) {
+        let line = "The replication log has not answered: continuing as master with the data of the AOF. If another \
+                    server has taken over meanwhile, new writes will not reach the log";
+        server.host.log(log_event::WRITES_MAY_BE_LOST, line);
+    }
     server.update_restriction();
 }
 
@@ -107,7 +148,10 @@ fn accept_offer(server: &mut ServerState, offer: Offer) {
     };
     let address = format!("{} {}", offer.host.to_text(), offer.port);
     let has_new_data = server.keyspace.change_count() != check.changes;
-    let line = if let Some(bus) = &mut server.cluster {
+    // A log cannot take over.
+    let line = if let Some(bus) = &mut server.cluster
+        && !offer.is_of_log()
+    {
         check.gives_way_since = Some(server.now.monotonic);
         bus.offer_takeover();
         format!("The replica {address} has data that this server has lost, and takes over")
@@ -167,11 +211,22 @@ fn continue_loan(server: &mut ServerState) {
         return server.update_restriction();
     }
     let has_all = is_online && has_id && server.replication.backlog.end() >= loan.offset;
-    let is_stuck = !is_online && !primary.is_syncing();
+    let is_stuck = if is_replica {
+        !is_online && !primary.is_syncing()
+    } else {
+        // The handshake with a log lasts until its broker has found the changes.
+        matches!(primary.conn, PrimaryConn::Down(_))
+    };
+    let has_failed = is_stuck && server.now.monotonic.minus(loan.since) >= replacement_wait(server);
+
     let (event, line) = if has_all {
         let line = "This server has the data again that it had lost: continuing as master";
         (log_event::ROLE_CHANGED, line)
-    } else if is_stuck && server.now.monotonic.minus(loan.since) >= replacement_wait(server) {
+    } else if has_failed && !is_replica {
+        let line =
+            "The lost data could not be read from the replication log: comparing with it again";
+        (log_event::RESTART_FENCED, line)
+    } else if has_failed {
         let line = "The lost data could not be copied: continuing as master without them. The other server keeps them";
         (log_event::WRITES_MAY_BE_LOST, line)
     } else {
@@ -181,6 +236,10 @@ fn continue_loan(server: &mut ServerState) {
     execute_received(server);
     roles::become_primary(&mut server.ctx());
     server.replication.must_compare = !has_all;
+
+    if !has_all && server.replication.has_confirming_link() {
+        begin_restart_check(server);
+    }
 }
 
 /// For a cluster primary that has lost data: keeps asking a replica to take over, until one does or the time is up.
@@ -191,10 +250,17 @@ fn continue_giving_way(server: &mut ServerState, since: Micros) {
         }
         return;
     }
+
+    let check = server.replication.restart_check.as_ref();
+    if let Some(offer) = check.and_then(RestartCheck::offer_of_log).cloned() {
+        return accept_offer(server, offer);
+    }
+
     let line = "No replica has taken over in time: continuing as master without the data that this server has lost. The \
                     replica keeps them";
     server.host.log(log_event::WRITES_MAY_BE_LOST, line);
-    end_restart_check(server);
+    server.replication.restart_check = None;
+    server.update_restriction();
 }
 
 /// How long a primary that has lost data waits for another server to replace it, or to return the data.
@@ -232,8 +298,8 @@ fn witnesses(replication: &Replication, config: &Config) -> usize {
 }
 
 /// Starts as a primary or a replica, as configured, once the stored dataset is loaded. `place` is the dataset's
-/// replication id and offset, if known. `has_aof` says that it was loaded from the AOF, and `has_marker` that it is that of
-/// a linearizable shard.
+/// replication id and offset, if known. `has_aof` says that it was loaded from an AOF that is not blank, and
+/// `has_marker` that it is that of a linearizable shard.
 pub(super) fn begin_role(
     server: &mut ServerState,
     place: Option<StreamPosition>,

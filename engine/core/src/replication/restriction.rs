@@ -29,6 +29,8 @@ pub(crate) enum ReplicationRestriction {
     Stalled,
     /// Commands that use the dataset are refused: this primary has restarted and lost data that a replica still has.
     BehindReplica,
+    /// Commands that use the dataset are refused: this primary has restarted, and its log has not confirmed its data.
+    AwaitsLog,
 }
 
 /// The error of a primary that no majority confirms. Its first word makes client libraries look for the primary again.
@@ -54,7 +56,9 @@ impl Replication {
     pub(crate) const fn has_stale_data(&self) -> bool {
         matches!(
             self.restriction,
-            ReplicationRestriction::Stale { .. } | ReplicationRestriction::BehindReplica
+            ReplicationRestriction::Stale { .. }
+                | ReplicationRestriction::BehindReplica
+                | ReplicationRestriction::AwaitsLog
         )
     }
 
@@ -90,6 +94,9 @@ impl Replication {
             ReplicationRestriction::BehindReplica => {
                 "NOREPLICAS A replica has data that this server has lost: it gives them back, or becomes the master."
             }
+            ReplicationRestriction::AwaitsLog => {
+                "LOADING The replication log has not confirmed that the data of this server are current. See replication_log_problem in INFO."
+            }
         }
     }
 
@@ -116,10 +123,16 @@ impl Replication {
             Some(_) => ReplicationRestriction::None,
             None if self.needs_majority && !self.is_confirmed_primary() => no_quorum,
             None if self.gives_way() => ReplicationRestriction::BehindReplica,
+            None if self.refuses_for_log(now) => ReplicationRestriction::AwaitsLog,
             None if self.stalled.is_some() => ReplicationRestriction::Stalled,
             None if self.lacks_replicas(now, config) => ReplicationRestriction::TooFewReplicas,
             None => ReplicationRestriction::None,
         };
+    }
+
+    fn refuses_for_log(&self, now: Micros) -> bool {
+        let check = self.restart_check.as_ref();
+        check.is_some_and(|check| check.refuses_requests(now))
     }
 
     fn lacks_replicas(&self, now: Micros, config: &Config) -> bool {

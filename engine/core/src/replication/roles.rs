@@ -8,9 +8,9 @@ use super::history::{History, ReplicationId};
 use super::primary_state::Primary;
 use super::quorum::write_last_marker;
 use super::replicas::Replica;
-use super::restart_check::RestartCheck;
+use super::restart_check::{LogWait, RestartCheck};
 use crate::blocking::UnblockReason;
-use crate::client::{Clients, Conn, SessionFlags};
+use crate::client::{Clients, Conn, SessionFlags, WritePause, pause_writes};
 use crate::ctx::ServerCtx;
 use crate::dispatch::{flush_propagation, update_recording};
 use crate::expire::update_expiry;
@@ -39,8 +39,15 @@ pub(crate) fn become_primary(ctx: &mut ServerCtx<'_>) {
         // read.
         let now = ctx.now.monotonic;
         let changes = ctx.keyspace.change_count();
-        ctx.server.replication.restart_check = Some(RestartCheck::new(now, changes, true));
+        let log = if ctx.server.replication.has_confirming_link() {
+            LogWait::AfterPromotion
+        } else {
+            LogWait::Over
+        };
+        ctx.server.replication.restart_check = Some(RestartCheck::new(now, changes, true, log));
         ctx.server.replication.must_compare = true;
+        // The next request of the same pipeline may be a write.
+        pause_writes(ctx, WritePause::RestartCheck);
     }
     debug_assert!(
         ctx.server.replication.pending_failover.is_none(),

@@ -2,7 +2,7 @@
 
 use super::migrate::ResolvingHost;
 use super::replication::{
-    acknowledge, attach_replica, follow_primary, info, rig_with, stream_position,
+    HISTORY, acknowledge, attach_replica, follow_primary, greet, info, rig_with, stream_position,
 };
 use super::*;
 use crate::replication::Stage;
@@ -257,4 +257,40 @@ fn offsets_agree_after_a_writable_replica_was_promoted_in_a_transaction() {
         replication.stream_offset(recorded),
         replication.backlog().end()
     );
+}
+
+#[test]
+fn a_replica_backs_off_from_a_primary_that_hangs_up_after_each_handshake() {
+    let (mut rig, client) = rig_with(&[]);
+    let mut primary = follow_primary(&mut rig, client);
+
+    let mut pauses = Vec::new();
+    for _ in 0..13 {
+        let peers = rig.peers.len();
+        let closed_at = rig.millis;
+        rig.closed(primary);
+        rig.end_iteration();
+        while rig.peers.len() == peers {
+            rig.advance_ms(10);
+        }
+        pauses.push(rig.millis - closed_at);
+
+        (primary, _) = greet(&mut rig);
+        rig.send(primary, format!("+CONTINUE {HISTORY}\r\n").as_bytes());
+        rig.end_iteration();
+    }
+    assert_eq!(
+        pauses,
+        [0, 0, 0, 0, 10, 20, 40, 80, 160, 320, 640, 1000, 1000]
+    );
+}
+
+#[test]
+fn a_restarted_primary_accepts_no_write_once_a_replica_has_offered_its_data() {
+    let (mut rig, client) = rig_with(&[]);
+    let replica = rig.connect();
+    let offer = format!("REPLCONF keeps-data {HISTORY}:100");
+    assert_eq!(rig.run(replica, &[&offer]), "+OK\r\n");
+
+    assert_eq!(rig.run(client, &["SET a 1"]), "");
 }

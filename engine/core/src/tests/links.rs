@@ -28,6 +28,7 @@ struct FakeLog {
     /// The one that the engine has opened last.
     followed: Option<Rc<RefCell<Wire>>>,
     roles: Vec<LinkRole>,
+    is_refusing: bool,
 }
 
 #[derive(Debug)]
@@ -73,6 +74,10 @@ impl ReplicationLink for FakeLink {
         self.0.borrow_mut().roles.push(role);
     }
 
+    fn confirms_primary(&self) -> bool {
+        true
+    }
+
     fn accept(&mut self) -> Option<Box<dyn LinkConnection>> {
         Some(Box::new(self.0.borrow_mut().opened.pop()?))
     }
@@ -84,8 +89,13 @@ impl ReplicationLink for FakeLink {
     }
 
     fn status(&self) -> Option<LinkStatus> {
+        let is_refusing = self.0.borrow().is_refusing;
         Some(LinkStatus {
-            state: "testing",
+            state: if is_refusing {
+                LinkStatus::REFUSED
+            } else {
+                "testing"
+            },
             sequence: 7,
             problem: String::new(),
         })
@@ -104,6 +114,59 @@ fn rig_with_link() -> (Rig, usize, Rc<RefCell<FakeLog>>) {
     rig.engine.server.replication.add_links(vec![link]);
     rig.end_iteration();
     (rig, client, log)
+}
+
+/// An engine that has started without files and with a link, and a client.
+fn restarted_rig() -> (Rig, usize, Rc<RefCell<FakeLog>>) {
+    let log = Rc::default();
+    let mut options = parts_with(&[(b"repl-diskless-sync-delay", b"0")]);
+    options.replication_links = vec![Box::new(FakeLink(Rc::clone(&log)))];
+
+    let mut rig = Rig::with(options);
+    let client = rig.connect();
+    (rig, client, log)
+}
+
+/// The link reports that it has `HISTORY` up to offset 100. Returns the connection on which the engine then follows it.
+fn offer(rig: &mut Rig, log: &Rc<RefCell<FakeLog>>) -> Rc<RefCell<Wire>> {
+    let wire = Rc::default();
+    log.borrow_mut().opened.push(Connection(Rc::clone(&wire)));
+    rig.end_iteration();
+    let position = format!("{HISTORY}:100");
+    send(
+        &wire,
+        &super::wire(&[b"REPLCONF", b"keeps-data", position.as_bytes()]),
+    );
+    rig.end_iteration();
+    assert_eq!(received(&wire), "+OK\r\n");
+
+    rig.advance_ms(2_000);
+    rig.end_iteration();
+    log.borrow_mut().followed.take().unwrap()
+}
+
+/// Answers the engine's request for changes with a snapshot at the offered position, in which `a` is 1.
+fn give_back(rig: &mut Rig, wire: &Rc<RefCell<Wire>>) {
+    send(wire, answers(&received(wire), "").as_bytes());
+    rig.end_iteration();
+
+    let snapshot = snapshot_loading::snapshot(&["SET a 1"]);
+    let reply = format!("+FULLRESYNC {HISTORY} 100\r\n${}\r\n", snapshot.len());
+    send(wire, &[reply.as_bytes(), &snapshot].concat());
+    for _ in 0..5 {
+        rig.end_iteration();
+    }
+}
+
+fn assert_serves_no_data(rig: &mut Rig, client: usize) {
+    for request in ["GET a", "DBSIZE", "SET a 2", "EVAL return(1) 0"] {
+        let reply = rig.run(client, &[request]);
+        assert!(
+            reply.starts_with("-LOADING The replication log"),
+            "{request}: {reply}"
+        );
+    }
+    assert_eq!(rig.run(client, &["PING"]), "+PONG\r\n");
 }
 
 fn send(wire: &Rc<RefCell<Wire>>, bytes: &[u8]) {
@@ -216,8 +279,8 @@ fn a_server_follows_a_link_like_a_primary() {
     rig.end_iteration();
     assert_eq!(rig.run(client, &["GET a"]), "$1\r\n2\r\n");
     assert!(wire.borrow().is_closed);
-    assert_eq!(rig.run(client, &["REPLICAOF NO ONE"]), "+OK\r\n");
-    // The log may have more than this server has read.
+    // The log may have more than this server has read, so the write waits.
+    assert_eq!(rig.run(client, &["REPLICAOF NO ONE", "SET a 3"]), "+OK\r\n");
     assert_eq!(log.borrow().roles.last(), Some(&LinkRole::ReturnedPrimary));
 }
 
@@ -258,4 +321,73 @@ fn a_server_without_data_reads_the_log_before_it_writes_to_it() {
         "*2\r\n$1\r\n1\r\n$1\r\n2\r\n"
     );
     assert_eq!(log.borrow().roles.last(), Some(&LinkRole::Primary));
+}
+
+#[test]
+fn requests_after_a_restart_wait_for_the_data_of_the_log() {
+    let (mut rig, writer, log) = restarted_rig();
+    let reader = rig.connect();
+    assert_eq!(rig.run(writer, &["SET early 1"]), "");
+    assert_eq!(rig.run(reader, &["GET a"]), "");
+
+    let wire = offer(&mut rig, &log);
+    give_back(&mut rig, &wire);
+
+    assert_eq!(rig.received(writer), "+OK\r\n");
+    assert_eq!(rig.received(reader), "$1\r\n1\r\n");
+    assert_eq!(log.borrow().roles.last(), Some(&LinkRole::Primary));
+}
+
+#[test]
+fn requests_after_a_first_start_run_when_the_log_asks_for_changes() {
+    let (mut rig, client, log) = restarted_rig();
+    assert_eq!(rig.run(client, &["SET a 1"]), "");
+
+    subscribe(&mut rig, &log);
+    rig.end_iteration();
+    assert_eq!(rig.received(client), "+OK\r\n");
+}
+
+#[test]
+fn a_restarted_primary_serves_no_data_however_long_its_log_is_away() {
+    let (mut rig, client, log) = restarted_rig();
+    assert_eq!(rig.run(client, &["SET early 1"]), "");
+    rig.advance_ms(3_600_000);
+    rig.end_iteration();
+    assert!(rig.received(client).starts_with("-LOADING "));
+    assert_serves_no_data(&mut rig, client);
+
+    let wire = offer(&mut rig, &log);
+    give_back(&mut rig, &wire);
+    assert_eq!(rig.run(client, &["GET a"]), "$1\r\n1\r\n");
+}
+
+#[test]
+fn a_restarted_primary_that_its_log_refuses_waits_for_an_operator() {
+    let (mut rig, client, log) = restarted_rig();
+    log.borrow_mut().is_refusing = true;
+    rig.end_iteration();
+    assert_serves_no_data(&mut rig, client);
+    rig.advance_ms(3_600_000);
+    assert_serves_no_data(&mut rig, client);
+
+    assert_eq!(rig.run(client, &["REPLICAOF NO ONE"]), "+OK\r\n");
+    assert_eq!(rig.run(client, &["SET a 1"]), "+OK\r\n");
+}
+
+#[test]
+fn a_restarted_primary_that_cannot_read_its_log_compares_again() {
+    let (mut rig, client, log) = restarted_rig();
+    let wire = offer(&mut rig, &log);
+    rig.advance_ms(6_000);
+    wire.borrow_mut().events.push_back(LinkEvent::Closed);
+    for _ in 0..3 {
+        rig.end_iteration();
+    }
+    assert_eq!(log.borrow().roles.last(), Some(&LinkRole::ReturnedPrimary));
+    assert_eq!(rig.run(client, &["GET a"]), "");
+
+    let wire = offer(&mut rig, &log);
+    give_back(&mut rig, &wire);
+    assert_eq!(rig.received(client), "$1\r\n1\r\n");
 }

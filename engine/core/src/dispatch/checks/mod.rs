@@ -322,6 +322,9 @@ fn check_role(ctx: &ServerCtx<'_>, request: RequestFlags) -> Result<(), CmdError
         ReplicationRestriction::Stale { .. } | ReplicationRestriction::BehindReplica => {
             !request.all.intersects(Flags::STALE)
         }
+        ReplicationRestriction::AwaitsLog => request
+            .any
+            .intersects(USES_DATA.union(Flags::MAY_REPLICATE)),
         _ => writes,
     };
     if is_refused {
@@ -401,6 +404,9 @@ fn must_wait_for_pause(ctx: &ServerCtx<'_>, request: RequestFlags) -> bool {
     }
     if pause.is_none() && !ctx.server.clients.are_writes_paused() {
         return false;
+    }
+    if ctx.server.replication.awaits_log() && request.any.intersects(USES_DATA) {
+        return true;
     }
     let writes = Flags::WRITE.union(Flags::MAY_REPLICATE);
     request.any.intersects(writes)

@@ -25,7 +25,10 @@ pub(super) fn obstacle(ctx: &ServerCtx<'_>) -> Option<&'static str> {
             return Some("connecting");
         }
     }
-    if ctx.server.persistence.is_loading() {
+    if ctx.server.persistence.is_loading()
+        || replication.awaits_log()
+        || replication.is_copying_lost_data()
+    {
         return Some("loading");
     }
     if ctx

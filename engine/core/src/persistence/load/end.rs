@@ -10,6 +10,7 @@ use dovetail_base::ids::LOADER;
 use dovetail_command::Propagation;
 use dovetail_command::propagation::RemovalCommand;
 use dovetail_config::Config;
+use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::keyspace::{KeyName, LoadCounts};
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{AofStart, FileRole};
@@ -59,6 +60,7 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
     Some(Loaded::Stored {
         place: place.or(position_in_aof).map(Box::new),
         has_aof: !is_alone && !loading.parts.is_empty(),
+        is_blank: loading.commands == 0 && server.keyspace.iter().all(Db::is_empty),
         expired: loading.expired_names,
         // After a failed command, the data may not be those that the marker describes.
         marker: loading.marker.filter(|_| loading.failed == 0),

@@ -161,6 +161,8 @@ pub(crate) enum Loaded {
         place: Option<Box<StreamPosition>>,
         /// The dataset was loaded from the AOF, not only from a snapshot.
         has_aof: bool,
+        /// The files had neither a key nor a command.
+        is_blank: bool,
         /// Expired keys that were not loaded, but that replicas may still have.
         expired: Vec<KeyName>,
         /// The last marker, if the dataset is that of a linearizable shard.
@@ -446,9 +448,12 @@ fn open_part(server: &mut ServerState, loading: &mut Loading) -> LoadResult<()> 
 }
 
 fn rules(server: &ServerState) -> rdb::ReadOptions {
+    // A linearizable shard turns `rdbchecksum` on, but only after the first load.
+    let verifies = server.config.persistence.rdbchecksum || server.replication.is_linearizable();
+
     rdb::ReadOptions {
         limits: server.keyspace.limits(&server.config.encodings),
-        verify: if server.config.persistence.rdbchecksum {
+        verify: if verifies {
             server.persistence.verify_checksums
         } else {
             rdb::VerifyChecksum::No

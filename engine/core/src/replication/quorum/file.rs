@@ -1,12 +1,13 @@
 //! The file with the ID and the promise of this server (`quorum-config-file`).
 //!
 //! Shape: a line such as `id 5e0c promise 3@a41f shard 77b2 durable true lease-ms 0`, and one with the last marker that has changed
-//! the members or the state of the shard. The file is replaced as a whole, while clients wait: it changes only with these, the
+//! the members or the state of the shard. The first line ends with a checksum of the rest. The file is replaced as a whole, while clients wait: it changes only with these, the
 //! primary or the configuration.
 
 use crate::persistence::folder;
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
+use dovetail_base::crc64::checksum;
 use dovetail_quorum::{Epoch, Marker, Members, ServerId, ShardId};
 use dovetail_seam::disk::{Disk, DiskResult, Open, Sync};
 use dovetail_seam::log_event;
@@ -15,6 +16,8 @@ use std::path::{Path, PathBuf};
 
 /// The time between two attempts to write the file.
 const RETRY: Micros = Micros::from_secs(1);
+/// What stands before the checksum.
+const CHECKSUM: &str = " checksum ";
 
 /// The first line of the file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -73,7 +76,8 @@ impl PromiseFile {
         let name = server.config.replication.quorum_config_file.to_text();
         let path = folder(&server.config).join(name);
         let text = read(&mut *server.persistence.disk().borrow_mut(), &path).ok();
-        let mut lines = text.iter().flat_map(|text| text.lines());
+        let verified = text.as_deref().and_then(without_checksum);
+        let mut lines = verified.iter().flat_map(|text| text.lines());
         let stored = lines.next().and_then(Stored::parse);
         let change = lines
             .next()
@@ -160,7 +164,7 @@ pub(super) fn save(server: &mut ServerState) -> bool {
     }
     let disk = server.persistence.disk();
     let change = file.change.as_ref().map(|marker| format!("{marker}\n"));
-    let text = format!("{wanted}{}", change.unwrap_or_default());
+    let text = with_checksum(&format!("{wanted}{}", change.unwrap_or_default()));
     match replace(&mut *disk.borrow_mut(), &file.path, &text) {
         Ok(()) => {
             file.stored = Some(wanted);
@@ -179,6 +183,23 @@ pub(super) fn save(server: &mut ServerState) -> bool {
         }
     }
     file.failure.is_none()
+}
+
+/// Adds the checksum of `text` to its first line, where it outlives a truncation.
+fn with_checksum(text: &str) -> String {
+    let sum = checksum(text.as_bytes());
+    text.replacen('\n', &format!("{CHECKSUM}{sum:016x}\n"), 1)
+}
+
+/// Removes the checksum from `text`. `None` if it is wrong. A file of an older version has none.
+fn without_checksum(text: &str) -> Option<String> {
+    let Some((head, rest)) = text.split_once(CHECKSUM) else {
+        return Some(text.to_owned());
+    };
+
+    let (_, tail) = rest.split_once('\n')?;
+    let plain = format!("{head}\n{tail}");
+    (with_checksum(&plain) == text).then_some(plain)
 }
 
 fn read(disk: &mut dyn Disk, path: &Path) -> DiskResult<String> {
@@ -209,4 +230,25 @@ fn replace(disk: &mut dyn Disk, path: &Path, text: &str) -> DiskResult<()> {
     written?;
     disk.rename(&temporary, path)?;
     disk.sync_folder(path.parent().unwrap_or(path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_flipped_bit_changes_the_promise() {
+        let plain = "id 5e0c promise 3@a41f shard 77b2 durable true lease-ms 0\nmarker\n";
+        let text = with_checksum(plain);
+        assert_eq!(without_checksum(&text).as_deref(), Some(plain));
+        let parse = |text: &str| Stored::parse(without_checksum(text)?.lines().next()?);
+        let original = parse(&text).unwrap();
+
+        for bit in 0..text.len() * 8 {
+            let mut bytes = text.clone().into_bytes();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            let read = parse(&String::from_utf8_lossy(&bytes));
+            assert!(read.is_none_or(|read| read == original), "bit {bit}");
+        }
+    }
 }

@@ -9,6 +9,7 @@
 mod file;
 mod follower;
 mod nominee;
+mod requirements;
 mod status;
 mod term;
 
@@ -17,6 +18,7 @@ pub(super) use follower::{
     Gate, acknowledged_offset, continue_vote, leave_for_other_mode, pass_gate,
 };
 pub(super) use nominee::{Ballot, on_report};
+pub(super) use requirements::check_changes;
 pub(super) use status::info;
 pub(crate) use status::{chained_members, foreign_replicas, why_unconfirmed};
 pub(super) use term::{begin_round, needs_round, write_last_marker};
@@ -28,9 +30,8 @@ use crate::ctx::ServerCtx;
 use crate::expire::update_expiry;
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
-use dovetail_config::{AppendFsync, Config};
+use dovetail_config::AppendFsync;
 use dovetail_quorum::{Marker, Report, Role, Voter};
-use dovetail_seam::log_event;
 use file::PromiseFile;
 use nominee::{Campaign, Loan};
 use term::Term;
@@ -205,6 +206,7 @@ pub(super) fn on_loaded(server: &mut ServerState, marker: Option<Marker>, has_ao
 
 fn open(server: &mut ServerState, mut marker: Option<Marker>, has_aof: bool) {
     let now = server.now.monotonic;
+    let has_marker = marker.is_some();
     let (file, stored) = PromiseFile::open(server);
     // A snapshot may be older than the AOF that the file speaks of.
     let was_durable = stored.is_durable && has_aof;
@@ -230,11 +232,9 @@ fn open(server: &mut ServerState, mut marker: Option<Marker>, has_aof: bool) {
     quorum.on_role_change(server.replication.is_replica(), now);
     server.replication.quorum = Some(Box::new(quorum));
     update_expiry(&mut server.ctx());
-    if server.replication.is_linearizable() && !are_replicas_exact(&server.config) {
-        server.config.replication.replica_read_only = true;
-        server.config.replication.replica_ignore_maxmemory = true;
-        let line = format!("{INEXACT_REPLICAS}: both are on now");
-        server.host.log(log_event::QUORUM_PROBLEM, &line);
+
+    if server.replication.is_linearizable() {
+        requirements::turn_on(server, has_marker);
     }
 }
 
@@ -271,15 +271,6 @@ pub(crate) fn change_shard(ctx: &mut ServerCtx<'_>) {
     {
         quorum.voter.change_shard();
     }
-}
-
-/// Why [`are_replicas_exact`] is required.
-pub(super) const INEXACT_REPLICAS: &str = "A replica that may become the primary of a linearizable shard \
-    needs replica-read-only and replica-ignore-maxmemory";
-
-/// Whether the data of a replica can differ from those of its primary only by being older.
-pub(super) const fn are_replicas_exact(config: &Config) -> bool {
-    config.replication.replica_read_only && config.replication.replica_ignore_maxmemory
 }
 
 /// Whether this server acknowledges only what is on its disk.
