@@ -8,13 +8,14 @@ use dovetail_tests::process::{TempDir, free_port};
 use dovetail_tests::replicas::await_same_offset;
 use dovetail_tests::{Launch, Server, until};
 
-use crate::group::{await_state, await_stored, follower, launch, program};
+use crate::group::{await_problem, await_state, await_stored, follower, launch, program};
 use crate::log::{Log, Place as _, each_log};
 
 each_log! {
     on_kafka:
         the_feed_has_each_command_and_goes_on_after_any_line,
-        the_feed_goes_on_with_a_promoted_follower;
+        the_feed_goes_on_with_a_promoted_follower,
+        readers_with_a_mistyped_name_create_nothing;
     on_tansu:
         a_gap_ends_the_feed_and_a_snapshot_begins_it_again;
 }
@@ -154,4 +155,21 @@ fn a_gap_ends_the_feed_and_a_snapshot_begins_it_again(log: Log) -> Result<()> {
     let mut copy = Launch::new(&program()?).spawn_in(again.into_dir(), free_port()?)?;
     copy.wait_ready()?;
     copy.client()?.expect("EXISTS before lost after", ":3\r\n")
+}
+
+fn readers_with_a_mistyped_name_create_nothing(log: Log) -> Result<()> {
+    let copy = follower(&log)?.start()?;
+    await_problem(&copy, "No changes from the log: there is no ")?;
+
+    // The second feed would find what the follower or the first feed has created.
+    for _ in 0..2 {
+        let mut feed = feed(&log, &[])?;
+        ensure!(feed.wait_exit()? == 1, "{}", feed.log());
+        ensure!(
+            feed.log().contains("check the name of the log"),
+            "{}",
+            feed.log()
+        );
+    }
+    Ok(())
 }

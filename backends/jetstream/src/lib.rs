@@ -9,14 +9,14 @@ use anyhow::{Context as _, Result, anyhow};
 use async_nats::connection::State;
 use async_nats::jetstream::consumer::DeliverPolicy;
 use async_nats::jetstream::consumer::pull::OrderedConfig;
-use async_nats::jetstream::context::{PublishError, PublishErrorKind};
+use async_nats::jetstream::context::{GetStreamErrorKind, PublishError, PublishErrorKind};
 use async_nats::jetstream::message::PublishMessage;
 use async_nats::jetstream::object_store::{self, GetErrorKind, ObjectStore};
 use async_nats::jetstream::stream::{
     Config, DiscardPolicy, LastRawMessageErrorKind, RawMessageErrorKind, Stream,
 };
-use async_nats::jetstream::{self, Context};
-use async_nats::{Client, ConnectOptions, HeaderMap, RequestErrorKind, ServerAddr};
+use async_nats::jetstream::{self, Context, ErrorCode};
+use async_nats::{Client, ConnectOptions, Event, HeaderMap, RequestErrorKind, ServerAddr};
 use bytes::Bytes;
 use dovetail_log::{
     Announcement, Broker, Confirmation, Extent, Invalid, Message, Messages, Pieces, Requests,
@@ -24,10 +24,12 @@ use dovetail_log::{
 };
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt as _, stream};
+use percent_encoding::percent_decode_str;
 use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 /// The number of copies of the log and of its snapshots, if there are enough NATS servers.
@@ -60,36 +62,28 @@ impl fmt::Debug for JetStream {
     }
 }
 
-impl JetStream {
-    /// The NATS subject on which the publisher answers other servers. These requests are not stored in the log.
-    fn publisher_subject(&self) -> String {
-        format!("{}.publisher", self.name)
+/// The connection to NATS, for the log of one name.
+#[derive(Debug)]
+pub struct Connection {
+    client: Client,
+    name: String,
+    /// Why the last attempt to connect has failed. A request only says that it has timed out.
+    failure: watch::Receiver<Option<String>>,
+}
+
+impl Connection {
+    /// Adds to the `error` of a request why there is no connection, if that is known.
+    fn explain(&self, error: anyhow::Error) -> anyhow::Error {
+        match &*self.failure.borrow() {
+            Some(failure) => anyhow!("cannot connect to NATS: {failure}"),
+            None => error,
+        }
     }
 }
 
-impl Broker for JetStream {
-    const NAME: &'static str = "jetstream";
-    type Address = (Vec<ServerAddr>, String);
-    type Client = (Client, String);
-    type Writer = Self;
-
-    fn parse(addresses: &str, name: &str) -> Result<Self::Address> {
-        let servers = addresses.split(',').map(|address| {
-            let server = address.trim().parse::<ServerAddr>();
-            server.context("replication-log must be nats://host:port, several separated by commas")
-        });
-        Ok((servers.collect::<Result<_>>()?, name.to_owned()))
-    }
-
-    async fn connect((servers, name): Self::Address) -> Result<Self::Client> {
-        let options = ConnectOptions::new()
-            .name("dovetail")
-            .ping_interval(PING_INTERVAL)
-            .retry_on_initial_connect();
-        Ok((options.connect(servers).await?, name))
-    }
-
-    async fn open((client, name): &Self::Client) -> Result<Self> {
+impl JetStream {
+    /// Opens the log, and creates what is missing.
+    async fn create(Connection { client, name, .. }: &Connection) -> Result<Self> {
         let context = jetstream::new(client.clone());
         let config = |copies| Config {
             name: name.to_owned(),
@@ -111,7 +105,7 @@ impl Broker for JetStream {
             Err(error) => return Err(error).context("cannot open the stream"),
         };
         let copies = stream.cached_info().config.num_replicas;
-        let bucket = format!("{name}-snapshots");
+        let bucket = bucket(name);
         let snapshots = match context.get_object_store(&bucket).await {
             Ok(store) => store,
             Err(_) => {
@@ -131,6 +125,86 @@ impl Broker for JetStream {
             snapshots,
             name: name.to_owned(),
         })
+    }
+
+    /// Opens the log if it exists.
+    async fn find(Connection { client, name, .. }: &Connection) -> Result<Self> {
+        let context = jetstream::new(client.clone());
+        let stream = context
+            .get_stream(name)
+            .await
+            .map_err(|error| match error.kind() {
+                GetStreamErrorKind::JetStream(why)
+                    if why.error_code() == ErrorCode::STREAM_NOT_FOUND =>
+                {
+                    anyhow!(
+                        "there is no stream {name}: check the name of the log, or start its primary"
+                    )
+                }
+                _ => anyhow!(error).context("cannot open the stream"),
+            })?;
+
+        let snapshots = context.get_object_store(bucket(name)).await;
+        Ok(Self {
+            snapshots: snapshots.context("cannot open the object store for snapshots")?,
+            client: client.clone(),
+            context,
+            stream,
+            name: name.to_owned(),
+        })
+    }
+
+    /// The NATS subject on which the publisher answers other servers. These requests are not stored in the log.
+    fn publisher_subject(&self) -> String {
+        format!("{}.publisher", self.name)
+    }
+}
+
+impl Broker for JetStream {
+    const NAME: &'static str = "jetstream";
+    type Address = (Vec<ServerAddr>, String);
+    type Client = Connection;
+    type Writer = Self;
+
+    fn parse(addresses: &str, name: &str) -> Result<Self::Address> {
+        let servers = addresses.split(',').map(|address| {
+            let server = address.trim().parse::<ServerAddr>();
+            server.context("replication-log must be nats://host:port, several separated by commas")
+        });
+        Ok((servers.collect::<Result<_>>()?, name.to_owned()))
+    }
+
+    async fn connect((servers, name): Self::Address) -> Result<Self::Client> {
+        let (report, failure) = watch::channel(None);
+        let on_event = move |event| {
+            match event {
+                Event::Connected => drop(report.send_replace(None)),
+                Event::ClientError(error) => drop(report.send_replace(Some(error.to_string()))),
+                _ => {}
+            }
+            std::future::ready(())
+        };
+
+        let options = login(&servers)
+            .event_callback(on_event)
+            .name("dovetail")
+            .ping_interval(PING_INTERVAL)
+            .retry_on_initial_connect();
+        Ok(Connection {
+            client: options.connect(servers).await?,
+            name,
+            failure,
+        })
+    }
+
+    async fn open(connection: &Connection) -> Result<Self> {
+        let opened = Self::create(connection).await;
+        opened.map_err(|error| connection.explain(error))
+    }
+
+    async fn open_existing(connection: &Connection) -> Result<Self> {
+        let opened = Self::find(connection).await;
+        opened.map_err(|error| connection.explain(error))
     }
 
     /// Returns when two checks in a row find no connection to a NATS server.
@@ -333,6 +407,26 @@ fn parse(headers: Option<&HeaderMap>, payload: &Bytes) -> Result<Message, Invali
 
 fn valid(headers: &HeaderMap, payload: &Bytes) -> Option<Message> {
     parse(Some(headers), payload).ok()
+}
+
+/// Options with the first user and password, or token, in the addresses. The client would ignore them there.
+fn login(servers: &[ServerAddr]) -> ConnectOptions {
+    let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
+    let credentials = servers
+        .iter()
+        .find_map(|server| Some((server.username()?, server.password())));
+
+    let options = ConnectOptions::new();
+    match credentials {
+        Some((user, Some(password))) => options.user_and_password(decode(user), decode(password)),
+        Some((token, None)) => options.token(decode(token)),
+        None => options,
+    }
+}
+
+/// The name of the object store with the snapshots of the log `name`.
+fn bucket(name: &str) -> String {
+    format!("{name}-snapshots")
 }
 
 fn changes_subject(name: &str) -> String {

@@ -1,13 +1,14 @@
 //! The connection to Kafka: creates the topics, and reads and writes single records.
 
 use crate::address::Address;
+use crate::connection_error::ConnectionError;
 use anyhow::{Context as _, Result, bail};
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{Consumer as _, StreamConsumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 use rdkafka::message::{Header, Headers as _, OwnedHeaders, OwnedMessage};
-use rdkafka::producer::{FutureProducer, FutureRecord};
+use rdkafka::producer::{FutureProducer, FutureRecord, Producer as _};
 use rdkafka::{ClientConfig, Message as _, Offset, TopicPartitionList};
 use std::cell::Cell;
 use std::fmt;
@@ -33,12 +34,22 @@ pub(crate) enum Topic {
     Requests,
 }
 
+/// What the brokers have for a log.
+struct Inventory {
+    /// The number of brokers.
+    brokers: usize,
+    /// The names of the topics that they lack.
+    missing: Vec<String>,
+}
+
 /// The clients of librdkafka that a server keeps for its whole life.
 pub(crate) struct Client {
     address: Address,
-    admin: Arc<AdminClient<DefaultClientContext>>,
+    admin: AdminClient<DefaultClientContext>,
     /// Writes everything except for changes, outside of transactions.
-    producer: FutureProducer,
+    producer: FutureProducer<ConnectionError>,
+    /// Only the producer has a thread that gets such errors. The other clients have the same brokers and credentials.
+    connection_error: ConnectionError,
     /// Reads single records and offsets, for one task at a time.
     probe: Arc<Mutex<Reader>>,
     /// The beginning of all keys of this process.
@@ -57,9 +68,14 @@ impl Client {
         let mut probe = address.consumer_config();
         // The next read would wait for the end of the last fetch.
         probe.set("fetch.wait.max.ms", "1");
+
+        let connection_error = ConnectionError::default();
         Ok(Self {
-            admin: Arc::new(address.config().create()?),
-            producer: address.producer_config().create()?,
+            admin: address.config().create()?,
+            producer: address
+                .producer_config()
+                .create_with_context(connection_error.clone())?,
+            connection_error,
             probe: Arc::new(Mutex::new(Reader::new(&probe)?)),
             token: format!("{:016x}-", RandomState::new().hash_one(0)),
             keys: Cell::new(0),
@@ -82,26 +98,48 @@ impl Client {
         key.starts_with(self.token.as_bytes())
     }
 
+    /// Returns the answer to a request, or says why the brokers have given none.
+    fn reached<T>(&self, answer: Result<T, KafkaError>) -> Result<T> {
+        match answer {
+            Ok(answer) => {
+                self.connection_error.clear();
+                Ok(answer)
+            }
+            Err(error) => Err(self.connection_error.explain(error)).context("cannot reach the log"),
+        }
+    }
+
+    /// Asks the brokers what they have. Asking for all topics creates none, whatever the brokers' settings are.
+    async fn inventory(&self) -> Result<Inventory> {
+        let producer = self.producer.clone();
+        let topics = [Topic::Changes, Topic::Snapshots, Topic::Requests];
+        let mut missing = Vec::from(topics.map(|topic| self.address.topic(topic)));
+
+        let look = move || {
+            let metadata = producer.client().fetch_metadata(None, TIMEOUT)?;
+            missing.retain(|name| metadata.topics().iter().all(|topic| topic.name() != name));
+            Ok(Inventory {
+                brokers: metadata.brokers().len(),
+                missing,
+            })
+        };
+        self.reached(spawn_blocking(look).await?)
+    }
+
+    /// Fails if a topic is missing.
+    pub(crate) async fn ensure_topics(&self) -> Result<()> {
+        if let Some(name) = self.inventory().await?.missing.first() {
+            bail!("there is no topic {name}: check the name of the log, or start its primary");
+        }
+        Ok(())
+    }
+
     /// Creates the topics that are missing. An operator may have created them with other settings.
     pub(crate) async fn create_topics(&self) -> Result<()> {
-        let admin = Arc::clone(&self.admin);
-        let look = move || {
-            let metadata = admin.inner().fetch_metadata(None, TIMEOUT)?;
-            let names = metadata
-                .topics()
-                .iter()
-                .map(|topic| topic.name().to_owned());
-            Ok::<_, KafkaError>((metadata.brokers().len(), names.collect::<Vec<_>>()))
-        };
-        let (brokers, names) = spawn_blocking(look)
-            .await?
-            .context("cannot reach the log")?;
+        let Inventory { brokers, missing } = self.inventory().await?;
         let copies = brokers.clamp(1, COPIES);
-        for topic in [Topic::Changes, Topic::Snapshots, Topic::Requests] {
-            let name = self.address.topic(topic);
-            if names.contains(&name) {
-                continue;
-            }
+
+        for name in missing {
             let mut new = NewTopic::new(&name, 1, TopicReplication::Fixed(copies.try_into()?))
                 .set("cleanup.policy", "delete")
                 .set("unclean.leader.election.enable", "false");
@@ -133,7 +171,7 @@ impl Client {
                 answer => answer,
             }
         });
-        let (low, high) = found.await?.context("cannot reach the log")?;
+        let (low, high) = self.reached(found.await?)?;
         Ok(low..high)
     }
 

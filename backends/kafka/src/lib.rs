@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `address` | the value of `replication-log`, and the settings of librdkafka |
 //! | `client` | creates the topics, and reads and writes single records |
+//! | `connection_error` | why the brokers cannot be reached |
 //! | `writer` | the transactional producer of a primary |
 //! | `snapshots` | snapshots, as pieces in a topic |
 //! | `requests` | requests to the primary and its answers, in a topic |
@@ -16,6 +17,7 @@
 
 mod address;
 mod client;
+mod connection_error;
 mod requests;
 mod snapshots;
 #[cfg(test)]
@@ -68,6 +70,11 @@ impl Broker for Kafka {
 
     async fn open(client: &Self) -> Result<Self> {
         client.0.create_topics().await?;
+        Ok(client.clone())
+    }
+
+    async fn open_existing(client: &Self) -> Result<Self> {
+        client.0.ensure_topics().await?;
         Ok(client.clone())
     }
 

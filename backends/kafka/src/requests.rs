@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result};
 use dovetail_log::Requests;
 use futures_util::future::LocalBoxFuture;
 use rdkafka::Message as _;
+use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -56,7 +57,9 @@ pub(crate) async fn answer(
     Ok(Box::pin(async move {
         loop {
             // A server that gets no answer asks again.
-            let _ignored = answer_all(&client, &reader, &requests).await;
+            let Err(error) = answer_all(&client, &reader, &requests).await;
+            requests.report_failure(&error);
+
             reader = loop {
                 sleep(RETRY).await;
                 if let Ok(reader) = listen(&client).await {
@@ -73,7 +76,7 @@ async fn listen(client: &Client) -> Result<Reader> {
 }
 
 /// Answers requests until something fails.
-async fn answer_all(client: &Client, reader: &Reader, requests: &Requests) -> Result<()> {
+async fn answer_all(client: &Client, reader: &Reader, requests: &Requests) -> Result<Infallible> {
     loop {
         let record = reader.next().await?;
         let key = record.key().unwrap_or_default();

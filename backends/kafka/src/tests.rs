@@ -13,17 +13,22 @@ use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-async fn open() -> (MockCluster<'static, DefaultProducerContext>, Kafka) {
+type Cluster = MockCluster<'static, DefaultProducerContext>;
+
+/// `properties` follow the addresses.
+async fn connect(cluster: &Cluster, name: &str, properties: &str) -> Kafka {
+    let brokers = cluster.bootstrap_servers().replace(',', ",kafka://");
+    let address = Kafka::parse(&format!("kafka://{brokers}{properties}"), name);
+    Kafka::connect(address.unwrap()).await.unwrap()
+}
+
+async fn open() -> (Cluster, Kafka) {
     let cluster = MockCluster::new(3).unwrap();
     for topic in ["log.changes", "log.snapshots", "log.requests"] {
         cluster.create_topic(topic, 1, 3).unwrap();
     }
-    let addresses = format!(
-        "kafka://{}",
-        cluster.bootstrap_servers().replace(',', ",kafka://")
-    );
-    let client = Kafka::connect(Kafka::parse(&addresses, "log").unwrap()).await;
-    (cluster, Kafka::open(&client.unwrap()).await.unwrap())
+    let client = connect(&cluster, "log", "").await;
+    (cluster, Kafka::open(&client).await.unwrap())
 }
 
 fn position(offset: u64) -> Position {
@@ -88,4 +93,57 @@ async fn a_writer_that_is_fenced_at_a_commit_writes_nothing_more() {
     let before = log.extent().await.unwrap();
     assert!(writer.append(&change(1), 0).await.unwrap().await.is_err());
     assert_eq!(log.extent().await.unwrap(), before);
+}
+
+#[tokio::test]
+async fn messages_are_read_with_each_codec() {
+    let (cluster, log) = open().await;
+    let message = Message::Changes(Changes {
+        start: position(0),
+        db: 0,
+        next_db: 0,
+        part: Part::Whole,
+        // librdkafka does not compress what would not shrink.
+        bytes: Bytes::from(vec![b'x'; 10_000]),
+    });
+
+    for codec in ["gzip", "snappy", "lz4", "zstd"] {
+        let compressing = connect(&cluster, "log", &format!("?compression.type={codec}")).await;
+        let mut writer = compressing.writer().await.unwrap();
+        let sequence = writer.append(&message, 0).await.unwrap().await.unwrap();
+
+        let read = log.read(sequence).await.unwrap();
+        assert_eq!(read.as_ref(), Some(&message), "{codec}");
+    }
+}
+
+#[tokio::test]
+async fn a_reader_with_a_mistyped_name_creates_no_topic() {
+    let (cluster, log) = open().await;
+    Kafka::open_existing(&log).await.unwrap();
+
+    let mistyped = connect(&cluster, "lgo", "").await;
+    // The second attempt would find the topics of the first.
+    for _ in 0..2 {
+        let error = Kafka::open_existing(&mistyped)
+            .await
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.starts_with("there is no topic lgo.changes"),
+            "{error}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_failed_authentication_is_named() {
+    // The mock has no users, so it accepts nobody.
+    let cluster = MockCluster::new(1).unwrap();
+    let login = "?security.protocol=sasl_plaintext&sasl.mechanism=PLAIN&sasl.username=ann&sasl.password=secret";
+    let client = connect(&cluster, "log", login).await;
+
+    let error = format!("{:#}", Kafka::open(&client).await.unwrap_err());
+    assert!(error.contains("authentication has failed"), "{error}");
+    assert!(!error.contains("secret"), "{error}");
 }

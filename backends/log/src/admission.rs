@@ -11,6 +11,7 @@ use crate::source::refusal;
 use crate::standing::Standing;
 use anyhow::{Result, anyhow, bail, ensure};
 use dovetail_seam::replication::LinkStatus;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -26,7 +27,7 @@ pub(crate) struct Admitted<W> {
 
 /// Makes this server the writer of the log. Returns `None` after it has reported why the server is refused.
 pub(crate) async fn admit<B: Broker>(
-    control: &Control,
+    control: &Arc<Control>,
     log: &B,
 ) -> Result<Option<Admitted<B::Writer>>> {
     let position = find_end(log).await?.position;
@@ -47,7 +48,7 @@ pub(crate) async fn admit<B: Broker>(
         control.report_problem(LinkStatus::REFUSED, why);
         return Ok(None);
     }
-    let requests = Responder::start(log).await?;
+    let requests = Responder::start(control, log).await?;
     unchanged_end(log, position).await?;
     let writer = log.writer().await?;
     // The former writer may have appended messages until it was fenced.
@@ -81,7 +82,12 @@ pub(crate) async fn readmit<B: Broker>(
     is_own: impl Fn(Position) -> bool,
 ) -> Result<Result<End>> {
     if !B::Writer::ENDS_WITH_AN_ERROR {
-        let end = timeout(END_TIMEOUT, find_end(log)).await;
+        let look = async {
+            // The log may have been deleted, and only a primary creates it.
+            B::open(client).await?;
+            find_end(log).await
+        };
+        let end = timeout(END_TIMEOUT, look).await;
         return Ok(end.unwrap_or_else(|_| Err(anyhow!("its servers do not answer"))));
     }
     let look = async {

@@ -60,6 +60,8 @@ pub trait Broker: Clone + 'static {
     async fn connect(address: Self::Address) -> Result<Self::Client>;
     /// Opens the log. Creates what is missing in the broker.
     async fn open(client: &Self::Client) -> Result<Self>;
+    /// Opens the log for a reader. Creates nothing, and fails if the log is missing: its name may be mistyped.
+    async fn open_existing(client: &Self::Client) -> Result<Self>;
     /// Returns when the connection is known to be lost.
     async fn until_cut_off(&self);
 

@@ -133,6 +133,11 @@ impl Control {
         self.notify(false, text);
     }
 
+    /// Writes a warning to the log of the server.
+    pub(crate) fn warn(&self, text: String) {
+        self.notify(true, text);
+    }
+
     fn notify(&self, is_problem: bool, text: String) {
         self.lock()
             .notices

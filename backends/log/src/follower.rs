@@ -57,7 +57,7 @@ async fn follow<B: Broker>(
         let line = format!("-NOMASTERLINK {why}\r\n");
         pipe.send(line.into_bytes()).await
     };
-    let log = match B::open(client).await {
+    let log = match B::open_existing(client).await {
         Ok(log) => log,
         Err(error) => {
             refuse("The log cannot be reached").await?;

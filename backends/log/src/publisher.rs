@@ -35,6 +35,8 @@ const ACK_INTERVAL: Duration = Duration::from_millis(50);
 const ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause before the publisher tries again after a failure.
 const RETRY: Duration = Duration::from_secs(1);
+/// While the publisher has to start over again and again, its pause doubles up to this. Each start may cost a snapshot.
+const RETRY_MAX: Duration = Duration::from_secs(8);
 /// The pause before the publisher tries again after a refusal, for example because another primary writes to the
 /// log.
 const REFUSED_RETRY: Duration = Duration::from_secs(5);
@@ -52,14 +54,31 @@ pub(crate) async fn run<B: Broker>(control: &Arc<Control>, client: &B::Client) {
             return;
         }
         tokio::select! {
-            ended = publish::<B>(control, client) => {
-                if let Err(error) = ended {
-                    control.report_problem("waiting", format!("Changes do not reach the log: {error:#}"));
-                }
-                sleep(RETRY).await;
-            }
+            () = publish_with_retries::<B>(control, client) => {}
             () = control.until_primary(false) => control.report_state("idle"),
         }
+    }
+}
+
+/// Starts over after each error. Never returns.
+async fn publish_with_retries<B: Broker>(control: &Arc<Control>, client: &B::Client) {
+    let mut pause = RETRY;
+    loop {
+        let begun = Instant::now();
+        let Err(error) = publish::<B>(control, client).await else {
+            // The log has refused this server. Either the server adopts the log's data, or an operator must act.
+            sleep(REFUSED_RETRY).await;
+            continue;
+        };
+        let problem = format!("Changes do not reach the log: {error:#}");
+        control.report_problem("waiting", problem);
+
+        // An attempt that has lasted long has either worked, or has waited for the broker.
+        if begun.elapsed() > RETRY_MAX {
+            pause = RETRY;
+        }
+        sleep(pause).await;
+        pause = (pause * 2).min(RETRY_MAX);
     }
 }
 
@@ -124,6 +143,7 @@ struct Publisher<'a, B: Broker> {
     requests: Responder,
 }
 
+/// Writes changes to the log until an error. Returns `Ok` at once if the log refuses this server.
 async fn publish<B: Broker>(control: &Arc<Control>, client: &B::Client) -> Result<()> {
     let log = B::open(client).await?;
     let Some(Admitted {
@@ -132,8 +152,6 @@ async fn publish<B: Broker>(control: &Arc<Control>, client: &B::Client) -> Resul
         mut writer,
     }) = admit(control, &log).await?
     else {
-        // Retry slowly. Either the server adopts the log's data, which ends this task, or an operator must act.
-        sleep(REFUSED_RETRY).await;
         return Ok(());
     };
     let mut source = ask(control, end.position, false).await?;

@@ -1,15 +1,18 @@
 //! Requests from other servers to the primary that writes to the log. They are not part of the log.
 
 use crate::broker::Broker;
-use anyhow::Result;
+use crate::control::Control;
+use anyhow::{Error, Result};
 use dovetail_core::psync::ReplicationId;
 use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::Arc;
 use tokio::task::{JoinHandle, spawn_local};
 
 /// The state that the publisher shares with the task that answers.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Requests {
+    control: Arc<Control>,
     id: Cell<Option<ReplicationId>>,
     /// Set when a follower needs a new snapshot, because the log no longer has the changes that it lacks.
     wants_snapshot: Cell<bool>,
@@ -28,6 +31,13 @@ impl Requests {
         }
         self.id.get().map(|id| id.to_string()).unwrap_or_default()
     }
+
+    /// Warns that this server cannot answer requests now.
+    pub fn report_failure(&self, error: &Error) {
+        self.control.warn(format!(
+            "This primary does not hear the requests of other servers, so one of them could take the log over: {error:#}"
+        ));
+    }
 }
 
 /// Answers the requests of other servers until it is dropped.
@@ -38,8 +48,12 @@ pub(crate) struct Responder {
 }
 
 impl Responder {
-    pub(crate) async fn start(log: &impl Broker) -> Result<Self> {
-        let requests = Rc::<Requests>::default();
+    pub(crate) async fn start(control: &Arc<Control>, log: &impl Broker) -> Result<Self> {
+        let requests = Rc::new(Requests {
+            control: Arc::clone(control),
+            id: Cell::new(None),
+            wants_snapshot: Cell::new(false),
+        });
         let task = spawn_local(log.answer(Rc::clone(&requests)).await?);
         Ok(Self { task, requests })
     }

@@ -66,7 +66,7 @@ pub fn run<B: Broker>(
         .build()?;
     runtime.block_on(async {
         let client = B::connect(address).await?;
-        let log = B::open(&client).await?;
+        let log = B::open_existing(&client).await?;
         let (position, sequence) = match begin {
             Begin::After(position) => (*position, sequence_after(&log, *position).await?),
             Begin::AtSnapshot(path) => last_snapshot(&log, path.as_deref()).await?,
