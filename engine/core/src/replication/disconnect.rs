@@ -53,6 +53,7 @@ pub(super) fn disconnect_replicas(replication: &Replication, clients: &mut Clien
 pub(super) fn on_primary_lost(server: &mut ServerState, lost: &PrimaryLost) {
     let now = server.now;
     let lacks_room = reason_to_stop_replica(&mut server.ctx()).is_some();
+    let offset = server.replication.backlog.end();
     let Some(primary) = server.replication.primary.as_deref_mut() else {
         return;
     };
@@ -61,6 +62,7 @@ pub(super) fn on_primary_lost(server: &mut ServerState, lost: &PrimaryLost) {
         PrimaryConn::Receiving(..) if lacks_room => &PrimaryLost::unsupported(NO_ROOM),
         _ => lost,
     };
+    primary.note_progress(offset);
     let (connection, is_news) = primary.fail(now.monotonic, lost.kind, &lost.line);
     close_primary_conn(&mut server.ctx(), connection);
     if !lost.keeps_place {

@@ -98,7 +98,8 @@ const RETRY: Micros = Micros::from_secs(1);
 const TRANSIENT_DOUBLINGS_MAX: u32 = 3;
 const UNSUPPORTED_DOUBLINGS_MAX: u32 = 10;
 
-/// After so many connections in a row that have lasted less than `RETRY`, the next attempt no longer follows at once.
+/// After so many connections in a row that have lasted less than `RETRY` and brought no change, the next attempt no
+/// longer follows at once.
 const SHORT_CONNECTIONS_MAX: u32 = 4;
 /// The first such pause. It doubles up to `RETRY`.
 const SHORT_CONNECTION_PAUSE: Micros = Micros::from_millis(10);
@@ -126,8 +127,10 @@ struct SyncFailures {
     last_error: String,
     /// How long the replica must stay online until these failures are forgotten.
     probation: Micros,
-    /// Connections in a row that the primary has accepted, and that have ended at once.
+    /// Connections in a row that the primary has accepted, and that have ended at once without a change.
     short_connections: u32,
+    /// The replication offset when the last connection ended.
+    last_offset: u64,
 }
 
 impl SyncFailures {
@@ -473,6 +476,14 @@ impl Primary {
         std::mem::replace(&mut self.conn, PrimaryConn::Down(again))
     }
 
+    /// Notes the replication `offset` at the end of a connection. One that has brought changes is no reason to back off.
+    pub(super) fn note_progress(&mut self, offset: u64) {
+        if offset != self.failures.last_offset {
+            self.failures.last_offset = offset;
+            self.failures.short_connections = 0;
+        }
+    }
+
     /// Disconnects because of `error`, and schedules the next attempt. Returns the old connection, which the caller
     /// closes, and whether the error differs from the last one.
     pub(crate) fn fail(
@@ -489,6 +500,7 @@ impl Primary {
         if self.is_online() && lifetime >= self.failures.probation {
             self.failures = SyncFailures {
                 short_connections: self.failures.short_connections,
+                last_offset: self.failures.last_offset,
                 ..SyncFailures::default()
             };
         }
