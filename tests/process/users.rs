@@ -121,9 +121,22 @@ fn users_are_loaded_from_a_file_and_saved_to_it(setup: &Setup) -> Result<()> {
     admin.expect("ACL USERS", "*2\r\n$3\r\nbob\r\n$7\r\ndefault\r\n")
 }
 
+fn a_file_may_have_comments_and_permissions_without_a_pattern(setup: &Setup) -> Result<()> {
+    let text = "# the shop\nuser shop on >secret %RW +@all\n  #user old on\n";
+    let mut server = with_file(setup, text)?;
+    server.wait_ready()?;
+
+    let mut client = server.client()?;
+    client.expect("ACL USERS", "*2\r\n$7\r\ndefault\r\n$4\r\nshop\r\n")?;
+    client.expect("AUTH shop secret", "+OK\r\n")?;
+    let reply = client.say("GET cart")?.text();
+    ensure!(reply.starts_with("NOPERM"), "{reply}");
+    Ok(())
+}
+
 fn a_file_with_errors_stops_the_start(setup: &Setup) -> Result<()> {
     for (text, part) in [
-        ("# users\n", "users.acl:1 should start with user keyword"),
+        ("users\n", "users.acl:1 should start with user keyword"),
         ("user a on\nuser b on foo\n", "users.acl:2"),
         ("user a on\nuser a on\n", "Duplicate user 'a'"),
     ] {
@@ -165,6 +178,7 @@ each_poller!(
     users_in_the_configuration_survive_a_rewrite,
     a_wrong_user_line_stops_the_start_and_shows_no_password,
     users_are_loaded_from_a_file_and_saved_to_it,
+    a_file_may_have_comments_and_permissions_without_a_pattern,
     a_file_with_errors_stops_the_start,
     requirepass_protects_the_default_user_beside_an_acl_file,
 );

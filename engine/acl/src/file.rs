@@ -1,4 +1,4 @@
-//! ACL files: one `user` line for each user, and nothing else.
+//! ACL files: one `user` line for each user, and comments.
 
 use super::catalog::Catalog;
 use super::selector::is_space_or_nul;
@@ -22,7 +22,7 @@ pub(super) fn read(
         let argv = line.split(|byte| is_space_or_nul(*byte));
         let argv: Vec<&[u8]> = argv.filter(|arg| !arg.is_empty()).collect();
         let user = match &argv[..] {
-            [] => continue,
+            [] | [[b'#', ..], ..] => continue,
             [b"user", argv @ ..] if !argv.is_empty() => parse_user(argv, catalog, channels)
                 .map_err(|why| {
                     let name = String::from_utf8_lossy(argv[0]);

@@ -140,7 +140,7 @@ impl AclLog {
     }
 
     /// Removes the oldest entries, so that at most `most` are left.
-    pub fn limit(&mut self, most: u64) {
+    fn limit(&mut self, most: u64) {
         let most = usize::try_from(most).unwrap_or(usize::MAX);
         self.entries.truncate(most);
     }

@@ -119,10 +119,13 @@ impl Selector {
             [b'&', pattern @ ..] => self.add_channel(pattern)?,
             [b'%', ..] if matches!(self.keys, Names::All) => return Err(rules::AFTER_ALL_KEYS),
             [b'%', rest @ ..] => {
-                let end = rest.iter().position(|byte| *byte == b'~');
-                let end = end.ok_or(rules::SYNTAX)?;
-                let access = KeyAccess::parse(&rest[..end]).ok_or(rules::SYNTAX)?;
-                self.add_key(access, &rest[end + 1..])?;
+                // Without a `~` the pattern is empty, as in Redis 8 and Valkey.
+                let mut parts = rest.splitn(2, |byte| *byte == b'~');
+                let letters = parts.next().unwrap_or_default();
+                let pattern = parts.next().unwrap_or_default();
+
+                let access = KeyAccess::parse(letters).ok_or(rules::SYNTAX)?;
+                self.add_key(access, pattern)?;
             }
             _ => self.apply_rule(&rule.to_ascii_lowercase(), catalog)?,
         }

@@ -92,6 +92,8 @@ fn a_later_rule_for_a_command_replaces_the_earlier_ones() {
 fn other_rules_have_one_form() {
     for (rules, expected) in [
         ("%R~a %W~b %rw~c ~d", "%R~a %W~b ~c ~d resetchannels -@all"),
+        ("%RW", "~ resetchannels -@all"),
+        ("%R", "%R~ resetchannels -@all"),
         ("%R~a %W~a", "~a resetchannels -@all"),
         ("~a allkeys", "~* resetchannels -@all"),
         ("%R~* %W~*", "~* resetchannels -@all"),
@@ -336,7 +338,7 @@ fn all_wrong_lines_of_a_file_are_named_without_passwords() {
     let mut acl = acl();
     set(&mut acl, "on").unwrap();
     let text =
-        b"user a >secret1 foo\n# b\nuser c on\r\nuser c\nuser\nuser d <secret2\nuser e (+get";
+        b"user a >secret1 foo\nb # c\nuser c on\r\nuser c\nuser\nuser d <secret2\nuser e (+get";
     let error = acl
         .load(text, "f", &Security::default())
         .unwrap_err()

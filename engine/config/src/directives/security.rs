@@ -96,12 +96,12 @@ group! {
         "user", Kind::Checked { shape: "name and rules", check: |_| Ok(()) },
         StartOnly, Live, FileOnly;
 
-        /// File with the users, one `user` line for each. ACL LOAD reads it again, and ACL SAVE writes it.
-        /// Do not use it together with `user` lines in the configuration.
+        /// File with the users, one `user` line for each; lines that begin with `#` are comments. ACL LOAD reads it
+        /// again, and ACL SAVE writes it, without the comments. Do not use it together with `user` lines in the configuration.
         aclfile: Text = Text::default(),
         "aclfile", Kind::PlainText, StartOnly, Live;
 
-        /// Number of entries that ACL LOG keeps.
+        /// Number of entries that ACL LOG keeps. A lower number applies from the next entry on.
         acllog_max_len: u64 = 128,
         "acllog-max-len", LONG, Mutable, Live;
 

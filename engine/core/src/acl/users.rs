@@ -57,9 +57,8 @@ pub(crate) fn log_denial(ctx: &mut ServerCtx<'_>, denied: Denied) {
 
 /// Applies CONFIG SET. A new `requirepass` becomes the only password of the default user.
 pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result<(), SetError> {
-    let security = &ctx.config.security;
-    ctx.acl.log.limit(security.acllog_max_len);
     if changes.affect(Apply::DefaultUser) {
+        let security = &ctx.config.security;
         ctx.acl.set_default_password(security.requirepass.expose());
         update_users(ctx);
     }

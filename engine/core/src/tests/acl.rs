@@ -314,6 +314,11 @@ fn denied_requests_are_counted_and_logged() {
         assert!(log.contains(&entry), "{entry}\n{log}");
     }
     rig.run(admin, &["CONFIG SET acllog-max-len 1"]);
+    assert_eq!(
+        rig.run(admin, &["ACL LOG"]).matches("reason").count(),
+        log.matches("reason").count()
+    );
+    rig.run(admin, &["AUTH nobody wrong"]);
     assert!(rig.run(admin, &["ACL LOG"]).starts_with("*1\r\n"));
 }
 
