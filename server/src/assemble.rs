@@ -118,7 +118,8 @@ impl Assembly {
         let _ignored = host.apply_oom_score(&config);
         let expected = config.limits.maxclients.min(EXPECTED_CONNECTIONS_MAX);
         event_loop.sockets = sockets.with_options(host.socket_options(&config));
-        let cluster = node.map(|node| node.start(&config, disk.new_handle()));
+        let resolver = Resolver::new(event_loop.sockets.waker());
+        let cluster = node.map(|node| node.start(&config, resolver, disk.new_handle()));
         let members = (backends, event_loop.sockets.waker());
         Ok(Self {
             engine: engine(config, host, identity, disk, members, cluster.transpose()?)?,

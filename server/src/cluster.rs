@@ -11,6 +11,7 @@ mod files;
 use crate::config_file::reason;
 use crate::logging::Log;
 use anyhow::{Result, anyhow};
+use dovetail_backends::resolver::Resolver;
 use dovetail_backends::sys::{clock, entropy};
 use dovetail_base::Micros;
 use dovetail_cluster::{
@@ -18,7 +19,7 @@ use dovetail_cluster::{
 };
 use dovetail_config::Config;
 use dovetail_seam::disk::Disk;
-use dovetail_seam::host::HostError;
+use dovetail_seam::host::{HostError, Lookup};
 use dovetail_seam::log_event::LogEvent;
 use files::{Done, Files, NodeFile};
 use std::path::{Path, PathBuf};
@@ -29,10 +30,11 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 /// for the journal go out first, and merges a burst of changes into one replacement.
 const REPLACEMENT_DELAY: Micros = Micros::from_millis(2);
 
-/// Gives the cluster bus access to the server's log, `nodes.conf` and its journal.
+/// Gives the cluster bus access to the server's log, DNS, `nodes.conf` and its journal.
 #[derive(Debug)]
 struct NodeHost {
     log: Log,
+    resolver: Resolver,
     /// Runs the writes to the journal in a thread of their own, so that they wait for no other disk job.
     journal_disk: Box<dyn Disk + Send>,
     /// Runs the replacements of `nodes.conf` in a background thread.
@@ -56,10 +58,17 @@ struct NodeHost {
 type Finished = (Option<Arc<Version>>, Done);
 
 impl NodeHost {
-    fn new(log: Log, disk: Box<dyn Disk + Send>, file: NodeFile, journal: Journal) -> Self {
+    fn new(
+        log: Log,
+        resolver: Resolver,
+        disk: Box<dyn Disk + Send>,
+        file: NodeFile,
+        journal: Journal,
+    ) -> Self {
         let path = file.path().to_owned();
         Self {
             log,
+            resolver,
             node_disk: disk.new_handle(),
             journal_disk: disk,
             files: Arc::new(Files::new(file)),
@@ -130,6 +139,10 @@ impl NodeHost {
 impl ClusterHost for NodeHost {
     fn log(&mut self, event: LogEvent, line: &str) {
         self.log.line(event, line);
+    }
+
+    fn resolve(&mut self, name: &str, port: u16) -> Lookup {
+        crate::host::resolve(&mut self.resolver, name, port)
     }
 
     fn save(&mut self, text: &str) -> Result<(), HostError> {
@@ -214,10 +227,17 @@ impl ClusterNode {
     pub(crate) fn start(
         self,
         config: &Config,
+        resolver: Resolver,
         disk: Box<dyn Disk + Send>,
     ) -> Result<Box<ClusterBus>> {
         let parts = BusOptions {
-            host: Box::new(NodeHost::new(self.log, disk, self.file, self.journal)),
+            host: Box::new(NodeHost::new(
+                self.log,
+                resolver,
+                disk,
+                self.file,
+                self.journal,
+            )),
             record: self.record,
             settings: Settings::from_config(config),
             address: NodeAddress::from_config(config),

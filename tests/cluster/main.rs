@@ -71,6 +71,7 @@ fn replace_primary(launch: &Launch) -> Result<()> {
     }
     let address = NodeAddress {
         ip: Some("127.0.0.1".parse()?),
+        name: None,
         port: first.0.port(),
         secondary_port: 0,
         bus_port: first.1,

@@ -42,6 +42,7 @@ impl DovetailNode {
                 },
                 address: NodeAddress {
                     ip: None,
+                    name: None,
                     port: 1,
                     secondary_port: 0,
                     bus_port,

@@ -114,6 +114,7 @@ impl Pair {
         redis.set_nonblocking(true)?;
         let address = NodeAddress {
             ip: None,
+            name: None,
             port: redis.local_addr()?.port(),
             secondary_port: 0,
             bus_port: bus.local_addr()?.port(),

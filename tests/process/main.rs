@@ -3,6 +3,7 @@
 
 #![forbid(unsafe_code)]
 
+mod announced_names;
 mod checking;
 mod cpus;
 mod debugging;

@@ -15,7 +15,7 @@ pub struct ClientSide {
 }
 
 impl NodeView {
-    /// The node's IP address that `client` should use; empty if it is not known.
+    /// The node's IP address that `client` should use, or the host name that it announces instead; empty if it is not known.
     #[must_use]
     pub fn client_ip(&self, client: ClientSide) -> String {
         let announced = if client.uses_ipv6 {
@@ -23,10 +23,10 @@ impl NodeView {
         } else {
             &self.announced.client_ipv4
         };
-        match (announced.is_empty(), self.address.ip) {
-            (false, _) => announced.clone(),
-            (true, Some(ip)) => ip.to_string(),
-            (true, None) => String::new(),
+        if announced.is_empty() {
+            self.address.host().unwrap_or_default()
+        } else {
+            announced.clone()
         }
     }
 

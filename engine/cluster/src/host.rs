@@ -1,10 +1,10 @@
-//! The services that the process provides to the cluster bus: the server's log, and the file `nodes.conf`.
+//! The services that the process provides to the cluster bus: the server's log, DNS, and the file `nodes.conf`.
 
-use dovetail_seam::host::HostError;
+use dovetail_seam::host::{HostError, Lookup};
 use dovetail_seam::log_event::LogEvent;
 use std::fmt;
 
-/// The services that the cluster bus needs from the process: logging, and saving `nodes.conf`.
+/// The services that the cluster bus needs from the process: logging, resolving names, and saving `nodes.conf`.
 ///
 /// ```
 /// use dovetail_cluster::ClusterHost;
@@ -31,6 +31,10 @@ use std::fmt;
 pub trait ClusterHost: fmt::Debug {
     /// Writes one line to the server's log.
     fn log(&mut self, event: LogEvent, line: &str);
+    /// Looks up the address of a node that announces a host name. It does not wait: the bus asks again.
+    fn resolve(&mut self, _name: &str, _port: u16) -> Lookup {
+        Lookup::Unknown(HostError::no_process())
+    }
     /// Replaces `nodes.conf` atomically. The new file is synced to disk when this returns. If a save from
     /// [`Self::start_save`] is still running, waits for it first, and discards its result.
     ///

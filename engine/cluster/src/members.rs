@@ -84,6 +84,7 @@ impl Members {
         if node.id != header.sender {
             node.set(NodeFlags::NO_ADDRESS, true);
             node.address.ip = None;
+            node.address.name = None;
             state.note_change();
             let other = header.sender;
             let line = format!("has another address now: node {other} answers at the former one");
@@ -137,7 +138,7 @@ impl Members {
     ) {
         let address = entry.address;
         let unreachable = NodeFlags::NO_ADDRESS | NodeFlags::DOWN;
-        if entry.flags.intersects(NodeFlags::NO_ADDRESS) || address.ip.is_none() {
+        if entry.flags.intersects(NodeFlags::NO_ADDRESS) || !address.is_known() {
             return;
         }
         match key {
@@ -211,11 +212,15 @@ fn address_of(state: &NodeState, link: LinkId, header: &Header<'_>) -> NodeAddre
 }
 
 /// Sets the address of a node, and reconnects if the address has changed.
-fn move_node(state: &mut NodeState, key: NodeKey, address: NodeAddress) {
+fn move_node(state: &mut NodeState, key: NodeKey, mut address: NodeAddress) {
     let Some(node) = state.table.get_mut(key) else {
         return;
     };
-    if address.ip.is_none() || node.address == address {
+    if address.name.is_some() {
+        // The name is resolved for each new connection. Where a message came from says less, because of NAT.
+        address.ip = node.address.ip.or(address.ip);
+    }
+    if !address.is_known() || node.address == address {
         return;
     }
     node.address = address;

@@ -4,6 +4,7 @@
 //! is refused with the number of the line: a node that forgets its last vote could vote twice.
 
 use crate::flags::NodeFlags;
+use crate::host_name::HostName;
 use dovetail_base::node_id::NodeId;
 use dovetail_base::slot_set::{SLOTS, SlotSet};
 use std::collections::BTreeSet;
@@ -13,8 +14,10 @@ use std::net::IpAddr;
 /// The IP address and the ports of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeAddress {
-    /// The IP address, if known.
+    /// The IP address, if known. With a `name`, it is the address that the name had when it was last resolved.
     pub ip: Option<IpAddr>,
+    /// The host name that the node announces in place of an IP address.
+    pub name: Option<HostName>,
     /// The port for clients: with TLS if the cluster uses TLS.
     pub port: u16,
     /// The second port for clients, if there are ports both with and without TLS; otherwise 0.
@@ -26,7 +29,37 @@ pub struct NodeAddress {
 impl NodeAddress {
     /// Whether both addresses lead to the same port of the cluster bus.
     pub(crate) fn has_same_bus(&self, other: &Self) -> bool {
-        (self.ip, self.bus_port) == (other.ip, other.bus_port)
+        let is_same_host = self.name == other.name && (self.name.is_some() || self.ip == other.ip);
+        is_same_host && self.bus_port == other.bus_port
+    }
+
+    /// An address without ports. `host` is an IP address or a host name; anything else gives an unknown address.
+    pub(crate) fn of_host(host: &str) -> Self {
+        let ip = host.parse().ok();
+        let name = if ip.is_none() {
+            HostName::parse(host)
+        } else {
+            None
+        };
+        Self {
+            ip,
+            name,
+            ..Self::default()
+        }
+    }
+
+    /// Whether there is an IP address, or a name that may lead to one.
+    pub(crate) const fn is_known(&self) -> bool {
+        self.ip.is_some() || self.name.is_some()
+    }
+
+    /// The host as clients and other nodes get it: the name, else the IP address. `None` if neither is known.
+    #[must_use]
+    pub fn host(&self) -> Option<String> {
+        match self.name {
+            Some(name) => Some(name.as_str().to_owned()),
+            None => self.ip.map(|ip| ip.to_string()),
+        }
     }
 }
 
@@ -112,14 +145,14 @@ impl NodeRecord {
     /// Appends this node's line to `out`. With `is_for_file`, adds `tls-port` and `shard-id`, which `nodes.conf` has
     /// but CLUSTER NODES does not show.
     pub fn write(&self, out: &mut String, is_for_file: bool) {
-        let NodeAddress { ip, port, .. } = self.address;
-        let ip = ip.map_or_else(String::new, |ip| ip.to_string());
+        let host = self.address.host().unwrap_or_default();
+        let port = self.address.port;
         let bus_port = self.address.bus_port;
         let mut put = |text: fmt::Arguments<'_>| {
             let written = out.write_fmt(text);
             debug_assert!(written.is_ok(), "a string takes everything");
         };
-        put(format_args!("{} {ip}:{port}@{bus_port}", self.id));
+        put(format_args!("{} {host}:{port}@{bus_port}", self.id));
         if is_for_file || !self.hostname.is_empty() {
             put(format_args!(",{}", self.hostname));
         }
@@ -278,10 +311,9 @@ fn read_address(text: &str) -> Result<(NodeAddress, String, Option<NodeId>), Str
         bus_port => bus_port.parse().map_err(|_| wrong())?,
     };
     let mut address = NodeAddress {
-        ip: host.parse().ok(),
         port,
-        secondary_port: 0,
         bus_port,
+        ..NodeAddress::of_host(host)
     };
     let hostname = parts.next().unwrap_or_default().to_owned();
     let mut shard = None;

@@ -2,13 +2,16 @@
 
 use crate::availability;
 use crate::flags::NodeFlags;
+use crate::host::ClusterHost;
 use crate::links::LinkId;
 use crate::members::Members;
 use crate::message::Heartbeat;
 use crate::node::{Node, NodeKey};
+use crate::nodes_conf::NodeAddress;
 use crate::state::NodeState;
-use dovetail_base::Micros;
-use std::net::SocketAddr;
+use dovetail_base::{Endpoint, Micros};
+use dovetail_seam::host::Lookup;
+use std::net::{IpAddr, SocketAddr};
 
 /// The period of the timer that maintains connections and sends PINGs.
 const TICK: Micros = Micros::from_millis(100);
@@ -133,14 +136,40 @@ fn connect(state: &mut NodeState, key: NodeKey) {
     // Start the node timeout now, as for an unanswered PING, in case connecting fails at once.
     node.ping_sent_at.get_or_insert(now);
     let is_too_early = node.link_since != Micros(0) && now.minus(node.link_since) < pause;
-    let ip = node.address.ip;
-    if let Some(ip) = ip.filter(|_| !is_too_early && !node.has(NodeFlags::NO_ADDRESS)) {
+    let is_silent = node.silence(now) > state.settings.node_timeout;
+
+    let known = node.address;
+    if !is_too_early
+        && !node.has(NodeFlags::NO_ADDRESS)
+        && let Some(ip) = present_ip(&mut *state.host, &known)
+    {
+        node.address.ip = Some(ip);
         node.link_since = now;
-        let to = SocketAddr::new(ip, node.address.bus_port);
-        node.link = Some(state.links.connect(key, to));
+        node.link = Some(
+            state
+                .links
+                .connect(key, SocketAddr::new(ip, known.bus_port)),
+        );
+        if known.ip != Some(ip) {
+            state.note_change();
+        }
     }
-    if node.silence(now) > state.settings.node_timeout {
+
+    if is_silent {
         availability::suspect(state, key);
+    }
+}
+
+/// The IP address to connect to. `None` if it is unknown, or while the name of the node is being resolved.
+fn present_ip(host: &mut dyn ClusterHost, address: &NodeAddress) -> Option<IpAddr> {
+    let Some(name) = &address.name else {
+        return address.ip;
+    };
+    match host.resolve(name.as_str(), address.bus_port) {
+        Lookup::Known(Endpoint::Ip(resolved)) => Some(resolved.ip()),
+        Lookup::Pending => None,
+        // A failure of the name server must not split the cluster.
+        Lookup::Known(Endpoint::Unix(_)) | Lookup::Unknown(_) => address.ip,
     }
 }
 

@@ -1,5 +1,6 @@
 //! The directives that the cluster bus follows. All of them can change while it runs.
 
+use crate::host_name::HostName;
 use crate::node::Announced;
 use crate::nodes_conf::NodeAddress;
 use dovetail_base::Micros;
@@ -30,8 +31,10 @@ pub struct Settings {
     pub forgotten_for: Micros,
     /// `cluster-link-sendbuf-limit`: a connection with more unsent bytes is closed; 0 is no limit.
     pub unsent_bytes_max: usize,
-    /// `cluster-announce-ip`.
+    /// `cluster-announce-ip`, if it is an IP address.
     pub announced_ip: Option<IpAddr>,
+    /// `cluster-announce-ip`, if it is a host name.
+    pub announced_name: Option<HostName>,
     /// `cluster-announce-hostname` and related directives.
     pub announced: Announced,
     /// `cluster-config-save-behavior`: whether the process exits when it cannot write `nodes.conf`. Otherwise it
@@ -78,6 +81,7 @@ impl Settings {
             unsent_bytes_max: usize::try_from(cluster.cluster_link_sendbuf_limit)
                 .unwrap_or(usize::MAX),
             announced_ip: cluster.cluster_announce_ip.to_text().parse().ok(),
+            announced_name: HostName::parse(&cluster.cluster_announce_ip.to_text()),
             announced: Announced {
                 hostname: cluster.cluster_announce_hostname.to_text(),
                 human_name: cluster.cluster_announce_human_nodename.to_text(),
@@ -109,6 +113,7 @@ impl NodeAddress {
         let bus_port = config.bus_port().unwrap_or_default();
         Self {
             ip: None,
+            name: None,
             port,
             secondary_port,
             bus_port: announced(cluster.cluster_announce_bus_port, bus_port),

@@ -90,6 +90,7 @@ impl SlotGroup {
         let address = cluster.address(self.nodes[other]);
         let address = NodeAddress {
             ip: Some(address.ip()),
+            name: None,
             port: 6379,
             secondary_port: 0,
             bus_port: address.port(),

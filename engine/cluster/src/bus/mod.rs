@@ -142,6 +142,7 @@ impl ClusterBus {
         let settings = &self.state.settings;
         let me = self.state.table.me_mut();
         me.address.ip = settings.announced_ip.or(me.address.ip);
+        me.address.name = settings.announced_name;
         me.announced = settings.announced.clone();
         me.set(NodeFlags::NO_FAILOVER, settings.never_fails_over);
         self.state.note_change();

@@ -8,7 +8,7 @@ use crate::describe;
 use crate::endpoint::ClientSide;
 use crate::flags::NodeFlags;
 use crate::node::{ME, Node, NodeKey};
-use crate::nodes_conf::OpenSlot;
+use crate::nodes_conf::{NodeAddress, OpenSlot};
 use crate::traffic::TYPE_NAMES;
 use crate::view::{ClusterView, NodeView};
 use dovetail_base::node_id::NodeId;
@@ -130,8 +130,12 @@ impl ClusterBus {
         let is_primary = node.is_primary() && node.is_member();
         record.flags = record.flags.with(NodeFlags::PRIMARY, is_primary);
         let view = describe::view_of(&self.state, node);
-        record.address.ip = view.client_ip(client).parse().ok();
-        record.address.port = view.client_port(client);
+        record.address = NodeAddress {
+            port: view.client_port(client),
+            secondary_port: node.address.secondary_port,
+            bus_port: node.address.bus_port,
+            ..NodeAddress::of_host(&view.client_ip(client))
+        };
         record.write(out, false);
     }
 

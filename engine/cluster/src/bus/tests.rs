@@ -223,6 +223,7 @@ impl Rig {
         let primary = self.below(12);
         let header = Header {
             address: NodeAddress {
+                name: None,
                 port: 6379,
                 secondary_port: 0,
                 bus_port: 16_379,
@@ -247,6 +248,7 @@ impl Rig {
                 pong_received_secs: 1_700_000_000,
                 address: NodeAddress {
                     ip: "10.0.0.7".parse().ok(),
+                    name: None,
                     port: 1,
                     secondary_port: 0,
                     bus_port: 2,
@@ -288,6 +290,7 @@ fn stranger_ping() -> Vec<u8> {
     let slots = SlotSet::default();
     let header = Header {
         address: NodeAddress {
+            name: None,
             port: 1,
             secondary_port: 0,
             bus_port: 2,
@@ -385,6 +388,7 @@ fn a_vote_that_is_not_on_disk_is_not_given() {
         primary: Some(id(1)),
         message_flags: MessageFlags::FORCED_VOTE,
         address: NodeAddress {
+            name: None,
             port: 0,
             secondary_port: 0,
             bus_port: 0,
@@ -626,6 +630,7 @@ fn ping(hostname: &[u8]) -> Vec<u8> {
     let slots: SlotSet = (5001..=10_000).collect();
     let header = Header {
         address: NodeAddress {
+            name: None,
             port: 6379,
             secondary_port: 0,
             bus_port: 16_379,
@@ -731,6 +736,7 @@ fn a_node_that_had_failed_before_this_one_joined_can_be_forgotten() {
         pong_received_secs: 0,
         address: NodeAddress {
             ip: "10.0.0.7".parse().ok(),
+            name: None,
             port: 1,
             secondary_port: 0,
             bus_port: 2,

@@ -1,11 +1,10 @@
 //! Gossip: the entries about other nodes in a heartbeat.
 
-use super::{IP_BYTES, number_u16, read_ip};
+use super::{IP_BYTES, number_u16, read_host};
 use crate::flags::NodeFlags;
 use crate::nodes_conf::NodeAddress;
 use dovetail_base::node_id::{ID_DIGITS, NodeId};
 use std::io::Write as _;
-use std::net::IpAddr;
 
 /// The length of an entry.
 pub(crate) const ENTRY_BYTES: usize = 104;
@@ -75,10 +74,10 @@ impl GossipEntry {
             ping_sent_secs: secs(40),
             pong_received_secs: secs(44),
             address: NodeAddress {
-                ip: read_ip(&bytes[48..48 + IP_BYTES]),
                 port: number_u16(bytes, 94),
                 bus_port: number_u16(bytes, 96),
                 secondary_port: number_u16(bytes, 100),
+                ..read_host(&bytes[48..48 + IP_BYTES])
             },
             flags: NodeFlags(number_u16(bytes, 98)),
         })
@@ -91,17 +90,19 @@ impl GossipEntry {
         out.extend_from_slice(&self.pong_received_secs.to_be_bytes());
         let to = self.address;
         let flags = self.flags.0;
-        write_ip(out, to.ip);
+        write_host(out, &to);
         for number in [to.port, to.bus_port, flags, to.secondary_port, 0] {
             out.extend_from_slice(&number.to_be_bytes());
         }
     }
 }
 
-/// Appends an address as text, padded with NUL.
-pub(super) fn write_ip(out: &mut Vec<u8>, ip: Option<IpAddr>) {
+/// Appends the host name or the IP address as text, padded with NUL.
+pub(super) fn write_host(out: &mut Vec<u8>, address: &NodeAddress) {
     let end = out.len() + IP_BYTES;
-    if let Some(ip) = ip {
+    if let Some(name) = &address.name {
+        out.extend_from_slice(name.as_str().as_bytes());
+    } else if let Some(ip) = address.ip {
         let written = write!(out, "{ip}");
         debug_assert!(written.is_ok(), "a vector takes everything");
     }

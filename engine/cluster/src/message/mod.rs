@@ -22,7 +22,6 @@ use crate::flags::{MessageFlags, NodeFlags};
 use crate::nodes_conf::NodeAddress;
 use dovetail_base::node_id::NodeId;
 use dovetail_base::slot_set::SlotBits;
-use std::net::IpAddr;
 
 /// The first bytes of each message.
 pub(crate) const SIGNATURE: &[u8; 4] = b"RCmb";
@@ -173,10 +172,10 @@ fn number_u64(bytes: &[u8]) -> Option<(u64, &[u8])> {
     Some((u64::from_be_bytes(*number), rest))
 }
 
-/// Parses an IP address from a NUL-padded field. Returns `None` for anything that is not an address.
-pub(crate) fn read_ip(field: &[u8]) -> Option<IpAddr> {
-    let text = field.split(|byte| *byte == 0).next()?;
-    std::str::from_utf8(text).ok()?.parse().ok()
+/// Parses an IP address or a host name from a NUL-padded field. The result has no ports.
+pub(crate) fn read_host(field: &[u8]) -> NodeAddress {
+    let text = field.split(|byte| *byte == 0).next().unwrap_or_default();
+    NodeAddress::of_host(str::from_utf8(text).unwrap_or_default())
 }
 
 /// Reads a whole frame.
@@ -224,10 +223,10 @@ fn decode_header(bytes: &[u8; HEADER_BYTES]) -> Result<Header<'_>, Malformed> {
     }
     Ok(Header {
         address: NodeAddress {
-            ip: read_ip(&bytes[at::IP..at::IP + IP_BYTES]),
             port: number_u16(bytes, at::PORT),
             secondary_port: number_u16(bytes, at::SECONDARY_PORT),
             bus_port: number_u16(bytes, at::BUS_PORT),
+            ..read_host(&bytes[at::IP..at::IP + IP_BYTES])
         },
         current_epoch: epochs[0],
         config_epoch: epochs[1],

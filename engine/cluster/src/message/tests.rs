@@ -16,6 +16,7 @@ fn id(text: &str) -> NodeId {
 fn header(slots: &SlotSet) -> Header<'_> {
     Header {
         address: NodeAddress {
+            name: None,
             port: 31_003,
             secondary_port: 0,
             bus_port: 41_003,
@@ -40,6 +41,7 @@ fn gossip_entry(node: NodeId) -> GossipEntry {
         pong_received_secs: u32::MAX,
         address: NodeAddress {
             ip: Some("10.0.0.1".parse().expect("an address")),
+            name: None,
             port: 6379,
             secondary_port: 6380,
             bus_port: 16_379,
@@ -134,6 +136,7 @@ fn a_pong_has_the_same_bytes_as_that_of_valkey() {
         pong_received_secs: 0x6b27_c9e5,
         address: NodeAddress {
             ip: Some("127.0.0.1".parse().expect("an address")),
+            name: None,
             port: 31_001,
             secondary_port: 0,
             bus_port: 41_001,

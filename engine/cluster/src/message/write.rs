@@ -1,6 +1,6 @@
 //! Encodes the messages of the cluster bus.
 
-use super::gossip::write_ip;
+use super::gossip::write_host;
 use super::{
     Body, HEADER_BYTES, Header, Heartbeat, IP_BYTES, LIGHT, LIGHT_HEADER_BYTES, Published,
     SIGNATURE, VERSION, at,
@@ -40,9 +40,9 @@ pub fn write(out: &mut Vec<u8>, header: &Header<'_>, body: &Body<'_>) {
     put(at::SLOTS, header.slots);
     let primary = header.primary.map_or([0; ID_DIGITS], |id| id.digits());
     put(at::PRIMARY, &primary);
-    if header.address.ip.is_some() {
+    if header.address.is_known() {
         let mut ip = Vec::with_capacity(IP_BYTES);
-        write_ip(&mut ip, header.address.ip);
+        write_host(&mut ip, &header.address);
         put(at::IP, &ip);
     }
     put(at::STATE, &[u8::from(!header.is_cluster_ok)]);

@@ -140,7 +140,7 @@ impl NodeState {
             // Skip nodes that have not answered since this node started, unless they have failed: there is nothing
             // to report.
             let has_news = node.pong_received_at.is_some() || node.has_failed();
-            let is_known = node.is_member() && node.address.ip.is_some();
+            let is_known = node.is_member() && node.address.is_known();
             has_news && is_known && !node.has(NodeFlags::SUSPECTED) && Some(*key) != receiver
         };
         let first = self.random_key();

@@ -25,8 +25,22 @@ fn is_address<T: std::str::FromStr>(text: &[u8]) -> bool {
     text.is_empty() || std::str::from_utf8(text).is_ok_and(|text| text.parse::<T>().is_ok())
 }
 
-fn check_ip(address: &[u8]) -> Result<(), ConfigError> {
-    ConfigError::unless(is_address::<IpAddr>(address), "Invalid IP address")
+/// A host name takes the place of the IP address in the messages of the bus, so it must be as short as one.
+fn check_ip_or_name(address: &[u8]) -> Result<(), ConfigError> {
+    if is_address::<IpAddr>(address) {
+        return Ok(());
+    }
+
+    let too_long = "Hostnames for cluster-announce-ip must be less than 46 characters";
+    ConfigError::unless(address.len() < 46, too_long)?;
+
+    // Docker Compose puts underscores into names, and Valkey accepts them.
+    let without_underscores: Vec<u8> = address
+        .iter()
+        .copied()
+        .filter(|byte| *byte != b'_')
+        .collect();
+    check_hostname(&without_underscores)
 }
 
 fn check_ipv4(address: &[u8]) -> Result<(), ConfigError> {
@@ -141,10 +155,11 @@ group! {
         cluster_link_sendbuf_limit: u64 = 0,
         "cluster-link-sendbuf-limit", MEMORY, Mutable(ClusterBus), Live;
 
-        /// IP address that this node announces to the cluster; empty announces the real one.
+        /// IP address that this node announces to the cluster; empty announces the real one. It may be a host name of up to 45
+        /// characters, which clients get in place of the address, and other nodes resolve whenever they connect.
         cluster_announce_ip: Text = Text::default(),
         "cluster-announce-ip",
-        Kind::Checked { shape: "IP address", check: check_ip },
+        Kind::Checked { shape: "IP address or host name", check: check_ip_or_name },
         Mutable(ClusterBus), Live;
 
         /// IPv4 address of this node that the cluster reports to clients.

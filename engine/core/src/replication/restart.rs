@@ -34,7 +34,7 @@ pub(crate) fn primary_in_cluster(server: &ServerState) -> Option<(Text, u16)> {
     let view = server.cluster.as_deref()?.present_view();
     let node = view.my_primary()?;
     let port = node.port(server.config.tls.tls_replication);
-    Some((Text::from(node.address.ip?.to_string().as_str()), port))
+    Some((Text::from(node.address.host()?.as_str()), port))
 }
 
 /// Begins to wait for replicas after a restart, unless this server has all its data, or has never had replicas.

@@ -51,6 +51,7 @@ fn node_of(host: Box<dyn ClusterHost>, record: ClusterRecord, databases: u32) ->
         },
         address: NodeAddress {
             ip: None,
+            name: None,
             port: 7000,
             secondary_port: 0,
             bus_port: 17_000,

@@ -107,6 +107,7 @@ impl Process {
             settings,
             address: NodeAddress {
                 ip: None,
+                name: None,
                 port: PORT,
                 secondary_port: 0,
                 bus_port: BUS_PORT,

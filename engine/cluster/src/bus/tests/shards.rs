@@ -62,6 +62,7 @@ impl Rig {
         let slots: SlotSet = peer.slots.clone().collect();
         let header = Header {
             address: NodeAddress {
+                name: None,
                 port: 6379,
                 secondary_port: 0,
                 bus_port: 16_379,

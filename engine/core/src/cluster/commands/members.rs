@@ -73,6 +73,7 @@ pub(super) fn meet(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     };
     bus(ctx)?.meet(NodeAddress {
         ip: Some(ip),
+        name: None,
         port,
         secondary_port: 0,
         bus_port,

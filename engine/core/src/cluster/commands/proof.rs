@@ -4,9 +4,11 @@ use crate::acl::log_denial;
 use crate::client::SessionFlags;
 use crate::ctx::{Caller as _, ServerCtx};
 use dovetail_acl::{Challenge, Denied, DeniedFor, DeniedIn};
+use dovetail_base::Endpoint;
 use dovetail_cluster::ClusterBus;
 use dovetail_command::{CmdError, Outcome, refuse};
 use dovetail_resp::Args;
+use dovetail_seam::host::Lookup;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 
@@ -38,11 +40,19 @@ pub(super) fn nodeauth(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         return refuse("WRONGPASS invalid username-password pair or user is disabled.");
     };
     let is_encrypted = ctx.session().has(SessionFlags::ENCRYPTED);
-    let address = own_ip(ctx).map(|ip| SocketAddr::new(ip, view.me().port(is_encrypted)));
-    let id = view.me().id;
-    let address = address.map(|it| it.to_string()).unwrap_or_default();
+    let port = view.me().port(is_encrypted);
+    let addresses: Vec<String> = own_ips(ctx)
+        .into_iter()
+        .map(|ip| SocketAddr::new(ip.to_canonical(), port).to_string())
+        .collect();
+    let is_own_address = addresses
+        .iter()
+        .any(|address| address.as_bytes() == challenge.address);
+
     // Refuse a challenge that was sent to another node or address: the server there may have relayed it.
-    if challenge.responder != id.digits() || challenge.address != address.as_bytes() {
+    let id = view.me().id;
+    if challenge.responder != id.digits() || !is_own_address {
+        let address = addresses.join(" or ");
         return Err(CmdError::text(format!(
             "WRONGNODE this is node {id} at {address}; behind NAT, set cluster-announce-ip and cluster-announce-port"
         )));
@@ -51,15 +61,19 @@ pub(super) fn nodeauth(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The IP address at which other nodes reach this one. The bus has no say in it.
-fn own_ip(ctx: &mut ServerCtx<'_>) -> Option<IpAddr> {
-    let announced = ctx
-        .config
-        .cluster
-        .cluster_announce_ip
-        .to_text()
-        .parse()
-        .ok();
-    let ip: IpAddr = announced.or_else(|| ctx.session().local_ip())?;
-    Some(ip.to_canonical())
+/// The IP addresses at which other nodes reach this one. The bus has no say in them.
+fn own_ips(ctx: &mut ServerCtx<'_>) -> Vec<IpAddr> {
+    let announced = ctx.config.cluster.cluster_announce_ip.to_text();
+    if let Ok(ip) = announced.parse() {
+        return vec![ip];
+    }
+
+    let mut ips = Vec::from_iter(ctx.session().local_ip());
+    // Behind NAT, the announced name has another address. While it is being resolved, the other node is refused, and tries again.
+    if !announced.is_empty()
+        && let Lookup::Known(Endpoint::Ip(resolved)) = ctx.host.resolve(&announced, 0)
+    {
+        ips.push(resolved.ip());
+    }
+    ips
 }
