@@ -39,11 +39,16 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
         beyond.saturating_sub(self.keyspace.idle_memory())
     }
 
-    /// Whether `maxmemory` evicts no keys and refuses no writes: on a replica with `replica-ignore-maxmemory`, and in
-    /// `import-mode`. Values are still spilled.
+    /// Whether `maxmemory` evicts no keys and refuses no writes: on a replica with `replica-ignore-maxmemory`. Values are still
+    /// spilled.
     #[must_use]
     pub fn ignores_maxmemory(&self) -> bool {
-        let this = &self.config.replication;
-        this.import_mode || (this.replica_ignore_maxmemory && self.server.is_replica())
+        self.config.replication.replica_ignore_maxmemory && self.server.is_replica()
+    }
+
+    /// Whether keys may be evicted for `maxmemory`. In `import-mode` they may not, and writes are refused instead.
+    #[must_use]
+    pub fn may_evict(&self) -> bool {
+        !self.config.replication.import_mode && !self.ignores_maxmemory()
     }
 }

@@ -353,9 +353,12 @@ fn free_one(
         if !may_remove {
             return Some(Room::Pending);
         }
-        if means == Means::Spilling || ctx.ignores_maxmemory() {
+        if means == Means::Spilling {
             return Some(Room::NothingToEvict);
         }
+    }
+    if !ctx.may_evict() {
+        return Some(Room::NothingToEvict);
     }
     match ctx.keyspace.evict(steps) {
         Evicted::Key(_) => {

@@ -15,7 +15,7 @@ use crate::stats::{Counter, Job, Stats};
 use dovetail_base::DbIndex;
 use dovetail_command::CommandId;
 use dovetail_command::keys::keys_of;
-use dovetail_config::{Changes, ExpiryCycle, SetError};
+use dovetail_config::ExpiryCycle;
 use dovetail_dataset::keyspace::expire::Sampled;
 use dovetail_resp::Args;
 
@@ -344,13 +344,12 @@ fn expires_by_removal(replication: &Replication) -> bool {
     replication.is_linearizable() && !replication.is_replica()
 }
 
-/// Applies CONFIG SET to the databases: encodings, eviction policy, notifications, and whether keys expire.
-pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, _changes: &Changes) -> Result<(), SetError> {
+/// Applies the configuration to the databases: encodings, eviction policy, notifications, and whether keys expire.
+pub(crate) fn follow_config(ctx: &mut ServerCtx<'_>) {
     ctx.keyspace
         .set_notify(ctx.config.observe.notify_keyspace_events);
     ctx.keyspace.configure(ctx.config);
     update_expiry(ctx);
-    Ok(())
 }
 
 /// Asserts that expired keys are kept exactly when they must be: on a replica, while

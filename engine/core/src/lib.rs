@@ -182,9 +182,13 @@ impl Engine {
         options
             .register_backends()
             .map_err(StartError::UnknownBackend)?;
+        let http_clients = HttpClients::new(options.http_endpoints);
+        let mut server = ServerState::new(options)?;
+        admin::config::follow_config(&mut server.ctx());
+
         Ok(Self {
-            http_clients: HttpClients::new(options.http_endpoints),
-            server: ServerState::new(options)?,
+            http_clients,
+            server,
             acceptor: Acceptor::default(),
             requests: Requests::default(),
             expiry: Expiry::default(),

@@ -16,6 +16,7 @@ mod evict;
 mod expiry;
 mod framing;
 mod http_clients;
+mod import_mode;
 mod links;
 mod migrate;
 mod modules;

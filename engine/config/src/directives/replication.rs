@@ -208,7 +208,8 @@ group! {
         replication_link: BackendName = BackendName::NONE.into(),
         "replication-link", Kind::Backend(Selector::Link), StartOnly, Live;
 
-        /// Whether data is being imported. The server does not expire or evict keys meanwhile.
+        /// Whether data is being imported. The server does not expire or evict keys meanwhile, and refuses writes at
+        /// `maxmemory`. A client that has sent CLIENT IMPORT-SOURCE ON also sees and changes keys whose TTL has passed.
         import_mode: bool = false,
         "import-mode", Kind::Bool, Mutable, Live;
     }

@@ -211,12 +211,21 @@ const FEATURES: &[ApplyConfig] = &[
     process::update_certificates,
     process::update_listeners,
     persistence::apply_config,
-    expire::apply_config,
-    stats::apply_config,
+    |ctx, _| {
+        follow_config(ctx);
+        Ok(())
+    },
     replication::apply_config,
     cluster::apply_config,
     acl::apply_config,
 ];
+
+/// Sets all state that is derived from the configuration alone. The start and CONFIG SET both call this, so a directive
+/// cannot work for only one of them.
+pub(crate) fn follow_config(ctx: &mut ServerCtx<'_>) {
+    expire::follow_config(ctx);
+    stats::follow_config(ctx);
+}
 
 /// Effects: the new values are applied before the reply. If one of them fails, all values are reverted.
 fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {

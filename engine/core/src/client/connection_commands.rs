@@ -250,6 +250,7 @@ fn reset(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     let session = ctx.session();
     session.flags.clear(SessionFlags::NO_TOUCH);
     session.flags.clear(SessionFlags::NO_EVICT);
+    session.flags.clear(SessionFlags::IMPORT_SOURCE);
     // CLIENT REPLY SKIP still applies to the reply of RESET, so its flag stays.
     session.flags.clear(SessionFlags::REPLY_OFF);
     session.flags.clear(SessionFlags::DEBUGGER);

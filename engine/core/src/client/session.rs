@@ -49,7 +49,7 @@ impl SessionFlags {
     pub(crate) const PAUSED: Self = Self(1 << 13);
     /// The client runs a transaction or a script.
     pub(crate) const EXECUTING: Self = Self(1 << 14);
-    /// CLIENT IMPORT-SOURCE ON.
+    /// CLIENT IMPORT-SOURCE ON: in `import-mode`, nothing has expired for the commands of this client.
     pub(crate) const IMPORT_SOURCE: Self = Self(1 << 15);
     /// The client was unblocked and has buffered requests to run.
     pub(crate) const UNBLOCKED: Self = Self(1 << 16);
@@ -149,6 +149,7 @@ impl SessionFlags {
             | Self::CLOSE_ASAP.0
             | Self::REPLICA.0
             | Self::OPERATOR.0
+            | Self::IMPORT_SOURCE.0
             | Self::ABANDONED.0,
     );
     /// If any of these flags is set, a command needs an extra check, or its keys must be remembered for CLIENT

@@ -17,6 +17,7 @@
 mod apply_effects;
 mod checks;
 mod effects;
+mod import_source;
 mod postpone;
 mod propagate;
 pub(crate) mod refuse;
@@ -138,7 +139,11 @@ impl Dispatcher<'_> {
         if is_tracked {
             prefetch_read_key(&self.ctx, command, args);
         }
-        let mut flow = self.execute(command, args);
+        let mut flow = if self.ctx.config.replication.import_mode && self.is_imported(command) {
+            self.execute_imported(command, args)
+        } else {
+            self.execute(command, args)
+        };
         if is_tracked {
             // Do this before the effects: they may run commands of blocked clients, which change the keys again.
             note_read_keys(&mut self.ctx, command, args);

@@ -104,7 +104,7 @@ pub(crate) struct ServerState {
 }
 
 impl ServerState {
-    /// Creates a server with an empty dataset.
+    /// Creates a server with an empty dataset. The caller applies the configuration with `admin::config::follow_config`.
     pub(crate) fn new(options: EngineOptions) -> Result<Self, StartError> {
         let commands = command_table(&options).map_err(StartError::RenameCommand)?;
         let mut config = options.config;
@@ -129,9 +129,7 @@ impl ServerState {
             let start = (program, rng.bits());
             attach_cold_store(store, &mut keyspace, &mut persistence, &config, start)?;
         }
-        keyspace.configure(&config);
-        let mut stats = Stats::new(commands.len());
-        stats.apply(&config);
+        let stats = Stats::new(commands.len());
         let id = ReplicationId::draw(&mut rng);
         let mut replication = Replication::new(id, options.ack_policies, &config);
         replication.add_links(options.replication_links);
@@ -403,7 +401,7 @@ fn users(commands: &CommandTable, config: &Config, host: &mut dyn Host) -> Resul
     Ok(acl)
 }
 
-/// Databases without keys, with the configured notifications. `is_node`: whether the server is a
+/// Databases without keys. `is_node`: whether the server is a
 /// node of a cluster. `seed` decides the hashing, unless `hash-seed` does.
 fn empty_keyspace(
     config: &Config,
@@ -424,7 +422,6 @@ fn empty_keyspace(
     } else {
         Keyspace::new(databases, seed, pages)
     };
-    keyspace.set_notify(config.observe.notify_keyspace_events);
     keyspace.set_available_policies(policies);
 
     keyspace

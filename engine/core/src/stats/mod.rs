@@ -28,4 +28,4 @@ pub(crate) use slow_reply_log::{
     note_disk_time,
 };
 pub(crate) use slowlog::log::{RequestTimes, SlowEntry};
-pub(crate) use state::{Stats, apply_config};
+pub(crate) use state::{Stats, follow_config};

@@ -13,7 +13,7 @@ use crate::ctx::ServerCtx;
 use crate::tiering::TieredRequests;
 use dovetail_base::{ConnId, Micros, Now};
 use dovetail_command::CommandId;
-use dovetail_config::{Changes, Config, SetError};
+use dovetail_config::Config;
 
 /// All statistics and logs.
 #[derive(Debug)]
@@ -456,8 +456,7 @@ impl Stats {
     }
 }
 
-/// Applies CONFIG SET.
-pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, _changes: &Changes) -> Result<(), SetError> {
+/// Applies the configuration to the statistics and logs of commands.
+pub(crate) fn follow_config(ctx: &mut ServerCtx<'_>) {
     ctx.server.stats.apply(ctx.config);
-    Ok(())
 }

@@ -22,7 +22,7 @@ pub(super) fn capa(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 
 pub(super) fn import_source(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let on = switch(args.get(2))?;
-    if !ctx.config.replication.import_mode {
+    if on && !ctx.config.replication.import_mode {
         return refuse("ERR Server is not in import mode");
     }
     ctx.session().flags.put(SessionFlags::IMPORT_SOURCE, on);

@@ -232,6 +232,10 @@ fn rule_for_expired_keys(server: &ServerState, loading: &Loading) -> Expired {
     if !loading.is_own() || !is_snapshot || may_follow || server.persistence.keeps_aof() {
         return Expired::Kept;
     }
+    // The source of an import may yet extend their TTL.
+    if server.config.replication.import_mode {
+        return Expired::Kept;
+    }
     match loading.place.id {
         // Replicas that resume from the snapshot's offset get a DEL for each expired key.
         Some(_) => Expired::Announced,
