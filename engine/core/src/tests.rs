@@ -24,6 +24,7 @@ mod older_servers;
 mod propagation;
 mod received;
 mod received_files;
+mod redirects;
 mod replication;
 mod reply_limits;
 mod slices;

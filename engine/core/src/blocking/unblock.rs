@@ -5,6 +5,7 @@ use super::reply_kind::{end_late_reply, note_reply_start};
 use crate::blocking::UnblockReason;
 use crate::cluster::cluster_state;
 use crate::ctx::{Caller as _, ServerCtx};
+use crate::dispatch::redirection;
 use crate::replication::wait::WAITAOF_NEEDS_AOF;
 use crate::server_state::ServerState;
 use crate::shutdown::SHUTDOWN_FAILED;
@@ -138,7 +139,16 @@ fn end_blocked_command(ctx: &mut ServerCtx<'_>, waiting: &BlockedClient, how: Wa
     {
         ctx.session().note_write(end);
     }
-    let outcome = reply_to_waiting(ctx, &waiting.on, how);
+    let flags = ctx.session().flags();
+    let is_demoted = matches!(how, WaitEnd::Unblocked(UnblockReason::RoleChange));
+    let outcome = if is_demoted
+        && matches!(waiting.on, BlockedOn::Keys { .. })
+        && let Some(error) = redirection(ctx, flags)
+    {
+        Err(error)
+    } else {
+        reply_to_waiting(ctx, &waiting.on, how)
+    };
     let args = waiting.args.args();
     finish_command(ctx, waiting.command, &args, outcome, start);
     debug_assert!(

@@ -53,7 +53,7 @@ impl SessionFlags {
     pub(crate) const IMPORT_SOURCE: Self = Self(1 << 15);
     /// The client was unblocked and has buffered requests to run.
     pub(crate) const UNBLOCKED: Self = Self(1 << 16);
-    /// CLIENT CAPA REDIRECT: the client understands redirections.
+    /// CLIENT CAPA REDIRECT: a replica outside of a cluster sends this client to its primary.
     pub(crate) const CAPA_REDIRECT: Self = Self(1 << 17);
     /// The blocking command has a timeout.
     pub(crate) const HAS_TIMEOUT: Self = Self(1 << 18);
@@ -154,8 +154,13 @@ impl SessionFlags {
     );
     /// If any of these flags is set, a command needs an extra check, or its keys must be remembered for CLIENT
     /// TRACKING.
-    pub(crate) const SLOW_PATH: Self =
-        Self(Self::MODES.0 | Self::RESTRICTED.0 | Self::IN_CLUSTER.0 | Self::TRACKING.0);
+    pub(crate) const SLOW_PATH: Self = Self(
+        Self::MODES.0
+            | Self::CAPA_REDIRECT.0
+            | Self::RESTRICTED.0
+            | Self::IN_CLUSTER.0
+            | Self::TRACKING.0,
+    );
 
     /// Whether any of `flags` is set.
     #[must_use]

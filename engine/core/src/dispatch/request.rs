@@ -2,6 +2,7 @@
 //!
 //! If neither the connection nor the server is in a special mode, one test of flags skips nearly all checks.
 
+use super::checks::redirect::check_redirect;
 use super::checks::rules::check_rules;
 use super::checks::slots::{check_slots, serves_only_key};
 use super::checks::{Refusal, Source, admit_client, check_maxmemory, has_special_mode};
@@ -66,7 +67,7 @@ impl Dispatcher<'_> {
         flow
     }
 
-    /// Runs a request that needs few checks: its client caches keys, or only the ACL rules and the hash slots must
+    /// Runs a request that needs few checks: its client caches keys, or only the ACL rules and redirections must
     /// be checked.
     fn handle_with_few_checks(
         &mut self,
@@ -80,6 +81,7 @@ impl Dispatcher<'_> {
         }
         let admitted = check_rules(ctx, flags, command, args);
         let admitted = admitted.and_then(|()| check_slots(ctx, flags, command, args));
+        let admitted = admitted.and_then(|()| check_redirect(ctx, flags, command, args));
         let flow = match admitted {
             Ok(()) => self.make_room_and_fetch(command, args).unwrap_or_else(|| {
                 let reply_start = note_reply_start(&mut self.ctx);

@@ -3,7 +3,7 @@
 use super::failover::Promotion;
 use super::state::Replication;
 use dovetail_base::Micros;
-use dovetail_config::Config;
+use dovetail_config::{Config, Text};
 
 /// The commands that this server refuses now because of its replication state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -91,6 +91,16 @@ impl Replication {
                 "NOREPLICAS A replica has data that this server has lost: it gives them back, or becomes the master."
             }
         }
+    }
+
+    /// The address to which this replica can send clients. `None` if it follows a log, which has no port, or a server that may
+    /// not be the primary: during FAILOVER, and while it only copies data back.
+    pub(crate) fn primary_for_clients(&self) -> Option<(&Text, u16)> {
+        let primary = self.primary.as_deref()?;
+        let is_settled = primary.promotion == Promotion::NotNeeded
+            && primary.loan.is_none()
+            && !self.is_copying_as_nominee();
+        (is_settled && primary.port() != 0).then(|| (primary.host(), primary.port()))
     }
 
     /// Updates which commands are refused.

@@ -300,8 +300,11 @@ fn readwrite(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
 }
 
 fn set_flag(ctx: &mut ServerCtx<'_>, flag: SessionFlags, is_on: bool) -> Outcome {
-    // The replicas of a linearizable shard answer reads only after READONLY, also without a cluster.
-    if flag != SessionFlags::READS_REPLICA || !ctx.server.replication.is_linearizable() {
+    // Also without a cluster, replicas answer reads only after READONLY in a linearizable shard, and for clients that
+    // follow redirections.
+    let needs_readonly =
+        ctx.server.replication.is_linearizable() || ctx.session().has(SessionFlags::CAPA_REDIRECT);
+    if flag != SessionFlags::READS_REPLICA || !needs_readonly {
         require_cluster(ctx)?;
     }
     ctx.session().put_flags(flag, is_on);

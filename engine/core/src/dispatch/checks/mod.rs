@@ -7,6 +7,7 @@
 //! | connected in spite of `maxclients` | yes | | | | |
 //! | ACL permissions | yes | when queued, at EXEC | yes | | |
 //! | hash slots of the keys, in a cluster | yes | when queued, at EXEC | yes | | |
+//! | redirection to the primary | yes | when queued, at EXEC | | | |
 //! | kind of command | | when queued | not `noscript` | on data, or a script | on data, or a script |
 //! | persistence | yes | at EXEC | first write | | |
 //! | role of the server, number of replicas | yes | at EXEC | first write | | |
@@ -26,10 +27,12 @@
 //!
 //! The order of the checks is visible to clients: the first error is the reply.
 
+pub(crate) mod redirect;
 pub(crate) mod rules;
 pub(crate) mod slots;
 
 use crate::ctx::{Caller as _, ServerCtx};
+use redirect::check_redirect;
 use rules::check_rules;
 use slots::{ScriptSlots, check_slots};
 
@@ -190,6 +193,7 @@ pub(crate) fn admit_client(
     }
     check_rules(ctx, flags, command, args)?;
     check_slots(ctx, flags, command, args)?;
+    check_redirect(ctx, flags, command, args)?;
     check_modes(ctx, flags, command, args)?;
     let request = request_flags(ctx, command, args);
     check_persistence(ctx, command, request)?;
