@@ -92,6 +92,44 @@ fn with_aof_load_truncated_no_a_torn_end_stops_the_start(setup: &Setup) -> Resul
     findings.verdict()
 }
 
+fn a_damaged_end_is_dropped_up_to_the_configured_size(setup: &Setup) -> Result<()> {
+    let whole = two();
+    let damage = [
+        &records(&["MULTI", "SET a 9"])[..],
+        b"garbage\r\n",
+        &records(&["SET b 9"]),
+    ]
+    .concat();
+    let bytes = [&whole[..], &damage].concat();
+    let allowing =
+        |size: usize| logging(setup).option("aof-load-corrupt-tail-max-size", &size.to_string());
+
+    let dir = Folder::new(LONE).file(INCR, bytes.clone()).make()?;
+    let (_, log) = loads(&allowing(damage.len()), dir, &[("a", "1"), ("b", "2")])?;
+    ensure!(
+        log.contains(&format!("drops {} bytes", damage.len())),
+        "{log}"
+    );
+
+    let at = whole.len()..bytes.len();
+    let dir = Folder::new(LONE).file(INCR, bytes.clone()).make()?;
+    refuses_at(
+        &allowing(damage.len() - 1),
+        dir,
+        &["the damaged end has"],
+        INCR,
+        at.clone(),
+    )?;
+    let dir = Folder::new(PAIR).file(BASE, bytes).file(INCR, Vec::new());
+    refuses_at(
+        &allowing(damage.len()),
+        dir.make()?,
+        &["not the last file"],
+        BASE,
+        at,
+    )
+}
+
 /// Only the last file can be torn by a crash. In other files the same is damage.
 fn a_torn_end_of_an_earlier_file_is_refused(setup: &Setup) -> Result<()> {
     let mut findings = Findings::default();
@@ -200,6 +238,7 @@ fn a_log_can_be_torn_and_truncated_several_times(setup: &Setup) -> Result<()> {
 one_poller!(
     a_torn_end_of_the_last_file_is_truncated,
     with_aof_load_truncated_no_a_torn_end_stops_the_start,
+    a_damaged_end_is_dropped_up_to_the_configured_size,
     a_torn_end_of_an_earlier_file_is_refused,
     a_complete_end_is_not_changed,
     #[ignore = "needs Redis 7.0"]

@@ -149,10 +149,10 @@ group! {
         aof_load_truncated: bool = true,
         "aof-load-truncated", Kind::Bool, Mutable, Live;
 
-        /// How many damaged bytes at the end of the append-only file the server may drop at start.
+        /// How many damaged bytes at the end of the append-only file the server may drop at start: all from the first
+        /// malformed record on. It never drops data that fail a checksum, and none in the replication modes quorum and all.
         aof_load_corrupt_tail_max_size: u64 = 0,
-        "aof-load-corrupt-tail-max-size", LONG, Mutable,
-        Later("the server drops no damaged record, and refuses to start");
+        "aof-load-corrupt-tail-max-size", LONG, Mutable, Live;
 
         /// Whether a rewritten append-only file begins with an RDB preamble, which loads faster than commands.
         aof_use_rdb_preamble: bool = true,

@@ -31,6 +31,8 @@ pub(super) struct AofPart {
     reader: Reader,
     /// The commands of the transaction that has begun and not ended, each with its offset in the file.
     queue: Option<Vec<(CommandId, OwnedArgs, u64)>>,
+    /// Why the reader cannot go on. All commands before the damage have run.
+    damage: Option<AofError>,
 }
 
 impl AofPart {
@@ -58,6 +60,7 @@ impl AofPart {
             source,
             reader,
             queue: None,
+            damage: None,
         }
     }
 
@@ -83,6 +86,9 @@ pub(super) fn load_commands(
         let commands = loading.commands;
         replay_some(&mut dispatcher, &name, loading, part, until)?;
         apply_key_load_delay(dispatcher.ctx.host, delay_us, loading.commands - commands);
+        if part.damage.is_some() {
+            break;
+        }
         if part.offset() >= until || loading.ahead.has_stopped() {
             return Ok(false);
         }
@@ -102,7 +108,10 @@ pub(super) fn load_commands(
 fn end_aof(server: &mut ServerState, loading: &mut Loading, part: &mut AofPart) -> LoadResult<()> {
     let file = loading.file().clone();
     let is_last = loading.index + 1 == loading.parts.len();
-    let tail = part.reader.end().map_err(|error| bad(&file.name, &error))?;
+    let tail = match part.damage.map_or_else(|| part.reader.end(), Err) {
+        Ok(tail) => tail,
+        Err(error) => return drop_damaged_tail(server, loading, part, &error),
+    };
     let Some(cut) = tail.cut() else {
         loading.end = aof_end(part.offset(), &part.reader);
         return Ok(());
@@ -142,6 +151,52 @@ fn end_aof(server: &mut ServerState, loading: &mut Loading, part: &mut AofPart) 
     Ok(())
 }
 
+/// Truncates the last file of the AOF before a damaged record, if `aof-load-corrupt-tail-max-size` allows that, and fails otherwise.
+fn drop_damaged_tail(
+    server: &mut ServerState,
+    loading: &mut Loading,
+    part: &AofPart,
+    error: &AofError,
+) -> LoadResult<()> {
+    let file = loading.file().clone();
+    let name = &file.name;
+    let refusal = bad(name, error);
+    let lost_max = server.config.persistence.aof_load_corrupt_tail_max_size;
+    if lost_max == 0 {
+        return Err(refusal);
+    }
+
+    let cut = part.reader.cut_at();
+    let lost = file.len.saturating_sub(cut);
+    let obstacle = if loading.index + 1 < loading.parts.len() {
+        Some("this is not the last file".to_owned())
+    } else if !matches!(error, AofError::Format { .. }) {
+        Some("the commands that fail their checksum have run already".to_owned())
+    } else if server.replication.is_linearizable() {
+        Some("this replication-mode may not lose acknowledged writes".to_owned())
+    } else if lost > lost_max {
+        Some(format!("the damaged end has {lost} bytes"))
+    } else {
+        None
+    };
+    if let Some(obstacle) = obstacle {
+        return Err(format!(
+            "{refusal}. aof-load-corrupt-tail-max-size does not apply, because {obstacle}"
+        ));
+    }
+
+    let done = server.persistence.cut(&file, cut);
+    done.map_err(|error| error.to_string())?;
+    let line = format!(
+        "!!! Warning: corrupt AOF file tail in {name}!!! {error}. It was truncated at byte {cut}, which drops {lost} bytes. \
+         AOF loaded anyway because aof-load-corrupt-tail-max-size is {lost_max}"
+    );
+    server.host.log(log_event::AOF_TRUNCATED, &line);
+    loading.parts[loading.index].len = cut;
+    loading.end = aof_end(cut, &part.reader);
+    Ok(())
+}
+
 /// Runs the commands that were read, up to offset `until`.
 fn replay_some(
     dispatcher: &mut Dispatcher<'_>,
@@ -157,9 +212,13 @@ fn replay_some(
         {
             return Ok(());
         }
-        let item = part.reader.next_item().map_err(|error| bad(name, &error))?;
-        let Some(item) = item else {
-            return Ok(());
+        let item = match part.reader.next_item() {
+            Ok(Some(item)) => item,
+            Ok(None) => return Ok(()),
+            Err(error) => {
+                part.damage = Some(error);
+                return Ok(());
+            }
         };
         let AofItem::Command { args, start, .. } = item else {
             continue;
