@@ -468,6 +468,13 @@ impl SlotStats {
     pub const fn is_on(self) -> bool {
         self.0 != 0
     }
+
+    /// Whether the statistics include `kind`: `cpu`, `net` or `mem`. `yes` stands for all three.
+    #[must_use]
+    pub fn includes(self, kind: &str) -> bool {
+        let mut keywords = Self::KEYWORDS.iter().enumerate();
+        keywords.any(|(index, keyword)| self.0 >> index & 1 == 1 && ["yes", kind].contains(keyword))
+    }
 }
 
 impl Setting for SlotStats {

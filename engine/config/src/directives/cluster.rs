@@ -227,8 +227,8 @@ group! {
         cluster_slot_migration_log_max_len: u64 = 1000,
         "cluster-slot-migration-log-max-len" | "cluster-slot-migration-max-archived-tasks", LONG, Mutable(ClusterBus), Live;
 
-        /// Whether the server collects statistics for each hash slot. Redis names the kinds of statistics; any of them means
-        /// `yes` here, which counts CPU time and network bytes.
+        /// Which statistics CLUSTER SLOT-STATS has for each hash slot: CPU time (cpu), network bytes (net), memory (mem), or all of
+        /// them (yes). The memory costs writes nothing: the request scans the keys of its slots, in slices.
         cluster_slot_stats_enabled: SlotStats = SlotStats::default(),
         "cluster-slot-stats-enabled", Kind::Choices(SlotStats::KEYWORDS), Mutable(ClusterBus), Live;
 

@@ -52,9 +52,10 @@ group! {
         notify_keyspace_events: EventClasses = EventClasses::NONE,
         "notify-keyspace-events", Kind::Letters, Mutable, Live;
 
-        /// Whether INFO has histograms of the sizes of keys.
+        /// Whether INFO keysizes also has histograms of the memory of lists, sets, sorted sets and hashes. In a cluster, `mem` in
+        /// `cluster-slot-stats-enabled` has the same effect.
         key_memory_histograms: bool = false,
-        "key-memory-histograms", Kind::Bool, Mutable, Later("dovetail-check shows the largest keys of a snapshot");
+        "key-memory-histograms", Kind::Bool, Mutable, Live;
 
         /// COMMANDLOG records requests larger than this many bytes; -1 records none.
         commandlog_request_larger_than: i64 = 1 << 20,

@@ -431,7 +431,7 @@ const SHARE_BYTES_MAX: usize = 24;
 
 /// Bytes of a key: its record, its boxed value, and its shares of the hash table and of the index by
 /// expire time.
-fn bytes_of(db: &Db, entry: Entry<'_>) -> usize {
+pub(crate) fn bytes_of(db: &Db, entry: Entry<'_>) -> usize {
     let behind = object_in_memory(entry).map_or(0, Value::memory);
     let store = db.store();
     let share = |bytes: usize, keys: usize| (bytes / keys.max(1)).min(SHARE_BYTES_MAX);

@@ -7,6 +7,6 @@ pub(crate) mod info;
 mod lazyfree;
 
 pub(crate) use accounting::{facts, memory_of_keys, reason_to_stop_replica, transient_bytes};
-pub(crate) use commands::{Usage, string_capacity};
+pub(crate) use commands::{Usage, bytes_of, string_capacity};
 pub(crate) use defrag::Defrag;
 pub(crate) use lazyfree::{free_discarded, free_memory, has_memory_to_free};

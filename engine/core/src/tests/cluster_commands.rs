@@ -192,6 +192,40 @@ fn a_client_that_was_unblocked_gets_no_reply_when_the_slot_is_empty() {
 }
 
 #[test]
+fn slot_stats_have_the_memory_of_the_keys_if_that_is_on() {
+    let mut rig = node();
+    check(
+        &mut rig,
+        "cluster addslotsrange 0 16383 -> +OK
+        config set cluster-slot-stats-enabled cpu -> +OK
+        cluster slot-stats orderby memory-bytes -> -ERR Unrecognized sort metric for ORDERBY.
+        config set cluster-slot-stats-enabled mem -> +OK
+        cluster slot-stats orderby cpu-usec -> -ERR Unrecognized sort metric for ORDERBY.",
+    );
+    rig.advance_ms(1_000);
+
+    // These keys take several slices, and their slot has less memory than that of the one large key.
+    let client = rig.connect();
+    let pairs: String = (0..3000).map(|n| format!(" {{b}}{n} 1")).collect();
+    rig.run(client, &[&format!("mset{pairs}"), "setrange a 1000000 x"]);
+    let mut reply = rig.run(client, &["cluster slot-stats orderby memory-bytes limit 2"]);
+    for _ in 0..10 {
+        rig.advance_ms(10);
+        reply += &rig.received(client);
+    }
+
+    let numbers = reply
+        .lines()
+        .filter_map(|line| line.strip_prefix(':')?.parse().ok());
+    let numbers: Vec<u64> = numbers.collect();
+    let [15495, 1, large, 3300, 3000, small] = numbers[..] else {
+        panic!("{reply}");
+    };
+    assert!((1_000_000..3_000_000).contains(&large), "{reply}");
+    assert!((3000 * 8..3000 * 100).contains(&small), "{reply}");
+}
+
+#[test]
 fn slot_stats_count_the_bytes_of_requests_if_that_is_on() {
     let mut rig = node();
     check(

@@ -83,3 +83,18 @@ fn payloads_of_a_newer_version_are_restored_if_the_check_is_relaxed() {
     rig.run(client, &["config set rdb-version-check relaxed"]);
     assert_eq!(restore(&mut rig), "+OK\r\n");
 }
+
+#[test]
+fn key_memory_histograms_count_collections_by_their_bytes() {
+    let mut rig = Rig::new();
+    let client = rig.connect();
+    rig.run(client, &[&format!("rpush list {}", "x".repeat(5000))]);
+    assert!(!rig.run(client, &["info keysizes"]).contains("lists_sizes"));
+
+    rig.run(client, &["config set key-memory-histograms yes"]);
+    let info = rig.run(client, &["info keysizes"]);
+    assert!(
+        info.contains("db0_distrib_lists_items:1=1\r\ndb0_distrib_lists_sizes:4K=1\r\n"),
+        "{info}"
+    );
+}

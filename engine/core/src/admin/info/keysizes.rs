@@ -1,9 +1,10 @@
-//! The `keysizes` section of INFO: histograms of the lengths of strings and collections.
+//! The `keysizes` section of INFO: histograms of the lengths of strings and collections, and of the memory of collections.
 //!
 //! Redis updates them with each write. Here writes cost nothing, and the request scans the keys in slices. So the section is
 //! shown only by name, and keys that change meanwhile are counted as SCAN would find them.
 
 use super::InfoFields;
+use crate::memory::bytes_of;
 use dovetail_base::DbIndex;
 use dovetail_command::Ctx;
 use dovetail_command::module::{may_suspend, resume, suspend};
@@ -24,11 +25,21 @@ const TYPES: [(Kind, &str); 5] = [
     (Kind::Hash, "hashes_items"),
 ];
 
+/// The types that have a histogram of their memory under `key-memory-histograms`, with the ends of their fields.
+const MEMORY_TYPES: [(Kind, &str); 4] = [
+    (Kind::List, "lists_sizes"),
+    (Kind::Set, "sets_sizes"),
+    (Kind::SortedSet, "zsets_sizes"),
+    (Kind::Hash, "hashes_sizes"),
+];
+
 /// The keys of one database.
 #[derive(Debug, Default)]
 struct Histograms {
     /// For each of [`TYPES`], the number of values by their length, which is rounded down to a power of two.
     by_type: [BTreeMap<usize, u64>; TYPES.len()],
+    /// For each of [`MEMORY_TYPES`], the number of keys by their bytes in memory, which are rounded in the same way.
+    by_memory: [BTreeMap<usize, u64>; MEMORY_TYPES.len()],
     /// The number of values whose length is unknown, because they are cold.
     cold: u64,
 }
@@ -44,10 +55,25 @@ impl Histograms {
             .map(|it| it.as_bytes().len())
             .or_else(|| elements_of(entry))
         {
-            let rounded = len.checked_ilog2().map_or(0, |bits| 1 << bits);
-            *self.by_type[row].entry(rounded).or_default() += 1;
+            *self.by_type[row].entry(rounded(len)).or_default() += 1;
         }
     }
+
+    fn add_memory(&mut self, entry: Entry<'_>, bytes: usize) {
+        let row = MEMORY_TYPES
+            .iter()
+            .position(|(kind, _)| *kind == kind_of(entry));
+        if let Some(row) = row
+            && !entry.is_cold()
+        {
+            *self.by_memory[row].entry(rounded(bytes)).or_default() += 1;
+        }
+    }
+}
+
+/// Rounds down to a power of two.
+fn rounded(size: usize) -> usize {
+    size.checked_ilog2().map_or(0, |bits| 1 << bits)
 }
 
 /// The histograms of all databases, and how far the scan has come.
@@ -61,6 +87,11 @@ pub(super) struct KeySizes {
 /// Scans more keys. `None` if the request is suspended, to go on later. Transactions and scripts scan all keys at once.
 pub(super) fn count(ctx: &mut Ctx<'_>) -> Option<KeySizes> {
     let mut sizes: KeySizes = resume(ctx).unwrap_or_default();
+    let cluster = &ctx.config.cluster;
+    let has_slot_memory =
+        cluster.cluster_enabled && cluster.cluster_slot_stats_enabled.includes("mem");
+    let with_memory = ctx.config.observe.key_memory_histograms || has_slot_memory;
+
     let mut buckets = 0;
     while sizes.db.index() < ctx.keyspace.count() {
         if buckets == SLICE_BUCKETS && may_suspend(ctx) {
@@ -73,7 +104,12 @@ pub(super) fn count(ctx: &mut Ctx<'_>) -> Option<KeySizes> {
         } else {
             buckets += 1;
             let histograms = sizes.by_db.entry(sizes.db).or_default();
-            db.scan(sizes.cursor, &mut |entry| histograms.add(entry))
+            db.scan(sizes.cursor, &mut |entry| {
+                histograms.add(entry);
+                if with_memory {
+                    histograms.add_memory(entry, bytes_of(db, entry));
+                }
+            })
         };
         if sizes.cursor == 0 {
             sizes.db = DbIndex(sizes.db.0 + 1);
@@ -86,7 +122,8 @@ impl KeySizes {
     /// Writes lines such as `db0_distrib_strings_sizes:0=1,16=7,4K=2`.
     pub(super) fn put(&self, out: &mut InfoFields) {
         for (DbIndex(db), histograms) in &self.by_db {
-            let rows = TYPES.iter().zip(&histograms.by_type);
+            let lengths = TYPES.iter().zip(&histograms.by_type);
+            let rows = lengths.chain(MEMORY_TYPES.iter().zip(&histograms.by_memory));
             for ((_, name), counts) in rows.filter(|(_, counts)| !counts.is_empty()) {
                 let counts = counts
                     .iter()

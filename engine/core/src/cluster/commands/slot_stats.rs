@@ -2,43 +2,183 @@
 
 use super::{bus, slot};
 use crate::ctx::ServerCtx;
+use crate::memory::bytes_of;
+use dovetail_base::DbIndex;
 use dovetail_cluster::SLOTS;
+use dovetail_command::module::{may_suspend, resume, suspend};
 use dovetail_command::options::{is, parse_positive};
 use dovetail_command::{CmdError, Options, Outcome, refuse};
 use dovetail_resp::Args;
+use std::cmp::Reverse;
 
-/// The metrics of CLUSTER SLOT-STATS. The key count is always available; the others need
-/// `cluster-slot-stats-enabled`.
-const METRICS: [&str; 4] = [
-    "key-count",
-    "cpu-usec",
-    "network-bytes-in",
-    "network-bytes-out",
+/// How many keys one slice measures.
+const SLICE_KEYS: usize = 1024;
+
+/// A statistic of a slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Metric {
+    Keys,
+    Memory,
+    Cpu,
+    BytesIn,
+    BytesOut,
+}
+
+/// The metrics with their names, and the keyword of `cluster-slot-stats-enabled` that each one needs.
+const METRICS: [(Metric, &str, Option<&str>); 5] = [
+    (Metric::Keys, "key-count", None),
+    (Metric::Memory, "memory-bytes", Some("mem")),
+    (Metric::Cpu, "cpu-usec", Some("cpu")),
+    (Metric::BytesIn, "network-bytes-in", Some("net")),
+    (Metric::BytesOut, "network-bytes-out", Some("net")),
 ];
 
-/// A slot number with the values of its metrics, in the order of [`METRICS`].
-type Row = (u16, [u64; METRICS.len()]);
+/// A slot in the reply.
+#[derive(Clone, Copy, Debug)]
+struct Row {
+    slot: u16,
+    /// The sum of MEMORY USAGE over its keys, once they are measured.
+    memory: u64,
+}
 
-fn row(ctx: &ServerCtx<'_>, slot: u16) -> Row {
-    let keys = ctx.keyspace.iter().map(|db| db.count_in_slot(slot) as u64);
-    let usages = ctx.server.stats.slot_usages();
-    let usage = usages.map(|usages| usages.of(slot)).unwrap_or_default();
-    let micros = usage.nanos / 1_000;
-    let figures = [keys.sum(), micros, usage.bytes_in, usage.bytes_out];
-    (slot, figures)
+impl Row {
+    fn value(self, ctx: &ServerCtx<'_>, metric: Metric) -> u64 {
+        let usages = ctx.server.stats.slot_usages();
+        let usage = usages
+            .map(|usages| usages.of(self.slot))
+            .unwrap_or_default();
+        match metric {
+            Metric::Keys => ctx
+                .keyspace
+                .iter()
+                .map(|db| db.count_in_slot(self.slot) as u64)
+                .sum(),
+            Metric::Memory => self.memory,
+            Metric::Cpu => usage.nanos / 1_000,
+            Metric::BytesIn => usage.bytes_in,
+            Metric::BytesOut => usage.bytes_out,
+        }
+    }
+}
+
+/// The arguments of ORDERBY.
+#[derive(Clone, Copy, Debug)]
+struct Order {
+    metric: Metric,
+    limit: usize,
+    is_ascending: bool,
+}
+
+impl Order {
+    /// Keeps the first rows in this order. Equal ones stay in the order of their slots.
+    fn apply(self, ctx: &ServerCtx<'_>, rows: &mut Vec<Row>) {
+        if self.is_ascending {
+            rows.sort_by_cached_key(|row| row.value(ctx, self.metric));
+        } else {
+            rows.sort_by_cached_key(|row| Reverse(row.value(ctx, self.metric)));
+        }
+        rows.truncate(self.limit);
+    }
+}
+
+/// A request, and how far it has measured the memory of its slots.
+///
+/// Redis keeps these sums up to date with each write. Here the request scans the keys, so that writes pay nothing.
+#[derive(Debug, Default)]
+struct Request {
+    rows: Vec<Row>,
+    /// An order by memory, which must wait until all slots are measured.
+    final_order: Option<Order>,
+    /// The index in `rows`, the database and the cursor at which the scan continues.
+    row: usize,
+    db: DbIndex,
+    cursor: u64,
+}
+
+impl Request {
+    /// Measures more keys. Returns false if the request must let other clients go on first.
+    fn measure(&mut self, ctx: &mut ServerCtx<'_>) -> bool {
+        let mut keys = 0;
+        while let Some(row) = self.rows.get_mut(self.row) {
+            if keys >= SLICE_KEYS && may_suspend(ctx) {
+                return false;
+            }
+
+            let db = ctx.keyspace.peek_db(self.db);
+            self.cursor = if db.count_in_slot(row.slot) == 0 {
+                0
+            } else {
+                db.scan_slot(row.slot, self.cursor, SLICE_KEYS, &mut |entry| {
+                    keys += 1;
+                    row.memory += bytes_of(db, entry) as u64;
+                })
+            };
+
+            if self.cursor == 0 {
+                self.db = DbIndex(self.db.0 + 1);
+            }
+            if self.db.index() == ctx.keyspace.count() {
+                self.db = DbIndex(0);
+                self.row += 1;
+            }
+        }
+        true
+    }
 }
 
 /// Replies: the slots that this node or its primary owns, each with its metrics.
 pub(super) fn slot_stats(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let enabled = ctx.config.cluster.cluster_slot_stats_enabled;
+    let metrics: Vec<(Metric, &str)> = METRICS
+        .into_iter()
+        .filter(|(_, _, keyword)| keyword.is_none_or(|keyword| enabled.includes(keyword)))
+        .map(|(metric, name, _)| (metric, name))
+        .collect();
+
+    let mut request = match resume(ctx) {
+        Some(request) => request,
+        None => read_request(ctx, args, &metrics)?,
+    };
+    if enabled.includes("mem") && !request.measure(ctx) {
+        suspend(ctx, request);
+        return Ok(());
+    }
+    if let Some(order) = request.final_order {
+        order.apply(ctx, &mut request.rows);
+    }
+
+    ctx.reply.array(request.rows.len());
+    for row in request.rows {
+        ctx.reply.array(2);
+        ctx.reply.integer(row.slot.into());
+        ctx.reply.map(metrics.len());
+        for (metric, name) in &metrics {
+            let value = row.value(ctx, *metric);
+            ctx.reply.field(name).unsigned(value);
+        }
+    }
+    Ok(())
+}
+
+/// Parses the arguments, and chooses the slots as far as that does not depend on their memory.
+fn read_request(
+    ctx: &mut ServerCtx<'_>,
+    args: &Args<'_>,
+    metrics: &[(Metric, &str)],
+) -> Result<Request, CmdError> {
     let view = bus(ctx)?.newest_view();
     let mine = view.me().primary.unwrap_or(view.me().id);
-    let is_mine = |slot: &u16| view.owner(*slot).is_some_and(|owner| owner.id == mine);
-    let known = match ctx.server.stats.slot_usages() {
-        Some(_) => &METRICS[..],
-        None => &METRICS[..1],
+    let own_rows = |first: u16, last: u16| -> Vec<Row> {
+        let is_mine = |slot: &u16| view.owner(*slot).is_some_and(|owner| owner.id == mine);
+        (first..=last)
+            .filter(is_mine)
+            .map(|slot| Row { slot, memory: 0 })
+            .collect()
     };
+
+    let mut request = Request::default();
     let by = args.get(2);
-    let rows: Vec<Row> = if is(by, "slotsrange") && args.len() == 5 {
+    if is(by, "slotsrange") && args.len() == 5 {
         let first = slot(args.get(3))?;
         let last = slot(args.get(4))?;
         if first > last {
@@ -46,36 +186,27 @@ pub(super) fn slot_stats(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
                 "ERR Start slot number {first} is greater than end slot number {last}"
             )));
         }
-        let wanted = (first..=last).filter(is_mine);
-        wanted.map(|slot| row(ctx, slot)).collect()
+        request.rows = own_rows(first, last);
     } else if is(by, "orderby") {
-        let metric = known.iter().position(|name| is(args.get(3), name));
-        let metric = metric.ok_or("ERR Unrecognized sort metric for ORDERBY.")?;
+        let named = metrics.iter().find(|(_, name)| is(args.get(3), name));
+        let (metric, _) = *named.ok_or("ERR Unrecognized sort metric for ORDERBY.")?;
         let (limit, is_ascending) = read_order(args)?;
-        let own = (0..SLOTS).filter(is_mine);
-        let mut rows: Vec<Row> = own.map(|slot| row(ctx, slot)).collect();
-        rows.sort_by_key(|(_, figures)| {
-            if is_ascending {
-                figures[metric]
-            } else {
-                u64::MAX - figures[metric]
-            }
-        });
-        rows.truncate(limit);
-        rows
+        let order = Order {
+            metric,
+            limit,
+            is_ascending,
+        };
+
+        request.rows = own_rows(0, SLOTS - 1);
+        if metric == Metric::Memory {
+            request.final_order = Some(order);
+        } else {
+            order.apply(ctx, &mut request.rows);
+        }
     } else {
         return Err(ctx.usage_error(args));
-    };
-    ctx.reply.array(rows.len());
-    for (slot, figures) in rows {
-        ctx.reply.array(2);
-        ctx.reply.integer(slot.into());
-        ctx.reply.map(known.len());
-        for (name, figure) in known.iter().zip(figures) {
-            ctx.reply.field(name).unsigned(figure);
-        }
     }
-    Ok(())
+    Ok(request)
 }
 
 /// Parses the options after `ORDERBY metric`. Returns the value of LIMIT, and whether ASC is given.
