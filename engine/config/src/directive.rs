@@ -121,8 +121,8 @@ pub enum Visibility {
 pub enum Effect {
     /// The server implements the directive.
     Live,
-    /// The server accepts the value, but it has no effect yet. The text says why ignoring it is safe. Never use this
-    /// for a directive that protects data or restricts access.
+    /// The server accepts the value, but it has no effect yet. The text says why ignoring it is safe. Use this only for
+    /// what tunes the internals of Redis, never for a value that asks for behaviour on which clients or operators rely.
     Later(&'static str),
     /// The server does not have the feature and accepts only the default value. Ignoring another value would
     /// be unsafe, because the operator relies on it, for example for encryption. The text tells the operator

@@ -238,10 +238,10 @@ group! {
         "slot-migration-max-failover-repl-bytes" | "cluster-slot-migration-handoff-max-lag-bytes",
         Kind::SignedMemory, Mutable, Live;
 
-        /// How long the source of a slot migration may pause writes to its slots, in milliseconds.
+        /// How long the source of a slot migration may pause writes to its slots while it waits for the target, in milliseconds.
+        /// It never waits longer than 3 seconds, and a target that has got permission to take over has its own time for that.
         cluster_slot_migration_write_pause_timeout_ms: u64 = 10_000,
-        "cluster-slot-migration-write-pause-timeout", LONG, Mutable(ClusterBus),
-        Later("writes go on as soon as a move has failed");
+        "cluster-slot-migration-write-pause-timeout", LONG, Mutable(ClusterBus), Live;
 
         /// How long the target of a slot migration may take to catch up with the buffered changes, in milliseconds.
         cluster_slot_migration_sync_buffer_drain_timeout_ms: u64 = 60_000,

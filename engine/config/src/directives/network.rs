@@ -9,6 +9,12 @@ use crate::setting::{Kind, OrAuto, SourceAddress, Text};
 
 const NO_RDMA: &str = "clients connect over TCP";
 
+const NO_RDMA_PORT: &str =
+    "Dovetail cannot listen for RDMA. Leave this setting out, and let clients connect over TCP.";
+
+const NO_MPTCP: &str =
+    "Dovetail has no Multipath TCP. Leave this setting out: connections then use plain TCP.";
+
 const OWN_COPY_LIMIT: &str = "the server chooses which values it copies";
 
 const NO_MARKS: &str = "Dovetail cannot mark its sockets yet, so rules of a firewall or of routing \
@@ -116,12 +122,12 @@ group! {
 
         /// Whether background tasks run more often while many clients are connected.
         dynamic_hz: bool = true,
-        "dynamic-hz", Kind::Bool, Mutable, Live;
+        "dynamic-hz", Kind::Bool, Mutable, Later("each run checks a share of all clients, however many there are");
 
         /// For how many pipelined commands the server prefetches the keys into the CPU cache before it
         /// runs the first command; 0 or 1 turns prefetching off.
         prefetch_batch_max_size: u32 = 16,
-        "prefetch-batch-max-size", int(0, 128), Mutable, Live;
+        "prefetch-batch-max-size", int(0, 128), Mutable, Later("the server chooses the size of its batches");
 
         /// How many threads receive requests and send replies, including the one that runs the commands. The others
         /// work only while that one is busy all the time, and only if clients are served faster with them. `auto`
@@ -144,11 +150,11 @@ group! {
 
         /// Whether clients may use Multipath TCP.
         mptcp: bool = false,
-        "mptcp", Kind::Bool, StartOnly, Later("clients connect over plain TCP");
+        "mptcp", Kind::Bool, StartOnly, Missing(NO_MPTCP);
 
         /// Whether replication uses Multipath TCP.
         repl_mptcp: bool = false,
-        "repl-mptcp", Kind::Bool, StartOnly, Later("replicas connect over plain TCP");
+        "repl-mptcp", Kind::Bool, StartOnly, Missing(NO_MPTCP);
 
         /// Addresses to listen on for RDMA.
         rdma_bind: Text = Text::default(),
@@ -156,7 +162,7 @@ group! {
 
         /// Port to listen on for RDMA; 0 for none.
         rdma_port: u16 = 0,
-        "rdma-port", PORT, Mutable, Later(NO_RDMA);
+        "rdma-port", PORT, Mutable, Missing(NO_RDMA_PORT);
 
         /// Completion vector of RDMA connections; -1 lets the driver choose.
         rdma_completion_vector: i32 = -1,

@@ -45,6 +45,16 @@ fn check_title(template: &[u8]) -> Result<(), ConfigError> {
     if shows { Ok(()) } else { Err(WRONG_TITLE) }
 }
 
+/// Accepts only the locales that order text by its bytes.
+fn check_locale(name: &[u8]) -> Result<(), ConfigError> {
+    match name {
+        b"" | b"C" | b"POSIX" | b"C.UTF-8" | b"C.utf8" => Ok(()),
+        _ => Err(ConfigError::Missing(
+            "Dovetail compares text by its bytes, in SORT and in scripts. Leave this setting out, or set it to C.",
+        )),
+    }
+}
+
 group! {
     /// The process: its directory, start, shutdown and system settings.
     Process at process {
@@ -128,9 +138,10 @@ group! {
         bgsave_cpulist: Text = Text::default(),
         "bgsave-cpulist" | "bgsave_cpulist", Kind::Text, StartOnly, Live;
 
-        /// Locale that SORT uses to compare text; empty uses the locale of the environment.
+        /// Locale that SORT uses to compare text. This server always compares bytes, so it takes only locales that do the same.
         locale_collate: Text = Text::default(),
-        "locale-collate", Kind::PlainText, Mutable, Later("SORT compares bytes");
+        "locale-collate", Kind::Checked { shape: "empty, C, POSIX or C.UTF-8", check: check_locale }, Mutable,
+        Later("SORT compares bytes, as these locales do");
 
         /// Names of startup warnings that do not stop the server.
         ignore_warnings: Text = Text::default(),

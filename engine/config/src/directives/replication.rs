@@ -127,7 +127,7 @@ group! {
         replica_ignore_maxmemory: bool = true,
         "replica-ignore-maxmemory" | "slave-ignore-maxmemory", Kind::Bool, Mutable, Live;
 
-        /// Whether a replica frees its old data in a background thread before a full resync.
+        /// In Redis, whether a replica frees its old data in the background before a full resync. This server always does.
         replica_lazy_flush: bool = false,
         "replica-lazy-flush" | "slave-lazy-flush", Kind::Bool, Mutable, Live;
 

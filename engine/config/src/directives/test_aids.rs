@@ -4,6 +4,11 @@ use super::int;
 use crate::directive::group;
 use crate::setting::{Kind, Text};
 
+const NO_DEFAULT_RESP: &str =
+    "Dovetail starts each client with RESP2. Leave this setting out, and send HELLO 3.";
+
+const NO_DEPRECATED_LUA: &str = "Dovetail lacks getfenv, setfenv and newproxy. Leave this setting out, and remove them from the scripts.";
+
 group! {
     /// Directives for tests and debugging. CONFIG GET shows them by their exact name only.
     TestAids at test_aids {
@@ -32,7 +37,7 @@ group! {
 
         /// The protocol version of clients that do not send HELLO.
         client_default_resp: u32 = 2,
-        "client-default-resp", int(2, 3), Mutable, Later("clients start with version 2"), Hidden;
+        "client-default-resp", int(2, 3), Mutable, Missing(NO_DEFAULT_RESP), Hidden;
 
         /// Whether the server checks expensive assertions.
         enable_debug_assert: bool = false,
@@ -47,7 +52,7 @@ group! {
         /// Whether scripts may use deprecated functions.
         lua_enable_deprecated_api: bool = false,
         "lua-enable-deprecated-api" | "lua-enable-insecure-api", Kind::Bool, StartOnly,
-        Later("there are no deprecated functions"), Hidden;
+        Missing(NO_DEPRECATED_LUA), Hidden;
 
         /// Whether a replica receives the snapshot over a separate connection.
         repl_rdb_channel: bool = false,

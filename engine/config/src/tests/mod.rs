@@ -298,6 +298,9 @@ fn set_refuses_values_that_need_a_missing_feature() {
     for (name, on, off) in [
         ("tls-dh-params-file", "dh.pem", ""),
         ("rdb-del-sync-files", "yes", "no"),
+        ("rdma-port", "6380", "0"),
+        ("client-default-resp", "3", "2"),
+        ("locale-collate", "de_DE.UTF-8", ""),
     ] {
         let error = set(&mut config, name, on).unwrap_err().to_string();
         let start =

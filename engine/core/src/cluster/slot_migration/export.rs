@@ -472,7 +472,11 @@ fn continue_export(server: &mut ServerState, export: &mut Export) -> Result<(), 
         pause_if_asked(server, export);
     }
     let has_waited = export.paused_at.map(|since| now.monotonic.minus(since));
-    if has_waited.is_some_and(|waited| waited > PAUSE_MAX) {
+    let timeout_ms = server
+        .config
+        .cluster
+        .cluster_slot_migration_write_pause_timeout_ms;
+    if has_waited.is_some_and(|waited| waited > PAUSE_MAX.min(Micros::from_millis(timeout_ms))) {
         return Err("the target did not take over in time".to_owned());
     }
     if stage != Stage::Connecting && now.monotonic.minus(export.acked_at) >= ACK_PERIOD {
