@@ -4,6 +4,8 @@
 //! Nothing is buffered.
 //! Not here: the report after a panic, which must work without the log (`panic.rs`).
 
+mod user_data;
+
 use crate::lock;
 use crate::syslog::Syslog;
 use dovetail_backends::sys::clock::{self, LocalTime};
@@ -73,6 +75,7 @@ struct Present {
     level: dovetail_config::LogLevel,
     format: LogFormat,
     timestamp: LogTimestamp,
+    hides_user_data: bool,
     role: Role,
 }
 
@@ -82,6 +85,7 @@ impl Present {
             level: config.logging.loglevel,
             format: config.logging.log_format,
             timestamp: config.logging.log_timestamp_format,
+            hides_user_data: config.logging.hide_user_data_from_log,
             role,
         }
     }
@@ -189,6 +193,12 @@ impl Log {
         if !event.level.is_logged_at(present.level) {
             return;
         }
+
+        let hidden = present
+            .hides_user_data
+            .then(|| user_data::hide(event, text));
+        let text = hidden.as_deref().unwrap_or(text);
+
         let now = clock::now();
         let entry = Entry {
             pid: std::process::id(),

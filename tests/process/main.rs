@@ -13,6 +13,7 @@ mod evicting;
 mod files;
 mod half_closed;
 mod health;
+mod hidden_data;
 mod image;
 mod index_metrics;
 mod large_pages;

@@ -90,10 +90,12 @@ fn evict_clients(server: &mut ServerState) {
         if let Some(conn) = server.clients.get(id)
             && LogLevel::Notice.is_logged_at(server.config.logging.loglevel)
         {
-            let text = format!(
-                "Evicting client: {}",
+            let client = if server.config.logging.hide_user_data_from_log {
+                format!("id={}", conn.session.client_id)
+            } else {
                 describe(conn, &server.tracking, &server.commands, server.now)
-            );
+            };
+            let text = format!("Evicting client: {client}");
             server.host.log(log_event::CLIENT_EVICTED, &text);
         }
         server.stats.add(Counter::EvictedClients, 1);

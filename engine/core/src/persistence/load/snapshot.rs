@@ -301,7 +301,11 @@ pub(super) fn end_snapshot(
     };
     loading.skipped += skipped.count;
     for name in &skipped.names {
-        let line = format!("skipping empty key: {}", name.escape_ascii());
+        let line = if server.config.logging.hide_user_data_from_log {
+            "skipping empty key: *redacted*".to_owned()
+        } else {
+            format!("skipping empty key: {}", name.escape_ascii())
+        };
         server.host.log(log_event::LOAD_PART_SKIPPED, &line);
     }
     let line = format!(
