@@ -25,7 +25,7 @@ use dovetail_backends::sys::memory::MappedPages;
 use dovetail_backends::sys::{alloc, clock, entropy, process as system};
 use dovetail_cluster::ClusterBus;
 use dovetail_commands::FAMILIES;
-use dovetail_config::Config;
+use dovetail_config::{Config, Facility};
 use dovetail_core::commands::SERVER_FAMILIES;
 use dovetail_core::{Engine, EngineOptions, HTTP_ENDPOINTS};
 use dovetail_seam::disk::Disk as _;
@@ -75,6 +75,10 @@ impl Assembly {
         let mut config = settings.config;
         let log = settings.log;
         backends.register(&mut config)?;
+        if !alloc::is_counting() {
+            config.declare_missing(Facility::MemoryCounter);
+        }
+        config.check()?;
         let resources = Resources::now();
         resources.choose(&mut config);
         let outgoing = OutgoingFailures::LoggedByMachine;

@@ -335,6 +335,10 @@ impl AllocatorHost for ServerHost {
         u64::try_from(self.account.used() + self.pages.bytes()).unwrap_or(u64::MAX)
     }
 
+    fn counts_memory(&self) -> bool {
+        alloc::is_counting()
+    }
+
     fn purge_memory(&mut self) {
         alloc::purge();
     }

@@ -4,11 +4,12 @@ use crate::assemble::{Assembly, Settings};
 use crate::backends::Backends;
 use crate::host::StopSource;
 use crate::logging::{Log, Role};
+use crate::startup::log_ignored_settings;
 use crate::supervisor::Supervisor;
 use anyhow::{Result, anyhow};
 use dovetail_backends::sys::alloc::Account;
 use dovetail_backends::sys::eventfd::Waker;
-use dovetail_config::Config;
+use dovetail_config::{Config, Facility};
 use dovetail_seam::poller::Wake as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -37,8 +38,11 @@ impl Server {
     /// Signal handlers, working directory and descriptor limit of the process are not changed. The log goes
     /// where `config` says; `loglevel nothing` disables it.
     ///
+    /// `maxmemory` needs [`CountingAllocator`](crate::CountingAllocator) as the global allocator of the program.
+    ///
     /// # Errors
-    /// When a listener or the poller cannot be opened.
+    /// When a listener or the poller cannot be opened, or `config` asks for something that this server cannot do, such as
+    /// `daemonize`, or `maxmemory` without that allocator. CONFIG SET refuses the same values.
     pub fn start(config: Config) -> Result<Self> {
         Self::start_with(config, Backends::default())
     }
@@ -100,16 +104,41 @@ fn join(thread: JoinHandle<Result<()>>) -> Result<()> {
         .map_err(|_| anyhow!("the server's thread panicked"))?
 }
 
+/// Makes relative file names start in `dir`. They do so by themselves only in a process whose working directory that is.
+fn place_files_in_dir(config: &mut Config) {
+    let dir = config.process.dir.clone();
+    if dir == Config::default().process.dir {
+        return;
+    }
+
+    for name in [
+        &mut config.logging.logfile,
+        &mut config.security.aclfile,
+        &mut config.cluster.cluster_config_file,
+        &mut config.network.unixsocket,
+    ] {
+        if !name.is_empty() && !name.as_bytes().starts_with(b"/") {
+            *name = [dir.as_bytes(), b"/", name.as_bytes()]
+                .concat()
+                .as_slice()
+                .into();
+        }
+    }
+}
+
 fn run_server(
-    config: Config,
+    mut config: Config,
     backends: Backends,
     flag: Arc<AtomicBool>,
     sender: &mpsc::Sender<Started>,
 ) -> Result<()> {
     // Count this server's memory separately from that of the embedding program.
     let _entered = Account::open().enter();
+    place_files_in_dir(&mut config);
     let log = Log::open(&config)?;
     log.set_role(Role::Primary);
+    config.declare_missing(Facility::OwnProcess);
+    log_ignored_settings(&config, &log);
     let settings = Settings {
         config,
         config_file: None,

@@ -245,6 +245,11 @@ fn introduce(config: &Config, mode: &str, log: &Log) {
     if let Some(warning) = process::backlog_warning(config) {
         log.line(log_event::BACKLOG_LIMITED, &warning);
     }
+    log_ignored_settings(config, log);
+}
+
+/// Names the settings that tune the internals of Redis, and so have no effect here.
+pub(crate) fn log_ignored_settings(config: &Config, log: &Log) {
     let ignored = config.ignored_directives();
     let mut idle: Vec<_> = ignored.iter().map(|row| row.name).collect();
     idle.extend(config.skipped_modules());

@@ -17,6 +17,7 @@ mod hidden_data;
 mod image;
 mod index_metrics;
 mod large_pages;
+mod library;
 mod listening;
 mod many_clients;
 mod migrating;

@@ -180,7 +180,7 @@ impl Directive {
         }
     }
 
-    /// Refuses the value in `config` if it needs a feature that this version does not have.
+    /// Refuses the value in `config` if it needs a feature that this version does not have, or a facility that the program lacks.
     ///
     /// # Errors
     /// When the feature is missing. The error tells the operator what to do instead.
@@ -189,7 +189,7 @@ impl Directive {
             Effect::Missing(advice) if !self.has_same_value(config, &Config::default()) => {
                 Err(ConfigError::Missing(advice))
             }
-            _ => Ok(()),
+            _ => config.check_facilities(self),
         }
     }
 

@@ -184,6 +184,23 @@ impl fmt::Display for UnknownBackend {
 
 impl std::error::Error for UnknownBackend {}
 
+/// A directive has a value that this server cannot carry out.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unsupported {
+    /// The name of the directive.
+    pub directive: &'static str,
+    /// Says why, and what to do instead.
+    pub reason: ConfigError,
+}
+
+impl fmt::Display for Unsupported {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.directive, self.reason)
+    }
+}
+
+impl std::error::Error for Unsupported {}
+
 /// Why the configuration gives a node no port for the cluster bus.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BusPortError {

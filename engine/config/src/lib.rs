@@ -17,6 +17,7 @@ mod directives;
 mod document;
 mod error;
 mod events;
+mod facility;
 mod get_set;
 mod lists;
 mod load;
@@ -59,8 +60,9 @@ pub use directives::timeseries::{AGGREGATORS, Compaction, TimeSeries};
 pub use directives::tls::Tls;
 pub use directives::{all, find};
 pub use document::{render_default_conf, render_ignored, render_markdown};
-pub use error::{BusPortError, ConfigError, SetError, UnknownBackend};
+pub use error::{BusPortError, ConfigError, SetError, UnknownBackend, Unsupported};
 pub use events::EventClasses;
+pub use facility::Facility;
 pub use get_set::{Changes, matching};
 pub use lists::{
     Addresses, ClaimedVersion, ClientClass, MAX_BIND_ADDRESSES, OomScores, OutputLimit,
@@ -123,6 +125,8 @@ pub struct Config {
     included: BTreeMap<&'static str, Secret>,
     /// The names that the directives which select a backend take.
     backends: backend::Registered,
+    /// What the program around the engine lacks.
+    missing: Vec<Facility>,
 }
 
 impl Config {

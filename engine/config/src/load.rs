@@ -235,24 +235,32 @@ impl Config {
             let value = row.value(self).into();
             self.included.insert(row.name, value);
         }
-        if self.cluster.cluster_enabled && self.replication.replicaof.0.is_some() {
-            return Err(LoadError::Conflict(
-                "replicaof directive not allowed in cluster mode",
-            ));
+        if let Some((_, why)) = self.conflict() {
+            return Err(LoadError::Conflict(why));
         }
         if self.cluster.cluster_enabled {
             self.bus_port().map_err(LoadError::BusPort)?;
-        }
-        if !self.security.users.0.is_empty() && !self.security.aclfile.is_empty() {
-            return Err(LoadError::Conflict(
-                "There are users in 'user' lines and in the file that aclfile names. Define all of them in one place: \
-                 remove the lines, or aclfile",
-            ));
         }
         let missing = missing.into_iter();
         let missing = missing.filter(|(row, _)| row.check_feature(self).is_err());
         let first = missing.min_by_key(|(row, _)| row.name);
         first.map_or(Ok(()), |(_, error)| Err(error))
+    }
+
+    /// A directive that contradicts another one, and why.
+    pub(super) fn conflict(&self) -> Option<(&'static str, &'static str)> {
+        if self.cluster.cluster_enabled && self.replication.replicaof.0.is_some() {
+            return Some((
+                "replicaof",
+                "replicaof directive not allowed in cluster mode",
+            ));
+        }
+        if !self.security.users.0.is_empty() && !self.security.aclfile.is_empty() {
+            let why = "There are users in 'user' lines and in the file that aclfile names. Define all of them in one place: \
+                       remove the lines, or aclfile";
+            return Some(("aclfile", why));
+        }
+        None
     }
 }
 

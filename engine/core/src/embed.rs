@@ -4,7 +4,7 @@ use crate::commands::SERVER_FAMILIES;
 use crate::{Engine, EngineOptions, StartError};
 use dovetail_base::{ConnId, ListenerId, Now};
 use dovetail_command::Spec;
-use dovetail_config::{Config, Selector, UnknownBackend};
+use dovetail_config::{Config, Facility, Selector, UnknownBackend};
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_memory::HeapPages;
 use dovetail_resp::{ReplyBuf, Value, ValueReader};
@@ -81,6 +81,28 @@ impl EngineOptions {
         config.register_backends(Selector::TieredPolicy, tiered_policies(self.policies))?;
         config.register_backends(Selector::AckPolicy, replication_modes(self.ack_policies))
     }
+
+    /// Makes the configuration refuse the values that an embedded engine with these options cannot carry out.
+    fn declare_missing_facilities(&mut self) {
+        let facilities = [
+            (Facility::OwnProcess, false),
+            (Facility::ServerHost, false),
+            (Facility::Network, false),
+            (Facility::MemoryCounter, self.host.counts_memory()),
+            (Facility::Persistence, !self.persistence.is_empty()),
+            (Facility::ColdStore, self.cold.is_some()),
+            (Facility::ClusterBus, self.cluster.is_some()),
+            (
+                Facility::ReplicationLink,
+                !self.replication_links.is_empty(),
+            ),
+        ];
+        for (facility, is_present) in facilities {
+            if !is_present {
+                self.config.declare_missing(facility);
+            }
+        }
+    }
 }
 
 /// An engine with one client: the caller. If the engine closes the connection, a new one is made.
@@ -97,8 +119,12 @@ impl Embedded {
     /// Starts an engine for one caller.
     ///
     /// # Errors
-    /// As [`Engine::new`].
-    pub fn new(options: EngineOptions, now: Now) -> Result<Self, StartError> {
+    /// As [`Engine::new`], and if the configuration asks for something that `options` lack: a port, `appendonly` without a
+    /// persistence backend, or `maxmemory` with a host that counts no memory. CONFIG SET refuses the same values.
+    pub fn new(mut options: EngineOptions, now: Now) -> Result<Self, StartError> {
+        options.declare_missing_facilities();
+        options.config.check().map_err(StartError::Unsupported)?;
+
         let mut engine = Engine::new(options)?;
         let mut out = Outbox::default();
         engine.start(now, "none", &mut out);

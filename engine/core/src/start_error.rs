@@ -2,7 +2,7 @@
 
 use dovetail_acl::AclError;
 use dovetail_command::table::RenameError;
-use dovetail_config::UnknownBackend;
+use dovetail_config::{UnknownBackend, Unsupported};
 use dovetail_dataset::value::module::ModuleTypesError;
 use std::fmt;
 
@@ -12,6 +12,8 @@ use std::fmt;
 pub enum StartError {
     /// A directive names a backend that the options lack.
     UnknownBackend(UnknownBackend),
+    /// A directive needs something that the options lack.
+    Unsupported(Unsupported),
     /// A `rename-command` directive is invalid.
     RenameCommand(RenameError),
     /// A `user` directive is invalid.
@@ -30,6 +32,7 @@ impl fmt::Display for StartError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::UnknownBackend(error) => error.fmt(out),
+            Self::Unsupported(error) => error.fmt(out),
             Self::RenameCommand(error) => error.fmt(out),
             Self::Acl(error) => error.fmt(out),
             Self::AclFile(error) => {

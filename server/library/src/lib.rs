@@ -27,10 +27,13 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
+//! `maxmemory` needs [`CountingAllocator`] as the global allocator of your program, as in the last example. Without it the server
+//! refuses the directive, and so it does with those about the process, such as `daemonize`.
+//!
 //! # The engine without sockets
 //!
 //! [`Embedded`] runs commands in your thread. You pass the time and a seed, so a test can repeat a run, and need not wait for
-//! a TTL.
+//! a TTL. With [`options`] as they are, it counts no memory and stores nothing, so it refuses `maxmemory`, `save` and the like.
 //!
 //! ```
 //! use dovetail::{Embedded, Micros, Now, Value};

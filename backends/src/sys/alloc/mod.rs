@@ -166,6 +166,22 @@ fn slots() -> &'static [Slot] {
     &TABLE[..SLOTS_USED.load(Ordering::Relaxed).min(SLOTS)]
 }
 
+/// Whether [`Counting`] is the global allocator of the program. Only an allocation can show that.
+#[must_use]
+pub fn is_counting() -> bool {
+    let net = || match CURRENT.get() {
+        Counter::Slot(slot) => Some(slot.net.load(Ordering::Relaxed)),
+        Counter::Shared => Some(SHARED_NET.load(Ordering::Relaxed)),
+        Counter::Unassigned => None,
+    };
+
+    // The compiler may neither remove the allocation, nor move it across the two readings.
+    let before = net();
+    let size = std::hint::black_box(1000);
+    let _probe = std::hint::black_box(vec![0_u8; size]);
+    net() != before
+}
+
 /// Counts memory for the whole process, or for one engine of several in the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Account(u32);

@@ -58,6 +58,11 @@ pub trait AllocatorHost {
     fn used_memory(&mut self) -> u64 {
         0
     }
+    /// Whether [`Self::used_memory`] counts all memory of the engine. If not, the server and the embedded engine refuse
+    /// `maxmemory`.
+    fn counts_memory(&self) -> bool {
+        false
+    }
     /// Tells the allocator to return unused memory to the system.
     fn purge_memory(&mut self) {}
     /// The statistics of the allocator as text, for MEMORY MALLOC-STATS.
