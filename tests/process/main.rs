@@ -7,6 +7,7 @@ mod announced_names;
 mod checking;
 mod cpus;
 mod debugging;
+mod directives;
 mod drop_in;
 mod encrypted;
 mod evicting;

@@ -30,6 +30,7 @@ mod reply_limits;
 mod slices;
 mod slow_replies;
 mod snapshot_loading;
+mod start_and_set;
 mod stream_claims;
 mod stream_copies;
 mod streams;

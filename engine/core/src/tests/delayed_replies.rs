@@ -32,7 +32,7 @@ impl AckPolicy for OneReplica {
     }
 }
 
-static ONE_REPLICA: &[AckPolicyEntry] = &[AckPolicyEntry {
+pub(super) static ONE_REPLICA: &[AckPolicyEntry] = &[AckPolicyEntry {
     name: "quorum",
     open: |_| Box::new(OneReplica::default()),
 }];

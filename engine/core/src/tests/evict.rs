@@ -123,7 +123,7 @@ const ROW: PolicyEntry = PolicyEntry {
     open: |_| Box::new(EvictRandom),
 };
 
-static ROWS: [PolicyEntry; 4] = [
+pub(super) static ROWS: [PolicyEntry; 4] = [
     ROW,
     PolicyEntry {
         name: "sieve",
