@@ -3,18 +3,22 @@
 
 #![forbid(unsafe_code)]
 
+mod announced_names;
 mod checking;
 mod cpus;
 mod debugging;
+mod directives;
 mod drop_in;
 mod encrypted;
 mod evicting;
 mod files;
 mod half_closed;
 mod health;
+mod hidden_data;
 mod image;
 mod index_metrics;
 mod large_pages;
+mod library;
 mod listening;
 mod many_clients;
 mod migrating;

@@ -121,8 +121,8 @@ pub enum Visibility {
 pub enum Effect {
     /// The server implements the directive.
     Live,
-    /// The server accepts the value, but it has no effect yet. The text says why ignoring it is safe. Never use this
-    /// for a directive that protects data or restricts access.
+    /// The server accepts the value, but it has no effect yet. The text says why ignoring it is safe. Use this only for
+    /// what tunes the internals of Redis, never for a value that asks for behaviour on which clients or operators rely.
     Later(&'static str),
     /// The server does not have the feature and accepts only the default value. Ignoring another value would
     /// be unsafe, because the operator relies on it, for example for encryption. The text tells the operator
@@ -180,7 +180,7 @@ impl Directive {
         }
     }
 
-    /// Refuses the value in `config` if it needs a feature that this version does not have.
+    /// Refuses the value in `config` if it needs a feature that this version does not have, or a facility that the program lacks.
     ///
     /// # Errors
     /// When the feature is missing. The error tells the operator what to do instead.
@@ -189,7 +189,7 @@ impl Directive {
             Effect::Missing(advice) if !self.has_same_value(config, &Config::default()) => {
                 Err(ConfigError::Missing(advice))
             }
-            _ => Ok(()),
+            _ => config.check_facilities(self),
         }
     }
 

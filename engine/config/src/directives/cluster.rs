@@ -25,8 +25,22 @@ fn is_address<T: std::str::FromStr>(text: &[u8]) -> bool {
     text.is_empty() || std::str::from_utf8(text).is_ok_and(|text| text.parse::<T>().is_ok())
 }
 
-fn check_ip(address: &[u8]) -> Result<(), ConfigError> {
-    ConfigError::unless(is_address::<IpAddr>(address), "Invalid IP address")
+/// A host name takes the place of the IP address in the messages of the bus, so it must be as short as one.
+fn check_ip_or_name(address: &[u8]) -> Result<(), ConfigError> {
+    if is_address::<IpAddr>(address) {
+        return Ok(());
+    }
+
+    let too_long = "Hostnames for cluster-announce-ip must be less than 46 characters";
+    ConfigError::unless(address.len() < 46, too_long)?;
+
+    // Docker Compose puts underscores into names, and Valkey accepts them.
+    let without_underscores: Vec<u8> = address
+        .iter()
+        .copied()
+        .filter(|byte| *byte != b'_')
+        .collect();
+    check_hostname(&without_underscores)
 }
 
 fn check_ipv4(address: &[u8]) -> Result<(), ConfigError> {
@@ -141,10 +155,11 @@ group! {
         cluster_link_sendbuf_limit: u64 = 0,
         "cluster-link-sendbuf-limit", MEMORY, Mutable(ClusterBus), Live;
 
-        /// IP address that this node announces to the cluster; empty announces the real one.
+        /// IP address that this node announces to the cluster; empty announces the real one. It may be a host name of up to 45
+        /// characters, which clients get in place of the address, and other nodes resolve whenever they connect.
         cluster_announce_ip: Text = Text::default(),
         "cluster-announce-ip",
-        Kind::Checked { shape: "IP address", check: check_ip },
+        Kind::Checked { shape: "IP address or host name", check: check_ip_or_name },
         Mutable(ClusterBus), Live;
 
         /// IPv4 address of this node that the cluster reports to clients.
@@ -212,8 +227,8 @@ group! {
         cluster_slot_migration_log_max_len: u64 = 1000,
         "cluster-slot-migration-log-max-len" | "cluster-slot-migration-max-archived-tasks", LONG, Mutable(ClusterBus), Live;
 
-        /// Whether the server collects statistics for each hash slot. Redis names the kinds of statistics; any of them means
-        /// `yes` here, which counts CPU time and network bytes.
+        /// Which statistics CLUSTER SLOT-STATS has for each hash slot: CPU time (cpu), network bytes (net), memory (mem), or all of
+        /// them (yes). The memory costs writes nothing: the request scans the keys of its slots, in slices.
         cluster_slot_stats_enabled: SlotStats = SlotStats::default(),
         "cluster-slot-stats-enabled", Kind::Choices(SlotStats::KEYWORDS), Mutable(ClusterBus), Live;
 
@@ -223,10 +238,10 @@ group! {
         "slot-migration-max-failover-repl-bytes" | "cluster-slot-migration-handoff-max-lag-bytes",
         Kind::SignedMemory, Mutable, Live;
 
-        /// How long the source of a slot migration may pause writes to its slots, in milliseconds.
+        /// How long the source of a slot migration may pause writes to its slots while it waits for the target, in milliseconds.
+        /// It never waits longer than 3 seconds, and a target that has got permission to take over has its own time for that.
         cluster_slot_migration_write_pause_timeout_ms: u64 = 10_000,
-        "cluster-slot-migration-write-pause-timeout", LONG, Mutable(ClusterBus),
-        Later("writes go on as soon as a move has failed");
+        "cluster-slot-migration-write-pause-timeout", LONG, Mutable(ClusterBus), Live;
 
         /// How long the target of a slot migration may take to catch up with the buffered changes, in milliseconds.
         cluster_slot_migration_sync_buffer_drain_timeout_ms: u64 = 60_000,

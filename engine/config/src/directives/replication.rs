@@ -127,7 +127,7 @@ group! {
         replica_ignore_maxmemory: bool = true,
         "replica-ignore-maxmemory" | "slave-ignore-maxmemory", Kind::Bool, Mutable, Live;
 
-        /// Whether a replica frees its old data in a background thread before a full resync.
+        /// In Redis, whether a replica frees its old data in the background before a full resync. This server always does.
         replica_lazy_flush: bool = false,
         "replica-lazy-flush" | "slave-lazy-flush", Kind::Bool, Mutable, Live;
 
@@ -208,7 +208,8 @@ group! {
         replication_link: BackendName = BackendName::NONE.into(),
         "replication-link", Kind::Backend(Selector::Link), StartOnly, Live;
 
-        /// Whether data is being imported. The server does not expire or evict keys meanwhile.
+        /// Whether data is being imported. The server does not expire or evict keys meanwhile, and refuses writes at
+        /// `maxmemory`. A client that has sent CLIENT IMPORT-SOURCE ON also sees and changes keys whose TTL has passed.
         import_mode: bool = false,
         "import-mode", Kind::Bool, Mutable, Live;
     }

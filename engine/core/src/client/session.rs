@@ -49,11 +49,11 @@ impl SessionFlags {
     pub(crate) const PAUSED: Self = Self(1 << 13);
     /// The client runs a transaction or a script.
     pub(crate) const EXECUTING: Self = Self(1 << 14);
-    /// CLIENT IMPORT-SOURCE ON.
+    /// CLIENT IMPORT-SOURCE ON: in `import-mode`, nothing has expired for the commands of this client.
     pub(crate) const IMPORT_SOURCE: Self = Self(1 << 15);
     /// The client was unblocked and has buffered requests to run.
     pub(crate) const UNBLOCKED: Self = Self(1 << 16);
-    /// CLIENT CAPA REDIRECT: the client understands redirections.
+    /// CLIENT CAPA REDIRECT: a replica outside of a cluster sends this client to its primary.
     pub(crate) const CAPA_REDIRECT: Self = Self(1 << 17);
     /// The blocking command has a timeout.
     pub(crate) const HAS_TIMEOUT: Self = Self(1 << 18);
@@ -149,12 +149,18 @@ impl SessionFlags {
             | Self::CLOSE_ASAP.0
             | Self::REPLICA.0
             | Self::OPERATOR.0
+            | Self::IMPORT_SOURCE.0
             | Self::ABANDONED.0,
     );
     /// If any of these flags is set, a command needs an extra check, or its keys must be remembered for CLIENT
     /// TRACKING.
-    pub(crate) const SLOW_PATH: Self =
-        Self(Self::MODES.0 | Self::RESTRICTED.0 | Self::IN_CLUSTER.0 | Self::TRACKING.0);
+    pub(crate) const SLOW_PATH: Self = Self(
+        Self::MODES.0
+            | Self::CAPA_REDIRECT.0
+            | Self::RESTRICTED.0
+            | Self::IN_CLUSTER.0
+            | Self::TRACKING.0,
+    );
 
     /// Whether any of `flags` is set.
     #[must_use]

@@ -17,6 +17,7 @@
 mod apply_effects;
 mod checks;
 mod effects;
+mod import_source;
 mod postpone;
 mod propagate;
 pub(crate) mod refuse;
@@ -26,6 +27,7 @@ mod request;
 mod request_info;
 mod whole_replies;
 
+pub(crate) use checks::redirect::redirection;
 pub(crate) use checks::rules::is_allowed_by_rules;
 pub(crate) use checks::slots::{ScriptSlots, judge_slots};
 pub(crate) use checks::{ScriptLimits, Source, check_maxmemory};
@@ -147,7 +149,11 @@ impl Dispatcher<'_> {
         if is_tracked {
             prefetch_read_key(&self.ctx, command, args);
         }
-        let mut flow = self.execute(command, args);
+        let mut flow = if self.ctx.config.replication.import_mode && self.is_imported(command) {
+            self.execute_imported(command, args)
+        } else {
+            self.execute(command, args)
+        };
         if is_tracked {
             // Do this before the effects: they may run commands of blocked clients, which change the keys again.
             note_read_keys(&mut self.ctx, command, args);

@@ -14,7 +14,7 @@ use crate::tiering::TieredRequests;
 use dovetail_base::hash_slot::slot_of;
 use dovetail_base::{ConnId, Micros, Now};
 use dovetail_command::CommandId;
-use dovetail_config::{Changes, Config, SetError};
+use dovetail_config::Config;
 
 /// All statistics and logs.
 #[derive(Debug)]
@@ -480,8 +480,7 @@ impl Stats {
     }
 }
 
-/// Applies CONFIG SET.
-pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, _changes: &Changes) -> Result<(), SetError> {
+/// Applies the configuration to the statistics and logs of commands.
+pub(crate) fn follow_config(ctx: &mut ServerCtx<'_>) {
     ctx.server.stats.apply(ctx.config);
-    Ok(())
 }

@@ -232,6 +232,10 @@ fn rule_for_expired_keys(server: &ServerState, loading: &Loading) -> Expired {
     if !loading.is_own() || !is_snapshot || may_follow || server.persistence.keeps_aof() {
         return Expired::Kept;
     }
+    // The source of an import may yet extend their TTL.
+    if server.config.replication.import_mode {
+        return Expired::Kept;
+    }
     match loading.place.id {
         // Replicas that resume from the snapshot's offset get a DEL for each expired key.
         Some(_) => Expired::Announced,
@@ -297,7 +301,11 @@ pub(super) fn end_snapshot(
     };
     loading.skipped += skipped.count;
     for name in &skipped.names {
-        let line = format!("skipping empty key: {}", name.escape_ascii());
+        let line = if server.config.logging.hide_user_data_from_log {
+            "skipping empty key: *redacted*".to_owned()
+        } else {
+            format!("skipping empty key: {}", name.escape_ascii())
+        };
         server.host.log(log_event::LOAD_PART_SKIPPED, &line);
     }
     let line = format!(
