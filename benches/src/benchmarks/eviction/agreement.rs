@@ -31,6 +31,10 @@ const TTL_SECS: u32 = 86_400;
 struct CountingHost(Account);
 
 impl AllocatorHost for CountingHost {
+    fn counts_memory(&self) -> bool {
+        true
+    }
+
     fn used_memory(&mut self) -> u64 {
         self.0.used() as u64
     }
