@@ -101,13 +101,28 @@ impl Bucket {
         items.map(|&item| locator(item))
     }
 
-    /// Adds all items of another bucket. Copies the shorter list of blocks.
-    fn absorb(&mut self, mut other: Self) {
+    /// Adds all items of another bucket. Copies the shorter list of blocks. Returns the number of blocks that this saves.
+    ///
+    /// Only the last block stays partly filled. Otherwise numbers that arrive in falling order, as they do in a rebuild,
+    /// would take a block each.
+    fn absorb(&mut self, mut other: Self) -> usize {
         if other.blocks.len() > self.blocks.len() {
             mem::swap(self, &mut other);
         }
-        self.len += other.len;
+        let blocks_before = self.blocks.len() + other.blocks.len();
+        let Some(partial) = other.blocks.pop() else {
+            return 0;
+        };
+
+        let own_partial = self.blocks.pop();
         self.blocks.append(&mut other.blocks);
+        self.blocks.extend(own_partial);
+        self.len += other.len - partial.len;
+
+        for item in &partial.items[..partial.len] {
+            self.push(*item);
+        }
+        blocks_before - self.blocks.len()
     }
 }
 
@@ -241,7 +256,7 @@ impl RadixQueue {
             while level.occupied != 0 {
                 let bucket = index(u64::from(level.occupied.trailing_zeros()));
                 level.occupied &= level.occupied - 1;
-                gathered.absorb(mem::take(&mut level.buckets[bucket]));
+                self.blocks -= gathered.absorb(mem::take(&mut level.buckets[bucket]));
             }
             level.len = 0;
         }
@@ -252,7 +267,7 @@ impl RadixQueue {
             let level = &mut self.levels[target.level];
             level.len += gathered.len;
             level.occupied |= 1 << target.bucket;
-            level.buckets[target.bucket].absorb(gathered);
+            self.blocks -= level.buckets[target.bucket].absorb(gathered);
         }
     }
 
@@ -467,6 +482,11 @@ impl RadixQueue {
                 assert!(
                     held.blocks.iter().all(|block| block.len > 0),
                     "no block is empty"
+                );
+                assert_eq!(
+                    held.blocks.len(),
+                    held.len.div_ceil(BLOCK_ITEMS),
+                    "all blocks of a bucket are full, except for the last"
                 );
                 blocks += held.blocks.len();
             }
