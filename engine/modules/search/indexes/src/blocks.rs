@@ -53,6 +53,21 @@ impl<T: Default> Blocks<T> {
         }
     }
 
+    /// Frees the block of `number` if `is_default` holds for all its items. Call it after the item was given its default.
+    pub fn shrink_at(&mut self, number: u32, is_default: impl Fn(&T) -> bool) {
+        let Some(items) = self.blocks.get_mut(number as usize / BLOCK) else {
+            return;
+        };
+
+        // Items are often removed in order, and then a neighbour decides.
+        let at = number as usize % BLOCK;
+        let mut nearby = items.iter().skip(at.saturating_sub(1)).take(3);
+        if nearby.all(&is_default) && items.iter().all(&is_default) {
+            self.len -= items.len();
+            *items = Vec::new();
+        }
+    }
+
     /// All items with their numbers.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, &T)> {
         let starts = (0..=u32::MAX).step_by(BLOCK).zip(&self.blocks);

@@ -140,6 +140,9 @@ impl<C: Cover> FieldIndex for Keyed<C> {
             [key] => Keys::One(key),
             _ => Keys::Other(keys.into()),
         };
+        if values.is_empty() {
+            self.keys.shrink_at(id, |keys| keys.as_slice().is_empty());
+        }
     }
 
     fn estimate(&self, condition: &Condition) -> u64 {

@@ -25,7 +25,7 @@ pub(crate) struct Document<'d> {
 }
 
 /// The numbers of a [`Document`]. They have an array of their own, because a query may read those of all its hits.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Norms {
     pub(crate) score: f32,
     pub(crate) length: u32,
@@ -205,9 +205,17 @@ impl Documents {
         self.key_bytes -= heap_bytes(self.records.take(doc).key.len());
         drop(self.payloads.take(doc));
         self.norms.take(doc);
-        *self.sequences.slot(doc) = 0;
+        self.sequences.take(doc);
         self.retired.remove(doc);
         self.free.insert(doc);
+
+        self.records.shrink_at(doc, |record| {
+            record.key.is_empty() && record.fingerprint.is_none()
+        });
+        self.payloads.shrink_at(doc, Option::is_none);
+        self.norms
+            .shrink_at(doc, |norms| *norms == Norms::default());
+        self.sequences.shrink_at(doc, |sequence| *sequence == 0);
     }
 
     /// The memory of the table from numbers to documents, and of the table from keys to numbers.

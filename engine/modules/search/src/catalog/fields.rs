@@ -153,7 +153,9 @@ impl FieldState {
         self.missing.remove(doc);
         self.lists.remove(doc);
         self.numbers.take(doc);
+        self.numbers.shrink_at(doc, |bits| *bits == 0);
         self.set_string(doc, None);
+        self.strings.shrink_at(doc, Option::is_none);
     }
 
     /// The memory of the values for sorting.

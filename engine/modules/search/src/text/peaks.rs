@@ -7,7 +7,7 @@ const FULL: u32 = 15;
 
 /// The terms are hashed into 16 buckets, and each keeps the highest frequency of its terms. So the most frequent words of a
 /// long text spoil the bounds of few others.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Peaks {
     buckets: [u8; 8],
     /// The highest frequency of any term; 0 if there is none.

@@ -71,6 +71,8 @@ struct Term {
 #[derive(Debug)]
 pub(super) struct Dictionary {
     terms: Blocks<Term>,
+    /// Stands for the terms whose block was freed. A paused query may still have their numbers.
+    removed: Term,
     /// A hash table with chains. It grows by linear hashing, which splits one bucket at a time.
     buckets: Blocks<Link>,
     bucket_count: u32,
@@ -95,6 +97,7 @@ impl Dictionary {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             terms: Blocks::default(),
+            removed: Term::default(),
             buckets: Blocks::default(),
             bucket_count: 1,
             hasher: dovetail_base::map::hasher(seed),
@@ -115,7 +118,7 @@ impl Dictionary {
 
     #[inline]
     fn term(&self, id: u32) -> &Term {
-        self.terms.get(id).expect("the number was given to a term")
+        self.terms.get(id).unwrap_or(&self.removed)
     }
 
     pub(super) fn postings(&self, id: u32) -> &Postings {
@@ -201,6 +204,8 @@ impl Dictionary {
             Some(before) => self.terms.slot(before).next = next,
             None => *self.buckets.slot(self.bucket_of(hash)) = next,
         }
+        self.buckets
+            .shrink_at(self.bucket_of(hash), Option::is_none);
     }
 
     /// Adds a bucket, which gets a part of the terms of an older one.
@@ -280,6 +285,8 @@ impl Dictionary {
         self.order.remove(self.position(self.term(id).text.bytes()));
         self.unlink(id);
         self.text_bytes -= self.terms.take(id).text.heap_bytes();
+        self.terms
+            .shrink_at(id, |term| matches!(term.postings, Postings::None));
         self.free.insert(id);
     }
 

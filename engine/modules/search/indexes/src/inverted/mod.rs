@@ -194,6 +194,9 @@ impl FieldIndex for InvertedIndex {
         self.pairs = self.pairs + new.len() - old.len();
         self.record_bytes = self.record_bytes + heap_bytes(new.bytes()) - heap_bytes(old.bytes());
         *old = new;
+        if values.is_empty() {
+            self.records.shrink_at(doc, |record| record.len() == 0);
+        }
     }
 
     fn estimate(&self, condition: &Condition) -> u64 {

@@ -95,6 +95,8 @@ impl FieldIndex for Shapes {
     fn remove(&mut self, doc: DocId) {
         if self.docs.contains(doc) {
             self.insert(doc, &[]);
+            self.geometries
+                .shrink_at(doc, |geometries| geometries.is_empty());
         }
     }
 

@@ -183,7 +183,12 @@ impl Store {
     /// Replaces the slot of `owner`, and returns the old one.
     fn set_slot(&mut self, owner: Owner, slot: Option<Slot>) -> Option<Slot> {
         match (owner, slot) {
-            ((doc, 0), _) => std::mem::replace(self.first.slot(doc), slot),
+            ((doc, 0), Some(slot)) => self.first.slot(doc).replace(slot),
+            ((doc, 0), None) => {
+                let old = self.first.take(doc);
+                self.first.shrink_at(doc, Option::is_none);
+                old
+            }
             (_, Some(slot)) => self.further.insert(owner, slot),
             (_, None) => self.further.remove(&owner),
         }
