@@ -3,7 +3,7 @@
 use super::StreamId;
 use super::pending::{Delivery, Pending, PendingList};
 use dovetail_memory::heap_bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -156,8 +156,8 @@ pub struct Group {
     pending: PendingList,
     /// The consumers. A consumer's number is its index here; `None` marks a removed consumer.
     consumers: Vec<Option<Consumer>>,
-    /// The numbers of removed consumers, to be used again.
-    free: Vec<u32>,
+    /// The numbers of removed consumers, to be used again. The lowest is used first, so that `consumers` can shrink.
+    free: BTreeSet<u32>,
     by_name: BTreeMap<Arc<[u8]>, u32>,
 }
 
@@ -221,7 +221,7 @@ impl Group {
             active_ms: None,
             pending: 0,
         });
-        let number = self.free.pop().unwrap_or_else(|| {
+        let number = self.free.pop_first().unwrap_or_else(|| {
             self.consumers.push(None);
             u32::try_from(self.consumers.len() - 1).unwrap_or(u32::MAX)
         });
@@ -234,7 +234,7 @@ impl Group {
     /// consumer.
     pub fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
         let number = self.by_name.remove(name)?;
-        self.free.push(number);
+        self.free.insert(number);
         let consumer = self.consumers[number as usize].take();
         let expected = consumer.map_or(0, |consumer| consumer.pending);
         let removed = match expected {
@@ -242,6 +242,13 @@ impl Group {
             _ => self.pending.remove_consumer(number),
         };
         debug_assert_eq!(removed, expected, "pending entries of a removed consumer");
+
+        while self.consumers.pop_if(|last| last.is_none()).is_some() {
+            self.free.pop_last();
+        }
+        if self.consumers.len() < self.consumers.capacity() / 4 {
+            self.consumers.shrink_to(2 * self.consumers.len());
+        }
         Some(removed)
     }
 
