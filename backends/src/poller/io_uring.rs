@@ -31,6 +31,11 @@ use std::collections::VecDeque;
 use std::os::fd::AsFd;
 use std::sync::Arc;
 
+/// The number of spare reply buffers that a poller may keep while it sleeps without a timeout.
+const IDLE_BUFFERS_MAX: usize = 8;
+/// A poller with more of them wakes after this time to free them.
+const IDLE_AFTER: Micros = Micros::from_millis(20);
+
 /// The rest of a large value is received directly into the engine's buffer if at least this many bytes are missing.
 /// For fewer, copying costs less than cancelling and restarting the multishot receive.
 const DIRECT_BYTES: usize = 8 * 1024;
@@ -407,8 +412,18 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
         {
             return self.submit_and_wait(WaitOptions::AT_ONCE);
         }
-        let timeout = self.accept_pause.limit(options.timeout);
-        self.submit_and_wait(WaitOptions { timeout, ..options })
+        let mut timeout = self.accept_pause.limit(options.timeout);
+        if timeout.is_none() && self.ring.spare_buffers() > IDLE_BUFFERS_MAX {
+            // An I/O thread sleeps without a timeout, and would keep the buffers of its last burst for ever.
+            timeout = Some(IDLE_AFTER);
+        }
+        self.submit_and_wait(WaitOptions { timeout, ..options })?;
+
+        // A poller has no clock. But a sleep that ends without an event shows that the server has time to spare.
+        if self.done.is_empty() && timeout != WaitOptions::AT_ONCE.timeout {
+            self.ring.free_unused_buffers();
+        }
+        Ok(())
     }
 
     fn next(&mut self) -> Option<Event<'_>> {

@@ -271,6 +271,22 @@ impl Reader {
         self.buf.capacity()
     }
 
+    /// Frees the buffer if all of it was parsed, and it is much larger than `needed` bytes.
+    pub fn trim(&mut self, needed: usize) {
+        let is_drained = self.stage == Stage::Record && self.start == self.filled;
+        if !is_drained || self.buf.len() <= needed.saturating_mul(2).max(BUFFER_BYTES) {
+            return;
+        }
+
+        self.base = self.offset();
+        self.start = 0;
+        self.at = 0;
+        self.filled = 0;
+        self.buf = Vec::new();
+        self.spans = Vec::new();
+        self.large = Vec::new();
+    }
+
     /// Raises the limit for arguments to `bytes`. The reader must accept every argument that `proto-max-bulk-len`
     /// lets clients send.
     #[must_use]

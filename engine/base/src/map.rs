@@ -1,6 +1,7 @@
 //! Hash maps and sets whose iteration order depends only on a seed, so that simulations can be repeated.
 
 use ahash::RandomState;
+use std::hash::Hash;
 
 /// A hash map with a seeded hasher.
 #[expect(
@@ -37,4 +38,26 @@ pub fn map<K, V>(seed: u64) -> Map<K, V> {
 #[must_use]
 pub fn set<K>(seed: u64) -> Set<K> {
     Set::with_hasher(hasher(seed))
+}
+
+/// A table with room for this many entries is not worth shrinking.
+const SMALL_CAPACITY: usize = 256;
+
+/// Whether most of a table is empty. The wide margin keeps a table from shrinking and growing in turn.
+const fn is_sparse(len: usize, capacity: usize) -> bool {
+    capacity > SMALL_CAPACITY && len < capacity / 8
+}
+
+/// Frees the unused part of a map that is mostly empty. Call it after a removal: it is amortized O(1).
+pub fn shrink_map<K: Eq + Hash, V>(map: &mut Map<K, V>) {
+    if is_sparse(map.len(), map.capacity()) {
+        map.shrink_to(2 * map.len());
+    }
+}
+
+/// Like [`shrink_map`], for a set.
+pub fn shrink_set<K: Eq + Hash>(set: &mut Set<K>) {
+    if is_sparse(set.len(), set.capacity()) {
+        set.shrink_to(2 * set.len());
+    }
 }

@@ -122,6 +122,12 @@ impl Propagation {
         self.bytes.capacity() + self.replacement.capacity()
     }
 
+    /// Frees the room that large commands have needed, but keeps `needed` bytes.
+    pub fn trim(&mut self, needed: usize) {
+        self.replacement.shrink_to(needed.max(KEPT_BYTES));
+        self.log_edits.shrink_to_fit();
+    }
+
     /// The offset where the next record will begin.
     #[must_use]
     pub fn end_offset(&self) -> u64 {

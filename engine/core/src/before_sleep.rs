@@ -345,6 +345,7 @@ impl Engine {
         tracking::on_cron(server);
         self.expiry.on_cron(server);
         self.defrag.on_cron(server);
+        self.trimmer.on_cron(server);
         if !server.is_loading() {
             check_memory_limit(server);
             if let Some(ended) = check_save(server) {

@@ -63,7 +63,7 @@ pub mod psync {
 use crate::client::{Acceptor, Requests, send_all_replies};
 use crate::cluster::Fanouts;
 use crate::http::HttpClients;
-use crate::memory::Defrag;
+use crate::memory::{Defrag, Trimmer};
 use crate::persistence::Loader;
 use crate::pubsub::deliver;
 use crate::replication::Links;
@@ -155,6 +155,7 @@ pub struct Engine {
     requests: Requests,
     expiry: Expiry,
     defrag: Defrag,
+    trimmer: Trimmer,
     store_driver: StoreDriver,
     loader: Loader,
     replicator: Replicator,
@@ -189,6 +190,7 @@ impl Engine {
             requests: Requests::default(),
             expiry: Expiry::default(),
             defrag: Defrag::default(),
+            trimmer: Trimmer::default(),
             store_driver: StoreDriver::default(),
             loader: Loader::default(),
             replicator: Replicator::default(),

@@ -131,6 +131,16 @@ impl Scripts {
         sources + self.len() * (size_of::<Script>() + size_of::<(Sha, ScriptId)>())
     }
 
+    /// Frees the garbage of the VMs that have not worked since the last call.
+    pub fn trim(&mut self) {
+        if self.is_running {
+            return;
+        }
+        for vm in [&mut self.vm, &mut self.functions.vm].into_iter().flatten() {
+            vm.trim();
+        }
+    }
+
     /// The VM for `callee`: that of the scripts or that of the functions. `None` while the executor has taken it to
     /// run code.
     pub const fn vm_of(&mut self, callee: &Callee) -> &mut Option<Box<LuaVm>> {

@@ -116,6 +116,8 @@ pub enum Resume {
         /// Whether `math.random` is reset to its initial seed, as it is for each script in Redis 6 and older.
         restarts_random: bool,
     },
+    /// Drop the arguments and the result of the last script, and free all garbage.
+    Collect,
     /// End the VM.
     Quit,
 }
@@ -182,6 +184,7 @@ impl ArgBuffer {
         if self.bytes.capacity() > KEPT_BYTES {
             self.bytes = Vec::new();
         }
+        self.spans.shrink_to(KEPT_BYTES / size_of::<Span>());
     }
 
     /// Appends an argument. Returns false when the request would be too long.

@@ -279,6 +279,7 @@ impl Functions {
         if let Some(vm) = self.vm.as_mut().filter(|vm| !vm.has_ended()) {
             let done = vm.resume(Resume::Forget { id });
             debug_assert_eq!(done, Some(Yield::Ready), "the VM keeps an old function");
+            vm.expect_garbage();
         }
     }
 

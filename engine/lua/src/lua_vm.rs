@@ -38,6 +38,8 @@ const MEMORY_HINT: &[u8] =
     b" (a script may use what maxmemory has free, and four times command-max-memory)";
 /// How many more bytes a Lua function may allocate when a hook calls it.
 const SPARE_BYTES: usize = 1 << 20;
+/// Less garbage than this is not worth a full collection.
+const GARBAGE_BYTES_MIN: usize = 64 << 10;
 
 /// Whether a VM runs scripts or functions. Scripts find their keys and arguments in global variables; functions get
 /// them as parameters.
@@ -55,6 +57,10 @@ type Routine = Coroutine<Resume, Yield, (), DefaultStack>;
 pub struct LuaVm {
     routine: Routine,
     buffers: Rc<SharedBuffers>,
+    /// Whether the VM has worked since the last [`Self::trim`].
+    was_used: bool,
+    /// The memory that was in use at the start, or after the last collection of [`Self::trim`], in bytes.
+    trimmed_bytes: usize,
 }
 
 impl std::fmt::Debug for LuaVm {
@@ -80,8 +86,15 @@ impl LuaVm {
             // `None`.
             run_vm(&vm_buffers, yielder, environment, debugged).ok();
         });
-        let mut vm = Self { routine, buffers };
-        (vm.resume(Resume::Continue)? == Yield::Ready).then_some(vm)
+        let mut vm = Self {
+            routine,
+            buffers,
+            was_used: false,
+            trimmed_bytes: 0,
+        };
+        let is_ready = vm.resume(Resume::Continue)? == Yield::Ready;
+        vm.trimmed_bytes = vm.buffers.memory.get();
+        is_ready.then_some(vm)
     }
 
     /// The buffers that the VM and the executor share.
@@ -101,12 +114,39 @@ impl LuaVm {
         self.routine.done()
     }
 
+    /// Collects garbage if the VM has not worked since the last call. Lua collects only while it allocates, so an idle
+    /// VM would keep its garbage for ever. No script may be running.
+    pub(super) fn trim(&mut self) {
+        if std::mem::take(&mut self.was_used) {
+            return;
+        }
+        self.buffers.clear_and_shrink();
+
+        // A collection visits all that is alive, so the garbage must be a fair part of that.
+        let worthwhile = self.trimmed_bytes + self.trimmed_bytes / 4 + GARBAGE_BYTES_MIN;
+        if self.buffers.memory.get() < worthwhile {
+            return;
+        }
+
+        let mut step = self.resume(Resume::Collect);
+        while step == Some(Yield::Tick) {
+            step = self.resume(Resume::Continue);
+        }
+        self.trimmed_bytes = self.buffers.memory.get();
+    }
+
+    /// Makes [`Self::trim`] collect although the VM has not grown, because code was removed.
+    pub(super) const fn expect_garbage(&mut self) {
+        self.trimmed_bytes = 0;
+    }
+
     /// Runs the VM until it yields again. `None` when it has ended.
     #[inline]
     pub fn resume(&mut self, with: Resume) -> Option<Yield> {
         if self.routine.done() {
             return None;
         }
+        self.was_used = true;
         match self.routine.resume(with) {
             CoroutineResult::Yield(step) => Some(step),
             CoroutineResult::Return(()) => None,
@@ -160,6 +200,18 @@ impl EngineLink<'_> {
             self.live_bytes.set(lua.used_memory());
         }
         Ok(())
+    }
+
+    /// Frees all garbage. A collection only halves Lua's string table and its buffer for concatenation, so it takes several.
+    fn collect_all(&self, lua: &Lua) -> mlua::Result<()> {
+        loop {
+            let before = lua.used_memory();
+            lua.gc_collect()?;
+            self.live_bytes.set(lua.used_memory());
+            if before.saturating_sub(lua.used_memory()) < GARBAGE_BYTES_MIN {
+                return Ok(());
+            }
+        }
     }
 
     /// Yields to the executor and returns its answer. An error when the script must end.
@@ -396,6 +448,8 @@ pub(super) struct CompiledScripts<'a> {
     /// them.
     reusable: Cell<bool>,
     running: Cell<bool>,
+    /// Set while the loop of the prelude runs the empty script of [`Self::empty_script`].
+    collecting: Cell<bool>,
     protocol: Cell<dovetail_resp::Protocol>,
 }
 
@@ -408,6 +462,7 @@ impl<'a> CompiledScripts<'a> {
             tables: RefCell::default(),
             reusable: Cell::default(),
             running: Cell::default(),
+            collecting: Cell::default(),
             protocol: Cell::default(),
         })
     }
@@ -459,6 +514,9 @@ impl<'a> CompiledScripts<'a> {
             false => Yield::Ready,
         };
         drop(value);
+        if self.collecting.take() {
+            link.collect_all(lua)?;
+        }
         link.collect_if_near_limit(lua)?;
         self.wait_for_run(lua, step)
     }
@@ -543,10 +601,23 @@ impl<'a> CompiledScripts<'a> {
                     self.functions.raw_set(id + 1, Value::Nil)?;
                     step = Yield::Ready;
                 }
+                Resume::Collect => return self.empty_script(lua),
                 Resume::Quit => return Ok((None, None, None, false)),
                 _ => step = Yield::Ready,
             }
         }
+    }
+
+    /// Returns a script that does nothing, after which garbage is collected. The loop of the prelude holds the arguments
+    /// and the result of a script until it has run the next one.
+    fn empty_script(&self, lua: &Lua) -> mlua::Result<NextScript> {
+        self.tables.take();
+        self.collecting.set(true);
+
+        let nothing = lua.create_function(|_, ()| Ok(()))?;
+        let keys = lua.create_table()?;
+        let args = lua.create_table()?;
+        Ok((Some(nothing), Some(keys), Some(args), false))
     }
 
     /// Returns script or function `id` with its keys and arguments.

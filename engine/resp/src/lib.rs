@@ -8,6 +8,7 @@ mod buf;
 mod http;
 mod parser;
 mod reply;
+mod spare;
 pub mod split_args;
 mod value;
 
@@ -16,4 +17,5 @@ pub use buf::{Mark, ReplyBuf};
 pub use http::{HTTP_WARNING, is_http};
 pub use parser::{LARGE_ARG_BYTES, Limits, Parser, ProtocolError, Stop};
 pub use reply::{Protocol, Reply};
+pub use spare::SpareBuffers;
 pub use value::{BadReply, Value, ValueReader};

@@ -18,7 +18,7 @@ pub(crate) use probe::features;
 
 use super::{last_error, system_error, timespec};
 use dovetail_base::Micros;
-use dovetail_resp::ReplyBuf;
+use dovetail_resp::{ReplyBuf, SpareBuffers};
 use dovetail_seam::poller::{CallCounts, SystemError, WaitOptions};
 use in_flight::{Header, InFlight, KernelMemory, TrySend};
 use io_uring::squeue::{Entry, Flags};
@@ -39,8 +39,6 @@ const WANT_MAX: u32 = COMPLETIONS / 2;
 const TRANSFER_MAX: usize = 1 << 30;
 /// Reply buffers larger than this are freed instead of reused.
 const REPLY_KEPT_BYTES_MAX: usize = 64 * 1024;
-/// The maximum number of empty reply buffers that are kept for reuse.
-const SPARE_MAX: usize = 1024;
 /// The buffer group id of the pool.
 const GROUP: u16 = 0;
 /// Flag in the user data of try-sends, whose memory is in `try_sends`.
@@ -105,7 +103,7 @@ pub(crate) struct Ring {
     registered: Option<RawFd>,
     /// Flags of every wait.
     wait_flags: EnterFlags,
-    spare: Vec<ReplyBuf>,
+    spare: SpareBuffers,
     calls: CallCounts,
     /// The first error while a request was queued.
     failure: Option<SystemError>,
@@ -186,7 +184,7 @@ impl Ring {
             },
             registered: None,
             wait_flags: EnterFlags::GETEVENTS | EnterFlags::EXT_ARG,
-            spare: Vec::new(),
+            spare: SpareBuffers::default(),
             calls: CallCounts::default(),
             failure: None,
         };
@@ -356,9 +354,20 @@ impl Ring {
     /// Keeps the buffer of a sent reply for reuse.
     pub(crate) fn recycle(&mut self, mut reply: ReplyBuf) {
         reply.clear(REPLY_KEPT_BYTES_MAX);
-        if self.spare.len() < SPARE_MAX && reply.capacity() > 0 {
-            self.spare.push(reply);
+        if self.spare.has_room() && reply.capacity() > 0 {
+            self.spare.put(reply);
         }
+    }
+
+    /// The number of reply buffers that are kept for reuse.
+    pub(crate) const fn spare_buffers(&self) -> usize {
+        self.spare.count()
+    }
+
+    /// Frees the reply buffers that were not used since the last call.
+    #[cold]
+    pub(crate) fn free_unused_buffers(&mut self) {
+        self.spare.age();
     }
 
     /// Queues a non-blocking send of `reply`. It completes, as a [`FinishedSend`], only if the kernel could not send
@@ -380,7 +389,7 @@ impl Ring {
         if described != reply.len() {
             return false;
         }
-        let spare = self.spare.pop().unwrap_or_default();
+        let spare = self.spare.take().unwrap_or_default();
         let reply = std::mem::replace(reply, spare);
         let at = self.in_flight.try_sends.len() as u64;
         self.in_flight.try_sends.push(TrySend {

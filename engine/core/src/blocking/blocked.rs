@@ -10,7 +10,7 @@
 use crate::NEVER;
 use crate::client::{Clients, SessionFlags};
 use crate::ctx::{Caller as _, ServerCtx};
-use dovetail_base::map::{Map, hasher};
+use dovetail_base::map::{Map, hasher, shrink_map};
 use dovetail_base::{ConnId, DbIndex, Micros, Now};
 use dovetail_command::CommandId;
 use dovetail_command::ctx::{BlockedOn, WakeOn};
@@ -186,6 +186,7 @@ impl Blocked {
         keyspace: &mut Keyspace,
     ) -> Option<BlockedClient> {
         let waiting = self.waiting.remove(&conn)?;
+        shrink_map(&mut self.waiting);
         self.ack_waits -= usize::from(waiting.waits_for_acks());
         self.group_waits -= usize::from(waiting.waits_for_group());
         let had_ttl = self

@@ -171,7 +171,7 @@ impl Clients {
         self.totals.spare += bytes;
     }
 
-    /// Subtracts an empty buffer from the spare bytes, because it is in use again.
+    /// Subtracts an empty buffer from the spare bytes, because it is in use again or was freed.
     #[inline]
     pub(super) fn note_spare_used(&mut self, bytes: usize) {
         debug_assert!(

@@ -5,19 +5,17 @@ use super::session::SessionFlags;
 use crate::server_state::ServerState;
 use crate::stats::Counter;
 use dovetail_base::ConnId;
-use dovetail_resp::ReplyBuf;
+use dovetail_resp::{ReplyBuf, SpareBuffers};
 use dovetail_seam::log_event::{self, LogEvent, LogValue};
 
 /// Empty output buffers larger than this are freed.
 const SPARE_BYTES_MAX: usize = 64 * 1024;
-/// The number of empty output buffers that are kept for reuse.
-const SPARES_MAX: usize = 1024;
 
 /// The state of output that all connections share.
 #[derive(Debug, Default)]
 pub(crate) struct Outputs {
     /// Empty buffers, for the next connections that get a reply.
-    pub(super) spare: Vec<ReplyBuf>,
+    pub(super) spare: SpareBuffers,
     /// The connections whose replies wait for the AOF or for replicas.
     pub(super) delayed: Vec<ConnId>,
     pub(super) limit: ClientLimit,
@@ -110,7 +108,7 @@ impl ServerState {
                 self.clients.note_replies(output.capacity(), 0);
                 output
             }
-            _ => match self.outputs.spare.pop() {
+            _ => match self.outputs.spare.take() {
                 Some(output) => {
                     debug_assert!(
                         output.is_empty(),
@@ -145,14 +143,35 @@ impl ServerState {
 
     /// Keeps an output buffer for reuse, unless it is large or enough are kept.
     pub(super) fn keep_spare_buffer(&mut self, mut output: ReplyBuf) {
-        if self.outputs.spare.len() < SPARES_MAX {
+        if self.outputs.spare.has_room() {
             output.clear(SPARE_BYTES_MAX);
             debug_assert!(
                 output.capacity() <= SPARE_BYTES_MAX,
                 "idle buffers would use much memory"
             );
             self.clients.note_spare(output.capacity());
-            self.outputs.spare.push(output);
+            self.outputs.spare.put(output);
         }
+    }
+
+    /// Gives a spare buffer to a connection that has none. The caller then writes to its output directly. Without this,
+    /// each write would allocate a buffer, and add it to the spare ones after it is sent.
+    pub(crate) fn provide_output_buffer(&mut self, id: ConnId) {
+        if let Some(conn) = self.clients.get_mut(id)
+            && conn.output.memory() == 0
+            && !conn.output.is_cut()
+            && let Some(buffer) = self.outputs.spare.take()
+        {
+            let bytes = buffer.capacity();
+            conn.output = buffer;
+            self.clients.note_spare_used(bytes);
+            self.clients.note_replies(0, bytes);
+        }
+    }
+
+    /// Frees the spare buffers that were not used since the last call.
+    pub(crate) fn free_unused_buffers(&mut self) {
+        let freed = self.outputs.spare.age();
+        self.clients.note_spare_used(freed);
     }
 }

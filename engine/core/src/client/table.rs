@@ -7,7 +7,7 @@ use super::pause::{HeldSlots, Pause, WritePause};
 use super::postponed::Postponed;
 use super::session::{Session, SessionFlags};
 use dovetail_base::ids::PRIMARY;
-use dovetail_base::map::{Map, map};
+use dovetail_base::map::{Map, map, shrink_map};
 use dovetail_base::{ConnId, Micros};
 use dovetail_command::continuation::Continuations;
 use dovetail_memory::prefetch;
@@ -107,6 +107,12 @@ impl Clients {
             cron_slot: 0,
             supported: usize::MAX,
         }
+    }
+
+    /// Frees the room that the tables have needed for clients that are gone.
+    pub(crate) fn trim(&mut self) {
+        shrink_map(&mut self.by_client_id);
+        self.read_replies.shrink_to(WRITE_REPLIES_KEPT);
     }
 
     /// Sets the number of connections that the poller supports.

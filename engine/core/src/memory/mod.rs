@@ -1,12 +1,14 @@
-//! Memory management: what counts towards `maxmemory`, active defragmentation, lazy freeing, and the MEMORY command.
+//! Memory management: what counts towards `maxmemory`, active defragmentation, lazy freeing, trimming, and the MEMORY command.
 
 mod accounting;
 pub(crate) mod commands;
 mod defrag;
 pub(crate) mod info;
 mod lazyfree;
+mod trim;
 
 pub(crate) use accounting::{facts, memory_of_keys, reason_to_stop_replica, transient_bytes};
 pub(crate) use commands::{Usage, string_capacity};
 pub(crate) use defrag::Defrag;
 pub(crate) use lazyfree::{free_discarded, free_memory, has_memory_to_free};
+pub(crate) use trim::Trimmer;

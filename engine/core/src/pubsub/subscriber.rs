@@ -81,6 +81,7 @@ pub(crate) fn unsubscribe(ctx: &mut ServerCtx<'_>, topic: Topic, name: &[u8]) {
         return;
     }
     names.bytes -= name.len();
+    map::shrink_set(&mut names.sets[topic as usize]);
     let is_last = names.sets.iter().all(Set::is_empty);
     ctx.server.pubsub.unsubscribe(topic, name, ctx.conn);
     if is_last {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use dovetail_base::ConnId;
 use dovetail_base::budget::{Budget, OverBudget};
 use dovetail_base::glob::{self, CaseFold};
-use dovetail_base::map::{Map, map};
+use dovetail_base::map::{Map, map, shrink_map};
 use std::collections::BTreeMap;
 
 /// The names of channels are seldom longer.
@@ -116,6 +116,7 @@ impl Pubsub {
         if subscribers_of_name.conns.is_empty() {
             let sequence = subscribers_of_name.sequence;
             table.remove(name);
+            shrink_map(table);
             if topic == Topic::Pattern {
                 let pattern = self.order.remove(&sequence);
                 debug_assert!(

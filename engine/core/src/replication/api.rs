@@ -95,7 +95,17 @@ impl Replication {
         &mut self.replica_only
     }
 
-    /// Whether that buffer has commands that are not in the backlog yet.
+    /// Frees the room that large changes have needed in the buffers of the stream, but keeps `needed` bytes in each.
+    pub(crate) fn trim_buffers(&mut self, needed: usize) {
+        self.replica_only.shrink_to(needed);
+        if let Some(primary) = &mut self.primary
+            && let Some(stream) = primary.stream_mut()
+        {
+            stream.trim(needed);
+        }
+    }
+
+    /// Whether the buffer of [`Self::for_replicas_only`] has commands that are not in the backlog yet.
     pub(crate) const fn has_commands_for_replicas(&self) -> bool {
         !self.replica_only.is_empty()
     }

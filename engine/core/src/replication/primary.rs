@@ -77,7 +77,11 @@ impl Sender {
             if !server.has_output_room(id, WINDOW_BYTES) {
                 continue;
             }
-            let Some(conn) = server.clients.conn_to_write_to(id) else {
+            if server.clients.conn_to_write_to(id).is_none() {
+                continue;
+            }
+            server.provide_output_buffer(id);
+            let Some(conn) = server.clients.get_mut(id) else {
                 continue;
             };
             let read = server

@@ -58,6 +58,15 @@ impl Stream {
         self.reader.memory() + self.pending.capacity() + self.lent_memory
     }
 
+    /// Frees the room that large changes have needed, but keeps `needed` bytes in each buffer.
+    pub(super) fn trim(&mut self, needed: usize) {
+        // Otherwise a large change is arriving, and the buffers would grow again.
+        if self.pending.is_empty() {
+            self.pending.shrink_to(needed);
+            self.reader.trim(needed);
+        }
+    }
+
     /// Adds received bytes.
     pub(crate) fn take(&mut self, bytes: &[u8]) {
         self.pending.extend_from_slice(bytes);

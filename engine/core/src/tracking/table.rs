@@ -12,7 +12,7 @@ use super::read_keys::{ReadKeys, ReaderNumber};
 use crate::client::SessionFlags;
 use crate::server_state::ServerState;
 
-use dovetail_base::map::{Map, map};
+use dovetail_base::map::{Map, map, shrink_map};
 use dovetail_base::{ConnId, DbIndex};
 use dovetail_dataset::keyspace::Key;
 use dovetail_memory::PageSource;
@@ -224,6 +224,8 @@ impl Tracking {
             return;
         };
         self.by_number.remove(&client.number);
+        shrink_map(&mut self.clients);
+        shrink_map(&mut self.by_number);
         for prefix in client.prefixes() {
             self.broadcasts.remove(prefix, client.client_id);
         }

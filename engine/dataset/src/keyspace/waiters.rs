@@ -2,7 +2,7 @@
 
 use ahash::RandomState;
 use dovetail_base::ConnId;
-use dovetail_base::map::Map;
+use dovetail_base::map::{Map, shrink_map};
 use std::collections::BTreeMap;
 
 /// The blocked clients of one database.
@@ -80,6 +80,7 @@ impl Waiters {
         }
         if queue.clients.is_empty() {
             self.queues.remove(key);
+            shrink_map(&mut self.queues);
         }
     }
 

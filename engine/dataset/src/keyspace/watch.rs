@@ -1,7 +1,7 @@
 //! The keys that clients watch with WATCH.
 
 use ahash::RandomState;
-use dovetail_base::map::Map;
+use dovetail_base::map::{Map, shrink_map};
 use dovetail_base::{ConnId, DbIndex};
 
 /// A key that a client watches with WATCH, as stored in the client's state.
@@ -73,6 +73,7 @@ impl Watch {
             watchers.retain(|watcher| watcher.conn != conn);
             if watchers.is_empty() {
                 self.watchers.remove(key);
+                shrink_map(&mut self.watchers);
             }
         }
     }
