@@ -108,8 +108,11 @@ const WANTED: &[Wanted] = &[
 
 /// Flags of Valkey 9 that the subject may have although 7.2 does not: one for commands that may run during a
 /// slow script, and one for commands that are refused in a transaction. 7.2 refuses the latter, too, without
-/// a flag.
+/// a flag. Redis 8.8 also refuses subscriptions when memory is full.
 const NEWER_FLAGS: &[(&str, &str)] = &[
+    ("subscribe", "+denyoom"),
+    ("psubscribe", "+denyoom"),
+    ("ssubscribe", "+denyoom"),
     ("multi", "+no_multi"),
     ("watch", "+no_multi"),
     ("client|reply", "+no_multi"),

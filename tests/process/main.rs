@@ -17,6 +17,7 @@ mod index_metrics;
 mod large_pages;
 mod listening;
 mod many_clients;
+mod memory;
 mod migrating;
 mod misbehaving;
 mod monitoring;

@@ -54,6 +54,8 @@ const LEFT_OUT: &[(&str, &str, &str)] = &[
         "evicting::",
         "these tests expect values to fill the memory, and their keys to be evicted",
     ),
+    ("process", "memory::idle::", MEASURES_MEMORY),
+    ("process", "memory::limits::", MEASURES_MEMORY),
     ("search", "a_scan_waits_while_memory_is_full", FILLS_MEMORY),
     ("search", "an_index_that_waits_for_memory", FILLS_MEMORY),
     ("search", "keys_are_evicted_for_a_scan", FILLS_MEMORY),

@@ -95,6 +95,8 @@ pub struct LogEntry {
 /// ACL LOG cuts object and user names to this many bytes, so that a client without permissions cannot fill the
 /// memory.
 const TEXT_MAX: usize = 1024;
+/// The same for the description of the client, which has names that the client has chosen.
+const CLIENT_BYTES_MAX: usize = 4096;
 
 /// The ACL LOG: the most recent denied requests and logins.
 #[derive(Debug, Default)]
@@ -106,7 +108,11 @@ pub struct AclLog {
 
 impl AclLog {
     /// Adds a denial. The log keeps at most `most` entries.
-    pub fn note(&mut self, mut denied: Denied, client: String, now: Now, most: u64) {
+    pub fn note(&mut self, mut denied: Denied, mut client: String, now: Now, most: u64) {
+        if client.len() > CLIENT_BYTES_MAX {
+            client.truncate(client.floor_char_boundary(CLIENT_BYTES_MAX));
+            client.shrink_to_fit();
+        }
         for text in [&mut denied.object, &mut denied.user] {
             if text.len() > TEXT_MAX {
                 *text = text[..TEXT_MAX].into();

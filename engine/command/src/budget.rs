@@ -150,6 +150,14 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
         Err(GROWS_TOO_MUCH)
     }
 
+    /// Whether memory exceeds `maxmemory` by more than a command may add beyond it. Commands that run when memory is full,
+    /// and may still add data, stop here.
+    #[must_use]
+    pub fn is_far_over_maxmemory(&mut self) -> bool {
+        let excess = self.excess_memory();
+        excess > 0 && excess > self.limits().memory && !self.ignores_maxmemory()
+    }
+
     /// How many bytes the command may add to the dataset, if it wants to add at most `wanted`.
     #[must_use]
     pub fn growth_limit(&mut self, wanted: u64) -> u64 {

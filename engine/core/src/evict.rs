@@ -11,6 +11,7 @@
 
 use crate::ctx::ServerCtx;
 use crate::memory::free_discarded;
+use crate::persistence::PersistenceRestriction;
 use crate::pubsub::pass_on_changes;
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::Job;
@@ -179,6 +180,10 @@ impl Eviction {
         if excess == 0 {
             self.note_below_limit(ctx);
             return Room::Enough;
+        }
+        if ctx.server.persistence.restriction() == PersistenceRestriction::Loading {
+            // SUBSCRIBE and PUBLISH run while the dataset is loaded, and the rest of the AOF may need any key.
+            return Room::Pending;
         }
         if ctx.server.clients.has_result_for(ctx.conn) {
             // The command runs again after a long computation. It passed this check before, and its result is

@@ -45,6 +45,10 @@ pub struct Scripts {
     by_sha: Map<Sha, ScriptId>,
     by_source: Map<Bytes, ScriptId>,
     evaluated: usize,
+    /// The length of all sources.
+    source_bytes: usize,
+    /// The length of the sources of those scripts that may be evicted.
+    evaluated_bytes: usize,
     uses: u64,
     seed: u64,
     /// The Lua VM that runs the cached scripts; created with the first script.
@@ -77,6 +81,8 @@ impl Scripts {
             by_sha: map::map(seed),
             by_source: map::map(seed),
             evaluated: 0,
+            source_bytes: 0,
+            evaluated_bytes: 0,
             uses: 0,
             seed,
             vm: None,
@@ -127,8 +133,7 @@ impl Scripts {
     /// Memory of the cache in bytes, without the VM.
     #[must_use]
     pub fn cache_memory(&self) -> usize {
-        let sources: usize = self.scripts.iter().flatten().map(|s| s.source.len()).sum();
-        sources + self.len() * (size_of::<Script>() + size_of::<(Sha, ScriptId)>())
+        self.source_bytes + self.len() * (size_of::<Script>() + size_of::<(Sha, ScriptId)>())
     }
 
     /// Frees the garbage of the VMs that have not worked since the last call.
@@ -203,11 +208,36 @@ impl Scripts {
     /// # Errors
     /// The error line, when the source does not compile.
     pub fn find_or_compile(&mut self, source: &[u8]) -> Result<ScriptId, Vec<u8>> {
+        self.find_or_compile_within(source, usize::MAX)
+    }
+
+    /// Like [`Self::find_or_compile`], and evicts other scripts of EVAL if the sources would exceed `bytes_max`.
+    ///
+    /// # Errors
+    /// As [`Self::find_or_compile`].
+    pub fn find_or_compile_within(
+        &mut self,
+        source: &[u8],
+        bytes_max: usize,
+    ) -> Result<ScriptId, Vec<u8>> {
         if let Some(id) = self.by_source.get(source) {
             return Ok(*id);
         }
-        self.make_room();
+
+        let room = bytes_max.saturating_sub(source.len());
+        while self.evaluated >= EVALUATED_MAX || self.evaluated_bytes > room {
+            if !self.evict_oldest() {
+                break;
+            }
+        }
         self.add(source, Origin::Evaluated)
+    }
+
+    /// Whether SCRIPT LOAD has added a script with this source.
+    #[must_use]
+    pub fn is_loaded(&self, source: &[u8]) -> bool {
+        let script = self.by_source.get(source).and_then(|id| self.script(*id));
+        script.is_some_and(|script| script.origin == Origin::Loaded)
     }
 
     /// Returns the script with this source for SCRIPT LOAD: it stays in the cache. Compiles it if it is new.
@@ -221,6 +251,7 @@ impl Scripts {
             {
                 script.origin = Origin::Loaded;
                 self.evaluated -= 1;
+                self.evaluated_bytes -= source.len();
             }
             return Ok(id);
         }
@@ -251,7 +282,11 @@ impl Scripts {
             self.by_source.len(),
             "two sources have the same digest"
         );
-        self.evaluated += usize::from(origin == Origin::Evaluated);
+        self.source_bytes += source.len();
+        if origin == Origin::Evaluated {
+            self.evaluated += 1;
+            self.evaluated_bytes += source.len();
+        }
         let script = Some(Script {
             sha,
             source,
@@ -288,32 +323,28 @@ impl Scripts {
         }
     }
 
-    /// Evicts the least recently used script of EVAL, if there are too many.
-    fn make_room(&mut self) {
-        if self.evaluated < EVALUATED_MAX {
-            return;
-        }
+    /// Evicts the least recently used script of EVAL. Returns false if there is none.
+    fn evict_oldest(&mut self) -> bool {
         let evaluated = self.scripts.iter().enumerate().filter_map(|(id, script)| {
             let script = script.as_ref()?;
             (script.origin == Origin::Evaluated).then_some((script.used, id))
         });
         let Some((_, id)) = evaluated.min() else {
-            return;
+            return false;
         };
         if let Some(script) = self.scripts[id].take() {
             self.by_sha.remove(&script.sha);
             self.by_source.remove(&script.source);
             self.evaluated -= 1;
+            self.source_bytes -= script.source.len();
+            self.evaluated_bytes -= script.source.len();
             self.evicted += 1;
         }
         if let Some(vm) = &mut self.vm {
             let done = vm.resume(Resume::Forget { id });
             debug_assert_eq!(done, Some(Yield::Ready), "the VM keeps an evicted script");
         }
-        debug_assert!(
-            self.evaluated < EVALUATED_MAX,
-            "no script was evicted, so the cache grows"
-        );
+        true
     }
 
     /// Sets the script or function that the executor runs next. Its keys and arguments must be in the shared buffers

@@ -80,8 +80,9 @@ impl Life {
         // The memory of Lua does not count. No value may be spilled while it is left out.
         server.ask(conn, "CONFIG SET maxmemory 1gb");
         meter.ignore(|| server.ask(conn, "EVAL return(1) 0"));
-        server.ask(conn, &format!("CONFIG SET maxmemory {maxmemory}"));
+        // A full server would refuse the subscriptions of the clients.
         let clients = Clients::connect(&mut server, twin);
+        server.ask(conn, &format!("CONFIG SET maxmemory {maxmemory}"));
         run.now = server.now;
         let has_index = run.has_index();
         let mut replica = run.replica.take();

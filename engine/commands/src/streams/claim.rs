@@ -3,8 +3,8 @@
 use super::pages;
 use super::read_group::{excess_record_bytes, record_delivery};
 use super::{
-    edit, edit_group, find_group, id, no_group, note_seen, peek, range_start, record_progress,
-    reply_entry, reply_id, row,
+    afford_consumer, edit, edit_group, find_group, id, no_group, note_seen, peek, range_start,
+    record_progress, reply_entry, reply_id, row,
 };
 use dovetail_base::number::{Digits, parse_i64};
 use dovetail_command::budget::ELEMENT_BYTES;
@@ -267,6 +267,7 @@ impl<'a> Claimer<'a> {
 fn xclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut claimer = Claimer::new(ctx, args);
     claimer.check(ctx)?;
+    afford_consumer(ctx, claimer.key.bytes, claimer.group, claimer.consumer)?;
     claimer.set_min_idle(args.get(4), "XCLAIM")?;
     let ids = args.iter_from(5).map_while(|arg| StreamId::parse(arg, 0));
     let mut ids: Vec<StreamId> = ids.collect();
@@ -407,6 +408,7 @@ fn xautoclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
     }
     claimer.check(ctx)?;
+    afford_consumer(ctx, claimer.key.bytes, claimer.group, claimer.consumer)?;
     let group = find_group(ctx, &claimer.key, claimer.group)?;
     let most = group.map_or(0, |group| group.pending().len()).min(count);
     claimer.afford_records(ctx, args, most as u64)?;

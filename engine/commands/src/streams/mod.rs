@@ -21,8 +21,9 @@ mod trim;
 
 use dovetail_base::DbIndex;
 use dovetail_base::number::Digits;
+use dovetail_command::budget::GROWS_TOO_MUCH;
 use dovetail_command::spec::Handler;
-use dovetail_command::{CmdError, Ctx, Flags, Spec};
+use dovetail_command::{CmdError, Ctx, Flags, Outcome, Spec};
 use dovetail_dataset::keyspace::{Edited, Entry, EventClasses, Key, Keyspace};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::stream::{self, Group, Stream, StreamId};
@@ -99,6 +100,21 @@ fn edit_group<T>(
     edit_group: impl FnOnce(&mut Group) -> T,
 ) -> Option<T> {
     edit(ctx, key, |stream| stream.group_mut(name).map(edit_group)).flatten()
+}
+
+/// Refuses to create a consumer if memory is far over `maxmemory`. A little over it is allowed, because it may take new
+/// consumers to drain the streams of a full server.
+fn afford_consumer(ctx: &mut Ctx<'_>, key: &[u8], group: &[u8], consumer: &[u8]) -> Outcome {
+    if !ctx.is_far_over_maxmemory() {
+        return Ok(());
+    }
+
+    let stream = peek(ctx.keyspace, ctx.db, &ctx.key(key));
+    let group = stream.and_then(|stream| stream.groups().get(group));
+    if group.is_some_and(|group| group.find_consumer(consumer).is_none()) {
+        return Err(GROWS_TOO_MUCH);
+    }
+    Ok(())
 }
 
 /// Sets the `seen-time` of a consumer to now. Creates the consumer if it is new.

@@ -3,8 +3,8 @@
 use super::pages;
 use super::request::{ReadRequest, Room, add_stream, begin_streams, stream_keys};
 use super::{
-    find_group, id, no_group, peek, record_progress, reply_entry, reply_id, reply_id_and_fields,
-    report_new_consumer, row, stream_mut,
+    afford_consumer, find_group, id, no_group, peek, record_progress, reply_entry, reply_id,
+    reply_id_and_fields, report_new_consumer, row, stream_mut,
 };
 use dovetail_base::Micros;
 use dovetail_base::number::Digits;
@@ -121,6 +121,9 @@ fn xreadgroup(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             })
         });
         ctx.afford(args, 0, bytes.fold(0, u64::saturating_add))?;
+    }
+    for (key, _) in request.streams(args) {
+        afford_consumer(ctx, key, group, consumer)?;
     }
     let start = ctx.reply.position();
     let mut room = request.room(start);

@@ -72,7 +72,7 @@ group! {
 
         /// Maximum number of keys that the server tracks for client-side caching; 0 is no limit. Above
         /// this limit the server stops tracking random keys, and tells the clients that these have
-        /// changed.
+        /// changed. It does the same when the keys take more than a quarter of maxmemory.
         tracking_table_max_keys: u64 = 1_000_000,
         "tracking-table-max-keys", LONG, Mutable, Live;
 

@@ -19,6 +19,10 @@ use dovetail_dataset::value::Kind;
 use dovetail_resp::{Args, OwnedArgs};
 use std::collections::BTreeSet;
 
+/// The memory of a key that a client waits for, in bytes, besides its name: its entry in the table of its database, and
+/// the first node of its queue.
+const QUEUE_BYTES: usize = 320;
+
 /// Why a blocked client is unblocked; it decides the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum UnblockReason {
@@ -53,6 +57,13 @@ impl BlockedClient {
         };
         let args = self.args.args();
         range.map(move |index| args.get(index))
+    }
+
+    /// The memory of the queues that the client adds to its database, in bytes. Joining a queue takes next to nothing.
+    fn queue_memory(&self, keyspace: &Keyspace) -> usize {
+        let db = keyspace.peek_db(self.db);
+        let new_keys = self.keys().filter(|key| db.next_waiter(key, 0).is_none());
+        new_keys.map(|key| QUEUE_BYTES + key.len()).sum()
     }
 
     /// Whether the client waits until replicas or the disk have its writes.
@@ -442,7 +453,6 @@ pub(crate) fn block_client(
     let db = ctx.db;
     let args = OwnedArgs::copy_of(args);
     let session = ctx.session();
-    session.hold_args(args.memory());
     let on = match on {
         BlockedOn::SlotChange { arrived, .. } => BlockedOn::SlotChange {
             offset: session.last_write_offset(),
@@ -458,6 +468,9 @@ pub(crate) fn block_client(
         command,
         args,
     };
+
+    let queue_bytes = waiting.queue_memory(ctx.keyspace);
+    ctx.session().hold_args(waiting.args.memory() + queue_bytes);
     ctx.server.clients.update_memory(ctx.conn);
     ctx.server.blocked.add(ctx.conn, waiting, ctx.keyspace);
 }

@@ -22,8 +22,8 @@ pub(crate) struct ClientMemory {
     pub(super) kept: usize,
     /// The part of `kept` that may be shared with the dataset.
     pub(super) shared: usize,
-    /// The part of `kept` that holds commands queued by MULTI. It counts towards `maxmemory`, like data.
-    pub(super) queued: usize,
+    /// The part of `kept` that counts towards `maxmemory`, like data: subscriptions, and commands queued by MULTI.
+    pub(super) as_data: usize,
     /// Whether the connection will be closed at the end of the iteration.
     pub(super) closing: bool,
     /// Whether the connection may be closed because of `maxmemory-clients`.
@@ -31,11 +31,11 @@ pub(crate) struct ClientMemory {
 }
 
 impl ClientMemory {
-    /// The bytes of this connection that count towards `maxmemory-clients auto`: those that `maxmemory` does not
-    /// count. 0 if the connection is exempt from eviction.
+    /// The bytes of this connection that count towards `maxmemory-clients auto`: all but the values that it shares
+    /// with the dataset. 0 if the connection is exempt from eviction.
     fn beyond_data(&self) -> usize {
         if self.evictable {
-            self.kept.saturating_sub(self.shared + self.queued)
+            self.kept.saturating_sub(self.shared)
         } else {
             0
         }
@@ -47,7 +47,7 @@ impl ClientMemory {
 pub(super) struct MemoryTotals {
     kept: usize,
     shared: usize,
-    queued: usize,
+    as_data: usize,
     /// The part of `kept` that belongs to connections that are being closed. `maxmemory-clients` does not
     /// count it.
     closing: usize,
@@ -62,12 +62,12 @@ pub(super) struct MemoryTotals {
 impl MemoryTotals {
     fn add(&mut self, memory: ClientMemory) {
         debug_assert!(
-            memory.shared + memory.queued <= memory.kept,
+            memory.shared + memory.as_data <= memory.kept,
             "parts of a connection's memory are larger than the whole: {memory:?}"
         );
         self.kept += memory.kept;
         self.shared += memory.shared;
-        self.queued += memory.queued;
+        self.as_data += memory.as_data;
         self.closing += if memory.closing { memory.kept } else { 0 };
         self.beyond_data += memory.beyond_data();
     }
@@ -79,7 +79,7 @@ impl MemoryTotals {
         );
         self.kept -= memory.kept;
         self.shared -= memory.shared;
-        self.queued -= memory.queued;
+        self.as_data -= memory.as_data;
         self.closing -= if memory.closing { memory.kept } else { 0 };
         self.beyond_data -= memory.beyond_data();
     }
@@ -136,12 +136,12 @@ impl Clients {
     }
 
     /// The client memory that does not count towards `maxmemory`: buffers, in use or kept for reuse. Excludes parts
-    /// shared with the dataset, and queued transactions, because a client could queue any amount of data.
+    /// shared with the dataset, subscriptions and queued transactions, because a client could add any amount of them.
     #[must_use]
     #[inline]
     pub(crate) fn transient_memory(&self) -> usize {
         let totals = &self.totals;
-        totals.kept.saturating_sub(totals.shared + totals.queued) + totals.replies + totals.spare
+        totals.kept.saturating_sub(totals.shared + totals.as_data) + totals.replies + totals.spare
     }
 
     /// The bytes in the unsent output of a connection that [`Self::transient_memory`] leaves out, because they are
@@ -181,7 +181,7 @@ impl Clients {
         self.totals.spare -= bytes;
     }
 
-    /// The client memory that `maxmemory-clients auto` limits: the bytes that `maxmemory` does not count already.
+    /// The client memory that `maxmemory-clients auto` limits: the bytes that are not shared with the dataset.
     #[must_use]
     #[inline]
     pub(super) fn memory_beyond_data(&self) -> usize {
@@ -207,7 +207,7 @@ impl Clients {
     }
 
     /// The connections that `maxmemory-clients` may close, largest first; among equals, oldest first. With
-    /// `beyond_data`, only memory that `maxmemory` does not count is compared.
+    /// `beyond_data`, memory that is shared with the dataset is left out.
     #[must_use]
     pub(crate) fn heaviest(&self, beyond_data: bool) -> Vec<ConnId> {
         let evictable = self.all().filter(|conn| conn.counted_memory.evictable);
@@ -234,7 +234,7 @@ impl Clients {
     pub(super) fn check_memory(&self, spare_bytes: usize) {
         let mut kept = 0;
         let mut shared = 0;
-        let mut queued = 0;
+        let mut as_data = 0;
         let mut closing = 0;
         let mut beyond_data = 0;
         for conn in self.all() {
@@ -246,7 +246,7 @@ impl Clients {
             );
             kept += conn.counted_memory.kept;
             shared += conn.counted_memory.shared;
-            queued += conn.counted_memory.queued;
+            as_data += conn.counted_memory.as_data;
             beyond_data += conn.counted_memory.beyond_data();
             closing += if conn.counted_memory.closing {
                 conn.counted_memory.kept
@@ -255,8 +255,8 @@ impl Clients {
             };
         }
         let totals = &self.totals;
-        let sums = (totals.kept, totals.shared, totals.queued, totals.closing);
-        assert_eq!(sums, (kept, shared, queued, closing), "the totals");
+        let sums = (totals.kept, totals.shared, totals.as_data, totals.closing);
+        assert_eq!(sums, (kept, shared, as_data, closing), "the totals");
         assert_eq!(totals.beyond_data, beyond_data, "what maxmemory lacks");
         assert_eq!(totals.spare, spare_bytes, "the size of the spare buffers");
     }
@@ -268,6 +268,9 @@ impl Conn {
         let delayed = self.delayed.memory();
         let session = &self.session;
         let closing = session.flags.intersects(SessionFlags::CLOSE_ASAP);
+        let multi = session.transaction().multi();
+        let queue_bytes = multi.map_or(0, |multi| multi.memory());
+
         ClientMemory {
             kept: size_of::<Self>()
                 + self.input.memory()
@@ -275,10 +278,7 @@ impl Conn {
                 + self.unsent
                 + session.memory(),
             shared: self.delayed.spliced() + self.unsent_shared.min(self.unsent),
-            queued: session
-                .transaction()
-                .multi()
-                .map_or(0, |multi| multi.memory()),
+            as_data: queue_bytes + session.subscriptions().memory(),
             closing,
             evictable: !closing && !session.flags.intersects(EXEMPT),
         }

@@ -383,7 +383,7 @@ impl Session {
         self.bytes_in += bytes as u64;
     }
 
-    /// Counts the arguments of a blocking command as memory of the client, until it is unblocked.
+    /// Counts the arguments of a blocking command and the queues of its keys as memory of the client, until it is unblocked.
     pub(crate) const fn hold_args(&mut self, bytes: usize) {
         self.blocked_args_bytes = bytes;
     }

@@ -30,6 +30,7 @@ impl Trimmer {
 
         server.free_unused_buffers();
         server.clients.trim();
+        server.tracking.trim();
         server.scripts.trim();
 
         // A buffer of changes has not needed more room than all changes of the period together.

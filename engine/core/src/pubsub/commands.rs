@@ -15,6 +15,7 @@ use dovetail_command::{CmdError, Flags, Group, KeyFlags, Keys, Outcome};
 use dovetail_resp::Args;
 
 const LISTEN: Flags = CLIENTS_ONLY.union(Flags::PUBSUB);
+const SUBSCRIBE: Flags = LISTEN.union(Flags::DENYOOM);
 const PUBLISH: Flags = ANY_STATE
     .union(Flags::PUBSUB)
     .union(Flags::FAST)
@@ -51,6 +52,7 @@ const fn ask(
 
 pub(crate) const SPECS: &[ServerSpec] = &[
     listen("psubscribe", -2, "2.0.0", psubscribe)
+        .flags(SUBSCRIBE)
         .channels(Channels::Patterns)
         .doc(
             "pattern [pattern ...]",
@@ -116,6 +118,7 @@ pub(crate) const SPECS: &[ServerSpec] = &[
     listen("ssubscribe", -2, "7.0.0", |ctx, args| {
         add_all(ctx, Topic::Shard, args)
     })
+    .flags(SUBSCRIBE)
     .channels(Channels::All)
     .keys(&[Keys::all(KeyFlags::NOT_KEY)])
     .doc(
@@ -125,6 +128,7 @@ pub(crate) const SPECS: &[ServerSpec] = &[
     listen("subscribe", -2, "2.0.0", |ctx, args| {
         add_all(ctx, Topic::Channel, args)
     })
+    .flags(SUBSCRIBE)
     .channels(Channels::All)
     .doc("channel [channel ...]", "Subscribes to channels."),
     listen("sunsubscribe", -1, "7.0.0", |ctx, args| {

@@ -8,6 +8,9 @@ use dovetail_base::ConnId;
 use dovetail_base::map::{self, Set};
 
 const TOPICS: [Topic; 3] = [Topic::Channel, Topic::Pattern, Topic::Shard];
+/// The memory of a subscription outside its client, in bytes: its entry in the table of [`Pubsub`], its list of
+/// subscribers, and the reference count of its name.
+const TABLE_ENTRY_BYTES: usize = 160;
 
 /// The channels, patterns and shard channels of a client. Without any, it takes no memory.
 #[derive(Debug, Default)]
@@ -40,8 +43,11 @@ impl Subscriptions {
     pub(crate) fn memory(&self) -> usize {
         self.0.as_ref().map_or(0, |names| {
             let capacity: usize = names.sets.iter().map(Set::capacity).sum();
+            let count: usize = names.sets.iter().map(Set::len).sum();
+
             // The hash set needs one more byte for each entry.
-            size_of::<Names>() + capacity * (size_of::<Bytes>() + 1) + names.bytes
+            let sets = size_of::<Names>() + capacity * (size_of::<Bytes>() + 1);
+            sets + count * TABLE_ENTRY_BYTES + names.bytes
         })
     }
 

@@ -4,6 +4,7 @@
 
 use crate::client::SessionFlags;
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, container, help, server_spec};
+use crate::evict::OUT_OF_MEMORY;
 use dovetail_base::number::parse_i64;
 use dovetail_command::options::{is, is_flush_mode};
 use dovetail_command::rows::{ALL_NODES, CHANGE, READ};
@@ -128,13 +129,29 @@ fn evaluate(ctx: &mut ServerCtx<'_>, args: &Args<'_>, access: Access) -> Outcome
     outcome
 }
 
+/// The bytes of sources that the script cache may hold even if memory is full. Clients need some scripts then, such as
+/// those that delete keys.
+fn cache_share(ctx: &ServerCtx<'_>) -> usize {
+    const MAXMEMORY_SHARE: u64 = 10;
+    const BYTES_MIN: usize = 1 << 20;
+
+    let maxmemory = ctx.config.memory.maxmemory.bytes;
+    if maxmemory == 0 {
+        return usize::MAX;
+    }
+    usize::try_from(maxmemory / MAXMEMORY_SHARE).map_or(usize::MAX, |bytes| bytes.max(BYTES_MIN))
+}
+
 fn find_or_compile(ctx: &mut ServerCtx<'_>, args: &Args<'_>, access: Access) -> Outcome {
     let keys = key_count(args, CmdError::NotInteger)?;
     let script = if ctx.replays_records() {
         // Keep the script in the cache: the AOF or the primary may call it by its digest at any later time.
         ctx.server.scripts.load(args.get(1))
     } else {
-        ctx.server.scripts.find_or_compile(args.get(1))
+        let bytes_max = cache_share(ctx);
+        ctx.server
+            .scripts
+            .find_or_compile_within(args.get(1), bytes_max)
     };
     let script = script.map_err(error_line)?;
     prepare_run(ctx, args, Callee::Script(script), keys, access)
@@ -296,7 +313,17 @@ pub(super) fn kill_running(ctx: &mut ServerCtx<'_>, kind: Kind) -> Outcome {
 }
 
 fn load(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    let script = ctx.server.scripts.load(args.get(2)).map_err(error_line)?;
+    let source = args.get(2);
+    let may_refuse = !ctx.replays_records() && !ctx.ignores_maxmemory();
+    if may_refuse
+        && ctx.server.scripts.cache_memory() + source.len() > cache_share(ctx)
+        && !ctx.server.scripts.is_loaded(source)
+        && ctx.excess_memory() > 0
+    {
+        return Err(OUT_OF_MEMORY);
+    }
+
+    let script = ctx.server.scripts.load(source).map_err(error_line)?;
     let name = ctx.server.scripts.sha(script);
     debug_assert_eq!(
         ctx.server.scripts.find(&name),

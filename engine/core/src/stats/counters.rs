@@ -206,6 +206,8 @@ impl Rates {
 
 /// Maximum number of error prefixes that are counted separately.
 const ERROR_PREFIXES_MAX: usize = 128;
+/// A longer prefix is not counted separately. A script can make it as long as it likes.
+const ERROR_PREFIX_BYTES_MAX: usize = 1024;
 
 /// The error replies by their first word (`errorstats`), in the order of their first occurrence.
 #[derive(Debug, Default)]
@@ -227,7 +229,9 @@ impl ErrorCounts {
             .find(|(known, _)| &**known == prefix)
         {
             known.1 += 1;
-        } else if self.by_prefix.len() < ERROR_PREFIXES_MAX {
+        } else if self.by_prefix.len() < ERROR_PREFIXES_MAX
+            && prefix.len() <= ERROR_PREFIX_BYTES_MAX
+        {
             self.by_prefix.push((prefix.into(), 1));
         } else {
             self.others += 1;

@@ -104,20 +104,35 @@ fn note_read_key(ctx: &mut ServerCtx<'_>, arg: &[u8]) {
     limit_read_keys(ctx, 2);
 }
 
-/// Removes up to `most` random keys from the tracking table while it exceeds `tracking-table-max-keys`. Clients get
-/// an invalidation message for each.
+/// Removes up to `most` random keys from the tracking table while it is too large. Clients get an invalidation message
+/// for each.
 pub(crate) fn limit_read_keys(ctx: &mut ServerCtx<'_>, most: usize) {
-    let limit = ctx.config.limits.tracking_table_max_keys;
     for _ in 0..most {
-        let tracking = &*ctx.server.tracking;
-        if limit == 0 || tracking.read_keys.len() as u64 <= limit {
+        if !is_table_too_large(ctx) {
             return;
         }
+        let tracking = &*ctx.server.tracking;
         let random = ctx.rng.bits();
         if let Some((db, key)) = tracking.read_keys.sample(random) {
             tell_readers(ctx, db, &key, None);
         }
     }
+}
+
+/// Whether the tracking table exceeds `tracking-table-max-keys`, or its share of `maxmemory`. Reads are never refused for
+/// lack of memory, so without that share a client could fill the server by reading long names of missing keys.
+fn is_table_too_large(ctx: &ServerCtx<'_>) -> bool {
+    const MAXMEMORY_SHARE: u64 = 4;
+    const BYTES_MIN: u64 = 1 << 20;
+
+    let table = &ctx.server.tracking.read_keys;
+    let keys_max = ctx.config.limits.tracking_table_max_keys;
+    if keys_max > 0 && table.len() as u64 > keys_max {
+        return true;
+    }
+
+    let maxmemory = ctx.config.memory.maxmemory.bytes;
+    maxmemory > 0 && table.needed_bytes() as u64 > (maxmemory / MAXMEMORY_SHARE).max(BYTES_MIN)
 }
 
 /// Sends an invalidation message to the clients that may have cached `key`. `by` is the client that has changed it,
@@ -318,11 +333,19 @@ fn reads_unnamed_keys(spec: &CommandInfo, args: &Args<'_>) -> bool {
     keys.any(|keys| keys.find == Find::Unknown) && args.iter_from(2).any(is_pattern)
 }
 
-/// Shrinks the tracking table a little, after `tracking-table-max-keys` was lowered.
+/// Shrinks the tracking table a little, after a limit was lowered or clients have gone.
 pub(crate) fn on_cron(server: &mut ServerState) {
     const FORGOTTEN_PER_CYCLE: usize = 4096;
-    if server.tracking.is_on() {
-        limit_read_keys(&mut server.ctx(), FORGOTTEN_PER_CYCLE);
+    const BUCKETS_PER_CYCLE: usize = 256;
+
+    if !server.tracking.is_on() {
+        return;
+    }
+    limit_read_keys(&mut server.ctx(), FORGOTTEN_PER_CYCLE);
+
+    for (db, name) in server.tracking.find_abandoned_keys(BUCKETS_PER_CYCLE) {
+        let key = server.keyspace.key(&name);
+        server.tracking.read_keys.take(db, &key, None);
     }
 }
 

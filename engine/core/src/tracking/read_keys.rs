@@ -15,6 +15,8 @@ use std::rc::Rc;
 pub(crate) type ReaderNumber = u32;
 
 const NUMBER_BYTES: usize = size_of::<ReaderNumber>();
+/// The memory of a key besides its name and its readers, in bytes: the header of its record and its place in the table.
+const KEY_BYTES: usize = 24;
 /// Once a key has this many readers, disconnected ones are removed each time its list has doubled.
 const READERS_CHECKED_MIN: usize = 16;
 /// [`ReadKeys::check`] inspects each key only if there are at most this many, because tests call it after each iteration.
@@ -25,6 +27,15 @@ struct DbKeys {
     store: Store<()>,
     /// The number of pairs of a key and a reader.
     pairs: usize,
+    /// The length of all names of keys.
+    name_bytes: usize,
+}
+
+/// A position in a scan of all tracked keys.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ScanPosition {
+    db: DbIndex,
+    cursor: u64,
 }
 
 /// The tracking table: the keys that clients have read, and the readers of each.
@@ -91,6 +102,39 @@ impl ReadKeys {
         self.all().map(|db| db.store.memory()).sum()
     }
 
+    /// The bytes that the keys and their readers need. Unlike [`Self::memory`], this falls with each removed key.
+    #[must_use]
+    pub(super) fn needed_bytes(&self) -> usize {
+        let of_db =
+            |db: &DbKeys| db.name_bytes + db.store.len() * KEY_BYTES + db.pairs * NUMBER_BYTES;
+        self.all().map(of_db).sum()
+    }
+
+    /// Scans one bucket, and adds the keys without a connected reader to `found`. Returns the next position, or `None`
+    /// after the last one.
+    pub(super) fn find_abandoned(
+        &self,
+        at: ScanPosition,
+        is_connected: &dyn Fn(ReaderNumber) -> bool,
+        found: &mut Vec<KeyName>,
+    ) -> Option<ScanPosition> {
+        let cursor = match self.dbs.get(at.db.index())? {
+            Some(keys) => keys.store.scan(at.cursor, &mut |entry| {
+                if !readers(entry.body()).any(is_connected) {
+                    found.push((at.db, entry.key().into()));
+                }
+            }),
+            None => 0,
+        };
+
+        let db = if cursor == 0 {
+            DbIndex(at.db.0 + 1)
+        } else {
+            at.db
+        };
+        Some(ScanPosition { db, cursor })
+    }
+
     /// Prefetches the key's entry in the table into the CPU cache.
     #[inline]
     pub(crate) fn prefetch(&self, db: DbIndex, key: &Key<'_>) {
@@ -111,9 +155,14 @@ impl ReadKeys {
             self.dbs.resize_with(db.index() + 1, || None);
         }
         let pages = &self.pages;
-        let DbKeys { store, pairs } = self.dbs[db.index()].get_or_insert_with(|| DbKeys {
+        let DbKeys {
+            store,
+            pairs,
+            name_bytes,
+        } = self.dbs[db.index()].get_or_insert_with(|| DbKeys {
             store: Store::new(Rc::clone(pages)),
             pairs: 0,
+            name_bytes: 0,
         });
         let number = reader.to_le_bytes();
         let mut entry = match store.entry(key.hash, key.bytes) {
@@ -121,6 +170,7 @@ impl ReadKeys {
             Lookup::Vacant(place) => {
                 place.insert(0, NewBody::Bytes(&number), None);
                 *pairs += 1;
+                *name_bytes += key.bytes.len();
                 return;
             }
         };
@@ -163,6 +213,7 @@ impl ReadKeys {
             }
             _ => {
                 entry.remove();
+                db.name_bytes -= key.bytes.len();
             }
         }
         taken
@@ -190,6 +241,13 @@ impl ReadKeys {
     pub(super) fn clear_db(&mut self, db: DbIndex) {
         if let Some(db) = self.dbs.get_mut(db.index()) {
             *db = None;
+        }
+    }
+
+    /// Frees the stores that have no keys, with the pages that they keep for reuse.
+    pub(super) fn trim(&mut self) {
+        for db in &mut self.dbs {
+            db.take_if(|keys| keys.store.is_empty());
         }
     }
 

@@ -8,13 +8,13 @@
 //! Cost: nothing while no client uses CLIENT TRACKING; all of its state is here, none in the connection.
 
 use super::broadcasts::Broadcasts;
-use super::read_keys::{ReadKeys, ReaderNumber};
+use super::read_keys::{ReadKeys, ReaderNumber, ScanPosition};
 use crate::client::SessionFlags;
 use crate::server_state::ServerState;
 
 use dovetail_base::map::{Map, map, shrink_map};
 use dovetail_base::{ConnId, DbIndex};
-use dovetail_dataset::keyspace::Key;
+use dovetail_dataset::keyspace::{Key, KeyName};
 use dovetail_memory::PageSource;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -25,6 +25,9 @@ pub(crate) const CHANNEL: &str = "__redis__:invalidate";
 /// The memory overhead of one BCAST prefix in bytes, besides the two copies of its text: its entries in two trees,
 /// and the tree of its clients.
 const PREFIX_BYTES: usize = 320;
+
+/// A table with fewer keys is not searched for those of clients that have gone.
+const SWEPT_KEYS_MIN: usize = 1024;
 
 /// The tracking mode: for which keys a client gets invalidation messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,6 +139,10 @@ pub(crate) struct Tracking {
     pub(super) read_keys: ReadKeys,
     /// The prefixes of clients in broadcast mode.
     pub(super) broadcasts: Broadcasts,
+    /// The position of the running sweep, which looks for keys that no connected client has read.
+    sweep: Option<ScanPosition>,
+    /// Whether a client that has read keys has stopped since the last sweep began.
+    needs_sweep: bool,
 }
 
 impl Tracking {
@@ -147,6 +154,8 @@ impl Tracking {
             by_number: map(seed),
             read_keys: ReadKeys::new(pages),
             broadcasts: Broadcasts::default(),
+            sweep: None,
+            needs_sweep: false,
         }
     }
 
@@ -217,8 +226,8 @@ impl Tracking {
         memory
     }
 
-    /// Ends tracking for a client. The keys that it has read stay in the table until they change; when the last
-    /// client stops, the table is cleared.
+    /// Ends tracking for a client. The keys that it has read stay in the table until they change or a sweep finds
+    /// them; when the last client stops, the table is cleared.
     pub(super) fn stop(&mut self, conn: ConnId) {
         let Some(client) = self.clients.remove(&conn) else {
             return;
@@ -232,6 +241,30 @@ impl Tracking {
         if self.clients.is_empty() {
             self.read_keys.clear();
         }
+        self.needs_sweep |= !client.dbs.is_empty();
+    }
+
+    /// Continues the sweep for this many buckets of the table, and returns the keys that no connected client has read.
+    pub(super) fn find_abandoned_keys(&mut self, buckets: usize) -> Vec<KeyName> {
+        if self.sweep.is_none() && self.needs_sweep && self.read_keys.len() >= SWEPT_KEYS_MIN {
+            self.sweep = Some(ScanPosition::default());
+            self.needs_sweep = false;
+        }
+
+        let is_connected = |number| self.by_number.contains_key(&number);
+        let mut found = Vec::new();
+        for _ in 0..buckets {
+            let Some(position) = self.sweep else { break };
+            self.sweep = self
+                .read_keys
+                .find_abandoned(position, &is_connected, &mut found);
+        }
+        found
+    }
+
+    /// Frees the memory that the table has needed for keys that are gone.
+    pub(crate) fn trim(&mut self) {
+        self.read_keys.trim();
     }
 
     /// Remembers that a client has read a key.

@@ -6,6 +6,10 @@ use dovetail_base::DbIndex;
 use dovetail_dataset::keyspace::Watched;
 use dovetail_resp::OwnedArgs;
 
+/// The memory of a watched key in its database, in bytes, besides its name: its entry in the table, and its list of
+/// clients.
+const WATCH_ENTRY_BYTES: usize = 160;
+
 /// A queued command.
 #[derive(Debug)]
 pub(crate) struct QueuedCommand {
@@ -98,8 +102,9 @@ impl Transaction {
 
     /// The memory of the queue and of the watched keys, in bytes.
     pub(crate) fn memory(&self) -> usize {
-        let watched = self.watched.capacity() * size_of::<Watched>() + self.watched_bytes;
-        self.multi().map_or(0, Multi::memory) + watched
+        let in_client = self.watched.capacity() * size_of::<Watched>() + self.watched_bytes;
+        let in_databases = self.watched.len() * WATCH_ENTRY_BYTES + self.watched_bytes;
+        self.multi().map_or(0, Multi::memory) + in_client + in_databases
     }
 
     pub(super) fn watch(&mut self, watched: Watched) {

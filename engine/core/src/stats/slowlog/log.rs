@@ -5,6 +5,9 @@ use dovetail_config::Config;
 use dovetail_resp::Args;
 use std::collections::VecDeque;
 
+/// An entry keeps this many bytes of the client's name. It outlives the client, so no limit of clients covers it.
+const NAME_BYTES_MAX: usize = 1024;
+
 /// How much of a command an entry keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EntryLimits {
@@ -107,13 +110,19 @@ impl SlowEntry {
             request.args.len() > 0,
             "a request always has the name of its command"
         );
+        let name = if request.name.len() > NAME_BYTES_MAX {
+            Bytes::copy_from_slice(&request.name[..NAME_BYTES_MAX])
+        } else {
+            request.name.clone()
+        };
+
         Self {
             id: 0,
             unix_secs: request.unix_secs,
             amount,
             words: cut_words(request.args, request.limits),
             client: request.client.clone(),
-            name: request.name.clone(),
+            name,
             times: RequestTimes::default(),
         }
     }
