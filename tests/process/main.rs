@@ -21,6 +21,7 @@ mod large_pages;
 mod library;
 mod listening;
 mod many_clients;
+mod memory;
 mod migrating;
 mod misbehaving;
 mod monitoring;
