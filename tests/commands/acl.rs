@@ -152,7 +152,7 @@ nil
 2> GET a b
 -ERR wrong number of arguments for 'get' command
 2> NOSUCH
--ERR unknown command 'NOSUCH', with args beginning with: {*}
+-ERR unknown command 'NOSUCH'
 > CLIENT KILL USER nosuch
 -ERR No such user 'nosuch'
 > CLIENT KILL USER bob

@@ -108,7 +108,9 @@ pub(crate) const CASES: &str = r##"
 > BITCOUNT k 0 100
 :26
 > BITCOUNT k 0
--ERR syntax error
+:26
+> BITCOUNT k -1
+:4
 > BITCOUNT k x 1
 -ERR value is not an integer or out of range
 > BITCOUNT k 0 1 FOO
@@ -118,7 +120,9 @@ pub(crate) const CASES: &str = r##"
 > BITCOUNT missing
 :0
 > BITCOUNT missing x y
-:0
+-ERR value is not an integer or out of range
+> BITCOUNT missing 0 1 WORDS
+-ERR syntax error
 > SET empty ""
 +OK
 > BITCOUNT empty 0 -1
@@ -171,6 +175,8 @@ pub(crate) const CASES: &str = r##"
 :-1
 > BITPOS missing 0 5 6
 :0
+> BITPOS missing 0 first
+-ERR value is not an integer or out of range
 > SET empty ""
 +OK
 > BITPOS empty 0

@@ -226,7 +226,7 @@ nil
 > CONFIG GET notify-keyspace-events
 {"notify-keyspace-events" => "AK"}
 > CONFIG SET notify-keyspace-events Q
--ERR CONFIG SET failed (possibly related to argument 'notify-keyspace-events') - Invalid event class character. Use 'Ag$lshzxeKEtmdn'. (CONFIG INFO notify-keyspace-events describes it)
+-ERR CONFIG SET failed (possibly related to argument 'notify-keyspace-events') - Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'. (CONFIG INFO notify-keyspace-events describes it)
 > CONFIG SET notify-keyspace-events ""
 +OK
 "##;

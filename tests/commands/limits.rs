@@ -221,13 +221,13 @@ fn renamed_commands_exist_only_under_their_new_name(setup: &Setup) -> Result<()>
     let config = "rename-command GET FETCH\nrename-command FLUSHALL \"\"\n";
     let server = setup.launch().config(config).start()?;
     let mut client = server.client()?;
-    let unknown = |name: &str, args: &str| {
-        format!("-ERR unknown command '{name}', with args beginning with: {args}\r\n")
-    };
     client.expect("SET k v", "+OK\r\n")?;
     client.expect("FETCH k", "$1\r\nv\r\n")?;
-    client.expect("GET k", &unknown("GET", "'k' "))?;
-    client.expect("FLUSHALL", &unknown("FLUSHALL", ""))
+    client.expect(
+        "GET k",
+        "-ERR unknown command 'GET', with args beginning with: 'k' \r\n",
+    )?;
+    client.expect("FLUSHALL", "-ERR unknown command 'FLUSHALL'\r\n")
 }
 
 fn requirepass_can_be_set_and_removed_at_runtime(setup: &Setup) -> Result<()> {

@@ -439,7 +439,7 @@ txt"This is a verbatim\nstring"
 
 # unknown commands
 > NOSUCH
--ERR unknown command 'NOSUCH', with args beginning with:\x20
+-ERR unknown command 'NOSUCH'
 > NOSUCH a "b b" c
 -ERR unknown command 'NOSUCH', with args beginning with: 'a' 'b b' 'c'\x20
 > nosuch "x\r\ny"

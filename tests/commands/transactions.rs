@@ -34,7 +34,7 @@ nil
 > SET a 1
 +QUEUED
 > NOSUCH
--ERR unknown command 'NOSUCH', with args beginning with:\x20
+-ERR unknown command 'NOSUCH'
 > EXEC
 -EXECABORT Transaction discarded because of previous errors.
 > GET a
@@ -277,6 +277,18 @@ nil
 +QUEUED
 > EXEC
 [nil, [nil], nil]
+
+# ltrim aborts a transaction that watches the list, even if it removes nothing
+> RPUSH recent a b
+:2
+> WATCH recent
++OK
+2> LTRIM recent 0 99
++OK
+> MULTI
++OK
+> EXEC
+nil-array
 
 # subscribe inside multi
 > MULTI

@@ -59,6 +59,15 @@ pub fn notify_key_miss(ctx: &mut Ctx<'_>, key: &Key<'_>) {
     ctx.notify(EventClasses::KEY_MISS, "keymiss", key.bytes);
 }
 
+/// Notifies `keymiss` if `key` does not exist. For commands that cannot notify while they hold the key's value.
+#[inline]
+pub fn notify_if_missing(ctx: &mut Ctx<'_>, key: &Key<'_>) {
+    let is_enabled = ctx.keyspace.notifies().contains(EventClasses::KEY_MISS);
+    if is_enabled && ctx.keyspace.peek_db(ctx.db).peek(key).is_none() {
+        notify_key_miss(ctx, key);
+    }
+}
+
 /// Calls `found` to reply from the value of the key at argument 1, or `missing` if the key does not exist.
 ///
 /// # Errors
@@ -143,7 +152,7 @@ pub fn finish_removal(
 ) {
     debug_assert!(removed <= len, "{event} removes {removed} of {len}");
     if removed > 0 {
-        ctx.keyspace.db(ctx.db).changed(key.bytes);
+        ctx.keyspace.db(ctx.db).changed_elements(key.bytes, removed);
         ctx.notify(class, event, key.bytes);
     }
     if removed == len {

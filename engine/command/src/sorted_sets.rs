@@ -146,7 +146,7 @@ pub fn add_members<'m>(
         "{count} members have made {tally:?}"
     );
     if tally.added + tally.changed > 0 {
-        db.changed(key.bytes);
+        db.changed_elements(key.bytes, tally.added + tally.changed);
         let is_increment = add_options.is_increment;
         let event = if is_increment { "zincr" } else { "zadd" };
         notify_write(ctx, key, stored, EventClasses::ZSET, event);

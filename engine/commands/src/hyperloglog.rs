@@ -1,5 +1,6 @@
 //! HyperLogLogs: PFADD, PFCOUNT, PFMERGE, and PFDEBUG and PFSELFTEST for tests.
 
+use crate::common::overwrites::quietly;
 use bytes::Bytes;
 use dovetail_command::batch::each_key;
 use dovetail_command::collections::{notify_key_miss, notify_write};
@@ -136,11 +137,13 @@ fn pfmerge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let union = union_of(ctx, args)?;
     let bytes_max = sparse_bytes_max(ctx);
     let key = ctx.key(args.get(1));
-    let db = ctx.keyspace.db(ctx.db);
+    let db = ctx.keyspace.peek_db(ctx.db);
     let text = db.peek(&key).map(text_of).transpose()?;
     let old = text.as_ref().map_or(EMPTY, StringRef::as_bytes);
     let mut new = read(old)?.merge(&union, bytes_max).map_err(corrupted)?;
-    let stored = db.put(&key, TAG_STRING_EDITED, body_of(&mut new), ExpireTime::Keep);
+    let stored = quietly(ctx.keyspace, ctx.db, |db| {
+        db.put(&key, TAG_STRING_EDITED, body_of(&mut new), ExpireTime::Keep)
+    });
     notify_write(ctx, &key, stored, EventClasses::STRING, "pfadd");
     ctx.reply.ok();
     Ok(())

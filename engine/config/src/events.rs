@@ -6,7 +6,7 @@ use super::text::quote;
 use dovetail_base::bit_set::bit_set;
 
 const UNKNOWN_CLASS: ConfigError =
-    ConfigError::Syntax("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.");
+    ConfigError::Syntax("Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'.");
 
 bit_set! {
     /// A set of event classes, together with the kinds of channels (`K`, `E`) to publish them on. The letters are in

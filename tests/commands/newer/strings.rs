@@ -50,8 +50,8 @@ nil
 -ERR syntax error
 > SET k v IFNE a IFEQ b
 -ERR syntax error
-> SET k v IFNE a IFNE a
--ERR syntax error
+> SET twice v IFEQ a IFEQ b
+nil
 > SET k v NX IFNE a
 -ERR syntax error
 > SET k v IFNE a XX
@@ -133,12 +133,18 @@ nil
 > DELIFEQ l a
 -WRONGTYPE Operation against a key holding the wrong kind of value
 
-# msetex: no option may be repeated
-> MSETEX 1 a 1 EX 10 EX 20
--ERR syntax error
-> MSETEX 1 a 1 KEEPTTL KEEPTTL
--ERR syntax error
-> MSETEX 1 a 1 NX NX
+# msetex: an option may be repeated, but not contradicted
+> MSETEX 1 b 1 EX 10 EX 2000
+:1
+> TTL b
+:{~2000}
+> MSETEX 1 b 1 KEEPTTL KEEPTTL
+:1
+> MSETEX 1 b 1 NX NX
+:0
+> DEL b
+:1
+> MSETEX 1 a 1 EX 10 PX 20
 -ERR syntax error
 > EXISTS a
 :0

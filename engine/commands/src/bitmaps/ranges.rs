@@ -19,7 +19,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .cost(COST)
         .keys(&[Keys::first(READ)])
         .doc(
-            "key [start end [BYTE | BIT]]",
+            "key [start [end [BYTE | BIT]]]",
             "Counts the bits that are set in a string or a part of it.",
         )
         .history(&[("7.0.0", "`BYTE` and `BIT`.")]),
@@ -33,25 +33,24 @@ pub(crate) const SPECS: &[Spec] = &[
         .history(&[("7.0.0", "`BYTE` and `BIT`.")]),
 ];
 
-/// Replies: 0 for a missing key, whatever the other arguments are.
+/// Replies: 0 for a missing key. As in Valkey, `end` is optional.
 fn bitcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if args.len() > 5 {
+        return Err(CmdError::Syntax);
+    }
+    let start = args.try_get(2).map_or(Ok(0), integer)?;
+    let end = args.try_get(3).map_or(Ok(-1), integer)?;
+    let unit = unit_bits(args, 4)?;
+
     let mut long = None;
     let found = |entry: Entry<'_>, reply: &mut Reply<'_>| {
         let text = text_of(entry)?;
         let len = text.as_bytes().len();
-        let bits = match args.len() {
-            2 => 0..len * 8,
-            4 | 5 => {
-                let start = integer(args.get(2))?;
-                let end = integer(args.get(3))?;
-                if is_reversed(start, end) {
-                    reply.integer(0);
-                    return Ok(());
-                }
-                bit_range(start, end, unit_bits(args, 4)?, len)
-            }
-            _ => return Err(CmdError::Syntax),
-        };
+        if is_reversed(start, end) {
+            reply.integer(0);
+            return Ok(());
+        }
+        let bits = bit_range(start, end, unit, len);
         if bits.len() <= AT_ONCE_BYTES * 8 {
             reply.count(bits::count(text.as_bytes(), bits));
         } else {
@@ -86,29 +85,26 @@ impl Steps for Count {
 }
 
 /// Replies: the position of the bit, or -1. Without `end`, the string counts as padded with zeros, so a 0 is always
-/// found, unless `start` is after the end of the string. A missing key has a 0 at position 0, whatever the other
-/// arguments are.
+/// found, unless `start` is after the end of the string. A missing key has a 0 at position 0, whatever the range is.
 fn bitpos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let is_set = match integer(args.get(2))? {
         0 => false,
         1 => true,
         _ => return refuse("ERR The bit argument must be 1 or 0."),
     };
+    if args.len() > 6 {
+        return Err(CmdError::Syntax);
+    }
+    let start = args.try_get(3).map_or(Ok(0), integer)?;
+    let unit = unit_bits(args, 5)?;
+    let end = args.try_get(4).map_or(Ok(-1), integer)?;
+
     let missing = if is_set { -1 } else { 0 };
     let mut long = None;
     let found = |entry: Entry<'_>, reply: &mut Reply<'_>| {
         let text = text_of(entry)?;
         let len = text.as_bytes().len();
-        let mut bits = match args.len() {
-            3 => 0..len * 8,
-            4..=6 => {
-                let start = integer(args.get(3))?;
-                let unit = unit_bits(args, 5)?;
-                let end = args.try_get(4).map_or(Ok(-1), integer)?;
-                bit_range(start, end, unit, len)
-            }
-            _ => return Err(CmdError::Syntax),
-        };
+        let mut bits = bit_range(start, end, unit, len);
         let has_zeros_behind = !is_set && args.len() < 5 && !bits.is_empty();
         let behind = has_zeros_behind.then_some(len * 8);
         // Search the first part at once: most searches find their bit there, even in a long string.

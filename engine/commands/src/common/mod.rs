@@ -1,5 +1,6 @@
 //! Code that several families of commands share: parsing arguments, propagating changes, and pops from several keys.
 
+pub(crate) mod overwrites;
 pub(crate) mod pages;
 
 use dovetail_base::double::DoubleText;

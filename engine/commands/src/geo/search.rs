@@ -7,7 +7,7 @@ use super::request::{AreaQuery, Details, Form, Order, Target};
 use super::{pages, reply_distance, reply_point, row};
 use dovetail_base::double::DoubleText;
 use dovetail_command::budget::{Budget, ELEMENT_BYTES, OverBudget};
-use dovetail_command::collections::{notify_key_miss, reply_item};
+use dovetail_command::collections::{notify_if_missing, reply_item};
 use dovetail_command::propagation::RemovalCommand;
 use dovetail_command::rows::{GROW, OVERWRITE, READ};
 use dovetail_command::sorted_sets::{store_result, zset_of};
@@ -124,9 +124,9 @@ pub(crate) const SPECS: &[Spec] = &[
 /// Runs a GEO search command. Replies: the members in the area, or how many were stored.
 fn search(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
     let source = ctx.key(args.get(form.source()));
+    notify_if_missing(ctx, &source);
     let zset = ctx.keyspace.peek_db(ctx.db).read(&source);
     let zset = zset.map(zset_of).transpose()?;
-    let is_missing = zset.is_none();
     let request = AreaQuery::read(args, form, zset)?;
     let hits = match (zset, &request.shape) {
         (Some(zset), Some(shape)) => find(zset, shape, &request, &ctx.budget(args))?,
@@ -151,9 +151,6 @@ fn search(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
             Some((ctx.key(target.key), result))
         }
     };
-    if is_missing {
-        notify_key_miss(ctx, &source);
-    }
     if let Some((target, result)) = result {
         let event = match form {
             Form::SearchStore => "geosearchstore",

@@ -75,7 +75,7 @@ fn set_fields<'w>(
         Lookup::Vacant(vacant) => (hash::create(vacant, argv.clone(), &limits), Stored::Created),
     };
     debug_assert!(added <= pairs, "{added} of {pairs} fields are new");
-    db.changed(key.bytes);
+    db.changed_elements(key.bytes, pairs);
     if !ctx.keyspace.notifies().is_empty() {
         if stored == Stored::Created {
             ctx.notify(EventClasses::NEW, "new", key.bytes);

@@ -1,6 +1,7 @@
 //! DUMP and RESTORE: values as bytes that other servers understand.
 
 use super::row;
+use crate::common::overwrites::{Overwrite, quietly};
 use bytes::Bytes;
 use dovetail_base::lzf;
 use dovetail_base::number::Digits;
@@ -250,6 +251,7 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         Some(at) => ExpireTime::At(u64::try_from(at.unwrap_or(i64::MAX)).unwrap_or(0)),
     };
     if matches!(expire_time, ExpireTime::At(at) if ctx.keyspace.is_past(at)) {
+        ctx.keyspace.stats.expired += 1;
         if is_there {
             super::delete(ctx, &key);
             let is_lazy = ctx.config.memory.lazyfree_lazy_server_del;
@@ -258,8 +260,11 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.ok();
         return Ok(());
     }
-    let db = ctx.keyspace.db(ctx.db);
-    let stored = value.put(|tag, body| db.put(&key, tag, body, expire_time));
+
+    let overwrite = Overwrite::of(ctx.keyspace, ctx.db, &key);
+    let stored = quietly(ctx.keyspace, ctx.db, |db| {
+        value.put(|tag, body| db.put(&key, tag, body, expire_time))
+    });
     debug_assert_eq!(
         stored == Stored::Replaced,
         is_there,
@@ -272,6 +277,7 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     record(ctx, &key, args.get(3), expire_time, options.replaces);
     ctx.notify(EventClasses::NEW, "new", key.bytes);
     ctx.notify(EventClasses::GENERIC, "restore", key.bytes);
+    overwrite.notify(ctx.keyspace);
     ctx.reply.ok();
     Ok(())
 }

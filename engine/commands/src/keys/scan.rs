@@ -7,7 +7,7 @@ use dovetail_command::rows::SPECIAL;
 use dovetail_command::scan::{NameFilter, ScanCommand, ScanOptions, parse_cursor, reply_scan};
 use dovetail_command::spec::Traits;
 use dovetail_command::{Categories, Ctx, Flags, Outcome, Spec};
-use dovetail_dataset::keyspace::{Db, Entry};
+use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::type_name_of;
 use dovetail_resp::Args;
 
@@ -128,7 +128,7 @@ fn scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         db.scan(cursor, &mut |entry| {
             *seen += 1;
             let is_wanted = filter.accepts(entry.key()) && !ctx.keyspace.is_hidden(entry.key());
-            if is_wanted && is_of_kind(db, entry, options.kind) {
+            if is_wanted && is_of_kind(entry, options.kind) {
                 ctx.reply.bulk(entry.key());
                 shown += 1;
             }
@@ -139,9 +139,8 @@ fn scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Whether `entry` passes the TYPE filter of SCAN. As in Redis, the check counts as a lookup in the statistics.
-fn is_of_kind(db: &Db, entry: Entry<'_>, kind: Option<&[u8]>) -> bool {
+/// Whether `entry` passes the TYPE filter of SCAN.
+fn is_of_kind(entry: Entry<'_>, kind: Option<&[u8]>) -> bool {
     let Some(kind) = kind else { return true };
-    db.count_lookup(true);
     is(kind, type_name_of(entry).as_str())
 }

@@ -2,6 +2,7 @@
 //! other keys.
 
 use super::row;
+use crate::common::overwrites::Overwrite;
 use dovetail_base::double::{after_space, parse_score};
 use dovetail_base::hash_slot::slot_of;
 use dovetail_command::budget::{Budget, GROWS_TOO_MUCH};
@@ -288,7 +289,8 @@ fn elements_of(
         dovetail_dataset::value::elements_of(entry),
         "the elements to sort"
     );
-    if request.keeps_order() && request.descending {
+    let has_order = orders_sets || SetRef::of(entry).is_none();
+    if has_order && request.keeps_order() && request.descending {
         elements.reverse();
     }
     Ok(elements)
@@ -381,7 +383,7 @@ fn look_up(
     let Some((name, field)) = key_and_field(pattern, element) else {
         return Ok(None);
     };
-    let Some(entry) = ctx.keyspace.peek_db(ctx.db).find(&ctx.keyspace.key(&name)) else {
+    let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(&ctx.keyspace.key(&name)) else {
         return Ok(None);
     };
     let copied = with_fields(ctx.keyspace, entry, field.as_slice(), |entry| match field {
@@ -460,6 +462,7 @@ fn store(ctx: &mut Ctx<'_>, target: &[u8], found: &[Element]) {
     if found.is_empty() {
         remove_if_exists(ctx, &target);
     } else {
+        let overwrite = Overwrite::of(ctx.keyspace, ctx.db, &target);
         let db = ctx.keyspace.db(ctx.db);
         let stored = db
             .find(&target)
@@ -468,7 +471,8 @@ fn store(ctx: &mut Ctx<'_>, target: &[u8], found: &[Element]) {
         if let Lookup::Vacant(vacant) = db.entry(&target) {
             list::create(vacant, End::Tail, found.iter().map(AsRef::as_ref), limits);
         }
-        db.changed(target.bytes);
+        db.changed_elements(target.bytes, found.len());
+        overwrite.notify(ctx.keyspace);
         notify_write(ctx, &target, stored, EventClasses::LIST, "sortstore");
     }
     debug_assert!(

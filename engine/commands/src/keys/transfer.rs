@@ -1,6 +1,7 @@
 //! COPY, MOVE, RENAME and RENAMENX.
 
 use super::{is_stored, row};
+use crate::common::overwrites::{Overwrite, quietly};
 use dovetail_base::DbIndex;
 use dovetail_base::number::Digits;
 use dovetail_command::collections::notify_key_miss;
@@ -87,7 +88,8 @@ fn copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let is_module = kind_of(source) == Kind::Module;
     let contents = Contents::copy_of(source);
-    ctx.keyspace.db(to_db).put_contents(&to, contents);
+    let overwrite = Overwrite::of(ctx.keyspace, to_db, &to);
+    quietly(ctx.keyspace, to_db, |db| db.put_contents(&to, contents));
     if is_module && ctx.propagation.is_recording() {
         propagate_copied_value(ctx, to_db, &to);
     }
@@ -99,6 +101,7 @@ fn copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         .notify(EventClasses::NEW, "new", to_db, to.bytes);
     ctx.keyspace
         .notify(EventClasses::GENERIC, "copy_to", to_db, to.bytes);
+    overwrite.notify(ctx.keyspace);
     ctx.reply.integer(1);
     Ok(())
 }
@@ -230,10 +233,12 @@ fn source_and_target<'a>(ctx: &Ctx<'_>, args: &Args<'a>) -> Result<(Key<'a>, Key
 }
 
 fn move_within_db(ctx: &mut Ctx<'_>, from: &Key<'_>, to: &Key<'_>) {
-    let db = ctx.keyspace.db(ctx.db);
-    let contents = db.take(from).expect("the key was just found");
-    db.put_contents(to, contents);
-    db.update_links(from, to);
+    let overwrite = Overwrite::of(ctx.keyspace, ctx.db, to);
+    quietly(ctx.keyspace, ctx.db, |db| {
+        let contents = db.take(from).expect("the key was just found");
+        db.put_contents(to, contents);
+        db.update_links(from, to);
+    });
     debug_assert!(
         !is_stored(ctx.keyspace, ctx.db, from) && is_stored(ctx.keyspace, ctx.db, to),
         "the key must have exactly the new name"
@@ -241,4 +246,5 @@ fn move_within_db(ctx: &mut Ctx<'_>, from: &Key<'_>, to: &Key<'_>) {
     ctx.notify(EventClasses::NEW, "new", to.bytes);
     ctx.notify(EventClasses::GENERIC, "rename_from", from.bytes);
     ctx.notify(EventClasses::GENERIC, "rename_to", to.bytes);
+    overwrite.notify(ctx.keyspace);
 }

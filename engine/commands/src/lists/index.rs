@@ -4,8 +4,7 @@ use super::paged::{self, Purpose, Searched};
 use super::pages;
 use super::{has_len, limits, list_of, row};
 use dovetail_command::collections::{
-    finish_removal, has_elements, notify_key_miss, range_of, read, read_number, remove_key,
-    reply_item,
+    finish_removal, has_elements, notify_key_miss, range_of, read, read_number, reply_item,
 };
 use dovetail_command::options::{choice, integer, integer_within, is, parse_as};
 use dovetail_command::rows::{DELETE, FAST_READ, GROW, INSERT, READ, UPDATE};
@@ -157,9 +156,13 @@ fn ltrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     let len = list_of(entry.as_ref())?.len();
     let kept = range_of(start, stop, len);
+
+    // As in Redis, the key counts as modified for WATCH even if all elements stay.
     if kept.is_empty() {
+        db.changed_elements(key.bytes, len);
+        db.remove_emptied(&key);
         ctx.notify(EventClasses::LIST, "ltrim", key.bytes);
-        remove_key(ctx, &key);
+        ctx.notify(EventClasses::GENERIC, "del", key.bytes);
     } else {
         if kept.end < len {
             list::remove(&mut entry, kept.end..len, limits);
@@ -167,9 +170,7 @@ fn ltrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         if kept.start > 0 {
             list::remove(&mut entry, 0..kept.start, limits);
         }
-        if kept.len() < len {
-            db.changed(key.bytes);
-        }
+        db.changed_elements(key.bytes, len - kept.len());
         ctx.notify(EventClasses::LIST, "ltrim", key.bytes);
     }
     debug_assert!(
@@ -183,7 +184,13 @@ fn ltrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies: how many elements were removed. A negative count searches from the tail, 0 removes all
 /// matches.
 fn lrem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let count = integer(args.get(2))?;
+    // Redis 7.0 also accepts and propagates the one count that cannot be negated.
+    let least = if ctx.replays_records() {
+        i64::MIN
+    } else {
+        -i64::MAX
+    };
+    let count = integer_within(args.get(2), least, i64::MAX)?;
     let end = if count < 0 { End::Tail } else { End::Head };
     let most = match count {
         0 => usize::MAX,

@@ -202,7 +202,8 @@ fn push_to<'w>(
     end: End,
     argv: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
 ) -> Result<usize, CmdError> {
-    debug_assert!(argv.len() > 0, "a new list would be empty");
+    let pushed = argv.len();
+    debug_assert!(pushed > 0, "a new list would be empty");
     let limits = limits(ctx);
     let db = ctx.keyspace.db(ctx.db);
     let (len, stored) = match db.entry(key) {
@@ -218,7 +219,7 @@ fn push_to<'w>(
             (len, Stored::Created)
         }
     };
-    db.changed(key.bytes);
+    db.changed_elements(key.bytes, pushed);
     notify_write(ctx, key, stored, EventClasses::LIST, push_event(end));
     Ok(len)
 }
@@ -381,7 +382,8 @@ pub(super) fn finish_move<'w>(
     elements: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
     is_emptied: bool,
 ) -> Outcome {
-    ctx.keyspace.db(ctx.db).changed(from.bytes);
+    // The push counts the elements: a move is one change.
+    ctx.keyspace.db(ctx.db).changed_elements(from.bytes, 0);
     push_to(ctx, to, to_end, elements)?;
     ctx.notify(EventClasses::LIST, from_end.pop_event(), from.bytes);
     if is_emptied {

@@ -148,8 +148,11 @@ pub(super) fn notify_key_misses(ctx: &mut Ctx<'_>, args: &Args<'_>, indexes: Ran
     }
     for index in indexes {
         let key = ctx.key(args.get(index));
-        if ctx.keyspace.peek_db(ctx.db).find(&key).is_none() {
-            notify_key_miss(ctx, &key);
+        match ctx.keyspace.peek_db(ctx.db).find(&key).map(set_of) {
+            None => notify_key_miss(ctx, &key),
+            Some(Ok(_)) => {}
+            // The command fails at this key, and does not look up the others.
+            Some(Err(_)) => return,
         }
     }
 }

@@ -94,7 +94,7 @@ fn add_to<'w>(
     };
     debug_assert!(added <= most, "{added} of {most} members are new");
     if added > 0 {
-        db.changed(key.bytes);
+        db.changed_elements(key.bytes, added);
         notify_write(ctx, key, stored, EventClasses::SET, "sadd");
     }
     Ok(added)

@@ -4,7 +4,7 @@ use super::add::{CountErrors, counted_ids, ids_at, references_and_ids};
 use super::claim::{Claim, Claimer, Deliveries};
 use super::pages;
 use super::removal::{DELETED, MISSING, NEEDED, Removed};
-use super::{edit, edit_group, find_group, row};
+use super::{edit, edit_group, has_group, row};
 use dovetail_command::options::is;
 use dovetail_command::rows::{DELETE, FAST_WRITE, UPDATE};
 use dovetail_command::spec::Handler;
@@ -47,7 +47,7 @@ const XNACK_ERRORS: CountErrors = CountErrors {
 fn xack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let group = args.get(2);
-    if find_group(ctx, &key, group)?.is_none() {
+    if !has_group(ctx, &key, group)? {
         ctx.reply.integer(0);
         return Ok(());
     }
@@ -66,12 +66,14 @@ fn xack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies for each id: 1 if it was acknowledged and is deleted, -1 if it was not pending, 2 if it was
 /// acknowledged, but another group still needs it.
 fn xackdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (references, argv) = references_and_ids(args, 3)?;
     let key = ctx.key(args.get(1));
     let name = args.get(2);
+    let exists = has_group(ctx, &key, name)?;
+    let (references, argv) = references_and_ids(args, 3)?;
+
     let mut results = vec![MISSING; argv.len()];
     let mut removed = Removed::default();
-    if find_group(ctx, &key, name)?.is_some() {
+    if exists {
         let ids = ids_at(args, argv)?;
         edit(ctx, &key, |stream| {
             for (result, id) in results.iter_mut().zip(&ids) {

@@ -153,6 +153,7 @@ fn xadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.null();
         return Ok(());
     }
+    let trim = options.trim(ctx)?;
     let fields = args.len() - first;
     if fields == 0 || !fields.is_multiple_of(2) {
         return Err(no_fields());
@@ -160,7 +161,6 @@ fn xadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if matches!(new_id, NewId::Given(StreamId::MIN)) {
         return refuse("ERR The ID specified in XADD must be greater than 0-0");
     }
-    let trim = options.trim(ctx)?;
     let origin = options.origin.map(|argv| argv.read(ctx, args, first));
     let key = ctx.key(args.get(1));
     let limits = node_limits(ctx);
@@ -224,7 +224,7 @@ fn xtrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let stream = stream_mut(&mut entry)?;
     let trimmed = trim.run(stream);
     if trimmed.count > 0 {
-        db.changed(key.bytes);
+        db.changed_elements(key.bytes, usize::try_from(trimmed.count).unwrap_or(1));
         if ctx.propagation.is_recording()
             && let Some((name, value)) = trimmed.threshold()
         {
@@ -248,7 +248,7 @@ fn xdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let delete = |stream: &mut Stream| ids.iter().filter(|id| stream.delete(**id)).count();
     let deleted = super::edit(ctx, &key, delete).unwrap_or(0);
     if deleted > 0 {
-        ctx.keyspace.db(ctx.db).changed(key.bytes);
+        ctx.keyspace.db(ctx.db).changed_elements(key.bytes, deleted);
         ctx.notify(EventClasses::STREAM, "xdel", key.bytes);
     }
     ctx.reply.count(deleted);
@@ -309,11 +309,13 @@ pub(super) fn ids_at(args: &Args<'_>, indexes: Range<usize>) -> Result<Vec<Strea
 
 /// Replies for each id: 1 if it was deleted, -1 if there is no such entry, 2 if a group still needs it.
 fn xdelex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let (references, argv) = references_and_ids(args, 2)?;
     let key = ctx.key(args.get(1));
+    let exists = find(ctx, &key)?.is_some();
+    let (references, argv) = references_and_ids(args, 2)?;
+
     let mut results = vec![MISSING; argv.len()];
     let mut removed = Removed::default();
-    if find(ctx, &key)?.is_some() {
+    if exists {
         let ids = ids_at(args, argv)?;
         let delete = |stream: &mut Stream| {
             for (result, id) in results.iter_mut().zip(&ids) {

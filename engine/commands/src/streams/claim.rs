@@ -3,8 +3,8 @@
 use super::pages;
 use super::read_group::{excess_record_bytes, record_delivery};
 use super::{
-    edit, edit_group, find_group, id, no_group, note_seen, peek, range_start, record_progress,
-    reply_entry, reply_id, row,
+    edit, edit_group, find_group, has_group, id, no_group, note_seen, peek, range_start,
+    record_progress, reply_entry, reply_id, row,
 };
 use dovetail_base::number::{Digits, parse_i64};
 use dovetail_command::budget::ELEMENT_BYTES;
@@ -138,6 +138,15 @@ impl<'a> Claimer<'a> {
         is_release(self.consumer, self.time_ms)
     }
 
+    /// Like [`Self::check`], and counts as a read of the key.
+    fn read_group(&self, ctx: &mut Ctx<'_>) -> Outcome {
+        if !has_group(ctx, &self.key, self.group)? {
+            return Err(no_group(self.key.bytes, self.group, ""));
+        }
+        Ok(())
+    }
+
+    /// Checks that the group exists.
     pub(super) fn check(&self, ctx: &Ctx<'_>) -> Outcome {
         match find_group(ctx, &self.key, self.group)? {
             Some(_) => Ok(()),
@@ -266,7 +275,7 @@ impl<'a> Claimer<'a> {
 /// so: see [`is_release`].
 fn xclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut claimer = Claimer::new(ctx, args);
-    claimer.check(ctx)?;
+    claimer.read_group(ctx)?;
     claimer.set_min_idle(args.get(4), "XCLAIM")?;
     let ids = args.iter_from(5).map_while(|arg| StreamId::parse(arg, 0));
     let mut ids: Vec<StreamId> = ids.collect();
@@ -406,7 +415,7 @@ fn xautoclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             return Err(CmdError::Syntax);
         }
     }
-    claimer.check(ctx)?;
+    claimer.read_group(ctx)?;
     let group = find_group(ctx, &claimer.key, claimer.group)?;
     let most = group.map_or(0, |group| group.pending().len()).min(count);
     claimer.afford_records(ctx, args, most as u64)?;

@@ -5,6 +5,7 @@ use super::idempotent::retention;
 use super::pages;
 use super::{reply_entries, reply_entry, reply_id, reply_millis, row, stream_of};
 use dovetail_command::budget::BYTES_PER_STEP;
+use dovetail_command::collections::notify_if_missing;
 use dovetail_command::options::{integer, is};
 use dovetail_command::rows::{READ, VARIES, container, help};
 use dovetail_command::spec::NO_PAGES;
@@ -75,6 +76,7 @@ fn existing<'k>(db: &'k Db, key: &Key<'_>) -> Result<&'k Stream, CmdError> {
 fn stream_info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(2));
     let retention = retention(ctx);
+    notify_if_missing(ctx, &key);
     let stream = existing(ctx.keyspace.peek_db(ctx.db), &key)?;
     let full = match args.len() {
         3 => None,
@@ -224,6 +226,7 @@ fn reply_delivery(reply: &mut Reply<'_>, delivery: stream::Delivery) {
 
 fn groups(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(2));
+    notify_if_missing(ctx, &key);
     let stream = existing(ctx.keyspace.peek_db(ctx.db), &key)?;
     let reply = &mut ctx.reply;
     reply.array(stream.groups().len());
@@ -242,6 +245,7 @@ fn groups(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn consumers(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(2));
     let now_ms = ctx.now.unix_ms();
+    notify_if_missing(ctx, &key);
     let stream = existing(ctx.keyspace.peek_db(ctx.db), &key)?;
     let group = stream.groups().get(args.get(3));
     let group = group.ok_or_else(|| no_such_group(args.get(3), key.bytes))?;

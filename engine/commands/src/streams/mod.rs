@@ -21,6 +21,7 @@ mod trim;
 
 use dovetail_base::DbIndex;
 use dovetail_base::number::Digits;
+use dovetail_command::collections::notify_key_miss;
 use dovetail_command::spec::Handler;
 use dovetail_command::{CmdError, Ctx, Flags, Spec};
 use dovetail_dataset::keyspace::{Edited, Entry, EventClasses, Key, Keyspace};
@@ -76,6 +77,15 @@ fn find_group<'c>(
     name: &[u8],
 ) -> Result<Option<&'c Group>, CmdError> {
     Ok(find(ctx, key)?.and_then(|stream| stream.groups().get(name)))
+}
+
+/// Whether the stream at `key` has the group `name`. Counts a hit or a miss, and notifies `keymiss`.
+fn has_group(ctx: &mut Ctx<'_>, key: &Key<'_>, name: &[u8]) -> Result<bool, CmdError> {
+    let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(key) else {
+        notify_key_miss(ctx, key);
+        return Ok(false);
+    };
+    Ok(stream_of(entry)?.groups().get(name).is_some())
 }
 
 /// The stream at `key`, for a command that has already looked up the key.

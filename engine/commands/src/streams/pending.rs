@@ -2,6 +2,7 @@
 
 use super::{no_group, range_end, range_start, reply_id, reply_millis, row, stream_of};
 use dovetail_base::number::Digits;
+use dovetail_command::collections::notify_if_missing;
 use dovetail_command::rows::{READ, VARIES};
 use dovetail_command::spec::NO_PAGES;
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec};
@@ -28,6 +29,7 @@ fn xpending(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let name = args.get(2);
     let now_ms = ctx.now.unix_ms();
+    notify_if_missing(ctx, &key);
     let entry = ctx.keyspace.peek_db(ctx.db).read(&key);
     let stream = entry.map(stream_of).transpose()?;
     let group = stream.and_then(|stream| stream.groups().get(name));

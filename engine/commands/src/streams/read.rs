@@ -3,7 +3,7 @@
 use super::pages;
 use super::request::{ReadRequest, add_stream, begin_streams, stream_keys};
 use super::{find, id, peek, range_end, range_start, reply_entries, reply_entry, row, stream_of};
-use dovetail_command::collections::{read, read_number};
+use dovetail_command::collections::{notify_if_missing, read, read_number};
 use dovetail_command::ctx::WakeOn;
 use dovetail_command::options::is;
 use dovetail_command::rows::{FAST_READ, READ};
@@ -141,7 +141,9 @@ fn xread(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut starts = Vec::with_capacity(request.keys.len());
     let mut found = Vec::new();
     for (arg, id) in request.streams(args) {
-        let entry = ctx.keyspace.peek_db(ctx.db).read(&ctx.key(arg));
+        let key = ctx.key(arg);
+        notify_if_missing(ctx, &key);
+        let entry = ctx.keyspace.peek_db(ctx.db).read(&key);
         let stream = entry.map(stream_of).transpose()?;
         let start = Start::parse(id)?;
         starts.push(start);

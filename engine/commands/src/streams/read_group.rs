@@ -3,7 +3,7 @@
 use super::pages;
 use super::request::{ReadRequest, Room, add_stream, begin_streams, stream_keys};
 use super::{
-    find_group, id, no_group, peek, record_progress, reply_entry, reply_id, reply_id_and_fields,
+    has_group, id, no_group, peek, record_progress, reply_entry, reply_id, reply_id_and_fields,
     report_new_consumer, row, stream_mut,
 };
 use dovetail_base::Micros;
@@ -107,11 +107,10 @@ fn xreadgroup(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         min_idle_ms: request.min_idle_ms,
         retry_at_ms: u64::MAX,
     };
-    if request.keys.len() > 1 {
-        // Check all streams first, so that no stream changes if one of them causes an error.
-        for (arg, id) in request.streams(args) {
-            reader.check(ctx, &ctx.key(arg), id)?;
-        }
+    // Check all streams first, so that no stream changes if one of them causes an error.
+    for (arg, id) in request.streams(args) {
+        let key = ctx.key(arg);
+        reader.check(ctx, &key, id)?;
     }
     if ctx.propagation.is_recording() {
         let bytes = request.streams(args).map(|(key, _)| {
@@ -150,9 +149,10 @@ impl Reader<'_> {
     }
 
     /// Checks that the group exists and that the id `arg` is valid, so that [`Self::read`] cannot fail.
-    fn check(&self, ctx: &Ctx<'_>, key: &Key<'_>, arg: &[u8]) -> Outcome {
-        let group = find_group(ctx, key, self.group)?;
-        group.ok_or_else(|| self.no_group(key))?;
+    fn check(&self, ctx: &mut Ctx<'_>, key: &Key<'_>, arg: &[u8]) -> Outcome {
+        if !has_group(ctx, key, self.group)? {
+            return Err(self.no_group(key));
+        }
         Wanted::parse(arg)?;
         Ok(())
     }

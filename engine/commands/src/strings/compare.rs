@@ -4,7 +4,7 @@
 //! string without sending it.
 
 use super::{delete, row};
-use dovetail_command::collections::read;
+use dovetail_command::collections::{notify_if_missing, read};
 use dovetail_command::options::is;
 use dovetail_command::rows::{FAST_READ, FAST_WRITE, READ};
 use dovetail_command::string_edits::text_of;
@@ -56,6 +56,12 @@ fn delex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         _ => return Err(ctx.arity_error()),
     };
     let comparison = comparison.ok_or("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")?;
+
+    // Unlike DEL, a comparison reads the key.
+    let key = ctx.key(args.get(1));
+    ctx.keyspace.peek_db(ctx.db).inspect(&key);
+    notify_if_missing(ctx, &key);
+
     delete_if(ctx, args, Some(comparison)).map_err(|error| match error {
         CmdError::WrongType => {
             CmdError::fixed("ERR Key should be of string type if conditions are specified")
@@ -114,6 +120,11 @@ impl<'a> Comparison<'a> {
             is_digest,
             wants_equal,
         }))
+    }
+
+    /// Whether both are the same option, such as IFEQ, whatever their operands.
+    pub(super) const fn is_same_option(self, other: Self) -> bool {
+        self.is_digest == other.is_digest && self.wants_equal == other.wants_equal
     }
 
     /// Whether the condition holds for `entry`. A missing key differs from every string.

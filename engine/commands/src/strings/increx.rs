@@ -1,7 +1,8 @@
 //! INCREX: a counter with bounds and an expire time, so that a rate limiter needs only one command.
 
 use super::options::Timing;
-use super::{delete, propagate_set, row};
+use super::{expire_at_once, propagate_set, row};
+use crate::common::overwrites::quietly;
 use dovetail_base::long_double::LongDouble;
 use dovetail_base::number::{Digits, parse_double, parse_i64};
 use dovetail_command::collections::notify_write;
@@ -65,9 +66,8 @@ fn increx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     if !matches!(expire_time, ExpireTime::At(at) if ctx.keyspace.is_past(at)) {
         store(ctx, &key, sum, expire_time, had_ttl);
-    } else if exists {
-        let is_lazy = ctx.config.memory.lazyfree_lazy_expire;
-        delete(ctx, &key, is_lazy);
+    } else {
+        expire_at_once(ctx, &key);
     }
     Ok(())
 }
@@ -85,10 +85,9 @@ fn store(ctx: &mut Ctx<'_>, key: &Key<'_>, sum: Number, expire_time: ExpireTime,
             (text_body_of(&text), "incrbyfloat")
         }
     };
-    let stored = ctx
-        .keyspace
-        .db(ctx.db)
-        .put(key, TAG_STRING, body, expire_time);
+    let stored = quietly(ctx.keyspace, ctx.db, |db| {
+        db.put(key, TAG_STRING, body, expire_time)
+    });
     notify_write(ctx, key, stored, EventClasses::STRING, event);
     match expire_time {
         ExpireTime::At(_) => ctx.notify(EventClasses::GENERIC, "expire", key.bytes),

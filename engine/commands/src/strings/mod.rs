@@ -150,6 +150,16 @@ fn delete(ctx: &mut Ctx<'_>, key: &Key<'_>, is_lazy: bool) {
     ctx.propagate_removal(key.bytes, is_lazy);
 }
 
+/// Replaces a write whose expire time has already passed: nothing is stored, and the old value is removed.
+#[cold]
+fn expire_at_once(ctx: &mut Ctx<'_>, key: &Key<'_>) {
+    ctx.keyspace.stats.expired += 1;
+    if ctx.keyspace.peek_db(ctx.db).peek(key).is_some() {
+        let is_lazy = ctx.config.memory.lazyfree_lazy_expire;
+        delete(ctx, key, is_lazy);
+    }
+}
+
 /// Turns argument `index` of the request into a string value for the keyspace.
 #[inline(always)]
 fn body_of_arg<'a>(args: &Args<'a>, index: usize) -> NewBody<'a, Value> {

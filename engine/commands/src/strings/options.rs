@@ -52,8 +52,8 @@ pub(super) struct SetOptions<'a> {
 }
 
 impl<'a> SetOptions<'a> {
-    /// Reads the arguments from `from` on. SET and GETEX accept repeated options; of two expire times in the same unit,
-    /// the last one counts. MSETEX refuses repeated options from clients; Redis 8.8 and Valkey propagate them.
+    /// Reads the arguments from `from` on. An option may be repeated; of two expire times in the same unit, the last
+    /// one counts.
     pub(super) fn read(
         ctx: &Ctx<'_>,
         args: &Args<'a>,
@@ -81,7 +81,7 @@ impl<'a> SetOptions<'a> {
                 (known, _) => known == timing,
             };
             // In a propagated command, only the last of several expire times has become PXAT.
-            let may_replace = found.is_replayed || (is_repeated && accepts != Accepts::Presence);
+            let may_replace = found.is_replayed || is_repeated;
             if found.timing != Timing::Plain && !may_replace {
                 return Err(CmdError::Syntax);
             }
@@ -114,18 +114,22 @@ impl<'a> SetOptions<'a> {
                 return Ok(true);
             }
         }
-        let may_repeat = extended || self.is_replayed;
-        let allows = |when: When<'_>| self.when == When::Always || may_repeat && self.when == when;
+        let allows = |when: When<'_>| self.when == When::Always || self.when == when;
         if is(arg, "nx") && allows(When::Absent) {
             self.when = When::Absent;
         } else if is(arg, "xx") && allows(When::Present) {
             self.when = When::Present;
         } else if extended && is(arg, "get") {
             self.returns_old = true;
-        } else if extended
-            && self.when == When::Always
-            && let Some(comparison) = Comparison::read(arg, options)?
-        {
+        } else if extended && let Some(comparison) = Comparison::read(arg, options)? {
+            let is_allowed = match self.when {
+                When::Always => true,
+                When::Compared(earlier) => earlier.is_same_option(comparison),
+                When::Absent | When::Present => false,
+            };
+            if !is_allowed {
+                return Err(CmdError::Syntax);
+            }
             self.when = When::Compared(comparison);
         } else {
             return Ok(false);

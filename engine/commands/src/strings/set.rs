@@ -1,7 +1,7 @@
 //! SET and its variants, and GETSET.
 
 use super::options::{Accepts, SetOptions, When};
-use super::{propagate_set, reply_missing, reply_read, reply_text, row, store};
+use super::{expire_at_once, propagate_set, reply_missing, reply_read, reply_text, row, store};
 use dovetail_command::expire::{Unit, add_jitter, expire_time};
 use dovetail_command::rows::{CHANGE, CREATE, FAST_GROW, GROW, OVERWRITE};
 use dovetail_command::string_edits::text_of;
@@ -62,7 +62,7 @@ pub(crate) const SPECS: &[Spec] = &[
 ];
 
 /// Replies: OK; null when the condition did not hold; with GET the old value or null.
-/// Effects: notifies `set`, and `expire` if it sets an expire time.
+/// Effects: notifies `set`, and `expire` if it sets an expire time. One in the past removes the key instead.
 fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     if args.len() == 3 {
@@ -82,7 +82,12 @@ fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         (When::Always, _) => true,
         (When::Absent, old) => old.is_none(),
         (When::Present, old) => old.is_some(),
-        (When::Compared(comparison), old) => comparison.holds(old)?,
+        (When::Compared(comparison), old) => {
+            if old.is_some() && !options.returns_old {
+                db.count_lookup(true);
+            }
+            comparison.holds(old)?
+        }
     };
     if options.returns_old {
         match old {
@@ -90,7 +95,9 @@ fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             Some(entry) => reply_text(&mut ctx.reply, &text_of(entry)?),
         }
     }
-    if may_write {
+    if may_write && is_expired_on_arrival(ctx, expire_time) {
+        expire_at_once(ctx, &key);
+    } else if may_write {
         let stored = store(ctx, &key, args, 2, expire_time);
         debug_assert!(
             match options.when {
@@ -108,6 +115,15 @@ fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         (false, false) => ctx.reply.null(),
     }
     Ok(())
+}
+
+/// Whether a key with this expire time need not be stored. A replayed or imported key is stored anyway: the server that
+/// it comes from decides when it is removed, and may still extend its life.
+#[inline]
+fn is_expired_on_arrival(ctx: &Ctx<'_>, expire_time: ExpireTime) -> bool {
+    matches!(expire_time, ExpireTime::At(at) if ctx.keyspace.is_past(at))
+        && !ctx.replays_records()
+        && !ctx.keeps_expired()
 }
 
 /// Replies: 1 when it was stored, 0 when the key exists.

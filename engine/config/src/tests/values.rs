@@ -68,7 +68,7 @@ const REFUSALS: &[(&str, &str, &str)] = &[
     (
         "notify-keyspace-events",
         "y",
-        "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.",
+        "Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'.",
     ),
     ("oom-score-adj-values", "1 2", "wrong number of arguments"),
     (

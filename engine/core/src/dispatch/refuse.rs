@@ -160,10 +160,17 @@ fn unknown_command(args: &Args<'_>, hint: Option<String>) -> Box<[u8]> {
     }
     let name = &name[..name.len().min(128)];
     let hint = hint.map_or_else(String::new, |hint| format!("({hint})"));
+    let separator: &[u8] = if args.len() > 1 {
+        b"', with args beginning with: "
+    } else if hint.is_empty() {
+        b"'"
+    } else {
+        b"' "
+    };
     let parts: [&[u8]; 5] = [
         b"ERR unknown command '",
         name,
-        b"', with args beginning with: ",
+        separator,
         &words,
         hint.as_bytes(),
     ];

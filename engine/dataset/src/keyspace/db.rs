@@ -413,6 +413,14 @@ impl Db {
         self.observers.key_changed(key);
     }
 
+    /// Like [`Self::changed`], and counts one change for each of `count` elements, as the save points of Redis do. With
+    /// 0, transactions that watch the key are aborted, but the command is not propagated.
+    #[inline]
+    pub fn changed_elements(&mut self, key: &[u8], count: usize) {
+        self.common.count_changes(count as u64);
+        self.observers.key_changed(key);
+    }
+
     /// Counts a change that does not affect clients which watch or wait for the key, such as an acknowledgement in a
     /// consumer group. The change is still noted for client-side caching.
     pub fn count_change(&mut self, key: &[u8]) {
