@@ -1,12 +1,15 @@
 //! Compares what users may do: rules are read in the same way, and the same requests are allowed.
 
+use std::fs;
+
 use anyhow::{Context, Result, bail};
 use dovetail_tests::generate::{Command, Family, Plan, Step, words};
 use dovetail_tests::oracle::NewerServer;
+use dovetail_tests::process::TempDir;
 use dovetail_tests::server_pair::{ClientPair, ServerPair};
 use dovetail_tests::setup::{self, ShortError, is_long};
 use dovetail_tests::value::shown;
-use dovetail_tests::{Setup, Value, each_poller};
+use dovetail_tests::{Setup, Value, each_poller, one_poller};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -107,9 +110,9 @@ const PROBES: &[&str] = &[
     "ping",
 ];
 
-/// The answer to ACL DRYRUN in the words of Redis 8.
+/// The answer to ACL DRYRUN, with a sign if it is an error.
 fn normal(reply: &Value) -> String {
-    let text = reply.text().replace("This user has", "User u has");
+    let text = reply.text();
     if reply.is_error() {
         format!("-{text}")
     } else {
@@ -169,8 +172,8 @@ fn compare_all_commands(pair: &mut ClientPair) -> Result<()> {
     let mut commands = Vec::new();
     let info = pair.oracle.call(&["COMMAND"])?;
     all_commands(&info, &mut commands)?;
-    // Redis 8.0 declares no arity for the commands of vector sets.
-    commands.retain(|(name, arity)| *arity > 1 || !name.starts_with('V'));
+    // Redis asks for the rights to read and to write a vector set, whatever the command does.
+    commands.retain(|(name, _)| !name.starts_with('V'));
     let mut faults = Vec::new();
     for rules in USERS {
         define_user(pair, rules)?;
@@ -246,29 +249,26 @@ fn generated_commands_need_the_same_permissions(setup: &Setup) -> Result<()> {
     report(&faults)
 }
 
-/// What ACL GETUSER returns. Redis 7.0 shortens the rules for commands, and leaves out flags that are not set: there,
-/// only the other fields are compared.
-fn rules_of(reply: &Value, is_whole: bool) -> String {
+/// What ACL GETUSER returns.
+fn rules_of(reply: &Value) -> String {
     let fields = reply.items().unwrap_or_default();
     let mut all = String::new();
     for pair in fields.chunks_exact(2) {
         let name = pair[0].text();
         let value = &pair[1];
         let items = value.items().unwrap_or_default();
-        let mut words: Vec<String> = match name.as_str() {
-            "selectors" => items.iter().map(|one| rules_of(one, is_whole)).collect(),
+        let words: Vec<String> = match name.as_str() {
+            "selectors" => items.iter().map(rules_of).collect(),
             "flags" | "passwords" => items.iter().map(Value::text).collect(),
-            "commands" if !is_whole => continue,
             _ => vec![value.text()],
         };
-        words.retain(|word| is_whole || word != "sanitize-payload");
         all.push_str(&format!("{name}: {}; ", words.join(", ")));
     }
     all
 }
 
 /// Changes a user with random rules, and compares the replies, the rules that both servers show, and some permissions.
-fn compare_random_rules(pair: &mut ClientPair, is_whole: bool) -> Result<()> {
+fn compare_random_rules(pair: &mut ClientPair) -> Result<()> {
     let mut rng = SmallRng::seed_from_u64(11);
     let rounds = if is_long() { 4_000 } else { 300 };
     for round in 0..rounds {
@@ -283,8 +283,8 @@ fn compare_random_rules(pair: &mut ClientPair, is_whole: bool) -> Result<()> {
         pair.expect_same(&request)
             .with_context(|| format!("round {round}"))?;
         let (ours, theirs) = pair.both(&words("ACL GETUSER u"))?;
-        let got = rules_of(&ours, is_whole);
-        let want = rules_of(&theirs, is_whole);
+        let got = rules_of(&ours);
+        let want = rules_of(&theirs);
         if got != want {
             bail!(
                 "round {round}: {}\n got {got}\nwant {want}",
@@ -304,19 +304,44 @@ fn compare_random_rules(pair: &mut ClientPair, is_whole: bool) -> Result<()> {
 
 fn random_rules_are_read_as_by_the_oracle(setup: &Setup) -> Result<()> {
     let servers = ServerPair::start(setup, &[])?;
-    compare_random_rules(&mut servers.pair()?, false)
+    compare_random_rules(&mut servers.pair()?)
 }
 
-#[test]
-#[ignore = "needs the servers of `cargo x peers`"]
-fn with_peers_redis_8_shows_the_same_rules_and_allows_the_same_commands() -> Result<(), ShortError>
-{
-    setup::run("epoll", |setup| {
-        let servers = ServerPair::start_with(setup, NewerServer::Redis8.launch()?, &[])?;
-        let mut pair = servers.pair()?;
-        compare_random_rules(&mut pair, true)?;
-        compare_all_commands(&mut pair)
-    })
+/// Loads files of random users, with the lines that people and tools put between them.
+fn random_files_are_loaded_as_by_the_oracle(setup: &Setup) -> Result<()> {
+    const OTHER_LINES: [&str; 6] = ["", "  ", "# a comment", "user", "user u", "users w on"];
+    let folder = TempDir::new()?;
+    let file = folder.path().join("users.acl");
+    fs::write(&file, "")?;
+    let servers = ServerPair::start(setup, &[("aclfile", &file.to_string_lossy())])?;
+    let mut pair = servers.pair()?;
+
+    let mut rng = SmallRng::seed_from_u64(13);
+    for _ in 0..300 {
+        let mut lines = Vec::new();
+        for user in ["u", "v"] {
+            let count = rng.random_range(0..4);
+            let rules: Vec<&str> = (0..count)
+                .map(|_| RULES[rng.random_range(0..RULES.len())])
+                .collect();
+            lines.push(format!("user {user} {}", rules.join(" ")));
+        }
+        if rng.random_bool(0.4) {
+            lines.insert(
+                1,
+                OTHER_LINES[rng.random_range(0..OTHER_LINES.len())].to_owned(),
+            );
+        }
+        let text = lines.join(if rng.random_bool(0.8) { "\n" } else { "\r\n" });
+        fs::write(&file, &text)?;
+
+        let (ours, theirs) = pair.both(&words("ACL LOAD"))?;
+        if ours.is_error() != theirs.is_error() {
+            bail!("{text:?}\n got {ours}\nwant {theirs}");
+        }
+        pair.expect_same(&words("ACL LIST")).context(text)?;
+    }
+    Ok(())
 }
 
 #[test]
@@ -358,6 +383,8 @@ fn with_peers_valkey_9_allows_the_same_commands_in_the_same_databases() -> Resul
         report(&faults)
     })
 }
+
+one_poller!(random_files_are_loaded_as_by_the_oracle);
 
 each_poller!(
     every_command_needs_the_same_permissions,

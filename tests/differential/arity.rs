@@ -20,16 +20,6 @@ fn arities(info: &Value, out: &mut Vec<(String, i64)>) -> Result<()> {
     Ok(())
 }
 
-/// The largest number of words that is too small. COMMAND GETKEYS accepts one word less since 7.2.
-fn too_few(name: &str, arity: i64) -> i64 {
-    let since = if name.starts_with("command|getkeys") {
-        2
-    } else {
-        1
-    };
-    arity.abs() - since
-}
-
 fn command(name: &str, length: i64) -> Command {
     let mut words: Command = name
         .split('|')
@@ -53,10 +43,7 @@ fn wrong_numbers_of_arguments_get_the_same_error(setup: &Setup) -> Result<()> {
     let mut faults = Vec::new();
     for (name, arity) in &known {
         let words = i64::try_from(name.split('|').count())?;
-        let lengths = [
-            too_few(name, *arity),
-            if *arity > 0 { arity + 1 } else { 0 },
-        ];
+        let lengths = [arity.abs() - 1, if *arity > 0 { arity + 1 } else { 0 }];
         for length in lengths.into_iter().filter(|length| *length >= words) {
             if let Err(fault) = pair.expect_same(&command(name, length)) {
                 faults.push(format!("{fault:#}"));

@@ -6,108 +6,29 @@ use dovetail_tests::generate::words;
 use dovetail_tests::server_pair::ServerPair;
 use dovetail_tests::{Setup, Value, each_poller, scope};
 
-/// A field of COMMAND INFO whose expected value differs from Redis 7.0.
+/// A field of COMMAND INFO whose expected value differs from that of the oracle.
 struct Wanted {
     command: &'static str,
     field: &'static str,
-    value: &'static [&'static str],
+    value: i64,
 }
 
-/// The changes between 7.0 and 7.2, on which Redis 8.0 and Valkey 9.1 agree.
+/// These two have options of Valkey 9.2.
 const WANTED: &[Wanted] = &[
-    Wanted {
-        command: "msetnx",
-        field: "tips",
-        value: &[],
-    },
-    Wanted {
-        command: "randomkey",
-        field: "tips",
-        value: &[
-            "nondeterministic_output",
-            "request_policy:all_shards",
-            "response_policy:special",
-        ],
-    },
-    Wanted {
-        command: "scan",
-        field: "tips",
-        value: &[
-            "nondeterministic_output",
-            "request_policy:special",
-            "response_policy:special",
-        ],
-    },
-    Wanted {
-        command: "wait",
-        field: "flags",
-        value: &["blocking"],
-    },
-    Wanted {
-        command: "wait",
-        field: "categories",
-        value: &["@blocking", "@connection", "@slow"],
-    },
-    Wanted {
-        command: "client|setname",
-        field: "tips",
-        value: ALL_NODES,
-    },
-    Wanted {
-        command: "acl|setuser",
-        field: "tips",
-        value: ALL_NODES,
-    },
-    Wanted {
-        command: "acl|deluser",
-        field: "tips",
-        value: ALL_NODES,
-    },
-    Wanted {
-        command: "acl|save",
-        field: "tips",
-        value: ALL_NODES,
-    },
-    Wanted {
-        command: "config|resetstat",
-        field: "tips",
-        value: ALL_NODES,
-    },
-    Wanted {
-        command: "config|rewrite",
-        field: "tips",
-        value: ALL_NODES,
-    },
-    Wanted {
-        command: "latency|reset",
-        field: "tips",
-        value: &["request_policy:all_nodes", "response_policy:agg_sum"],
-    },
-    Wanted {
-        command: "command|getkeys",
-        field: "arity",
-        value: &["-3"],
-    },
-    Wanted {
-        command: "command|getkeysandflags",
-        field: "arity",
-        value: &["-3"],
-    },
-    // These two have options of Valkey 9.2.
     Wanted {
         command: "exec",
         field: "arity",
-        value: &["-1"],
+        value: -1,
     },
     Wanted {
         command: "move",
         field: "arity",
-        value: &["-3"],
+        value: -3,
     },
 ];
 
-/// Flags of Valkey 9 that the subject may have although 7.2 does not: one for commands that may run during a
-/// slow script, and one for commands that are refused in a transaction. 7.2 refuses the latter, too, without
+/// Flags of Valkey 9 that the subject may have although the oracle does not: one for commands that may run during a
+/// slow script, and one for commands that are refused in a transaction. Redis refuses the latter, too, without
 /// a flag.
 const NEWER_FLAGS: &[(&str, &str)] = &[
     ("multi", "+no_multi"),
@@ -119,12 +40,12 @@ const NEWER_FLAGS: &[(&str, &str)] = &[
     ("client|setname", "+allow_busy"),
     ("client|no-evict", "+allow_busy"),
     ("client|id", "+allow_busy"),
+    ("client|no-touch", "+allow_busy"),
+    ("client|setinfo", "+allow_busy"),
     ("select", "+allow_busy"),
     ("memory|malloc-stats", "+loading"),
     ("memory|purge", "+loading"),
 ];
-
-const ALL_NODES: &[&str] = &["request_policy:all_nodes", "response_policy:all_succeeded"];
 
 const FIELDS: [&str; 9] = [
     "name",
@@ -190,17 +111,7 @@ fn wanted(command: &str, field: &str, theirs: &Value) -> Vec<Value> {
         .iter()
         .find(|row| row.command == command && row.field == field);
     match row {
-        Some(row) if field == "arity" => row
-            .value
-            .iter()
-            .filter_map(|text| text.parse().ok().map(Value::Integer))
-            .collect(),
-        Some(row) if field == "tips" => row.value.iter().map(|text| Value::bulk(text)).collect(),
-        Some(row) => row
-            .value
-            .iter()
-            .map(|text| Value::Simple(text.as_bytes().to_vec()))
-            .collect(),
+        Some(row) => vec![Value::Integer(row.value)],
         None => plain(field, theirs),
     }
 }

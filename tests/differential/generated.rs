@@ -91,17 +91,12 @@ fn with_peers_producers_are_answered_as_redis_8_10_does() -> Result<(), ShortErr
     })
 }
 
-#[test]
-#[ignore = "needs the servers of `cargo x peers`"]
-fn with_peers_newer_commands_and_their_events_answer_as_redis_8_8_does() -> Result<(), ShortError> {
-    setup::run("epoll", |setup| {
-        let options = [("notify-keyspace-events", "KEAnSTIV")];
-        for family in [Family::Newer, Family::Producers] {
-            let servers = ServerPair::start_with(setup, NewerServer::Redis88.launch()?, &options)?;
-            run_plan_on(servers, setup, &[family], 2)?;
-        }
-        Ok(())
-    })
+fn newer_commands_and_their_events_answer_as_the_oracle_does(setup: &Setup) -> Result<()> {
+    let options = [("notify-keyspace-events", "KEAnSTIV")];
+    for family in [Family::Newer, Family::Producers, Family::Arrays] {
+        run_plan_with(setup, &options, &[family], 2)?;
+    }
+    Ok(())
 }
 
 /// With the events: many of these commands send one only if a bit has changed.
@@ -194,11 +189,13 @@ fn sorting_answers_as_the_oracle_does(setup: &Setup) -> Result<()> {
     run_plan(setup, &[Family::Sorting], 0)
 }
 
-/// With small nodes, so that approximate trimming finds some to remove. Without events: 7.2 creates consumers
-/// earlier.
+/// With small nodes, so that approximate trimming finds some to remove.
 fn streams_answer_as_the_oracle_does(setup: &Setup) -> Result<()> {
-    let options = [("stream-node-max-entries", "7")];
-    run_plan_with(setup, &options, &[Family::Streams], 0)
+    let options = [
+        ("stream-node-max-entries", "7"),
+        ("notify-keyspace-events", "KEAn"),
+    ];
+    run_plan_with(setup, &options, &[Family::Streams], 2)
 }
 
 fn mixed_types_answer_as_the_oracle_does(setup: &Setup) -> Result<()> {
@@ -238,7 +235,10 @@ fn all_families_together_answer_as_the_oracle_does(setup: &Setup) -> Result<()> 
     )
 }
 
-one_poller!(limited_users_are_answered_as_by_the_oracle);
+one_poller!(
+    limited_users_are_answered_as_by_the_oracle,
+    newer_commands_and_their_events_answer_as_the_oracle_does
+);
 
 each_poller!(
     strings_answer_as_the_oracle_does,

@@ -5,7 +5,9 @@
 mod acl;
 mod arity;
 mod command_info;
+mod config;
 mod debugger;
+mod effects;
 mod functions;
 mod generated;
 mod hotkeys;

@@ -78,7 +78,6 @@ fn protocol_errors() -> Vec<Vec<u8>> {
     .collect();
     cases.push(vec![b'x'; 200_000]);
     cases.push([b"*".to_vec(), vec![b'1'; 200_000]].concat());
-    cases.push([b"*1\r\n$".to_vec(), vec![b'1'; 200_000]].concat());
     cases
 }
 
@@ -133,6 +132,13 @@ fn protocol_errors_have_the_same_text_and_close_the_connection(setup: &Setup) ->
     for case in unusual_requests() {
         same_bytes(servers.pair()?, &case)?;
     }
+
+    // The oracle keeps reading this endless length, where Redis 7.0 and Dovetail give up.
+    let endless = [b"*1\r\n$".to_vec(), vec![b'1'; 200_000]].concat();
+    let reply = answer(&mut servers.pair()?.subject, &endless)?;
+    if reply != b"-ERR Protocol error: too big bulk count string\r\n" {
+        bail!("an endless length got {}", escape(&reply));
+    }
     Ok(())
 }
 
@@ -172,7 +178,8 @@ fn unauthenticated_clients_have_lower_limits(setup: &Setup) -> Result<()> {
         fits,
         [login.clone(), eleven].concat(),
         [login, long].concat(),
-        b"GET a\r\nAUTH wrong\r\nAUTH secret\r\nGET a\r\n".to_vec(),
+        // A wrong password comes first: after other requests of a pipeline, the oracle does not reply to it.
+        b"AUTH wrong\r\nGET a\r\nAUTH secret\r\nGET a\r\n".to_vec(),
         b"AUTH default secret\r\nGET a\r\nRESET\r\nGET a\r\n".to_vec(),
         b"AUTH other secret\r\nAUTH\r\nAUTH a b c\r\n".to_vec(),
         b"HELLO 3\r\nHELLO 3 AUTH default wrong\r\nPING\r\n".to_vec(),

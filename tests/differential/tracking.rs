@@ -142,8 +142,13 @@ fn compare_replies(pair: &mut ClientPair, commands: &[Command]) -> Result<()> {
     for (at, command) in commands.iter().enumerate() {
         pair.subject.send(command)?;
         pair.oracle.send(command)?;
-        let (messages, ours) = next_reply(&mut pair.subject)?;
-        let (expected, theirs) = next_reply(&mut pair.oracle).context("the oracle")?;
+        let (mut messages, ours) = next_reply(&mut pair.subject)?;
+        let (mut expected, theirs) = next_reply(&mut pair.oracle).context("the oracle")?;
+        // The oracle delays this reply until the memory is free, so the message overtakes it.
+        if command == &words("FLUSHDB") && theirs.text() == "OK" {
+            messages.extend(pair.subject.drain("flushed")?);
+            expected.extend(pair.oracle.drain("flushed")?);
+        }
         if messages != expected {
             bail!("before the reply: got {messages:?}, want {expected:?}");
         }

@@ -1,7 +1,7 @@
-//! The list of all intended differences between the oracle, Redis 7.0.15, and Dovetail.
+//! The list of all intended differences between the oracle, Redis 8.8.0, and Dovetail.
 //!
-//! Dovetail aims at the replies of Redis 7.2.4. Each row gives the reply of the oracle, the expected reply,
-//! and the reason. Every other difference is a bug of the subject.
+//! Each row says which reply is correct too, and why. Every other difference is a bug of the subject. Those that
+//! users can notice are also in `docs/redis-and-valkey.md`.
 
 use std::sync::OnceLock;
 
@@ -21,16 +21,6 @@ pub struct Difference {
 
 #[derive(Clone, Copy, Debug)]
 enum Change {
-    /// An error text of the oracle is replaced by this one.
-    Text {
-        oracle: &'static str,
-        wanted: &'static str,
-    },
-    /// An error text of the oracle is replaced by one of these.
-    OneOf {
-        oracle: &'static str,
-        wanted: &'static [&'static str],
-    },
     /// If `when` returns true, these error texts are as good as the reply of the oracle.
     Also {
         texts: &'static [&'static str],
@@ -42,21 +32,14 @@ enum Change {
     AnyClash,
     /// An error may end with the name of the nearest command.
     Suggestion,
-    /// A request that the rules of the user do not allow is refused in the words of 7.2.
-    Denial,
     /// Any positive integer is correct.
     AnyCount,
     /// Scores have the fewest digits that identify the number.
     ShortScores,
     /// If the oracle returns the first encoding, the second is also correct.
     Encoding(&'static str, &'static str),
-    /// If `when` returns true, this error is expected instead of the reply of the oracle.
-    Refused {
-        wanted: &'static str,
-        when: fn(&[Vec<u8>]) -> bool,
-    },
-    /// Any reply is accepted if the oracle does not know the command.
-    Accepted,
+    /// If `when` returns true, the request has a form that only Valkey accepts, so any reply is correct.
+    FormOfValkey { when: fn(&[Vec<u8>]) -> bool },
     /// The reply is the same, but clients that use CLIENT TRACKING get other messages about changed keys.
     Messages,
 }
@@ -64,60 +47,9 @@ enum Change {
 /// All intended differences.
 pub const DIFFERENCES: &[Difference] = &[
     Difference {
-        command: "HELLO",
-        reason: "7.2 includes the protocol version in the text",
-        change: Change::Text {
-            oracle: "NOAUTH HELLO must be called with the client already authenticated, \
-                otherwise the HELLO AUTH <user> <pass> option can be used to authenticate the \
-                client and select the RESP protocol version at the same time",
-            wanted: "NOAUTH HELLO must be called with the client already authenticated, \
-                otherwise the HELLO <proto> AUTH <user> <pass> option can be used to \
-                authenticate the client and select the RESP protocol version at the same time",
-        },
-    },
-    Difference {
-        command: "COMMAND GETKEYS *",
-        reason: "since 7.2 the command may have no arguments",
-        change: Change::OneOf {
-            oracle: "ERR wrong number of arguments for 'command|getkeys' command",
-            wanted: GETKEYS_ALONE,
-        },
-    },
-    Difference {
-        command: "COMMAND GETKEYSANDFLAGS *",
-        reason: "since 7.2 the command may have no arguments",
-        change: Change::OneOf {
-            oracle: "ERR wrong number of arguments for 'command|getkeysandflags' command",
-            wanted: GETKEYS_ALONE,
-        },
-    },
-    Difference {
-        command: "XREAD",
-        reason: "7.2 names the command and the id `+`",
-        change: Change::Text {
-            oracle: "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.",
-            wanted: "ERR Unbalanced 'xread' list of streams: for each stream key an ID, '+', or '$' must be \
-                specified.",
-        },
-    },
-    Difference {
-        command: "XREADGROUP",
-        reason: "7.2 names the command and the id `>`",
-        change: Change::Text {
-            oracle: "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.",
-            wanted: "ERR Unbalanced 'xreadgroup' list of streams: for each stream key an ID or '>' must be \
-                specified.",
-        },
-    },
-    Difference {
         command: "",
         reason: "errors suggest the nearest command, or the description of a directive",
         change: Change::Suggestion,
-    },
-    Difference {
-        command: "",
-        reason: "7.2 names the user whose rules do not allow a request",
-        change: Change::Denial,
     },
     Difference {
         command: "function",
@@ -139,38 +71,25 @@ pub const DIFFERENCES: &[Difference] = &[
     },
     Difference {
         command: "",
-        reason: "7.2 prints floating-point numbers with the fewest digits that identify them",
+        reason: "the oracle sometimes prints a digit more than a floating-point number needs",
         change: Change::ShortScores,
     },
     Difference {
+        command: "BITCOUNT",
+        reason: "as in Valkey, the end of the range is optional",
+        change: Change::FormOfValkey {
+            when: |args| args.len() == 3,
+        },
+    },
+    Difference {
         command: "OBJECT ENCODING",
-        reason: "since 7.2 small sets of strings are listpacks",
-        change: Change::Encoding("hashtable", "listpack"),
+        reason: "in the oracle, the longest embedded string depends on the length of the key",
+        change: Change::Encoding("raw", "embstr"),
     },
     Difference {
         command: "OBJECT ENCODING",
         reason: "Redis 7.4 and later convert a hash for TTLs even if the command then sets none",
         change: Change::Encoding("listpackex", "listpack"),
-    },
-    Difference {
-        command: "OBJECT ENCODING",
-        reason: "since 7.2 a list that fits into one node is a listpack",
-        change: Change::Encoding("quicklist", "listpack"),
-    },
-    Difference {
-        command: "OBJECT ENCODING",
-        reason: "since 7.2 the number of arguments decides whether a new set begins as an intset",
-        change: Change::Encoding("intset", "listpack"),
-    },
-    Difference {
-        command: "OBJECT ENCODING",
-        reason: "since 7.2 the number of arguments decides whether a new set begins as an intset",
-        change: Change::Encoding("intset", "hashtable"),
-    },
-    Difference {
-        command: "OBJECT ENCODING",
-        reason: "since 7.2 the number of arguments decides whether a hash leaves its compact encoding",
-        change: Change::Encoding("listpack", "hashtable"),
     },
     Difference {
         command: "OBJECT ENCODING",
@@ -226,39 +145,8 @@ pub const DIFFERENCES: &[Difference] = &[
         },
     },
     Difference {
-        command: "OBJECT ENCODING",
-        reason: "since 7.2 the number of given members also decides the encoding of a sorted set",
-        change: Change::Encoding("listpack", "skiplist"),
-    },
-    Difference {
-        command: "CONFIG SET set-max-listpack-entries",
-        reason: "new in 7.2, with listpacks for sets",
-        change: Change::Accepted,
-    },
-    Difference {
-        command: "CONFIG SET set-max-listpack-value",
-        reason: "new in 7.2, with listpacks for sets",
-        change: Change::Accepted,
-    },
-    Difference {
-        command: "ZRANK * *",
-        reason: "WITHSCORE is new in 7.2",
-        change: Change::Refused {
-            wanted: "ERR syntax error",
-            when: has_odd_fourth_word,
-        },
-    },
-    Difference {
-        command: "ZREVRANK * *",
-        reason: "WITHSCORE is new in 7.2",
-        change: Change::Refused {
-            wanted: "ERR syntax error",
-            when: has_odd_fourth_word,
-        },
-    },
-    Difference {
         command: "SCAN",
-        reason: "old servers accept cursors with signs or spaces and empty ones; newer servers refuse them",
+        reason: "the oracle accepts a cursor after a plus sign or a space",
         change: Change::Also {
             texts: &["ERR invalid cursor"],
             when: has_odd_cursor,
@@ -286,92 +174,6 @@ pub const DIFFERENCES: &[Difference] = &[
         change: Change::Also {
             texts: &["ERR invalid cursor"],
             when: has_odd_cursor,
-        },
-    },
-    Difference {
-        command: "BLPOP",
-        reason: "7.0 treats a timeout that overflows as negative",
-        change: Change::Also {
-            texts: &["ERR timeout is out of range"],
-            when: has_huge_timeout,
-        },
-    },
-    Difference {
-        command: "BRPOP",
-        reason: "7.0 treats a timeout that overflows as negative",
-        change: Change::Also {
-            texts: &["ERR timeout is out of range"],
-            when: has_huge_timeout,
-        },
-    },
-    Difference {
-        command: "BLMOVE",
-        reason: "7.0 treats a timeout that overflows as negative",
-        change: Change::Also {
-            texts: &["ERR timeout is out of range"],
-            when: has_huge_timeout,
-        },
-    },
-    Difference {
-        command: "BLMPOP",
-        reason: "7.0 treats a timeout that overflows as negative",
-        change: Change::Also {
-            texts: &["ERR timeout is out of range"],
-            when: has_huge_timeout,
-        },
-    },
-    Difference {
-        command: "BRPOPLPUSH",
-        reason: "7.0 treats a timeout that overflows as negative",
-        change: Change::Also {
-            texts: &["ERR timeout is out of range"],
-            when: has_huge_timeout,
-        },
-    },
-    Difference {
-        command: "BZPOPMIN",
-        reason: "7.0 treats a timeout that overflows as negative",
-        change: Change::Also {
-            texts: &["ERR timeout is out of range"],
-            when: has_huge_timeout,
-        },
-    },
-    Difference {
-        command: "BZPOPMAX",
-        reason: "7.0 treats a timeout that overflows as negative",
-        change: Change::Also {
-            texts: &["ERR timeout is out of range"],
-            when: has_huge_timeout,
-        },
-    },
-    Difference {
-        command: "BZMPOP",
-        reason: "7.0 treats a timeout that overflows as negative",
-        change: Change::Also {
-            texts: &["ERR timeout is out of range"],
-            when: has_huge_timeout,
-        },
-    },
-    Difference {
-        command: "LREM",
-        reason: "newer servers refuse the smallest integer, because it cannot be negated",
-        change: Change::Also {
-            texts: &[
-                "ERR value is out of range, value must between -9223372036854775807 and \
-                9223372036854775807",
-            ],
-            when: has_least_number,
-        },
-    },
-    Difference {
-        command: "LPOS",
-        reason: "newer servers refuse the smallest integer, because it cannot be negated",
-        change: Change::Also {
-            texts: &[
-                "ERR value is out of range, value must between -9223372036854775807 and \
-                9223372036854775807",
-            ],
-            when: has_least_number,
         },
     },
     Difference {
@@ -469,12 +271,6 @@ pub const DIFFERENCES: &[Difference] = &[
     },
 ];
 
-const GETKEYS_ALONE: &[&str] = &[
-    "ERR Invalid command specified",
-    "ERR The command has no key arguments",
-    "ERR Invalid number of arguments specified for command",
-];
-
 /// Whether this difference is allowed only for a newer redis-server that stands in for the subject.
 fn is_newer_way(args: &[Vec<u8>], subject: &Value, oracle: &Value) -> bool {
     if concerns("HELLO", args) {
@@ -505,27 +301,6 @@ pub fn wanted(args: &[Vec<u8>], subject: &Value, oracle: &Value) -> Value {
     let mut rewritten = oracle.clone();
     for difference in DIFFERENCES.iter().filter(|row| concerns(row.command, args)) {
         match difference.change {
-            Change::Text {
-                oracle: theirs,
-                wanted,
-            } => {
-                if oracle == &Value::Error(theirs.as_bytes().to_vec()) {
-                    return Value::Error(wanted.as_bytes().to_vec());
-                }
-            }
-            Change::OneOf {
-                oracle: theirs,
-                wanted,
-            } => {
-                let same = |text: &str| Value::Error(text.as_bytes().to_vec());
-                if oracle == &same(theirs) {
-                    return if wanted.iter().any(|text| subject == &same(text)) {
-                        subject.clone()
-                    } else {
-                        same(wanted[0])
-                    };
-                }
-            }
             Change::Also { texts, when } => {
                 let is = |text: &&str| subject == &Value::Error(text.as_bytes().to_vec());
                 if when(args) && texts.iter().any(is) {
@@ -551,15 +326,12 @@ pub fn wanted(args: &[Vec<u8>], subject: &Value, oracle: &Value) -> Value {
                     return subject.clone();
                 }
             }
-            Change::Refused { wanted, when } => {
-                if oracle.is_error() && when(args) {
-                    return Value::Error(wanted.as_bytes().to_vec());
-                }
-            }
-            Change::Accepted => return Value::Simple(b"OK".to_vec()),
+            Change::FormOfValkey { when } if when(args) => return subject.clone(),
             Change::Suggestion if has_suggestion(subject, oracle) => return subject.clone(),
-            Change::Denial if is_same_denial(subject, oracle) => return subject.clone(),
-            Change::AnyClash | Change::Suggestion | Change::Denial | Change::Messages => {}
+            Change::AnyClash
+            | Change::Suggestion
+            | Change::FormOfValkey { .. }
+            | Change::Messages => {}
             Change::AnyCount => {
                 let counts = (subject.integer(), oracle.integer());
                 if let (Some(1..), Some(1..)) = counts {
@@ -578,25 +350,6 @@ pub fn has_other_messages(args: &[Vec<u8>]) -> bool {
     rows.any(|row| matches!(row.change, Change::Messages))
 }
 
-/// Whether both refuse a request because of the rules of the user, and for the same reason.
-fn is_same_denial(subject: &Value, oracle: &Value) -> bool {
-    let ours = subject.text();
-    let theirs = oracle.text();
-    let about = |name| {
-        theirs
-            == format!(
-                "NOPERM this user has no permissions to access one of the {name}s used as arguments"
-            )
-            && ours == format!("NOPERM No permissions to access a {name}")
-    };
-    let rest = theirs.strip_prefix("NOPERM this user has no permissions to run");
-    let names_command = rest.is_some_and(|rest| {
-        ours.starts_with("NOPERM User ")
-            && ours.ends_with(&format!(" has no permissions to run{rest}"))
-    });
-    subject.is_error() && (about("key") || about("channel") || names_command)
-}
-
 /// Whether an error is that of the oracle with the nearest command at its end.
 fn has_suggestion(subject: &Value, oracle: &Value) -> bool {
     matches!(subject, Value::Error(text) if oracle == &Value::Error(without_suggestions(text)))
@@ -605,7 +358,15 @@ fn has_suggestion(subject: &Value, oracle: &Value) -> bool {
 /// Replies without what errors suggest at their end: the nearest command, or the description of a directive.
 #[must_use]
 pub fn without_suggestions(replies: &[u8]) -> Vec<u8> {
-    let kept = without(replies, b"(did you mean '", b"'?)");
+    let mut kept = Vec::new();
+    for line in replies.split_inclusive(|byte| *byte == b'\n') {
+        // After a list of arguments, the space is part of the oracle's text.
+        let begin: &[u8] = match position(line, b"with args beginning") {
+            Some(_) => b"(did you mean '",
+            None => b" (did you mean '",
+        };
+        kept.extend(without(line, begin, b"'?)"));
+    }
     without(&kept, b" (CONFIG INFO ", b")")
 }
 
@@ -646,21 +407,6 @@ fn has_odd_cursor(args: &[Vec<u8>]) -> bool {
     };
     args.get(at)
         .is_some_and(|word| word.is_empty() || !word.iter().all(u8::is_ascii_digit))
-}
-
-/// Whether a word is a number that is too large for any timeout.
-fn has_huge_timeout(args: &[Vec<u8>]) -> bool {
-    args.iter().any(|word| word == b"1e400")
-}
-
-/// Whether a word is the smallest 64-bit integer.
-fn has_least_number(args: &[Vec<u8>]) -> bool {
-    args.iter().any(|word| word == b"-9223372036854775808")
-}
-
-/// Whether ZRANK has a fourth word that is not an option.
-fn has_odd_fourth_word(args: &[Vec<u8>]) -> bool {
-    args.len() == 4 && !args[3].eq_ignore_ascii_case(b"WITHSCORE")
 }
 
 /// Whether a word contains a NUL.

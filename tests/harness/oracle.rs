@@ -1,4 +1,4 @@
-//! Reference servers, whose replies are the expected ones: Redis 7.0 and newer ones.
+//! Reference servers, whose replies are the expected ones: Redis 8.8 for commands, 7.0 for files and replication, and others.
 
 use std::env;
 use std::path::PathBuf;
@@ -24,8 +24,7 @@ pub fn launch_redis7() -> Result<Launch> {
     Ok(Launch::new(&redis7_program("redis-server")?))
 }
 
-/// A program of Redis 7.0, such as `redis-cli`. It is never taken from the PATH: `differences` is valid for this version
-/// only.
+/// A program of Redis 7.0, such as `redis-cli`. It is never taken from the PATH, which may have any version.
 ///
 /// # Errors
 /// When it is not installed.
@@ -37,7 +36,19 @@ pub fn redis7_program(name: &str) -> Result<PathBuf> {
     Ok(program)
 }
 
-/// A newer reference server, used in long runs and where it is installed.
+/// A launch of redis-server 8.8.0, the version that Dovetail claims. `differences` is valid for this version only.
+///
+/// # Errors
+/// When it is not installed.
+pub fn launch_redis88() -> Result<Launch> {
+    let program = installed()?.join("redis88/bin/redis-server");
+    if !program.is_file() {
+        bail!("Redis 8.8 is missing: `cargo x setup` installs it");
+    }
+    Ok(Launch::new(&program))
+}
+
+/// A reference server that is newer than Redis 7.0. All but Redis 8.8 are installed only for long runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NewerServer {
     /// Redis 8.0
@@ -69,7 +80,7 @@ impl NewerServer {
         };
         let program = folder.join(match self {
             Self::Redis8 => "redis8/redis-server",
-            Self::Redis88 => "redis88/bin/redis-server",
+            Self::Redis88 => return launch_redis88(),
             Self::Redis810 => "redis810/redis-server",
             Self::Valkey9 => "valkey9/valkey-server",
             Self::RedisWithModules => "types/bin/redis-full",

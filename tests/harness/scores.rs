@@ -1,12 +1,12 @@
-//! Floating-point numbers in replies. Redis 7.2 prints the fewest digits that identify the number, Redis 7.0
-//! up to seventeen.
+//! Floating-point numbers in replies. Dovetail prints the fewest digits that identify the number; Redis sometimes prints
+//! more.
 
 use crate::value::Value;
 
 /// Integers up to this limit are printed with all their digits.
 const WHOLE_MAX: f64 = 4_611_686_018_427_387_904.0;
 
-/// The reply with its scores in the form of Redis 7.2.
+/// The reply with its scores in their shortest form.
 #[must_use]
 pub fn short(args: &[Vec<u8>], reply: &Value) -> Value {
     each_score(args, reply, rewrite)
@@ -122,7 +122,7 @@ fn rewrite(text: &mut Vec<u8>) {
     }
 }
 
-/// The text of a finite number since 7.2.
+/// The shortest text of a finite number.
 #[must_use]
 pub fn shortest(number: f64) -> String {
     if number == 0.0 {

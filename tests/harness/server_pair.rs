@@ -78,7 +78,7 @@ impl ServerPair {
     /// # Errors
     /// When one of them is missing or does not start.
     pub fn start(setup: &Setup, options: &[(&str, &str)]) -> Result<Self> {
-        Self::start_with(setup, oracle::launch_redis7()?, options)
+        Self::start_with(setup, oracle::launch_redis88()?, options)
     }
 
     /// Starts the subject and another oracle than usual.
@@ -323,6 +323,13 @@ impl ClientPair {
         if commands.iter().any(|args| is_listening(args)) {
             return self.listen(at, conn, commands);
         }
+        // The oracle does not reply to a wrong password while it has not yet sent the earlier replies.
+        if let Some(login) = (1..commands.len()).find(|index| is_login(&commands[*index])) {
+            let mut found = self.send(at, conn, &commands[..login])?;
+            found.extend(self.send(at, conn, &commands[login..])?);
+            return Ok(found);
+        }
+
         for client in [&mut self.subject, &mut self.oracle] {
             let bytes: Vec<u8> = commands
                 .iter()
@@ -669,6 +676,10 @@ fn conn_of(step: &Step) -> usize {
 
 fn is_draw(args: &[Vec<u8>]) -> bool {
     args[0].eq_ignore_ascii_case(b"SPOP")
+}
+
+fn is_login(args: &[Vec<u8>]) -> bool {
+    args[0].eq_ignore_ascii_case(b"AUTH") || args[0].eq_ignore_ascii_case(b"HELLO")
 }
 
 fn is_listening(args: &[Vec<u8>]) -> bool {

@@ -1,8 +1,8 @@
-//! `cargo x peers`: installs Redis 8.0, 8.8 and 8.10, Valkey 9, and Redis with modules, to compare Dovetail with them.
+//! `cargo x peers`: installs Redis 8.0 and 8.10, Valkey 9, and Redis with modules, to compare Dovetail with them.
 //!
 //! Shape: a minimal Debian unstable is unpacked into DIR/root. Its servers are copied to DIR/redis8
 //! and DIR/valkey9 and changed to use the loader and the libraries in DIR/root. So they run as
-//! ordinary programs, whatever libraries the machine has. Redis 8.8 is from conda-forge.
+//! ordinary programs, whatever libraries the machine has.
 //! Redis 8.10 is a program in a package for Python.
 
 use std::env;
@@ -56,7 +56,6 @@ pub(crate) fn install(dir: Option<PathBuf>) -> Result<()> {
         let server = folder.join(format!("{prefix}-server"));
         check_version(&server, prefix, major)?;
     }
-    install_redis88(&dir)?;
     install_redis810(&dir, &libraries, &loader)?;
     crate::peers_with_modules::install(&dir)
 }
@@ -68,16 +67,6 @@ pub(crate) fn check_version(server: &Path, product: &str, series: &str) -> Resul
     ensure!(is_right, "not {product} {series}x: {says}");
     println!("{}: {says}", server.display());
     Ok(())
-}
-
-/// Installs `DIR/redis88/bin/redis-server`, with its tools.
-fn install_redis88(dir: &Path) -> Result<()> {
-    let folder = dir.join("redis88");
-    let server = folder.join("bin/redis-server");
-    if !server.is_file() {
-        crate::redis::from_conda_forge(&folder, "8.8.")?;
-    }
-    check_version(&server, "Redis", "8.8.")
 }
 
 /// Installs `DIR/redis810/redis-server`, for machines with an x86-64 processor.

@@ -1,4 +1,4 @@
-//! Installs Redis 7.0 into a folder, from Debian or conda-forge. It needs no root and ignores the Redis of the machine.
+//! Installs Redis 7.0 and Redis 8.8 into folders. It needs no root and ignores the Redis of the machine.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -10,8 +10,11 @@ use anyhow::{Context, Result, ensure};
 use crate::setup::start_afresh;
 use crate::workspace::{output_of, program, remove_folder, version_of};
 
-/// The release series of Redis to compare with. The list of known differences is valid for this one only.
+/// The oldest release series that must be able to load the files of Dovetail, and to replicate it.
 const SERIES: &str = "7.0.";
+
+/// The release whose replies are the expected ones. The list of known differences is valid for this one only.
+const ORACLE: &str = "8.8.0";
 
 /// The programs of Redis that the tests run.
 const PROGRAMS: [&str; 5] = [
@@ -33,25 +36,34 @@ export LD_LIBRARY_PATH
 exec "$usr/bin/${0##*/}" "$@"
 "#;
 
-/// Puts the [`PROGRAMS`] into `folder/bin`, unless they are there.
+/// Puts the [`PROGRAMS`] of Redis 7.0 into `folder/bin`, unless they are there.
 pub(crate) fn install(folder: &Path) -> Result<()> {
-    if version_in(folder).is_err()
+    if version_in(folder, SERIES).is_err()
         && let Err(debian) = from_debian(folder)
     {
-        from_conda_forge(folder, SERIES).with_context(|| {
+        from_conda_forge(folder, &format!("{SERIES}*")).with_context(|| {
             format!("it needs Debian 12, Ubuntu 24.04 or `micromamba`. With apt: {debian:#}\nWith micromamba")
         })?;
     }
-    println!("redis-server {}", version_in(folder)?);
+    println!("redis-server {}", version_in(folder, SERIES)?);
     Ok(())
 }
 
-/// The version of the server in `folder`. It is an error if that is not of the [`SERIES`].
-fn version_in(folder: &Path) -> Result<String> {
+/// Puts the programs of the [`ORACLE`] into `folder/bin`, unless they are there. Debian does not have this release.
+pub(crate) fn install_oracle(folder: &Path) -> Result<()> {
+    if version_in(folder, ORACLE).is_err() {
+        from_conda_forge(folder, ORACLE).context("it needs `micromamba`")?;
+    }
+    println!("redis-server {}", version_in(folder, ORACLE)?);
+    Ok(())
+}
+
+/// The version of the server in `folder`. It is an error unless it begins with `series`.
+fn version_in(folder: &Path, series: &str) -> Result<String> {
     let says = version_of(folder.join("bin/redis-server"))?;
     let version = says.split(' ').find_map(|word| word.strip_prefix("v="));
     let version = version.with_context(|| format!("no version in `{says}`"))?;
-    ensure!(version.starts_with(SERIES), "it has Redis {version}");
+    ensure!(version.starts_with(series), "it has Redis {version}");
     Ok(version.to_owned())
 }
 
@@ -88,14 +100,14 @@ fn from_debian(folder: &Path) -> Result<()> {
         fs::write(&launcher, LAUNCHER)?;
         fs::set_permissions(launcher, fs::Permissions::from_mode(0o755))?;
     }
-    version_in(folder).map(drop)
+    version_in(folder, SERIES).map(drop)
 }
 
-/// Installs the newest Redis of a `series`, such as `7.0.`, into `folder`.
-pub(crate) fn from_conda_forge(folder: &Path, series: &str) -> Result<()> {
+/// Installs a `version` of Redis, such as `8.8.0` or `7.0.*`, into `folder`.
+fn from_conda_forge(folder: &Path, version: &str) -> Result<()> {
     // micromamba refuses a folder that it has not made.
     remove_folder(folder)?;
     let options = "create --quiet --yes --override-channels --channel conda-forge --prefix";
-    let package = format!("redis-server={series}*");
+    let package = format!("redis-server={version}");
     output_of(program("micromamba", options).arg(folder).arg(package)).map(drop)
 }

@@ -1,4 +1,4 @@
-//! Installs the programs that the tests use: Redis 7.0, redis-py, and packages for Node, all into the
+//! Installs the programs that the tests use: Redis 7.0 and 8.8, redis-py, and packages for Node, all into the
 //! target folder.
 //!
 //! If one cannot be installed, the run fails: without it, the tests would prove less.
@@ -22,7 +22,7 @@ const NODE: &[(&str, &str)] = &[
     ("happy-dom", "21.0.4"),
 ];
 
-/// The folder of Redis and the client libraries: `redis/bin` has the programs, PYTHONPATH contains
+/// The folder of Redis and the client libraries: `redis/bin` and `redis88/bin` have the programs, PYTHONPATH contains
 /// `python/`, and `node/` has the `node_modules`.
 pub(crate) fn folder(workspace: &Workspace) -> PathBuf {
     workspace.target.join("clients")
@@ -31,7 +31,9 @@ pub(crate) fn folder(workspace: &Workspace) -> PathBuf {
 /// Installs the missing programs. Returns quickly if none is missing.
 pub(crate) fn install(workspace: &Workspace) -> Result<()> {
     let folder = folder(workspace);
-    redis::install(&folder.join("redis")).context("Redis 7.0, which the tests compare with")?;
+    redis::install(&folder.join("redis")).context("Redis 7.0, for files and replication")?;
+    redis::install_oracle(&folder.join("redis88"))
+        .context("Redis 8.8, which the tests compare with")?;
     redis_py(&folder.join("python")).context("redis-py, which the client tests run")?;
     node(&folder.join("node")).context("packages for Node, which the client tests run")
 }

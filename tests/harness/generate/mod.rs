@@ -331,6 +331,10 @@ impl<'a> Generator<'a> {
             }
             _ => command.insert(at, vocabulary::junk(&mut self.rng)),
         }
+        // A start without an end is no error in Dovetail, so it would cause other events than in the oracle.
+        if command.len() == 3 && command[0].eq_ignore_ascii_case(b"BITCOUNT") {
+            command.push(b"-1".to_vec());
+        }
     }
 
     /// Chooses a command for a complete iteration among the families in use.

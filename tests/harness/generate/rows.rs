@@ -313,7 +313,7 @@ pub(super) const ROWS: &[Row] = &[
         "HELLO (2|3) (AUTH default|AUTH|SETNAME|FOO|AUTH x y|FOO SETNAME {name})",
     ),
     separate(Connection, 1, "RESET"),
-    anywhere(Connection, 1, "AUTH ({junk}|default) [{junk}]"),
+    separate(Connection, 1, "AUTH ({junk}|default) [{junk}]"),
     anywhere(Connection, 2, "CLIENT SETNAME {name}"),
     anywhere(Connection, 2, "CLIENT GETNAME"),
     anywhere(Connection, 1, "CLIENT (ID|INFO|LIST|GETREDIR|HELP)"),
