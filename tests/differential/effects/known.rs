@@ -10,6 +10,8 @@ pub(super) fn is_intended(aspect: Aspect, outcome: &Outcome<'_>) -> bool {
     }
 
     let (ours, theirs) = (outcome.ours, outcome.theirs);
+    // Redis creates the hash for fields that have already expired, and removes it again.
+    let is_never_stored = outcome.is("HSETEX") && outcome.has("missing") && theirs.expired[1] > 0;
     match aspect {
         Aspect::Reply => is_intended_reply(outcome),
         Aspect::Data | Aspect::Calls | Aspect::Expired => false,
@@ -25,6 +27,7 @@ pub(super) fn is_intended(aspect: Aspect, outcome: &Outcome<'_>) -> bool {
             once.dedup();
             has_patterns || (outcome.is("XREAD") && once == ours.events)
         }
+        Aspect::Watch | Aspect::Changes if is_never_stored => true,
         // These change the stored string, and Redis does not tell.
         Aspect::Watch => outcome.is("BITFIELD PFDEBUG") && ours.aborts,
         Aspect::Lookups => {
@@ -37,13 +40,14 @@ pub(super) fn is_intended(aspect: Aspect, outcome: &Outcome<'_>) -> bool {
         }
         Aspect::Changes => {
             let is_changed = ours.changes > 0 && theirs.changes > 0;
-            outcome.is("SWAPDB XCFGSET XREADGROUP") || (is_changed && outcome.is(NOT_BY_ELEMENTS))
+            outcome.is("BITFIELD SWAPDB XCFGSET XREADGROUP")
+                || (is_changed && outcome.is(NOT_BY_ELEMENTS))
         }
     }
 }
 
 /// The commands whose number of changes is not that of the elements which Redis counts.
-const NOT_BY_ELEMENTS: &str = "ARINSERT ARMSET ARRING ARSET BITFIELD GEORADIUS GEORADIUSBYMEMBER GEOSEARCHSTORE PFADD \
+const NOT_BY_ELEMENTS: &str = "ARINSERT ARMSET ARRING ARSET GEORADIUS GEORADIUSBYMEMBER GEOSEARCHSTORE PFADD \
     HEXPIRE HEXPIREAT HPEXPIRE HPEXPIREAT HPERSIST HGETDEL HGETEX HSETEX XACK XACKDEL XCLAIM XDELEX";
 
 fn is_intended_reply(outcome: &Outcome<'_>) -> bool {
