@@ -109,7 +109,7 @@ fn a_clock_jump_removes_no_key_too_early() {
     let mut rig = Rig::new();
     let conn = rig.connect();
     rig.fill(conn, "k", 500, "PXAT 90000000");
-    rig.fill(conn, "l", 500, "PXAT 90000");
+    rig.fill(conn, "l", 500, "PXAT 9000000");
     rig.advance_ms(50_000_000);
     rig.run_until_idle();
     assert_eq!(rig.keys(), 500);

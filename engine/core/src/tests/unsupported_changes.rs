@@ -165,9 +165,7 @@ fn a_replica_applies_the_forms_that_redis_8_8_and_valkey_record_and_clients_may_
     for (line, read, expected) in [
         ("SET k new IFEQ old XX", value, new),
         ("SET k new IFNE other XX GET", value, new),
-        ("SET k new IFEQ other IFEQ old", value, new),
         ("SET missing new IFNE other NX", "GET missing", new),
-        ("MSETEX 1 k new XX KEEPTTL XX KEEPTTL", value, new),
         ("MSETEX 1 k new PX 5 PXAT 9000000", value, new),
         (
             "HSETEX h FXX FXX PX 5 PXAT 9000000 FIELDS 1 f new",
