@@ -44,6 +44,8 @@ enum Change {
     Messages,
 }
 
+const CONVERSIONS: &str = "the two servers change the encoding of a collection at other moments";
+
 /// All intended differences.
 pub const DIFFERENCES: &[Difference] = &[
     Difference {
@@ -80,6 +82,36 @@ pub const DIFFERENCES: &[Difference] = &[
         change: Change::FormOfValkey {
             when: |args| args.len() == 3,
         },
+    },
+    Difference {
+        command: "OBJECT ENCODING",
+        reason: CONVERSIONS,
+        change: Change::Encoding("listpack", "hashtable"),
+    },
+    Difference {
+        command: "OBJECT ENCODING",
+        reason: CONVERSIONS,
+        change: Change::Encoding("listpack", "skiplist"),
+    },
+    Difference {
+        command: "OBJECT ENCODING",
+        reason: CONVERSIONS,
+        change: Change::Encoding("hashtable", "listpack"),
+    },
+    Difference {
+        command: "OBJECT ENCODING",
+        reason: CONVERSIONS,
+        change: Change::Encoding("quicklist", "listpack"),
+    },
+    Difference {
+        command: "OBJECT ENCODING",
+        reason: CONVERSIONS,
+        change: Change::Encoding("intset", "listpack"),
+    },
+    Difference {
+        command: "OBJECT ENCODING",
+        reason: CONVERSIONS,
+        change: Change::Encoding("intset", "hashtable"),
     },
     Difference {
         command: "OBJECT ENCODING",

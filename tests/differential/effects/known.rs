@@ -10,8 +10,8 @@ pub(super) fn is_intended(aspect: Aspect, outcome: &Outcome<'_>) -> bool {
     }
 
     let (ours, theirs) = (outcome.ours, outcome.theirs);
-    // Redis creates the hash for fields that have already expired, and removes it again.
-    let is_never_stored = outcome.is("HSETEX") && outcome.has("missing") && theirs.expired[1] > 0;
+    // Redis stores fields that have already expired, and removes them again.
+    let is_never_stored = outcome.is("HSETEX") && theirs.expired[1] > 0 && ours.changes == 0;
     match aspect {
         Aspect::Reply => is_intended_reply(outcome),
         Aspect::Data | Aspect::Calls | Aspect::Expired => false,

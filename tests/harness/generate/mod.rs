@@ -289,6 +289,7 @@ impl<'a> Generator<'a> {
             let mut group = self.rows[at].2.expand(&mut self.rng);
             for command in &mut group {
                 self.vary(command, placement);
+                avoid_intended_differences(command);
             }
             commands.append(&mut group);
         }
@@ -331,10 +332,6 @@ impl<'a> Generator<'a> {
             }
             _ => command.insert(at, vocabulary::junk(&mut self.rng)),
         }
-        // A start without an end is no error in Dovetail, so it would cause other events than in the oracle.
-        if command.len() == 3 && command[0].eq_ignore_ascii_case(b"BITCOUNT") {
-            command.push(b"-1".to_vec());
-        }
     }
 
     /// Chooses a command for a complete iteration among the families in use.
@@ -357,6 +354,23 @@ impl<'a> Generator<'a> {
             _ => "[MATCH ({pattern}|e*|*1*)] [COUNT (1|2|10|1000)]",
         });
         template.expand(&mut self.rng).remove(0)
+    }
+}
+
+/// Changes the requests after which Dovetail and the oracle have other events or data, on purpose.
+fn avoid_intended_differences(command: &mut Command) {
+    const LAST_ID: &[u8] = b"18446744073709551615-18446744073709551615";
+
+    // A start without an end is an error only in the oracle.
+    if command.len() == 3 && command[0].eq_ignore_ascii_case(b"BITCOUNT") {
+        command.push(b"-1".to_vec());
+    }
+
+    // The oracle takes the last possible id for `>`.
+    if command[0].eq_ignore_ascii_case(b"XREADGROUP") {
+        for id in command.iter_mut().filter(|word| *word == LAST_ID) {
+            *id = b">".to_vec();
+        }
     }
 }
 

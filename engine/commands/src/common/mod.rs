@@ -5,7 +5,7 @@ pub(crate) mod pages;
 
 use dovetail_base::double::DoubleText;
 use dovetail_base::number::Digits;
-use dovetail_command::collections::{key_count, wait_deadline};
+use dovetail_command::collections::{key_count, notify_key_miss, wait_deadline};
 use dovetail_command::ctx::{NullReply, WakeOn};
 use dovetail_command::options::parse_positive;
 use dovetail_command::{CmdError, Ctx, Options, Outcome};
@@ -35,6 +35,14 @@ pub(crate) fn propagate_zadd(
         argv.extend([score.as_bytes(), member]);
     }
     ctx.propagate_as(&argv);
+}
+
+/// Counts a hit or a miss for `key`, and notifies `keymiss`. For commands that look the key up as writes do.
+pub(crate) fn count_read(ctx: &mut Ctx<'_>, key: &[u8]) {
+    let key = ctx.key(key);
+    if ctx.keyspace.peek_db(ctx.db).inspect(&key).is_none() {
+        notify_key_miss(ctx, &key);
+    }
 }
 
 /// Parses the value of the option COUNT of LMPOP and similar commands.

@@ -93,7 +93,11 @@ impl<'a> SortOptions<'a> {
             } else if is(arg, "store") && may_store {
                 request.store = Some(options.value()?);
             } else if is(arg, "by") {
-                request.by = Some(options.value()?);
+                let pattern = options.value()?;
+                // As in Redis, a later BY does not turn sorting on again.
+                if !request.keeps_order() {
+                    request.by = Some(pattern);
+                }
             } else if is(arg, "get") {
                 request.gets.push(options.value()?);
             } else {

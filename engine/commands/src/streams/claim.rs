@@ -3,9 +3,10 @@
 use super::pages;
 use super::read_group::{excess_record_bytes, record_delivery};
 use super::{
-    edit, edit_group, find_group, has_group, id, no_group, note_seen, peek, range_start,
-    record_progress, reply_entry, reply_id, row,
+    edit, edit_group, find_group, id, no_group, note_seen, peek, range_start, record_progress,
+    reply_entry, reply_id, row,
 };
+use crate::common::count_read;
 use dovetail_base::number::{Digits, parse_i64};
 use dovetail_command::budget::ELEMENT_BYTES;
 use dovetail_command::options::{is, parse_positive};
@@ -138,14 +139,6 @@ impl<'a> Claimer<'a> {
         is_release(self.consumer, self.time_ms)
     }
 
-    /// Like [`Self::check`], and counts as a read of the key.
-    fn read_group(&self, ctx: &mut Ctx<'_>) -> Outcome {
-        if !has_group(ctx, &self.key, self.group)? {
-            return Err(no_group(self.key.bytes, self.group, ""));
-        }
-        Ok(())
-    }
-
     /// Checks that the group exists.
     pub(super) fn check(&self, ctx: &Ctx<'_>) -> Outcome {
         match find_group(ctx, &self.key, self.group)? {
@@ -274,8 +267,9 @@ impl<'a> Claimer<'a> {
 /// Replies: the entries that were taken over, or their ids. It releases entries if a server without XNACK has recorded them
 /// so: see [`is_release`].
 fn xclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    count_read(ctx, args.get(1));
     let mut claimer = Claimer::new(ctx, args);
-    claimer.read_group(ctx)?;
+    claimer.check(ctx)?;
     claimer.set_min_idle(args.get(4), "XCLAIM")?;
     let ids = args.iter_from(5).map_while(|arg| StreamId::parse(arg, 0));
     let mut ids: Vec<StreamId> = ids.collect();
@@ -398,6 +392,7 @@ pub(super) const DEFAULT_COUNT: usize = 100;
 
 /// Replies: the cursor for the next call, the entries that were taken over, and the ids of deleted ones.
 fn xautoclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    count_read(ctx, args.get(1));
     let mut claimer = Claimer::new(ctx, args);
     claimer.set_min_idle(args.get(4), "XAUTOCLAIM")?;
     let start = range_start(args.get(5))?;
@@ -415,7 +410,7 @@ fn xautoclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             return Err(CmdError::Syntax);
         }
     }
-    claimer.read_group(ctx)?;
+    claimer.check(ctx)?;
     let group = find_group(ctx, &claimer.key, claimer.group)?;
     let most = group.map_or(0, |group| group.pending().len()).min(count);
     claimer.afford_records(ctx, args, most as u64)?;

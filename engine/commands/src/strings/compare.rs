@@ -4,7 +4,8 @@
 //! string without sending it.
 
 use super::{delete, row};
-use dovetail_command::collections::{notify_if_missing, read};
+use crate::common::count_read;
+use dovetail_command::collections::read;
 use dovetail_command::options::is;
 use dovetail_command::rows::{FAST_READ, FAST_WRITE, READ};
 use dovetail_command::string_edits::text_of;
@@ -55,13 +56,8 @@ fn delex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         4 => Comparison::read(args.get(2), &mut Options::from(args, 3))?,
         _ => return Err(ctx.arity_error()),
     };
+    count_read(ctx, args.get(1));
     let comparison = comparison.ok_or("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")?;
-
-    // Unlike DEL, a comparison reads the key.
-    let key = ctx.key(args.get(1));
-    ctx.keyspace.peek_db(ctx.db).inspect(&key);
-    notify_if_missing(ctx, &key);
-
     delete_if(ctx, args, Some(comparison)).map_err(|error| match error {
         CmdError::WrongType => {
             CmdError::fixed("ERR Key should be of string type if conditions are specified")
