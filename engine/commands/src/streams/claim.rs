@@ -6,6 +6,7 @@ use super::{
     afford_consumer, edit, edit_group, find_group, id, no_group, note_seen, peek, range_start,
     record_progress, reply_entry, reply_id, row,
 };
+use crate::common::count_read;
 use dovetail_base::number::{Digits, parse_i64};
 use dovetail_command::budget::ELEMENT_BYTES;
 use dovetail_command::options::{is, parse_positive};
@@ -138,6 +139,7 @@ impl<'a> Claimer<'a> {
         is_release(self.consumer, self.time_ms)
     }
 
+    /// Checks that the group exists.
     pub(super) fn check(&self, ctx: &Ctx<'_>) -> Outcome {
         match find_group(ctx, &self.key, self.group)? {
             Some(_) => Ok(()),
@@ -265,6 +267,7 @@ impl<'a> Claimer<'a> {
 /// Replies: the entries that were taken over, or their ids. It releases entries if a server without XNACK has recorded them
 /// so: see [`is_release`].
 fn xclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    count_read(ctx, args.get(1));
     let mut claimer = Claimer::new(ctx, args);
     claimer.check(ctx)?;
     afford_consumer(ctx, claimer.key.bytes, claimer.group, claimer.consumer)?;
@@ -390,6 +393,7 @@ pub(super) const DEFAULT_COUNT: usize = 100;
 
 /// Replies: the cursor for the next call, the entries that were taken over, and the ids of deleted ones.
 fn xautoclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    count_read(ctx, args.get(1));
     let mut claimer = Claimer::new(ctx, args);
     claimer.set_min_idle(args.get(4), "XAUTOCLAIM")?;
     let start = range_start(args.get(5))?;

@@ -4,6 +4,7 @@
 //! string without sending it.
 
 use super::{delete, row};
+use crate::common::count_read;
 use dovetail_command::collections::read;
 use dovetail_command::options::is;
 use dovetail_command::rows::{FAST_READ, FAST_WRITE, READ};
@@ -55,6 +56,7 @@ fn delex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         4 => Comparison::read(args.get(2), &mut Options::from(args, 3))?,
         _ => return Err(ctx.arity_error()),
     };
+    count_read(ctx, args.get(1));
     let comparison = comparison.ok_or("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")?;
     delete_if(ctx, args, Some(comparison)).map_err(|error| match error {
         CmdError::WrongType => {
@@ -114,6 +116,11 @@ impl<'a> Comparison<'a> {
             is_digest,
             wants_equal,
         }))
+    }
+
+    /// Whether both are the same option, such as IFEQ, whatever their operands.
+    pub(super) const fn is_same_option(self, other: Self) -> bool {
+        self.is_digest == other.is_digest && self.wants_equal == other.wants_equal
     }
 
     /// Whether the condition holds for `entry`. A missing key differs from every string.
