@@ -59,14 +59,6 @@ pub const DIFFERENCES: &[Difference] = &[
         change: Change::AnyClash,
     },
     Difference {
-        command: "function list",
-        reason: "the oracle prints line breaks at the end of this error as spaces",
-        change: Change::Also {
-            texts: &["ERR Unknown argument "],
-            when: |args| args.iter().any(|arg| arg == b"\r\n"),
-        },
-    },
-    Difference {
         command: "",
         reason: "the oracle cuts quoted arguments at a NUL, because C strings end there",
         change: Change::WholeQuote,
@@ -82,6 +74,11 @@ pub const DIFFERENCES: &[Difference] = &[
         change: Change::FormOfValkey {
             when: |args| args.len() == 3,
         },
+    },
+    Difference {
+        command: "OBJECT ENCODING",
+        reason: CONVERSIONS,
+        change: Change::Encoding("listpack", "quicklist"),
     },
     Difference {
         command: "OBJECT ENCODING",

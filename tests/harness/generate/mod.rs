@@ -366,6 +366,13 @@ fn avoid_intended_differences(command: &mut Command) {
         command.push(b"-1".to_vec());
     }
 
+    // The oracle quotes this argument in its error as it is, which breaks the framing of the reply.
+    if command.len() > 2 && command[1].eq_ignore_ascii_case(b"LIST") {
+        for word in command.iter_mut().filter(|word| *word == b"\r\n") {
+            *word = b"junk".to_vec();
+        }
+    }
+
     // The oracle takes the last possible id for `>`.
     if command[0].eq_ignore_ascii_case(b"XREADGROUP") {
         for id in command.iter_mut().filter(|word| *word == LAST_ID) {
