@@ -4,6 +4,7 @@ use super::{
     ChangedElements, ElementList, Family, ListSyntax, edit_elements, element_expire_time,
     elements_at, finish, has_collection, remove_where, unknown_argument,
 };
+use crate::collections::notify_key_miss;
 use crate::expire::{ExpireCondition, Unit};
 use crate::{CmdError, Ctx, Options, Outcome, refuse};
 use dovetail_dataset::value::expiring::{expire_time_of, expire_times_of, is_expiring_tag};
@@ -47,6 +48,7 @@ pub fn expire(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family, unit: Unit) -
             answers.push(if is_meant(old) { 2 } else { unchanged(old) });
             is_meant(old)
         });
+        ctx.keyspace.stats.expired_elements += changed.removed.len() as u64;
     } else {
         edit_elements(ctx, &key, family, |editor, limits| {
             for element in elements {
@@ -143,9 +145,13 @@ pub fn reply_expire_times(
     unit: Unit,
 ) -> Outcome {
     let key = ctx.key(args.get(1));
+    if ctx.keyspace.peek_db(ctx.db).inspect(&key).is_none() {
+        notify_key_miss(ctx, &key);
+    }
     let is_there = has_collection(ctx, &key, family)?;
     let elements = elements_at(family, args, 2)?;
-    let entry = ctx.keyspace.peek_db(ctx.db).read(&key);
+
+    let entry = ctx.keyspace.peek_db(ctx.db).peek(&key);
     debug_assert_eq!(entry.is_some(), is_there, "the key was just looked up");
     let origin = unit.origin_ms(ctx);
     let shown = |at: u64| at.saturating_sub(origin).div_ceil(unit.millis);

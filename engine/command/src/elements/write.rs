@@ -136,6 +136,7 @@ pub fn add_with_ttl(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family) -> Outc
     let expire_time = options.expire_time.unwrap_or_default();
     let is_changed = match expire_time {
         NewExpireTime::At(at) if ctx.keyspace.is_past(at) => {
+            ctx.keyspace.stats.expired_elements += (position.len() / family.width) as u64;
             remove_written(ctx, &key, family, is_there, elements.collect())
         }
         _ => write(ctx, &key, family, is_there, expire_time, argv),

@@ -201,9 +201,20 @@ fn reply_values<'a>(
         let bytes = values.map(|value| with_text(value, <[u8]>::len) as u64);
         ctx.afford(args, 0, bytes.sum())?;
     }
-    if after == AfterRead::Keep || entry.is_none() {
-        return reply_fields(ctx, args, fields);
+
+    // As in Redis, these writes count as neither a hit nor a miss.
+    if entry.is_none() {
+        ctx.reply.array(fields.len());
+        fields.for_each(|_| ctx.reply.null());
+        return Ok(());
     }
+    if after == AfterRead::Keep {
+        reply_fields(ctx, args, fields)?;
+        ctx.keyspace.peek_db(ctx.db).uncount_lookup(true);
+        return Ok(());
+    }
+
+    let sets_ttl = matches!(after, AfterRead::Expire(_));
     let (after, at) = match after {
         AfterRead::Expire(at) if ctx.keyspace.is_past(at) => (AfterRead::Remove, 0),
         AfterRead::Expire(at) => (after, at),
@@ -214,7 +225,6 @@ fn reply_values<'a>(
     let reply = &mut ctx.reply;
     let db = ctx.keyspace.db(ctx.db);
     reply.array(fields.len());
-    db.count_lookup(true);
     let mut entry = db.edit(&key).expect("the key was just looked up");
     edit(&mut entry, |hash| {
         for field in fields {
@@ -242,6 +252,9 @@ fn reply_values<'a>(
             }
         }
     });
+    if sets_ttl {
+        ctx.keyspace.stats.expired_elements += changed.removed.len() as u64;
+    }
     finish(ctx, &key, FIELDS, &changed, at);
     Ok(())
 }
