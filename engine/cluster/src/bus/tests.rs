@@ -208,18 +208,21 @@ impl Rig {
         self.rng.below(bound)
     }
 
+    /// No slots, or one range of them.
+    fn draw_slots(&mut self) -> SlotSet {
+        if self.below(3) == 0 {
+            return SlotSet::default();
+        }
+        let first = self.below(u64::from(SLOTS));
+        let last = first + self.below(u64::from(SLOTS) - first);
+        (first..=last)
+            .filter_map(|slot| u16::try_from(slot).ok())
+            .collect()
+    }
+
     /// A message of a member or a stranger, with any contents that its type allows.
     fn draw_message(&mut self) -> Vec<u8> {
-        let slots: SlotSet = match self.below(3) {
-            0 => SlotSet::default(),
-            _ => {
-                let first = self.below(u64::from(SLOTS));
-                let last = first + self.below(u64::from(SLOTS) - first);
-                (first..=last)
-                    .filter_map(|slot| u16::try_from(slot).ok())
-                    .collect()
-            }
-        };
+        let slots = self.draw_slots();
         let primary = self.below(12);
         let header = Header {
             address: NodeAddress {
