@@ -1,6 +1,7 @@
 //! MGET, MSET, MSETNX and MSETEX.
 
 use super::options::{Accepts, SetOptions, When};
+use super::set::is_expired_on_arrival;
 use super::{body_of_arg, propagate_set, reply_missing, reply_text, row, store};
 use dovetail_command::batch::each_key;
 use dovetail_command::options::parse_positive;
@@ -106,8 +107,14 @@ fn msetex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if may_write {
         store_all_until(ctx, args, 2..end, expire_time);
         // Older servers do not know MSETEX, so propagate one SET for each key.
+        let has_expired = is_expired_on_arrival(ctx, expire_time);
         for key in (2..end).step_by(2) {
-            propagate_set(ctx, args.get(key), args.get(key + 1), expire_time);
+            if has_expired {
+                // If the old value had expired too, its removal takes the new one along, but is propagated first.
+                ctx.propagate_removal(args.get(key), false);
+            } else {
+                propagate_set(ctx, args.get(key), args.get(key + 1), expire_time);
+            }
         }
     }
     ctx.reply.integer(i64::from(may_write));

@@ -120,7 +120,7 @@ fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Whether a key with this expire time need not be stored. A replayed or imported key is stored anyway: the server that
 /// it comes from decides when it is removed, and may still extend its life.
 #[inline]
-fn is_expired_on_arrival(ctx: &Ctx<'_>, expire_time: ExpireTime) -> bool {
+pub(super) fn is_expired_on_arrival(ctx: &Ctx<'_>, expire_time: ExpireTime) -> bool {
     matches!(expire_time, ExpireTime::At(at) if ctx.keyspace.is_past(at))
         && !ctx.replays_records()
         && !ctx.keeps_expired()

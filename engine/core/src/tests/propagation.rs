@@ -59,6 +59,12 @@ fn commands_without_an_effect_are_not_recorded() {
     ]);
 }
 
+/// A replica would keep the expired string when the primary has dropped it, and refuse a write of another type.
+#[test]
+fn msetex_with_a_time_in_the_past_is_recorded_as_a_removal() {
+    check(&[("MSETEX 1 k v PXAT 1", &["DEL k"])]);
+}
+
 /// Older servers do not know the operators that are new in Redis 8.2.
 #[test]
 fn bitmaps_are_recorded_if_they_have_changed_and_new_operators_by_their_result() {
