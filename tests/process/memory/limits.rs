@@ -206,7 +206,25 @@ fn a_full_server_still_loads_a_script_and_accepts_a_new_consumer(setup: &Setup) 
     Ok(())
 }
 
+fn a_cache_that_evicts_keys_loads_scripts_beyond_their_share(setup: &Setup) -> Result<()> {
+    let server = start(setup)?;
+    let mut client = server.client()?;
+    client.expect("CONFIG SET maxmemory-policy allkeys-lru", "+OK\r\n")?;
+    let padding = "x".repeat(NAME_BYTES);
+    for number in 0..11 {
+        client.call(&["SCRIPT", "LOAD", &format!("return {number} --{padding}")])?;
+    }
+
+    for number in 0..100 {
+        client.call(&["SET", &number.to_string(), &padding])?;
+        let reply = client.call(&["SCRIPT", "LOAD", &format!("return {number}")])?;
+        ensure!(!reply.is_error(), "{reply}");
+    }
+    Ok(())
+}
+
 one_poller!(
+    a_cache_that_evicts_keys_loads_scripts_beyond_their_share,
     all_that_a_client_allocates_is_stopped_by_a_limit,
     short_names_count_with_their_tables,
     a_full_server_still_loads_a_script_and_accepts_a_new_consumer,

@@ -317,11 +317,10 @@ pub(super) fn kill_running(ctx: &mut ServerCtx<'_>, kind: Kind) -> Outcome {
 
 fn load(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let source = args.get(2);
-    let may_refuse = !ctx.replays_records() && !ctx.ignores_maxmemory();
-    if may_refuse
-        && ctx.server.scripts.cache_memory() + source.len() > cache_share(ctx)
+    // A cache that evicts keys is a little over `maxmemory` after most writes, so a small excess is no reason to refuse.
+    if ctx.server.scripts.cache_memory() + source.len() > cache_share(ctx)
         && !ctx.server.scripts.is_loaded(source)
-        && ctx.excess_memory() > 0
+        && ctx.is_far_over_maxmemory()
     {
         return Err(OUT_OF_MEMORY);
     }
