@@ -66,6 +66,8 @@ pub(super) struct PromiseFile {
     change: Option<Marker>,
     /// The file may say that the AOF has all that this server has acknowledged.
     says_durable: bool,
+    /// The file was written by a version that did not require checksums.
+    pub(super) predates_checksums: bool,
     /// Why the last write has failed, and when the next may be tried.
     failure: Option<(String, Micros)>,
 }
@@ -91,6 +93,7 @@ impl PromiseFile {
             stored,
             change: stored.and(change),
             says_durable: stored.is_some_and(|stored| stored.is_durable),
+            predates_checksums: text.as_ref().is_some_and(|text| !text.contains(CHECKSUM)),
             failure: None,
         };
         let new = || Stored {

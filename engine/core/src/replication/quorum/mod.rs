@@ -206,8 +206,8 @@ pub(super) fn on_loaded(server: &mut ServerState, marker: Option<Marker>, has_ao
 
 fn open(server: &mut ServerState, mut marker: Option<Marker>, has_aof: bool) {
     let now = server.now.monotonic;
-    let has_marker = marker.is_some();
     let (file, stored) = PromiseFile::open(server);
+    let had_checksums = marker.is_some() && !file.predates_checksums;
     // A snapshot may be older than the AOF that the file speaks of.
     let was_durable = stored.is_durable && has_aof;
     if let Some(marker) = marker.as_mut().filter(|_| !was_durable) {
@@ -234,7 +234,7 @@ fn open(server: &mut ServerState, mut marker: Option<Marker>, has_aof: bool) {
     update_expiry(&mut server.ctx());
 
     if server.replication.is_linearizable() {
-        requirements::turn_on(server, has_marker);
+        requirements::turn_on(server, had_checksums);
     }
 }
 

@@ -18,8 +18,8 @@ const fn are_replicas_exact(config: &Config) -> bool {
     config.replication.replica_read_only && config.replication.replica_ignore_maxmemory
 }
 
-/// Turns on what is missing. `has_marker` says that the loaded data were already those of a linearizable shard.
-pub(super) fn turn_on(server: &mut ServerState, has_marker: bool) {
+/// Turns on what is missing. `had_checksums` says that they were required already when the loaded data were written.
+pub(super) fn turn_on(server: &mut ServerState, had_checksums: bool) {
     if !are_replicas_exact(&server.config) {
         server.config.replication.replica_read_only = true;
         server.config.replication.replica_ignore_maxmemory = true;
@@ -41,8 +41,8 @@ pub(super) fn turn_on(server: &mut ServerState, has_marker: bool) {
         server.host.log(log_event::QUORUM_CHANGED, &line);
     }
 
-    // What was written in another mode may have no checksums.
-    let has_older_data = !has_marker && !server.keyspace.iter().all(Db::is_empty);
+    // What was written in another mode or by an older version may have no checksums.
+    let has_older_data = !had_checksums && !server.keyspace.iter().all(Db::is_empty);
     if has_older_data && server.persistence.keeps_aof() {
         server.persistence.schedule_rewrite();
     }
