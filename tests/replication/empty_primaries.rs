@@ -14,6 +14,8 @@ one_poller! {
     a_primary_that_restarts_without_data_gets_them_back_from_its_replica,
     a_replica_keeps_its_data_when_its_primary_restarts_without_any,
     a_blank_aof_does_not_replace_the_data_of_a_replica,
+    an_aof_without_its_damaged_end_does_not_replace_the_data_of_a_replica,
+    deleted_keys_do_not_return_after_a_rewrite_of_an_empty_dataset,
     a_replica_takes_over_an_empty_dataset_if_its_primary_was_emptied_by_a_client,
 }
 
@@ -85,6 +87,62 @@ fn a_blank_aof_does_not_replace_the_data_of_a_replica(setup: &Setup) -> Result<(
     // On a slow machine the offer comes too late for the primary, but the replica keeps its data all the same.
     copy.wait_log(KEPT)?;
     copy.client()?.expect("GET k", "$1\r\nv\r\n")
+}
+
+fn an_aof_without_its_damaged_end_does_not_replace_the_data_of_a_replica(
+    setup: &Setup,
+) -> Result<()> {
+    let launch = replica(setup, "disabled")
+        .option("appendfsync", "always")
+        .option("aof-load-corrupt-tail-max-size", "1000");
+    let primary = launch.start()?;
+    let mut copy = launch.start()?;
+    replicate_from(&copy, primary.port())?;
+    primary.client()?.expect("SET first v", "+OK\r\n")?;
+    primary.client()?.expect("SET damaged v", "+OK\r\n")?;
+    await_same_offset(&[&primary, &copy])?;
+
+    let port = primary.port();
+    let dir = primary.into_dir();
+    for file in std::fs::read_dir(dir.path().join("appendonlydir"))? {
+        let path = file?.path();
+        if let Ok(text) = std::fs::read_to_string(&path) {
+            std::fs::write(path, text.replace("$7\r\ndamaged", "%7\r\ndamaged"))?;
+        }
+    }
+    let mut primary = launch.spawn_in(dir, port)?;
+    primary.wait_log("corrupt AOF file tail")?;
+
+    copy.wait_log(KEPT)?;
+    copy.client()?.expect("GET damaged", "$1\r\nv\r\n")
+}
+
+fn deleted_keys_do_not_return_after_a_rewrite_of_an_empty_dataset(setup: &Setup) -> Result<()> {
+    let launch = replica(setup, "disabled").option("appendfsync", "always");
+    let primary = launch.start()?;
+    let copy = launch.start()?;
+    replicate_from(&copy, primary.port())?;
+    let mut client = primary.client()?;
+    client.expect("SET k v", "+OK\r\n")?;
+    await_same_offset(&[&primary, &copy])?;
+
+    // The replica misses the deletion.
+    copy.signal("STOP")?;
+    client.say("CLIENT KILL TYPE replica")?;
+    client.expect("DEL k", ":1\r\n")?;
+    client.say("BGREWRITEAOF")?;
+    for name in ["aof_rewrite_scheduled", "aof_rewrite_in_progress"] {
+        await_field(&mut client, name, "0")?;
+    }
+
+    let port = primary.port();
+    let mut primary = launch.spawn_in(primary.into_dir(), port)?;
+    primary.wait_ready()?;
+    copy.signal("CONT")?;
+
+    let mut client = primary.client()?;
+    await_field(&mut client, "connected_slaves", "1")?;
+    client.expect("DBSIZE", ":0\r\n")
 }
 
 fn a_replica_keeps_its_data_when_its_primary_restarts_without_any(setup: &Setup) -> Result<()> {

@@ -112,13 +112,13 @@ impl Replicator {
             Loaded::Stored {
                 place,
                 has_aof,
-                is_blank,
+                may_lack_writes,
                 expired,
                 marker,
             } => {
                 let place = place.map(|place| *place);
                 // A server that has lost its files creates a blank AOF, and may restart again before it has its data back.
-                begin_role(server, place, has_aof && !is_blank, marker.is_some());
+                begin_role(server, place, has_aof && !may_lack_writes, marker.is_some());
                 quorum::on_loaded(server, marker, has_aof);
                 record_expired(&mut server.propagation, &server.config, &expired);
                 server.host.on_ready(&server.config);

@@ -298,7 +298,7 @@ fn witnesses(replication: &Replication, config: &Config) -> usize {
 }
 
 /// Starts as a primary or a replica, as configured, once the stored dataset is loaded. `place` is the dataset's
-/// replication id and offset, if known. `has_aof` says that it was loaded from an AOF that is not blank, and
+/// replication id and offset, if known. `has_aof` says that it was loaded from an AOF that is neither blank nor damaged, and
 /// `has_marker` that it is that of a linearizable shard.
 pub(super) fn begin_role(
     server: &mut ServerState,

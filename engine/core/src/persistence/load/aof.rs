@@ -192,6 +192,7 @@ fn drop_damaged_tail(
          AOF loaded anyway because aof-load-corrupt-tail-max-size is {lost_max}"
     );
     server.host.log(log_event::AOF_TRUNCATED, &line);
+    loading.has_dropped_tail = true;
     loading.parts[loading.index].len = cut;
     loading.end = aof_end(cut, &part.reader);
     Ok(())

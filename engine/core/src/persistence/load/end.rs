@@ -57,10 +57,14 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
     // counted in that offset.
     let is_alone = matches!(loading.parts.as_slice(), [part] if part.role == FileRole::Snapshot);
     let place = loading.place.place().filter(|_| is_alone);
+
+    // A base that was written after changes were replicated is empty because clients have deleted the keys.
+    let has_history = loading.place.offset.is_some_and(|offset| offset > 0);
+    let is_empty = loading.commands == 0 && server.keyspace.iter().all(Db::is_empty);
     Some(Loaded::Stored {
         place: place.or(position_in_aof).map(Box::new),
         has_aof: !is_alone && !loading.parts.is_empty(),
-        is_blank: loading.commands == 0 && server.keyspace.iter().all(Db::is_empty),
+        may_lack_writes: (is_empty && !has_history) || loading.has_dropped_tail,
         expired: loading.expired_names,
         // After a failed command, the data may not be those that the marker describes.
         marker: loading.marker.filter(|_| loading.failed == 0),

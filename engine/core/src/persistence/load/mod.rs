@@ -80,6 +80,8 @@ struct Loading {
     /// How many commands of the AOF have run, and how many of them have failed.
     commands: u64,
     failed: u64,
+    /// Set if `aof-load-corrupt-tail-max-size` has dropped the end of the AOF.
+    has_dropped_tail: bool,
     /// The end of the last AOF file, where new records are appended.
     end: AofEnd,
     /// The replication id and offset that the snapshot's header states.
@@ -161,8 +163,8 @@ pub(crate) enum Loaded {
         place: Option<Box<StreamPosition>>,
         /// The dataset was loaded from the AOF, not only from a snapshot.
         has_aof: bool,
-        /// The files had neither a key nor a command.
-        is_blank: bool,
+        /// The files may lack writes that a replica has: they were blank, or their damaged end was dropped.
+        may_lack_writes: bool,
         /// Expired keys that were not loaded, but that replicas may still have.
         expired: Vec<KeyName>,
         /// The last marker, if the dataset is that of a linearizable shard.
