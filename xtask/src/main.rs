@@ -51,7 +51,7 @@ enum Task {
     },
     /// Compare the command table with the public list of Redis commands.
     Surface,
-    /// Install the programs that the tests use: Redis 7.0, redis-py, ioredis, node-redis.
+    /// Install the programs that the tests use: Redis 7.0 and 8.8, redis-py, ioredis, node-redis.
     Setup {
         /// Install what only long runs use instead: nats-server, and programs such as Celery and nutcracker.
         #[arg(long)]

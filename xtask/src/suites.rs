@@ -292,7 +292,7 @@ pub(crate) const SUITES: &[Suite] = &[
     // The three skipped pollers run the same code as others with threads. `conformance-asan` tests them.
     suite(
         "ignored",
-        "do the tests pass that plain `cargo test` ignores: with Redis 7.0, and over the other pollers?",
+        "do the tests pass that plain `cargo test` ignores: with Redis, and over the other pollers?",
         one!(
             Cargo,
             "test --no-fail-fast --tests -- --ignored --skip with_peers_ --skip with_root_",

@@ -147,7 +147,7 @@ fn counted_keys_start_after_their_count() {
 }
 
 /// The replies of Redis to COMMAND INFO: name; arity; flags; first key, last key, step; categories;
-/// tips.
+/// tips. The flag `loading` of MEMORY PURGE and MEMORY MALLOC-STATS is that of Valkey.
 const FACTS: &str = include_str!("facts.txt");
 
 /// Flags that differ between Redis and Valkey, or that COMMAND INFO does not show.

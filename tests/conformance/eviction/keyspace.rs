@@ -151,7 +151,8 @@ fn a_replaced_large_policy_is_destroyed_in_the_background() {
         let large = usize::from(policy.entry.enters);
         // With linked lists, the policy of the second database is large too.
         let both = large + usize::from(policy.entry.touch == Touch::Call);
-        for (what, expected) in [("a flush", large), ("another policy", both)] {
+        // A flush also gives away the keys.
+        for (what, expected) in [("a flush", large + 1), ("another policy", both)] {
             let before = keyspace.policy_memory().sum();
             match what {
                 "a flush" => assert!(keyspace.flush(DbIndex(0)) > 0),

@@ -140,6 +140,8 @@ fn compare_variants(
     let mut senders = servers.pair()?;
     let mut listeners = servers.pair()?;
     listeners.expect_same(&words(probe::SUBSCRIBE))?;
+    // MSETEX stores keys that have expired. A server that removed them in the middle of a probe would add events.
+    senders.expect_same(&words("DEBUG SET-ACTIVE-EXPIRE 0"))?;
     let catalog = Catalog::load(&mut senders.oracle)?;
 
     let mut seen = BTreeSet::new();

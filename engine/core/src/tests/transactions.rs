@@ -190,14 +190,14 @@ fn monitor_shows_a_transaction_in_order_and_no_passwords() {
 }
 
 #[test]
-fn trimming_nothing_is_no_change() {
+fn trimming_aborts_watchers_even_if_it_removes_nothing() {
     let mut rig = Rig::new();
     let one = rig.connect();
     let two = rig.connect();
     rig.run(two, &["RPUSH l a b"]);
     rig.run(one, &["WATCH l"]);
     rig.run(two, &["LTRIM l 0 -1"]);
-    assert_eq!(attempt(&mut rig, one), DONE);
+    assert_eq!(attempt(&mut rig, one), FAILED);
     rig.run(one, &["WATCH l"]);
     rig.run(two, &["LTRIM l 0 0"]);
     assert_eq!(attempt(&mut rig, one), FAILED);
