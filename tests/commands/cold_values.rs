@@ -47,7 +47,8 @@ fn sort_waits_for_the_keys_of_its_patterns(setup: &Setup) -> Result<()> {
     fill(&mut client, &data, 6)?;
     client.expect(sort, sorted)?;
     ensure!(metric(&mut client, "tiered_blocking_reads")? == 0);
-    ensure!(metric(&mut client, "keyspace_hits")? == 1);
+    // Each of the six keys counts once, however often the request has run.
+    ensure!(metric(&mut client, "keyspace_hits")? == 6);
     // A transaction cannot wait, so it reads the five values at once.
     fill(&mut client, &[], 6)?;
     client.expect("MULTI", "+OK\r\n")?;

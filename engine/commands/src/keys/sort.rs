@@ -214,6 +214,7 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
     let wanted = &sorted[range];
     afford_lookups(&budget, wanted, &request.gets)?;
     if must_wait(ctx, wanted, &request.gets) {
+        uncount_weight_lookups(ctx, &sorted, request);
         return Ok(());
     }
     match request.store {
@@ -261,6 +262,20 @@ fn must_wait(ctx: &mut Ctx<'_>, elements: &[Element], patterns: &[&[u8]]) -> boo
         ctx.keyspace.peek_db(ctx.db).uncount_lookup(true);
     }
     waits
+}
+
+/// Takes back the hits and misses of BY, because the request runs again and would count them twice.
+fn uncount_weight_lookups(ctx: &Ctx<'_>, elements: &[Element], request: &SortOptions<'_>) {
+    let Some(pattern) = request.by else {
+        return;
+    };
+
+    let db = ctx.keyspace.peek_db(ctx.db);
+    for element in elements {
+        if let Some((name, _)) = key_and_field(pattern, element) {
+            db.uncount_lookup(db.peek(&ctx.keyspace.key(&name)).is_some());
+        }
+    }
 }
 
 /// Copies the elements of the key in stored order; reversed if SORT skips sorting and DESC is given. With
