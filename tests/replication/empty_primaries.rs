@@ -157,6 +157,12 @@ fn a_replica_keeps_its_data_when_its_primary_restarts_without_any(setup: &Setup)
             .expect("MSET k v a 1 b 2 c 3", "+OK\r\n")?;
         await_same_offset(&[&primary, &replica])?;
 
+        // The replica refuses to shut down until it has written the AOF for its first sync.
+        await_replication(&replica)?;
+        for name in ["aof_rewrite_scheduled", "aof_rewrite_in_progress"] {
+            await_field(&mut replica.client()?, name, "0")?;
+        }
+
         // Its clients write before the replica has offered its data.
         replica.signal("STOP")?;
         let primary = restart_empty(&launch, primary)?;

@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 
 /// The memory of a key that a client waits for, in bytes, besides its name: its entry in the table of its database, and
 /// the first node of its queue.
-const QUEUE_BYTES: usize = 320;
+const QUEUE_BYTES: usize = 512;
 
 /// Why a blocked client is unblocked; it decides the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

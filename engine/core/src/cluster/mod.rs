@@ -20,6 +20,7 @@ pub(crate) use fanout::{FanoutQueue, Fanouts};
 pub(crate) use redirect::client_side;
 pub(crate) use slot_migration::redis::internal::{INTERNAL_USER, log_in_internal};
 pub(crate) use slot_migration::state::SlotMigrations;
+pub(crate) use trim_stats::migration_fields;
 
 use crate::client::WritePause;
 use crate::ctx::ServerCtx;

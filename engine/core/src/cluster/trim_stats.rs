@@ -41,7 +41,7 @@ impl Trims {
 }
 
 /// The fields, without their common prefix `cluster_slot_migration_`.
-pub(super) fn migration_fields(ctx: &ServerCtx<'_>) -> [(&'static str, u64); 7] {
+pub(crate) fn migration_fields(ctx: &ServerCtx<'_>) -> [(&'static str, u64); 7] {
     let migrations = &*ctx.server.migrations;
     let tasks = migrations.running().filter(|job| !job.is_inherited).count();
 

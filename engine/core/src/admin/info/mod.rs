@@ -226,8 +226,15 @@ fn modules(view: &View<'_, '_>, out: &mut InfoFields) {
 fn cluster(view: &View<'_, '_>, out: &mut InfoFields) {
     let bus = view.ctx.server.cluster.as_deref();
     out.put("cluster_enabled", u8::from(bus.is_some()));
-    for (name, value) in bus.iter().flat_map(|bus| bus.info_fields()) {
+    let Some(bus) = bus else {
+        return;
+    };
+
+    for (name, value) in bus.info_fields() {
         out.put(name, value);
+    }
+    for (name, value) in crate::cluster::migration_fields(view.ctx) {
+        out.put(format_args!("cluster_slot_migration_{name}"), value);
     }
 }
 
