@@ -365,7 +365,7 @@ impl RadixQueue {
         self.pop(BucketPosition { level, bucket }).map(locator)
     }
 
-    /// A random item, nearly uniformly distributed.
+    /// A random item, uniformly distributed.
     #[must_use]
     pub fn sample(&self, random: u64) -> Option<Locator> {
         let (at, block, item) = self.draw(random)?;
@@ -397,10 +397,11 @@ impl RadixQueue {
         let level = levels.position(|level| pass(&mut nth, level.len))?;
         let mut buckets = self.levels[level].buckets.iter();
         let bucket = buckets.position(|bucket| pass(&mut nth, bucket.len))?;
-        let held = &self.levels[level].buckets[bucket];
-        let block = nth * held.blocks.len() / held.len;
-        let item = scaled(random << 32, held.blocks[block].len);
-        Some((BucketPosition { level, bucket }, block, item))
+
+        // Only the last block is partly filled. If each block were as likely as any other, the few items in that one,
+        // which are the newest, would be drawn far too often.
+        let position = BucketPosition { level, bucket };
+        Some((position, nth / BLOCK_ITEMS, nth % BLOCK_ITEMS))
     }
 
     /// Frees up to `budget` blocks with their items, and subtracts their number from `budget`. Call it until
@@ -645,7 +646,7 @@ mod tests {
     }
 
     #[test]
-    fn samples_are_nearly_uniform() {
+    fn samples_are_uniform() {
         let mut queue = RadixQueue::new();
         for n in 0..1000_u64 {
             queue.insert(n * n * n, Locator(n));
@@ -659,6 +660,19 @@ mod tests {
             let drawn = queue.sample(state ^ state >> 29).unwrap();
             counts[index(drawn.0)] += 1;
         }
-        assert!(counts.iter().all(|&count| (10..1000).contains(&count)));
+        assert!(counts.iter().all(|&count| (50..150).contains(&count)));
+    }
+
+    #[test]
+    fn newest_item_is_not_sampled_more_often_than_the_others() {
+        let items = BLOCK_ITEMS as u64 + 1;
+        let mut queue = RadixQueue::new();
+        for n in 0..items {
+            queue.insert(1 << 20, Locator(n));
+        }
+
+        let step = u64::MAX / items;
+        let drawn = (0..items).map(|n| queue.sample(n * step + step / 2).unwrap().0);
+        assert!(drawn.eq(0..items));
     }
 }
