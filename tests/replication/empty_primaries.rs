@@ -14,7 +14,7 @@ one_poller! {
     a_primary_that_restarts_without_data_gets_them_back_from_its_replica,
     a_replica_keeps_its_data_when_its_primary_restarts_without_any,
     a_blank_aof_does_not_replace_the_data_of_a_replica,
-    an_aof_without_its_damaged_end_does_not_replace_the_data_of_a_replica,
+    a_replica_can_refuse_a_primary_that_has_dropped_a_damaged_tail,
     deleted_keys_do_not_return_after_a_rewrite_of_an_empty_dataset,
     a_replica_takes_over_an_empty_dataset_if_its_primary_was_emptied_by_a_client,
 }
@@ -89,12 +89,11 @@ fn a_blank_aof_does_not_replace_the_data_of_a_replica(setup: &Setup) -> Result<(
     copy.client()?.expect("GET k", "$1\r\nv\r\n")
 }
 
-fn an_aof_without_its_damaged_end_does_not_replace_the_data_of_a_replica(
-    setup: &Setup,
-) -> Result<()> {
+fn a_replica_can_refuse_a_primary_that_has_dropped_a_damaged_tail(setup: &Setup) -> Result<()> {
     let launch = replica(setup, "disabled")
         .option("appendfsync", "always")
-        .option("aof-load-corrupt-tail-max-size", "1000");
+        .option("aof-load-corrupt-tail-max-size", "1000")
+        .option("replica-min-keys-percent", "100");
     let primary = launch.start()?;
     let mut copy = launch.start()?;
     replicate_from(&copy, primary.port())?;
