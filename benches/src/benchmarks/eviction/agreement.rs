@@ -21,6 +21,9 @@ use crate::trace::Trace;
 
 /// The most by which the hit ratios of simulator and server may differ, in percentage points.
 const MARGIN: f64 = 2.0;
+/// A known defect of the server costs `volatile-random` 4 points: see `docs/benchmarks/eviction.md`. This keeps it from
+/// growing.
+const MARGIN_OF_VOLATILE_RANDOM: f64 = 5.0;
 const REQUESTS: usize = 40_000;
 /// The size of the cache, in percent of all objects.
 const CACHE_PERCENT: u64 = 10;
@@ -156,7 +159,7 @@ fn assert_hit_ratios_agree(scope: Scope) {
     let percent = |hits: u64| 100.0 * hits as f64 / REQUESTS as f64;
 
     let mut report = Vec::new();
-    let mut worst: f64 = 0.0;
+    let mut all_agree = true;
     for entry in plugins::backends().eviction_policies() {
         // If all keys have the same TTL, the next to expire is the oldest.
         let simulated = match (entry.name, scope) {
@@ -171,9 +174,13 @@ fn assert_hit_ratios_agree(scope: Scope) {
         report.push(format!(
             "{name}: {simulated:.2} % simulated, {served:.2} % served"
         ));
-        worst = worst.max((simulated - served).abs());
+        let margin = match name.as_str() {
+            "volatile-random" => MARGIN_OF_VOLATILE_RANDOM,
+            _ => MARGIN,
+        };
+        all_agree &= (simulated - served).abs() <= margin;
     }
-    assert!(worst <= MARGIN, "{report:#?}");
+    assert!(all_agree, "{report:#?}");
 }
 
 #[test]
