@@ -58,7 +58,7 @@ impl Lazyfree {
         let work = move || {
             for garbage in queue {
                 drop(garbage);
-                // Whoever sees the lower count must also see the lower counters of the allocator.
+                // Release: once the event loop sees the lower count, it must also see the memory as freed.
                 pending.fetch_sub(1, Ordering::Release);
                 waker.wake();
             }

@@ -62,7 +62,7 @@ impl Facility {
         }
     }
 
-    /// What is missing, and what the programmer can do about it.
+    /// The error text: it names the missing facility, and tells the programmer how to provide it.
     const fn advice(self) -> &'static str {
         match self {
             Self::MemoryCounter => {

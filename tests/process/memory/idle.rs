@@ -200,6 +200,7 @@ fn memory_comes_back(setup: &Setup, bursts: &[Burst]) -> Result<()> {
                 too_large.push(format!("{}: {} KB too much", server.name, excess / KB));
             }
         }
+        // Only paces the polling: each round sends a request to every server.
         std::thread::sleep(std::time::Duration::from_millis(100));
         Ok(too_large.is_empty().then_some(()))
     });

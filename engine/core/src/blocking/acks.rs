@@ -7,7 +7,7 @@ use dovetail_base::ConnId;
 use dovetail_command::ctx::BlockedOn;
 use std::collections::BTreeMap;
 
-/// Who must have the writes of a client.
+/// The acknowledgements that a blocked client needs for its writes before it gets its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Demand {
     /// WAIT: this many replicas.
