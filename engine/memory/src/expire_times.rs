@@ -12,21 +12,24 @@
 //! Cost: adding an item is a push. While a rebuild is running, each change also moves a few items.
 //! Units: expire times in unix milliseconds, below 2^63.
 
+use std::cell::Cell;
 use std::ptr::NonNull;
 
 use crate::entry_ref::EntryRef;
 use crate::expire_time_queues::{ExpireTimeQueues, REBUILT_PER_CHANGE, STEPS_PER_LOOK, Search};
 use crate::hash::{mix, scaled};
 use crate::prefetch;
-use crate::radix_queue::Locator;
+use crate::radix_queue::{ItemPosition, Locator};
 use crate::record::EXPIRE_TIME_MARK;
 use crate::slab::EntryId;
 use crate::table::{NewKeys, Position, Table};
 
 /// How many expired items are taken from the queue together, so that their cache misses overlap.
 const PREFETCHED_MAX: usize = 16;
-/// Sampling a key with a TTL tries up to this many random items of the queue, because some are outdated.
+/// Sampling makes up to this many draws, because some keys have no TTL, and some items of the queue are outdated.
 const DRAWS: u64 = 16;
+/// If at least one key in this many has a TTL, sampling draws from the table instead of the queue.
+const DENSE_SHARE: usize = 2;
 
 /// The result of choosing a random entry with a TTL.
 pub(crate) enum Drawn {
@@ -46,6 +49,8 @@ pub(crate) struct ExpireTimes {
     mark: u64,
     /// Expired items that were taken from the queue, and whose records are being prefetched.
     prefetched: Vec<Locator>,
+    /// Where in the current queue the last sample was found. See [`Self::drop_sample_if_outdated`].
+    last_sample: Cell<Option<ItemPosition>>,
 }
 
 impl ExpireTimes {
@@ -279,7 +284,30 @@ impl ExpireTimes {
         if self.count == 0 {
             return None;
         }
+
+        // The table has each key once, while the queue can have several items for a key that was deleted and written
+        // again. So the table is better, as long as a draw is likely to find a key with a TTL.
+        if self.count >= table.len() / DENSE_SHARE {
+            let entries = (1..=DRAWS).filter_map(|draw| table.sample(mix(random, DRAWS + draw)));
+            for entry in entries {
+                if entry.expire_time().is_some() {
+                    return Some(entry);
+                }
+            }
+        }
+
         (1..=DRAWS).find_map(|draw| with_ttl_at(table, self.sample_item(mix(random, draw))?))
+    }
+
+    /// Removes the item of the last sample, if its key is gone. Call it after an eviction: a popular key soon comes back,
+    /// and would be drawn more often than others if its old items were still there.
+    pub(crate) fn drop_sample_if_outdated<T>(&mut self, table: &Table<T>) {
+        if let Some(position) = self.last_sample.take()
+            && let Some(locator) = self.queues.present.item_at(position)
+            && with_ttl_at(table, locator).is_none()
+        {
+            self.queues.present.take_at(position);
+        }
     }
 
     fn sample_item(&self, random: u64) -> Option<Locator> {
@@ -288,7 +316,9 @@ impl ExpireTimes {
         if nth < self.prefetched.len() {
             self.prefetched.get(nth).copied()
         } else if nth - self.prefetched.len() < self.queues.present.len() {
-            self.queues.present.sample(random << 20)
+            let position = self.queues.present.draw(random << 20)?;
+            self.last_sample.set(Some(position));
+            self.queues.present.item_at(position)
         } else {
             self.queues.old.sample(random << 20)
         }

@@ -150,6 +150,14 @@ struct BucketPosition {
     bucket: usize,
 }
 
+/// The position of an item.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ItemPosition {
+    at: BucketPosition,
+    /// The index within the bucket. All blocks of a bucket but the last are full.
+    index: usize,
+}
+
 /// A priority queue of locators, ordered by a number such as an expire time.
 #[derive(Default)]
 pub struct RadixQueue {
@@ -368,40 +376,50 @@ impl RadixQueue {
     /// A random item, uniformly distributed.
     #[must_use]
     pub fn sample(&self, random: u64) -> Option<Locator> {
-        let (at, block, item) = self.draw(random)?;
-        let block = &self.levels[at.level].buckets[at.bucket].blocks[block];
-        Some(locator(block.items[item]))
+        self.item_at(self.draw(random)?)
     }
 
     /// Removes the item that [`Self::sample`] would return for `random`.
     pub(crate) fn take_sample(&mut self, random: u64) -> Option<Locator> {
-        let (at, block, item) = self.draw(random)?;
-        let bucket = &mut self.levels[at.level].buckets[at.bucket];
-        let taken = bucket.blocks[block].items[item];
-        // The bucket's last item replaces the removed one.
-        let last = self.pop(at)?;
-        let bucket = &mut self.levels[at.level].buckets[at.bucket];
-        if let Some(block) = bucket.blocks.get_mut(block)
-            && item < block.len
-        {
-            block.items[item] = last;
-        }
-        Some(locator(taken))
+        self.take_at(self.draw(random)?)
     }
 
-    /// The position of the item that a random number chooses: its bucket, the block, and the index in the
-    /// block.
-    fn draw(&self, random: u64) -> Option<(BucketPosition, usize, usize)> {
+    /// The item at `position`. An insertion moves no item, but after a removal this may be another one, or none.
+    pub(crate) fn item_at(&self, position: ItemPosition) -> Option<Locator> {
+        let ItemPosition { at, index } = position;
+        let bucket = &self.levels.get(at.level)?.buckets[at.bucket];
+        if index >= bucket.len {
+            return None;
+        }
+
+        let block = &bucket.blocks[index / BLOCK_ITEMS];
+        Some(locator(block.items[index % BLOCK_ITEMS]))
+    }
+
+    /// Removes the item at `position`.
+    pub(crate) fn take_at(&mut self, position: ItemPosition) -> Option<Locator> {
+        let taken = self.item_at(position)?;
+
+        // The bucket's last item replaces the removed one.
+        let ItemPosition { at, index } = position;
+        let last = self.pop(at)?;
+        let bucket = &mut self.levels[at.level].buckets[at.bucket];
+        if index < bucket.len {
+            bucket.blocks[index / BLOCK_ITEMS].items[index % BLOCK_ITEMS] = last;
+        }
+        Some(taken)
+    }
+
+    /// The position of the item that a random number chooses.
+    pub(crate) fn draw(&self, random: u64) -> Option<ItemPosition> {
         let mut nth = scaled(random, self.len);
         let mut levels = self.levels.iter();
         let level = levels.position(|level| pass(&mut nth, level.len))?;
         let mut buckets = self.levels[level].buckets.iter();
         let bucket = buckets.position(|bucket| pass(&mut nth, bucket.len))?;
 
-        // Only the last block is partly filled. If each block were as likely as any other, the few items in that one,
-        // which are the newest, would be drawn far too often.
-        let position = BucketPosition { level, bucket };
-        Some((position, nth / BLOCK_ITEMS, nth % BLOCK_ITEMS))
+        let at = BucketPosition { level, bucket };
+        Some(ItemPosition { at, index: nth })
     }
 
     /// Frees up to `budget` blocks with their items, and subtracts their number from `budget`. Call it until

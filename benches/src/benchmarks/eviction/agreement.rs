@@ -21,9 +21,6 @@ use crate::trace::Trace;
 
 /// The most by which the hit ratios of simulator and server may differ, in percentage points.
 const MARGIN: f64 = 2.0;
-/// A known defect of the server costs `volatile-random` 4 points: see `docs/benchmarks/eviction.md`. This keeps it from
-/// growing.
-const MARGIN_OF_VOLATILE_RANDOM: f64 = 5.0;
 const REQUESTS: usize = 40_000;
 /// The size of the cache, in percent of all objects.
 const CACHE_PERCENT: u64 = 10;
@@ -174,11 +171,7 @@ fn assert_hit_ratios_agree(scope: Scope) {
         report.push(format!(
             "{name}: {simulated:.2} % simulated, {served:.2} % served"
         ));
-        let margin = match name.as_str() {
-            "volatile-random" => MARGIN_OF_VOLATILE_RANDOM,
-            _ => MARGIN,
-        };
-        all_agree &= (simulated - served).abs() <= margin;
+        all_agree &= (simulated - served).abs() <= MARGIN;
     }
     assert!(all_agree, "{report:#?}");
 }

@@ -229,7 +229,9 @@ impl<T> Store<T> {
         seen: &mut dyn FnMut(EntryRef<'_, T>),
     ) -> Option<Option<Box<T>>> {
         let (segment, pos) = self.table.find_pos(locator, among)?;
-        Some(self.show_and_remove((NonNull::from(segment), pos), seen))
+        let object = self.show_and_remove((NonNull::from(segment), pos), seen);
+        self.expire_times.drop_sample_if_outdated(&self.table);
+        Some(object)
     }
 
     /// Configures the store for an eviction policy: `wanted` enables the 16-bit mark of each entry, and `new_keys`

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::{hash, key, mixed, new_store, put, remove};
-use crate::{Due, Store};
+use crate::{Among, Due, Store};
 
 /// Removes all entries that have expired at `now`, in slices of `budget` steps. Returns the keys in order.
 fn remove_expired(store: &mut Store<()>, now: u64, budget: u32) -> Vec<(Vec<u8>, u64)> {
@@ -162,6 +162,39 @@ fn samples_find_all_entries_with_an_expire_time() {
     }
     assert_eq!(seen.len(), 100);
     assert!(seen.values().all(|&times| times > 20));
+}
+
+#[test]
+fn a_key_that_was_often_evicted_is_sampled_like_any_other() {
+    const WITH_TTL: usize = 100;
+    const POPULAR: usize = 0;
+
+    // Without other keys, the samples come from the table; among many, from the queue.
+    for without_ttl in [0, 1000] {
+        let mut store = new_store::<()>();
+        (0..WITH_TTL).for_each(|n| put(&mut store, n, Some(1000)));
+        (0..without_ttl).for_each(|n| put(&mut store, WITH_TTL + n, None));
+        let mut randoms = (0..).map(mixed);
+        let mut draws_popular = |store: &Store<()>| {
+            let entry = store.sample_with_ttl(randoms.next().unwrap());
+            entry.unwrap().key() == key(POPULAR)
+        };
+
+        for _ in 0..50 {
+            while !draws_popular(&store) {}
+            let locator = Store::<()>::locator(hash(&key(POPULAR)));
+            store
+                .evict_at(locator, Among::WithTtl, &mut |_| {})
+                .unwrap();
+            put(&mut store, POPULAR, Some(1000));
+        }
+
+        let times = (0..100 * WITH_TTL)
+            .filter(|_| draws_popular(&store))
+            .count();
+        assert!((50..200).contains(&times), "{without_ttl}: {times}");
+        store.check();
+    }
 }
 
 #[test]
