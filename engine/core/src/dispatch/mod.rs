@@ -27,7 +27,7 @@ mod request;
 mod request_info;
 mod whole_replies;
 
-pub(crate) use checks::redirect::redirection;
+pub(crate) use checks::redirect::{AfterDemotion, after_demotion, redirection};
 pub(crate) use checks::rules::is_allowed_by_rules;
 pub(crate) use checks::slots::{ScriptSlots, judge_slots};
 pub(crate) use checks::{ScriptLimits, Source, check_maxmemory};

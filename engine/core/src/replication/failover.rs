@@ -4,7 +4,6 @@
 //! Invariant: while it is unclear whether this server or the target of a failover is the primary, this
 //! server accepts no writes.
 
-use super::data_loss::DataLossPolicy;
 use super::replicas::{Replica, Stage};
 use super::roles::{self, replica_address};
 use crate::NEVER;
@@ -246,14 +245,11 @@ fn synced_failover_target(replication: &Replication, clients: &Clients) -> Optio
 
 fn fail_over_to(server: &mut ServerState, address: Text, port: u16) {
     server.replication.pending_failover = None;
-    roles::become_replica_of(&mut server.ctx(), address, port, DataLossPolicy::Everything);
+    roles::hand_over_to(&mut server.ctx(), address, port);
     debug_assert!(
         server.replication.is_replica(),
         "writes would stay stopped: there is no new primary"
     );
-    if let Some(primary) = &mut server.replication.primary {
-        primary.promotion = Promotion::Pending;
-    }
     server.update_restriction();
 }
 
@@ -263,6 +259,7 @@ pub(super) fn end_promotion(server: &mut ServerState) {
         && std::mem::take(&mut primary.promotion) != Promotion::NotNeeded
     {
         server.update_restriction();
+        roles::redirect_blocked_clients(&mut server.ctx());
         resume_writes(&mut server.ctx(), WritePause::Failover);
     }
 }

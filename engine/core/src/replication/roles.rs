@@ -4,6 +4,7 @@
 
 use super::data_loss::DataLossPolicy;
 use super::disconnect::close_primary_conn;
+use super::failover::{FailoverPhase, Promotion};
 use super::history::{History, ReplicationId};
 use super::primary_state::Primary;
 use super::quorum::write_last_marker;
@@ -12,7 +13,7 @@ use super::restart_check::{LogWait, RestartCheck};
 use crate::blocking::UnblockReason;
 use crate::client::{Clients, Conn, SessionFlags, WritePause, pause_writes};
 use crate::ctx::ServerCtx;
-use crate::dispatch::{flush_propagation, update_recording};
+use crate::dispatch::{AfterDemotion, after_demotion, flush_propagation, update_recording};
 use crate::expire::update_expiry;
 use dovetail_base::ids::PRIMARY;
 use dovetail_command::ctx::BlockedOn;
@@ -71,6 +72,27 @@ pub(crate) fn become_replica_of(
     port: u16,
     data_loss_policy: DataLossPolicy,
 ) {
+    follow(ctx, host, port, data_loss_policy, Promotion::NotNeeded);
+}
+
+/// Makes this server a replica of the target of its FAILOVER, which it will ask to become the primary.
+pub(super) fn hand_over_to(ctx: &mut ServerCtx<'_>, host: Text, port: u16) {
+    follow(
+        ctx,
+        host,
+        port,
+        DataLossPolicy::Everything,
+        Promotion::Pending,
+    );
+}
+
+fn follow(
+    ctx: &mut ServerCtx<'_>,
+    host: Text,
+    port: u16,
+    data_loss_policy: DataLossPolicy,
+    promotion: Promotion,
+) {
     write_last_marker(ctx);
     flush_propagation(ctx);
     if ctx.server.replication.is_nominee() {
@@ -78,6 +100,7 @@ pub(crate) fn become_replica_of(
     }
     let mut primary = Primary::new(host.clone(), port, ctx.now.monotonic);
     primary.data_loss_policy = data_loss_policy;
+    primary.promotion = promotion;
     match ctx.server.replication.primary.as_deref() {
         Some(known) => {
             // If the server returns to the same primary, it still has the data that it received from it.
@@ -162,12 +185,7 @@ fn update_connections(ctx: &mut ServerCtx<'_>) {
             ctx.server.clients.close_now(conn);
         }
     } else {
-        // Unblock all clients: they wait for writes, which a replica does not accept. Only callers of SHUTDOWN keep
-        // waiting: in a cluster, the shutdown itself has caused this demotion.
-        let blocked = &mut *ctx.server.blocked;
-        for conn in blocked.waiting_for(&|on| *on != BlockedOn::Shutdown) {
-            blocked.unblock(conn, UnblockReason::RoleChange);
-        }
+        unblock_clients(ctx);
         // As a replica, this server gets no acknowledgements.
         close_unconfirmed_writers(ctx.server.clients);
         if ctx.server.clients.has_flag(ctx.conn, SessionFlags::CLOSING) {
@@ -185,6 +203,44 @@ fn update_connections(ctx: &mut ServerCtx<'_>) {
         }
         (false, true) => drop(ctx.server.clients.remove(PRIMARY)),
         _ => {}
+    }
+}
+
+/// Unblocks the clients of a server that has become a replica: they wait for writes, which it does not accept.
+fn unblock_clients(ctx: &mut ServerCtx<'_>) {
+    let is_failing_over = ctx.server.replication.failover() == FailoverPhase::InProgress;
+
+    // Callers of SHUTDOWN keep waiting: in a cluster, the shutdown itself has caused this demotion.
+    for conn in ctx
+        .server
+        .blocked
+        .waiting_for(&|on| *on != BlockedOn::Shutdown)
+    {
+        let keeps_waiting = match after_demotion(ctx, conn) {
+            AfterDemotion::Fails => false,
+            // The target of a FAILOVER may refuse, so nobody is sent there before `redirect_blocked_clients`.
+            AfterDemotion::IsRedirected => is_failing_over,
+            AfterDemotion::KeepsWaiting => true,
+        };
+        if !keeps_waiting {
+            ctx.server.blocked.unblock(conn, UnblockReason::RoleChange);
+        }
+    }
+}
+
+/// Sends the clients that have stayed blocked during a FAILOVER to the new primary.
+pub(super) fn redirect_blocked_clients(ctx: &mut ServerCtx<'_>) {
+    for conn in ctx.server.blocked.waiting_for(&|_| true) {
+        if after_demotion(ctx, conn) != AfterDemotion::IsRedirected {
+            continue;
+        }
+
+        // The first changes of the new primary may arrive in this iteration. The flag keeps them from waking the client,
+        // which would pop an element on this replica only.
+        if let Some(client) = ctx.server.clients.get_mut(conn) {
+            client.session_mut().set_flags(SessionFlags::UNBLOCKED);
+        }
+        ctx.server.blocked.unblock(conn, UnblockReason::RoleChange);
     }
 }
 

@@ -2,7 +2,9 @@
 
 use crate::client::SessionFlags;
 use crate::ctx::ServerCtx;
-use crate::dispatch::request_info::request_flags;
+use crate::dispatch::request_info::{effective_flags, request_flags};
+use dovetail_base::ConnId;
+use dovetail_command::ctx::BlockedOn;
 use dovetail_command::{CmdError, CommandId, Flags};
 use dovetail_resp::Args;
 
@@ -37,4 +39,38 @@ pub(crate) fn redirection(ctx: &ServerCtx<'_>, flags: SessionFlags) -> Option<Cm
     }
     let (host, port) = ctx.server.replication.primary_for_clients()?;
     Some(CmdError::text(format!("REDIRECT {host}:{port}")))
+}
+
+/// What happens to a blocked client when its server becomes a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AfterDemotion {
+    /// Its wait ends, usually with the error `UNBLOCKED`.
+    Fails,
+    /// It is sent to the primary.
+    IsRedirected,
+    /// It has sent READONLY and only reads, so the replica can serve it.
+    KeepsWaiting,
+}
+
+/// What happens to the blocked client `conn` when this server becomes a replica.
+pub(crate) fn after_demotion(ctx: &ServerCtx<'_>, conn: ConnId) -> AfterDemotion {
+    let server = &ctx.server;
+    let waits_for_keys = matches!(
+        server.blocked.awaited_by(conn),
+        Some(BlockedOn::Keys { .. })
+    );
+    let follows_redirections = server.clients.has_flag(conn, SessionFlags::CAPA_REDIRECT);
+    if !waits_for_keys || !follows_redirections || server.cluster.is_some() {
+        return AfterDemotion::Fails;
+    }
+
+    let request = server.blocked.request_of(conn);
+    let writes = request.is_some_and(|(command, args)| {
+        effective_flags(ctx, command, &args.args()).intersects(Flags::WRITE)
+    });
+    if !writes && server.clients.has_flag(conn, SessionFlags::READS_REPLICA) {
+        AfterDemotion::KeepsWaiting
+    } else {
+        AfterDemotion::IsRedirected
+    }
 }
