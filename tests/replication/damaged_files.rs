@@ -83,9 +83,8 @@ fn a_flipped_bit_in_the_aof_stops_the_start(setup: &Setup) -> Result<()> {
 fn a_flipped_bit_in_a_base_file_stops_the_start(setup: &Setup) -> Result<()> {
     for preamble in ["yes", "no"] {
         let launch = with_aof(setup).option("aof-use-rdb-preamble", preamble);
-        let mut shard = start(launch.option("rdbchecksum", "no"))?;
-        let mut primary = shard.servers.remove(0);
-        primary.wait_log("rdbchecksum is on now")?;
+        let mut shard = start(launch)?;
+        let primary = shard.servers.remove(0);
 
         primary.client()?.say("BGREWRITEAOF")?;
         await_no_rewrite(&primary)?;

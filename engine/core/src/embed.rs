@@ -82,12 +82,9 @@ impl EngineOptions {
         config.register_backends(Selector::AckPolicy, replication_modes(self.ack_policies))
     }
 
-    /// Makes the configuration refuse the values that an embedded engine with these options cannot carry out.
-    fn declare_missing_facilities(&mut self) {
+    /// Makes the configuration refuse the values that an engine with these options cannot carry out.
+    pub(crate) fn declare_missing_facilities(&mut self) {
         let facilities = [
-            (Facility::OwnProcess, false),
-            (Facility::ServerHost, false),
-            (Facility::Network, false),
             (Facility::MemoryCounter, self.host.counts_memory()),
             (Facility::Persistence, !self.persistence.is_empty()),
             (Facility::ColdStore, self.cold.is_some()),
@@ -119,11 +116,16 @@ impl Embedded {
     /// Starts an engine for one caller.
     ///
     /// # Errors
-    /// As [`Engine::new`], and if the configuration asks for something that `options` lack: a port, `appendonly` without a
-    /// persistence backend, or `maxmemory` with a host that counts no memory. CONFIG SET refuses the same values.
+    /// As [`Engine::new`], and if the configuration needs sockets or a process, as `port` and `logfile` do. CONFIG SET
+    /// refuses the same values.
     pub fn new(mut options: EngineOptions, now: Now) -> Result<Self, StartError> {
-        options.declare_missing_facilities();
-        options.config.check().map_err(StartError::Unsupported)?;
+        for facility in [
+            Facility::OwnProcess,
+            Facility::ServerHost,
+            Facility::Network,
+        ] {
+            options.config.declare_missing(facility);
+        }
 
         let mut engine = Engine::new(options)?;
         let mut out = Outbox::default();

@@ -178,14 +178,24 @@ impl Engine {
     /// Creates an engine with an empty dataset.
     ///
     /// # Errors
-    /// If the configuration cannot be used with these options; see [`StartError`].
+    /// If the configuration cannot be used with these options; see [`StartError`]. For example, `appendonly` needs a
+    /// persistence backend, and `maxmemory` a host that counts memory. CONFIG SET refuses the same values.
+    ///
+    /// Listeners, the log and the process are up to the caller. One that does not carry out their directives says so with
+    /// [`Config::declare_missing`].
     pub fn new(mut options: EngineOptions) -> Result<Self, StartError> {
+        options.declare_missing_facilities();
+        options.config.check().map_err(StartError::Unsupported)?;
         options
             .register_backends()
             .map_err(StartError::UnknownBackend)?;
+
         let http_clients = HttpClients::new(options.http_endpoints);
         let mut server = ServerState::new(options)?;
         admin::config::follow_config(&mut server.ctx());
+        if server.replication.is_linearizable() {
+            replication::check_requirements(&server.config).map_err(StartError::Unsupported)?;
+        }
 
         Ok(Self {
             http_clients,

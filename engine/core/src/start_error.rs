@@ -12,7 +12,7 @@ use std::fmt;
 pub enum StartError {
     /// A directive names a backend that the options lack.
     UnknownBackend(UnknownBackend),
-    /// A directive needs something that the options lack.
+    /// A directive needs something that the options lack, or contradicts another one.
     Unsupported(Unsupported),
     /// A `rename-command` directive is invalid.
     RenameCommand(RenameError),

@@ -219,6 +219,10 @@ impl AllocatorHost for SimHost {
         let state = self.state();
         state.used_memory + state.meter.as_ref().map_or(0, |meter| meter.used())
     }
+
+    fn counts_memory(&self) -> bool {
+        true
+    }
 }
 
 impl ForkHost for SimHost {

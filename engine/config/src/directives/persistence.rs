@@ -79,7 +79,7 @@ group! {
         "rdbcompression", Kind::Bool, Mutable, Live;
 
         /// Whether the server writes a checksum at the end of a snapshot and verifies it when loading.
-        /// `replication-mode quorum` and `all` turn it on.
+        /// `replication-mode quorum` and `all` need it.
         rdbchecksum: bool = true,
         "rdbchecksum", Kind::Bool, StartOnly, Live;
 

@@ -54,8 +54,8 @@ pub(crate) use links::Links;
 pub(crate) use primary::note_overrun;
 pub(crate) use primary_state::{Primary, PrimaryConn};
 pub(crate) use quorum::{
-    chained_members, change_shard, foreign_replicas, has_lease, leave_shard, why_unconfirmed,
-    write_marker,
+    chained_members, change_shard, check_requirements, foreign_replicas, has_lease, leave_shard,
+    why_unconfirmed, write_marker,
 };
 pub(crate) use received_stream::Stream;
 pub(crate) use replicas::{Replica, SnapshotParts, Stage};

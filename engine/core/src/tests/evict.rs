@@ -47,6 +47,10 @@ impl AllocatorHost for MemoryHost {
     fn used_memory(&mut self) -> u64 {
         self.held.get()
     }
+
+    fn counts_memory(&self) -> bool {
+        true
+    }
 }
 
 impl ForkHost for MemoryHost {}

@@ -21,7 +21,6 @@ const SAMPLES: &[(&str, &str)] = &[
     ("latency-tracking-info-percentiles", "25 75"),
     ("notify-keyspace-events", "KEA"),
     ("array-slice-size", "512"),
-    ("save", "5 5"),
     ("bf-error-rate", "0.2"),
     ("bf.bloom-tightening-ratio", "0.2"),
     ("ts-ignore-max-val-diff", "2"),
@@ -115,6 +114,7 @@ fn load(text: &[u8]) -> Option<Config> {
 fn options(config: Config) -> EngineOptions {
     EngineOptions {
         config,
+        host: Box::new(evict::MemoryHost::default()),
         policies: &evict::ROWS,
         ack_policies: delayed_replies::ONE_REPLICA,
         ..EngineOptions::bare(FAMILIES, 1)
@@ -224,9 +224,10 @@ fn each_directive_has_the_same_effect_at_the_start_and_through_config_set() {
     let registered = Engine::new(options(Config::default())).unwrap();
     let default = registered.config();
 
-    // These engines have no disk. The tests of persistence turn the AOF on in both ways.
-    let is_tried =
-        |row: &&Directive| row.mutability != Mutability::StartOnly && row.name != "appendonly";
+    // These engines have no disk. The tests of persistence set these directives in both ways.
+    let is_tried = |row: &&Directive| {
+        row.mutability != Mutability::StartOnly && !["appendonly", "save"].contains(&row.name)
+    };
 
     let mut failures = Vec::new();
     for row in all().filter(is_tried) {
@@ -239,4 +240,56 @@ fn each_directive_has_the_same_effect_at_the_start_and_through_config_set() {
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+}
+
+/// The errors of a start with `lines`, and of CONFIG SET with the same values.
+fn refusals(lines: &str, options: fn(Config) -> EngineOptions) -> [String; 2] {
+    let config = load(lines.as_bytes()).unwrap();
+    let at_start = Engine::new(options(config)).unwrap_err().to_string();
+
+    let mut rig = Rig::with(options(Config::default()));
+    let client = rig.connect();
+    let request = format!("CONFIG SET {}", lines.replace('\n', " "));
+    [at_start, rig.run(client, &[&request])]
+}
+
+#[test]
+fn an_engine_refuses_the_directives_that_its_options_cannot_carry_out() {
+    let bare = |config| EngineOptions {
+        config,
+        ..EngineOptions::bare(FAMILIES, 1)
+    };
+    for (line, advice) in [
+        ("maxmemory 5mb", "Nothing counts the memory"),
+        ("appendonly yes", "stores nothing"),
+        ("save \"5 5\"", "stores nothing"),
+        ("cluster-enabled yes", "no cluster bus"),
+        ("tiered-store log", "no store for cold values"),
+        ("replication-log nats://host:4222", "no replication link"),
+    ] {
+        let [at_start, later] = refusals(line, bare);
+        assert!(at_start.contains(advice), "{line}: {at_start}");
+        assert!(
+            later.contains(advice) || later.contains("immutable"),
+            "{line}: {later}"
+        );
+    }
+}
+
+#[test]
+fn a_linearizable_shard_refuses_the_same_values_at_the_start_and_through_config_set() {
+    for name in [
+        "replica-read-only",
+        "replica-ignore-maxmemory",
+        "rdbchecksum",
+    ] {
+        for error in refusals(&format!("replication-mode quorum\n{name} no"), options) {
+            assert!(error.contains(name), "{name}: {error}");
+        }
+    }
+
+    let mut rig = Rig::with(options(load(b"rdbchecksum no").unwrap()));
+    let client = rig.connect();
+    let reply = rig.run(client, &["CONFIG SET replication-mode quorum"]);
+    assert!(reply.contains("needs rdbchecksum yes"), "{reply}");
 }

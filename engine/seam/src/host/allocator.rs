@@ -58,8 +58,7 @@ pub trait AllocatorHost {
     fn used_memory(&mut self) -> u64 {
         0
     }
-    /// Whether [`Self::used_memory`] counts all memory of the engine. If not, the server and the embedded engine refuse
-    /// `maxmemory`.
+    /// Whether [`Self::used_memory`] counts all memory of the engine. If not, the engine refuses `maxmemory`.
     fn counts_memory(&self) -> bool {
         false
     }

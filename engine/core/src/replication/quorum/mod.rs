@@ -19,6 +19,7 @@ pub(super) use follower::{
 };
 pub(super) use nominee::{Ballot, on_report};
 pub(super) use requirements::check_changes;
+pub(crate) use requirements::check_requirements;
 pub(super) use status::info;
 pub(crate) use status::{chained_members, foreign_replicas, why_unconfirmed};
 pub(super) use term::{begin_round, needs_round, write_last_marker};

@@ -1,39 +1,46 @@
-//! The directives that a linearizable shard depends on. The server turns them on when it joins, and refuses to turn them off.
+//! The directives that a linearizable shard depends on. The start and CONFIG SET refuse values that contradict it.
 
 use crate::server_state::ServerState;
-use dovetail_config::{Apply, Changes, Config, SetError};
+use dovetail_config::{Changes, Config, ConfigError, SetError, Unsupported};
 use dovetail_dataset::keyspace::Db;
 use dovetail_seam::log_event;
 
-/// Why [`are_replicas_exact`] is required.
+/// Why the data of a replica may differ from those of its primary only by being older.
 const INEXACT_REPLICAS: &str = "A replica that may become the primary of a linearizable shard \
     needs replica-read-only and replica-ignore-maxmemory";
 
-/// Why checksums are required.
+/// Why `rdbchecksum` is required. CONFIG SET cannot change it.
+const UNCHECKED_SNAPSHOTS: &str = "A linearizable shard needs rdbchecksum yes from the start: a damaged snapshot would \
+    replace acknowledged data on the other servers";
+
+/// Why `aof-checksum` is required.
 const UNCHECKED_FILES: &str = "In this replication-mode, a damaged file without checksums would replace acknowledged \
     data on the other servers";
 
-/// Whether the data of a replica can differ from those of its primary only by being older.
-const fn are_replicas_exact(config: &Config) -> bool {
-    config.replication.replica_read_only && config.replication.replica_ignore_maxmemory
+/// Checks the directives that a server of a linearizable shard needs, and that only an operator can have turned off.
+///
+/// # Errors
+/// For the first one that is off.
+pub(crate) fn check_requirements(config: &Config) -> Result<(), Unsupported> {
+    let (directive, why) = if !config.replication.replica_read_only {
+        ("replica-read-only", INEXACT_REPLICAS)
+    } else if !config.replication.replica_ignore_maxmemory {
+        ("replica-ignore-maxmemory", INEXACT_REPLICAS)
+    } else if !config.persistence.rdbchecksum {
+        ("rdbchecksum", UNCHECKED_SNAPSHOTS)
+    } else {
+        return Ok(());
+    };
+
+    Err(Unsupported {
+        directive,
+        reason: ConfigError::Invalid(why),
+    })
 }
 
-/// Turns on what is missing. `had_checksums` says that they were required already when the loaded data were written.
+/// Turns on the checksums of the AOF. `had_checksums` says that they were required already when the loaded data were written.
 pub(super) fn turn_on(server: &mut ServerState, had_checksums: bool) {
-    if !are_replicas_exact(&server.config) {
-        server.config.replication.replica_read_only = true;
-        server.config.replication.replica_ignore_maxmemory = true;
-        let line = format!("{INEXACT_REPLICAS}: both are on now");
-        server.host.log(log_event::QUORUM_PROBLEM, &line);
-    }
-
-    if !server.config.persistence.rdbchecksum {
-        server.config.persistence.rdbchecksum = true;
-        let line = format!("{UNCHECKED_FILES}: rdbchecksum is on now");
-        server.host.log(log_event::QUORUM_PROBLEM, &line);
-    }
-
-    // This one is off by default, so it is no mistake of the operator.
+    // They are off by default, so that is no mistake of the operator.
     if !server.config.persistence.aof_checksum {
         server.config.persistence.aof_checksum = true;
         server.persistence.apply(&server.config);
@@ -56,8 +63,11 @@ pub(in crate::replication) fn check_changes(
     config: &Config,
     changes: &Changes,
 ) -> Result<(), SetError> {
-    if !are_replicas_exact(config) {
-        return Err(changes.failure(Apply::ReplicaBuffers, INEXACT_REPLICAS.to_owned()));
+    if let Err(refusal) = check_requirements(config) {
+        return Err(SetError::refused(
+            refusal.directive,
+            refusal.reason.to_string(),
+        ));
     }
     if changes.is_given("aof-checksum") && !config.persistence.aof_checksum {
         return Err(SetError::refused(
