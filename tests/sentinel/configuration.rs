@@ -113,6 +113,18 @@ fn directives_about_a_dataset_have_no_effect() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn the_commands_of_a_sentinel_can_be_renamed() -> Result<()> {
+    let lines = "rename-command flushall \"\"\nrename-command role part";
+    let sentinel = start_sentinel(Make::Dovetail, &format!("{MONITOR}\n{lines}\n"))?;
+    let mut client = sentinel.client()?;
+
+    let reply = client.say("ROLE")?.text();
+    ensure!(reply.starts_with("ERR unknown command"), "{reply}");
+    ensure!(!client.say("PART")?.is_error());
+    Ok(())
+}
+
 /// Changes a setting again and again until the sentinel is killed. `taken` is the last confirmed value.
 fn change(sentinel: &Server, first: u64, taken: &AtomicU64) -> Result<()> {
     let mut client = sentinel.client()?;

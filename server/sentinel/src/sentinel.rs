@@ -10,6 +10,7 @@ use crate::host::SentinelHost;
 use crate::state::{Network, SentinelState};
 use crate::watcher::Watcher;
 use dovetail_base::{ConnId, Now};
+use dovetail_command::table::{CommandTable, RenameError};
 use dovetail_config::Config as ServerConfig;
 use dovetail_core::{Engine, EngineOptions, Publication, StartError, Topic};
 use dovetail_resp::ReplyBuf;
@@ -101,8 +102,13 @@ fn for_clients(server: ServerConfig) -> ServerConfig {
     config.limits = server.limits;
     config.security = server.security;
     config.network.io_threads = io_threads;
-    // Ignore `rename-command`: the file may rename commands that a sentinel does not have.
-    config.security.rename_command.0.clear();
+
+    // The file may also rename commands of a server, which a sentinel does not have.
+    let mut commands = CommandTable::new(FAMILIES, &[], &[]);
+    config.security.rename_command.0.retain(|rename| {
+        commands.rename(&rename.from, &rename.to) != Err(RenameError::NoSuchCommand)
+    });
+
     // Reserve no connections for operators, because such connections could not run SENTINEL.
     config.limits.maxclients_reserved = 0;
     config.limits.databases = 1;
