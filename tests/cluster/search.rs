@@ -97,6 +97,22 @@ pub(crate) fn await_all(cluster: &Cluster) -> Result<()> {
 }
 
 #[test]
+fn the_shards_accept_the_search_timeout_of_their_coordinator() -> Result<()> {
+    let cluster = three_shards()?;
+    let mut client = cluster.members[0].client()?;
+    let hybrid = "FT.HYBRID idx SEARCH odd VSIM @v !!";
+
+    client.expect("CONFIG SET search-timeout 600000", "+OK\r\n")?;
+    for request in [ALL, "FT.AGGREGATE idx * LOAD 1 n", hybrid] {
+        for option in ["", " TIMEOUT 0"] {
+            let reply = client.say(&format!("{request}{option}"))?;
+            ensure!(!reply.is_error(), "{request}{option}: {reply}");
+        }
+    }
+    Ok(())
+}
+
+#[test]
 fn each_node_answers_as_a_single_server_does() -> Result<()> {
     let mut cluster = three_shards()?;
     cluster.add(&dovetail()?, Some(1))?;

@@ -397,6 +397,10 @@ const DEFINITIONS: &str = r#"
 +OK
 > FT.CONFIG SET DEFAULT_DIALECT 5
 -Default dialect version cannot be higher than 4
+> FT.CONFIG SET ON_TIMEOUT fail
++OK
+> FT.CONFIG SET ON_TIMEOUT return
+-ON_TIMEOUT must be FAIL: this server returns no partial results
 > FT.CONFIG SET MINPREFIX 0
 -Value is outside acceptable bounds
 > FT.CONFIG SET NOGC true

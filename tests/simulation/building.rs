@@ -154,6 +154,14 @@ fn a_wait_ends_at_its_timeout_or_when_memory_stays_full() {
 }
 
 #[test]
+fn search_timeout_limits_the_wait_too() {
+    let mut rig = Rig::new();
+    rig.last(&["CONFIG SET search-timeout 20"]);
+    let conn = rig.wait_for_memory(COUNT);
+    assert!(is_error(&rig.tick(conn, 20_000), "LOADING"));
+}
+
+#[test]
 fn a_wait_ends_when_the_index_is_dropped() {
     let mut rig = Rig::new();
     let conn = rig.wait_for_memory(COUNT);

@@ -254,3 +254,91 @@ fn a_query_in_slices_answers_as_at_its_start() {
         ended.map_err(|why| format!("seed {seed}: {why}"))
     });
 }
+
+/// Sends `query`, lets `pause_us` pass after its first slice, and returns its reply.
+fn ask_with_pause(run: &mut Run, query: &str, pause_us: u64) -> Value {
+    let words = run.fill(query);
+    run.send(run.reader, &[&words]);
+
+    for iteration in 0..ITERATIONS_MAX {
+        let replies = run.server.tick(at(run.us));
+        if let Some((_, bytes)) = replies.iter().find(|(conn, _)| *conn == run.reader) {
+            return Value::decode_all(bytes).expect("a whole reply").remove(0);
+        }
+        if iteration == 0 {
+            run.us += pause_us;
+        }
+    }
+    panic!("{query} does not end");
+}
+
+/// A server with so many documents in the index `i` that each query needs several slices.
+fn run_with_index(seed: u64) -> Run {
+    let mut run = Run::new(seed);
+    let create = "FT.CREATE i SCHEMA t TEXT v VECTOR FLAT 6 TYPE UINT8 DIM 2 DISTANCE_METRIC L2";
+    let fill = "EVAL for^n=1,200^do^redis.call('HSET',n,'t','word','v','ab')^end 0";
+    for request in [create, fill] {
+        assert!(
+            !ask_with_pause(&mut run, request, 0).is_error(),
+            "{request}"
+        );
+    }
+    run
+}
+
+fn is_timeout(reply: &Value) -> bool {
+    reply.is_error() && reply.text() == "Timeout limit was reached"
+}
+
+#[test]
+fn a_query_fails_at_its_timeout_or_else_at_that_of_the_configuration() {
+    for seed in [0, 1] {
+        let mut run = run_with_index(seed);
+        for query in [
+            "FT.SEARCH i word LIMIT 0 100",
+            "FT.AGGREGATE i word LOAD 1 t",
+            "FT.AGGREGATE i word LOAD 1 t WITHCURSOR COUNT 150",
+            "FT.HYBRID i SEARCH word VSIM @v ab",
+            "FT.PROFILE i SEARCH QUERY word LIMIT 0 100",
+            "FT.PROFILE i AGGREGATE QUERY word LOAD 1 t",
+        ] {
+            for (configured_ms, option, pause_us, must_fail) in [
+                (0, "", 1_000_000, false),
+                (0, " TIMEOUT 20", 19_999, false),
+                (0, " TIMEOUT 20", 20_000, true),
+                (20, "", 20_000, true),
+                (20, " TIMEOUT 21", 20_000, false),
+                (20, " TIMEOUT 0", 20_000, false),
+            ] {
+                let setting = format!("CONFIG SET search-timeout {configured_ms}");
+                ask_with_pause(&mut run, &setting, 0);
+
+                let reply = ask_with_pause(&mut run, &format!("{query}{option}"), pause_us);
+                assert_eq!(
+                    (reply.is_error(), is_timeout(&reply)),
+                    (must_fail, must_fail),
+                    "{setting}, {query}{option}: {reply:?}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn each_read_of_a_cursor_has_the_whole_timeout() {
+    let mut run = run_with_index(0);
+    let query = "FT.AGGREGATE i word LOAD 1 t WITHCURSOR COUNT 50 TIMEOUT 20";
+    let first = ask_with_pause(&mut run, query, 15_000);
+    let parts = first.items().unwrap_or_default();
+    let [_, Value::Integer(cursor)] = parts[..] else {
+        panic!("no cursor: {first:?}");
+    };
+
+    let read = format!("FT.CURSOR READ i {cursor}");
+    assert!(!ask_with_pause(&mut run, &read, 15_000).is_error());
+    assert!(is_timeout(&ask_with_pause(&mut run, &read, 20_000)));
+    assert_eq!(
+        ask_with_pause(&mut run, &read, 0).text(),
+        "Cursor not found"
+    );
+}

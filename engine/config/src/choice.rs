@@ -318,9 +318,9 @@ choices! {
         /// The nearness of the payloads of the query and the document.
         Hamming = "HAMMING",
     }
-    /// What Redis replies when a query has taken too long (`search-on-timeout`).
+    /// What a query replies when it has taken too long (`search-on-timeout`).
     OnSearchTimeout {
-        /// The results so far.
+        /// The results so far, as in Redis. This server refuses it.
         Return = "return",
         /// An error.
         Fail = "fail",

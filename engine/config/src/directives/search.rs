@@ -4,7 +4,8 @@ use super::{LONG, int};
 use crate::choice::{Choice, OnSearchTimeout, Scorer, choice};
 use crate::directive::group;
 
-const NEVER_CUT: &str = "long queries run in slices, and are never cut short";
+const NO_PARTIAL_RESULTS: &str = "A query that exceeds its timeout always fails, because a partial result would look like a \
+    complete one. Leave this setting out. For queries without a time limit, set search-timeout to 0.";
 
 group! {
     /// The defaults and limits of search.
@@ -33,13 +34,13 @@ group! {
         max_aggregate_results: i64 = -1,
         "search-max-aggregate-results", int(-1, i64::MAX), Mutable, Live;
 
-        /// The milliseconds after which Redis stops a query.
-        timeout_ms: u64 = 500,
-        "search-timeout", LONG, Mutable, Later(NEVER_CUT);
+        /// A query without the option TIMEOUT fails after this many milliseconds; 0 is no limit.
+        timeout_ms: u64 = 0,
+        "search-timeout", LONG, Mutable, Live;
 
-        /// What Redis replies when it stops a query.
-        on_timeout: OnSearchTimeout = OnSearchTimeout::Return,
-        "search-on-timeout", choice::<OnSearchTimeout>(), Mutable, Later(NEVER_CUT);
+        /// What a query replies when it exceeds its timeout.
+        on_timeout: OnSearchTimeout = OnSearchTimeout::Fail,
+        "search-on-timeout", choice::<OnSearchTimeout>(), Mutable, Missing(NO_PARTIAL_RESULTS);
     }
 }
 

@@ -89,6 +89,8 @@ pub(crate) struct Aggregation {
     /// The number of loaded columns. A shard compares it with the coordinator's, to detect that their schemas differ.
     pub(crate) loads: u64,
     pub(crate) paging: Option<Paging>,
+    /// The option TIMEOUT.
+    pub(crate) timeout_ms: Option<u64>,
     costs: Costs,
     pipeline: Pipeline,
     ahead: QueryAhead,
@@ -379,6 +381,7 @@ impl Aggregation {
             asked_at: Micros(0),
             loads,
             paging: request.paging,
+            timeout_ms: request.timeout_ms(),
             ahead: QueryAhead::default(),
             costs: Costs {
                 steps: 0,

@@ -5,6 +5,7 @@ use super::building;
 use super::cluster::{self, Lookup, Round};
 use super::common::{self, SINCE};
 use super::stats::counted;
+use super::time_limit::TimeLimit;
 use super::valkey;
 use crate::aggregate::{Aggregation, Form, Page, Request, Side};
 use crate::catalog::{CURSORS_MAX, Catalog, Cursor, PART_IDS, SharedIndex};
@@ -56,6 +57,8 @@ pub(super) struct Running {
     is_deleted: bool,
     /// The error of a failed aggregation. It is replied after the shards were told to drop their rows.
     failure: Option<CmdError>,
+    /// Each read of a cursor has the whole TIMEOUT again.
+    time_limit: TimeLimit,
 }
 
 impl Running {
@@ -140,6 +143,7 @@ impl Running {
                 }
                 _ => Page::new(&ctx.reply, rows),
             },
+            time_limit: TimeLimit::start(ctx, aggregation.timeout_ms),
             aggregation,
             id,
             round: None,
@@ -152,6 +156,8 @@ impl Running {
     pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>) -> SliceResult<Progress> {
         // The rules of the user may have changed since the last slice.
         common::check_use(ctx, self.aggregation.index.borrow().schema())?;
+        self.time_limit.check(ctx)?;
+
         if self.aggregation.awaits_values(ctx) {
             self.aggregation.before_pause(ctx);
             return Err(Stop::Waits);

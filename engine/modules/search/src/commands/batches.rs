@@ -6,7 +6,7 @@
 
 use super::aggregate::{Running, take};
 use super::cluster::Round;
-use super::common;
+use super::{common, time_limit};
 use crate::aggregate::{Aggregation, Batch, Form, Page, Side};
 use crate::catalog::{Catalog, PART_IDS};
 use dovetail_base::Micros;
@@ -96,8 +96,10 @@ pub(super) fn first_round(ctx: &mut Ctx<'_>, args: &Args<'_>, of: &mut Aggregati
     let query = (2..options_at).map(|at| args.get(at));
     let defaults = [b"DIALECT", dialect, b"SCORER", scorer];
     let argv = head.into_iter().chain(query).chain(defaults);
-    let argv = argv.chain(args.iter_from(options_at));
-    Round::new(argv.map(Vec::from).collect(), None)
+    let mut argv: Vec<_> = argv.map(Vec::from).collect();
+    argv.extend(time_limit::option_for_shards(ctx));
+    argv.extend(args.iter_from(options_at).map(Vec::from));
+    Round::new(argv, None)
 }
 
 /// Gives a coordinator the `answers` of a round.

@@ -2,7 +2,7 @@
 //!
 //! A request that waits does slices of the build itself. So it needs no wakeup, and it takes no time from the build.
 
-use super::common;
+use super::{common, time_limit};
 use crate::catalog::Catalog;
 use dovetail_base::Micros;
 use dovetail_command::cold::await_batch;
@@ -11,7 +11,7 @@ use dovetail_command::module::{may_suspend, state};
 use dovetail_command::{CmdError, Ctx};
 use dovetail_seam::index::Progress;
 
-/// How long a request without TIMEOUT waits.
+/// How long a request waits if neither TIMEOUT nor `search-timeout` limits it.
 const WAIT_DEFAULT: Micros = Micros::from_secs(60);
 
 const LOADING: CmdError =
@@ -49,7 +49,8 @@ pub(super) fn await_index(
     }
     let now = ctx.now.monotonic;
     let deadline = deadline.unwrap_or_else(|| {
-        Deadline(match timeout_ms(ctx) {
+        let limit_ms = timeout_ms(ctx).or_else(|| time_limit::configured_ms(ctx));
+        Deadline(match limit_ms {
             None => now.plus(WAIT_DEFAULT),
             Some(0) => Micros::NEVER,
             Some(ms) => now.plus(Micros::from_millis(ms)),

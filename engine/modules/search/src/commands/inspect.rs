@@ -434,7 +434,9 @@ fn set(config: &mut Search, option: &[u8], arg: Option<&[u8]>) -> Result<(), &'s
         b"ON_TIMEOUT" => {
             let mut policies = OnSearchTimeout::VALUES.iter();
             let policy = policies.find(|it| is(value, it.keyword()));
-            config.on_timeout = *policy.ok_or("Invalid ON_TIMEOUT value")?;
+            if *policy.ok_or("Invalid ON_TIMEOUT value")? != OnSearchTimeout::Fail {
+                return Err("ON_TIMEOUT must be FAIL: this server returns no partial results");
+            }
         }
         b"DEFAULT_DIALECT" => {
             let dialect = u32::try_from(from(1)?).ok().filter(|it| *it <= 4);

@@ -16,6 +16,7 @@
 //! | `cluster` | _SHARD*, and how the other commands use all shards of a cluster |
 //! | `stats` | the counters of INFO |
 //! | `building` | how a request waits until its index is built |
+//! | `time_limit` | how a query ends at its TIMEOUT |
 //! | `valkey` | replies for the client libraries of Valkey |
 //! | `common` | what the handlers share |
 
@@ -34,6 +35,7 @@ mod spelling;
 mod stats;
 mod suggest;
 mod tags;
+mod time_limit;
 mod valkey;
 
 use dovetail_command::Spec;

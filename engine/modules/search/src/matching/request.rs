@@ -31,7 +31,7 @@ const TANH_FACTOR_DEFAULT: u64 = 4;
 /// The options of a request that concern its query.
 #[derive(Debug, Default)]
 pub(crate) struct Request<'a> {
-    /// TIMEOUT: how long the request waits for its index.
+    /// TIMEOUT: how long the request may wait for its index, and how long it may then run.
     pub(crate) timeout_ms: Option<u64>,
     /// `FORMAT EXPAND`: the reply has JSON values and numbers with the types of RESP3.
     pub(crate) is_expanded: bool,

@@ -5,6 +5,7 @@
 //! any of them may be among the nearest of the cluster.
 
 use super::super::cluster::Round;
+use super::super::time_limit::{self, TimeLimit};
 use super::options::Options;
 use super::ranking::{OrderKey, is_by_distance};
 use crate::catalog::Claim;
@@ -41,6 +42,7 @@ struct Merge {
     passed: usize,
     rows: Rows,
     claim: Claim,
+    time_limit: TimeLimit,
 }
 
 /// Runs or continues the search.
@@ -66,12 +68,15 @@ impl Merge {
     fn begin(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<Self, CmdError> {
         let options = Options::read(args, 2, &ctx.config.search).map_err(CmdError::text)?;
         let protocol: &[u8] = if ctx.reply.is_resp3() { b"3" } else { b"2" };
-        let argv = [b"SEARCH", args.get(1), protocol].into_iter();
-        let argv = argv.chain(args.iter_from(2)).map(Vec::from);
+        let head = [b"SEARCH", args.get(1), protocol, args.get(2)];
+        let mut argv = Vec::from(head.map(Vec::from));
+        argv.extend(time_limit::option_for_shards(ctx));
+        argv.extend(args.iter_from(3).map(Vec::from));
+
         let mut rows = Rows::new(&ctx.reply);
         rows.is_expanded = options.request.is_expanded;
         Ok(Self {
-            round: Some(Round::new(argv.collect(), None)),
+            round: Some(Round::new(argv, None)),
             offset: options.offset,
             count: options.count,
             is_sorted: options.sort.is_some(),
@@ -85,6 +90,7 @@ impl Merge {
             passed: 0,
             rows,
             claim: Claim::new(ctx),
+            time_limit: TimeLimit::start(ctx, options.request.timeout_ms),
         })
     }
 
@@ -120,6 +126,8 @@ impl Merge {
             self.claim.resize(bytes)?;
             self.receive(answers).ok_or(BAD_ANSWER)?;
         }
+        self.time_limit.check(ctx)?;
+
         let mut steps = SLICE;
         while steps.spend(ROW_STEPS) {
             if !self.unseen.is_empty() {

@@ -18,6 +18,7 @@ use super::building::await_index;
 use super::cluster;
 use super::common::{self, SINCE};
 use super::stats::counted;
+use super::time_limit::TimeLimit;
 use crate::catalog::{Data, QueryAhead};
 use crate::matching::Search;
 use crate::query;
@@ -92,6 +93,7 @@ pub(super) struct Job {
     pub(super) search: Search,
     ranking: Ranking,
     ahead: QueryAhead,
+    time_limit: TimeLimit,
     pub(super) page: Page,
 }
 
@@ -113,6 +115,7 @@ impl Job {
             Some(job) => {
                 // The rules of the user may have changed since the last slice.
                 common::check_use(ctx, job.search.shared_view().index.borrow().schema())?;
+                job.time_limit.check(ctx)?;
                 job
             }
             None => Self::begin(ctx, args, query_at, of_client)?,
@@ -147,6 +150,7 @@ impl Job {
         let budget = common::query_budget(ctx, args);
         let mut search = request.start(ctx, &index, args.get(query_at), needs_scores, budget)?;
         let dialect = request.dialect(config);
+        let time_limit = TimeLimit::start(ctx, request.timeout_ms);
         if options.count == 0 {
             search.only_count();
         } else if of_client.is_some() {
@@ -177,6 +181,7 @@ impl Job {
             search,
             ranking,
             ahead: QueryAhead::default(),
+            time_limit,
             page: Page::new(columns, extras, of_client, ctx),
         })
     }
