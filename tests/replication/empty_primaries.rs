@@ -42,6 +42,20 @@ fn restart_empty(launch: &Launch, server: Server) -> Result<Server> {
     Ok(server)
 }
 
+/// Kills the server, and starts it again with its port and its files.
+fn crash_and_restart(launch: &Launch, server: Server) -> Result<Server> {
+    let port = server.port();
+    let mut server = launch.spawn_in(server.into_dir(), port)?;
+    server.wait_ready()?;
+    Ok(server)
+}
+
+fn await_no_rewrite(server: &Server) -> Result<()> {
+    let mut client = server.client()?;
+    await_field(&mut client, "aof_rewrite_scheduled", "0")?;
+    await_field(&mut client, "aof_rewrite_in_progress", "0")
+}
+
 fn a_primary_that_restarts_without_data_gets_them_back_from_its_replica(
     setup: &Setup,
 ) -> Result<()> {
@@ -117,8 +131,17 @@ fn a_replica_can_refuse_a_primary_that_has_dropped_a_damaged_tail(setup: &Setup)
 }
 
 fn deleted_keys_do_not_return_after_a_rewrite_of_an_empty_dataset(setup: &Setup) -> Result<()> {
-    let launch = replica(setup, "disabled").option("appendfsync", "always");
-    let primary = launch.start()?;
+    for preamble in ["yes", "no"] {
+        let launch = replica(setup, "disabled")
+            .option("appendfsync", "always")
+            .option("aof-use-rdb-preamble", preamble);
+        ensure_deleted_keys_stay_deleted(&launch)?;
+    }
+    Ok(())
+}
+
+fn ensure_deleted_keys_stay_deleted(launch: &Launch) -> Result<()> {
+    let mut primary = launch.start()?;
     let copy = launch.start()?;
     replicate_from(&copy, primary.port())?;
     let mut client = primary.client()?;
@@ -129,14 +152,13 @@ fn deleted_keys_do_not_return_after_a_rewrite_of_an_empty_dataset(setup: &Setup)
     copy.signal("STOP")?;
     client.say("CLIENT KILL TYPE replica")?;
     client.expect("DEL k", ":1\r\n")?;
-    client.say("BGREWRITEAOF")?;
-    for name in ["aof_rewrite_scheduled", "aof_rewrite_in_progress"] {
-        await_field(&mut client, name, "0")?;
-    }
 
-    let port = primary.port();
-    let mut primary = launch.spawn_in(primary.into_dir(), port)?;
-    primary.wait_ready()?;
+    // The second rewrite is that of a process which has seen neither a change nor a replica.
+    for _ in 0..2 {
+        primary.client()?.say("BGREWRITEAOF")?;
+        await_no_rewrite(&primary)?;
+        primary = crash_and_restart(launch, primary)?;
+    }
     copy.signal("CONT")?;
 
     let mut client = primary.client()?;

@@ -120,6 +120,13 @@ pub fn timestamp(out: &mut Vec<u8>, unix_s: i64) {
     out.extend_from_slice(b"\r\n");
 }
 
+/// Writes an annotation, which servers that do not know it ignore. `text` is one short line.
+pub fn annotation(out: &mut Vec<u8>, text: &str) {
+    out.push(b'#');
+    out.extend_from_slice(text.as_bytes());
+    out.extend_from_slice(b"\r\n");
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -11,6 +11,7 @@ use crate::replication::SnapshotParts;
 use bytes::Bytes;
 use dovetail_base::Micros;
 use dovetail_config::SnapshotMethod;
+use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::rdb::{Format, Writer};
 use dovetail_seam::disk::Disk;
@@ -87,6 +88,15 @@ impl PersistenceState {
         started.map(drop)
     }
 
+    /// Whether the dataset is empty because of changes, and not because this server has started without data.
+    fn is_emptied(&self, context: &SaveContext<'_>) -> bool {
+        let has_replicated = context.position.is_some_and(|position| position.offset > 0);
+        let has_history =
+            self.has_loaded_history || has_replicated || context.keyspace.change_count() > 0;
+
+        has_history && context.keyspace.iter().all(Db::is_empty)
+    }
+
     /// Starts the save. Returns a text for the server's log that says who writes it: a child or the event loop.
     fn try_start(
         &mut self,
@@ -116,6 +126,7 @@ impl PersistenceState {
             persistence::Format::Checkpoint => context.checkpoint_options(),
             _ => context.snapshot_options(),
         };
+        options.is_emptied = purpose == SaveKind::Base && self.is_emptied(context);
         if save.format == persistence::Format::Commands && !options.allows_child() {
             // All servers recognize a snapshot in a base file by its first bytes, whatever the name of the file is.
             save.format = persistence::Format::Rdb;

@@ -118,6 +118,7 @@ impl SaveContext<'_> {
             key_delay_us: self.config.test_aids.rdb_key_save_delay_us,
             position: self.position,
             marker: self.marker.map(ToString::to_string),
+            is_emptied: false,
             cold: None,
             is_checkpoint: false,
             format: self.keyspace.snapshot_format(this.rdb_format.into()),

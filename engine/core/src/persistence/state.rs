@@ -180,6 +180,8 @@ pub(crate) struct PersistenceState {
     pub(super) transition: Option<Transition>,
     /// Set while the dataset is loaded from another backend than the configured one.
     pub(super) switches_after_load: bool,
+    /// The files at the start were not blank: they had keys or changes, or said that all keys were deleted.
+    pub(super) has_loaded_history: bool,
     pub(super) progress: Progress,
     restriction: PersistenceRestriction,
     /// When writes to the append-only file began to fail. After a while, clients whose writes are not in the file
@@ -263,6 +265,7 @@ impl PersistenceState {
             selection: Selection::of(config),
             transition: None,
             switches_after_load: false,
+            has_loaded_history: false,
             progress: Progress::without_aof(),
             restriction: PersistenceRestriction::None,
             failing_since: None,

@@ -29,6 +29,9 @@ use std::rc::Rc;
 /// Commands are written to the file in chunks of about this size.
 const CHUNK_BYTES: usize = 256 << 10;
 
+/// The aux field, or the annotation, of a base file that is empty because its keys were deleted.
+pub(super) const EMPTIED: &str = "aof-emptied";
+
 /// How to write a snapshot, and the metadata to put in it.
 #[derive(Clone, Debug)]
 pub(super) struct SnapshotOptions {
@@ -48,6 +51,8 @@ pub(super) struct SnapshotOptions {
     pub(super) position: Option<StreamPosition>,
     /// The text of the last marker of a linearizable shard.
     pub(super) marker: Option<String>,
+    /// The file is a base without keys that replaces an AOF with changes. A start must not take it for a new, blank AOF.
+    pub(super) is_emptied: bool,
     /// The format of an RDB file. What it cannot store is left out.
     pub(super) format: RdbFormat,
     /// Whether the snapshot includes the function libraries, the keys, or both.
@@ -356,7 +361,8 @@ pub(super) fn write_head<S: Sink>(
     let ancestors = ancestors.filter(|known| !known.is_empty());
     let ancestors = ancestors.map(|known| ("repl-ancestors", known.to_string()));
     let marker = options.marker.clone().map(|text| ("quorum-marker", text));
-    let optional = position.chain(ancestors).chain(marker);
+    let emptied = options.is_emptied.then(|| (EMPTIED, "1".to_owned()));
+    let optional = position.chain(ancestors).chain(marker).chain(emptied);
     for (name, value) in fields.into_iter().chain(optional) {
         writer.aux(name.as_bytes(), value.as_bytes())?;
     }
@@ -447,6 +453,9 @@ fn write_commands(sink: FileSink<'_>, dataset: &mut Dataset<'_, '_>) -> DiskResu
     if options.timestamps {
         let time = i64::try_from(options.unix_secs).unwrap_or(i64::MAX);
         log::timestamp(&mut out.bytes, time);
+    }
+    if options.is_emptied {
+        log::annotation(&mut out.bytes, EMPTIED);
     }
     if let Some(marker) = &options.marker {
         log::command(&mut out.bytes, ["PING", marker]);

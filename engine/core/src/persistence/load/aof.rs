@@ -10,6 +10,7 @@ use super::source::FileSource;
 use super::{LoadReason, LoadResult, Loading};
 use crate::ctx::ServerCtx;
 use crate::dispatch::{Dispatcher, ReplayError, find_command, replay_aof_command, shown};
+use crate::persistence::write_dataset::EMPTIED;
 use crate::server_state::ServerState;
 use dovetail_aof::{AofError, AofItem, Reader, Tail};
 use dovetail_base::ids::LOADER;
@@ -222,6 +223,8 @@ fn replay_some(
             }
         };
         let AofItem::Command { args, start, .. } = item else {
+            loading.is_emptied |=
+                matches!(item, AofItem::Annotation(text) if text == EMPTIED.as_bytes());
             continue;
         };
         let arg = args.get(0);

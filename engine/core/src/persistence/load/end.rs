@@ -58,13 +58,16 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
     let is_alone = matches!(loading.parts.as_slice(), [part] if part.role == FileRole::Snapshot);
     let place = loading.place.place().filter(|_| is_alone);
 
-    // A base that was written after changes were replicated is empty because clients have deleted the keys.
-    let has_history = loading.place.offset.is_some_and(|offset| offset > 0);
-    let is_empty = loading.commands == 0 && server.keyspace.iter().all(Db::is_empty);
+    // A base that was written after changes is empty because clients have deleted the keys. One of another server or of
+    // an older version can show that only by its replication offset.
+    let is_emptied = loading.is_emptied || loading.place.offset.is_some_and(|offset| offset > 0);
+    let is_blank = !is_emptied && loading.commands == 0 && server.keyspace.iter().all(Db::is_empty);
+    server.persistence.has_loaded_history = !is_blank;
+
     Some(Loaded::Stored {
         place: place.or(position_in_aof).map(Box::new),
         has_aof: !is_alone && !loading.parts.is_empty(),
-        may_lack_writes: (is_empty && !has_history) || loading.has_dropped_tail,
+        may_lack_writes: is_blank || loading.has_dropped_tail,
         expired: loading.expired_names,
         // After a failed command, the data may not be those that the marker describes.
         marker: loading.marker.filter(|_| loading.failed == 0),

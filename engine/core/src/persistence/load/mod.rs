@@ -82,6 +82,8 @@ struct Loading {
     failed: u64,
     /// Set if `aof-load-corrupt-tail-max-size` has dropped the end of the AOF.
     has_dropped_tail: bool,
+    /// Set if the base file says that it is empty because its keys were deleted.
+    is_emptied: bool,
     /// The end of the last AOF file, where new records are appended.
     end: AofEnd,
     /// The replication id and offset that the snapshot's header states.

@@ -6,6 +6,7 @@ use super::source::FileSource;
 use super::spilling::keys_that_fit;
 use super::{LoadReason, LoadResult, Loading, OpenPart, SnapshotPosition, must_pause, rules};
 use crate::persistence::aof_position::STORED_OFFSET_LIMIT;
+use crate::persistence::write_dataset::EMPTIED;
 use crate::replication::{Ancestors, ReplicationId};
 use crate::server_state::ServerState;
 use bytes::Bytes;
@@ -140,6 +141,7 @@ pub(super) fn load_keys(
                     bytes: value.into(),
                 }),
                 None if name == b"quorum-marker" => loading.marker = Marker::read(value, None),
+                None if name == EMPTIED.as_bytes() => loading.is_emptied = true,
                 None => read_aux_field(server, &mut loading.place, name, value),
             },
             Event::Function(source) => {
