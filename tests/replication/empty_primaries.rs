@@ -20,6 +20,7 @@ one_poller! {
 }
 
 const KEPT: &str = "This replica keeps its own data";
+const DROPPED: &str = "it has dropped the damaged end of its AOF. This replica keeps its own data";
 
 fn without_disk(setup: &Setup) -> Launch {
     quick_replication(setup.launch())
@@ -106,11 +107,14 @@ fn a_blank_aof_does_not_replace_the_data_of_a_replica(setup: &Setup) -> Result<(
 fn a_replica_can_refuse_a_primary_that_has_dropped_a_damaged_tail(setup: &Setup) -> Result<()> {
     let launch = replica(setup, "disabled")
         .option("appendfsync", "always")
-        .option("aof-load-corrupt-tail-max-size", "1000")
-        .option("replica-min-keys-percent", "100");
+        .option("aof-load-corrupt-tail-max-size", "1000");
     let primary = launch.start()?;
-    let mut copy = launch.start()?;
-    replicate_from(&copy, primary.port())?;
+    let following = launch
+        .clone()
+        .option("replicaof", &format!("127.0.0.1 {}", primary.port()));
+    let mut copy = following.start()?;
+    await_replication(&copy)?;
+    await_no_rewrite(&copy)?;
     primary.client()?.expect("SET first v", "+OK\r\n")?;
     primary.client()?.expect("SET damaged v", "+OK\r\n")?;
     await_same_offset(&[&primary, &copy])?;
@@ -125,9 +129,28 @@ fn a_replica_can_refuse_a_primary_that_has_dropped_a_damaged_tail(setup: &Setup)
     }
     let mut primary = launch.spawn_in(dir, port)?;
     primary.wait_log("corrupt AOF file tail")?;
+    copy.wait_log(DROPPED)?;
+    copy.client()?.expect("GET damaged", "$1\r\nv\r\n")?;
 
-    copy.wait_log(KEPT)?;
-    copy.client()?.expect("GET damaged", "$1\r\nv\r\n")
+    // Now the AOF of the primary looks intact, and neither server knows a replication offset.
+    let primary = crash_and_restart(&launch, primary)?;
+    let mut copy = crash_and_restart(&following, copy)?;
+    copy.wait_log(DROPPED)?;
+    let mut client = copy.client()?;
+    client.expect("GET damaged", "$1\r\nv\r\n")?;
+
+    // An operator gives up the write.
+    client.expect("REPLICAOF NO ONE", "+OK\r\n")?;
+    replicate_from(&copy, port)?;
+    await_replication(&copy)?;
+    client.expect("EXISTS damaged", ":0\r\n")?;
+    await_no_rewrite(&copy)?;
+
+    // That decision outlives restarts, too.
+    let _primary = crash_and_restart(&launch, primary)?;
+    let copy = crash_and_restart(&following, copy)?;
+    await_replication(&copy)?;
+    copy.client()?.expect("DBSIZE", ":1\r\n")
 }
 
 fn deleted_keys_do_not_return_after_a_rewrite_of_an_empty_dataset(setup: &Setup) -> Result<()> {

@@ -146,6 +146,7 @@ pub(crate) async fn refusal(
         source: None,
         place: Some((position.id, position.offset)),
         ancestors,
+        tail_dropped_at: None,
         // The log's key count is unknown. Report 1, because any server may overwrite a dataset with 0 keys.
         keys: 1,
         keys_min_percent: 100,

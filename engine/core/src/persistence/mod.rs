@@ -17,6 +17,7 @@ mod resume;
 mod save;
 mod schedule;
 mod state;
+mod text_file;
 mod write_dataset;
 
 pub(crate) use aof::{
@@ -35,3 +36,4 @@ pub(crate) use load::{Loaded, Loader, receiving_options};
 pub use resume::checkpoint_in_resume_file;
 pub(crate) use save::FinishedSave;
 pub(crate) use state::{PersistenceRestriction, PersistenceState, RunningSave, folder};
+pub(crate) use text_file::{read_text, replace_text};

@@ -21,6 +21,8 @@ pub struct ServerReport {
     pub history: History,
     /// The server's older replication IDs. Only Dovetail reports them.
     pub ancestors: Ancestors,
+    /// When a primary of its data last dropped the damaged end of its AOF, in unix milliseconds. 0 if none has.
+    pub tail_dropped_at: u64,
     /// The number of its keys.
     pub keys: u64,
 }
@@ -36,6 +38,7 @@ impl ServerReport {
         let mut previous = None;
         let mut first_own = None;
         let mut ancestors = Ancestors::default();
+        let mut tail_dropped_at = 0;
         for line in info.split(|byte| *byte == b'\n') {
             let line = line.strip_suffix(b"\r").unwrap_or(line);
             let Some(colon) = line.iter().position(|byte| *byte == b':') else {
@@ -51,6 +54,7 @@ impl ServerReport {
                 // -1 if there is no previous ID.
                 b"second_repl_offset" => first_own = parse_u64(value),
                 b"master_replid_ancestors" => ancestors = Ancestors::read(value),
+                b"master_tail_dropped_at" => tail_dropped_at = parse_u64(value).unwrap_or(0),
                 // `db0:keys=5,expires=0,avg_ttl=0`
                 _ if name.starts_with(b"db") => {
                     let count = value.strip_prefix(b"keys=").unwrap_or_default();
@@ -71,6 +75,7 @@ impl ServerReport {
             is_primary,
             history,
             ancestors,
+            tail_dropped_at,
             keys,
         })
     }
@@ -164,6 +169,8 @@ pub struct DatasetSummary {
     pub place: Option<(ReplicationId, u64)>,
     /// The earlier replication IDs of the data.
     pub ancestors: Ancestors,
+    /// The last [`ServerReport::tail_dropped_at`] that these data have accepted. `None` if their holder keeps no record of that.
+    pub tail_dropped_at: Option<u64>,
     /// Keys that have not expired.
     pub keys: u64,
     /// `replica-min-keys-percent`: if the replication IDs do not show who has more data, the other server must have
@@ -236,10 +243,23 @@ impl DatasetSummary {
             return None;
         }
         let theirs = &self.comparable_history(other);
-        if let Some((own, end)) = self.place {
-            if theirs.continues(own, end) || other.ancestors.include(own, end) {
-                return None;
-            }
+        let has_all = |(own, end)| theirs.continues(own, end) || other.ancestors.include(own, end);
+        if self.place.is_some_and(has_all) {
+            return None;
+        }
+
+        let has_dropped_tail = self
+            .tail_dropped_at
+            .is_some_and(|accepted| accepted < other.tail_dropped_at);
+        if has_dropped_tail && data_loss_policy == DataLossPolicy::Nothing {
+            // No offer: an AOF has no offsets, so this server may lack more writes than the other one has dropped.
+            return Some(SyncRefusal {
+                reason: "it has dropped the damaged end of its AOF".to_owned(),
+                is_offer: false,
+            });
+        }
+
+        if let Some((own, _)) = self.place {
             let is_included = |(id, end)| id == own || self.ancestors.include(id, end);
             let is_older = theirs.previous.is_some_and(is_included);
             if data_loss_policy == DataLossPolicy::Nothing
@@ -298,6 +318,7 @@ mod tests {
             source: None,
             place: Some((id(OWN), 500)),
             ancestors: Ancestors::default(),
+            tail_dropped_at: Some(0),
             keys: 100,
             keys_min_percent: 50,
             are_acknowledged: false,

@@ -15,6 +15,7 @@ mod check;
 pub(crate) mod commands;
 mod data_loss;
 mod disconnect;
+mod dropped_tail;
 mod durable_offset;
 mod failover;
 mod handshake;
@@ -47,6 +48,7 @@ pub(crate) use apply::{execute_received, has_arg};
 pub(crate) use check::check;
 pub use data_loss::{Ancestors, DataLossPolicy, DatasetSummary};
 pub(crate) use disconnect::reconnect_to_primary;
+pub(crate) use dropped_tail::record_dropped_tail;
 pub(crate) use failover::FailoverPhase;
 pub use handshake::{Handshake, ReplicaInfo, Step};
 pub use history::ReplicationId;
@@ -116,6 +118,7 @@ impl Replicator {
                 expired,
                 marker,
             } => {
+                server.replication.tail_dropped_at = dropped_tail::stored(server);
                 let place = place.map(|place| *place);
                 // A server that has lost its files creates a blank AOF, and may restart again before it has its data back.
                 begin_role(server, place, has_aof && !may_lack_writes, marker.is_some());

@@ -93,6 +93,8 @@ pub(crate) struct Replication {
     pub(super) history: History,
     /// The earlier replication IDs of the dataset.
     pub(super) ancestors: Ancestors,
+    /// When a primary of this dataset last dropped the damaged end of its AOF, in unix milliseconds. 0 if none has.
+    pub(super) tail_dropped_at: u64,
     /// The last part of the stream.
     pub(super) backlog: Backlog,
     /// Whether changes are written to the backlog. This begins when a replica connects, or replies must
@@ -190,6 +192,7 @@ impl Replication {
         let mut new = Self {
             history: History::new(id),
             ancestors: Ancestors::default(),
+            tail_dropped_at: 0,
             backlog: Backlog::new(0),
             is_streaming: false,
             no_replicas_since: None,

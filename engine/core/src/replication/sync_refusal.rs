@@ -8,6 +8,7 @@
 
 use super::data_loss::DatasetSummary;
 use super::disconnect::PrimaryLost;
+use super::dropped_tail;
 use super::primary_state::PrimaryConn;
 use super::quorum::{Gate, leave_for_other_mode, pass_gate};
 use crate::outbound::send_bytes;
@@ -52,6 +53,9 @@ pub(super) fn end_handshake(
     if gate == Gate::Open && !is_refused {
         leave_for_other_mode(server)?;
     }
+    if !is_refused {
+        accept_dropped_tail(server);
+    }
     let id = server.replication.history.id;
     let offset = server.replication.backlog.end();
     let mut request = Vec::new();
@@ -66,6 +70,16 @@ pub(super) fn end_handshake(
     }
     send_bytes(server, ticket, &request);
     Ok(())
+}
+
+/// Takes over the primary's record of a dropped AOF tail, because this replica is about to follow it.
+fn accept_dropped_tail(server: &mut ServerState) {
+    if let Some(PrimaryConn::Handshaking(_, handshake)) = server.replication.primary_conn()
+        && let Some(report) = &handshake.report
+    {
+        let dropped_at = report.tail_dropped_at;
+        dropped_tail::accept(server, dropped_at);
+    }
 }
 
 /// Whether the rules of a linearizable shard decide if this replica may sync. They protect only data with a marker.
@@ -94,6 +108,7 @@ fn dataset_summary(server: &ServerState) -> DatasetSummary {
             .last_change
             .map(|end| (replication.history.id, end)),
         ancestors: replication.ancestors,
+        tail_dropped_at: Some(replication.tail_dropped_at),
         keys: keys.saturating_sub(expired) as u64,
         keys_min_percent: u64::from(settings.replica_min_keys_percent),
         are_acknowledged: replication.would_wait_for_acks()

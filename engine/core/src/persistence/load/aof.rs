@@ -11,6 +11,7 @@ use super::{LoadReason, LoadResult, Loading};
 use crate::ctx::ServerCtx;
 use crate::dispatch::{Dispatcher, ReplayError, find_command, replay_aof_command, shown};
 use crate::persistence::write_dataset::EMPTIED;
+use crate::replication::record_dropped_tail;
 use crate::server_state::ServerState;
 use dovetail_aof::{AofError, AofItem, Reader, Tail};
 use dovetail_base::ids::LOADER;
@@ -186,6 +187,7 @@ fn drop_damaged_tail(
         ));
     }
 
+    record_dropped_tail(server).map_err(|error| error.to_string())?;
     let done = server.persistence.cut(&file, cut);
     done.map_err(|error| error.to_string())?;
     let line = format!(

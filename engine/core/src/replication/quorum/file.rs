@@ -4,15 +4,14 @@
 //! the members or the state of the shard. The first line ends with a checksum of the rest. The file is replaced as a whole, while clients wait: it changes only with these, the
 //! primary or the configuration.
 
-use crate::persistence::folder;
+use crate::persistence::{folder, read_text, replace_text};
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
 use dovetail_base::crc64::checksum;
 use dovetail_quorum::{Epoch, Marker, Members, ServerId, ShardId};
-use dovetail_seam::disk::{Disk, DiskResult, Open, Sync};
 use dovetail_seam::log_event;
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// The time between two attempts to write the file.
 const RETRY: Micros = Micros::from_secs(1);
@@ -77,7 +76,7 @@ impl PromiseFile {
     pub(super) fn open(server: &mut ServerState) -> (Self, Stored) {
         let name = server.config.replication.quorum_config_file.to_text();
         let path = folder(&server.config).join(name);
-        let text = read(&mut *server.persistence.disk().borrow_mut(), &path).ok();
+        let text = read_text(&mut *server.persistence.disk().borrow_mut(), &path).ok();
         let verified = text.as_deref().and_then(without_checksum);
         let mut lines = verified.iter().flat_map(|text| text.lines());
         let stored = lines.next().and_then(Stored::parse);
@@ -168,7 +167,7 @@ pub(super) fn save(server: &mut ServerState) -> bool {
     let disk = server.persistence.disk();
     let change = file.change.as_ref().map(|marker| format!("{marker}\n"));
     let text = with_checksum(&format!("{wanted}{}", change.unwrap_or_default()));
-    match replace(&mut *disk.borrow_mut(), &file.path, &text) {
+    match replace_text(&mut *disk.borrow_mut(), &file.path, &text) {
         Ok(()) => {
             file.stored = Some(wanted);
             file.says_durable = wanted.is_durable;
@@ -203,36 +202,6 @@ fn without_checksum(text: &str) -> Option<String> {
     let (_, tail) = rest.split_once('\n')?;
     let plain = format!("{head}\n{tail}");
     (with_checksum(&plain) == text).then_some(plain)
-}
-
-fn read(disk: &mut dyn Disk, path: &Path) -> DiskResult<String> {
-    let file = disk.open(path, Open::Read)?;
-    let (mut bytes, mut block) = (Vec::new(), [0; 4096]);
-    let read = loop {
-        match disk.read(file, bytes.len() as u64, &mut block) {
-            Ok(len @ 1..) => bytes.extend_from_slice(&block[..len]),
-            end => break end,
-        }
-    };
-    disk.close(file);
-    read.map(|_| String::from_utf8_lossy(&bytes).into_owned())
-}
-
-fn replace(disk: &mut dyn Disk, path: &Path, text: &str) -> DiskResult<()> {
-    let temporary = path.with_added_extension("tmp");
-    let file = disk.open(&temporary, Open::Create)?;
-    let mut write = || {
-        let mut rest = text.as_bytes();
-        while !rest.is_empty() {
-            rest = &rest[disk.write(file, rest)?..];
-        }
-        disk.sync(file, Sync::Data)
-    };
-    let written = write();
-    disk.close(file);
-    written?;
-    disk.rename(&temporary, path)?;
-    disk.sync_folder(path.parent().unwrap_or(path))
 }
 
 #[cfg(test)]
