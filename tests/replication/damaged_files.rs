@@ -2,7 +2,7 @@
 
 use crate::shard::{Shard, await_field, await_serving};
 use anyhow::{Result, bail, ensure};
-use dovetail_tests::durable::field;
+use dovetail_tests::durable::{field, start_in_dir};
 use dovetail_tests::replicas::await_same_offset;
 use dovetail_tests::setup::Setup;
 use dovetail_tests::{Launch, Server, one_poller};
@@ -13,6 +13,7 @@ one_poller! {
     a_flipped_bit_in_the_aof_stops_the_start,
     a_flipped_bit_in_a_base_file_stops_the_start,
     a_primary_with_a_truncated_aof_gets_the_writes_back,
+    a_member_with_a_truncated_aof_has_no_vote,
     switching_to_quorum_protects_the_data_that_are_there,
 }
 
@@ -106,6 +107,44 @@ fn a_primary_with_a_truncated_aof_gets_the_writes_back(setup: &Setup) -> Result<
     primary
         .client()?
         .expect("GET balance", "$10\r\n1000-coins\r\n")
+}
+
+fn a_member_with_a_truncated_aof_has_no_vote(setup: &Setup) -> Result<()> {
+    // Once the damage hits the former primary, and once a replica.
+    for damaged in [0, 1] {
+        let mut shard = Shard::start(with_aof(setup), "quorum")?;
+        for server in &shard.servers {
+            await_no_rewrite(server)?;
+            await_field(server, "quorum_durable", |value| value == "1")?;
+        }
+
+        // Only two servers get the write. Then they crash, and one loses it.
+        let behind = shard.servers.remove(2).into_dir();
+        shard.servers[0].client()?.expect(WRITE, OK)?;
+        let truncated = shard.servers.remove(damaged).into_dir();
+        let intact = shard.servers.remove(0).into_dir();
+        let (path, offset) = find_value(truncated.path(), ".incr.")?;
+        fs::write(&path, &fs::read(&path)?[..offset])?;
+
+        // The second start finds an AOF without a torn end.
+        let nominee = start_in_dir(&shard.launch, truncated)?;
+        let nominee = start_in_dir(&shard.launch, nominee.into_dir())?;
+        ensure!(field(&mut nominee.client()?, "quorum_complete")? == "0");
+
+        // The two servers without the write are no majority.
+        let primary = format!("127.0.0.1 {}", nominee.port());
+        let following = shard.launch.clone().option("replicaof", &primary);
+        let behind = start_in_dir(&following, behind)?;
+        ensure!(field(&mut behind.client()?, "quorum_complete")? == "1");
+        await_field(&behind, "quorum_epoch", |epoch| epoch != "1")?;
+        ensure!(field(&mut nominee.client()?, "quorum_state")? != "primary");
+
+        let _intact = start_in_dir(&following, intact)?;
+        await_serving(&nominee)?;
+        let mut client = nominee.client()?;
+        client.expect("GET balance", "$10\r\n1000-coins\r\n")?;
+    }
+    Ok(())
 }
 
 fn switching_to_quorum_protects_the_data_that_are_there(setup: &Setup) -> Result<()> {

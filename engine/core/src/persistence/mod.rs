@@ -36,4 +36,4 @@ pub(crate) use load::{Loaded, Loader, receiving_options};
 pub use resume::checkpoint_in_resume_file;
 pub(crate) use save::FinishedSave;
 pub(crate) use state::{PersistenceRestriction, PersistenceState, RunningSave, folder};
-pub(crate) use text_file::{read_text, replace_text};
+pub(crate) use text_file::{append_text, read_text, replace_text};

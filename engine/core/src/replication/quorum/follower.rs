@@ -254,6 +254,10 @@ pub(crate) fn read_marker(ctx: &mut ServerCtx<'_>, text: &[u8], offset: u64) {
         quorum.voter.read_marker(text);
         quorum.marked = Some((offset, ctx.keyspace.change_count()));
         ctx.propagation.record_between_units(&[b"PING", text]);
+
+        if let Some(marker) = quorum.voter.marker() {
+            quorum.synced.add(marker, ctx.propagation.last_record_end());
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Shape: `dovetail_quorum` has the rules. A server that was made a primary is a nominee until a majority confirms it
 //! (`nominee`). Then it writes markers, and lets its replies wait for rounds of acknowledgements (`term`). A replica votes in
-//! its handshake, and acknowledges rounds (`follower`). `file` keeps the promise.
+//! its handshake, and acknowledges rounds (`follower`). `file` keeps the promise, and `synced` how far the AOF must reach.
 //! Invariants: 1. no reply shows data unless a round or a lease of the present epoch covers it; 2. no report and no
 //! acknowledgement is sent while the file lacks something that it depends on.
 
@@ -11,6 +11,7 @@ mod follower;
 mod nominee;
 mod requirements;
 mod status;
+mod synced;
 mod term;
 
 pub(crate) use follower::read_marker;
@@ -35,6 +36,7 @@ use dovetail_config::AppendFsync;
 use dovetail_quorum::{Marker, Report, Role, Voter};
 use file::PromiseFile;
 use nominee::{Campaign, Loan};
+use synced::SyncedFile;
 use term::Term;
 
 /// This server as one of the copies of a linearizable shard.
@@ -42,6 +44,7 @@ use term::Term;
 pub(crate) struct Quorum {
     voter: Voter,
     file: PromiseFile,
+    synced: SyncedFile,
     stage: Stage,
     lease: GrantedLease,
     /// All that this server has acknowledged is on its disk, so that it keeps its vote in a restart.
@@ -116,6 +119,7 @@ impl Quorum {
     /// Notes that the dataset was replaced by one that ends with `marker`. `None` if its position is unknown.
     pub(super) fn replace_data(&mut self, marker: Option<Marker>) {
         self.voter.replace_data(marker);
+        self.synced.forget_unsynced();
         self.marked = None;
     }
 }
@@ -209,8 +213,14 @@ fn open(server: &mut ServerState, mut marker: Option<Marker>, has_aof: bool) {
     let now = server.now.monotonic;
     let (file, stored) = PromiseFile::open(server);
     let had_checksums = marker.is_some() && !file.predates_checksums;
-    // A snapshot may be older than the AOF that the file speaks of.
-    let was_durable = stored.is_durable && has_aof;
+
+    // A snapshot may be older than the AOF that the file speaks of, and that AOF may have lost its end.
+    let synced = SyncedFile::new(server);
+    let was_durable = stored.is_durable
+        && has_aof
+        && marker
+            .as_ref()
+            .is_some_and(|marker| !synced.reveals_loss(server, marker));
     if let Some(marker) = marker.as_mut().filter(|_| !was_durable) {
         file.restore_state(marker);
     }
@@ -219,6 +229,7 @@ fn open(server: &mut ServerState, mut marker: Option<Marker>, has_aof: bool) {
         is_durable: stored.is_durable && voter.is_complete(),
         voter,
         file,
+        synced,
         stage: Stage::Following(NEVER),
         // The last process may have granted a lease in its last moment.
         lease: GrantedLease {
@@ -244,6 +255,8 @@ fn close(server: &mut ServerState) {
     nominee::end_copying(server);
     if let Some(quorum) = &mut server.replication.quorum {
         quorum.voter.leave_shard();
+        let disk = server.persistence.disk();
+        quorum.synced.close(&mut *disk.borrow_mut());
     }
     file::save(server);
     server.replication.quorum = None;
@@ -296,6 +309,7 @@ pub(super) fn tick(server: &mut ServerState) {
 }
 
 fn advance(server: &mut ServerState) {
+    synced::record(server);
     if server.scripts.busy.is_some() {
         return term::count_acknowledgements(server);
     }

@@ -247,6 +247,7 @@ fn mark(replication: &mut Replication, propagation: &mut Propagation, keyspace: 
     };
     propagation.record_between_units(&[b"PING", text.as_bytes()]);
     let end = propagation.last_record_end();
+    quorum.synced.add(marker, end);
     term.marker_end = end;
     term.members_end.get_or_insert(end);
     term.wants_round = true;
