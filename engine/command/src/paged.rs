@@ -5,7 +5,7 @@
 //! | replies with many elements | [`reply_elements`] |
 //! | copies or freezes the whole value | [`page_out_first`] |
 //! | needs random elements | [`draw`] |
-//! | learns which pages it needs as it goes | [`await_pages`] |
+//! | learns which pages it needs as it goes | [`await_pages`], [`await_pages_of`] |
 //! | goes through the pages itself | [`pause`] |
 //!
 //! The request may wait, and then runs again from its start. Commands that cannot wait read while all clients wait.
@@ -80,31 +80,55 @@ pub fn await_pages(
     key: &Key<'_>,
     plan: &dyn Fn(&mut Value, &mut dyn PageReader),
 ) -> Result<bool, CmdError> {
+    await_pages_of(ctx, &[*key], &|_, value, from| plan(value, from))
+}
+
+/// Like [`await_pages`] for several `keys`, whose reads overlap. `plan` also gets the index of the key.
+///
+/// # Errors
+/// When a page cannot be read, or the pages do not fit into memory together.
+pub fn await_pages_of(
+    ctx: &mut Ctx<'_>,
+    keys: &[Key<'_>],
+    plan: &dyn Fn(usize, &mut Value, &mut dyn PageReader),
+) -> Result<bool, CmdError> {
     let Some(tier) = ctx.keyspace.tier().cloned() else {
         return Ok(false);
     };
+
+    // Also returns the name of the key at which a failure or a limit has ended the attempt.
     let ask = |ctx: &mut Ctx<'_>, mode| {
         let mut fetch = PageFetch::new(&tier, mode);
-        if let Some(mut tiering) = Tiering::of(ctx.keyspace)
-            && let Some(value) = tiering.paged_value(ctx.db, key)
-        {
-            plan(value, &mut fetch);
+        for (index, key) in keys.iter().enumerate() {
+            if let Some(mut tiering) = Tiering::of(ctx.keyspace)
+                && let Some(value) = tiering.paged_value(ctx.db, key)
+            {
+                plan(index, value, &mut fetch);
+            }
+            if fetch.is_full() {
+                return (fetch, key.bytes);
+            }
         }
-        fetch
+        (fetch, &[][..])
     };
-    let bytes = ask(ctx, ReadMode::Measure).missing_bytes;
+
+    let bytes = ask(ctx, ReadMode::Measure).0.missing_bytes;
     if tier.ensure_fits(bytes).is_err() && !ctx.replays_records() {
         return Err(too_many_pages(bytes));
     }
     if may_await(ctx) {
-        let fetch = ask(ctx, ReadMode::Background);
+        let (fetch, _) = ask(ctx, ReadMode::Background);
         let last = fetch.reads.last();
         return Ok(last
             .map(|it| await_read(ctx, *it, fetch.has_started))
             .is_some());
     }
-    let failure = ask(ctx, ReadMode::Blocking).failure;
-    failure.map_or(Ok(false), |error| Err(unreadable(key.bytes, &error)))
+
+    let (fetch, name) = ask(ctx, ReadMode::Blocking);
+    match fetch.failure {
+        Some(error) => Err(unreadable(name, &error)),
+        None => Ok(false),
+    }
 }
 
 /// A value with less memory is copied in about a millisecond.

@@ -58,6 +58,35 @@ fn no_state_of_a_large_collection_keeps_it_in_memory() {
 }
 
 #[test]
+fn of_a_stream_whose_entries_are_all_pending_only_the_pending_list_stays() {
+    const ENTRIES: u64 = 6_000;
+
+    let mut rig = Rig::new("maxmemory 600kb");
+    rig.ask("XGROUP CREATE big group 0 MKSTREAM");
+    for _ in 0..ENTRIES / 100 {
+        let add = format!("XADD big * field {}", "v".repeat(500));
+        for _ in 0..100 {
+            assert!(!rig.ask(&add).is_error());
+        }
+        rig.ask("XREADGROUP GROUP group reader STREAMS big >");
+    }
+    expect_room_for_writes(&mut rig, "XREADGROUP");
+
+    let pending = rig.ask("XPENDING big group").elements()[0].integer();
+    assert_eq!(pending, Some(ENTRIES.cast_signed()));
+
+    // The pending list counts as used memory, at the size that the sizing guide states.
+    rig.ask("CONFIG SET tiered-spill-all yes");
+    rig.pass(Micros::from_millis(200));
+    rig.ask("CONFIG SET tiered-spill-all no");
+    let usage = |rig: &mut Rig| rig.ask("MEMORY USAGE big").integer().expect("a number");
+    let before = usage(&mut rig);
+    rig.ask("XGROUP DESTROY big group");
+    let per_entry = (before - usage(&mut rig)) / ENTRIES.cast_signed();
+    assert!((16..=40).contains(&per_entry), "{per_entry} bytes");
+}
+
+#[test]
 fn a_large_hash_with_a_ttl_is_loaded_within_memory() {
     let mut rig = with_big("HSET big * #");
     rig.ask("HPEXPIREAT big 9999999999999 FIELDS 1 7");

@@ -37,6 +37,7 @@ mod retained;
 mod run;
 mod search;
 mod searcher;
+mod series;
 mod slices;
 mod workload;
 

@@ -4,7 +4,7 @@ use super::behaviour::Rig;
 use super::run::TIERED_POLICIES;
 use dovetail_tests::Value;
 
-/// Creates the time series with this number. It has a label, so it cannot be spilled.
+/// Creates the time series with this number. It has a label and no samples, so nothing of it can be spilled.
 fn set_unspillable(rig: &mut Rig, number: usize) -> Value {
     rig.ask(&format!(
         "TS.CREATE t{number} CHUNK_SIZE 48 LABELS name {:0800}",
@@ -40,7 +40,7 @@ fn no_write_is_refused_and_no_key_is_evicted_while_a_value_can_be_spilled() {
 fn a_value_is_found_at_once_when_it_no_longer_has_to_stay() {
     for policy in TIERED_POLICIES {
         let mut rig = crowded(policy);
-        // A compaction rule keeps both of its series in memory.
+        // A compaction rule keeps both of its series in memory, apart from their samples.
         for number in 0..20 {
             rig.ask(&format!("TS.CREATE raw{number} CHUNK_SIZE 48"));
             rig.ask(&format!(

@@ -329,6 +329,23 @@ impl Value {
             Self::Module(value) => Self::Module(value.duplicate()),
         }
     }
+
+    /// Like [`Self::duplicate`], for a copy that stands in for this value; see [`ModuleValue::exact_copy`].
+    pub(crate) fn exact_copy(&self) -> Self {
+        match self {
+            Self::Module(value) => Self::Module(value.exact_copy()),
+            _ => self.duplicate(),
+        }
+    }
+
+    /// Whether the engine must reach the value without a command that names its key: for its labels or its links. Such a value
+    /// can leave memory only in pages.
+    pub(crate) fn has_labels_or_links(&self) -> bool {
+        match self {
+            Self::Module(value) => value.label(0).is_some() || !value.linked_keys().is_empty(),
+            _ => false,
+        }
+    }
 }
 
 /// The type of the value of `entry`.

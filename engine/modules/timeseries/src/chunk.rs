@@ -7,7 +7,7 @@
 
 use dovetail_config::ChunkEncoding;
 use dovetail_memory::heap_bytes;
-use dovetail_seam::value_type::Damaged;
+use dovetail_seam::value_type::{Damaged, Page, PageWriter};
 
 /// The number of bits that hold a change of the interval, by the number of ones in the prefix of its code.
 const CHANGE_BITS: [u32; 7] = [0, 5, 8, 11, 15, 32, 64];
@@ -17,6 +17,8 @@ const PREFIX_MAX: u32 = 6;
 const PLAIN_BITS: u32 = 128;
 /// The largest chunk in a file. Clients can choose 1 MiB, and Redis lets a chunk grow by a fifth before it splits it.
 const LOADED_BYTES_MAX: usize = 2 << 20;
+/// A chunk with fewer bytes is not paged out.
+const PAGE_BYTES_MIN: usize = 64;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Sample {
@@ -139,8 +141,10 @@ fn value_code(difference: u64, tail: &mut Tail) -> [Field; 2] {
 /// At least one sample, in ascending order of time. Its memory grows with the samples, up to `size`.
 #[derive(Clone, Debug)]
 pub(crate) struct Chunk {
-    /// The encoded samples. Unused bits are zero.
+    /// The encoded samples. Unused bits are zero. Empty while the chunk is cold.
     words: Vec<u64>,
+    /// The `words` in the cold store, in little-endian order, until they change.
+    page: Option<Page>,
     first: Sample,
     tail: Tail,
     len: u32,
@@ -153,6 +157,7 @@ impl Chunk {
     pub(crate) fn new(first: Sample, size: u32, encoding: ChunkEncoding) -> Self {
         let mut chunk = Self {
             words: Vec::new(),
+            page: None,
             first,
             tail: Tail::new(first),
             len: 1,
@@ -199,6 +204,7 @@ impl Chunk {
         words.shrink_to_fit();
         Ok(Self {
             words,
+            page: None,
             first,
             tail,
             len,
@@ -231,8 +237,56 @@ impl Chunk {
         heap_bytes(self.words.capacity() * 8)
     }
 
+    /// The page of a chunk whose samples are only in the cold store. Of these, it knows just the first and the last.
+    pub(crate) fn cold_page(&self) -> Option<&Page> {
+        self.page.as_ref().filter(|_| self.words.is_empty())
+    }
+
+    pub(crate) fn is_cold(&self) -> bool {
+        self.cold_page().is_some()
+    }
+
+    /// Whether `out` should get this chunk. One that is hardly larger than the reference to a page stays in memory.
+    pub(crate) fn suits(&self, out: &dyn PageWriter) -> bool {
+        let min_bytes = PAGE_BYTES_MIN.min(out.page_bytes()).max(1);
+        self.words.len() * 8 >= min_bytes && out.wants_kind(self.page.is_some())
+    }
+
+    /// Makes the chunk cold, unless the store refuses it.
+    pub(crate) fn page_out(&mut self, out: &mut dyn PageWriter) {
+        if self.page.is_none() {
+            let words = self.words.iter();
+            let bytes: Vec<u8> = words.flat_map(|word| word.to_le_bytes()).collect();
+            self.page = out.write(&bytes, size_of::<Self>() + Page::MEMORY_BYTES);
+        }
+
+        if self.page.is_some() {
+            self.words = Vec::new();
+        }
+    }
+
+    /// Gives a cold chunk the `bytes` of its page.
+    pub(crate) fn page_in(&mut self, bytes: &[u8]) {
+        let words = bytes.as_chunks().0.iter();
+        self.words = words.map(|word| u64::from_le_bytes(*word)).collect();
+    }
+
+    /// A copy of a cold chunk that has the `bytes` of its page.
+    pub(crate) fn with_bytes(&self, bytes: &[u8]) -> Self {
+        let mut copy = self.clone();
+        copy.page_in(bytes);
+        copy
+    }
+
+    /// Drops the page before the samples change.
+    fn begin_change(&mut self) {
+        assert!(!self.is_cold(), "a cold chunk is changed");
+        self.page = None;
+    }
+
     /// Replaces the contents of `out` by the `size` bytes that a file stores.
     pub(crate) fn copy_bytes(&self, out: &mut Vec<u8>) {
+        assert!(!self.is_cold(), "a cold chunk is saved");
         out.clear();
         out.extend(self.words.iter().flat_map(|word| word.to_le_bytes()));
         out.resize(self.size as usize, 0);
@@ -255,6 +309,7 @@ impl Chunk {
         if tail.bits + fields.iter().map(|field| field.1).sum::<u32>() > self.size * 8 {
             return false;
         }
+        self.begin_change();
         tail.last = sample;
         self.tail = tail;
         self.len += 1;
@@ -264,6 +319,7 @@ impl Chunk {
 
     /// Removes the last sample. `before` is the tail that the chunk had before that sample was appended.
     pub(crate) fn pop(&mut self, before: Tail) {
+        self.begin_change();
         keep_bits(&mut self.words, before.bits);
         self.tail = before;
         self.len -= 1;
@@ -299,6 +355,7 @@ impl Chunk {
         encoding: ChunkEncoding,
         out: &mut Vec<Sample>,
     ) {
+        assert!(!self.is_cold(), "a cold chunk is decoded");
         let mut tail = Tail::new(self.first);
         for index in 0..self.len {
             match encoding {

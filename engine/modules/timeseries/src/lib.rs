@@ -3,7 +3,7 @@
 //! From the bottom up: `chunk` encodes samples as Redis does in its files, and `samples` keeps a list of chunks.
 //! `aggregate` computes one value from many samples. A `series` adds settings, `labels` and compaction rules
 //! (`rule`) to the samples, and `saved` writes and reads it. `range` evaluates a query on one series, and `table`
-//! joins several results by time. Only `commands` knows keys, clients and replies.
+//! joins several results by time. With tiering, chunks leave memory as `pages`. Only `commands` knows keys, clients and replies.
 
 #![forbid(unsafe_code)]
 
@@ -12,6 +12,7 @@ mod chunk;
 mod commands;
 mod labels;
 mod number;
+mod pages;
 mod range;
 mod rule;
 mod samples;

@@ -2,6 +2,7 @@
 
 use crate::aggregate::{Accumulator, Aggregation, Aggregator, Bucket, interpolate};
 use crate::chunk::{Chunk, Sample};
+use crate::pages::ColdReads;
 use crate::samples::{Order, Samples, Visit};
 use dovetail_command::budget::{Budget, OverBudget};
 use std::ops::ControlFlow;
@@ -43,6 +44,8 @@ pub(crate) struct Visible<'s> {
     /// For LATEST: the open bucket of the rule that writes to this series. It is later than all stored samples.
     latest: Option<Sample>,
     filter: Option<&'s SampleFilter>,
+    /// Without it, the chunks that are scanned must be in memory.
+    cold: Option<&'s ColdReads>,
 }
 
 impl<'s> Visible<'s> {
@@ -52,7 +55,14 @@ impl<'s> Visible<'s> {
             retention,
             latest: None,
             filter: None,
+            cold: None,
         }
+    }
+
+    /// Lets `cold` read the chunks that are not in memory. The results count only if it has not failed afterwards.
+    pub(crate) const fn reading(self, cold: &'s ColdReads) -> Self {
+        let cold = Some(cold);
+        Self { cold, ..self }
     }
 
     /// Adds `latest` to the visible samples, but only if it is newer than every stored sample.
@@ -101,7 +111,8 @@ impl<'s> Visible<'s> {
         if let (Some(latest), Order::NewestFirst) = (latest, order) {
             let _flow = pass(&mut vec![latest]);
         }
-        self.samples.scan(from, to, order, &mut pass);
+        self.samples
+            .scan_with(self.cold, (from, to), order, &mut pass);
         if let (Some(latest), Order::OldestFirst) = (latest, order) {
             let _flow = pass(&mut vec![latest]);
         }
@@ -115,8 +126,9 @@ impl<'s> Visible<'s> {
             return 0;
         };
         let mut len = chunks.map(Chunk::len).sum();
+        let span = (from, first.last().time);
         self.samples
-            .scan(from, first.last().time, Order::OldestFirst, &mut |batch| {
+            .scan_with(self.cold, span, Order::OldestFirst, &mut |batch| {
                 len += batch.len();
                 ControlFlow::Continue(())
             });

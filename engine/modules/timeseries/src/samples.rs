@@ -3,11 +3,13 @@
 //! Invariant: the chunks are in ascending order of time, and do not overlap.
 //! Cost: appending a sample, or replacing the one that was just appended, is O(1). Any other change encodes a chunk
 //! again.
+//! Paging: a change at some time needs the chunk whose samples span that time. Beside a cold chunk, a sample begins a new one.
 
 use crate::chunk::{Chunk, Sample, Tail};
+use crate::pages::ColdReads;
 use dovetail_config::ChunkEncoding;
 use dovetail_memory::heap_bytes;
-use dovetail_seam::value_type::Damaged;
+use dovetail_seam::value_type::{Damaged, Page, PageReader, PageWriter};
 use std::collections::VecDeque;
 use std::ops::{ControlFlow, Range};
 
@@ -27,6 +29,10 @@ pub(crate) struct Samples {
     len: usize,
     /// The sum of [`Chunk::memory`] of all chunks.
     chunk_memory: usize,
+    /// The number of cold chunks.
+    cold_chunks: usize,
+    /// The search for chunks to page out goes on at this index.
+    hand: usize,
     /// The tail of the last chunk before its last sample, if that is known. It makes replacing the newest sample
     /// cheap, which counters do all the time.
     before_newest: Option<Tail>,
@@ -41,6 +47,8 @@ impl Samples {
             chunks: VecDeque::new(),
             len: 0,
             chunk_memory: 0,
+            cold_chunks: 0,
+            hand: 0,
             before_newest: None,
             chunk_size,
             encoding,
@@ -64,7 +72,59 @@ impl Samples {
     }
 
     pub(crate) fn memory(&self) -> usize {
-        heap_bytes(self.chunks.capacity() * size_of::<Chunk>()) + self.chunk_memory
+        heap_bytes(self.chunks.capacity() * size_of::<Chunk>())
+            + self.chunk_memory
+            + self.cold_chunks * Page::MEMORY_BYTES
+    }
+
+    pub(crate) const fn has_cold_chunks(&self) -> bool {
+        self.cold_chunks > 0
+    }
+
+    /// Whether any encoded samples are in memory.
+    pub(crate) const fn has_hot_chunks(&self) -> bool {
+        self.chunk_memory > 0
+    }
+
+    /// Makes chunks cold while `out` wants them. Returns whether it has freed any.
+    pub(crate) fn page_out(&mut self, out: &mut dyn PageWriter) -> bool {
+        let before = self.cold_chunks;
+        let start = self.hand.min(self.chunks.len());
+        for index in (start..self.chunks.len()).chain(0..start) {
+            let chunk = &mut self.chunks[index];
+            if self.chunk_memory == 0 {
+                break;
+            }
+            if !chunk.suits(out) {
+                continue;
+            }
+            self.hand = index;
+            if !out.wants_page() {
+                break;
+            }
+
+            let memory = chunk.memory();
+            chunk.page_out(out);
+            if chunk.is_cold() {
+                self.chunk_memory -= memory;
+                self.cold_chunks += 1;
+            }
+        }
+        self.cold_chunks > before
+    }
+
+    /// Asks for the cold chunks among `indexes`, until `from` is full.
+    pub(crate) fn page_in(&mut self, indexes: Range<usize>, from: &mut dyn PageReader) {
+        for chunk in self.chunks.range_mut(indexes) {
+            if from.is_full() {
+                return;
+            }
+            if let Some(bytes) = chunk.cold_page().and_then(|page| from.read(page)) {
+                chunk.page_in(&bytes);
+                self.chunk_memory += chunk.memory();
+                self.cold_chunks -= 1;
+            }
+        }
     }
 
     /// A copy whose memory is counted anew, because copies of chunks have no spare capacity.
@@ -102,6 +162,7 @@ impl Samples {
         for chunk in self.chunks.drain(indexes) {
             self.len -= chunk.len();
             self.chunk_memory -= chunk.memory();
+            self.cold_chunks -= usize::from(chunk.is_cold());
         }
     }
 
@@ -111,7 +172,7 @@ impl Samples {
     }
 
     /// The indexes of the chunks that may have samples from `from` to `to`.
-    fn chunks_between(&self, from: u64, to: u64) -> Range<usize> {
+    pub(crate) fn chunks_between(&self, from: u64, to: u64) -> Range<usize> {
         let start = self.chunk_from(from);
         let end = self.chunks.partition_point(|it| it.first().time <= to);
         start..end.max(start)
@@ -129,7 +190,7 @@ impl Samples {
 
     /// Appends a sample that is later than all others. Returns whether it has begun a new chunk.
     pub(crate) fn push(&mut self, sample: Sample) -> bool {
-        if let Some(chunk) = self.chunks.back_mut() {
+        if let Some(chunk) = self.chunks.back_mut().filter(|chunk| !chunk.is_cold()) {
             let before = chunk.tail();
             let memory = chunk.memory();
             if chunk.push(sample, self.encoding) {
@@ -162,6 +223,11 @@ impl Samples {
             return;
         }
         let index = self.chunk_from(sample.time);
+        if self.chunks[index].is_cold() && sample.time < self.chunks[index].first().time {
+            let chunk = Chunk::new(sample, self.chunk_size, self.encoding);
+            return self.insert_chunk(index, chunk);
+        }
+
         let mut all = self.decoded(index);
         match all.binary_search_by_key(&sample.time, |it| it.time) {
             Ok(at) => all[at] = sample,
@@ -233,6 +299,17 @@ impl Samples {
 
     /// Passes `visit` the samples from `from` to `to`, one chunk at a time.
     pub(crate) fn scan(&self, from: u64, to: u64, order: Order, visit: Visit<'_>) {
+        self.scan_with(None, (from, to), order, visit);
+    }
+
+    /// Like [`Self::scan`]. `cold` reads the cold chunks, and the scan ends if that fails.
+    pub(crate) fn scan_with(
+        &self,
+        cold: Option<&ColdReads>,
+        (from, to): (u64, u64),
+        order: Order,
+        visit: Visit<'_>,
+    ) {
         let mut indexes = self.chunks_between(from, to);
         let mut batch = Vec::new();
         while let Some(index) = match order {
@@ -240,8 +317,16 @@ impl Samples {
             Order::NewestFirst => indexes.next_back(),
         } {
             batch.clear();
-            batch.reserve(self.chunks[index].len());
-            self.chunks[index].decode(from, to, self.encoding, &mut batch);
+            let chunk = &self.chunks[index];
+            batch.reserve(chunk.len());
+            if let Some((page, cold)) = chunk.cold_page().zip(cold) {
+                let Some(bytes) = cold.read(page) else { return };
+                let copy = chunk.with_bytes(&bytes);
+                copy.decode(from, to, self.encoding, &mut batch);
+            } else {
+                chunk.decode(from, to, self.encoding, &mut batch);
+            }
+
             if order == Order::NewestFirst {
                 batch.reverse();
             }
@@ -263,12 +348,20 @@ impl Samples {
 
     pub(crate) fn check(&self) {
         let mut all = Vec::new();
+        let mut cold_chunks = 0;
+        let mut cold_len = 0;
         for (index, chunk) in self.chunks.iter().enumerate() {
+            if chunk.is_cold() {
+                cold_chunks += 1;
+                cold_len += chunk.len();
+                continue;
+            }
             all.append(&mut self.decoded(index));
             assert_eq!(all.last().map(|it| it.time), Some(chunk.last().time));
         }
         assert!(all.is_sorted_by(|one, next| one.time < next.time));
-        assert_eq!(all.len(), self.len);
+        assert_eq!(all.len() + cold_len, self.len);
+        assert_eq!(cold_chunks, self.cold_chunks);
         let memory: usize = self.chunks.iter().map(Chunk::memory).sum();
         assert_eq!(memory, self.chunk_memory);
     }

@@ -98,7 +98,7 @@ pub(crate) fn save(series: &Series, from: Position, out: &mut dyn ItemWriter) ->
                     out.text(value);
                 }
                 IN_RULES => save_rule(&series.rules[index], is_version_9, out),
-                _ => save_chunk(samples, index, &mut bytes, out),
+                _ => save_chunk(samples, index, &mut bytes, out)?,
             }
         }
     }
@@ -181,11 +181,20 @@ fn save_rule(rule: &Rule, is_version_9: bool, out: &mut dyn ItemWriter) {
     }
 }
 
-/// Writes the chunk at `index`, or an empty one if there is none. `bytes` is a buffer.
-fn save_chunk(samples: &Samples, index: usize, bytes: &mut Vec<u8>, out: &mut dyn ItemWriter) {
+/// Writes the chunk at `index`, or an empty one if there is none. `bytes` is a buffer. Returns `None` if the chunk is cold and
+/// cannot be read, which makes the snapshot fail.
+fn save_chunk(
+    samples: &Samples,
+    index: usize,
+    bytes: &mut Vec<u8>,
+    out: &mut dyn ItemWriter,
+) -> Option<()> {
     let chunk = samples.chunks().get(index);
     match chunk {
-        Some(chunk) => chunk.copy_bytes(bytes),
+        Some(chunk) => match chunk.cold_page() {
+            Some(page) => chunk.with_bytes(&out.read_page(page)?).copy_bytes(bytes),
+            None => chunk.copy_bytes(bytes),
+        },
         None => bytes.resize(samples.chunk_size as usize, 0),
     }
     let size = bytes.len() as u64;
@@ -209,6 +218,7 @@ fn save_chunk(samples: &Samples, index: usize, bytes: &mut Vec<u8>, out: &mut dy
     };
     head.iter().for_each(|number| out.unsigned(*number));
     out.text(bytes);
+    Some(())
 }
 
 fn load(version: u16, items: &mut ItemReader) -> Result<Box<dyn ModuleValue>, Damaged> {

@@ -12,7 +12,7 @@ use crate::saved;
 use dovetail_config::DuplicatePolicy;
 use dovetail_memory::heap_bytes;
 use dovetail_seam::value_type::{
-    ItemWriter, LONG_BYTES, ModuleId, ModuleValue, Position, ValueType,
+    ItemWriter, LONG_BYTES, ModuleId, ModuleValue, Pageable, Position, ValueType,
 };
 use std::ops::ControlFlow;
 
@@ -72,6 +72,13 @@ impl Series {
             source: None,
             rules: Vec::new(),
         }
+    }
+
+    /// About the bytes that the series takes in memory or in a file, whichever is more.
+    pub(crate) fn whole_bytes(&self) -> usize {
+        // A chunk is saved at its full size, however little memory it takes.
+        let saved = self.samples.chunks().len() * self.samples.chunk_size as usize;
+        self.memory().max(saved)
     }
 
     /// The samples within the retention.
@@ -228,9 +235,15 @@ impl ValueType for Series {
     }
 
     fn is_long(&self) -> bool {
-        // A chunk is saved at its full size, however little memory it takes.
-        let saved = self.samples.chunks().len() * self.samples.chunk_size as usize;
-        self.memory().max(saved) > LONG_BYTES
+        self.whole_bytes() > LONG_BYTES
+    }
+
+    fn pageable(&self) -> Option<&dyn Pageable> {
+        Some(self)
+    }
+
+    fn pageable_mut(&mut self) -> Option<&mut dyn Pageable> {
+        Some(self)
     }
 
     fn check(&self) {
@@ -254,6 +267,16 @@ impl ModuleValue for Series {
             labels: self.labels.clone(),
             source: None,
             rules: Vec::new(),
+            ..*self
+        })
+    }
+
+    fn exact_copy(&self) -> Box<dyn ModuleValue> {
+        Box::new(Self {
+            samples: self.samples.duplicate(),
+            labels: self.labels.clone(),
+            source: self.source.clone(),
+            rules: self.rules.clone(),
             ..*self
         })
     }

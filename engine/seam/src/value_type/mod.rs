@@ -205,6 +205,12 @@ pub trait ModuleValue: ValueType + Any {
     /// A copy of the value, for COPY.
     fn duplicate(&self) -> Box<dyn ModuleValue>;
 
+    /// A copy that is saved exactly as this value is. A snapshot writes it instead of a value that has cold pages. Implement it if
+    /// [`Self::duplicate`] leaves something out, such as the links to other keys.
+    fn exact_copy(&self) -> Box<dyn ModuleValue> {
+        self.duplicate()
+    }
+
     /// Passes `out` some of the commands that build the value at `key`, which does not exist before. Rewritten AOFs
     /// and slot migrations consist of such commands.
     fn commands(&self, _key: &[u8], _from: Position, _out: &mut dyn FnMut(&[&[u8]])) -> Rebuilt {
@@ -228,6 +234,8 @@ pub trait ModuleValue: ValueType + Any {
 
     /// The name and the value of the label at `position`, counted from 0; `None` after the last label. Must cost
     /// O(1). The engine keeps an index that finds keys by their labels. A packed value has no labels.
+    ///
+    /// A value with labels or linked keys is never spilled as a whole. Make it [`Pageable`], so that its elements can leave memory.
     fn label(&self, _position: usize) -> Option<(&[u8], &[u8])> {
         None
     }

@@ -118,6 +118,11 @@ pub trait Pageable {
     /// Whether any page is cold. Must cost O(1).
     fn has_cold_pages(&self) -> bool;
 
+    /// False if [`Self::page_out`] has nothing left to free. That shortens the search for a value to spill. Must cost O(1).
+    fn has_hot_pages(&self) -> bool {
+        true
+    }
+
     /// Frees pages while `out` wants them. Returns whether it has freed any.
     fn page_out(&mut self, out: &mut dyn PageWriter) -> bool;
 

@@ -47,7 +47,7 @@ impl FrozenValue {
     /// Copies the directory and the hot elements of `entry`. `None` if it has no cold pages.
     #[must_use]
     pub fn of(tier: &Rc<Tier>, entry: Entry<'_>) -> Option<Self> {
-        let mut value = paged_value(entry)?.duplicate();
+        let mut value = paged_value(entry)?.exact_copy();
         let mut listing = Listing(Vec::new());
         value.page_in(&mut listing);
         let memory = value.memory() + heap_bytes(listing.0.capacity() * size_of::<Page>());

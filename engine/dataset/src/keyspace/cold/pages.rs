@@ -384,6 +384,10 @@ impl Tier {
         let Some(pageable) = value.pageable() else {
             return false;
         };
+        if value.has_labels_or_links() {
+            return true;
+        }
+
         let paging = self.paging.borrow();
         let is_large =
             paging.page_bytes > 0 && pageable.is_worth_paging(PAGES_MIN * paging.page_bytes);
@@ -444,7 +448,7 @@ impl Tier {
 
     /// A copy of the paged `value` with all its elements. All clients wait for the disk.
     pub(super) fn whole_copy(&self, value: &Value) -> ColdResult<Value> {
-        let mut copy = value.duplicate();
+        let mut copy = value.exact_copy();
         self.page_in_now(&mut copy)?;
         Ok(copy)
     }

@@ -13,6 +13,7 @@ use crate::value::{TAG_MODULE, Value, module, object_in_memory};
 use dovetail_base::DbIndex;
 use dovetail_memory::{Among, Body, Locator, Store, Stub, Unchecked};
 use dovetail_seam::cold::{Handle, Refusal, VALUE_BYTES_MAX};
+use dovetail_seam::value_type::Pageable;
 use std::cell::Cell;
 
 /// The steps of one search for a value to spill. After the policy has given up, it gets fewer.
@@ -38,16 +39,13 @@ pub enum Spilled {
     Refused(Refusal),
 }
 
-/// Whether the value of `entry` may leave memory. Values stay if the engine must reach them without a command that
-/// names their key: for their labels and links. Values of module types that this server cannot read stay too.
+/// Whether the value of `entry`, or some of its pages, may leave memory. Values of module types that this server cannot read stay.
 pub(in crate::keyspace) fn may_spill(entry: Entry<'_>) -> bool {
     match entry.body() {
-        Body::Object(Value::Module(value))
-            if value.label(0).is_some() || !value.linked_keys().is_empty() =>
-        {
-            false
-        }
         _ if entry.tag() == TAG_MODULE && module::number_of(entry).is_none() => false,
+        Body::Object(value) if value.has_labels_or_links() => {
+            value.pageable().is_some_and(Pageable::has_hot_pages)
+        }
         Body::Object(value) => value.pageable().is_some() || value.memory() < VALUE_BYTES_MAX,
         Body::Int(_) | Body::Bytes(_) => true,
     }

@@ -6,6 +6,7 @@
 use super::arguments::{after, error, option, parse_span};
 use super::create::{create_for_sample, parse_policy};
 use super::links::{Links, update_destinations};
+use super::pages::{self, await_for_deletion, await_for_samples};
 use super::{NO_KEY, edit_series, peek_series};
 use crate::chunk::Sample;
 use crate::number::parse_value;
@@ -143,6 +144,10 @@ pub(super) fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let sample = parse_sample(ctx, args, 2)?;
     let options: Vec<&[u8]> = args.iter_from(4).collect();
     let policy = option(&options, "ON_DUPLICATE", parse_policy)?;
+    if await_for_samples(ctx, &[(key.bytes, sample.time)])? {
+        return Ok(());
+    }
+
     let limits = ctx.limits();
     let added = match add_sample(ctx, &key, sample, policy, limits)? {
         Some(added) => added,
@@ -174,6 +179,13 @@ pub(super) fn madd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Err(NOT_A_SERIES);
     }
     afford_samples(ctx, args)?;
+    if pages::are_possible(ctx) {
+        let samples = keys_and_times(ctx, args);
+        if await_for_samples(ctx, &samples)? {
+            return Ok(());
+        }
+    }
+
     // The samples that the AOF and the replicas get, each with the index of its key.
     let mut recorded = Vec::new();
     ctx.reply.array(args.len() / 3);
@@ -195,6 +207,15 @@ pub(super) fn madd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     propagate_samples(ctx, args, &recorded);
     Ok(())
+}
+
+/// The key and the time of each valid sample of TS.MADD.
+fn keys_and_times<'a>(ctx: &Ctx<'_>, args: &Args<'a>) -> Vec<(&'a [u8], u64)> {
+    let key_and_time = |at| Some((args.get(at), parse_sample(ctx, args, at + 1).ok()?.time));
+    (1..args.len())
+        .step_by(3)
+        .filter_map(key_and_time)
+        .collect()
 }
 
 /// Checks that TS.MADD can pay for all its samples. It is refused as a whole, because clients overlook an error inside its reply.
@@ -280,6 +301,10 @@ pub(super) fn increase(
     if before.value.is_nan() {
         return Err(error("cannot increment/decrement NaN value"));
     }
+    if await_for_samples(ctx, &[(key.bytes, time)])? {
+        return Ok(());
+    }
+
     if newest.is_none() {
         create_for_sample(ctx, &key, &options)?;
     }
@@ -313,6 +338,10 @@ pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let budget = ctx.budget(args);
     budget.add_input(series.input());
     budget.spend(series.change_steps(from, 0) + series.change_steps(to, 0))?;
+    if await_for_deletion(ctx, key.bytes, (from, to))? {
+        return Ok(());
+    }
+
     let mut updates = Vec::new();
     let removed = edit_series(ctx.keyspace.db(ctx.db), &key, |it| {
         it.remove(from, to, &mut updates)

@@ -2,7 +2,10 @@
 
 use super::WRONG_TYPE;
 use super::arguments::{error, unparsable};
+use super::pages::check_reads;
 use super::read::reply_selected;
+use crate::chunk::Sample;
+use crate::pages::ColdReads;
 use crate::range::{Query, SampleFilter, TIME_MAX};
 use crate::samples::Order;
 use crate::series::Series;
@@ -65,24 +68,35 @@ impl Options {
     }
 }
 
+/// The time that the argument `arg` names in a series whose newest sample is `newest`.
+pub(super) fn start_time(arg: &[u8], newest: Option<Sample>) -> Option<u64> {
+    match arg {
+        b"-" => Some(0),
+        b"+" => Some(newest.map_or(0, |sample| sample.time)),
+        b"$" => Some(newest.map_or(0, |sample| sample.time.saturating_add(1))),
+        // A client goes on at the last timestamp plus 1, which may be beyond `TIME_MAX`.
+        _ => parse_u64(arg),
+    }
+}
+
 /// Replies: the samples from the timestamp on, the oldest first. A missing key has none.
 pub(super) fn read(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let options = Options::parse(ctx, args)?;
     let key = ctx.key(args.get(1));
     let entry = ctx.keyspace.peek_db(ctx.db).read(&key);
     let series = entry.map(|it| boxed::<Series>(it).ok_or(WRONG_TYPE));
-    let series = series.transpose()?.map(Series::visible);
-    let newest = series.and_then(|it| it.newest()).map(|it| it.time);
-    let from = match args.get(2) {
-        b"-" => 0,
-        b"+" => newest.unwrap_or(0),
-        b"$" => newest.map_or(0, |time| time.saturating_add(1)),
-        // A client goes on at the last timestamp plus 1, which may be beyond `TIME_MAX`.
-        arg => parse_u64(arg).ok_or_else(|| error("invalid timestamp"))?,
+    let series = series.transpose()?;
+    let newest = series.and_then(|series| series.samples.newest());
+    let from = start_time(args.get(2), newest).ok_or_else(|| error("invalid timestamp"))?;
+
+    let cold = ColdReads::new(ctx.keyspace.tier());
+    let count = |series: &Series| {
+        let len = series.visible().reading(&cold).len_from(from);
+        check_reads(&cold, &[(key.bytes, series)]).map(|()| len)
     };
     if let Some(block) = options.block
         && ctx.may_block()
-        && series.is_none_or(|it| it.len_from(from) < block.min_count)
+        && series.map_or(Ok(0), count)? < block.min_count
     {
         wait(ctx, args, from, options.max_count, block);
         return Ok(());
@@ -101,8 +115,9 @@ pub(super) fn read(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         bucketing: None,
         aggregators: Vec::new(),
     };
-    reply_selected(&mut ctx.reply, &query, series);
-    Ok(())
+    let start = ctx.reply.buf.mark();
+    reply_selected(&mut ctx.reply, &query, series.visible().reading(&cold));
+    check_reads(&cold, &[(key.bytes, series)]).inspect_err(|_| ctx.reply.buf.truncate(start))
 }
 
 /// Blocks the client. Its request runs again with the number `from`, because `+` and `$` would move with each sample.

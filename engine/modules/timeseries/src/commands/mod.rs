@@ -8,6 +8,7 @@ mod filter;
 mod follow;
 mod info;
 mod links;
+mod pages;
 mod read;
 
 use crate::samples::Order::{NewestFirst, OldestFirst};
@@ -16,7 +17,7 @@ use dovetail_command::collections::notify_key_miss;
 use dovetail_command::module::rows::{DELETES, Family, INSERTS, READS, UPDATES};
 use dovetail_command::module::shards::INTERNAL;
 use dovetail_command::rows::{CHANGE, GROW, READ, UPDATE};
-use dovetail_command::spec::Traits;
+use dovetail_command::spec::{NO_PAGES, Traits};
 use dovetail_command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Db, Key, Keyspace};
 use dovetail_dataset::value::module::{boxed, boxed_mut};
@@ -42,8 +43,10 @@ const MRANGE_SYNTAX: &str = "from to [LATEST] [FILTER_BY_TS timestamp [timestamp
     [COUNT count] [ALIGN align] [AGGREGATION aggregators duration [BUCKETTIMESTAMP time] [EMPTY]] [EXCLUDEEMPTY] \
     FILTER filter [filter ...] [GROUPBY label REDUCE reducer]";
 
+/// Most rows ask for no pages, because their handlers fetch the chunks that they need: see [`pages`].
 pub(crate) const SPECS: &[Spec] = &[
     TS.row("ts.create", -2, create::create, INSERTS, "O(1)")
+        .pages(NO_PAGES)
         .doc(
             "key [RETENTION milliseconds] [ENCODING COMPRESSED|UNCOMPRESSED] [CHUNK_SIZE bytes] \
              [DUPLICATE_POLICY BLOCK|FIRST|LAST|MIN|MAX|SUM] [IGNORE time-difference value-difference] \
@@ -51,6 +54,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Creates a time series.",
         ),
     TS.row("ts.alter", -2, create::alter, UPDATES, "O(N) for N labels")
+        .pages(NO_PAGES)
         .doc(
             "key [RETENTION milliseconds] [CHUNK_SIZE bytes] \
              [DUPLICATE_POLICY BLOCK|FIRST|LAST|MIN|MAX|SUM] [IGNORE time-difference value-difference] \
@@ -58,6 +62,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Changes the settings or the labels of a time series.",
         ),
     TS.row("ts.add", -4, add::add, UPDATES, "O(R) for R rules; plus O(N) for the N samples of its chunk and buckets if it is not the latest")
+        .pages(NO_PAGES)
         .doc(
             "key timestamp value [RETENTION milliseconds] [ENCODING COMPRESSED|UNCOMPRESSED] [CHUNK_SIZE bytes] \
              [DUPLICATE_POLICY BLOCK|FIRST|LAST|MIN|MAX|SUM] [IGNORE time-difference value-difference] \
@@ -68,8 +73,10 @@ pub(crate) const SPECS: &[Spec] = &[
         .of(Group::TimeSeries, "1.0.0", "As TS.ADD, for each sample")
         .flags(GROW)
         .keys(&[Keys::range(1, -1, 3, UPDATE)])
+        .pages(NO_PAGES)
         .doc("key timestamp value [key timestamp value ...]", "Adds samples to existing time series."),
     TS.row("ts.incrby", -3, |ctx, args| add::increase(ctx, args, 1.0, "ts.incrby"), UPDATES, "As TS.ADD")
+        .pages(NO_PAGES)
         .doc(
             "key increment [TIMESTAMP timestamp] \
              [RETENTION milliseconds] [ENCODING COMPRESSED|UNCOMPRESSED] [CHUNK_SIZE bytes] \
@@ -78,6 +85,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Adds a sample whose value is that of the newest sample plus a number.",
         ),
     TS.row("ts.decrby", -3, |ctx, args| add::increase(ctx, args, -1.0, "ts.decrby"), UPDATES, "As TS.ADD")
+        .pages(NO_PAGES)
         .doc(
             "key decrement [TIMESTAMP timestamp] \
              [RETENTION milliseconds] [ENCODING COMPRESSED|UNCOMPRESSED] [CHUNK_SIZE bytes] \
@@ -86,11 +94,13 @@ pub(crate) const SPECS: &[Spec] = &[
             "Adds a sample whose value is that of the newest sample minus a number.",
         ),
     TS.since("1.6.0").row("ts.del", 4, add::del, DELETES, "O(C+N) for C chunks in the range, and the N samples of two chunks")
+        .pages(NO_PAGES)
         .doc("key from to", "Removes the samples in a range of time."),
     Spec::new("ts.createrule", -6, links::createrule)
         .of(Group::TimeSeries, "1.0.0", "O(N) for N rules of the source")
         .flags(GROW)
         .keys(&[Keys::first(CHANGE), Keys::at(2, UPDATE)])
+        .pages(NO_PAGES)
         .doc(
             "source destination AGGREGATION aggregator duration [align]",
             "Creates a rule that aggregates the new samples of one time series into another one.",
@@ -99,37 +109,45 @@ pub(crate) const SPECS: &[Spec] = &[
         .of(Group::TimeSeries, "1.0.0", "O(N) for N rules of the source")
         .flags(Flags::WRITE)
         .keys(&[Keys::range(1, 1, 1, UPDATE)])
+        .pages(NO_PAGES)
         .doc("source destination", "Removes a compaction rule. The destination keeps its samples."),
     TS.row("ts.get", -2, read::get, READS, "O(1)")
+        .pages(NO_PAGES)
         .doc("key [LATEST]", "Returns the newest sample of a time series."),
     TS.row("ts.range", -4, |ctx, args| read::range(ctx, args, OldestFirst), READS, RANGE_COST)
         .traits(Traits::BOUNDS_OWN_REPLY)
+        .pages(NO_PAGES)
         .doc(RANGE_SYNTAX, "Returns or aggregates the samples in a range of time, the oldest first."),
     TS.since("1.4.0").row("ts.revrange", -4, |ctx, args| read::range(ctx, args, NewestFirst), READS, RANGE_COST)
         .traits(Traits::BOUNDS_OWN_REPLY)
+        .pages(NO_PAGES)
         .doc(RANGE_SYNTAX, "Returns or aggregates the samples in a range of time, the newest first."),
     Spec::new("ts.nrange", -5, |ctx, args| read::nrange(ctx, args, OldestFirst))
         .of(Group::TimeSeries, "8.10.0", NRANGE_COST)
         .flags(Flags::READONLY)
         .traits(Traits::BOUNDS_OWN_REPLY)
         .keys(&[Keys::counted(1, READ)])
+        .pages(NO_PAGES)
         .doc(NRANGE_SYNTAX, "Like TS.RANGE for several time series, with one row for each timestamp."),
     Spec::new("ts.nrevrange", -5, |ctx, args| read::nrange(ctx, args, NewestFirst))
         .of(Group::TimeSeries, "8.10.0", NRANGE_COST)
         .flags(Flags::READONLY)
         .traits(Traits::BOUNDS_OWN_REPLY)
         .keys(&[Keys::counted(1, READ)])
+        .pages(NO_PAGES)
         .doc(NRANGE_SYNTAX, "Like TS.REVRANGE for several time series, with one row for each timestamp."),
     Spec::new("ts.read", -3, follow::read)
         .of(Group::TimeSeries, "8.10.0", RANGE_COST)
         .flags(Flags::READONLY.union(Flags::BLOCKING))
         .traits(Traits::BOUNDS_OWN_REPLY)
         .keys(&[Keys::first(READ)])
+        .pages(pages::CHUNKS_FROM_TIME)
         .doc(
             "key timestamp [BLOCK milliseconds min-count] [MAX_COUNT max-count]",
             "Returns the samples from a timestamp on; can block until there are enough of them.",
         ),
     TS.row("ts.info", -2, info::info, READS, "O(N) for N labels, rules and samples of one chunk")
+        .pages(pages::OLDEST_CHUNK)
         .doc("key [DEBUG]", "Returns the settings, labels, rules and size of a time series."),
     Spec::new("ts.queryindex", -2, by_label::query)
         .of(Group::TimeSeries, "1.0.0", "O(K) for K series with the rarest label of the filter")
@@ -176,7 +194,7 @@ fn peek_series<'d>(db: &'d Db, key: &Key<'_>) -> Result<&'d Series, CmdError> {
 }
 
 /// The series at `key`, which the command does not name, but has found by a label or a link. `None` if there is none, or
-/// if the value is cold: a series with labels or links is never spilled.
+/// if the value is cold: a series with labels or links is never spilled as a whole.
 fn hot_series<'d>(db: &'d Db, key: &Key<'_>) -> Option<&'d Series> {
     boxed(db.peek(key).filter(|entry| !entry.is_cold())?)
 }

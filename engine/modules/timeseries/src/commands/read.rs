@@ -2,9 +2,11 @@
 
 use super::arguments::{error, parse_query, position};
 use super::links::Links;
+use super::pages::{self, await_for_query, check_reads};
 use super::{peek_series, read_series};
 use crate::chunk::Sample;
 use crate::number::{reply_samples, reply_value};
+use crate::pages::ColdReads;
 use crate::range::{Query, Room, TIME_MAX, TooLarge, Visible};
 use crate::samples::Order;
 use crate::table::Table;
@@ -103,10 +105,21 @@ pub(super) fn range(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcome
         Order::NewestFirst => "ts.revrange",
     };
     let argv: Vec<&[u8]> = args.iter_from(2).collect();
+    // An invalid query is reported after a missing key.
+    if pages::are_possible(ctx)
+        && let Ok(query) = parse_query(&argv, 1, order, command)
+        && await_for_query(ctx, &[args.get(1)], &query)?
+    {
+        return Ok(());
+    }
+
     let budget = ctx.budget(args);
+    let cold = ColdReads::new(ctx.keyspace.tier());
     read_series(ctx, args.get(1), &|series, links, reply| {
         let query = parse_query(&argv, 1, order, command)?;
         let visible = links.visible(args.get(1), series, position(&argv, "LATEST").is_some());
+        let visible = visible.reading(&cold);
+        let start = reply.buf.mark();
         match query.aggregators_of(0) {
             [] => reply_selected(reply, &query, visible),
             aggregators => {
@@ -120,7 +133,7 @@ pub(super) fn range(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcome
                 );
             }
         }
-        Ok(())
+        check_reads(&cold, &[(args.get(1), series)]).inspect_err(|_| reply.buf.truncate(start))
     })
 }
 
@@ -137,6 +150,11 @@ pub(super) fn nrange(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcom
     let (names, options) = argv.split_at(keys);
     let query = parse_query(options, keys, order, ctx.command_name())?;
     let has_latest = position(options, "LATEST").is_some();
+    if await_for_query(ctx, names, &query)? {
+        return Ok(());
+    }
+
+    let cold = ColdReads::new(ctx.keyspace.tier());
     let budget = ctx.budget(args);
     let mut room = room_for(&ctx.reply, &budget);
     let mut seen = BTreeSet::new();
@@ -145,7 +163,9 @@ pub(super) fn nrange(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcom
         // This counts the access, and refuses a missing key.
         read_series(ctx, name, &|_, _, _| Ok(()))?;
         let series = peek_series(ctx.keyspace.peek_db(ctx.db), &ctx.key(name))?;
-        let visible = Links::of(ctx).visible(name, series, has_latest);
+        let visible = Links::of(ctx)
+            .visible(name, series, has_latest)
+            .reading(&cold);
         if seen.insert(name) {
             budget.add_input(series.input());
         } else {
@@ -157,6 +177,7 @@ pub(super) fn nrange(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcom
             query.aggregators_of(at),
             &mut room,
         )?);
+        check_reads(&cold, &[(name, series)])?;
     }
     let table = Table::joined(tables, &query, &mut room)?;
     let reply = &mut ctx.reply;

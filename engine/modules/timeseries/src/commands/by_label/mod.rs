@@ -13,7 +13,9 @@ pub(super) use entries::{begin_pair, begin_pairs, reply_labels};
 use super::arguments::{Argv, position};
 use super::filter::{Filter, Match, retain_readable};
 use super::links::Links;
+use super::pages::{self, await_for_query, check_reads};
 use super::read::reply_newest;
+use crate::pages::ColdReads;
 use crate::samples::Order;
 use cluster::Recipient;
 use dovetail_base::DbIndex;
@@ -33,6 +35,10 @@ pub(super) fn query(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if shards::is_spread(ctx) {
         return cluster::coordinate(ctx, &query, &argv);
     }
+    if query.await_chunks(ctx, args)? {
+        return Ok(());
+    }
+
     let (db, budget) = (ctx.db, ctx.budget(args));
     query.run(ctx, db, Recipient::Client, &budget)
 }
@@ -104,6 +110,23 @@ impl<'w> LabelQuery<'w> {
         Ok(Self { filter, wanted })
     }
 
+    /// Fetches the cold chunks of the matching series, if they are few. Returns true if the request must wait for them.
+    fn await_chunks(&self, ctx: &mut Ctx<'_>, args: &Args<'_>) -> Result<bool, CmdError> {
+        let Wanted::Samples(range) = &self.wanted else {
+            return Ok(false);
+        };
+        if !pages::are_possible(ctx) {
+            return Ok(false);
+        }
+
+        let mut matches = self.filter.find(ctx.keyspace, ctx.db, &ctx.budget(args))?;
+        matches.retain(|(_, series)| series.samples.has_cold_chunks());
+        retain_readable(ctx, ctx.db, &mut matches);
+
+        let names: Vec<_> = matches.iter().map(|(name, _)| name.to_vec()).collect();
+        await_for_query(ctx, &names, &range.query)
+    }
+
     /// Replies for the series of this node that the client may read.
     fn run(
         &self,
@@ -137,7 +160,12 @@ impl<'w> LabelQuery<'w> {
                     });
                 }
             }
-            Wanted::Samples(range) => range.reply(reply, recipient, &matches, links, budget)?,
+            Wanted::Samples(range) => {
+                let cold = ColdReads::new(ctx.keyspace.tier());
+                let start = reply.buf.mark();
+                range.reply(reply, recipient, &matches, (links, &cold), budget)?;
+                check_reads(&cold, &matches).inspect_err(|_| reply.buf.truncate(start))?;
+            }
         }
         Ok(())
     }

@@ -7,6 +7,7 @@ use super::super::read::{reply_selected, reply_table, room_for};
 use super::cluster::{Recipient, send_members};
 use super::entries::{Shown, begin_entry, reply_note};
 use super::grouping::{Grouping, Member};
+use crate::pages::ColdReads;
 use crate::range::{Query, Visible};
 use crate::samples::Order;
 use crate::table::Table;
@@ -18,7 +19,7 @@ use std::ops::ControlFlow;
 /// The options of TS.MRANGE or TS.MREVRANGE.
 #[derive(Debug)]
 pub(super) struct MultiRange<'w> {
-    query: Query,
+    pub(super) query: Query,
     pub(super) shown: Shown<'w>,
     pub(super) grouping: Option<Grouping<'w>>,
     has_latest: bool,
@@ -73,19 +74,19 @@ impl<'w> MultiRange<'w> {
         reply: &mut Reply<'_>,
         recipient: Recipient,
         matches: &[Match<'_>],
-        links: Links<'_>,
+        (links, cold): (Links<'_>, &ColdReads),
         budget: &Budget,
     ) -> Outcome {
         self.shown.afford(matches, budget)?;
         let Some(grouping) = self.grouping else {
-            return self.reply_each(reply, recipient, matches, links, budget);
+            return self.reply_each(reply, recipient, matches, (links, cold), budget);
         };
         let mut room = room_for(reply, budget);
         let aggregator = self.query.aggregators_of(0).first().copied();
         let mut members = Vec::new();
         for (key, series) in matches {
             if let Some((_, value)) = series.labels.iter().find(|it| it.0 == grouping.label) {
-                let visible = links.visible(key, series, self.has_latest);
+                let visible = links.visible(key, series, self.has_latest).reading(cold);
                 let rows = self.query.rows(visible, aggregator, &mut room)?;
                 members.push(Member { key, value, rows });
             }
@@ -102,7 +103,7 @@ impl<'w> MultiRange<'w> {
         reply: &mut Reply<'_>,
         recipient: Recipient,
         matches: &[Match<'_>],
-        links: Links<'_>,
+        (links, cold): (Links<'_>, &ColdReads),
         budget: &Budget,
     ) -> Outcome {
         let query = &self.query;
@@ -114,7 +115,7 @@ impl<'w> MultiRange<'w> {
             if aggregators.len() > 1 {
                 budget.add_input(series.input());
             }
-            let visible = links.visible(name, series, self.has_latest);
+            let visible = links.visible(name, series, self.has_latest).reading(cold);
             let table = (!aggregators.is_empty())
                 .then(|| Table::of_series(query, visible, aggregators, &mut room));
             let table = table.transpose()?;
