@@ -3,10 +3,11 @@
 use super::behaviour::Rig;
 use dovetail_base::Micros;
 use dovetail_base::rng::Rng;
+use dovetail_seam::machine::Machine as _;
 use dovetail_tests::Value;
 
-const SERIES: u64 = 20;
-/// The samples of all series take four times `maxmemory`.
+const SERIES: u64 = 6;
+/// The samples of all series exceed `maxmemory`, and have more chunks than a query fetches.
 const SAMPLES: u64 = 4_000;
 const CHECKPOINTS: &str = "persistence-backend checkpoint\nappendfsync always";
 const COMMANDS_ONLY: &str = "appendonly yes\nappendfsync always\naof-use-rdb-preamble no";
@@ -23,7 +24,7 @@ fn with_series(lines: &str) -> Rig {
     let mut rig = Rig::new(lines);
     for number in 0..SERIES {
         for command in [
-            format!("TS.CREATE raw{number} ENCODING UNCOMPRESSED CHUNK_SIZE 2048 LABELS kind raw"),
+            format!("TS.CREATE raw{number} ENCODING UNCOMPRESSED CHUNK_SIZE 640 LABELS kind raw"),
             format!("TS.CREATE count{number} ENCODING UNCOMPRESSED"),
             format!("TS.CREATERULE raw{number} count{number} AGGREGATION count 10"),
         ] {
@@ -106,12 +107,13 @@ fn queries_read_only_their_chunks_and_keep_few_in_memory() {
         );
     }
 
-    rig.node.meter.take_peak();
-    rig.ask("TS.MRANGE - + AGGREGATION max 1000000 FILTER kind=raw");
-    let peak = rig.node.meter.take_peak();
-    assert!(
-        peak < 1 << 20,
-        "a query of all samples has taken {peak} bytes"
+    let fetches = rig.metric("tiered_total_fetches");
+    let reply = rig.ask("TS.MRANGE - + AGGREGATION max 1000000 FILTER kind=raw");
+    assert_eq!(reply.elements().len() as u64, SERIES);
+    assert_eq!(
+        rig.metric("tiered_total_fetches"),
+        fetches,
+        "chunks were kept"
     );
 }
 
@@ -123,6 +125,9 @@ fn labels_rules_and_cold_samples_outlive_a_restart() {
         page_out_all(&mut rig);
         rig.ask("BGREWRITEAOF");
         rig.until("aof_rewrite_in_progress", 0);
+        if lines == CHECKPOINTS {
+            assert!(rig.metric("aof_base_size") < 100_000, "it has no samples");
+        }
         let digest = rig.ask("DEBUG DIGEST");
 
         let mut rig = rig.after_power_failure(lines);
@@ -139,25 +144,25 @@ fn labels_rules_and_cold_samples_outlive_a_restart() {
 #[test]
 fn a_chunk_that_cannot_be_read_is_an_error_and_nothing_changes() {
     let mut rig = with_series("tiered-compression none");
-    rig.ask("TS.ADD count7 100 0.123456789 ON_DUPLICATE LAST");
-    rig.ask("TS.ADD raw9 100 0.987654321 ON_DUPLICATE LAST");
+    rig.ask("TS.ADD count4 100 0.123456789 ON_DUPLICATE LAST");
+    rig.ask("TS.ADD raw5 100 0.987654321 ON_DUPLICATE LAST");
     page_out_all(&mut rig);
     rig.cold.damage(&0.123_456_789_f64.to_le_bytes());
     rig.cold.damage(&0.987_654_321_f64.to_le_bytes());
 
     for (command, key) in [
-        ("TS.MRANGE - + FILTER kind=raw", "raw9"),
-        ("TS.MRANGE 100 100 FILTER kind=raw", "raw9"),
-        ("TS.RANGE raw9 - +", "raw9"),
-        ("TS.READ raw9 0", "raw9"),
-        ("TS.DEL raw7 100 105", "count7"),
-        ("TS.MADD raw0 9000 1 raw7 105 1", "count7"),
+        ("TS.MRANGE - + FILTER kind=raw", "raw5"),
+        ("TS.MRANGE 100 100 FILTER kind=raw", "raw5"),
+        ("TS.RANGE raw5 - +", "raw5"),
+        ("TS.READ raw5 0", "raw5"),
+        ("TS.DEL raw4 100 105", "count4"),
+        ("TS.MADD raw0 9000 1 raw4 105 1", "count4"),
     ] {
         let reply = rig.ask(command).text();
         let expected = format!("IOERR the value of the key '{key}'");
         assert!(reply.starts_with(&expected), "{command}: {reply}");
     }
-    assert_eq!(rig.ask("TS.RANGE raw7 100 105").elements().len(), 6);
+    assert_eq!(rig.ask("TS.RANGE raw4 100 105").elements().len(), 6);
     assert_eq!(rig.ask("TS.RANGE raw0 9000 +").elements().len(), 0);
 }
 
@@ -197,33 +202,44 @@ fn random_command(rng: &mut Rng, newest: &mut u64) -> String {
 }
 
 #[test]
-fn random_commands_give_the_same_replies_with_all_chunks_cold() {
+fn random_commands_give_the_same_replies_with_all_chunks_cold_and_after_checkpoints() {
     for (seed, encoding) in [(1, "COMPRESSED"), (2, "UNCOMPRESSED")] {
         let mut hot = Rig::new("maxmemory 100mb");
-        let mut cold = Rig::new("maxmemory 100mb\ntiered-spill-all yes");
-        let mut compare = |command: &str| {
+        let lines = format!("maxmemory 100mb\ntiered-spill-all yes\n{CHECKPOINTS}");
+        let mut cold = Rig::new(&lines);
+        let mut compare = |cold: &mut Rig, command: &str| {
             assert_eq!(cold.ask(command), hot.ask(command), "{command}");
         };
 
         for key in KEYS {
-            compare(&format!(
-                "TS.CREATE {key} ENCODING {encoding} CHUNK_SIZE 48 DUPLICATE_POLICY LAST LABELS all yes"
-            ));
+            compare(
+                &mut cold,
+                &format!(
+                    "TS.CREATE {key} ENCODING {encoding} CHUNK_SIZE 48 DUPLICATE_POLICY LAST LABELS all yes"
+                ),
+            );
         }
-        compare("TS.ALTER kept RETENTION 400");
-        compare("TS.CREATERULE raw sum AGGREGATION sum 40");
-        compare("TS.CREATERULE raw twa AGGREGATION twa 10");
-        compare("TS.CREATERULE raw kept AGGREGATION max 5");
+        compare(&mut cold, "TS.ALTER kept RETENTION 400");
+        compare(&mut cold, "TS.CREATERULE raw sum AGGREGATION sum 40");
+        compare(&mut cold, "TS.CREATERULE raw twa AGGREGATION twa 10");
+        compare(&mut cold, "TS.CREATERULE raw kept AGGREGATION max 5");
 
         let mut rng = Rng::new(seed);
         let mut newest = 0;
-        for _ in 0..1_500 {
-            compare(&random_command(&mut rng, &mut newest));
-        }
-        compare("TS.MRANGE - + LATEST FILTER all=yes");
-        compare("DEBUG DIGEST");
+        for _ in 0..3 {
+            cold.until("aof_rewrite_in_progress", 0);
+            cold.ask("BGREWRITEAOF");
+            cold.until("aof_rewrite_in_progress", 0);
+            cold = cold.after_power_failure(&lines);
 
-        assert!(cold.metric("tiered_total_fetches") > 1_000);
+            for _ in 0..200 {
+                compare(&mut cold, &random_command(&mut rng, &mut newest));
+            }
+        }
+        compare(&mut cold, "TS.MRANGE - + LATEST FILTER all=yes");
+        compare(&mut cold, "DEBUG DIGEST");
+
+        assert!(cold.metric("tiered_total_fetches") > 100);
         cold.node.engine.check();
     }
 }

@@ -5,9 +5,10 @@
 //! differs from the one before. Bits fill 64-bit words from the lowest bit on.
 //! The uncompressed encoding has two words for each sample.
 
+use dovetail_base::varint;
 use dovetail_config::ChunkEncoding;
 use dovetail_memory::heap_bytes;
-use dovetail_seam::value_type::{Damaged, Page, PageWriter};
+use dovetail_seam::value_type::{Damaged, DirectoryReader, DirectoryWriter, Page, PageWriter};
 
 /// The number of bits that hold a change of the interval, by the number of ones in the prefix of its code.
 const CHANGE_BITS: [u32; 7] = [0, 5, 8, 11, 15, 32, 64];
@@ -19,6 +20,8 @@ const PLAIN_BITS: u32 = 128;
 const LOADED_BYTES_MAX: usize = 2 << 20;
 /// A chunk with fewer bytes is not paged out.
 const PAGE_BYTES_MIN: usize = 64;
+/// The memory that stays for a cold chunk.
+const COLD_BYTES: usize = size_of::<Chunk>() + Page::MEMORY_BYTES;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Sample {
@@ -255,14 +258,94 @@ impl Chunk {
     /// Makes the chunk cold, unless the store refuses it.
     pub(crate) fn page_out(&mut self, out: &mut dyn PageWriter) {
         if self.page.is_none() {
-            let words = self.words.iter();
-            let bytes: Vec<u8> = words.flat_map(|word| word.to_le_bytes()).collect();
-            self.page = out.write(&bytes, size_of::<Self>() + Page::MEMORY_BYTES);
+            self.page = out.write(&self.page_bytes(), COLD_BYTES);
         }
 
         if self.page.is_some() {
             self.words = Vec::new();
         }
+    }
+
+    fn page_bytes(&self) -> Vec<u8> {
+        self.words
+            .iter()
+            .flat_map(|word| word.to_le_bytes())
+            .collect()
+    }
+
+    /// Adds the chunk to the directory of its series. A compressed chunk with one sample has no bits, and so no page.
+    pub(crate) fn save_directory(&self, out: &mut dyn DirectoryWriter) {
+        match &self.page {
+            Some(page) => out.page(page),
+            None if self.words.is_empty() => {}
+            None => out.elements(&self.page_bytes(), COLD_BYTES),
+        }
+
+        let (tail, bytes) = (self.tail, out.bytes());
+        for sample in [self.first, tail.last] {
+            varint::push(bytes, sample.time);
+            bytes.extend(sample.value.to_le_bytes());
+        }
+        varint::push(bytes, tail.interval);
+        for number in [
+            tail.bits,
+            tail.leading.into(),
+            tail.trailing.into(),
+            self.len,
+            self.size,
+        ] {
+            varint::push(bytes, number.into());
+        }
+    }
+
+    /// Loads what [`Self::save_directory`] has written. `None` if the page of the chunk is lost.
+    pub(crate) fn load_directory(from: &mut DirectoryReader<'_>) -> Result<Option<Self>, Damaged> {
+        const IMPOSSIBLE: Damaged = Damaged("its directory has an impossible chunk");
+
+        let mut sample = || {
+            let time = from.number()?;
+            let value = f64::from_le_bytes(from.array()?);
+            Ok::<_, Damaged>(Sample { time, value })
+        };
+        let first = sample()?;
+        let tail = Tail {
+            last: sample()?,
+            interval: from.number()?,
+            bits: from.number()?,
+            leading: from.number()?,
+            trailing: from.number()?,
+        };
+        let len: u32 = from.number()?;
+        let size: u32 = from.number()?;
+
+        let is_possible = size as usize <= LOADED_BYTES_MAX
+            && tail.bits <= size * 8
+            && (1..=tail.bits + 1).contains(&len)
+            && first.time <= tail.last.time
+            && tail.leading.saturating_add(tail.trailing) <= 64;
+        if !is_possible {
+            return Err(IMPOSSIBLE);
+        }
+
+        let mut page = None;
+        if tail.bits > 0 {
+            let Some(stored) = from.next_page().ok_or(IMPOSSIBLE)? else {
+                return Ok(None);
+            };
+            if stored.bytes() != tail.bits.div_ceil(64) as usize * 8 {
+                return Err(IMPOSSIBLE);
+            }
+            page = Some(stored);
+        }
+
+        Ok(Some(Self {
+            words: Vec::new(),
+            page,
+            first,
+            tail,
+            len,
+            size,
+        }))
     }
 
     /// Gives a cold chunk the `bytes` of its page.

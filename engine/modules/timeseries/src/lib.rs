@@ -3,13 +3,15 @@
 //! From the bottom up: `chunk` encodes samples as Redis does in its files, and `samples` keeps a list of chunks.
 //! `aggregate` computes one value from many samples. A `series` adds settings, `labels` and compaction rules
 //! (`rule`) to the samples, and `saved` writes and reads it. `range` evaluates a query on one series, and `table`
-//! joins several results by time. With tiering, chunks leave memory as `pages`. Only `commands` knows keys, clients and replies.
+//! joins several results by time. With tiering, chunks leave memory as `pages`, and
+//! a checkpoint has only their `directory`. Only `commands` knows keys, clients and replies.
 
 #![forbid(unsafe_code)]
 
 mod aggregate;
 mod chunk;
 mod commands;
+mod directory;
 mod labels;
 mod number;
 mod pages;

@@ -11,14 +11,14 @@ use crate::samples::{Order, Samples};
 use crate::series::Series;
 use dovetail_dataset::keyspace::cold::Tier;
 use dovetail_seam::cold::{ColdError, Handle, VALUE_BYTES_MAX};
-use dovetail_seam::value_type::{Page, PageReader, PageWriter, Pageable};
+use dovetail_seam::value_type::{DirectoryWriter, Page, PageReader, PageWriter, Pageable};
 use std::cell::OnceCell;
 use std::ops::Range;
 use std::rc::Rc;
 
 impl Pageable for Series {
-    /// A series with labels or links always moves in pages. Any other moves as a whole while the store takes that, because a
-    /// checkpoint then needs only its handle.
+    /// A series with labels or links always moves in pages. Any other moves as a whole while the store takes that, because
+    /// nothing of it stays in memory then.
     fn is_worth_paging(&self, _min_bytes: usize) -> bool {
         self.whole_bytes() >= VALUE_BYTES_MAX / 2
     }
@@ -37,6 +37,11 @@ impl Pageable for Series {
 
     fn page_in(&mut self, from: &mut dyn PageReader) {
         self.samples.page_in(0..self.samples.chunks().len(), from);
+    }
+
+    fn save_directory(&self, out: &mut dyn DirectoryWriter) -> bool {
+        crate::directory::save(self, out);
+        true
     }
 }
 

@@ -150,6 +150,7 @@ impl Samples {
         }
         self.len += chunk.len();
         self.chunk_memory += chunk.memory();
+        self.cold_chunks += usize::from(chunk.is_cold());
         self.before_newest = None;
         self.chunks.insert(index, chunk);
     }

@@ -23,7 +23,7 @@ pub(crate) static TYPE: ModuleType = ModuleType {
     versions: 0..=9,
     load,
     unpack: None,
-    load_directory: None,
+    load_directory: Some(crate::directory::load),
 };
 
 /// The duplicate policies, by their numbers in a file.
@@ -222,6 +222,10 @@ fn save_chunk(
 }
 
 fn load(version: u16, items: &mut ItemReader) -> Result<Box<dyn ModuleValue>, Damaged> {
+    Ok(Box::new(load_series(version, items)?))
+}
+
+pub(crate) fn load_series(version: u16, items: &mut ItemReader) -> Result<Series, Damaged> {
     let mut series = load_settings(version, items)?;
     let mut texts = Vec::new();
     for _ in 0..items.unsigned()? {
@@ -259,7 +263,7 @@ fn load(version: u16, items: &mut ItemReader) -> Result<Box<dyn ModuleValue>, Da
     variances
         .take(RECOMPUTED_MAX)
         .for_each(|rule| recompute(rule, &series.samples));
-    Ok(Box::new(series))
+    Ok(series)
 }
 
 /// Files lack the precise state of a variance. Computes it from the samples of the open bucket, if they are all there.

@@ -5,7 +5,7 @@
 
 use super::filter::Match;
 use super::hot_series;
-use super::links::Links;
+use crate::chunk::Chunk;
 use crate::pages::{ColdReads, chunk_for, chunks_of_bucket, chunks_of_query};
 use crate::range::Query;
 use crate::series::Series;
@@ -70,7 +70,8 @@ struct Needed(BTreeMap<Box<[u8]>, Vec<Range<usize>>>);
 
 impl Needed {
     fn add(&mut self, (name, series): Match<'_>, indexes: Range<usize>) {
-        if series.has_cold_pages() && !indexes.is_empty() {
+        let mut chunks = series.samples.chunks().range(indexes.clone());
+        if series.has_cold_pages() && chunks.any(Chunk::is_cold) {
             self.0.entry(name.into()).or_default().push(indexes);
         }
     }
@@ -80,20 +81,20 @@ impl Needed {
         let (name, series) = source;
         self.add(source, chunk_for(&series.samples, time));
 
-        // Rules whose destination is gone still compute their buckets.
         for rule in &series.rules {
-            let bucket = rule.aggregation.bucket_of(time);
             let is_before_open = rule.open.is_some_and(|open| time < open.start);
             if change != Change::Append || is_before_open {
+                let bucket = rule.aggregation.bucket_of(time);
                 self.add(source, chunks_of_bucket(&series.samples, rule, bucket));
             }
-        }
 
-        for rule in Links::of(ctx).rules_of(name, series) {
             if change != Change::Delete && rule.open.is_some_and(|open| open.contains(time)) {
                 continue;
             }
-            let Some(destination) = series_at(ctx, &rule.destination) else {
+            let destination = series_at(ctx, &rule.destination);
+            let Some(destination) =
+                destination.filter(|other| other.source.as_deref() == Some(name))
+            else {
                 continue;
             };
 
