@@ -170,7 +170,12 @@ const KEYS: [&str; 4] = ["raw", "sum", "twa", "kept"];
 
 /// A command for the [`KEYS`]. `newest` is about the time of their newest sample.
 fn random_command(rng: &mut Rng, newest: &mut u64) -> String {
-    let key = KEYS[(rng.below(12) as usize).saturating_sub(8)];
+    let key = match rng.below(12) {
+        0 => "sum",
+        1 => "twa",
+        2 => "kept",
+        _ => "raw",
+    };
     let mut sample = |rng: &mut Rng| {
         *newest += rng.below(8);
         let time = match rng.below(6) {

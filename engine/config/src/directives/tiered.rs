@@ -37,7 +37,8 @@ group! {
         "tiered-min-value-size", int(0, 2048), StartOnly, Live;
 
         /// A list, stream, hash or set of 32 such pages or more moves to disk and back in pages, and a command reads only those
-        /// that it needs. The pages of lists and streams are their nodes. With 0, each value moves as a whole.
+        /// that it needs. The pages of lists and streams are their nodes. With 0, each value moves as a whole,
+        /// except for a time series with labels or rules.
         page_size: u32 = 4096,
         "tiered-page-size", int(0, 1 << 20), Mutable, Live;
 

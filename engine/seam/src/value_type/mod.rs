@@ -205,8 +205,9 @@ pub trait ModuleValue: ValueType + Any {
     /// A copy of the value, for COPY.
     fn duplicate(&self) -> Box<dyn ModuleValue>;
 
-    /// A copy that is saved exactly as this value is. A snapshot writes it instead of a value that has cold pages. Implement it if
-    /// [`Self::duplicate`] leaves something out, such as the links to other keys.
+    /// A copy that is saved exactly as this value is. A snapshot writes it instead of a value that has cold pages.
+    ///
+    /// Implement it if [`Self::duplicate`] leaves something out, such as the links to other keys.
     fn exact_copy(&self) -> Box<dyn ModuleValue> {
         self.duplicate()
     }
