@@ -3,6 +3,7 @@
 
 use anyhow::{Result, ensure};
 use dovetail_tests::durable::{await_field, field, start_in_dir, stop};
+use dovetail_tests::load::Load;
 use dovetail_tests::process::{Launch, TempDir};
 use dovetail_tests::replicas::{
     await_replication, await_same_offset, quick_replication, replicate_from,
@@ -13,6 +14,7 @@ use dovetail_tests::{Server, one_poller, until};
 one_poller! {
     a_primary_that_restarts_without_data_gets_them_back_from_its_replica,
     a_replica_keeps_its_data_when_its_primary_restarts_without_any,
+    traffic_on_a_primary_that_restarts_empty_does_not_replace_the_data_of_a_replica,
     a_blank_aof_does_not_replace_the_data_of_a_replica,
     a_replica_can_refuse_a_primary_that_has_dropped_a_damaged_tail,
     deleted_keys_do_not_return_after_a_rewrite_of_an_empty_dataset,
@@ -78,6 +80,46 @@ fn a_primary_that_restarts_without_data_gets_them_back_from_its_replica(
     await_field(&mut client, "role", "master")?;
     await_replication(&replica)?;
     replica.client()?.expect("DBSIZE", ":3\r\n")
+}
+
+fn traffic_on_a_primary_that_restarts_empty_does_not_replace_the_data_of_a_replica(
+    setup: &Setup,
+) -> Result<()> {
+    let launch = without_disk(setup);
+    let primary = launch.start()?;
+    let mut copy = launch.start()?;
+    replicate_from(&copy, primary.port())?;
+    primary.client()?.expect("MSET k v a 1", "+OK\r\n")?;
+    await_same_offset(&[&primary, &copy])?;
+
+    // When the replica connects, the primary has more keys than before.
+    copy.signal("STOP")?;
+    let mut primary = restart_empty(&launch, primary)?;
+    let mut client = primary.client()?;
+    client.expect("MSET k new x 1 y 2 z 3", "+OK\r\n")?;
+    let load = Load::on(&primary);
+    copy.signal("CONT")?;
+
+    // Both report the conflict, and keep what they have.
+    copy.wait_log(KEPT)?;
+    primary.wait_log("so both keep what they have")?;
+    load.stop()?;
+    let mut other = copy.client()?;
+    await_field(
+        &mut other,
+        "master_lost_data",
+        "it has restarted without data",
+    )?;
+    other.expect("GET k", "$1\r\nv\r\n")?;
+    client.expect("GET k", "$3\r\nnew\r\n")?;
+
+    // The next restart does not make the new keys pass for the old ones.
+    client.expect("SAVE", "+OK\r\n")?;
+    let port = primary.port();
+    let mut primary = launch.spawn_in(primary.into_dir(), port)?;
+    primary.wait_ready()?;
+    await_field(&mut other, "master_lost_data", "it has other data")?;
+    other.expect("GET k", "$1\r\nv\r\n")
 }
 
 fn a_blank_aof_does_not_replace_the_data_of_a_replica(setup: &Setup) -> Result<()> {

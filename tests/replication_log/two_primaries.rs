@@ -1,11 +1,13 @@
 //! Two primaries that use the same log.
 
+use std::fs;
+
 use anyhow::{Result, ensure};
 use dovetail_tests::deadline::patiently;
-use dovetail_tests::durable::field;
+use dovetail_tests::durable::{await_field, field};
 use dovetail_tests::process::TempDir;
 use dovetail_tests::replicas::{await_same_offset, ensure_same_digests};
-use dovetail_tests::{Server, until};
+use dovetail_tests::{Launch, Server, until};
 
 use crate::group::{await_problem, await_state, await_stored, follower, launch, restart};
 use crate::log::{Log, each_log};
@@ -19,6 +21,8 @@ each_log! {
         a_primary_that_was_replaced_during_a_pause_is_fenced,
         a_replaced_primary_that_restarts_does_not_take_the_log_away,
         a_replaced_primary_that_restarts_after_its_successor_has_ended_is_refused,
+        a_primary_with_an_old_aof_reads_the_log_first,
+        a_primary_whose_aof_ends_at_an_unknown_position_waits_for_an_operator,
         a_primary_with_an_aof_goes_on_after_a_crash;
 }
 
@@ -185,13 +189,86 @@ fn a_replaced_primary_that_restarts_after_its_successor_has_ended_is_refused(
     copy.client()?.expect("GET from", "$3\r\nnew\r\n")
 }
 
+/// Restarts a primary with an AOF that lacks its last write, and `torn_bytes` bytes before that. Also returns a follower.
+fn restart_with_old_aof(log: &Log, torn_bytes: usize) -> Result<[Server; 2]> {
+    let durable = durable(log)?;
+    let (primary, copy) = (durable.start()?, follower(log)?.start()?);
+    await_same_offset(&[&primary, &copy])?;
+    let mut client = primary.client()?;
+    client.expect("SET from backup", "+OK\r\n")?;
+    client.expect("SET from newer", "+OK\r\n")?;
+    await_same_offset(&[&primary, &copy])?;
+
+    let port = primary.port();
+    let dir = primary.into_dir();
+    for file in fs::read_dir(dir.path().join("appendonlydir"))? {
+        let path = file?.path();
+        if let Ok(text) = fs::read_to_string(&path)
+            && let Some(last_write) = text.find("*3\r\n$3\r\nSET\r\n$4\r\nfrom\r\n$5\r\nnewer")
+        {
+            fs::write(path, &text[..last_write - torn_bytes])?;
+        }
+    }
+
+    let mut primary = durable.spawn_in(dir, port)?;
+    primary.wait_ready()?;
+    Ok([primary, copy])
+}
+
+fn durable(log: &Log) -> Result<Launch> {
+    let launch = launch(log)?.option("appendonly", "yes");
+    Ok(launch
+        .option("appendfsync", "always")
+        .option("aof-checksum", "no"))
+}
+
+fn a_primary_with_an_old_aof_reads_the_log_first(log: Log) -> Result<()> {
+    let [primary, copy] = restart_with_old_aof(&log, 0)?;
+    ensure!(insist(&primary, "SET early 1")? == "OK");
+    primary.client()?.expect("GET from", "$5\r\nnewer\r\n")?;
+    patiently(|| await_state(&primary, "publishing"))?;
+    ensure_same_digests(&[&primary, &copy])?;
+
+    // The AOF is current again.
+    let primary = restart(&durable(&log)?, primary)?;
+    primary.client()?.expect("GET from", "$5\r\nnewer\r\n")?;
+    patiently(|| await_state(&primary, "publishing"))
+}
+
+fn a_primary_whose_aof_ends_at_an_unknown_position_waits_for_an_operator(log: Log) -> Result<()> {
+    let [primary, copy] = restart_with_old_aof(&log, 5)?;
+    await_problem(&primary, "The log has changes that the AOF")?;
+    ensure_serves_no_data(&primary)?;
+    copy.client()?.expect("GET from", "$5\r\nnewer\r\n")?;
+
+    let mut client = primary.client()?;
+    client.expect("REPLICAOF replication-log 0", "+OK\r\n")?;
+    ensure_same_digests(&[&copy, &primary])
+}
+
 fn a_primary_with_an_aof_goes_on_after_a_crash(log: Log) -> Result<()> {
     let with_aof = launch(&log)?.option("appendonly", "yes");
-    let (primary, copy) = (with_aof.start()?, follower(&log)?.start()?);
+    let (mut primary, copy) = (with_aof.start()?, follower(&log)?.start()?);
     primary.client()?.expect("SET before 1", "+OK\r\n")?;
-    await_same_offset(&[&primary, &copy])?;
-    let primary = restart(&with_aof, primary)?;
+
+    for last_request in ["INCR counter", "BGREWRITEAOF", "PING"] {
+        let mut client = primary.client()?;
+        ensure!(!client.say(last_request)?.is_error(), "{last_request}");
+        for name in ["aof_rewrite_scheduled", "aof_rewrite_in_progress"] {
+            await_field(&mut client, name, "0")?;
+        }
+
+        // The log ends with a heartbeat, which the AOF lacks.
+        let sequence = await_stored(&primary)?;
+        until("a heartbeat", || {
+            Ok((await_stored(&primary)? > sequence).then_some(()))
+        })?;
+
+        primary = restart(&with_aof, primary)?;
+        primary.client()?.expect("GET before", "$1\r\n1\r\n")?;
+        patiently(|| await_state(&primary, "publishing"))?;
+    }
+
     primary.client()?.expect("SET after 1", "+OK\r\n")?;
-    patiently(|| await_state(&primary, "publishing"))?;
     ensure_same_digests(&[&primary, &copy])
 }

@@ -42,7 +42,8 @@ pub(crate) async fn admit<B: Broker>(
         return Ok(None);
     }
     if let Some(position) = position
-        && (control.must_compare() || control.with_standing(|it| it.may_be_replaced(position)))
+        && (control.must_compare()
+            || control.with_standing(|standing| standing.is_in_doubt(position)))
         && let Some(why) = refusal(control, log, position).await?
     {
         control.report_problem(LinkStatus::REFUSED, why);

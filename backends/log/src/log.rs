@@ -4,9 +4,17 @@
 //! affect the changes that a follower reads.
 
 use crate::broker::{Broker, Extent};
-use crate::message::{Changes, Message, Position};
+use crate::message::{Changes, Message, Part, Position};
 use anyhow::Result;
 use dovetail_core::psync::ReplicationId;
+
+/// The commands that a primary sends only to hear from its replicas.
+const HEARTBEATS: [&[u8]; 2] = [
+    b"*1\r\n$4\r\nPING\r\n",
+    b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n",
+];
+/// The maximum number of messages that are searched for the last change. An idle primary writes that many in an hour.
+const HEARTBEATS_MAX: usize = 360;
 
 /// The end of the log, where a publisher appends its next message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,6 +58,37 @@ pub(crate) async fn find_end(log: &impl Broker) -> Result<End> {
         db: 0,
         last,
     })
+}
+
+/// Goes back over the heartbeats before `end`, the end of the log. A server at the returned position has all its data.
+pub(crate) async fn before_heartbeats(log: &impl Broker, end: Position) -> Result<Position> {
+    let Extent { first, last } = log.extent().await?;
+    let mut position = end;
+
+    for sequence in (first.max(1)..=last).rev().take(HEARTBEATS_MAX) {
+        let changes = match log.read(sequence).await? {
+            Some(Message::Changes(changes)) => changes,
+            Some(Message::Snapshot(known)) if known.begin == sequence => break,
+            Some(Message::Snapshot(_)) | None => continue,
+        };
+        if changes.part != Part::Whole || changes.end().offset != position.offset {
+            break;
+        }
+
+        // An argument may look like a heartbeat. That does no harm: no server is in the middle of a command.
+        let mut rest = &changes.bytes[..];
+        while let Some(shorter) = HEARTBEATS.iter().find_map(|beat| rest.strip_suffix(*beat)) {
+            rest = shorter;
+        }
+        position = Position {
+            id: changes.start.id,
+            offset: changes.start.offset + rest.len() as u64,
+        };
+        if !rest.is_empty() {
+            break;
+        }
+    }
+    Ok(position)
 }
 
 /// Finds the message at which a follower continues, if it has executed everything before `position`. `None` if

@@ -2,7 +2,7 @@
 
 use crate::broker::{Broker, StoredSnapshot};
 use crate::control::Control;
-use crate::log::find;
+use crate::log::{before_heartbeats, find};
 use crate::message::Position;
 use crate::pipe::{Received, TaskEnd};
 use anyhow::{Context as _, Result, bail};
@@ -24,6 +24,8 @@ const OLDER: &str = "The log has changes that this server has lost, or has never
     them over. REPLICAOF NO ONE writes the data of this server to the log instead";
 const OTHER: &str = "The log has the data of another server. Datasets of their own need a replication-log-name each. \
     REPLICAOF replication-log 0 takes over the data of the log. REPLICAOF NO ONE writes those of this server to it instead";
+const STALE_AOF: &str = "The log has changes that the AOF of this server may lack. REPLICAOF replication-log 0 takes over \
+    the data of the log. To write those of this server to it instead, delete the log";
 const REPLACED: &str = "Another primary has written changes to the log that this server lacks. REPLICAOF replication-log 0 \
     takes over the data of the log. To write those of this server to it instead, delete the log";
 
@@ -155,17 +157,41 @@ pub(crate) async fn refusal(
     let Some(refusal) = dataset_summary.refusal(&report, DataLossPolicy::Nothing) else {
         return Ok(None);
     };
-    if !control.must_compare() {
-        return Ok(Some(REPLACED.to_owned()));
+
+    let has_aof = !control.must_compare();
+    if has_aof {
+        if control.with_standing(|standing| standing.may_be_replaced(position)) {
+            return Ok(Some(REPLACED.to_owned()));
+        }
+
+        // An AOF has no heartbeats, so it usually ends a little before the log.
+        let last_change = before_heartbeats(log, position).await?;
+        let changes_only = DatasetSummary {
+            place: Some((last_change.id, last_change.offset)),
+            ..dataset_summary
+        };
+        if changes_only
+            .refusal(&report, DataLossPolicy::Nothing)
+            .is_none()
+        {
+            return Ok(None);
+        }
     }
+
     // Do not offer to replace data of unknown origin: this server may have the only copy.
     let has_origin = report.history.previous.is_some() || report.keys == 0;
-    if !refusal.is_offer || !has_origin {
-        return Ok(Some(OTHER.to_owned()));
+    let is_offer = refusal.is_offer && has_origin;
+    if is_offer {
+        handshake.send_offer(position.id, position.offset, &mut request);
+        read_reply(&pipe, &mut handshake, &mut request).await?;
     }
-    handshake.send_offer(position.id, position.offset, &mut request);
-    read_reply(&pipe, &mut handshake, &mut request).await?;
-    Ok(Some(OLDER.to_owned()))
+
+    let why = match (has_aof, is_offer) {
+        (true, _) => STALE_AOF,
+        (false, true) => OLDER,
+        (false, false) => OTHER,
+    };
+    Ok(Some(why.to_owned()))
 }
 
 /// Sends `request` to the engine, and continues the replication handshake until it is complete.

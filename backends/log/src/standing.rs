@@ -1,9 +1,9 @@
 //! What a server knows about its own place in the log. It keeps a former primary from overwriting the log when its
 //! successor ends.
 //!
-//! Shape: an AOF does not say where in the replication stream it ends. So a publisher stores its [`Claim`] in a file, and
-//! after a restart it knows whether the log still ends with its own changes.
-//! Invariant: a missing, old or torn file only makes the server compare its data with the log.
+//! Shape: a publisher stores its [`Claim`] in a file, so after a restart it knows whether the log still ends with its own
+//! changes. Only then may it read those that its AOF lacks without an operator's decision.
+//! Invariant: a missing, old or torn file never lets a server overwrite the log.
 
 use crate::message::Position;
 use dovetail_core::psync::ReplicationId;
@@ -97,6 +97,12 @@ impl Standing {
         self.has_met_other = !self.is_successor;
     }
 
+    /// Whether a log that ends at `end` may have changes that this server lacks. After a start it always may: even the
+    /// right claim does not show that the AOF is complete.
+    pub(crate) fn is_in_doubt(&self, end: Position) -> bool {
+        matches!(self.reason, Reason::Started(_)) || self.may_be_replaced(end)
+    }
+
     /// Whether another primary may have replaced this server in a log that ends at `end`.
     pub(crate) fn may_be_replaced(&self, end: Position) -> bool {
         match self.reason {
@@ -126,6 +132,7 @@ mod tests {
         let ends = [(2, 90), (1, 70), (1, 71), (3, 90)];
         let verdicts = ends.map(|(id, offset)| standing.may_be_replaced(position(id, offset)));
         assert_eq!(verdicts, [false, false, true, true]);
+        assert!(standing.is_in_doubt(position(2, 90)));
     }
 
     #[test]

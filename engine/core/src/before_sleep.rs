@@ -20,7 +20,7 @@ use crate::persistence::{
     begin_due_save, check_save, flush_aof, next_aof_flush, run_scheduled_aof_switch,
     write_snapshot_slice,
 };
-use crate::replication::{execute_received, write_marker};
+use crate::replication::{ensure_aof_mark, execute_received, write_marker};
 use crate::scripting::{next_relay, relay_to_children, run_script_slice};
 use crate::shutdown::{
     begin_deferred_shutdown, begin_last_save, continue_shutdown, finish_shutdown,
@@ -250,6 +250,7 @@ impl Engine {
     pub(crate) fn before_sleep(&mut self, out: &Outbox) {
         if !self.server.replication.links().is_empty() {
             self.serve_links();
+            ensure_aof_mark(&mut self.server);
         }
         let server = &mut self.server;
         self.replicator.detect_stall(server);

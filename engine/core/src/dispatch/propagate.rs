@@ -146,7 +146,13 @@ pub(crate) fn flush_units(
         "changes were recorded before a reader could get all of them"
     );
     if persistence.keeps_aof() {
-        persistence.append(now, &propagation.for_log(batch.bytes), batch.end_offset);
+        let mut records = propagation.for_log(batch.bytes);
+        if replication.marks_aof() {
+            records = replication
+                .with_mark(&records, &batch, propagation.has_diverged())
+                .into();
+        }
+        persistence.append(now, &records, batch.end_offset);
     }
     replication.send_changes(batch);
     propagation.clear();

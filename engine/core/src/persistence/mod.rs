@@ -23,6 +23,7 @@ mod write_dataset;
 pub(crate) use aof::{
     apply_config, flush_aof, next_aof_flush, restart_aof, run_scheduled_aof_switch,
 };
+pub(crate) use aof_position::STORED_OFFSET_LIMIT;
 pub(crate) use bgsave::{
     begin_due_save, cancel_running_save, check_save, report_fork, save_context,
     save_empty_snapshot, start_save, write_back_slice, write_snapshot_slice,

@@ -7,7 +7,7 @@ use super::history::ReplicationId;
 use super::primary_state::PrimaryConn;
 use super::replicas::{Replica, SnapshotParts, Stage};
 use super::restart_check::Offer;
-use super::{failover, quorum, roles};
+use super::{failover, quorum, restart, roles};
 use crate::client::SessionFlags;
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, server_spec};
 use bytes::Bytes;
@@ -258,7 +258,8 @@ fn take_offer(ctx: &mut ServerCtx<'_>, position: &[u8]) -> Outcome {
     let id = words.next().and_then(ReplicationId::parse);
     let offset = words.next().and_then(parse_u64);
     let (id, offset) = id.zip(offset).ok_or(CmdError::Syntax)?;
-    if ctx.server.replication.is_complete {
+    // The log compares exact positions, so it knows better: the AOF may be an old backup.
+    if ctx.server.replication.is_complete && !ctx.conn.is_link() {
         ctx.reply.simple(&COMPLETE[1..]);
         return Ok(());
     }
@@ -271,7 +272,10 @@ fn take_offer(ctx: &mut ServerCtx<'_>, position: &[u8]) -> Outcome {
     let address = roles::replica_address(row, ctx.server.clients);
     let port = row.port;
     let check = ctx.server.replication.restart_check.as_mut();
-    let Some((check, address)) = check.zip(address) else {
+    let Some((check, address)) = check.zip(address.as_ref()) else {
+        if let Some(address) = address.filter(|_| !conn.is_link()) {
+            restart::report_conflict(ctx, &format!("{address} {port}"));
+        }
         return refuse("ERR This server has served clients for too long to take over other data");
     };
     let host = Text::from(address.as_str());

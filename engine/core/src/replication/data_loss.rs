@@ -23,6 +23,8 @@ pub struct ServerReport {
     pub ancestors: Ancestors,
     /// When a primary of its data last dropped the damaged end of its AOF, in unix milliseconds. 0 if none has.
     pub tail_dropped_at: u64,
+    /// Whether its current replication ID began with a start without data. Only Dovetail reports it.
+    pub has_started_empty: bool,
     /// The number of its keys.
     pub keys: u64,
 }
@@ -33,6 +35,7 @@ impl ServerReport {
     pub fn read(info: &[u8]) -> Option<Self> {
         let mut run_id = Vec::new();
         let mut is_primary = false;
+        let mut has_started_empty = false;
         let mut keys = 0;
         let mut id = None;
         let mut previous = None;
@@ -55,6 +58,7 @@ impl ServerReport {
                 b"second_repl_offset" => first_own = parse_u64(value),
                 b"master_replid_ancestors" => ancestors = Ancestors::read(value),
                 b"master_tail_dropped_at" => tail_dropped_at = parse_u64(value).unwrap_or(0),
+                b"master_replid_origin" => has_started_empty = value == b"empty",
                 // `db0:keys=5,expires=0,avg_ttl=0`
                 _ if name.starts_with(b"db") => {
                     let count = value.strip_prefix(b"keys=").unwrap_or_default();
@@ -76,6 +80,7 @@ impl ServerReport {
             history,
             ancestors,
             tail_dropped_at,
+            has_started_empty,
             keys,
         })
     }
@@ -260,6 +265,16 @@ impl DatasetSummary {
         }
 
         if let Some((own, _)) = self.place {
+            let is_stranger = !self.ancestors.ids().any(|id| id == theirs.id);
+            if other.has_started_empty && is_stranger && data_loss_policy == DataLossPolicy::Nothing
+            {
+                // Its keys prove nothing, however many they are: clients have written all of them since.
+                return Some(SyncRefusal {
+                    reason: "it has restarted without data".to_owned(),
+                    is_offer: true,
+                });
+            }
+
             let is_included = |(id, end)| id == own || self.ancestors.include(id, end);
             let is_older = theirs.previous.is_some_and(is_included);
             if data_loss_policy == DataLossPolicy::Nothing
@@ -385,6 +400,16 @@ mod tests {
             );
             assert_eq!(verdict(&later, &other), expected, "{end}");
         }
+    }
+
+    #[test]
+    fn new_keys_of_a_primary_that_has_started_empty_do_not_replace_the_old_ones() {
+        let started_empty = |id| ServerReport {
+            has_started_empty: true,
+            ..report(id, None, 1000)
+        };
+        assert_eq!(verdict(&dataset_summary(), &started_empty(NEW)), Some(true));
+        assert_eq!(verdict(&dataset_summary(), &started_empty(OWN)), None);
     }
 
     #[test]

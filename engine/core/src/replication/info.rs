@@ -35,6 +35,9 @@ pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
     if replication.tail_dropped_at > 0 {
         out.put("master_tail_dropped_at", replication.tail_dropped_at);
     }
+    if replication.blank_id == Some(history.id) {
+        out.put("master_replid_origin", "empty");
+    }
     let is_kept = replication.is_streaming;
     out.put("repl_backlog_active", u8::from(is_kept));
     let size = replication.backlog_bytes(view.ctx.config);

@@ -7,6 +7,7 @@
 //! Invariant: changes are passed on to replicas before the client gets its reply, in the same order as to
 //! the AOF.
 
+mod aof_mark;
 mod api;
 mod apply;
 mod backlog;
@@ -43,6 +44,7 @@ mod sync_refusal;
 mod timers;
 pub(crate) mod wait;
 
+pub(crate) use aof_mark::{AofMark, ensure_aof_mark};
 pub(crate) use api::apply_config;
 pub(crate) use apply::{execute_received, has_arg};
 pub(crate) use check::check;

@@ -18,6 +18,7 @@ use super::stall::sentinel_clients;
 use super::state::StreamPosition;
 use crate::NEVER;
 use crate::client::WritePause;
+use crate::ctx::ServerCtx;
 use crate::dispatch::{flush_propagation, update_recording};
 use crate::replication::Replication;
 use crate::server_state::ServerState;
@@ -69,6 +70,13 @@ fn begin_restart_check(server: &mut ServerState) {
             .host
             .log(log_event::REPLICATION_LOG.at(LogLevel::Notice), line);
     }
+    if is_empty
+        && server.replication.last_change.is_none()
+        && server.replication.ancestors.is_empty()
+    {
+        server.replication.blank_id = Some(server.replication.history.id);
+    }
+
     let changes = server.keyspace.change_count();
     let check = RestartCheck::new(server.now.monotonic, changes, !is_empty, log);
     server.replication.restart_check = Some(check);
@@ -157,16 +165,40 @@ fn accept_offer(server: &mut ServerState, offer: Offer) {
         format!("The replica {address} has data that this server has lost, and takes over")
     } else if has_new_data && !has_arbiter(server) {
         server.replication.restart_check = None;
-        format!(
-            "{address} has data that this server has lost. But clients have already written to this server, so both keep \
-                 what they have. REPLICAOF {address} takes over the other data, if that is a primary"
-        )
+        report_conflict(&mut server.ctx(), &address);
+        return server.update_restriction();
     } else {
         borrow_data(server, &offer);
         format!("{address} has data that this server has lost: getting them back")
     };
     server.host.log(log_event::RESTART_FENCED, &line);
+
+    if has_new_data {
+        let line = "The writes that this server has accepted since its start are discarded in favor of those data. \
+                    min-replicas-to-write 1 refuses such writes";
+        server.host.log(log_event::WRITES_MAY_BE_LOST, line);
+    }
     server.update_restriction();
+}
+
+/// Reports, once, that the server at `address` has lost data which this server can no longer take back.
+pub(super) fn report_conflict(ctx: &mut ServerCtx<'_>, address: &str) {
+    // The replica repeats its offer every second, so a server that is busy can report a later one.
+    let is_busy = ctx.server.scripts.busy.is_some() || ctx.server.persistence.is_loading();
+    let replication = &mut *ctx.server.replication;
+    if is_busy || replication.is_replica() || replication.has_reported_conflict {
+        return;
+    }
+    replication.has_reported_conflict = true;
+
+    let line = format!(
+        "{address} has data that this server has lost. But this server has already served clients, so both keep what \
+         they have. REPLICAOF {address} takes over the other data, if that is a primary"
+    );
+    ctx.host.log(log_event::WRITES_MAY_BE_LOST, &line);
+
+    // Only a stream has a position to save with the data. After a restart, it shows the replica that these are other data.
+    roles::start_streaming(ctx);
 }
 
 /// Whether writes accepted since the restart may be discarded. They may if they were never guaranteed: their replies

@@ -131,6 +131,12 @@ pub(crate) struct Replication {
     /// Whether this primary must first compare its dataset with the log shared between the servers, because that log
     /// may hold changes that it lacks.
     pub(super) must_compare: bool,
+    /// The replication ID in the last mark of the AOF's current file.
+    pub(super) marked_id: Option<ReplicationId>,
+    /// The replication ID with which this primary has started, if it had neither data nor a history then.
+    pub(super) blank_id: Option<ReplicationId>,
+    /// Whether the server's log says already that a replica has offered lost data too late.
+    pub(super) has_reported_conflict: bool,
     /// Commands for replicas only, not for the append-only file. They follow the changes of this iteration.
     pub(super) replica_only: Vec<u8>,
     /// Replicas are asked for an acknowledgement (GETACK) at the end of this iteration.
@@ -208,6 +214,9 @@ impl Replication {
             restart_check: None,
             is_complete: false,
             must_compare: false,
+            marked_id: None,
+            blank_id: None,
+            has_reported_conflict: false,
             replica_only: Vec::new(),
             wants_acks: false,
             backlog_sizer: BacklogSizer::default(),

@@ -11,7 +11,7 @@ use super::{LoadReason, LoadResult, Loading};
 use crate::ctx::ServerCtx;
 use crate::dispatch::{Dispatcher, ReplayError, find_command, replay_aof_command, shown};
 use crate::persistence::write_dataset::EMPTIED;
-use crate::replication::record_dropped_tail;
+use crate::replication::{AofMark, record_dropped_tail};
 use crate::server_state::ServerState;
 use dovetail_aof::{AofError, AofItem, Reader, Tail};
 use dovetail_base::ids::LOADER;
@@ -224,9 +224,12 @@ fn replay_some(
                 return Ok(());
             }
         };
+        if let AofItem::Annotation(text) = item {
+            let mark = AofMark::read(text, loading.commands, loading.mark.as_ref());
+            loading.mark = mark.or(loading.mark);
+            loading.is_emptied |= text == EMPTIED.as_bytes();
+        }
         let AofItem::Command { args, start, .. } = item else {
-            loading.is_emptied |=
-                matches!(item, AofItem::Annotation(text) if text == EMPTIED.as_bytes());
             continue;
         };
         let arg = args.get(0);
@@ -242,8 +245,10 @@ fn replay_some(
             }
             continue;
         }
-        if arg.eq_ignore_ascii_case(b"ping") && args.try_get(1).is_some_and(Marker::is_one) {
-            loading.marker = Marker::read(args.get(1), loading.marker.take());
+        if arg.eq_ignore_ascii_case(b"ping") && args.try_get(1).is_none_or(Marker::is_one) {
+            if let Some(text) = args.try_get(1) {
+                loading.marker = Marker::read(text, loading.marker.take());
+            }
             continue;
         }
         let Ok(command) = find_command(&dispatcher.ctx, &args) else {

@@ -42,7 +42,14 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
     let position_in_aof = server
         .persistence
         .take_aof_position(&loading.parts, &server.config);
-    let position_in_aof = position_in_aof.filter(|_| loading.failed == 0);
+    let databases = server.config.limits.databases;
+    let position_in_aof = position_in_aof
+        .or_else(|| loading.mark?.end_of_aof(loading.commands, databases))
+        .filter(|_| loading.failed == 0);
+    if let (None, Some(mark)) = (position_in_aof, &loading.mark) {
+        server.replication.descend_from(mark);
+    }
+
     let begun = server.persistence.begin(
         server.now,
         server.propagation.end_offset(),

@@ -19,7 +19,7 @@ use super::state::{LoadProgress, snapshot_file};
 use crate::client::Conn;
 use crate::cluster::SlotStates;
 use crate::replication::{
-    Ancestors, Primary, PrimaryConn, Replication, ReplicationId, StreamPosition,
+    Ancestors, AofMark, Primary, PrimaryConn, Replication, ReplicationId, StreamPosition,
 };
 use crate::server_state::ServerState;
 use crate::tiering::{ReadAhead, is_store_refusing};
@@ -90,6 +90,8 @@ struct Loading {
     place: SnapshotPosition,
     /// The last marker of a linearizable shard that was read.
     marker: Option<Marker>,
+    /// The last replication position that was read from the AOF.
+    mark: Option<AofMark>,
     slot_states: SlotStates,
     reason: LoadReason,
     /// Loading waits for more bytes from the primary.

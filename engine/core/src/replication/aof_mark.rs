@@ -1,0 +1,127 @@
+//! Marks in the AOF, which tell a restarted primary whether its replication log has changes that it lacks.
+//!
+//! Shape: a primary with a replication log ends each batch of changes with an annotation that has its position in the
+//! replication stream. Both go to the disk in one write, so an AOF says how old it is, even after a crash or in a backup.
+//! Invariant: a mark never claims a change that the AOF lacks before it.
+//! Not here: the comparison, which the link makes with what INFO reports.
+
+use super::data_loss::Ancestors;
+use super::history::ReplicationId;
+use super::state::{Replication, StreamPosition};
+use crate::persistence::STORED_OFFSET_LIMIT;
+use crate::server_state::ServerState;
+use dovetail_base::DbIndex;
+use dovetail_seam::replication::ChangeBatch;
+
+/// The beginning of a mark, after the `#` of the annotation.
+const PREFIX: &str = "REPL:";
+/// Stands for the database if a script has sent other changes to the AOF than to the replicas.
+const DIVERGED: &str = "-";
+
+/// The last mark that was read from an AOF.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct AofMark {
+    id: ReplicationId,
+    offset: u64,
+    /// The selected database. `None` if the stream cannot be continued from here.
+    db: Option<DbIndex>,
+    ancestors: Ancestors,
+    /// How many commands of the AOF precede the mark.
+    commands: u64,
+}
+
+impl AofMark {
+    /// Parses the annotation that follows `commands` commands and the mark `last`. `None` if it is not a mark.
+    pub(crate) fn read(annotation: &[u8], commands: u64, last: Option<&Self>) -> Option<Self> {
+        let text = str::from_utf8(annotation).ok()?.strip_prefix(PREFIX)?;
+        let mut words = text.split(' ');
+        let id = ReplicationId::parse(words.next()?.as_bytes())?;
+        let offset = words.next()?.parse().ok()?;
+        let db = words.next()?.parse().ok().map(DbIndex);
+
+        let ancestors = match words.next() {
+            Some(word) => Ancestors::read(word.as_bytes()),
+            None => last.map(|last| last.ancestors).unwrap_or_default(),
+        };
+        (offset < STORED_OFFSET_LIMIT).then_some(Self {
+            id,
+            offset,
+            db,
+            ancestors,
+            commands,
+        })
+    }
+
+    /// The position at which an AOF with `commands` commands ends. `None` if this mark does not tell it exactly.
+    pub(crate) fn end_of_aof(&self, commands: u64, databases: u32) -> Option<StreamPosition> {
+        let db = self.db.filter(|db| db.0 < databases)?;
+
+        (commands == self.commands).then_some(StreamPosition {
+            id: self.id,
+            offset: self.offset,
+            db,
+            ancestors: self.ancestors,
+        })
+    }
+}
+
+impl Replication {
+    /// Whether the batches of changes in the AOF end with marks.
+    #[inline]
+    pub(crate) fn marks_aof(&self) -> bool {
+        !self.added_links.is_empty() && self.streams() && self.has_confirming_link()
+    }
+
+    /// Returns `records` with a mark after them. They are the AOF's form of `batch`, which is not in the backlog yet.
+    #[cold]
+    pub(crate) fn with_mark(
+        &mut self,
+        records: &[u8],
+        batch: &ChangeBatch<'_>,
+        has_diverged: bool,
+    ) -> Vec<u8> {
+        let id = self.history.id;
+        let offset = self.backlog.end() + batch.bytes.len() as u64;
+        let db = if has_diverged {
+            DIVERGED.to_owned()
+        } else {
+            batch.db.0.to_string()
+        };
+
+        // The earlier IDs are long, and change only together with the ID.
+        let is_first = self.marked_id.replace(id) != Some(id);
+        let mark = if is_first {
+            format!("#{PREFIX}{id} {offset} {db} {}\r\n", self.ancestors)
+        } else {
+            format!("#{PREFIX}{id} {offset} {db}\r\n")
+        };
+        [records, mark.as_bytes()].concat()
+    }
+
+    /// Notes that the AOF continues in a new file, and that the marks so far will be removed.
+    pub(crate) const fn forget_aof_marks(&mut self) {
+        self.marked_id = None;
+    }
+
+    /// Notes that the loaded data have all changes up to `mark`, although their exact position is unknown.
+    pub(crate) fn descend_from(&mut self, mark: &AofMark) {
+        self.ancestors = mark.ancestors;
+        self.ancestors.add(mark.id, mark.offset);
+    }
+}
+
+/// Propagates a PING if the AOF has no mark of the present replication ID, so that it gets one without any write.
+pub(crate) fn ensure_aof_mark(server: &mut ServerState) {
+    let replication = &server.replication;
+    if replication.marked_id == Some(replication.history.id) || !replication.marks_aof() {
+        return;
+    }
+
+    // In these states the stream must not grow: this server may continue that of another one, or hand over its own.
+    let is_frozen = replication.may_lack_data()
+        || replication.is_nominee()
+        || replication.sealed_offset.is_some();
+    if !is_frozen && server.persistence.keeps_aof() && !server.is_loading() {
+        server.propagation.record_between_units(&[b"PING"]);
+    }
+}
