@@ -14,7 +14,7 @@ mod events;
 mod filters;
 mod functions;
 mod geo;
-mod hash_deadlines;
+mod hash_field_ttls;
 mod hashes;
 mod hot_keys;
 mod hyperloglog;
@@ -67,7 +67,7 @@ fn lists_reply_as_written(setup: &Setup) -> Result<()> {
 
 fn hashes_reply_as_written(setup: &Setup) -> Result<()> {
     run_cases(setup, hashes::CASES)?;
-    run_cases(setup, hash_deadlines::CASES)
+    run_cases(setup, hash_field_ttls::CASES)
 }
 
 fn hyperloglogs_reply_as_written(setup: &Setup) -> Result<()> {
@@ -188,7 +188,7 @@ fn the_server_replies_as_written(setup: &Setup) -> Result<()> {
 fn with_peers_redis_8_8_gives_the_same_replies_for_fields_with_deadlines() -> Result<()> {
     run_cases_on(
         &NewerServer::Redis88.launch()?.start()?,
-        hash_deadlines::CASES,
+        hash_field_ttls::CASES,
     )
 }
 

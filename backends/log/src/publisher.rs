@@ -184,7 +184,7 @@ async fn publish<B: Broker>(control: &Arc<Control>, client: &B::Client) -> Resul
             let object = source.store_snapshot(&log, position, snapshot_end).await?;
             let beginning = begin_with_snapshot(&log, &mut writer, &end, position, object).await?;
             // This snapshot also serves the followers that have asked for one meanwhile.
-            requests.take_wish_for_snapshot();
+            requests.take_snapshot_request();
             if matches!(snapshot_end, SnapshotEnd::Marker(_)) {
                 // The engine sends changes only when it knows that the snapshot has arrived.
                 source.acknowledge(position.offset).await?;
@@ -460,7 +460,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
         if self.running_snapshot.is_some() || !self.removal.is_empty() {
             return Ok(());
         }
-        if !self.requests.take_wish_for_snapshot() && !is_large {
+        if !self.requests.take_snapshot_request() && !is_large {
             return Ok(());
         }
         self.since_snapshot = 0;

@@ -59,7 +59,7 @@ impl Responder {
     }
 
     /// Whether a follower has asked for a new snapshot since the last call.
-    pub(crate) fn take_wish_for_snapshot(&self) -> bool {
+    pub(crate) fn take_snapshot_request(&self) -> bool {
         self.requests.wants_snapshot.take()
     }
 

@@ -184,7 +184,7 @@ pub(super) struct ChecksumVerifier {
 
 impl fmt::Debug for ChecksumVerifier {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("SealChecker")
+        out.debug_struct("ChecksumVerifier")
             .field("previous", &self.previous)
             .field("since", &self.since)
             .finish_non_exhaustive()

@@ -4,7 +4,7 @@
 
 use super::module::may_suspend;
 use super::{CmdError, Ctx, Wait};
-use dovetail_dataset::keyspace::cold::{ReadBatch, Share, Spilled, Tiering};
+use dovetail_dataset::keyspace::cold::{ReadBatch, Share, Spilled, TieredKeyspace};
 use dovetail_dataset::keyspace::{Entry, Key, Keyspace};
 use dovetail_seam::cold::{ColdError, Handle, Refusal};
 use std::rc::Rc;
@@ -67,7 +67,8 @@ pub fn with_fields<R>(
 /// When the value cannot be read.
 pub fn make_hot(ctx: &mut Ctx<'_>, name: &[u8]) -> Result<(), CmdError> {
     let key = ctx.keyspace.key(name);
-    let fetched = Tiering::of(ctx.keyspace).map(|mut tiering| tiering.fetch_now(ctx.db, &key));
+    let fetched =
+        TieredKeyspace::of(ctx.keyspace).map(|mut tiering| tiering.fetch_now(ctx.db, &key));
     fetched
         .unwrap_or(Ok(()))
         .map_err(|error| unreadable(name, &error))
@@ -126,7 +127,7 @@ pub(crate) fn await_read(ctx: &mut Ctx<'_>, handle: Handle, counts: bool) {
 pub fn spill_if_full(ctx: &mut Ctx<'_>, key: &Key<'_>) {
     while let Some(tier) = ctx.keyspace.tier().map(Rc::clone)
         && ctx.excess_memory() > 0
-        && let Some(mut tiering) = Tiering::of(ctx.keyspace)
+        && let Some(mut tiering) = TieredKeyspace::of(ctx.keyspace)
         && tiering.spill_key(ctx.db, key) == Spilled::Refused(Refusal::Busy)
         && tier.wait_until_ready()
     {}

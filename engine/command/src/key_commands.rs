@@ -5,11 +5,11 @@ use dovetail_base::number::Digits;
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::rdb::{Compression, dump::dump};
 use dovetail_dataset::value::expiring::is_hollow;
-use dovetail_dataset::value::parts::PartStart;
 use dovetail_dataset::value::rebuild::{
     AddCommand, Arg, CommandSink, ExpireTimeCommand, commands_from,
 };
 use dovetail_dataset::value::string::StringRef;
+use dovetail_dataset::value::write_position::PartStart;
 use dovetail_dataset::value::{Item, with_text};
 use dovetail_seam::value_type::Page;
 

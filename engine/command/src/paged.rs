@@ -15,7 +15,7 @@ use crate::module::{keep, may_suspend, resume, suspend};
 use crate::{CmdError, Ctx, Outcome};
 use dovetail_base::Micros;
 use dovetail_dataset::keyspace::cold::{
-    FrozenElements, PageFetch, Pause, ReadMode, Slices, Tiering, paged_value,
+    FrozenElements, PageFetch, Pause, ReadMode, Slices, TieredKeyspace, paged_value,
 };
 use dovetail_dataset::keyspace::{Entry, Key};
 use dovetail_dataset::value::draw::Draw;
@@ -100,7 +100,7 @@ pub fn await_pages_of(
     let ask = |ctx: &mut Ctx<'_>, mode| {
         let mut fetch = PageFetch::new(&tier, mode);
         for (index, key) in keys.iter().enumerate() {
-            if let Some(mut tiering) = Tiering::of(ctx.keyspace)
+            if let Some(mut tiering) = TieredKeyspace::of(ctx.keyspace)
                 && let Some(value) = tiering.paged_value(ctx.db, key)
             {
                 plan(index, value, &mut fetch);
@@ -151,8 +151,10 @@ pub fn page_out_first(ctx: &mut Ctx<'_>, args: &Args<'_>, is_wanted: fn(&Value) 
     if ctx.server.continuations_mut().has(ctx.conn, request) || !may_reply_later(ctx) {
         return false;
     }
-    let (Some(tier), Some(mut tiering)) = (ctx.keyspace.tier().cloned(), Tiering::of(ctx.keyspace))
-    else {
+    let (Some(tier), Some(mut tiering)) = (
+        ctx.keyspace.tier().cloned(),
+        TieredKeyspace::of(ctx.keyspace),
+    ) else {
         return false;
     };
     let Some(value) = tiering.paged_value(db, &key).filter(|it| is_wanted(it)) else {

@@ -8,7 +8,7 @@
 //! Newer commands go into optional records, which older servers skip. Only a type that they lack needs its own commands.
 //!
 //! Offsets count the bytes that replicas get. Where a script sends different records to the append-only file
-//! ([`ChangeTargets`]), a `LogEdit` holds the difference.
+//! ([`ChangeTargets`]), a `AofEdit` holds the difference.
 
 use crate::key_commands::write_key;
 use dovetail_aof::write;
@@ -60,7 +60,7 @@ impl RemovalCommand {
 
 /// A range of the propagated bytes that only replicas get, and the bytes that the append-only file gets instead.
 #[derive(Debug)]
-struct LogEdit {
+struct AofEdit {
     range: Range<usize>,
     replacement: Vec<u8>,
 }
@@ -81,7 +81,7 @@ pub struct Propagation {
     /// DEL of an expired or evicted key, because no other record would remove that key.
     pub targets: ChangeTargets,
     /// The ranges where the append-only file gets different bytes than the replicas, in order.
-    log_edits: Vec<LogEdit>,
+    aof_edits: Vec<AofEdit>,
     /// Whether any script since the start has withheld a change from the AOF or from the replicas.
     has_diverged: bool,
     /// The encoded commands that are propagated instead of the running command.
@@ -125,7 +125,7 @@ impl Propagation {
     /// Frees the room that large commands have needed, but keeps `needed` bytes.
     pub fn trim(&mut self, needed: usize) {
         self.replacement.shrink_to(needed.max(KEPT_BYTES));
-        self.log_edits.shrink_to_fit();
+        self.aof_edits.shrink_to_fit();
     }
 
     /// The offset where the next record will begin.
@@ -169,14 +169,14 @@ impl Propagation {
         if let Some(unit) = &mut self.unit {
             self.bytes.drain(..complete_bytes);
             unit.start = 0;
-            self.log_edits
+            self.aof_edits
                 .retain(|edit| edit.range.start >= complete_bytes);
-            for edit in &mut self.log_edits {
+            for edit in &mut self.aof_edits {
                 edit.range.start -= complete_bytes;
                 edit.range.end -= complete_bytes;
             }
         } else {
-            self.log_edits.clear();
+            self.aof_edits.clear();
             self.bytes.clear();
             self.bytes.shrink_to(KEPT_BYTES);
         }
@@ -201,13 +201,13 @@ impl Propagation {
 
     /// Returns the bytes for the AOF: the `complete` units, with the edits that scripts have asked for.
     #[must_use]
-    pub fn for_log<'a>(&self, complete: &'a [u8]) -> Cow<'a, [u8]> {
-        if self.log_edits.is_empty() {
+    pub fn for_aof<'a>(&self, complete: &'a [u8]) -> Cow<'a, [u8]> {
+        if self.aof_edits.is_empty() {
             return Cow::Borrowed(complete);
         }
         let mut edited = Vec::new();
         let mut from = 0;
-        let edits = self.log_edits.iter();
+        let edits = self.aof_edits.iter();
         for edit in edits.take_while(|edit| edit.range.end <= complete.len()) {
             edited.extend_from_slice(&complete[from..edit.range.start]);
             edited.extend_from_slice(&edit.replacement);
@@ -277,7 +277,7 @@ impl Propagation {
     fn enclose(&mut self, start: usize) {
         let mut begin = Vec::new();
         write::multi(&mut begin);
-        let inside = self.log_edits.iter_mut();
+        let inside = self.aof_edits.iter_mut();
         for edit in inside.filter(|edit| edit.range.start >= start) {
             edit.range.start += begin.len();
             edit.range.end += begin.len();
@@ -420,7 +420,7 @@ impl Propagation {
     #[cold]
     fn limit_record(&mut self, start: usize, targets: ChangeTargets) {
         debug_assert!(
-            self.log_edits
+            self.aof_edits
                 .last()
                 .is_none_or(|edit| edit.range.end <= start),
             "the log would get a part of an older record"
@@ -435,7 +435,7 @@ impl Propagation {
             Vec::new()
         };
         let range = start..self.bytes.len();
-        self.log_edits.push(LogEdit { range, replacement });
+        self.aof_edits.push(AofEdit { range, replacement });
         self.has_diverged = true;
     }
 
@@ -475,7 +475,7 @@ impl Propagation {
         if let Some(unit) = &mut self.unit {
             unit.start += len;
         }
-        let later = self.log_edits.iter_mut();
+        let later = self.aof_edits.iter_mut();
         for edit in later.filter(|edit| edit.range.start >= at) {
             edit.range = edit.range.start + len..edit.range.end + len;
         }
@@ -508,7 +508,7 @@ impl Propagation {
             "changes were recorded although nothing reads them"
         );
         assert!(
-            self.log_edits.is_empty() || !self.bytes.is_empty(),
+            self.aof_edits.is_empty() || !self.bytes.is_empty(),
             "the log would lack a part of the next records"
         );
         assert_eq!(
@@ -571,7 +571,7 @@ mod tests {
         let args = OwnedArgs::from_argv(&[b"running"]);
         changes.end_command(DbIndex(0), &args.args(), changes.is_forced());
         assert_eq!(argv(changes.complete_units()), "SELECT 0 other");
-        assert_eq!(argv(&changes.for_log(changes.complete_units())), "SELECT 0");
+        assert_eq!(argv(&changes.for_aof(changes.complete_units())), "SELECT 0");
     }
 
     #[test]
@@ -593,7 +593,7 @@ mod tests {
         let unit = "MULTI PING both replicas EXEC";
         assert_eq!(argv(complete), format!("SELECT 0 first {unit} {unit}"));
         let unit = "MULTI log both EXEC";
-        let logged = argv(&changes.for_log(complete));
+        let logged = argv(&changes.for_aof(complete));
         assert_eq!(logged, format!("SELECT 0 first {unit} {unit}"));
         let end = changes.end_offset();
         changes.clear();
@@ -601,6 +601,6 @@ mod tests {
         changes.end_unit();
         let complete = changes.complete_units();
         assert_eq!(argv(complete), "PING");
-        assert_eq!(argv(&changes.for_log(complete)), "open");
+        assert_eq!(argv(&changes.for_aof(complete)), "open");
     }
 }

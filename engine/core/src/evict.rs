@@ -19,7 +19,7 @@ use dovetail_base::Micros;
 use dovetail_command::CmdError;
 use dovetail_command::spec::Flags;
 use dovetail_dataset::keyspace::Evicted;
-use dovetail_dataset::keyspace::cold::{Spilled, Tiering};
+use dovetail_dataset::keyspace::cold::{Spilled, TieredKeyspace};
 use dovetail_seam::cold::Refusal;
 use dovetail_seam::log_event;
 
@@ -339,7 +339,7 @@ fn free_one(
     may_remove: bool,
     means: Means,
 ) -> Option<Room> {
-    if let Some(mut tiering) = Tiering::of(ctx.keyspace) {
+    if let Some(mut tiering) = TieredKeyspace::of(ctx.keyspace) {
         // A long computation would have to begin again if one of its strings were spilled.
         let computation = ctx.server.clients.computation();
         match tiering.spill(steps, &|db, hash| {

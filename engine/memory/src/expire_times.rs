@@ -101,7 +101,7 @@ impl ExpireTimes {
             (old, Some(new)) => {
                 if old.is_none() {
                     self.count += 1;
-                    table.note_newcomer(NewKeys::WithTtl, locator);
+                    table.note_new_key(NewKeys::WithTtl, locator);
                 }
                 self.queues.present.insert(new, locator);
                 self.word(new)

@@ -6,10 +6,10 @@ use super::items::Saved;
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::rdb::Compression;
 use dovetail_dataset::rdb::dump::{PartialDump, dump, serialized_length};
-use dovetail_dataset::value::parts::PartStart;
 use dovetail_dataset::value::rebuild::{
     AddCommand, Arg, CommandSink, ExpireTimeCommand, commands_from,
 };
+use dovetail_dataset::value::write_position::PartStart;
 use dovetail_dataset::value::{Item, Kind, kind_of, module, with_text};
 use dovetail_memory::Body;
 use dovetail_tests::generate::{Command, words};

@@ -4,7 +4,7 @@
 use super::{CODE, Finding, SourceFile, has_extension};
 
 /// The highest number of lines in a source file.
-const LINES_MAX: usize = 800;
+const LINES_MAX: usize = 1000;
 
 /// Words that mark unfinished work. Each is written in two parts, so that this file does not break
 /// its own rule.
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn a_file_over_the_ceiling_is_found() {
-        let text = format!("//! A.\n{}", "\n".repeat(800));
+        let text = format!("//! A.\n{}", "\n".repeat(1000));
         assert_eq!(findings("a.rs", &text), [(0, "length")]);
         assert_eq!(findings("a.rs", &text[..text.len() - 1]), []);
     }

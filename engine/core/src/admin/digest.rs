@@ -1,6 +1,6 @@
 //! DEBUG DIGEST: equal datasets have equal digests, in whatever order they were written.
 
-use crate::tiering::PageSource;
+use crate::tiering::ColdPageReader;
 use dovetail_command::CmdError;
 use dovetail_command::cold::with_value;
 use dovetail_command::options::db_indexes;
@@ -27,7 +27,7 @@ struct ValueDigest<'p> {
     /// The sum of the digests of all elements whose order does not count.
     unordered: Digest,
     order: Order,
-    pages: Option<&'p mut PageSource>,
+    pages: Option<&'p mut ColdPageReader>,
 }
 
 impl CommandSink for ValueDigest<'_> {
@@ -84,7 +84,7 @@ fn feed(sha: &mut Sha1, part: &[u8]) {
 }
 
 /// Computes one digest over the parts in `prefix`, the value of `entry` and its expire time.
-fn digest(prefix: &[&[u8]], entry: Entry<'_>, pages: Option<&mut PageSource>) -> Digest {
+fn digest(prefix: &[&[u8]], entry: Entry<'_>, pages: Option<&mut ColdPageReader>) -> Digest {
     let mut sha = Sha1::new();
     prefix.iter().for_each(|part| feed(&mut sha, part));
     let mut value = ValueDigest {
@@ -114,7 +114,7 @@ pub(super) fn of_value(
     let Some(tier) = keyspace.tier().filter(|_| is_paged) else {
         return with_value(keyspace, entry, |entry| digest(prefix, entry, None));
     };
-    let mut pages = PageSource::new(tier);
+    let mut pages = ColdPageReader::new(tier);
     let digest = digest(prefix, entry, Some(&mut pages));
     pages.outcome(entry.key()).map(|()| digest)
 }

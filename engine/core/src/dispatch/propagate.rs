@@ -146,7 +146,7 @@ pub(crate) fn flush_units(
         "changes were recorded before a reader could get all of them"
     );
     if persistence.keeps_aof() {
-        let mut records = propagation.for_log(batch.bytes);
+        let mut records = propagation.for_aof(batch.bytes);
         if replication.marks_aof() {
             records = replication
                 .with_mark(&records, &batch, propagation.has_diverged())

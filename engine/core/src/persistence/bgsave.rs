@@ -7,7 +7,7 @@ use crate::ctx::ServerCtx;
 use crate::dispatch::flush_propagation;
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::Job;
-use dovetail_dataset::keyspace::cold::Tiering;
+use dovetail_dataset::keyspace::cold::TieredKeyspace;
 use dovetail_seam::cold::Scanned;
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::persistence::SaveKind;
@@ -108,7 +108,7 @@ pub(crate) fn write_back_slice(server: &mut ServerState) -> bool {
         return false;
     };
     let mut slice = TimeSlice::begin(server, Job::Snapshot).limited(WRITE_BACK_NANOS, STEPS_MAX);
-    let mut tiering = Tiering::of(&mut server.keyspace).expect("a write-back has a store");
+    let mut tiering = TieredKeyspace::of(&mut server.keyspace).expect("a write-back has a store");
     let first = tiering.write_back(&mut pass);
     let mut last = first;
     while last == Scanned::More && slice.goes_on() {

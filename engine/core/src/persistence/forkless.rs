@@ -17,7 +17,7 @@ use dovetail_base::{DbIndex, Micros};
 use dovetail_dataset::keyspace::cold::{CheckpointWriter, ColdSnapshot, FrozenValue, Tier};
 use dovetail_dataset::keyspace::{DatasetCapture, Entry, Keyspace};
 use dovetail_dataset::rdb::{BlockPosition, ModuleBlock, Usage, Writer};
-use dovetail_dataset::value::parts::PartStart;
+use dovetail_dataset::value::write_position::PartStart;
 use dovetail_lua::Functions;
 use dovetail_seam::cold::{CheckpointEnd, ColdError, Scanned, Scanner};
 use dovetail_seam::host::{ChildEnd, ChildProgress};

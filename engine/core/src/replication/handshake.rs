@@ -7,7 +7,7 @@
 use super::data_loss::ServerReport;
 use super::history::ReplicationId;
 use super::replicas::MODULE_CAPA;
-use super::snapshot_receiver::SnapshotEnd;
+use super::snapshot_framing::SnapshotEnd;
 use dovetail_aof::write::command;
 use dovetail_base::number::parse_u64;
 use std::collections::VecDeque;

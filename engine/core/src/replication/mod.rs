@@ -19,6 +19,7 @@ mod disconnect;
 mod dropped_tail;
 mod durable_offset;
 mod failover;
+mod field_ttls;
 mod handshake;
 mod history;
 pub(crate) mod info;
@@ -37,11 +38,10 @@ mod restart_check;
 mod restriction;
 mod resync;
 pub(crate) mod roles;
-mod snapshot_receiver;
+mod snapshot_framing;
 mod stall;
 mod state;
 mod sync_refusal;
-mod timers;
 pub(crate) mod wait;
 
 pub(crate) use aof_mark::{AofMark, ensure_aof_mark};
@@ -67,7 +67,7 @@ pub(crate) use restart::primary_in_cluster;
 pub(crate) use restriction::{ReplicationRestriction, no_quorum_error};
 pub(crate) use resync::forget_replica;
 pub(crate) use roles::replica_address;
-pub use snapshot_receiver::{ReceiveState, SnapshotEnd, SnapshotReceiver};
+pub use snapshot_framing::{ReceiveState, SnapshotEnd, SnapshotReceiver};
 pub(crate) use state::{Replication, StreamPosition};
 
 use crate::AT_ONCE;
@@ -166,7 +166,7 @@ impl Replicator {
     /// AOF is written in this iteration.
     #[inline]
     pub(crate) fn make_changes(&mut self, server: &mut ServerState) {
-        self.snapshots.deadlines.send_some(server);
+        self.snapshots.field_ttls.send_some(server);
         self.follower.apply_stream(server);
     }
 
@@ -224,8 +224,8 @@ impl Replicator {
 
     /// The state of sending the expire times of elements to replicas; for tests.
     #[cfg(test)]
-    pub(crate) const fn deadlines(&mut self) -> &mut timers::Deadlines {
-        &mut self.snapshots.deadlines
+    pub(crate) const fn field_ttls(&mut self) -> &mut field_ttls::FieldTtls {
+        &mut self.snapshots.field_ttls
     }
 
     /// When replication has work next, if no event comes before.
@@ -234,7 +234,7 @@ impl Replicator {
         // Do not wait for an event: the poller reports none if it could send everything at once.
         if self.sender.has_more_to_send
             || self.snapshots.has_more_to_send
-            || self.snapshots.deadlines.has_work(server)
+            || self.snapshots.field_ttls.has_work(server)
             || self.follower.can_continue_stream(server)
         {
             return AT_ONCE;

@@ -5,7 +5,7 @@ use super::failover::Promotion;
 use super::handshake::Handshake;
 use super::history::ReplicationId;
 use super::received_stream::Stream;
-use super::snapshot_receiver::SnapshotReceiver;
+use super::snapshot_framing::SnapshotReceiver;
 use dovetail_aof::Reader;
 use dovetail_base::{Endpoint, Micros};
 use dovetail_config::Text;

@@ -9,7 +9,7 @@ use super::durable_offset::LoggedOffsets;
 use super::history::ReplicationId;
 use super::primary_state::{Primary, PrimaryConn, ReceivedFile, Receiving};
 use super::replica::{Follower, begin_streaming};
-use super::snapshot_receiver::{ReceiveState, SnapshotEnd, SnapshotReceiver};
+use super::snapshot_framing::{ReceiveState, SnapshotEnd, SnapshotReceiver};
 use super::sync_refusal::refusal;
 use crate::cluster::{SlotStates, follow_snapshot};
 use crate::dispatch::update_recording;

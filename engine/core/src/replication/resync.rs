@@ -5,12 +5,12 @@
 //! directly (diskless). One snapshot serves all replicas that wait when it begins. The backlog keeps the
 //! changes since then for them.
 
+use super::field_ttls::FieldTtls;
 use super::history::ReplicationId;
 use super::primary::drop_replica;
 use super::primary_state::Primary;
 use super::replicas::{FileTransfer, FullResync, Replica, SnapshotParts, Stage, SyncCommand};
 use super::roles;
-use super::timers::Deadlines;
 use crate::client::Clients;
 use crate::dispatch::flush_propagation;
 use crate::persistence::{
@@ -48,7 +48,7 @@ pub(super) struct Snapshots {
     /// Set after such a snapshot was given up. The next one goes into a file, so it ends whatever the replicas do.
     prefers_file: bool,
     /// Sends replicas the expire times of elements that their snapshot has left out.
-    pub(super) deadlines: Deadlines,
+    pub(super) field_ttls: FieldTtls,
     /// Some replica has got the maximum bytes of a snapshot for one iteration, and more are ready.
     pub(super) has_more_to_send: bool,
 }
@@ -219,7 +219,7 @@ impl Snapshots {
         self.eof_mark = Some(id);
         self.holds_writes_since = None;
         if server.keyspace.snapshot_format(format) != format {
-            self.deadlines.begin_walk();
+            self.field_ttls.begin_walk();
         }
         let line = format!("Background RDB transfer started {how}");
         server.host.log(log_event::REPLICA_SNAPSHOT_STARTED, &line);

@@ -22,7 +22,7 @@ use dovetail_command::spec::Traits;
 use dovetail_command::table::Row;
 use dovetail_command::{CmdError, CommandId, Group, KeyFlags};
 use dovetail_dataset::keyspace::Key;
-use dovetail_dataset::keyspace::cold::{Share, Tier, Tiering, paged_value};
+use dovetail_dataset::keyspace::cold::{Share, Tier, TieredKeyspace, paged_value};
 use dovetail_resp::Args;
 use dovetail_seam::cold::{ColdError, Handle, Refusal};
 use dovetail_seam::log_event;
@@ -200,7 +200,7 @@ impl Fetching {
         let this = &mut server.fetching;
         let mut ready = Vec::new();
         this.failures.clear();
-        let Some(mut tiering) = Tiering::of(&mut server.keyspace) else {
+        let Some(mut tiering) = TieredKeyspace::of(&mut server.keyspace) else {
             return ready;
         };
         tiering.finish_fetches(&mut ready, &mut this.failures);
@@ -442,7 +442,7 @@ fn spill_keys(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
             !value.has_cold_pages()
                 && (value.is_long() || value.elements() > Some(SPILLED_ELEMENTS_MAX))
         });
-        if let Some(mut tiering) = Tiering::of(ctx.keyspace).filter(|_| !is_long) {
+        if let Some(mut tiering) = TieredKeyspace::of(ctx.keyspace).filter(|_| !is_long) {
             tiering.spill_key(ctx.db, &key);
         }
         false

@@ -3,7 +3,7 @@
 use dovetail_base::DbIndex;
 use dovetail_command::CmdError;
 use dovetail_command::cold::unreadable;
-use dovetail_dataset::keyspace::cold::{PageFetch, ReadMode, Tier, Tiering, paged_value};
+use dovetail_dataset::keyspace::cold::{PageFetch, ReadMode, Tier, TieredKeyspace, paged_value};
 use dovetail_dataset::keyspace::{Key, Keyspace};
 use dovetail_dataset::value::Value;
 use dovetail_seam::cold::{ColdError, ColdResult, Handle};
@@ -30,7 +30,7 @@ impl Hold {
         if self.read.is_some_and(|read| tier.is_reading(read)) {
             return Ok(false);
         }
-        let Some(mut tiering) = Tiering::of(keyspace) else {
+        let Some(mut tiering) = TieredKeyspace::of(keyspace) else {
             return Ok(true);
         };
         let mut ask = |mode| {
@@ -100,7 +100,7 @@ impl HeldValue {
             return Ok(false);
         }
         // The read has ended and the value is still cold, so the read has failed. A second attempt gets the reason.
-        let fetched = Tiering::of(keyspace).map(|mut tiering| tiering.fetch_now(db, &key));
+        let fetched = TieredKeyspace::of(keyspace).map(|mut tiering| tiering.fetch_now(db, &key));
         let fetched = fetched.unwrap_or(Ok(())).map(|()| true);
         fetched.map_err(|error| unreadable(name, &error))
     }
@@ -128,14 +128,14 @@ pub(crate) fn fetch_soon(keyspace: &Keyspace, db: DbIndex, name: &[u8]) {
 
 /// Reads the pages of a value that is turned into commands.
 #[derive(Debug)]
-pub(crate) struct PageSource {
+pub(crate) struct ColdPageReader {
     tier: Rc<Tier>,
     /// The number of pages that were read.
     pub(crate) read: usize,
     failure: Option<ColdError>,
 }
 
-impl PageSource {
+impl ColdPageReader {
     pub(crate) fn new(tier: &Rc<Tier>) -> Self {
         Self {
             tier: Rc::clone(tier),

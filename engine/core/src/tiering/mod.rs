@@ -10,7 +10,7 @@ mod stats;
 mod store;
 
 pub(crate) use fetch::{Fetching, Values, fetch_ahead, fetch_now};
-pub(crate) use held_value::{HeldValue, PageSource, fetch_soon};
+pub(crate) use held_value::{ColdPageReader, HeldValue, fetch_soon};
 pub(crate) use info::{STATES, state};
 pub(crate) use read_ahead::{ReadAhead, is_store_behind, is_store_refusing};
 pub(crate) use stats::TieredRequests;

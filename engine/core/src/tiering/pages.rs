@@ -14,7 +14,7 @@ use dovetail_command::keys::find_key;
 use dovetail_command::paged::too_many_pages;
 use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, CommandId, Group};
-use dovetail_dataset::keyspace::cold::{PageFetch, ReadMode, Tier, Tiering};
+use dovetail_dataset::keyspace::cold::{PageFetch, ReadMode, Tier, TieredKeyspace};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::expiring::hidden_len;
 use dovetail_resp::Args;
@@ -54,7 +54,7 @@ fn ask_values(
         .and_then(|it| it.word)
     {
         let key = ctx.keyspace.key(args.get(word));
-        let mut tiering = Tiering::of(ctx.keyspace)?;
+        let mut tiering = TieredKeyspace::of(ctx.keyspace)?;
         let value = tiering.paged_value(db, &key)?;
         value.page_in(fetch);
         if value.has_cold_pages() {
@@ -69,7 +69,7 @@ fn ask_values(
         if ctx.keyspace.peek_db(db).has_cold_pages(&key)
             && needs_value(row, word.flags, args)
             && let expired = ctx.keyspace.peek_db(db).peek(&key).map_or(0, hidden_len)
-            && let Some(mut tiering) = Tiering::of(ctx.keyspace)
+            && let Some(mut tiering) = TieredKeyspace::of(ctx.keyspace)
             && let Some(value) = tiering.paged_value(db, &key)
         {
             match row.spec.pages {

@@ -6,7 +6,7 @@ use crate::server_state::ServerState;
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::{DbIndex, Micros};
 use dovetail_config::{Changes, SetError};
-use dovetail_dataset::keyspace::cold::{Spilled, Tiering};
+use dovetail_dataset::keyspace::cold::{Spilled, TieredKeyspace};
 use dovetail_seam::cold::Refusal;
 use dovetail_seam::log_event;
 
@@ -143,7 +143,8 @@ impl Search {
         }
         for name in names {
             let key = server.keyspace.key(&name);
-            let spilled = Tiering::of(&mut server.keyspace).map(|mut it| it.spill_key(index, &key));
+            let spilled =
+                TieredKeyspace::of(&mut server.keyspace).map(|mut it| it.spill_key(index, &key));
             if spilled != Some(Spilled::Nothing) {
                 self.hot_at_start = None;
             }

@@ -360,7 +360,7 @@ impl Db {
             let mut steps = 0;
             let reports_hits = policy.is_some_and(|it| it.entry.touch == Touch::Call);
             for _ in 0..new_keys {
-                let Some(key) = store.take_newcomer() else {
+                let Some(key) = store.take_new_key() else {
                     break;
                 };
                 if let Some(entry) = store.find_at(key, among) {

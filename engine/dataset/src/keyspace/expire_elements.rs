@@ -5,7 +5,7 @@
 //! anything. So if an expired element would change the result of a command, the server removes it and records the
 //! removal before the command runs.
 
-use super::cold::{Tiering, paged_value};
+use super::cold::{TieredKeyspace, paged_value};
 use super::{Change, Db, DbIndex, Entry, EventClasses, Key, Keyspace};
 use crate::rdb::Format;
 use crate::value::expiring::{
@@ -166,7 +166,7 @@ impl Keyspace {
     /// other keys get their turn, and returns false.
     fn fetch_expired(&mut self, index: DbIndex, name: &[u8]) -> bool {
         let key = self.key(name);
-        let Some(mut tiering) = Tiering::of(self) else {
+        let Some(mut tiering) = TieredKeyspace::of(self) else {
             return true;
         };
         if tiering.fetch_first_expired(index, &key).is_ok() {
@@ -290,7 +290,7 @@ impl Keyspace {
         let is_cold_hash = |entry: Entry<'_>| entry.is_cold() && kind_of(entry) == Kind::Hash;
         let key = self.key(name);
         if self.peek_db(index).stored(name).is_some_and(is_cold_hash)
-            && let Some(mut tiering) = Tiering::of(self)
+            && let Some(mut tiering) = TieredKeyspace::of(self)
         {
             // If that fails, the key goes all the same, and the notification has no names.
             let _unreadable = tiering.fetch_now(index, &key);

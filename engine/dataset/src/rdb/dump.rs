@@ -9,10 +9,10 @@ use super::{
     Writer, opcodes, value_types,
 };
 use crate::keyspace::cold::{FrozenValue, Pause};
-use crate::value::parts::PartStart;
 use crate::value::restore::{BuiltBody, BuiltValue, Limits, string_from_bytes};
 use crate::value::stream::Stream;
 use crate::value::string::INLINE_BYTES_MAX;
+use crate::value::write_position::PartStart;
 use crate::value::{Value, elements_in_record};
 use bytes::Bytes;
 use dovetail_base::crc64::{Crc64, checksum};

@@ -16,7 +16,6 @@ mod hasher;
 pub mod hyperloglog;
 pub mod list;
 pub mod module;
-pub mod parts;
 pub mod pieces;
 pub mod rebuild;
 pub mod restore;
@@ -26,6 +25,7 @@ pub mod set;
 pub mod stream;
 pub mod string;
 pub mod table;
+pub mod write_position;
 pub mod zset;
 
 use array::Array;

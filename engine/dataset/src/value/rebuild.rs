@@ -4,11 +4,11 @@
 use super::expiring::{self, Expired};
 use super::hash::HashRef;
 use super::list::ListRef;
-use super::parts::PartStart;
 use super::pieces::{Content, Piece};
 use super::set::SetRef;
 use super::string::StringRef;
 use super::table::{Table, elements_of_page};
+use super::write_position::PartStart;
 use super::zset::{Direction, ZsetRef};
 use super::{Item, Kind, TAG_MODULE, Value, kind_of, module, object_in_memory, stream, with_text};
 use dovetail_base::double::DoubleText;

@@ -222,7 +222,7 @@ impl<'a, T> EntryMut<'a, T> {
     fn count_reshaped(&mut self, old: &Plan, new: &Plan) {
         if self.store.table.count_reshaped(old, new) {
             let locator = self.segment().locator(self.pos);
-            self.store.table.note_newcomer(NewKeys::Movable, locator);
+            self.store.table.note_new_key(NewKeys::Movable, locator);
         }
     }
 

@@ -259,8 +259,8 @@ impl<T> Store<T> {
 
     /// Takes the oldest locator from the queue of new entries. Its entry may have been removed from the store
     /// meanwhile.
-    pub fn take_newcomer(&mut self) -> Option<Locator> {
-        self.table.take_newcomer()
+    pub fn take_new_key(&mut self) -> Option<Locator> {
+        self.table.take_new_key()
     }
 
     /// Begins to capture the records as they are now; `to` receives them. Ends any unfinished capture.

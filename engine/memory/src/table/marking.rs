@@ -114,7 +114,7 @@ impl Marking {
         );
         assert!(
             self.tells != NewKeys::Unnamed || self.new_keys.is_empty(),
-            "newcomers are queued only for a policy that takes them"
+            "new keys are queued only for a policy that takes them"
         );
     }
 }
@@ -141,7 +141,7 @@ impl<T> Table<T> {
 
     /// Adds an entry to the queue of new entries, if the policy needs entries of this kind.
     #[inline]
-    pub(crate) fn note_newcomer(&mut self, kind: NewKeys, locator: Locator) {
+    pub(crate) fn note_new_key(&mut self, kind: NewKeys, locator: Locator) {
         if self.marking.tells == kind {
             self.marking.new_keys.push_back(locator);
         }
@@ -245,8 +245,8 @@ impl<T> Table<T> {
         self.directory.segments()
     }
 
-    /// See [`Store::take_newcomer`](crate::Store::take_newcomer).
-    pub(crate) fn take_newcomer(&mut self) -> Option<Locator> {
+    /// See [`Store::take_new_key`](crate::Store::take_new_key).
+    pub(crate) fn take_new_key(&mut self) -> Option<Locator> {
         let new_keys = &mut self.marking.new_keys;
         let first = new_keys.pop_front();
         if new_keys.is_empty() && new_keys.capacity() > NEWCOMERS_KEPT {

@@ -281,11 +281,11 @@ impl<T> Table<T> {
         self.objects += usize::from(plan.kind() == Kind::Object);
         let position = self.insert_slot(probe, id);
         debug_assert_eq!(self.len, self.slab.live(), "each record has a slot");
-        self.note_newcomer(NewKeys::Inserted, probe.locator());
+        self.note_new_key(NewKeys::Inserted, probe.locator());
         if let Some(cold) = &mut self.cold {
             cold.count_record(&plan);
             if cold.is_movable(&plan) {
-                self.note_newcomer(NewKeys::Movable, probe.locator());
+                self.note_new_key(NewKeys::Movable, probe.locator());
                 self.note_unchecked(|| probe.locator());
             }
         }

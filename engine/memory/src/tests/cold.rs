@@ -362,7 +362,7 @@ fn draining_or_dropping_a_store_drops_each_handle_once() {
 }
 
 #[test]
-fn a_record_is_a_newcomer_each_time_that_it_becomes_movable() {
+fn a_record_is_a_new_key_each_time_that_it_becomes_movable() {
     let mut store = Rig::new(0).store;
     store.set_marks(true, NewKeys::Movable);
     let name = key(1);
@@ -375,21 +375,21 @@ fn a_record_is_a_newcomer_each_time_that_it_becomes_movable() {
     let long = [1; MIN_BYTES];
     let locator = Store::<Counted>::locator(hash);
     store.insert_new(hash, &name, 0, NewBody::Bytes(b"a"), None);
-    assert_eq!(store.take_newcomer(), None);
+    assert_eq!(store.take_new_key(), None);
     store
         .find_mut(hash, &name)
         .unwrap()
         .set(0, NewBody::Bytes(&long));
-    assert_eq!(store.take_newcomer(), Some(locator));
+    assert_eq!(store.take_new_key(), Some(locator));
     store.make_cold(locator, stub);
-    assert_eq!(store.take_newcomer(), None);
+    assert_eq!(store.take_new_key(), None);
     assert!(store.make_hot((hash, &name), stub.handle, 0, NewBody::Bytes(&long)));
-    assert_eq!(store.take_newcomer(), Some(locator));
+    assert_eq!(store.take_new_key(), Some(locator));
     store
         .find_mut(hash, &name)
         .unwrap()
         .set_expire_time(Some(5));
-    assert_eq!(store.take_newcomer(), None);
+    assert_eq!(store.take_new_key(), None);
 }
 
 #[test]

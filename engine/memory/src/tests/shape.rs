@@ -198,7 +198,7 @@ fn newcomers_are_taken_in_the_order_of_insertion() {
     for n in 0..5000 {
         assert_eq!(store.new_keys(), 5000 - n);
         let locator = Store::<()>::locator(hash(&key(n)));
-        assert_eq!(store.take_newcomer(), Some(locator));
+        assert_eq!(store.take_new_key(), Some(locator));
     }
-    assert_eq!(store.take_newcomer(), None);
+    assert_eq!(store.take_new_key(), None);
 }

@@ -1,7 +1,7 @@
 //! Reads the propagated changes, and forwards to the target of each migration the changes to keys that it already has.
 
 use super::export::Exports;
-use super::jobs::fail_move;
+use super::jobs::fail_migration;
 use super::transfer::{ChangedKey, Place};
 use crate::dispatch::{flush_propagation, update_recording};
 use crate::server_state::ServerState;
@@ -79,7 +79,7 @@ impl Exports {
         if let Some(why) = failure {
             // Skip the exports that have sent their last change: their targets need no more.
             for export in self.all.iter().filter(|it| !it.is_final()) {
-                fail_move(server, export.name, &why);
+                fail_migration(server, export.name, &why);
             }
         }
     }

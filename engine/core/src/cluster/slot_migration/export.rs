@@ -9,7 +9,7 @@
 use super::changes::{ChangeFeed, end_slot_feed};
 use super::grant::{GRANT_OVER_AFTER, check_grant, close_if_overdue, has_taken_over};
 use super::handover::{change_record, keeps_record};
-use super::jobs::{ACK_PERIOD, enter_stage, fail_move, hide_arriving_keys, write_sync};
+use super::jobs::{ACK_PERIOD, enter_stage, fail_migration, hide_arriving_keys, write_sync};
 use super::paged_key::{Output, PagedKey};
 use super::record::Offer;
 use super::redis::target::{RedisTarget, check_if_complete};
@@ -29,7 +29,7 @@ use dovetail_command::key_commands::{CommandOutput as _, StringBatch, write_key_
 use dovetail_dataset::keyspace::cold::paged_value;
 use dovetail_dataset::keyspace::{Entry, Keyspace};
 use dovetail_dataset::value::module::linked_keys;
-use dovetail_dataset::value::parts::PartStart;
+use dovetail_dataset::value::write_position::PartStart;
 use dovetail_resp::{Args, ValueReader};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::ConnectTicket;
@@ -266,7 +266,7 @@ impl Exports {
         let Some(to) = address_of_node(server, target) else {
             main.into_iter()
                 .for_each(|conn| server.clients.close_now(conn));
-            return fail_move(server, name, "the address of the target is unknown");
+            return fail_migration(server, name, "the address of the target is unknown");
         };
         let ticket = connect_to_node(server, Purpose::SlotMigration, target, to);
         self.begin_slot_feed(server);
@@ -340,7 +340,7 @@ impl Exports {
     pub(super) fn continue_exports(&mut self, server: &mut ServerState) {
         for export in &mut self.all {
             if let Err(why) = continue_export(server, export) {
-                fail_move(server, export.name, &why);
+                fail_migration(server, export.name, &why);
             }
         }
     }
@@ -349,7 +349,7 @@ impl Exports {
     pub(super) fn complete_exports(&mut self, server: &mut ServerState) {
         for export in &mut self.all {
             if let Err(why) = is_over(server, export) {
-                fail_move(server, export.name, &why);
+                fail_migration(server, export.name, &why);
             }
         }
     }

@@ -5,7 +5,7 @@
 //! long: clients get TRYAGAIN. Linearizable shards decide by their slot records instead (`handover`).
 //! Invariant: this node accepts no write to the slots while the target may still take over.
 
-use super::jobs::fail_move;
+use super::jobs::fail_migration;
 use super::state::{GRANT_VALID_FOR, Job, Operation, Stage};
 use crate::NEVER;
 use crate::cluster::SlotMigrations;
@@ -202,7 +202,7 @@ pub(super) fn check_restored_grants(server: &mut ServerState) {
             check_grant(server, name, Micros(0))
         });
         if let Err(why) = outcome {
-            fail_move(server, name, why);
+            fail_migration(server, name, why);
         }
     }
 }

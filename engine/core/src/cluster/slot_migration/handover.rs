@@ -6,7 +6,7 @@
 
 use super::export::Exports;
 use super::inquiry::Inquiries;
-use super::jobs::{fail_move, hide_arriving_keys};
+use super::jobs::{fail_migration, hide_arriving_keys};
 use super::record::SlotRecord;
 use super::table::SlotEvent;
 use crate::cluster::SlotMigrations;
@@ -131,7 +131,7 @@ impl Handovers {
         let running = server.migrations.running().map(|job| job.name);
         for name in running.collect::<Vec<NodeId>>() {
             let why = "this node has got another role in its shard";
-            fail_move(server, name, why);
+            fail_migration(server, name, why);
         }
         self.claim = None;
         self.inquiries.end_all(server);

@@ -7,7 +7,7 @@
 //! any error it takes nothing, and removes what has arrived.
 
 use super::handover::{change_record, keeps_record};
-use super::jobs::{enter_stage, fail_move, hide_arriving_keys, note_ack, write_sync};
+use super::jobs::{enter_stage, fail_migration, hide_arriving_keys, note_ack, write_sync};
 use super::redis::source::{LEASE, RedisSource};
 use super::replicas::{announce_end, announce_import};
 use super::state::{Dialect, GRANT_VALID_FOR, Stage};
@@ -255,7 +255,7 @@ impl Imports {
             {
                 match source.on_event(server, ticket, event) {
                     Ok(bytes) => import.add_input(server.now, bytes),
-                    Err(why) => fail_move(server, import.name, &why),
+                    Err(why) => fail_migration(server, import.name, &why),
                 }
             }
         }
@@ -291,7 +291,7 @@ impl Imports {
             if server.migrations.find_running(import.name).is_some()
                 && let Err(why) = continue_import(server, import)
             {
-                fail_move(server, import.name, &why);
+                fail_migration(server, import.name, &why);
             }
         }
     }
@@ -305,7 +305,7 @@ fn execute_stream(server: &mut ServerState, import: &mut Import) {
     if !server.must_stream_wait()
         && let Err(why) = execute_slice(server, import)
     {
-        return fail_move(server, import.name, &why);
+        return fail_migration(server, import.name, &why);
     }
     let waiting = import.received - import.reader.offset();
     let is_paused = import.has_more && (import.is_paused || waiting > WAITING_BYTES_MAX);

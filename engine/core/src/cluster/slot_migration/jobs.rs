@@ -14,7 +14,7 @@ pub(crate) const TICK: Micros = Micros::from_millis(100);
 pub(super) const ACK_PERIOD: Micros = Micros::from_secs(1);
 
 /// Ends the migration `name` as failed, for the reason `why`.
-pub(super) fn fail_move(server: &mut ServerState, name: NodeId, why: &str) {
+pub(super) fn fail_migration(server: &mut ServerState, name: NodeId, why: &str) {
     let Some(job) = server.migrations.find_running(name) else {
         return;
     };

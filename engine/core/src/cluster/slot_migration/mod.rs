@@ -35,7 +35,7 @@ use dovetail_cluster::{ClusterView, SlotSet};
 use dovetail_command::CmdError;
 use dovetail_command::ctx::BlockedOn;
 use dovetail_seam::machine::ConnectTicket;
-use jobs::fail_move;
+use jobs::fail_migration;
 use replicas::announce_end;
 use state::{Operation, Stage};
 use std::collections::BTreeMap;
@@ -98,7 +98,7 @@ impl Node {
             .find(|job| job.conn == Some(conn));
         // After the permission, only the bus can tell whether the target has taken over.
         if let Some(name) = job.filter(|job| !job.has_handed_over()).map(|job| job.name) {
-            fail_move(server, name, "the connection was lost");
+            fail_migration(server, name, "the connection was lost");
         }
     }
 
@@ -229,7 +229,7 @@ impl Node {
                 announce_end(&mut server.replication, name, Stage::Succeeded, "");
             } else {
                 let why = "the primary of this node has failed";
-                fail_move(server, name, why);
+                fail_migration(server, name, why);
                 announce_end(&mut server.replication, name, Stage::Failed, why);
             }
         }
@@ -341,6 +341,6 @@ pub(super) fn fail_overtaken_imports(server: &mut ServerState, view: &ClusterVie
         }
     });
     for (name, why) in overtaken.collect::<Vec<_>>() {
-        fail_move(server, name, why);
+        fail_migration(server, name, why);
     }
 }

@@ -1,19 +1,19 @@
 //! Sends a key whose value has cold pages. Each page is read, queued as commands and dropped, so the value may be larger than memory.
 
-use crate::tiering::PageSource;
+use crate::tiering::ColdPageReader;
 use dovetail_aof::write;
 use dovetail_command::CmdError;
 use dovetail_command::key_commands::{CommandOutput, write_key_part};
 use dovetail_dataset::keyspace::cold::FrozenValue;
 use dovetail_dataset::keyspace::{Entry, Keyspace};
-use dovetail_dataset::value::parts::PartStart;
+use dovetail_dataset::value::write_position::PartStart;
 use dovetail_seam::value_type::Page;
 
 /// A frozen copy of the key. The live value may lose and regain pages meanwhile.
 #[derive(Debug)]
 pub(super) struct PagedKey {
     value: FrozenValue,
-    pages: PageSource,
+    pages: ColdPageReader,
 }
 
 /// The queue for a target.
@@ -21,7 +21,7 @@ pub(super) struct Output<'o> {
     queue: &'o mut Vec<u8>,
     /// The target counts the commands that fail, and then does not get the slots. So none is wrapped to hide its failure.
     counts_failures: bool,
-    pages: Option<&'o mut PageSource>,
+    pages: Option<&'o mut ColdPageReader>,
 }
 
 impl<'o> Output<'o> {
@@ -61,7 +61,7 @@ impl PagedKey {
         let tier = keyspace.tier()?;
         Some(Self {
             value: FrozenValue::of(tier, entry)?,
-            pages: PageSource::new(tier),
+            pages: ColdPageReader::new(tier),
         })
     }
 

@@ -3,7 +3,7 @@
 //! Shape: this node sends the owner the command that a client would send, `CLUSTER MIGRATESLOTS`. The owner then connects
 //! to this node, and the job goes on as if a client had asked there. The option ID tells the owner the id that the client has got.
 
-use super::jobs::{fail_move, range_words};
+use super::jobs::{fail_migration, range_words};
 use crate::outbound::{
     ConnectionEvent, Purpose, address_of_node, cause_text, close_connection, connect_to_node,
     server_login, write_login,
@@ -47,7 +47,7 @@ impl SlotRequests {
             return;
         };
         let Some(to) = address_of_node(server, source) else {
-            return fail_move(server, name, "the address of the source is unknown");
+            return fail_migration(server, name, "the address of the source is unknown");
         };
         self.all.push(SlotRequest {
             name,
@@ -73,7 +73,7 @@ impl SlotRequests {
     pub(super) fn check_requests(&mut self, server: &mut ServerState) {
         for request in &self.all {
             if server.now.monotonic.minus(request.began_at) > ANSWER_TIME_MAX {
-                fail_move(
+                fail_migration(
                     server,
                     request.name,
                     "the source has not begun to send them",
@@ -104,7 +104,7 @@ impl SlotRequests {
             ConnectionEvent::Drained => {}
             ConnectionEvent::Ended(error) => {
                 let why = cause_text(error);
-                fail_move(server, name, &format!("the source cannot be asked{why}"));
+                fail_migration(server, name, &format!("the source cannot be asked{why}"));
             }
             ConnectionEvent::Received(bytes) => {
                 request.reader.push(bytes);
@@ -118,7 +118,11 @@ impl SlotRequests {
                         continue;
                     }
                     let line = String::from_utf8_lossy(&line).into_owned();
-                    return fail_move(server, name, &format!("the source has refused: {line}"));
+                    return fail_migration(
+                        server,
+                        name,
+                        &format!("the source has refused: {line}"),
+                    );
                 }
             }
         }

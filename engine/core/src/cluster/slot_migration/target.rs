@@ -2,7 +2,7 @@
 
 use super::export::{Export, Handover, Settling};
 use super::handover::OTHER_MODE;
-use super::jobs::{enter_stage, fail_move, note_ack, write_establish};
+use super::jobs::{enter_stage, fail_migration, note_ack, write_establish};
 use super::redis;
 use super::state::{ESTABLISHED, Stage};
 use crate::cluster::SlotMigrations;
@@ -112,7 +112,7 @@ pub(super) fn on_target_event(
         }
         ConnectionEvent::Ended(error) => {
             let why = cause_text(error);
-            fail_move(server, name, &format!("the connection was lost{why}"));
+            fail_migration(server, name, &format!("the connection was lost{why}"));
         }
         ConnectionEvent::Received(bytes) => {
             export.reader.push(bytes);
@@ -122,7 +122,7 @@ pub(super) fn on_target_event(
                     Ok(None) => return,
                     Err(_) => {
                         let why = "the target has sent something that is no reply";
-                        return fail_move(server, name, why);
+                        return fail_migration(server, name, why);
                     }
                 }
             }
@@ -143,14 +143,14 @@ fn on_target_value(server: &mut ServerState, export: &mut Export, value: Value) 
     let name = export.name;
     if export.redis.is_some() {
         if let Err(why) = redis::target::on_reply(server, export, &value) {
-            fail_move(server, name, &why);
+            fail_migration(server, name, &why);
         }
         return;
     }
     if export.missing_replies > 0 {
         if let Value::Error(line) = value {
             let line = String::from_utf8_lossy(&line);
-            return fail_move(
+            return fail_migration(
                 server,
                 name,
                 &format!("the target has refused them: {line}"),
@@ -179,10 +179,10 @@ fn on_target_value(server: &mut ServerState, export: &mut Export, value: Value) 
             match (server.replication.is_linearizable(), shard.flatten()) {
                 (true, Some(shard)) => export.handover = Some(Handover::Asked(shard)),
                 (false, None) => export.grant(server, b"FAILOVER-GRANTED"),
-                _ => fail_move(server, name, OTHER_MODE),
+                _ => fail_migration(server, name, OTHER_MODE),
             }
         }
-        _ => fail_move(server, name, "the target has sent an unexpected message"),
+        _ => fail_migration(server, name, "the target has sent an unexpected message"),
     }
 }
 

@@ -11,7 +11,7 @@
 use dovetail_base::DbIndex;
 use dovetail_base::hash_slot::slot_of;
 use dovetail_cluster::SlotSet;
-use dovetail_dataset::value::parts::PartStart;
+use dovetail_dataset::value::write_position::PartStart;
 use std::collections::BTreeMap;
 
 /// A key and its database.

@@ -14,7 +14,7 @@ use crate::tiering::is_store_behind;
 use dovetail_base::DbIndex;
 use dovetail_config::Config;
 use dovetail_dataset::keyspace::Keyspace;
-use dovetail_dataset::keyspace::cold::{Spilled, Tiering};
+use dovetail_dataset::keyspace::cold::{Spilled, TieredKeyspace};
 use dovetail_dataset::rdb::Batch;
 use dovetail_seam::cold::Refusal;
 use std::collections::BTreeSet;
@@ -75,7 +75,7 @@ impl Spilling {
         eviction: &mut Eviction,
         is_from_primary: bool,
     ) -> LoadResult<bool> {
-        let Some(mut tiering) = Tiering::of(ctx.keyspace) else {
+        let Some(mut tiering) = TieredKeyspace::of(ctx.keyspace) else {
             return Ok(false);
         };
         while let Some(&(db, hash)) = self.victims.last() {

@@ -45,7 +45,7 @@ fn a_replica_that_cannot_read_expire_times_gets_each_once_even_after_a_broken_co
     }
     let replica = attach_replica(&mut rig, 7001);
     let (_, begin) = stream_position(&rig);
-    rig.engine.replicator.deadlines().begin_walk();
+    rig.engine.replicator.field_ttls().begin_walk();
     rig.end_iteration();
     rig.end_iteration();
     rig.finish(replica);
@@ -57,7 +57,7 @@ fn a_replica_that_cannot_read_expire_times_gets_each_once_even_after_a_broken_co
     while rig
         .engine
         .replicator
-        .deadlines()
+        .field_ttls()
         .has_work(&rig.engine.server)
     {
         rig.end_iteration();

@@ -8,7 +8,7 @@
 use super::claims::{Claims, Loss};
 use super::directory::pack_paged_key;
 use super::loading::{ColdKeyError, HandleSet, pack_cold_key};
-use super::{ColdSnapshot, Tier, Tiering, paged_value};
+use super::{ColdSnapshot, Tier, TieredKeyspace, paged_value};
 use crate::keyspace::{Entry, Expired, Keyspace, LoadCounts};
 use crate::rdb::{Event, Reader, Sink, Source, Writer};
 use dovetail_base::DbIndex;
@@ -359,7 +359,7 @@ impl CheckpointLoad {
                 }
                 let rules = (expired, keyspace.usage_of_cold());
                 let tier = Rc::clone(&self.tier);
-                let mut tiering = Tiering { keyspace, tier };
+                let mut tiering = TieredKeyspace { keyspace, tier };
                 let counts = if field == CheckpointField::Keys {
                     tiering.load_cold_keys(db, packed, &mut self.claims, &self.types, rules)?
                 } else {

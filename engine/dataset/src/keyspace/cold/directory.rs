@@ -11,7 +11,7 @@ mod tests;
 use super::bytes::NO_CHECKSUM;
 use super::claims::Claims;
 use super::loading::HAS_TTL;
-use super::{ColdKeyError, PageFetch, PageSpill, ReadMode, Tier, Tiering, paged_value};
+use super::{ColdKeyError, PageFetch, PageSpill, ReadMode, Tier, TieredKeyspace, paged_value};
 use crate::keyspace::{Entry, Expired, LoadCounts};
 use crate::rdb::Usage;
 use crate::rdb::dump::{dump_exactly, restore_within};
@@ -73,7 +73,7 @@ impl DirectoryWriter for Packer<'_> {
     }
 }
 
-/// Appends the key of `entry` and the directory of its value to `out`, for [`Tiering::load_paged_key`]. It reads no page.
+/// Appends the key of `entry` and the directory of its value to `out`, for [`TieredKeyspace::load_paged_key`]. It reads no page.
 ///
 /// Returns false, and appends nothing, if the value has no cold pages or cannot be saved in this way: its type has no directories,
 /// or an element is too long for a page.
@@ -270,7 +270,7 @@ impl Tier {
     }
 }
 
-impl Tiering<'_> {
+impl TieredKeyspace<'_> {
     /// Stores the key that [`pack_paged_key`] has written in the database `db`, with `usage`, and claims its pages. The value lacks
     /// the elements of lost pages. A collection that has no others is skipped; a stream stays, with its groups.
     ///

@@ -2,7 +2,7 @@
 //!
 //! The reads block, but each one ends a step of active expiry, whose slices are limited in time.
 
-use super::{PageFetch, ReadMode, Tiering};
+use super::{PageFetch, ReadMode, TieredKeyspace};
 use crate::keyspace::Key;
 use crate::value::Value;
 use dovetail_base::DbIndex;
@@ -12,7 +12,7 @@ use std::rc::Rc;
 /// The pages of this many expired elements are read in the background, so that the next steps find them in the cache.
 const ELEMENTS_AHEAD: usize = 32;
 
-impl Tiering<'_> {
+impl TieredKeyspace<'_> {
     /// Brings the first expired element of `key` into memory: its page, or else the whole value.
     ///
     /// # Errors

@@ -5,7 +5,7 @@
 //! ask.
 
 use super::bytes::Decoded;
-use super::{Tier, Tiering};
+use super::{Tier, TieredKeyspace};
 use crate::keyspace::{Key, Keyspace};
 use crate::value::Value;
 use crate::value::expiring::{earliest, is_expiring_tag};
@@ -144,7 +144,7 @@ impl Tier {
         }
     }
 
-    /// Makes [`Tiering::finish_fetches`] name `conn` when the running read of `handle` has ended.
+    /// Makes [`TieredKeyspace::finish_fetches`] name `conn` when the running read of `handle` has ended.
     pub fn wait_for(&self, handle: Handle, conn: ConnId) {
         let mut reads = self.reads.borrow_mut();
         let read = reads.get_mut(&handle);
@@ -177,7 +177,7 @@ impl Tier {
     }
 }
 
-impl Tiering<'_> {
+impl TieredKeyspace<'_> {
     /// Makes the values hot whose reads have ended. Appends the clients that have waited for them to `clients`, and
     /// the reads that have failed to `failures`.
     pub fn finish_fetches(

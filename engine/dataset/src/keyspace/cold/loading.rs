@@ -6,7 +6,7 @@
 
 use super::claims::Claims;
 use super::spill::{may_spill, spill_wholly, stub_of};
-use super::{Spilled, Tier, Tiering};
+use super::{Spilled, Tier, TieredKeyspace};
 use crate::keyspace::{Entry, Expired, Key, LoadCounts};
 use crate::rdb::Usage;
 use crate::value::expiring::is_expiring_tag;
@@ -93,7 +93,7 @@ impl HandleSet {
     }
 }
 
-/// Appends the record of a key to `out`, for [`Tiering::load_cold_keys`]. Returns false and does nothing if the store lacks its value.
+/// Appends the record of a key to `out`, for [`TieredKeyspace::load_cold_keys`]. Returns false and does nothing if the store lacks its value.
 pub(super) fn pack_cold_key(entry: Entry<'_>, out: &mut Vec<u8>) -> bool {
     let copy = || {
         let handle = entry.copy()?;
@@ -197,7 +197,7 @@ impl Tier {
     }
 }
 
-impl Tiering<'_> {
+impl TieredKeyspace<'_> {
     /// Spills the value of the key with `hash` that [`crate::keyspace::Keyspace::load`] has stored in `db`.
     pub fn spill_loaded(&mut self, db: DbIndex, hash: u64) -> Spilled {
         let locator = Store::<Value>::locator(hash);

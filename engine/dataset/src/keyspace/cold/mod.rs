@@ -121,8 +121,8 @@ pub struct Tier {
     borrowed: RefCell<VecDeque<(DbIndex, Locator)>>,
     /// How many steps the policy has searched without finding a value that can be spilled. Each value that it finds
     /// lowers the number by the steps of one search.
-    vain_steps: Cell<usize>,
-    /// Set while `vain_steps` is at its limit. The policy then gets fewer steps, and a scan of the table finds values.
+    wasted_steps: Cell<usize>,
+    /// Set while `wasted_steps` is at its limit. The policy then gets fewer steps, and a scan of the table finds values.
     has_given_up: Cell<bool>,
     /// The hashes of keys whose values must not be spilled; see [`Self::pin`].
     pins: RefCell<Vec<u64>>,
@@ -173,7 +173,7 @@ impl Tier {
             is_debug_child: Cell::default(),
             is_stuck: Cell::default(),
             borrowed: RefCell::default(),
-            vain_steps: Cell::default(),
+            wasted_steps: Cell::default(),
             has_given_up: Cell::default(),
             pins: RefCell::default(),
             limits: RefCell::new(bytes::keeping_large(limits)),
@@ -449,12 +449,12 @@ fn new_scratch(limits: &Limits, clock: Rc<Cell<u64>>) -> Store<Value> {
 
 /// A keyspace that has a [`Tier`], borrowed for spilling and fetching values.
 #[derive(Debug)]
-pub struct Tiering<'k> {
+pub struct TieredKeyspace<'k> {
     keyspace: &'k mut Keyspace,
     tier: Rc<Tier>,
 }
 
-impl<'k> Tiering<'k> {
+impl<'k> TieredKeyspace<'k> {
     /// `None` if the keyspace has no tier.
     pub fn of(keyspace: &'k mut Keyspace) -> Option<Self> {
         let tier = keyspace.tier.clone()?;

@@ -6,7 +6,7 @@
 //! Invariant: each page that no value has any longer is removed from the store exactly once.
 
 use super::loading::HandleSet;
-use super::{Spilled, Tier, Tiering};
+use super::{Spilled, Tier, TieredKeyspace};
 use crate::keyspace::{Db, Entry, Key};
 use crate::value::Value;
 use dovetail_base::map::{Map, map};
@@ -524,7 +524,7 @@ pub fn paged_value(entry: Entry<'_>) -> Option<&Value> {
     crate::value::object_in_memory(entry).filter(|value| value.has_cold_pages())
 }
 
-impl Tiering<'_> {
+impl TieredKeyspace<'_> {
     /// The value of `key` if it has cold pages, to page some of them in. That does not count as a change.
     pub fn paged_value(&mut self, db: DbIndex, key: &Key<'_>) -> Option<&mut Value> {
         let store = self.keyspace.db(db).store_mut();

@@ -5,7 +5,7 @@
 //! Invariant: the result is [`Spilled::Nothing`] only if no value can be spilled.
 
 use super::pages::{PageSpill, page_out};
-use super::{Tier, Tiering, bytes};
+use super::{Tier, TieredKeyspace, bytes};
 use crate::keyspace::evict::Evicted;
 use crate::keyspace::{Db, Entry, Key};
 use crate::value::expiring;
@@ -60,7 +60,7 @@ pub(super) fn stub_of(entry: Entry<'_>, handle: u32) -> Stub {
     }
 }
 
-impl Tiering<'_> {
+impl TieredKeyspace<'_> {
     /// Spills the value that the policy chooses, within about `steps` steps. The values of keys for which `is_used`
     /// returns true stay hot. A dataset that is being loaded beside the served one gives up its values first.
     pub fn spill(&mut self, steps: &mut u32, is_used: &dyn Fn(DbIndex, u64) -> bool) -> Spilled {
@@ -140,11 +140,11 @@ impl Tiering<'_> {
             Err(Evicted::OutOfSteps) => Spilled::Nothing,
             Err(_) => return Spilled::Nothing,
         };
-        let vain_steps = tier.vain_steps.get();
+        let wasted_steps = tier.wasted_steps.get();
         if spilled == Spilled::Value {
             // Lower the count only a little. If one success reset it, another long and fruitless search could follow.
-            let fewer = vain_steps.saturating_sub(STEPS_PER_SEARCH as usize);
-            tier.vain_steps.set(fewer);
+            let fewer = wasted_steps.saturating_sub(STEPS_PER_SEARCH as usize);
+            tier.wasted_steps.set(fewer);
             tier.has_given_up.set(false);
             return spilled;
         }
@@ -156,8 +156,9 @@ impl Tiering<'_> {
             _ => dbs.iter().map(|db| db.store().new_keys()).sum::<usize>() + movable(dbs),
         };
         let most = PASSES_MAX * (pass + STEPS_PER_SEARCH as usize);
-        tier.vain_steps.set(most.min(vain_steps + used as usize));
-        tier.has_given_up.set(tier.vain_steps.get() == most);
+        tier.wasted_steps
+            .set(most.min(wasted_steps + used as usize));
+        tier.has_given_up.set(tier.wasted_steps.get() == most);
         if tier.has_given_up.get() {
             Spilled::Nothing
         } else {

@@ -7,7 +7,7 @@
 
 use super::pages::{PageSpill, page_out};
 use super::spill::{PAGES_PER_ATTEMPT, may_spill, write};
-use super::{Spilled, Tier, Tiering, paged_value};
+use super::{Spilled, Tier, TieredKeyspace, paged_value};
 use crate::keyspace::{Db, Entry};
 use crate::value::Value;
 use dovetail_memory::{Among, Body, Locator, Store};
@@ -109,7 +109,7 @@ impl WriteBack {
     }
 }
 
-impl Tiering<'_> {
+impl TieredKeyspace<'_> {
     /// Takes the next step of `pass`. No snapshot may run.
     pub fn write_back(&mut self, pass: &mut WriteBack) -> Scanned {
         let before = self.tier.stats().written_bytes;

@@ -9,7 +9,7 @@ use crate::rdb::values::{NODE_LISTPACK, NODE_PLAIN};
 use crate::value::expiring::{Expired, is_expiring_tag};
 use crate::value::list::StoredNode;
 use crate::value::module::with_value;
-use crate::value::parts::PartStart;
+use crate::value::write_position::PartStart;
 use crate::value::{TAG_MODULE, Value};
 use dovetail_base::crc64::Crc64;
 use dovetail_base::lzf::{self, Compressor};

@@ -4,8 +4,8 @@ use super::parts::PART_BYTES;
 use super::{Encoder, WriteOptions, Writer};
 use crate::rdb::PRODUCERS_FIELD;
 use crate::value::Value;
-use crate::value::parts::{GroupPart, StreamPart};
 use crate::value::stream::{Consumer, Group, Producers, Retention, Stream, StreamId};
+use crate::value::write_position::{GroupPart, StreamPart};
 use dovetail_memory::{Body, EntryRef};
 
 /// The idempotent ids of the stream in `entry`; `None` if it is no stream, or has no such ids that must be saved.

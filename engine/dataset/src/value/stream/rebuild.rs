@@ -6,8 +6,8 @@
 
 use super::{Entry, Group, Groups, Pending, Producers, Stream, StreamId};
 use crate::value::Item;
-use crate::value::parts::{GroupPart, StreamPart};
 use crate::value::rebuild::{Arg, CommandSink};
+use crate::value::write_position::{GroupPart, StreamPart};
 use dovetail_base::number::Digits;
 use dovetail_seam::value_type::Pageable as _;
 

@@ -7,7 +7,7 @@
 
 use super::write_internal_login;
 use crate::cluster::slot_migration::export::Export;
-use crate::cluster::slot_migration::jobs::{enter_stage, fail_move, note_ack};
+use crate::cluster::slot_migration::jobs::{enter_stage, fail_migration, note_ack};
 use crate::cluster::slot_migration::state::Stage;
 use crate::outbound::send_bytes;
 use crate::server_state::ServerState;
@@ -85,7 +85,7 @@ impl RedisTarget {
 pub(in crate::cluster::slot_migration) fn greet(server: &mut ServerState, export: &Export) {
     let mut requests = Vec::new();
     if let Err(why) = write_internal_login(&mut requests, server, export.target) {
-        return fail_move(server, export.name, &why);
+        return fail_migration(server, export.name, &why);
     }
     command(&mut requests, ASK_FOR_ERRORS);
     send_bytes(server, export.ticket, &requests);
@@ -196,6 +196,6 @@ pub(in crate::cluster::slot_migration) fn on_closed(
             .migrations
             .note_closed(export.name, server.now.monotonic);
     } else if redis.channel == Some(conn) {
-        fail_move(server, export.name, "the connection was lost");
+        fail_migration(server, export.name, "the connection was lost");
     }
 }

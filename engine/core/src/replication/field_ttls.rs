@@ -42,11 +42,11 @@ struct FoundKey {
 
 /// Sends the expire times of hash fields and set members to replicas whose snapshot has left them out.
 #[derive(Debug, Default)]
-pub(crate) struct Deadlines {
+pub(crate) struct FieldTtls {
     walk: Option<DeadlineWalk>,
 }
 
-impl Deadlines {
+impl FieldTtls {
     /// Begins to send the expire times of all elements to the replicas.
     pub(crate) fn begin_walk(&mut self) {
         self.walk = Some(DeadlineWalk::default());
@@ -74,7 +74,7 @@ impl Deadlines {
             }
             if let Some(mut found) = walk.found.pop() {
                 let reads = blocking_reads(server);
-                found.cursor = record_deadlines(server, &found);
+                found.cursor = record_field_ttls(server, &found);
                 if found.cursor != 0 {
                     walk.found.push(found);
                 }
@@ -124,7 +124,7 @@ fn must_deadlines_wait(replication: &Replication, clients: &Clients) -> bool {
 }
 
 /// Propagates the expire times of some elements of a key. Returns the next cursor, 0 at the end.
-fn record_deadlines(server: &mut ServerState, found: &FoundKey) -> u64 {
+fn record_field_ttls(server: &mut ServerState, found: &FoundKey) -> u64 {
     let db = found.db;
     let key = &*found.key;
     let cursor = found.cursor;
