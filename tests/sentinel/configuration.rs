@@ -114,6 +114,18 @@ fn directives_about_a_dataset_have_no_effect() -> Result<()> {
 }
 
 #[test]
+fn an_operator_can_reach_a_sentinel_that_is_full() -> Result<()> {
+    let lines = "maxclients 1\nmaxclients-reserved 16";
+    let sentinel = start_sentinel(Make::Dovetail, &format!("{MONITOR}\n{lines}\n"))?;
+    let mut first = sentinel.client()?;
+    first.expect("PING", "+PONG\r\n")?;
+
+    let mut operator = sentinel.client()?;
+    ensure!(!operator.say("SENTINEL MASTERS")?.is_error());
+    Ok(())
+}
+
+#[test]
 fn the_commands_of_a_sentinel_can_be_renamed() -> Result<()> {
     let lines = "rename-command flushall \"\"\nrename-command role part";
     let sentinel = start_sentinel(Make::Dovetail, &format!("{MONITOR}\n{lines}\n"))?;

@@ -109,8 +109,6 @@ fn for_clients(server: ServerConfig) -> ServerConfig {
         commands.rename(&rename.from, &rename.to) != Err(RenameError::NoSuchCommand)
     });
 
-    // Reserve no connections for operators, because such connections could not run SENTINEL.
-    config.limits.maxclients_reserved = 0;
     config.limits.databases = 1;
     config
 }

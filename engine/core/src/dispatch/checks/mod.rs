@@ -227,11 +227,11 @@ fn takes_or_blocks(ctx: &ServerCtx<'_>, session: SessionFlags, command: CommandI
         && !session.intersects(SessionFlags::MULTI)
 }
 
-/// Checks a command of a client that was accepted beyond `maxclients`, which may run only server and connection
-/// commands. On any other command it becomes a normal client if there is room now, and is disconnected otherwise.
+/// Checks a command of a client that was accepted beyond `maxclients`, which may run only server, connection and
+/// sentinel commands. On any other command it becomes a normal client if there is room now, and is disconnected otherwise.
 fn check_operator(ctx: &mut ServerCtx<'_>, command: CommandId) -> Result<(), CmdError> {
     let group = ctx.commands.row(command).spec.group;
-    if matches!(group, Group::Server | Group::Connection) {
+    if matches!(group, Group::Server | Group::Connection | Group::Sentinel) {
         return Ok(());
     }
     let places = ctx.server.clients.places(ctx.config.limits.maxclients);
