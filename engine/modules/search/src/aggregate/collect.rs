@@ -35,7 +35,8 @@ impl Collect {
         }
     }
 
-    pub(super) fn add(&self, to: &mut Collected, row: &Row, costs: &mut Costs) -> Outcome {
+    /// Adds a row to its group: builds its map, and keeps that if the row sorts among the first.
+    pub(super) fn add(&self, collected: &mut Collected, row: &Row, costs: &mut Costs) -> Outcome {
         let mut pairs = Vec::new();
         for (name, column) in &self.fields {
             match row.get(*column) {
@@ -49,23 +50,25 @@ impl Collect {
         if self.takes_all {
             add_loaded(&mut pairs, row, costs)?;
         }
+
         let mut kept = Row::default();
         kept.reset(0, row.position);
         kept.values.push(Some(Value::Map(pairs.into())));
         kept.values
             .extend(self.keys.iter().map(|key| row.get(key.0).cloned()));
+
         costs.spend(self.fields.len() + kept.bytes() / 16)?;
-        to.rows.push(&kept, costs)
+        collected.rows.push(&kept, costs)
     }
 
-    /// Returns the list, or `None` after a step towards it.
-    pub(super) fn finish(&self, from: &mut Collected, costs: &mut Costs) -> Option<Value> {
+    /// Returns the list of maps. Each call handles one row, and returns `None` until all are done.
+    pub(super) fn finish(&self, collected: &mut Collected, costs: &mut Costs) -> Option<Value> {
         let mut row = Row::default();
-        if from.rows.pop(&mut row, costs) == Next::End {
-            return Some(Value::List(std::mem::take(&mut from.maps).into()));
+        if collected.rows.pop(&mut row, costs) == Next::End {
+            return Some(Value::List(std::mem::take(&mut collected.maps).into()));
         }
         if row.position > self.offset as u64 {
-            from.maps.extend(row.get(0).cloned());
+            collected.maps.extend(row.get(0).cloned());
         }
         None
     }
@@ -78,10 +81,14 @@ fn add_loaded(pairs: &mut Vec<Value>, row: &Row, costs: &Costs) -> Outcome {
     for (name, value) in &row.fields {
         let is_document = **name == *b"$";
         let name = Value::text(name);
-        if pairs[..named].iter().step_by(2).any(|it| *it == name) {
+        if pairs[..named]
+            .iter()
+            .step_by(2)
+            .any(|column_name| *column_name == name)
+        {
             continue;
         }
-        // FORMAT EXPAND reads only a shown value as JSON.
+        // FORMAT EXPAND parses a value as JSON only if it is a `Value::Shown`.
         let value = if is_document {
             Value::Shown(Rc::new((value.clone(), value.clone())))
         } else {

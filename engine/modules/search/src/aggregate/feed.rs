@@ -39,21 +39,28 @@ impl Feed {
 
     /// The shards that have more rows.
     pub(super) fn open_shards(&self) -> impl Iterator<Item = NodeId> {
-        self.shards.iter().filter(|it| it.1).map(|it| it.0)
+        let open = self.shards.iter().filter(|(_, has_more)| *has_more);
+        open.map(|(node, _)| *node)
     }
 
     /// Stores a batch. Returns the number that must be added to the total of the reply.
     pub(super) fn receive(&mut self, batch: Batch, costs: &mut Costs) -> Result<u64, CmdError> {
-        let known = self.shards.iter().position(|it| it.0 == batch.from);
-        let position = known.unwrap_or(self.shards.len());
-        match known {
-            Some(_) => self.shards[position].1 = batch.has_more,
-            None => self.shards.push((batch.from, batch.has_more)),
-        }
+        let position = match self.shards.iter().position(|(node, _)| *node == batch.from) {
+            Some(position) => {
+                self.shards[position].1 = batch.has_more;
+                position
+            }
+            None => {
+                self.shards.push((batch.from, batch.has_more));
+                self.shards.len() - 1
+            }
+        };
+
         if !batch.rows.is_empty() {
             costs.hold(batch.rows.len())?;
             self.batches.push_back((position, batch.rows));
         }
+
         let hits = batch.hits.min(self.countable);
         self.countable -= hits;
         Ok(hits)
@@ -63,16 +70,19 @@ impl Feed {
         !self.batches.is_empty()
     }
 
+    /// Unpacks the next row of the oldest batch into `row`, and frees the batch after its last row.
     pub(super) fn next_row(&mut self, row: &mut Row, costs: &mut Costs) -> Outcome {
         let damaged = || CmdError::fixed("ERR a shard has sent damaged rows");
         let (position, batch) = self.batches.front().ok_or_else(damaged)?;
         let mut rest = &batch[self.taken..];
         unpack(&mut rest, row).ok_or_else(damaged)?;
+
         // Interleave the sequences of the shards: each shard keeps its order, and no two rows get the same sequence.
         let sequence = row.sequence.wrapping_mul(self.shards.len() as u64);
         row.sequence = sequence.wrapping_add(*position as u64);
         row.position = row.sequence;
         costs.copy(2 * row.bytes());
+
         self.taken = batch.len() - rest.len();
         if rest.is_empty() {
             costs.release(batch.len());

@@ -4,7 +4,7 @@
 //! In a cluster, each shard sends its best hits of both searches. They include the best of the cluster, so the
 //! coordinator computes the ranks that one server would.
 
-use super::row::{Around, Costs, Next, Row};
+use super::row::{Costs, Next, Row, StageContext};
 use super::sort::Sort;
 use crate::catalog::KEY_STEPS;
 use crate::expression::Value;
@@ -13,8 +13,8 @@ use dovetail_command::{CmdError, Outcome};
 use dovetail_seam::index::{DocId, Metric};
 use std::collections::BTreeMap;
 
-/// The first columns of a row. Until it leaves the last fusion, the least value is the best: they hold the negated
-/// score of the text and the distance of the vector.
+/// The first columns of a row. Until the row leaves the last fusion, they hold the negated text
+/// score and the vector distance, so that the lowest value is the best in both.
 pub(super) const TEXT: usize = 0;
 pub(super) const VECTOR: usize = 1;
 /// The combined score, under the name that the client has chosen and as `__score`.
@@ -32,17 +32,18 @@ pub(super) enum Method {
 
 #[derive(Debug)]
 pub(super) struct Fusion {
-    /// `None` on a shard, whose rows leave as they came.
+    /// `None` on a shard, which passes on the values of its rows unchanged.
     method: Option<Method>,
     metric: Metric,
     /// Whether the rows are documents of this node.
     has_documents: bool,
     /// The best rows by [`TEXT`] and by [`VECTOR`].
     windows: [Sort; 2],
-    /// The rows that have left the windows, by their sequences, each with its combined score so far.
+    /// The rows that have left the windows, by sequence, each with its combined score so far.
     joined: BTreeMap<u64, (Row, f64)>,
     /// The rows by their combined scores; `None` if their order does not matter.
     ranked: Option<Sort>,
+    /// Whether [`Self::pop`] has returned a row.
     has_given: bool,
 }
 
@@ -64,8 +65,9 @@ fn similarity(metric: Metric, distance: f64) -> f64 {
     }
 }
 
-fn least_first(column: usize, most: usize) -> Sort {
-    Sort::new([(column, false)].into(), most)
+/// A sort that keeps the `limit` rows with the lowest values in `column`.
+fn least_first(column: usize, limit: usize) -> Sort {
+    Sort::new([(column, false)].into(), limit)
 }
 
 impl Fusion {
@@ -89,73 +91,88 @@ impl Fusion {
             method: None,
             metric: self.metric,
             has_documents: true,
-            windows: self.windows.each_ref().map(Sort::twin),
+            windows: self.windows.each_ref().map(Sort::empty_copy),
             joined: BTreeMap::new(),
             ranked: None,
             has_given: false,
         }
     }
 
-    pub(super) fn push(&mut self, row: &Row, around: &mut Around<'_>) -> Outcome {
+    /// Offers a hit to the window of each search that has found it.
+    pub(super) fn push(&mut self, row: &Row, context: &mut StageContext<'_>) -> Outcome {
         for (column, window) in self.windows.iter_mut().enumerate() {
             if row.get(column).is_none() || !window.admits(row) {
                 continue;
             }
-            if self.has_documents && around.view.may_have_expired(around.keyspace) {
+            if self.has_documents && context.view.may_have_expired(context.keyspace) {
                 // An expired key must not take a rank.
-                around.costs.steps += KEY_STEPS;
-                if !around.view.is_alive(around.index, around.keyspace, row.doc) {
+                context.costs.steps += KEY_STEPS;
+                if !context
+                    .view
+                    .is_alive(context.index, context.keyspace, row.doc)
+                {
                     break;
                 }
             }
-            window.push(row, around.costs)?;
+            window.push(row, context.costs)?;
         }
         Ok(())
     }
 
-    /// Does a step towards the next row, or gives it.
+    /// Returns the next row, or does one step towards it. It first joins the two windows, then sorts
+    /// the joined rows by their combined scores (unless `NOSORT` is given), and then returns them.
     pub(super) fn pop(&mut self, row: &mut Row, costs: &mut Costs) -> Result<Next, CmdError> {
         for column in [TEXT, VECTOR] {
             if self.windows[column].pop(row, costs) == Next::Row {
-                return self.join(column, row, costs).map(|()| Next::Later);
+                self.join(column, row, costs)?;
+                return Ok(Next::Later);
             }
         }
+
         if let Some((_, (first, score))) = self.joined.pop_first() {
             costs.release(first.bytes());
             *row = first;
             if let Some(ranked) = &mut self.ranked {
+                // The sort is ascending, and the best score must come first.
                 row.set(SCORE, Some(Value::Number(-score)));
-                return ranked.push(row, costs).map(|()| Next::Later);
+                ranked.push(row, costs)?;
+                return Ok(Next::Later);
             }
             row.position = row.sequence;
             return Ok(self.give(row, score));
         }
-        let next = self.ranked.as_mut().map(|it| it.pop(row, costs));
-        let negated = row.get(SCORE).and_then(Value::number);
-        Ok(match next.zip(negated) {
-            Some((Next::Row, negated)) => self.give(row, -negated),
-            _ => Next::End,
-        })
+
+        if let Some(ranked) = &mut self.ranked
+            && ranked.pop(row, costs) == Next::Row
+            && let Some(negated) = row.get(SCORE).and_then(Value::number)
+        {
+            return Ok(self.give(row, -negated));
+        }
+        Ok(Next::End)
     }
 
-    /// Adds a row that has left the window of `column`. Its position is its rank there.
+    /// Adds a row that has left the window of `column` to `joined`, and adds its share to the
+    /// combined score of its document. The position of the row is its rank in that window.
     fn join(&mut self, column: usize, row: &mut Row, costs: &mut Costs) -> Outcome {
         let mut value = row.get(column).and_then(Value::number).unwrap_or(f64::NAN);
         if self.method.is_some() {
+            // Turn the sort key into the score that the client sees.
             value = match column {
                 TEXT => -value,
                 _ => similarity(self.metric, value),
             };
         }
+
         let share = match self.method {
             Some(Method::Reciprocal { constant }) => 1.0 / (constant + row.position as f64),
             Some(Method::Linear(weights)) => weights[column] * value,
             None => 0.0,
         };
+
         let (mut joined, score) = match self.joined.remove(&row.sequence) {
-            Some(earlier) => {
-                costs.release(earlier.0.bytes());
-                earlier
+            Some((earlier, score)) => {
+                costs.release(earlier.bytes());
+                (earlier, score)
             }
             None => {
                 // A hit that was among the best of its shard need not be among those of the cluster.
@@ -164,6 +181,7 @@ impl Fusion {
                 (std::mem::take(row), 0.0)
             }
         };
+
         joined.set(column, Some(Value::Number(value)));
         costs.steps += 10 * u64::from((self.joined.len() + 1).ilog2());
         costs.hold(joined.bytes())?;
@@ -171,6 +189,7 @@ impl Fusion {
         Ok(())
     }
 
+    /// Writes the combined score into a row that leaves the stage. A shard has no such score.
     fn give(&mut self, row: &mut Row, score: f64) -> Next {
         self.has_given = true;
         for column in [COMBINED, SCORE] {
@@ -184,11 +203,14 @@ impl Fusion {
         (!self.has_given).then(|| self.joined.len() + self.ranked.as_ref().map_or(0, Sort::len))
     }
 
-    /// Up to `count` documents that it gives soon.
+    /// Up to `count` documents that [`Self::pop`] returns soon.
     pub(super) fn upcoming(&self, count: usize) -> Vec<DocId> {
-        let mut docs = (self.ranked.as_ref()).map_or_else(Vec::new, |it| it.upcoming(count));
+        let mut docs = match &self.ranked {
+            Some(ranked) => ranked.upcoming(count),
+            None => Vec::new(),
+        };
         let lacking = count - docs.len();
-        docs.extend(self.joined.values().take(lacking).map(|it| it.0.doc));
+        docs.extend(self.joined.values().take(lacking).map(|(row, _)| row.doc));
         docs
     }
 

@@ -1,7 +1,7 @@
-//! The stage of `GROUPBY`. It gives the groups in the order of their values.
+//! The stage of `GROUPBY`. It returns the groups in the order of their keys.
 
 use super::reducers::{Reducer, Role, State};
-use super::row::{Around, Costs, Next, Row};
+use super::row::{Costs, Next, Row, StageContext};
 use crate::expression::Value;
 use dovetail_base::map::{Map, map};
 use dovetail_command::{CmdError, Outcome};
@@ -52,11 +52,13 @@ impl Group {
         if !self.reducers.iter().all(Reducer::is_summable) {
             return None;
         }
+
+        // A summary row has the group's key in its first columns, then one summary per reducer.
         let width = self.columns.len();
         let columns = std::mem::replace(&mut self.columns, (0..width).collect());
         let mut parts = self.reducers.clone();
-        for (at, (merge, part)) in self.reducers.iter_mut().zip(&mut parts).enumerate() {
-            merge.of = Some(width + at);
+        for (position, (merge, part)) in self.reducers.iter_mut().zip(&mut parts).enumerate() {
+            merge.input = Some(width + position);
             merge.role = Role::Merge;
             part.role = Role::Part;
         }
@@ -65,57 +67,69 @@ impl Group {
 
     /// Adds a row to its group. If it has lists in the columns, it belongs to one group for each combination of their
     /// items.
-    pub(super) fn push(&mut self, row: &Row, around: &mut Around<'_>) -> Outcome {
+    pub(super) fn push(&mut self, row: &Row, context: &mut StageContext<'_>) -> Outcome {
         let items = |column: &usize| match row.get(*column) {
             Some(Value::List(items)) if !items.is_empty() => &items[..],
             Some(Value::List(_)) | None => &[Value::Null],
             Some(value) => std::slice::from_ref(value),
         };
+
         let lens = self.columns.iter().map(|column| items(column).len());
         let combinations = lens.fold(1, usize::saturating_mul);
         if combinations > COMBINATIONS_MAX {
             return Err(CmdError::text("The lists of a row make too many groups"));
         }
+
         for mut combination in 0..combinations {
             self.scratch.clear();
+            // Read `combination` as a number with one digit per column, which selects the item.
             for items in self.columns.iter().map(items) {
                 self.scratch.push(items[combination % items.len()].clone());
                 combination /= items.len();
             }
-            self.add(row, around)?;
+            self.add(row, context)?;
         }
         self.scratch.clear();
         Ok(())
     }
 
-    /// Adds a row to the group of the values in `scratch`.
-    fn add(&mut self, row: &Row, around: &mut Around<'_>) -> Outcome {
+    /// Adds a row to the group whose key is in `scratch`, and creates that group if it is new.
+    fn add(&mut self, row: &Row, context: &mut StageContext<'_>) -> Outcome {
         let key = &self.scratch[..];
         let reducers = &self.reducers;
-        let reduce = |states: &mut [State], around: &mut Around<'_>| {
-            let values = reducers.iter().flat_map(|it| [it.of, it.by]).flatten();
-            let mut values = values.filter_map(|column| row.get(column)).chain(key);
-            around.costs.spend(5 + 3 * reducers.len())?;
-            values.try_for_each(|it| around.costs.spend(it.bytes() / 16))?;
-            let mut pairs = reducers.iter().zip(states);
-            pairs.try_for_each(|(reducer, state)| reducer.add(state, row, around))
+        let reduce = |states: &mut [State], context: &mut StageContext<'_>| -> Outcome {
+            context.costs.spend(5 + 3 * reducers.len())?;
+            let columns = reducers
+                .iter()
+                .flat_map(|reducer| [reducer.input, reducer.by])
+                .flatten();
+            for value in columns.filter_map(|column| row.get(column)).chain(key) {
+                context.costs.spend(value.bytes() / 16)?;
+            }
+            for (reducer, state) in reducers.iter().zip(states) {
+                reducer.add(state, row, context)?;
+            }
+            Ok(())
         };
+
         if let Some(states) = self.few.get_mut(key) {
-            return reduce(states, around);
+            return reduce(states, context);
         }
-        around.costs.steps += 10 * u64::from((self.many.len() + 1).ilog2());
+
+        context.costs.steps += 10 * u64::from((self.many.len() + 1).ilog2());
         if let Some(states) = self.many.get_mut(key) {
-            return reduce(states, around);
+            return reduce(states, context);
         }
+
         let mut states: Box<[State]> = reducers.iter().map(|_| State::default()).collect();
-        reduce(&mut states, around)?;
-        around.costs.steps += 20;
-        around.costs.hold(bytes_of(key, &states))?;
+        reduce(&mut states, context)?;
+        context.costs.steps += 20;
+        context.costs.hold(bytes_of(key, &states))?;
         if self.few.len() < FEW_MAX {
-            self.few.insert(key.into(), states)
+            self.few.insert(key.into(), states);
         } else {
-            self.many.insert(key.into(), states)
-        };
+            self.many.insert(key.into(), states);
+        }
         Ok(())
     }
 
@@ -125,21 +139,28 @@ impl Group {
     }
 
     /// Moves one group from `few` to `many`. Returns false if `few` is empty.
-    fn settle(&mut self) -> bool {
-        let next = self.few.extract_if(|_, _| true).next();
-        next.map(|(key, states)| self.many.insert(key, states))
-            .is_some()
+    fn move_to_tree(&mut self) -> bool {
+        let Some((key, states)) = self.few.extract_if(|_, _| true).next() else {
+            return false;
+        };
+        self.many.insert(key, states);
+        true
     }
 
-    /// Gives the next group as a row: its values, then the results of the reducers.
+    /// Returns the next group as a row (its key, then the results of the reducers), or does one step
+    /// towards it.
     pub(super) fn pop(&mut self, row: &mut Row, costs: &mut Costs) -> Next {
         costs.steps += 20;
-        if self.settle() {
+        // The smallest key is only known when all groups are in the tree.
+        if self.move_to_tree() {
             return Next::Later;
         }
+
         let Some(mut first) = self.many.first_entry() else {
             return Next::End;
         };
+
+        // A reducer may need many calls. `scratch` has the results of those that have finished.
         let pairs = self.reducers.iter().zip(first.get_mut());
         for (reducer, state) in pairs.skip(self.scratch.len()) {
             let Some(result) = reducer.finish(state, costs) else {
@@ -148,6 +169,7 @@ impl Group {
             costs.copy(result.bytes());
             self.scratch.push(result);
         }
+
         self.given += 1;
         row.reset(0, self.given);
         let (key, states) = first.remove_entry();
@@ -160,7 +182,7 @@ impl Group {
     /// Frees a group, or a value of one. Returns false if there is none.
     pub(super) fn free(&mut self) -> bool {
         if self.many.is_empty() {
-            return self.settle();
+            return self.move_to_tree();
         }
         if let Some(mut first) = self.many.first_entry()
             && !first.get_mut().iter_mut().any(State::free)

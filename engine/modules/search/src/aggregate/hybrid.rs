@@ -44,7 +44,7 @@ pub(super) struct Hybrid<'a> {
     pub(super) is_unsorted: bool,
 }
 
-/// The options that a clause counts: names, each with a value.
+/// The options of a clause such as `KNN count name value ...`.
 struct Clause<'a> {
     title: &'static str,
     pairs: Vec<(&'a [u8], &'a [u8])>,
@@ -53,25 +53,30 @@ struct Clause<'a> {
 impl<'a> Clause<'a> {
     /// Reads the count and the options. Without a count, there are none.
     fn read(title: &'static str, options: &mut Options<'a>) -> Result<Self, String> {
-        let mut argv = Vec::new();
+        let mut args = Vec::new();
         if options.peek().and_then(parse_double).is_some() {
-            argv = counted(options, CLAUSE_MAX).map_err(|problem| bad(title, problem))?;
+            args = counted(options, CLAUSE_MAX).map_err(|problem| bad(title, problem))?;
         }
-        if !argv.len().is_multiple_of(2) {
+        if !args.len().is_multiple_of(2) {
             return Err(bad(title, "Expected pairs of a name and a value"));
         }
-        let pairs = argv.chunks_exact(2).map(|it| (it[0], it[1])).collect();
+        let pairs = args
+            .chunks_exact(2)
+            .map(|pair| (pair[0], pair[1]))
+            .collect();
         Ok(Self { title, pairs })
     }
 
-    /// Takes the value of `option` out.
+    /// Removes `option`, and returns its value.
     fn take(&mut self, option: &str) -> Option<&'a [u8]> {
-        let at = self.pairs.iter().position(|it| is(it.0, option))?;
-        Some(self.pairs.remove(at).1)
+        let position = self.pairs.iter().position(|(name, _)| is(name, option))?;
+        Some(self.pairs.remove(position).1)
     }
 
+    /// Takes a positive integer.
     fn positive(&mut self, option: &str) -> Result<Option<usize>, String> {
-        let read = |arg| whole_number(Some(arg), 1..=usize::MAX).map_err(|it| bad(option, it));
+        let read =
+            |arg| whole_number(Some(arg), 1..=usize::MAX).map_err(|problem| bad(option, problem));
         self.take(option).map(read).transpose()
     }
 
@@ -96,7 +101,8 @@ fn value<'a>(options: &mut Options<'a>, option: &str) -> Result<&'a [u8], String
 }
 
 impl<'a> Hybrid<'a> {
-    /// Reads from the options of SEARCH to the end of COMBINE. The arguments begin at `from`.
+    /// Reads from the options of SEARCH to the end of COMBINE. Errors count positions from the
+    /// argument at `from`.
     pub(super) fn read(
         options: &mut Options<'a>,
         from: usize,
@@ -111,6 +117,7 @@ impl<'a> Hybrid<'a> {
                 return Err(unknown(arg, options.position() - from, "SEARCH"));
             }
         }
+
         let field = value(options, "VSIM")?.strip_prefix(b"@");
         let mut hybrid = Self {
             similarity: Similarity {
@@ -128,12 +135,14 @@ impl<'a> Hybrid<'a> {
             names,
             is_unsorted: false,
         };
+
         hybrid.read_reach(options)?;
         hybrid.read_name(VECTOR, options)?;
         if options.take("FILTER") {
             hybrid.read_filter(options)?;
             hybrid.read_name(VECTOR, options)?;
         }
+
         if options.take("COMBINE") {
             hybrid.read_method(options)?;
             hybrid.read_name(COMBINED, options)?;
@@ -151,16 +160,19 @@ impl<'a> Hybrid<'a> {
 
     /// Reads KNN or RANGE, if one comes next.
     fn read_reach(&mut self, options: &mut Options<'a>) -> Result<(), String> {
-        let Some(title) = ["KNN", "RANGE"].into_iter().find(|it| options.take(it)) else {
+        let Some(title) = ["KNN", "RANGE"]
+            .into_iter()
+            .find(|title| options.take(title))
+        else {
             return Ok(());
         };
         let mut clause = Clause::read(title, options)?;
         self.similarity.reach = if title == "KNN" {
-            let ratio = clause.number("SHARD_K_RATIO", |it| it > 0.0 && it <= 1.0)?;
+            let ratio = clause.number("SHARD_K_RATIO", |ratio| ratio > 0.0 && ratio <= 1.0)?;
             self.shard_ratio = ratio.unwrap_or(1.0);
             Reach::Nearest(clause.positive("K")?.unwrap_or(K_DEFAULT))
         } else {
-            let radius = clause.number("RADIUS", |it| it >= 0.0)?;
+            let radius = clause.number("RADIUS", |radius| radius >= 0.0)?;
             Reach::Within(radius.ok_or_else(|| clause.missing("RADIUS"))?)
         };
         self.names[VECTOR] = clause.take(YIELD);
@@ -171,23 +183,29 @@ impl<'a> Hybrid<'a> {
     /// Reads what follows the FILTER of VSIM. Redis 8.4 has no count there, and later versions have one.
     fn read_filter(&mut self, options: &mut Options<'a>) -> Result<(), String> {
         let count = options.peek().and_then(parse_u64);
-        options.skip(count.is_some().into());
+        if count.is_some() {
+            options.skip(1);
+        }
         let start = options.position();
         self.filter = Some(value(options, "FILTER")?);
+
         loop {
-            self.similarity.options.push(if options.take("POLICY") {
+            if options.take("POLICY") {
                 let policy = value(options, "POLICY")?;
-                let is_ad_hoc = is(policy, "ADHOC");
-                (
-                    b"hybrid_policy",
-                    if is_ad_hoc { b"adhoc_bf" } else { policy },
-                )
+                let policy: &[u8] = if is(policy, "ADHOC") {
+                    b"adhoc_bf"
+                } else {
+                    policy
+                };
+                self.similarity.options.push((b"hybrid_policy", policy));
             } else if options.take("BATCH_SIZE") {
-                (b"batch_size", value(options, "BATCH_SIZE")?)
+                let size = value(options, "BATCH_SIZE")?;
+                self.similarity.options.push((b"batch_size", size));
             } else {
                 break;
-            });
+            }
         }
+
         if count.is_some_and(|count| count != (options.position() - start) as u64) {
             return Err(bad("FILTER", "The count does not match its arguments"));
         }
@@ -196,38 +214,45 @@ impl<'a> Hybrid<'a> {
 
     /// Reads what follows COMBINE.
     fn read_method(&mut self, options: &mut Options<'a>) -> Result<(), String> {
-        let title = ["RRF", "LINEAR"].into_iter().find(|it| options.take(it));
+        let title = ["RRF", "LINEAR"]
+            .into_iter()
+            .find(|title| options.take(title));
         let title = title.ok_or_else(|| bad("COMBINE", "Expected RRF or LINEAR"))?;
         let mut clause = Clause::read(title, options)?;
+
         self.method = if title == "RRF" {
-            let constant = clause.number("CONSTANT", |it| it >= 0.0)?;
+            let constant = clause.number("CONSTANT", |constant| constant >= 0.0)?;
             Method::Reciprocal {
                 constant: constant.unwrap_or(CONSTANT_DEFAULT),
             }
         } else {
             let alpha = clause.number("ALPHA", |_| true)?;
-            Method::Linear(match (alpha, clause.number("BETA", |_| true)?) {
+            let beta = clause.number("BETA", |_| true)?;
+            Method::Linear(match (alpha, beta) {
                 (Some(alpha), Some(beta)) => [alpha, beta],
                 (Some(_), None) => return Err(clause.missing("BETA")),
                 (None, Some(_)) => return Err(clause.missing("ALPHA")),
                 (None, None) => WEIGHTS_DEFAULT,
             })
         };
+
         self.window = clause.positive("WINDOW")?.unwrap_or(WINDOW_DEFAULT);
         self.names[COMBINED] = clause.take(YIELD);
-        clause.pairs.first().map_or(Ok(()), |(name, _)| {
+        if let Some((name, _)) = clause.pairs.first() {
             let problem = format!("Unknown or repeated option `{}`", shown(name));
-            Err(bad(title, &problem))
-        })
+            return Err(bad(title, &problem));
+        }
+        Ok(())
     }
 
-    /// Prepares the search for `text` and that for the vector, on one view. `shards` is the number of nodes that
-    /// share the vector search.
+    /// Prepares the search for `text` and the vector search, and returns them in this order. Both use
+    /// one view of the index. `shards` is the number of nodes that share the vector search.
     pub(super) fn searches(
         &self,
         ctx: &Ctx<'_>,
         shared: &SharedIndex,
-        (text, options): (&[u8], &matching::Request<'_>),
+        text: &[u8],
+        options: &matching::Request<'_>,
         shards: usize,
         budget: Budget,
     ) -> Result<[Search; 2], String> {
@@ -237,38 +262,50 @@ impl<'a> Hybrid<'a> {
             let root = query.without_vectors();
             root.ok_or_else(|| format!("Vector expressions are not allowed in FT.HYBRID {clause}"))
         };
+
         let mut text = parse(text, "SEARCH")?;
         text.unscore_tags();
-        let filter = self.filter.map(|it| parse(it, "FILTER")).transpose()?;
+
+        let filter = self
+            .filter
+            .map(|filter| parse(filter, "FILTER"))
+            .transpose()?;
         let filter = filter.unwrap_or_else(|| Node::from(Test::All));
         let mut similar = (self.similarity).query(index.schema(), options.parameters(), filter)?;
         if let Some(knn) = &mut similar.knn {
+            // `SHARD_K_RATIO` lowers K, but all shards together must still find enough hits.
             let wanted = knn.count.min(self.window);
             knn.count = share(wanted, self.shard_ratio).max(wanted.div_ceil(shards));
         }
         drop(index);
+
         let mut text = options.search(ctx, shared, text.into(), true, budget);
         let mut similar = options.search(ctx, shared, similar, false, ctx.pooled_budget());
         similar.share_view(&mut text);
         Ok([text, similar])
     }
 
-    /// The names of the columns that the fusion fills.
+    /// The names of the columns that the fusion fills. Fails if a `YIELD_SCORE_AS` name is taken.
     pub(super) fn columns(&self, schema: &Schema) -> Result<Vec<Vec<u8>>, String> {
         let mut columns: Vec<Vec<u8>> = Vec::new();
         for name in self.names {
-            let problem = match name {
-                Some(name) if schema.field(name).is_some() => "already exists in schema",
-                Some(KEY_NAME | SCORE_NAME) => "is reserved",
-                Some(name) if columns.iter().any(|it| it == name) => "specified more than once",
-                _ => {
-                    columns.push(name.unwrap_or(HIDDEN).to_vec());
-                    continue;
-                }
+            let Some(name) = name else {
+                columns.push(HIDDEN.to_vec());
+                continue;
             };
-            let name = shown(name.unwrap_or_default());
-            return Err(format!("Property `{name}` {problem}"));
+            let refuse = |problem: &str| Err(format!("Property `{}` {problem}", shown(name)));
+            if schema.field(name).is_some() {
+                return refuse("already exists in schema");
+            }
+            if name == KEY_NAME || name == SCORE_NAME {
+                return refuse("is reserved");
+            }
+            if columns.iter().any(|column| column == name) {
+                return refuse("specified more than once");
+            }
+            columns.push(name.to_vec());
         }
+
         columns.push(SCORE_NAME.to_vec());
         Ok(columns)
     }
@@ -307,29 +344,34 @@ impl<'a> Hybrid<'a> {
     pub(super) fn plan(
         &self,
         plan: &mut Plan<'_>,
-        (form, steps): (Form, Vec<Step<'_>>),
+        form: Form,
+        steps: Vec<Step<'_>>,
         budget: &Budget,
     ) -> Result<(), String> {
         plan.stages
             .push(Stage::Fuse(self.fusion(form, plan.schema)?));
         plan.add(Step::Load(vec![(KEY_NAME, KEY_NAME)]), budget)?;
+
         let is_load = |step: &Step<'_>| matches!(step, Step::Load(_) | Step::LoadAll);
         let mut shows_key = !steps.iter().any(is_load);
         let mut shows_score = shows_key && self.names[COMBINED].is_none();
+
         for mut step in steps {
             if let Step::Apply(_, name) = step {
                 shows_key |= name == KEY_NAME;
                 shows_score |= name == SCORE_NAME;
             } else if let Step::Load(paths) = &mut step {
-                shows_key |= paths.iter().any(|it| it.1 == KEY_NAME);
-                shows_score |= paths.iter().any(|it| it.1 == SCORE_NAME);
+                shows_key |= paths.iter().any(|(_, name)| *name == KEY_NAME);
+                shows_score |= paths.iter().any(|(_, name)| *name == SCORE_NAME);
                 self.refuse_reserved_names(paths)?;
-                for (score, name) in paths.extract_if(.., |it| self.is_score(it.0)) {
+                // A score is not in the document, so loading it means copying its column.
+                for (score, name) in paths.extract_if(.., |(path, _)| self.is_score(path)) {
                     plan.add(Step::Apply(Expression::of_property(score), name), budget)?;
                 }
             }
             plan.add(step, budget)?;
         }
+
         for (column, is_shown) in [(SCORE, shows_score), (KEY, shows_key)] {
             if !is_shown && !plan.is_grouped {
                 plan.names[column] = HIDDEN.to_vec();

@@ -1,6 +1,6 @@
-//! The stage that gives a row values of its document.
+//! The stage that loads values of a document into its row.
 
-use super::row::{Around, Row};
+use super::row::{Row, StageContext};
 use crate::budget::RowBudget;
 use crate::catalog::{Index, Source};
 use crate::expression::Value;
@@ -43,8 +43,9 @@ pub(super) struct Load {
 impl Load {
     /// Whether it needs the values of the keys.
     pub(super) fn reads_values(&self) -> bool {
-        let reads =
-            |it: &(_, Origin)| !matches!(it.1, Origin::Key | Origin::Terms | Origin::Sorted(_));
+        let reads = |(_, origin): &(_, Origin)| {
+            !matches!(origin, Origin::Key | Origin::Terms | Origin::Sorted(_))
+        };
         self.loads_all || self.columns.iter().any(reads)
     }
 
@@ -60,16 +61,27 @@ impl Load {
         (!self.loads_all).then(|| paths.collect())
     }
 
-    /// Fills `row`. Returns false if it needs the value of a key that had expired.
-    pub(super) fn run(&self, row: &mut Row, around: &mut Around<'_>) -> Result<bool, CmdError> {
-        let index = around.index;
-        let keyspace = around.keyspace;
+    /// Fills the columns of `row`. Returns false if the row is dropped, because its key had expired.
+    pub(super) fn run(
+        &self,
+        row: &mut Row,
+        context: &mut StageContext<'_>,
+    ) -> Result<bool, CmdError> {
+        let index = context.index;
+        let keyspace = context.keyspace;
         let doc = row.doc;
+
+        // First take the values that the index has, and find out whether the key must be read.
         let mut reads_key = self.loads_all;
         for (column, origin) in &self.columns {
             match origin {
-                Origin::Key => row.set(*column, index.document(doc).map(|it| Value::text(it.key))),
-                Origin::Terms => row.set(*column, terms(doc, around)?),
+                Origin::Key => row.set(
+                    *column,
+                    index
+                        .document(doc)
+                        .map(|document| Value::text(document.key)),
+                ),
+                Origin::Terms => row.set(*column, terms(doc, context)?),
                 Origin::SortedOrList(field, _) if index.has_list(*field, doc) => reads_key = true,
                 Origin::Sorted(field) | Origin::SortedOrList(field, _) => {
                     row.set(*column, index.sort_value(*field, doc))
@@ -77,22 +89,23 @@ impl Load {
                 Origin::Numbers(..) | Origin::Path(_) | Origin::Digits(_) => reads_key = true,
             }
             let bytes = row.get(*column).map_or(0, Value::bytes);
-            around.costs.row.reserve(bytes).map_err(CmdError::text)?;
+            context.costs.row.reserve(bytes).map_err(CmdError::text)?;
         }
         if !reads_key {
             return Ok(true);
         }
-        let budget = &around.costs.row;
+
+        let budget = &context.costs.row;
         let mut steps = 0;
         let fill = |source: Source<'_>| self.read(&source, index, row, budget);
-        let read = around.view.read(
+        let read = context.view.read(
             (index, keyspace),
             (doc, false),
             (budget, &mut steps),
             || self.paths(),
             fill,
         )?;
-        around
+        context
             .costs
             .spend(usize::try_from(steps).unwrap_or(usize::MAX))?;
         Ok(read.transpose().map_err(CmdError::text)?.is_some())
@@ -107,12 +120,14 @@ impl Load {
         budget: &RowBudget,
     ) -> Result<(), String> {
         let key_type = index.schema().key_type;
+        // Later stages compute with `plain`, and the reply shows `shown`.
         let shown_as = |plain: Option<Value>, shown: Value| match plain {
             Some(plain) => Value::Shown(Rc::new((plain, shown))),
             None => shown,
         };
+
         for (column, origin) in &self.columns {
-            let (path, number) = match origin {
+            let (path, indexed_number) = match origin {
                 Origin::Path(path) | Origin::Digits(path) => (path, None),
                 Origin::SortedOrList(field, _) if !index.has_list(*field, row.doc) => continue,
                 Origin::SortedOrList(field, path) | Origin::Numbers(field, path) => {
@@ -126,8 +141,8 @@ impl Load {
             };
             let value = match origin {
                 Origin::Digits(_) => shown_as(value.number().map(Value::Number), value),
-                _ if number.is_some() && !matches!(value, Value::Number(_)) => {
-                    shown_as(number.map(Value::Number), value)
+                _ if indexed_number.is_some() && !matches!(value, Value::Number(_)) => {
+                    shown_as(indexed_number.map(Value::Number), value)
                 }
                 // From dialect 3 on, replies show all values of a path, but only the first one counts.
                 _ if key_type == KeyType::Json && self.dialect >= 3 => {
@@ -137,6 +152,7 @@ impl Load {
             };
             row.set(*column, Some(value));
         }
+
         let mut outcome = Ok(());
         if self.loads_all {
             source.each(self.dialect, &mut |name, value| {
@@ -153,11 +169,16 @@ impl Load {
 }
 
 /// The value of [`Origin::Terms`], if there are any.
-fn terms(doc: DocId, around: &mut Around<'_>) -> Result<Option<Value>, CmdError> {
-    let Some(search) = around.search.as_mut() else {
+fn terms(doc: DocId, context: &mut StageContext<'_>) -> Result<Option<Value>, CmdError> {
+    let Some(search) = context.search.as_mut() else {
         return Ok(None);
     };
-    let (terms, steps) = search.matched_terms(around.index, doc)?;
-    around.costs.steps += steps;
-    Ok((!terms.is_empty()).then(|| Value::List(terms.iter().map(|it| Value::text(it)).collect())))
+    let (terms, steps) = search.matched_terms(context.index, doc)?;
+    context.costs.steps += steps;
+    if terms.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(Value::List(
+        terms.iter().map(|term| Value::text(term)).collect(),
+    )))
 }

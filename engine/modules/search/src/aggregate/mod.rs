@@ -1,9 +1,9 @@
 //! The steps of FT.AGGREGATE and FT.HYBRID.
 //!
-//! Each hit of the search becomes a row, and passes through the stages until one of them holds it: a sorting or a
-//! grouping. When the search is done, each such stage in turn gives its rows to those after it. Rows that pass the last
-//! stage are written to a page. The work can pause after each row, for other clients or until the next read of a
-//! cursor.
+//! Each hit of the search becomes a row, and passes through the stages until a sort or a grouping
+//! holds it. When the search is done, these stages are drained one after the other, each into the
+//! stages after it. Rows that pass the last stage are written to a page. The work can pause after
+//! each row, for other clients or until the next read of a cursor.
 //!
 //! | module | task |
 //! | --- | --- |
@@ -53,20 +53,26 @@ use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_seam::index::{DocId, Progress, Steps};
 use feed::Feed;
 use plan::Plan;
-use row::{Around, Costs, Next, Row};
-use split::{counting, split};
+use row::{Costs, Next, Row, StageContext};
+use split::{Counting, counting, split};
 use stage::Stage;
 use std::fmt;
 use std::mem::take;
 
-/// The steps of taking a row from the search or from a stage.
+/// The cost, in steps, of taking a row from the search or from a stage.
 const ROW_STEPS: u64 = 3;
+
+/// A cost that ends the time slice, but cannot overflow when other costs are added.
+const END_OF_SLICE: u64 = u64::MAX / 2;
 
 /// Which of the stages an aggregation runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
+    /// All stages, outside a cluster.
     Whole,
+    /// The first stages, whose rows go to the coordinator.
     Shard,
+    /// The last stages, whose rows come from the shards.
     Coordinator,
 }
 
@@ -104,10 +110,10 @@ struct Pipeline {
     /// The columns after the last stage.
     names: Vec<Vec<u8>>,
     /// The position of the stage from which [`Self::pull`] takes rows at present.
-    giving: usize,
-    /// The total of a reply is the number of rows that enter the stages at this position. After a grouping, it is the
-    /// number of groups instead.
-    counted: usize,
+    draining: usize,
+    /// The total of a reply is the number of rows that are pushed in at this position; `None` if no
+    /// rows are counted. After a grouping or a fusion, the total is the number of its rows instead.
+    counted: Option<usize>,
     /// The position of the last stage that reads documents.
     last_load: Option<usize>,
     adds_scores: bool,
@@ -119,159 +125,172 @@ impl Pipeline {
         &mut self,
         from: usize,
         row: &mut Row,
-        around: &mut Around<'_>,
+        context: &mut StageContext<'_>,
         page: &mut Page,
     ) -> Outcome {
-        around.costs.row = RowBudget::new(around.costs.limits);
+        context.costs.row = RowBudget::new(context.costs.limits);
         if !row.values.is_empty() || !row.fields.is_empty() {
-            around.costs.row.allow(row.bytes() as u64);
+            context.costs.row.allow(row.bytes() as u64);
         }
-        let outcome = self.pass(from, row, around, page);
-        around.costs.steps += around.costs.row.steps();
+        let outcome = self.pass(from, row, context, page);
+        context.costs.steps += context.costs.row.steps();
         outcome
     }
 
+    /// Runs the stages from `from` on, until one drops or holds the row. Adds it to `page` otherwise.
     fn pass(
         &mut self,
         from: usize,
         row: &mut Row,
-        around: &mut Around<'_>,
+        context: &mut StageContext<'_>,
         page: &mut Page,
     ) -> Outcome {
-        page.count = page.count.saturating_add((from == self.counted).into());
-        for (at, stage) in self.stages.iter_mut().enumerate().skip(from) {
-            let passes = stage.push(row, around)?;
-            if self.last_load == Some(at) {
-                // A client that changes each document that its cursor has returned must not make the index keep them.
-                around.view.release(row.doc);
+        page.count = page
+            .count
+            .saturating_add((self.counted == Some(from)).into());
+
+        for (position, stage) in self.stages.iter_mut().enumerate().skip(from) {
+            let passes = stage.push(row, context)?;
+            if self.last_load == Some(position) {
+                // The view no longer needs this document. Otherwise, a client that changes each
+                // document that its cursor returns would make the index keep all old versions.
+                context.view.release(row.doc);
             }
             if !passes {
                 return Ok(());
             }
-            self.counters[at] += 1;
+
+            self.counters[position] += 1;
             if let Stage::Limit { left: 0, .. } = stage {
                 // The limit is reached, so the earlier stages need not give their remaining rows.
-                self.giving = at;
+                self.draining = position;
             }
         }
-        page.add(row, &self.names, around.costs)
+
+        page.add(row, &self.names, context.costs)
     }
 
     /// Whether a limit is reached, so that the source need not give more rows.
     fn has_enough(&self) -> bool {
         self.stages
             .iter()
-            .any(|it| matches!(it, Stage::Limit { left: 0, .. }))
+            .any(|stage| matches!(stage, Stage::Limit { left: 0, .. }))
     }
 
-    /// Up to `count` documents whose values are loaded next.
+    /// Up to `count` documents whose values are loaded next, so that cold ones can be read ahead.
     fn upcoming(&self, search: &mut Search, count: usize) -> Vec<DocId> {
+        // Whether a row that enters at `from` has its key read before a stage holds it.
         let loads_from = |from: usize| {
-            let holds = |it: &&Stage| {
-                matches!(
-                    it,
-                    Stage::Order(_) | Stage::Sort(_) | Stage::Group(_) | Stage::Fuse(_)
-                )
-            };
-            let mut passed = self.stages[from..].iter().take_while(|it| !holds(it));
-            passed.any(|it| matches!(it, Stage::Load(load) if load.reads_values()))
+            let mut passed = self.stages[from..]
+                .iter()
+                .take_while(|stage| !stage.holds_rows());
+            passed.any(Stage::reads_values)
         };
-        match (search.is_done(), self.stages.get(self.giving)) {
+
+        match (search.is_done(), self.stages.get(self.draining)) {
             (false, _) => search.upcoming(count, loads_from(0)),
-            (true, Some(Stage::Order(order))) if loads_from(self.giving + 1) => {
+            (true, Some(Stage::Order(order))) if loads_from(self.draining + 1) => {
                 order.upcoming(count)
             }
-            (true, Some(Stage::Sort(sort))) if loads_from(self.giving + 1) => sort.upcoming(count),
+            (true, Some(Stage::Sort(sort))) if loads_from(self.draining + 1) => {
+                sort.upcoming(count)
+            }
             (true, Some(Stage::Fuse(fusion))) if loads_from(1) => fusion.upcoming(count),
             _ => Vec::new(),
         }
     }
 
-    /// Takes the hits of `search`.
+    /// Runs `search` for a time slice, and pushes each of its hits as a row into the first stage.
     fn read_search(
         &mut self,
         search: &mut Search,
-        around: &mut Around<'_>,
+        context: &mut StageContext<'_>,
         page: &mut Page,
         steps: &mut Steps,
     ) -> Result<Progress, CmdError> {
         let is_hybrid = matches!(self.stages.first(), Some(Stage::Fuse(_)));
         let mut row = Row::default();
         let mut outcome = Ok(());
-        let progress = search.advance(around.keyspace, steps, &mut |index, hit| {
+
+        let progress = search.advance(context.keyspace, steps, &mut |index, hit| {
             row.reset(hit.doc, index.sequence_of(hit.doc));
             if is_hybrid {
                 fusion::set_hit(&mut row, hit);
             } else {
-                let distances = hit.distances.iter().map(|it| it.map(Value::Number));
+                let distances = hit
+                    .distances
+                    .iter()
+                    .map(|distance| distance.map(Value::Number));
                 row.values.extend(distances);
             }
             if self.adds_scores {
                 row.values.push(Some(Value::Number(hit.score)));
             }
+
             if outcome.is_ok() {
-                outcome = self.push(0, &mut row, around, page);
+                outcome = self.push(0, &mut row, context, page);
             }
-            // Only on a shard can a hit pass all stages at once. When that fills the page, or fails, report enough steps to end
-            // the time slice.
-            let ending = if page.is_full() || outcome.is_err() {
-                u64::MAX / 2
-            } else {
-                0
-            };
-            ROW_STEPS + ending + take(&mut around.costs.steps)
+
+            // Only on a shard can a hit pass all stages at once. When that fills the page, or
+            // fails, the search must stop.
+            let must_stop = page.is_full() || outcome.is_err();
+            let ending = if must_stop { END_OF_SLICE } else { 0 };
+            ROW_STEPS + ending + take(&mut context.costs.steps)
         });
         outcome.and(progress)
     }
 
-    /// Takes the rows of the shards, and then goes on like [`Self::pull`].
+    /// On a coordinator: pushes the rows of the shards into the first stage, and then calls
+    /// [`Self::pull`]. Also returns [`Progress::More`] if it needs another batch from a shard.
     fn read_feed(
         &mut self,
         feed: &mut Feed,
-        around: &mut Around<'_>,
+        context: &mut StageContext<'_>,
         page: &mut Page,
         steps: &mut Steps,
     ) -> Result<Progress, CmdError> {
         let mut row = Row::default();
         while !page.is_full() && !self.has_enough() {
-            if feed.has_row() {
-                feed.next_row(&mut row, around.costs)?;
-                self.push(0, &mut row, around, page)?;
-            } else if feed.open_shards().next().is_none() {
+            if !feed.has_row() {
+                if feed.open_shards().next().is_some() {
+                    return Ok(Progress::More);
+                }
                 break;
-            } else {
-                return Ok(Progress::More);
             }
-            if !steps.spend(ROW_STEPS + take(&mut around.costs.steps)) {
+            feed.next_row(&mut row, context.costs)?;
+            self.push(0, &mut row, context, page)?;
+            if !steps.spend(ROW_STEPS + take(&mut context.costs.steps)) {
                 return Ok(Progress::More);
             }
         }
-        self.pull(around, page, steps)
+
+        self.pull(context, page, steps)
     }
 
     /// Takes rows from the stages that hold them, until the page is full or all are empty.
     fn pull(
         &mut self,
-        around: &mut Around<'_>,
+        context: &mut StageContext<'_>,
         page: &mut Page,
         steps: &mut Steps,
     ) -> Result<Progress, CmdError> {
         let mut row = Row::default();
         while !page.is_full()
-            && let Some(stage) = self.stages.get_mut(self.giving)
+            && let Some(stage) = self.stages.get_mut(self.draining)
         {
             if let Some(total) = stage.total() {
                 page.count = total as u64;
             }
-            match stage.pop(&mut row, around)? {
+            match stage.pop(&mut row, context)? {
                 Next::Row => {
-                    self.counters[self.giving] += 1;
-                    self.push(self.giving + 1, &mut row, around, page)?;
+                    self.counters[self.draining] += 1;
+                    self.push(self.draining + 1, &mut row, context, page)?;
                 }
                 Next::Later => {}
-                Next::End => self.giving += 1,
+                Next::End => self.draining += 1,
             }
-            if !steps.spend(ROW_STEPS + take(&mut around.costs.steps)) {
+
+            if !steps.spend(ROW_STEPS + take(&mut context.costs.steps)) {
                 return Ok(Progress::More);
             }
         }
@@ -279,7 +298,7 @@ impl Pipeline {
     }
 }
 
-/// The search of a request, and the second one if it has two.
+/// Prepares the search of a request. The second result is the vector search, if it runs both.
 fn searches(
     ctx: &Ctx<'_>,
     index: &SharedIndex,
@@ -291,15 +310,17 @@ fn searches(
     if side != Side::Shard {
         options.check_format(index.borrow().schema(), ctx.reply.protocol)?;
     }
+
     let Some(hybrid) = &request.hybrid else {
         let search = options.start(ctx, index, request.query, request.adds_scores, budget)?;
         return Ok((search, None));
     };
+
     let shards = match side {
-        Side::Shard => shards::list(ctx).map_or(1, |it| it.len().max(1)),
+        Side::Shard => shards::list(ctx).map_or(1, |nodes| nodes.len().max(1)),
         _ => 1,
     };
-    let [text, vectors] = hybrid.searches(ctx, index, (request.query, options), shards, budget)?;
+    let [text, vectors] = hybrid.searches(ctx, index, request.query, options, shards, budget)?;
     Ok(match request.form {
         Form::Text => (text, None),
         Form::Vectors => (vectors, None),
@@ -307,7 +328,7 @@ fn searches(
     })
 }
 
-/// Makes stages of the steps of `request`, for the hits of `search`.
+/// Turns the steps of `request` into stages for the hits of `search`.
 fn plan<'s>(
     ctx: &mut Ctx<'_>,
     schema: &'s Schema,
@@ -318,19 +339,26 @@ fn plan<'s>(
         Some(hybrid) => hybrid.columns(schema)?,
         None => search.distance_names().to_vec(),
     };
-    names.extend(request.adds_scores.then(|| b"__score".to_vec()));
+
+    if request.adds_scores {
+        names.push(b"__score".to_vec());
+    }
     let dialect = request.matching.dialect(&ctx.config.search);
     let mut plan = Plan::new(schema, names, dialect, ctx.rng.bits());
+
     let (steps, budget) = (take(&mut request.steps), search.budget());
     match &request.hybrid {
-        Some(hybrid) => hybrid.plan(&mut plan, (request.form, steps), budget)?,
-        None => steps.into_iter().try_for_each(|it| plan.add(it, budget))?,
+        Some(hybrid) => hybrid.plan(&mut plan, request.form, steps, budget)?,
+        None => steps
+            .into_iter()
+            .try_for_each(|step| plan.add(step, budget))?,
     }
     Ok(plan)
 }
 
 impl Aggregation {
-    /// Prepares the aggregation of `index` that `request` asks for. Its stages may hold `room` bytes.
+    /// Prepares the aggregation of `index` that `request` asks for: starts its searches, plans its
+    /// stages, and keeps those that run on `side`. The stages may hold `room` bytes.
     pub(crate) fn start(
         ctx: &mut Ctx<'_>,
         index: SharedIndex,
@@ -345,18 +373,26 @@ impl Aggregation {
         let mut plan = plan(ctx, borrowed.schema(), &mut request, &search)?;
         let nearest = search.query().knn.as_ref().map(|knn| knn.count);
         let orders_hits = plan.order_hits(nearest, hits_have_values);
-        // Like Redis, it counts only the documents that were needed up to the first row, unless WITHCOUNT is given.
-        let counted = usize::from(orders_hits && !request.counts_all);
+
+        // Like Redis, count only the documents that were needed for the first row, unless
+        // WITHCOUNT is given. These are the rows that the ordering stage has let out by then.
+        let counts_needed_only = orders_hits && !request.counts_all;
+        // Each shard can put its own hits in document order, but the nearest K need all shards.
         let local = usize::from(orders_hits && nearest.is_none());
         let (mut stages, counted, feed) = match side {
-            Side::Whole => (plan.stages, counted, None),
-            Side::Shard => (split(plan.stages, local, plan.width).0, 0, None),
+            Side::Whole => (plan.stages, Some(usize::from(counts_needed_only)), None),
+            Side::Shard => (split(plan.stages, local, plan.width).shard, Some(0), None),
             Side::Coordinator => {
-                let (_, stages) = split(plan.stages, local, plan.width);
-                let (counted, hits) = counting(&stages, counted == 1, nearest);
-                (stages, counted, Some(Feed::new(hits)))
+                let stages = split(plan.stages, local, plan.width).coordinator;
+                let (counted, hits_max) = match counting(&stages, counts_needed_only, nearest) {
+                    Counting::Rows { position } => (Some(position), 0),
+                    Counting::ShardHits { max } => (None, max),
+                    Counting::Fusion => (None, 0),
+                };
+                (stages, counted, Some(Feed::new(hits_max)))
             }
         };
+
         if let [Stage::Count] = stages[..] {
             search.only_count();
         } else if side != Side::Shard
@@ -365,6 +401,7 @@ impl Aggregation {
         {
             stages.push(Stage::Limit { skip: 0, left });
         }
+
         let names = plan.names;
         let loads = plan.loads;
         drop(borrowed);
@@ -392,14 +429,17 @@ impl Aggregation {
             },
             pipeline: Pipeline {
                 counters: vec![0; stages.len()],
-                last_load: stages.iter().rposition(|it| matches!(it, Stage::Load(_))),
+                last_load: stages
+                    .iter()
+                    .rposition(|stage| matches!(stage, Stage::Load(_))),
                 stages,
                 names,
-                giving: 0,
+                draining: 0,
                 adds_scores: request.adds_scores,
                 counted,
             },
         };
+
         if aggregation.paging.is_some() || side == Side::Shard {
             // A cursor lasts long. If its view is pinned from the start, the search narrows it to the hits.
             aggregation.before_pause(ctx);
@@ -417,14 +457,16 @@ impl Aggregation {
     ) -> Result<Progress, CmdError> {
         page.rows.is_expanded = self.is_expanded && ctx.reply.is_resp3();
         if self.costs.claim.is_large() {
+            // Before this aggregation grows further, free the memory of discarded cursors.
             let catalog = state::<Catalog>(ctx);
             if catalog.borrow_mut().cursors.free_discarded(steps) == Progress::More {
                 return Ok(Progress::More);
             }
         }
+
         let view = self.search.shared_view();
         let index = self.index.borrow();
-        let mut around = Around {
+        let mut context = StageContext {
             view: &view,
             index: &index,
             keyspace: ctx.keyspace,
@@ -432,31 +474,35 @@ impl Aggregation {
             costs: &mut self.costs,
             search: None,
         };
+
         if let Some(feed) = &mut self.feed {
-            return self.pipeline.read_feed(feed, &mut around, page, steps);
+            return self.pipeline.read_feed(feed, &mut context, page, steps);
         }
-        for search in [&mut self.search]
-            .into_iter()
-            .chain(&mut self.vector_search)
-        {
+
+        for search in std::iter::once(&mut self.search).chain(&mut self.vector_search) {
             let progress = self
                 .pipeline
-                .read_search(search, &mut around, page, steps)?;
+                .read_search(search, &mut context, page, steps)?;
             if progress == Progress::More && !page.is_full() {
                 return Ok(Progress::More);
             }
         }
+
         if let [Stage::Count] = self.pipeline.stages[..] {
             page.count = self.search.hits();
         }
+
         let has_all_hits = self.search.is_done() && self.vector_search.iter().all(Search::is_done);
-        around.search = Some(&mut self.search);
-        let progress = self.pipeline.pull(&mut around, page, steps)?;
+        context.search = Some(&mut self.search);
+        let progress = self.pipeline.pull(&mut context, page, steps)?;
+
+        // Once no stage will read another document, the index need not keep old versions for it.
+        let draining = self.pipeline.draining;
         if has_all_hits
             && self
                 .pipeline
                 .last_load
-                .is_none_or(|at| at < self.pipeline.giving)
+                .is_none_or(|position| position < draining)
         {
             view.close();
         }
@@ -466,11 +512,10 @@ impl Aggregation {
     /// Reads the cold values for the next time slice ahead. Returns whether the request must wait for them.
     pub(crate) fn awaits_values(&mut self, ctx: &mut Ctx<'_>) -> bool {
         let view = self.search.shared_view();
-        let second = self
-            .vector_search
-            .as_mut()
-            .filter(|_| self.search.is_done());
-        let search = second.unwrap_or(&mut self.search);
+        let search = match &mut self.vector_search {
+            Some(vector_search) if self.search.is_done() => vector_search,
+            _ => &mut self.search,
+        };
         let upcoming = |count| self.pipeline.upcoming(search, count);
         self.feed.is_none() && self.ahead.must_wait(ctx, &view, upcoming)
     }
@@ -478,10 +523,8 @@ impl Aggregation {
     /// Must be called before other commands can change the index.
     pub(crate) fn before_pause(&self, ctx: &mut Ctx<'_>) {
         if self.feed.is_none() {
-            let reads = |it: &Stage| matches!(it, Stage::Load(load) if load.reads_values());
-            self.search
-                .shared_view()
-                .pin(ctx, self.pipeline.stages.iter().any(reads));
+            let reads_values = self.pipeline.stages.iter().any(Stage::reads_values);
+            self.search.shared_view().pin(ctx, reads_values);
         }
     }
 
@@ -492,8 +535,8 @@ impl Aggregation {
 
     /// Whether it is a coordinator that cannot go on without more rows.
     pub(crate) fn wants_rows(&self) -> bool {
-        let is_dry = |feed: &Feed| !feed.has_row() && feed.open_shards().next().is_some();
-        self.feed.as_ref().is_some_and(is_dry) && !self.pipeline.has_enough()
+        let is_starved = |feed: &Feed| !feed.has_row() && feed.open_shards().next().is_some();
+        self.feed.as_ref().is_some_and(is_starved) && !self.pipeline.has_enough()
     }
 
     /// Gives a coordinator an answer of a shard.
@@ -527,7 +570,7 @@ impl Remainder for Aggregation {
 
     fn bytes(&self) -> usize {
         let searches = self.vector_search.iter().chain([&self.search]);
-        let bytes: u64 = searches.map(|it| it.budget().memory()).sum();
+        let bytes: u64 = searches.map(|search| search.budget().memory()).sum();
         self.costs.claim.bytes() + usize::try_from(bytes).unwrap_or(0)
     }
 }

@@ -52,10 +52,11 @@ impl Page {
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.rows.len >= self.rows_max || self.batch.as_ref().is_some_and(|it| it.0.len() >= it.1)
+        let has_enough_bytes = |(packed, bytes_max): &(Vec<u8>, usize)| packed.len() >= *bytes_max;
+        self.rows.len >= self.rows_max || self.batch.as_ref().is_some_and(has_enough_bytes)
     }
 
-    /// Adds a row with the columns `names`.
+    /// Adds a row with the columns `names`: packed on a shard, and otherwise as RESP.
     pub(super) fn add(&mut self, row: &Row, names: &[Vec<u8>], costs: &mut Costs) -> Outcome {
         let name_bytes: usize = names.iter().map(Vec::len).sum();
         costs
@@ -63,10 +64,12 @@ impl Page {
             .reserve(row.bytes() + name_bytes)
             .map_err(CmdError::text)?;
         costs.spend(row.fields.len() * names.len() / 2)?;
+
         if let Some((batch, _)) = &mut self.batch {
             pack(row, batch);
             return Ok(());
         }
+
         let mut reply = Reply {
             buf: &mut self.rows.buf,
             protocol: self.protocol,
@@ -82,6 +85,7 @@ impl Page {
         } else {
             row.reply(names, self.rows.is_expanded, &mut reply);
         }
+
         self.total.get_or_insert(self.count);
         costs.steps += 15 * row.values.len() as u64;
         self.rows.end_row(&mut costs.claim)
@@ -92,15 +96,17 @@ impl Page {
         reply.array(3);
         reply.unsigned(self.count);
         reply.integer(self.is_full().into());
-        reply.bulk_or_null(self.batch.as_ref().map(|it| &it.0));
+        reply.bulk_or_null(self.batch.as_ref().map(|(packed, _)| packed));
     }
 
     /// Writes the total and the rows: see [`Rows::reply`].
     pub(crate) fn reply(&mut self, ctx: &mut Ctx<'_>) {
         let total = self.total.unwrap_or(self.count);
         if !self.is_hybrid {
-            return self.rows.reply(total, 1, &mut ctx.reply);
+            self.rows.reply(total, 1, &mut ctx.reply);
+            return;
         }
+
         let millis = elapsed_millis(ctx);
         let reply = &mut ctx.reply;
         reply.map(4);

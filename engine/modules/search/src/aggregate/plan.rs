@@ -4,7 +4,7 @@ use super::collect::Collect;
 use super::group::Group;
 use super::load::{Load, Origin};
 use super::reducers::{Reducer, Role};
-use super::request::{Arrange, Reduce, Step};
+use super::request::{Arrange, CollectArgs, Reduce, Step};
 use super::sort::{Order, Sort};
 use super::stage::{Formula, Stage};
 use crate::budget::refusal;
@@ -43,7 +43,7 @@ pub(super) struct Plan<'s> {
     asks_search: bool,
 }
 
-/// The error `before`, the name in quotes, and `after`.
+/// An error message: `before`, the name in quotes, and `after`.
 fn about(before: &str, name: &[u8], after: &str) -> String {
     format!("{before} `{}`{after}", shown(name))
 }
@@ -71,21 +71,10 @@ impl<'s> Plan<'s> {
         }
     }
 
+    /// Adds the stages for `step`.
     pub(super) fn add(&mut self, step: Step<'_>, budget: &Budget) -> Result<(), String> {
-        let names = match &step {
-            Step::Load(paths) => paths.len(),
-            Step::Apply(expression, _) | Step::Filter(expression) => expression.properties().len(),
-            Step::Group(names, reducers) => {
-                let collected = reducers.iter().filter_map(|it| it.collect.as_ref());
-                let fields = collected.map(|it| it.0.len().max(self.names.len()));
-                names.len() + reducers.len() + fields.sum::<usize>()
-            }
-            Step::LoadAll | Step::Arrange(_) => 0,
-        };
-        // Each name is compared with all columns.
-        let comparisons = names * (self.names.len() + names);
-        budget.spend(comparisons as u64 / 4).map_err(refusal)?;
-        budget.reserve(names as u64 * NAME_BYTES).map_err(refusal)?;
+        self.charge(&step, budget)?;
+
         match step {
             Step::LoadAll | Step::Load(_) if self.is_grouped => {
                 return Err("LOAD cannot be applied after projectors or reducers".into());
@@ -95,6 +84,7 @@ impl<'s> Plan<'s> {
                 self.loads_all = true;
                 self.load_stage(|load| load.loads_all = true);
                 if self.schema.key_type == KeyType::Hash {
+                    // Replace the index's values for sorting with those that the hash has.
                     for column in self.normalized.clone() {
                         let name = self.names[column].clone();
                         self.load(&name, &name, true);
@@ -108,7 +98,7 @@ impl<'s> Plan<'s> {
             }
             Step::Apply(expression, name) => {
                 let formula = self.formula(expression)?;
-                let column = self.written(name);
+                let column = self.output_column(name);
                 self.stages.push(Stage::Apply(formula, column));
             }
             Step::Filter(expression) => {
@@ -118,23 +108,44 @@ impl<'s> Plan<'s> {
             Step::Arrange(step) => self.arrange(step)?,
             Step::Group(names, reducers) => self.group(&names, reducers)?,
         }
+
         if self.names.len() > COLUMNS_MAX {
-            Err(format!("Cannot have more than {COLUMNS_MAX} properties"))
-        } else {
-            Ok(())
+            return Err(format!("Cannot have more than {COLUMNS_MAX} properties"));
         }
+        Ok(())
+    }
+
+    /// Takes the time and memory for resolving the property names of `step` from `budget`.
+    fn charge(&self, step: &Step<'_>, budget: &Budget) -> Result<(), String> {
+        let names = match step {
+            Step::Load(paths) => paths.len(),
+            Step::Apply(expression, _) | Step::Filter(expression) => expression.properties().len(),
+            Step::Group(names, reducers) => {
+                let collects = reducers.iter().filter_map(|reduce| reduce.collect.as_ref());
+                let fields = collects.map(|collect| collect.fields.len().max(self.names.len()));
+                names.len() + reducers.len() + fields.sum::<usize>()
+            }
+            Step::LoadAll | Step::Arrange(_) => 0,
+        };
+
+        // Each name is compared with all columns.
+        let comparisons = names * (self.names.len() + names);
+        budget.spend(comparisons as u64 / 4).map_err(refusal)?;
+        budget.reserve(names as u64 * NAME_BYTES).map_err(refusal)
     }
 
     /// Inserts a first stage that sorts the hits, unless the first `SORTBY` or `GROUPBY` makes their order irrelevant.
     /// Returns whether it did. With KNN, the stage sorts by the distance in column 0, and keeps `nearest` rows.
     pub(super) fn order_hits(&mut self, nearest: Option<usize>, hits_have_values: bool) -> bool {
-        let mut most = usize::MAX;
+        // The first stage that does not work on single rows decides.
+        let mut limit = usize::MAX;
         let is_load = |stage: &Stage| matches!(stage, Stage::Load(_));
-        for (at, stage) in self.stages.iter().enumerate() {
+        for (position, stage) in self.stages.iter().enumerate() {
             match stage {
                 Stage::Load(_) | Stage::Apply(..) | Stage::Filter(_) => continue,
-                Stage::Limit { skip, left } if self.stages[..at].iter().all(is_load) => {
-                    most = skip.saturating_add(*left);
+                Stage::Limit { skip, left } if self.stages[..position].iter().all(is_load) => {
+                    // No earlier stage drops rows by their values, so only the first hits matter.
+                    limit = skip.saturating_add(*left);
                 }
                 Stage::Limit { .. } => {}
                 Stage::Fuse(_) => return false,
@@ -143,37 +154,40 @@ impl<'s> Plan<'s> {
             }
             break;
         }
+
         let stage = if hits_have_values {
-            Stage::Sort(Sort::new(
-                nearest.iter().map(|_| (0, false)).collect(),
-                most.min(nearest.unwrap_or(most)),
-            ))
+            let keys = match nearest {
+                Some(_) => [(0, false)].into(),
+                None => [].into(),
+            };
+            Stage::Sort(Sort::new(keys, limit.min(nearest.unwrap_or(limit))))
         } else {
-            Stage::Order(Order::new(most))
+            Stage::Order(Order::new(limit))
         };
         self.stages.insert(0, stage);
         true
     }
 
     fn column(&self, name: &[u8]) -> Option<usize> {
-        self.names.iter().position(|it| it == name)
+        self.names.iter().position(|column| column == name)
     }
 
-    /// The column to which a stage writes `name`.
-    fn written(&mut self, name: &[u8]) -> usize {
+    /// The column to which a stage writes `name`. It is added if it does not exist.
+    fn output_column(&mut self, name: &[u8]) -> usize {
         let column = self.column(name).unwrap_or(self.names.len());
         if column == self.names.len() {
             self.names.push(name.to_vec());
             self.width = self.width.max(self.names.len());
         }
-        self.normalized.retain(|it| *it != column);
+        self.normalized.retain(|normalized| *normalized != column);
         column
     }
 
     /// Applies `change` to the last stage if that is a [`Load`], and otherwise to a new one.
     fn load_stage(&mut self, change: impl FnOnce(&mut Load)) {
         if let Some(Stage::Load(load)) = self.stages.last_mut() {
-            return change(load);
+            change(load);
+            return;
         }
         let mut load = Load {
             columns: Vec::new(),
@@ -184,55 +198,72 @@ impl<'s> Plan<'s> {
         self.stages.push(Stage::Load(load));
     }
 
-    /// Loads `path` into the column `name`, unless that column has a value already. With `is_as_stored`, a reply shows
-    /// a number as the hash has it.
+    /// Loads `path` into the column `name`, unless that column has a value already, and returns the
+    /// column. With `is_as_stored`, a reply shows a number as the hash has it.
     fn load(&mut self, path: &[u8], name: &[u8], is_as_stored: bool) -> usize {
-        if let Some(column) = self.column(name).filter(|it| !self.normalized.contains(it)) {
+        if let Some(column) = self.column(name)
+            && !self.normalized.contains(&column)
+        {
             return column;
         }
+
         let origin = match self.schema.field(path) {
             None if path == b"__key" => Origin::Key,
             None if self.schema.key_type == KeyType::Json && !path.starts_with(b"$") => {
-                return self.written(name);
+                // Neither a field nor a JSONPath: the column stays empty.
+                return self.output_column(name);
             }
             None => Origin::Path(path.to_vec()),
-            Some((at, field)) => match (self.schema.key_type, &field.kind) {
+            Some((field_index, field)) => match (self.schema.key_type, &field.kind) {
                 (KeyType::Hash, FieldKind::Numeric) if is_as_stored => {
                     Origin::Digits(field.path.clone())
                 }
-                (KeyType::Hash, FieldKind::Numeric) => Origin::Sorted(at),
+                (KeyType::Hash, FieldKind::Numeric) => Origin::Sorted(field_index),
                 (KeyType::Json, _) if field.is_sortable && !field.path.contains(&b'*') => {
-                    Origin::SortedOrList(at, field.path.clone())
+                    Origin::SortedOrList(field_index, field.path.clone())
                 }
-                (KeyType::Json, FieldKind::Numeric) => Origin::Numbers(at, field.path.clone()),
+                (KeyType::Json, FieldKind::Numeric) => {
+                    Origin::Numbers(field_index, field.path.clone())
+                }
                 _ => Origin::Path(field.path.clone()),
             },
         };
-        let column = self.written(name);
+
+        let column = self.output_column(name);
         self.loads += 1;
         self.load_stage(|load| load.columns.push((column, origin)));
         column
     }
 
-    /// The column from which a stage reads `name`. A sortable field needs no `LOAD`; with `may_load`, no field does.
+    /// The column from which a stage reads `name`, or `None` if it is not available. A sortable field
+    /// is loaded without an explicit `LOAD`; with `may_load`, every field of the schema is.
     fn read(&mut self, name: &[u8], may_load: bool) -> Option<usize> {
         if self.is_grouped || self.column(name).is_some() {
             return self.column(name);
         }
+
         if name == MATCHED_TERMS {
-            let column = self.written(name);
+            let column = self.output_column(name);
             self.asks_search = true;
             self.load_stage(|load| load.columns.push((column, Origin::Terms)));
             return Some(column);
         }
-        let (at, field) = self.schema.field(name)?;
+
+        let (field_index, field) = self.schema.field(name)?;
         let is_loaded = self.loads_all && self.schema.key_type == KeyType::Hash;
-        if is_loaded || !field.is_sortable {
-            return (is_loaded || may_load).then(|| self.load(name, name, is_loaded));
+        if is_loaded {
+            return Some(self.load(name, name, true));
         }
-        let column = self.written(name);
+        if !field.is_sortable {
+            if !may_load {
+                return None;
+            }
+            return Some(self.load(name, name, false));
+        }
+
+        let column = self.output_column(name);
         self.normalized.push(column);
-        self.load_stage(|load| load.columns.push((column, Origin::Sorted(at))));
+        self.load_stage(|load| load.columns.push((column, Origin::Sorted(field_index))));
         Some(column)
     }
 
@@ -240,7 +271,7 @@ impl<'s> Plan<'s> {
     fn formula(&mut self, expression: Expression) -> Result<Formula, String> {
         let columns = expression.properties().iter().map(|name| {
             if self.is_grouped && name == MATCHED_TERMS {
-                return Ok(self.written(name));
+                return Ok(self.output_column(name));
             }
             let column = self.read(name, false);
             column.ok_or_else(|| about("Property", name, " not loaded nor in pipeline"))
@@ -270,33 +301,36 @@ impl<'s> Plan<'s> {
     }
 
     /// The column from which a reducer reads `name`.
-    fn reduced(&mut self, name: &[u8]) -> Result<usize, String> {
+    fn reducer_column(&mut self, name: &[u8]) -> Result<usize, String> {
         let column = self.read(name, true);
         column.ok_or_else(|| about("Property", name, " not present in document or pipeline"))
     }
 
     /// Finds the columns of `COLLECT`. Without `names`, it takes all that the steps so far have given.
-    fn collect(
-        &mut self,
-        (names, order): (Vec<&[u8]>, Arrange<'_>),
-    ) -> Result<Rc<Collect>, String> {
+    fn collect(&mut self, args: CollectArgs<'_>) -> Result<Rc<Collect>, String> {
+        let CollectArgs {
+            fields: names,
+            order,
+        } = args;
         let mut fields = Vec::new();
-        for (at, name) in names.iter().enumerate() {
-            if names[..at].contains(name) {
+        for (position, name) in names.iter().enumerate() {
+            if names[..position].contains(name) {
                 return Err(about("Property", name, " specified more than once"));
             }
-            fields.push((Value::text(name), self.reduced(name)?));
+            fields.push((Value::text(name), self.reducer_column(name)?));
         }
+
         if names.is_empty() {
-            let shown = self
-                .names
-                .iter()
-                .zip(0..)
-                .filter(|it| !it.0.starts_with(HIDDEN));
-            fields.extend(shown.map(|(name, column)| (Value::text(name), column)));
+            for (column, name) in self.names.iter().enumerate() {
+                if !name.starts_with(HIDDEN) {
+                    fields.push((Value::text(name), column));
+                }
+            }
         }
+
         let keys = order.keys.into_iter().flatten();
-        let keys = keys.map(|(name, is_descending)| Ok((self.reduced(name)?, is_descending)));
+        let keys =
+            keys.map(|(name, is_descending)| Ok((self.reducer_column(name)?, is_descending)));
         Ok(Rc::new(Collect {
             fields,
             takes_all: names.is_empty(),
@@ -306,29 +340,38 @@ impl<'s> Plan<'s> {
         }))
     }
 
-    /// Adds `GROUPBY`.
+    /// Adds `GROUPBY`. Afterwards, rows have only the `properties` and the results of the reducers.
     fn group(&mut self, properties: &[&[u8]], steps: Vec<Reduce<'_>>) -> Result<(), String> {
         let mut columns = Vec::new();
         let mut reducers = Vec::new();
         let mut names = Vec::new();
+
         for name in properties {
             let column = self.read(name, true);
             columns.push(column.ok_or_else(|| about("No such property", name, ""))?);
             names.push(name.to_vec());
         }
+
         for step in steps {
             reducers.push(Reducer {
                 function: step.function,
-                of: step.of.map(|it| self.reduced(it)).transpose()?,
-                by: step.by.map(|it| self.reduced(it)).transpose()?,
+                input: step
+                    .input
+                    .map(|name| self.reducer_column(name))
+                    .transpose()?,
+                by: step.by.map(|name| self.reducer_column(name)).transpose()?,
                 role: Role::Whole,
-                collect: step.collect.map(|it| self.collect(it)).transpose()?,
+                collect: step.collect.map(|args| self.collect(args)).transpose()?,
             });
             names.push(step.name);
         }
-        if let Some(at) = (1..names.len()).find(|at| names[..*at].contains(&names[*at])) {
-            return Err(about("Property", &names[at], " specified more than once"));
+
+        for (position, name) in names.iter().enumerate() {
+            if names[..position].contains(name) {
+                return Err(about("Property", name, " specified more than once"));
+            }
         }
+
         self.stages
             .push(Stage::Group(Group::new(columns, reducers, self.seed)));
         self.names = names;

@@ -1,7 +1,7 @@
-//! The functions of `REDUCE`. They skip missing values; those for numbers also skip what is no number.
+//! The functions of `REDUCE`. They skip missing values; numeric ones also skip non-numbers.
 
 use super::collect::{Collect, Collected};
-use super::row::{Around, Costs, Row};
+use super::row::{Costs, Row, StageContext};
 use crate::expression::Value;
 use dovetail_command::{CmdError, Outcome};
 use std::collections::BTreeMap;
@@ -47,7 +47,7 @@ pub(super) enum Role {
 pub(super) struct Reducer {
     pub(super) function: Function,
     /// The column of the values; `COUNT` has none.
-    pub(super) of: Option<usize>,
+    pub(super) input: Option<usize>,
     /// `BY` of `FIRST_VALUE`.
     pub(super) by: Option<usize>,
     pub(super) role: Role,
@@ -55,7 +55,7 @@ pub(super) struct Reducer {
     pub(super) collect: Option<Rc<Collect>>,
 }
 
-/// What a reducer knows of one group.
+/// The state of one reducer for one group.
 #[derive(Debug, Default)]
 pub(super) struct State {
     /// The number of values so far, without the skipped ones.
@@ -70,9 +70,10 @@ pub(super) struct State {
 /// The values that a reducer keeps.
 #[derive(Debug, Default)]
 struct Kept {
-    /// Each different value, and how often it came.
+    /// Each distinct value, and how often it occurred.
     counts: BTreeMap<Value, u64>,
-    /// Values with the positions of their rows. `FIRST_VALUE` has its choice here, and then the value of `BY`.
+    /// Values with the positions of their rows: the sample, or for `FIRST_VALUE` the best value so
+    /// far, followed by its value of `BY`.
     chosen: Vec<(u64, Value)>,
     /// For the result: the values that were taken out of `counts`, and the sum of their counts.
     list: Vec<Value>,
@@ -86,10 +87,14 @@ impl State {
         let kept = self.kept.as_mut();
         kept.is_some_and(|kept| {
             kept.counts.pop_first().is_some()
-                || kept.collected.as_mut().is_some_and(|it| it.rows.free())
+                || kept
+                    .collected
+                    .as_mut()
+                    .is_some_and(|collected| collected.rows.free())
         })
     }
 
+    /// Updates the running sum, minimum, maximum, or mean and squares.
     fn add_number(&mut self, function: Function, number: f64) {
         self.count += 1;
         self.number = match function {
@@ -97,6 +102,7 @@ impl State {
             Function::Min => self.number.min(number),
             Function::Max => self.number.max(number),
             Function::Deviation => {
+                // Welford's algorithm.
                 let mean = self.number + (number - self.number) / self.count as f64;
                 self.squares += (number - self.number) * (number - mean);
                 mean
@@ -105,17 +111,21 @@ impl State {
         };
     }
 
-    /// Counts the numbers that a summary stands for.
-    fn add_summary(&mut self, function: Function, summary: &Value) -> Option<()> {
+    /// Merges the summary of a shard into the state. An empty or malformed summary is ignored.
+    fn add_summary(&mut self, function: Function, summary: &Value) {
         use Value::{List, Number};
-        let List(items) = summary else { return None };
+        let List(items) = summary else { return };
         let [Number(count), Number(number), Number(squares)] = items[..] else {
-            return None;
+            return;
         };
+        // The shard has put the bits of the `u64` into an `f64`, so that no digit is lost.
+        let count = count.to_bits();
+        if count == 0 {
+            return;
+        }
+
         let before = self.count as f64;
         let distance = number - self.number;
-        // The shard has put the bits of the `u64` into an `f64`, so that no digit is lost.
-        let count = Some(count.to_bits()).filter(|it| *it > 0)?;
         self.count = self.count.saturating_add(count);
         self.squares += squares;
         self.number = match function {
@@ -123,49 +133,85 @@ impl State {
             Function::Min => self.number.min(number),
             Function::Max => self.number.max(number),
             Function::Deviation => {
+                // The parallel form of Welford's algorithm.
                 let weight = count as f64 / self.count as f64;
                 self.squares += distance * distance * before * weight;
                 self.number + distance * weight
             }
             _ => self.number + number,
         };
-        Some(())
     }
 
     /// Counts how often `value` occurs.
-    fn add_value(&mut self, function: Function, value: &Value, around: &mut Around<'_>) -> Outcome {
+    fn add_value(
+        &mut self,
+        function: Function,
+        value: &Value,
+        context: &mut StageContext<'_>,
+    ) -> Outcome {
         let counts = &mut self.kept.get_or_insert_default().counts;
         let count = counts.entry(value.clone()).or_default();
         *count += 1;
         let is_new = *count == 1;
         self.count += u64::from(is_new || function != Function::Distinct);
-        around.costs.steps += 5 * u64::from(counts.len().ilog2() + 1);
+        context.costs.steps += 5 * u64::from(counts.len().ilog2() + 1);
         if is_new {
-            around.costs.hold(value.bytes())
-        } else {
-            Ok(())
+            context.costs.hold(value.bytes())?;
         }
+        Ok(())
     }
 
-    /// Keeps a sample of `size` in which each value is equally likely.
+    /// Keeps a sample of `size` in which each value is equally likely (reservoir sampling).
     fn add_to_sample(
         &mut self,
         size: usize,
-        item: (u64, Value),
-        around: &mut Around<'_>,
+        position: u64,
+        value: Value,
+        context: &mut StageContext<'_>,
     ) -> Outcome {
         self.count += 1;
         let chosen = &mut self.kept.get_or_insert_default().chosen;
         if chosen.len() < size {
-            around.costs.hold(item.1.bytes())?;
-            chosen.push(item);
-        } else if let Ok(at) = usize::try_from(around.rng.below(self.count))
-            && at < size
+            context.costs.hold(value.bytes())?;
+            chosen.push((position, value));
+        } else if let Ok(slot) = usize::try_from(context.rng.below(self.count))
+            && slot < size
         {
-            around.costs.hold(item.1.bytes())?;
-            around.costs.release(chosen[at].1.bytes());
-            chosen[at] = item;
+            context.costs.hold(value.bytes())?;
+            context.costs.release(chosen[slot].1.bytes());
+            chosen[slot] = (position, value);
         }
+        Ok(())
+    }
+
+    /// `FIRST_VALUE`: keeps `value` if its `by` sorts before that of all earlier rows. Among equal
+    /// ones, the row with the lowest `position` wins.
+    fn add_candidate(
+        &mut self,
+        value: &Value,
+        by: &Value,
+        position: u64,
+        is_descending: bool,
+        costs: &mut Costs,
+    ) -> Outcome {
+        let chosen = &mut self.kept.get_or_insert_default().chosen;
+        if let Some((best_position, best)) = chosen.last() {
+            let order = if is_descending {
+                best.cmp(by)
+            } else {
+                by.cmp(best)
+            };
+            if order.then(position.cmp(best_position)).is_ge() {
+                return Ok(());
+            }
+        }
+
+        for (_, replaced) in chosen.drain(..) {
+            costs.release(replaced.bytes());
+        }
+        costs.hold(value.bytes())?;
+        costs.hold(by.bytes())?;
+        chosen.extend([(position, value.clone()), (position, by.clone())]);
         Ok(())
     }
 }
@@ -177,20 +223,26 @@ impl Reducer {
         matches!(self.function, Count | Sum | Average | Min | Max | Deviation)
     }
 
-    /// Adds a row of the group.
-    pub(super) fn add(&self, state: &mut State, row: &Row, around: &mut Around<'_>) -> Outcome {
+    /// Adds a row to the `state` of its group.
+    pub(super) fn add(
+        &self,
+        state: &mut State,
+        row: &Row,
+        context: &mut StageContext<'_>,
+    ) -> Outcome {
         if let Some(collect) = &self.collect {
             if state.kept.is_none() {
-                around.costs.hold(2 * KEPT_BYTES)?;
+                context.costs.hold(2 * KEPT_BYTES)?;
             }
             let collected = &mut state.kept.get_or_insert_default().collected;
             return collect.add(
                 collected.get_or_insert_with(|| collect.begin()),
                 row,
-                around.costs,
+                context.costs,
             );
         }
-        let Some(column) = self.of else {
+
+        let Some(column) = self.input else {
             state.count += 1;
             return Ok(());
         };
@@ -199,64 +251,59 @@ impl Reducer {
         };
         if state.kept.is_none() && !self.is_summable() {
             state.kept = Some(Box::default());
-            around.costs.hold(KEPT_BYTES)?;
+            context.costs.hold(KEPT_BYTES)?;
         }
+
         match self.function {
-            _ if self.role == Role::Merge => _ = state.add_summary(self.function, value),
+            _ if self.role == Role::Merge => state.add_summary(self.function, value),
             Function::List | Function::Sample(_) if value.is_nested() => {
                 return Err(CmdError::text(NESTED));
             }
-            Function::List | Function::Distinct => state.add_value(self.function, value, around)?,
+            Function::List | Function::Distinct => {
+                state.add_value(self.function, value, context)?
+            }
             Function::Sample(size) => {
-                state.add_to_sample(size, (row.position, value.clone()), around)?
+                state.add_to_sample(size, row.position, value.clone(), context)?
             }
             Function::First { is_descending } => {
                 let by = self.by.and_then(|by| row.get(by)).unwrap_or(&Value::Null);
-                let chosen = &mut state.kept.get_or_insert_default().chosen;
-                let is_first = chosen.last().is_none_or(|(position, best)| {
-                    let order = if is_descending {
-                        best.cmp(by)
-                    } else {
-                        by.cmp(best)
-                    };
-                    order.then(row.position.cmp(position)).is_lt()
-                });
-                if is_first {
-                    chosen
-                        .drain(..)
-                        .for_each(|it| around.costs.release(it.1.bytes()));
-                    around.costs.hold(value.bytes())?;
-                    around.costs.hold(by.bytes())?;
-                    chosen.extend([value, by].map(|it| (row.position, it.clone())));
+                state.add_candidate(value, by, row.position, is_descending, context.costs)?;
+            }
+            Function::Quantile(_) => {
+                if let Some(number) = value.number() {
+                    state.add_value(self.function, &Value::Number(number), context)?;
                 }
             }
-            function => match (function, value.number()) {
-                (_, None) => {}
-                (Function::Quantile(_), Some(number)) => {
-                    state.add_value(function, &Value::Number(number), around)?
+            _ => {
+                if let Some(number) = value.number() {
+                    state.add_number(self.function, number);
                 }
-                (_, Some(number)) => state.add_number(function, number),
-            },
+            }
         }
         Ok(())
     }
 
     /// Returns the result. With many values it returns `None` after each small step, and must be called again.
     pub(super) fn finish(&self, state: &mut State, costs: &mut Costs) -> Option<Value> {
-        let collected = state.kept.as_mut().and_then(|it| it.collected.as_mut());
-        if let Some((collect, collected)) = self.collect.as_ref().zip(collected) {
+        let collected = state.kept.as_mut().and_then(|kept| kept.collected.as_mut());
+        if let Some(collect) = &self.collect
+            && let Some(collected) = collected
+        {
             return collect.finish(collected, costs);
         }
         if self.role == Role::Part {
             let summary = [f64::from_bits(state.count), state.number, state.squares];
             return Some(Value::List(summary.map(Value::Number).into()));
         }
+
+        // Each call consumes one of the counted values, in ascending order.
         let count = state.count as f64;
         if let Some(kept) = &mut state.kept
             && let Some((value, times)) = kept.counts.pop_first()
         {
             match self.function {
                 Function::List => kept.list.push(value),
+                // The quantile is the last value with less than `share` of all values before it.
                 Function::Quantile(share)
                     if kept.passed == 0 || (kept.passed as f64) < share * count =>
                 {
@@ -267,16 +314,17 @@ impl Reducer {
             kept.passed += times;
             return None;
         }
+
         let mut kept = state.kept.take().map(|kept| *kept).unwrap_or_default();
         Some(Value::Number(match self.function {
             Function::List => return Some(Value::List(kept.list.into())),
             Function::First { .. } => {
                 let first = kept.chosen.into_iter().next();
-                return Some(first.map_or(Value::Null, |it| it.1));
+                return Some(first.map_or(Value::Null, |(_, value)| value));
             }
             Function::Sample(_) => {
-                kept.chosen.sort_by_key(|it| it.0);
-                let values = kept.chosen.into_iter().map(|it| it.1);
+                kept.chosen.sort_by_key(|(position, _)| *position);
+                let values = kept.chosen.into_iter().map(|(_, value)| value);
                 return Some(Value::List(values.collect()));
             }
             Function::Count | Function::Distinct => count,

@@ -42,11 +42,17 @@ pub(super) struct Arrange<'a> {
 /// `REDUCE`.
 pub(super) struct Reduce<'a> {
     pub(super) function: Function,
-    pub(super) of: Option<&'a [u8]>,
+    pub(super) input: Option<&'a [u8]>,
     pub(super) by: Option<&'a [u8]>,
     pub(super) name: Vec<u8>,
-    /// `COLLECT`: its `FIELDS`, or none for `*`, and its `SORTBY` and `LIMIT`.
-    pub(super) collect: Option<(Vec<&'a [u8]>, Arrange<'a>)>,
+    pub(super) collect: Option<CollectArgs<'a>>,
+}
+
+/// The arguments of the reducer `COLLECT`.
+pub(super) struct CollectArgs<'a> {
+    /// `FIELDS`; empty for `*`.
+    pub(super) fields: Vec<&'a [u8]>,
+    pub(super) order: Arrange<'a>,
 }
 
 /// `WITHCURSOR`.
@@ -100,7 +106,8 @@ fn bare(name: &[u8]) -> &[u8] {
 }
 
 impl<'a> Request<'a> {
-    /// Reads `args` from the query on, or from the `SEARCH` before it, which is the argument at `from`. `LIMIT` may ask for `rows_max`.
+    /// Parses a request. The argument at `from` is the query, or for FT.HYBRID the `SEARCH` before it.
+    /// `LIMIT` may ask for at most `rows_max` rows.
     pub(crate) fn read(
         args: &Args<'a>,
         from: usize,
@@ -122,27 +129,33 @@ impl<'a> Request<'a> {
             request.matching.least_dialect = 2;
             request.hybrid = Some(Hybrid::read(&mut options, from, &mut request.matching)?);
         }
+
         while let Some(arg) = options.peek() {
-            let at = options.position();
+            let position = options.position();
             if request.matching.read_option(&mut options)? {
                 continue;
             }
             options.skip(1);
-            if !request.read_word(arg, &mut options, rows_max, budget)? {
-                return Err(unknown(arg, at - from, "<main>"));
+            if !request.read_keyword(arg, &mut options, rows_max, budget)? {
+                return Err(unknown(arg, position - from, "<main>"));
             }
             if request.steps.len() > ITEMS_MAX {
                 return Err(format!("Cannot run more than {ITEMS_MAX} steps"));
             }
         }
+
         request.matching.allow_vectors_in(request.query);
-        let is_sorted = |it: &Step<'_>| matches!(it, Step::Arrange(step) if step.keys.is_some());
-        let is_unsorted = request.hybrid.as_ref().is_some_and(|it| it.is_unsorted);
+        let is_sorted =
+            |step: &Step<'_>| matches!(step, Step::Arrange(arrange) if arrange.keys.is_some());
+        let is_unsorted = request
+            .hybrid
+            .as_ref()
+            .is_some_and(|hybrid| hybrid.is_unsorted);
         if is_unsorted && request.steps.iter().any(is_sorted) {
             return Err("NOSORT is not allowed with SORTBY".into());
         }
         if form == Form::Hybrid {
-            // Without LIMIT, this step has the default.
+            // FT.HYBRID always has a limit. This adds the default one if the request has none.
             request.arrange(rows_max, |_| Ok(()))?;
         }
         Ok(request)
@@ -152,8 +165,8 @@ impl<'a> Request<'a> {
         self.matching.timeout_ms
     }
 
-    /// Reads what follows `arg`. Returns false if it is unknown.
-    fn read_word(
+    /// Reads the step or option that begins with `arg`. Returns false if `arg` is no known keyword.
+    fn read_keyword(
         &mut self,
         arg: &[u8],
         options: &mut Options<'a>,
@@ -174,13 +187,14 @@ impl<'a> Request<'a> {
                     .reserve(Expression::parsed_bytes(text))
                     .map_err(refusal)?;
                 let expression = Expression::parse(text)?;
-                self.steps.push(match keyword.as_str() {
-                    "FILTER" => Step::Filter(expression),
-                    _ if options.take("AS") => {
-                        Step::Apply(expression, options.next().ok_or("AS needs argument")?)
-                    }
-                    _ => Step::Apply(expression, text),
-                });
+                let step = if keyword == "FILTER" {
+                    Step::Filter(expression)
+                } else if options.take("AS") {
+                    Step::Apply(expression, options.next().ok_or("AS needs argument")?)
+                } else {
+                    Step::Apply(expression, text)
+                };
+                self.steps.push(step);
             }
             "SORTBY" => self.arrange(rows_max, |step| step.read_sorting(options))?,
             "LIMIT" => self.arrange(rows_max, |step| step.read_limit(options))?,
@@ -192,7 +206,11 @@ impl<'a> Request<'a> {
             },
             "WITHCOUNT" | "WITHOUTCOUNT" => self.counts_all = keyword == "WITHCOUNT",
             "RETURN" | "HIGHLIGHT" | "SUMMARIZE" => {
-                let command = self.hybrid.as_ref().map_or("AGGREGATE", |_| "HYBRID");
+                let command = if self.hybrid.is_some() {
+                    "HYBRID"
+                } else {
+                    "AGGREGATE"
+                };
                 return Err(format!("{keyword} is not supported on FT.{command}"));
             }
             _ => return Ok(false),
@@ -211,21 +229,23 @@ impl<'a> Request<'a> {
             self.steps.push(Step::Arrange(Arrange::default()));
             return self.arrange(rows_max, read);
         };
+
+        // `LIMIT 0 0` wins over a later `LIMIT` or `MAX`.
         let only_counts = step.count == Some(0);
         read(step)?;
         if only_counts {
             step.count = Some(0);
         }
+
         if step.count.is_some_and(|count| count > rows_max) {
-            Err(format!("LIMIT exceeds maximum of {rows_max}"))
-        } else {
-            Ok(())
+            return Err(format!("LIMIT exceeds maximum of {rows_max}"));
         }
+        Ok(())
     }
 }
 
 impl<'a> Arrange<'a> {
-    /// Reads what follows `SORTBY`.
+    /// Reads what follows `SORTBY`: `count @property [ASC | DESC] ... [MAX count]`.
     fn read_sorting(&mut self, options: &mut Options<'a>) -> Result<(), String> {
         if self.keys.is_some() {
             return Err(
@@ -233,24 +253,29 @@ impl<'a> Arrange<'a> {
                     .into(),
             );
         }
+
         let keys = self.keys.insert(Vec::new());
         for arg in counted(options, "SORTBY")? {
             match (arg, keys.last_mut()) {
                 ([b'@', name @ ..], _) => keys.push((name, false)),
-                (_, Some(key)) if is(arg, "ASC") || is(arg, "DESC") => key.1 = is(arg, "DESC"),
+                (_, Some((_, is_descending))) if is(arg, "ASC") || is(arg, "DESC") => {
+                    *is_descending = is(arg, "DESC")
+                }
                 _ => {
                     let arg = shown(arg);
                     return Err(format!("MISSING ASC or DESC after sort field ({arg})"));
                 }
             }
         }
+
         if keys.len() > SORT_KEYS_MAX {
             return Err(format!("Cannot sort by more than {SORT_KEYS_MAX} fields"));
         }
+
         if options.take("MAX") {
-            let most = options.next().and_then(natural);
-            let most = most.ok_or_else(|| bad("MAX", MALFORMED))?;
-            self.count = (most > 0).then_some(most);
+            let limit = options.next().and_then(natural);
+            let limit = limit.ok_or_else(|| bad("MAX", MALFORMED))?;
+            self.count = (limit > 0).then_some(limit);
         }
         Ok(())
     }
@@ -276,7 +301,8 @@ fn read_paging(options: &mut Options<'_>) -> Result<Paging, String> {
         count: 1000,
         idle: IDLE_MAX,
     };
-    let positive = |arg, option| whole_number(arg, 1..=usize::MAX).map_err(|it| bad(option, it));
+    let positive =
+        |arg, option| whole_number(arg, 1..=usize::MAX).map_err(|problem| bad(option, problem));
     loop {
         if options.take("COUNT") {
             paging.count = positive(options.next(), "COUNT")?;
@@ -289,7 +315,7 @@ fn read_paging(options: &mut Options<'_>) -> Result<Paging, String> {
     }
 }
 
-/// Reads what follows `GROUPBY`.
+/// Reads what follows `GROUPBY`: `count @property ... [REDUCE function count arg ... [AS name]] ...`.
 fn read_group<'a>(options: &mut Options<'a>) -> Result<Step<'a>, String> {
     let mut names = counted(options, "GROUPBY")?;
     for name in &mut names {
@@ -300,11 +326,13 @@ fn read_group<'a>(options: &mut Options<'a>) -> Result<Step<'a>, String> {
             bad("GROUPBY", &problem)
         })?;
     }
+
     let mut reducers = Vec::new();
     while reducers.len() < ITEMS_MAX && options.take("REDUCE") {
         let function = options.next().ok_or_else(|| bad("REDUCE", ABSENT))?;
         let function = shown(function);
-        let mut inside = *options;
+        // `COLLECT` has options of its own, so it reads its arguments again, from this copy.
+        let mut at_arguments = *options;
         let arguments = counted(options, &function)?;
         let name = if options.take("AS") {
             options.next().ok_or_else(|| bad("AS", ABSENT))?.to_vec()
@@ -313,9 +341,9 @@ fn read_group<'a>(options: &mut Options<'a>) -> Result<Step<'a>, String> {
             let parts = [b"__generated_alias", function.as_bytes(), &list.join(&b',')];
             parts.concat().to_ascii_lowercase()
         };
-        inside.skip(1);
+        at_arguments.skip(1);
         reducers.push(if is(function.as_bytes(), "COLLECT") {
-            read_collect(inside, arguments.len(), name)?
+            read_collect(at_arguments, arguments.len(), name)?
         } else {
             reducer(&function, &arguments, name)?
         });
@@ -323,7 +351,7 @@ fn read_group<'a>(options: &mut Options<'a>) -> Result<Step<'a>, String> {
     Ok(Step::Group(names, reducers))
 }
 
-/// Reads the `count` arguments of `COLLECT`.
+/// Reads the `count` arguments of `COLLECT`: `FIELDS {* | count name ...} [SORTBY ...] [LIMIT ...]`.
 fn read_collect(
     mut options: Options<'_>,
     count: usize,
@@ -333,6 +361,7 @@ fn read_collect(
     if !options.take("FIELDS") {
         return Err(bad("COLLECT", "FIELDS is required"));
     }
+
     let mut fields = Vec::new();
     if !options.take("*") {
         fields.extend(counted(&mut options, "FIELDS")?.into_iter().map(bare));
@@ -340,6 +369,7 @@ fn read_collect(
             return Err(bad("FIELDS", ABSENT));
         }
     }
+
     let mut order = Arrange::default();
     while options.position() < end {
         match options.next().unwrap_or_default() {
@@ -351,23 +381,25 @@ fn read_collect(
     if options.position() > end {
         return Err(bad("COLLECT", "The count does not match its arguments"));
     }
+
     Ok(Reduce {
         function: Function::Collect,
-        of: None,
+        input: None,
         by: None,
         name,
-        collect: Some((fields, order)),
+        collect: Some(CollectArgs { fields, order }),
     })
 }
 
-/// The reducer that is written as `title` with these `arguments`.
+/// Parses the `arguments` of the reducer function `title`. Its result goes to the column `name`.
 fn reducer<'a>(title: &str, arguments: &[&'a [u8]], name: Vec<u8>) -> Result<Reduce<'a>, String> {
     let missing = || format!("Missing arguments for {title}");
-    let mut argv = arguments.iter().copied().peekable();
-    let of = argv.next().map(bare);
+    let mut rest = arguments.iter().copied().peekable();
+    let input = rest.next().map(bare);
     let mut by = None;
+
     let function = match title.to_ascii_uppercase().as_str() {
-        "COUNT" if of.is_some() => return Err("Count accepts 0 values only".into()),
+        "COUNT" if input.is_some() => return Err("Count accepts 0 values only".into()),
         "COUNT" => Function::Count,
         "SUM" => Function::Sum,
         "AVG" => Function::Average,
@@ -376,43 +408,47 @@ fn reducer<'a>(title: &str, arguments: &[&'a [u8]], name: Vec<u8>) -> Result<Red
         "STDDEV" => Function::Deviation,
         "COUNT_DISTINCT" | "COUNT_DISTINCTISH" => Function::Distinct,
         "TOLIST" => Function::List,
-        "QUANTILE" | "RANDOM_SAMPLE" if of.is_none() => return Err(missing()),
+        "QUANTILE" | "RANDOM_SAMPLE" if input.is_none() => return Err(missing()),
         "QUANTILE" => {
-            let share = argv.next().and_then(parse_double);
+            let share = rest.next().and_then(parse_double);
             let share = share.ok_or_else(|| bad(title, MALFORMED))?;
             if !(0.0..=1.0).contains(&share) {
                 return Err("Percentage must be between 0.0 and 1.0".into());
             }
             // The result is exact, which meets any resolution.
-            if matches!(argv.next().map(natural), Some(None | Some(0))) {
+            if matches!(rest.next().map(natural), Some(None | Some(0))) {
                 return Err("Invalid resolution".into());
             }
             Function::Quantile(share)
         }
-        "RANDOM_SAMPLE" => match whole_number(argv.next(), 0..=usize::MAX) {
+        "RANDOM_SAMPLE" => match whole_number(rest.next(), 0..=usize::MAX) {
             Ok(size @ ..=SAMPLE_MAX) => Function::Sample(size),
             Ok(_) => return Err("Sample size too large".into()),
             Err(problem) => return Err(bad("<sample size>", problem)),
         },
         "FIRST_VALUE" => {
-            if argv.next_if(|arg| is(arg, "BY")).is_some() {
-                by = Some(bare(argv.next().ok_or_else(missing)?));
+            if rest.next_if(|arg| is(arg, "BY")).is_some() {
+                by = Some(bare(rest.next().ok_or_else(missing)?));
             }
-            let direction = argv.next_if(|arg| is(arg, "ASC") || is(arg, "DESC"));
+            let direction = rest.next_if(|arg| is(arg, "ASC") || is(arg, "DESC"));
             let is_descending = direction.is_some_and(|arg| is(arg, "DESC"));
             Function::First { is_descending }
         }
         _ => return Err(format!("No such reducer: {title}")),
     };
-    match (argv.len(), argv.next()) {
-        _ if of.is_none() && function != Function::Count => Err(missing()),
-        (left, Some(arg)) => Err(unknown(arg, arguments.len() - left, title)),
-        _ => Ok(Reduce {
-            function,
-            of,
-            by,
-            name,
-            collect: None,
-        }),
+
+    if input.is_none() && function != Function::Count {
+        return Err(missing());
     }
+    let position = arguments.len() - rest.len();
+    if let Some(arg) = rest.next() {
+        return Err(unknown(arg, position, title));
+    }
+    Ok(Reduce {
+        function,
+        input,
+        by,
+        name,
+        collect: None,
+    })
 }

@@ -57,17 +57,18 @@ impl Row {
     /// Writes the map of its values. A column hides a field of the same name.
     pub(super) fn reply(&self, names: &[Vec<u8>], is_expanded: bool, reply: &mut Reply<'_>) {
         let columns = names.iter().zip(&self.values);
-        let columns = columns.filter(|it| !it.0.starts_with(HIDDEN));
+        let columns = columns.filter(|(name, _)| !name.starts_with(HIDDEN));
         let columns = columns.filter_map(|(name, value)| Some((&name[..], value.as_ref()?)));
         let fields = self.fields.iter().map(|(name, value)| (&name[..], value));
         let fields = fields.filter(|field| columns.clone().all(|column| column.0 != field.0));
+
         let first_field = columns.clone().count();
         reply.map(first_field + fields.clone().count());
-        for (at, (name, value)) in columns.clone().chain(fields).enumerate() {
+        for (position, (name, value)) in columns.clone().chain(fields).enumerate() {
             reply.bulk(name);
             if !is_expanded {
                 value.reply(reply);
-            } else if at < first_field {
+            } else if position < first_field {
                 value.reply_expanded(reply);
             } else {
                 value.reply_json(reply);
@@ -76,10 +77,10 @@ impl Row {
     }
 }
 
-/// What an aggregation has used.
+/// The time and memory that an aggregation has used, and their limits.
 #[derive(Debug)]
 pub(super) struct Costs {
-    /// The steps that are not yet taken from those of the time slice.
+    /// Steps of work that are done, but not yet subtracted from the time slice.
     pub(super) steps: u64,
     /// The bytes that sortings and groups may take.
     pub(super) room: usize,
@@ -101,12 +102,14 @@ impl Costs {
         self.steps += bytes as u64 / 16;
     }
 
-    /// Counts bytes that a stage keeps.
+    /// Counts bytes that a stage keeps. Fails if the stages then hold more than `room`.
     pub(super) fn hold(&mut self, bytes: usize) -> Outcome {
         self.copy(bytes);
         self.claim.resize(self.claim.bytes() + footprint(bytes))?;
-        let fits = self.claim.bytes() <= self.room;
-        fits.then_some(()).ok_or(CmdError::RESULT_TOO_LARGE)
+        if self.claim.bytes() > self.room {
+            return Err(CmdError::RESULT_TOO_LARGE);
+        }
+        Ok(())
     }
 
     /// Undoes one call of [`Self::hold`].
@@ -122,7 +125,7 @@ fn footprint(bytes: usize) -> usize {
 }
 
 /// What all stages may use besides the row.
-pub(super) struct Around<'a> {
+pub(super) struct StageContext<'a> {
     pub(super) view: &'a View,
     pub(super) index: &'a Index,
     pub(super) keyspace: &'a Keyspace,
@@ -132,12 +135,13 @@ pub(super) struct Around<'a> {
     pub(super) search: Option<&'a mut Search>,
 }
 
-/// What a stage that holds rows answers when it is asked for the next one.
+/// The result of asking a stage that holds rows for the next one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Next {
     /// The stage has written the next row.
     Row,
     /// The stage has done some work, and must be asked again.
     Later,
+    /// The stage has no more rows.
     End,
 }

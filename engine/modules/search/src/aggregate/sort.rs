@@ -1,4 +1,4 @@
-//! The stages that put rows in order. They grow and shrink without a pause.
+//! The stages that sort rows. They use trees, so that no single insertion or removal takes long.
 
 use super::row::{Costs, Next, Row};
 use dovetail_command::Outcome;
@@ -16,18 +16,18 @@ const RUN: usize = 1024;
 pub(super) struct Order {
     /// Sequences with their documents.
     unsorted: Vec<(u64, DocId)>,
-    /// Each run is in falling order, and is found by its lowest sequence.
+    /// Sorted runs in descending order, by their lowest sequence.
     runs: BTreeMap<u64, Vec<(u64, DocId)>>,
     /// How many of the first rows are wanted.
-    most: usize,
-    /// At least `most` rows have this sequence or a lower one, so rows with a higher one are dropped.
+    limit: usize,
+    /// At least `limit` rows have this sequence or a lower one, so rows with a higher one are dropped.
     last: u64,
 }
 
 impl Order {
-    pub(super) fn new(most: usize) -> Self {
+    pub(super) fn new(limit: usize) -> Self {
         Self {
-            most,
+            limit,
             last: u64::MAX,
             ..Self::default()
         }
@@ -41,7 +41,7 @@ impl Order {
         self.unsorted.push((row.sequence, row.doc));
         if self.unsorted.len() == RUN {
             self.close_run();
-            costs.hold(RUN.min(self.most) * size_of::<(u64, DocId)>())?;
+            costs.hold(RUN.min(self.limit) * size_of::<(u64, DocId)>())?;
         }
         Ok(())
     }
@@ -49,10 +49,12 @@ impl Order {
     /// Makes a run of the unsorted rows.
     fn close_run(&mut self) {
         self.unsorted.sort_unstable();
-        self.unsorted.truncate(self.most);
+        self.unsorted.truncate(self.limit);
         let run: Vec<_> = self.unsorted.drain(..).rev().collect();
-        if let Some(last) = run.first().filter(|_| run.len() == self.most) {
-            self.last = last.0;
+        if run.len() == self.limit
+            && let Some(&(highest, _)) = run.first()
+        {
+            self.last = highest;
         }
         self.keep(run);
     }
@@ -64,7 +66,7 @@ impl Order {
         }
     }
 
-    /// Gives the next row.
+    /// Returns the row with the lowest sequence.
     pub(super) fn pop(&mut self, row: &mut Row, costs: &mut Costs) -> Next {
         self.close_run();
         let mut run = self.runs.pop_first().unwrap_or_default().1;
@@ -109,6 +111,7 @@ fn compare(keys: &[(usize, bool)], a: &Row, b: &Row) -> Ordering {
             order
         }
     };
+
     for &(column, is_descending) in keys {
         let order = match (a.get(column), b.get(column)) {
             (Some(a), Some(b)) => directed(a.cmp(b), is_descending),
@@ -118,17 +121,21 @@ fn compare(keys: &[(usize, bool)], a: &Row, b: &Row) -> Ordering {
             return order;
         }
     }
+
     let is_descending = keys.last().is_some_and(|key| key.1);
     directed(a.sequence.cmp(&b.sequence), is_descending)
 }
 
 /// A row with the columns by which it is compared.
 #[derive(Debug)]
-struct Ranked(Row, SortKeys);
+struct Ranked {
+    row: Row,
+    keys: SortKeys,
+}
 
 impl Ord for Ranked {
     fn cmp(&self, other: &Self) -> Ordering {
-        compare(&self.1, &self.0, &other.0)
+        compare(&self.keys, &self.row, &other.row)
     }
 }
 
@@ -152,25 +159,25 @@ pub(super) struct Sort {
     keys: SortKeys,
     rows: BTreeSet<Ranked>,
     /// How many of the first rows are kept.
-    most: usize,
+    limit: usize,
     /// The number of rows that [`Self::pop`] has returned.
     given: u64,
 }
 
 impl Sort {
-    pub(super) const fn new(keys: SortKeys, most: usize) -> Self {
+    pub(super) const fn new(keys: SortKeys, limit: usize) -> Self {
         let rows = BTreeSet::new();
         Self {
             keys,
             rows,
-            most,
+            limit,
             given: 0,
         }
     }
 
     /// An empty sorting with the same columns and limit.
-    pub(super) fn twin(&self) -> Self {
-        Self::new(Rc::clone(&self.keys), self.most)
+    pub(super) fn empty_copy(&self) -> Self {
+        Self::new(Rc::clone(&self.keys), self.limit)
     }
 
     pub(super) fn len(&self) -> usize {
@@ -179,40 +186,49 @@ impl Sort {
 
     /// Whether `row` would be among the rows that it keeps.
     pub(super) fn admits(&self, row: &Row) -> bool {
-        let is_after_row = |last: &Ranked| compare(&self.keys, row, &last.0).is_le();
-        self.rows.len() < self.most || self.rows.last().is_some_and(is_after_row)
+        let is_after_row = |last: &Ranked| compare(&self.keys, row, &last.row).is_le();
+        self.rows.len() < self.limit || self.rows.last().is_some_and(is_after_row)
     }
 
+    /// Keeps a copy of `row` if it is among the first rows, and then drops the last one if needed.
     pub(super) fn push(&mut self, row: &Row, costs: &mut Costs) -> Outcome {
         if !self.admits(row) {
             return Ok(());
         }
-        if self.rows.len() >= self.most
+        if self.rows.len() >= self.limit
             && let Some(last) = self.rows.pop_last()
         {
-            costs.release(last.0.bytes());
+            costs.release(last.row.bytes());
         }
-        self.rows.insert(Ranked(row.clone(), Rc::clone(&self.keys)));
+        self.rows.insert(Ranked {
+            row: row.clone(),
+            keys: Rc::clone(&self.keys),
+        });
         // In a large tree, most comparisons wait for memory.
         costs.steps += 10 * u64::from(self.rows.len().ilog2() + 1);
         costs.hold(row.bytes())
     }
 
+    /// Returns the first row, with its rank (from 1) as its position.
     pub(super) fn pop(&mut self, row: &mut Row, costs: &mut Costs) -> Next {
         let Some(first) = self.rows.pop_first() else {
             return Next::End;
         };
         self.given += 1;
         costs.steps += 20;
-        costs.release(first.0.bytes());
-        *row = first.0;
+        costs.release(first.row.bytes());
+        *row = first.row;
         row.position = self.given;
         Next::Row
     }
 
     /// The documents of the next `count` rows.
     pub(super) fn upcoming(&self, count: usize) -> Vec<DocId> {
-        self.rows.iter().take(count).map(|it| it.0.doc).collect()
+        self.rows
+            .iter()
+            .take(count)
+            .map(|ranked| ranked.row.doc)
+            .collect()
     }
 
     /// Frees a row. Returns false if there is none.

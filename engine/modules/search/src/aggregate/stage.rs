@@ -3,7 +3,7 @@
 use super::fusion::Fusion;
 use super::group::Group;
 use super::load::Load;
-use super::row::{Around, Costs, Next, Row};
+use super::row::{Costs, Next, Row, StageContext};
 use super::sort::{Order, Sort};
 use crate::expression::{Expression, Failure, Value};
 use dovetail_command::CmdError;
@@ -17,7 +17,7 @@ impl Formula {
     fn compute(&self, row: &Row, costs: &Costs) -> Result<Option<Value>, CmdError> {
         let Self(expression, columns) = self;
         costs.spend(5 + 2 * expression.text().len())?;
-        let mut property = |at: usize| row.values.get(columns[at])?.clone();
+        let mut property = |position: usize| row.values.get(columns[position])?.clone();
         match expression.compute(&costs.row, &mut property) {
             // Columns can share a value, but later stages count and write each of them.
             Ok(value) => costs.spend(value.bytes() / 16).map(|()| Some(value)),
@@ -65,14 +65,28 @@ impl Stage {
         }
     }
 
-    /// Works on a row. Returns whether it goes on to the next stage.
+    /// Whether it holds all rows until the last one has come.
+    pub(super) const fn holds_rows(&self) -> bool {
+        matches!(
+            self,
+            Self::Order(_) | Self::Sort(_) | Self::Group(_) | Self::Fuse(_)
+        )
+    }
+
+    /// Whether it reads the values of keys, which may be on disk.
+    pub(super) fn reads_values(&self) -> bool {
+        matches!(self, Self::Load(load) if load.reads_values())
+    }
+
+    /// Works on a row. Returns true if the row goes on to the next stage, and false if this stage has
+    /// dropped it or holds it.
     pub(super) fn push(
         &mut self,
         row: &mut Row,
-        around: &mut Around<'_>,
+        context: &mut StageContext<'_>,
     ) -> Result<bool, CmdError> {
         match self {
-            Self::Load(load) => return load.run(row, around),
+            Self::Load(load) => return load.run(row, context),
             Self::Move(moves) => {
                 for &(from, to) in &*moves {
                     let value = row.values.get_mut(from).and_then(Option::take);
@@ -81,13 +95,13 @@ impl Stage {
                 return Ok(true);
             }
             Self::Apply(formula, column) => {
-                let value = formula.compute(row, around.costs)?;
+                let value = formula.compute(row, context.costs)?;
                 row.set(*column, value);
                 return Ok(row.get(*column).is_some());
             }
             Self::Filter(formula) => {
-                let value = formula.compute(row, around.costs)?;
-                return Ok(value.is_some_and(|it| it.is_true()));
+                let value = formula.compute(row, context.costs)?;
+                return Ok(value.is_some_and(|value| value.is_true()));
             }
             Self::Limit { skip: 0, left: 0 } | Self::Count => {}
             Self::Limit { skip: 0, left } => {
@@ -95,26 +109,30 @@ impl Stage {
                 return Ok(true);
             }
             Self::Limit { skip, .. } => *skip -= 1,
-            Self::Order(order) => order.push(row, around.costs)?,
-            Self::Sort(sort) => sort.push(row, around.costs)?,
-            Self::Group(group) => group.push(row, around)?,
-            Self::Fuse(fusion) => fusion.push(row, around)?,
+            Self::Order(order) => order.push(row, context.costs)?,
+            Self::Sort(sort) => sort.push(row, context.costs)?,
+            Self::Group(group) => group.push(row, context)?,
+            Self::Fuse(fusion) => fusion.push(row, context)?,
         }
         Ok(false)
     }
 
-    /// Gives the next row that it holds.
-    pub(super) fn pop(&mut self, row: &mut Row, around: &mut Around<'_>) -> Result<Next, CmdError> {
+    /// Returns the next row that it holds.
+    pub(super) fn pop(
+        &mut self,
+        row: &mut Row,
+        context: &mut StageContext<'_>,
+    ) -> Result<Next, CmdError> {
         Ok(match self {
-            Self::Order(order) => order.pop(row, around.costs),
-            Self::Sort(sort) => sort.pop(row, around.costs),
-            Self::Group(group) => group.pop(row, around.costs),
-            Self::Fuse(fusion) => fusion.pop(row, around.costs)?,
+            Self::Order(order) => order.pop(row, context.costs),
+            Self::Sort(sort) => sort.pop(row, context.costs),
+            Self::Group(group) => group.pop(row, context.costs),
+            Self::Fuse(fusion) => fusion.pop(row, context.costs)?,
             _ => Next::End,
         })
     }
 
-    /// The number of its rows, if that is the total of the reply and it has given none yet.
+    /// The number of its rows, if that is the total of the reply and it has returned none yet.
     pub(super) fn total(&self) -> Option<usize> {
         match self {
             Self::Group(group) => group.len_before_first(),

@@ -33,6 +33,7 @@ pub(super) fn pack(row: &Row, out: &mut Vec<u8>) {
     }
 }
 
+/// Appends the type byte of `value`, and then its contents.
 fn pack_value(value: &Value, out: &mut Vec<u8>) {
     match value {
         Value::Null => out.push(NULL),
@@ -45,13 +46,12 @@ fn pack_value(value: &Value, out: &mut Vec<u8>) {
             varint::push_text(out, text);
         }
         Value::List(items) | Value::Map(items) => {
-            out.push(if matches!(value, Value::Map(_)) {
-                MAP
-            } else {
-                LIST
-            });
+            let is_map = matches!(value, Value::Map(_));
+            out.push(if is_map { MAP } else { LIST });
             varint::push(out, items.len() as u64);
-            items.iter().for_each(|item| pack_value(item, out));
+            for item in items.iter() {
+                pack_value(item, out);
+            }
         }
         Value::Shown(both) => {
             out.push(SHOWN);
@@ -61,15 +61,18 @@ fn pack_value(value: &Value, out: &mut Vec<u8>) {
     }
 }
 
-/// Takes a row from the front of `rest`, unless that is damaged.
+/// Takes a row from the front of `rest`. Returns `None` if the bytes are damaged.
 pub(super) fn unpack(rest: &mut &[u8], row: &mut Row) -> Option<()> {
     row.reset(0, unpack_count(rest)?);
     for _ in 0..unpack_count(rest)? {
-        row.values.push(match rest.first()? {
-            &MISSING => rest.split_off_first().and(None),
-            _ => Some(unpack_value(rest, DEPTH_MAX)?),
-        });
+        if *rest.first()? == MISSING {
+            rest.split_off_first();
+            row.values.push(None);
+        } else {
+            row.values.push(Some(unpack_value(rest, DEPTH_MAX)?));
+        }
     }
+
     for _ in 0..unpack_count(rest)? {
         let name = unpack_text(rest)?.into();
         row.fields.push((name, unpack_value(rest, DEPTH_MAX)?));
@@ -95,6 +98,7 @@ fn unpack_text<'b>(rest: &mut &'b [u8]) -> Option<&'b [u8]> {
     rest.split_off(..len)
 }
 
+/// Takes a value of at most `depth` levels from the front of `rest`.
 fn unpack_value(rest: &mut &[u8], depth: usize) -> Option<Value> {
     let depth = depth.checked_sub(1)?;
     Some(match *rest.split_off_first()? {
