@@ -31,7 +31,9 @@ pub(crate) fn whole_number(
 ) -> Result<usize, &'static str> {
     let number = parse_i64(arg.ok_or(ABSENT)?).ok_or(MALFORMED)?;
     let number = usize::try_from(number).ok();
-    number.filter(|it| bounds.contains(it)).ok_or(OUT_OF_BOUNDS)
+    number
+        .filter(|number| bounds.contains(number))
+        .ok_or(OUT_OF_BOUNDS)
 }
 
 /// Reads a count of at most `most`, and then that many arguments.

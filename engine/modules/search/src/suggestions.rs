@@ -42,7 +42,7 @@ pub(crate) struct Suggestion {
 impl Suggestion {
     /// The PAYLOAD that the client gave FT.SUGADD with the text.
     pub(crate) fn payload(&self) -> Option<&[u8]> {
-        Some(&self.payload[..self.payload.len() - 1]).filter(|it| !it.is_empty())
+        Some(&self.payload[..self.payload.len() - 1]).filter(|payload| !payload.is_empty())
     }
 
     /// About how many bytes it takes, with its place in the order.
@@ -99,25 +99,34 @@ fn common(one: &[u8], other: &[u8]) -> usize {
 /// Returns `Ok(false)` if `key` begins with `prefix`, and `Ok(true)` if it does after one character is replaced, added
 /// or left out. Otherwise returns the number of bytes at the start of `key` that rule out a match.
 fn needs_edit(key: &[u8], prefix: &[u8]) -> Result<bool, usize> {
-    let mut at = common(key, prefix);
-    if at == prefix.len() {
+    let mut mismatch = common(key, prefix);
+    if mismatch == prefix.len() {
         return Ok(false);
     }
-    while at > 0 && continues(prefix[at]) {
-        at -= 1;
+
+    // Go back to the start of the UTF-8 character.
+    while mismatch > 0 && continues(prefix[mismatch]) {
+        mismatch -= 1;
     }
     let after = |text: &[u8]| {
-        let rest = text.iter().skip(at + 1);
+        let rest = text.iter().skip(mismatch + 1);
         text.len()
-            .min(at + 1 + rest.take_while(|it| continues(**it)).count())
+            .min(mismatch + 1 + rest.take_while(|byte| continues(**byte)).count())
     };
+
+    // Try each edit at the mismatch: a character is replaced, left out, or added.
     let mut seen = 0;
     let key_next = after(key);
     let prefix_next = after(prefix);
-    for (in_key, in_prefix) in [(key_next, prefix_next), (at, prefix_next), (key_next, at)] {
+    for (in_key, in_prefix) in [
+        (key_next, prefix_next),
+        (mismatch, prefix_next),
+        (key_next, mismatch),
+    ] {
         let same = common(&key[in_key..], &prefix[in_prefix..]);
         // A match must not reach over the NUL into the second half of the key.
-        if in_prefix + same == prefix.len() && (key.get(at) != Some(&0) || in_key + same <= at + 1)
+        if in_prefix + same == prefix.len()
+            && (key.get(mismatch) != Some(&0) || in_key + same <= mismatch + 1)
         {
             return Ok(true);
         }
@@ -184,9 +193,9 @@ impl Suggestions {
         let mut from = Vec::from(if is_fuzzy { &[] } else { prefix });
         'seek: loop {
             let rest = (Bound::Included(from.as_slice()), Bound::Unbounded);
-            for (key, at) in self.order.range::<[u8], _>(rest) {
+            for (key, position) in self.order.range::<[u8], _>(rest) {
                 match needs_edit(key, prefix) {
-                    Ok(has_error) if is_fuzzy || !has_error => visit(*at, has_error),
+                    Ok(has_error) if is_fuzzy || !has_error => visit(*position, has_error),
                     Err(seen) if is_fuzzy => {
                         // No key with this beginning can fit: continue after them all.
                         if let Some([head @ .., last @ 0..=0xfe]) = key.get(..seen) {
@@ -201,23 +210,28 @@ impl Suggestions {
         }
     }
 
-    /// The `most` best suggestions for `prefix` with their scores, the best first. `is_fuzzy` allows one typing error.
+    /// The `limit` best suggestions for `prefix` with their scores, the best first. `is_fuzzy` allows one
+    /// typing error.
     pub(crate) fn best(
         &self,
         prefix: &[u8],
         is_fuzzy: bool,
-        most: usize,
+        limit: usize,
     ) -> Vec<(&Suggestion, f32)> {
         let prefix = lower(prefix);
         let mut found = Vec::new();
         let cut = |found: &mut Vec<(&Suggestion, f32)>| {
             // The sort is stable, so equal scores stay in alphabetical order.
             found.sort_by(|one, other| other.1.total_cmp(&one.1));
-            found.truncate(most);
+            found.truncate(limit);
         };
-        self.each(&prefix, is_fuzzy, |at, has_error| {
-            found.push((&self.all[at], self.all[at].score_for(&prefix, has_error)));
-            if found.len() / 2 > most {
+
+        self.each(&prefix, is_fuzzy, |position, has_error| {
+            found.push((
+                &self.all[position],
+                self.all[position].score_for(&prefix, has_error),
+            ));
+            if found.len() / 2 > limit {
                 cut(&mut found);
             }
         });
@@ -318,7 +332,8 @@ mod tests {
     fn a_fuzzy_search_finds_exactly_the_texts_that_begin_within_one_edit() {
         let mut texts = vec![Vec::new()];
         for at in 0..40 {
-            let longer = ['a', '\u{e8}', '\u{e9}'].map(|it| [texts[at].as_slice(), &[it]].concat());
+            let longer =
+                ['a', '\u{e8}', '\u{e9}'].map(|letter| [texts[at].as_slice(), &[letter]].concat());
             texts.extend(longer);
         }
         let bytes = |text: &[char]| String::from_iter(text).into_bytes();
@@ -330,7 +345,10 @@ mod tests {
             let found = all.best(&bytes(prefix), true, usize::MAX);
             for text in &texts[1..] {
                 let fits = (0..=text.len()).any(|len| distance(&text[..len], prefix) <= 1);
-                let times = found.iter().filter(|it| *it.0.text == bytes(text)).count();
+                let times = found
+                    .iter()
+                    .filter(|hit| *hit.0.text == bytes(text))
+                    .count();
                 assert_eq!(times, usize::from(fits), "{prefix:?} in {text:?}");
             }
         }

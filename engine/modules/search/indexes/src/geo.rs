@@ -110,12 +110,15 @@ impl Cover for Bands {
         circle(condition).is_some_and(|(centre, radius)| distance(centre, point) <= radius)
     }
 
+    /// The cells of a bounding box around the circle of `condition`. A box that crosses the 180th
+    /// meridian has two different spans of columns.
     fn of(condition: &Condition) -> Option<Self> {
         let (centre, radius) = circle(condition)?;
         let angle = radius / EARTH_RADIUS_METERS;
         let height = angle.to_degrees() + MARGIN;
         let band = |latitude| cell(latitude, LATITUDE_MAX) >> ROW_BITS;
         let span = |west, east| (cell(west, LONGITUDE_MAX), cell(east, LONGITUDE_MAX));
+
         // A circle that comes close to a pole has all longitudes.
         let columns = if centre.y.abs() + height > 89.0 {
             [span(-180.0, 180.0); 2]
@@ -128,6 +131,7 @@ impl Cover for Bands {
                 (west, east) => [span(west, east); 2],
             }
         };
+
         Some(Self {
             south: band(centre.y - height),
             north: band(centre.y + height),

@@ -94,6 +94,7 @@ impl<C: Cover> Keyed<C> {
             let start = next.max(Entry { key, id: 0 });
             let position = self.entries.seek(|entry| entry < start);
             let run = self.entries.run(position);
+
             let allowed = usize::try_from(steps.0 / cost).unwrap_or(usize::MAX).max(1);
             let taken = &run[..run.partition_point(|entry| entry.key <= last).min(allowed)];
             if C::TEST_STEPS.is_some() {
@@ -102,6 +103,7 @@ impl<C: Cover> Keyed<C> {
             } else {
                 docs.extend(taken.iter().map(|entry| entry.id));
             }
+
             let may_go_on = steps.spend(SEEK_STEPS + taken.len() as u64 * cost);
             next = *self.entries.iter_from(position).nth(taken.len())?;
             if !may_go_on {
@@ -127,6 +129,7 @@ impl<C: Cover> FieldIndex for Keyed<C> {
         if keys == self.keys_of(id) {
             return;
         }
+
         let slot = self.keys.slot(id);
         for &key in slot.as_slice() {
             let position = self.entries.seek(|entry| entry < Entry { key, id });
@@ -136,6 +139,7 @@ impl<C: Cover> FieldIndex for Keyed<C> {
             let position = self.entries.seek(|entry| entry < Entry { key, id });
             self.entries.insert(position, Entry { key, id });
         }
+
         *slot = match keys[..] {
             [key] => Keys::One(key),
             _ => Keys::Other(keys.into()),
@@ -149,6 +153,8 @@ impl<C: Cover> FieldIndex for Keyed<C> {
         let Some(cover) = C::of(condition) else {
             return 0;
         };
+
+        // Count the entries in the first few ranges exactly.
         let mut key = 0;
         let mut inside = 0;
         let mut span = None;
@@ -165,6 +171,7 @@ impl<C: Cover> FieldIndex for Keyed<C> {
             key = next.key;
             span = Some((span.map_or(from, |(start, _)| start), to));
         }
+
         // Extrapolate: assume that the remaining ranges contain the same share of the entries between their first and
         // last key.
         let (start, seen) = span.unwrap_or_default();

@@ -97,16 +97,20 @@ impl Sorted {
                 _ => {
                     let last = entry;
                     let entries = vec![entry];
-                    return self.leaves.push(Leaf { last, entries });
+                    self.leaves.push(Leaf { last, entries });
+                    return;
                 }
             }
         }
+
         let Leaf { last, entries } = &mut self.leaves[leaf];
         if entries.len() == entries.capacity() {
             entries.reserve_exact(entries.len().min(GROWTH));
         }
         entries.insert(at, entry);
         *last = entries[entries.len() - 1];
+
+        // Split a leaf that has overflowed.
         if entries.len() > LEAF {
             let upper = Leaf {
                 last: *last,
@@ -129,9 +133,12 @@ impl Sorted {
             return;
         };
         *last = new_last;
+
         if entries.len() + 2 * GROWTH <= entries.capacity() {
             entries.shrink_to(entries.len() + GROWTH);
         }
+
+        // Merge two neighbours that together fill at most half a leaf.
         if let [lower, upper, ..] = &mut self.leaves[leaf..]
             && lower.entries.len() + upper.entries.len() <= LEAF / 2
         {

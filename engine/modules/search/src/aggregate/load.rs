@@ -2,7 +2,7 @@
 
 use super::row::{Row, StageContext};
 use crate::budget::RowBudget;
-use crate::catalog::{Index, Source};
+use crate::catalog::{Data, Index, Source};
 use crate::expression::Value;
 use crate::schema::KeyType;
 use dovetail_command::CmdError;
@@ -98,13 +98,12 @@ impl Load {
         let budget = &context.costs.row;
         let mut steps = 0;
         let fill = |source: Source<'_>| self.read(&source, index, row, budget);
-        let read = context.view.read(
-            (index, keyspace),
-            (doc, false),
-            (budget, &mut steps),
-            || self.paths(),
-            fill,
-        )?;
+        let data = Data {
+            view: context.view,
+            index,
+            keyspace,
+        };
+        let read = data.read(doc, false, budget, &mut steps, || self.paths(), fill)?;
         context
             .costs
             .spend(usize::try_from(steps).unwrap_or(usize::MAX))?;

@@ -107,14 +107,17 @@ pub(crate) struct Copies {
 impl Copies {
     /// Notes that an index or an alias is removed.
     pub(crate) fn note_removal(&mut self, name: &[u8], now: Micros) {
-        while self.removed.front().is_some_and(|it| it.0 <= now) {
+        while self.removed.front().is_some_and(|(until, _)| *until <= now) {
             self.removed.pop_front();
         }
         self.removed.push_back((now.plus(REFUSAL), name.to_vec()));
     }
 
+    /// Whether `name` was removed so recently that a copy must not bring it back.
     fn refuses(&self, name: &[u8], now: Micros) -> bool {
-        self.removed.iter().any(|it| it.0 > now && it.1 == name)
+        self.removed
+            .iter()
+            .any(|(until, removed)| *until > now && removed == name)
     }
 }
 
@@ -192,6 +195,7 @@ impl Catalog {
             self.define(ctx.keyspace, copy.schema, true);
             self.mark_rebuild(&name);
         }
+
         for alias in copy.aliases {
             if !self.aliases.contains_key(&alias) && !self.copies.refuses(&alias, now) {
                 ctx.propagate_as(&[b"FT._ALIASADDIFNX", &alias, &name]);

@@ -53,7 +53,7 @@ pub(crate) struct Cursors {
 impl Cursors {
     /// The cursors that are not parts.
     fn of_clients(&self) -> impl Iterator<Item = &Cursor> {
-        self.by_id.range(..PART_IDS).map(|it| it.1)
+        self.by_id.range(..PART_IDS).map(|(_, cursor)| cursor)
     }
 
     /// The number of the cursors of clients.
@@ -67,14 +67,22 @@ impl Cursors {
 
     /// The number of cursors of an index, without those of a dropped one that had the same name.
     pub(crate) fn count_of(&self, name: &[u8]) -> usize {
-        let is_dropped = |it: &Cursor| it.index.try_borrow().is_ok_and(|index| index.is_dropped());
-        let counts = |it: &&Cursor| it.name == name && !is_dropped(it);
+        let is_dropped = |cursor: &Cursor| {
+            cursor
+                .index
+                .try_borrow()
+                .is_ok_and(|index| index.is_dropped())
+        };
+        let counts = |cursor: &&Cursor| cursor.name == name && !is_dropped(cursor);
         self.of_clients().filter(counts).count()
     }
 
     /// About how much memory all cursors hold, also those of dropped indexes.
     pub(crate) fn bytes(&self) -> usize {
-        self.by_id.values().map(|it| it.remainder.bytes()).sum()
+        self.by_id
+            .values()
+            .map(|cursor| cursor.remainder.bytes())
+            .sum()
     }
 
     pub(crate) fn get(&self, id: u64) -> Option<&Cursor> {
@@ -117,7 +125,10 @@ impl Cursors {
 
     /// When [`Self::expire`] has something to do.
     pub(crate) fn due(&self) -> Micros {
-        let deadline = self.deadlines.first().map_or(Micros::NEVER, |it| it.0);
+        let deadline = self
+            .deadlines
+            .first()
+            .map_or(Micros::NEVER, |(deadline, _)| *deadline);
         match (self.discarded.is_empty(), self.pieces.is_empty()) {
             (true, true) => deadline,
             (true, false) => deadline.min(self.sweep_at),

@@ -40,7 +40,7 @@ impl Dictionary {
     /// Whether it has `term`, which is in lower case, in any case.
     pub(crate) fn has_in_any_case(&self, term: &[u8]) -> bool {
         let next = self.capitalized.range((term.to_vec(), Vec::new())..).next();
-        self.words.contains(term) || next.is_some_and(|it| it.0 == term)
+        self.words.contains(term) || next.is_some_and(|(lower_case, _)| lower_case == term)
     }
 }
 

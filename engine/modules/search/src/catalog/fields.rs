@@ -83,21 +83,22 @@ impl FieldState {
         let values = &buffers.values;
         if field.is_sortable {
             if values.is_list {
-                self.lists.insert(doc)
+                self.lists.insert(doc);
             } else {
-                self.lists.remove(doc)
-            };
+                self.lists.remove(doc);
+            }
             let first = values.strings().next();
-            let sorted = first.map(|it| {
+            let sorted = first.map(|value| {
                 if field.is_unnormalized {
-                    Cow::Borrowed(it)
+                    Cow::Borrowed(value)
                 } else {
-                    text::lower(it)
+                    text::lower(value)
                 }
             });
             self.set_string(doc, sorted.as_deref());
         }
-        let stats: Vec<_>;
+
+        let parsed_shapes: Vec<_>;
         let indexed: Vec<_> = match field.kind {
             FieldKind::Text(_) => {
                 buffers.texts.add(field, values);
@@ -114,7 +115,9 @@ impl FieldState {
                 buffers.tags.strings().map(Value::Tag).collect()
             }
             FieldKind::Numeric => {
-                *self.numbers.slot(doc) = values.numbers.first().map_or(0, |it| !it.to_bits());
+                // The bits are inverted, so that an empty slot (0) does not mean the number 0.
+                *self.numbers.slot(doc) =
+                    values.numbers.first().map_or(0, |first| !first.to_bits());
                 values.numbers.iter().copied().map(Value::Number).collect()
             }
             FieldKind::Geo => {
@@ -124,14 +127,18 @@ impl FieldState {
             }
             FieldKind::Shape { .. } => {
                 let parsed: Result<_, _> = values.strings().map(shapes::parse).collect();
-                stats = parsed.map_err(|error| format!("Error indexing geoshape: {error}"))?;
-                stats.iter().map(Value::Shape).collect()
+                parsed_shapes =
+                    parsed.map_err(|error| format!("Error indexing geoshape: {error}"))?;
+                parsed_shapes.iter().map(Value::Shape).collect()
             }
             FieldKind::Vector(_, settings) => {
-                let vectors = values.strings().map(|it| vector(it, settings.bytes()));
+                let vectors = values
+                    .strings()
+                    .map(|bytes| vector(bytes, settings.bytes()));
                 vectors.collect::<Result<_, _>>()?
             }
         };
+
         if let Some(member) = &mut self.member {
             replace(member.as_mut(), doc, &indexed);
         }
@@ -139,10 +146,10 @@ impl FieldState {
     }
 
     fn set_string(&mut self, doc: DocId, string: Option<&[u8]>) {
-        if self.string(doc).map(|it| &**it) != string {
+        if self.string(doc).map(|current| &**current) != string {
             let old = std::mem::replace(self.strings.slot(doc), string.map(Rc::from));
             self.string_bytes += string.map_or(0, <[u8]>::len);
-            self.string_bytes -= old.map_or(0, |it| it.len());
+            self.string_bytes -= old.map_or(0, |old| old.len());
         }
     }
 

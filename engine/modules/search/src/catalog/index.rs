@@ -259,11 +259,13 @@ impl Index {
 
 /// What the catalog does.
 impl Index {
+    /// An empty index for `schema`, without a scan.
     pub(super) fn new(schema: Schema, members: &Members, served: Served, now: Micros) -> Self {
         let states = schema
             .fields
             .iter()
-            .map(|it| members.open(it, schema.key_type));
+            .map(|field| members.open(field, schema.key_type));
+
         Self {
             fields: states.map(FieldState::new).collect(),
             schema,
@@ -295,7 +297,7 @@ impl Index {
         change(&mut self.schema);
         let added = self.schema.fields[self.fields.len()..].iter();
         self.fields
-            .extend(added.map(|it| FieldState::new(members.open(it, self.schema.key_type))));
+            .extend(added.map(|field| FieldState::new(members.open(field, self.schema.key_type))));
         self.revision += 1;
         self.revised_at = self.documents.last_sequence;
         self.checksum.set(None);
@@ -338,8 +340,9 @@ impl Index {
         entry: Option<Entry<'_>>,
         buffers: &mut Buffers,
     ) {
-        if entry.is_none_or(|it| kind_of(it) != stored_kind(self.schema.key_type)) {
-            return self.follow(keyspace, key, entry, buffers);
+        if entry.is_none_or(|entry| kind_of(entry) != stored_kind(self.schema.key_type)) {
+            self.follow(keyspace, key, entry, buffers);
+            return;
         }
         self.deferred.insert(key.to_vec());
         self.keep_alive(keyspace.now().monotonic);
@@ -374,22 +377,28 @@ impl Index {
     ) -> Result<bool, CmdError> {
         if let Some(entry) = entry {
             // A scan can retire a document whose key has not changed.
-            self.keep_old_key(entry, keyspace.tier().map(|it| &**it));
+            self.keep_old_key(entry, keyspace.tier().map(|tier| &**tier));
         }
+
         let key_type = self.schema.key_type;
+        // Of a hash with cold pages, only the fields of the schema are read.
         let paths = entry.and_then(paged_value).map(|_| self.schema.paths());
         let put = |entry: Entry<'_>| {
-            let source = Source::of(entry, key_type).filter(|it| self.passes_filter(key, it));
+            let source =
+                Source::of(entry, key_type).filter(|source| self.passes_filter(key, source));
             let budget = RowBudget::default();
-            let is_put = source.is_some_and(|it| self.put(key, &it, buffers, keeps_order, &budget));
+            let is_put =
+                source.is_some_and(|source| self.put(key, &source, buffers, keeps_order, &budget));
             buffers.spent += DOCUMENT_STEPS + budget.steps();
             is_put
         };
         let entry = entry.filter(|entry| kind_of(*entry) == stored_kind(key_type));
-        let outcome = entry.map_or(Ok(false), |entry| match paths {
-            Some(paths) => with_fields(keyspace, entry, &paths, put),
-            None => with_value(keyspace, entry, put),
-        });
+        let outcome = match (entry, paths) {
+            (None, _) => Ok(false),
+            (Some(entry), Some(paths)) => with_fields(keyspace, entry, &paths, put),
+            (Some(entry), None) => with_value(keyspace, entry, put),
+        };
+
         if let Err(error) = &outcome {
             if self.unread.insert(key.to_vec()) {
                 self.failures
@@ -398,6 +407,7 @@ impl Index {
         } else {
             self.unread.remove(key);
         }
+
         if !matches!(outcome, Ok(true))
             && let Some(doc) = self.documents.doc_of(key)
         {
@@ -435,17 +445,21 @@ impl Index {
         keeps_order: bool,
         budget: &RowBudget,
     ) -> bool {
-        let mut known = self.documents.doc_of(key);
-        let position = known.map(|doc| self.documents.position_of(doc));
-        if let Some(doc) = known.take_if(|doc| self.disturbs_query(*doc, source, buffers)) {
+        let mut existing = self.documents.doc_of(key);
+        let position = existing.map(|doc| self.documents.position_of(doc));
+        // A running query must keep its version of the document, so the new one gets another id.
+        if let Some(doc) = existing.take_if(|doc| self.disturbs_query(*doc, source, buffers)) {
             self.retire(doc);
         }
-        let doc = known.unwrap_or_else(|| self.documents.add(key));
+        let doc = existing.unwrap_or_else(|| self.documents.add(key));
+
         let mut checksum = self.documents.hasher();
         buffers.texts.clear();
-        for (at, (field, state)) in self.schema.fields.iter().zip(&mut self.fields).enumerate() {
+        for (field_index, (field, state)) in
+            self.schema.fields.iter().zip(&mut self.fields).enumerate()
+        {
             let read = source.read(field, &mut buffers.values, budget);
-            hash_field(at, &read, &buffers.values, &mut checksum);
+            hash_field(field_index, &read, &buffers.values, &mut checksum);
             if field.indexes_missing {
                 match read {
                     Ok(false) => state.missing.insert(doc),
@@ -463,12 +477,18 @@ impl Index {
                 }
             }
         }
+
         let schema = &self.schema;
         let language = buffers.texts.admit(source, schema, budget);
-        let Ok(language) = language.inspect_err(|error| self.failures.note(error, key)) else {
-            return false;
+        let language = match language {
+            Ok(language) => language,
+            Err(error) => {
+                self.failures.note(&error, key);
+                return false;
+            }
         };
         self.put_texts(doc, language, &mut buffers.texts);
+
         let schema = &self.schema;
         let score = schema
             .score_field
@@ -478,11 +498,12 @@ impl Index {
         let score = score.unwrap_or(schema.score) as f32;
         let payload = text_at(source, schema.payload_field.as_deref());
         self.documents.describe(doc, score, payload.as_deref());
+
         let checksum = self.finish_checksum(source, checksum);
         // A write that leaves the indexed values as they are, such as EXPIRE, must not move the document to another page.
-        let position = position.filter(|position| keeps_order || position.1 == checksum);
+        let kept = position.filter(|(_, old_checksum)| keeps_order || *old_checksum == checksum);
         self.documents
-            .set_position(doc, position.map(|position| position.0), checksum);
+            .set_position(doc, kept.map(|(sequence, _)| sequence), checksum);
         true
     }
 
@@ -514,15 +535,22 @@ impl Index {
     }
 
     fn defer_work(&mut self, defers: bool) {
-        let others = self.fields.iter_mut().filter_map(|it| it.member.as_mut());
-        others
-            .chain([&mut self.text])
-            .for_each(|it| it.defer_work(defers));
+        let others = self
+            .fields
+            .iter_mut()
+            .filter_map(|state| state.member.as_mut());
+        for member in others.chain([&mut self.text]) {
+            member.defer_work(defers);
+        }
         self.is_catching_up = !defers && self.has_work();
     }
 
     pub(super) fn load_cache(&mut self, field: usize, part: Rc<[u8]>) {
-        if let Some(member) = self.fields.get_mut(field).and_then(|it| it.member.as_mut()) {
+        if let Some(member) = self
+            .fields
+            .get_mut(field)
+            .and_then(|state| state.member.as_mut())
+        {
             member.load_cache(part);
         }
     }
@@ -590,13 +618,15 @@ impl Index {
         if self.take_deferred(keyspace, buffers, &mut steps) == Progress::More {
             return;
         }
+
         let store = keyspace.peek_db(DB).store();
         while let Some(mut scan) = self.scan {
             let (schema, kind) = (&self.schema, stored_kind(self.schema.key_type));
-            let is_needed = |it: Entry<'_>| schema.covers(it.key()) && kind_of(it) == kind;
+            let is_needed = |entry: Entry<'_>| schema.covers(entry.key()) && kind_of(entry) == kind;
             if may_wait && !self.ahead.admits(keyspace, scan.cursor, &is_needed) {
                 break;
             }
+
             scan.cursor = store.scan(scan.cursor, &mut |entry| {
                 scan.seen += 1;
                 if self.schema.covers(entry.key()) {
@@ -605,6 +635,7 @@ impl Index {
                     steps.spend(scan_steps(buffers));
                 }
             });
+
             self.scan = (scan.cursor != 0).then_some(Scan { waits: 0, ..scan });
             if self.scan.is_none() {
                 self.ahead = ScanAhead::default();
@@ -634,13 +665,19 @@ impl Index {
     /// scan would have to do some of it.
     pub(super) fn work(&mut self, keyspace: &Keyspace, buffers: &mut Buffers, mut steps: Steps) {
         if self.is_dropped {
-            self.is_freed = self.fields.iter_mut().all(|it| it.drain(&mut steps))
+            self.is_freed = self.fields.iter_mut().all(|state| state.drain(&mut steps))
                 && self.documents.drain(&mut steps)
                 && self.text.drain(&mut steps) == Progress::Done;
             return;
         }
-        let others = self.fields.iter_mut().filter_map(|it| it.member.as_mut());
-        let member = others.chain([&mut self.text]).find(|it| it.has_work());
+
+        let others = self
+            .fields
+            .iter_mut()
+            .filter_map(|state| state.member.as_mut());
+        let member = others
+            .chain([&mut self.text])
+            .find(|member| member.has_work());
         match (member, &mut self.scan) {
             (Some(member), None) if self.deferred.is_empty() => member.work(&mut steps),
             (Some(member), Some(scan)) if scan.waits < SCAN_WAITS_MAX => {
@@ -658,10 +695,12 @@ impl Index {
         self.members().for_each(FieldIndex::check);
         let is_freed = self.retired().is_empty() || !self.pins.is_empty();
         assert!(is_freed, "an old version outlasts all queries");
+
         let is_complete = self.was_scanned
             && !self.has_keys_to_take()
             && self.schema.filter.is_none()
             && self.failures.count == 0;
+
         let store = keyspace.peek_db(DB).store();
         let key_type = self.schema.key_type;
         let mut documents = 0;
@@ -683,10 +722,12 @@ impl Index {
                 None => assert!(!is_complete || !may_fit || is_cold, "a key is left out"),
             }
         };
+
         let mut cursor = store.scan(0, &mut visit);
         while cursor != 0 {
             cursor = store.scan(cursor, &mut visit);
         }
+
         let listed = self.all_docs().len() + self.hidden().len();
         assert_eq!(documents, listed, "each document is a key");
         assert_eq!(length, self.documents.total_length, "the sum of lengths");

@@ -162,8 +162,10 @@ impl Catalog {
         self.members.is_tiered = keyspace.tier().is_some();
         schema.language.prepare();
         if let Some(shared) = self.indexes.get(&schema.name).cloned() {
-            return self.revise(keyspace, &shared, scans, |it| *it = schema);
+            self.revise(keyspace, &shared, scans, |old| *old = schema);
+            return;
         }
+
         let name = schema.name.clone();
         let served = self.slots.served.clone();
         let index = Index::new(schema, &self.members, served, keyspace.now().monotonic);
@@ -171,6 +173,7 @@ impl Catalog {
             self.deadlines.insert(name.clone(), index.expires_at());
             self.next_expiry = self.next_expiry.min(index.expires_at());
         }
+
         let shared = Rc::new(RefCell::new(index));
         self.prefixes
             .borrow_mut()
@@ -219,27 +222,27 @@ impl Catalog {
     ) -> Result<Progress, CmdError> {
         let mut index = shared.borrow_mut();
         if !self.room.is_left(ctx) && index.scanned().is_some() {
-            return if self.room.holds_up_scans(ctx.now.monotonic) {
-                Err(CmdError::fixed(
+            if self.room.holds_up_scans(ctx.now.monotonic) {
+                return Err(CmdError::fixed(
                     "OOM the index cannot be built within 'maxmemory'",
-                ))
-            } else {
-                Ok(Progress::More)
-            };
+                ));
+            }
+            return Ok(Progress::More);
         }
+
         if !module::may_suspend(ctx) {
             // A transaction or a script cannot wait, and must see its own writes.
             let _done = index.take_deferred(ctx.keyspace, &mut self.buffers, &mut { Steps::ALL });
         }
+
         let step = |_| index.build(ctx.keyspace, &mut self.buffers, STEP);
         let outcome = (0..STEPS_OF_REQUEST).try_for_each(step);
         enqueue(&mut self.busy, shared, &mut index);
-        outcome.map(|()| {
-            if index.is_whole() {
-                Progress::Done
-            } else {
-                Progress::More
-            }
+        outcome?;
+        Ok(if index.is_whole() {
+            Progress::Done
+        } else {
+            Progress::More
         })
     }
 
@@ -262,11 +265,13 @@ impl Catalog {
         let Some(shared) = self.indexes.remove(name) else {
             return;
         };
+
         self.copies.note_removal(name, ctx.now.monotonic);
         for alias in self.aliases.with_value(&name.to_vec()) {
             self.aliases.remove(&alias);
         }
         self.retire(&shared);
+
         if deletes {
             delete_documents(ctx, &shared.borrow(), 0, propagate);
         }
@@ -298,7 +303,7 @@ impl Catalog {
         self.deadlines.remove(&index.schema().name);
         self.prefixes
             .borrow_mut()
-            .remove(&index.schema().prefixes, |it| Rc::ptr_eq(it, shared));
+            .remove(&index.schema().prefixes, |other| Rc::ptr_eq(other, shared));
         self.tally.retire(&index);
         index.mark_dropped();
         enqueue(&mut self.busy, shared, &mut index);
@@ -326,7 +331,13 @@ impl Catalog {
             self.next_expiry = now.plus(EXPIRY_RETRY);
             return;
         }
-        if let Some((_, name)) = self.deadlines.lowest().filter(|it| it.0 <= now).cloned() {
+
+        if let Some((_, name)) = self
+            .deadlines
+            .lowest()
+            .filter(|(deadline, _)| *deadline <= now)
+            .cloned()
+        {
             let mut index = self.indexes[&name].borrow_mut();
             // An index that ended during its scan would leave some of its documents behind.
             let is_scanning = index.scanned().is_some();
@@ -340,7 +351,8 @@ impl Catalog {
                 self.note_change(ctx.keyspace);
             }
         }
-        let next = |it: &(Micros, _)| it.0.min(now.plus(EXPIRY_RETRY));
+
+        let next = |(deadline, _): &(Micros, _)| (*deadline).min(now.plus(EXPIRY_RETRY));
         self.next_expiry = self.deadlines.lowest().map_or(Micros::NEVER, next);
     }
 }
@@ -386,7 +398,7 @@ impl ModuleState for Catalog {
         let prefixes = Rc::downgrade(&self.prefixes);
         KeyFilter::new(move |key| {
             let prefixes = prefixes.upgrade();
-            prefixes.is_some_and(|it| it.borrow().covering(key).next().is_some())
+            prefixes.is_some_and(|prefixes| prefixes.borrow().covering(key).next().is_some())
         })
     }
 
@@ -407,13 +419,11 @@ impl ModuleState for Catalog {
     }
 
     fn dataset_replaced(&mut self, keyspace: &Keyspace) {
-        for name in self
-            .indexes
-            .keys()
-            .chain(self.aliases.iter().map(|it| it.0))
-        {
+        let aliases = self.aliases.iter().map(|(alias, _)| alias);
+        for name in self.indexes.keys().chain(aliases) {
             self.copies.note_removal(name, keyspace.now().monotonic);
         }
+
         self.prefixes.take();
         for shared in std::mem::take(&mut self.indexes).values() {
             self.retire(shared);
@@ -468,8 +478,8 @@ impl ModuleState for Catalog {
     }
 
     fn is_ready(&self) -> bool {
-        let mut busy = self.busy.iter().map(|it| it.borrow());
-        !busy.any(|it| !it.is_dropped() && it.is_rebuilding())
+        let mut busy = self.busy.iter().map(|index| index.borrow());
+        !busy.any(|index| !index.is_dropped() && index.is_rebuilding())
     }
 
     fn report(&self, keyspace: &Keyspace, audience: Audience<'_>) -> Option<Report> {
@@ -485,11 +495,11 @@ impl ModuleState for Catalog {
             return Micros(0);
         }
         let timers = self.next_expiry.min(self.cursors.due());
-        if self
+        let all_wait_for_disk = self
             .busy
             .iter()
-            .all(|it| it.borrow().awaited_batch().is_some())
-        {
+            .all(|index| index.borrow().awaited_batch().is_some());
+        if all_wait_for_disk {
             timers
         } else {
             timers.min(self.room.retry_at)
@@ -507,12 +517,18 @@ impl ModuleState for Catalog {
         if self.next_expiry <= now {
             self.expire(ctx);
         }
+
         if !self.room.is_left(ctx) {
             // Memory is full. Only dropped indexes may work, because they free memory.
-            match self.busy.iter().position(|it| it.borrow().is_dropped()) {
-                Some(at) => self.busy.swap(0, at),
-                None => return self.room.rest(now),
-            }
+            let Some(dropped) = self
+                .busy
+                .iter()
+                .position(|index| index.borrow().is_dropped())
+            else {
+                self.room.rest(now);
+                return;
+            };
+            self.busy.swap(0, dropped);
         }
         self.step(ctx.keyspace);
     }
@@ -529,7 +545,11 @@ impl ModuleState for Catalog {
                 index.check(keyspace);
             }
         }
-        let mut targets = self.aliases.iter().map(|it| it.1);
-        assert!(targets.all(|it| self.has_index(it)), "aliases have indexes");
+
+        let mut targets = self.aliases.iter().map(|(_, target)| target);
+        assert!(
+            targets.all(|target| self.has_index(target)),
+            "aliases have indexes"
+        );
     }
 }

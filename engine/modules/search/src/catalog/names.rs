@@ -44,7 +44,7 @@ impl<V: Ord + Clone> Names<V> {
     /// The names that have this value, in their order.
     pub(crate) fn with_value(&self, value: &V) -> Vec<Vec<u8>> {
         let from = self.by_value.range((value.clone(), Vec::new())..);
-        let same = from.take_while(|it| it.0 == *value);
-        same.map(|it| it.1.clone()).collect()
+        let same = from.take_while(|(other, _)| other == value);
+        same.map(|(_, name)| name.clone()).collect()
     }
 }

@@ -40,20 +40,25 @@ impl Originals {
         })
     }
 
-    /// Loads the vectors of documents into the CPU cache. Ten pointers lead to each, so it takes one step for all
-    /// documents before the next, and their cache misses overlap.
+    /// Loads the vectors of documents into the CPU cache. Each is at the end of a chain of ten
+    /// pointers. This follows one pointer for all documents before the next, so that their cache
+    /// misses overlap.
     pub(crate) fn prefetch(&self, data: Data<'_>, docs: &[DocId]) {
         let Data {
             index, keyspace, ..
         } = data;
         let path = &index.schema().fields[self.field].path;
         let db = keyspace.peek_db(DB);
+
         index.prefetch(docs, false);
         let documents = docs.iter().filter_map(|doc| index.document(*doc));
-        let keys: Vec<_> = documents.map(|it| keyspace.key(it.key)).collect();
+        let keys: Vec<_> = documents
+            .map(|document| keyspace.key(document.key))
+            .collect();
         db.prefetch(&keys);
+
         let values = keys.iter().filter_map(|key| db.large(key));
-        let values: Vec<_> = values.inspect(|it| prefetch(*it)).collect();
+        let values: Vec<_> = values.inspect(|value| prefetch(*value)).collect();
         let tables = values.iter().filter_map(|value| match value {
             Value::Hash(table) if !value.has_cold_pages() => {
                 Some((table, value, value.element_hash(path)?))
@@ -62,11 +67,15 @@ impl Originals {
         });
         let tables: Vec<_> = tables.collect();
         for step in 0..Value::PREFETCH_STEPS {
-            tables
-                .iter()
-                .for_each(|it| it.1.prefetch_element(it.2, step));
+            for (_, value, hash) in &tables {
+                value.prefetch_element(*hash, step);
+            }
         }
-        let vectors: Vec<_> = tables.iter().filter_map(|it| it.0.get(path)).collect();
+
+        let vectors: Vec<_> = tables
+            .iter()
+            .filter_map(|(table, ..)| table.get(path))
+            .collect();
         for vector in vectors {
             vector
                 .iter()
@@ -83,12 +92,7 @@ impl Originals {
         doc: DocId,
         steps: &mut u64,
     ) -> Result<Option<f64>, CmdError> {
-        let Data {
-            view,
-            index,
-            keyspace,
-        } = data;
-        let field = &index.schema().fields[self.field];
+        let field = &data.index.schema().fields[self.field];
         // This is the budget with which the field was indexed.
         let budget = RowBudget::default();
         let measure = |source: Source<'_>| {
@@ -96,18 +100,10 @@ impl Originals {
             Ok::<_, String>(self.exact.to_nearest(self.values.strings()))
         };
         let path = || Some(vec![field.path.clone()]);
-        let distance = view.read(
-            (index, keyspace),
-            (doc, false),
-            (&budget, steps),
-            path,
-            measure,
-        )?;
-        *steps += self
-            .values
-            .strings()
-            .map(|it| it.len() as u64 / 16)
-            .sum::<u64>();
+        let distance = data.read(doc, false, &budget, steps, path, measure)?;
+
+        let vectors = self.values.strings();
+        *steps += vectors.map(|vector| vector.len() as u64 / 16).sum::<u64>();
         Ok(distance.transpose().map_err(CmdError::text)?.flatten())
     }
 }

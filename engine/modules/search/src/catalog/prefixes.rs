@@ -42,13 +42,16 @@ impl<T> Prefixes<T> {
     /// The positions of the nodes whose prefixes `key` has, from the root on.
     #[inline]
     fn path<'p>(&'p self, key: &'p [u8]) -> impl Iterator<Item = usize> {
-        let child = |&(at, rest): &(usize, &'p [u8])| {
+        let child = |&(node, rest): &(usize, &'p [u8])| {
             let (first, rest) = rest.split_first()?;
-            let children = &self.nodes[at].children;
-            let child = children[children.binary_search_by_key(first, |it| it.0).ok()?].1;
+            let children = &self.nodes[node].children;
+            let found = children
+                .binary_search_by_key(first, |(byte, _)| *byte)
+                .ok()?;
+            let (_, child) = children[found];
             Some((child, rest.strip_prefix(&self.nodes[child].label[..])?))
         };
-        std::iter::successors(Some((0, key)), child).map(|it| it.0)
+        std::iter::successors(Some((0, key)), child).map(|(node, _)| node)
     }
 
     /// The items that have a prefix of `key`, each once.
@@ -68,50 +71,56 @@ impl<T> Prefixes<T> {
         }
     }
 
-    /// Removes an item, if it was inserted with these `prefixes`.
-    pub(super) fn remove(&mut self, prefixes: &[Vec<u8>], is_it: impl Fn(&T) -> bool) {
+    /// Removes the item that `is_item` selects, if it was inserted with these `prefixes`.
+    pub(super) fn remove(&mut self, prefixes: &[Vec<u8>], is_item: impl Fn(&T) -> bool) {
         for prefix in shortest(prefixes) {
             let path: Vec<_> = self.path(prefix).collect();
             self.nodes[path[path.len() - 1]]
                 .items
-                .retain(|it| !is_it(it));
+                .retain(|item| !is_item(item));
+
+            // Free the nodes that have become empty, from the leaf upwards.
             for pair in path.windows(2).rev() {
-                let (parent, at) = (pair[0], pair[1]);
-                if !self.nodes[at].items.is_empty() || !self.nodes[at].children.is_empty() {
+                let (parent, node) = (pair[0], pair[1]);
+                if !self.nodes[node].items.is_empty() || !self.nodes[node].children.is_empty() {
                     break;
                 }
-                self.nodes[parent].children.retain(|it| it.1 != at);
-                self.nodes[at] = Node::default();
-                self.free.push(at);
+                self.nodes[parent]
+                    .children
+                    .retain(|(_, child)| *child != node);
+                self.nodes[node] = Node::default();
+                self.free.push(node);
             }
         }
     }
 
     /// The position of the node for `prefix`, which is made if there is none.
     fn node_of(&mut self, mut prefix: &[u8]) -> usize {
-        let mut at = 0;
+        let mut node = 0;
         while let Some((&first, rest)) = prefix.split_first() {
-            let children = &self.nodes[at].children;
-            let child = match children.binary_search_by_key(&first, |it| it.0) {
+            let children = &self.nodes[node].children;
+            let child = match children.binary_search_by_key(&first, |(byte, _)| *byte) {
                 Ok(found) => children[found].1,
                 Err(gap) => {
                     let child = self.add_node(Node {
                         label: rest.to_vec(),
                         ..Node::default()
                     });
-                    self.nodes[at].children.insert(gap, (first, child));
+                    self.nodes[node].children.insert(gap, (first, child));
                     return child;
                 }
             };
+
+            // If `prefix` ends or differs within the child's label, it needs a node at that point.
             let label = &self.nodes[child].label;
             let shared = label.iter().zip(rest).take_while(|(a, b)| a == b).count();
             if shared < label.len() {
                 self.split(child, shared);
             }
-            at = child;
+            node = child;
             prefix = &rest[shared..];
         }
-        at
+        node
     }
 
     /// Cuts the label of a node after `len` bytes. A new child gets all else.
@@ -160,7 +169,7 @@ mod tests {
         for _ in 0..3000 {
             let item = rng.below(30);
             if let Some(prefixes) = model.remove(&item) {
-                tree.remove(&prefixes, |it| *it == item);
+                tree.remove(&prefixes, |other| *other == item);
             } else {
                 let prefixes: Vec<_> = (0..=rng.below(3)).map(|_| text(&mut rng)).collect();
                 tree.insert(&prefixes, &item);
@@ -169,12 +178,16 @@ mod tests {
             let key = text(&mut rng);
             let mut found: Vec<_> = tree.covering(&key).collect();
             found.sort_unstable();
-            let covers = |prefixes: &[Vec<u8>]| prefixes.iter().any(|it| key.starts_with(it));
-            let wanted = model.iter().filter(|it| covers(it.1)).map(|it| it.0);
+            let covers =
+                |prefixes: &[Vec<u8>]| prefixes.iter().any(|prefix| key.starts_with(prefix));
+            let wanted = model
+                .iter()
+                .filter(|entry| covers(entry.1))
+                .map(|entry| entry.0);
             assert_eq!(found, wanted.collect::<Vec<_>>());
         }
         for (item, prefixes) in model {
-            tree.remove(&prefixes, |it| *it == item);
+            tree.remove(&prefixes, |other| *other == item);
         }
         assert_eq!(tree.nodes.len() - tree.free.len(), 1);
     }

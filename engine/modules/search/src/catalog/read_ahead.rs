@@ -34,6 +34,7 @@ impl ScanAhead {
         is_needed: &dyn Fn(Entry<'_>) -> bool,
     ) -> bool {
         if self.buckets == 0 {
+            // Begin a batch: a copy of the scan's cursor runs ahead, and collects the values.
             self.batch = new_batch(keyspace);
             let Some(batch) = &mut self.batch else {
                 return true;
@@ -49,6 +50,7 @@ impl ScanAhead {
                 self.buckets += 1;
             }
         }
+
         let is_ready = self.running().is_none();
         self.buckets -= u32::from(is_ready);
         is_ready
@@ -56,7 +58,9 @@ impl ScanAhead {
 
     /// The batch, if the scan waits for it.
     pub(super) fn running(&self) -> Option<&ReadBatch> {
-        self.batch.as_ref().filter(|it| it.awaited().is_some())
+        self.batch
+            .as_ref()
+            .filter(|batch| batch.awaited().is_some())
     }
 }
 
@@ -81,6 +85,7 @@ impl QueryAhead {
         if ctx.keyspace.tier().is_none() || !may_suspend(ctx) || index.is_dropped() {
             return false;
         }
+
         if !self.is_waiting {
             self.batch = new_batch(ctx.keyspace);
         }
@@ -90,7 +95,8 @@ impl QueryAhead {
         if !self.is_waiting {
             let (keyspace, docs) = (&*ctx.keyspace, upcoming(ReadBatch::VALUES));
             let keys = docs.iter().filter_map(|doc| index.document(*doc));
-            let entries = keys.filter_map(|it| keyspace.peek_db(DB).peek(&keyspace.key(it.key)));
+            let entries =
+                keys.filter_map(|document| keyspace.peek_db(DB).peek(&keyspace.key(document.key)));
             entries.for_each(|entry| batch.add(entry));
         }
         self.is_waiting = await_batch(ctx, batch);

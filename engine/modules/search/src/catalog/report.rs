@@ -85,10 +85,14 @@ struct Figures {
 }
 
 impl Figures {
+    /// The figures of `index`, in a database with `keys` keys.
     fn of(index: &Index, keys: usize, tally: &Tally) -> Self {
-        let fields = (0..index.schema().fields.len()).filter_map(|at| index.field_index(at));
-        let members = fields.chain([index.text()]).map(|it| it.sizes().bytes);
+        let fields = (0..index.schema().fields.len()).filter_map(|field| index.field_index(field));
+        let members = fields
+            .chain([index.text()])
+            .map(|member| member.sizes().bytes);
         let tables = index.table_bytes().map(|bytes| bytes as u64);
+
         // As in FT.INFO, the share is an estimate, and stays below 100 until the work is done.
         let share = index.scanned().unwrap_or(keys) as u64 * 100 / keys.max(1) as u64;
         let queries = tally.by_index.get(&index.schema().name);
@@ -159,48 +163,51 @@ impl Catalog {
         let scanning = self
             .indexes
             .values()
-            .filter(|it| it.borrow().scanned().is_some());
+            .filter(|index| index.borrow().scanned().is_some());
         scanning.count()
     }
 
+    /// The totals of all indexes, and the figures of those that `audience` may see.
     pub(super) fn make_report(&self, keyspace: &Keyspace, audience: Audience<'_>) -> Report {
         let keys = keyspace.peek_db(DB).len();
-        let indexes = self.indexes.values().map(|it| it.borrow());
+        let indexes = self.indexes.values().map(|index| index.borrow());
         let mut all: Vec<_> = indexes
-            .map(|it| (Figures::of(&it, keys, &self.tally), it))
+            .map(|index| (Figures::of(&index, keys, &self.tally), index))
             .collect();
-        let each = |figure: fn(&Figures) -> u64| all.iter().map(move |it| figure(&it.0));
+        let each =
+            |figure: fn(&Figures) -> u64| all.iter().map(move |(figures, _)| figure(figures));
         let total = Figures {
-            documents: each(|it| it.documents).sum(),
-            bytes: each(|it| it.bytes).sum(),
-            percent: each(|it| it.percent).min().unwrap_or(100),
-            failures: each(|it| it.failures).sum::<u64>() + self.tally.past_failures,
+            documents: each(|figures| figures.documents).sum(),
+            bytes: each(|figures| figures.bytes).sum(),
+            percent: each(|figures| figures.percent).min().unwrap_or(100),
+            failures: each(|figures| figures.failures).sum::<u64>() + self.tally.past_failures,
             queries: self.tally.queries,
         };
+
         let queries = total.queries;
         // All names but the last are those of Redis.
         let info_fields = vec![
             ("number_of_indexes", all.len() as u64),
             (
                 "number_of_active_indexes_indexing",
-                each(|it| (it.percent < 100).into()).sum(),
+                each(|figures| (figures.percent < 100).into()).sum(),
             ),
             ("total_num_docs_in_indexes", total.documents),
             ("used_memory_indexes", total.bytes),
             (
                 "smallest_memory_index",
-                each(|it| it.bytes).min().unwrap_or(0),
+                each(|figures| figures.bytes).min().unwrap_or(0),
             ),
             (
                 "largest_memory_index",
-                each(|it| it.bytes).max().unwrap_or(0),
+                each(|figures| figures.bytes).max().unwrap_or(0),
             ),
             ("global_idle", self.cursors.len() as u64),
             ("global_total", self.cursors.len() as u64),
             ("errors_indexing_failures", total.failures),
             (
                 "errors_for_index_with_max_failures",
-                each(|it| it.failures).max().unwrap_or(0),
+                each(|figures| figures.failures).max().unwrap_or(0),
             ),
             (
                 "OOM_indexing_failures_indexes_count",
@@ -210,13 +217,23 @@ impl Catalog {
             ("total_query_execution_time_ms", queries.nanos / 1_000_000),
             ("total_query_errors", queries.errors),
         ];
+
         all.retain(|(_, index)| {
             audience.items_max > 0 && (audience.may_read)(&index.schema().prefixes)
         });
-        all.sort_by_key(|(it, _)| (it.percent == 100, it.failures == 0, Reverse(it.bytes)));
+        // First the indexes that are being built, then those with failures, then the largest.
+        all.sort_by_key(|(figures, _)| {
+            (
+                figures.percent == 100,
+                figures.failures == 0,
+                Reverse(figures.bytes),
+            )
+        });
         let listed = all.iter().take(audience.items_max);
-        let items = listed
-            .map(|(it, index)| Item::new(&index.schema().name, it.values(), last_error(index)));
+        let items = listed.map(|(figures, index)| {
+            Item::new(&index.schema().name, figures.values(), last_error(index))
+        });
+
         Report {
             name: "search",
             item_words: ["index", "indexes"],
@@ -228,23 +245,26 @@ impl Catalog {
         }
     }
 
+    /// Updates the alerts: for scans that wait for memory, and for recent indexing failures.
     pub(super) fn check_conditions(&mut self, keyspace: &Keyspace) -> Vec<Condition> {
         let now = keyspace.now().monotonic;
         let present = self
             .indexes
             .values()
-            .map(|it| it.borrow().failures(None).count);
+            .map(|index| index.borrow().failures(None).count);
         let failures = present.sum::<u64>() + self.tally.past_failures;
+
         let tally = &mut self.tally;
-        tally.alert.take_if(|it| it.ends_at <= now);
+        tally.alert.take_if(|alert| alert.ends_at <= now);
         let checked = std::mem::replace(&mut tally.checked_failures, failures);
         if failures > checked {
             tally.alert = Some(FailureAlert {
-                earlier_failures: tally.alert.map_or(checked, |it| it.earlier_failures),
+                earlier_failures: tally.alert.map_or(checked, |alert| alert.earlier_failures),
                 ends_at: now.plus(ALERT_TIME),
             });
         }
-        let failing = tally.alert.map(|it| failures - it.earlier_failures);
+
+        let failing = tally.alert.map(|alert| failures - alert.earlier_failures);
         let waiting = Some(self.held_up(keyspace)).filter(|count| *count > 0);
         vec![
             Condition {

@@ -35,8 +35,8 @@ impl Catalog {
     /// Whether the catalog understands the blocks with `id`. It does not if it has failed to read one, and has written
     /// none itself.
     pub(super) fn owns(&self, id: ModuleId) -> bool {
-        self.ids_in_use().any(|it| it == id)
-            || (is_known(id) && self.carried.iter().all(|it| it.data.id() != id))
+        self.ids_in_use().any(|used| used == id)
+            || (is_known(id) && self.carried.iter().all(|block| block.data.id() != id))
     }
 
     /// The blocks that have content. Empty ones are left out, so that a server without the module can load the snapshot.
@@ -90,7 +90,11 @@ impl Catalog {
     pub(super) fn load(&mut self, keyspace: &Keyspace) {
         self.carried.clear();
         self.has_changed = false;
-        for block in keyspace.module_blocks().iter().filter(|it| is_ours(it)) {
+        for block in keyspace
+            .module_blocks()
+            .iter()
+            .filter(|block| is_ours(block))
+        {
             let id = block.data.id();
             let items = &mut ItemReader::new(block.data.items().to_vec());
             let is_read = is_known(id)
@@ -104,6 +108,7 @@ impl Catalog {
         }
     }
 
+    /// Defines the indexes of a block. If any part of it is damaged, it defines none.
     fn load_indexes(
         &mut self,
         keyspace: &Keyspace,
@@ -120,6 +125,7 @@ impl Catalog {
             Ok(definition)
         })?;
         check_end(items)?;
+
         for Definition { schema, aliases } in indexes {
             let name = schema.name.clone();
             for alias in aliases {
@@ -136,7 +142,10 @@ impl Catalog {
         let term = |items: &mut ItemReader| Ok((string(items)?, items.double()?).0);
         let dictionaries = list(items, |items| Ok((string(items)?, list(items, term)?)))?;
         check_end(items)?;
-        for (name, terms) in dictionaries.into_iter().filter(|it| !it.1.is_empty()) {
+        for (name, terms) in dictionaries
+            .into_iter()
+            .filter(|(_, terms)| !terms.is_empty())
+        {
             self.dictionaries.entry(name).or_default().extend(terms);
         }
         Ok(())
@@ -152,7 +161,7 @@ pub(super) fn cache_parts(shared: SharedIndex) -> impl Iterator<Item = CachePart
         while !index.is_dropped() && field < index.schema().fields.len() {
             if let Some(bytes) = index
                 .field_index(field)
-                .and_then(|it| it.save_cache(&mut from))
+                .and_then(|member| member.save_cache(&mut from))
             {
                 let label = [format!("search:{field}:").as_bytes(), &index.schema().name].concat();
                 return Some(CachePart { label, bytes });

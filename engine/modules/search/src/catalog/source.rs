@@ -71,7 +71,7 @@ impl Values {
             .map(move |&end| &self.bytes[std::mem::replace(&mut start, end)..end])
     }
 
-    /// Adds what a JSONPath with a single match gives.
+    /// Adds the value of a JSONPath that has a single match. Fails if its type does not fit `kind`.
     fn add_match(
         &mut self,
         node: ValueRef<'_>,
@@ -116,6 +116,7 @@ impl Values {
             _ => 0,
         };
         afford_value(bytes, budget)?;
+
         match (node.view(), kind) {
             (View::Null, _) => {}
             (View::Number(number), FieldKind::Numeric) => self.numbers.push(float(number)),
@@ -129,6 +130,7 @@ impl Values {
         Ok(())
     }
 
+    /// Adds a JSON array of numbers as a vector, in the encoding of the field.
     fn add_vector(&mut self, node: ValueRef<'_>, settings: &VectorSettings) -> Result<(), String> {
         let wanted = settings.dimension;
         let length = node.child_count();
@@ -140,6 +142,7 @@ impl Values {
                 "Invalid vector length. Expected {wanted}, got {length}"
             ));
         }
+
         let mut count = 0;
         let numbers = node.children().map_while(|(_, child)| match child.view() {
             View::Number(number) => Some(float(number)),
@@ -148,19 +151,20 @@ impl Values {
         let numbers = numbers.inspect(|_| count += 1);
         encode(settings.component, numbers, &mut self.bytes);
         self.ends.push(self.bytes.len());
-        if count == wanted {
-            Ok(())
-        } else {
-            Err(format!("Invalid vector element at index {count}"))
+        if count != wanted {
+            return Err(format!("Invalid vector element at index {count}"));
         }
+        Ok(())
     }
 }
 
 impl Hash for Values {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.is_list.hash(state);
-        self.numbers.iter().for_each(|it| it.to_bits().hash(state));
-        self.strings().for_each(|it| it.hash(state));
+        self.numbers
+            .iter()
+            .for_each(|number| number.to_bits().hash(state));
+        self.strings().for_each(|string| string.hash(state));
     }
 }
 
@@ -184,10 +188,11 @@ impl<'e> Source<'e> {
         let root = match *self {
             Self::Hash(hash) => {
                 budget.spend(lookup_steps(hash, path))?;
-                return hash.get(path).map(|it| with_text(it, copy)).transpose();
+                return hash.get(path).map(|item| with_text(item, copy)).transpose();
             }
             Self::Json(root) => root,
         };
+
         let matches = select(root, path, budget)?;
         let Some(first) = matches.first() else {
             return Ok(None);
@@ -204,8 +209,8 @@ impl<'e> Source<'e> {
     /// The language of the document. Fails if its LANGUAGE_FIELD names one that cannot be served, and the schema has text.
     pub(crate) fn language(&self, schema: &Schema) -> Result<Language, String> {
         let name = text_at(self, schema.language_field.as_deref());
-        let has_text = || schema.fields.iter().any(|it| it.text_bit() != 0);
-        let Some(name) = name.filter(|it| !it.is_empty() && has_text()) else {
+        let has_text = || schema.fields.iter().any(|field| field.text_bit() != 0);
+        let Some(name) = name.filter(|name| !name.is_empty() && has_text()) else {
             return Ok(schema.language);
         };
         let own = Language::from_name(&name).or_else(|| Language::from_tag(&name));
@@ -254,18 +259,20 @@ impl<'e> Source<'e> {
         self.within(budget, || self.read_once(field, values, budget))
     }
 
-    /// Does `work` for indexing. Measuring the document takes a pass, so it counts as input only if the work has failed
-    /// without it.
+    /// Runs `work` for indexing. If that exceeds the budget, it adds the size of the document to the
+    /// budget and tries again. Measuring the document takes a pass over it, so it is not done earlier.
     pub(super) fn within<T>(
         &self,
         budget: &RowBudget,
         mut work: impl FnMut() -> Result<T, String>,
     ) -> Result<T, String> {
         let mut result = work();
-        if result.as_ref().is_err_and(|it| is_refusal(it)) && budget.allow_document(|| self.input())
+        if result.as_ref().is_err_and(|error| is_refusal(error))
+            && budget.allow_document(|| self.input())
         {
             result = work();
         }
+
         result.map_err(|error| {
             if is_refusal(&error) {
                 "The fields and synonyms of the index repeat too much of this document".to_owned()
@@ -275,6 +282,7 @@ impl<'e> Source<'e> {
         })
     }
 
+    /// Replaces `values` with those of `field`. Returns false if the document lacks the field.
     fn read_once(
         &self,
         field: &Field,
@@ -283,7 +291,10 @@ impl<'e> Source<'e> {
     ) -> Result<bool, String> {
         values.clear();
         match *self {
-            Self::Hash(hash) => hash.get(&field.path).map_or(Ok(false), |item| {
+            Self::Hash(hash) => {
+                let Some(item) = hash.get(&field.path) else {
+                    return Ok(false);
+                };
                 with_text(item, |text| {
                     afford_value(text.len(), budget)?;
                     match field.kind {
@@ -292,20 +303,21 @@ impl<'e> Source<'e> {
                     }
                     Ok(true)
                 })
-            }),
-            Self::Json(root) => match select(root, &field.path, budget)?.as_slice() {
-                [] => Ok(false),
-                [single] => values
-                    .add_match(*single, &field.kind, budget)
-                    .map(|()| true),
-                several => {
-                    values.is_list = true;
-                    several
-                        .iter()
-                        .try_for_each(|node| values.add_element(*node, &field.kind, budget))
-                        .map(|()| true)
+            }
+
+            Self::Json(root) => {
+                match select(root, &field.path, budget)?.as_slice() {
+                    [] => return Ok(false),
+                    [single] => values.add_match(*single, &field.kind, budget)?,
+                    several => {
+                        values.is_list = true;
+                        for node in several {
+                            values.add_element(*node, &field.kind, budget)?;
+                        }
+                    }
                 }
-            },
+                Ok(true)
+            }
         }
     }
 }
@@ -328,7 +340,7 @@ fn lookup_steps(hash: HashRef<'_>, name: &[u8]) -> usize {
 fn json_input(node: ValueRef<'_>) -> u64 {
     let own = match node.view() {
         View::String(text) => text.len() as u64,
-        _ => node.children().map(|it| json_input(it.1)).sum(),
+        _ => node.children().map(|(_, child)| json_input(child)).sum(),
     };
     ELEMENT_BYTES + own
 }
@@ -385,23 +397,25 @@ fn select<'e>(
 ) -> Result<Vec<ValueRef<'e>>, String> {
     budget.spend(8 + path.len())?;
     let mut matches = Vec::new();
-    let mut kept = Ok(());
+    let mut reserved = Ok(());
     let Some(path) = json_path(path) else {
         return Ok(matches);
     };
+
     let selected = path.select(root, budget.paths(), &mut |node, _| {
-        kept = budget.reserve(size_of_val(&node));
-        if kept.is_err() {
+        reserved = budget.reserve(size_of_val(&node));
+        if reserved.is_err() {
             return ControlFlow::Break(());
         }
         matches.push(node);
         ControlFlow::Continue(())
     });
+
     selected.map_err(|error| match error {
         PathError::OverBudget(over) => refusal(over),
         other => other.to_string(),
     })?;
-    kept.map(|()| matches)
+    reserved.map(|()| matches)
 }
 
 /// The text of the first of `matches`, or of an array of all. There is at least one.

@@ -72,7 +72,10 @@ impl Server {
             self.catalog.blocks(),
         ]
         .concat();
-        blocks.iter().map(|it| it.data.items().to_vec()).collect()
+        blocks
+            .iter()
+            .map(|block| block.data.items().to_vec())
+            .collect()
     }
 
     /// Does what the handlers of the commands in a rewritten AOF do.
@@ -285,7 +288,7 @@ fn a_write_touches_only_the_indexes_that_cover_its_key() {
     let mut others = server.catalog.indexes.clone();
     let index = others.remove(b"i7".as_slice()).unwrap();
     // Any look at an index that is borrowed panics.
-    let _borrowed: Vec<_> = others.values().map(|it| it.borrow_mut()).collect();
+    let _borrowed: Vec<_> = others.values().map(|index| index.borrow_mut()).collect();
     server.write("t7:1", Some(1));
     server.write("other", Some(1));
     assert_eq!(index.borrow().all_docs().len(), 1);

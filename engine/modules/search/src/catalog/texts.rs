@@ -37,7 +37,7 @@ impl Texts {
                 is_phonetic: text.is_phonetic,
                 indexes_empty: field.indexes_empty,
             };
-            values.strings().for_each(|it| self.values.push(it));
+            values.strings().for_each(|text| self.values.push(text));
             self.fields.push((field, values.strings().count()));
         }
     }
@@ -56,23 +56,28 @@ impl Texts {
         Ok(language)
     }
 
-    /// Takes the steps for the synonyms of the terms: a term occurs once more for each of its groups.
+    /// Charges `budget` for the synonyms: a term occurs once more for each of its groups.
     fn afford_synonyms(
         &self,
         synonyms: &Synonyms,
         language: Language,
         budget: &RowBudget,
     ) -> Result<(), String> {
+        if synonyms.is_empty() {
+            return Ok(());
+        }
+
         let mut term = Vec::new();
-        for text in self.values.strings().filter(|_| !synonyms.is_empty()) {
+        for text in self.values.strings() {
             for span in spans(text, language) {
                 term.clear();
                 normalize(&text[span], language, &mut term);
-                let parts = language.parts(&term).into_iter().map(|it| &term[it]);
-                parts
-                    .chain([&term[..]])
-                    .flat_map(|it| synonyms.groups_of(it))
-                    .try_for_each(|it| budget.spend(16 + it.len()))?;
+                let parts = language.parts(&term).into_iter().map(|range| &term[range]);
+                for word in parts.chain([&term[..]]) {
+                    for group in synonyms.groups_of(word) {
+                        budget.spend(16 + group.len())?;
+                    }
+                }
             }
         }
         Ok(())
@@ -96,7 +101,7 @@ impl Texts {
 
 impl Hash for Texts {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.fields.iter().for_each(|it| it.1.hash(state));
-        self.values.strings().for_each(|it| it.hash(state));
+        self.fields.iter().for_each(|(_, count)| count.hash(state));
+        self.values.strings().for_each(|text| text.hash(state));
     }
 }

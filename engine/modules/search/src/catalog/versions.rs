@@ -72,6 +72,7 @@ struct PinState {
 }
 
 impl Pin {
+    /// A pin for a query that reads the `needed` documents as they are at `time`.
     pub(super) fn new(
         time: ReadTime,
         needed: DocSet,
@@ -80,7 +81,7 @@ impl Pin {
         document_bytes: usize,
         has_garbage: Rc<Cell<bool>>,
     ) -> Self {
-        // This set and that of the view have about a bit for each number.
+        // This set and that of the view each take about one bit per document id.
         let bytes = needed.max().unwrap_or(0) as usize / 4;
         let state = RefCell::new(PinState {
             needed,
@@ -97,6 +98,7 @@ impl Pin {
             has_garbage,
             state,
         };
+
         pin.charge(bytes);
         pin
     }
@@ -207,15 +209,17 @@ impl Pins {
             if !pin.needs(doc) || pin.old_key(doc).is_some() {
                 continue;
             }
-            let (key, mut bytes) = match pin.time.was_alive(entry) {
-                false => (OldKey::Expired, 0),
-                true if !pin.reads_values => (OldKey::Alive, 0),
-                true => {
-                    // The memory of the copy counts once, for the oldest pin.
-                    let (copied, bytes) = copy.get_or_insert_with(|| copy_of(entry, tier));
-                    (OldKey::Value(copied.clone()), std::mem::take(bytes))
-                }
+
+            let (key, mut bytes) = if !pin.time.was_alive(entry) {
+                (OldKey::Expired, 0)
+            } else if !pin.reads_values {
+                (OldKey::Alive, 0)
+            } else {
+                // The memory of the copy counts once, for the oldest pin.
+                let (copied, bytes) = copy.get_or_insert_with(|| copy_of(entry, tier));
+                (OldKey::Value(copied.clone()), std::mem::take(bytes))
             };
+
             bytes += ENTRY_BYTES + pin.document_bytes;
             if pin.charge(bytes) {
                 let kept = Kept { key, bytes };

@@ -32,6 +32,60 @@ pub(crate) struct Data<'d> {
     pub(crate) keyspace: &'d Keyspace,
 }
 
+impl Data<'_> {
+    /// Calls `with` with the value that `doc` has in the view. Returns `None` if its key had expired.
+    ///
+    /// With `is_access`, the read counts for eviction and in the statistics. Its cost is added to
+    /// `steps`, and the value counts as input for `budget`. `paths` returns the fields that `with`
+    /// looks at, or `None` for all; it is called only for a hash with cold pages.
+    pub(crate) fn read<R>(
+        self,
+        doc: DocId,
+        is_access: bool,
+        budget: &RowBudget,
+        steps: &mut u64,
+        paths: impl FnOnce() -> Option<Vec<Vec<u8>>>,
+        with: impl FnOnce(Source<'_>) -> R,
+    ) -> Result<Option<R>, CmdError> {
+        let Self {
+            view,
+            index,
+            keyspace,
+        } = self;
+        let with = |entry: Entry<'_>| {
+            budget.allow_entry(entry);
+            Source::of(entry, index.schema().key_type).map(with)
+        };
+        let read = |entry: Entry<'_>| match paged_value(entry).and_then(|_| paths()) {
+            Some(paths) => with_fields(keyspace, entry, &paths, with),
+            None => with_value(keyspace, entry, with),
+        };
+
+        // If the key has changed since the query began, the pin has its old version.
+        let pin = view.as_pin();
+        if let Some(pin) = pin
+            && let Some(old) = pin.old_key(doc)
+        {
+            *steps += KEY_STEPS;
+            return match old {
+                OldKey::Value(copy) => pin.time.read_copy(&mut copy?.borrow_mut(), read),
+                OldKey::Expired => Ok(None),
+                OldKey::Alive => unreachable!("the query has said that it reads no values"),
+            };
+        }
+
+        let Some(entry) = view.unchanged_entry(index, keyspace, doc, is_access) else {
+            *steps += KEY_STEPS;
+            return Ok(None);
+        };
+        *steps += load_steps(keyspace, entry);
+        match pin {
+            Some(pin) => pin.time.read(|| read(entry)),
+            None => read(entry),
+        }
+    }
+}
+
 /// What a query sees.
 #[derive(Debug)]
 pub(crate) struct View {
@@ -52,14 +106,14 @@ impl View {
         }
     }
 
-    /// Allows [`Self::read`], whatever [`Self::pin`] is told. Call it before that.
+    /// Allows [`Data::read`], whatever [`Self::pin`] is told. Call it before that.
     pub(crate) fn keep_values(&self) {
         debug_assert!(self.keeps_values.get() || self.as_pin().is_none());
         self.keeps_values.set(true);
     }
 
-    /// Keeps the view as it is while other commands run. Without `reads_values`, [`Self::read`] may not be called.
-    /// Neither the catalog nor the index may be borrowed.
+    /// Keeps the view as it is while other commands run. Without `reads_values`, [`Data::read`] may
+    /// not be called. Neither the catalog nor the index may be borrowed.
     pub(crate) fn pin(&self, ctx: &mut Ctx<'_>, reads_values: bool) {
         self.pinned.get_or_init(|| {
             let time = ReadTime::now(ctx.keyspace);
@@ -67,6 +121,7 @@ impl View {
             let catalog = state::<Catalog>(ctx);
             let pinned = &catalog.borrow().pinned;
             pinned.add(&self.index, ctx.keyspace);
+
             let mut index = self.index.borrow_mut();
             let needed = index.all_docs() | index.hidden();
             let bytes = index.document_bytes();
@@ -80,7 +135,7 @@ impl View {
     }
 
     fn as_pin(&self) -> Option<&Pin> {
-        self.pinned.get().map(|it| &*it.1)
+        self.pinned.get().map(|(_, pin)| &**pin)
     }
 
     /// Fails if the old versions that the view needs were given up. Call it at the start of each slice.
@@ -90,7 +145,7 @@ impl View {
 
     /// The documents that may be results. The indexes of fields also find others.
     pub(crate) fn docs<'v>(&'v self, index: &'v Index) -> &'v DocSet {
-        self.pinned.get().map_or(index.all_docs(), |it| &it.0)
+        self.pinned.get().map_or(index.all_docs(), |(docs, _)| docs)
     }
 
     /// Whether the indexes of fields find only documents of [`Self::docs`].
@@ -139,45 +194,6 @@ impl View {
         }
     }
 
-    /// Calls `with` with the value of a document, unless its key had expired. With `is_access`, this counts for
-    /// eviction and in the statistics. Adds what it has cost to `steps`. The value is input for `budget`. `paths` returns the
-    /// fields that `with` looks at, or `None` for all; it is called only for a hash with cold pages.
-    pub(crate) fn read<R>(
-        &self,
-        (index, keyspace): (&Index, &Keyspace),
-        (doc, is_access): (DocId, bool),
-        (budget, steps): (&RowBudget, &mut u64),
-        paths: impl FnOnce() -> Option<Vec<Vec<u8>>>,
-        with: impl FnOnce(Source<'_>) -> R,
-    ) -> Result<Option<R>, CmdError> {
-        let with = |entry: Entry<'_>| {
-            budget.allow_entry(entry);
-            Source::of(entry, index.schema().key_type).map(with)
-        };
-        let read = |entry: Entry<'_>| match paged_value(entry).and_then(|_| paths()) {
-            Some(paths) => with_fields(keyspace, entry, &paths, with),
-            None => with_value(keyspace, entry, with),
-        };
-        let pin = self.as_pin();
-        if let Some((pin, old)) = pin.and_then(|pin| Some((pin, pin.old_key(doc)?))) {
-            *steps += KEY_STEPS;
-            return match old {
-                OldKey::Value(copy) => pin.time.read_copy(&mut copy?.borrow_mut(), read),
-                OldKey::Expired => Ok(None),
-                OldKey::Alive => unreachable!("the query has said that it reads no values"),
-            };
-        }
-        let Some(entry) = self.unchanged_entry(index, keyspace, doc, is_access) else {
-            *steps += KEY_STEPS;
-            return Ok(None);
-        };
-        *steps += load_steps(keyspace, entry);
-        match pin {
-            Some(pin) => pin.time.read(|| read(entry)),
-            None => read(entry),
-        }
-    }
-
     /// The key of a document that has not changed, unless it had expired.
     fn unchanged_entry<'k>(
         &self,
@@ -193,9 +209,11 @@ impl View {
         } else {
             db.peek(&key)
         };
+
         let Some(pin) = self.as_pin() else {
             return alive_now;
         };
+        // A key that has expired since the query began still belongs to the view.
         let stored = alive_now.or_else(|| db.store().find(key.hash, key.bytes));
         stored.filter(|entry| pin.time.was_alive(*entry))
     }
@@ -263,9 +281,10 @@ impl Pinned {
     /// Lets `index` see its keys before they change.
     fn add(&self, index: &SharedIndex, keyspace: &mut Keyspace) {
         let mut listed = self.indexes.borrow_mut();
-        if !listed.iter().any(|it| Rc::ptr_eq(it, index)) {
+        if !listed.iter().any(|other| Rc::ptr_eq(other, index)) {
             listed.push(Rc::clone(index));
         }
+
         // The hook holds no index, because the pins of an index hold parts of the keyspace.
         let indexes = Rc::downgrade(&self.indexes);
         let tier = keyspace.tier().cloned();
@@ -287,9 +306,9 @@ impl Pinned {
     pub(super) fn free_some(&self, keyspace: &mut Keyspace, mut steps: Steps) {
         let mut listed = self.indexes.borrow_mut();
         let mut has_more =
-            |it: &SharedIndex| it.borrow_mut().free_old(&mut steps) == Progress::More;
+            |index: &SharedIndex| index.borrow_mut().free_old(&mut steps) == Progress::More;
         self.has_garbage.set(listed.iter().any(&mut has_more));
-        listed.retain(|it| !it.borrow().pins.is_empty());
+        listed.retain(|index| !index.borrow().pins.is_empty());
         if listed.is_empty() {
             keyspace.set_key_hook(None);
         }

@@ -114,17 +114,19 @@ impl Running {
         let budget = common::query_budget(ctx, args);
         let request = Request::read(args, from, form, rows_max.unwrap_or(usize::MAX), &budget);
         let request = request.map_err(CmdError::text)?;
+
         let mut room = ctx.reply.buf.most();
         if request.paging.is_some() {
             let catalog = state::<Catalog>(ctx);
             let cursors = &catalog.borrow().cursors;
-            let is_at_most = cursors.count_of(&index.borrow().schema().name) >= CURSORS_MAX;
-            if is_at_most && side != Side::Shard {
+            let is_at_limit = cursors.count_of(&index.borrow().schema().name) >= CURSORS_MAX;
+            if is_at_limit && side != Side::Shard {
                 return Err(CmdError::fixed("Too many cursors allocated for index"));
             }
             // Cursors outlast their clients, so all of them share the room of one reply.
             room = room.saturating_sub(cursors.bytes());
         }
+
         let aggregation = Aggregation::start(ctx, index, request, side, room, budget);
         let aggregation = Box::new(aggregation.map_err(CmdError::text)?);
         Ok(Self::of(ctx, aggregation, None))
@@ -132,10 +134,11 @@ impl Running {
 
     /// Begins the next page of `aggregation`.
     pub(super) fn of(ctx: &Ctx<'_>, aggregation: Box<Aggregation>, id: Option<u64>) -> Self {
-        let most = usize::try_from(ctx.config.search.max_aggregate_results).unwrap_or(usize::MAX);
+        let rows_max =
+            usize::try_from(ctx.config.search.max_aggregate_results).unwrap_or(usize::MAX);
         let rows = aggregation
             .paging
-            .map_or(usize::MAX, |it| it.count.min(most.max(1)));
+            .map_or(usize::MAX, |paging| paging.count.min(rows_max.max(1)));
         Self {
             page: match aggregation.form {
                 Form::Hybrid if aggregation.paging.is_none() && !valkey::is_glide(ctx) => {
@@ -225,6 +228,7 @@ impl Running {
             // A cursor from the time when this node was the only shard would miss the documents that have left.
             return Err(batches::GONE.into());
         }
+
         if let Some((shard_request, round)) = &mut self.round {
             match round.advance(ctx) {
                 // An error does not matter here: a shard that has missed `END` drops its rows after a timeout.
@@ -234,6 +238,7 @@ impl Running {
                 answers => batches::receive(self, answers?)?,
             }
         }
+
         let is_done = self.is_deleted || self.advance(ctx)? == Progress::Done;
         let has_ended = is_done && !self.page.is_full();
         let now = ctx.now.monotonic;
@@ -244,6 +249,7 @@ impl Running {
                 shard_request.to_round(&mut self.aggregation, now),
             )
         });
+
         match shard_request {
             Some(_) if !module::may_suspend(ctx) => self.run_slice(ctx),
             None if is_done => Ok(()),
@@ -282,6 +288,7 @@ pub(super) fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
     if !is_spread && cluster::is_behind(ctx) {
         return Ok(());
     }
+
     if let Some(running) = module::resume::<Running>(ctx) {
         if is_spread && running.aggregation.side == Side::Whole {
             // The aggregation began when this node was the only shard. Documents may have moved away since, so start
@@ -291,6 +298,7 @@ pub(super) fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
             return running.run(ctx);
         }
     }
+
     if !is_spread {
         let mut continuation: Continuation = module::resume(ctx).flatten();
         return match Running::await_index(ctx, args, 2, form, &mut continuation) {
@@ -298,6 +306,7 @@ pub(super) fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
             Err(stop) => stop.outcome(ctx, continuation),
         };
     }
+
     let mut lookup = module::resume(ctx).unwrap_or_else(|| Lookup::new(args.get(1)));
     let index = match lookup.advance(ctx) {
         Ok(index) => index.ok_or_else(|| common::no_such_index(args.get(1)))?,
@@ -306,10 +315,12 @@ pub(super) fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
     Running::coordinate(ctx, index, args, form)?.run(ctx)
 }
 
+/// `FT.CURSOR READ index id [COUNT count]`, `FT.CURSOR DEL index id` and `FT.CURSOR GC index id`.
 fn cursor(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if let Some(running) = module::resume::<Running>(ctx) {
         return running.run(ctx);
     }
+
     let id = parse_u64(args.get(3)).ok_or(CmdError::fixed("Bad cursor ID"))?;
     // No cursor has the id 0, and those of shards are not for clients.
     let id = if id < PART_IDS { id } else { 0 };
@@ -330,7 +341,7 @@ fn cursor(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
 }
 
-/// FT.CURSOR READ.
+/// `FT.CURSOR READ index id [COUNT count]`. A count other than 0 also applies to later reads.
 fn read(ctx: &mut Ctx<'_>, args: &Args<'_>, id: u64) -> Outcome {
     let count = match args.len() {
         4 => 0,
@@ -340,12 +351,16 @@ fn read(ctx: &mut Ctx<'_>, args: &Args<'_>, id: u64) -> Outcome {
         }
         _ => return Err(CmdError::Syntax),
     };
+
     if shards::is_spread(ctx) {
         // Check this before the cursor is taken, so that an error does not delete the cursor.
         shards::reachable(ctx)?;
     }
+
     let mut aggregation = take(ctx, id, CmdError::fixed("Cursor not found"))?;
-    if let Some(paging) = aggregation.paging.as_mut().filter(|_| count > 0) {
+    if count > 0
+        && let Some(paging) = &mut aggregation.paging
+    {
         paging.count = count;
     }
     let running = Running::of(ctx, aggregation, Some(id));
@@ -358,8 +373,8 @@ fn read(ctx: &mut Ctx<'_>, args: &Args<'_>, id: u64) -> Outcome {
     running.run(ctx)
 }
 
-/// Takes a cursor out of the table, for the user who has opened it and may still use its index. As in Redis, the index
-/// that the request names plays no part.
+/// Takes a cursor out of the table. Only the user who opened it may do so, and only while that user
+/// may use its index. As in Redis, the index that the request names plays no part.
 pub(super) fn take(
     ctx: &Ctx<'_>,
     id: u64,
@@ -367,17 +382,23 @@ pub(super) fn take(
 ) -> Result<Box<Aggregation>, CmdError> {
     let catalog = state::<Catalog>(ctx);
     let cursors = &mut catalog.borrow_mut().cursors;
-    if let Some(cursor) = cursors.get(id).filter(|it| !it.index.borrow().is_dropped()) {
+    if let Some(cursor) = cursors
+        .get(id)
+        .filter(|cursor| !cursor.index.borrow().is_dropped())
+    {
         common::check_use(ctx, cursor.index.borrow().schema())?;
         cursor.index.borrow_mut().count_use(ctx.now.monotonic);
     }
+
     let user = ctx.user().map(|user| user.name());
     if cursors
         .get(id)
-        .is_some_and(|it| it.owner.as_deref() != user)
+        .is_some_and(|cursor| cursor.owner.as_deref() != user)
     {
         return Err(missing);
     }
-    let remainder = cursors.take(id).map(|it| it as Box<dyn Any>);
-    remainder.and_then(|it| it.downcast().ok()).ok_or(missing)
+    let remainder = cursors.take(id).map(|remainder| remainder as Box<dyn Any>);
+    remainder
+        .and_then(|remainder| remainder.downcast().ok())
+        .ok_or(missing)
 }

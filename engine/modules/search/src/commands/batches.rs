@@ -83,17 +83,38 @@ impl ShardRequest {
 }
 
 /// The round that begins the aggregation `args` on all shards, with the defaults of this node.
-pub(super) fn first_round(ctx: &mut Ctx<'_>, args: &Args<'_>, of: &mut Aggregation) -> Round {
-    of.token = ctx.rng.bits();
-    of.asked_at = ctx.now.monotonic;
+pub(super) fn first_round(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    aggregation: &mut Aggregation,
+) -> Round {
+    aggregation.token = ctx.rng.bits();
+    aggregation.asked_at = ctx.now.monotonic;
+
     let config = &ctx.config.search;
-    let numbers = [of.token, of.loads, of.dialect.into()].map(|it| it.to_string());
+    let numbers = [
+        aggregation.token,
+        aggregation.loads,
+        aggregation.dialect.into(),
+    ]
+    .map(|number| number.to_string());
     let [token, loads, dialect] = numbers.each_ref().map(String::as_bytes);
-    let name = of.index.borrow().schema().name.clone();
-    let head = [FORMS[of.form as usize].0.as_bytes(), &name, token, loads];
+    let name = aggregation.index.borrow().schema().name.clone();
+    let head = [
+        FORMS[aggregation.form as usize].0.as_bytes(),
+        &name,
+        token,
+        loads,
+    ];
     let scorer = config.default_scorer.keyword().as_bytes();
-    let options_at = if of.form == Form::Aggregate { 3 } else { 4 };
-    let query = (2..options_at).map(|at| args.get(at));
+
+    // The defaults go right after the query, so that options of the client override them.
+    let options_at = if aggregation.form == Form::Aggregate {
+        3
+    } else {
+        4
+    };
+    let query = (2..options_at).map(|position| args.get(position));
     let defaults = [b"DIALECT", dialect, b"SCORER", scorer];
     let argv = head.into_iter().chain(query).chain(defaults);
     let mut argv: Vec<_> = argv.map(Vec::from).collect();
@@ -141,10 +162,12 @@ pub(super) fn first_part(
 ) -> SliceResult {
     let id = cursor_id(ctx, args, 0)?;
     let form = choice(args.get(0), &FORMS).ok_or(CmdError::Syntax)?;
+
     Running::await_index(ctx, args, 4, form, continuation)?;
     if let Some(running) = resumed(continuation) {
         return work(ctx, running, id, continuation);
     }
+
     let catalog = state::<Catalog>(ctx);
     if catalog.borrow().cursors.len_with_parts() >= PARTS_MAX {
         return Err(CmdError::fixed("ERR a shard has too many aggregations").into());
@@ -153,6 +176,7 @@ pub(super) fn first_part(
     if let Ok(earlier) = take(ctx, id, GONE) {
         catalog.borrow_mut().cursors.discard(earlier);
     }
+
     let index = common::open(ctx, args.get(1), common::no_such_index)?;
     let mut running = Running::on(ctx, index, args, 4, form, Side::Shard)?;
     if parse_u64(args.get(3)) != Some(running.aggregation.loads) {
@@ -174,16 +198,18 @@ pub(super) fn next_part(
         let cursor = cursor_id(ctx, args, 1)?;
         return work(ctx, running, cursor, continuation);
     }
-    let shard_request = ShardRequest::ALL
-        .into_iter()
-        .find(|it| is(args.get(3), it.1));
-    let shard_request = shard_request.ok_or(CmdError::Syntax)?.0;
+
+    let mut requests = ShardRequest::ALL.into_iter();
+    let found = requests.find(|(_, keyword)| is(args.get(3), keyword));
+    let (shard_request, _) = found.ok_or(CmdError::Syntax)?;
     let mut running = Running::of(ctx, take(ctx, cursor_id(ctx, args, 0)?, GONE)?, None);
+
     if shard_request == ShardRequest::End {
         running.discard(ctx);
         ctx.reply.ok();
         return Ok(());
     }
+
     let bytes = if shard_request == ShardRequest::Rows {
         BATCH_BYTES
     } else {
@@ -213,8 +239,9 @@ fn work(
             return Err(failure);
         }
     }
+
     if running.page.is_full() {
-        let idle = running.aggregation.paging.map(|it| it.idle);
+        let idle = running.aggregation.paging.map(|paging| paging.idle);
         running.park(ctx, id, idle.unwrap_or_default().plus(PATIENCE));
     } else {
         running.discard(ctx);

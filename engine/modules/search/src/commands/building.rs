@@ -22,7 +22,9 @@ struct Deadline(Micros);
 
 /// Whether the request has found its index built, and has begun its own work.
 pub(super) fn has_begun(continuation: &Continuation) -> bool {
-    continuation.as_ref().is_some_and(|it| !it.is::<Deadline>())
+    continuation
+        .as_ref()
+        .is_some_and(|state| !state.is::<Deadline>())
 }
 
 /// Returns `Ok` when the request may open the index with this name or alias. Call it first in each time slice.
@@ -36,17 +38,19 @@ pub(super) fn await_index(
     if has_begun(continuation) {
         return Ok(());
     }
+
     let catalog = state::<Catalog>(ctx);
     let deadline = resumed::<Deadline>(continuation);
     let index = catalog.borrow().resolve(name);
     // The caller has its own error for an index that does not exist.
-    let Some(index) = index.filter(|it| !it.borrow().is_whole()) else {
+    let Some(index) = index.filter(|index| !index.borrow().is_whole()) else {
         return Ok(());
     };
     common::check_use(ctx, index.borrow().schema())?;
     if catalog.borrow_mut().build_some(ctx, &index)? == Progress::Done {
         return Ok(());
     }
+
     let now = ctx.now.monotonic;
     let deadline = deadline.unwrap_or_else(|| {
         let limit_ms = timeout_ms(ctx).or_else(|| time_limit::configured_ms(ctx));
@@ -59,10 +63,11 @@ pub(super) fn await_index(
     if now >= deadline.0 || !may_suspend(ctx) {
         return Err(LOADING.into());
     }
+
     if index
         .borrow()
         .awaited_batch()
-        .is_some_and(|it| await_batch(ctx, it))
+        .is_some_and(|batch| await_batch(ctx, batch))
     {
         *continuation = Some(Box::new(deadline));
         return Err(Stop::Waits);

@@ -43,23 +43,29 @@ pub(super) fn check_acl(ctx: &Ctx<'_>, schema: &Schema, deletes: bool) -> Outcom
     } else {
         KeyAccess::READ
     };
-    let is_allowed = ctx.may_use_keys(DbIndex(0), |it| {
+    let is_allowed = ctx.may_use_keys(DbIndex(0), |rules| {
         schema
             .prefixes
             .iter()
-            .all(|prefix| it.allows_prefix(prefix, access))
+            .all(|prefix| rules.allows_prefix(prefix, access))
     });
-    is_allowed.then_some(()).ok_or(CmdError::fixed(
-        "NOPERM User does not have the required permissions to query the index",
-    ))
+    if !is_allowed {
+        return Err(CmdError::fixed(
+            "NOPERM User does not have the required permissions to query the index",
+        ));
+    }
+    Ok(())
 }
 
 /// Refuses a user who lacks `access` to a dictionary. The rules for keys apply to its name.
 pub(super) fn check_dictionary(ctx: &Ctx<'_>, name: &[u8], access: KeyAccess) -> Outcome {
-    let is_allowed = ctx.may_use_keys(DbIndex(0), |it| it.allows_key(name, access));
-    is_allowed.then_some(()).ok_or(CmdError::fixed(
-        "NOPERM No permissions to access a dictionary",
-    ))
+    let is_allowed = ctx.may_use_keys(DbIndex(0), |rules| rules.allows_key(name, access));
+    if !is_allowed {
+        return Err(CmdError::fixed(
+            "NOPERM No permissions to access a dictionary",
+        ));
+    }
+    Ok(())
 }
 
 /// The budget for the memory that the query `args` keeps between its slices, and for the steps of its start.

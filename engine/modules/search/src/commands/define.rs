@@ -112,8 +112,9 @@ pub(super) fn apply(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Whether the `error` of a shard says that it has made the change before.
 pub(super) fn says_unchanged(error: &[u8]) -> bool {
-    let known = [INDEX_EXISTS, NO_INDEX, ALIAS_EXISTS, NO_ALIAS];
-    known.iter().any(|it| error.starts_with(it.as_bytes())) || error.starts_with(b"Duplicate field")
+    let texts = [INDEX_EXISTS, NO_INDEX, ALIAS_EXISTS, NO_ALIAS];
+    texts.iter().any(|text| error.starts_with(text.as_bytes()))
+        || error.starts_with(b"Duplicate field")
 }
 
 /// Ends a command whose change was made before: with OK in the forms that begin with `FT._`, or else with `error`.
@@ -145,6 +146,7 @@ fn check_features(ctx: &Ctx<'_>, schema: &Schema) -> Outcome {
     schema.check_features().map_err(CmdError::text)
 }
 
+/// `FT.CREATE index [option ...] SCHEMA field [AS name] type [option ...] ...`.
 fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.db != DbIndex(0) {
         return Err(CmdError::fixed("Cannot create index on db != 0"));
@@ -154,6 +156,7 @@ fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if catalog.borrow().has_index(name) {
         return unchanged(ctx, CmdError::fixed(INDEX_EXISTS));
     }
+
     let schema = Schema::parse(name, &mut Options::from(args, 2), &catalog.borrow().members);
     let schema = schema.map_err(CmdError::text)?;
     check_features(ctx, &schema)?;
@@ -163,11 +166,13 @@ fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         // alias's index.
         open_aliased(ctx, name)?;
     }
+
     let scans = !schema.options.skip_initial_scan;
     catalog.borrow_mut().define(ctx.keyspace, schema, scans);
     changed(ctx, args, "FT._CREATEIFNX")
 }
 
+/// `FT.ALTER index [SKIPINITIALSCAN] SCHEMA ADD field [AS name] type [option ...] ...`.
 fn alter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
     let mut options = Options::from(args, 2);
@@ -178,11 +183,14 @@ fn alter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !options.take("ADD") {
         return Err(CmdError::fixed("Unknown action passed to ALTER SCHEMA"));
     }
+
+    // If the first new field exists already, this change may have been made before.
     let mut first = options;
     let path = first.next().ok_or(CmdError::fixed("No fields provided"))?;
-    let name = first.take("AS").then(|| first.next()).flatten();
-    let name = name.unwrap_or(path);
-    let is_known = index.borrow().schema().field(name).is_some();
+    let alias = if first.take("AS") { first.next() } else { None };
+    let name = alias.unwrap_or(path);
+    let field_exists = index.borrow().schema().field(name).is_some();
+
     let catalog = state::<Catalog>(ctx);
     let schema = index
         .borrow()
@@ -193,12 +201,14 @@ fn alter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             check_features(ctx, &schema)?;
             catalog.borrow_mut().define(ctx.keyspace, schema, scans);
         }
-        Err(error) if is_known => return unchanged(ctx, error),
+        Err(error) if field_exists => return unchanged(ctx, error),
         Err(error) => return Err(error),
     }
     changed(ctx, args, "FT._ALTERIFNX")
 }
 
+/// `FT.DROPINDEX index [DD]`, and the older `FT.DROP index [KEEPDOCS]`, which deletes the documents
+/// by default. The documents of a temporary index are deleted, too.
 fn drop_index(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 3 {
         return Err(ctx.arity_error());
@@ -210,6 +220,7 @@ fn drop_index(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
     let name = index.borrow().schema().name.clone();
     let is_temporary = index.borrow().schema().temporary_ms.is_some();
+
     let has = |option| args.try_get(2).is_some_and(|arg| is(arg, option));
     let deletes = if ctx.command_name().contains("dropindex") {
         has("DD")
@@ -218,6 +229,7 @@ fn drop_index(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     let deletes = (deletes || is_temporary) && !has("_FORCEKEEPDOCS");
     common::check_acl(ctx, index.borrow().schema(), deletes)?;
+
     if deletes && cluster::is_behind(ctx) {
         return Ok(());
     }
@@ -225,12 +237,14 @@ fn drop_index(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         suspend(ctx, ());
         return Ok(());
     }
+    // To delete all documents, the index must be complete.
     if deletes && ctx.replays_records() {
         catalog.borrow_mut().finish_scan(ctx.keyspace, &index);
     } else if deletes && !may_suspend(ctx) {
         let built = building::await_index(ctx, &name, &mut None, |_| None);
         built.or_else(|stop| stop.outcome(ctx, ()))?;
     }
+
     catalog
         .borrow_mut()
         .drop_index(ctx, &name, deletes, |ctx, argv| ctx.propagate_as(argv));
@@ -324,7 +338,7 @@ fn list_all_aliases(ctx: &mut Ctx<'_>, _: &Args<'_>) -> Outcome {
     let catalog = catalog.borrow();
     let may_use = |(_, name): &(&Vec<u8>, &Vec<u8>)| {
         let index = catalog.resolve(name);
-        index.is_some_and(|it| common::check_acl(ctx, it.borrow().schema(), false).is_ok())
+        index.is_some_and(|index| common::check_acl(ctx, index.borrow().schema(), false).is_ok())
     };
     let aliases: Vec<_> = catalog.aliases.iter().filter(may_use).collect();
     ctx.reply.map(aliases.len());
@@ -335,6 +349,7 @@ fn list_all_aliases(ctx: &mut Ctx<'_>, _: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// `FT.SYNUPDATE index group [SKIPINITIALSCAN] term ...`.
 fn update_synonyms(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
     // Each term gets a copy of the name of the group, and compares it with those of its other groups.
@@ -353,6 +368,7 @@ fn update_synonyms(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         comparisons.saturating_mul(1 + args.get(2).len() as u64 / 64),
         bytes,
     )?;
+
     let mut options = Options::from(args, 3);
     let scans = !options.take("SKIPINITIALSCAN");
     let add = |schema: &mut Schema| {

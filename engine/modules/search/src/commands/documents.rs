@@ -37,6 +37,7 @@ fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     super::cluster::run_alone(ctx, args, reply_documents)
 }
 
+/// `FT.GET index key` and `FT.MGET index key ...`: the fields of each document, or null.
 fn reply_documents(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
@@ -47,6 +48,7 @@ fn reply_documents(
     if ctx.command_name() == "ft.mget" {
         ctx.reply.array(args.len() - 2);
     }
+
     let index = index.borrow();
     let schema = index.schema();
     for name in args.iter_from(2) {
@@ -55,14 +57,13 @@ fn reply_documents(
             .doc_of(name)
             .and_then(|_| ctx.keyspace.peek_db(ctx.db).read(&key));
         let reply = &mut ctx.reply;
+        let source = entry.and_then(|entry| Source::of(entry, schema.key_type));
         // A reply that is too long is cut, and becomes an error.
-        let Some(source) = entry
-            .and_then(|it| Source::of(it, schema.key_type))
-            .filter(|_| !reply.buf.is_cut())
-        else {
+        let (Some(source), false) = (source, reply.buf.is_cut()) else {
             reply.null();
             continue;
         };
+
         let start = reply.position();
         let mut len = 0;
         source.each(2, &mut |field, value| {
@@ -81,7 +82,8 @@ fn delete(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     super::cluster::run_alone(ctx, args, delete_document)
 }
 
-/// As in Redis, it deletes the key also without DD. Unlike Redis, it spares a key that is no document of the index.
+/// `FT.DEL index key [DD]`. As in Redis, it deletes the key also without DD. Unlike Redis, it
+/// spares a key that is no document of the index.
 fn delete_document(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
@@ -90,8 +92,10 @@ fn delete_document(
     let mut options = Options::from(args, 3);
     options.take("DD");
     options.end()?;
+
     await_index(ctx, args.get(1), continuation, |_| None)?;
     let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX_CAPITAL)?;
+
     let is_document = index.borrow().doc_of(args.get(2)).is_some();
     let key = ctx.keyspace.key(args.get(2));
     let is_removed = is_document && ctx.keyspace.db(ctx.db).remove(&key);

@@ -35,6 +35,8 @@ fn counted_hybrid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     counted(ctx, args, 1, hybrid)
 }
 
+/// `FT.HYBRID index SEARCH query VSIM @field vector ...`. With `WITHCURSOR`, it opens one cursor for
+/// each of the two searches.
 fn hybrid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     // GLIDE expects the reply of FT.AGGREGATE, with one cursor for the combined rows.
     if valkey::is_glide(ctx) || !has_cursors(ctx, args) {
@@ -43,6 +45,7 @@ fn hybrid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !shards::is_spread(ctx) && cluster::is_behind(ctx) {
         return Ok(());
     }
+
     let mut opening: Opening = module::resume(ctx).unwrap_or_default();
     match opening.advance(ctx, args) {
         Ok(()) => {
@@ -50,7 +53,10 @@ fn hybrid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             Ok(())
         }
         Err(Stop::Failed(error)) => {
-            opening.searches.into_iter().for_each(|it| it.discard(ctx));
+            opening
+                .searches
+                .into_iter()
+                .for_each(|search| search.discard(ctx));
             Err(error)
         }
         Err(pause) => pause.outcome(ctx, opening),

@@ -64,7 +64,7 @@ fn name(reply: &mut Reply<'_>, text: impl AsRef<[u8]>) {
 /// Writes an array of names.
 fn names(reply: &mut Reply<'_>, all: &[impl AsRef<[u8]>]) {
     reply.array(all.len());
-    all.iter().for_each(|it| name(reply, it));
+    all.iter().for_each(|item| name(reply, item));
 }
 
 /// A map whose keys are simple strings, and whose length is known at its end.
@@ -133,14 +133,18 @@ fn describe(ctx: &mut Ctx<'_>, index: &Index, mut stats: IndexStats) {
         .resize_with(1 + schema.fields.len(), Failures::default);
     let catalog = state::<Catalog>(ctx);
     let mut map = Map::begin(&mut ctx.reply);
+
     map.name("index_name", &schema.name);
     names(map.member("index_options"), &schema.options.names());
     definition(map.member("index_definition"), schema);
     map.member("attributes").array(schema.fields.len());
-    for (at, field) in schema.fields.iter().enumerate() {
-        let is_lossy = index.field_index(at).is_some_and(FieldIndex::is_lossy);
+    for (position, field) in schema.fields.iter().enumerate() {
+        let is_lossy = index
+            .field_index(position)
+            .is_some_and(FieldIndex::is_lossy);
         attribute(map.reply, field, &catalog.borrow().members, is_lossy);
     }
+
     sizes(&mut map, &stats);
     map.member("hash_indexing_failures")
         .unsigned(stats.failures[0].count);
@@ -154,6 +158,7 @@ fn describe(ctx: &mut Ctx<'_>, index: &Index, mut stats: IndexStats) {
     map.member("number_of_uses").unsigned(stats.uses);
     map.member("cleaning").integer(0);
     garbage(map.member("gc_stats"));
+
     let mut cursors = Map::begin(map.member("cursor_stats"));
     let open = &catalog.borrow().cursors;
     cursors.member("global_idle").count(open.len());
@@ -163,9 +168,11 @@ fn describe(ctx: &mut Ctx<'_>, index: &Index, mut stats: IndexStats) {
         .member("index_total")
         .count(open.count_of(&schema.name));
     cursors.end();
-    if let Some(argv) = schema.stop_words.own_words() {
-        map.member("stopwords_list").bulks(argv);
+
+    if let Some(stop_words) = schema.stop_words.own_words() {
+        map.member("stopwords_list").bulks(stop_words);
     }
+
     let mut dialects = Map::begin(map.member("dialect_stats"));
     for (dialect, seen) in (1..).zip(stats.dialects) {
         dialects
@@ -173,11 +180,12 @@ fn describe(ctx: &mut Ctx<'_>, index: &Index, mut stats: IndexStats) {
             .integer((seen > 0).into());
     }
     dialects.end();
+
     failures(&mut map, &stats.failures[0], stats.held_up > 0);
     map.member("field statistics").array(schema.fields.len());
-    for (field, own) in schema.fields.iter().zip(&stats.failures[1..]) {
+    for (field, field_failures) in schema.fields.iter().zip(&stats.failures[1..]) {
         let mut statistics = begin_field(map.reply, field);
-        failures(&mut statistics, own, false);
+        failures(&mut statistics, field_failures, false);
         statistics.end();
     }
     map.end();
@@ -210,6 +218,7 @@ fn begin_field<'m, 'r>(reply: &'m mut Reply<'r>, field: &Field) -> Map<'m, 'r> {
     map
 }
 
+/// Writes the description of one field for FT.INFO.
 fn attribute(reply: &mut Reply<'_>, field: &Field, members: &Members, is_lossy: bool) {
     let mut map = begin_field(reply, field);
     map.name("type", field.kind.name());
@@ -230,22 +239,26 @@ fn attribute(reply: &mut Reply<'_>, field: &Field, members: &Members, is_lossy: 
             }
         }
     }
+
     let flags = field.flags();
     if map.reply.is_resp3() {
         names(map.member("flags"), &flags);
         map.end();
     } else {
+        // In RESP2, the flags follow the pairs in the same array.
         flags.iter().for_each(|flag| map.reply.simple(flag));
         map.reply
             .array_since(map.start, 2 * map.pairs + flags.len());
     }
 }
 
+/// Adds the settings of a vector field to its description.
 fn vector_attributes(map: &mut Map<'_, '_>, algorithm: &str, settings: &VectorSettings) {
     map.name("algorithm", algorithm.to_ascii_uppercase());
     map.name("data_type", name_of(COMPONENTS, &settings.component));
     map.member("dim").count(settings.dimension);
     map.name("distance_metric", name_of(METRICS, &settings.metric));
+
     let numbers = match algorithm {
         FLAT => &[][..],
         VAMANA => &[
@@ -264,6 +277,7 @@ fn vector_attributes(map: &mut Map<'_, '_>, algorithm: &str, settings: &VectorSe
     if algorithm == VAMANA {
         map.name("epsilon", settings.epsilon.to_string());
     }
+
     let Some(compression) = settings.compression else {
         return;
     };
@@ -276,7 +290,7 @@ fn vector_attributes(map: &mut Map<'_, '_>, algorithm: &str, settings: &VectorSe
     }
 }
 
-/// Writes the counts and the memory. Parts that Redis has and Dovetail has not are 0.
+/// Writes the counts and the memory. Figures for structures that only Redis has are 0.
 fn sizes(map: &mut Map<'_, '_>, stats: &IndexStats) {
     let inverted = &stats.inverted;
     let [vectors, shapes, documents, sorted, keys] = stats.bytes;
@@ -288,6 +302,7 @@ fn sizes(map: &mut Map<'_, '_>, stats: &IndexStats) {
     };
     let records_per_doc = mean(inverted.records, stats.documents);
     let bytes_per_record = mean(inverted.bytes, inverted.records);
+
     map.member("num_docs").unsigned(stats.documents);
     map.member("max_doc_id").unsigned(stats.last_sequence);
     map.member("num_terms").unsigned(inverted.terms);
@@ -296,6 +311,7 @@ fn sizes(map: &mut Map<'_, '_>, stats: &IndexStats) {
         .double(megabytes(inverted.bytes));
     map.member("vector_index_sz_mb").double(megabytes(vectors));
     map.member("total_inverted_index_blocks").integer(0);
+
     for (key, value) in [
         ("offset_vectors_sz_mb", 0.0),
         ("doc_table_size_mb", megabytes(documents)),
@@ -335,9 +351,12 @@ fn failures(outer: &mut Map<'_, '_>, failures: &Failures, waits_for_memory: bool
     let last = failures.last.as_ref();
     let mut map = Map::begin(outer.member("Index Errors"));
     map.member("indexing failures").unsigned(failures.count);
-    map.name("last indexing error", last.map_or("N/A", |it| &it.0));
+    map.name(
+        "last indexing error",
+        last.map_or("N/A", |(error, _)| error),
+    );
     map.member("last indexing error key")
-        .bulk(last.map_or(b"N/A", |it| &it.1));
+        .bulk(last.map_or(b"N/A", |(_, key)| key));
     if waits_for_memory {
         map.name("background indexing status", "OOM failure");
     }
@@ -358,11 +377,13 @@ pub(super) fn list_part(ctx: &mut Ctx<'_>, _: &Args<'_>, _: &mut Continuation) -
     let catalog = catalog.borrow();
     let may_use = |name: &&[u8]| {
         let index = catalog.resolve(name);
-        index.is_some_and(|it| common::check_acl(ctx, it.borrow().schema(), false).is_ok())
+        index.is_some_and(|index| common::check_acl(ctx, index.borrow().schema(), false).is_ok())
     };
     let names: Vec<_> = catalog.names().filter(may_use).collect();
     ctx.reply.set(names.len());
-    names.iter().for_each(|it| name(&mut ctx.reply, it));
+    names
+        .iter()
+        .for_each(|index_name| name(&mut ctx.reply, index_name));
     Ok(())
 }
 
@@ -386,6 +407,7 @@ fn settings(config: &Search) -> [(&'static str, String); 9] {
     ]
 }
 
+/// `FT.CONFIG GET {option | *}` and `FT.CONFIG SET option value`.
 fn config(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let option = args.get(2);
     if is(args.get(1), "SET") {
@@ -399,10 +421,12 @@ fn config(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !is(args.get(1), "GET") {
         return Err(CmdError::fixed("No such configuration action"));
     }
+
     let mut chosen = settings(&ctx.config.search).to_vec();
-    chosen.retain(|it| option == b"*" || is(option, it.0));
+    chosen.retain(|(name, _)| option == b"*" || is(option, name));
     let is_resp3 = ctx.reply.is_resp3();
     let reply = &mut ctx.reply;
+
     if is_resp3 {
         reply.map(chosen.len())
     } else {
@@ -418,28 +442,33 @@ fn config(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// Sets one option of FT.CONFIG. The error is the text for the client.
 fn set(config: &mut Search, option: &[u8], arg: Option<&[u8]>) -> Result<(), &'static str> {
     let value = arg.unwrap_or_default();
-    let from = |least| whole_number(arg, least..=usize::MAX).map(|it| it as u64);
-    let most = || match parse_i64(value) {
+    let at_least = |least| whole_number(arg, least..=usize::MAX).map(|number| number as u64);
+    // Any negative number means no limit.
+    let limit = || match parse_i64(value) {
         Some(..0) => Ok(-1),
-        _ => from(0).map(u64::cast_signed),
+        _ => at_least(0).map(u64::cast_signed),
     };
+
     match option.to_ascii_uppercase().as_slice() {
-        b"MAXSEARCHRESULTS" => config.max_search_results = most()?,
-        b"MAXAGGREGATERESULTS" => config.max_aggregate_results = most()?,
-        b"MINPREFIX" => config.min_prefix = from(1)?,
-        b"MAXEXPANSIONS" | b"MAXPREFIXEXPANSIONS" => config.max_prefix_expansions = from(1)?,
-        b"TIMEOUT" => config.timeout_ms = from(0)?,
+        b"MAXSEARCHRESULTS" => config.max_search_results = limit()?,
+        b"MAXAGGREGATERESULTS" => config.max_aggregate_results = limit()?,
+        b"MINPREFIX" => config.min_prefix = at_least(1)?,
+        b"MAXEXPANSIONS" | b"MAXPREFIXEXPANSIONS" => config.max_prefix_expansions = at_least(1)?,
+        b"TIMEOUT" => config.timeout_ms = at_least(0)?,
         b"ON_TIMEOUT" => {
             let mut policies = OnSearchTimeout::VALUES.iter();
-            let policy = policies.find(|it| is(value, it.keyword()));
+            let policy = policies.find(|policy| is(value, policy.keyword()));
             if *policy.ok_or("Invalid ON_TIMEOUT value")? != OnSearchTimeout::Fail {
                 return Err("ON_TIMEOUT must be FAIL: this server returns no partial results");
             }
         }
         b"DEFAULT_DIALECT" => {
-            let dialect = u32::try_from(from(1)?).ok().filter(|it| *it <= 4);
+            let dialect = u32::try_from(at_least(1)?)
+                .ok()
+                .filter(|dialect| *dialect <= 4);
             config.default_dialect =
                 dialect.ok_or("Default dialect version cannot be higher than 4")?;
         }

@@ -35,13 +35,13 @@ fn counted_profile(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     counted(ctx, args, 1, profile)
 }
 
+/// `FT.PROFILE index {SEARCH | AGGREGATE | HYBRID} [LIMITED] QUERY query ...`.
 fn profile(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    if !["search", "aggregate", "hybrid"]
-        .iter()
-        .any(|it| is(args.get(2), it))
-    {
+    let kinds = ["search", "aggregate", "hybrid"];
+    if !kinds.iter().any(|kind| is(args.get(2), kind)) {
         return Err(CmdError::fixed("No `SEARCH` or `AGGREGATE` provided"));
     }
+
     let query_at = 4 + usize::from(is_limited(args));
     if !is(args.get(query_at - 1), "query") {
         return Err(CmdError::fixed("The QUERY keyword is expected"));
@@ -49,6 +49,7 @@ fn profile(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if query_at == args.len() {
         return Err(CmdError::fixed("No query string provided"));
     }
+
     if shards::is_spread(ctx) {
         return Err(CmdError::fixed(
             "ERR FT.PROFILE is not supported in a cluster with several shards",
@@ -61,6 +62,7 @@ fn is_limited(args: &Args<'_>) -> bool {
     is(args.get(3), "limited")
 }
 
+/// Does one time slice of the profiled query. After the last, replies with results and profile.
 fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, continuation: &mut Continuation) -> SliceResult {
     let query_at = 4 + usize::from(is_limited(args));
     if is(args.get(2), "search") {
@@ -70,18 +72,22 @@ fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, continuation: &mut Continuation) -> 
         write(ctx, &[&job.search], &[], is_limited(args));
         return Ok(());
     }
+
     let form = if is(args.get(2), "hybrid") {
         Form::Hybrid
     } else {
         Form::Aggregate
     };
     Running::await_index(ctx, args, query_at, form, continuation)?;
-    let mut running =
-        resumed(continuation).map_or_else(|| Running::start(ctx, args, query_at, form), Ok)?;
+    let mut running = match resumed(continuation) {
+        Some(running) => running,
+        None => Running::start(ctx, args, query_at, form)?,
+    };
     let progress = match running.aggregation.paging {
         Some(_) => Err(CmdError::fixed("FT.PROFILE does not support cursor").into()),
         None => running.advance(ctx),
     };
+
     match progress {
         Ok(Progress::More) => return pause(continuation, running),
         Ok(Progress::Done) => {
@@ -118,12 +124,14 @@ fn write(ctx: &mut Ctx<'_>, searches: &[&Search], stages: &[(&str, u64)], is_lim
     let is_glide = valkey::is_glide(ctx);
     let reply = named("Profile", &mut ctx.reply);
     if is_glide {
-        // It can read only pairs of a name and a number.
+        // GLIDE can read only pairs of a name and a number.
         reply.array(1);
         reply.array(2);
         reply.simple("Total profile time");
-        return reply.double(millis);
+        reply.double(millis);
+        return;
     }
+
     reply.map(2);
     reply.simple("Shards");
     reply.array(1);
@@ -133,6 +141,7 @@ fn write(ctx: &mut Ctx<'_>, searches: &[&Search], stages: &[(&str, u64)], is_lim
     for text in ["Warning", "None", "Iterators profile"] {
         reply.simple(text);
     }
+
     if let [search] = searches {
         search.profile(is_limited, reply);
     } else {
@@ -142,12 +151,14 @@ fn write(ctx: &mut Ctx<'_>, searches: &[&Search], stages: &[(&str, u64)], is_lim
             search.profile(is_limited, reply);
         }
     }
+
     reply.simple("Result processors profile");
     reply.array(1 + stages.len());
-    let hits = searches.iter().map(|it| it.hits()).sum();
+    let hits = searches.iter().map(|search| search.hits()).sum();
     for (name, counter) in [("Index", hits)].iter().chain(stages) {
         begin_profile(name, *counter, 0, reply);
     }
+
     reply.simple("Coordinator");
     reply.map(0);
 }

@@ -57,11 +57,13 @@ fn edit(ctx: &mut Ctx<'_>, args: &Args<'_>, change: fn(&mut Dictionary, &[u8]) -
     let name = args.get(1);
     let terms = state.borrow_mut().dictionaries.remove(name);
     let mut terms = terms.unwrap_or_default();
-    let changes = args.iter_from(2).filter(|it| change(&mut terms, it));
+    let changes = args.iter_from(2).filter(|term| change(&mut terms, term));
     let count = changes.count();
+
     if !terms.words().is_empty() {
         state.borrow_mut().dictionaries.insert(name.to_vec(), terms);
     }
+
     if count > 0 {
         ctx.propagate_as(&args.iter_from(0).collect::<Vec<_>>());
         common::definitions_changed(ctx);
@@ -115,22 +117,25 @@ struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
+    /// Reads the options of `FT.SPELLCHECK index query [DISTANCE n] [TERMS {INCLUDE | EXCLUDE} dict]
+    /// [DIALECT n] [FULLSCOREINFO]`.
     fn read(args: &Args<'a>) -> Result<Self, String> {
         let mut options = Self {
             distance: 1,
             ..Self::default()
         };
-        let up_to_four = |term| u8::try_from(whole_number(term, 1..=4).ok()?).ok();
-        let mut terms = args.iter_from(3);
-        while let Some(term) = terms.next() {
-            match term.to_ascii_uppercase().as_slice() {
-                b"DISTANCE" if terms.len() == 0 => {
+        let up_to_four = |arg| u8::try_from(whole_number(arg, 1..=4).ok()?).ok();
+
+        let mut rest = args.iter_from(3);
+        while let Some(arg) = rest.next() {
+            match arg.to_ascii_uppercase().as_slice() {
+                b"DISTANCE" if rest.len() == 0 => {
                     return Err("DISTANCE arg is given but no DISTANCE comes after".into());
                 }
-                b"DISTANCE" => options.distance = up_to_four(terms.next()).ok_or(BAD_DISTANCE)?,
-                b"DIALECT" => options.dialect = Some(up_to_four(terms.next()).ok_or(BAD_DIALECT)?),
+                b"DISTANCE" => options.distance = up_to_four(rest.next()).ok_or(BAD_DISTANCE)?,
+                b"DIALECT" => options.dialect = Some(up_to_four(rest.next()).ok_or(BAD_DIALECT)?),
                 b"TERMS" => {
-                    let pair = terms.next().zip(terms.next());
+                    let pair = rest.next().zip(rest.next());
                     let (how, name) =
                         pair.ok_or("TERM arg is given but no TERM params comes after")?;
                     match how.to_ascii_uppercase().as_slice() {
@@ -142,7 +147,7 @@ impl<'a> Options<'a> {
                     }
                 }
                 b"FULLSCOREINFO" => options.shows_counts = true,
-                _ => return Err(format!("Unknown argument `{}`", term.escape_ascii())),
+                _ => return Err(format!("Unknown argument `{}`", arg.escape_ascii())),
             }
         }
         Ok(options)
@@ -197,7 +202,8 @@ impl Similar {
         included: &[Box<[u8]>],
         pattern: &Pattern,
         unknown: &mut Unknown,
-        (budget, steps): (&Budget, &mut Steps),
+        budget: &Budget,
+        steps: &mut Steps,
     ) -> Result<Progress, String> {
         let is_near = selector(pattern);
         while let Some(term) = included.get(self.compared) {
@@ -216,24 +222,28 @@ impl Similar {
     /// Finds the terms of the index that `pattern` selects.
     fn find_in_index(
         &mut self,
-        (text, counter): (&dyn FieldIndex, &Counter<'_>),
+        text: &dyn FieldIndex,
+        counter: &Counter<'_>,
         pattern: &Pattern,
         unknown: &mut Unknown,
-        (budget, steps): (&Budget, &mut Steps),
+        budget: &Budget,
+        steps: &mut Steps,
     ) -> Result<Progress, String> {
         if self.has_all {
             return Ok(Progress::Done);
         }
-        let mut continuation = Ok(());
-        let mut counting = 0;
+
+        let mut outcome = Ok(());
+        let mut counting_steps = 0;
         let progress = text.terms(pattern, &mut self.from, steps, &mut |term| {
             if is_plain_word(term.text)
-                && let count @ 1.. = counter.count(text, term, &mut counting)
+                && let count @ 1.. = counter.count(text, term, &mut counting_steps)
             {
-                continuation = keep(budget, term.text);
-                if continuation.is_err() {
+                outcome = keep(budget, term.text);
+                if outcome.is_err() {
                     return ControlFlow::Break(());
                 }
+                // The count covers all fields. For only some, `count_in_fields` must count again.
                 match unknown.fields {
                     TextFields::MAX => _ = unknown.similar.insert(term.text.to_vec(), count),
                     _ => self.uncounted.push((term.text.to_vec(), term.id)),
@@ -241,15 +251,17 @@ impl Similar {
             }
             ControlFlow::Continue(())
         });
-        steps.spend(counting);
+
+        steps.spend(counting_steps);
         self.has_all = progress == Progress::Done;
-        continuation.map(|()| progress)
+        outcome.map(|()| progress)
     }
 
     /// Counts the documents that have the `uncounted` terms in the fields of `unknown`.
     fn count_in_fields(
         &mut self,
-        (text, counter): (&dyn FieldIndex, &Counter<'_>),
+        text: &dyn FieldIndex,
+        counter: &Counter<'_>,
         unknown: &mut Unknown,
         steps: &mut Steps,
     ) -> Progress {
@@ -259,13 +271,15 @@ impl Similar {
                 steps.spend(docs.len() / DENSE);
                 (docs.into_iter(), 0)
             });
+
             for doc in docs {
                 let found = text.occurrences(doc, *id, None);
-                *count += u64::from(found.is_some_and(|it| it.fields & unknown.fields != 0));
+                *count += u64::from(found.is_some_and(|found| found.fields & unknown.fields != 0));
                 if !steps.spend(LOOKUP) {
                     return Progress::More;
                 }
             }
+
             if *count > 0 {
                 unknown.similar.insert(term.clone(), *count);
             }
@@ -297,19 +311,26 @@ impl Check {
                 similar: BTreeMap::new(),
             });
         }
-        node.parts().iter().for_each(|it| self.add(it, is_known));
+        node.parts()
+            .iter()
+            .for_each(|part| self.add(part, is_known));
     }
 
     /// Removes the terms that one of the `excluded` dictionaries has in any case.
     fn exclude(&mut self, excluded: &[&Dictionary]) {
-        let is_excluded = |term: &[u8]| excluded.iter().any(|it| it.has_in_any_case(term));
-        self.terms.retain(|it| !is_excluded(&it.term));
+        let is_excluded = |term: &[u8]| {
+            excluded
+                .iter()
+                .any(|dictionary| dictionary.has_in_any_case(term))
+        };
+        self.terms.retain(|unknown| !is_excluded(&unknown.term));
     }
 
     /// Looks for similar terms in the included dictionaries and in the index.
     fn advance(
         &mut self,
-        terms: (&dyn FieldIndex, &Counter<'_>),
+        text: &dyn FieldIndex,
+        counter: &Counter<'_>,
         distance: u8,
         budget: &Budget,
         mut steps: Steps,
@@ -317,14 +338,15 @@ impl Check {
         while let Some(unknown) = self.terms.get_mut(self.done) {
             let search = &mut self.search;
             let pattern = Pattern::Fuzzy(unknown.term.clone(), distance);
-            if search.compare_included(&self.included, &pattern, unknown, (budget, &mut steps))?
+            if search.compare_included(&self.included, &pattern, unknown, budget, &mut steps)?
                 == Progress::More
-                || search.find_in_index(terms, &pattern, unknown, (budget, &mut steps))?
+                || search.find_in_index(text, counter, &pattern, unknown, budget, &mut steps)?
                     == Progress::More
-                || search.count_in_fields(terms, unknown, &mut steps) == Progress::More
+                || search.count_in_fields(text, counter, unknown, &mut steps) == Progress::More
             {
                 return Ok(Progress::More);
             }
+
             self.done += 1;
             self.search = Similar::default();
             if !steps.spend(LOOKUP) {
@@ -354,22 +376,29 @@ impl Check {
     fn merged(answers: Answers) -> Option<Self> {
         let mut check = Self::default();
         let shards = answers.len();
+        // By position and term: how many shards do not know it, and its similar terms with counts.
         let mut terms = BTreeMap::<_, (usize, BTreeMap<_, u64>)>::new();
         let mut missing: Option<BTreeSet<Vec<u8>>> = None;
+
         for (_, answer) in &answers {
             let [Value::Integer(total), Value::Array(names), unknown @ ..] = elements(answer)?
             else {
                 return None;
             };
             check.total = check.total.checked_add(u64::try_from(*total).ok()?)?;
+
             let mut lacking = BTreeSet::new();
             for name in names {
                 let Value::Bulk(name) = name else { return None };
-                if missing.as_ref().is_none_or(|it| it.contains(name)) {
+                if missing
+                    .as_ref()
+                    .is_none_or(|missing| missing.contains(name))
+                {
                     lacking.insert(name.clone());
                 }
             }
             missing = Some(lacking);
+
             for one in unknown {
                 let [Value::Integer(position), Value::Bulk(term), pairs @ ..] = elements(one)?
                 else {
@@ -386,6 +415,7 @@ impl Check {
                 }
             }
         }
+
         check.missing.extend(missing.into_iter().flatten());
         for ((position, term), (votes, similar)) in terms {
             if votes == shards {
@@ -407,6 +437,7 @@ impl Check {
             let text = format!("Dict does not exist: {}", name.escape_ascii());
             return Err(CmdError::text(text));
         }
+
         let total = self.total;
         let is_resp3 = reply.is_resp3();
         if is_resp3 {
@@ -420,7 +451,9 @@ impl Check {
         if is_resp3 {
             named("results", reply).map(self.terms.len());
         }
-        let whole = if shows_counts { 1 } else { total.max(1) };
+
+        // A score is the share of the documents that have the term, or with FULLSCOREINFO their number.
+        let divisor = if shows_counts { 1 } else { total.max(1) };
         for unknown in self.terms {
             if !is_resp3 {
                 reply.array(3);
@@ -428,14 +461,14 @@ impl Check {
             }
             reply.bulk(&unknown.term);
             let mut similar = Vec::from_iter(unknown.similar);
-            similar.sort_by_key(|it| std::cmp::Reverse(it.1));
+            similar.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
             reply.array(similar.len());
             for (term, count) in similar {
                 reply.map(1);
                 if is_resp3 {
                     reply.bulk(&term);
                 }
-                reply.double(count as f64 / whole as f64);
+                reply.double(count as f64 / divisor as f64);
                 if !is_resp3 {
                     reply.bulk(&term);
                 }
@@ -455,7 +488,8 @@ fn elements(value: &Value) -> Option<&[Value]> {
 /// Parses the query, and finds its terms that are neither in the index nor excluded.
 fn begin(
     catalog: &Catalog,
-    (index, counter): (&Index, &Counter<'_>),
+    index: &Index,
+    counter: &Counter<'_>,
     query: &[u8],
     options: &Options<'_>,
     default_dialect: u8,
@@ -472,25 +506,30 @@ fn begin(
         fields: TextFields::MAX,
         proximity: Proximity::default(),
     };
+
     let mut check = Check {
         total: index.counted_docs(),
         ..Check::default()
     };
+
     let mut existing = |names: &[&[u8]]| {
         // A dictionary counts once, however often the request names it.
         let mut seen = BTreeSet::new();
-        let found = names
-            .iter()
-            .filter(|it| seen.insert(it.to_vec()))
-            .filter_map(|&name| {
-                let found = catalog.dictionaries.get(name);
-                check.missing.extend(found.is_none().then(|| name.to_vec()));
-                found
-            });
-        found.collect::<Vec<_>>()
+        let mut found = Vec::new();
+        for &name in names {
+            if !seen.insert(name.to_vec()) {
+                continue;
+            }
+            match catalog.dictionaries.get(name) {
+                Some(dictionary) => found.push(dictionary),
+                None => check.missing.push(name.to_vec()),
+            }
+        }
+        found
     };
     let included = existing(&options.included);
     let excluded = existing(&options.excluded);
+
     check.add(&query::parse(query, &reading, budget)?.root, &|term| {
         let text = index.text();
         let term = Pattern::Exact(term.to_vec());
@@ -501,9 +540,12 @@ fn begin(
         });
         is_known
     });
+
     let lookups = (check.terms.len() * excluded.len()) as u64;
     budget.spend(lookups * LOOKUP).map_err(refusal)?;
     check.exclude(&excluded);
+
+    // Copy the included terms, because the dictionaries may change while the check pauses.
     if !check.terms.is_empty() {
         for term in included.into_iter().flat_map(Dictionary::words) {
             budget.add_input(ELEMENT_BYTES + term.len() as u64);
@@ -545,7 +587,8 @@ fn check_here(
     args: &Args<'_>,
     continuation: &mut Continuation,
 ) -> SliceResult<Check> {
-    // The name may stand for another index than in the last time slice, so each time slice looks whether it is built.
+    // The name may stand for another index than in the last time slice, so each time slice checks
+    // that the index is built.
     let mut earlier = if has_begun(continuation) {
         continuation.take()
     } else {
@@ -553,34 +596,38 @@ fn check_here(
     };
     await_index(ctx, args.get(1), continuation, |_| None)?;
     let shared = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX_CAPITAL)?;
+
     let options = Options::read(args)?;
     for name in options.included.iter().chain(&options.excluded) {
         common::check_dictionary(ctx, name, KeyAccess::READ)?;
     }
+
     let earlier = resumed::<(View, (Check, Budget))>(&mut earlier);
     if earlier
         .as_ref()
-        .is_some_and(|it| !Rc::ptr_eq(&it.0.index, &shared))
+        .is_some_and(|(view, _)| !Rc::ptr_eq(&view.index, &shared))
     {
         // The index was replaced. Begin again, with the checks that a shard makes at the start.
         return Err(Stop::Yield);
     }
+
     let (view, check) = earlier.unzip();
     let view = view.unwrap_or_else(|| View::of(Rc::clone(&shared)));
     view.check()?;
     let steps = common::slice_steps(ctx, &shared);
     let index = shared.borrow();
     let counter = view.counter(&index);
+
     let (mut check, budget) = match check {
         Some(earlier) => earlier,
         None => {
             let state = module::state::<Catalog>(ctx);
             let budget = common::query_budget(ctx, args);
-            let terms = (&*index, &counter);
             let dialect = default_dialect(&ctx.config.search);
             let check = begin(
                 &state.borrow(),
-                terms,
+                &index,
+                &counter,
                 args.get(2),
                 &options,
                 dialect,
@@ -589,8 +636,8 @@ fn check_here(
             (check, budget)
         }
     };
-    if check.advance((index.text(), &counter), options.distance, &budget, steps)? == Progress::Done
-    {
+
+    if check.advance(index.text(), &counter, options.distance, &budget, steps)? == Progress::Done {
         return Ok(check);
     }
     drop(counter);

@@ -53,7 +53,7 @@ impl IndexStats {
         let mut shapes = 0;
         let mut failures = vec![index.failures(None).clone()];
         for (position, field) in index.schema().fields.iter().enumerate() {
-            let sizes = index.field_index(position).map(|it| it.sizes());
+            let sizes = index.field_index(position).map(|member| member.sizes());
             let Sizes { records, bytes, .. } = sizes.unwrap_or_default();
             inverted.records += records;
             match field.kind {
@@ -63,11 +63,13 @@ impl IndexStats {
             }
             failures.push(index.failures(Some(position)).clone());
         }
+
         let [documents, sorted, table] = index.table_bytes().map(|bytes| bytes as u64);
         let keys = ctx.keyspace.peek_db(ctx.db).len();
         let is_scanning = index.scanned().is_some();
         let catalog = module::state::<Catalog>(ctx);
         let is_held_up = is_scanning && catalog.borrow().room.holds_up_scans(ctx.now.monotonic);
+
         Self {
             documents: index.all_docs().len(),
             last_sequence: index.last_sequence(),
@@ -77,7 +79,7 @@ impl IndexStats {
             scanned: index.scanned().unwrap_or(keys) as u64,
             scans: index.is_indexing().into(),
             held_up: is_held_up.into(),
-            dialects: [1, 2, 3, 4].map(|it| index.has_seen(it).into()),
+            dialects: [1, 2, 3, 4].map(|dialect| index.has_seen(dialect).into()),
             uses: index.uses(),
             failures,
         }
@@ -105,12 +107,12 @@ impl IndexStats {
     /// Writes the answer of a shard.
     pub(super) fn answer(mut self, reply: &mut Reply<'_>) {
         reply.array(self.sums().count() + 1 + 3 * self.failures.len());
-        self.sums().for_each(|it| reply.unsigned(*it));
+        self.sums().for_each(|sum| reply.unsigned(*sum));
         reply.unsigned(self.uses);
         for Failures { count, last } in &self.failures {
             reply.unsigned(*count);
-            reply.bulk_or_null(last.as_ref().map(|it| &it.0));
-            reply.bulk_or_null(last.as_ref().map(|it| &it.1));
+            reply.bulk_or_null(last.as_ref().map(|(error, _)| error));
+            reply.bulk_or_null(last.as_ref().map(|(_, key)| key));
         }
     }
 
@@ -120,6 +122,7 @@ impl IndexStats {
             return None;
         };
         let mut values = values.into_iter();
+
         let number = |value| match value {
             // No sum of such numbers overflows.
             Some(Value::Integer(number @ 0..0x1_0000_0000_0000)) => u64::try_from(number).ok(),
@@ -130,8 +133,10 @@ impl IndexStats {
         }
         // Each shard counts every query, so take the maximum instead of the sum.
         self.uses = self.uses.max(number(values.next())?);
-        let known = self.failures.len().max(values.len() / 3);
-        self.failures.resize_with(known, Failures::default);
+
+        // The rest has three values for the index and for each field: count, last error and its key.
+        let len = self.failures.len().max(values.len() / 3);
+        self.failures.resize_with(len, Failures::default);
         for failures in self.failures.iter_mut().take(values.len() / 3) {
             failures.count += number(values.next())?;
             if let (Value::Bulk(error), Value::Bulk(key)) = (values.next()?, values.next()?) {

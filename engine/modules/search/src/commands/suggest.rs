@@ -53,7 +53,8 @@ fn suggestions_of(entry: Entry<'_>) -> Result<&Suggestions, CmdError> {
     boxed(entry).ok_or(CmdError::WrongType)
 }
 
-/// As in Redis, the score 0 and a text that is empty or too long add nothing, but still create the key.
+/// `FT.SUGADD key text score [INCR] [PAYLOAD payload]`. As in Redis, the score 0 and a text that is
+/// empty or too long add nothing, but still create the key.
 fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut increments = false;
     let mut payload = [].as_slice();
@@ -68,42 +69,48 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             return Err(CmdError::quoting("Unknown argument `", arg, "`"));
         }
     }
+
     let invalid = || CmdError::text("ERR invalid score");
     #[expect(clippy::cast_possible_truncation, reason = "scores have 32 bits")]
     let score = double(args.get(3)).map_err(|_| invalid())? as f32;
+
     let key = ctx.key(args.get(1));
     let text = args.get(2);
-    let change = |all: &mut Suggestions| {
-        let old = all.get(text).filter(|_| increments);
-        let new = old.map_or(score, |old| old.score + score);
+    let change = |suggestions: &mut Suggestions| {
+        let new = match suggestions.get(text) {
+            Some(old) if increments => old.score + score,
+            _ => score,
+        };
         if new.is_nan() {
             return Err(invalid());
         }
         if score != 0.0 && Suggestions::accepts(text) {
-            all.set(text, new, payload);
+            suggestions.set(text, new, payload);
         }
-        Ok(all.len())
+        Ok(suggestions.len())
     };
+
     let db = ctx.keyspace.db(ctx.db);
     let len;
     if let Some(mut entry) = db.edit(&key) {
         len = change(boxed_mut(&mut entry).ok_or(CmdError::WrongType)?)?;
         module::changed(ctx, &key, "ft.sugadd");
     } else {
-        let mut all = Suggestions::default();
-        len = change(&mut all)?;
-        let stored = db.put_module(&key, Box::new(all), ExpireTime::Clear);
+        let mut suggestions = Suggestions::default();
+        len = change(&mut suggestions)?;
+        let stored = db.put_module(&key, Box::new(suggestions), ExpireTime::Clear);
         notify_write(ctx, &key, stored, EventClasses::MODULE, "ft.sugadd");
     }
     ctx.reply.count(len);
     Ok(())
 }
 
+/// `FT.SUGGET key prefix [FUZZY] [WITHSCORES] [WITHPAYLOADS] [MAX count]`.
 fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut is_fuzzy = false;
     let mut with_scores = false;
     let mut with_payloads = false;
-    let mut most = 5;
+    let mut limit = 5;
     let mut rest = args.iter_from(3);
     while let Some(arg) = rest.next() {
         match arg.to_ascii_uppercase().as_slice() {
@@ -112,17 +119,19 @@ fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             b"WITHPAYLOADS" => with_payloads = true,
             b"MAX" => {
                 let refusal = |why| CmdError::text(format!("MAX: {why}"));
-                most = whole_number(rest.next(), 1..=0xffff_ffff).map_err(refusal)?;
+                limit = whole_number(rest.next(), 1..=0xffff_ffff).map_err(refusal)?;
             }
             _ => return Err(CmdError::quoting("Unrecognized argument: ", arg, "")),
         }
     }
+
     let prefix = args.get(2);
     if characters(prefix) > PREFIX_MAX || prefix.contains(&0) {
         return Err(CmdError::text("Invalid query"));
     }
+
     read(ctx, args, Reply::null, |entry, reply| {
-        let best = suggestions_of(entry)?.best(prefix, is_fuzzy, most);
+        let best = suggestions_of(entry)?.best(prefix, is_fuzzy, limit);
         reply.array(best.len() * (1 + usize::from(with_scores) + usize::from(with_payloads)));
         for (suggestion, score) in best {
             reply.bulk(&suggestion.text);

@@ -40,6 +40,7 @@ impl Walk {
         })
     }
 
+    /// Writes the tags that the view sees to the pending reply, until `steps` are used up.
     fn collect_some(&mut self, mut steps: Steps) -> Result<Progress, CmdError> {
         let index = self.view.index.borrow();
         if index.is_dropped() {
@@ -49,11 +50,12 @@ impl Walk {
         let Some(tags) = index.field_index(self.field) else {
             return Ok(Progress::Done);
         };
+
         let all = Pattern::Prefix(Vec::new());
         let mut outcome = Ok(());
-        let shown = self.view.counter_of_shown(&index);
+        let counter = self.view.counter_of_shown(&index);
         let progress = tags.terms(&all, &mut self.from, &mut steps, &mut |tag| {
-            if shown.has(tags, tag, &mut 0) {
+            if counter.has(tags, tag, &mut 0) {
                 let buf = &mut self.written.buf;
                 let protocol = Protocol::Resp2;
                 Reply { buf, protocol }.bulk(tag.text);

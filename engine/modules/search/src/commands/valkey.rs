@@ -9,7 +9,7 @@ use dovetail_resp::{Args, Protocol};
 
 fn library_begins_with(ctx: &Ctx<'_>, prefix: &[u8]) -> bool {
     let start = ctx.server.library(ctx.conn).get(..prefix.len());
-    start.is_some_and(|it| it.eq_ignore_ascii_case(prefix)) && !ctx.server.is_in_script()
+    start.is_some_and(|start| start.eq_ignore_ascii_case(prefix)) && !ctx.server.is_in_script()
 }
 
 /// Whether the client is Valkey GLIDE, in any language.

@@ -52,7 +52,7 @@ const fn any(
 /// `matched_terms`, after the parser has put the terms before its argument. As in Redis, a count below 1 is no limit.
 pub(super) static FIRST_TERMS: Function = any("matched_terms", 1..=2, |call| {
     let most = call.values.get(1).and_then(Value::number).map(truncated);
-    let most = most.and_then(|it| usize::try_from(it).ok());
+    let most = most.and_then(|most| usize::try_from(most).ok());
     Ok(match (&call.values[0], most) {
         (Value::List(terms), Some(most @ 1..)) => {
             Value::List(terms.iter().take(most).cloned().collect())
@@ -126,7 +126,7 @@ impl Function {
         match &self.body {
             Body::Math(compute) => Ok(Value::Number(values[0].number().map_or(f64::NAN, compute))),
             Body::Time(compute) => {
-                let seconds = values[0].number().filter(|it| *it >= 0.0);
+                let seconds = values[0].number().filter(|seconds| *seconds >= 0.0);
                 let date = seconds.and_then(Date::at);
                 Ok(date.map_or(Value::Null, |date| Value::Number(compute(date) as f64)))
             }
@@ -205,6 +205,7 @@ fn contains(call: &Call<'_>) -> Outcome {
     if part.len() > text.len() {
         return Ok(Value::Number(0.0));
     }
+
     call.budget.reserve(part.len() * size_of::<usize>())?;
     // Knuth, Morris and Pratt: occurrences may overlap, and a new search after each one would take quadratic time.
     let mut borders = vec![0; part.len() + 1];
@@ -214,9 +215,10 @@ fn contains(call: &Call<'_>) -> Outcome {
         }
         len + usize::from(part[len] == *byte)
     };
-    for (at, byte) in part.iter().enumerate().skip(1) {
-        borders[at + 1] = longer(&borders, borders[at], byte);
+    for (position, byte) in part.iter().enumerate().skip(1) {
+        borders[position + 1] = longer(&borders, borders[position], byte);
     }
+
     let mut len = 0;
     let mut count = 0.0;
     for byte in text {
@@ -311,7 +313,7 @@ fn parsetime(call: &Call<'_>) -> Outcome {
     Ok(time.map_or(Value::Null, |time| Value::Number(time as f64)))
 }
 
-/// The metres between two geo points, each of which is a text or two numbers.
+/// The distance in metres between two geo points, each of which is a text or two numbers.
 fn geodistance(call: &Call<'_>) -> Outcome {
     let of_numbers = |x: &Value, y: &Value| {
         let x = x.number()?;
@@ -322,11 +324,16 @@ fn geodistance(call: &Call<'_>) -> Outcome {
         let Value::Text(text) = value.plain() else {
             return Ok(None);
         };
-        let at = text.iter().position(|byte| b", ".contains(byte));
-        let point =
-            at.and_then(|at| of_numbers(&Value::text(&text[..at]), &Value::text(&text[at + 1..])));
+        let comma = text.iter().position(|byte| b", ".contains(byte));
+        let point = comma.and_then(|comma| {
+            of_numbers(
+                &Value::text(&text[..comma]),
+                &Value::text(&text[comma + 1..]),
+            )
+        });
         point.map(Some).ok_or("Invalid geo string")
     };
+
     let (from, to) = match call.values {
         [from, to] => (of_text(from)?, of_text(to)?),
         [from, x, y] if from.number().is_none() => (of_text(from)?, of_numbers(x, y)),
@@ -334,6 +341,7 @@ fn geodistance(call: &Call<'_>) -> Outcome {
         [x, y, to_x, to_y] => (of_numbers(x, y), of_numbers(to_x, to_y)),
         _ => (None, None),
     };
+
     let ends = from.zip(to);
     let metres = ends.map_or(f64::NAN, |(from, to)| geo::distance(from, to));
     Ok(Value::Number((metres * 100.0).round() / 100.0))

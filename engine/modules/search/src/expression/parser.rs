@@ -188,17 +188,21 @@ impl<'t> Parser<'t> {
         }
     }
 
-    /// Operands that are joined by the operators of `level` and tighter ones.
+    /// Parses operands that are joined by the operators of precedence `level` and tighter ones.
     fn level(&mut self, level: usize) -> Result<Node, String> {
         let Some(operators) = LEVELS.get(level) else {
             return self.operand();
         };
         let first = self.level(level + 1)?;
         let mut rest = Vec::new();
-        while let Some((_, operator)) = operators.iter().find(|it| it.0.as_bytes() == self.token) {
+        while let Some((_, operator)) = operators
+            .iter()
+            .find(|(sign, _)| sign.as_bytes() == self.token)
+        {
             self.advance()?;
             rest.push((*operator, self.level(level + 1)?));
         }
+
         Ok(match first {
             // A chain is computed from left to right, so one that begins with another one can continue it.
             Node::Chain(first, mut all) => {
@@ -227,7 +231,7 @@ impl<'t> Parser<'t> {
         }
     }
 
-    /// One operand. All recursion passes through here.
+    /// Parses one operand. All recursion passes through here, so it limits the depth.
     fn operand(&mut self) -> Result<Node, String> {
         if let Some(closed) = self.closed.take() {
             return Ok(closed);
@@ -236,12 +240,14 @@ impl<'t> Parser<'t> {
         if self.depth > DEPTH_MAX {
             return Err("The expression is nested too deeply".into());
         }
+
         let number = |number| Node::Constant(Value::Number(number));
         let kind = self.kind;
         let is_prefix = matches!(self.token, b"(" | b"!" | b"-" | b"+");
         if matches!(kind, Kind::End | Kind::Sign) && !is_prefix {
             return Err(self.syntax_error());
         }
+
         let node = match (kind, self.advance()?) {
             (Kind::Number, digits) => {
                 number(parse_bound(digits).ok_or_else(|| self.syntax_error())?)
@@ -257,6 +263,7 @@ impl<'t> Parser<'t> {
             (_, b"!") => Node::Not(Box::new(self.level(1)?)),
             (_, b"(") => self.in_parentheses()?,
             (_, sign) => {
+                // A unary `-` or `+` becomes a multiplication.
                 let factor = number(if sign == b"-" { -1.0 } else { 1.0 });
                 let times = Operator::Arithmetic(|a, b| a * b);
                 Node::Chain(Box::new(factor), vec![(times, self.operand()?)])
@@ -266,10 +273,10 @@ impl<'t> Parser<'t> {
         Ok(node)
     }
 
-    /// The position of a property.
+    /// The position of a property in `properties`, to which it is added if it is new.
     fn property(&mut self, name: &[u8]) -> usize {
-        let known = self.properties.iter().position(|it| it == name);
-        known.unwrap_or_else(|| {
+        let position = self.properties.iter().position(|property| property == name);
+        position.unwrap_or_else(|| {
             self.properties.push(name.to_vec());
             self.properties.len() - 1
         })
@@ -285,6 +292,7 @@ impl<'t> Parser<'t> {
             }
             arguments.push(self.level(0)?);
         }
+
         let name = shown(name);
         let lower = name.to_ascii_lowercase();
         let invalid = |_| functions::invalid_arguments(&lower);

@@ -32,7 +32,7 @@ fn result(text: &str) -> String {
 
 /// Checks each line `expression => result`.
 fn check(table: &str) {
-    for line in table.lines().map(str::trim).filter(|it| !it.is_empty()) {
+    for line in table.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let (text, expected) = line.split_once(" =>").unwrap();
         assert_eq!(result(text), expected.trim(), "{text}");
     }

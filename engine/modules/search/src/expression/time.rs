@@ -95,6 +95,7 @@ impl Date {
         let half_day_hour = (second / 3600 + 11) % 12 + 1;
         // A week of ISO 8601 belongs to the year of its Thursday.
         let thursday = || Self::of(self.time + (3 - since_monday) * DAY);
+
         Some(match letter {
             b'Y' => (self.year, 1, b'0'),
             b'C' => (self.year.div_euclid(100), 2, b'0'),
@@ -170,7 +171,7 @@ fn next_part(pattern: &mut &[u8]) -> Option<(u8, Option<u8>)> {
     Some(part)
 }
 
-/// The text of `date`, unless it is empty or too long.
+/// Formats `date` like `strftime`. Returns `None` if the text is empty or too long.
 pub(super) fn format(date: Date, mut pattern: &[u8]) -> Option<Vec<u8>> {
     let mut text = Vec::new();
     while text.len() <= TEXT_MAX
@@ -193,6 +194,7 @@ pub(super) fn format(date: Date, mut pattern: &[u8]) -> Option<Vec<u8>> {
         } else {
             text.extend([b'%', letter]);
         }
+
         if flag == Some(b'^') {
             text[start..].make_ascii_uppercase();
         }
@@ -244,10 +246,11 @@ impl Reader<'_> {
         Some(())
     }
 
-    /// Reads what `%letter` stands for.
+    /// Parses the input for the conversion `%letter`. Returns `None` if it does not fit.
     fn field(&mut self, letter: u8) -> Option<()> {
         match letter {
             b'Y' => self.year = self.number(0, 9999)?,
+            // 69 to 99 mean 1969 to 1999, and 0 to 68 mean 2000 to 2068.
             b'y' => self.year = 1969 + (self.number(0, 99)? + 31) % 100,
             b'm' => self.month = self.number(1, 12)?,
             b'b' | b'B' | b'h' => self.month = self.name(&MONTHS)? + 1,
@@ -265,6 +268,7 @@ impl Reader<'_> {
                 self.day = 1;
             }
             b'a' | b'A' => _ = self.name(&WEEKDAYS)?,
+            // The offset of the time zone is checked, but not applied.
             b'z' if self.name(&["Z", "+", "-"])? > 0 => {
                 self.number(0, 9999)?;
                 if let Some(minutes) = self.text.strip_prefix(b":") {
@@ -306,7 +310,7 @@ impl Reader<'_> {
         let (position, len) = (0..).zip(names).find_map(|(position, name)| {
             let is_there = |len: &usize| {
                 text.get(..*len)
-                    .is_some_and(|it| it.eq_ignore_ascii_case(&name.as_bytes()[..*len]))
+                    .is_some_and(|start| start.eq_ignore_ascii_case(&name.as_bytes()[..*len]))
             };
             let mut lens = [name.len(), name.len().min(3)].into_iter();
             Some((position, lens.find(is_there)?))

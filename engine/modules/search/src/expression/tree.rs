@@ -55,28 +55,34 @@ pub(super) struct Scope<'s> {
 }
 
 impl Node {
+    /// Evaluates the node. `&&`, `||` and `case` evaluate only the operands that they need.
     pub(super) fn compute(&self, scope: &mut Scope<'_>) -> Result<Value, Failure> {
         match self {
             Self::Constant(value) => Ok(value.clone()),
-            Self::Property(at) => (scope.property)(*at).ok_or(Failure::Missing),
-            Self::Optional(at) => Ok((scope.property)(*at).unwrap_or(Value::Null)),
+            Self::Property(position) => (scope.property)(*position).ok_or(Failure::Missing),
+            Self::Optional(position) => Ok((scope.property)(*position).unwrap_or(Value::Null)),
             Self::Exists(inner) => match **inner {
-                Self::Property(at) => Ok(Value::truth((scope.property)(at).is_some())),
+                Self::Property(position) => Ok(Value::truth((scope.property)(position).is_some())),
                 _ => inner.compute(scope).map(|_| Value::truth(true)),
             },
             Self::Not(inner) => Ok(Value::truth(!inner.compute(scope)?.is_true())),
             Self::Case(parts) => {
-                let is_true = parts[0].compute(scope)?.is_true();
-                parts[if is_true { 1 } else { 2 }].compute(scope)
+                let [condition, then, otherwise] = &**parts;
+                if condition.compute(scope)?.is_true() {
+                    then.compute(scope)
+                } else {
+                    otherwise.compute(scope)
+                }
             }
             Self::Call(function, arguments) => {
-                let values = arguments.iter().map(|it| it.compute(scope));
+                let values = arguments.iter().map(|argument| argument.compute(scope));
                 let values = values.collect::<Result<Vec<_>, _>>()?;
                 let budget = scope.budget;
                 let read = values.iter().map(Value::bytes);
                 budget
                     .spend(read.sum::<usize>() / CALL_BYTES)
                     .map_err(Failure::Error)?;
+
                 let result = function.call(&values, budget).map_err(Failure::Error)?;
                 // Functions that can make much more than they read have asked the budget themselves.
                 budget.reserve(result.bytes()).map_err(Failure::Error)?;

@@ -85,7 +85,7 @@ impl Value {
         match self {
             Self::List(items) => items
                 .iter()
-                .any(|it| matches!(it, Self::List(_) | Self::Map(_))),
+                .any(|item| matches!(item, Self::List(_) | Self::Map(_))),
             _ => matches!(self, Self::Map(_)),
         }
     }

@@ -89,6 +89,8 @@ impl Check<'_> {
         if is_candidate && part.precision == Precision::Exact && !needs.score && !needs.positions {
             return Some(0.0);
         }
+
+        // The part may leave positions in the scratch space only if it matches and they are needed.
         let positions = self.scratch.positions.len();
         let lists = self.scratch.lists.len();
         let score = self.unweighted(part, is_candidate, needs);
@@ -96,6 +98,7 @@ impl Check<'_> {
         if score.is_none() || !needs.positions {
             self.scratch.positions.truncate(positions);
         }
+
         part.counter += u64::from(score.is_some() && part.precision == Precision::Unknown);
         Some(score? * part.weight)
     }
@@ -111,6 +114,7 @@ impl Check<'_> {
         Some(())
     }
 
+    /// [`Self::part`] without the weight of `part`.
     fn unweighted(&mut self, part: &mut Part, is_candidate: bool, needs: Needs) -> Option<f64> {
         self.spend(1)?;
         match &mut part.kind {
@@ -123,8 +127,11 @@ impl Check<'_> {
                 term, fields, idf, ..
             } => {
                 let found = self.occurrences(term, needs.positions)?;
-                let is_in_fields = fields.is_none_or(|it| it & found.fields != 0);
-                is_in_fields.then(|| self.scoring.term(*idf, found.frequency, self.damping))
+                let is_in_fields = fields.is_none_or(|wanted| wanted & found.fields != 0);
+                if !is_in_fields {
+                    return None;
+                }
+                Some(self.scoring.term(*idf, found.frequency, self.damping))
             }
             Kind::Field {
                 lossy_range: Some(range),
@@ -136,11 +143,13 @@ impl Check<'_> {
                 if !is_candidate {
                     self.spend(part.costs.checking)?;
                     let values = self.index.field_index(*field)?;
-                    values.matches(self.doc, condition).then_some(())?;
+                    if !values.matches(self.doc, condition) {
+                        return None;
+                    }
                 }
-                let counts = matches!(condition, Condition::Range(..) | Condition::Circle(..))
+                let is_scored = matches!(condition, Condition::Range(..) | Condition::Circle(..))
                     && !self.scoring.scorer.is_standard();
-                Some(if counts {
+                Some(if is_scored {
                     self.scoring.term(1.0, 1, self.damping)
                 } else {
                     0.0
@@ -148,10 +157,10 @@ impl Check<'_> {
             }
             Kind::And(all) => self.intersection(all, is_candidate, needs),
             Kind::Or(any) => self.union(any, is_candidate, needs),
-            Kind::Not(inner) => self
-                .inner(inner, is_candidate, Needs::default())
-                .is_none()
-                .then_some(0.0),
+            Kind::Not(inner) => match self.inner(inner, is_candidate, Needs::default()) {
+                Some(_) => None,
+                None => Some(0.0),
+            },
             Kind::Optional(inner) => Some(self.inner(inner, is_candidate, needs).unwrap_or(0.0)),
         }
     }
@@ -177,6 +186,8 @@ impl Check<'_> {
         inverted.occurrences(self.doc, term.id, positions)
     }
 
+    /// The sum of the scores of all parts; `None` if one does not match, or if their terms are not as
+    /// near to each other as the query demands.
     fn intersection(
         &mut self,
         all: &mut Intersection,
@@ -188,6 +199,7 @@ impl Check<'_> {
         for part in &mut all.parts {
             sum += self.member(&mut group, part, is_candidate)?;
         }
+
         self.measure(&group);
         if all.asks_for_positions() {
             let positions = self.scratch.positions.len() - group.first_position;
@@ -198,20 +210,28 @@ impl Check<'_> {
         if all.asks_for_positions() && !slop::are_near(positions, lists, all.proximity) {
             return None;
         }
+
         self.close(&group, needs);
         Some(sum)
     }
 
+    /// The sum of the scores of the parts that match (their maximum with DISMAX); `None` if none does.
+    /// Of the terms of one pattern, only the first that matches counts for the score.
     fn union(&mut self, any: &mut Union, is_candidate: bool, needs: Needs) -> Option<f64> {
         let mut group = self.open(needs, false);
         let mut total = 0.0_f64;
         let mut all = 0..any.parts.len();
-        while let Some(at) = if is_candidate {
-            self.next_with_doc(any)
-        } else {
-            all.next()
-        } {
-            match self.member(&mut group, &mut any.parts[at], is_candidate) {
+        loop {
+            // For a candidate, the union knows which of its parts have found the document.
+            let next = if is_candidate {
+                self.next_with_doc(any)
+            } else {
+                all.next()
+            };
+            let Some(position) = next else {
+                break;
+            };
+            match self.member(&mut group, &mut any.parts[position], is_candidate) {
                 None => {}
                 Some(score) if !needs.positions && (!needs.score || any.is_one_pattern) => {
                     return Some(score);
@@ -221,6 +241,7 @@ impl Check<'_> {
                 Some(score) => total += score,
             }
         }
+
         if group.members == 0 {
             return None;
         }
@@ -232,19 +253,19 @@ impl Check<'_> {
     /// The position of the next part of a union that has found the document.
     fn next_with_doc(&mut self, any: &mut Union) -> Option<usize> {
         loop {
-            let mut head = any.heads.peek_mut().filter(|it| it.0.0 <= self.doc)?;
-            let Reverse((doc, at)) = *head;
-            let rest = &mut any.rests[at];
+            let mut head = any.heads.peek_mut().filter(|head| head.0.0 <= self.doc)?;
+            let Reverse((doc, position)) = *head;
+            let rest = &mut any.rests[position];
             if doc < self.doc {
                 rest.advance_to(self.doc);
             }
             match rest.next() {
-                Some(next) => *head = Reverse((next, at)),
+                Some(next) => *head = Reverse((next, position)),
                 None => _ = PeekMut::pop(head),
             }
             self.steps += 3;
             if doc == self.doc {
-                return Some(at);
+                return Some(position);
             }
         }
     }

@@ -43,21 +43,27 @@ impl VectorRange {
     fn by_index(&self, index: &Index, doc: DocId, steps: &mut u64) -> Option<f64> {
         *steps += comparison(index.schema(), self.field);
         let distance = index.field_index(self.field)?.distance(doc, &self.vector);
-        distance.filter(|it| *it <= self.radius)
+        distance.filter(|distance| *distance <= self.radius)
     }
 
+    /// Decides by the bounds that the index has whether `doc` is within the radius.
     fn verdict(&self, index: &Index, doc: DocId, steps: &mut u64) -> Verdict {
         if self.by_index(index, doc, steps).is_none() {
             return Verdict::Outside;
         }
-        let vectors = index.field_index(self.field).filter(|_| !self.is_named);
-        match vectors.and_then(|it| it.max_distance(doc, &self.vector)) {
-            Some(most) if most <= self.radius => Verdict::Within,
+        // A named distance must be exact, so it always needs the original vector.
+        if self.is_named {
+            return Verdict::Undecided;
+        }
+        let vectors = index.field_index(self.field);
+        match vectors.and_then(|vectors| vectors.max_distance(doc, &self.vector)) {
+            Some(upper) if upper <= self.radius => Verdict::Within,
             _ => Verdict::Undecided,
         }
     }
 
-    /// Adds those of `docs` that are within the radius. They come after all earlier ones. Returns the steps that this has cost.
+    /// Adds those of `docs` to `within` that are within the radius. Their ids must be higher than those
+    /// of earlier calls. Returns the steps that this has cost.
     fn refine(&mut self, data: Data<'_>, docs: &[DocId]) -> Result<u64, CmdError> {
         let mut steps = 0;
         let mut undecided = Vec::new();
@@ -68,15 +74,23 @@ impl VectorRange {
                 Verdict::Undecided => undecided.push(doc),
             }
         }
-        let Some(originals) = self.originals.as_mut().filter(|_| !undecided.is_empty()) else {
+
+        if undecided.is_empty() {
+            return Ok(steps);
+        }
+        let Some(originals) = &mut self.originals else {
             return Ok(steps);
         };
         originals.prefetch(data, &undecided);
         for doc in undecided {
             let distance = originals.distance(data, doc, &mut steps)?;
-            if let Some(distance) = distance.filter(|it| *it <= self.radius) {
+            if let Some(distance) = distance
+                && distance <= self.radius
+            {
                 self.within.insert(doc);
-                self.distances.extend(self.is_named.then_some(distance));
+                if self.is_named {
+                    self.distances.push(distance);
+                }
             }
         }
         Ok(steps)
@@ -103,12 +117,14 @@ pub(super) struct Distances {
 }
 
 impl Distances {
+    /// Collects the KNN clause and the vector ranges of `query`.
     pub(super) fn of(query: &Query, view: &View) -> Self {
         let mut all = Self::default();
         if let Some(knn) = &query.knn {
             all.names.push(knn.distance_as.clone());
             all.nearest = Originals::of(view, knn.field, &knn.vector);
         }
+
         query.root.each_test(&mut |test| {
             if let Test::Field {
                 field,
@@ -138,7 +154,7 @@ impl Distances {
 
     /// Whether the candidates of the query need a [`Refine`].
     pub(super) fn refines(&self) -> bool {
-        self.ranges.iter().any(|it| it.originals.is_some())
+        self.ranges.iter().any(|range| range.originals.is_some())
     }
 
     /// After a [`Refine`]: whether a candidate is within the range that has this position in the query.
@@ -147,11 +163,11 @@ impl Distances {
     }
 
     /// Sets the values for a hit, and returns the steps that this has cost.
-    pub(super) fn measure(&mut self, index: &Index, doc: DocId, of_knn: Option<f64>) -> u64 {
+    pub(super) fn measure(&mut self, index: &Index, doc: DocId, knn_distance: Option<f64>) -> u64 {
         self.values.clear();
-        self.values.extend(of_knn.map(Some));
+        self.values.extend(knn_distance.map(Some));
         let mut steps = 0;
-        for range in self.ranges.iter().filter(|it| it.is_named) {
+        for range in self.ranges.iter().filter(|range| range.is_named) {
             self.values.push(match range.originals {
                 Some(_) => range.refined(doc),
                 None => range.by_index(index, doc, &mut steps),
@@ -193,9 +209,9 @@ impl Refine {
         let range = distances
             .ranges
             .get(self.range)
-            .filter(|it| it.originals.is_some());
+            .filter(|range| range.originals.is_some());
         let is_read = |doc: &DocId| {
-            range.is_some_and(|it| it.verdict(index, *doc, &mut 0) == Verdict::Undecided)
+            range.is_some_and(|range| range.verdict(index, *doc, &mut 0) == Verdict::Undecided)
         };
         self.candidates
             .range(self.next..)
@@ -204,25 +220,34 @@ impl Refine {
             .collect()
     }
 
-    /// Continues. `budget` gives the memory that `distances` takes for it.
+    /// Continues to check the candidates against each range of a lossy index, with their original
+    /// vectors. The memory for the results is taken from `budget`.
     pub(super) fn advance(
         &mut self,
         distances: &mut Distances,
         data: Data<'_>,
-        (steps, budget): (&mut Steps, &Budget),
+        steps: &mut Steps,
+        budget: &Budget,
     ) -> Result<Progress, CmdError> {
         // A cold key may take a read of the disk.
-        let at_once = data.keyspace.tier().map_or(PREFETCHED, |_| 1);
+        let at_once = if data.keyspace.tier().is_some() {
+            1
+        } else {
+            PREFETCHED
+        };
         while let Some(range) = distances.ranges.get_mut(self.range) {
-            let rest = self.candidates.range(self.next..);
-            let docs: Vec<_> = rest
-                .take(at_once)
-                .filter(|_| range.originals.is_some())
-                .collect();
+            // A range without originals is exact already, so it ends at once.
+            let docs: Vec<_> = if range.originals.is_some() {
+                self.candidates.range(self.next..).take(at_once).collect()
+            } else {
+                Vec::new()
+            };
+
             let before = range.distances.len();
             let cost = range.refine(data, &docs)?;
             budget.hold(size_of_val(&range.distances[before..]) as u64)?;
-            let next = docs.last().and_then(|it| it.checked_add(1));
+
+            let next = docs.last().and_then(|last| last.checked_add(1));
             self.next = next.unwrap_or(0);
             if next.is_none() {
                 budget.hold(sets::bytes(&range.within))?;
@@ -290,7 +315,7 @@ impl Rerank {
 
     /// Up to `count` documents whose keys it will probably read next.
     pub(super) fn upcoming(&self, count: usize) -> Vec<DocId> {
-        let docs = self.candidates.as_slice().iter().map(|it| it.0);
+        let docs = self.candidates.as_slice().iter().map(|(doc, _)| *doc);
         docs.take(count).collect()
     }
 
@@ -310,16 +335,19 @@ impl Rerank {
                 distance: lower,
             };
             if self.best.len() == self.count && self.best.peek() < Some(&at_best) {
+                // The candidates are sorted by their lower bounds, so no later one can be nearer.
                 self.candidates = Vec::new().into_iter();
                 break;
             }
+
             if self.prefetched == 0 {
-                let rest = self.candidates.as_slice().iter().map(|it| it.0);
+                let rest = self.candidates.as_slice().iter().map(|(doc, _)| *doc);
                 let docs: Vec<_> = [doc].into_iter().chain(rest).take(PREFETCHED).collect();
                 originals.prefetch(data, &docs);
                 self.prefetched = docs.len();
             }
             self.prefetched -= 1;
+
             let mut cost = 0;
             match originals.distance(data, doc, &mut cost)? {
                 Some(distance) => self.best.push(Neighbour { doc, distance }),
@@ -332,6 +360,7 @@ impl Rerank {
                 return Ok(Progress::More);
             }
         }
+
         while let Some(Neighbour { doc, distance }) = self.best.pop() {
             found.push((doc, distance));
             if !steps.spend(10) {

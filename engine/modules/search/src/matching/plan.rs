@@ -32,7 +32,7 @@ pub(super) struct Term {
 
 /// The index of a tag field, or else that of all text.
 pub(super) fn inverted_index(index: &Index, field: Option<usize>) -> Option<&dyn FieldIndex> {
-    field.map_or(Some(index.text()), |it| index.field_index(it))
+    field.map_or(Some(index.text()), |field| index.field_index(field))
 }
 
 /// MINPREFIX and MAXPREFIXEXPANSIONS.
@@ -78,42 +78,51 @@ impl Expansion {
         root.each_test(&mut |test| match test {
             Test::Term(pattern, _) => all.patterns.push((None, pattern.clone())),
             Test::Tags { field, patterns } => {
-                all.patterns
-                    .extend(patterns.iter().map(|it| (Some(*field), it.clone())));
+                all.patterns.extend(
+                    patterns
+                        .iter()
+                        .map(|pattern| (Some(*field), pattern.clone())),
+                );
             }
             _ => {}
         });
         all
     }
 
-    /// Continues the search.
+    /// Continues to look up the terms of the patterns in the index. A pattern gets at most
+    /// `bounds.max_expansions` terms, and none if it is shorter than `bounds.min_prefix`.
     pub(super) fn advance(
         &mut self,
         index: &Index,
         counter: &Counter<'_>,
-        (bounds, budget): (Bounds, &Budget),
+        bounds: Bounds,
+        budget: &Budget,
         steps: &mut Steps,
     ) -> Result<Progress, String> {
         while let Some((field, pattern)) = self.patterns.get(self.next) {
-            let is_short = matches!(pattern, Pattern::Prefix(it) | Pattern::Suffix(it) | Pattern::Infix(it)
-                if (it.len() as u64) < bounds.min_prefix);
+            let is_short = matches!(pattern, Pattern::Prefix(text) | Pattern::Suffix(text) | Pattern::Infix(text)
+                if (text.len() as u64) < bounds.min_prefix);
+            // Patterns for text must not match the marked terms: stems, synonyms and phonetic codes.
             let takes_all = field.is_some() || matches!(pattern, Pattern::Exact(_));
             let narrow = narrowed(pattern, self.pass);
+            // Skip the terms that the previous pass has taken.
             let earlier = self
                 .pass
                 .checked_sub(1)
-                .and_then(|it| narrowed(pattern, it));
+                .and_then(|pass| narrowed(pattern, pass));
             let was_taken = earlier.as_ref().map(dovetail_indexes::selector);
             let pattern = narrow.as_ref().unwrap_or(pattern);
+
             let before = self.terms.len();
-            let mut counting = 0;
+            let mut counting_steps = 0;
             let mut held = Ok(());
-            let inverted = inverted_index(index, *field).filter(|_| !is_short);
-            let progress = inverted.map_or(Progress::Done, |inverted| {
-                inverted.terms(pattern, &mut self.from, steps, &mut |token| {
+            let inverted = inverted_index(index, *field);
+            let mut progress = Progress::Done;
+            if !is_short && let Some(inverted) = inverted {
+                progress = inverted.terms(pattern, &mut self.from, steps, &mut |token| {
                     if (takes_all || is_plain_word(token.text))
-                        && !was_taken.as_ref().is_some_and(|it| it(token.text))
-                        && let documents @ 1.. = counter.count(inverted, token, &mut counting)
+                        && !was_taken.as_ref().is_some_and(|selects| it(token.text))
+                        && let documents @ 1.. = counter.count(inverted, token, &mut counting_steps)
                     {
                         held = budget.hold((size_of::<Part>() + token.text.len()) as u64);
                         if held.is_err() {
@@ -133,13 +142,15 @@ impl Expansion {
                     } else {
                         ControlFlow::Break(())
                     }
-                })
-            });
+                });
+            }
             held.map_err(refusal)?;
             if self.terms.len() > TERMS_MAX {
                 return Err(format!("The query stands for more than {TERMS_MAX} words"));
             }
-            let may_go_on = steps.spend(counting + LOOKUP * (1 + self.terms.len() - before) as u64);
+
+            let may_go_on =
+                steps.spend(counting_steps + LOOKUP * (1 + self.terms.len() - before) as u64);
             if progress == Progress::More {
                 return Ok(progress);
             }
@@ -160,7 +171,9 @@ impl Expansion {
         }
         if self.pass > 0 {
             // The order decides which term counts in a score.
-            let first = self.terms.partition_point(|it| it.0 < self.next);
+            let first = self
+                .terms
+                .partition_point(|(pattern, _)| *pattern < self.next);
             self.terms[first..].sort_by(|a, b| a.1.text.cmp(&b.1.text));
         }
         self.next += 1;
@@ -298,13 +311,18 @@ impl Part {
         Self::union(Vec::new(), false)
     }
 
+    /// The union of `parts`, without those that match nothing.
     fn union(mut parts: Vec<Self>, is_one_pattern: bool) -> Self {
-        parts.retain(|it| !matches!(&it.kind, Kind::Or(union) if union.parts.is_empty()));
+        parts.retain(|part| !matches!(&part.kind, Kind::Or(union) if union.parts.is_empty()));
         if parts.len() == 1 {
             return parts.remove(0);
         }
-        let documents = sum(&parts, |it| it.documents);
-        let (finding, checking) = (sum(&parts, |it| it.finding), sum(&parts, |it| it.checking));
+
+        let documents = sum(&parts, |costs| costs.documents);
+        let (finding, checking) = (
+            sum(&parts, |costs| costs.finding),
+            sum(&parts, |costs| costs.checking),
+        );
         let union = Union {
             parts,
             is_one_pattern,
@@ -313,16 +331,18 @@ impl Part {
         Self::new(Kind::Or(union), documents, finding, checking)
     }
 
+    /// The intersection of `parts`. The part with the fewest documents is evaluated first.
     fn intersection(mut parts: Vec<Self>, proximity: Proximity) -> Self {
         if !proximity.is_in_order {
-            parts.sort_by_key(|it| it.costs.documents);
+            parts.sort_by_key(|part| part.costs.documents);
         }
+
         let mut waiting: Vec<usize> = (0..parts.len()).collect();
-        waiting.sort_by_key(|at| Reverse((parts[*at].costs.documents, *at)));
-        let Some(rarest) = waiting.last().map(|at| parts[*at].costs) else {
+        waiting.sort_by_key(|position| Reverse((parts[*position].costs.documents, *position)));
+        let Some(rarest) = waiting.last().map(|position| parts[*position].costs) else {
             return Self::nothing();
         };
-        let checking = sum(&parts, |it| it.checking);
+        let checking = sum(&parts, |costs| costs.checking);
         let kind = Kind::And(Intersection {
             parts,
             proximity,
@@ -333,13 +353,13 @@ impl Part {
 }
 
 fn sum(parts: &[Part], cost: impl Fn(&Costs) -> u64) -> u64 {
-    let costs = parts.iter().map(|it| cost(&it.costs));
+    let costs = parts.iter().map(|part| cost(&part.costs));
     costs.fold(0, u64::saturating_add)
 }
 
 /// The steps for comparing the value of a document in `field` with that of a query.
 pub(super) fn comparison(schema: &Schema, field: usize) -> u64 {
-    match schema.fields.get(field).map(|it| &it.kind) {
+    match schema.fields.get(field).map(|field| &field.kind) {
         Some(FieldKind::Vector(_, settings)) => 4 + settings.bytes() as u64 / 32,
         Some(FieldKind::Shape { .. }) => 100,
         Some(FieldKind::Geo) => 8,
@@ -360,6 +380,7 @@ struct Builder<'b> {
 }
 
 impl Builder<'_> {
+    /// Turns `node` and the nodes below it into parts, with estimates of their costs.
     fn part(&mut self, node: &Node) -> Part {
         let all = self.scoring.documents;
         let mut part = match &node.test {
@@ -373,7 +394,7 @@ impl Builder<'_> {
                 field, condition, ..
             } => {
                 let index = self.index.field_index(*field);
-                let documents = index.map_or(0, |it| it.estimate(condition));
+                let documents = index.map_or(0, |index| index.estimate(condition));
                 let mut cost = comparison(self.index.schema(), *field);
                 if let Condition::Shape(_, Shape::Polygon(rings)) = condition {
                     cost += 4 * rings.iter().map(Vec::len).sum::<usize>() as u64;
@@ -393,19 +414,20 @@ impl Builder<'_> {
                 let documents = self.index.missing(*field).len();
                 Part::new(Kind::Missing(*field), documents, documents / DENSE, 1)
             }
-            Test::And(all, proximity) => {
-                Part::intersection(all.iter().map(|it| self.part(it)).collect(), *proximity)
-            }
-            Test::Or(any) => Part::union(any.iter().map(|it| self.part(it)).collect(), false),
-            Test::Not(inner) => self.around(inner, Kind::Not),
-            Test::Optional(inner) => self.around(inner, Kind::Optional),
+            Test::And(all, proximity) => Part::intersection(
+                all.iter().map(|child| self.part(child)).collect(),
+                *proximity,
+            ),
+            Test::Or(any) => Part::union(any.iter().map(|child| self.part(child)).collect(), false),
+            Test::Not(inner) => self.unary(inner, Kind::Not),
+            Test::Optional(inner) => self.unary(inner, Kind::Optional),
         };
         part.weight *= node.weight;
         part
     }
 
     /// `-` or `~` around `inner`. Either can match any document, which decides its costs.
-    fn around(&mut self, inner: &Node, kind: fn(Box<Part>) -> Kind) -> Part {
+    fn unary(&mut self, inner: &Node, kind: fn(Box<Part>) -> Kind) -> Part {
         let inner = self.part(inner);
         let all = self.scoring.documents;
         let finding = inner.costs.finding.saturating_add(all / DENSE);
@@ -416,9 +438,11 @@ impl Builder<'_> {
     /// The union of the terms of the next pattern.
     fn terms(&mut self, fields: Option<TextFields>) -> Part {
         self.patterns += 1;
-        let fields = fields.filter(|it| it & self.text_fields != self.text_fields);
+
+        // If all text fields are wanted, no document needs a check of its fields.
+        let fields = fields.filter(|wanted| wanted & self.text_fields != self.text_fields);
         let mut parts = Vec::new();
-        while let Some((_, term)) = self.terms.next_if(|it| it.0 < self.patterns) {
+        while let Some((_, term)) = self.terms.next_if(|(pattern, _)| *pattern < self.patterns) {
             let documents = term.documents;
             let idf = self.scoring.idf(term.documents);
             let kind = Kind::Word {

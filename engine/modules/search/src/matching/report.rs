@@ -24,28 +24,34 @@ pub(super) fn plan(part: &Part, is_limited: bool, reply: &mut Reply<'_>) {
         Kind::Or(any) => ("UNION", &any.parts),
         Kind::And(all) => ("INTERSECT", &all.parts),
         Kind::Word { term, .. } => {
-            begin_profile(term.field.map_or("TEXT", |_| "TAG"), counter, 2, reply);
+            let name = if term.field.is_some() { "TAG" } else { "TEXT" };
+            begin_profile(name, counter, 2, reply);
             reply.simple("Term");
             reply.bulk(&term.text);
             reply.simple("Size");
-            return reply.unsigned(term.documents);
+            reply.unsigned(term.documents);
+            return;
         }
         Kind::Not(inner) => return parent("NOT", counter, inner, is_limited, reply),
         Kind::Optional(inner) => return parent("OPTIONAL", counter, inner, is_limited, reply),
     };
+
     let count = parts.len();
     if count == 0 {
-        return begin_profile(name, counter, 0, reply);
+        begin_profile(name, counter, 0, reply);
+        return;
     }
-    if is_limited && name == "UNION" {
-        begin_profile(name, counter, 1, reply);
-        reply.simple("Child iterators");
-        return reply.simple(&format!("The number of iterators in the union is {count}"));
-    }
+
     begin_profile(name, counter, 1, reply);
     reply.simple("Child iterators");
+    if is_limited && name == "UNION" {
+        reply.simple(&format!("The number of iterators in the union is {count}"));
+        return;
+    }
     reply.array(count);
-    parts.iter().for_each(|it| plan(it, is_limited, reply));
+    for child in parts {
+        plan(child, is_limited, reply);
+    }
 }
 
 /// Writes a node of the tree that has the single child `inner`.
@@ -75,27 +81,34 @@ struct Reason(String, Vec<Self>);
 
 impl Reason {
     fn reply(&self, reply: &mut Reply<'_>) {
-        if self.1.is_empty() {
-            return reply.simple(&self.0);
+        let Self(text, children) = self;
+        if children.is_empty() {
+            reply.simple(text);
+            return;
         }
         reply.array(2);
-        reply.simple(&self.0);
-        reply.array(self.1.len());
-        self.1.iter().for_each(|it| it.reply(reply));
+        reply.simple(text);
+        reply.array(children.len());
+        for child in children {
+            child.reply(reply);
+        }
     }
 }
 
-/// Writes how the score of the document of `check` comes about.
+/// Writes the reply of EXPLAINSCORE for the document of `check`.
 pub(super) fn score(check: &mut Check<'_>, plan: &mut Part, reply: &mut Reply<'_>) {
     let scoring = check.scoring;
     let Some(document) = check.index.document(check.doc) else {
-        return reply.null();
+        reply.null();
+        return;
     };
+
     check.damping = scoring.damping(document.length);
     let terms = check.part(plan, false, Needs::SCORE).unwrap_or(0.0);
-    let own = document.score;
+    let document_score = document.score;
     let slop = check.slop;
-    let product = format!("{terms:.2} * document score {own:.2}");
+    let product = format!("{terms:.2} * document score {document_score:.2}");
+
     let text = match scoring.scorer {
         Scorer::Standard | Scorer::Normalized | Scorer::Tanh => {
             format!("Final BM25 : words BM25 {product}")
@@ -109,7 +122,9 @@ pub(super) fn score(check: &mut Check<'_>, plan: &mut Part, reply: &mut Reply<'_
             let reason = reason(check, plan, document.length);
             return reason.unwrap_or_else(irrelevant).reply(reply);
         }
-        Scorer::DocScore => return reply.simple(&format!("Document's score is {own:.2}")),
+        Scorer::DocScore => {
+            return reply.simple(&format!("Document's score is {document_score:.2}"));
+        }
         Scorer::Hamming => {
             let Some(bits) = scoring.different_bits(&document) else {
                 return reply.simple("Payloads provided to scorer vary in length");
@@ -121,6 +136,7 @@ pub(super) fn score(check: &mut Check<'_>, plan: &mut Part, reply: &mut Reply<'_
             ));
         }
     };
+
     let inner = reason(check, plan, document.length).unwrap_or_else(irrelevant);
     Reason(text, vec![inner]).reply(reply);
 }
@@ -136,11 +152,12 @@ fn reason(check: &mut Check<'_>, part: &mut Part, length: u32) -> Option<Reason>
     let scorer = check.scoring.scorer;
     let mean = check.scoring.mean_length;
     let weight = part.weight;
-    let mut shown = usize::MAX;
+
+    let mut reasons_max = usize::MAX;
     let parts = match &mut part.kind {
         Kind::And(all) => &mut all.parts[..],
         Kind::Or(any) => {
-            shown = if any.is_one_pattern { 1 } else { usize::MAX };
+            reasons_max = if any.is_one_pattern { 1 } else { usize::MAX };
             &mut any.parts[..]
         }
         Kind::Optional(inner) => {
@@ -172,6 +189,7 @@ fn reason(check: &mut Check<'_>, part: &mut Part, length: u32) -> Option<Reason>
             return Some(Reason(text, Vec::new()));
         }
     };
+
     let sum = if weight == 0.0 { 0.0 } else { score / weight };
     let text = match scorer {
         Scorer::DisMax => format!("{score:.2} = Weight {weight:.2} * children DISMAX {sum:.2}"),
@@ -180,8 +198,10 @@ fn reason(check: &mut Check<'_>, part: &mut Part, length: u32) -> Option<Reason>
         }
         _ => format!("(Weight {weight:.2} * children BM25 {sum:.2})"),
     };
-    let reasons = parts.iter_mut().filter_map(|it| reason(check, it, length));
-    Some(Reason(text, reasons.take(shown).collect()))
+    let reasons = parts
+        .iter_mut()
+        .filter_map(|child| reason(check, child, length));
+    Some(Reason(text, reasons.take(reasons_max).collect()))
 }
 
 /// Adds the terms and tags of `part` by which the document of `check` matches.
@@ -196,5 +216,7 @@ pub(super) fn terms(check: &mut Check<'_>, part: &mut Part, found: &mut Vec<Vec<
         Kind::Word { term, .. } => return found.push(term.text.clone()),
         _ => return,
     };
-    parts.iter_mut().for_each(|it| terms(check, it, found));
+    parts
+        .iter_mut()
+        .for_each(|child| terms(check, child, found));
 }

@@ -124,7 +124,7 @@ impl<'a> Request<'a> {
             self.scorer = Some(Scorer::named(name).ok_or_else(unknown)?);
         } else if options.take("bm25std_tanh_factor") {
             let factor = parse_u64(value(options, "BM25STD_TANH_FACTOR")?);
-            let factor = factor.filter(|it| (1..=10_000).contains(it));
+            let factor = factor.filter(|factor| (1..=10_000).contains(factor));
             self.tanh_factor =
                 Some(factor.ok_or("BM25STD_TANH_FACTOR must be between 1 and 10000 inclusive")?);
         } else if options.take("payload") {
@@ -135,18 +135,27 @@ impl<'a> Request<'a> {
         Ok(true)
     }
 
-    fn set_parameters(&mut self, argv: &[&'a [u8]]) -> Result<(), String> {
+    /// Stores the pairs of PARAMS, sorted by name for binary search.
+    fn set_parameters(&mut self, args: &[&'a [u8]]) -> Result<(), String> {
         if !self.parameters.is_empty() {
             return Err(
                 "Multiple PARAMS are not allowed. Parameters can be defined only once".to_owned(),
             );
         }
-        if argv.is_empty() || !argv.len().is_multiple_of(2) {
+        if args.is_empty() || !args.len().is_multiple_of(2) {
             return Err("Parameters must be specified in PARAM VALUE pairs".to_owned());
         }
-        self.parameters = argv.chunks_exact(2).map(|it| (it[0], it[1])).collect();
-        self.parameters.sort_unstable_by_key(|it| it.0);
-        match self.parameters.windows(2).find(|it| it[0].0 == it[1].0) {
+
+        self.parameters = args
+            .chunks_exact(2)
+            .map(|pair| (pair[0], pair[1]))
+            .collect();
+        self.parameters.sort_unstable_by_key(|(name, _)| *name);
+        match self
+            .parameters
+            .windows(2)
+            .find(|pair| pair[0].0 == pair[1].0)
+        {
             Some(twice) => Err(format!("Duplicate parameter `{}`", shown(twice[0].0))),
             None => Ok(()),
         }
@@ -216,15 +225,19 @@ impl<'a> Request<'a> {
             fields: if self.fields.is_empty() {
                 TextFields::MAX
             } else {
-                schema.text_bits(|it| self.fields.contains(&it.name[..]))
+                schema.text_bits(|field| self.fields.contains(&field.name[..]))
             },
             proximity: self.proximity,
         };
+
         let Query { mut root, knn } = query::parse(text, &reading, budget)?;
         let filter_bytes = self.filters.len() * (size_of::<Node>() + size_of::<Part>());
         budget.reserve(filter_bytes as u64).map_err(refusal)?;
         if !self.filters.is_empty() {
-            let filters = self.filters.iter().map(|it| filter(schema, it.0, &it.1));
+            let filters = self
+                .filters
+                .iter()
+                .map(|(name, condition)| filter(schema, name, condition));
             root = Test::And(filters.chain([root]).collect(), Proximity::default()).into();
         }
         Ok(Query { root, knn })
@@ -255,6 +268,7 @@ impl<'a> Request<'a> {
         let config = &ctx.config.search;
         let index = shared.borrow();
         index.note_dialect(self.dialect(config));
+
         let scoring = Scoring {
             scorer: self.scorer.unwrap_or(config.default_scorer),
             documents: index.counted_docs(),
@@ -262,7 +276,7 @@ impl<'a> Request<'a> {
             payload: self.payload.to_vec(),
             tanh_factor: self.tanh_factor.unwrap_or(TANH_FACTOR_DEFAULT) as f64,
         };
-        let docs = |keys: &[&[u8]]| keys.iter().filter_map(|it| index.doc_of(it)).collect();
+        let docs = |keys: &[&[u8]]| keys.iter().filter_map(|key| index.doc_of(key)).collect();
         let scorer = DocumentScorer {
             needs_scores: needs_scores && !scoring.is_void(),
             scoring,
@@ -324,11 +338,11 @@ fn circle([x, y, radius, unit]: [&[u8]; 4]) -> Result<Condition, String> {
 
 /// The node for FILTER or GEOFILTER. It matches nothing if the schema has no such field of this type.
 fn filter(schema: &Schema, name: &[u8], condition: &Condition) -> Node {
-    let field = schema.field(name).filter(|(_, it)| {
+    let field = schema.field(name).filter(|(_, field)| {
         matches!(
-            (&it.kind, condition),
+            (&field.kind, condition),
             (FieldKind::Numeric, Condition::Range(..)) | (FieldKind::Geo, Condition::Circle(..))
-        ) && it.is_indexed
+        ) && field.is_indexed
     });
     Test::of_field(field, condition.clone()).into()
 }

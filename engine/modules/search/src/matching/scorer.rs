@@ -42,15 +42,16 @@ impl DocumentScorer {
         is_candidate: bool,
         is_scored: bool,
     ) -> (Option<f64>, u64) {
-        let document = is_scored.then(|| index.document(doc)).flatten();
+        let document = if is_scored { index.document(doc) } else { None };
         let mut check = self.check(index, doc);
         let Some(document) = document else {
             let matches = check.part(plan, is_candidate, Needs::default());
             return (matches.map(|_| 0.0), check.steps);
         };
+
         check.damping = check.scoring.damping(document.length);
         let terms = check.part(plan, is_candidate, Needs::SCORE);
-        let score = terms.map(|it| check.scoring.total(it, check.slop, &document));
+        let score = terms.map(|terms| check.scoring.total(terms, check.slop, &document));
         (score, check.steps + 2)
     }
 }

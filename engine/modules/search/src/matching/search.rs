@@ -125,6 +125,7 @@ impl Run {
 }
 
 impl Search {
+    /// A search for `query` that has not begun. Its view of `index` is the present state.
     pub(super) fn new(
         index: SharedIndex,
         query: Query,
@@ -136,6 +137,7 @@ impl Search {
         query
             .root
             .each_test(&mut |test| has_terms |= matches!(test, Test::Term(..)));
+
         let view = Rc::new(View::of(index));
         scorer.distances = Distances::of(&query, &view);
         Self {
@@ -210,7 +212,8 @@ impl Search {
         self.scorer.distances.reranks() || self.scorer.distances.refines()
     }
 
-    /// Up to `count` documents whose keys it will probably read next, or with `reads_hits`, that it will visit.
+    /// Up to `count` documents whose keys the search will probably read next, so that cold ones can be
+    /// read ahead. With `reads_hits`, this includes the hits that it will visit next.
     pub(crate) fn upcoming(&mut self, count: usize, reads_hits: bool) -> Vec<DocId> {
         self.is_read_ahead = true;
         match &mut self.run.stage {
@@ -283,15 +286,17 @@ impl Search {
             return Err(CmdError::fixed("The index was dropped while the query ran"));
         }
         view.check()?;
+
         let mut stage = std::mem::replace(&mut self.run.stage, Stage::Done);
         while !matches!(stage, Stage::Done) {
-            let next = self.work(&mut stage, (&index, keyspace), steps, visit)?;
+            let next = self.work(&mut stage, &index, keyspace, steps, visit)?;
             self.scorer.scratch.verdict()?;
             let Some(next) = next else {
                 self.run.stage = stage;
                 return Ok(Progress::More);
             };
             stage = next;
+            // These two stages read keys. End the slice, so that the caller can read them ahead.
             if matches!(stage, Stage::Refine(_) | Stage::Rerank(_)) && take(&mut self.is_read_ahead)
             {
                 self.run.stage = stage;
@@ -306,25 +311,26 @@ impl Search {
     fn work(
         &mut self,
         stage: &mut Stage,
-        (index, keyspace): (&Index, &Keyspace),
+        index: &Index,
+        keyspace: &Keyspace,
         steps: &mut Steps,
         visit: &mut Visit<'_>,
     ) -> Result<Option<Stage>, CmdError> {
-        let is_done = |progress| progress == Progress::Done;
         let data = Data {
             view: &self.view,
             index,
             keyspace,
         };
-        Ok(match stage {
+
+        let next = match stage {
             Stage::Expand(expansion) => {
                 let counter = self.view.counter(index);
-                let progress =
-                    expansion.advance(index, &counter, (self.bounds, &self.budget), steps);
-                is_done(progress.map_err(CmdError::text)?).then(|| {
-                    self.run.plan = expansion.plan(&self.query.root, index, &self.scorer.scoring);
-                    Stage::Find
-                })
+                let progress = expansion.advance(index, &counter, self.bounds, &self.budget, steps);
+                if progress.map_err(CmdError::text)? == Progress::More {
+                    return Ok(None);
+                }
+                self.run.plan = expansion.plan(&self.query.root, index, &self.scorer.scoring);
+                Stage::Find
             }
             Stage::Find => {
                 let keys = self.scorer.keys.as_ref();
@@ -336,39 +342,50 @@ impl Search {
                     budget: &self.budget,
                 };
                 let progress = finder.gather(&mut self.run.plan, among);
-                is_done(progress.map_err(CmdError::text)?).then(|| self.after_find(index))
+                if progress.map_err(CmdError::text)? == Progress::More {
+                    return Ok(None);
+                }
+                self.after_find(index)
             }
             Stage::Refine(refine) => {
-                let progress =
-                    refine.advance(&mut self.scorer.distances, data, (steps, &self.budget))?;
-                is_done(progress)
-                    .then(|| Stage::Check(Candidates::of(take(&mut refine.candidates))))
+                let distances = &mut self.scorer.distances;
+                if refine.advance(distances, data, steps, &self.budget)? == Progress::More {
+                    return Ok(None);
+                }
+                Stage::Check(Candidates::of(take(&mut refine.candidates)))
             }
-            Stage::Check(candidates) => {
-                is_done(self.check(candidates, index, steps, visit)).then(|| match self.query.knn {
-                    Some(_) => Stage::Nearest(None),
-                    None => self.after_run(),
-                })
-            }
-            Stage::Top(top) => is_done(self.top(top, index, steps, visit)).then_some(Stage::Done),
-            Stage::Nearest(from) => is_done(self.nearest(from, index, steps))
-                .then(|| self.after_nearest(index, keyspace, steps)),
+            Stage::Check(candidates) => match self.check(candidates, index, steps, visit) {
+                Progress::More => return Ok(None),
+                Progress::Done if self.query.knn.is_some() => Stage::Nearest(None),
+                Progress::Done => self.after_run(),
+            },
+            Stage::Top(top) => match self.top(top, index, steps, visit) {
+                Progress::More => return Ok(None),
+                Progress::Done => Stage::Done,
+            },
+            Stage::Nearest(from) => match self.nearest(from, index, steps) {
+                Progress::More => return Ok(None),
+                Progress::Done => self.after_nearest(index, keyspace, steps),
+            },
             Stage::Rerank(rerank) => {
-                let progress = rerank.advance(
-                    &mut self.scorer.distances,
-                    data,
-                    steps,
-                    &mut self.run.nearest,
-                )?;
-                is_done(progress).then(|| self.deliver_or_repeat(rerank.expired))
+                let distances = &mut self.scorer.distances;
+                if rerank.advance(distances, data, steps, &mut self.run.nearest)? == Progress::More
+                {
+                    return Ok(None);
+                }
+                self.deliver_or_repeat(rerank.expired)
             }
-            Stage::Deliver(next) => {
-                is_done(self.deliver(next, index, steps, visit)).then(|| self.after_run())
-            }
-            Stage::Done => Some(Stage::Done),
-        })
+            Stage::Deliver(next) => match self.deliver(next, index, steps, visit) {
+                Progress::More => return Ok(None),
+                Progress::Done => self.after_run(),
+            },
+            Stage::Done => Stage::Done,
+        };
+        Ok(Some(next))
     }
 
+    /// Restricts the candidates to INKEYS and to the view, and chooses the cheapest stage that can
+    /// turn them into hits.
     fn after_find(&mut self, index: &Index) -> Stage {
         let mut candidates = take(&mut self.run.plan.found);
         let precision = self.run.plan.precision;
@@ -381,9 +398,11 @@ impl Search {
         if !self.view.sees_all(index) {
             candidates &= self.view.docs(index);
         }
+
         if !self.is_calibrating && !self.is_view_shared {
             self.view.narrow(&candidates);
         }
+
         if self.scorer.distances.refines() {
             return Stage::Refine(Refine::of(candidates, &mut self.scorer.distances));
         }
@@ -395,6 +414,7 @@ impl Search {
             self.hits += candidates.len();
             return self.after_run();
         }
+
         let (plan, scorer) = (&self.run.plan, &self.scorer);
         if scorer.needs_scores
             && self.query.knn.is_none()
@@ -405,6 +425,7 @@ impl Search {
         Stage::Check(Candidates::of(candidates))
     }
 
+    /// Ends the search, or starts it again if this run has only measured the highest score.
     fn after_run(&mut self) -> Stage {
         if !take(&mut self.is_calibrating) {
             return Stage::Done;
@@ -429,7 +450,7 @@ impl Search {
             let (score, mut cost) = self.scorer.scorer(index, plan, doc, true, is_scored);
             match score {
                 None => {}
-                Some(score) if !is_filter => cost += self.emit(index, (doc, score), None, visit),
+                Some(score) if !is_filter => cost += self.emit(index, doc, score, None, visit),
                 Some(_) => _ = self.run.among.insert(doc),
             }
             if !steps.spend(cost) {
@@ -451,8 +472,8 @@ impl Search {
             top.next_block(index, &self.scorer.scoring, &mut self.run.plan, steps)
         {
             self.hits += others;
-            for &hit in &top.entered {
-                steps.spend(self.emit(index, hit, None, visit));
+            for &(doc, score) in &top.entered {
+                steps.spend(self.emit(index, doc, score, None, visit));
             }
             if steps.0 == 0 {
                 return Progress::More;
@@ -461,12 +482,15 @@ impl Search {
         Progress::Done
     }
 
+    /// Continues the KNN search in the vector index, among the documents that pass the filter.
     fn nearest(&mut self, from: &mut Resume, index: &Index, steps: &mut Steps) -> Progress {
-        let knn = self.query.knn.as_ref();
-        let Some((knn, vectors)) = knn.and_then(|it| Some((it, index.field_index(it.field)?)))
-        else {
+        let Some(knn) = &self.query.knn else {
             return Progress::Done;
         };
+        let Some(vectors) = index.field_index(knn.field) else {
+            return Progress::Done;
+        };
+
         let has_filter = self.query.root.test != Test::All
             || self.scorer.keys.is_some()
             || !self.view.sees_all(index);
@@ -525,7 +549,7 @@ impl Search {
             let plan = &mut self.run.plan;
             let (score, mut cost) = self.scorer.scorer(index, plan, doc, false, is_scored);
             if let Some(score) = score {
-                cost += self.emit(index, (doc, score), Some(distance), visit);
+                cost += self.emit(index, doc, score, Some(distance), visit);
             }
             if !steps.spend(cost) {
                 return Progress::More;
@@ -539,19 +563,21 @@ impl Search {
     fn emit(
         &mut self,
         index: &Index,
-        (doc, mut score): (DocId, f64),
-        of_knn: Option<f64>,
+        doc: DocId,
+        mut score: f64,
+        knn_distance: Option<f64>,
         visit: &mut Visit<'_>,
     ) -> u64 {
         if self.is_calibrating {
-            self.highest = Some(self.highest.map_or(score, |it| it.max(score)));
+            self.highest = Some(self.highest.map_or(score, |highest| highest.max(score)));
             return 0;
         }
-        if let Some(highest) = self.highest.filter(|it| *it > 0.0) {
+        if let Some(highest) = self.highest.filter(|highest| *highest > 0.0) {
             score = (score / highest).min(1.0);
         }
+
         self.hits += 1;
-        let steps = self.scorer.distances.measure(index, doc, of_knn);
+        let steps = self.scorer.distances.measure(index, doc, knn_distance);
         let hit = Hit {
             doc,
             score,

@@ -33,6 +33,7 @@ impl Finder<'_> {
         if among.saturating_mul(part.costs.checking) < part.costs.finding {
             return Ok(Progress::Done);
         }
+
         let index = self.index;
         let all_docs = self.all;
         let found = &mut part.found;
@@ -40,6 +41,7 @@ impl Finder<'_> {
             found.clone_from(set);
             Some(true)
         };
+        // `None` if the steps are used up; otherwise whether `found` has only documents that match.
         let is_exact = match &mut part.kind {
             Kind::All => copy(all_docs),
             Kind::Missing(field) => copy(index.missing(*field)),
@@ -48,8 +50,12 @@ impl Finder<'_> {
             } => {
                 let token = Condition::Term(term.text.clone());
                 let progress = inverted_index(index, term.field)
-                    .map(|it| it.find(&token, from, self.steps, found));
-                (progress != Some(Progress::More)).then_some(fields.is_none())
+                    .map(|inverted| inverted.find(&token, from, self.steps, found));
+                if progress == Some(Progress::More) {
+                    None
+                } else {
+                    Some(fields.is_none())
+                }
             }
             Kind::Field {
                 field,
@@ -58,20 +64,31 @@ impl Finder<'_> {
                 from,
             } => {
                 let values = index.field_index(*field);
-                let progress = values.map(|it| it.find(condition, from, self.steps, found));
-                (progress != Some(Progress::More)).then_some(lossy_range.is_none())
+                let progress = values.map(|values| values.find(condition, from, self.steps, found));
+                if progress == Some(Progress::More) {
+                    None
+                } else {
+                    Some(lossy_range.is_none())
+                }
             }
             Kind::And(intersection) => self.intersect(intersection, found)?,
             Kind::Or(union) => self.unite(union, found)?,
-            Kind::Not(inner) => self.keep(inner)?.inspect(|is_exact| {
-                *found = if *is_exact {
-                    all_docs - &inner.found
-                } else {
-                    all_docs.clone()
-                };
-            }),
-            Kind::Optional(inner) => self.keep(inner)?.and_then(|_| copy(all_docs)),
+            Kind::Not(inner) => {
+                let is_exact = self.keep(inner)?;
+                match is_exact {
+                    Some(true) => *found = all_docs - &inner.found,
+                    // The complement of a superset would miss documents.
+                    Some(false) => *found = all_docs.clone(),
+                    None => {}
+                }
+                is_exact
+            }
+            Kind::Optional(inner) => match self.keep(inner)? {
+                Some(_) => copy(all_docs),
+                None => None,
+            },
         };
+
         part.precision = match is_exact {
             None => return Ok(Progress::More),
             Some(true) => Precision::Exact,
@@ -91,18 +108,21 @@ impl Finder<'_> {
         Ok(Some(part.precision == Precision::Exact))
     }
 
+    /// Continues to intersect the candidates of the parts in `found`, the rarest part first.
     fn intersect(&mut self, all: &mut Intersection, found: &mut DocSet) -> Found {
-        while let Some(&at) = all.waiting.last() {
+        while let Some(&position) = all.waiting.last() {
             let is_first = all.waiting.len() == all.parts.len();
-            let part = &mut all.parts[at];
-            if self.gather(part, if is_first { u64::MAX } else { found.len() })? == Progress::More {
+            let part = &mut all.parts[position];
+            let among = if is_first { u64::MAX } else { found.len() };
+            if self.gather(part, among)? == Progress::More {
                 return Ok(None);
             }
-            let own = std::mem::take(&mut part.found);
+
+            let part_found = std::mem::take(&mut part.found);
             if is_first {
-                *found = own;
+                *found = part_found;
             } else if part.precision != Precision::Unknown {
-                *found &= own;
+                *found &= part_found;
             }
             all.waiting.pop();
             if !self.steps.spend(1) {
@@ -131,7 +151,7 @@ impl Finder<'_> {
 }
 
 fn are_exact(parts: &[Part]) -> bool {
-    parts.iter().all(|it| it.precision == Precision::Exact)
+    parts.iter().all(|part| part.precision == Precision::Exact)
 }
 
 /// About how much memory a set takes: two bytes for each member, or a bit for each number.

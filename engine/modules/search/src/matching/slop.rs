@@ -19,7 +19,7 @@ pub(super) fn are_near(
             // Outside of a phrase, one term of the document can stand for two of the query, as in Redis.
             let gap = i64::from(proximity.is_phrase);
             let mut starts = positions[first.clone()].iter();
-            starts.any(|start| follow(positions, rest, i64::from(*start), (gap, slop)))
+            starts.any(|start| follow(positions, rest, i64::from(*start), gap, slop))
         }
         _ => fit_window(positions, lists, slop),
     }
@@ -31,26 +31,32 @@ fn follow(
     positions: &[u32],
     lists: &mut [Range<usize>],
     mut last: i64,
-    (gap, slop): (i64, i64),
+    gap: i64,
+    slop: i64,
 ) -> bool {
     let mut between = 0;
-    lists.iter_mut().all(|list| {
-        let Some(at) = list.find(|at| i64::from(positions[*at]) >= last + gap) else {
+    for list in lists {
+        let Some(next) = list.find(|index| i64::from(positions[*index]) >= last + gap) else {
             return false;
         };
-        list.start = at;
-        between += i64::from(positions[at]) - last - 1;
-        last = i64::from(positions[at]);
-        between <= slop
-    })
+        list.start = next;
+        between += i64::from(positions[next]) - last - 1;
+        last = i64::from(positions[next]);
+        if between > slop {
+            return false;
+        }
+    }
+    true
 }
 
 /// Whether a stretch of the document has a position of each list, and at most `slop` other terms.
 fn fit_window(positions: &[u32], lists: &mut [Range<usize>], slop: i64) -> bool {
     let others = i64::try_from(lists.len() - 1).unwrap_or(i64::MAX);
-    let firsts = lists.iter().map(|it| positions[it.start]);
+    let firsts = lists.iter().map(|list| positions[list.start]);
     let mut end = firsts.max().unwrap_or(0);
-    while let Some(first) = lists.iter_mut().min_by_key(|it| positions[it.start]) {
+
+    // Slide the window: always advance the list that has the lowest position.
+    while let Some(first) = lists.iter_mut().min_by_key(|list| positions[list.start]) {
         let width = i64::from(end - positions[first.start]);
         if width > 0 && width - others <= slop {
             return true;
@@ -67,8 +73,10 @@ fn fit_window(positions: &[u32], lists: &mut [Range<usize>], slop: i64) -> bool 
 /// The number by which some scorers divide the score of a group of `parts` parts: the square root of the sum of the
 /// squared distances between successive lists.
 pub(super) fn slop(positions: &[u32], lists: &[Range<usize>], parts: usize) -> u32 {
-    let of = |list: &Range<usize>| &positions[list.clone()];
-    let square = |pair: &[Range<usize>]| u64::from(distance(of(&pair[0]), of(&pair[1]))).pow(2);
+    let positions_of = |list: &Range<usize>| &positions[list.clone()];
+    let square = |pair: &[Range<usize>]| {
+        u64::from(distance(positions_of(&pair[0]), positions_of(&pair[1]))).pow(2)
+    };
     let squares = lists.windows(2).map(square);
     let slop = match squares.fold(0, u64::saturating_add) {
         0 => parts.max(2) as u64 - 1,
@@ -102,8 +110,8 @@ mod tests {
             positions.extend(
                 (1..)
                     .zip(text.chars())
-                    .filter(|it| it.1 == wanted)
-                    .map(|it| it.0),
+                    .filter(|pair| pair.1 == wanted)
+                    .map(|pair| pair.0),
             );
             lists.push(start..positions.len());
         }

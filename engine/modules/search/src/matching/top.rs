@@ -44,7 +44,7 @@ fn holds_for_all(part: &Part, test: fn(&Part) -> bool) -> bool {
         Kind::Optional(inner) => std::slice::from_ref(&**inner),
         _ => &[],
     };
-    test(part) && below.iter().all(|it| holds_for_all(it, test))
+    test(part) && below.iter().all(|child| holds_for_all(child, test))
 }
 
 /// Whether a block can tell which candidates of `part` match: from the sets, and from the fields of terms.
@@ -114,21 +114,28 @@ impl Top {
         steps: &mut Steps,
     ) -> Option<u64> {
         let mut docs = [0; BLOCK];
-        let room = usize::try_from(steps.0 / 4).map_or(BLOCK, |it| it.clamp(1, BLOCK));
-        let taken = docs[..room].iter_mut().zip(&mut self.rest);
-        let len = taken.map(|(slot, doc)| *slot = doc).count();
+        let room =
+            usize::try_from(steps.0 / 4).map_or(BLOCK, |affordable| affordable.clamp(1, BLOCK));
+        let mut len = 0;
+        for (slot, doc) in docs[..room].iter_mut().zip(&mut self.rest) {
+            *slot = doc;
+            len += 1;
+        }
         if len == 0 {
             return None;
         }
+
         let mut block = Block::new(index, scoring, &docs[..len]);
         let mut scores = [0.0; BLOCK];
         let all = Mask::MAX >> (BLOCK - len);
+        // Documents whose upper bound is below the last of the best scores need no exact score.
         let hopeless = match self.best.get(self.wanted - 1) {
             Some(&last) if self.has_bounds => block.below(plan, all, last),
             _ => 0,
         };
         block.prefetch(all & !hopeless);
         let matched = block.part(plan, all & !hopeless, &mut scores);
+
         self.entered.clear();
         for slot in slots(matched) {
             let score = Scoring::standard_total(scores[slot], block.norms[slot].score);
@@ -149,13 +156,15 @@ impl Top {
         })
     }
 
+    /// Inserts a hit into the best ones, and drops the last of them if there are enough.
     fn enter(&mut self, index: &Index, doc: DocId, score: f64) {
         let sequence = index.sequence_of(doc);
-        let is_better =
-            |it: &Ranked| it.score > score || (it.score == score && it.sequence < sequence);
+        let is_better = |other: &Ranked| {
+            other.score > score || (other.score == score && other.sequence < sequence)
+        };
         self.best.truncate(self.wanted - 1);
-        let at = self.best.partition_point(is_better);
-        self.best.insert(at, Ranked { score, sequence });
+        let position = self.best.partition_point(is_better);
+        self.best.insert(position, Ranked { score, sequence });
         self.entered.push((doc, score));
     }
 }
@@ -185,7 +194,7 @@ impl<'b> Block<'b> {
             scoring,
             docs,
             norms,
-            dampings: norms.map(|it| scoring.damping(it.length)),
+            dampings: norms.map(|norms| scoring.damping(norms.length)),
             is_optimistic: false,
             steps: docs.len() as u64,
         }
@@ -225,12 +234,13 @@ impl<'b> Block<'b> {
             return 0;
         }
         self.steps += 1 + u64::from(among.count_ones()) / 2;
+
         let matched = match &mut part.kind {
             Kind::All => self.once(1.0, among, scores),
             Kind::Word { term, idf, .. } if term.field.is_some() => self.once(*idf, among, scores),
             Kind::Word {
                 term, fields, idf, ..
-            } => self.word((term, *fields, *idf), among, scores),
+            } => self.word(term, *fields, *idf, among, scores),
             Kind::Missing(_) | Kind::Field { .. } | Kind::Not(_) => {
                 slots(among).for_each(|slot| scores[slot] = 0.0);
                 among
@@ -245,6 +255,7 @@ impl<'b> Block<'b> {
                 among
             }
         };
+
         if part.weight != 1.0 {
             slots(matched).for_each(|slot| scores[slot] *= part.weight);
         }
@@ -259,9 +270,12 @@ impl<'b> Block<'b> {
         among
     }
 
+    /// [`Self::part`] for a term of a text. In the optimistic pass, it sets upper bounds of the scores.
     fn word(
         &mut self,
-        (term, fields, idf): (&Term, Option<TextFields>, f64),
+        term: &Term,
+        fields: Option<TextFields>,
+        idf: f64,
         among: Mask,
         scores: &mut Scores,
     ) -> Mask {
@@ -273,12 +287,13 @@ impl<'b> Block<'b> {
             }
             return among;
         }
+
         self.steps += u64::from(among.count_ones()) * LOOKUP;
         let text = self.index.text();
         let mut matched = 0;
         for slot in slots(among) {
             if let Some(found) = text.occurrences(self.docs[slot], term.id, None)
-                && fields.is_none_or(|it| it & found.fields != 0)
+                && fields.is_none_or(|wanted| wanted & found.fields != 0)
             {
                 scores[slot] = self.scoring.term(idf, found.frequency, self.dampings[slot]);
                 matched |= 1 << slot;
@@ -323,14 +338,15 @@ impl<'b> Block<'b> {
         if any.block_end.replace(last) == Some(last) {
             return;
         }
+
         any.in_block.clear();
-        while let Some(mut head) = any.heads.peek_mut().filter(|it| it.0.0 <= last) {
-            let Reverse((first, at)) = *head;
-            let rest = &mut any.rests[at];
+        while let Some(mut head) = any.heads.peek_mut().filter(|head| head.0.0 <= last) {
+            let Reverse((first, position)) = *head;
+            let rest = &mut any.rests[position];
             let (mut next, mut slot, mut found) = (Some(first), 0, 0);
             while let Some(doc) = next.filter(|doc| *doc <= last) {
                 if docs[slot] < doc {
-                    slot += docs[slot..].partition_point(|it| *it < doc);
+                    slot += docs[slot..].partition_point(|other| *other < doc);
                 }
                 if docs[slot] == doc {
                     found |= 1 << slot;
@@ -341,11 +357,12 @@ impl<'b> Block<'b> {
                 next = rest.next();
                 self.steps += 1;
             }
+
             match next {
-                Some(next) => *head = Reverse((next, at)),
+                Some(next) => *head = Reverse((next, position)),
                 None => _ = PeekMut::pop(head),
             }
-            any.in_block.push((at, found));
+            any.in_block.push((position, found));
             self.steps += 3;
         }
         any.in_block.sort_unstable();

@@ -32,7 +32,7 @@ impl<'q> Parser<'q> {
 
     /// Reads a list of attributes, and gives them to the part before it.
     pub(super) fn attributes_of(&mut self, node: Option<&mut Node>) -> Result<(), String> {
-        let mut all = self.attributes()?;
+        let mut attributes = self.attributes()?;
         let Some(node) = node else {
             return Ok(());
         };
@@ -42,28 +42,34 @@ impl<'q> Parser<'q> {
             distance_as,
         } = &mut node.test
         {
-            let given = self.range_options(*field, &mut all, distance_as)?;
+            let given = self.range_options(*field, &mut attributes, distance_as)?;
             *epsilon = given.or(*epsilon);
         }
-        all.into_iter().try_for_each(|it| self.set(node, it))
+        attributes
+            .into_iter()
+            .try_for_each(|attribute| self.set(node, attribute))
     }
 
     /// Sets one of the attributes that every part can have.
-    pub(super) fn set(&self, node: &mut Node, (name, value): Attribute<'_>) -> Result<(), String> {
+    pub(super) fn set(&self, node: &mut Node, attribute: Attribute<'_>) -> Result<(), String> {
+        let (name, value) = attribute;
         let invalid = || format!("Invalid value ({}) for `{}`", shown(value), shown(name));
         let truth = || match &value.to_ascii_lowercase()[..] {
             b"true" | b"1" => Ok(true),
             b"false" | b"0" => Ok(false),
             _ => Err(invalid()),
         };
+
+        // Slop and order apply only to an intersection that is no phrase. Elsewhere they are ignored.
         let mut without_effect = Proximity::default();
         let proximity = match &mut node.test {
             Test::And(_, proximity) if !proximity.is_phrase => proximity,
             _ => &mut without_effect,
         };
+
         match &name.to_ascii_lowercase()[..] {
             b"weight" => {
-                let weight = parse_double(value).filter(|it| *it >= 0.0);
+                let weight = parse_double(value).filter(|weight| *weight >= 0.0);
                 let weight = weight.ok_or_else(invalid)?;
                 match &mut node.test {
                     // Stems and synonyms do not get the weight of their term.
@@ -90,25 +96,29 @@ impl<'q> Parser<'q> {
         Ok(())
     }
 
-    /// Takes the phonetic codes from the terms below `node`, unless `is_on`. Returns whether one of these terms is looked
-    /// for in a field with PHONETIC.
+    /// Removes the phonetic codes from the terms below `node`, unless `is_on`. Returns whether the query
+    /// looks for one of these terms in a field with PHONETIC.
     fn set_phonetic(&self, node: &mut Node, is_on: bool) -> Result<bool, String> {
         self.spend(2)?;
-        let is_code = |it: &Node| matches!(&it.test, Test::Term(Pattern::Exact(term), _) if term.first() == Some(&PHONETIC_MARK));
+        let is_code = |part: &Node| matches!(&part.test, Test::Term(Pattern::Exact(term), _) if term.first() == Some(&PHONETIC_MARK));
         if let Test::Or(parts) = &mut node.test
             && !is_on
             && is_expansion(parts)
-            && let Some(at) = parts.iter().rposition(is_code)
+            && let Some(position) = parts.iter().rposition(is_code)
         {
-            parts.remove(at);
+            parts.remove(position);
         }
+
         let parts = match &mut node.test {
             Test::Term(_, fields) => return Ok(self.has_phonetic(*fields)),
             Test::And(parts, _) | Test::Or(parts) => &mut parts[..],
             Test::Not(part) | Test::Optional(part) => std::slice::from_mut(&mut **part),
             _ => return Ok(false),
         };
-        let mut each = parts.iter_mut();
-        each.try_fold(false, |any, it| Ok(any | self.set_phonetic(it, is_on)?))
+        let mut has_phonetic = false;
+        for part in parts {
+            has_phonetic |= self.set_phonetic(part, is_on)?;
+        }
+        Ok(has_phonetic)
     }
 }

@@ -24,7 +24,7 @@ pub(crate) fn explain(query: &Query, schema: &Schema) -> String {
         }
         Some(knn) => {
             let end = format!(" => {}", printer.knn(knn));
-            printer.block("VECTOR {", &end, |it| it.node(&query.root));
+            printer.block("VECTOR {", &end, |printer| printer.node(&query.root));
         }
     }
     printer.text
@@ -55,6 +55,7 @@ impl Printer<'_> {
         shown(&self.schema.fields[field].name)
     }
 
+    /// Prints `node`: a leaf as one line, and any other node as a block with its parts.
     fn node(&mut self, node: &Node) {
         let end = attributes(node);
         let line = match &node.test {
@@ -69,12 +70,16 @@ impl Printer<'_> {
             } => condition_text(&self.name(*field), condition, distance_as.as_deref()),
             Test::Tags { field, patterns } => {
                 let head = format!("TAG:@{} {{", self.name(*field));
-                return self.block(&head, &end, |it| {
-                    patterns.iter().for_each(|tag| it.line(&pattern_text(tag)))
+                return self.block(&head, &end, |printer| {
+                    patterns
+                        .iter()
+                        .for_each(|tag| printer.line(&pattern_text(tag)))
                 });
             }
-            Test::Not(part) => return self.block("NOT{", &end, |it| it.node(part)),
-            Test::Optional(part) => return self.block("OPTIONAL{", &end, |it| it.node(part)),
+            Test::Not(part) => return self.block("NOT{", &end, |printer| printer.node(part)),
+            Test::Optional(part) => {
+                return self.block("OPTIONAL{", &end, |printer| printer.node(part));
+            }
             Test::And(_, near) if near.is_phrase => return self.group("EXACT", node),
             Test::And(..) => return self.group("INTERSECT", node),
             Test::Or(_) => return self.group("UNION", node),
@@ -87,21 +92,27 @@ impl Printer<'_> {
         let parts = node.parts();
         let prefix = self.prefix(node.common_fields().unwrap_or(TextFields::MAX));
         let is_expanded = matches!(node.test, Test::Or(_)) && is_expansion(parts);
-        self.block(&format!("{prefix}{name} {{"), &attributes(node), |it| {
-            for (index, part) in parts.iter().enumerate() {
-                it.node(part);
-                if is_expanded && index > 0 {
-                    it.text.insert_str(it.text.len() - 1, "(expanded)");
+        self.block(
+            &format!("{prefix}{name} {{"),
+            &attributes(node),
+            |printer| {
+                for (index, part) in parts.iter().enumerate() {
+                    printer.node(part);
+                    if is_expanded && index > 0 {
+                        printer
+                            .text
+                            .insert_str(printer.text.len() - 1, "(expanded)");
+                    }
                 }
-            }
-        });
+            },
+        );
     }
 
     /// `@a|b:` for these text fields; nothing for all.
     fn prefix(&self, fields: TextFields) -> String {
         let all = self.schema.fields.iter();
-        let selected = all.filter(|it| it.text_bit() & fields != 0);
-        let names: Vec<_> = selected.map(|it| shown(&it.name)).collect();
+        let selected = all.filter(|field| field.text_bit() & fields != 0);
+        let names: Vec<_> = selected.map(|field| shown(&field.name)).collect();
         match fields {
             TextFields::MAX => String::new(),
             0 => "@NULL:".to_owned(),
@@ -110,7 +121,9 @@ impl Printer<'_> {
     }
 
     fn knn(&self, knn: &Knn) -> String {
-        let effort = knn.ef_runtime.map(|it| format!(", EF_RUNTIME = {it}"));
+        let effort = knn
+            .ef_runtime
+            .map(|effort| format!(", EF_RUNTIME = {effort}"));
         format!(
             "{{K={} nearest vectors in vector index associated with field @{}{}, yields distance as `{}`}}",
             knn.count,
@@ -132,7 +145,7 @@ fn attributes(node: &Node) -> String {
             return format!(" => {{{}}}", list.trim_start());
         }
         Test::And(_, proximity) if !proximity.is_phrase && *proximity != Proximity::default() => {
-            list.extend(proximity.slop.map(|it| format!(" $slop: {it};")));
+            list.extend(proximity.slop.map(|slop| format!(" $slop: {slop};")));
             list += &format!(" $inorder: {};", proximity.is_in_order);
         }
         _ => {}
@@ -156,6 +169,7 @@ fn pattern_text(pattern: &Pattern) -> String {
     }
 }
 
+/// The line for a condition on `field`.
 fn condition_text(field: &str, condition: &Condition, distance_as: Option<&[u8]>) -> String {
     match condition {
         Condition::Term(term) => shown(term).into_owned(),
@@ -173,7 +187,10 @@ fn condition_text(field: &str, condition: &Condition, distance_as: Option<&[u8]>
             format!("GEO {field}:{{{x:.6},{y:.6} --> {metres:.6} m}}")
         }
         Condition::Shape(relation, shape) => {
-            let number = 1 + RELATIONS.iter().take_while(|it| it.1 != *relation).count();
+            let number = 1 + RELATIONS
+                .iter()
+                .take_while(|(_, other)| other != relation)
+                .count();
             format!("GEOSHAPE{{{number} {}}}", shape_text(shape))
         }
         Condition::Near {
@@ -183,8 +200,8 @@ fn condition_text(field: &str, condition: &Condition, distance_as: Option<&[u8]>
                 "VECTOR {{Vectors that are within {} distance radius in vector index associated with field @{field}",
                 number_text(*radius)
             );
-            text.extend(epsilon.map(|it| format!(", epsilon = {}", number_text(it))));
-            text.extend(distance_as.map(|it| format!(", yields distance as `{}`", shown(it))));
+            text.extend(epsilon.map(|epsilon| format!(", epsilon = {}", number_text(epsilon))));
+            text.extend(distance_as.map(|name| format!(", yields distance as `{}`", shown(name))));
             text + "}"
         }
     }
@@ -200,7 +217,7 @@ fn shape_text(shape: &Shape) -> String {
     match shape {
         Shape::Point(point) => format!("POINT{}", list(&[*point])),
         Shape::Polygon(rings) => {
-            let rings: Vec<_> = rings.iter().map(|it| list(it)).collect();
+            let rings: Vec<_> = rings.iter().map(|ring| list(ring)).collect();
             format!("POLYGON({})", rings.join(","))
         }
     }

@@ -77,7 +77,7 @@ impl Highlighter {
 
     /// Refuses fields that the schema does not have.
     pub(crate) fn check(&self, schema: &Schema) -> Result<(), String> {
-        match self.named().find(|it| schema.field(it).is_none()) {
+        match self.named().find(|name| schema.field(name).is_none()) {
             Some(name) => Err(format!("No such property `{}`", shown(name))),
             None => Ok(()),
         }
@@ -86,33 +86,47 @@ impl Highlighter {
     /// The text of a field as the reply has it; `None` if that is `text` itself. `language` is that of the document.
     pub(crate) fn apply(
         &self,
-        (query, schema): (&Query, &Schema),
+        query: &Query,
+        schema: &Schema,
         language: Language,
         field_name: &[u8],
         text: &[u8],
         budget: &RowBudget,
     ) -> Result<Option<Vec<u8>>, String> {
-        let Some(FieldKind::Text(options)) = schema.field(field_name).map(|it| &it.1.kind) else {
+        let Some(FieldKind::Text(options)) = schema.field(field_name).map(|(_, field)| &field.kind)
+        else {
             return Ok(None);
         };
+
         // If only one of HIGHLIGHT and SUMMARIZE names FIELDS, the other applies to the same fields. If neither does,
         // both apply to all.
-        let is_selected = self.named().next().is_none() || self.named().any(|it| it == field_name);
+        let is_selected =
+            self.named().next().is_none() || self.named().any(|name| name == field_name);
         let applies =
             |own: &BTreeSet<Vec<u8>>| own.contains(field_name) || (own.is_empty() && is_selected);
-        let highlight = self.highlight.as_ref().filter(|it| applies(&it.fields));
-        let summary = self.summary.as_ref().filter(|it| applies(&it.fields));
+        let highlight = self
+            .highlight
+            .as_ref()
+            .filter(|highlight| applies(&highlight.fields));
+        let summary = self
+            .summary
+            .as_ref()
+            .filter(|summary| applies(&summary.fields));
         if highlight.is_none() && summary.is_none() {
             return Ok(None);
         }
+
         budget.spend(BYTE_STEPS * text.len())?;
-        let hits = hits(query, schema, (*options, language), text, budget)?;
-        let tags = highlight.map_or(0, |it| it.open.len() + it.close.len());
-        let separators = summary.map_or(0, |it| it.fragments.min(hits.len()) * it.separator.len());
+        let hits = hits(query, schema, *options, language, text, budget)?;
+        let tags = highlight.map_or(0, |highlight| highlight.open.len() + highlight.close.len());
+        let separators = summary.map_or(0, |summary| {
+            summary.fragments.min(hits.len()) * summary.separator.len()
+        });
         budget.reserve(text.len() + hits.len() * tags + separators)?;
+
         let mut out = Vec::new();
         match summary {
-            Some(summary) => summary.write((text, language), &hits, highlight, &mut out),
+            Some(summary) => summary.write(text, language, &hits, highlight, &mut out),
             None => write_marked(text, 0..text.len(), &hits, highlight, &mut out),
         }
         Ok(Some(out))
@@ -120,8 +134,11 @@ impl Highlighter {
 
     /// The names after FIELDS, of both options.
     fn named(&self) -> impl Iterator<Item = &[u8]> {
-        let highlighted = self.highlight.iter().flat_map(|it| &it.fields);
-        let summarized = self.summary.iter().flat_map(|it| &it.fields);
+        let highlighted = self
+            .highlight
+            .iter()
+            .flat_map(|highlight| &highlight.fields);
+        let summarized = self.summary.iter().flat_map(|summary| &summary.fields);
         highlighted.chain(summarized).map(Vec::as_slice)
     }
 }
@@ -187,7 +204,8 @@ impl Summary {
     /// Writes the fragments with the most hits in the order of the text, or its beginning if it has no hit.
     fn write(
         &self,
-        (text, language): (&[u8], Language),
+        text: &[u8],
+        language: Language,
         hits: &[Hit],
         highlight: Option<&Highlight>,
         out: &mut Vec<u8>,
@@ -195,15 +213,17 @@ impl Summary {
         if hits.is_empty() {
             let terms = self.fragments.saturating_mul(self.length);
             let limit = terms.saturating_mul(WORD_BYTES);
-            let last = text::spans(text, language).find(|it| it.end > limit);
-            out.extend(squeezed(&text[..last.map_or(text.len(), |it| it.end)]));
+            let last = text::spans(text, language).find(|span| span.end > limit);
+            out.extend(squeezed(&text[..last.map_or(text.len(), |span| span.end)]));
             return;
         }
+
         let are_close = |a: &Hit, b: &Hit| b.position - a.position <= FRAGMENT_GAP;
         let mut fragments: Vec<_> = hits.chunk_by(are_close).collect();
-        fragments.sort_by_key(|it| Reverse(it.len()));
+        fragments.sort_by_key(|fragment| Reverse(fragment.len()));
         fragments.truncate(self.fragments);
-        fragments.sort_by_key(|it| it[0].position);
+        fragments.sort_by_key(|fragment| fragment[0].position);
+
         let terms: Vec<_> = text::spans(text, language).collect();
         // `free` is the position of the first word that no fragment has written yet.
         let mut free = 0;
@@ -213,13 +233,16 @@ impl Summary {
             let between = last - first + 1 - hits.len();
             let context = (self.length.saturating_sub(between) / 2).saturating_mul(WORD_BYTES);
             let next = fragments.get(index + 1);
-            let next = next.map_or(terms.len(), |it| it[0].position);
+            let next = next.map_or(terms.len(), |fragment| fragment[0].position);
+
+            // Add `context` bytes of words on each side, without overlapping the other fragments.
             let before = terms[free..first].iter().rev();
             let after = terms[last + 1..next].iter();
-            let before = before.take_while(|it| terms[first].start - it.start < context);
-            let after = after.take_while(|it| it.end - terms[last].end <= context);
+            let before = before.take_while(|span| terms[first].start - span.start < context);
+            let after = after.take_while(|span| span.end - terms[last].end <= context);
             let start = terms[first - before.count()].start;
             free = last + 1 + after.count();
+
             let span = start..terms[free - 1].end;
             let mut fragment = Vec::new();
             write_marked(text, span, hits, highlight, &mut fragment);
@@ -265,7 +288,8 @@ fn write_marked(
 fn hits(
     query: &Query,
     schema: &Schema,
-    (options, language): (TextOptions, Language),
+    options: TextOptions,
+    language: Language,
     text: &[u8],
     budget: &RowBudget,
 ) -> Result<Vec<Hit>, String> {
@@ -274,21 +298,38 @@ fn hits(
     collect(&query.root, &mut terms, &mut patterns, budget)?;
     let patterns = patterns.into_iter().take(MAX_PATTERNS);
     let selectors: Vec<_> = patterns.map(dovetail_indexes::selector).collect();
+
     let has_marked = |mark: u8, rest: &[u8]| terms.contains(&[&[mark], rest].concat()[..]);
     let is_wanted = |term: &[u8]| {
         let groups = schema.synonyms.groups_of(term);
-        let group_steps = groups.iter().map(|it| 8 + it.len() / 8).sum::<usize>();
+        let group_steps = groups
+            .iter()
+            .map(|group| 8 + group.len() / 8)
+            .sum::<usize>();
         budget.spend(selectors.len() * (2 + term.len()) + group_steps)?;
-        let stem = || options.has_stems.then(|| language.indexed_stem(term))?;
-        let code = || options.is_phonetic.then(|| phonetic::indexed_code(term))?;
+        let stem = || {
+            if options.has_stems {
+                language.indexed_stem(term)
+            } else {
+                None
+            }
+        };
+        let code = || {
+            if options.is_phonetic {
+                phonetic::indexed_code(term)
+            } else {
+                None
+            }
+        };
         Ok::<_, String>(
             terms.contains(term)
                 || selectors.iter().any(|selects| selects(term))
-                || groups.iter().any(|it| has_marked(SYNONYM_MARK, it))
-                || stem().is_some_and(|it| has_marked(STEM_MARK, it.as_bytes()))
-                || code().is_some_and(|it| has_marked(PHONETIC_MARK, it.as_bytes())),
+                || groups.iter().any(|group| has_marked(SYNONYM_MARK, group))
+                || stem().is_some_and(|stem| has_marked(STEM_MARK, stem.as_bytes()))
+                || code().is_some_and(|code| has_marked(PHONETIC_MARK, code.as_bytes())),
         )
     };
+
     let mut term = Vec::new();
     let mut hits = Vec::new();
     for (position, span) in text::spans(text, language).enumerate() {
@@ -297,8 +338,10 @@ fn hits(
         if term.is_empty() || schema.stop_words.contains(&term) {
             continue;
         }
+
         let mut found = is_wanted(&term)?.then(|| span.clone());
         if found.is_none() {
+            // In Chinese, shorter words inside this one may match. The hit spans all of them.
             for part in language.parts(&text[span.clone()]) {
                 let part = span.start + part.start..span.start + part.end;
                 if is_wanted(&text[part.clone()])? {
@@ -332,7 +375,7 @@ fn collect<'q>(
         _ => node
             .parts()
             .iter()
-            .try_for_each(|it| collect(it, terms, patterns, budget))?,
+            .try_for_each(|part| collect(part, terms, patterns, budget))?,
     }
     Ok(())
 }

@@ -123,10 +123,13 @@ impl<'q> Lexer<'q> {
             && rest.starts_with(b"w'")
             && let Some(text @ [_, ..]) = quoted(&rest[1..])
         {
-            let name = text.strip_prefix(b"$").filter(|it| name(it) == Some(*it));
+            let name = text
+                .strip_prefix(b"$")
+                .filter(|after| name(after) == Some(*after));
             let token = token(Kind::Wildcard, name.unwrap_or(text), name.is_some());
             return Some((token, text.len() + 3));
         }
+
         let is_after_star = rest.starts_with(b"*");
         let (kind, text, length) = self.bare_value(&rest[usize::from(is_after_star)..])?;
         let end = usize::from(is_after_star) + length;
@@ -145,10 +148,10 @@ impl<'q> Lexer<'q> {
     /// The kind, the text and the length of a token without stars.
     fn bare_value(&self, rest: &'q [u8]) -> Option<(Kind, &'q [u8], usize)> {
         match rest {
-            [b'$', after @ ..] => name(after).map(|it| (Kind::Parameter, it, it.len() + 1)),
-            [b'@', after @ ..] => name(after).map(|it| (Kind::Field, it, it.len() + 1)),
+            [b'$', after @ ..] => name(after).map(|text| (Kind::Parameter, text, text.len() + 1)),
+            [b'@', after @ ..] => name(after).map(|text| (Kind::Field, text, text.len() + 1)),
             [b'"' | b'\'', ..] if !self.is_dialect_1 => {
-                quoted(rest).map(|it| (Kind::Quoted, it, it.len() + 2))
+                quoted(rest).map(|text| (Kind::Quoted, text, text.len() + 2))
             }
             _ => {
                 let word = name(rest).map_or(0, <[u8]>::len);
@@ -166,17 +169,24 @@ impl<'q> Lexer<'q> {
     /// The length of the number at the beginning of `rest`; 0 if there is none.
     fn number_length(&self, rest: &[u8]) -> usize {
         let digits_end = |from: usize| {
-            let digits = rest.iter().skip(from).take_while(|it| it.is_ascii_digit());
+            let digits = rest
+                .iter()
+                .skip(from)
+                .take_while(|byte| byte.is_ascii_digit());
             Some(from + digits.count()).filter(|&end| end > from)
         };
-        let sign_end = |at: usize| at + usize::from(matches!(rest.get(at), Some(b'+' | b'-')));
+        let sign_end = |position: usize| {
+            position + usize::from(matches!(rest.get(position), Some(b'+' | b'-')))
+        };
+
         let start = sign_end(0);
-        if name(&rest[start..]).is_some_and(|it| it.eq_ignore_ascii_case(b"inf")) {
+        if name(&rest[start..]).is_some_and(|word| word.eq_ignore_ascii_case(b"inf")) {
             return start + 3;
         }
         if self.is_dialect_1 && rest.starts_with(b"+") {
             return 0;
         }
+
         let mut end = digits_end(start).unwrap_or(start);
         if rest.get(end) == Some(&b'.') && (end > start || self.is_in_brackets) {
             end = digits_end(end + 1).unwrap_or(end);
@@ -202,6 +212,8 @@ impl<'q> Lexer<'q> {
             }
             _ => return None,
         };
+
+        // A comparison is a token only between a field and a number, and not in dialect 1.
         if self.is_dialect_1 || self.token.kind != Kind::Field {
             return None;
         }

@@ -83,7 +83,7 @@ impl Node {
     /// Calls `visit` with the test of this node and of all nodes below it, in the order of the query.
     pub(crate) fn each_test(&self, visit: &mut dyn FnMut(&Test)) {
         visit(&self.test);
-        self.parts().iter().for_each(|it| it.each_test(visit));
+        self.parts().iter().for_each(|part| part.each_test(visit));
     }
 
     /// Whether its parts may become those of a group of the same kind that begins with it.
@@ -93,7 +93,7 @@ impl Node {
 
     /// The number of nodes from this one down to its first leaf.
     fn left_depth(&self) -> usize {
-        std::iter::successors(Some(self), |it| it.parts().first()).count()
+        std::iter::successors(Some(self), |node| node.parts().first()).count()
     }
 
     /// Lets the tags in and below this node only filter, and add nothing to scores.
@@ -113,7 +113,7 @@ impl Node {
         }
         let mut each = self.parts().iter().map(Self::common_fields);
         let first = each.next()??;
-        each.all(|it| it == Some(first)).then_some(first)
+        each.all(|fields| fields == Some(first)).then_some(first)
     }
 }
 

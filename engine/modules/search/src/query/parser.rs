@@ -136,7 +136,7 @@ impl<'q> Parser<'q> {
         let mut value = token.text;
         if token.is_parameter {
             let parameters = self.reading.parameters;
-            let position = parameters.binary_search_by_key(&token.text, |it| it.0);
+            let position = parameters.binary_search_by_key(&token.text, |(name, _)| *name);
             let position =
                 position.map_err(|_| format!("No such parameter `{}`", shown(token.text)))?;
             value = parameters[position].1;
@@ -145,8 +145,9 @@ impl<'q> Parser<'q> {
         Ok(value)
     }
 
-    /// The field that `name` means, with its position. It must be of the type that the schema calls `kind`. `None` if
-    /// it finds nothing: because it is not indexed, or because dialect 1 has no errors for wrong fields.
+    /// The field that `name` means, with its position. It must be of the type that the schema calls
+    /// `kind`. `None` if the field can match nothing: because it is not indexed, or because it is
+    /// wrong and dialect 1 reports no such errors.
     pub(super) fn field(
         &self,
         name: Token<'_>,
@@ -157,7 +158,7 @@ impl<'q> Parser<'q> {
             (Some((_, field)), Some(kind)) if kind != field.kind.name() => {
                 format!("Expected a {kind} field")
             }
-            (found, _) => return Ok(found.filter(|it| it.1.is_indexed)),
+            (found, _) => return Ok(found.filter(|(_, field)| field.is_indexed)),
         };
         if self.is_dialect_1() {
             return Ok(None);
@@ -178,7 +179,7 @@ impl<'q> Parser<'q> {
         Some(Test::And(parts, self.reading.proximity).into())
     }
 
-    /// The whole query.
+    /// Parses the whole query: a filter, and optionally `=>[KNN ...]`.
     fn query(&mut self) -> Result<Query, String> {
         let root = if self.kind() == Kind::End {
             None
@@ -187,8 +188,9 @@ impl<'q> Parser<'q> {
         } else {
             self.expression()?
         };
+
         let query = if self.kind() == Kind::Arrow {
-            let is_star = root.as_ref().is_some_and(|it| it.test == Test::All);
+            let is_star = root.as_ref().is_some_and(|root| root.test == Test::All);
             if is_star && self.is_dialect_1() {
                 return Err(self.unexpected());
             }
@@ -201,6 +203,7 @@ impl<'q> Parser<'q> {
             let root = root.unwrap_or_else(|| Test::Nothing.into());
             Query { root, knn: None }
         };
+
         if self.kind() != Kind::End {
             return Err(self.unexpected());
         }
@@ -231,7 +234,7 @@ impl<'q> Parser<'q> {
         }
     }
 
-    /// Operands with `|` between them.
+    /// Parses operands with `|` between them.
     fn union(&mut self) -> Part {
         let mut parts = Vec::new();
         loop {
@@ -240,6 +243,8 @@ impl<'q> Parser<'q> {
             } else {
                 self.intersection(b"")?
             };
+
+            // `(a|b)|c` becomes `a|b|c`.
             let may_flatten = parts.is_empty()
                 && self.kind() == Kind::Mark(b'|')
                 && part.as_ref().is_some_and(Node::is_plain);
@@ -250,6 +255,7 @@ impl<'q> Parser<'q> {
                 }) if may_flatten && !is_expansion(&any) => parts = any,
                 _ => parts.extend(part),
             }
+
             if !self.eat(b'|') {
                 return Ok(match parts.len() {
                     0 | 1 => parts.pop(),
@@ -352,7 +358,8 @@ impl<'q> Parser<'q> {
         Ok(())
     }
 
-    /// What stands in parentheses. Those that open together are read from the innermost to the outermost.
+    /// Parses a group in parentheses. Parentheses that open together are read in a loop, from the
+    /// innermost to the outermost, so that they need no recursion.
     fn in_parentheses(&mut self) -> Part {
         let left_depth = |part: &Option<Node>| part.as_ref().map(Node::left_depth);
         let outer = std::mem::replace(&mut self.deepest, self.depth);
@@ -361,6 +368,7 @@ impl<'q> Parser<'q> {
             open += 1;
         }
         let mut part = self.up_to_parenthesis()?;
+
         for _ in 1..open {
             let before = left_depth(&part);
             self.spend(4 + before.unwrap_or(0) as u64)?;
@@ -371,6 +379,7 @@ impl<'q> Parser<'q> {
                 self.reach(self.deepest + 1)?;
             }
         }
+
         self.reach(outer)?;
         Ok(part)
     }
@@ -396,15 +405,16 @@ impl<'q> Parser<'q> {
             self.operand()?
         };
         self.is_verbatim = outer;
-        Ok(part.map(|it| operator(Box::new(it)).into()))
+        Ok(part.map(|node| operator(Box::new(node)).into()))
     }
 
-    /// An operand that begins with the name of a field.
+    /// Parses an operand that begins with a field: a comparison, tags, a range, or `@a|b:` and text.
     fn in_field(&mut self) -> Part {
         let mut names = vec![self.lexer.advance()];
         if self.kind() == Kind::Comparison {
             return Ok(Some(self.comparison(names[0])?.into()));
         }
+
         while self.eat(b'|') {
             self.use_room(0)?;
             names.push(self.take(&[Kind::Word, Kind::Number])?);
@@ -416,18 +426,20 @@ impl<'q> Parser<'q> {
             _ if matches!(self.kind(), Kind::Mark(b'{' | b'[')) => return Err(self.unexpected()),
             _ => {}
         }
+
         let mut fields: TextFields = 0;
         for name in names {
             let found = self.field(name, Some("TEXT"))?;
-            fields |= found.map_or(0, |it| it.1.text_bit());
+            fields |= found.map_or(0, |(_, field)| field.text_bit());
         }
+
         let outer = self.scope;
         self.scope = Some(fields & outer.unwrap_or(TextFields::MAX));
         let part = self.factor();
         self.scope = outer;
-        Ok(part?.map(|it| Node {
+        Ok(part?.map(|node| Node {
             is_scoped: true,
-            ..it
+            ..node
         }))
     }
 

@@ -24,7 +24,10 @@ pub(super) const RELATIONS: [(&str, Relation); 4] = [
 /// The length in metres of the unit of a radius.
 pub(crate) fn metres_in(unit: &[u8]) -> Option<f64> {
     let units = [("m", 1.0), ("km", 1000.0), ("mi", 1609.34), ("ft", 0.3048)];
-    units.iter().find(|it| is(unit, it.0)).map(|it| it.1)
+    units
+        .iter()
+        .find(|(name, _)| is(unit, name))
+        .map(|(_, metres)| *metres)
 }
 
 /// A number with the `(` and `-` before it. Only the following tokens show whether it is a bound or a coordinate.
@@ -43,7 +46,7 @@ pub(super) fn invalid_number(token: Token<'_>, value: &[u8]) -> String {
 }
 
 impl<'q> Parser<'q> {
-    /// What follows `@name:[`.
+    /// Parses what follows `@name:[`: a shape, a vector range, a numeric range, or a geo circle.
     pub(super) fn range(&mut self, name: Token<'q>) -> Result<Test, String> {
         if !self.is_dialect_1() && matches!(self.kind(), Kind::Word | Kind::Quoted) {
             let keyword = self.lexer.advance();
@@ -53,7 +56,9 @@ impl<'q> Parser<'q> {
             }
             return self.vector_range(name, keyword, first);
         }
+
         let first = self.number_with_marks()?;
+        // From dialect 2 on, `[5]` means `[5 5]`.
         let second =
             if !self.is_dialect_1() && !first.is_exclusive && self.kind() == Kind::Mark(b']') {
                 first
@@ -64,6 +69,7 @@ impl<'q> Parser<'q> {
             let range = Condition::Range(self.bound(first, "lower")?, self.bound(second, "upper")?);
             return self.condition(name, "NUMERIC", range);
         }
+
         if !self.is_dialect_1() && (first.is_exclusive || second.is_exclusive) {
             return Err(self.unexpected());
         }
@@ -168,12 +174,13 @@ impl<'q> Parser<'q> {
         relation: Token<'q>,
         shape: Token<'q>,
     ) -> Result<Test, String> {
-        let Some(&(_, relation)) = RELATIONS.iter().find(|it| relation.is_word(it.0)) else {
+        let Some(&(_, relation)) = RELATIONS.iter().find(|(word, _)| relation.is_word(word)) else {
             let at = shape.at;
             return Err(format!(
                 "Syntax error: Expecting a geoshape predicate at offset {at}"
             ));
         };
+
         let text = self.value(shape)?;
         // The check of a polygon compares each edge with each group of edges.
         let points = memchr::memchr_iter(b',', text).count().min(10_000) as u64;

@@ -22,7 +22,7 @@ const NEEDS_INDEXEMPTY: &str =
 
 /// Whether these alternatives are a term followed by its stems, synonyms and phonetic code.
 pub(super) fn is_expansion(parts: &[Node]) -> bool {
-    matches!(parts.get(1).map(|it| &it.test),
+    matches!(parts.get(1).map(|part| &part.test),
         Some(Test::Term(Pattern::Exact(term), _)) if !text::is_plain_word(term))
 }
 
@@ -59,10 +59,11 @@ impl<'q> Parser<'q> {
         }
     }
 
-    /// What follows `@name:{`.
+    /// Parses what follows `@name:{`: tags with `|` between them, and the closing brace.
     pub(super) fn tags(&mut self, name: Token<'q>) -> Result<Test, String> {
         let found = self.field(name, Some("TAG"))?;
-        let keeps_case = found.is_some_and(|it| it.1.is_case_sensitive());
+        let keeps_case = found.is_some_and(|(_, field)| field.is_case_sensitive());
+
         let mut patterns = Vec::new();
         let mut names_empty = false;
         loop {
@@ -79,6 +80,7 @@ impl<'q> Parser<'q> {
         if !self.is_dialect_1() {
             self.require(b'}')?;
         }
+
         let Some((field, found)) = found else {
             return Ok(Test::Nothing);
         };
@@ -147,10 +149,12 @@ impl<'q> Parser<'q> {
             let empty = self.term(token)?;
             return Ok(self.leaf(Pattern::Exact(empty)));
         }
+
         let language = self.reading.language;
         if self.needs_split(token.text) {
             self.spend(SPLIT_STEPS * token.text.len() as u64)?;
         }
+
         let mut all = Vec::new();
         for span in text::spans(token.text, language) {
             let mut term = Vec::new();
@@ -192,6 +196,7 @@ impl<'q> Parser<'q> {
             if !belongs {
                 return Ok(row);
             }
+
             let token = self.lexer.advance();
             if !is_stop_word {
                 row.extend(self.words(token, is_quoted)?);
@@ -226,7 +231,8 @@ impl<'q> Parser<'q> {
         Ok(words)
     }
 
-    /// Asks for `pattern`. In Chinese, the text beside its stars can be a piece of one word, or else several words.
+    /// The node for `pattern`. In Chinese, the text beside its stars can be a piece of one word or
+    /// several words, so the node matches either.
     fn split_pattern(&self, pattern: Pattern) -> Result<Node, String> {
         let (text, has_left_star, has_right_star) = match &pattern {
             Pattern::Prefix(text) if self.needs_split(text) => (text, false, true),
@@ -234,6 +240,7 @@ impl<'q> Parser<'q> {
             Pattern::Infix(text) if self.needs_split(text) => (text, true, true),
             _ => return Ok(self.leaf(pattern)),
         };
+
         let words = self.split(text)?;
         let count = words.len();
         let parts = words.into_iter().zip(1..).map(|(word, number)| {
@@ -246,6 +253,7 @@ impl<'q> Parser<'q> {
                 (false, false) => Pattern::Exact(word),
             })
         });
+
         let whole = self.leaf(pattern);
         Ok(match self.all_of(parts.collect()) {
             Some(words) if words != whole => Test::Or(vec![whole, words]).into(),
@@ -271,13 +279,14 @@ impl<'q> Parser<'q> {
         }
     }
 
-    /// The term, or one of its synonyms, or a term that sounds alike or has the same stem, or that stem itself.
+    /// Query expansion: a node that matches `term`, its synonyms, terms that sound alike or have the
+    /// same stem, and that stem itself.
     fn expanded(&self, term: Vec<u8>) -> Result<Node, String> {
         let expander = self.reading.expander;
         let mut others = Vec::new();
         if expander.includes(Expander::Synonyms) {
             let groups = self.reading.schema.synonyms.groups_of(&term).iter();
-            others.extend(groups.map(|it| [&[SYNONYM_MARK][..], it].concat()));
+            others.extend(groups.map(|group| [&[SYNONYM_MARK][..], group].concat()));
         }
         if expander.includes(Expander::Phonetic)
             && self.has_phonetic(self.fields())
@@ -289,8 +298,11 @@ impl<'q> Parser<'q> {
             && let Some(stem) = self.reading.language.stem(&term)
         {
             others.push([&[STEM_MARK], stem.as_bytes()].concat());
-            others.extend((stem.as_bytes() != term).then(|| stem.as_bytes().to_vec()));
+            if stem.as_bytes() != term {
+                others.push(stem.as_bytes().to_vec());
+            }
         }
+
         let term = self.leaf(Pattern::Exact(term));
         if others.is_empty() {
             return Ok(term);
@@ -309,7 +321,7 @@ impl<'q> Parser<'q> {
         if term.is_empty()
             && !token.is_parameter
             && let Some(scope @ 1..) = self.scope
-            && self.reading.schema.text_bits(|it| it.indexes_empty) & scope == 0
+            && self.reading.schema.text_bits(|field| field.indexes_empty) & scope == 0
         {
             return Err(NEEDS_INDEXEMPTY.to_owned());
         }
@@ -348,7 +360,7 @@ fn longest_part(wildcard: &[u8]) -> usize {
     while let Some(byte) = bytes.next() {
         part = match byte {
             b'*' => Some(0),
-            _ => part.map(|it| it + 1),
+            _ => part.map(|len| len + 1),
         };
         if *byte == b'\\' {
             bytes.next();

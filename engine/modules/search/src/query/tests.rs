@@ -68,7 +68,9 @@ fn outcome(query: &[u8], reading: &Reading<'_>) -> String {
 fn cases(table: &str) -> Vec<(String, String)> {
     let table = table.trim().replace("\n  ->", "  ->");
     let pairs = table.lines().map(|line| line.split_once("  ->  ").unwrap());
-    pairs.map(|it| (it.0.to_owned(), it.1.to_owned())).collect()
+    pairs
+        .map(|pair| (pair.0.to_owned(), pair.1.to_owned()))
+        .collect()
 }
 
 fn check(dialect: u8, is_verbatim: bool, table: &str) {

@@ -52,7 +52,8 @@ struct Options {
 }
 
 impl<'q> Parser<'q> {
-    /// What follows `filter=>`.
+    /// Parses what follows `filter=>`: `[KNN count @field $vector [option value ...] [AS name]]`, and
+    /// attributes after it.
     pub(super) fn knn(&mut self, mut filter: Node) -> Result<Query, String> {
         self.require(b'[')?;
         let keyword = self.take(&[Kind::Word])?;
@@ -62,6 +63,7 @@ impl<'q> Parser<'q> {
         if !keyword.is_word("KNN") {
             return Err(keyword.error("Syntax error: Expecting Vector Similarity command"));
         }
+
         let mut options = Vec::new();
         let mut distance_as = None;
         while distance_as.is_none() && self.kind() == Kind::Word {
@@ -75,6 +77,7 @@ impl<'q> Parser<'q> {
             }
         }
         self.require(b']')?;
+
         if self.kind() == Kind::Arrow {
             let mut attributes = self.attributes()?;
             options.extend(take_named(&mut attributes, &OPTIONS));
@@ -83,6 +86,7 @@ impl<'q> Parser<'q> {
                 self.set(&mut filter, attribute)?;
             }
         }
+
         let Some((field, found)) = self.field(name, Some("VECTOR"))? else {
             return Ok(Query {
                 root: Test::Nothing.into(),
@@ -106,7 +110,7 @@ impl<'q> Parser<'q> {
         Ok(Query { root: filter, knn })
     }
 
-    /// What follows `@name:[keyword radius`.
+    /// Parses what follows `@name:[VECTOR_RANGE radius`.
     pub(super) fn vector_range(
         &mut self,
         name: Token<'q>,
@@ -118,6 +122,7 @@ impl<'q> Parser<'q> {
         if !keyword.is_word("VECTOR_RANGE") {
             return Err(keyword.error("Syntax error: expecting vector similarity range command"));
         }
+
         let radius = self.number(radius)?;
         let Some((field, found)) = self.field(name, Some("VECTOR"))? else {
             return Ok(Test::Nothing);
@@ -207,10 +212,12 @@ pub(crate) struct Similarity<'a> {
 impl Similarity<'_> {
     fn field<'s>(&self, schema: &'s Schema) -> Result<(usize, &'s Field, Metric), String> {
         let name = shown(self.field);
-        let found = schema.field(self.field).filter(|it| it.1.is_indexed);
-        let (at, field) = found.ok_or_else(|| format!("Unknown field `{name}`"))?;
+        let found = schema
+            .field(self.field)
+            .filter(|(_, field)| field.is_indexed);
+        let (position, field) = found.ok_or_else(|| format!("Unknown field `{name}`"))?;
         match field.kind {
-            FieldKind::Vector(_, settings) => Ok((at, field, settings.metric)),
+            FieldKind::Vector(_, settings) => Ok((position, field, settings.metric)),
             _ => Err(format!("Expected a VECTOR field `{name}`")),
         }
     }
@@ -223,12 +230,13 @@ impl Similarity<'_> {
         let Some(name) = self.vector.strip_prefix(b"$") else {
             return checked(field, self.vector);
         };
-        match parameters.iter().find(|it| it.0 == name) {
+        match parameters.iter().find(|(parameter, _)| *parameter == name) {
             Some((_, vector)) => checked(field, vector),
             // Without PARAMS, it can be a vector that begins with the byte of `$`.
-            None => (checked(field, self.vector).ok())
-                .filter(|_| parameters.is_empty() || !name.is_ascii())
-                .ok_or_else(|| format!("No such parameter `{}`", shown(name))),
+            None => match checked(field, self.vector) {
+                Ok(vector) if parameters.is_empty() || !name.is_ascii() => Ok(vector),
+                _ => Err(format!("No such parameter `{}`", shown(name))),
+            },
         }
     }
 
@@ -241,14 +249,19 @@ impl Similarity<'_> {
     ) -> Result<Query, String> {
         let (field, found, _) = self.field(schema)?;
         let vector = self.vector(found, parameters)?;
+
         let search = match self.reach {
             Reach::Nearest(_) => Search::Hybrid,
             Reach::Within(_) => Search::Range,
         };
         // RedisVL sends the options of graphs for all fields. An exact search meets any of them.
-        let algorithm = Some(algorithm_of(found)).filter(|it| *it != FLAT);
-        let options = Options::read(algorithm.unwrap_or(HNSW), search, &self.options)?;
+        let algorithm = match algorithm_of(found) {
+            FLAT => HNSW,
+            other => other,
+        };
+        let options = Options::read(algorithm, search, &self.options)?;
         let is_exact = options.is_ad_hoc == Some(true);
+
         Ok(match self.reach {
             Reach::Nearest(count) => Query {
                 root: filter,
@@ -256,7 +269,11 @@ impl Similarity<'_> {
                     field,
                     count,
                     vector,
-                    ef_runtime: is_exact.then_some(EXACT_EFFORT).or(options.candidates()),
+                    ef_runtime: if is_exact {
+                        Some(EXACT_EFFORT)
+                    } else {
+                        options.candidates()
+                    },
                     distance_as: Vec::new(),
                 }),
             },
@@ -293,8 +310,9 @@ impl Options {
     /// Checks the options of a search in a field with this `algorithm`.
     fn read(algorithm: &str, search: Search, all: &[Attribute<'_>]) -> Result<Self, String> {
         let mut options = Self::default();
-        let set = |it: &Attribute<'_>| options.set(algorithm, search, *it);
+        let set = |&(name, value): &Attribute<'_>| options.set(algorithm, search, name, value);
         let read = all.iter().try_for_each(set);
+
         let problem = match (read, options.is_ad_hoc == Some(true)) {
             (Err(problem), _) => problem,
             (_, true) if options.batch_size.is_some() => {
@@ -315,16 +333,19 @@ impl Options {
         self.ef_runtime.max(self.buffer_capacity)
     }
 
+    /// Sets one option. Fails if it does not apply to `algorithm` and `search`, or is set already.
     fn set(
         &mut self,
         algorithm: &str,
         search: Search,
-        (name, value): Attribute<'_>,
+        name: &[u8],
+        value: &[u8],
     ) -> Result<(), &'static str> {
         const INVALID: &str = "Invalid value was given";
         let has_graph = algorithm != FLAT;
         let is_vamana = algorithm == VAMANA;
-        let positive = whole(value).filter(|it| *it > 0).ok_or(INVALID);
+        let positive = whole(value).filter(|number| *number > 0).ok_or(INVALID);
+
         let was_set = match &name.to_ascii_lowercase()[..] {
             b"ef_runtime" if has_graph && search != Search::Range => {
                 self.ef_runtime.replace(positive?).is_some()
@@ -334,7 +355,7 @@ impl Options {
                 self.buffer_capacity.replace(positive?).is_some()
             }
             b"use_search_history" if is_vamana => {
-                if !["ON", "OFF", "AUTO"].iter().any(|it| is(value, it)) {
+                if !["ON", "OFF", "AUTO"].iter().any(|mode| is(value, mode)) {
                     return Err(INVALID);
                 }
                 std::mem::replace(&mut self.has_history_option, true)
@@ -343,7 +364,9 @@ impl Options {
                 return Err("range query attributes were sent for a non-range query");
             }
             b"epsilon" if has_graph => {
-                let epsilon = parse_double(value).filter(|it| *it > 0.0).ok_or(INVALID)?;
+                let epsilon = parse_double(value)
+                    .filter(|epsilon| *epsilon > 0.0)
+                    .ok_or(INVALID)?;
                 self.epsilon.replace(epsilon).is_some()
             }
             b"batch_size" | b"hybrid_policy" if search != Search::Hybrid => {
@@ -359,6 +382,7 @@ impl Options {
             }
             _ => return Err("Invalid option"),
         };
+
         if was_set {
             return Err("Parameter was specified twice");
         }
@@ -380,7 +404,7 @@ fn whole(text: &[u8]) -> Option<usize> {
 
 /// Takes the attributes with one of these names out of the list.
 fn take_named<'q>(attributes: &mut Vec<Attribute<'q>>, names: &[&str]) -> Vec<Attribute<'q>> {
-    let is_named = |it: &mut Attribute<'q>| names.iter().any(|name| is(it.0, name));
+    let is_named = |(given, _): &mut Attribute<'q>| names.iter().any(|name| is(given, name));
     attributes.extract_if(.., is_named).collect()
 }
 

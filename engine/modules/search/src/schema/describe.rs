@@ -30,7 +30,11 @@ impl Command {
 
 /// The names of those `flags` that are set.
 fn names(flags: &[(bool, &'static str)]) -> Vec<&'static str> {
-    flags.iter().filter(|it| it.0).map(|it| it.1).collect()
+    flags
+        .iter()
+        .filter(|(is_set, _)| *is_set)
+        .map(|(_, name)| *name)
+        .collect()
 }
 
 /// The coordinate system of a GEOSHAPE field, as FT.CREATE calls it.
@@ -80,12 +84,14 @@ impl Field {
         ])
     }
 
+    /// Appends the arguments that define this field in FT.CREATE or FT.ALTER.
     fn write(&self, command: &mut Command) {
         command
             .arg(&self.path)
             .arg("AS")
             .arg(&self.name)
             .arg(self.kind.name());
+
         match self.kind {
             FieldKind::Text(text) => {
                 command.arg("WEIGHT").number(text.weight);
@@ -109,6 +115,7 @@ impl Field {
                 }
             }
         }
+
         // The parser accepts these three flags only after all others.
         let is_last = |flag: &&str| matches!(*flag, "SORTABLE" | "UNF" | "NOINDEX");
         let (last, first): (Vec<_>, Vec<_>) = self.flags().into_iter().partition(is_last);
@@ -128,14 +135,15 @@ impl Schema {
         command.arg("PREFIX").list(&self.prefixes);
         command.arg("LANGUAGE").arg(self.language.name());
         command.arg("SCORE").number(self.score);
+
         let options = ["FILTER", "LANGUAGE_FIELD", "SCORE_FIELD", "PAYLOAD_FIELD"];
         for (option, value) in options.into_iter().zip(self.optional_texts()) {
             if let Some(value) = value {
                 command.arg(option).arg(value);
             }
         }
-        if let Some(argv) = self.stop_words.own_words() {
-            command.arg("STOPWORDS").list(argv);
+        if let Some(stop_words) = self.stop_words.own_words() {
+            command.arg("STOPWORDS").list(stop_words);
         }
         if let Some(ms) = self.temporary_ms {
             command.arg("TEMPORARY").number(ms / 1000);
@@ -146,6 +154,7 @@ impl Schema {
         if self.options.skip_initial_scan {
             command.arg("SKIPINITIALSCAN");
         }
+
         command.arg("SCHEMA");
         for (position, field) in self.fields.iter().enumerate() {
             if position > 0 {
@@ -155,9 +164,10 @@ impl Schema {
             field.write(&mut command);
             command.send(out);
         }
-        for (arg, groups) in self.synonyms.iter() {
+
+        for (term, groups) in self.synonyms.iter() {
             for group in groups {
-                out(&[b"FT.SYNUPDATE", &self.name, group, b"SKIPINITIALSCAN", arg]);
+                out(&[b"FT.SYNUPDATE", &self.name, group, b"SKIPINITIALSCAN", term]);
             }
         }
     }

@@ -44,7 +44,7 @@ impl KeyType {
 
     fn from_name(name: &[u8]) -> Option<Self> {
         let mut all = [Self::Hash, Self::Json].into_iter();
-        all.find(|it| name.eq_ignore_ascii_case(it.name().as_bytes()))
+        all.find(|key_type| name.eq_ignore_ascii_case(key_type.name().as_bytes()))
     }
 }
 
@@ -139,7 +139,7 @@ impl Field {
     /// The bit of an indexed text field; 0 for any other field.
     pub(crate) fn text_bit(&self) -> TextFields {
         match self.kind {
-            FieldKind::Text(text) => text.number.map_or(0, |it| 1 << it),
+            FieldKind::Text(text) => text.number.map_or(0, |number| 1 << number),
             _ => 0,
         }
     }
@@ -162,7 +162,7 @@ impl Schema {
     /// Whether a field of a hash holds the document's payload, score or language. Replies leave such fields out.
     pub(crate) fn hides(&self, name: &[u8]) -> bool {
         let special = [&self.payload_field, &self.score_field, &self.language_field];
-        self.key_type == KeyType::Hash && special.iter().any(|it| it.as_deref() == Some(name))
+        self.key_type == KeyType::Hash && special.iter().any(|field| field.as_deref() == Some(name))
     }
 
     /// A schema of all hashes, without options and fields.
@@ -187,8 +187,8 @@ impl Schema {
     /// All fields of a hash that indexing it may look at.
     pub(crate) fn paths(&self) -> Vec<Vec<u8>> {
         let special = [&self.language_field, &self.score_field, &self.payload_field];
-        let filtered = self.filter.iter().flat_map(|it| it.properties());
-        let paths = self.fields.iter().map(|it| &it.path);
+        let filtered = self.filter.iter().flat_map(|filter| filter.properties());
+        let paths = self.fields.iter().map(|field| &field.path);
         paths
             .chain(special.into_iter().flatten())
             .chain(filtered)
@@ -204,12 +204,15 @@ impl Schema {
 
     /// The number of text fields that are indexed.
     fn text_fields(&self) -> usize {
-        self.fields.iter().filter(|it| it.text_bit() != 0).count()
+        self.fields
+            .iter()
+            .filter(|field| field.text_bit() != 0)
+            .count()
     }
 
     /// The bits of those text fields that are `wanted`.
     pub(crate) fn text_bits(&self, wanted: impl Fn(&Field) -> bool) -> TextFields {
-        let fields = self.fields.iter().filter(|it| wanted(it));
+        let fields = self.fields.iter().filter(|field| wanted(field));
         fields.fold(0, |bits, field| bits | field.text_bit())
     }
 
@@ -234,6 +237,7 @@ impl Schema {
                 "'Field `{name}` cannot be defined with both `NOINDEX` and `INDEXMISSING`'"
             ));
         }
+
         if let FieldKind::Text(text) = &mut field.kind
             && field.is_indexed
         {
@@ -244,6 +248,7 @@ impl Schema {
         if field.is_phonetic() {
             self.phonetic_fields |= field.text_bit();
         }
+
         self.positions.insert(field.name.clone(), self.fields.len());
         self.fields.push(field);
         Ok(())
@@ -253,7 +258,11 @@ impl Schema {
     pub(crate) fn field(&self, name: &[u8]) -> Option<(usize, &Field)> {
         // A few names are compared faster one by one.
         if self.fields.len() <= 16 {
-            return self.fields.iter().enumerate().find(|it| it.1.name == name);
+            return self
+                .fields
+                .iter()
+                .enumerate()
+                .find(|(_, field)| field.name == name);
         }
         let position = *self.positions.get(name)?;
         Some((position, &self.fields[position]))
@@ -273,19 +282,22 @@ pub(crate) struct Members {
 impl Members {
     /// The name of the algorithm for vectors that is called `name`, in any case.
     fn algorithm(&self, name: &[u8]) -> Option<&'static str> {
-        let mut known = self.vector_backends().chain([vector::VAMANA]);
-        known.find(|it| name.eq_ignore_ascii_case(it.as_bytes()))
+        let mut algorithms = self.vector_backends().chain([vector::VAMANA]);
+        algorithms.find(|algorithm| name.eq_ignore_ascii_case(algorithm.as_bytes()))
     }
 
     fn vector_backends(&self) -> impl Iterator<Item = &'static str> {
-        let for_vectors = self.types.iter().filter(|it| it.kind == Kind::Vector);
-        for_vectors.map(|it| it.name)
+        let for_vectors = self
+            .types
+            .iter()
+            .filter(|member| member.kind == Kind::Vector);
+        for_vectors.map(|member| member.name)
     }
 
     /// The backend that serves `algorithm`: that of its name, or else HNSW.
     pub(crate) fn backend_of(&self, algorithm: &str) -> &'static str {
         self.vector_backends()
-            .find(|it| *it == algorithm)
+            .find(|backend| *backend == algorithm)
             .unwrap_or(vector::HNSW)
     }
 
@@ -322,10 +334,14 @@ impl Members {
                 Kind::Vector
             }
         };
-        let open = || self.open_first(kind, name, wanted);
-        field.is_indexed.then(open)
+
+        if !field.is_indexed {
+            return None;
+        }
+        Some(self.open_first(kind, name, wanted))
     }
 
+    /// Opens an index with the first backend of this `kind`, and of this `name` if one is given.
     fn open_first(
         &self,
         kind: Kind,
@@ -333,7 +349,8 @@ impl Members {
         settings: Settings,
     ) -> Box<dyn FieldIndex> {
         let mut types = self.types.iter();
-        let member = types.find(|it| it.kind == kind && name.is_none_or(|name| name == it.name));
+        let member =
+            types.find(|member| member.kind == kind && name.is_none_or(|name| name == member.name));
         let seed = self.seed;
         (member.expect("each kind has a member").open)(&Settings { seed, ..settings })
     }

@@ -55,10 +55,12 @@ impl Schema {
         Ok(schema)
     }
 
+    /// Reads the values of `option`, one of the options of FT.CREATE before `SCHEMA`.
     fn read_option(&mut self, option: &[u8], options: &mut ArgReader<'_>) -> Result<(), String> {
         let name = shown(option).to_ascii_uppercase();
         let bad = |problem: &str| arguments::bad(&name, problem);
         let mut value = || options.next().ok_or_else(|| bad(ABSENT));
+
         match name.as_str() {
             "ON" => {
                 let arg = value()?;
@@ -71,7 +73,7 @@ impl Schema {
             }
             "LANGUAGE_FIELD" => self.language_field = Some(value()?.to_vec()),
             "SCORE" => {
-                let score = parse_double(value()?).filter(|it| (0.0..=1.0).contains(it));
+                let score = parse_double(value()?).filter(|score| (0.0..=1.0).contains(score));
                 self.score = score.ok_or("Invalid score")?;
             }
             "SCORE_FIELD" => self.score_field = Some(value()?.to_vec()),
@@ -93,13 +95,14 @@ impl Schema {
             "NOFREQS" => self.options.no_frequencies = true,
             "MAXTEXTFIELDS" => self.options.max_text_fields = true,
             "SKIPINITIALSCAN" => self.options.skip_initial_scan = true,
-            // It asks for what is always so: existing keys are indexed in the background.
+            // Existing keys are always indexed in the background, so this option changes nothing.
             "ASYNC" => {}
             _ => return Err(format!("Unknown argument `{}`", shown(option))),
         }
         Ok(())
     }
 
+    /// Reads all remaining arguments as fields: `path [AS name] type [option ...]`.
     fn read_fields(
         &mut self,
         options: &mut ArgReader<'_>,
@@ -122,6 +125,7 @@ impl Schema {
                 indexes_missing: false,
                 has_suffixes: false,
             };
+
             while field.read_option(options)? {}
             field.read_last_options(options, self.key_type);
             self.add(field)?;

@@ -138,7 +138,11 @@ fn within(items: &mut ItemReader, bounds: RangeInclusive<usize>) -> Result<usize
 
 /// The sum of those bits that are set.
 fn bits(flags: &[(bool, u64)]) -> u64 {
-    flags.iter().filter(|it| it.0).map(|it| it.1).sum()
+    flags
+        .iter()
+        .filter(|(is_set, _)| *is_set)
+        .map(|(_, bit)| *bit)
+        .sum()
 }
 
 impl Schema {
@@ -148,15 +152,21 @@ impl Schema {
             .string(&self.name)
             .number(self.flags())
             .count(self.fields.len());
+
         let mut sortable = 0..;
         for field in &self.fields {
             items.string(&field.name);
             items.optional((field.path != field.name).then_some(&field.path));
-            let position = field.is_sortable.then(|| sortable.next()).flatten();
+            let position = if field.is_sortable {
+                sortable.next()
+            } else {
+                None
+            };
             items.number(field.kind_code()).number(field.option_bits());
             items.number(position.unwrap_or(u64::MAX));
             field.save_kind(items, self.key_type);
         }
+
         items
             .string(self.key_type.name().as_bytes())
             .strings(&self.prefixes);
@@ -164,6 +174,7 @@ impl Schema {
             items.optional(text);
         }
         items.double(self.score).number(self.language.number());
+
         if let Some(terms) = self.stop_words.own_words() {
             items
                 .count(terms.len())
@@ -198,6 +209,7 @@ impl Schema {
         sum
     }
 
+    /// The flags of the index: its options, and a summary of its fields.
     fn flags(&self) -> u64 {
         let of_field = |field: &Field| {
             let kind = field.kind_code();
@@ -211,6 +223,7 @@ impl Schema {
                 (refuses_empty, HAS_NON_EMPTY),
             ])
         };
+
         let own = bits(&[
             (!self.options.no_offsets, OFFSETS),
             (!self.options.no_fields, FIELD_MARKS),
@@ -222,7 +235,9 @@ impl Schema {
             (self.temporary_ms.is_some(), TEMPORARY),
             (self.options.skip_initial_scan, SKIPS_SCAN),
         ]);
-        self.fields.iter().fold(own, |all, it| all | of_field(it))
+        self.fields
+            .iter()
+            .fold(own, |all, field| all | of_field(field))
     }
 
     /// Reads a schema in the format `version`, and checks it as FT.CREATE would.
@@ -238,6 +253,7 @@ impl Schema {
         for field in fields {
             schema.add(field).map_err(|_| INVALID)?;
         }
+
         schema.prefixes = list(items, string)?;
         let filter = optional(items)?.map(|text| Expression::parse(&text));
         schema.filter = filter.transpose().map_err(|_| INVALID)?;
@@ -250,6 +266,7 @@ impl Schema {
             // INDEXALL: whether to keep the set of all documents, which is always kept here.
             items.unsigned()?;
         }
+
         if flags & OWN_STOP_WORDS != 0 {
             schema.stop_words = StopWords::own(list(items, ItemReader::text)?);
         }
@@ -260,6 +277,7 @@ impl Schema {
                 }
             }
         }
+
         let idle_ms = items.unsigned()?.min(IDLE_SECONDS_MAX as u64 * 1000);
         schema.temporary_ms = (flags & TEMPORARY != 0).then_some(idle_ms);
         schema.options = Options {
@@ -270,10 +288,14 @@ impl Schema {
             max_text_fields: flags & WIDE != 0 || schema.text_fields() > NARROW_TEXT_FIELDS,
             skip_initial_scan: flags & SKIPS_SCAN != 0,
         };
+
         let is_valid = !schema.fields.is_empty()
             && !schema.prefixes.is_empty()
             && (0.0..=1.0).contains(&schema.score);
-        is_valid.then_some(schema).ok_or(INVALID)
+        if !is_valid {
+            return Err(INVALID);
+        }
+        Ok(schema)
     }
 }
 
@@ -302,6 +324,7 @@ impl Field {
         ])
     }
 
+    /// Appends the items that depend on the type of the field.
     fn save_kind(&self, items: &mut Items, key_type: KeyType) {
         match self.kind {
             FieldKind::Text(text) => {
@@ -318,13 +341,15 @@ impl Field {
                 items.number(is_spherical);
             }
             FieldKind::Vector(algorithm, settings) => {
-                let path = json_path(&self.path).filter(|_| key_type == KeyType::Json);
-                let has_several = path.is_some_and(|path| path.steps().is_none());
+                let path = json_path(&self.path);
+                let has_several =
+                    key_type == KeyType::Json && path.is_some_and(|path| path.steps().is_none());
                 save_vector(items, algorithm, &settings, has_several);
             }
         }
     }
 
+    /// Reads a field. Options that do not apply to its type are dropped.
     fn load(items: &mut ItemReader, members: &Members) -> Result<Self, Damaged> {
         let name = string(items)?;
         let path = optional(items)?.unwrap_or_else(|| name.clone());
@@ -334,20 +359,24 @@ impl Field {
         let has = |option: u64| options & option != 0;
         let has_terms = matches!(kind, TEXT | TAG);
         let is_vector = kind == VECTOR;
+
         let kind = match kind {
             TEXT => {
                 let _number = items.unsigned()?;
                 let weight = items.double()?;
+                if weight.is_nan() {
+                    return Err(INVALID);
+                }
                 FieldKind::Text(TextOptions {
                     number: None,
-                    weight: Some(weight).filter(|it| !it.is_nan()).ok_or(INVALID)?,
+                    weight,
                     has_stems: !has(NO_STEMS),
                     is_phonetic: has(PHONETIC),
                 })
             }
             TAG => FieldKind::Tag(TagOptions {
                 is_case_sensitive: items.unsigned()? & 1 != 0,
-                separator: items.text()?.first().copied().filter(|it| *it != 0),
+                separator: items.text()?.first().copied().filter(|byte| *byte != 0),
             }),
             NUMERIC => FieldKind::Numeric,
             GEO => FieldKind::Geo,
@@ -357,6 +386,7 @@ impl Field {
             VECTOR => load_vector(items, members)?,
             _ => return Err(INVALID),
         };
+
         let is_sortable = has(SORTABLE) && !is_vector;
         Ok(Self {
             name,
@@ -372,20 +402,23 @@ impl Field {
     }
 }
 
-/// The format has no place for EPSILON.
+/// Appends the settings of a vector field. `has_several` says that a document may have several
+/// vectors in it. The format has no place for EPSILON.
 fn save_vector(items: &mut Items, algorithm: &str, settings: &VectorSettings, has_several: bool) {
     items.count(settings.bytes());
     if let Some(compression) = settings.compression {
         items.number(COMPRESSED).string(compression.name.as_bytes());
         for number in [compression.reduce, compression.training_threshold] {
-            items.count(number.map_or(0, |it| it + 1));
+            items.count(number.map_or(0, |number| number + 1));
         }
     }
+
     match algorithm {
         FLAT => items.number(FLAT_ALGORITHM),
         HNSW => GRAPH_ALGORITHM.into_iter().fold(&mut *items, Items::number),
         _ => items.number(NAMED_ALGORITHM).string(algorithm.as_bytes()),
     };
+
     items
         .count(number_of(COMPONENTS, &settings.component))
         .count(settings.dimension);
@@ -402,13 +435,16 @@ fn save_vector(items: &mut Items, algorithm: &str, settings: &VectorSettings, ha
 
 fn load_compression(items: &mut ItemReader) -> Result<Compression, Damaged> {
     let name = string(items)?;
-    let name = COMPRESSIONS.into_iter().find(|it| it.as_bytes() == name);
+    let name = COMPRESSIONS
+        .into_iter()
+        .find(|known| known.as_bytes() == name);
+    // 0 means that there is no number, and any other is saved as one more.
     let mut optional = |bounds: RangeInclusive<usize>| {
         let number = within(items, 0..=bounds.end() + 1)?.checked_sub(1);
-        number
-            .is_none_or(|it| bounds.contains(&it))
-            .then_some(number)
-            .ok_or(INVALID)
+        if number.is_some_and(|number| !bounds.contains(&number)) {
+            return Err(INVALID);
+        }
+        Ok(number)
     };
     Ok(Compression {
         name: name.ok_or(INVALID)?,
@@ -417,6 +453,7 @@ fn load_compression(items: &mut ItemReader) -> Result<Compression, Damaged> {
     })
 }
 
+/// Reads what [`save_vector`] has written.
 fn load_vector(items: &mut ItemReader, members: &Members) -> Result<FieldKind, Damaged> {
     let _bytes = items.unsigned()?;
     let mut first = items.unsigned()?;
@@ -434,12 +471,14 @@ fn load_vector(items: &mut ItemReader, members: &Members) -> Result<FieldKind, D
         _ => return Err(INVALID),
     };
     let algorithm = members.algorithm(&name).ok_or(INVALID)?;
+
     let component = COMPONENTS[within(items, 0..=COMPONENTS.len() - 1)?].0;
     let dimension = within(items, DIMENSIONS)?;
     let metric = METRICS[within(items, 0..=METRICS.len() - 1)?].0;
     let mut settings = VectorSettings::new(component, dimension, metric);
     settings.compression = compression;
     check_compression(&settings).map_err(|_| INVALID)?;
+
     let _has_several = items.unsigned()?;
     let _capacity = items.unsigned()?;
     if algorithm == FLAT {

@@ -74,6 +74,7 @@ pub(super) fn attributes(
             name_of(METRICS, &settings.metric).to_owned(),
         ),
     ];
+
     if algorithm != FLAT {
         let numbers = [
             settings.links,
@@ -83,17 +84,22 @@ pub(super) fn attributes(
         all.extend(
             graph_attributes(algorithm)
                 .into_iter()
-                .zip(numbers.map(|it| it.to_string())),
+                .zip(numbers.map(|number| number.to_string())),
         );
         all.push(("EPSILON", settings.epsilon.to_string()));
     }
+
     if let Some(compression) = settings.compression {
         all.push(("COMPRESSION", compression.name.to_owned()));
-        all.extend(compression.reduce.map(|it| ("REDUCE", it.to_string())));
+        all.extend(
+            compression
+                .reduce
+                .map(|reduce| ("REDUCE", reduce.to_string())),
+        );
         all.extend(
             compression
                 .training_threshold
-                .map(|it| ("TRAINING_THRESHOLD", it.to_string())),
+                .map(|threshold| ("TRAINING_THRESHOLD", threshold.to_string())),
         );
     }
     all
@@ -108,7 +114,7 @@ pub(super) fn check_compression(settings: &VectorSettings) -> Result<(), &'stati
         Err("REDUCE is irrelevant when compression is not of type LeanVec")
     } else if name.is_empty() {
         Err("TRAINING_THRESHOLD is irrelevant when compression was not requested")
-    } else if reduce.is_some_and(|it| it > settings.dimension) {
+    } else if reduce.is_some_and(|reduce| reduce > settings.dimension) {
         Err("REDUCE must not be more than DIM")
     } else if matches!(settings.component, Component::Int8 | Component::Uint8) {
         Err("COMPRESSION needs a TYPE of floats")
@@ -119,7 +125,7 @@ pub(super) fn check_compression(settings: &VectorSettings) -> Result<(), &'stati
 
 /// The position of `value` in `table`, which has all values.
 pub(super) fn number_of<T: PartialEq>(table: &[(T, &str)], value: &T) -> usize {
-    table.iter().take_while(|it| it.0 != *value).count()
+    table.iter().take_while(|(other, _)| other != value).count()
 }
 
 /// The name of `value` in `table`.
@@ -130,11 +136,11 @@ pub(crate) fn name_of<T: PartialEq>(table: &[(T, &'static str)], value: &T) -> &
 /// The value that `arg` names in `table`.
 fn choice<T: Copy>(arg: Option<&[u8]>, table: &[(T, &str)]) -> Result<T, &'static str> {
     let arg = arg.ok_or(ABSENT)?;
-    let found = table.iter().find(|it| is(arg, it.1));
-    found.map(|it| it.0).ok_or(UNKNOWN)
+    let found = table.iter().find(|(_, name)| is(arg, name));
+    found.map(|(value, _)| *value).ok_or(UNKNOWN)
 }
 
-/// Reads the arguments after VECTOR.
+/// Reads the arguments after VECTOR: `algorithm count name value ...`.
 pub(super) fn parse(options: &mut ArgReader<'_>, members: &Members) -> Result<FieldKind, String> {
     let algorithm = options
         .next()
@@ -149,10 +155,12 @@ pub(super) fn parse(options: &mut ArgReader<'_>, members: &Members) -> Result<Fi
              parameters (should be submitted as named arguments)"
         ));
     }
+
     let mut settings = VectorSettings::new(Component::Float32, 1, Metric::L2);
     if algorithm == VAMANA {
         settings.links = VAMANA_LINKS;
     }
+
     let mut absent = vec!["TYPE", "DIM", "DISTANCE_METRIC"];
     for got in (0..count).step_by(2) {
         let short = || format!("Expected {count} parameters but got {got}");
@@ -160,16 +168,15 @@ pub(super) fn parse(options: &mut ArgReader<'_>, members: &Members) -> Result<Fi
         read_attribute(&mut settings, algorithm, attribute, options.next())?;
         absent.retain(|name| !is(attribute, name));
     }
-    match absent.first() {
-        Some(name) => Err(format!(
+
+    if let Some(name) = absent.first() {
+        return Err(format!(
             "Missing mandatory parameter: cannot create {} index without specifying {name} argument",
             algorithm.to_ascii_uppercase()
-        )),
-        None => {
-            check_compression(&settings)?;
-            Ok(FieldKind::Vector(algorithm, settings))
-        }
+        ));
     }
+    check_compression(&settings)?;
+    Ok(FieldKind::Vector(algorithm, settings))
 }
 
 /// The compression of `settings`. It has no name until COMPRESSION is read.
@@ -181,6 +188,7 @@ fn compression(settings: &mut VectorSettings) -> &mut Compression {
     })
 }
 
+/// Parses `arg` as the value of `attribute`, and stores it in `settings`.
 fn read_attribute(
     settings: &mut VectorSettings,
     algorithm: &str,
@@ -190,6 +198,7 @@ fn read_attribute(
     let title = algorithm.to_ascii_uppercase();
     let has_graph = algorithm != FLAT;
     let [links, ef_construction, ef_runtime] = graph_attributes(algorithm);
+    // Errors for HNSW spell these attributes differently than the command does.
     let shown_as = |of_hnsw, attribute| {
         if algorithm == VAMANA {
             attribute
@@ -197,13 +206,17 @@ fn read_attribute(
             of_hnsw
         }
     };
-    let at = |what: &str, problem| bad(&format!("{title} index {what}"), problem);
-    let number = |what, bounds| whole_number(arg, bounds).map_err(|it| at(what, it));
+    let error = |what: &str, problem| bad(&format!("{title} index {what}"), problem);
+    let number = |what, bounds| whole_number(arg, bounds).map_err(|problem| error(what, problem));
+
     match attribute.to_ascii_uppercase().as_slice() {
-        b"TYPE" => settings.component = choice(arg, COMPONENTS).map_err(|it| at("type", it))?,
+        b"TYPE" => {
+            settings.component =
+                choice(arg, COMPONENTS).map_err(|problem| error("type", problem))?
+        }
         b"DIM" => settings.dimension = number("dim", DIMENSIONS)?,
         b"DISTANCE_METRIC" => {
-            settings.metric = choice(arg, METRICS).map_err(|it| at("metric", it))?
+            settings.metric = choice(arg, METRICS).map_err(|problem| error("metric", problem))?
         }
         // These two are hints for reserving memory, and are only checked: the indexes grow in small blocks.
         b"INITIAL_CAP" => _ = number("initial cap", 0..=usize::MAX)?,
@@ -218,8 +231,8 @@ fn read_attribute(
             settings.ef_runtime = number(shown_as("efRuntime", ef_runtime), EFFORTS)?
         }
         b"COMPRESSION" => {
-            let name = choice(arg, &COMPRESSIONS.map(|it| (it, it)));
-            compression(settings).name = name.map_err(|it| at("compression", it))?;
+            let name = choice(arg, &COMPRESSIONS.map(|name| (name, name)));
+            compression(settings).name = name.map_err(|problem| error("compression", problem))?;
         }
         b"REDUCE" => compression(settings).reduce = Some(number("reduce", DIMENSIONS)?),
         b"TRAINING_THRESHOLD" => {
@@ -227,7 +240,7 @@ fn read_attribute(
                 Some(number("training threshold", THRESHOLDS)?);
         }
         b"EPSILON" if has_graph => {
-            settings.epsilon = epsilon(arg).map_err(|it| at("epsilon", it))?
+            settings.epsilon = epsilon(arg).map_err(|problem| error("epsilon", problem))?
         }
         _ => {
             let context = format!("algorithm {title}");

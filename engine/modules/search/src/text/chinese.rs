@@ -80,6 +80,7 @@ fn first_character(text: &[u8]) -> Option<(Class, usize)> {
     let Some(character) = chunk.valid().chars().next() else {
         return Some((Class::Other, 1));
     };
+
     let class = match u32::from(character) {
         0x3007 | 0x3400..=0x4dbf | 0x4e00..=0x9fff | 0xf900..=0xfaff | 0x2_0000..=0x3_ffff => {
             Class::Han
@@ -106,7 +107,7 @@ pub(super) fn parts(word: &[u8]) -> Vec<Range<usize>> {
         return Vec::new();
     }
     let mut all = cut(word, 0..word.len(), Mode::Full);
-    all.retain(|it| (SHORTEST..word.len()).contains(&it.len()));
+    all.retain(|part| (SHORTEST..word.len()).contains(&part.len()));
     all
 }
 
@@ -147,7 +148,7 @@ fn cut(text: &[u8], run: Range<usize>, mode: Mode) -> Vec<Range<usize>> {
     };
     let spans = words
         .iter()
-        .map(|it| start + it.byte_start..start + it.byte_end);
+        .map(|word| start + word.byte_start..start + word.byte_end);
     spans.collect()
 }
 

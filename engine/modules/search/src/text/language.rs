@@ -54,7 +54,7 @@ impl Language {
     /// The language with this name, in any case.
     pub(crate) fn from_name(name: &[u8]) -> Option<Self> {
         let mut all = (0..).zip(LANGUAGES);
-        let found = all.find(|(_, it)| it.0.as_bytes().eq_ignore_ascii_case(name));
+        let found = all.find(|(_, (own_name, ..))| own_name.as_bytes().eq_ignore_ascii_case(name));
         found.map(|(number, _)| Self(number))
     }
 
@@ -64,10 +64,12 @@ impl Language {
         // Norwegian has a code for each of its two written forms, too.
         let is_norwegian = [b"nb", b"nn"]
             .iter()
-            .any(|it| code.eq_ignore_ascii_case(*it));
+            .any(|form| code.eq_ignore_ascii_case(*form));
         let code = if is_norwegian { b"no" } else { code };
+
         let mut all = (0..).zip(LANGUAGES);
-        let found = all.find(|(_, it)| it.1.as_bytes().eq_ignore_ascii_case(code));
+        let found =
+            all.find(|(_, (_, own_code, ..))| own_code.as_bytes().eq_ignore_ascii_case(code));
         found.map(|(number, _)| Self(number))
     }
 

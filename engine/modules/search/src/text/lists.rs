@@ -33,7 +33,7 @@ impl StopWords {
     #[rustfmt::skip]
     pub(crate) fn contains(&self, word: &[u8]) -> bool {
         match &self.own {
-            Some(own) => own.binary_search_by(|it| it.as_slice().cmp(word)).is_ok(),
+            Some(own) => own.binary_search_by(|stop_word| stop_word.as_slice().cmp(word)).is_ok(),
             None => matches!(word,
                 b"a" | b"an" | b"and" | b"are" | b"as" | b"at" | b"be" | b"but" | b"by" | b"for" | b"if" | b"in"
                 | b"into" | b"is" | b"it" | b"no" | b"not" | b"of" | b"on" | b"or" | b"such" | b"that" | b"the"
@@ -52,7 +52,7 @@ impl Synonyms {
         let groups = Rc::make_mut(&mut self.0)
             .entry(lower(word).into_owned())
             .or_default();
-        if !groups.iter().any(|it| it == group) {
+        if !groups.iter().any(|other| other == group) {
             groups.push(group.to_vec());
         }
     }
@@ -64,7 +64,9 @@ impl Synonyms {
 
     /// The words in the order of their bytes, each with its groups.
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (&[u8], &[Vec<u8>])> {
-        self.0.iter().map(|it| (it.0.as_slice(), it.1.as_slice()))
+        self.0
+            .iter()
+            .map(|(word, groups)| (word.as_slice(), groups.as_slice()))
     }
 
     /// Whether there is no group.

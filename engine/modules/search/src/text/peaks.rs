@@ -66,12 +66,15 @@ mod tests {
     fn a_frequent_word_raises_only_the_bounds_in_its_bucket() {
         let words: Vec<_> = (0..100).map(|n| format!("w{n}").into_bytes()).collect();
         for frequency in [2, 14, 15, 16, 1000] {
-            let rare = words.iter().map(|it| (hash_of(it), 1));
+            let rare = words.iter().map(|word| (hash_of(word), 1));
             let peaks = Peaks::of(rare.chain([(hash_of(b"the"), frequency)]));
             assert_eq!(peaks.bound(Bucket::of(b"the")), frequency);
-            let bounds: Vec<_> = words.iter().map(|it| peaks.bound(Bucket::of(it))).collect();
-            assert!(bounds.iter().all(|it| [1, frequency].contains(it)));
-            assert!(bounds.iter().filter(|it| **it == 1).count() > 80);
+            let bounds: Vec<_> = words
+                .iter()
+                .map(|word| peaks.bound(Bucket::of(word)))
+                .collect();
+            assert!(bounds.iter().all(|bound| [1, frequency].contains(bound)));
+            assert!(bounds.iter().filter(|bound| **bound == 1).count() > 80);
         }
     }
 }

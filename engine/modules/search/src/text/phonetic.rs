@@ -20,7 +20,7 @@ pub(crate) fn code(word: &[u8]) -> Option<String> {
         _ => letter.is_ascii().then_some(letter),
     };
     let word: String = super::shown(word).chars().filter_map(plain).collect();
-    Some(DoubleMetaphone::default().encode(&word)).filter(|it| !it.is_empty())
+    Some(DoubleMetaphone::default().encode(&word)).filter(|code| !code.is_empty())
 }
 
 /// Without the feature no word has a code, and `Schema::check_features` refuses the queries that would need one.

@@ -107,6 +107,7 @@ impl Terms {
             self.count_term(weight);
             self.push(self.bytes.len(), field.number, weight);
         }
+
         // Most words need only lower case, which is quicker for the whole text. They stay in this copy.
         let offset = self.bytes.len();
         let is_all_plain = is_plain(text);
@@ -115,6 +116,8 @@ impl Terms {
         if field.has_stems && self.stems.is_empty() {
             self.stems = vec![StemSet::default(); STEM_SETS];
         }
+
+        // Words are added in batches, so that the prefetches of their cached stems overlap.
         let mut batch = std::mem::take(&mut self.batch);
         for span in spans(text, analysis.language) {
             let mut term = offset + span.start..offset + span.end;
@@ -127,6 +130,7 @@ impl Terms {
             if bytes.is_empty() || analysis.stop_words.contains(bytes) {
                 continue;
             }
+
             let hash = hash_of(bytes);
             if field.has_stems {
                 self.stems[set_of(hash)]
@@ -203,11 +207,11 @@ impl Terms {
 
     /// All occurrences, in the order of their positions.
     pub(crate) fn values(&self) -> impl ExactSizeIterator<Item = Value<'_>> {
-        self.occurrences.iter().map(|it| Value::Term {
-            term: &self.bytes[it.term.clone()],
-            field: it.field,
-            position: it.position,
-            weight: it.weight,
+        self.occurrences.iter().map(|occurrence| Value::Term {
+            term: &self.bytes[occurrence.term.clone()],
+            field: occurrence.field,
+            position: occurrence.position,
+            weight: occurrence.weight,
         })
     }
 
@@ -219,24 +223,32 @@ impl Terms {
     /// The highest frequencies of words, stems and all other terms. Searches rely on no term having a higher one.
     pub(crate) fn peaks(&self) -> Peaks {
         // Two words with the same hash would only change a score a little.
-        let weights = self.occurrences.iter().map(|it| (it.hash, it.weight));
+        let weights = self
+            .occurrences
+            .iter()
+            .map(|occurrence| (occurrence.hash, occurrence.weight));
         if weights.len() <= HASHED_MAX {
+            // Sum the weights by hash in a small table with linear probing. Many terms are sorted instead.
             let mut sums = vec![(0, 0); (2 * weights.len()).next_power_of_two()];
             let mask = sums.len() - 1;
             let add = |(hash, weight): (u64, u32)| {
-                let mut at = set_of(hash) & mask;
-                while sums[at].1 != 0 && sums[at].0 != hash {
-                    at = (at + 1) & mask;
+                let mut slot = set_of(hash) & mask;
+                while sums[slot].1 != 0 && sums[slot].0 != hash {
+                    slot = (slot + 1) & mask;
                 }
-                sums[at] = (hash, weight.saturating_add(sums[at].1));
-                sums[at]
+                sums[slot] = (hash, weight.saturating_add(sums[slot].1));
+                sums[slot]
             };
             return Peaks::of(weights.map(add));
         }
+
         let mut weights: Vec<_> = weights.collect();
-        weights.sort_unstable_by_key(|it| it.0);
+        weights.sort_unstable_by_key(|(hash, _)| *hash);
         let terms = weights.chunk_by(|a, b| a.0 == b.0);
-        let sum = |same: &[(u64, u32)]| same.iter().fold(0, |sum, it| it.1.saturating_add(sum));
+        let sum = |same: &[(u64, u32)]| {
+            same.iter()
+                .fold(0, |sum, (_, weight)| weight.saturating_add(sum))
+        };
         Peaks::of(terms.map(|same| (same[0].0, sum(same))))
     }
 
@@ -269,24 +281,29 @@ impl Terms {
         let set = &mut self.stems[set_of(hash)].0;
         let term = &self.bytes[term];
         let tag = hash.to_le_bytes()[4];
-        let is_known =
-            |it: &&KnownStem| it.tag == tag && it.language == language && it.term() == term;
+        let is_known = |known: &&KnownStem| {
+            known.tag == tag && known.language == language && known.term() == term
+        };
+
         let found;
         let stem = if let Some(known) = set.iter().find(is_known) {
             known.stem()
         } else {
             found = language.indexed_stem(term).unwrap_or_default();
             if let Some(known) = KnownStem::new(language, tag, term, found.as_bytes()) {
+                // The set is a small cache: the new stem goes first, and the oldest drops out.
                 set.copy_within(..STEM_WAYS - 1, 1);
                 set[0] = known;
             }
             [found.as_bytes(), b""]
         };
-        if stem.iter().all(|it| it.is_empty()) {
+
+        if stem.iter().all(|piece| piece.is_empty()) {
             return false;
         }
         self.bytes.push(STEM_MARK);
-        stem.iter().for_each(|it| self.bytes.extend_from_slice(it));
+        stem.iter()
+            .for_each(|piece| self.bytes.extend_from_slice(piece));
         true
     }
 }

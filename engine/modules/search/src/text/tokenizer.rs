@@ -75,6 +75,7 @@ pub(crate) fn normalize(raw: &[u8], language: Language, out: &mut Vec<u8>) {
         out.extend(raw.iter().map(u8::to_ascii_lowercase));
         return;
     }
+
     let mut is_escaped = false;
     for &byte in raw {
         is_escaped = byte == b'\\' && !is_escaped;
@@ -82,6 +83,7 @@ pub(crate) fn normalize(raw: &[u8], language: Language, out: &mut Vec<u8>) {
             out.push(byte);
         }
     }
+
     if let Cow::Owned(word) = lower(&out[start..]) {
         out.truncate(start);
         out.extend(word);

@@ -162,11 +162,8 @@ impl Dictionary {
     #[inline]
     fn find(&self, hash: u32, text: &[u8]) -> Option<u32> {
         let mut chain = self.chain(hash);
-        Some(
-            chain
-                .find(|(_, it)| it.hash == hash && it.text.bytes() == text)?
-                .0,
-        )
+        let (id, _) = chain.find(|(_, term)| term.hash == hash && term.text.bytes() == text)?;
+        Some(id)
     }
 
     pub(super) fn id(&self, text: &[u8]) -> Option<u32> {
@@ -178,7 +175,7 @@ impl Dictionary {
         let buckets = || {
             hashes
                 .iter()
-                .filter_map(|&it| self.buckets.get(self.bucket_of(it)))
+                .filter_map(|&hash| self.buckets.get(self.bucket_of(hash)))
         };
         buckets().for_each(prefetch);
         let terms = buckets().filter_map(|link| self.terms.get(link.as_ref()?.get() - 1));
@@ -197,11 +194,15 @@ impl Dictionary {
         self.terms.slot(id).next = std::mem::replace(bucket, NonZeroU32::new(id + 1));
     }
 
+    /// Takes the term `id` out of the chain of its bucket.
     fn unlink(&mut self, id: u32) {
         let Term { hash, next, .. } = *self.term(id);
-        let before = self.chain(hash).take_while(|it| it.0 != id).last();
-        match before.map(|it| it.0) {
-            Some(before) => self.terms.slot(before).next = next,
+        let before = self
+            .chain(hash)
+            .take_while(|(other, _)| *other != id)
+            .last();
+        match before {
+            Some((before, _)) => self.terms.slot(before).next = next,
             None => *self.buckets.slot(self.bucket_of(hash)) = next,
         }
         self.buckets
@@ -297,7 +298,8 @@ impl Dictionary {
         {
             return Progress::More;
         }
-        self.terms.drain(steps, |it| 8 + it.postings.len() / 256)
+        self.terms
+            .drain(steps, |term| 8 + term.postings.len() / 256)
     }
 
     /// Asserts that the dictionary is consistent, and that it has `pairs` pairs of a term and a document.

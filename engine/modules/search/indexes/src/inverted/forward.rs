@@ -81,10 +81,13 @@ impl Record {
     /// The record of `all` occurrences, which are in the order of their positions.
     pub(super) fn new(all: &[Occurrence], has_details: bool) -> Self {
         // Plain numbers are sorted fastest: each has a term, and the index of its occurrence.
-        let key = |(at, one): (usize, &Occurrence)| u64::from(one.term) << 32 | at as u64;
+        let key = |(index, occurrence): (usize, &Occurrence)| {
+            u64::from(occurrence.term) << 32 | index as u64
+        };
         let mut keys: Vec<_> = all.iter().enumerate().map(key).collect();
         keys.sort_unstable();
         let occurrence = |key: &u64| &all[narrow(key & 0xffff_ffff) as usize];
+
         let mut details = Vec::with_capacity(if has_details { 4 * all.len() } else { 0 });
         let mut cells = Vec::with_capacity(all.len());
         for same in keys.chunk_by(|a, b| a >> 32 == b >> 32) {
@@ -96,9 +99,12 @@ impl Record {
         let Some(&(last_term, last_offset)) = cells.last() else {
             return Self::default();
         };
+
+        // A cell has a term above the offset of its details, in as few bytes as the largest needs.
         let bits = |number: u32| (u32::BITS - number.leading_zeros()).to_le_bytes()[0];
         let offset_bits = bits(last_offset);
         let width = (bits(last_term) + offset_bits).div_ceil(8).max(2);
+
         let len = HEADER + cells.len() * usize::from(width) + details.len();
         let mut bytes = vec![0; len];
         let mut end = len - details.len();
@@ -109,6 +115,7 @@ impl Record {
             bytes[end - 8..end].copy_from_slice(&(cell << (64 - 8 * width)).to_le_bytes());
             end -= usize::from(width);
         }
+
         bytes[..4].copy_from_slice(&narrow(cells.len()).to_le_bytes());
         bytes[4..HEADER].copy_from_slice(&[width, offset_bits]);
         Self(bytes.into())
@@ -155,7 +162,7 @@ impl Record {
     pub(super) fn terms_without(&self, other: &Self) -> impl Iterator<Item = u32> {
         let mut others = other.terms().peekable();
         self.terms().filter(move |term| {
-            while others.next_if(|it| it < term).is_some() {}
+            while others.next_if(|other| other < term).is_some() {}
             others.peek() != Some(term)
         })
     }

@@ -133,6 +133,7 @@ impl InvertedIndex {
         if next[..] < *prefix {
             next = prefix.to_vec();
         }
+
         'seek: loop {
             for (id, text) in self.dictionary.iter_from(&next) {
                 if !text.starts_with(prefix) {
@@ -151,6 +152,7 @@ impl InvertedIndex {
                     }
                 }
                 if !may_go_on {
+                    // The next possible term is this one with a NUL appended.
                     return Some([text, &[0]].concat());
                 }
             }
@@ -170,27 +172,30 @@ impl FieldIndex for InvertedIndex {
         }
     }
 
-    /// Only the terms that come or go have their documents changed.
+    /// Changes only the posting lists of the terms that the document gains or loses.
     fn replace(&mut self, doc: DocId, values: &[Value<'_>]) {
-        let old_terms = |it: &Record| it.terms().take(PREFETCHED).collect::<Vec<_>>();
+        let old_terms = |record: &Record| record.terms().take(PREFETCHED).collect::<Vec<_>>();
         let old_terms = self.records.get(doc).map(old_terms).unwrap_or_default();
         old_terms
             .iter()
-            .for_each(|&it| self.dictionary.prefetch_term(it));
+            .for_each(|&term| self.dictionary.prefetch_term(term));
+
         let new = self.record(values);
         let old = self.records.slot(doc);
         if *old == new {
             return;
         }
+
         old_terms
             .iter()
-            .for_each(|&it| self.dictionary.postings(it).prefetch());
+            .for_each(|&term| self.dictionary.postings(term).prefetch());
         for term in new.terms_without(old) {
             self.dictionary.add(term, doc);
         }
         for term in old.terms_without(&new) {
             self.dictionary.remove(term, doc);
         }
+
         self.pairs = self.pairs + new.len() - old.len();
         self.record_bytes = self.record_bytes + heap_bytes(new.bytes()) - heap_bytes(old.bytes());
         *old = new;

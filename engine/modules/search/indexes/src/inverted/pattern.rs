@@ -121,6 +121,8 @@ impl<'p> Matcher<'p> {
     }
 }
 
+/// Whether `term` matches a wildcard pattern: `*` stands for any text, `?` for one character, and
+/// `\` escapes. After a mismatch, the last star takes one more character.
 fn fits_wildcard(mut pattern: &[u8], mut term: &[u8]) -> bool {
     // What follows the last star, and the rest of the term at which that was tried.
     let mut retry = None;
@@ -144,36 +146,39 @@ fn fits_wildcard(mut pattern: &[u8], mut term: &[u8]) -> bool {
     }
 }
 
-/// Computes the table of Levenshtein row by row, but only the cells within `distance` of its diagonal.
+/// Decides whether `term` is within the Levenshtein `distance` of `pattern`. Computes the table row
+/// by row, but only the cells within `distance` of its diagonal.
 fn classify_fuzzy<'w>(pattern: &[u32], distance: u8, term: &'w [u8]) -> Verdict<'w> {
     const FAR: usize = usize::MAX / 2;
     let distance = usize::from(distance).min(MAX_DISTANCE);
-    // After `read` characters of the term, cell `at` has their distance to the first `read + at - distance` of the
-    // pattern.
-    let length = |read: usize, at: usize| {
-        let length = (read + at).checked_sub(distance);
-        length.filter(|&length| length <= pattern.len() && at <= 2 * distance)
+    // After `read` characters of the term, `row[cell]` is their distance to the first
+    // `read + cell - distance` characters of the pattern.
+    let length = |read: usize, cell: usize| {
+        let length = (read + cell).checked_sub(distance);
+        length.filter(|&length| length <= pattern.len() && cell <= 2 * distance)
     };
     let mut row: [usize; 2 * MAX_DISTANCE + 2] =
-        std::array::from_fn(|at| length(0, at).unwrap_or(FAR));
+        std::array::from_fn(|cell| length(0, cell).unwrap_or(FAR));
+
     let mut read: usize = 0;
     let mut shared: &[u8] = &[];
     for (letter, left) in letters(term) {
         read += 1;
         let mut before = FAR;
         let mut least = FAR;
-        for at in 0..=2 * distance {
-            before = match length(read, at) {
+        for cell in 0..=2 * distance {
+            before = match length(read, cell) {
                 None => FAR,
                 Some(0) => read,
                 Some(length) => {
-                    let replaced = row[at] + usize::from(pattern[length - 1] != letter);
-                    replaced.min(row[at + 1] + 1).min(before + 1)
+                    let replaced = row[cell] + usize::from(pattern[length - 1] != letter);
+                    replaced.min(row[cell + 1] + 1).min(before + 1)
                 }
             };
-            row[at] = before;
+            row[cell] = before;
             least = least.min(before);
         }
+
         // The last character may be cut off, and is then the beginning of other characters.
         if least > distance && left > 0 {
             // Only a letter that the row compares with could do better than this one, as in a Levenshtein automaton.
@@ -183,14 +188,15 @@ fn classify_fuzzy<'w>(pattern: &[u32], distance: u8, term: &'w [u8]) -> Verdict<
                 .skip(read.saturating_sub(distance + 1));
             let later = compared
                 .copied()
-                .filter(|it| order_of(*it) > order_of(letter));
-            let letter = later.min_by_key(|it| order_of(*it));
+                .filter(|other| order_of(*other) > order_of(letter));
+            let letter = later.min_by_key(|other| order_of(*other));
             return Verdict::NoneUntil { shared, letter };
         }
         shared = &term[..term.len() - left];
     }
+
     let whole = (pattern.len() + distance).checked_sub(read);
-    match whole.and_then(|at| row.get(at)) {
+    match whole.and_then(|cell| row.get(cell)) {
         Some(&found) if found <= distance => Verdict::Yes,
         _ => Verdict::No,
     }

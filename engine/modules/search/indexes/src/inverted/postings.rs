@@ -145,9 +145,9 @@ impl Long {
 
     /// Adds a document, or removes it if it has it.
     fn toggle(&mut self, doc: DocId) {
-        if let Some(at) = self.changes().iter().position(|it| *it == doc) {
+        if let Some(position) = self.changes().iter().position(|changed| *changed == doc) {
             self.buffered -= 1;
-            self.buffer[at] = self.buffer[usize::from(self.buffered)];
+            self.buffer[position] = self.buffer[usize::from(self.buffered)];
             return;
         }
         self.buffer[usize::from(self.buffered)] = doc;
@@ -192,6 +192,8 @@ impl Long {
                 (part, first, next)
             }
         };
+
+        // Apply the buffered changes that fall into this part.
         for &doc in self.changes() {
             if first <= doc && next.is_none_or(|next| doc < next) {
                 toggle_in_set(&mut part, doc);
@@ -231,6 +233,7 @@ fn toggle_in_set(docs: &mut DocSet, doc: DocId) {
     }
 }
 
+/// Removes `doc` from a sorted list if it is there, and inserts it otherwise.
 fn toggle_in_list(docs: &mut Vec<DocId>, doc: DocId) {
     // New documents mostly have the highest number.
     let found = if docs.last() < Some(&doc) {
@@ -238,18 +241,19 @@ fn toggle_in_list(docs: &mut Vec<DocId>, doc: DocId) {
     } else {
         docs.binary_search(&doc)
     };
+
     match found {
-        Ok(at) => {
-            docs.remove(at);
+        Ok(position) => {
+            docs.remove(position);
             if docs.len() < docs.capacity() / 4 {
                 docs.shrink_to(2 * docs.len());
             }
         }
-        Err(at) => {
+        Err(position) => {
             if docs.len() == docs.capacity() {
                 docs.reserve_exact(docs.len() / 4 + 4);
             }
-            docs.insert(at, doc);
+            docs.insert(position, doc);
         }
     }
 }
@@ -263,8 +267,9 @@ fn part_of(docs: &DocSet, first: DocId, steps: &mut Steps) -> (DocSet, Option<Do
     if before == 0 && next.is_none() {
         return (docs.clone(), None);
     }
+
     let mut range = DocSet::new();
-    range.insert_range(first..=next.map(|it| it - 1).or(docs.max()).unwrap_or(0));
+    range.insert_range(first..=next.map(|next| next - 1).or(docs.max()).unwrap_or(0));
     (docs & &range, next)
 }
 

@@ -53,7 +53,12 @@ impl Geometry {
         if !self.bounds.meets(&given.bounds) {
             return relation == Relation::Disjoint;
         }
-        let count = |rings: &[Ring]| rings.iter().map(|it| it.edges.len() as u64).sum::<u64>();
+        let count = |rings: &[Ring]| {
+            rings
+                .iter()
+                .map(|ring| ring.edges.len() as u64)
+                .sum::<u64>()
+        };
         let own = count(self.rings());
         let other = count(given.rings());
         steps.spend(10 + (own + other) * (1 + own.min(other).min(30)) + own * other / 32);

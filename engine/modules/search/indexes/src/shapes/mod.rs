@@ -118,6 +118,7 @@ impl FieldIndex for Shapes {
         let Some((relation, given)) = self.prepare(condition) else {
             return Progress::Done;
         };
+
         let mut may_go_on = true;
         for doc in self.docs.range(resume::<DocId>(from)..) {
             if !may_go_on {

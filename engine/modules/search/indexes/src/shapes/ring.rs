@@ -138,6 +138,8 @@ impl Edge {
             from.y * surface.span(to.x, point.x),
             to.y * surface.span(point.x, from.x),
         ];
+
+        // An area that is within the rounding error of its terms counts as 0.
         let per_x = match surface {
             Surface::Plane => 1.0,
             Surface::Sphere => 1.0_f64.to_radians(),
@@ -216,15 +218,18 @@ impl Ring {
         let around = |edges: &[Edge]| edges.iter().map(|edge| edge.bounds).reduce(Bounds::join);
         let groups: Box<[Bounds]> = edges.chunks(GROUP).filter_map(around).collect();
         let mut bounds = groups.iter().copied().reduce(Bounds::join)?;
+
+        // A ring that goes all the way around the earth encloses a pole: the nearer one.
         let eastwards = |edge: &Edge| surface.wrap(edge.to.x - edge.from.x);
-        let turn: f64 = edges.iter().map(eastwards).sum();
-        let has_pole = surface == Surface::Sphere && turn.abs() > 180.0;
+        let winding: f64 = edges.iter().map(eastwards).sum();
+        let has_pole = surface == Surface::Sphere && winding.abs() > 180.0;
         let has_north_pole = has_pole && bounds.low.y + bounds.high.y >= 0.0;
         if has_north_pole {
             bounds.high.y = f64::INFINITY;
         } else if has_pole {
             bounds.low.y = f64::NEG_INFINITY;
         }
+
         Some(Self {
             edges,
             groups,

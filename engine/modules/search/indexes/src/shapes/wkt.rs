@@ -27,6 +27,7 @@ pub fn parse(wkt: &[u8]) -> Result<Shape, String> {
         b"POLYGON" if wkt.starts_with(b"P") => Shape::Polygon(reader.list(Reader::ring)?),
         _ => return Err("unknown geometry type".to_owned()),
     };
+
     match (reader.token(), &shape) {
         ([], Shape::Point(_)) => {}
         ([], Shape::Polygon(rings)) => validate(rings)?,
@@ -142,30 +143,34 @@ fn validate(rings: &[Vec<Point>]) -> Result<(), String> {
     }
 }
 
+/// Why the polygon with these rings is invalid, if it is. The first ring is the outer boundary.
 fn fault(rings: &[Vec<Point>], surface: Surface) -> Option<&'static str> {
     const CROSSING: &str = "invalid self-intersections";
     let rings = rings.iter().filter_map(|ring| Ring::new(ring, surface));
     let rings: Vec<Ring> = rings.collect();
+
     for ring in &rings {
         let count = ring.edges.len();
-        for (at, edge) in ring.edges.iter().enumerate() {
-            let next = &ring.edges[(at + 1) % count];
+        for (index, edge) in ring.edges.iter().enumerate() {
+            let next = &ring.edges[(index + 1) % count];
             if edge.has(next.to) || next.has(edge.from) {
                 return Some("spikes");
             }
         }
-        for (at, edge) in ring.edges.iter().enumerate() {
+        for (index, edge) in ring.edges.iter().enumerate() {
             let mut others = ring
                 .near(edge.bounds)
-                .filter(|&(other, _)| other != at && other != (at + 1) % count);
+                .filter(|&(other, _)| other != index && other != (index + 1) % count);
             if others.any(|(_, other)| other.has(edge.to) || other.crosses(edge)) {
                 return Some(CROSSING);
             }
         }
     }
-    if (1..rings.len()).any(|at| cross(&rings[at..=at], &rings[..at])) {
+
+    if (1..rings.len()).any(|index| cross(&rings[index..=index], &rings[..index])) {
         return Some(CROSSING);
     }
+
     let (outer, holes) = rings.split_at(1);
     parts(holes, outer).find_map(|part| match part {
         Location::Inside => None,

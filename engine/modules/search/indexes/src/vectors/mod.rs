@@ -118,11 +118,11 @@ impl VectorIndex {
     /// The stored form of a question's vector. `None` if it has the wrong length.
     fn query(&self, vector: &[u8]) -> Option<Rc<[u8]>> {
         let mut last = self.last_query.borrow_mut();
-        if last.as_ref().is_none_or(|it| it.0 != vector) {
+        if last.as_ref().is_none_or(|(cached, _)| cached != vector) {
             let stored = self.store.space().stored(vector)?;
             *last = Some((vector.to_vec(), stored.into()));
         }
-        last.as_ref().map(|it| Rc::clone(&it.1))
+        last.as_ref().map(|(_, stored)| Rc::clone(stored))
     }
 
     /// A search whose walk keeps `ef` documents, and also goes to all within `reach`.
@@ -137,7 +137,7 @@ impl VectorIndex {
     fn ef_of(&self, search: Nearest<'_>) -> usize {
         let is_filtered = search
             .among
-            .is_some_and(|it| it.len() < self.store.docs().len());
+            .is_some_and(|among| among.len() < self.store.docs().len());
         let least = if is_filtered && search.effort.is_none() {
             search.count.saturating_mul(FILTER_EF_FACTOR)
         } else {
@@ -160,7 +160,7 @@ impl VectorIndex {
         let ef = self.settings.ef_construction.min(EF_CONSTRUCTION_MAX);
         self.store.link_one(ef);
         let graph = self.store.graph();
-        let compared = graph.map_or(0, |it| it.len().min(ef * it.capacity(1)));
+        let compared = graph.map_or(0, |graph| graph.len().min(ef * graph.capacity(1)));
         compared as u64 * (WALK_STEPS + self.store.space().bytes() as u64 / 32)
     }
 }
@@ -187,11 +187,14 @@ impl FieldIndex for VectorIndex {
         {
             return;
         }
+
         self.store.remove(doc);
         self.store.add(doc, &vectors);
         if self.is_on_trial && self.store.sizes().records >= trial::SAMPLE {
             self.end_trial();
         }
+
+        // If too many vectors wait to be linked, each write links as many as it adds.
         if !self.defers && self.restore.is_none() {
             let excess = self.store.backlog().saturating_sub(BACKLOG_MAX);
             for _ in 0..excess.min(vectors.len()) {
@@ -226,6 +229,7 @@ impl FieldIndex for VectorIndex {
         let Some(query) = self.query(vector) else {
             return Progress::Done;
         };
+
         let question = Question {
             store: &self.store,
             query: &query,
@@ -235,6 +239,7 @@ impl FieldIndex for VectorIndex {
         #[expect(clippy::cast_possible_truncation, reason = "a walk needs few digits")]
         let reach = radius.max(radius + beyond) as f32;
         let ef = self.settings.ef_runtime.max(RANGE_EF_MIN);
+
         let mut search =
             resume::<Option<_>>(from).unwrap_or_else(|| self.search(question, ef, Some(reach)));
         let visit = |doc, distance: Bounds| {
@@ -250,7 +255,7 @@ impl FieldIndex for VectorIndex {
 
     fn matches(&self, doc: DocId, condition: &Condition) -> bool {
         matches!(condition, Condition::Near { vector, radius, .. }
-            if self.distance(doc, vector).is_some_and(|it| it <= *radius))
+            if self.distance(doc, vector).is_some_and(|distance| distance <= *radius))
     }
 
     fn is_lossy(&self) -> bool {
@@ -264,17 +269,22 @@ impl FieldIndex for VectorIndex {
         steps: &mut Steps,
         found: &mut Vec<(DocId, f64)>,
     ) -> Progress {
-        let Some(query) = self.query(search.vector).filter(|_| search.count > 0) else {
+        let Some(query) = self.query(search.vector) else {
             return Progress::Done;
         };
+        if search.count == 0 {
+            return Progress::Done;
+        }
+
         let question = Question {
             store: &self.store,
             query: &query,
             among: search.among,
         };
+
         let mut ranking = resume::<Option<_>>(from)
             .unwrap_or_else(|| Ranking::new(self.search(question, self.ef_of(search), None)));
-        match ranking.advance((question, search.count), steps, found) {
+        match ranking.advance(question, search.count, steps, found) {
             Progress::Done => Progress::Done,
             Progress::More => pause(from, Some(ranking)),
         }
@@ -310,8 +320,13 @@ impl FieldIndex for VectorIndex {
     fn save_cache(&self, from: &mut Resume) -> Option<Rc<[u8]>> {
         // A snapshot soon after a load gets the loaded graph, which would be lost otherwise.
         let saving = from.get_or_insert_with(|| {
-            let loaded = self.restore.as_ref().and_then(|it| it.pending_parts());
-            Box::new(loaded.map_or(Saving::From(Some(0)), |it| Saving::Loaded(it.into_iter())))
+            let loaded = self
+                .restore
+                .as_ref()
+                .and_then(|restore| restore.pending_parts());
+            Box::new(loaded.map_or(Saving::From(Some(0)), |parts| {
+                Saving::Loaded(parts.into_iter())
+            }))
         });
         match saving.downcast_mut()? {
             Saving::Loaded(parts) => parts.next(),
@@ -335,7 +350,7 @@ impl FieldIndex for VectorIndex {
     }
 
     fn drain(&mut self, steps: &mut Steps) -> Progress {
-        match self.restore.as_mut().map(|it| it.drain(steps)) {
+        match self.restore.as_mut().map(|restore| restore.drain(steps)) {
             Some(Progress::More) => Progress::More,
             _ => self.store.drain(steps),
         }

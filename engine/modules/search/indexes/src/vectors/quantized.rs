@@ -29,7 +29,7 @@ pub(super) struct Quantized<'b> {
 )]
 pub(super) fn quantize(numbers: &[f32]) -> Vec<u8> {
     // The bits of positive floats sort like them, and NaN comes last.
-    let largest = numbers.iter().map(|it| it.abs().to_bits()).max();
+    let largest = numbers.iter().map(|number| number.abs().to_bits()).max();
     let largest = f32::from_bits(largest.unwrap_or(0));
     let scale = if largest.is_infinite() {
         0.0
@@ -41,16 +41,18 @@ pub(super) fn quantize(numbers: &[f32]) -> Vec<u8> {
     } else {
         0.0
     };
+
     let mut bytes = Vec::with_capacity(numbers.len() + TAIL_BYTES);
-    let rounded = |it: &f32| (it * factor + 0.5_f32.copysign(*it)) as i8;
-    bytes.extend(numbers.iter().map(|it| rounded(it).cast_unsigned()));
+    let rounded = |number: &f32| (number * factor + 0.5_f32.copysign(*number)) as i8;
+    bytes.extend(numbers.iter().map(|number| rounded(number).cast_unsigned()));
 
     let squares = dot_product::of_bytes(&bytes, &bytes).cast_unsigned();
     let restored = |byte: &u8| f64::from(scale) * f64::from(byte.cast_signed());
     let errors = numbers.iter().zip(&bytes);
     let errors = errors.map(|(number, byte)| f64::from(*number) - restored(byte));
-    let error = errors.map(|it| it * it).sum::<f64>().sqrt();
+    let error = errors.map(|error| error * error).sum::<f64>().sqrt();
     let length = f64::from(scale) * f64::from(squares).sqrt() + error;
+
     // The true distance is summed in floats, too. The error covers their rounding, and its own.
     let rounding = (numbers.len() / 16 + 40) as f64 * f64::from(f32::EPSILON);
     let (length, error) = match length {
@@ -60,6 +62,7 @@ pub(super) fn quantize(numbers: &[f32]) -> Vec<u8> {
         ),
         _ => (f64::INFINITY, f32::INFINITY),
     };
+
     let tail = [
         scale.to_bits(),
         squares,

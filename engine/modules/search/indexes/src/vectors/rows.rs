@@ -81,7 +81,10 @@ impl<T: Default> Rows<T> {
     /// The bytes of the blocks, without what the items own.
     pub fn memory(&self) -> usize {
         let bytes = |items: usize| heap_bytes(items * size_of::<T>());
-        let last = self.blocks.last().map_or(0, |it| bytes(it.capacity()));
+        let last = self
+            .blocks
+            .last()
+            .map_or(0, |block| bytes(block.capacity()));
         let full = self.blocks.len().saturating_sub(1) * bytes(self.width << self.shift);
         full + last + heap_bytes(self.blocks.capacity() * size_of::<Vec<T>>())
     }

@@ -28,14 +28,16 @@ const STRANGERS: usize = 128;
 
 /// Appends the nodes of the documents from `from` on to `out`, until a part is full. Returns the next document.
 pub(super) fn save(store: &Store, from: DocId, out: &mut Vec<u8>) -> Option<DocId> {
-    let graph = store.graph().filter(|it| !it.is_empty())?;
+    let graph = store.graph().filter(|graph| !graph.is_empty())?;
     let mut steps = PART_STEPS;
     out.push(VERSION);
     for doc in store.docs().range(from..) {
         if !steps.spend(ENTRY_STEPS) {
             return Some(doc);
         }
-        let owners = (0..).take(store.vectors(doc).count()).map(|at| (doc, at));
+        let owners = (0..)
+            .take(store.vectors(doc).count())
+            .map(|position| (doc, position));
         for node in owners.filter_map(|owner| store.node_of(owner)) {
             let links = save_node(store, graph, node, out);
             steps.spend(vector_steps(store) + links * ENTRY_STEPS);
@@ -44,24 +46,32 @@ pub(super) fn save(store: &Store, from: DocId, out: &mut Vec<u8>) -> Option<DocI
     None
 }
 
-/// Returns the number of its links. A link is saved once, with the later one of its nodes. Nodes go by their owners,
-/// because a removal between two parts changes their numbers.
+/// Appends `node` to `out`, and returns the number of its links. Each link is saved once, with the
+/// later of its two nodes. Nodes are named by their owners, because a removal between two parts
+/// changes their numbers.
 fn save_node(store: &Store, graph: &Hnsw<Space>, node: Node, out: &mut Vec<u8>) -> u64 {
     let count = |number: usize| u16::try_from(number).unwrap_or(u16::MAX).to_le_bytes();
-    let name = |(doc, at): Owner| (u64::from(at) << 32 | u64::from(doc)).to_le_bytes();
+    let name = |(doc, position): Owner| (u64::from(position) << 32 | u64::from(doc)).to_le_bytes();
     let owner = store.owner_of(node);
     let levels = 0..=graph.level(node);
-    let links = levels.clone().map(|it| graph.links(node, it).len()).sum();
+    let links = levels
+        .clone()
+        .map(|level| graph.links(node, level).len())
+        .sum();
+
     out.extend(name(owner));
     out.extend(checksum(graph.vector(node)).to_le_bytes());
     out.extend(count(links));
     out.extend(count(graph.level(node)));
+
     for level in levels {
         let others = graph.links(node, level).iter();
-        let others = others.map(|&it| store.owner_of(it));
-        let earlier: Vec<_> = others.filter(|&it| it < owner).collect();
+        let others = others.map(|&other| store.owner_of(other));
+        let earlier: Vec<_> = others.filter(|&other| other < owner).collect();
         out.extend(count(earlier.len()));
-        earlier.into_iter().for_each(|it| out.extend(name(it)));
+        earlier
+            .into_iter()
+            .for_each(|other| out.extend(name(other)));
     }
     links as u64
 }
@@ -192,6 +202,8 @@ impl Restore {
         cost
     }
 
+    /// Restores the saved node at `offset` of `part`, or moves on to the next part or phase. Returns
+    /// the steps that this has cost.
     fn restore_next(&mut self, store: &mut Store, part: usize, offset: usize) -> u64 {
         let Some(bytes) = self.parts.get(part).cloned() else {
             self.phase = Phase::Probes(PROBES);
@@ -203,15 +215,17 @@ impl Restore {
             self.phase = Phase::Nodes(part + 1, 1);
             return 0;
         };
+
         self.phase = Phase::Nodes(part, bytes.len() - rest.len());
         self.restore(store, &saved);
-        let links: usize = saved.levels.iter().map(|it| it.len()).sum();
+        let links: usize = saved.levels.iter().map(|names| names.len()).sum();
         2 * vector_steps(store) + links as u64 * 2 * ENTRY_STEPS
     }
 
+    /// Gives the links of `saved` to a waiting vector with the same checksum, if there is one.
     fn restore(&mut self, store: &mut Store, saved: &SavedNode<'_>) {
         let found = self.waiting.range((saved.checksum, (0, 0))..).next();
-        let Some(&(_, owner)) = found.filter(|it| it.0 == saved.checksum) else {
+        let Some(&(_, owner)) = found.filter(|(checksum, _)| *checksum == saved.checksum) else {
             return;
         };
         self.waiting.remove(&(saved.checksum, owner));
@@ -219,6 +233,7 @@ impl Restore {
         if store.waiting_vector(owner).map(checksum) != Some(saved.checksum) {
             return;
         }
+
         store.add_to_graph(owner, saved.levels.len() - 1);
         let index = self.nodes.len();
         self.nodes.push()[0] = Restored {
@@ -228,6 +243,7 @@ impl Restore {
             parent: index,
             size: 1,
         };
+
         for (level, names) in saved.levels.iter().enumerate() {
             for name in *names {
                 if let Some(&other) = self.names.get(name)
@@ -258,7 +274,7 @@ impl Restore {
     /// Joins the smaller one of two components to the larger one, which keeps the paths to the roots short.
     fn unite(&mut self, one: usize, other: usize) {
         let mut roots = [self.root(one), self.root(other)];
-        roots.sort_by_key(|&it| self.nodes.get(it)[0].size);
+        roots.sort_by_key(|&root| self.nodes.get(root)[0].size);
         let [small, large] = roots;
         if small != large {
             self.node(small).parent = large;
@@ -271,22 +287,27 @@ impl Restore {
 
     /// Tests whether the links of a random node fit the vectors: no random node may be nearer than all neighbours.
     fn probe(&mut self, store: &Store, left: usize) -> u64 {
-        let Some(graph) = store.graph().filter(|it| left > 0 && !it.is_empty()) else {
+        let Some(graph) = store.graph().filter(|graph| left > 0 && !graph.is_empty()) else {
             self.phase = Phase::Repair(self.nodes.len());
             return 0;
         };
         self.phase = Phase::Probes(left - 1);
+
         let mut random = || Node::try_from(self.rng.below(graph.len() as u64)).unwrap_or(0);
         let node = random();
-        let neighbours = graph.neighbours(node, 0).map(|it| it.distance());
+        let neighbours = graph
+            .neighbours(node, 0)
+            .map(|neighbour| neighbour.distance());
         let nearest = neighbours.fold(f32::INFINITY, f32::min);
+
         let distance = |other| {
             graph
                 .form()
                 .distance(graph.vector(node), graph.vector(other))
         };
         let mut strangers = (0..STRANGERS).map(|_| random());
-        self.failed_probes += usize::from(strangers.any(|it| it != node && distance(it) < nearest));
+        self.failed_probes +=
+            usize::from(strangers.any(|other| other != node && distance(other) < nearest));
         STRANGERS as u64 * vector_steps(store)
     }
 

@@ -32,7 +32,10 @@ impl Question<'_> {
     /// The document of `node`, if it may be a result.
     #[inline]
     fn allowed_doc(self, node: Node) -> Option<DocId> {
-        Some(self.store.doc_of(node)).filter(|doc| self.among.is_none_or(|it| it.contains(*doc)))
+        let doc = self.store.doc_of(node);
+        self.among
+            .is_none_or(|among| among.contains(doc))
+            .then_some(doc)
     }
 
     #[inline]
@@ -63,24 +66,27 @@ impl Search {
         Self::with_walk(question, ef, reach).unwrap_or_default()
     }
 
-    /// `None` if a walk does not pay.
+    /// A search that walks along the graph; `None` if comparing all allowed vectors is cheaper.
     fn with_walk(question: Question<'_>, ef: usize, reach: Option<f32>) -> Option<Self> {
         let Question { store, among, .. } = question;
         let graph = store.graph()?;
         let docs = store.docs().len();
-        let allowed = among.map_or(docs, |it| it.len().min(docs));
+        let allowed = among.map_or(docs, |among| among.len().min(docs));
+
         // A walk compares about `compared` vectors, times `docs / allowed` if only some documents are allowed. Each
         // comparison costs twice as much as in a scan, which compares `allowed` vectors.
         let compared = (ef as u64).saturating_mul(graph.capacity(0) as u64);
         if allowed * allowed <= compared.saturating_mul(2 * docs) {
             return None;
         }
-        let each = store.sizes().records.div_ceil(docs);
+
+        let vectors_per_doc = store.sizes().records.div_ceil(docs);
         let walk = graph.walk_by(store.space(), question.query);
-        let nodes = usize::try_from(ef as u64 * each).ok()?;
+        let nodes = usize::try_from(ef as u64 * vectors_per_doc).ok()?;
         let start = walk.descend(0)?;
-        let mut trail = walk.begin((start, 0), nodes, &mut |it| question.accepts(it));
-        // Where quantization cannot tell the vectors apart, the walk so gets to all of them, or is given up.
+        let mut trail = walk.begin(start, 0, nodes, &mut |node| question.accepts(node));
+        // Widen the walk by the error of quantization. Where that cannot tell vectors apart, the walk
+        // then visits all of them, or reaches its limit and is given up.
         let noise = store
             .space()
             .noise(question.query, graph.vector(start.node()));
@@ -88,10 +94,14 @@ impl Search {
         if let Some(distance) = reach {
             trail.reach(distance + noise);
         }
+
         let waiting = store.waiting();
         Some(Self {
-            walk: Some((trail, allowed * each / 2)),
-            candidates: Some(among.map_or_else(|| waiting.clone(), |it| waiting & it)),
+            walk: Some((trail, allowed * vectors_per_doc / 2)),
+            candidates: Some(match among {
+                Some(among) => waiting & among,
+                None => waiting.clone(),
+            }),
             next: 0,
         })
     }
@@ -111,6 +121,7 @@ impl Search {
         if self.walk_on(question, steps) == Progress::More {
             return Progress::More;
         }
+
         let store = question.store;
         let docs = self
             .candidates
@@ -119,10 +130,11 @@ impl Search {
             .unwrap_or(store.docs());
         let mut docs = docs.range(self.next..);
         let space = store.space();
-        let each = SCAN_STEPS + question.steps();
+        let steps_per_vector = SCAN_STEPS + question.steps();
         let mut batch = Vec::with_capacity(BATCH);
+
         loop {
-            let affordable = usize::try_from(steps.0 / each).unwrap_or(BATCH);
+            let affordable = usize::try_from(steps.0 / steps_per_vector).unwrap_or(BATCH);
             let (mut last, mut looked_up) = (None, 0);
             batch.clear();
             for doc in docs.by_ref().take(affordable.clamp(1, BATCH)) {
@@ -130,24 +142,25 @@ impl Search {
                 last = Some(doc);
                 looked_up += 1;
             }
+
             let mut vectors = 0;
-            batch
-                .iter()
-                .take(AHEAD)
-                .for_each(|it| Space::prefetch(it.1));
-            for (at, &(doc, vector)) in batch.iter().enumerate() {
-                if let Some(later) = batch.get(at + AHEAD) {
-                    Space::prefetch(later.1);
+            for (_, vector) in batch.iter().take(AHEAD) {
+                Space::prefetch(vector);
+            }
+            for (position, &(doc, vector)) in batch.iter().enumerate() {
+                if let Some((_, later)) = batch.get(position + AHEAD) {
+                    Space::prefetch(later);
                 }
                 let first = space.bounds(question.query, vector);
                 let (distance, count) = store.with_further(doc, question.query, first);
                 visit(doc, distance);
                 vectors += count;
             }
-            let Some(next) = last.and_then(|it| it.checked_add(1)) else {
+
+            let Some(next) = last.and_then(|last| last.checked_add(1)) else {
                 return Progress::Done;
             };
-            if !steps.spend((vectors * each).max(looked_up)) {
+            if !steps.spend((vectors * steps_per_vector).max(looked_up)) {
                 self.next = next;
                 return Progress::More;
             }
@@ -161,11 +174,12 @@ impl Search {
         else {
             return Progress::Done;
         };
+
         let walk = graph.walk_by(question.store.space(), question.query);
         let mut compared = trail.compared() as u64;
         let mut passed = Vec::new();
         let mut progress = Progress::Done;
-        while let Some(node) = walk.step(trail, &mut |it| question.accepts(it)) {
+        while let Some(node) = walk.step(trail, &mut |node| question.accepts(node)) {
             question.store.prefetch_owner(node);
             passed.push(node);
             let before = std::mem::replace(&mut compared, trail.compared() as u64);
@@ -177,8 +191,10 @@ impl Search {
                 break;
             }
         }
-        candidates.extend(passed.iter().filter_map(|it| question.allowed_doc(*it)));
+
+        candidates.extend(passed.iter().filter_map(|node| question.allowed_doc(*node)));
         if compared > *limit {
+            // The walk has become too expensive: compare all allowed documents instead.
             self.candidates = None;
         }
         if progress == Progress::Done {
@@ -256,7 +272,8 @@ impl Ranking {
     /// When it is done, `found` has the documents that may be among the `count` nearest, by their lower bounds.
     pub(super) fn advance(
         &mut self,
-        (question, count): (Question<'_>, usize),
+        question: Question<'_>,
+        count: usize,
         steps: &mut Steps,
         found: &mut Vec<(DocId, f64)>,
     ) -> Progress {
@@ -267,11 +284,14 @@ impl Ranking {
                 return Progress::More;
             }
             // A walk finds too few if its nodes belong to few documents, or if these were removed meanwhile.
-            self.search = (best.uppers.len() < count && !search.is_exact()).then(|| {
+            if best.uppers.len() < count && !search.is_exact() {
                 *best = Shortlist::default();
-                Search::default()
-            });
+                self.search = Some(Search::default());
+            } else {
+                self.search = None;
+            }
         }
+
         while let Some(listed) = best.pop() {
             found.extend(listed);
             if !steps.spend(10) {

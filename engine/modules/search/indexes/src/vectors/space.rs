@@ -115,8 +115,8 @@ impl ExactDistance {
     /// The distance to the nearest of `vectors`. A NaN has no sign, so that it sorts last. `None` if no vector has the
     /// right length.
     pub fn to_nearest<'v>(&self, vectors: impl Iterator<Item = &'v [u8]>) -> Option<f64> {
-        let stored = vectors.filter_map(|it| self.space.stored(it));
-        let distances = stored.map(|it| self.space.bounds(&self.query, &it).lower);
+        let stored = vectors.filter_map(|vector| self.space.stored(vector));
+        let distances = stored.map(|vector| self.space.bounds(&self.query, &vector).lower);
         distances.reduce(f64::min)
     }
 }
@@ -207,15 +207,20 @@ impl Space {
     #[expect(clippy::cast_possible_truncation, reason = "they are to be rounded")]
     fn floats(self, vector: &[u8]) -> Vec<f32> {
         fn all<const N: usize>(vector: &[u8], read: impl Fn([u8; N]) -> f32) -> Vec<f32> {
-            vector.as_chunks().0.iter().map(|it| read(*it)).collect()
+            vector
+                .as_chunks()
+                .0
+                .iter()
+                .map(|bytes| read(*bytes))
+                .collect()
         }
         match self.component {
-            Component::Float64 => all(vector, |it| f64::from_le_bytes(it) as f32),
+            Component::Float64 => all(vector, |bytes| f64::from_le_bytes(bytes) as f32),
             Component::Float32 => all(vector, f32::from_le_bytes),
             Component::BFloat16 => all(vector, from_brain_float),
             Component::Float16 => all(vector, from_half),
-            Component::Int8 => all(vector, |it| i8::from_le_bytes(it).into()),
-            Component::Uint8 => all(vector, |it| u8::from_le_bytes(it).into()),
+            Component::Int8 => all(vector, |bytes| i8::from_le_bytes(bytes).into()),
+            Component::Uint8 => all(vector, |bytes| u8::from_le_bytes(bytes).into()),
         }
     }
 
@@ -225,10 +230,19 @@ impl Space {
         vector: &[u8],
         read: impl Fn([u8; N]) -> T,
     ) -> Vec<u8> {
-        let numbers = || vector.as_chunks().0.iter().map(|it| read(*it).into());
-        let length = self.round(numbers().map(|it: f64| it * it).sum::<f64>().sqrt());
+        let numbers = || vector.as_chunks().0.iter().map(|bytes| read(*bytes).into());
+        let length = self.round(
+            numbers()
+                .map(|number: f64| number * number)
+                .sum::<f64>()
+                .sqrt(),
+        );
         let mut unit = Vec::with_capacity(self.bytes);
-        encode(self.component, numbers().map(|it| it / length), &mut unit);
+        encode(
+            self.component,
+            numbers().map(|number| number / length),
+            &mut unit,
+        );
         unit
     }
 
@@ -330,7 +344,7 @@ impl Space {
             Component::Float32 => term.of_floats(pair, f32::from_le_bytes),
             Component::BFloat16 => term.of_floats(pair, from_brain_float),
             Component::Float16 => term.of_floats(pair, from_half),
-            Component::Int8 => term.of_integers(pair, |it| it.cast_signed().into()),
+            Component::Int8 => term.of_integers(pair, |byte| byte.cast_signed().into()),
             Component::Uint8 => term.of_integers(pair, i16::from),
         }
     }
@@ -340,8 +354,9 @@ impl Space {
 #[expect(clippy::cast_possible_truncation, reason = "it is to be rounded")]
 fn unit_of_floats(vector: &[u8]) -> Vec<u8> {
     let read = |bytes| f64::from(f32::from_le_bytes(bytes));
-    let length = sum_of_floats((vector, vector), |it, _| read(it) * read(it)).sqrt() as f32;
-    let divided = |it: &[u8; 4]| (f32::from_le_bytes(*it) / length).to_le_bytes();
+    let length =
+        sum_of_floats((vector, vector), |bytes, _| read(bytes) * read(bytes)).sqrt() as f32;
+    let divided = |bytes: &[u8; 4]| (f32::from_le_bytes(*bytes) / length).to_le_bytes();
     let unit: Vec<_> = vector.as_chunks().0.iter().map(divided).collect();
     unit.into_flattened()
 }
@@ -354,7 +369,7 @@ impl Term {
     where
         T: Copy + From<u8> + Into<f64> + Add<Output = T> + Sub<Output = T> + Mul<Output = T>,
     {
-        let square = |it: T| it * it;
+        let square = |number: T| number * number;
         let sum = match self {
             Self::SquaredDifference => sum_of_floats(pair, |a, b| square(read(a) - read(b))),
             Self::Product => sum_of_floats(pair, |a, b| read(a) * read(b)),
@@ -363,7 +378,7 @@ impl Term {
     }
 
     fn of_integers(self, pair: Pair<'_>, read: impl Fn(u8) -> i16) -> f64 {
-        let twice = |it| (it, it);
+        let twice = |number| (number, number);
         match self {
             Self::SquaredDifference => sum_of_integers(pair, |a, b| twice(read(a) - read(b))),
             Self::Product => sum_of_integers(pair, |a, b| (read(a), read(b))),
@@ -385,6 +400,7 @@ fn sum_of_floats<const N: usize, T: Copy + From<u8> + Add<Output = T>>(
             *sum = *sum + term(left[lane], right[lane]);
         }
     }
+
     let mut sum = T::from(0);
     for (left, right) in left_rest.iter().zip(right_rest) {
         sum = sum + term(*left, *right);
@@ -398,7 +414,7 @@ fn sum_of_floats<const N: usize, T: Copy + From<u8> + Add<Output = T>>(
 /// The sum of the products of the two `factors` for each pair of components. It cannot overflow: 32,768 times 255
 /// times 255 is less than 2 to the power of 31.
 fn sum_of_integers((left, right): Pair<'_>, factors: impl Fn(u8, u8) -> (i16, i16)) -> f64 {
-    let factors = left.iter().zip(right).map(|it| factors(*it.0, *it.1));
+    let factors = left.iter().zip(right).map(|(a, b)| factors(*a, *b));
     let products = factors.map(|(one, other)| i32::from(one) * i32::from(other));
     products.fold(0, i32::wrapping_add).into()
 }

@@ -133,7 +133,7 @@ impl Store {
     #[inline]
     fn slots(&self, doc: DocId) -> impl Iterator<Item = Slot> {
         let further = self.further.range((doc, 1)..=(doc, u32::MAX));
-        let further = further.map(|it| *it.1);
+        let further = further.map(|(_, slot)| *slot);
         self.first_slot(doc).into_iter().chain(further)
     }
 
@@ -284,7 +284,10 @@ impl Store {
         if let Some(old) = self.set_slot(owner, Some(Slot::Linked(node))) {
             self.free(old);
         }
-        if !self.slots(owner.0).any(|it| matches!(it, Slot::Listed(_))) {
+        if !self
+            .slots(owner.0)
+            .any(|slot| matches!(slot, Slot::Listed(_)))
+        {
             self.waiting.remove(owner.0);
         }
     }
@@ -320,6 +323,7 @@ impl Store {
         self.graph.iter().for_each(Hnsw::check);
         assert_eq!(self.graph().map_or(0, Hnsw::len), self.linked_owners.len());
         assert_eq!(self.list.len(), self.listed_owners.len());
+
         let mut records = 0;
         let mut waiting = DocSet::new();
         for doc in &self.docs {

@@ -69,7 +69,7 @@ impl Pair {
     }
 
     fn put_these(&mut self, doc: DocId, vectors: &[Vec<u8>]) {
-        let values: Vec<_> = vectors.iter().map(|it| Value::Vector(it)).collect();
+        let values: Vec<_> = vectors.iter().map(|vector| Value::Vector(vector)).collect();
         self.flat.replace(doc, &values);
         self.graph.replace(doc, &values);
     }
@@ -94,8 +94,8 @@ impl Pair {
             let vector = self.vector();
             let (exact, all) = nearest(&*self.flat, ten(&vector, among));
             let (found, some) = nearest(&*self.graph, ten(&vector, among));
-            assert!(found.len() == 10 && found.is_sorted_by_key(|it| it.1));
-            hits += found.iter().filter(|it| exact.contains(it)).count();
+            assert!(found.len() == 10 && found.is_sorted_by_key(|hit| hit.1));
+            hits += found.iter().filter(|hit| exact.contains(hit)).count();
             walked += some;
             scanned += all;
         }
@@ -159,10 +159,10 @@ fn named_by_graph(pair: &mut Pair, mut vector: impl FnMut(&mut Pair) -> Vec<u8>)
     for _ in 0..50 {
         let vector = vector(pair);
         let [exact, found] =
-            [&pair.flat, &pair.graph].map(|it| nearest(&**it, ten(&vector, None)).0);
+            [&pair.flat, &pair.graph].map(|index| nearest(&**index, ten(&vector, None)).0);
         hits += exact
             .iter()
-            .filter(|it| found.iter().any(|other| other.0 == it.0))
+            .filter(|hit| found.iter().any(|other| other.0 == hit.0))
             .count();
         named += found.len();
     }
@@ -214,7 +214,10 @@ fn vectors_are_quantized_by_default_only_if_that_tells_them_apart() {
             let numbers = (0..128).map(|at| shape(doc, at, rng.below(2001) as f64 / 1000.0 - 1.0));
             encode(Component::Float32, numbers, &mut vector);
             index.insert(doc, &[Value::Vector(&vector)]);
-            assert_eq!(index.distance(doc, &vector).map(|it| it <= 0.0), Some(true));
+            assert_eq!(
+                index.distance(doc, &vector).map(|distance| distance <= 0.0),
+                Some(true)
+            );
         }
         index.check();
         assert_eq!((name, index.is_lossy()), (name, name == "plain"));
@@ -266,7 +269,7 @@ fn the_graph_of_a_fifth_of_the_documents_is_as_good_as_a_fresh_one() {
             nearest(&*pair.graph, search)
                 .0
                 .iter()
-                .filter(|it| exact.contains(it))
+                .filter(|hit| exact.contains(hit))
                 .count()
         });
         hits.sum::<usize>()
@@ -305,7 +308,8 @@ fn a_walk_that_finds_too_few_documents_is_followed_by_a_comparison_of_all() {
     let vector = pair.vector();
     pair.put_these(0, &vec![vector.clone(); 200]);
     pair.link();
-    let [exact, found] = [&pair.flat, &pair.graph].map(|it| nearest(&**it, ten(&vector, None)).0);
+    let [exact, found] =
+        [&pair.flat, &pair.graph].map(|index| nearest(&**index, ten(&vector, None)).0);
     assert_eq!(found, exact);
 }
 
@@ -336,7 +340,7 @@ fn a_walk_finds_the_documents_within_a_radius() {
                 .find(&near, &mut from, &mut Steps(50), &mut found)
                 == Progress::More
             {}
-            assert!(found.is_subset(&exact.iter().map(|it| it.0).collect()));
+            assert!(found.is_subset(&exact.iter().map(|hit| hit.0).collect()));
             assert!(found.len() * 100 >= count as u64 * 95, "{}", found.len());
         }
     }
@@ -362,9 +366,12 @@ fn a_search_survives_the_removal_of_most_documents_between_its_calls() {
                 (0..DOCS - 20).for_each(|doc| pair.remove(doc));
             }
         }
-        assert_eq!(found.iter().map(|it| it.0).collect::<DocSet>().len(), 10);
-        let is_true =
-            |it: &(DocId, f64)| pair.flat.distance(it.0, &vector).is_none_or(|d| d == it.1);
+        assert_eq!(found.iter().map(|hit| hit.0).collect::<DocSet>().len(), 10);
+        let is_true = |hit: &(DocId, f64)| {
+            pair.flat
+                .distance(hit.0, &vector)
+                .is_none_or(|d| d == hit.1)
+        };
         assert!(found.iter().all(is_true));
     }
 }
@@ -413,7 +420,7 @@ fn loading(parts: &[Rc<[u8]>], keeps: impl Fn(DocId) -> bool) -> Pair {
     pair.graph.defer_work(true);
     parts
         .iter()
-        .for_each(|it| pair.graph.load_cache(Rc::clone(it)));
+        .for_each(|part| pair.graph.load_cache(Rc::clone(part)));
     for doc in 0..DOCS {
         let vector = pair.vector();
         if keeps(doc) {
@@ -452,8 +459,8 @@ fn a_saved_graph_saves_the_work_of_linking_and_is_repaired_where_it_does_not_fit
 
     // Documents go while the graph is saved, and while it is restored.
     let mut gone = (0..DOCS).step_by(7);
-    let parts = saved(&mut original, |it| {
-        gone.by_ref().take(5).for_each(|doc| it.remove(doc))
+    let parts = saved(&mut original, |index| {
+        gone.by_ref().take(5).for_each(|doc| index.remove(doc))
     });
     let mut loaded = loading(&parts, |_| true);
     for doc in 0..300 {

@@ -20,9 +20,13 @@ pub(super) fn quantized(exact: &Store, links: Option<usize>) -> Option<Store> {
     let space = exact.space().quantized();
     let mut store = Store::new(space, links);
     for doc in exact.docs() {
-        let vectors: Vec<_> = exact.vectors(doc).map(|it| space.quantize(it)).collect();
+        let vectors: Vec<_> = exact
+            .vectors(doc)
+            .map(|vector| space.quantize(vector))
+            .collect();
         store.add(doc, &vectors);
     }
+
     let sample: Vec<_> = store
         .docs()
         .iter()
@@ -36,10 +40,13 @@ pub(super) fn quantized(exact: &Store, links: Option<usize>) -> Option<Store> {
 
 /// How many vectors of `sample` may be among the nearest to `probe`, which is one of them.
 fn candidates(space: Space, probe: &[u8], sample: &[&[u8]]) -> usize {
-    let mut all: Vec<Bounds> = sample.iter().map(|it| space.bounds(probe, it)).collect();
+    let mut all: Vec<Bounds> = sample
+        .iter()
+        .map(|vector| space.bounds(probe, vector))
+        .collect();
     let by_upper = |one: &Bounds, other: &Bounds| one.upper.total_cmp(&other.upper);
     let limit = all.select_nth_unstable_by(NEIGHBOURS, by_upper).1.upper;
     all.iter()
-        .filter(|it| it.lower.total_cmp(&limit).is_le())
+        .filter(|bounds| bounds.lower.total_cmp(&limit).is_le())
         .count()
 }

@@ -12,7 +12,7 @@ use std::hash::{Hash, Hasher};
 impl Index {
     /// About how much memory it has for one document.
     pub(in super::super) fn document_bytes(&self) -> usize {
-        let members: u64 = self.members().map(|it| it.sizes().bytes).sum();
+        let members: u64 = self.members().map(|member| member.sizes().bytes).sum();
         let tables: usize = self.table_bytes().iter().sum();
         let bytes = usize::try_from(members).unwrap_or(0) + tables;
         // The tables of a small index are mostly empty.

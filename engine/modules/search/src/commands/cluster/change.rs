@@ -39,11 +39,12 @@ fn change_here(ctx: &mut Ctx<'_>, args: &Args<'_>, first: usize) -> Outcome {
     let args = &args.nested(first).ok_or(CmdError::Syntax)?;
     let commands = ctx.commands;
     let outer = ctx.command;
-    let inner = commands.find_full(args.get(0)).filter(|&it| {
-        commands.row(it).spec.accepts(args) && carrier(ctx, it) == ctx.command_name()
+    let inner = commands.find_full(args.get(0)).filter(|&command| {
+        commands.row(command).spec.accepts(args) && carrier(ctx, command) == ctx.command_name()
     });
+
     ctx.command = inner.ok_or(CmdError::Syntax)?;
-    let outcome = if ctx.user().is_none_or(|it| it.may_run(ctx.command)) {
+    let outcome = if ctx.user().is_none_or(|user| user.may_run(ctx.command)) {
         refuse_rival(ctx, args).and_then(|()| define::apply(ctx, args))
     } else {
         Err(CmdError::fixed("NOPERM User may not run this command"))
@@ -104,36 +105,44 @@ struct Change {
 }
 
 impl Change {
+    /// Prepares the lookups of the indexes and aliases that the command names.
     fn begin(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Result<Self, CmdError> {
-        if !reachable(ctx)?.iter().any(|it| it.is_myself) {
+        if !reachable(ctx)?.iter().any(|shard| shard.is_myself) {
             return Err(CmdError::fixed(
                 "ERR this node has no slots; send changes of indexes to a primary that has some",
             ));
         }
+
         let command = ctx.command_name();
         let removes = command.contains("drop") || command.contains("aliasdel");
-        let names = match command {
+        let name_count = match command {
             _ if command.contains("dict") => 0,
             _ if command.contains("alias") => args.len() - 1,
             _ => 1,
         };
-        let names = args.iter_from(1).take(names);
+        let names = args.iter_from(1).take(name_count);
         Ok(Self {
-            lookups: names.map(|it| Lookup::on_shards(it, !removes)).collect(),
+            lookups: names
+                .map(|name| Lookup::on_shards(name, !removes))
+                .collect(),
             index: None,
             own: None,
         })
     }
 
+    /// Finishes the lookups, makes the change on this shard, and sends it to the others. When they have
+    /// answered, the next call replies.
     fn advance(&mut self, ctx: &mut Ctx<'_>, args: &Args<'_>) -> SliceResult {
         if let Some(own) = self.own.take() {
             return Ok(conclude(ctx, own)?);
         }
+
         while let Some(lookup) = self.lookups.last_mut() {
             self.index = lookup.advance(ctx)?;
             self.lookups.pop();
         }
-        let others = reachable(ctx)?.into_iter().filter(|it| !it.is_myself);
+
+        let others = reachable(ctx)?.into_iter().filter(|shard| !shard.is_myself);
         let subject = self.subject(ctx, args);
         let mut reply = ReplyBuf::new();
         let changes = ctx.keyspace.change_count();
@@ -147,15 +156,17 @@ impl Change {
             }
             Err(error) => Value::Error(error.line().into_owned()),
         };
+
         let has_changed = ctx.keyspace.change_count() != changes;
         if !has_changed && (is_error(&own, "NOPERM") || !self.may_be_repeated(ctx)) {
             return Ok(write(ctx, own)?);
         }
+
         self.own = Some(own);
         let mut argv = on_behalf(ctx, carrier(ctx, ctx.command), DbIndex(0));
         argv.extend([ctx.command_name().into(), subject]);
         argv.extend(args.iter_from(2).map(Vec::from));
-        let requests = others.map(|it| (it.id, argv.clone())).collect();
+        let requests = others.map(|shard| (shard.id, argv.clone())).collect();
         shards::ask(ctx, requests, Micros(0));
         Err(Stop::Waits)
     }

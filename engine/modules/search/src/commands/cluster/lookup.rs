@@ -57,6 +57,7 @@ impl Lookup {
                 return Ok(Some(index));
             }
         }
+
         loop {
             let answers = without_errors(self.exchange.advance(ctx)?)?;
             if self.found.is_some() || !self.take_definition(ctx, answers)? {
@@ -67,13 +68,15 @@ impl Lookup {
 
     /// Takes the first definition in `answers`. Returns whether copies of it are to be sent.
     fn take_definition(&mut self, ctx: &Ctx<'_>, answers: Answers) -> Result<bool, CmdError> {
-        let (lacking, having): (Answers, Answers) =
-            answers.into_iter().partition(|it| it.1 == Value::Null);
+        let (lacking, having): (Answers, Answers) = answers
+            .into_iter()
+            .partition(|(_, answer)| *answer == Value::Null);
         let argv = match having.into_iter().next() {
             Some((_, Value::Array(argv))) => argv,
             Some(_) => return Err(BAD_ANSWER),
             None => return Ok(false),
         };
+
         let mut request = vec![b"COPY".to_vec(), subject(&self.exchange).to_vec()];
         for arg in argv {
             let Value::Bulk(arg) = arg else {
@@ -81,13 +84,15 @@ impl Lookup {
             };
             request.push(arg);
         }
+
         let catalog = state::<Catalog>(ctx);
         let members = &catalog.borrow().members;
         let definition = Definition::from_args(request[2..].iter().map(Vec::as_slice), members);
         let definition = definition.ok_or(BAD_ANSWER)?;
         common::check_use(ctx, &definition.schema)?;
         self.found = Some(definition.into_empty_index(members));
-        let lacking: Vec<_> = lacking.into_iter().map(|it| it.0).collect();
+
+        let lacking: Vec<_> = lacking.into_iter().map(|(shard, _)| shard).collect();
         let sends = self.copies && !lacking.is_empty();
         // The client needs only permission to query the index.
         self.exchange = part::exchange(request).only(Some(lacking)).in_own_name();
@@ -160,16 +165,19 @@ pub(super) fn copy_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Continuation
     if ctx.command_name() == "ft._shard" {
         check_creator(ctx, &definition)?;
     }
+
     // CLIENT PAUSE WRITE does not hold back a query, so the pause must be checked here.
     if ctx.server.are_writes_paused() {
         let text = "TRYAGAIN a shard lacks the index, and its writes are paused";
         return Err(CmdError::fixed(text).into());
     }
+
     let has_changed = catalog.borrow_mut().take_copy(ctx, definition);
     if has_changed {
         ctx.propagation.force();
         common::definitions_changed(ctx);
     }
+
     if catalog.borrow().resolve(args.get(1)).is_none() {
         let text = b": no such index on a shard that has just dropped it; drop it on all";
         return Err(CmdError::Bytes([args.get(1), text].concat().into()).into());

@@ -58,7 +58,9 @@ const PARTS: &[(&str, usize, bool, SliceFn)] = &[
 
 /// Whether `subcommand` needs the index that it names.
 pub(super) fn needs_index(subcommand: &[u8]) -> bool {
-    PARTS.iter().any(|it| it.2 && is(subcommand, it.0))
+    PARTS
+        .iter()
+        .any(|&(name, _, needs_index, _)| needs_index && is(subcommand, name))
 }
 
 /// An exchange whose `argv` are a subcommand, a name, and arguments.
@@ -83,19 +85,23 @@ fn slice(ctx: &mut Ctx<'_>, args: &Args<'_>, continuation: &mut Continuation) ->
     let definition = parse_u64(args.get(0)).ok_or(CmdError::NotInteger)?;
     let args = &args.nested(1).ok_or_else(|| ctx.arity_error())?;
     let mut parts = PARTS.iter();
-    let found = parts.find(|it| is(args.get(0), it.0) && args.len() >= it.1);
+    let found =
+        parts.find(|&&(name, args_min, ..)| is(args.get(0), name) && args.len() >= args_min);
     let &(_, _, needs_index, part) = found.ok_or(CmdError::Syntax)?;
+
+    // `definition` is the checksum of the coordinator's index. This shard must have the same one.
     if needs_index && !building::has_begun(continuation) {
         let catalog = state::<Catalog>(ctx);
         let index = catalog.borrow().resolve(args.get(1));
         // The coordinator has resolved any alias.
-        let index = index.filter(|it| it.borrow().schema().name == args.get(1));
+        let index = index.filter(|index| index.borrow().schema().name == args.get(1));
         let index = index.ok_or(CmdError::fixed(NO_INDEX))?;
         common::check_use(ctx, index.borrow().schema())?;
         if catalog.borrow().checksum_of(&index.borrow()) != definition {
             return Err(CmdError::fixed(OTHER_INDEX).into());
         }
     }
+
     match follow_slots(ctx) {
         Progress::More => Err(Stop::Yield),
         Progress::Done => part(ctx, args, continuation),

@@ -57,17 +57,23 @@ impl Round {
                 self.lookup = None;
                 self.index = Some(index);
             }
+
             let answers = self.exchange.advance(ctx)?;
             if let Some(index) = &self.index {
                 // The rules of the user may have changed while the shards have worked.
                 check_use(ctx, index.borrow().schema())?;
             }
-            if let Some((shard, _)) = answers.iter().find(|it| is_error(&it.1, OTHER_INDEX)) {
+            if let Some((shard, _)) = answers
+                .iter()
+                .find(|(_, answer)| is_error(answer, OTHER_INDEX))
+            {
                 return Err(self.await_equal_definitions(ctx, *shard));
             }
-            if !answers.iter().any(|it| is_error(&it.1, NO_INDEX)) {
+            if !answers.iter().any(|(_, answer)| is_error(answer, NO_INDEX)) {
                 return Ok(without_errors(answers)?);
             }
+
+            // A shard lacks the index. Copy the definition to it and ask again, but only once.
             if std::mem::replace(&mut self.has_copied, true) {
                 return Err(self.missing.clone().into());
             }
@@ -128,6 +134,7 @@ pub(in super::super) fn reply_union(
     let Some((answers, _)) = gather(ctx, subcommand, args, missing)? else {
         return Ok(());
     };
+
     let mut all = BTreeSet::new();
     for (_, answer) in answers {
         let Value::Array(strings) = answer else {
@@ -140,7 +147,8 @@ pub(in super::super) fn reply_union(
             all.insert(string);
         }
     }
+
     ctx.reply.set(all.len());
-    all.iter().for_each(|it| write(&mut ctx.reply, it));
+    all.iter().for_each(|string| write(&mut ctx.reply, string));
     Ok(())
 }

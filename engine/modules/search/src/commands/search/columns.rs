@@ -26,8 +26,12 @@ enum Origin {
     Key,
 }
 
-/// A hit, as far as its values depend on it: its document and its distances.
-type Found<'f> = (DocId, &'f [Option<f64>]);
+/// A hit, as far as its values depend on it.
+#[derive(Clone, Copy)]
+pub(super) struct Found<'f> {
+    pub(super) doc: DocId,
+    pub(super) distances: &'f [Option<f64>],
+}
 
 /// What a reply shows of each document.
 pub(super) struct Columns {
@@ -55,7 +59,8 @@ enum Content {
 }
 
 impl Columns {
-    /// Finds what the names in `options` mean. Distances come first, then the value by which the hits are sorted.
+    /// Resolves the names in `options`. In the reply, distances come first, then the value by which
+    /// the hits are sorted.
     pub(super) fn new(
         options: Options<'_>,
         schema: &Schema,
@@ -67,34 +72,45 @@ impl Columns {
         let positions: BTreeMap<&[u8], usize> =
             distances.iter().map(Vec::as_slice).zip(0..).collect();
         let distance = |name: &[u8]| positions.get(name).copied();
-        let known = |name: &[u8]| {
-            let field = || schema.field(name).map(|it| Origin::Field(it.0));
+        let resolve = |name: &[u8]| {
+            let field = || {
+                schema
+                    .field(name)
+                    .map(|(position, _)| Origin::Field(position))
+            };
             distance(name).map(Origin::Distance).or_else(field)
         };
         let unknown = |name| format!("Property `{}` not loaded nor in schema", shown(name));
-        let sort = options.sort.map(|it| known(it).ok_or_else(|| unknown(it)));
+        let sort = options
+            .sort
+            .map(|name| resolve(name).ok_or_else(|| unknown(name)));
         let sort = sort.transpose()?;
+
         let (content, mut wanted) = match options.returned {
             _ if options.has_no_content => (Content::None, Vec::new()),
             Some(returned) => (Content::Named, returned),
             None => {
                 let names = distances.iter().map(Vec::as_slice).chain(options.sort);
-                (Content::Whole, names.map(|it| (it, it)).collect())
+                (Content::Whole, names.map(|name| (name, name)).collect())
             }
         };
         let mut names = BTreeSet::new();
         wanted.retain(|(_, name)| names.insert(*name));
         let position = |name| distance(name).unwrap_or(usize::MAX);
         wanted.sort_by_key(|&(_, name)| (position(name), Some(name) != options.sort));
-        let origin = |path: &[u8]| match known(path) {
+
+        let origin = |path: &[u8]| match resolve(path) {
             Some(origin) => origin,
             None if path == b"__key" => Origin::Key,
             None => Origin::Path(path.to_vec()),
         };
-        let named = wanted.iter().map(|it| (it.1.to_vec(), origin(it.0)));
-        let is_in_index = |it: &Field| it.is_sortable || matches!(it.kind, FieldKind::Numeric);
+        let named = wanted
+            .iter()
+            .map(|(path, name)| (name.to_vec(), origin(path)));
+        let is_in_index =
+            |field: &Field| field.is_sortable || matches!(field.kind, FieldKind::Numeric);
         Ok(Self {
-            sorts_by_key: matches!(sort, Some(Origin::Field(at)) if !is_in_index(&schema.fields[at])),
+            sorts_by_key: matches!(sort, Some(Origin::Field(position)) if !is_in_index(&schema.fields[position])),
             named: named.collect(),
             content,
             sort,
@@ -117,7 +133,8 @@ impl Columns {
 
     /// Whether the content needs the values of the keys.
     pub(super) fn reads_values(&self) -> bool {
-        let reads = |it: &(_, Origin)| matches!(it.1, Origin::Field(_) | Origin::Path(_));
+        let reads =
+            |(_, origin): &(_, Origin)| matches!(origin, Origin::Field(_) | Origin::Path(_));
         self.content == Content::Whole || self.named.iter().any(reads)
     }
 
@@ -159,38 +176,32 @@ impl Columns {
     pub(super) fn sort_value(
         &self,
         data: Data<'_>,
-        (doc, distances): Found<'_>,
+        found: Found<'_>,
         steps: &mut u64,
     ) -> Result<Option<Value>, CmdError> {
-        let Data {
-            view,
-            index,
-            keyspace,
-        } = data;
-        let at = match self.sort {
-            Some(Origin::Distance(at)) => return Ok(distances[at].map(Value::Number)),
-            Some(Origin::Field(at)) => at,
+        let Found { doc, distances } = found;
+        let index = data.index;
+        let position = match self.sort {
+            Some(Origin::Distance(position)) => return Ok(distances[position].map(Value::Number)),
+            Some(Origin::Field(position)) => position,
             _ => return Ok(None),
         };
-        let field = &index.schema().fields[at];
+
+        let field = &index.schema().fields[position];
         if matches!(field.kind, FieldKind::Numeric) {
-            return Ok(index.sort_number(at, doc).map(Value::Number));
+            return Ok(index.sort_number(position, doc).map(Value::Number));
         }
         if field.is_sortable {
-            let value = index.sort_value(at, doc);
-            *steps += 4 + value.as_ref().map_or(0, |it| it.bytes() as u64 / 64);
+            let value = index.sort_value(position, doc);
+            *steps += 4 + value.as_ref().map_or(0, |value| value.bytes() as u64 / 64);
             return Ok(value);
         }
+
         // Use dialect 2, in which a JSONPath gives its first match instead of an array of all matches.
         let budget = self.budget();
         let load = |source: Source<'_>| source.load(&field.path, 2, &budget);
-        let value = view.read(
-            (index, keyspace),
-            (doc, false),
-            (&budget, steps),
-            || Some(vec![field.path.clone()]),
-            load,
-        )?;
+        let paths = || Some(vec![field.path.clone()]);
+        let value = data.read(doc, false, &budget, steps, paths, load)?;
         *steps += budget.steps();
         value.unwrap_or(Ok(None)).map_err(CmdError::text)
     }
@@ -198,20 +209,22 @@ impl Columns {
     /// Writes the content of a hit, whose value is `source` if the content [needs it](Self::reads_values).
     pub(super) fn reply(
         &self,
-        (index, query): (&Index, &Query),
+        index: &Index,
+        query: &Query,
         source: Option<Source<'_>>,
         found: Found<'_>,
         budget: &RowBudget,
         reply: &mut Reply<'_>,
     ) -> Result<(), String> {
         let schema = index.schema();
-        let text = |name: &[u8], text: &[u8], reply: &mut Reply<'_>| {
+        let write_text = |name: &[u8], text: &[u8], reply: &mut Reply<'_>| {
             let mut marked = None;
             if self.highlighter.is_used() {
-                let language = source.map_or(Ok(schema.language), |it| it.language(schema))?;
+                let language =
+                    source.map_or(Ok(schema.language), |source| source.language(schema))?;
                 marked = self
                     .highlighter
-                    .apply((query, schema), language, name, text, budget)?;
+                    .apply(query, schema, language, name, text, budget)?;
             }
             match marked.as_deref().unwrap_or(text) {
                 json if self.is_expanded => reply_text_expanded(reply, json),
@@ -219,6 +232,7 @@ impl Columns {
             }
             Ok::<(), String>(())
         };
+
         let start = reply.position();
         let mut pairs = 0;
         // A name without a value hides no field of the document.
@@ -226,44 +240,56 @@ impl Columns {
         for (name, origin) in &self.named {
             budget.reserve(name.len() + 32)?;
             let value = match (origin, source) {
-                (Origin::Distance(at), _) => found.1[*at].map(Value::Number),
+                (Origin::Distance(position), _) => found.distances[*position].map(Value::Number),
                 (Origin::Key, _) => {
-                    let key = index.document(found.0).map_or(&[][..], |it| it.key);
+                    let key = index
+                        .document(found.doc)
+                        .map_or(&[][..], |document| document.key);
                     budget.reserve(key.len())?;
                     Some(Value::text(key))
                 }
                 (Origin::Path(path), Some(source)) if !schema.hides(path) => {
                     source.load(path, self.dialect, budget)?
                 }
-                (Origin::Field(at), Some(source)) => {
-                    self.field(index, &source, (*at, found.0), budget)?
+                (Origin::Field(position), Some(source)) => {
+                    self.field(index, &source, *position, found.doc, budget)?
                 }
                 _ => None,
             };
+
             let Some(value) = value else {
-                lacking.extend((self.content == Content::Whole).then_some(&name[..]));
+                if self.content == Content::Whole {
+                    lacking.push(&name[..]);
+                }
                 continue;
             };
             reply.bulk(name);
             match &value {
-                Value::Text(value) if !matches!(origin, Origin::Key) => text(name, value, reply)?,
+                Value::Text(value) if !matches!(origin, Origin::Key) => {
+                    write_text(name, value, reply)?
+                }
                 other if self.is_expanded => other.reply_expanded(reply),
                 other => other.reply(reply),
             }
             pairs += 1;
         }
+
+        // Then the fields of the document, except those that a named value hides.
         let mut outcome = Ok(());
-        if let Some(source) = source.filter(|_| self.content == Content::Whole) {
+        if self.content == Content::Whole
+            && let Some(source) = source
+        {
             source.each(self.dialect, &mut |name, value| {
                 if outcome.is_ok() && !self.named.is_empty() {
                     outcome = budget.spend(self.named.len());
                 }
                 if outcome.is_ok()
                     && !schema.hides(name)
-                    && (self.named.iter().all(|it| it.0 != name) || lacking.contains(&name))
+                    && (self.named.iter().all(|(other, _)| other != name)
+                        || lacking.contains(&name))
                 {
                     reply.bulk(name);
-                    outcome = text(name, value, reply);
+                    outcome = write_text(name, value, reply);
                     pairs += 1;
                 }
             });
@@ -279,18 +305,18 @@ impl Columns {
         &self,
         index: &Index,
         source: &Source<'_>,
-        (at, doc): (usize, DocId),
+        position: usize,
+        doc: DocId,
         budget: &RowBudget,
     ) -> Result<Option<Value>, String> {
         let key_type = index.schema().key_type;
-        let field = &index.schema().fields[at];
+        let field = &index.schema().fields[position];
         let is_as_stored = self.content == Content::Whole && field.name == field.path;
         let is_number =
             key_type == KeyType::Hash && matches!(field.kind, FieldKind::Numeric) && !is_as_stored;
-        let number = is_number.then(|| index.sort_number(at, doc)).flatten();
-        match number {
-            Some(number) => Ok(Some(Value::Number(number))),
-            None => source.load(&field.path, self.dialect, budget),
+        if is_number && let Some(number) = index.sort_number(position, doc) {
+            return Ok(Some(Value::Number(number)));
         }
+        source.load(&field.path, self.dialect, budget)
     }
 }

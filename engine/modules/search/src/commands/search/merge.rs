@@ -122,7 +122,7 @@ impl Merge {
     fn advance(&mut self, ctx: &mut Ctx<'_>) -> SliceResult {
         if let Some(round) = &mut self.round {
             let answers = round.advance(ctx)?;
-            let bytes = answers.iter().map(|it| bytes_of(&it.1)).sum();
+            let bytes = answers.iter().map(|(_, answer)| bytes_of(answer)).sum();
             self.claim.resize(bytes)?;
             self.receive(answers).ok_or(BAD_ANSWER)?;
         }
@@ -158,14 +158,18 @@ impl Merge {
         let shard = self.unseen.len() - 1;
         let values = &mut self.unseen[shard];
         let Some(key) = values.next() else {
-            return self.unseen.pop().map(drop);
+            self.unseen.pop();
+            return Some(());
         };
+
         let three = [key, values.next()?, values.next()?];
         let [Value::Bulk(key), Value::Bulk(order_keys), Value::Bulk(row)] = three else {
             return None;
         };
         let (order_key, near) = OrderKey::from_bytes(&order_keys)?;
+
         if !self.keys.insert(key) {
+            // Another shard has sent the same key: count and show it once.
             self.total = self.total.saturating_sub(1);
         } else if let Some(most) = self.neighbours {
             self.nearest.insert((near, shard), (order_key, row));

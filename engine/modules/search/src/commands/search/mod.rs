@@ -111,6 +111,7 @@ impl Job {
             let options = Options::read(args, query_at, &ctx.config.search).ok()?;
             options.request.timeout_ms
         })?;
+
         let mut job = match resumed::<Self>(continuation) {
             Some(job) => {
                 // The rules of the user may have changed since the last slice.
@@ -120,6 +121,7 @@ impl Job {
             }
             None => Self::begin(ctx, args, query_at, of_client)?,
         };
+
         let result = job.advance(ctx);
         if let Err(pause @ (Stop::Yield | Stop::Waits)) = result {
             job.search
@@ -131,6 +133,7 @@ impl Job {
         result.map(|()| job)
     }
 
+    /// Parses the request, and prepares its search, its ranking and its page.
     fn begin(
         ctx: &Ctx<'_>,
         args: &Args<'_>,
@@ -145,27 +148,31 @@ impl Job {
             index.borrow().schema(),
             of_client.unwrap_or(ctx.reply.protocol),
         )?;
+
         let extras = options.extras;
         let needs_scores = options.count > 0 && (extras.has_scores || options.sort.is_none());
         let budget = common::query_budget(ctx, args);
         let mut search = request.start(ctx, &index, args.get(query_at), needs_scores, budget)?;
         let dialect = request.dialect(config);
         let time_limit = TimeLimit::start(ctx, request.timeout_ms);
+
         if options.count == 0 {
             search.only_count();
         } else if of_client.is_some() {
+            // The coordinator applies LIMIT, so a shard sends all rows that can be on the page.
             let best = options.offset.saturating_add(options.count);
-            let neighbours = search.query().knn.as_ref().map(|it| it.count);
+            let neighbours = search.query().knn.as_ref().map(|knn| knn.count);
             options.offset = 0;
             options.count = neighbours.unwrap_or(best);
         }
         if options.sort.is_none() {
             search.only_best(options.offset.saturating_add(options.count));
         }
+
         let ranking = Ranking::new(&options);
         let distances = search.distance_names();
         let names = options.returned.iter().flatten();
-        let bytes = names.map(|it| COLUMN_BYTES + it.0.len() + it.1.len());
+        let bytes = names.map(|(path, name)| COLUMN_BYTES + path.len() + name.len());
         search
             .budget()
             .reserve(bytes.sum::<usize>() as u64)
@@ -186,6 +193,7 @@ impl Job {
         })
     }
 
+    /// Does one time slice: collects the best hits, sorts them, and writes their rows to the page.
     fn advance(&mut self, ctx: &mut Ctx<'_>) -> SliceResult {
         let search = &mut self.search;
         let ranking = &mut self.ranking;
@@ -199,6 +207,7 @@ impl Job {
         {
             return Err(Stop::Waits);
         }
+
         let steps = &mut common::slice_steps(ctx, &view.index);
         let mut failure = None;
         let progress = search.advance(ctx.keyspace, steps, &mut |index, hit| {
@@ -210,16 +219,21 @@ impl Job {
             let cost = ranking.offer(data, &page.columns, hit, &mut page.claim);
             cost.unwrap_or_else(|error| {
                 failure = Some(error);
+                // This cost ends the time slice at once.
                 u64::MAX / 2
             })
         });
-        failure.map_or(Ok(()), Err)?;
+
+        if let Some(error) = failure {
+            return Err(error);
+        }
         let has_more =
             progress? == Progress::More || ranking.sort(steps, &mut page.claim)? == Progress::More;
         page.claim.resize(ranking.bytes())?;
         if has_more {
             return Err(Stop::Yield);
         }
+
         let index = view.index.borrow();
         loop {
             if ctx.keyspace.tier().is_some()

@@ -48,6 +48,7 @@ impl<'a> Options<'a> {
             count: COUNT_DEFAULT.min(rows_max),
             ..Self::default()
         };
+
         let parser = &mut ArgReader::from(args, query_at + 1);
         while let Some(option) = parser.peek() {
             let is_known = options.request.read_option(parser)?
@@ -58,6 +59,7 @@ impl<'a> Options<'a> {
                 return Err(unknown(option, parser.position() - query_at, "<main>"));
             }
         }
+
         if options.extras.explains_scores && !options.extras.has_scores {
             return Err("EXPLAINSCORE must be accompanied with WITHSCORES".to_owned());
         }

@@ -1,7 +1,7 @@
 //! Writes the reply of FT.SEARCH. Its rows go to a buffer of their own, because there may be too many for one time
 //! slice.
 
-use super::columns::Columns;
+use super::columns::{Columns, Found};
 use super::options::Extras;
 use super::ranking::Row;
 use crate::budget::RowBudget;
@@ -57,39 +57,50 @@ impl Page {
         search: &mut Search,
     ) -> Result<u64, CmdError> {
         let view = search.shared_view();
+
         let before = self.rows.buf.len();
         let mut steps = 0;
+        let data = Data {
+            view: &view,
+            index,
+            keyspace,
+        };
         let mut sort_value = None;
         if self.extras.has_sort_keys {
-            let data = Data {
-                view: &view,
-                index,
-                keyspace,
+            let found = Found {
+                doc: row.doc,
+                distances: &row.distances,
             };
-            let found = (row.doc, &row.distances[..]);
             sort_value = self.columns.sort_value(data, found, &mut steps)?;
         }
+
         let reads_values = self.columns.reads_values();
         let budget = self.columns.budget();
-        let paths = keyspace.tier().filter(|it| it.has_pages());
+        let paths = keyspace.tier().filter(|tier| tier.has_pages());
         let paths = paths.and_then(|_| self.columns.paths(index.schema()));
         let write = |source: Option<Source<'_>>| {
-            self.write(row, (index, search), source, sort_value, &budget)
+            self.write(row, index, search, source, sort_value, &budget)
         };
         let written = if reads_values {
-            view.read(
-                (index, keyspace),
-                (row.doc, true),
-                (&budget, &mut steps),
+            data.read(
+                row.doc,
+                true,
+                &budget,
+                &mut steps,
                 || paths,
-                |it| write(Some(it)),
+                |source| write(Some(source)),
             )?
         } else {
             steps += KEY_STEPS;
-            view.is_alive(index, keyspace, row.doc).then(|| write(None))
+            if view.is_alive(index, keyspace, row.doc) {
+                Some(write(None))
+            } else {
+                None
+            }
         };
+
         match written {
-            Some(explaining) => steps += explaining?,
+            Some(write_steps) => steps += write_steps?,
             None => self.left_out += 1,
         }
         let bytes = self.rows.buf.len().saturating_sub(before) as u64;
@@ -101,7 +112,8 @@ impl Page {
     fn write(
         &mut self,
         row: &Row,
-        (index, search): (&Index, &mut Search),
+        index: &Index,
+        search: &mut Search,
         source: Option<Source<'_>>,
         sort_value: Option<Value>,
         budget: &RowBudget,
@@ -113,6 +125,7 @@ impl Page {
             buf: &mut self.wrapped.as_mut().unwrap_or(&mut self.rows).buf,
             protocol: self.protocol,
         };
+
         if reply.is_resp3() {
             reply.map(parts + 1);
         }
@@ -130,18 +143,23 @@ impl Page {
         if self.extras.has_sort_keys {
             named("sortkey", reply).bulk_or_null(sort_value.and_then(sort_key));
         }
+
         if self.columns.has_content() {
-            let found = (row.doc, &row.distances[..]);
+            let found = Found {
+                doc: row.doc,
+                distances: &row.distances,
+            };
             let reply = named("extra_attributes", reply);
             let written = self
                 .columns
-                .reply((index, search.query()), source, found, budget, reply);
+                .reply(index, search.query(), source, found, budget, reply);
             written.map_err(CmdError::text)?;
         }
         if reply.is_resp3() {
             named("values", reply).array(0);
         }
-        self.end(document.key, row).map(|()| steps)
+        self.end(document.key, row)?;
+        Ok(steps)
     }
 
     /// Ends the row of `key`.

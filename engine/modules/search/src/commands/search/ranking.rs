@@ -1,6 +1,6 @@
 //! Keeps the best hits of a search, and sorts them.
 
-use super::columns::Columns;
+use super::columns::{Columns, Found};
 use super::options::Options;
 use crate::catalog::{Claim, Data, Index};
 use crate::expression::Value;
@@ -174,10 +174,15 @@ impl Ranking {
         if self.count == 0 {
             return Ok(0);
         }
+
         let Data { view, index, .. } = data;
         let mut steps = 1;
         let rank = if columns.is_sorted() {
-            let value = columns.sort_value(data, (hit.doc, hit.distances), &mut steps)?;
+            let found = Found {
+                doc: hit.doc,
+                distances: hit.distances,
+            };
+            let value = columns.sort_value(data, found, &mut steps)?;
             Rank::of(value, self.is_descending)
         } else if is_by_distance(hit.neighbours, self.offset, self.count) {
             let distance = hit.distances.first().copied().flatten();
@@ -185,24 +190,28 @@ impl Ranking {
         } else {
             Rank::number(hit.score, true)
         };
+        // Ties go by document order, in the direction of the sort.
         let sequence = index.sequence_of(hit.doc);
         let order = if self.is_descending {
             (rank, !sequence)
         } else {
             (rank, sequence)
         };
+
         let wanted = self.offset.saturating_add(self.count);
         if self.best.len() >= wanted {
             if self.best.peek().is_some_and(|worst| worst.order <= order) {
                 return Ok(steps);
             }
-            self.boxed -= self.best.pop().map_or(0, |it| it.boxed_bytes());
+            self.boxed -= self.best.pop().map_or(0, |worst| worst.boxed_bytes());
         } else if self.best.len() == GROWN_MAX {
+            // Allocate all further room at once, so that the heap is not copied again when it is large.
             let documents = usize::try_from(view.docs(index).len()).unwrap_or(usize::MAX);
             let more = wanted.min(documents).saturating_sub(GROWN_MAX);
             claim.resize(self.bytes() + more * size_of::<Row>())?;
             self.best.reserve_exact(more);
         }
+
         let row = Row {
             order,
             doc: hit.doc,
@@ -234,6 +243,8 @@ impl Ranking {
             claim.resize(self.bytes() + wanted * size_of::<Row>())?;
             self.sorted.reserve_exact(wanted);
         }
+
+        // The heap returns the worst row first. The last `offset` rows come before the page.
         while let Some(row) = self.best.pop() {
             if self.best.len() >= self.offset {
                 self.sorted.push(row);

@@ -47,16 +47,23 @@ impl Links {
     /// The highest level that `node` is on.
     pub(super) fn level(&self, node: Node) -> usize {
         let lists = self.upper.get(&node);
-        lists.map_or(0, |it| it.len() / (1 + self.m))
+        lists.map_or(0, |lists| lists.len() / (1 + self.m))
     }
 
     /// The first of the nodes on the highest level, if the node `without` is left out. It looks at all nodes above
     /// level 0.
     pub(super) fn highest(&self, without: Option<Node>) -> Option<Node> {
-        let upper = self.upper.iter().map(|it| (Reverse(it.1.len()), *it.0));
-        let lowest = (0..2).take(self.lowest.len()).map(|it| (Reverse(0), it));
-        let others = upper.chain(lowest).filter(|it| Some(it.1) != without);
-        others.min().map(|it| it.1)
+        let upper = self
+            .upper
+            .iter()
+            .map(|(node, lists)| (Reverse(lists.len()), *node));
+        let lowest = (0..2)
+            .take(self.lowest.len())
+            .map(|node| (Reverse(0), node));
+        let others = upper
+            .chain(lowest)
+            .filter(|(_, node)| Some(*node) != without);
+        others.min().map(|(_, node)| node)
     }
 
     /// The nodes that `node` is linked to on `level`, which it must be on.
@@ -102,11 +109,13 @@ impl Links {
 
     /// Removes `node`, which must have no links. The node `last` gets its number.
     pub(super) fn swap_remove(&mut self, node: Node, last: Node) {
-        self.upper_bytes -= self.upper.remove(&node).map_or(0, |it| bytes_of(&it));
-        for level in (0..=self.level(last)).filter(|_| last != node) {
-            for other in self.of(last, level).to_vec() {
-                let at = self.position(other, last, level);
-                self.row_mut(other, level)[at] = node;
+        self.upper_bytes -= self.upper.remove(&node).map_or(0, |lists| bytes_of(&lists));
+        if last != node {
+            for level in 0..=self.level(last) {
+                for other in self.of(last, level).to_vec() {
+                    let position = self.position(other, last, level);
+                    self.row_mut(other, level)[position] = node;
+                }
             }
         }
         if let Some(lists) = self.upper.remove(&last) {
@@ -117,7 +126,7 @@ impl Links {
 
     /// The index of `to` in the row of `from`.
     fn position(&self, from: Node, to: Node, level: usize) -> usize {
-        let found = self.of(from, level).iter().position(|it| *it == to);
+        let found = self.of(from, level).iter().position(|other| *other == to);
         1 + found.expect("links are mutual")
     }
 

@@ -99,7 +99,9 @@ impl<F: Measure> Hnsw<F> {
     pub fn neighbours(&self, node: Node, level: usize) -> impl ExactSizeIterator<Item = Near> {
         let vector = self.vector(node);
         let links = self.links.of(node, level);
-        links.iter().map(move |&it| self.vectors.near(vector, it))
+        links
+            .iter()
+            .map(move |&other| self.vectors.near(vector, other))
     }
 
     /// The `count` nearest nodes that a walk finds, the nearest first. It keeps `ef` candidates, or `count` if that
@@ -114,7 +116,7 @@ impl<F: Measure> Hnsw<F> {
         let Some(start) = walk.descend(0) else {
             return Vec::new();
         };
-        let mut found = walk.explore((start, 0), ef.max(count), filter);
+        let mut found = walk.explore(start, 0, ef.max(count), filter);
         found.truncate(count);
         found
     }
@@ -171,7 +173,9 @@ impl<F: Measure> Hnsw<F> {
         self.vectors.rows.swap_remove(node as usize);
         let last = Node::try_from(self.len()).unwrap_or(Node::MAX);
         self.links.swap_remove(node, last);
-        self.entry = self.entry.map(|it| if it == last { node } else { it });
+        self.entry = self
+            .entry
+            .map(|entry| if entry == last { node } else { entry });
         if node != last {
             self.offer_entry(node);
         }
@@ -199,8 +203,9 @@ impl<F: Measure> Hnsw<F> {
             self.entry = Some(node);
             return;
         };
+
         for level in (0..=level.min(top)).rev() {
-            let candidates = self.walk(vector).explore((start, level), ef.max(m), None);
+            let candidates = self.walk(vector).explore(start, level, ef.max(m), None);
             start = candidates[0];
             let mut refusals = 0;
             for &candidate in &candidates {
@@ -212,6 +217,7 @@ impl<F: Measure> Hnsw<F> {
                     refusals += usize::from(!self.offer(node, candidate, level));
                 }
             }
+
             // Without any link the node could never be found, so the nearest one must take it.
             if self.links.of(node, level).is_empty() {
                 self.force(node, start.node(), level);
@@ -260,7 +266,7 @@ impl<F: Measure> Hnsw<F> {
         self.links
             .of(one, level)
             .iter()
-            .any(|it| others.contains(it))
+            .any(|neighbour| others.contains(neighbour))
     }
 
     /// The neighbour that `node` needs least, in favour of a new one at `distance`: the farthest that another one
@@ -270,19 +276,22 @@ impl<F: Measure> Hnsw<F> {
         let few = self.capacity(level) / 4;
         let mut neighbours: Vec<Near> = self.neighbours(node, level).collect();
         neighbours.sort_unstable();
-        let is_well_linked = |it: &&Near| self.links.of(it.node(), level).len() > few.max(1);
+        let is_well_linked = |near: &&Near| self.links.of(near.node(), level).len() > few.max(1);
         let farthest = neighbours.iter().rev().take(REPAIR_GROUP);
         let mut spare = farthest.filter(is_well_linked);
-        let covered = spare.clone().find(|it| self.is_covered(**it, links));
-        let found = covered.or_else(|| spare.next().filter(|it| it.distance() > distance));
-        found.map(|it| it.node())
+        let covered = spare.clone().find(|near| self.is_covered(**near, links));
+        let found = covered.or_else(|| spare.next().filter(|near| near.distance() > distance));
+        found.map(|near| near.node())
     }
 
     /// Links `node`, which has no links, to `to`, which has no room: `node` is put into the middle of a link.
     fn force(&mut self, node: Node, to: Node, level: usize) {
         let vector = self.vector(node);
         let neighbours = self.links.of(to, level).iter();
-        if let Some(other) = neighbours.map(|&it| self.vectors.near(vector, it)).min() {
+        if let Some(other) = neighbours
+            .map(|&neighbour| self.vectors.near(vector, neighbour))
+            .min()
+        {
             self.links.disconnect(to, other.node(), level);
             self.links.connect(node, other.node(), level);
         }
@@ -320,6 +329,8 @@ impl<F: Measure> Hnsw<F> {
         }
         // The links that exist come first, and then the others by their length.
         pairs.sort_unstable();
+
+        // Kruskal's algorithm. `parts` has the connected component of each node.
         let mut parts: Vec<usize> = (0..nodes.len()).collect();
         let mut is_mended = vec![false; nodes.len()];
         for may_drop_links in [false, true] {
@@ -340,13 +351,14 @@ impl<F: Measure> Hnsw<F> {
                     self.links.connect(nodes[one], nodes[other], level);
                     (is_mended[one], is_mended[other]) = (true, true);
                 }
-                for part in parts.iter_mut().filter(|it| **it == merged) {
+                for part in parts.iter_mut().filter(|part| **part == merged) {
                     *part = kept;
                 }
             }
         }
+
         // Without this each removal would leave fewer links, and walks would miss more.
-        for &(_, one, other) in pairs.iter().filter(|it| it.0.is_some()) {
+        for &(_, one, other) in pairs.iter().filter(|(length, ..)| length.is_some()) {
             if !is_mended[one]
                 && !is_mended[other]
                 && self.try_connect(nodes[one], nodes[other], level)
@@ -359,7 +371,9 @@ impl<F: Measure> Hnsw<F> {
     /// Removes a link of `node` that has a detour. Returns false if it finds none.
     fn make_room(&mut self, node: Node, level: usize) -> bool {
         let mut links = self.links.of(node, level).iter().rev().take(REPAIR_GROUP);
-        let spare = links.find(|it| self.has_detour(node, **it, level)).copied();
+        let spare = links
+            .find(|other| self.has_detour(node, **other, level))
+            .copied();
         let Some(spare) = spare else { return false };
         self.links.disconnect(node, spare, level);
         true
@@ -380,7 +394,8 @@ impl<F: Measure> Hnsw<F> {
 
     /// Links two nodes, unless that would damage the graph. Returns whether it did.
     pub(super) fn try_connect(&mut self, one: Node, other: Node, level: usize) -> bool {
-        let fits = |it| (level == 0 || level <= self.level(it)) && self.links.has_room(it, level);
+        let fits =
+            |node| (level == 0 || level <= self.level(node)) && self.links.has_room(node, level);
         let is_valid =
             one != other && fits(one) && fits(other) && !self.links.is_linked(one, other, level);
         if is_valid {
@@ -395,9 +410,13 @@ impl<F: Measure> Hnsw<F> {
         for node in (0..).take(self.len()) {
             let first = self.links.of(node, 0).first().copied();
             self.links.keep_mutual(node);
-            let lost = first.filter(|_| self.links.of(node, 0).is_empty());
-            cut_off.extend(lost.map(|to| (node, to)));
+            if let Some(to) = first
+                && self.links.of(node, 0).is_empty()
+            {
+                cut_off.push((node, to));
+            }
         }
+
         // Redis gives a node more than its share of links if another one would have none. That one must stay linked.
         for (node, to) in cut_off {
             if to == node || to as usize >= self.len() || !self.links.of(node, 0).is_empty() {

@@ -273,7 +273,7 @@ impl<F: Measure> Walk<'_, F> {
             loop {
                 let neighbours = self.links.of(best.node(), above);
                 self.prefetch(neighbours);
-                match neighbours.iter().map(|&it| self.near(it)).min() {
+                match neighbours.iter().map(|&node| self.near(node)).min() {
                     Some(near) if near < best => best = near,
                     _ => break,
                 }
@@ -285,13 +285,14 @@ impl<F: Measure> Walk<'_, F> {
     /// The `count` nearest nodes that it finds on a level, the nearest first.
     pub(super) fn explore(
         &self,
-        start: (Near, usize),
+        start: Near,
+        level: usize,
         count: usize,
         mut filter: Option<Filter<'_>>,
     ) -> Vec<Near> {
-        let effort = filter.as_ref().map_or(usize::MAX, |it| it.effort);
-        let mut accepts = |node| filter.as_mut().is_none_or(|it| (it.accepts)(node));
-        let mut trail = self.begin(start, count, &mut accepts);
+        let effort = filter.as_ref().map_or(usize::MAX, |filter| filter.effort);
+        let mut accepts = |node| filter.as_mut().is_none_or(|filter| (filter.accepts)(node));
+        let mut trail = self.begin(start, level, count, &mut accepts);
         for _ in 0..effort {
             if self.step(&mut trail, &mut accepts).is_none() {
                 break;
@@ -304,7 +305,8 @@ impl<F: Measure> Walk<'_, F> {
     /// Begins to look for the `count` nearest nodes on `level` that `accepts` allows.
     pub(crate) fn begin(
         &self,
-        (start, level): (Near, usize),
+        start: Near,
+        level: usize,
         count: usize,
         accepts: &mut impl FnMut(Node) -> bool,
     ) -> Trail {
@@ -318,6 +320,7 @@ impl<F: Measure> Walk<'_, F> {
             slack: 0.0,
             limit: Near(0),
         };
+
         trail.see(&[start.node()], self.vectors.rows.len());
         trail.open.push(Reverse(start));
         if trail.best.has_room_for(start) && accepts(start.node()) {
@@ -337,15 +340,17 @@ impl<F: Measure> Walk<'_, F> {
     ) -> Option<Node> {
         let limit = self.vectors.rows.len();
         let old = trail.seen.len();
+        // Nodes that were removed during a pause may have numbers beyond the end.
         let mut open = std::iter::from_fn(|| trail.open.pop());
-        let Reverse(next) = open.find(|it| (it.0.node() as usize) < limit)?;
+        let Reverse(next) = open.find(|Reverse(near)| (near.node() as usize) < limit)?;
         if next > trail.limit {
             return None;
         }
+
         trail.see(self.links.of(next.node(), trail.level), limit);
         self.prefetch(&trail.seen[old..]);
-        for at in old..trail.seen.len() {
-            let node = trail.seen[at];
+        for index in old..trail.seen.len() {
+            let node = trail.seen[index];
             let near = self.near(node);
             if near < trail.limit {
                 self.links.prefetch(node);

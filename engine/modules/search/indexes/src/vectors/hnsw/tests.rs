@@ -39,7 +39,7 @@ fn found_of_1000(rng: &mut Rng, graph: &Hnsw) -> usize {
         let exact = graph.search_exactly(&query, 10, &mut |_| true);
         let found = graph.search(&query, (10, 50), None);
         assert!(found.is_sorted());
-        found.iter().filter(|it| exact.contains(it)).count()
+        found.iter().filter(|near| exact.contains(near)).count()
     });
     found.sum()
 }

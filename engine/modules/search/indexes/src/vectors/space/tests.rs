@@ -95,7 +95,7 @@ fn the_true_distance_lies_between_the_bounds_of_quantized_vectors() {
         let other = if round % 11 == 0 { &one } else { &other };
         let exact = Space::of(&VectorSettings::new(component, dimension, metric));
         let [truth, bounds] = [exact, exact.quantized()]
-            .map(|it| it.bounds(&it.stored(&one).unwrap(), &it.stored(other).unwrap()));
+            .map(|space| space.bounds(&space.stored(&one).unwrap(), &space.stored(other).unwrap()));
         let (truth, Bounds { lower, upper }) = (truth.lower, bounds);
         let is_inside = (lower <= truth || truth.is_nan()) && (truth <= upper || upper.is_nan());
         assert!(is_inside, "{round}: {truth} and {bounds:?}");
